@@ -146,12 +146,12 @@ fn window(criterion: &mut Criterion) {
         bench.iter(|| {
             let (first, now) = (window.next_seq(), Instant::now());
             for _ in 0..EVENTS {
-                window.sent(1000, 0, now, Fate::Published);
+                window.add_sent_record(1000, 0, now, Fate::Published);
             }
-            window.boundary(position.clone(), SkipCounts::default());
-            (first.0..first.0 + EVENTS).for_each(|seq| acks.acked(Seq(seq)));
+            window.mark_boundary(position.clone(), SkipCounts::default());
+            (first.0..first.0 + EVENTS).for_each(|seq| acks.report_acked(Seq(seq)));
             let mut progress = Progress::default();
-            window.advance(&mut progress);
+            window.advance_watermark(&mut progress);
             assert_eq!(progress.settled.published, EVENTS);
         });
     });

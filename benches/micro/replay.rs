@@ -51,15 +51,16 @@ impl Replay {
                 Ok(Outcome::Publish(record)) => {
                     let bytes = record.byte_len() as u64 + RECORD_OVERHEAD;
                     black_box(&record);
-                    self.window.sent(bytes, commit_time_us, sent, Fate::Published);
+                    self.window
+                        .add_sent_record(bytes, commit_time_us, sent, Fate::Published);
                 }
                 other => panic!("expected a record, found {other:?}"),
             }
         }
-        self.window.boundary(batch.end, batch.skipped);
-        (first.0..self.window.next_seq().0).for_each(|seq| self.acks.acked(Seq(seq)));
+        self.window.mark_boundary(batch.end, batch.skipped);
+        (first.0..self.window.next_seq().0).for_each(|seq| self.acks.report_acked(Seq(seq)));
         let mut progress = Progress::default();
-        self.window.advance(&mut progress);
+        self.window.advance_watermark(&mut progress);
         self.published += progress.settled.published;
     }
 }

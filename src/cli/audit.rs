@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::output;
 use crate::model::report::error_text::error_chain;
-use crate::stores::audit::{AuditVerifier, Hash, LineFault, full_files, is_in_use, number_of};
+use crate::stores::audit::{AuditVerifier, Hash, LineFault, is_in_use, list_rotated_files, rotation_number};
 
 #[derive(Debug, Args)]
 pub(super) struct AuditArguments {
@@ -55,7 +55,7 @@ struct AuditReadError {
 
 pub(super) fn run(arguments: &AuditArguments) -> ExitCode {
     let AuditCommand::Verify(arguments) = &arguments.command;
-    match verify_all(arguments) {
+    match verify_audit_logs(arguments) {
         Ok(code) => code,
         Err(error) => {
             complain!("{}", error_chain(&error));
@@ -64,7 +64,7 @@ pub(super) fn run(arguments: &AuditArguments) -> ExitCode {
     }
 }
 
-fn verify_all(arguments: &VerifyArguments) -> Result<ExitCode, AuditReadError> {
+fn verify_audit_logs(arguments: &VerifyArguments) -> Result<ExitCode, AuditReadError> {
     // A shell glob also matches the rotated files. Skip them here, because they are verified together with their audit
     // log.
     let is_rotated = |path: &Path| {
@@ -86,15 +86,18 @@ fn verify_all(arguments: &VerifyArguments) -> Result<ExitCode, AuditReadError> {
         verifications.push(Verification::run(path, arguments.expect_last)?);
     }
     let text = match arguments.json {
-        true => format!("{:#}\n", Value::from_iter(verifications.iter().map(Verification::json))),
-        false => verifications.iter().map(Verification::lines).collect(),
+        true => format!(
+            "{:#}\n",
+            Value::from_iter(verifications.iter().map(Verification::to_json))
+        ),
+        false => verifications.iter().map(Verification::to_text).collect(),
     };
-    output::say(text);
+    output::print_or_report_error(text);
     verifications
         .iter()
-        .filter_map(Verification::problem)
+        .filter_map(Verification::describe_problem)
         .for_each(|problem| complain!("{problem}"));
-    let is_intact = |verification: &Verification| verification.problem().is_none();
+    let is_intact = |verification: &Verification| verification.describe_problem().is_none();
     Ok(match verifications.iter().all(is_intact) {
         true => super::SUCCESS,
         false => ExitCode::from(super::FAILURE),
@@ -102,7 +105,7 @@ fn verify_all(arguments: &VerifyArguments) -> Result<ExitCode, AuditReadError> {
 }
 
 fn is_rotated_file_of(path: &Path, audit_log: &Path) -> bool {
-    path.parent() == audit_log.parent() && number_of(audit_log, path).is_some()
+    path.parent() == audit_log.parent() && rotation_number(audit_log, path).is_some()
 }
 
 /// The result of verifying one audit log.
@@ -128,7 +131,7 @@ struct Expected {
 
 impl Verification {
     fn run(path: &Path, expected: Option<Hash>) -> Result<Self, AuditReadError> {
-        let files = open_all(path)?;
+        let files = open_log_files(path)?;
         let mut verification = Self {
             path: path.to_owned(),
             file_count: files.len(),
@@ -137,13 +140,13 @@ impl Verification {
         };
         for (path, file) in files {
             verification
-                .read(&path, file)
+                .verify_file(&path, file)
                 .map_err(|source| AuditReadError { path, source })?;
         }
         Ok(verification)
     }
 
-    fn read(&mut self, path: &Path, file: File) -> io::Result<()> {
+    fn verify_file(&mut self, path: &Path, file: File) -> io::Result<()> {
         let mut reader = BufReader::new(file);
         let (mut line, mut number) = (Vec::new(), 0);
         loop {
@@ -160,21 +163,21 @@ impl Verification {
                 file: path.to_owned(),
                 line: number,
             };
-            self.verifier.line(place, &line);
-            let last = self.verifier.last();
+            self.verifier.feed_line(place, &line);
+            let last = self.verifier.last_valid_head();
             if let Some(expected) = self.expected.as_mut().filter(|expected| expected.hash == last.hash) {
                 expected.seq.get_or_insert(last.seq);
             }
         }
     }
 
-    fn problem(&self) -> Option<String> {
+    fn describe_problem(&self) -> Option<String> {
         if let Some((LineLocation { file, line }, fault)) = self.verifier.fault() {
             return Some(format!("{}:{line}: {fault}", file.display()));
         }
         match &self.expected {
             Some(Expected { hash, seq: None }) => {
-                let last = self.verifier.last();
+                let last = self.verifier.last_valid_head();
                 Some(format!(
                     "{}: the audit log is truncated, or is a different audit log: no line has the hash {hash}; the \
                      last line is number {}, with the hash {}",
@@ -187,9 +190,9 @@ impl Verification {
         }
     }
 
-    fn lines(&self) -> String {
-        let (verifier, last) = (&self.verifier, self.verifier.last());
-        let first = verifier.first().map_or(0, |first| first.seq);
+    fn to_text(&self) -> String {
+        let (verifier, last) = (&self.verifier, self.verifier.last_valid_head());
+        let first = verifier.chain_start().map_or(0, |first| first.seq);
         let files = if self.file_count == 1 { "file" } else { "files" };
         let mut text = format!(
             "{}: {} lines in order, {first} to {} of the chain, in {} {files}\n",
@@ -198,7 +201,7 @@ impl Verification {
             last.seq,
             self.file_count,
         );
-        if let Some(first) = verifier.first().filter(|first| first.seq > 1) {
+        if let Some(first) = verifier.chain_start().filter(|first| first.seq > 1) {
             let line = format!("begins after line {}, whose hash was {}\n", first.seq - 1, first.hash);
             text.push_str(&line);
         }
@@ -206,8 +209,8 @@ impl Verification {
         text
     }
 
-    fn json(&self) -> Value {
-        let (verifier, last) = (&self.verifier, self.verifier.last());
+    fn to_json(&self) -> Value {
+        let (verifier, last) = (&self.verifier, self.verifier.last_valid_head());
         let fault = |(place, fault): &(LineLocation, LineFault)| {
             json!({
                 "file": place.file.display().to_string(),
@@ -218,10 +221,10 @@ impl Verification {
         };
         json!({
             "ledger": self.path.display().to_string(),
-            "in_order": self.problem().is_none(),
+            "in_order": self.describe_problem().is_none(),
             "files": self.file_count,
             "lines": verifier.line_count(),
-            "first": verifier.first().map(|first| json!({"seq": first.seq, "prev": first.hash.to_string()})),
+            "first": verifier.chain_start().map(|first| json!({"seq": first.seq, "prev": first.hash.to_string()})),
             "last": {"seq": last.seq, "hash": last.hash.to_string()},
             "expected_last": self.expected.as_ref().map(|expected| json!({
                 "hash": expected.hash.to_string(),
@@ -234,9 +237,9 @@ impl Verification {
 
 /// Opens all files of an audit log, oldest first. Starts over if a rotation happens meanwhile, so that no file is
 /// missed or read twice.
-fn open_all(path: &Path) -> Result<Vec<(PathBuf, File)>, AuditReadError> {
+fn open_log_files(path: &Path) -> Result<Vec<(PathBuf, File)>, AuditReadError> {
     let full = || {
-        let files = full_files(path).map_err(|source| AuditReadError {
+        let files = list_rotated_files(path).map_err(|source| AuditReadError {
             path: path.to_owned(),
             source,
         })?;

@@ -9,7 +9,7 @@ use clap::Args;
 use tokio::time::timeout;
 
 use super::group_options::{self, GroupArguments};
-use super::output::say;
+use super::output::print_or_report_error;
 use crate::clients::kafka;
 use crate::clients::schema_registry;
 use crate::config;
@@ -43,39 +43,39 @@ pub(super) struct CheckArguments {
 
 pub(super) fn run(arguments: &CheckArguments) -> ExitCode {
     logs::start(LogFormat::Text);
-    let loaded = match super::load(&arguments.paths) {
+    let loaded = match super::load_pipeline_files(&arguments.paths) {
         Ok(loaded) => loaded,
         Err(code) => return code,
     };
-    let runtime = match super::runtime() {
+    let runtime = match super::create_runtime() {
         Ok(runtime) => runtime,
         Err(code) => return code,
     };
-    let place = match arguments.group.place(&loaded) {
+    let place = match arguments.group.find_cluster(&loaded) {
         Ok(place) => place,
         Err(code) => return code,
     };
     let mut worst = Verdict::Good;
     let mut show = |finding: Finding| {
         worst = worst.max(finding.verdict);
-        say(format!("  {finding}\n"));
+        print_or_report_error(format!("  {finding}\n"));
     };
     let neighbours: Arc<[String]> = loaded.iter().map(|file| file.pipeline.name.clone()).collect();
     for file in &loaded {
-        say(format!("{} ({})\n", file.pipeline.name, file.path.display()));
+        print_or_report_error(format!("{} ({})\n", file.pipeline.name, file.path.display()));
         let marks = MarkSearch {
             pipeline: file.pipeline.clone(),
             state_dir: arguments.state_dir.clone(),
             neighbours: Arc::clone(&neighbours),
         };
-        let identity = PipelineIdentity::checking(marks, file.path.clone());
-        let mut findings = runtime.block_on(findings(&file.pipeline, &identity, &arguments.state_dir));
-        findings.extend(group_options::findings(&file.pipeline).filter(|_| place.is_some()));
+        let identity = PipelineIdentity::for_check(marks, file.path.clone());
+        let mut findings = runtime.block_on(collect_findings(&file.pipeline, &identity, &arguments.state_dir));
+        findings.extend(group_options::local_state_findings(&file.pipeline).filter(|_| place.is_some()));
         findings.into_iter().for_each(&mut show);
     }
     if let Some(place) = &place {
-        say(format!("group {}\n", place.name.as_str()));
-        let findings = kafka::group::preflight(place, &group_options::summaries(&loaded));
+        print_or_report_error(format!("group {}\n", place.name.as_str()));
+        let findings = kafka::group::preflight(place, &group_options::summarize_files(&loaded));
         findings.into_iter().for_each(show);
     }
     // Do not wait for threads that are still blocked on a Kafka broker.
@@ -95,9 +95,11 @@ async fn read_beginning(
 ) -> (Option<Beginning>, Vec<Finding>) {
     const SUBJECT: &str = "checkpoint";
     let unread = |reason| Finding::warning(SUBJECT, format!("not compared with the database: {reason}"));
-    let finding = match timeout(CHECKPOINT_PATIENCE, checkpoints::glance(pipeline, state_dir)).await {
+    let finding = match timeout(CHECKPOINT_PATIENCE, checkpoints::peek_checkpoint(pipeline, state_dir)).await {
         Ok(Ok(document)) => {
-            let beginning = identity.beginning(document.map(|document| document.position)).await;
+            let beginning = identity
+                .find_beginning(document.map(|document| document.position))
+                .await;
             let unread = beginning.marks.unread.iter();
             let unread = unread
                 .map(|place| format!("none, and a place that could show an earlier start cannot be read: {place}"));
@@ -105,21 +107,21 @@ async fn read_beginning(
             return (Some(beginning), findings);
         }
         // The store's own finding says whether that is a failure.
-        Ok(Err(error)) if error.is_of_access() => unread(error_chain(&error)),
+        Ok(Err(error)) if error.is_access_error() => unread(error_chain(&error)),
         Ok(Err(error)) => Finding::bad(SUBJECT, error_chain(&error)),
         Err(_) => unread(format!("its store did not answer within {CHECKPOINT_PATIENCE:?}")),
     };
     (None, vec![finding])
 }
 
-async fn findings(pipeline: &config::Pipeline, identity: &PipelineIdentity, state_dir: &Path) -> Vec<Finding> {
+async fn collect_findings(pipeline: &config::Pipeline, identity: &PipelineIdentity, state_dir: &Path) -> Vec<Finding> {
     let (beginning, of_checkpoint) = Box::pin(read_beginning(pipeline, identity, state_dir)).await;
     let beginning = beginning.as_ref();
     let is_first_start = beginning.map(|beginning| beginning.from.is_none());
     let saved = beginning.and_then(|beginning| beginning.from.as_ref());
     let halts = is_first_start == Some(true) && pipeline.errors.invalid == config::ErrorPolicy::Halt;
     let judge = |flaw: &Flaw, selection| match pipeline
-        .of_each_sink()
+        .single_sink_pipelines()
         .any(|pipeline| Chain::new(&pipeline).is_harmed_by(flaw, selection))
     {
         false => Verdict::Good,
@@ -128,8 +130,8 @@ async fn findings(pipeline: &config::Pipeline, identity: &PipelineIdentity, stat
     };
     let first_start = (is_first_start != Some(false)).then_some(FirstStart { judge: &judge });
     let mut findings = database::preflight(&pipeline.source, identity, first_start, beginning).await;
-    findings.extend(sources::backfill::findings(pipeline, saved).await);
-    findings.extend(sources::cleanup::findings(pipeline).await);
+    findings.extend(sources::backfill::check_new_tables(pipeline, saved).await);
+    findings.extend(sources::cleanup::check_cleanup(pipeline).await);
     findings.extend(delivered::preflight(pipeline).await);
     findings.extend(sinks::preflight(pipeline).await);
     findings.extend(schema_registry::preflight(pipeline).await);

@@ -6,15 +6,15 @@ use std::process::ExitCode;
 use clap::Args;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::output::say;
-use super::position::{PositionError, peek};
+use super::output::print_or_report_error;
+use super::position::{PositionError, peek_checkpoint};
 use crate::config::Pipeline;
 use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
 use crate::observe::logs::{self, LogFormat};
 use crate::sources::SourceError;
 use crate::sources::cleanup::{CleanupContext, Sweep};
-use crate::supervisor::status_of;
+use crate::supervisor::new_pipeline_status;
 use crate::supervisor::unpublished;
 
 #[derive(Debug, Args)]
@@ -65,7 +65,7 @@ enum CleanupError {
 pub(super) fn run(arguments: &CleanupArguments) -> ExitCode {
     logs::start(LogFormat::Text);
     super::with_pipeline(&arguments.path, async |pipeline| {
-        let ended = Box::pin(arguments.clean(&pipeline)).await;
+        let ended = Box::pin(arguments.run_cleanup(&pipeline)).await;
         ended.unwrap_or_else(|error| {
             complain!("error: {}", error_chain(&error));
             ExitCode::from(match error {
@@ -77,25 +77,25 @@ pub(super) fn run(arguments: &CleanupArguments) -> ExitCode {
 }
 
 impl CleanupArguments {
-    async fn clean(&self, pipeline: &Pipeline) -> Result<ExitCode, CleanupError> {
-        let (context, keeping) =
-            CleanupContext::new(pipeline, &self.state_dir, &status_of(pipeline)).ok_or(CleanupError::NoCleanup)?;
+    async fn run_cleanup(&self, pipeline: &Pipeline) -> Result<ExitCode, CleanupError> {
+        let (context, keeping) = CleanupContext::new(pipeline, &self.state_dir, &new_pipeline_status(pipeline))
+            .ok_or(CleanupError::NoCleanup)?;
         let _keeping = AbortOnDropHandle::new(tokio::spawn(keeping));
-        let checkpoint = self.checkpoint(pipeline).await?;
+        let checkpoint = self.read_checkpoint(pipeline).await?;
         let is_wanted = |name: &str| self.tables.is_empty() || self.tables.iter().any(|table| table == name);
-        let mut sweep = Sweep::scan(context, is_wanted).await?;
+        let mut sweep = Sweep::scan_old_rows(context, is_wanted).await?;
         if let Some(unknown) = self.tables.iter().find(|table| !sweep.has_table(table)) {
             return Err(CleanupError::NoTable(unknown.clone()));
         }
-        if let Some(table) = sweep.new_table(&checkpoint) {
+        if let Some(table) = sweep.table_that_may_backfill(&checkpoint) {
             return Err(CleanupError::NewTable(table.to_owned()));
         }
-        unpublished::each_batch(pipeline, checkpoint, |batch| sweep.spare(&batch))
+        unpublished::read_batches_to_log_end(pipeline, checkpoint, |batch| sweep.exclude_batch_rows(&batch))
             .await
             .map_err(CleanupError::Log)?;
-        let counts = sweep.count().await?;
+        let counts = sweep.count_unnoted_rows().await?;
         for (table, rows) in &counts {
-            say(format!("{table}: {rows} old rows have no note of their delivery\n"));
+            print_or_report_error(format!("{table}: {rows} old rows have no note of their delivery\n"));
         }
         let (rows, mut code): (u64, _) = (counts.iter().map(|(_, rows)| rows).sum(), super::SUCCESS);
         if self.dry_run || !self.yes {
@@ -104,10 +104,10 @@ impl CleanupArguments {
             } else {
                 ""
             };
-            say(format!("would delete {rows} rows{advice}\n"));
+            print_or_report_error(format!("would delete {rows} rows{advice}\n"));
         } else {
-            let deleted = sweep.delete().await?;
-            say(format!("deleted {deleted} rows\n"));
+            let deleted = sweep.delete_counted_rows().await?;
+            print_or_report_error(format!("deleted {deleted} rows\n"));
             if deleted < rows {
                 complain!(
                     "error: {} rows were locked, changed or already gone: run the command again",
@@ -120,8 +120,8 @@ impl CleanupArguments {
         Ok(code)
     }
 
-    async fn checkpoint(&self, pipeline: &Pipeline) -> Result<Position, CleanupError> {
-        match peek(pipeline, &self.state_dir).await? {
+    async fn read_checkpoint(&self, pipeline: &Pipeline) -> Result<Position, CleanupError> {
+        match peek_checkpoint(pipeline, &self.state_dir).await? {
             None => Err(CleanupError::NoCheckpoint),
             Some(saved) if saved.backfill().is_some() => Err(CleanupError::InBackfill),
             Some(saved) => Ok(saved),

@@ -92,7 +92,7 @@ enum CommandError {
 
 pub(super) fn run(arguments: &ConvertArguments) -> ExitCode {
     let From::Debezium(arguments) = &arguments.from;
-    match convert(arguments) {
+    match convert_debezium_config(arguments) {
         Ok(true) => super::SUCCESS,
         Ok(false) => ExitCode::from(super::FAILURE),
         Err(error) => {
@@ -103,9 +103,9 @@ pub(super) fn run(arguments: &ConvertArguments) -> ExitCode {
 }
 
 /// Converts a Debezium configuration. Returns `false` if manual work remains, or if `--check` found differences.
-fn convert(arguments: &DebeziumArguments) -> Result<bool, CommandError> {
-    let text = read(&arguments.file)?;
-    let worker = arguments.worker.as_deref().map(read).transpose()?;
+fn convert_debezium_config(arguments: &DebeziumArguments) -> Result<bool, CommandError> {
+    let text = read_file_or_stdin(&arguments.file)?;
+    let worker = arguments.worker.as_deref().map(read_file_or_stdin).transpose()?;
     let connector = debezium::Connector {
         text: &text,
         worker: worker.as_deref(),
@@ -114,11 +114,11 @@ fn convert(arguments: &DebeziumArguments) -> Result<bool, CommandError> {
         file: path_text(&arguments.file),
         error,
     })?;
-    output::tell(format_args!("{}", conversion.report));
+    output::print_to_stderr(format_args!("{}", conversion.report));
     match (&arguments.check, &arguments.output) {
-        (Some(path), _) => check(&conversion, path),
+        (Some(path), _) => compare_with_file(&conversion, path),
         (None, Some(path)) => {
-            write(path, &conversion.pipeline)?;
+            write_new_file(path, &conversion.pipeline)?;
             Ok(conversion.report.is_complete())
         }
         (None, None) => {
@@ -128,23 +128,25 @@ fn convert(arguments: &DebeziumArguments) -> Result<bool, CommandError> {
     }
 }
 
-fn check(conversion: &Conversion, path: &Path) -> Result<bool, CommandError> {
+fn compare_with_file(conversion: &Conversion, path: &Path) -> Result<bool, CommandError> {
     let file = path_text(path);
     let differences =
-        convert::differences(&conversion.pipeline, &read(path)?).map_err(|error| CommandError::Compare {
-            file: file.clone(),
-            error,
+        convert::describe_differences(&conversion.pipeline, &read_file_or_stdin(path)?).map_err(|error| {
+            CommandError::Compare {
+                file: file.clone(),
+                error,
+            }
         })?;
     match differences.is_empty() {
-        true => output::say(format!("{file}: matches the connector's configuration\n")),
+        true => output::print_or_report_error(format!("{file}: matches the connector's configuration\n")),
         false => differences
             .iter()
-            .for_each(|line| output::say(format!("{file}: {line}\n"))),
+            .for_each(|line| output::print_or_report_error(format!("{file}: {line}\n"))),
     }
     Ok(differences.is_empty())
 }
 
-fn read(path: &Path) -> Result<String, CommandError> {
+fn read_file_or_stdin(path: &Path) -> Result<String, CommandError> {
     let of_path = |error| CommandError::Read {
         file: path_text(path),
         error,
@@ -162,7 +164,7 @@ fn read(path: &Path) -> Result<String, CommandError> {
 }
 
 /// Writes a new pipeline file. It never overwrites an existing file, which may contain manual edits.
-fn write(path: &Path, text: &str) -> Result<(), CommandError> {
+fn write_new_file(path: &Path, text: &str) -> Result<(), CommandError> {
     let file = OpenOptions::new().write(true).create_new(true).open(path);
     file.and_then(|mut file| file.write_all(text.as_bytes()))
         .map_err(|error| match error.kind() {

@@ -28,14 +28,14 @@ impl GroupArguments {
     ///
     /// # Errors
     /// The files name no cluster, or several. The failure is already reported, and the error is the exit code.
-    pub(super) fn place(&self, files: &[Loaded]) -> Result<Option<GroupCluster>, ExitCode> {
+    pub(super) fn find_cluster(&self, files: &[Loaded]) -> Result<Option<GroupCluster>, ExitCode> {
         let Some(name) = self.group.clone() else {
             return Ok(None);
         };
         let sinks = files.iter().flat_map(|file| file.pipeline.sinks());
         // The first sink of each cluster, by its brokers.
         let mut clusters = BTreeMap::new();
-        for kafka in sinks.filter_map(SinkConfig::kafka) {
+        for kafka in sinks.filter_map(SinkConfig::as_kafka) {
             clusters.entry(kafka.brokers.as_str()).or_insert(kafka);
         }
         let known: Vec<&str> = clusters.keys().copied().collect();
@@ -65,7 +65,7 @@ impl GroupArguments {
 
 /// Takes the settings of the first sink with the group's brokers, if their login differs. Returns true if so.
 pub(super) fn renew_login(known: &mut Arc<Kafka>, files: &[Loaded]) -> bool {
-    fn properties(kafka: &Kafka) -> impl Iterator<Item = (&String, &str)> {
+    fn client_properties(kafka: &Kafka) -> impl Iterator<Item = (&String, &str)> {
         kafka
             .client_conf
             .iter()
@@ -74,18 +74,18 @@ pub(super) fn renew_login(known: &mut Arc<Kafka>, files: &[Loaded]) -> bool {
     let mut sinks = files
         .iter()
         .flat_map(|file| file.pipeline.sinks())
-        .filter_map(SinkConfig::kafka);
+        .filter_map(SinkConfig::as_kafka);
     let Some(kafka) = sinks.find(|kafka| kafka.brokers == known.brokers) else {
         return false;
     };
-    let differs = kafka.auth != known.auth || properties(kafka).ne(properties(known));
+    let differs = kafka.auth != known.auth || client_properties(kafka).ne(client_properties(known));
     if differs {
         *known = Arc::new(kafka.clone());
     }
     differs
 }
 
-pub(super) fn summaries(files: &[Loaded]) -> FileSummaries {
+pub(super) fn summarize_files(files: &[Loaded]) -> FileSummaries {
     let summary = |file: &Loaded| FileSummary {
         digest: file.digest,
         scope: file.pipeline.source.scope(),
@@ -97,7 +97,7 @@ pub(super) fn summaries(files: &[Loaded]) -> FileSummaries {
 }
 
 /// Why this pipeline must not move to another machine; `None` if it can move.
-pub(super) fn obstacle(pipeline: &Pipeline) -> Option<&'static str> {
+pub(super) fn reason_not_movable(pipeline: &Pipeline) -> Option<&'static str> {
     (pipeline.checkpoint == Checkpoint::File).then_some(
         "the checkpoint is a file, which the next machine of the group could not read. Remedy: set spec.checkpoint to \
          Kafka or to a shared store, and move the position there with `tailpost position export` and `import`",
@@ -105,7 +105,7 @@ pub(super) fn obstacle(pipeline: &Pipeline) -> Option<&'static str> {
 }
 
 /// The findings of `check` for the state that this pipeline keeps on a machine's own disk.
-pub(super) fn findings(pipeline: &Pipeline) -> impl Iterator<Item = Finding> {
+pub(super) fn local_state_findings(pipeline: &Pipeline) -> impl Iterator<Item = Finding> {
     let dead_letters = pipeline.dead_letter.as_ref().map(|config| &config.place);
     let left_behind = [
         (
@@ -114,7 +114,7 @@ pub(super) fn findings(pipeline: &Pipeline) -> impl Iterator<Item = Finding> {
              a shared store",
         ),
         (
-            pipeline.keeps_sequences(),
+            pipeline.keeps_validation_state(),
             "sequence numbers and idempotency keys stay on the machine: the next machine learns them again, and misses a \
              gap or a repeat that spans the move",
         ),
@@ -134,7 +134,7 @@ pub(super) fn findings(pipeline: &Pipeline) -> impl Iterator<Item = Finding> {
         ),
     ];
     let warnings = left_behind.into_iter().filter(|(applies, _)| *applies);
-    let fault = obstacle(pipeline).map(|text| Finding::bad("group", text));
+    let fault = reason_not_movable(pipeline).map(|text| Finding::bad("group", text));
     fault
         .into_iter()
         .chain(warnings.map(|(_, text)| Finding::warning("group", text)))

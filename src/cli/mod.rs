@@ -3,10 +3,10 @@
 //! Results go to stdout, log lines and errors to stderr. The exit code is 0 for a clean stop, 1 for a failure, 2 for
 //! bad configuration or usage, and 3 if `tailpost alert` is told to fail on alerts and finds some.
 
-/// Writes a formatted line to standard error, and ignores failures. See [`output::tell`].
+/// Writes a formatted line to standard error, and ignores failures. See [`output::print_to_stderr`].
 macro_rules! complain {
     ($($text:tt)*) => {
-        $crate::cli::output::tell(format_args!("{}\n", format_args!($($text)*)))
+        $crate::cli::output::print_to_stderr(format_args!("{}\n", format_args!($($text)*)))
     };
 }
 
@@ -195,13 +195,13 @@ pub fn main() -> ExitCode {
 }
 
 /// Creates the Tokio runtime for a command, and reports a failure on standard error.
-fn runtime() -> Result<Runtime, ExitCode> {
+fn create_runtime() -> Result<Runtime, ExitCode> {
     Runtime::new().map_err(report_runtime_error)
 }
 
 /// Runs a command for the pipeline in this file.
 fn with_pipeline(path: &Path, command: impl AsyncFnOnce(Pipeline) -> ExitCode) -> ExitCode {
-    let (pipeline, runtime) = match load_one(path).and_then(|pipeline| Ok((pipeline, runtime()?))) {
+    let (pipeline, runtime) = match load_single_pipeline(path).and_then(|pipeline| Ok((pipeline, create_runtime()?))) {
         Ok(loaded) => loaded,
         Err(code) => return code,
     };
@@ -218,7 +218,7 @@ fn report_runtime_error(error: std::io::Error) -> ExitCode {
 }
 
 /// Loads pipeline files, showing notes and violations on stderr.
-fn load(paths: &[PathBuf]) -> Result<Vec<Loaded>, ExitCode> {
+fn load_pipeline_files(paths: &[PathBuf]) -> Result<Vec<Loaded>, ExitCode> {
     match config::load_all(paths, &ProcessEnvironment) {
         Ok(loaded) => {
             for file in &loaded {
@@ -236,8 +236,8 @@ fn load(paths: &[PathBuf]) -> Result<Vec<Loaded>, ExitCode> {
 }
 
 /// Loads exactly one pipeline, and fails if `path` is a folder with several pipeline files.
-fn load_one(path: &Path) -> Result<Pipeline, ExitCode> {
-    let mut loaded = load(&[path.to_owned()])?;
+fn load_single_pipeline(path: &Path) -> Result<Pipeline, ExitCode> {
+    let mut loaded = load_pipeline_files(&[path.to_owned()])?;
     match (loaded.pop(), loaded.is_empty()) {
         (Some(file), true) => Ok(file.pipeline),
         _ => {

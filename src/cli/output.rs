@@ -30,7 +30,7 @@ pub(super) fn print_result(text: impl AsRef<[u8]>) -> ExitCode {
 
 /// Writes text to standard output, and only reports a failure on standard error. For commands whose exit code carries
 /// the result.
-pub(super) fn say(text: impl AsRef<[u8]>) {
+pub(super) fn print_or_report_error(text: impl AsRef<[u8]>) {
     if let Err(error) = print(text) {
         complain!("error: cannot write to stdout: {error}");
     }
@@ -38,6 +38,6 @@ pub(super) fn say(text: impl AsRef<[u8]>) {
 
 /// Writes text to standard error, and ignores failures: a closed or full standard error must not change the command's
 /// exit code.
-pub(super) fn tell(text: fmt::Arguments<'_>) {
+pub(super) fn print_to_stderr(text: fmt::Arguments<'_>) {
     let _ = io::stderr().write_fmt(text);
 }

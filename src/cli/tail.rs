@@ -24,18 +24,18 @@ pub(super) struct TailArguments {
 
 pub(super) fn run(arguments: &TailArguments) -> ExitCode {
     logs::start(LogFormat::Text);
-    let pipeline = match super::load_one(&arguments.path) {
+    let pipeline = match super::load_single_pipeline(&arguments.path) {
         Ok(pipeline) => pipeline,
         Err(code) => return code,
     };
-    let pipeline = match of_sink(pipeline, arguments.sink.as_deref()) {
+    let pipeline = match pipeline_for_sink(pipeline, arguments.sink.as_deref()) {
         Ok(pipeline) => pipeline,
         Err(text) => {
             complain!("error: {text}");
             return ExitCode::from(super::BAD_CONFIG);
         }
     };
-    let runtime = match super::runtime() {
+    let runtime = match super::create_runtime() {
         Ok(runtime) => runtime,
         Err(code) => return code,
     };
@@ -59,9 +59,11 @@ pub(super) fn run(arguments: &TailArguments) -> ExitCode {
     }
 }
 
-pub(super) fn of_sink(pipeline: Pipeline, id: Option<&str>) -> Result<Pipeline, String> {
+pub(super) fn pipeline_for_sink(pipeline: Pipeline, id: Option<&str>) -> Result<Pipeline, String> {
     let Some(id) = id else { return Ok(pipeline) };
-    let found = pipeline.of_each_sink().find(|pipeline| pipeline.sink.id() == id);
+    let found = pipeline
+        .single_sink_pipelines()
+        .find(|pipeline| pipeline.sink.id() == id);
     found.ok_or_else(|| {
         let ids: Vec<&str> = pipeline.sinks().map(|sink| sink.id()).collect();
         format!("--sink {id}: expected one of the file's sinks ({})", ids.join(", "))

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 
-use super::output::say;
+use super::output::print_or_report_error;
 
 #[derive(Debug, Args)]
 pub(super) struct ValidateArguments {
@@ -15,11 +15,11 @@ pub(super) struct ValidateArguments {
 }
 
 pub(super) fn run(arguments: &ValidateArguments) -> ExitCode {
-    match super::load(&arguments.paths) {
+    match super::load_pipeline_files(&arguments.paths) {
         Ok(loaded) => {
             for file in loaded {
                 let (path, name) = (file.path.display(), file.pipeline.name);
-                say(format!("{path}: pipeline `{name}` is valid\n"));
+                print_or_report_error(format!("{path}: pipeline `{name}` is valid\n"));
             }
             super::SUCCESS
         }

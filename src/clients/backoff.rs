@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::config::Restart;
 
 /// The delay after `tries` failed attempts (at least 1), according to the [`Restart`] settings.
-pub fn delay(restart: &Restart, tries: u32) -> Duration {
+pub fn retry_delay(restart: &Restart, tries: u32) -> Duration {
     let Restart {
         base_delay,
         max_delay,
@@ -42,9 +42,9 @@ impl Backoff {
     }
 
     /// Counts a failed attempt and returns the delay before the next one.
-    pub fn wait(&mut self) -> Duration {
+    pub fn next_delay(&mut self) -> Duration {
         self.tries = self.tries.saturating_add(1);
-        delay(&self.restart, self.tries)
+        retry_delay(&self.restart, self.tries)
     }
 
     /// Starts again from the shortest delay, after a success.
@@ -69,14 +69,14 @@ mod tests {
         let mut backoff = Backoff::new(RESTART);
         let expected = [100, 300, 900, 2700, 8100, 10_000, 10_000].map(Duration::from_millis);
         for delay in expected {
-            let wait = backoff.wait();
+            let wait = backoff.next_delay();
             assert!(
                 wait >= delay.mul_f64(0.499) && wait <= delay.mul_f64(1.501),
                 "{wait:?} for {delay:?}"
             );
         }
         backoff.reset();
-        assert!(backoff.wait() <= RESTART.base_delay.mul_f64(1.501));
+        assert!(backoff.next_delay() <= RESTART.base_delay.mul_f64(1.501));
     }
 
     #[test]
@@ -88,7 +88,7 @@ mod tests {
             jitter: (1.0, 1.0),
         });
         for _ in 0..3 {
-            backoff.wait();
+            backoff.next_delay();
         }
     }
 }

@@ -19,7 +19,7 @@ pub enum Hosting {
 
 impl Hosting {
     /// The service's name, and where it keeps the server's settings.
-    fn service(self) -> Option<(&'static str, &'static str)> {
+    fn name_and_settings_location(self) -> Option<(&'static str, &'static str)> {
         Some(match self {
             Self::SelfManaged => return None,
             Self::Rds => ("Amazon RDS", "in the instance's DB parameter group"),
@@ -35,15 +35,15 @@ impl Hosting {
     /// Tells the operator how to make a `change`, such as `set binlog_format = ROW`. `self_managed` is the text for a
     /// server outside a managed service.
     pub(crate) fn remedy(self, change: &str, self_managed: &str) -> String {
-        match self.service() {
+        match self.name_and_settings_location() {
             Some((name, location)) => format!("on {name}, {change} {location}"),
             None => self_managed.to_owned(),
         }
     }
 
     /// The line of `tailpost check` that says where the managed service keeps the server's settings.
-    pub(crate) fn finding(self) -> Option<Finding> {
-        let (name, location) = self.service()?;
+    pub(crate) fn managed_service_finding(self) -> Option<Finding> {
+        let (name, location) = self.name_and_settings_location()?;
         Some(Finding::good(
             "managed service",
             format!("{name}: change server settings {location}"),

@@ -12,8 +12,8 @@ struct LearntServers {
 
 impl QueueServers {
     /// The servers of the pipeline file, and then the announced ones.
-    pub(crate) fn known(&self) -> Vec<HostPort> {
-        let learnt = self.memory.own(|learnt: &mut LearntServers| learnt.clone());
+    pub(crate) fn known_addresses(&self) -> Vec<HostPort> {
+        let learnt = self.memory.with_own_fact(|learnt: &mut LearntServers| learnt.clone());
         let further = learnt
             .announced
             .into_iter()
@@ -26,13 +26,14 @@ impl QueueServers {
     }
 
     /// Notes the further servers that a cluster has named. They can be asked when the others are gone.
-    pub(crate) fn note_announced(&self, servers: Vec<HostPort>) {
-        self.memory.own(|learnt: &mut LearntServers| learnt.announced = servers);
+    pub(crate) fn set_announced_servers(&self, servers: Vec<HostPort>) {
+        self.memory
+            .with_own_fact(|learnt: &mut LearntServers| learnt.announced = servers);
     }
 
     /// Notes whether the first server that answers may be unfit. Each connection then begins with a random one.
-    pub(crate) fn doubt_order(&self, is_in_doubt: bool) {
+    pub(crate) fn set_random_first_server(&self, is_in_doubt: bool) {
         self.memory
-            .own(|learnt: &mut LearntServers| learnt.is_order_in_doubt = is_in_doubt);
+            .with_own_fact(|learnt: &mut LearntServers| learnt.is_order_in_doubt = is_in_doubt);
     }
 }

@@ -12,7 +12,7 @@ use tokio_postgres::config::Host;
 
 use super::aws;
 use crate::config::{MysqlDsn, MysqlHost, PasswordSource, PostgresDsn};
-use crate::model::report::error_text::shown_text;
+use crate::model::report::error_text::one_line_excerpt;
 
 /// The error code with which MySQL and MariaDB refuse a login: ER_ACCESS_DENIED_ERROR.
 pub(crate) const MYSQL_ACCESS_DENIED: u16 = 1045;
@@ -26,9 +26,9 @@ pub struct PasswordError(String);
 
 impl PasswordError {
     /// `answer` is the server's message.
-    pub(crate) fn refused(source: &PasswordSource, answer: &str) -> Self {
+    pub(crate) fn handle_refusal(source: &PasswordSource, answer: &str) -> Self {
         if let PasswordSource::AwsIam(identity) = source {
-            aws::doubt(identity);
+            aws::force_credential_renewal(identity);
         }
         Self(format!(
             "the server refuses the password from {source} ({answer}), expected a login. Remedy: check `auth` and the \
@@ -38,7 +38,7 @@ impl PasswordError {
 }
 
 /// The DSN with a password for the server at `host` and `port`.
-pub(crate) async fn for_postgres<'a>(
+pub(crate) async fn resolve_postgres_password<'a>(
     dsn: &'a PostgresDsn,
     host: &Host,
     port: u16,
@@ -51,30 +51,37 @@ pub(crate) async fn for_postgres<'a>(
         Host::Tcp(name) => format!("{name}:{port}"),
         Host::Unix(_) => format!("localhost:{port}"),
     };
-    let password = Box::pin(fetch(source, &address, user)).await?;
+    let password = Box::pin(fetch_password(source, &address, user)).await?;
     let mut dsn = dsn.clone();
     dsn.config.password(password);
     Ok(Cow::Owned(dsn))
 }
 
 /// The DSN with a password for this server.
-pub(crate) async fn for_mysql<'a>(dsn: &'a MysqlDsn, host: &MysqlHost) -> Result<Cow<'a, MysqlDsn>, PasswordError> {
+pub(crate) async fn resolve_mysql_password<'a>(
+    dsn: &'a MysqlDsn,
+    host: &MysqlHost,
+) -> Result<Cow<'a, MysqlDsn>, PasswordError> {
     let Some(source) = &dsn.auth else {
         return Ok(Cow::Borrowed(dsn));
     };
-    let password = Some(Box::pin(fetch(source, &host.to_string(), &dsn.user)).await?.into());
+    let password = Some(
+        Box::pin(fetch_password(source, &host.to_string(), &dsn.user))
+            .await?
+            .into(),
+    );
     Ok(Cow::Owned(MysqlDsn {
         password,
         ..dsn.clone()
     }))
 }
 
-async fn fetch(source: &PasswordSource, address: &str, user: &str) -> Result<String, PasswordError> {
+async fn fetch_password(source: &PasswordSource, address: &str, user: &str) -> Result<String, PasswordError> {
     let fetched = match source {
-        PasswordSource::File(path) => read_file(path).await.and_then(one_line),
-        PasswordSource::Command { run, timeout } => output_of(run, *timeout).await.and_then(one_line),
+        PasswordSource::File(path) => read_file(path).await.and_then(parse_password),
+        PasswordSource::Command { run, timeout } => run_password_command(run, *timeout).await.and_then(parse_password),
         PasswordSource::AwsIam(identity) => {
-            let token = aws::tokens::for_rds(identity, address, user).await;
+            let token = aws::tokens::create_rds_token(identity, address, user).await;
             token.map_err(|error| error.text)
         }
     };
@@ -95,7 +102,7 @@ async fn read_bounded(reader: Option<impl AsyncRead + Unpin>) -> std::io::Result
     Ok(bytes)
 }
 
-async fn output_of(run: &[String], limit: Duration) -> Result<Vec<u8>, String> {
+async fn run_password_command(run: &[String], limit: Duration) -> Result<Vec<u8>, String> {
     let (program, arguments) = run.split_first().ok_or("`auth.run` is empty")?;
     let running = async {
         let mut command = Command::new(program);
@@ -107,7 +114,7 @@ async fn output_of(run: &[String], limit: Duration) -> Result<Vec<u8>, String> {
     match timeout(limit, running).await {
         Ok(Ok((status, (output, _)))) if status.success() => Ok(output),
         Ok(Ok((status, (_, errors)))) => {
-            let errors = shown_text(&errors);
+            let errors = one_line_excerpt(&errors);
             Err(format!(
                 "it ended with {status} (`{errors}`), expected 0. Remedy: run it by hand as tailpost's user"
             ))
@@ -120,7 +127,7 @@ async fn output_of(run: &[String], limit: Duration) -> Result<Vec<u8>, String> {
 }
 
 /// Removes what editors and programs put around a password. No message shows the content.
-fn one_line(bytes: Vec<u8>) -> Result<String, String> {
+fn parse_password(bytes: Vec<u8>) -> Result<String, String> {
     let found = match (bytes.len() as u64 <= MOST_BYTES).then(|| String::from_utf8(bytes)) {
         None => "more than 64 KiB",
         Some(Err(_)) => "bytes that are not UTF-8",
@@ -140,10 +147,10 @@ mod tests {
     #[test]
     fn a_password_is_one_line_however_it_was_saved() {
         for saved in [" pä ss ", " pä ss \n", " pä ss \r\n", "\u{feff} pä ss \r\n\r\n"] {
-            assert_eq!(one_line(saved.into()).as_deref(), Ok(" pä ss "));
+            assert_eq!(parse_password(saved.into()).as_deref(), Ok(" pä ss "));
         }
         for saved in [&b"\n"[..], b"hush\nhush", b"\xff\xfeh\0", b"h\0u\0", &[b'h'; 70_000]] {
-            assert!(one_line(saved.into()).is_err_and(|why| !why.contains("hush")));
+            assert!(parse_password(saved.into()).is_err_and(|why| !why.contains("hush")));
         }
     }
 
@@ -152,7 +159,7 @@ mod tests {
         let failure = async |run: &[&str], timeout| {
             let run = run.iter().map(|word| (*word).to_owned()).collect();
             let source = PasswordSource::Command { run, timeout };
-            fetch(&source, "h:1", "u").await.unwrap_err().to_string()
+            fetch_password(&source, "h:1", "u").await.unwrap_err().to_string()
         };
         let long = Duration::from_secs(60);
         let failed = failure(&["sh", "-c", "echo hush; echo not logged in >&2; exit 3"], long).await;

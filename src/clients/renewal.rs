@@ -15,7 +15,7 @@ type FileVersion = Option<(u64, i64, i64)>;
 pub(crate) struct CertificateFiles(Vec<(PathBuf, FileVersion)>);
 
 impl CertificateFiles {
-    pub(crate) fn of(ssl: &Ssl) -> Self {
+    pub(crate) fn from_ssl(ssl: &Ssl) -> Self {
         Self::read_versions(
             [&ssl.root_cert, &ssl.client_cert, &ssl.client_key]
                 .into_iter()
@@ -24,21 +24,21 @@ impl CertificateFiles {
         )
     }
 
-    pub(crate) fn of_kafka(kafka: &config::Kafka) -> Self {
+    pub(crate) fn from_kafka_config(kafka: &config::Kafka) -> Self {
         let files = kafka.client_conf.iter().filter(|(name, _)| name.ends_with(".location"));
         Self::read_versions(files.map(|(_, path)| Path::new(path.expose_secret())))
     }
 
     fn read_versions<'a>(paths: impl Iterator<Item = &'a Path>) -> Self {
-        Self(paths.map(|path| (path.to_owned(), version(path))).collect())
+        Self(paths.map(|path| (path.to_owned(), read_file_version(path))).collect())
     }
 
     pub(crate) fn have_changed(&self) -> bool {
-        self.0.iter().any(|(path, known)| version(path) != *known)
+        self.0.iter().any(|(path, known)| read_file_version(path) != *known)
     }
 }
 
-fn version(path: &Path) -> FileVersion {
+fn read_file_version(path: &Path) -> FileVersion {
     let file = path.metadata().ok()?;
     Some((file.ino(), file.ctime(), file.ctime_nsec()))
 }

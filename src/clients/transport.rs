@@ -29,7 +29,7 @@ const GATHER: Duration = Duration::from_millis(1);
 const UNIX_GATHER: Duration = Duration::from_micros(250);
 
 impl Transport {
-    pub(crate) async fn tcp(host: &str, port: u16, keepalive_idle: Duration) -> io::Result<TcpStream> {
+    pub(crate) async fn connect_tcp(host: &str, port: u16, keepalive_idle: Duration) -> io::Result<TcpStream> {
         let stream = TcpStream::connect((host, port)).await?;
         stream.set_nodelay(true)?;
         // The server's keep-alives reveal a dead server. TCP keep-alives reveal a dead network path even while we do
@@ -38,14 +38,14 @@ impl Transport {
         Ok(stream)
     }
 
-    pub(crate) async fn unix(socket: &Path) -> io::Result<Self> {
+    pub(crate) async fn connect_unix(socket: &Path) -> io::Result<Self> {
         let stream = UnixStream::connect(socket).await?;
         Ok(Self::Unix(stream, Pause::new()?))
     }
 
     /// Pauses so that data accumulates in the socket during a backlog. This speeds up the server: waking us for each
     /// message costs it more than sending the message. Cancel safe.
-    pub(crate) async fn gather(&mut self) -> io::Result<()> {
+    pub(crate) async fn pause_to_batch_reads(&mut self) -> io::Result<()> {
         match self {
             Self::Tcp(_) | Self::Tls(_) => {
                 sleep(GATHER).await;

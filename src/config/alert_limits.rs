@@ -21,7 +21,7 @@ impl<T> Limit<T> {
 
 impl<T: PartialOrd> Limit<T> {
     /// Returns the limit if `value` has reached it.
-    pub(crate) fn reached_by(self, value: T) -> Option<T> {
+    pub(crate) fn limit_if_reached(self, value: T) -> Option<T> {
         match self {
             Self::At(limit) if value >= limit => Some(limit),
             Self::At(_) | Self::Off => None,

@@ -38,24 +38,24 @@ impl fmt::Debug for AlertFile {
 /// Returns all violations in the file, or the reason why the file cannot be read.
 pub fn load_alerts(path: &Path, environment: &impl Environment) -> Result<AlertFile, ConfigError> {
     let text = super::read_text(path)?;
-    let text = super::without_mark(&text);
+    let text = super::strip_byte_order_mark(&text);
     let root = super::parse(path, text)?;
     let mut reader = FileReader::new(environment);
-    let file = read(&mut reader, &root);
+    let file = read_alert_file(&mut reader, &root);
     match file {
         Ok(file) if reader.violations.is_empty() => Ok(file),
         _ => Err(ConfigError {
             path: path.to_owned(),
-            violations: super::place_all(path, text, reader.violations),
+            violations: super::locate_violations(path, text, reader.violations),
         }),
     }
 }
 
-fn read(reader: &mut FileReader<'_>, root: &Node) -> Read<AlertFile> {
-    let mut mapping = reader.mapping(&FileField::root(root))?;
+fn read_alert_file(reader: &mut FileReader<'_>, root: &Node) -> Read<AlertFile> {
+    let mut mapping = reader.read_mapping(&FileField::root(root))?;
     let mut count = |name| {
-        let read = |reader: &mut FileReader<'_>, field: &FileField<'_>| reader.integer(field, 1..=i64::MAX);
-        let limit = limit(reader, mapping.take(name), read)?;
+        let read = |reader: &mut FileReader<'_>, field: &FileField<'_>| reader.read_integer(field, 1..=i64::MAX);
+        let limit = read_limit(reader, mapping.take(name), read)?;
         Ok::<_, super::reader::Reported>(limit.map(|limit| limit.map(i64::unsigned_abs)))
     };
     let dead_letters = count("dead_letters");
@@ -63,19 +63,19 @@ fn read(reader: &mut FileReader<'_>, root: &Node) -> Read<AlertFile> {
     let restarts = count("restarts");
     let pending_events = count("pending_events");
     let mut age = |name| {
-        limit(reader, mapping.take(name), |reader, field| {
-            reader.duration(field, Duration::from_secs(1)..=DAY * 365)
+        read_limit(reader, mapping.take(name), |reader, field| {
+            reader.read_duration(field, Duration::from_secs(1)..=DAY * 365)
         })
     };
     let oldest_unpublished = age("oldest_unpublished");
     let stalled = age("stalled");
-    let lag = limit(reader, mapping.take("lag"), |reader, field| {
-        reader.size(field, 1..=u64::MAX)
+    let lag = read_limit(reader, mapping.take("lag"), |reader, field| {
+        reader.read_size(field, 1..=u64::MAX)
     });
     let webhook = mapping
         .take("webhook")
-        .map(|field| reader.secret(&field, "a URL as text"));
-    reader.finish(mapping);
+        .map(|field| reader.read_secret(&field, "a URL as text"));
+    reader.report_unknown_keys(mapping);
     Ok(AlertFile {
         overrides: Overrides {
             dead_letters: dead_letters?,
@@ -91,7 +91,7 @@ fn read(reader: &mut FileReader<'_>, root: &Node) -> Read<AlertFile> {
 }
 
 /// Reads an alert threshold, which is either a value or the word `off`.
-fn limit<T>(
+fn read_limit<T>(
     reader: &mut FileReader<'_>,
     field: Option<FileField<'_>>,
     read: impl FnOnce(&mut FileReader<'_>, &FileField<'_>) -> Read<T>,
@@ -136,7 +136,7 @@ mod tests {
             stalled: Limit::At(Duration::from_secs(30)),
             lag: Limit::At(2 << 30),
         };
-        assert_eq!(Thresholds::default().with(&file.overrides), expected);
+        assert_eq!(Thresholds::default().with_overrides(&file.overrides), expected);
         assert_eq!(
             file.webhook.as_ref().unwrap().expose_secret(),
             "https://hooks.example/secret"
@@ -147,7 +147,7 @@ mod tests {
             stalled: Limit::At(Duration::from_secs(300)),
             ..Thresholds::default()
         };
-        assert_eq!(Thresholds::default().with(&nothing.overrides), expected);
+        assert_eq!(Thresholds::default().with_overrides(&nothing.overrides), expected);
     }
 
     #[test]

@@ -31,7 +31,7 @@ impl ConfigErrors {
 
 impl ConfigError {
     /// Builds an error about a whole file or folder, without a line number.
-    pub(super) fn of_path(path: &Path, problem: FileProblem) -> Self {
+    pub(super) fn for_whole_path(path: &Path, problem: FileProblem) -> Self {
         let violation = Violation {
             file: path.to_owned(),
             place: None,
@@ -58,7 +58,7 @@ pub struct Violation {
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write_line(f, &self.file, self.place, &self.path, &self.problem)
+        write_located_message(f, &self.file, self.place, &self.path, &self.problem)
     }
 }
 
@@ -97,7 +97,7 @@ pub enum FileProblem {
     #[error("transactional id `{id}` is also used in {}, for the same brokers: give each pipeline its own \
              `transactional_id`", .other.display())]
     SameTransactionalId { id: String, other: PathBuf },
-    #[error("unknown key; {}", hint(.suggestion.as_deref(), .known))]
+    #[error("unknown key; {}", unknown_key_hint(.suggestion.as_deref(), .known))]
     UnknownKey {
         suggestion: Option<String>,
         known: Vec<&'static str>,
@@ -108,7 +108,7 @@ pub enum FileProblem {
     MergeKey,
     #[error("missing key: expected {expected}")]
     MissingKey { expected: String },
-    #[error("expected {expected}, found {found}{}", with_remedy(.remedy.as_deref()))]
+    #[error("expected {expected}, found {found}{}", remedy_suffix(.remedy.as_deref()))]
     Unexpected {
         expected: String,
         found: String,
@@ -120,9 +120,9 @@ pub enum FileProblem {
     SecretFile { path: String, kind: io::ErrorKind },
     #[error("{message}")]
     Placeholder { message: &'static str },
-    #[error("{what} is not available yet{}", with_remedy(.remedy.as_deref()))]
+    #[error("{what} is not available yet{}", remedy_suffix(.remedy.as_deref()))]
     NotYet { what: String, remedy: Option<String> },
-    #[error("{what} is not supported{}", with_remedy(.remedy.as_deref()))]
+    #[error("{what} is not supported{}", remedy_suffix(.remedy.as_deref()))]
     NotSupported { what: String, remedy: Option<String> },
     #[error("{what} applies only to {database} sources: remove it")]
     Belongs { what: String, database: &'static str },
@@ -135,7 +135,7 @@ pub enum FileProblem {
     More { count: usize },
 }
 
-fn hint(suggestion: Option<&str>, known: &[&str]) -> String {
+fn unknown_key_hint(suggestion: Option<&str>, known: &[&str]) -> String {
     match suggestion {
         Some(suggestion) => format!("did you mean `{suggestion}`?"),
         None if known.is_empty() => "this mapping takes no keys".to_owned(),
@@ -143,7 +143,7 @@ fn hint(suggestion: Option<&str>, known: &[&str]) -> String {
     }
 }
 
-fn with_remedy(remedy: Option<&str>) -> String {
+fn remedy_suffix(remedy: Option<&str>) -> String {
     remedy.map_or_else(String::new, |remedy| format!("; {remedy}"))
 }
 
@@ -158,11 +158,11 @@ pub struct Note {
 
 impl fmt::Display for Note {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write_line(f, &self.file, self.place, &self.path, &self.message)
+        write_located_message(f, &self.file, self.place, &self.path, &self.message)
     }
 }
 
-fn write_line(
+fn write_located_message(
     f: &mut fmt::Formatter<'_>,
     file: &Path,
     place: Option<LineAndColumn>,

@@ -22,7 +22,7 @@ const FOLDER_LEVELS: u8 = 2;
 pub struct InputFiles(BTreeMap<PathBuf, [u8; 32]>);
 
 impl InputFiles {
-    pub(super) fn add(&mut self, path: &Path) {
+    pub(super) fn add_and_hash(&mut self, path: &Path) {
         self.0.entry(path.to_owned()).or_insert_with(|| {
             let mut hash = Sha256::new();
             hash_content(&mut hash, path, FOLDER_LEVELS);
@@ -37,7 +37,7 @@ impl InputFiles {
     }
 
     /// Only this path, with its known hash.
-    pub(super) fn only(&self, path: &Path) -> Self {
+    pub(super) fn subset_for_path(&self, path: &Path) -> Self {
         Self(
             self.0
                 .get(path)
@@ -96,6 +96,6 @@ impl Environment for NotingEnvironment<'_> {
     }
 
     fn will_read(&self, path: &Path) {
-        self.inputs.borrow_mut().add(path);
+        self.inputs.borrow_mut().add_and_hash(path);
     }
 }

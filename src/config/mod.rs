@@ -85,7 +85,7 @@ pub struct Loaded {
 
 impl Loaded {
     /// Builds an error for a file that is valid on its own but conflicts with another pipeline file.
-    fn error(&self, place: Option<LineAndColumn>, key: &str, problem: FileProblem) -> ConfigError {
+    fn conflict_error(&self, place: Option<LineAndColumn>, key: &str, problem: FileProblem) -> ConfigError {
         let violation = Violation {
             file: self.path.clone(),
             place,
@@ -108,24 +108,24 @@ pub fn load(path: &Path, environment: &impl Environment) -> Result<Loaded, Confi
 }
 
 /// Validates pipeline YAML that is held in memory, and returns all violations.
-pub(crate) fn violations(text: &str, environment: &impl Environment) -> Vec<Violation> {
+pub(crate) fn find_violations(text: &str, environment: &impl Environment) -> Vec<Violation> {
     load_text(Path::new(""), text, environment).map_or_else(|error| error.violations, |_| Vec::new())
 }
 
 fn read_text(path: &Path) -> Result<String, ConfigError> {
-    let bytes =
-        read_file(path).map_err(|err| ConfigError::of_path(path, FileProblem::Unreadable { kind: err.kind() }))?;
-    String::from_utf8(bytes).map_err(|_| ConfigError::of_path(path, FileProblem::NotUtf8))
+    let bytes = read_file(path)
+        .map_err(|err| ConfigError::for_whole_path(path, FileProblem::Unreadable { kind: err.kind() }))?;
+    String::from_utf8(bytes).map_err(|_| ConfigError::for_whole_path(path, FileProblem::NotUtf8))
 }
 
 /// Strips the byte order mark that some editors write. The YAML library would treat the mark as content.
-fn without_mark(text: &str) -> &str {
+fn strip_byte_order_mark(text: &str) -> &str {
     text.strip_prefix('\u{feff}').unwrap_or(text)
 }
 
 fn parse(path: &Path, text: &str) -> Result<document::Node, ConfigError> {
     document::parse(text).map_err(|unreadable| {
-        let mut error = ConfigError::of_path(path, unreadable.problem);
+        let mut error = ConfigError::for_whole_path(path, unreadable.problem);
         error
             .violations
             .iter_mut()
@@ -145,19 +145,19 @@ pub fn load_all(paths: &[PathBuf], environment: &impl Environment) -> Result<Vec
     let mut loaded = Vec::new();
     let mut errors = Vec::new();
     for path in paths {
-        match files_of(path) {
+        match list_pipeline_files(path) {
             Ok(files) => {
                 for file in files {
-                    match reload::load_noting(&file, environment, &memory).0 {
+                    match reload::load_tracking_inputs(&file, environment, &memory).0 {
                         Ok(pipeline) => loaded.push(pipeline),
                         Err(err) => errors.push(err),
                     }
                 }
             }
-            Err(problem) => errors.push(ConfigError::of_path(path, problem)),
+            Err(problem) => errors.push(ConfigError::for_whole_path(path, problem)),
         }
     }
-    errors.extend(conflicts(&loaded));
+    errors.extend(find_conflicts(&loaded));
     if errors.is_empty() {
         Ok(loaded)
     } else {
@@ -166,18 +166,18 @@ pub fn load_all(paths: &[PathBuf], environment: &impl Environment) -> Result<Vec
 }
 
 /// Returns an error for each file that conflicts with an earlier file.
-fn conflicts(loaded: &[Loaded]) -> Vec<ConfigError> {
+fn find_conflicts(loaded: &[Loaded]) -> Vec<ConfigError> {
     let checks = [
-        same_names,
-        same_slots,
-        same_server_ids,
-        same_transactional_ids,
-        same_audit_logs,
+        find_name_conflicts,
+        find_slot_conflicts,
+        find_server_id_conflicts,
+        transactional_id_conflicts,
+        find_audit_log_conflicts,
     ];
     checks.into_iter().flat_map(|check| check(loaded)).collect()
 }
 
-fn same_names(loaded: &[Loaded]) -> Vec<ConfigError> {
+fn find_name_conflicts(loaded: &[Loaded]) -> Vec<ConfigError> {
     let mut first: HashMap<&str, &Path> = HashMap::new();
     let mut errors = Vec::new();
     for file in loaded {
@@ -187,7 +187,7 @@ fn same_names(loaded: &[Loaded]) -> Vec<ConfigError> {
                 name: name.clone(),
                 other: other.to_path_buf(),
             };
-            errors.push(file.error(file.name_place, "metadata.name", problem));
+            errors.push(file.conflict_error(file.name_place, "metadata.name", problem));
         } else {
             first.insert(name, &file.path);
         }
@@ -196,18 +196,19 @@ fn same_names(loaded: &[Loaded]) -> Vec<ConfigError> {
 }
 
 /// Finds pipelines that use the same slot on one PostgreSQL server. Each would confirm past the other's events.
-fn same_slots(loaded: &[Loaded]) -> Vec<ConfigError> {
+fn find_slot_conflicts(loaded: &[Loaded]) -> Vec<ConfigError> {
     let mut first: HashMap<(String, String), &Loaded> = HashMap::new();
     let mut errors = Vec::new();
     for file in loaded {
         let SourceConfig::Postgres(postgres) = &file.pipeline.source else {
             continue;
         };
-        let slots = std::iter::once(postgres.slot.clone()).chain(postgres.replay_keep.map(|_| postgres.replay_slot()));
+        let slots =
+            std::iter::once(postgres.slot.clone()).chain(postgres.replay_keep.map(|_| postgres.replay_slot_name()));
         let on_each_server = |slot: String| {
             postgres
                 .dsn
-                .servers()
+                .server_addresses()
                 .into_iter()
                 .map(move |server| (server, slot.clone()))
         };
@@ -217,7 +218,11 @@ fn same_slots(loaded: &[Loaded]) -> Vec<ConfigError> {
             Some((_, other)) if other.pipeline.name == file.pipeline.name => {}
             Some(((_, slot), other)) => {
                 let (slot, other) = (slot.clone(), other.path.clone());
-                errors.push(file.error(None, "spec.source.config.slot", FileProblem::SameSlot { slot, other }));
+                errors.push(file.conflict_error(
+                    None,
+                    "spec.source.config.slot",
+                    FileProblem::SameSlot { slot, other },
+                ));
             }
             None => first.extend(used.into_iter().map(|key| (key, file))),
         }
@@ -227,7 +232,7 @@ fn same_slots(loaded: &[Loaded]) -> Vec<ConfigError> {
 
 /// Finds pipelines that use the same server id on one MySQL server. The server keeps only the newest connection with an
 /// id, so the pipelines would disconnect each other forever.
-fn same_server_ids(loaded: &[Loaded]) -> Vec<ConfigError> {
+fn find_server_id_conflicts(loaded: &[Loaded]) -> Vec<ConfigError> {
     let mut first: HashMap<_, &Path> = HashMap::new();
     let mut errors = Vec::new();
     for file in loaded {
@@ -237,7 +242,7 @@ fn same_server_ids(loaded: &[Loaded]) -> Vec<ConfigError> {
         let id = mysql.server_id;
         let other = mysql.dsn.hosts.iter().find_map(|host| first.get(&(host, id)));
         if let Some(other) = other.map(|other| other.to_path_buf()) {
-            errors.push(file.error(
+            errors.push(file.conflict_error(
                 None,
                 "spec.source.config.server_id",
                 FileProblem::SameServerId { id, other },
@@ -251,11 +256,11 @@ fn same_server_ids(loaded: &[Loaded]) -> Vec<ConfigError> {
 
 /// Finds pipelines that use the same transactional id on one Kafka cluster. Kafka fences the older producer, so the
 /// pipelines would fence each other forever.
-fn same_transactional_ids(loaded: &[Loaded]) -> Vec<ConfigError> {
+fn transactional_id_conflicts(loaded: &[Loaded]) -> Vec<ConfigError> {
     let mut first: HashMap<_, &Path> = HashMap::new();
     let mut errors = Vec::new();
     for file in loaded {
-        let (Some(id), Some(Kafka { brokers, .. })) = (file.pipeline.transactional_id(), file.pipeline.sink.kafka())
+        let (Some(id), Some(Kafka { brokers, .. })) = (file.pipeline.transactional_id(), file.pipeline.sink.as_kafka())
         else {
             continue;
         };
@@ -265,7 +270,7 @@ fn same_transactional_ids(loaded: &[Loaded]) -> Vec<ConfigError> {
                 true => "spec.sinks[0].config.transactional_id",
                 false => "spec.sinks",
             };
-            errors.push(file.error(None, path, FileProblem::SameTransactionalId { id, other }));
+            errors.push(file.conflict_error(None, path, FileProblem::SameTransactionalId { id, other }));
         }
         for broker in brokers.split(',') {
             first.entry((broker, id)).or_insert(&file.path);
@@ -275,7 +280,7 @@ fn same_transactional_ids(loaded: &[Loaded]) -> Vec<ConfigError> {
 }
 
 /// Finds pipelines that share an audit log. Only one pipeline can use the file, so the second would wait forever.
-fn same_audit_logs(loaded: &[Loaded]) -> Vec<ConfigError> {
+fn find_audit_log_conflicts(loaded: &[Loaded]) -> Vec<ConfigError> {
     let mut first: HashMap<&Path, &Path> = HashMap::new();
     let mut errors = Vec::new();
     for file in loaded {
@@ -286,7 +291,7 @@ fn same_audit_logs(loaded: &[Loaded]) -> Vec<ConfigError> {
                 audit.path.display(),
                 other.display()
             );
-            errors.push(file.error(None, "spec.audit.path", FileProblem::Refused { message }));
+            errors.push(file.conflict_error(None, "spec.audit.path", FileProblem::Refused { message }));
         } else {
             first.insert(&audit.path, &file.path);
         }
@@ -294,7 +299,7 @@ fn same_audit_logs(loaded: &[Loaded]) -> Vec<ConfigError> {
     errors
 }
 
-fn files_of(path: &Path) -> Result<Vec<PathBuf>, FileProblem> {
+fn list_pipeline_files(path: &Path) -> Result<Vec<PathBuf>, FileProblem> {
     let unreadable = |err: io::Error| FileProblem::Unreadable { kind: err.kind() };
     if !std::fs::metadata(path).map_err(unreadable)?.is_dir() {
         return Ok(vec![path.to_owned()]);
@@ -330,11 +335,11 @@ fn read_file(path: &Path) -> io::Result<Vec<u8>> {
 }
 
 fn load_text(path: &Path, text: &str, environment: &impl Environment) -> Result<Loaded, ConfigError> {
-    let text = without_mark(text);
+    let text = strip_byte_order_mark(text);
     let root = parse(path, text)?;
     let mut reader = FileReader::new(environment);
     reader.folder = path.parent().unwrap_or(Path::new(""));
-    let pipeline = pipeline::read(&mut reader, &root);
+    let pipeline = pipeline::read_pipeline(&mut reader, &root);
     let FileReader {
         violations,
         notes,
@@ -345,7 +350,7 @@ fn load_text(path: &Path, text: &str, environment: &impl Environment) -> Result<
         Ok(pipeline) if violations.is_empty() => {
             let name_number = facts.name_number;
             let numbers = [name_number].into_iter().chain(notes.iter().map(|note| note.number));
-            let places = document::locate(text, &numbers.take(max_located_violations(text)).collect());
+            let places = document::locate_nodes(text, &numbers.take(max_located_violations(text)).collect());
             let mut notes: Vec<Note> = notes
                 .into_iter()
                 .map(
@@ -375,7 +380,7 @@ fn load_text(path: &Path, text: &str, environment: &impl Environment) -> Result<
         }
         _ => Err(ConfigError {
             path: path.to_owned(),
-            violations: place_all(path, text, violations),
+            violations: locate_violations(path, text, violations),
         }),
     }
 }
@@ -385,14 +390,14 @@ fn max_located_violations(text: &str) -> usize {
 }
 
 /// Adds the line and column to each violation, and sorts the violations in the order of the file.
-fn place_all(file: &Path, text: &str, mut findings: Vec<UnplacedFinding<FileProblem>>) -> Vec<Violation> {
+fn locate_violations(file: &Path, text: &str, mut findings: Vec<UnplacedFinding<FileProblem>>) -> Vec<Violation> {
     // Node numbers follow the order of the text, except for nodes reached through a YAML alias.
     findings.sort_by_key(|finding| finding.number);
     let shown = max_located_violations(text);
     let count = findings.len().saturating_sub(shown);
     findings.truncate(shown);
     let numbers: BTreeSet<usize> = findings.iter().map(|finding| finding.number).collect();
-    let places: BTreeMap<usize, LineAndColumn> = document::locate(text, &numbers);
+    let places: BTreeMap<usize, LineAndColumn> = document::locate_nodes(text, &numbers);
     let violation = |UnplacedFinding { number, path, what }| Violation {
         file: file.to_owned(),
         place: places.get(&number).copied(),

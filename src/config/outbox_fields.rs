@@ -4,7 +4,7 @@ use super::pipeline::{
     Cleanup, Columns, EventIdField, Ordering, Outbox, Processor, RetryColumns, SinkConfig, SinkPayload, TableLayout,
     is_same_column,
 };
-use super::suggest::nearest;
+use super::suggest::closest_match;
 use super::syntax::pattern::OutboxPattern;
 use crate::model::row::{NameCase, Table};
 use crate::model::time::moment::TimeForm;
@@ -88,7 +88,7 @@ impl OutboxFields {
         let is_ordered_by_key = |sink: &SinkConfig| sink.ordering().is_none_or(|ordering| *ordering == Ordering::Key);
         let needs_key = sinks.iter().any(|sink| is_ordered_by_key(sink) && sink.key().is_none());
         let needs_payload = sinks.iter().any(|sink| *sink.payload() == SinkPayload::Usual);
-        let outboxes = processors.iter().filter_map(Processor::outbox);
+        let outboxes = processors.iter().filter_map(Processor::as_outbox);
         let fields = outboxes.map(|outbox| ProcessorFields {
             tables: outbox.tables.clone(),
             fields: wanted_fields(outbox, needs_key, needs_payload),
@@ -114,8 +114,8 @@ impl OutboxFields {
     }
 
     /// The first outbox processor that handles the table.
-    fn processor_of(&self, case: NameCase, schema: &str, name: &str) -> Option<&ProcessorFields> {
-        let matches = |pattern: &OutboxPattern| pattern.matches_table_in(case, schema, name);
+    fn processor_for_table(&self, case: NameCase, schema: &str, name: &str) -> Option<&ProcessorFields> {
+        let matches = |pattern: &OutboxPattern| pattern.matches_table_with_case(case, schema, name);
         let mut processors = self.processors.iter();
         processors.find(|processor| processor.tables.is_empty() || processor.tables.iter().any(matches))
     }
@@ -130,13 +130,13 @@ impl OutboxFields {
 
     /// The field with the id of the table's events; `None` if no processor takes the table, or if its layout gives the
     /// ids.
-    pub fn id_of(&self, case: NameCase, schema: &str, name: &str) -> Option<&EventIdField> {
-        let processor = self.processor_of(case, schema, name)?;
+    pub fn event_id_field(&self, case: NameCase, schema: &str, name: &str) -> Option<&EventIdField> {
+        let processor = self.processor_for_table(case, schema, name)?;
         processor.layout.is_none().then_some(&processor.id)
     }
 
-    pub fn of_table(&self, table: &Table) -> TableFields<'_> {
-        let processor = self.processor_of(table.name_case, &table.schema, &table.name);
+    pub fn fields_for_table(&self, table: &Table) -> TableFields<'_> {
+        let processor = self.processor_for_table(table.name_case, &table.schema, &table.name);
         let own_time = processor
             .and_then(|processor| processor.time_column.as_deref())
             .unwrap_or(Table::CREATED_AT);
@@ -159,7 +159,7 @@ impl OutboxFields {
             layout_options: processor
                 .map(|processor| processor.layout_options.clone())
                 .unwrap_or_default(),
-            id: self.id_of(table.name_case, &table.schema, &table.name),
+            id: self.event_id_field(table.name_case, &table.schema, &table.name),
             time_column,
             time_form,
             aggregate: plain_fields
@@ -169,24 +169,24 @@ impl OutboxFields {
     }
 
     /// Whether the pipeline deletes delivered rows, and so needs their keys.
-    pub fn is_cleaned(&self) -> bool {
+    pub fn has_cleanup(&self) -> bool {
         self.cleanup.is_some()
     }
 
     /// Whether the table's rows come without the payload that their records need.
     pub fn lacks_payload(&self, table: &Table) -> bool {
-        let processor = self.processor_of(table.name_case, &table.schema, &table.name);
+        let processor = self.processor_for_table(table.name_case, &table.schema, &table.name);
         let mut fields = processor
             .iter()
             .filter(|processor| processor.layout.is_none())
             .flat_map(|processor| &processor.fields);
         fields.any(|field| {
-            field.setting == "columns.payload" && !table.columns.iter().any(|column| field.reads(&column.name))
+            field.setting == "columns.payload" && !table.columns.iter().any(|column| field.reads_column(&column.name))
         })
     }
 
     /// Whether the column holds a part of the event itself. An application may update the other columns, such as a status.
-    pub fn is_of_event(&self, table: &Table, column: &str) -> bool {
+    pub fn is_event_column(&self, table: &Table, column: &str) -> bool {
         const PARTS: [&str; 6] = [
             "event_id",
             "event_type",
@@ -201,11 +201,14 @@ impl OutboxFields {
                 .strip_prefix("columns.")
                 .is_some_and(|key| PARTS.contains(&key))
         };
-        let processor = self.processor_of(table.name_case, &table.schema, &table.name);
+        let processor = self.processor_for_table(table.name_case, &table.schema, &table.name);
         match processor.map(|processor| (processor.layout, &processor.fields)) {
-            Some((Some(layout), _)) => layout.columns().iter().any(|name| is_same_column(name, column)),
+            Some((Some(layout), _)) => layout
+                .required_columns()
+                .iter()
+                .any(|name| is_same_column(name, column)),
             Some((None, fields)) if fields.iter().any(|field| field.setting == "columns.payload") => {
-                fields.iter().filter(is_part).any(|field| field.reads(column))
+                fields.iter().filter(is_part).any(|field| field.reads_column(column))
             }
             // A sink's template may read any column.
             _ => true,
@@ -213,37 +216,41 @@ impl OutboxFields {
     }
 
     /// Returns the columns that the table lacks, according to the first outbox processor that handles the table.
-    pub fn missing_in(&self, table: OutboxTable<'_>) -> Vec<MissingColumn> {
-        let fields = match self.processor_of(table.name_case, table.schema, table.name) {
+    pub fn missing_columns(&self, table: OutboxTable<'_>) -> Vec<MissingColumn> {
+        let fields = match self.processor_for_table(table.name_case, table.schema, table.name) {
             None => return Vec::new(),
             Some(ProcessorFields {
                 layout: Some(layout), ..
-            }) => return missing_for(*layout, table),
+            }) => return missing_layout_columns(*layout, table),
             Some(ProcessorFields { fields, .. }) => fields,
         };
         let columns = table.columns.iter().map(String::as_str);
         let unused: Vec<&str> = columns
-            .filter(|column| !fields.iter().any(|field| field.reads(column)))
+            .filter(|column| !fields.iter().any(|field| field.reads_column(column)))
             .collect();
         fields
             .iter()
-            .filter_map(|field| field.missing_in(table, &unused))
+            .filter_map(|field| field.find_missing_column(table, &unused))
             .collect()
     }
 }
 
-fn missing_for(layout: TableLayout, table: OutboxTable<'_>) -> Vec<MissingColumn> {
+fn missing_layout_columns(layout: TableLayout, table: OutboxTable<'_>) -> Vec<MissingColumn> {
     let is_missing = |name: &&&str| !table.columns.iter().any(|column| is_same_column(column, name));
-    let missing = layout.columns().iter().filter(is_missing).map(|name| MissingColumn {
-        text: format!(
-            "outbox `{}.{}` has no column `{name}`, expected the table of `layout: {}`: correct the layout or the \
+    let missing = layout
+        .required_columns()
+        .iter()
+        .filter(is_missing)
+        .map(|name| MissingColumn {
+            text: format!(
+                "outbox `{}.{}` has no column `{name}`, expected the table of `layout: {}`: correct the layout or the \
              table's name",
-            table.schema,
-            table.name,
-            layout.name()
-        ),
-        breaks_order: true,
-    });
+                table.schema,
+                table.name,
+                layout.name()
+            ),
+            breaks_order: true,
+        });
     missing.collect()
 }
 
@@ -314,17 +321,17 @@ fn wanted_fields(outbox: &Outbox, needs_key: bool, needs_payload: bool) -> Vec<W
 
 impl WantedField {
     /// Whether this field is read from `column`. A field name with dots may be a path into a JSON column.
-    fn reads(&self, column: &str) -> bool {
+    fn reads_column(&self, column: &str) -> bool {
         self.name == column || self.name.split('.').next() == Some(column)
     }
 
-    fn missing_in(&self, table: OutboxTable<'_>, unused: &[&str]) -> Option<MissingColumn> {
+    fn find_missing_column(&self, table: OutboxTable<'_>, unused: &[&str]) -> Option<MissingColumn> {
         let Self { name, setting, .. } = self;
-        let is_unlogged = table.unlogged.iter().any(|column| self.reads(column));
-        if !is_unlogged && table.columns.iter().any(|column| self.reads(column)) {
+        let is_unlogged = table.unlogged.iter().any(|column| self.reads_column(column));
+        if !is_unlogged && table.columns.iter().any(|column| self.reads_column(column)) {
             return None;
         }
-        let similar = nearest(name, unused.iter().copied());
+        let similar = closest_match(name, unused.iter().copied());
         let is_meant = !self.is_default || is_unlogged || similar.is_some();
         if !is_meant && !self.is_key {
             return None;

@@ -63,14 +63,14 @@ impl PayloadSchemas {
             let path = path.to_owned();
             faults.extend(result.err().map(|fault| FileFault { path, fault }));
         };
-        let (types, mut result) = entries(folder);
+        let (types, mut result) = list_visible_entries(folder);
         for of_type in types {
             if !of_type.is_dir() {
                 let is_schema = schema_name(&of_type).is_some();
                 note(&of_type, if is_schema { Err(SchemaFault::NoType) } else { Ok(()) });
                 continue;
             }
-            let (versions, result) = entries(&of_type);
+            let (versions, result) = list_visible_entries(&of_type);
             note(&of_type, result);
             for file in versions {
                 let result = match (file.is_dir(), schema_name(&file)) {
@@ -112,7 +112,7 @@ impl PayloadSchemas {
         let validator = jsonschema::options()
             .offline()
             .build(&schema)
-            .map_err(|err| not_a_schema(&err))?;
+            .map_err(|err| invalid_schema_fault(&err))?;
         let versions = self.by_type.entry(event_type.to_owned()).or_default();
         versions.insert(version.to_owned(), Arc::new(validator));
         Ok(())
@@ -125,7 +125,7 @@ impl PayloadSchemas {
 
 /// Builds the error for an invalid JSON Schema. A schema is not secret, so the library's message is shown, cut to a
 /// maximum length.
-pub(crate) fn not_a_schema(err: &ValidationError<'_>) -> SchemaFault {
+pub(crate) fn invalid_schema_fault(err: &ValidationError<'_>) -> SchemaFault {
     const MAX_CHARACTERS: usize = 300;
     let place = match err.instance_path().as_str() {
         "" => String::new(),
@@ -137,7 +137,7 @@ pub(crate) fn not_a_schema(err: &ValidationError<'_>) -> SchemaFault {
 
 /// Lists a folder's entries sorted by name. Skips hidden entries, which a mounted Kubernetes ConfigMap contains. After
 /// a read error, returns the entries found so far and the error.
-fn entries(folder: &Path) -> (Vec<PathBuf>, Result<(), SchemaFault>) {
+fn list_visible_entries(folder: &Path) -> (Vec<PathBuf>, Result<(), SchemaFault>) {
     let mut paths = Vec::new();
     let read = fs::read_dir(folder).and_then(|entries| {
         for entry in entries {

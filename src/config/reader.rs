@@ -12,10 +12,10 @@ use super::document::{Node, NodeValue};
 use super::environment::Environment;
 use super::error::FileProblem;
 use super::pipeline::FileFacts;
-use super::shown::{describe, in_words, join, kind, names_secret, quoted};
-use super::suggest::nearest;
+use super::shown::{describe_type, describe_value, is_secret_key_path, join_key_path, join_with_or, quote_or_redact};
+use super::suggest::closest_match;
 use super::syntax::placeholder::{self, Segment};
-use super::syntax::quantity::{self, show_duration, show_size};
+use super::syntax::quantity::{self, format_duration, format_size};
 
 /// The proof that a violation was recorded.
 #[derive(Debug, Clone, Copy)]
@@ -74,7 +74,10 @@ impl<'n> FileField<'n> {
             _ => &[],
         };
         pairs.iter().filter_map(|(key, value)| match &key.value {
-            NodeValue::Text(name) => Some((name.as_str(), Self::new(join(&self.path, name), key.number, value))),
+            NodeValue::Text(name) => Some((
+                name.as_str(),
+                Self::new(join_key_path(&self.path, name), key.number, value),
+            )),
             _ => None,
         })
     }
@@ -105,14 +108,14 @@ pub(super) struct FilledText {
 
 impl FilledText {
     /// Describes the value for an error message, without revealing what a placeholder expanded to.
-    pub(super) fn found(&self) -> String {
+    pub(super) fn describe_for_error(&self) -> String {
         if self.expanded {
-            return format!("the value of {}", quoted(&self.source));
+            return format!("the value of {}", quote_or_redact(&self.source));
         }
         if self.value.is_empty() {
             "empty text".to_owned()
         } else {
-            quoted(&self.value)
+            quote_or_redact(&self.value)
         }
     }
 }
@@ -126,7 +129,7 @@ impl fmt::Debug for FilledText {
     }
 }
 
-/// A YAML mapping whose keys are taken one by one. [`FileReader::finish`] reports the remaining keys as unknown.
+/// A YAML mapping whose keys are taken one by one. [`FileReader::report_unknown_keys`] reports the remaining keys as unknown.
 #[derive(Debug)]
 pub(super) struct Mapping<'n> {
     pub(super) whole: FileField<'n>,
@@ -202,7 +205,12 @@ impl<'e> FileReader<'e> {
         self.report_at(field.key, &field.path, problem)
     }
 
-    pub(super) fn unexpected(&mut self, field: &KeyLocation, expected: impl Into<String>, found: String) -> Reported {
+    pub(super) fn report_unexpected(
+        &mut self,
+        field: &KeyLocation,
+        expected: impl Into<String>,
+        found: String,
+    ) -> Reported {
         self.report(
             field,
             FileProblem::Unexpected {
@@ -213,7 +221,7 @@ impl<'e> FileReader<'e> {
         )
     }
 
-    pub(super) fn refuse(&mut self, field: &KeyLocation, message: impl Into<String>) -> Reported {
+    pub(super) fn refuse_value(&mut self, field: &KeyLocation, message: impl Into<String>) -> Reported {
         self.report(
             field,
             FileProblem::Refused {
@@ -222,13 +230,13 @@ impl<'e> FileReader<'e> {
         )
     }
 
-    /// Like [`Self::refuse`], but points at the key instead of its value.
+    /// Like [`Self::refuse_value`], but points at the key instead of its value.
     pub(super) fn refuse_key(&mut self, field: &KeyLocation, message: impl Into<String>) -> Reported {
         let message = message.into();
         self.report_key(field, FileProblem::Refused { message })
     }
 
-    pub(super) fn note(&mut self, field: &KeyLocation, message: impl Into<String>) {
+    pub(super) fn add_note(&mut self, field: &KeyLocation, message: impl Into<String>) {
         self.notes.push(UnplacedFinding {
             number: field.key,
             path: field.path.clone(),
@@ -237,15 +245,15 @@ impl<'e> FileReader<'e> {
     }
 
     /// Starts reading a YAML mapping. Duplicate keys, merge keys and non-string keys are reported here, once.
-    pub(super) fn mapping<'n>(&mut self, field: &FileField<'n>) -> Read<Mapping<'n>> {
+    pub(super) fn read_mapping<'n>(&mut self, field: &FileField<'n>) -> Read<Mapping<'n>> {
         let NodeValue::Mapping(pairs) = &field.node.value else {
-            return Err(self.wrong_kind(field, "a mapping"));
+            return Err(self.report_wrong_type(field, "a mapping"));
         };
         let mut entries: Vec<MappingEntry<'n>> = Vec::with_capacity(pairs.len());
         let mut seen = std::collections::HashSet::new();
         for (key, value) in pairs {
             let NodeValue::Text(name) = &key.value else {
-                let (expected, found) = ("text as a key".to_owned(), describe(&key.value));
+                let (expected, found) = ("text as a key".to_owned(), describe_value(&key.value));
                 self.report_at(
                     key.number,
                     &field.path,
@@ -257,7 +265,7 @@ impl<'e> FileReader<'e> {
                 );
                 continue;
             };
-            let path = join(&field.path, name);
+            let path = join_key_path(&field.path, name);
             if name == "<<" {
                 self.report_at(key.number, &field.path, FileProblem::MergeKey);
             } else if seen.insert(name) {
@@ -277,27 +285,27 @@ impl<'e> FileReader<'e> {
     }
 
     /// Reports that a mapping lacks a required key. `expected` describes the key's value.
-    pub(super) fn missing(&mut self, mapping: &KeyLocation, name: &str, expected: &str) -> Reported {
+    pub(super) fn report_missing_key(&mut self, mapping: &KeyLocation, name: &str, expected: &str) -> Reported {
         let expected = expected.to_owned();
         self.report_at(
             mapping.value,
-            &join(&mapping.path, name),
+            &join_key_path(&mapping.path, name),
             FileProblem::MissingKey { expected },
         )
     }
 
     /// Reports every key that is still in the mapping as unknown.
-    pub(super) fn finish(&mut self, mapping: Mapping<'_>) {
+    pub(super) fn report_unknown_keys(&mut self, mapping: Mapping<'_>) {
         for entry in mapping.entries {
-            let suggestion = nearest(entry.name, mapping.known.iter().copied()).map(str::to_owned);
+            let suggestion = closest_match(entry.name, mapping.known.iter().copied()).map(str::to_owned);
             let known = mapping.known.clone();
             self.report_key(&entry.field, FileProblem::UnknownKey { suggestion, known });
         }
     }
 
-    pub(super) fn list<'n>(&mut self, field: &FileField<'n>) -> Read<Vec<FileField<'n>>> {
+    pub(super) fn read_list<'n>(&mut self, field: &FileField<'n>) -> Read<Vec<FileField<'n>>> {
         let NodeValue::List(items) = &field.node.value else {
-            return Err(self.wrong_kind(field, "a list"));
+            return Err(self.report_wrong_type(field, "a list"));
         };
         let at =
             |(index, node): (usize, &'n Node)| FileField::new(format!("{}[{index}]", field.path), node.number, node);
@@ -305,38 +313,38 @@ impl<'e> FileReader<'e> {
     }
 
     /// Reads a string and expands its placeholders.
-    pub(super) fn text(&mut self, field: &FileField<'_>) -> Read<FilledText> {
+    pub(super) fn read_text(&mut self, field: &FileField<'_>) -> Read<FilledText> {
         match &field.node.value {
-            NodeValue::Text(source) => self.expand(field, source),
-            _ => Err(self.wrong_kind(field, "text")),
+            NodeValue::Text(source) => self.expand_placeholders(field, source),
+            _ => Err(self.report_wrong_type(field, "text")),
         }
     }
 
     /// Reads a string that must not be empty.
-    pub(super) fn filled(&mut self, field: &FileField<'_>) -> Read<String> {
-        let text = self.text(field)?;
+    pub(super) fn read_non_empty_text(&mut self, field: &FileField<'_>) -> Read<String> {
+        let text = self.read_text(field)?;
         if text.value.is_empty() {
-            return Err(self.unexpected(field, "text that is not empty", text.found()));
+            return Err(self.report_unexpected(field, "text that is not empty", text.describe_for_error()));
         }
         Ok(text.value)
     }
 
     /// Reads a string without expanding placeholders, for values such as templates that handle their own placeholders.
-    pub(super) fn as_written<'n>(&mut self, field: &FileField<'n>) -> Read<&'n str> {
+    pub(super) fn read_unexpanded_text<'n>(&mut self, field: &FileField<'n>) -> Read<&'n str> {
         match &field.node.value {
             NodeValue::Text(source) => Ok(source),
-            _ => Err(self.wrong_kind(field, "text")),
+            _ => Err(self.report_wrong_type(field, "text")),
         }
     }
 
-    pub(super) fn boolean(&mut self, field: &FileField<'_>) -> Read<bool> {
+    pub(super) fn read_boolean(&mut self, field: &FileField<'_>) -> Read<bool> {
         const EXPECTED: &str = "true or false";
         let source = match &field.node.value {
             NodeValue::Bool(flag) => return Ok(*flag),
             NodeValue::Text(source) => source,
-            _ => return Err(self.wrong_kind(field, EXPECTED)),
+            _ => return Err(self.report_wrong_type(field, EXPECTED)),
         };
-        let text = self.expand(field, source)?;
+        let text = self.expand_placeholders(field, source)?;
         let remedy = match (text.value.as_str(), text.expanded) {
             ("true", true) => return Ok(true),
             ("false", true) => return Ok(false),
@@ -352,13 +360,13 @@ impl<'e> FileReader<'e> {
             field,
             FileProblem::Unexpected {
                 expected: EXPECTED.to_owned(),
-                found: text.found(),
+                found: text.describe_for_error(),
                 remedy,
             },
         ))
     }
 
-    pub(super) fn integer(&mut self, field: &FileField<'_>, range: RangeInclusive<i64>) -> Read<i64> {
+    pub(super) fn read_integer(&mut self, field: &FileField<'_>, range: RangeInclusive<i64>) -> Read<i64> {
         let expected = match (*range.start(), *range.end()) {
             (from, i64::MAX) => format!("a whole number, {from} or more"),
             (from, to) => format!("a whole number from {from} to {to}"),
@@ -366,14 +374,18 @@ impl<'e> FileReader<'e> {
         let (number, found, remedy) = match &field.node.value {
             NodeValue::Integer(number) => (Some(*number), number.to_string(), None),
             NodeValue::Text(source) => {
-                let text = self.expand(field, source)?;
+                let text = self.expand_placeholders(field, source)?;
                 let number = text.value.parse::<i128>().ok();
                 match text.expanded {
-                    true => (number, text.found(), None),
-                    false => (None, text.found(), number.map(|_| "remove the quotes".to_owned())),
+                    true => (number, text.describe_for_error(), None),
+                    false => (
+                        None,
+                        text.describe_for_error(),
+                        number.map(|_| "remove the quotes".to_owned()),
+                    ),
                 }
             }
-            _ => return Err(self.wrong_kind(field, &expected)),
+            _ => return Err(self.report_wrong_type(field, &expected)),
         };
         match number
             .and_then(|number| i64::try_from(number).ok())
@@ -392,20 +404,29 @@ impl<'e> FileReader<'e> {
     }
 
     /// Reads a number that may have a fraction. `expected` describes the allowed range for the error message.
-    pub(super) fn number(&mut self, field: &FileField<'_>, range: RangeInclusive<f64>, expected: &str) -> Read<f64> {
+    pub(super) fn read_number(
+        &mut self,
+        field: &FileField<'_>,
+        range: RangeInclusive<f64>,
+        expected: &str,
+    ) -> Read<f64> {
         let (number, found, remedy) = match &field.node.value {
             // The cast is harmless: an integer too large for an exact float is out of range for every key.
             NodeValue::Integer(number) => (Some(*number as f64), number.to_string(), None),
             NodeValue::Float(number) => (Some(*number), number.to_string(), None),
             NodeValue::Text(source) => {
-                let text = self.expand(field, source)?;
+                let text = self.expand_placeholders(field, source)?;
                 let number = text.value.parse::<f64>().ok();
                 match text.expanded {
-                    true => (number, text.found(), None),
-                    false => (None, text.found(), number.map(|_| "remove the quotes".to_owned())),
+                    true => (number, text.describe_for_error(), None),
+                    false => (
+                        None,
+                        text.describe_for_error(),
+                        number.map(|_| "remove the quotes".to_owned()),
+                    ),
                 }
             }
-            _ => return Err(self.wrong_kind(field, expected)),
+            _ => return Err(self.report_wrong_type(field, expected)),
         };
         match number.filter(|number| range.contains(number)) {
             Some(number) => Ok(number),
@@ -420,7 +441,7 @@ impl<'e> FileReader<'e> {
         }
     }
 
-    pub(super) fn duration(&mut self, field: &FileField<'_>, range: RangeInclusive<Duration>) -> Read<Duration> {
+    pub(super) fn read_duration(&mut self, field: &FileField<'_>, range: RangeInclusive<Duration>) -> Read<Duration> {
         let source = match &field.node.value {
             NodeValue::Text(source) => source,
             NodeValue::Integer(number) => {
@@ -435,74 +456,78 @@ impl<'e> FileReader<'e> {
                     },
                 ));
             }
-            _ => return Err(self.wrong_kind(field, quantity::DURATION)),
+            _ => return Err(self.report_wrong_type(field, quantity::DURATION)),
         };
-        let text = self.expand(field, source)?;
+        let text = self.expand_placeholders(field, source)?;
         let Some(duration) = quantity::parse_duration(&text.value) else {
-            return Err(self.unexpected(field, quantity::DURATION, text.found()));
+            return Err(self.report_unexpected(field, quantity::DURATION, text.describe_for_error()));
         };
         if !range.contains(&duration) {
-            let expected = format!("{} to {}", show_duration(*range.start()), show_duration(*range.end()));
-            return Err(self.unexpected(field, expected, text.found()));
+            let expected = format!(
+                "{} to {}",
+                format_duration(*range.start()),
+                format_duration(*range.end())
+            );
+            return Err(self.report_unexpected(field, expected, text.describe_for_error()));
         }
         Ok(duration)
     }
 
-    pub(super) fn size(&mut self, field: &FileField<'_>, range: RangeInclusive<u64>) -> Read<u64> {
+    pub(super) fn read_size(&mut self, field: &FileField<'_>, range: RangeInclusive<u64>) -> Read<u64> {
         let (size, found) = match &field.node.value {
             NodeValue::Integer(number) => (u64::try_from(*number).ok(), number.to_string()),
             NodeValue::Text(source) => {
-                let text = self.expand(field, source)?;
-                (quantity::parse_size(&text.value), text.found())
+                let text = self.expand_placeholders(field, source)?;
+                (quantity::parse_size(&text.value), text.describe_for_error())
             }
-            _ => return Err(self.wrong_kind(field, quantity::SIZE)),
+            _ => return Err(self.report_wrong_type(field, quantity::SIZE)),
         };
         let Some(size) = size else {
-            return Err(self.unexpected(field, quantity::SIZE, found));
+            return Err(self.report_unexpected(field, quantity::SIZE, found));
         };
         if !range.contains(&size) {
-            let expected = format!("{} to {}", show_size(*range.start()), show_size(*range.end()));
-            return Err(self.unexpected(field, expected, found));
+            let expected = format!("{} to {}", format_size(*range.start()), format_size(*range.end()));
+            return Err(self.report_unexpected(field, expected, found));
         }
         Ok(size)
     }
 
     /// Reads a value that must be one of `words`. The caller must give its own error for words that are removed or not
     /// yet supported.
-    pub(super) fn word<T: Clone>(&mut self, field: &FileField<'_>, words: &[(&'static str, T)]) -> Read<T> {
-        let text = self.text(field)?;
+    pub(super) fn read_keyword<T: Clone>(&mut self, field: &FileField<'_>, words: &[(&'static str, T)]) -> Read<T> {
+        let text = self.read_text(field)?;
         match words.iter().find(|(word, _)| *word == text.value) {
             Some((_, meaning)) => Ok(meaning.clone()),
-            None => Err(self.unknown_word(field, &text, words.iter().map(|(word, _)| *word))),
+            None => Err(self.report_unknown_keyword(field, &text, words.iter().map(|(word, _)| *word))),
         }
     }
 
     /// Reports an unknown word, and suggests the most similar known word.
-    pub(super) fn unknown_word<'w>(
+    pub(super) fn report_unknown_keyword<'w>(
         &mut self,
         field: &FileField<'_>,
         text: &FilledText,
         words: impl Iterator<Item = &'w str> + Clone,
     ) -> Reported {
-        let expected = in_words(words.clone().map(|word| format!("`{word}`")).collect());
+        let expected = join_with_or(words.clone().map(|word| format!("`{word}`")).collect());
         let suggestion = if text.expanded {
             None
         } else {
-            nearest(&text.value, words)
+            closest_match(&text.value, words)
         };
         let remedy = suggestion.map(|word| format!("did you mean `{word}`?"));
         self.report(
             field,
             FileProblem::Unexpected {
                 expected,
-                found: text.found(),
+                found: text.describe_for_error(),
                 remedy,
             },
         )
     }
 
     /// Reports a value of the wrong YAML type.
-    pub(super) fn wrong_kind(&mut self, field: &FileField<'_>, expected: &str) -> Reported {
+    pub(super) fn report_wrong_type(&mut self, field: &FileField<'_>, expected: &str) -> Reported {
         let value = &field.node.value;
         let remedy = match (expected, value) {
             ("text", NodeValue::Bool(_) | NodeValue::Integer(_) | NodeValue::Float(_)) => Some("quote it"),
@@ -515,10 +540,10 @@ impl<'e> FileReader<'e> {
         };
         let problem = FileProblem::Unexpected {
             expected: expected.to_owned(),
-            found: if names_secret(&field.path) {
-                kind(value).to_owned()
+            found: if is_secret_key_path(&field.path) {
+                describe_type(value).to_owned()
             } else {
-                describe(value)
+                describe_value(value)
             },
             remedy: remedy.map(str::to_owned),
         };
@@ -526,15 +551,15 @@ impl<'e> FileReader<'e> {
     }
 
     /// Reads a secret string, which must never appear in a message.
-    pub(super) fn secret(&mut self, field: &FileField<'_>, expected: &str) -> Read<String> {
+    pub(super) fn read_secret(&mut self, field: &FileField<'_>, expected: &str) -> Read<String> {
         match &field.node.value {
-            NodeValue::Text(source) => Ok(self.expand(field, source)?.value),
-            value => Err(self.unexpected(field, expected, kind(value).to_owned())),
+            NodeValue::Text(source) => Ok(self.expand_placeholders(field, source)?.value),
+            value => Err(self.report_unexpected(field, expected, describe_type(value).to_owned())),
         }
     }
 
-    fn expand(&mut self, field: &FileField<'_>, source: &str) -> Read<FilledText> {
-        let segments = match placeholder::split(source) {
+    fn expand_placeholders(&mut self, field: &FileField<'_>, source: &str) -> Read<FilledText> {
+        let segments = match placeholder::split_into_segments(source) {
             Ok(segments) => segments,
             Err(message) => return Err(self.report(field, FileProblem::Placeholder { message })),
         };
@@ -549,7 +574,7 @@ impl<'e> FileReader<'e> {
                 Segment::Literal(literal) => text.value.push_str(&literal),
                 Segment::Placeholder(asked) => {
                     text.expanded = true;
-                    match placeholder::resolve(asked, self.environment) {
+                    match placeholder::resolve_placeholder(asked, self.environment) {
                         Ok(value) => text.value.push_str(&value),
                         Err(problem) => failed = Some(self.report(field, problem)),
                     }

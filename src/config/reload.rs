@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use super::environment::Environment;
 use super::error::{ConfigError, FileProblem};
 use super::inputs::{InputFiles, NotingEnvironment};
-use super::{Loaded, conflicts, files_of, load, load_text};
+use super::{Loaded, find_conflicts, list_pipeline_files, load, load_text};
 use crate::model::client_memory::ClientMemory;
 
 /// The files and folders that a process was started with, and the pipelines that it should run.
@@ -35,22 +35,25 @@ impl PipelineFiles {
     }
 
     /// The pipelines that should run.
-    pub fn accepted(&self) -> &[Loaded] {
+    pub fn accepted_pipelines(&self) -> &[Loaded] {
         &self.accepted
     }
 
     /// Returns the present state of the files if it differs from the state that was read last.
-    pub fn change(&self) -> Option<InputFiles> {
+    pub fn detect_change(&self) -> Option<InputFiles> {
         let mut now = InputFiles::default();
-        let listed = self.paths.iter().flat_map(|path| files_of(path).unwrap_or_default());
-        listed.for_each(|file| now.add(&file));
-        self.seen.paths().for_each(|file| now.add(file));
+        let listed = self
+            .paths
+            .iter()
+            .flat_map(|path| list_pipeline_files(path).unwrap_or_default());
+        listed.for_each(|file| now.add_and_hash(&file));
+        self.seen.paths().for_each(|file| now.add_and_hash(file));
         (now != self.seen).then_some(now)
     }
 
     /// Reads all files, and returns the errors of those that were not accepted.
     pub fn reload(&mut self, environment: &dyn Environment) -> Vec<ConfigError> {
-        let (mut wanted, mut errors) = self.read(environment);
+        let (mut wanted, mut errors) = self.load_files(environment);
         let before = std::mem::take(&mut self.accepted);
         let is_new = |file: &Loaded| before.iter().all(|old| old.inputs != file.inputs);
         let mut refused = 0;
@@ -62,7 +65,7 @@ impl PipelineFiles {
             refused = errors.len();
             // A conflict is blamed on the later file. The old files do not conflict, so this loop ends.
             wanted.sort_by_cached_key(is_new);
-            errors.extend(conflicts(&wanted));
+            errors.extend(find_conflicts(&wanted));
             if errors.len() == refused {
                 break;
             }
@@ -80,8 +83,8 @@ impl PipelineFiles {
         let Some(file) = self.accepted.iter_mut().find(|file| file.pipeline.name == name) else {
             return false;
         };
-        let mut now = file.inputs.only(&file.path);
-        file.inputs.paths().for_each(|path| now.add(path));
+        let mut now = file.inputs.subset_for_path(&file.path);
+        file.inputs.paths().for_each(|path| now.add_and_hash(path));
         if now == file.inputs {
             return false;
         }
@@ -100,14 +103,14 @@ impl PipelineFiles {
         true
     }
 
-    fn read(&mut self, environment: &dyn Environment) -> (Vec<Loaded>, Vec<ConfigError>) {
+    fn load_files(&mut self, environment: &dyn Environment) -> (Vec<Loaded>, Vec<ConfigError>) {
         let (mut loaded, mut errors, mut files) = (Vec::new(), Vec::new(), Vec::new());
         for path in &self.paths {
-            match files_of(path) {
+            match list_pipeline_files(path) {
                 Ok(listed) => files.extend(listed),
                 // Removing the last file stops the last pipeline.
                 Err(FileProblem::EmptyFolder) => {}
-                Err(problem) => errors.push(ConfigError::of_path(path, problem)),
+                Err(problem) => errors.push(ConfigError::for_whole_path(path, problem)),
             }
         }
         // A file may be named and also lie in a named folder.
@@ -115,7 +118,7 @@ impl PipelineFiles {
         files.dedup();
         self.seen = InputFiles::default();
         for file in files {
-            let (result, inputs) = load_noting(&file, environment, &self.memory);
+            let (result, inputs) = load_tracking_inputs(&file, environment, &self.memory);
             self.seen.merge(&inputs);
             match result {
                 Ok(file) => loaded.push(file),
@@ -127,7 +130,7 @@ impl PipelineFiles {
 }
 
 /// Reads one pipeline file, and also returns the files that were read for it.
-pub(super) fn load_noting(
+pub(super) fn load_tracking_inputs(
     path: &Path,
     variables: &dyn Environment,
     memory: &ClientMemory,
@@ -184,11 +187,11 @@ mod tests {
 
         /// Returns each accepted file with its pipeline, and then each refused file.
         fn reload(&mut self) -> String {
-            assert!(self.1.change().is_some(), "the change is seen");
+            assert!(self.1.detect_change().is_some(), "the change is seen");
             let errors = self.1.reload(&BTreeMap::new());
-            assert_eq!(self.1.change(), None);
+            assert_eq!(self.1.detect_change(), None);
             let stem = |path: &Path| path.file_stem().unwrap().to_string_lossy().into_owned();
-            let accepted = self.1.accepted().iter();
+            let accepted = self.1.accepted_pipelines().iter();
             let accepted = accepted.map(|file| format!("{}={}", stem(&file.path), file.pipeline.name));
             let refused = errors.iter().map(|error| format!("!{}", stem(&error.path)));
             accepted.chain(refused).collect::<Vec<_>>().join(" ")
@@ -199,7 +202,7 @@ mod tests {
     fn an_invalid_file_keeps_its_old_pipeline_while_other_files_reload() {
         let mut folder = Folder::new();
         folder.write("b.yaml", &text("b", "b"));
-        assert_eq!(folder.1.change(), None, "the content is the same");
+        assert_eq!(folder.1.detect_change(), None, "the content is the same");
         folder.write("b.yaml", "spec: [");
         folder.write("a.yaml", &text("a", "a"));
         assert_eq!(folder.reload(), "a=a b=b c=c !b");
@@ -227,10 +230,10 @@ mod tests {
         assert_eq!(folder.reload(), "b=b c=c !b");
         folder.write("slot", "first");
         assert_eq!(folder.reload(), "b=b c=c");
-        let before = folder.1.accepted().to_vec();
+        let before = folder.1.accepted_pipelines().to_vec();
         folder.write("slot", "second");
         folder.reload();
-        let is_same = |index: usize| before[index].inputs == folder.1.accepted()[index].inputs;
+        let is_same = |index: usize| before[index].inputs == folder.1.accepted_pipelines()[index].inputs;
         assert_eq!((is_same(0), is_same(1)), (false, true));
     }
 
@@ -241,6 +244,6 @@ mod tests {
         assert!(folder.reload().starts_with("b=b c=c !"));
         fs::create_dir(folder.0.path()).unwrap();
         assert_eq!(folder.1.reload(&BTreeMap::new()), []);
-        assert!(folder.1.accepted().is_empty());
+        assert!(folder.1.accepted_pipelines().is_empty());
     }
 }

@@ -3,7 +3,7 @@
 use super::document::NodeValue;
 
 /// Appends a key's name to a dotted path.
-pub(super) fn join(path: &str, name: &str) -> String {
+pub(super) fn join_key_path(path: &str, name: &str) -> String {
     let plain =
         !name.is_empty() && name.chars().all(|c| c.is_alphanumeric() || "_-./ %".contains(c)) && name.len() <= 100;
     // Hide a key with an unusual name. It could be a value, even a DSN, that was typed on the wrong side of a colon.
@@ -16,7 +16,7 @@ pub(super) fn join(path: &str, name: &str) -> String {
 }
 
 /// Whether a key's path suggests that the key holds a secret. The key may be one that the user chose.
-pub(super) fn names_secret(path: &str) -> bool {
+pub(super) fn is_secret_key_path(path: &str) -> bool {
     let name = path.to_ascii_lowercase();
     let holds_secrets = [".auth", ".headers", ".signature"]
         .iter()
@@ -28,16 +28,16 @@ pub(super) fn names_secret(path: &str) -> bool {
 }
 
 /// Quotes a value for an error message, on one short line. Hides a value that could contain a password.
-pub(super) fn quoted(text: &str) -> String {
+pub(super) fn quote_or_redact(text: &str) -> String {
     let has_login = text.split_once('@').is_some_and(|(login, _)| login.contains(':'));
     if has_login || text.contains("://") || text.to_ascii_lowercase().contains("password") {
         return "text that could hold a password".to_owned();
     }
-    format!("`{}`", shown(text))
+    format!("`{}`", shorten_to_one_line(text))
 }
 
 /// Shortens a text and escapes its control characters, so that it fits on one line.
-pub(super) fn shown(text: &str) -> String {
+pub(super) fn shorten_to_one_line(text: &str) -> String {
     const MAX: usize = 80;
     let mut line: String = text
         .chars()
@@ -56,18 +56,18 @@ pub(super) fn shown(text: &str) -> String {
     line
 }
 
-pub(super) fn describe(value: &NodeValue) -> String {
+pub(super) fn describe_value(value: &NodeValue) -> String {
     match value {
         NodeValue::Null => "null".to_owned(),
         NodeValue::Bool(flag) => flag.to_string(),
         NodeValue::Integer(number) => format!("the number {number}"),
-        NodeValue::Text(text) => quoted(text),
-        _ => kind(value).to_owned(),
+        NodeValue::Text(text) => quote_or_redact(text),
+        _ => describe_type(value).to_owned(),
     }
 }
 
 /// Names the type of a value without showing the value, for keys that hold secrets.
-pub(super) fn kind(value: &NodeValue) -> &'static str {
+pub(super) fn describe_type(value: &NodeValue) -> &'static str {
     match value {
         NodeValue::Null => "null",
         NodeValue::Bool(_) => "true or false",
@@ -79,7 +79,7 @@ pub(super) fn kind(value: &NodeValue) -> &'static str {
     }
 }
 /// Joins words in the form `a, b or c`.
-pub(super) fn in_words(mut words: Vec<String>) -> String {
+pub(super) fn join_with_or(mut words: Vec<String>) -> String {
     match words.pop() {
         Some(last) if words.is_empty() => last,
         Some(last) => format!("{} or {last}", words.join(", ")),

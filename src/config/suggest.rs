@@ -4,7 +4,7 @@ use strsim::osa_distance;
 
 /// Returns the candidate that the user most likely meant: one within a few edits, or one that differs only in case and
 /// punctuation.
-pub(super) fn nearest<'c>(word: &str, candidates: impl IntoIterator<Item = &'c str>) -> Option<&'c str> {
+pub(super) fn closest_match<'c>(word: &str, candidates: impl IntoIterator<Item = &'c str>) -> Option<&'c str> {
     let length = word.chars().count();
     // No known word is this long, so skip the costly edit distance.
     if length > 64 {
@@ -15,7 +15,7 @@ pub(super) fn nearest<'c>(word: &str, candidates: impl IntoIterator<Item = &'c s
         .into_iter()
         .map(|candidate| {
             (
-                if folded(candidate) == folded(word) {
+                if lowercase_alphanumerics(candidate) == lowercase_alphanumerics(word) {
                     0
                 } else {
                     osa_distance(word, candidate)
@@ -28,7 +28,7 @@ pub(super) fn nearest<'c>(word: &str, candidates: impl IntoIterator<Item = &'c s
         .map(|(_, candidate)| candidate)
 }
 
-fn folded(word: &str) -> String {
+fn lowercase_alphanumerics(word: &str) -> String {
     word.chars()
         .filter(|c| c.is_alphanumeric())
         .flat_map(char::to_lowercase)
@@ -55,10 +55,10 @@ mod tests {
     #[test]
     fn the_nearest_word_is_suggested_and_a_far_one_is_not() {
         let known = ["slot", "publication", "max_message_bytes", "tables"];
-        assert_eq!(nearest("slott", known), Some("slot"));
-        assert_eq!(nearest("maxMessageBytes", known), Some("max_message_bytes"));
-        assert_eq!(nearest("publicaton", known), Some("publication"));
-        assert_eq!(nearest("password", known), None);
-        assert_eq!(nearest(&"x".repeat(100_000), known), None);
+        assert_eq!(closest_match("slott", known), Some("slot"));
+        assert_eq!(closest_match("maxMessageBytes", known), Some("max_message_bytes"));
+        assert_eq!(closest_match("publicaton", known), Some("publication"));
+        assert_eq!(closest_match("password", known), None);
+        assert_eq!(closest_match(&"x".repeat(100_000), known), None);
     }
 }

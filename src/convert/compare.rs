@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_yaml::Value;
 
-use crate::config::dsn::written_settings;
+use crate::config::dsn::unexpanded_settings;
 
 /// Keys whose values can hold secrets.
 const SECRET: [&str; 2] = ["dsn", "client_conf"];
@@ -30,35 +30,40 @@ const SETS: [&str; 3] = ["tables", "prefixes", "ops"];
 ///
 /// # Errors
 /// Fails if either text is not valid YAML.
-pub fn differences(expected: &str, found: &str) -> Result<Vec<String>, serde_yaml::Error> {
+pub fn describe_differences(expected: &str, found: &str) -> Result<Vec<String>, serde_yaml::Error> {
     let (expected, found) = (serde_yaml::from_str(expected)?, serde_yaml::from_str(found)?);
     let mut lines = Vec::new();
-    compare(&mut lines, &mut Vec::new(), Some(&expected), Some(&found));
+    collect_differences(&mut lines, &mut Vec::new(), Some(&expected), Some(&found));
     Ok(lines)
 }
 
-fn compare(lines: &mut Vec<String>, path: &mut Vec<String>, expected: Option<&Value>, found: Option<&Value>) {
+fn collect_differences(
+    lines: &mut Vec<String>,
+    path: &mut Vec<String>,
+    expected: Option<&Value>,
+    found: Option<&Value>,
+) {
     match (expected, found) {
         (Some(Value::Mapping(expected)), Some(Value::Mapping(found))) => {
             let new = found.keys().filter(|key| !expected.contains_key(*key));
             for key in expected.keys().chain(new) {
                 path.push(key.as_str().map_or_else(|| one_line_text(key), str::to_owned));
-                compare(lines, path, expected.get(key), found.get(key));
+                collect_differences(lines, path, expected.get(key), found.get(key));
                 path.pop();
             }
         }
         (Some(Value::Sequence(expected)), Some(Value::Sequence(found))) if expected.iter().any(Value::is_mapping) => {
             for at in 0..expected.len().max(found.len()) {
                 path.push(at.to_string());
-                compare(lines, path, expected.get(at), found.get(at));
+                collect_differences(lines, path, expected.get(at), found.get(at));
                 path.pop();
             }
         }
-        (Some(expected), Some(found)) if is_same(path, expected, found) => {}
+        (Some(expected), Some(found)) if are_values_equivalent(path, expected, found) => {}
         (expected, found) => {
             if let (Some("dsn"), Some(Value::String(expected)), Some(Value::String(found))) =
                 (path.last().map(String::as_str), expected, found)
-                && dsn_differences(lines, &path.join("."), expected, found).is_some()
+                && collect_dsn_differences(lines, &path.join("."), expected, found).is_some()
             {
                 return;
             }
@@ -78,7 +83,7 @@ fn compare(lines: &mut Vec<String>, path: &mut Vec<String>, expected: Option<&Va
     }
 }
 
-fn is_same(path: &[String], expected: &Value, found: &Value) -> bool {
+fn are_values_equivalent(path: &[String], expected: &Value, found: &Value) -> bool {
     let key = path.last().map_or("", String::as_str);
     match (expected, found) {
         _ if PASSWORDS.contains(&key) => true,
@@ -92,7 +97,7 @@ fn is_same(path: &[String], expected: &Value, found: &Value) -> bool {
 
 /// Adds one line for each DSN setting that differs, and ignores passwords. Returns `None` if a DSN cannot be split into
 /// settings; any part of such a DSN could belong to the password.
-fn dsn_differences(lines: &mut Vec<String>, path: &str, expected: &str, found: &str) -> Option<()> {
+fn collect_dsn_differences(lines: &mut Vec<String>, path: &str, expected: &str, found: &str) -> Option<()> {
     // A DSN that comes entirely from a variable or a file cannot be compared.
     if is_placeholder(found) {
         return Some(());
@@ -122,7 +127,7 @@ fn is_placeholder(text: &str) -> bool {
 
 /// Returns the settings of a DSN without its passwords. A URL and key=value pairs give the same result.
 fn dsn_settings(dsn: &str) -> Option<BTreeMap<String, String>> {
-    let settings = written_settings(dsn)?.into_iter();
+    let settings = unexpanded_settings(dsn)?.into_iter();
     let settings = settings.filter(|(name, _)| name != "scheme" && !name.to_ascii_lowercase().contains("password"));
     Some(settings.collect())
 }
@@ -150,9 +155,9 @@ mod tests {
         let expected =
             "spec:\n  slot: orders  # a comment\n  port: 5432\n  tables: [a, b]\n  dsn: x\n  list: [{a: 1}, {b: 2}]\n";
         let same = "spec: {port: '5432', slot: 'orders', dsn: x, tables: [a, b], list: [{a: 1}, {b: 2}]}";
-        assert_eq!(differences(expected, same).unwrap(), Vec::<String>::new());
+        assert_eq!(describe_differences(expected, same).unwrap(), Vec::<String>::new());
         let other = "spec: {port: 1, dsn: secret, tables: [a], list: [{a: 1, c: 3}], more: true}";
-        let lines = differences(expected, other).unwrap();
+        let lines = describe_differences(expected, other).unwrap();
         let told = [
             r#"spec.slot: nothing, expected "orders""#,
             "spec.port: 1, expected 5432",
@@ -163,13 +168,13 @@ mod tests {
             "spec.more: true, expected nothing",
         ];
         assert_eq!(lines, told);
-        assert!(differences("a: [", "a").is_err());
+        assert!(describe_differences("a: [", "a").is_err());
     }
 
     #[test]
     fn the_order_of_tables_and_prefixes_is_ignored() {
         let expected = "outbox: {tables: [a, b], prefixes: [x, y]}";
-        let differs = |found| !differences(expected, found).unwrap().is_empty();
+        let differs = |found| !describe_differences(expected, found).unwrap().is_empty();
         assert!(!differs("outbox: {tables: [b, a], prefixes: [y, x]}"));
         assert!(differs("outbox: {tables: [b], prefixes: [y, x]}"));
         assert!(differs("outbox: {tables: [b, a, c], prefixes: [y, x]}"));
@@ -178,7 +183,7 @@ mod tests {
     #[test]
     fn a_dsn_is_compared_part_by_part_and_shows_no_password() {
         let file = |dsn: &str| format!("dsn: {}\n", serde_json::to_string(dsn).unwrap());
-        let lines = |expected: &str, found: &str| differences(&file(expected), &file(found)).unwrap();
+        let lines = |expected: &str, found: &str| describe_differences(&file(expected), &file(found)).unwrap();
         assert_eq!(
             lines(
                 "postgres://u:hidden1@db:5432/d?sslmode=require",
@@ -207,7 +212,7 @@ mod tests {
     fn the_source_of_a_secret_is_ignored_in_the_comparison() {
         let differs = |expected: &str, found: &str| {
             let file = |dsn: &str| format!("dsn: {}\n", serde_json::to_string(dsn).unwrap());
-            !differences(&file(expected), &file(found)).unwrap().is_empty()
+            !describe_differences(&file(expected), &file(found)).unwrap().is_empty()
         };
         let pairs = "host=db user=u password='${DATABASE_PASSWORD}' dbname=d";
         assert!(!differs(
@@ -231,6 +236,10 @@ mod tests {
         // The same DSN, written as a URL.
         assert!(!differs(pairs, "postgresql://u:x@db/d"));
         let conf = |password| format!("client_conf: {{sasl.username: u, sasl.password: '{password}'}}");
-        assert!(differences(&conf("${A}"), &conf("${file:/b}")).unwrap().is_empty());
+        assert!(
+            describe_differences(&conf("${A}"), &conf("${file:/b}"))
+                .unwrap()
+                .is_empty()
+        );
     }
 }

@@ -8,7 +8,7 @@ pub mod debezium;
 mod report;
 mod yaml;
 
-pub use compare::differences;
+pub use compare::describe_differences;
 pub use report::{ConversionReport, OptionFate, ReportEntry};
 
 /// The result of a conversion: a pipeline file and a report.

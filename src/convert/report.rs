@@ -68,7 +68,7 @@ impl ConversionReport {
     }
 
     /// Whether the option is already reported as impossible to convert or as unknown.
-    pub(super) fn is_open(&self, option: &str) -> bool {
+    pub(super) fn needs_manual_work(&self, option: &str) -> bool {
         let is_open = |entry: &ReportEntry| matches!(entry.fate, OptionFate::NotPossible | OptionFate::Unknown);
         self.entries
             .iter()
@@ -76,7 +76,7 @@ impl ConversionReport {
     }
 
     /// Removes the entries that report this option as carried over.
-    pub(super) fn take_back(&mut self, option: &str) {
+    pub(super) fn retract_converted(&mut self, option: &str) {
         self.entries
             .retain(|entry| entry.option != option || entry.fate != OptionFate::Taken);
     }

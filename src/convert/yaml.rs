@@ -53,7 +53,7 @@ impl YamlMapping {
         self.entries.is_empty()
     }
 
-    pub(super) fn has(&self, key: &str) -> bool {
+    pub(super) fn contains_key(&self, key: &str) -> bool {
         self.entries.iter().any(|entry| entry.key == key)
     }
 
@@ -63,7 +63,7 @@ impl YamlMapping {
     }
 
     /// The string under this key, if it is one.
-    pub(super) fn text_of(&self, key: &str) -> Option<&str> {
+    pub(super) fn text_for_key(&self, key: &str) -> Option<&str> {
         match &self.entries.iter().find(|entry| entry.key == key)?.node {
             YamlNode::Text(text) => Some(text),
             _ => None,
@@ -95,19 +95,22 @@ impl YamlMapping {
 
 impl YamlEntry {
     fn write(&self, out: &mut String, depth: usize) {
-        out.push_str(&scalar(&self.key, YamlNesting::Block));
+        out.push_str(&format_scalar(&self.key, YamlNesting::Block));
         out.push(':');
         match &self.node {
             YamlNode::Text(text) => {
                 out.push(' ');
-                out.push_str(&scalar(text, YamlNesting::Block));
+                out.push_str(&format_scalar(text, YamlNesting::Block));
             }
             YamlNode::Plain(text) => {
                 out.push(' ');
                 out.push_str(text);
             }
             YamlNode::Texts(texts) => {
-                let texts: Vec<String> = texts.iter().map(|text| scalar(text, YamlNesting::Flow)).collect();
+                let texts: Vec<String> = texts
+                    .iter()
+                    .map(|text| format_scalar(text, YamlNesting::Flow))
+                    .collect();
                 // Writing to a String cannot fail.
                 let _ = write!(out, " [{}]", texts.join(", "));
             }
@@ -138,12 +141,12 @@ enum YamlNesting {
 }
 
 /// Formats a string as a YAML scalar that parses back to the same string.
-fn scalar(text: &str, place: YamlNesting) -> String {
-    if is_plain(text, place) {
+fn format_scalar(text: &str, place: YamlNesting) -> String {
+    if can_be_unquoted(text, place) {
         return text.to_owned();
     }
     if text.contains(needs_escape) {
-        return escaped(text);
+        return format_double_quoted(text);
     }
     format!("'{}'", text.replace('\'', "''"))
 }
@@ -160,7 +163,7 @@ fn needs_escape(character: char) -> bool {
 
 /// Formats a string in double quotes. A JSON string is valid YAML, except for a few characters that need an extra
 /// escape.
-fn escaped(text: &str) -> String {
+fn format_double_quoted(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 8);
     for character in serde_json::Value::from(text).to_string().chars() {
         match needs_escape(character) {
@@ -174,7 +177,7 @@ fn escaped(text: &str) -> String {
 
 /// Whether a string can be written without quotes: it has only letters, digits and safe punctuation, and is not a YAML
 /// keyword.
-fn is_plain(text: &str, place: YamlNesting) -> bool {
+fn can_be_unquoted(text: &str, place: YamlNesting) -> bool {
     const WORDS: [&str; 11] = [
         "true", "false", "null", "yes", "no", "on", "off", "y", "n", "nan", "inf",
     ];
@@ -222,10 +225,13 @@ mod tests {
         for text in [
             "", "12", "1.5", "true", "No", "~", "- a", "a: b", "a #b", "a:", "{a}", "'", "é", "a\nb", "0x1f", ".inf",
         ] {
-            assert!(scalar(text, YamlNesting::Block).starts_with(['\'', '"']), "{text}");
+            assert!(
+                format_scalar(text, YamlNesting::Block).starts_with(['\'', '"']),
+                "{text}"
+            );
         }
         for text in ["order", "public.outbox", "localhost:9092", "${KAFKA_BROKERS}"] {
-            assert_eq!(scalar(text, YamlNesting::Block), text);
+            assert_eq!(format_scalar(text, YamlNesting::Block), text);
         }
     }
 

@@ -16,7 +16,7 @@ struct OpenContainer {
 /// the text is not valid JSON.
 pub(crate) fn compact(text: &str, left_out: LeftOut) -> Option<Vec<u8>> {
     // Validate first, because the loop below assumes valid JSON.
-    if !super::is_value(text) {
+    if !super::is_valid_json(text) {
         return None;
     }
     let mut scanner = JsonScanner::new(text);
@@ -27,11 +27,11 @@ pub(crate) fn compact(text: &str, left_out: LeftOut) -> Option<Vec<u8>> {
         match scanner.peek() {
             None => return Some(out),
             Some(b',') => {
-                scanner.takes(b',');
+                scanner.consume_if_next(b',');
                 continue;
             }
             Some(end @ (b'}' | b']')) => {
-                scanner.takes(end);
+                scanner.consume_if_next(end);
                 around.pop();
                 out.push(end);
                 continue;
@@ -39,11 +39,15 @@ pub(crate) fn compact(text: &str, left_out: LeftOut) -> Option<Vec<u8>> {
             Some(_) => {}
         }
         if let Some(open) = around.last_mut() {
-            let name = if open.is_object { Some(scanner.name()?) } else { None };
+            let name = if open.is_object {
+                Some(scanner.scan_member_name()?)
+            } else {
+                None
+            };
             let is_left_out = (left_out.null_members && scanner.is_before_null())
                 || (left_out.empty_arrays && scanner.is_before_empty_array());
             if name.is_some() && is_left_out {
-                scanner.value()?;
+                scanner.scan_value()?;
                 continue;
             }
             if mem::replace(&mut open.has_items, true) {
@@ -56,14 +60,14 @@ pub(crate) fn compact(text: &str, left_out: LeftOut) -> Option<Vec<u8>> {
         }
         match scanner.peek() {
             Some(begin @ (b'{' | b'[')) => {
-                scanner.takes(begin);
+                scanner.consume_if_next(begin);
                 out.push(begin);
                 around.push(OpenContainer {
                     is_object: begin == b'{',
                     has_items: false,
                 });
             }
-            _ => out.extend_from_slice(scanner.value()?.as_bytes()),
+            _ => out.extend_from_slice(scanner.scan_value()?.as_bytes()),
         }
     }
 }
@@ -192,7 +196,7 @@ mod tests {
 
         #[test]
         fn compacting_succeeds_exactly_for_valid_json(text in any::<String>()) {
-            prop_assert_eq!(compacted(&text, NOTHING).is_some(), super::super::is_value(&text));
+            prop_assert_eq!(compacted(&text, NOTHING).is_some(), super::super::is_valid_json(&text));
         }
     }
 }

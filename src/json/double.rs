@@ -2,7 +2,7 @@
 
 /// Formats a finite number like `Double.toString` in Java 19 and later. The result is the shortest decimal with at
 /// least two digits that parses back to the number. It has an exponent below 10^-3 and from 10^7 upwards.
-pub(super) fn java_text(number: f64) -> String {
+pub(super) fn format_java_double(number: f64) -> String {
     let sign = if number.is_sign_negative() { "-" } else { "" };
     let size = number.abs();
     if size == 0.0 {
@@ -69,14 +69,14 @@ mod tests {
             (f64::MIN_POSITIVE, "2.2250738585072014E-308"),
             (f64::MAX, "1.7976931348623157E308"),
         ] {
-            assert_eq!(java_text(number), expected);
+            assert_eq!(format_java_double(number), expected);
         }
     }
 
     proptest! {
         #[test]
         fn any_finite_double_round_trips_through_its_text(number in any::<f64>().prop_filter("finite", |number| number.is_finite())) {
-            prop_assert_eq!(java_text(number).parse::<f64>().unwrap().to_bits(), number.to_bits());
+            prop_assert_eq!(format_java_double(number).parse::<f64>().unwrap().to_bits(), number.to_bits());
         }
     }
 }

@@ -13,9 +13,9 @@ use std::borrow::Cow;
 use scan::{JsonScanner, Written};
 
 pub(crate) use compact::compact;
-pub(crate) use edit::{EditVerdict, JsonLookup, NotJson, edited};
-pub(crate) use expand::{expanded, write_number};
-pub(crate) use scan::plain_len;
+pub(crate) use edit::{EditVerdict, JsonLookup, NotJson, edit_at_paths};
+pub(crate) use expand::{expand_payload, write_number};
+pub(crate) use scan::plain_prefix_len;
 
 /// The error for text that is not exactly one JSON object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,20 +27,20 @@ pub(crate) struct Name<'a>(Written<'a>);
 
 impl<'a> Name<'a> {
     /// The member's name with its escapes decoded; `None` if it contains half a surrogate pair.
-    pub(crate) fn text(self) -> Option<Cow<'a, str>> {
+    pub(crate) fn decoded_text(self) -> Option<Cow<'a, str>> {
         let Self(written) = self;
         match written.has_escapes {
             false => Some(Cow::Borrowed(written.unquoted)),
-            true => unescaped(written.quoted).ok(),
+            true => decode_string(written.quoted).ok(),
         }
     }
 
     /// Whether the member's decoded name equals `name`. A name with half a surrogate pair equals nothing.
-    pub(crate) fn is(self, name: &str) -> bool {
+    pub(crate) fn equals_text(self, name: &str) -> bool {
         let Self(written) = self;
         match written.has_escapes {
             false => written.unquoted == name,
-            true => unescaped(written.quoted).is_ok_and(|text| text == name),
+            true => decode_string(written.quoted).is_ok_and(|text| text == name),
         }
     }
 }
@@ -48,24 +48,24 @@ impl<'a> Name<'a> {
 /// Calls `member` with the name and raw value of each member of a JSON object, in order and including duplicates.
 /// Values have no surrounding white space. `member` may already have been called when an error is returned.
 pub(crate) fn for_each_member<'a>(text: &'a str, member: impl FnMut(Name<'a>, &'a str)) -> Result<(), NotAnObject> {
-    members(text, member).ok_or(NotAnObject)
+    scan_members(text, member).ok_or(NotAnObject)
 }
 
-fn members<'a>(text: &'a str, mut member: impl FnMut(Name<'a>, &'a str)) -> Option<()> {
+fn scan_members<'a>(text: &'a str, mut member: impl FnMut(Name<'a>, &'a str)) -> Option<()> {
     let mut scanner = JsonScanner::new(text);
     scanner.skip_space();
-    if !scanner.takes(b'{') {
+    if !scanner.consume_if_next(b'{') {
         return None;
     }
     scanner.skip_space();
-    let mut ends = scanner.takes(b'}');
+    let mut ends = scanner.consume_if_next(b'}');
     while !ends {
-        let name = Name(scanner.name()?);
-        member(name, scanner.value()?);
+        let name = Name(scanner.scan_member_name()?);
+        member(name, scanner.scan_value()?);
         scanner.skip_space();
-        ends = scanner.takes(b'}');
+        ends = scanner.consume_if_next(b'}');
         if !ends {
-            if !scanner.takes(b',') {
+            if !scanner.consume_if_next(b',') {
                 return None;
             }
             scanner.skip_space();
@@ -76,10 +76,10 @@ fn members<'a>(text: &'a str, mut member: impl FnMut(Name<'a>, &'a str)) -> Opti
 }
 
 /// The value of a JSON object's member. If the name occurs twice, the last value wins, as in PostgreSQL's jsonb.
-pub(crate) fn member<'a>(object: &'a str, name: &str) -> Option<&'a str> {
+pub(crate) fn find_member<'a>(object: &'a str, name: &str) -> Option<&'a str> {
     let mut found = None;
     for_each_member(object, |written, value| {
-        if written.is(name) {
+        if written.equals_text(name) {
             found = Some(value);
         }
     })
@@ -88,14 +88,14 @@ pub(crate) fn member<'a>(object: &'a str, name: &str) -> Option<&'a str> {
 }
 
 /// Whether the text is exactly one JSON value. There is no limit on nesting.
-pub(crate) fn is_value(text: &str) -> bool {
-    let mut scanner = JsonScanner::new(trim(text));
-    scanner.value().is_some() && scanner.is_at_end()
+pub(crate) fn is_valid_json(text: &str) -> bool {
+    let mut scanner = JsonScanner::new(trim_whitespace(text));
+    scanner.scan_value().is_some() && scanner.is_at_end()
 }
 
 /// Decodes a JSON string, which is given with its quotes.
-pub(crate) fn unescaped(quoted: &str) -> Result<Cow<'_, str>, TextFault> {
-    let written = unquoted(quoted);
+pub(crate) fn decode_string(quoted: &str) -> Result<Cow<'_, str>, TextFault> {
+    let written = strip_quotes(quoted);
     if memchr::memchr(b'\\', written.as_bytes()).is_none() {
         return Ok(Cow::Borrowed(written));
     }
@@ -105,7 +105,7 @@ pub(crate) fn unescaped(quoted: &str) -> Result<Cow<'_, str>, TextFault> {
         .map_err(|_| TextFault::LoneSurrogate)
 }
 
-fn unquoted(quoted: &str) -> &str {
+fn strip_quotes(quoted: &str) -> &str {
     quoted
         .strip_prefix('"')
         .and_then(|text| text.strip_suffix('"'))
@@ -113,25 +113,25 @@ fn unquoted(quoted: &str) -> &str {
 }
 
 /// Removes JSON white space from both ends of the text.
-pub(crate) fn trim(text: &str) -> &str {
+pub(crate) fn trim_whitespace(text: &str) -> &str {
     text.trim_matches([' ', '\t', '\n', '\r'])
 }
 
 /// Whether a JSON value is a number or a boolean.
-pub(crate) fn is_plain(value: &[u8]) -> bool {
+pub(crate) fn is_number_or_boolean(value: &[u8]) -> bool {
     matches!(value, b"true" | b"false") || is_number(value)
 }
 
 /// Whether the text is a valid JSON number. JSON does not allow `+1`, `.5`, `01` or `NaN`.
 pub(crate) fn is_number(text: &[u8]) -> bool {
     let text = text.strip_prefix(b"-").unwrap_or(text);
-    let (whole, rest) = digits(text);
+    let (whole, rest) = split_leading_digits(text);
     if matches!(whole, [] | [b'0', _, ..]) {
         return false;
     }
     let rest = match rest.strip_prefix(b".") {
         None => rest,
-        Some(rest) => match digits(rest) {
+        Some(rest) => match split_leading_digits(rest) {
             ([], _) => return false,
             (_, rest) => rest,
         },
@@ -143,17 +143,17 @@ pub(crate) fn is_number(text: &[u8]) -> bool {
         .strip_prefix(b"+")
         .or_else(|| exponent.strip_prefix(b"-"))
         .unwrap_or(exponent);
-    matches!(digits(exponent), ([_, ..], []))
+    matches!(split_leading_digits(exponent), ([_, ..], []))
 }
 
-fn digits(text: &[u8]) -> (&[u8], &[u8]) {
+fn split_leading_digits(text: &[u8]) -> (&[u8], &[u8]) {
     text.split_at(text.iter().take_while(|byte| byte.is_ascii_digit()).count())
 }
 
 /// Writes text as a JSON string, and escapes only the characters that JSON requires.
 pub(crate) fn write_string(out: &mut Vec<u8>, text: &str) {
     out.push(b'"');
-    write_escaped(out, text, stands_for_itself);
+    write_escaped(out, text, needs_no_escape);
     out.push(b'"');
 }
 
@@ -161,7 +161,7 @@ pub(crate) fn write_string(out: &mut Vec<u8>, text: &str) {
 /// above U+FFFF becomes a pair of escapes.
 pub(crate) fn write_connect_string(out: &mut Vec<u8>, text: &str) {
     out.push(b'"');
-    write_escaped(out, text, stands_for_itself_in_connect);
+    write_escaped(out, text, needs_no_connect_escape);
     out.push(b'"');
 }
 
@@ -169,9 +169,9 @@ pub(crate) fn write_connect_string(out: &mut Vec<u8>, text: &str) {
 /// an escape.
 pub(crate) fn rewrite_connect_string(out: &mut Vec<u8>, quoted: &str) {
     out.push(b'"');
-    let mut rest = unquoted(quoted);
+    let mut rest = strip_quotes(quoted);
     while let Some((before, escape)) = rest.split_once('\\') {
-        write_escaped(out, before, stands_for_itself_in_connect);
+        write_escaped(out, before, needs_no_connect_escape);
         let mut characters = escape.chars();
         match characters.next() {
             Some('u') => {
@@ -179,9 +179,9 @@ pub(crate) fn rewrite_connect_string(out: &mut Vec<u8>, quoted: &str) {
                 let unit = u16::from_str_radix(digits, 16).unwrap_or_default();
                 match char::from_u32(u32::from(unit)) {
                     Some(character) => {
-                        write_escaped(out, character.encode_utf8(&mut [0; 4]), stands_for_itself_in_connect);
+                        write_escaped(out, character.encode_utf8(&mut [0; 4]), needs_no_connect_escape);
                     }
-                    None => write_unit(out, unit),
+                    None => write_utf16_escape(out, unit),
                 }
                 rest = escape.get(5..).unwrap_or_default();
                 continue;
@@ -197,18 +197,18 @@ pub(crate) fn rewrite_connect_string(out: &mut Vec<u8>, quoted: &str) {
         }
         rest = characters.as_str();
     }
-    write_escaped(out, rest, stands_for_itself_in_connect);
+    write_escaped(out, rest, needs_no_connect_escape);
     out.push(b'"');
 }
 
-fn stands_for_itself(byte: u8) -> bool {
+fn needs_no_escape(byte: u8) -> bool {
     byte >= 0x20 && byte != b'"' && byte != b'\\'
 }
 
 /// Whether Kafka Connect writes this byte unescaped. A byte from 0xF0 up starts a four-byte UTF-8 character, which
 /// Connect escapes.
-fn stands_for_itself_in_connect(byte: u8) -> bool {
-    stands_for_itself(byte) && byte < 0xF0
+fn needs_no_connect_escape(byte: u8) -> bool {
+    needs_no_escape(byte) && byte < 0xF0
 }
 
 /// Writes text, and escapes each character whose first byte fails the test `stands_for_itself`.
@@ -236,7 +236,7 @@ fn write_escape(out: &mut Vec<u8>, character: char) {
         '\t' => b't',
         other => {
             for unit in other.encode_utf16(&mut [0; 2]) {
-                write_unit(out, *unit);
+                write_utf16_escape(out, *unit);
             }
             return;
         }
@@ -244,7 +244,7 @@ fn write_escape(out: &mut Vec<u8>, character: char) {
     out.extend_from_slice(&[b'\\', short]);
 }
 
-fn write_unit(out: &mut Vec<u8>, unit: u16) {
+fn write_utf16_escape(out: &mut Vec<u8>, unit: u16) {
     const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
     out.extend_from_slice(b"\\u");
     out.extend([12, 8, 4, 0].map(|shift| DIGITS[usize::from(unit >> shift & 0xF)]));
@@ -314,24 +314,24 @@ mod tests {
 
     #[test]
     fn the_last_of_duplicate_members_counts() {
-        assert_eq!(member(r#"{"a":1,"b":2,"a":{"c":3}}"#, "a"), Some(r#"{"c":3}"#));
-        assert_eq!(member(r#"{"a":1,"\u0061":2}"#, "a"), Some("2"));
-        assert_eq!(member(r#"{"a":1}"#, "b"), None);
+        assert_eq!(find_member(r#"{"a":1,"b":2,"a":{"c":3}}"#, "a"), Some(r#"{"c":3}"#));
+        assert_eq!(find_member(r#"{"a":1,"\u0061":2}"#, "a"), Some("2"));
+        assert_eq!(find_member(r#"{"a":1}"#, "b"), None);
     }
 
     #[test]
     fn a_lone_surrogate_in_a_name_does_not_break_the_lookup_of_other_members() {
-        assert_eq!(member(r#"{"\ud800":1,"a":2}"#, "a"), Some("2"));
-        assert_eq!(unescaped(r#""\ud800""#), Err(TextFault::LoneSurrogate));
-        assert_eq!(unescaped(r#""\ud83d\ude00""#), Ok("😀".into()));
+        assert_eq!(find_member(r#"{"\ud800":1,"a":2}"#, "a"), Some("2"));
+        assert_eq!(decode_string(r#""\ud800""#), Err(TextFault::LoneSurrogate));
+        assert_eq!(decode_string(r#""\ud83d\ude00""#), Ok("😀".into()));
     }
 
     #[test]
     fn deeply_nested_json_is_scanned_without_stack_overflow() {
         let deep = format!("{{\"a\":{}{}}}", "[".repeat(1_000_000), "]".repeat(1_000_000));
-        assert_eq!(member(&deep, "a").map(str::len), Some(2_000_000));
-        assert!(is_value(&deep));
-        assert!(!is_value(&deep[..deep.len() - 1]));
+        assert_eq!(find_member(&deep, "a").map(str::len), Some(2_000_000));
+        assert!(is_valid_json(&deep));
+        assert!(!is_valid_json(&deep[..deep.len() - 1]));
     }
 
     fn written(write: fn(&mut Vec<u8>, &str), text: &str) -> String {
@@ -372,7 +372,7 @@ mod tests {
             for write in [write_string, write_connect_string] {
                 let written = written(write, &text);
                 prop_assert_eq!(&serde_json::from_str::<String>(&written).unwrap(), &text);
-                prop_assert_eq!(&unescaped(&written).unwrap(), &text);
+                prop_assert_eq!(&decode_string(&written).unwrap(), &text);
             }
         }
 
@@ -386,7 +386,7 @@ mod tests {
 
         #[test]
         fn is_number_accepts_exactly_the_json_number_syntax(text in "[-+]?[0-9]{0,3}(\\.[0-9]{0,2})?([eE][-+]?[0-9]{0,2})?|NaN|-?Infinity") {
-            prop_assert_eq!(is_number(text.as_bytes()), is_value(&text), "{}", text);
+            prop_assert_eq!(is_number(text.as_bytes()), is_valid_json(&text), "{}", text);
         }
     }
 }

@@ -31,7 +31,7 @@ impl<'a> JsonScanner<'a> {
         Self { text, at: 0 }
     }
 
-    fn rest(&self) -> &'a [u8] {
+    fn remaining_bytes(&self) -> &'a [u8] {
         self.text.as_bytes().get(self.at..).unwrap_or_default()
     }
 
@@ -40,52 +40,52 @@ impl<'a> JsonScanner<'a> {
         self.at
     }
 
-    pub(super) fn next(&mut self) -> Option<u8> {
-        let byte = *self.rest().first()?;
+    pub(super) fn next_byte(&mut self) -> Option<u8> {
+        let byte = *self.remaining_bytes().first()?;
         self.at += 1;
         Some(byte)
     }
 
     /// Returns the next byte without consuming it.
     pub(super) fn peek(&self) -> Option<u8> {
-        self.rest().first().copied()
+        self.remaining_bytes().first().copied()
     }
 
     pub(super) fn is_before_null(&self) -> bool {
-        self.rest().starts_with(b"null")
+        self.remaining_bytes().starts_with(b"null")
     }
 
     pub(super) fn is_before_empty_array(&self) -> bool {
-        let inside = self.rest().strip_prefix(b"[");
+        let inside = self.remaining_bytes().strip_prefix(b"[");
         inside.is_some_and(|inside| inside.trim_ascii_start().starts_with(b"]"))
     }
 
     /// Consumes the next byte if it equals `byte`, and returns whether it did.
-    pub(super) fn takes(&mut self, byte: u8) -> bool {
-        let takes = self.rest().first() == Some(&byte);
+    pub(super) fn consume_if_next(&mut self, byte: u8) -> bool {
+        let takes = self.remaining_bytes().first() == Some(&byte);
         self.at += usize::from(takes);
         takes
     }
 
     pub(super) fn is_at_end(&self) -> bool {
-        self.rest().is_empty()
+        self.remaining_bytes().is_empty()
     }
 
     pub(super) fn skip_space(&mut self) {
         let is_space = |byte: &&u8| matches!(byte, b' ' | b'\t' | b'\n' | b'\r');
-        self.at += self.rest().iter().take_while(is_space).count();
+        self.at += self.remaining_bytes().iter().take_while(is_space).count();
     }
 
     /// Consumes a member's name and colon, and stops at the member's value.
-    pub(super) fn name(&mut self) -> Option<Written<'a>> {
+    pub(super) fn scan_member_name(&mut self) -> Option<Written<'a>> {
         let begin = self.at;
-        if !self.takes(b'"') {
+        if !self.consume_if_next(b'"') {
             return None;
         }
-        let has_escapes = self.string()?;
+        let has_escapes = self.scan_string_rest()?;
         let (quoted, unquoted) = (self.text.get(begin..self.at)?, self.text.get(begin + 1..self.at - 1)?);
         self.skip_space();
-        if !self.takes(b':') {
+        if !self.consume_if_next(b':') {
             return None;
         }
         self.skip_space();
@@ -96,25 +96,25 @@ impl<'a> JsonScanner<'a> {
         })
     }
 
-    /// Like [`Self::name`], for a name that nobody reads.
+    /// Like [`Self::scan_member_name`], for a name that nobody reads.
     fn skip_name(&mut self) -> Option<()> {
-        self.takes(b'"').then_some(())?;
-        self.string()?;
+        self.consume_if_next(b'"').then_some(())?;
+        self.scan_string_rest()?;
         self.skip_space();
-        self.takes(b':').then(|| self.skip_space())
+        self.consume_if_next(b':').then(|| self.skip_space())
     }
 
     /// Consumes one JSON value and returns its text.
-    pub(super) fn value(&mut self) -> Option<&'a str> {
+    pub(super) fn scan_value(&mut self) -> Option<&'a str> {
         let begin = self.at;
         let mut inside = None;
         let mut around = Vec::new();
         loop {
-            match self.next()? {
-                b'"' => drop(self.string()?),
+            match self.next_byte()? {
+                b'"' => drop(self.scan_string_rest()?),
                 b'{' => {
                     self.skip_space();
-                    if !self.takes(b'}') {
+                    if !self.consume_if_next(b'}') {
                         around.extend(inside.replace(JsonContainer::Object));
                         self.skip_name()?;
                         continue;
@@ -122,15 +122,15 @@ impl<'a> JsonScanner<'a> {
                 }
                 b'[' => {
                     self.skip_space();
-                    if !self.takes(b']') {
+                    if !self.consume_if_next(b']') {
                         around.extend(inside.replace(JsonContainer::Array));
                         continue;
                     }
                 }
-                b't' => self.word(b"rue")?,
-                b'f' => self.word(b"alse")?,
-                b'n' => self.word(b"ull")?,
-                b'-' | b'0'..=b'9' => self.number()?,
+                b't' => self.scan_keyword_rest(b"rue")?,
+                b'f' => self.scan_keyword_rest(b"alse")?,
+                b'n' => self.scan_keyword_rest(b"ull")?,
+                b'-' | b'0'..=b'9' => self.scan_number_rest()?,
                 _ => return None,
             }
             // A value has ended. The arrays and objects around it may end here too.
@@ -139,7 +139,7 @@ impl<'a> JsonScanner<'a> {
                     return self.text.get(begin..self.at);
                 };
                 self.skip_space();
-                match (self.next()?, container) {
+                match (self.next_byte()?, container) {
                     (b',', JsonContainer::Array) => {
                         self.skip_space();
                         break;
@@ -156,7 +156,7 @@ impl<'a> JsonScanner<'a> {
         }
     }
 
-    fn word(&mut self, rest: &[u8]) -> Option<()> {
+    fn scan_keyword_rest(&mut self, rest: &[u8]) -> Option<()> {
         self.at += rest.len();
         self.text
             .as_bytes()
@@ -166,27 +166,27 @@ impl<'a> JsonScanner<'a> {
     }
 
     /// Consumes the rest of a number whose first byte was already read.
-    fn number(&mut self) -> Option<()> {
+    fn scan_number_rest(&mut self) -> Option<()> {
         let begin = self.at - 1;
         let may_be_in = |byte: &&u8| matches!(byte, b'0'..=b'9' | b'+' | b'-' | b'.' | b'e' | b'E');
-        self.at += self.rest().iter().take_while(may_be_in).count();
+        self.at += self.remaining_bytes().iter().take_while(may_be_in).count();
         super::is_number(self.text.as_bytes().get(begin..self.at)?).then_some(())
     }
 
     /// Consumes the rest of a string after its opening quote. Returns whether the string has escapes.
     #[inline(always)]
-    fn string(&mut self) -> Option<bool> {
+    fn scan_string_rest(&mut self) -> Option<bool> {
         let mut has_escapes = false;
         loop {
-            self.at += plain_len(self.rest());
-            match self.next()? {
+            self.at += plain_prefix_len(self.remaining_bytes());
+            match self.next_byte()? {
                 b'"' => return Some(has_escapes),
                 b'\\' => {
                     has_escapes = true;
-                    match self.next()? {
+                    match self.next_byte()? {
                         b'"' | b'\\' | b'/' | b'b' | b'f' | b'n' | b'r' | b't' => {}
                         b'u' => {
-                            let digits = self.rest().first_chunk::<4>()?;
+                            let digits = self.remaining_bytes().first_chunk::<4>()?;
                             if !digits.iter().all(u8::is_ascii_hexdigit) {
                                 return None;
                             }
@@ -203,7 +203,7 @@ impl<'a> JsonScanner<'a> {
 
 /// The number of leading bytes before the first quote, backslash or control character.
 #[inline]
-pub(crate) fn plain_len(bytes: &[u8]) -> usize {
+pub(crate) fn plain_prefix_len(bytes: &[u8]) -> usize {
     const ONES: u64 = u64::from_le_bytes([1; 8]);
     const HIGH_BITS: u64 = ONES << 7;
     // Test eight bytes at once. The result has the high bit set in each byte below `limit`, which must be at most 0x80.
@@ -245,7 +245,7 @@ mod tests {
     fn scanned(text: &str) -> Option<&str> {
         let mut scanner = JsonScanner::new(text);
         scanner.skip_space();
-        let value = scanner.value()?;
+        let value = scanner.scan_value()?;
         scanner.skip_space();
         scanner.is_at_end().then_some(value)
     }
@@ -340,7 +340,7 @@ mod tests {
         #[test]
         fn plain_len_stops_at_the_first_quote_backslash_or_control_byte(text in any::<Vec<u8>>()) {
             let plain = text.iter().take_while(|byte| **byte >= 0x20 && **byte != b'"' && **byte != b'\\');
-            prop_assert_eq!(plain_len(&text), plain.count());
+            prop_assert_eq!(plain_prefix_len(&text), plain.count());
         }
     }
 }

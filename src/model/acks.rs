@@ -83,7 +83,7 @@ impl AckBoard {
         }
     }
 
-    pub(crate) fn slot(&self, seq: Seq) -> (&AtomicU64, u64) {
+    pub(crate) fn word_and_bit(&self, seq: Seq) -> (&AtomicU64, u64) {
         let bits = self.done.len() as u64 * 64;
         let bit = seq.0 % bits;
         // The index is in range because `bit` is below the number of bits. It fits a `usize` because it is below the
@@ -100,25 +100,25 @@ impl AckBoard {
 
 impl Acks {
     /// Reports that the target has the record. With a transactional sink, the record is durable only after the commit.
-    pub fn acked(&self, seq: Seq) {
-        let (word, bit) = self.0.slot(seq);
+    pub fn report_acked(&self, seq: Seq) {
+        let (word, bit) = self.0.word_and_bit(seq);
         word.fetch_or(bit, Ordering::Release);
         self.0.wake_once();
     }
 
-    /// Like [`Self::acked`], for records that may be far ahead of earlier ones. The figures count them at once.
-    pub(crate) fn acked_in_any_order(&self, seqs: impl Iterator<Item = Seq> + Clone) {
+    /// Like [`Self::report_acked`], for records that may be far ahead of earlier ones. The figures count them at once.
+    pub(crate) fn report_acked_in_any_order(&self, seqs: impl Iterator<Item = Seq> + Clone) {
         self.0
             .arrived
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .extend(seqs.clone());
-        seqs.for_each(|seq| self.acked(seq));
+        seqs.for_each(|seq| self.report_acked(seq));
     }
 
     /// Reports that every record up to `last` is committed. The sink must also acknowledge each record, before or after
     /// this call.
-    pub fn committed_through(&self, last: Seq) {
+    pub fn report_committed_through(&self, last: Seq) {
         if let Some(committed) = &self.0.committed {
             committed.fetch_max(last.0 + 1, Ordering::Release);
             self.0.wake_once();
@@ -126,12 +126,12 @@ impl Acks {
     }
 
     /// Reports that the record was not delivered and that this sink will not retry it.
-    pub fn failed(&self, seq: Seq, error: DeliveryError) {
-        self.fail(Failure { seq: Some(seq), error });
+    pub fn report_failed(&self, seq: Seq, error: DeliveryError) {
+        self.push_failure(Failure { seq: Some(seq), error });
     }
 
     /// Reports that the target refused this record. Other records are not affected.
-    pub fn refused(&self, refused: Refused) {
+    pub fn report_refused(&self, refused: Refused) {
         let mut all = self.0.refused.lock().unwrap_or_else(PoisonError::into_inner);
         all.push(refused);
         drop(all);
@@ -139,7 +139,7 @@ impl Acks {
     }
 
     /// Reports a failed attempt that the sink will retry. Must be called before the record is acknowledged.
-    pub fn tried(&self, seq: Seq, attempts: u32, error: &str) {
+    pub fn report_failed_attempt(&self, seq: Seq, attempts: u32, error: &str) {
         if !self.0.keeps_tried.load(Ordering::Relaxed) {
             return;
         }
@@ -155,7 +155,7 @@ impl Acks {
 
     /// Reports that the target took the record for a repeat of another event. Must be called before the record is
     /// acknowledged.
-    pub fn dropped(&self, seq: Seq) {
+    pub fn report_dropped(&self, seq: Seq) {
         if let Some(dropped) = &mut *self.0.dropped.lock().unwrap_or_else(PoisonError::into_inner) {
             dropped.push(seq);
         }
@@ -168,17 +168,17 @@ impl Acks {
     }
 
     /// Wakes the relay although there is no new delivery report.
-    pub(crate) fn wake(&self) {
+    pub(crate) fn wake_relay(&self) {
         // Ignore the `wake_pending` flag: the relay may have left it set on purpose, without handling the reports.
         self.0.changed.notify_one();
     }
 
     /// Reports that the sink cannot deliver anything, for a reason that is not tied to one record.
-    pub fn broken(&self, error: DeliveryError) {
-        self.fail(Failure { seq: None, error });
+    pub fn report_sink_broken(&self, error: DeliveryError) {
+        self.push_failure(Failure { seq: None, error });
     }
 
-    fn fail(&self, failure: Failure) {
+    fn push_failure(&self, failure: Failure) {
         self.0
             .failures
             .lock()

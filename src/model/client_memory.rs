@@ -19,7 +19,7 @@ pub struct ClientMemory {
 struct Facts(Mutex<Vec<Arc<dyn Any + Send + Sync>>>);
 
 impl Facts {
-    fn with<T: Default + Send + 'static, R>(&self, work: impl FnOnce(&mut T) -> R) -> R {
+    fn with_fact<T: Default + Send + 'static, R>(&self, work: impl FnOnce(&mut T) -> R) -> R {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let known = all.iter().find_map(|fact| Arc::clone(fact).downcast::<Mutex<T>>().ok());
         let fact = known.unwrap_or_else(|| {
@@ -43,13 +43,13 @@ impl ClientMemory {
     }
 
     /// Locks a fact about the servers or the login of one section of a pipeline file. It ends with these settings.
-    pub(crate) fn own<T: Default + Send + 'static, R>(&self, work: impl FnOnce(&mut T) -> R) -> R {
-        self.own.with(work)
+    pub(crate) fn with_own_fact<T: Default + Send + 'static, R>(&self, work: impl FnOnce(&mut T) -> R) -> R {
+        self.own.with_fact(work)
     }
 
     /// Locks a cache of all pipelines that were loaded together.
-    pub(crate) fn shared<T: Default + Send + 'static, R>(&self, work: impl FnOnce(&mut T) -> R) -> R {
-        self.shared.with(work)
+    pub(crate) fn with_shared_fact<T: Default + Send + 'static, R>(&self, work: impl FnOnce(&mut T) -> R) -> R {
+        self.shared.with_fact(work)
     }
 }
 
@@ -85,7 +85,7 @@ mod tests {
         ];
         let seen = handles
             .each_ref()
-            .map(|memory| (memory.own(count), memory.shared(count)));
+            .map(|memory| (memory.with_own_fact(count), memory.with_shared_fact(count)));
         assert_eq!(seen, [(0, 0), (0, 1), (1, 2), (0, 0)]);
     }
 }

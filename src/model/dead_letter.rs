@@ -77,7 +77,7 @@ impl DeadLetter {
         let mut record = self.record.clone();
         record
             .headers
-            .extend(fields.chain(self.notes()).map(|(name, value)| Header {
+            .extend(fields.chain(self.optional_headers()).map(|(name, value)| Header {
                 name: Arc::from(name),
                 value: Some(value),
             }));
@@ -85,7 +85,7 @@ impl DeadLetter {
     }
 
     /// The details that only some dead letters have, under the names of their headers.
-    pub(crate) fn notes(&self) -> Vec<(&'static str, Bytes)> {
+    pub(crate) fn optional_headers(&self) -> Vec<(&'static str, Bytes)> {
         use dead_letter_headers::*;
         let mut notes = Vec::new();
         match &self.origin {
@@ -159,7 +159,7 @@ impl DeadLetterReason {
     ];
 
     /// The reason for a record whose delivery failed with this error.
-    pub fn of_delivery(error: &DeliveryError) -> Self {
+    pub fn from_delivery_error(error: &DeliveryError) -> Self {
         match error.kind {
             DeliveryErrorKind::Record(RecordFault::Exhausted) => Self::MaxRetriesExceeded,
             DeliveryErrorKind::Record(RecordFault::TimedOut | RecordFault::Expired) => Self::ProcessingTimeout,

@@ -89,7 +89,7 @@ impl RecordFault {
 }
 
 impl DeliveryErrorKind {
-    pub fn is_record(self) -> bool {
+    pub fn is_record_fault(self) -> bool {
         matches!(self, Self::Record(_))
     }
 }

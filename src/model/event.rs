@@ -34,8 +34,8 @@ pub struct ReplicationOrigin {
 
 impl ChangeEvent {
     /// Copies the event's data, so that the event no longer keeps a shared read buffer alive.
-    pub(crate) fn detach(&mut self) {
-        self.change.detach();
+    pub(crate) fn detach_from_buffer(&mut self) {
+        self.change.detach_from_buffer();
     }
 
     /// The size of the event's message or rows, in bytes.
@@ -64,12 +64,16 @@ pub enum Change {
 }
 
 impl Change {
-    pub(crate) fn detach(&mut self) {
+    pub(crate) fn detach_from_buffer(&mut self) {
         match self {
             Self::Message(message) => message.content = Bytes::copy_from_slice(&message.content),
-            Self::Row(row) => row.before.iter_mut().chain(&mut row.after).for_each(Row::detach),
+            Self::Row(row) => row
+                .before
+                .iter_mut()
+                .chain(&mut row.after)
+                .for_each(Row::detach_from_buffer),
             Self::Oversized(_) => {}
-            Self::Unreadable(unreadable) => unreadable.change.detach(),
+            Self::Unreadable(unreadable) => unreadable.change.detach_from_buffer(),
         }
     }
 
@@ -98,8 +102,8 @@ impl Change {
     }
 
     /// The row that this change inserts, with the cells that are known. `None` for any other change.
-    pub(crate) fn inserted(&self) -> Option<(&Arc<Table>, &Row)> {
-        let change = match self.salvaged() {
+    pub(crate) fn inserted_row(&self) -> Option<(&Arc<Table>, &Row)> {
+        let change = match self.readable_part() {
             Self::Row(change) => change,
             Self::Oversized(oversized) => oversized.outline.as_deref()?,
             Self::Message(_) | Self::Unreadable(_) => return None,
@@ -112,7 +116,7 @@ impl Change {
     }
 
     /// The underlying message or row, even if it was only partly readable.
-    pub(crate) fn salvaged(&self) -> &Self {
+    pub(crate) fn readable_part(&self) -> &Self {
         match self {
             Self::Unreadable(unreadable) => &unreadable.change,
             change => change,
@@ -140,7 +144,7 @@ pub struct Flaw {
 
 impl Flaw {
     /// Whether the flaw affects any of these columns.
-    pub(crate) fn affects(&self, names: &[String]) -> bool {
+    pub(crate) fn affects_any_column(&self, names: &[String]) -> bool {
         let is_affected = |name| self.columns.as_ref().is_none_or(|columns| columns.contains(name));
         names.iter().any(is_affected)
     }
@@ -175,7 +179,7 @@ pub enum Operation {
 
 impl Operation {
     /// The letter for this operation in the `op` member of a change envelope.
-    pub fn letter(self) -> &'static str {
+    pub fn op_code(self) -> &'static str {
         match self {
             Self::Insert => "c",
             Self::Update => "u",
@@ -202,7 +206,7 @@ impl Oversized {
     const CELL_BYTES: usize = 4096;
 
     /// Makes the outline of an inserted row from its first cells.
-    pub(crate) fn outline(table: &Arc<Table>, mut values: Vec<Value>) -> Box<RowChange> {
+    pub(crate) fn partial_insert(table: &Arc<Table>, mut values: Vec<Value>) -> Box<RowChange> {
         values.resize(table.columns.len(), Value::Absent);
         for value in &mut values {
             if value.bytes().is_some_and(|bytes| bytes.len() > Self::CELL_BYTES) {
@@ -210,7 +214,7 @@ impl Oversized {
             }
         }
         let mut row = Row { values };
-        row.detach();
+        row.detach_from_buffer();
         Box::new(RowChange {
             operation: Operation::Insert,
             table: Arc::clone(table),

@@ -44,36 +44,36 @@ impl RowPrint {
         let mut bytes = SmallVec::from_slice(&checksum.finalize().to_be_bytes());
         for at in key {
             let cell = values.get(*at)?.bytes()?;
-            bytes.extend_from_slice(&length_of(cell)?);
+            bytes.extend_from_slice(&length_prefix(cell)?);
             bytes.extend_from_slice(cell);
         }
         Some(Self(bytes))
     }
 
     /// The bytes of the checksum, and those of the key.
-    pub(crate) fn parts(&self) -> (&[u8], &[u8]) {
+    pub(crate) fn checksum_and_key(&self) -> (&[u8], &[u8]) {
         self.0.split_at_checked(size_of::<u32>()).unwrap_or_default()
     }
 
     /// The cells of the key.
-    pub(crate) fn key(&self) -> impl Iterator<Item = &[u8]> {
-        counted_parts(self.parts().1)
+    pub(crate) fn key_cells(&self) -> impl Iterator<Item = &[u8]> {
+        length_prefixed_parts(self.checksum_and_key().1)
     }
 }
 
-fn length_of(part: &[u8]) -> Option<[u8; 2]> {
+fn length_prefix(part: &[u8]) -> Option<[u8; 2]> {
     u16::try_from(part.len()).ok().map(u16::to_be_bytes)
 }
 
 /// Appends the length of `part` in two bytes, and then `part`. `None` if it is too long.
-pub(crate) fn push_counted(bytes: &mut Vec<u8>, part: &[u8]) -> Option<()> {
-    bytes.extend(length_of(part)?);
+pub(crate) fn push_length_prefixed(bytes: &mut Vec<u8>, part: &[u8]) -> Option<()> {
+    bytes.extend(length_prefix(part)?);
     bytes.extend_from_slice(part);
     Some(())
 }
 
-/// The parts that [`push_counted`] has appended.
-pub(crate) fn counted_parts(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+/// The parts that [`push_length_prefixed`] has appended.
+pub(crate) fn length_prefixed_parts(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let (length, rest) = bytes.split_first_chunk()?;
         let part;
@@ -102,7 +102,7 @@ pub struct Receipt {
 
 impl Receipt {
     /// Returns the number of signatures, with this one.
-    pub(crate) fn sign(&self) -> usize {
+    pub(crate) fn add_signature(&self) -> usize {
         self.signatures.fetch_add(1, Ordering::Relaxed) + 1
     }
 }
@@ -120,7 +120,7 @@ mod tests {
             let values: Vec<_> = cells.iter().map(|cell| Value::Bytes(cell.clone().into())).collect();
             let print = RowPrint::new(&values, &[], &Vec::from_iter(0..cells.len())).unwrap();
             let expected = crc32fast::hash(&[cells.join(&0), vec![0]].concat());
-            prop_assert_eq!(print.parts().0, expected.to_be_bytes());
+            prop_assert_eq!(print.checksum_and_key().0, expected.to_be_bytes());
         }
     }
 }

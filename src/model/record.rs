@@ -45,7 +45,7 @@ pub struct About {
 impl About {
     /// Creates the metadata for an event of which only the position is known. The event id is derived from the
     /// position.
-    pub fn of_position(at: &EventPosition) -> Self {
+    pub fn from_position(at: &EventPosition) -> Self {
         Self {
             event_id: at.to_string(),
             id_scope: None,

@@ -81,7 +81,7 @@ impl Row {
         cells.sum()
     }
 
-    pub(crate) fn detach(&mut self) {
+    pub(crate) fn detach_from_buffer(&mut self) {
         for value in &mut self.values {
             if let Value::Text(bytes) | Value::Bytes(bytes) = value {
                 *bytes = Bytes::copy_from_slice(bytes);

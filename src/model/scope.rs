@@ -32,14 +32,14 @@ impl Scope {
 
     /// The patterns of this scope that can select something that `other` does not select. A pattern stays in the result
     /// unless a single pattern of `other` includes it.
-    pub fn beyond(&self, other: &Self) -> Self {
+    pub fn difference(&self, other: &Self) -> Self {
         let is_lacking = |pattern: &&String| {
-            let (schema, table) = split(pattern);
+            let (schema, table) = split_schema_and_table(pattern);
             !other
                 .table_patterns()
-                .any(|wide| includes(wide.0, schema) && includes(wide.1, table))
+                .any(|wide| pattern_includes(wide.0, schema) && pattern_includes(wide.1, table))
         };
-        let is_lacking_prefix = |pattern: &&String| !other.prefixes.iter().any(|wide| includes(wide, pattern));
+        let is_lacking_prefix = |pattern: &&String| !other.prefixes.iter().any(|wide| pattern_includes(wide, pattern));
         Self {
             prefixes: self.prefixes.iter().filter(is_lacking_prefix).cloned().collect(),
             outboxes: self.outboxes.iter().filter(is_lacking).cloned().collect(),
@@ -59,20 +59,20 @@ impl Scope {
 
     /// Whether this scope can select a table that `other` does not select.
     pub fn has_tables_beyond(&self, other: &Self) -> bool {
-        self.beyond(other).table_patterns().next().is_some()
+        self.difference(other).table_patterns().next().is_some()
     }
 
     pub fn has_table(&self, case: NameCase, schema: &str, name: &str) -> bool {
         let matches = |pattern: &str, text: &str| match case {
-            NameCase::Sensitive => includes(pattern, text),
-            NameCase::Insensitive => includes(&pattern.to_lowercase(), &text.to_lowercase()),
+            NameCase::Sensitive => pattern_includes(pattern, text),
+            NameCase::Insensitive => pattern_includes(&pattern.to_lowercase(), &text.to_lowercase()),
         };
         self.table_patterns()
             .any(|pattern| matches(pattern.0, schema) && matches(pattern.1, name))
     }
 
     /// The patterns of both scopes.
-    pub fn with(&self, other: &Self) -> Self {
+    pub fn union(&self, other: &Self) -> Self {
         Self {
             prefixes: &self.prefixes | &other.prefixes,
             outboxes: &self.outboxes | &other.outboxes,
@@ -82,7 +82,10 @@ impl Scope {
 
     /// The schema's pattern and the table's pattern for each outbox and each ordinary table.
     pub fn table_patterns(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.outboxes.iter().chain(&self.tables).map(|pattern| split(pattern))
+        self.outboxes
+            .iter()
+            .chain(&self.tables)
+            .map(|pattern| split_schema_and_table(pattern))
     }
 }
 
@@ -101,20 +104,20 @@ impl fmt::Display for Scope {
     }
 }
 
-fn split(pattern: &str) -> (&str, &str) {
+fn split_schema_and_table(pattern: &str) -> (&str, &str) {
     pattern.split_once('.').unwrap_or(("*", pattern))
 }
 
-fn is_run(character: char) -> bool {
+fn is_multi_char_wildcard(character: char) -> bool {
     matches!(character, '*' | '%')
 }
 
 /// Whether `wide` matches every text that `narrow` matches. A few rare pairs, such as `?*` and `*?`, give `false` although
 /// they are equal.
-pub(crate) fn includes(wide: &str, narrow: &str) -> bool {
-    walk(wide, narrow, |wide, narrow| match (wide, narrow) {
-        (Some(wide), _) if is_run(wide) => &[(1, 0), (0, 1)],
-        (Some('?'), Some(narrow)) if !is_run(narrow) => &[(1, 1)],
+pub(crate) fn pattern_includes(wide: &str, narrow: &str) -> bool {
+    can_reach_pattern_ends(wide, narrow, |wide, narrow| match (wide, narrow) {
+        (Some(wide), _) if is_multi_char_wildcard(wide) => &[(1, 0), (0, 1)],
+        (Some('?'), Some(narrow)) if !is_multi_char_wildcard(narrow) => &[(1, 1)],
         (Some(wide), Some(narrow)) if wide == narrow => &[(1, 1)],
         _ => &[],
     })
@@ -122,9 +125,11 @@ pub(crate) fn includes(wide: &str, narrow: &str) -> bool {
 
 /// Whether some text matches both patterns.
 fn patterns_overlap(one: &str, other: &str) -> bool {
-    walk(&one.to_lowercase(), &other.to_lowercase(), |one, other| {
+    can_reach_pattern_ends(&one.to_lowercase(), &other.to_lowercase(), |one, other| {
         match (one, other) {
-            _ if one.is_some_and(is_run) || other.is_some_and(is_run) => &[(1, 0), (0, 1)],
+            _ if one.is_some_and(is_multi_char_wildcard) || other.is_some_and(is_multi_char_wildcard) => {
+                &[(1, 0), (0, 1)]
+            }
             (Some(one), Some(other)) if one == other || one == '?' || other == '?' => &[(1, 1)],
             _ => &[],
         }
@@ -133,7 +138,11 @@ fn patterns_overlap(one: &str, other: &str) -> bool {
 
 /// Whether the ends of both patterns can be reached from their starts. `steps` gets the next character of each pattern,
 /// and returns the ways to go on: the number of characters that each pattern moves, 0 or 1.
-fn walk(one: &str, other: &str, steps: impl Fn(Option<char>, Option<char>) -> &'static [(usize, usize)]) -> bool {
+fn can_reach_pattern_ends(
+    one: &str,
+    other: &str,
+    steps: impl Fn(Option<char>, Option<char>) -> &'static [(usize, usize)],
+) -> bool {
     let (one, other): (Vec<char>, Vec<char>) = (one.chars().collect(), other.chars().collect());
     let mut reached = BTreeSet::from([(0, 0)]);
     while let Some((at, other_at)) = reached.pop_first() {
@@ -168,14 +177,14 @@ mod tests {
             &["outbox%"],
             &["*.outbox", "shop.outbox_?", "a.b"],
         ] {
-            assert_eq!(saved.beyond(&outboxes(wider)), Scope::default(), "{wider:?}");
+            assert_eq!(saved.difference(&outboxes(wider)), Scope::default(), "{wider:?}");
         }
     }
 
     #[test]
     fn a_narrower_scope_leaves_out_the_patterns_that_it_lacks() {
         let saved = outboxes(&["shop.outbox", "*.payments"]);
-        let left_out = saved.beyond(&outboxes(&["shop.outbox", "shop.payments"]));
+        let left_out = saved.difference(&outboxes(&["shop.outbox", "shop.payments"]));
         assert_eq!(left_out.to_string(), "table `*.payments`");
     }
 
@@ -208,8 +217,8 @@ mod tests {
         fn the_comparisons_agree_with_the_texts_that_the_patterns_match(one in "[ab*%?]{1,3}", other in "[ab*%?]{1,3}") {
             let of_other: Vec<String> = texts().filter(|text| matches(&other, text)).collect();
             prop_assert_eq!(patterns_overlap(&one, &other), of_other.iter().any(|text| matches(&one, text)));
-            prop_assert!(!includes(&one, &other) || of_other.iter().all(|text| matches(&one, text)));
-            prop_assert!(includes(&one, &one));
+            prop_assert!(!pattern_includes(&one, &other) || of_other.iter().all(|text| matches(&one, text)));
+            prop_assert!(pattern_includes(&one, &one));
         }
     }
 }

@@ -16,7 +16,7 @@ impl SkipCounts {
         *self.by_reason.entry(reason).or_default() += count;
     }
 
-    pub fn of(&self, reason: SkipReason) -> u64 {
+    pub fn count_for(&self, reason: SkipReason) -> u64 {
         self.by_reason.get(&reason).copied().unwrap_or(0)
     }
 
@@ -28,7 +28,7 @@ impl SkipCounts {
     }
 
     /// Marks all changes that are counted so far as skipped by the source.
-    pub fn of_source(self) -> Self {
+    pub fn attributed_to_source(self) -> Self {
         Self {
             by_source: self.total(),
             ..self
@@ -36,12 +36,12 @@ impl SkipCounts {
     }
 
     /// The number of changes that the source skipped. They never became events, so they were never in flight.
-    pub fn by_source(&self) -> u64 {
+    pub fn skipped_by_source(&self) -> u64 {
         self.by_source
     }
 
     /// The number of events that could not be delivered, and that an error policy skipped.
-    pub fn by_policy(&self) -> u64 {
+    pub fn skipped_by_policy(&self) -> u64 {
         let reasons = [SkipReason::Invalid, SkipReason::Unroutable, SkipReason::Rejected];
         reasons.iter().filter_map(|reason| self.by_reason.get(reason)).sum()
     }
@@ -108,7 +108,7 @@ impl SkipReason {
 
     /// The reason to skip this operation on an outbox table; `None` for an INSERT. Only INSERTs are events:
     /// applications delete the rows that they inserted, often in the same transaction.
-    pub fn of_outbox_row(operation: Operation) -> Option<Self> {
+    pub fn for_outbox_operation(operation: Operation) -> Option<Self> {
         match operation {
             Operation::Insert => None,
             Operation::Update => Some(Self::OutboxUpdate),

@@ -35,12 +35,12 @@ impl Access {
     ///
     /// # Errors
     /// The request is denied. The error says what the request lacks.
-    pub(super) fn admit(&self, peer: SocketAddr, headers: &HeaderMap) -> Result<(), Denied> {
+    pub(super) fn authorize_request(&self, peer: SocketAddr, headers: &HeaderMap) -> Result<(), Denied> {
         if let Some(given) = headers.get(header::AUTHORIZATION) {
             // A wrong token is always refused, even from this machine.
             let given = given.as_bytes().strip_prefix(b"Bearer ").unwrap_or_default();
             return match &self.token {
-                Some(token) if is_same(token.expose_secret().as_bytes(), given) => Ok(()),
+                Some(token) if tokens_match(token.expose_secret().as_bytes(), given) => Ok(()),
                 Some(_) => Err(unauthorized(
                     "the bearer token does not match the token of `tailpost run --http-token`\n",
                 )),
@@ -70,8 +70,8 @@ impl Access {
                  forms\n",
             ));
         }
-        match host(headers) {
-            Some(host) if is_of_this_machine(&host) => Ok(()),
+        match request_host(headers) {
+            Some(host) if is_local_host(&host) => Ok(()),
             _ => Err(forbidden(
                 "the `Host` header must be localhost or an IP address; other host names are accepted only with a \
                  token (--http-token)\n",
@@ -91,20 +91,20 @@ fn forbidden(text: &'static str) -> Denied {
 }
 
 /// Compares two tokens in constant time, so that the timing does not reveal how much of a token is correct.
-fn is_same(token: &[u8], given: &[u8]) -> bool {
+fn tokens_match(token: &[u8], given: &[u8]) -> bool {
     let (token, given) = (Sha256::digest(token), Sha256::digest(given));
     let differing = token.iter().zip(given.iter());
     differing.fold(0, |differs, (a, b)| differs | (a ^ b)) == 0
 }
 
-fn host(headers: &HeaderMap) -> Option<String> {
+fn request_host(headers: &HeaderMap) -> Option<String> {
     let host = headers.get(header::HOST)?.to_str().ok()?;
     let uri: Uri = host.parse().ok()?;
     Some(uri.host()?.trim_matches(['[', ']']).to_owned())
 }
 
 /// Whether `host` is safe from DNS rebinding. Only IP addresses and `localhost` are.
-fn is_of_this_machine(host: &str) -> bool {
+fn is_local_host(host: &str) -> bool {
     host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok()
 }
 
@@ -122,7 +122,7 @@ mod tests {
             let name: HeaderName = name.parse().unwrap();
             (name, HeaderValue::from_str(value).unwrap())
         });
-        match access.admit(peer.parse().unwrap(), &headers.collect()) {
+        match access.authorize_request(peer.parse().unwrap(), &headers.collect()) {
             Ok(()) => 200,
             Err(denied) => denied.code.as_u16(),
         }

@@ -18,12 +18,15 @@ pub(super) struct Fact {
 /// One line with the pipeline's state and the time at which it began. `now` is in seconds since 1970.
 pub(super) fn headline(pipeline: &PipelineReport, now: u64) -> String {
     let state = pipeline.source.name().replace('_', " ");
-    let (since, age) = (clock(pipeline.since), age(now.saturating_sub(pipeline.since)));
+    let (since, age) = (
+        format_utc_time(pipeline.since),
+        format_age(now.saturating_sub(pipeline.since)),
+    );
     format!("{state} since {since} ({age})")
 }
 
 /// The status lines below the headline, the most important first.
-pub(super) fn facts(pipeline: &PipelineReport) -> Vec<Fact> {
+pub(super) fn status_facts(pipeline: &PipelineReport) -> Vec<Fact> {
     let p = pipeline;
     let mut facts = Vec::new();
     let mut say = |about, text: Option<String>| facts.extend(text.map(|text| Fact { about, text }));
@@ -34,9 +37,10 @@ pub(super) fn facts(pipeline: &PipelineReport) -> Vec<Fact> {
     say("ready", Some(ready));
     let at_rest = if p.at_rest { "yes" } else { "not yet" };
     say("at rest", p.paused.then(|| at_rest.to_owned()));
-    say("next retry", next_retry(p));
-    say("last error", last_error(p));
-    p.suspect_targets().for_each(|line| say("likely cause", Some(line)));
+    say("next retry", describe_next_retry(p));
+    say("last error", describe_last_error(p));
+    p.suspect_target_lines()
+        .for_each(|line| say("likely cause", Some(line)));
     let per_second = p.published_per_second;
     say(
         "published",
@@ -48,13 +52,13 @@ pub(super) fn facts(pipeline: &PipelineReport) -> Vec<Fact> {
     let repeats: u64 = p.sinks.iter().map(|sink| sink.dropped_repeats).sum();
     let repeats = (repeats > 0).then(|| format!("{repeats}, because the target had seen their ids"));
     say("dropped as repeats", repeats);
-    say("backfill", p.backfill.map(backfill));
-    say("pending", Some(pending(p)));
-    let (claimed, records, bytes) = (p.states.claimed, p.in_flight_records, size(p.in_flight_bytes));
+    say("backfill", p.backfill.map(describe_backfill));
+    say("pending", Some(describe_pending(p)));
+    let (claimed, records, bytes) = (p.states.claimed, p.in_flight_records, format_size(p.in_flight_bytes));
     let claimed = format!("{claimed} in flight; with the sink: {records}, {bytes}");
     say("claimed", Some(claimed));
-    say("dead", Some(by_reason(&p.events.dead_lettered)));
-    say("skipped", Some(by_reason(&p.events.skipped)));
+    say("dead", Some(format_counts_by_reason(&p.events.dead_lettered)));
+    say("skipped", Some(format_counts_by_reason(&p.events.skipped)));
     say("left out", p.left_out.clone());
     say("kept rows", p.kept_rows_text());
     let oldest = match p.oldest_unpublished_seconds {
@@ -62,10 +66,10 @@ pub(super) fn facts(pipeline: &PipelineReport) -> Vec<Fact> {
         _ => "none".to_owned(),
     };
     say("oldest unpublished", Some(oldest));
-    say("oldest event", p.oldest_event.as_ref().map(oldest_event));
-    let bytes = p
-        .lag_bytes
-        .map_or("not known yet".to_owned(), |bytes| format!("{} of log", size(bytes)));
+    say("oldest event", p.oldest_event.as_ref().map(describe_oldest_event));
+    let bytes = p.lag_bytes.map_or("not known yet".to_owned(), |bytes| {
+        format!("{} of log", format_size(bytes))
+    });
     let seconds = (p.lag_seconds > 0.0).then(|| format!("; oldest event in flight: {}", seconds_text(p.lag_seconds)));
     say("lag", Some(bytes + &seconds.unwrap_or_default()));
     let stalled = (p.stalled_seconds >= 1.0).then(|| format!("no progress for {}", seconds_text(p.stalled_seconds)));
@@ -81,23 +85,23 @@ pub(super) fn facts(pipeline: &PipelineReport) -> Vec<Fact> {
         say(about, place.clone().map(|place| place + &age.unwrap_or_default()));
     }
     if p.sinks.len() > 1 {
-        p.sinks.iter().for_each(|one| say("sink", Some(sink(one))));
+        p.sinks.iter().for_each(|one| say("sink", Some(describe_sink(one))));
     }
-    say("server keeps", p.server_keeps.as_ref().map(kept));
+    say("server keeps", p.server_keeps.as_ref().map(describe_retained_log));
     say("restarts", Some(p.restarts.to_string()));
     let gaps = (p.accepted_gaps > 0).then(|| p.accepted_gaps.to_string());
     say("accepted gaps", gaps);
     facts
 }
 
-fn backfill(BackfillReport { rows, total }: BackfillReport) -> String {
+fn describe_backfill(BackfillReport { rows, total }: BackfillReport) -> String {
     match total {
         Some(total) => format!("{rows} of {total} rows ({} %)", rows * 100 / total.max(rows).max(1)),
         None => "the rows are being counted".to_owned(),
     }
 }
 
-fn oldest_event(event: &OldestEvent) -> String {
+fn describe_oldest_event(event: &OldestEvent) -> String {
     let OldestEvent {
         position,
         sink,
@@ -117,7 +121,7 @@ fn oldest_event(event: &OldestEvent) -> String {
 }
 
 /// The status line for one sink of a pipeline with several sinks.
-fn sink(sink: &SinkReport) -> String {
+fn describe_sink(sink: &SinkReport) -> String {
     let mut text = format!("{}: published {}", sink.id, sink.published);
     let mut add = |more: String| text.push_str(&more);
     match (sink.required, sink.lost) {
@@ -145,7 +149,7 @@ fn sink(sink: &SinkReport) -> String {
     text
 }
 
-fn next_retry(p: &PipelineReport) -> Option<String> {
+fn describe_next_retry(p: &PipelineReport) -> Option<String> {
     let of_sink = || {
         let waits = p.not_ready.iter().any(|found| found.part == PipelinePart::Sink);
         waits.then(|| "the sink's client reconnects automatically every few seconds".to_owned())
@@ -157,7 +161,7 @@ fn next_retry(p: &PipelineReport) -> Option<String> {
             retry.attempt,
             retry.part.name(),
             seconds_text(retry.next_in_seconds),
-            clock(retry.next_at)
+            format_utc_time(retry.next_at)
         ));
     };
     let sink = p.sinks.iter().find(|sink| sink.id == *id)?;
@@ -170,7 +174,7 @@ fn describe_retries(retry: &SinkRetryReport) -> String {
         1 => "once".to_owned(),
         attempts => format!("{attempts} times"),
     };
-    let at = clock(retry.next_at);
+    let at = format_utc_time(retry.next_at);
     let next = match retry.next_in_seconds {
         seconds if seconds > 0.0 => format!("in {}, at {at}", seconds_text(seconds)),
         _ => format!("due since {at}"),
@@ -178,24 +182,24 @@ fn describe_retries(retry: &SinkRetryReport) -> String {
     format!("tried {times}, next attempt {next}; blocked keys: {}", retry.keys)
 }
 
-fn last_error(p: &PipelineReport) -> Option<String> {
+fn describe_last_error(p: &PipelineReport) -> Option<String> {
     let error = p.last_error.as_ref()?;
     Some(match p.last_error_at {
-        Some(at) => format!("{}: {error}", clock(at)),
+        Some(at) => format!("{}: {error}", format_utc_time(at)),
         None => error.clone(),
     })
 }
 
-fn pending(p: &PipelineReport) -> String {
+fn describe_pending(p: &PipelineReport) -> String {
     let pending = &p.states.pending;
-    let bytes = pending
-        .bytes
-        .map_or("not known yet".to_owned(), |bytes| format!("{} of log", size(bytes)));
+    let bytes = pending.bytes.map_or("not known yet".to_owned(), |bytes| {
+        format!("{} of log", format_size(bytes))
+    });
     format!("{bytes}; events read and waiting: {}", pending.events_read)
 }
 
 /// The sum, followed by the count of each reason that has occurred.
-fn by_reason(counts: &BTreeMap<String, u64>) -> String {
+fn format_counts_by_reason(counts: &BTreeMap<String, u64>) -> String {
     let total: u64 = counts.values().sum();
     let reasons = counts.iter().filter(|(_, count)| **count > 0);
     let reasons: Vec<String> = reasons.map(|(reason, count)| format!("{reason} {count}")).collect();
@@ -205,14 +209,14 @@ fn by_reason(counts: &BTreeMap<String, u64>) -> String {
     }
 }
 
-fn kept(kept: &RetainedLog) -> String {
+fn describe_retained_log(kept: &RetainedLog) -> String {
     match kept {
         RetainedLog::Slot {
             slot,
             bytes,
             wal_status,
         } => {
-            let bytes = bytes.map_or("nothing".to_owned(), size);
+            let bytes = bytes.map_or("nothing".to_owned(), format_size);
             let status = wal_status.as_deref().unwrap_or("not known");
             format!("{bytes} of WAL for slot {slot}, wal_status {status}")
         }
@@ -220,7 +224,10 @@ fn kept(kept: &RetainedLog) -> String {
             oldest_file,
             files,
             bytes,
-        } => format!("binlog from {oldest_file} onwards, files: {files}, {}", size(*bytes)),
+        } => format!(
+            "binlog from {oldest_file} onwards, files: {files}, {}",
+            format_size(*bytes)
+        ),
     }
 }
 
@@ -234,7 +241,7 @@ pub(super) enum Mood {
     Bad,
 }
 
-pub(super) fn mood(pipeline: &PipelineReport) -> Mood {
+pub(super) fn status_severity(pipeline: &PipelineReport) -> Mood {
     match &pipeline.source {
         State::Failed { .. } => Mood::Bad,
         State::Streaming if pipeline.ready => Mood::Good,
@@ -243,7 +250,7 @@ pub(super) fn mood(pipeline: &PipelineReport) -> Mood {
 }
 
 /// Formats a Unix time as a date and time in UTC.
-pub(super) fn clock(unix_seconds: u64) -> String {
+pub(super) fn format_utc_time(unix_seconds: u64) -> String {
     let seconds = i64::try_from(unix_seconds).unwrap_or(i64::MAX);
     match Timestamp::from_second(seconds) {
         Ok(time) => time.strftime("%Y-%m-%d %H:%M:%S UTC").to_string(),
@@ -254,13 +261,13 @@ pub(super) fn clock(unix_seconds: u64) -> String {
 fn seconds_text(seconds: f64) -> String {
     match Duration::try_from_secs_f64(seconds) {
         Ok(duration) if duration < Duration::from_secs(60) => format!("{seconds:.1} s"),
-        Ok(duration) => age(duration.as_secs()),
+        Ok(duration) => format_age(duration.as_secs()),
         Err(_) => format!("{seconds} s"),
     }
 }
 
 /// Formats a duration in its two largest units, such as `3 h 20 min`.
-pub(super) fn age(seconds: u64) -> String {
+pub(super) fn format_age(seconds: u64) -> String {
     match seconds {
         0..60 => format!("{seconds} s"),
         60..3600 => format!("{} min {} s", seconds / 60, seconds % 60),
@@ -269,7 +276,7 @@ pub(super) fn age(seconds: u64) -> String {
     }
 }
 
-pub(super) fn size(bytes: u64) -> String {
+pub(super) fn format_size(bytes: u64) -> String {
     let mut value = bytes as f64;
     if bytes < 1024 {
         return format!("{bytes} B");
@@ -297,17 +304,17 @@ mod tests {
     #[test]
     fn a_retry_is_shown_with_its_attempts_and_time() {
         let status = eventful();
-        SourceView::new(Arc::clone(&status)).streaming();
+        SourceView::new(Arc::clone(&status)).record_stream_start();
         let told = |attempts, at| {
-            status.sink_retried(Some((
+            status.set_sink_retry(Some((
                 SinkRetry {
                     at,
                     ..retry(attempts, true)
                 },
                 "answers 500",
             )));
-            let mut report = Report::of([&*status], &ReadyBounds::default());
-            next_retry(&report.pipelines.remove(0)).unwrap()
+            let mut report = Report::from_pipelines([&*status], &ReadyBounds::default());
+            describe_next_retry(&report.pipelines.remove(0)).unwrap()
         };
         let soon = retry(3, true).at;
         let text = told(3, soon);
@@ -328,7 +335,7 @@ mod tests {
             (7260, "2 h 1 min"),
             (200_000, "2 d 7 h"),
         ] {
-            assert_eq!(age(seconds), text);
+            assert_eq!(format_age(seconds), text);
         }
         assert_eq!(
             (seconds_text(0.25), seconds_text(90.5)),
@@ -342,8 +349,8 @@ mod tests {
             (3 << 30, "3.0 GiB"),
             (u64::MAX, "16777216.0 TiB"),
         ] {
-            assert_eq!(size(bytes), text);
+            assert_eq!(format_size(bytes), text);
         }
-        assert_eq!(clock(1_700_000_000), "2023-11-14 22:13:20 UTC");
+        assert_eq!(format_utc_time(1_700_000_000), "2023-11-14 22:13:20 UTC");
     }
 }

@@ -33,14 +33,17 @@ pub struct GivenUp {
 ///
 /// # Errors
 /// No sink gave the event up. The error contains the HTTP status and the text of the response.
-pub(super) async fn ask(pipeline: &PipelineStatus, request: &GiveUp) -> Result<Vec<GivenUp>, (StatusCode, String)> {
+pub(super) async fn request_give_up(
+    pipeline: &PipelineStatus,
+    request: &GiveUp,
+) -> Result<Vec<GivenUp>, (StatusCode, String)> {
     let is_meant = |status: &&PipelineStatus| request.sink.as_ref().is_none_or(|id| *id == status.sink);
-    let sinks = pipeline.all().filter(is_meant);
+    let sinks = pipeline.sink_statuses().filter(is_meant);
     let asked: Vec<_> = sinks
         .map(|status| (&status.sink, status.ask_to_give_up(&request.event)))
         .collect();
     if let (true, Some(id)) = (asked.is_empty(), &request.sink) {
-        let ids: Vec<&str> = pipeline.all().map(|status| status.sink.as_str()).collect();
+        let ids: Vec<&str> = pipeline.sink_statuses().map(|status| status.sink.as_str()).collect();
         return Err((
             StatusCode::NOT_FOUND,
             format!(

@@ -55,7 +55,7 @@ struct StepEnd {
 
 impl Trend {
     /// Ends a step. The first call only begins one.
-    pub(super) fn add(&mut self, snapshot: &Snapshot, at: Instant) {
+    pub(super) fn add_snapshot(&mut self, snapshot: &Snapshot, at: Instant) {
         let end = StepEnd {
             at,
             published: snapshot.totals.published,
@@ -64,7 +64,7 @@ impl Trend {
             end_to_end: snapshot.end_to_end.clone(),
         };
         if let Some(begin) = self.last.take() {
-            self.make_room(at);
+            self.evict_old_points(at);
             let seconds = (at - begin.at).as_secs_f32().max(f32::EPSILON);
             let latency = |share| quantile(&begin.end_to_end, &end.end_to_end, share);
             let added = |begin, end: u64| u32::try_from(end.saturating_sub(begin)).unwrap_or(u32::MAX);
@@ -81,7 +81,7 @@ impl Trend {
         self.last = Some(end);
     }
 
-    fn make_room(&mut self, now: Instant) {
+    fn evict_old_points(&mut self, now: Instant) {
         while let Some(first) = self.points.front()
             && (self.points.len() >= MAX_POINTS || now - first.at >= SPAN)
         {
@@ -115,18 +115,18 @@ pub(super) struct History(Mutex<Vec<(Arc<PipelineStatus>, Trend)>>);
 
 impl History {
     /// Adds a point to each trend after each step. It never returns, and is cancel safe.
-    pub(super) async fn record(&self, roster: &watch::Receiver<Roster>) {
+    pub(super) async fn record_trends_forever(&self, roster: &watch::Receiver<Roster>) {
         let mut steps = tokio::time::interval(STEP);
         steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             steps.tick().await;
             let pipelines = roster.borrow().pipelines.clone();
-            let mut trends = self.locked();
+            let mut trends = self.lock_trends();
             let mut before = std::mem::take(&mut *trends);
             for status in pipelines {
                 let index = before.iter().position(|(known, _)| Arc::ptr_eq(known, &status));
                 let mut trend = index.map(|index| before.remove(index).1).unwrap_or_default();
-                trend.add(&status.snapshot(), Instant::now());
+                trend.add_snapshot(&status.snapshot(), Instant::now());
                 trends.push((status, trend));
             }
         }
@@ -134,7 +134,7 @@ impl History {
 
     /// The trends in the order of `pipelines`.
     pub(super) fn trends(&self, pipelines: &[Arc<PipelineStatus>]) -> Vec<Trend> {
-        let trends = self.locked();
+        let trends = self.lock_trends();
         let of = |status| trends.iter().find(|(known, _)| Arc::ptr_eq(known, status));
         let found = pipelines.iter().map(of);
         found
@@ -142,7 +142,7 @@ impl History {
             .collect()
     }
 
-    fn locked(&self) -> MutexGuard<'_, Vec<(Arc<PipelineStatus>, Trend)>> {
+    fn lock_trends(&self) -> MutexGuard<'_, Vec<(Arc<PipelineStatus>, Trend)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -164,14 +164,14 @@ mod tests {
     fn a_trend_point_counts_only_the_events_of_its_interval() {
         let (mut snapshot, begin, mut trend) = (eventful().snapshot(), Instant::now(), Trend::default());
         snapshot.end_to_end = histogram(&[(20_000, 1000)]);
-        trend.add(&snapshot, begin);
+        trend.add_snapshot(&snapshot, begin);
         assert!(trend.points.is_empty());
 
         snapshot.totals.published += 100;
         snapshot.dead_lettered.insert("permanent_failure", 3);
         snapshot.end_to_end.merge(&histogram(&[(7, 50), (700, 50)]));
-        trend.add(&snapshot, begin + STEP * 2);
-        trend.add(&snapshot, begin + STEP * 3);
+        trend.add_snapshot(&snapshot, begin + STEP * 2);
+        trend.add_snapshot(&snapshot, begin + STEP * 3);
         let figures = |point: TrendPoint| (point.published_per_second, point.dead_letters, point.latency);
         assert_eq!(figures(trend.points[0]), (5.0, 3, Some([0.01, 0.99])));
         assert_eq!(figures(trend.points[1]), (0.0, 0, None));
@@ -190,11 +190,11 @@ mod tests {
         for step in 0..=1000 {
             snapshot.dead_lettered = [("poison_message", u64::from(step))].into();
             snapshot.sinks[0].skipped_by_policy = u64::from(step) * 2;
-            trend.add(&snapshot, begin + Duration::from_secs(1) * step);
+            trend.add_snapshot(&snapshot, begin + Duration::from_secs(1) * step);
         }
         assert_eq!((trend.points.len(), trend.older_dead_letters), (360, 640));
         assert_eq!(trend.older_skipped_by_policy, 1280);
-        trend.add(&snapshot, begin + SPAN * 2);
+        trend.add_snapshot(&snapshot, begin + SPAN * 2);
         assert_eq!((trend.points.len(), trend.older_dead_letters), (1, 1000));
     }
 
@@ -205,7 +205,7 @@ mod tests {
             pipelines: pipelines.clone(),
             ..Roster::default()
         });
-        let recorded = tokio::time::timeout(STEP * 3 + STEP / 2, history.record(&roster)).await;
+        let recorded = tokio::time::timeout(STEP * 3 + STEP / 2, history.record_trends_forever(&roster)).await;
         assert!(recorded.is_err());
         let lengths: Vec<usize> = history
             .trends(&pipelines)

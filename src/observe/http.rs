@@ -41,20 +41,23 @@ type SharedEndpoints = Shared<Arc<Endpoints>>;
 pub async fn serve(listener: TcpListener, endpoints: Endpoints, stop: CancellationToken) {
     let (history, roster) = (Arc::new(History::default()), endpoints.roster.clone());
     let router = Router::new()
-        .route("/", get(page).layer(Extension(Arc::clone(&history))))
-        .route("/metrics", get(metrics_text))
+        .route("/", get(serve_status_page).layer(Extension(Arc::clone(&history))))
+        .route("/metrics", get(serve_metrics))
         .route("/healthz", get(|| async { "ok\n" }))
-        .route("/readyz", get(ready))
-        .route("/status", get(status))
-        .route("/reload", post(reload))
+        .route("/readyz", get(serve_readiness))
+        .route("/status", get(serve_status_json))
+        .route("/reload", post(reload_pipelines))
         .route("/pipelines/pause", post(pause_all))
         .route("/pipelines/resume", post(resume_all))
-        .route("/pipelines/{name}/pause", post(pause))
-        .route("/pipelines/{name}/resume", post(resume))
+        .route("/pipelines/{name}/pause", post(pause_pipeline))
+        .route("/pipelines/{name}/resume", post(resume_pipeline))
         .route("/pipelines/{name}/give-up", post(give_up_event))
         .with_state(Arc::new(endpoints));
     let serving = super::port::serve(listener, router, &stop);
-    tokio::join!(serving, stop.run_until_cancelled(history.record(&roster)));
+    tokio::join!(
+        serving,
+        stop.run_until_cancelled(history.record_trends_forever(&roster))
+    );
 }
 
 impl Endpoints {
@@ -66,12 +69,12 @@ impl Endpoints {
         Report {
             invalid_files: roster.invalid_files.clone(),
             group: roster.group_view(),
-            ..Report::of(roster.pipelines.iter().map(Arc::as_ref), &self.bounds)
+            ..Report::from_pipelines(roster.pipelines.iter().map(Arc::as_ref), &self.bounds)
         }
     }
 }
 
-async fn page(
+async fn serve_status_page(
     Shared(endpoints): SharedEndpoints,
     Extension(history): Extension<Arc<History>>,
     RawQuery(query): RawQuery,
@@ -94,17 +97,17 @@ async fn page(
     (code, headers, Html(page::render(&report, &trends, query)))
 }
 
-async fn metrics_text(Shared(endpoints): SharedEndpoints) -> impl IntoResponse {
+async fn serve_metrics(Shared(endpoints): SharedEndpoints) -> impl IntoResponse {
     const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     let roster = endpoints.roster();
     let text = metrics::render(&roster, &endpoints.metrics_prefix);
-    roster.pipelines.iter().for_each(|status| status.scraped());
+    roster.pipelines.iter().for_each(|status| status.record_scrape());
     ([(header::CONTENT_TYPE, OPEN_METRICS)], text)
 }
 
 /// Answers 200 if every pipeline is ready. Otherwise answers 503, with one line for each pipeline that is not ready,
 /// and for a group that does not work.
-async fn ready(Shared(endpoints): SharedEndpoints) -> impl IntoResponse {
+async fn serve_readiness(Shared(endpoints): SharedEndpoints) -> impl IntoResponse {
     let report = endpoints.report(&endpoints.roster());
     let group = report.group.iter();
     let group =
@@ -122,16 +125,16 @@ async fn ready(Shared(endpoints): SharedEndpoints) -> impl IntoResponse {
     }
 }
 
-async fn status(Shared(endpoints): SharedEndpoints) -> Json<Report> {
+async fn serve_status_json(Shared(endpoints): SharedEndpoints) -> Json<Report> {
     Json(endpoints.report(&endpoints.roster()))
 }
 
-async fn reload(
+async fn reload_pipelines(
     Shared(endpoints): SharedEndpoints,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
     headers: HeaderMap,
 ) -> Response {
-    if let Err(denied) = endpoints.access.admit(peer, &headers) {
+    if let Err(denied) = endpoints.access.authorize_request(peer, &headers) {
         return (denied.code, denied.text).into_response();
     }
     let (answer, answered) = oneshot::channel();
@@ -168,7 +171,7 @@ async fn resume_all(
     pause_or_resume(&endpoints, peer, &headers, None, false)
 }
 
-async fn pause(
+async fn pause_pipeline(
     endpoints: SharedEndpoints,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
     Path(name): Path<String>,
@@ -177,7 +180,7 @@ async fn pause(
     pause_or_resume(&endpoints, peer, &headers, Some(&name), true)
 }
 
-async fn resume(
+async fn resume_pipeline(
     endpoints: SharedEndpoints,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
     Path(name): Path<String>,
@@ -193,14 +196,14 @@ async fn give_up_event(
     headers: HeaderMap,
     Json(request): Json<GiveUp>,
 ) -> Response {
-    if let Err(denied) = endpoints.access.admit(peer, &headers) {
+    if let Err(denied) = endpoints.access.authorize_request(peer, &headers) {
         return (denied.code, denied.text).into_response();
     }
     let roster = endpoints.roster();
     let Some(pipeline) = roster.pipelines.iter().find(|status| status.name == name) else {
         return no_such_pipeline(&roster, &name);
     };
-    let given_up = give_up::ask(pipeline, &request).await;
+    let given_up = give_up::request_give_up(pipeline, &request).await;
     for event in given_up.iter().flatten() {
         tracing::info!(name, sink = event.sink, at = event.position, peer = %peer, "an operator gave up an event, which becomes a dead letter");
     }
@@ -224,7 +227,7 @@ fn pause_or_resume(
     name: Option<&str>,
     paused: bool,
 ) -> Response {
-    if let Err(denied) = endpoints.access.admit(peer, headers) {
+    if let Err(denied) = endpoints.access.authorize_request(peer, headers) {
         return (denied.code, denied.text).into_response();
     }
     let roster = endpoints.roster();
@@ -235,13 +238,13 @@ fn pause_or_resume(
     if let (Some(name), None) = (name, chosen.peek()) {
         return no_such_pipeline(&roster, name);
     }
-    let (ended, running): (Vec<_>, Vec<_>) = chosen.partition(|status| status.is_over());
+    let (ended, running): (Vec<_>, Vec<_>) = chosen.partition(|status| status.has_ended_permanently());
     if let (Some(name), Some(_)) = (name, ended.first()) {
         let text = format!("pipeline `{name}` has ended, so it cannot be paused or resumed\n");
         return (StatusCode::CONFLICT, text).into_response();
     }
     for status in &running {
-        match (status.pause(paused), paused) {
+        match (status.set_paused(paused), paused) {
             (true, true) => tracing::info!(name = status.name, peer = %peer, "an operator paused the pipeline"),
             (true, false) => tracing::info!(name = status.name, peer = %peer, "an operator resumed the pipeline"),
             (false, _) => {}

@@ -83,8 +83,8 @@ pub fn start(format: LogFormat) {
     // itself.
     let default = "info,librdkafka=off,rdkafka=off";
     let filter = std::env::var("TAILPOST_LOG").ok();
-    let filter =
-        filter.and_then(|filter| EnvFilter::try_new(format!("{QUIET_CLIENTS},{}", with_present_names(&filter))).ok());
+    let filter = filter
+        .and_then(|filter| EnvFilter::try_new(format!("{QUIET_CLIENTS},{}", with_current_module_names(&filter))).ok());
     let filter = filter.unwrap_or_else(|| EnvFilter::new(format!("{QUIET_CLIENTS},{default}")));
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)
@@ -105,12 +105,12 @@ pub fn start(format: LogFormat) {
 }
 
 /// Adds a directive with the present name for each directive that names a module by an earlier one.
-fn with_present_names(filter: &str) -> String {
+fn with_current_module_names(filter: &str) -> String {
     let mut directives: Vec<String> = filter.split(',').map(str::to_owned).collect();
     for (earlier, next) in MOVED {
         let mut moved: Vec<_> = directives
             .iter()
-            .filter_map(|directive| after_move(directive, earlier, next))
+            .filter_map(|directive| directive_for_moved_module(directive, earlier, next))
             .collect();
         // The last directive for a module wins, so the one that named it most exactly must come last.
         moved.sort_by_key(|(exactness, _)| *exactness);
@@ -121,16 +121,16 @@ fn with_present_names(filter: &str) -> String {
 
 /// The directive for the module's next name, and the length of the name in the given one. `None` if the move does not
 /// affect the directive.
-fn after_move(directive: &str, earlier: &str, next: &str) -> Option<(usize, String)> {
+fn directive_for_moved_module(directive: &str, earlier: &str, next: &str) -> Option<(usize, String)> {
     let path = directive.trim().strip_prefix("tailpost::")?;
     let (module, rest) = path.split_at(path.find(['=', '[']).unwrap_or(path.len()));
     // A filter for a module also meant the parts that have moved out of it.
-    let has_left = path_below(earlier, module).is_some() && path_below(next, module).is_none();
-    let below = path_below(module, earlier).or(has_left.then_some(""))?;
+    let has_left = strip_module_prefix(earlier, module).is_some() && strip_module_prefix(next, module).is_none();
+    let below = strip_module_prefix(module, earlier).or(has_left.then_some(""))?;
     Some((module.len(), format!("tailpost::{next}{below}{rest}")))
 }
 
-fn path_below<'a>(path: &'a str, module: &str) -> Option<&'a str> {
+fn strip_module_prefix<'a>(path: &'a str, module: &str) -> Option<&'a str> {
     path.strip_prefix(module)
         .filter(|below| below.is_empty() || below.starts_with("::"))
 }
@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn a_filter_for_the_relay_covers_the_supervisor_and_keeps_its_exceptions() {
-        let filter = with_present_names("tailpost::relay::saver=off,tailpost::relay=debug");
+        let filter = with_current_module_names("tailpost::relay::saver=off,tailpost::relay=debug");
         let targets: tracing_subscriber::filter::Targets = filter.parse().unwrap();
         assert!(targets.would_enable("tailpost::supervisor::session", &tracing::Level::DEBUG));
         assert!(!targets.would_enable("tailpost::supervisor::saver", &tracing::Level::ERROR));
@@ -162,7 +162,7 @@ mod tests {
                 ",tailpost::sinks=debug,tailpost::sinks::engine=debug,tailpost::clients::kafka=debug",
             ),
         ] {
-            assert_eq!(with_present_names(filter), format!("{filter}{added}"));
+            assert_eq!(with_current_module_names(filter), format!("{filter}{added}"));
         }
     }
 }

@@ -69,7 +69,7 @@ pub(super) async fn serve(listener: TcpListener, router: Router, stop: &Cancella
             // Its socket is closed only when the task has ended.
             let _ = oldest.await;
         }
-        open.push_back(tokio::spawn(answer(stream, peer, router.clone())));
+        open.push_back(tokio::spawn(serve_http_connection(stream, peer, router.clone())));
     }
     drop(listener);
     for connection in open {
@@ -77,7 +77,7 @@ pub(super) async fn serve(listener: TcpListener, router: Router, stop: &Cancella
     }
 }
 
-async fn answer(stream: TcpStream, peer: SocketAddr, router: Router) {
+async fn serve_http_connection(stream: TcpStream, peer: SocketAddr, router: Router) {
     let routes = TowerToHyperService::new(router);
     let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
         request.extensions_mut().insert(ConnectInfo(peer));

@@ -5,7 +5,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use crate::config::syntax::quantity::{self, parse_duration, parse_size, show_duration};
+use crate::config::syntax::quantity::{self, format_duration, parse_duration, parse_size};
 use crate::status::{NotReady, PipelinePart, Snapshot};
 
 /// The readiness limits from the command line.
@@ -20,15 +20,15 @@ pub struct ReadyBounds {
 
 impl ReadyBounds {
     /// Returns a reason for each limit that the pipeline has exceeded.
-    pub(super) fn exceeded_by(&self, snapshot: &Snapshot) -> Vec<NotReady> {
+    pub(super) fn violations(&self, snapshot: &Snapshot) -> Vec<NotReady> {
         let of_pipeline = |reason| NotReady::new(PipelinePart::Pipeline, reason);
         let of_sinks = self
             .max_attempts
             .into_iter()
             .flat_map(|max| attempt_limit_messages(max, snapshot));
         let of_sinks = of_sinks.map(|reason| NotReady::new(PipelinePart::Sink, reason));
-        let lag = self.max_lag.and_then(|max| max.exceeded_by(snapshot));
-        let letters = self.max_dead_letters.and_then(|max| max.exceeded_by(snapshot));
+        let lag = self.max_lag.and_then(|max| max.violation_message(snapshot));
+        let letters = self.max_dead_letters.and_then(|max| max.violation_message(snapshot));
         of_sinks
             .chain(lag.map(of_pipeline))
             .chain(letters.map(of_pipeline))
@@ -60,7 +60,7 @@ pub enum MaxLag {
 }
 
 impl MaxLag {
-    fn exceeded_by(self, snapshot: &Snapshot) -> Option<String> {
+    fn violation_message(self, snapshot: &Snapshot) -> Option<String> {
         match self {
             Self::Bytes(max) => {
                 let bytes = snapshot.lag_bytes.filter(|bytes| *bytes > max)?;
@@ -99,13 +99,13 @@ impl MaxDeadLetters {
     const SHORTEST: Duration = Duration::from_secs(1);
     const LONGEST: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
-    fn exceeded_by(self, snapshot: &Snapshot) -> Option<String> {
+    fn violation_message(self, snapshot: &Snapshot) -> Option<String> {
         let count = snapshot.dead_letters_of_late;
         let is_over = count > self.count;
         is_over.then(|| {
             format!(
                 "{count} dead letters within {}, more than --ready-max-dead-letters of {self}",
-                show_duration(self.within)
+                format_duration(self.within)
             )
         })
     }
@@ -113,7 +113,7 @@ impl MaxDeadLetters {
 
 impl fmt::Display for MaxDeadLetters {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.count, show_duration(self.within))
+        write!(f, "{}/{}", self.count, format_duration(self.within))
     }
 }
 
@@ -144,7 +144,7 @@ mod tests {
 
     /// The reason why the pipeline is not ready; `None` if it is ready.
     fn reason(status: &PipelineStatus, bounds: ReadyBounds) -> Option<String> {
-        let mut report = Report::of([status], &bounds);
+        let mut report = Report::from_pipelines([status], &bounds);
         let is_ready = report.is_ready();
         let found = report.pipelines.remove(0);
         assert_eq!(found.not_ready_because.is_none(), is_ready);
@@ -156,8 +156,8 @@ mod tests {
     /// The pipeline of [`eventful`] after it has resumed streaming.
     fn streaming() -> Arc<PipelineStatus> {
         let status = eventful();
-        status.sink_retried(None);
-        SourceView::new(Arc::clone(&status)).streaming();
+        status.set_sink_retry(None);
+        SourceView::new(Arc::clone(&status)).record_stream_start();
         status
     }
 
@@ -197,7 +197,7 @@ mod tests {
                 },
             )
         };
-        status.sink_retry(Some((retry(3, true), "answers 500")), "answers 500");
+        status.record_failed_delivery(Some((retry(3, true), "answers 500")), "answers 500");
         assert_eq!(
             of(None).as_deref(),
             Some("answers 500"),
@@ -207,21 +207,21 @@ mod tests {
         let over = "sink `k1`: a delivery was tried 3 times, more than --ready-max-attempts of 2";
         assert_eq!(of(Some(2)), Some(format!("answers 500; {over}")));
         // An unreachable target is treated differently from a target that refuses an event.
-        status.sink_retry(Some((retry(1, false), "refused")), "refused");
+        status.record_failed_delivery(Some((retry(1, false), "refused")), "refused");
         assert_eq!(of(Some(3)).as_deref(), Some("refused"));
         // A problem that is unrelated to these deliveries, for example with dead letters.
-        status.sink_retry(Some((retry(1, true), "answers 500")), "answers 500");
-        status.sink_trouble(Some("disk full".to_owned()));
+        status.record_failed_delivery(Some((retry(1, true), "answers 500")), "answers 500");
+        status.set_sink_trouble(Some("disk full".to_owned()));
         assert_eq!(of(Some(3)).as_deref(), Some("disk full"));
-        status.sink_trouble(None);
-        status.sink_retried(Some((retry(1, true), "answers 500")));
+        status.set_sink_trouble(None);
+        status.set_sink_retry(Some((retry(1, true), "answers 500")));
         assert_eq!(of(Some(3)), None);
         assert_eq!(
             of(None).as_deref(),
             Some("answers 500"),
             "one went through, another did not"
         );
-        status.sink_retried(None);
+        status.set_sink_retry(None);
         assert_eq!(of(None), None);
     }
 
@@ -244,7 +244,7 @@ mod tests {
         };
         status.watch_dead_letters(max(0).within);
         assert_eq!(of(max(0)), None, "those from before are none of late");
-        status.settled(&Progress {
+        status.record_settled(&Progress {
             settled: Settled {
                 dead_lettered: [(DeadLetterReason::PoisonMessage, 2)].into(),
                 ..Settled::default()

@@ -273,13 +273,13 @@ pub struct PositionsReport {
 }
 
 impl Report {
-    pub fn of<'a>(pipelines: impl IntoIterator<Item = &'a PipelineStatus>, bounds: &ReadyBounds) -> Self {
+    pub fn from_pipelines<'a>(pipelines: impl IntoIterator<Item = &'a PipelineStatus>, bounds: &ReadyBounds) -> Self {
         Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             now: unix_seconds(SystemTime::now()),
             pipelines: pipelines
                 .into_iter()
-                .map(|status| PipelineReport::of(status, bounds))
+                .map(|status| PipelineReport::from_status(status, bounds))
                 .collect(),
             invalid_files: Vec::new(),
             group: None,
@@ -303,7 +303,7 @@ impl PipelineReport {
     }
 
     /// One line for each sink whose target refuses every event in the same way.
-    pub(super) fn suspect_targets(&self) -> impl Iterator<Item = String> {
+    pub(super) fn suspect_target_lines(&self) -> impl Iterator<Item = String> {
         let line = |sink: &SinkReport| Some(format!("sink `{}`: {}", sink.id, sink.refuses_all.as_ref()?));
         self.sinks.iter().filter_map(line)
     }
@@ -315,7 +315,7 @@ impl PipelineReport {
 
     /// Says how many events the pipeline file has left out, with the remedy; `None` if there were none, or an operator has
     /// confirmed the file.
-    pub(super) fn left_out_events(&self) -> Option<String> {
+    pub(super) fn left_out_events_text(&self) -> Option<String> {
         let count = self.events.skipped.get(SkipReason::LeftOut.label());
         let cause = self.left_out.as_ref()?;
         match count.filter(|count| **count > 0) {
@@ -326,9 +326,9 @@ impl PipelineReport {
         }
     }
 
-    fn of(status: &PipelineStatus, bounds: &ReadyBounds) -> Self {
-        let s = status.snapshot_with(bounds.max_attempts);
-        let exceeded = bounds.exceeded_by(&s);
+    fn from_status(status: &PipelineStatus, bounds: &ReadyBounds) -> Self {
+        let s = status.snapshot_tolerating_retries(bounds.max_attempts);
+        let exceeded = bounds.violations(&s);
         let reasons: Vec<String> = s.ready.clone().err().into_iter().collect();
         let reasons = [reasons, exceeded.iter().map(|found| found.reason.clone()).collect()].concat();
         let not_ready_because = (!reasons.is_empty()).then(|| reasons.join("; "));
@@ -386,7 +386,7 @@ impl PipelineReport {
             positions: PositionsReport {
                 read: s.read.map(|place| place.to_string()),
                 acked: s.acked.map(|place| place.to_string()),
-                saved: s.saved.as_ref().map(|position| position.place().to_string()),
+                saved: s.saved.as_ref().map(|position| position.display_position().to_string()),
                 confirmed: s.confirmed.map(|place| place.to_string()),
             },
             backfill: s
@@ -404,7 +404,10 @@ impl PipelineReport {
             restarts: s.totals.restarts,
             accepted_gaps: s.totals.accepted_gaps,
             source: s.state,
-            last_error_remedy: s.last_error.as_ref().and_then(|error| Diagnosis::of(error).remedy),
+            last_error_remedy: s
+                .last_error
+                .as_ref()
+                .and_then(|error| Diagnosis::from_message(error).remedy),
             last_error: s.last_error,
         }
     }
@@ -459,7 +462,7 @@ pub(super) mod tests {
 
     /// A pipeline with a value in every field, which waits for its second attempt.
     pub(in crate::observe) fn eventful() -> Arc<PipelineStatus> {
-        let status = PipelineStatus::named(
+        let status = PipelineStatus::with_single_sink(
             "orders",
             "k1",
             Some("acme".to_owned()),
@@ -467,18 +470,18 @@ pub(super) mod tests {
             Default::default(),
         );
         let view = SourceView::new(Arc::clone(&status));
-        status.begins(Some(&position(0x1000)));
-        view.streaming();
-        view.log_files(vec![LogCoordinates {
+        status.begin_session(Some(&position(0x1000)));
+        view.record_stream_start();
+        view.set_log_files(vec![LogCoordinates {
             file: 0,
             offset: 0x9000,
         }]);
-        view.kept(RetainedLog::Slot {
+        view.set_retained_log(RetainedLog::Slot {
             slot: "orders_slot".to_owned(),
             bytes: Some(16 << 20),
             wal_status: Some("reserved".to_owned()),
         });
-        status.count(|totals| {
+        status.update_totals(|totals| {
             totals.received = 20;
             totals.published = 12;
             totals.skipped.add(SkipReason::ForeignPrefix, 3);
@@ -487,39 +490,39 @@ pub(super) mod tests {
             totals.failed = 4;
             totals.restarts = 2;
         });
-        status.acked(&position(0x2000));
-        status.saved(&position(0x1800));
-        view.confirmed(position(0x1800).place());
-        status.in_flight(2, 900, Some(0));
-        status.sink_retry(Some((retry(4, true), "answers 500")), "answers 500");
-        status.stored_dead_letters(Some(DeadLetterCounts { open: 2, replayed: 1 }));
-        status.outbox_sizes(vec![OutboxSize {
+        status.record_acked(&position(0x2000));
+        status.record_checkpoint_saved(&position(0x1800));
+        view.record_confirmed(position(0x1800).display_position());
+        status.set_in_flight(2, 900, Some(0));
+        status.record_failed_delivery(Some((retry(4, true), "answers 500")), "answers 500");
+        status.set_dead_letter_counts(Some(DeadLetterCounts { open: 2, replayed: 1 }));
+        status.set_outbox_sizes(vec![OutboxSize {
             table: "shop.outbox".to_owned(),
             rows: 7,
             bytes: 8192,
         }]);
-        status.oldest_waits(Some(WaitingEvent {
+        status.set_oldest_waiting_event(Some(WaitingEvent {
             seq: Some(Seq(7)),
             id: Some("e7".to_owned()),
             position: "0-7-0".to_owned(),
             target: Some("orders".to_owned()),
         }));
-        status.earliest_retried(Some(FailedAttempts {
+        status.set_earliest_failed_attempts(Some(FailedAttempts {
             key: None,
             seq: Seq(7),
             count: 4,
             last_error: Arc::from("answers 500"),
         }));
         for _ in 0..2 {
-            status.retry(PipelinePart::Source, Duration::from_secs(30));
-            view.waiting("connect to <PostgreSQL> & fail".to_owned());
+            status.record_part_retry(PipelinePart::Source, Duration::from_secs(30));
+            view.set_waiting("connect to <PostgreSQL> & fail".to_owned());
         }
         status
     }
 
     #[test]
     fn the_report_keeps_its_json_fields_and_round_trips() {
-        let report = Report::of([&*eventful()], &ReadyBounds::default());
+        let report = Report::from_pipelines([&*eventful()], &ReadyBounds::default());
         let json = serde_json::to_value(&report).unwrap();
         let one = &json["pipelines"][0];
         for (pointer, expected) in [
@@ -555,13 +558,18 @@ pub(super) mod tests {
 
     #[test]
     fn the_report_shows_a_pending_restart_in_preference_to_a_sink_retry() {
-        let shown = |status: &PipelineStatus| Report::of([status], &ReadyBounds::default()).pipelines.remove(0).retry;
+        let shown = |status: &PipelineStatus| {
+            Report::from_pipelines([status], &ReadyBounds::default())
+                .pipelines
+                .remove(0)
+                .retry
+        };
         let status = eventful();
         assert_eq!(
             shown(&status).map(|retry| (retry.part, retry.attempt)),
             Some((PipelinePart::Source, 2))
         );
-        SourceView::new(Arc::clone(&status)).streaming();
+        SourceView::new(Arc::clone(&status)).record_stream_start();
         let found = shown(&status).unwrap();
         assert_eq!(
             (found.part, found.attempt, found.keys),
@@ -569,7 +577,7 @@ pub(super) mod tests {
         );
         assert_eq!(found.sink.as_deref(), Some("k1"));
         assert!(found.next_in_seconds > 0.0 && found.next_at > 0, "{found:?}");
-        status.sink_retried(Some((
+        status.set_sink_retry(Some((
             SinkRetry {
                 at: UNIX_EPOCH,
                 ..retry(4, true)
@@ -577,7 +585,7 @@ pub(super) mod tests {
             "answers 500",
         )));
         assert_eq!(shown(&status).unwrap().next_in_seconds, 0.0, "it is under way");
-        status.sink_retried(None);
+        status.set_sink_retry(None);
         assert_eq!(shown(&status), None);
     }
 
@@ -604,15 +612,15 @@ pub(super) mod tests {
     #[test]
     fn the_documentation_lists_each_field_and_no_other() {
         let status = eventful();
-        let mut report = Report::of([&*status], &ReadyBounds::default());
-        SourceView::new(status.clone()).kept(RetainedLog::Binlog {
+        let mut report = Report::from_pipelines([&*status], &ReadyBounds::default());
+        SourceView::new(status.clone()).set_retained_log(RetainedLog::Binlog {
             oldest_file: "binlog.000001".to_owned(),
             files: 1,
             bytes: 4,
         });
         report
             .pipelines
-            .extend(Report::of([&*status], &ReadyBounds::default()).pipelines);
+            .extend(Report::from_pipelines([&*status], &ReadyBounds::default()).pipelines);
         report.pipelines[0].not_captured.push("a table".to_owned());
         report.pipelines[0].denied.push("a right".to_owned());
         for pipeline in &mut report.pipelines {

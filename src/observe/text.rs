@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::facts::{facts, headline};
+use super::facts::{headline, status_facts};
 use super::report::Report;
 use crate::status::group_view::GroupView;
 
@@ -16,7 +16,7 @@ pub fn render(report: &Report) -> String {
     }
     let pipelines = report.pipelines.iter().map(|pipeline| {
         let mut text = format!("{}: {}\n", pipeline.name, headline(pipeline, report.now));
-        for fact in facts(pipeline) {
+        for fact in status_facts(pipeline) {
             // Writing to a string cannot fail.
             let _ = writeln!(text, "  {:WIDTH$}  {}", fact.about, fact.text);
         }
@@ -61,7 +61,7 @@ mod tests {
 
     #[test]
     fn the_text_report_shows_its_fields_in_aligned_lines() {
-        let report = Report::of([&*eventful()], &ReadyBounds::default());
+        let report = Report::from_pipelines([&*eventful()], &ReadyBounds::default());
         let text = render(&report);
         for line in [
             "  ready               no: waiting: connect to <PostgreSQL> & fail",

@@ -60,7 +60,7 @@ impl ProcessError {
             Selection::Outbox => "outbox ",
             Selection::Table => "",
         };
-        let name = match event.change.salvaged() {
+        let name = match event.change.readable_part() {
             Change::Message(message) => format!("{outbox}message with prefix `{}`", message.prefix),
             Change::Row(row) => format!("{outbox}row of `{}.{}`", row.table.schema, row.table.name),
             Change::Oversized(_) | Change::Unreadable(_) => format!("{outbox}event"),
@@ -98,7 +98,7 @@ impl ProcessError {
     pub fn policy_key(&self) -> &'static str {
         match (&*self.problem, self.kind()) {
             (Problem::Updated { .. }, _) => "on_update",
-            (Problem::OutOfSequence { fault, .. }, _) => sequence_key(*fault),
+            (Problem::OutOfSequence { fault, .. }, _) => sequence_policy_key(*fault),
             (Problem::KeyConflict { .. }, _) => "on_conflict",
             (_, ErrorKind::Invalid) => "errors.invalid",
             (_, ErrorKind::Unroutable) => "errors.unroutable",
@@ -116,7 +116,7 @@ impl ProcessError {
 
     /// Whether this error is likely to recur for every event. An application that updates its outbox rows does so for
     /// each event.
-    pub fn repeats(&self) -> bool {
+    pub fn is_likely_to_recur(&self) -> bool {
         matches!(*self.problem, Problem::Updated { .. })
     }
 
@@ -265,7 +265,7 @@ pub enum Problem {
     #[error(
         "the sequence number `{field}` is {number}, {}: expected {}, the next number for this aggregate \
          (`sequence.{}`)",
-        describe_fault(*fault), next(*highest), sequence_key(*fault)
+        describe_fault(*fault), next_sequence_number(*highest), sequence_policy_key(*fault)
     )]
     OutOfSequence {
         field: String,
@@ -282,7 +282,7 @@ pub enum Problem {
 
     #[error(
         "the outbox row was updated, but only an INSERT is an event, so the update is not published. Remedy: insert a \
-         new row for each event, and set `on_update: {}` in the outbox processor to {}", advice(*on_update).0, advice(*on_update).1
+         new row for each event, and set `on_update: {}` in the outbox processor to {}", on_update_advice(*on_update).0, on_update_advice(*on_update).1
     )]
     Updated { on_update: OnUpdate },
 
@@ -394,7 +394,7 @@ impl Problem {
     }
 
     /// Whether the event might be valid under a different schema.
-    pub(super) fn is_by_schema(&self) -> bool {
+    pub(super) fn is_schema_problem(&self) -> bool {
         matches!(
             self,
             Self::NoSchema { .. } | Self::SchemaUnusable { .. } | Self::SchemaViolated { .. }
@@ -481,11 +481,11 @@ fn describe_fault(fault: SequenceFault) -> &'static str {
     }
 }
 
-fn next(highest: i64) -> i64 {
+fn next_sequence_number(highest: i64) -> i64 {
     highest.saturating_add(1)
 }
 
-fn sequence_key(fault: SequenceFault) -> &'static str {
+fn sequence_policy_key(fault: SequenceFault) -> &'static str {
     match fault {
         SequenceFault::Repeat => "on_repeat",
         SequenceFault::Gap => "on_gap",
@@ -494,7 +494,7 @@ fn sequence_key(fault: SequenceFault) -> &'static str {
 }
 
 /// The next more lenient value of `on_update`, and a description of its effect, for the error message.
-fn advice(on_update: OnUpdate) -> (&'static str, &'static str) {
+fn on_update_advice(on_update: OnUpdate) -> (&'static str, &'static str) {
     match on_update {
         OnUpdate::Halt => ("warn", "continue past this update"),
         OnUpdate::Skip | OnUpdate::Warn => ("skip", "stop these warnings"),

@@ -32,14 +32,14 @@ pub(super) enum Field<'a> {
 }
 
 impl<'a> Field<'a> {
-    pub(super) fn of_json(text: &'a str, event: &'a Bytes) -> Self {
+    pub(super) fn from_json(text: &'a str, event: &'a Bytes) -> Self {
         match text {
             "null" => Self::Null,
             text => Self::Json { text, event },
         }
     }
 
-    pub(super) fn of_cell(value: &'a Value, kind: ColumnKind) -> Self {
+    pub(super) fn from_cell(value: &'a Value, kind: ColumnKind) -> Self {
         match value {
             Value::Null => Self::Null,
             Value::Text(text) => Self::Cell { text, kind },
@@ -58,7 +58,7 @@ impl<'a> Field<'a> {
             Self::Cell { text: cell, kind } => {
                 let text = std::str::from_utf8(cell).map_err(|_| TextFault::NotUtf8)?;
                 match (kind, text) {
-                    (ColumnKind::Json, _) => json_text(json::trim(text), cell),
+                    (ColumnKind::Json, _) => json_text(json::trim_whitespace(text), cell),
                     (ColumnKind::Boolean, "t") => Ok(Some(Text::Plain("true"))),
                     (ColumnKind::Boolean, "f") => Ok(Some(Text::Plain("false"))),
                     _ => Ok(Some(Text::Slice { text, event: cell })),
@@ -102,11 +102,11 @@ impl<'a> Field<'a> {
     /// Whether the field is a number or a boolean, so that its text is already valid JSON.
     pub(super) fn is_plain_json(self) -> bool {
         match self {
-            Self::Json { text, .. } => json::is_plain(text.as_bytes()),
+            Self::Json { text, .. } => json::is_number_or_boolean(text.as_bytes()),
             Self::Cell { text, kind } => match kind {
                 ColumnKind::Boolean => true,
                 ColumnKind::Integer | ColumnKind::Float => json::is_number(text),
-                ColumnKind::Json => json::is_plain(text.trim_ascii()),
+                ColumnKind::Json => json::is_number_or_boolean(text.trim_ascii()),
                 _ => false,
             },
             Self::Missing | Self::Null | Self::Binary(_) => false,
@@ -114,7 +114,7 @@ impl<'a> Field<'a> {
     }
 
     /// The field's raw text, and the buffer that contains it. Returns `None` if the field is missing or null.
-    pub(super) fn written(self) -> Result<Option<(&'a str, &'a Bytes)>, TextFault> {
+    pub(super) fn raw_text(self) -> Result<Option<(&'a str, &'a Bytes)>, TextFault> {
         match self {
             Self::Missing | Self::Null => Ok(None),
             Self::Json { text, event } => Ok(Some((text, event))),
@@ -127,12 +127,12 @@ impl<'a> Field<'a> {
 
     /// Follows a path of member names through nested JSON objects. A cell of any type is treated as JSON if it contains
     /// JSON.
-    pub(super) fn descend(self, path: &[String]) -> Self {
+    pub(super) fn follow_path(self, path: &[String]) -> Self {
         path.iter().fold(self, |field, name| {
-            let Ok(Some((text, event))) = field.written() else {
+            let Ok(Some((text, event))) = field.raw_text() else {
                 return Self::Missing;
             };
-            json::member(text, name).map_or(Self::Missing, |value| Self::of_json(value, event))
+            json::find_member(text, name).map_or(Self::Missing, |value| Self::from_json(value, event))
         })
     }
 
@@ -148,7 +148,7 @@ impl<'a> Field<'a> {
 
 fn json_text<'a>(text: &'a str, event: &'a Bytes) -> Result<Option<Text<'a>>, TextFault> {
     Ok(match text.as_bytes().first() {
-        Some(b'"') => Some(match json::unescaped(text)? {
+        Some(b'"') => Some(match json::decode_string(text)? {
             Cow::Borrowed(text) => Text::Slice { text, event },
             Cow::Owned(text) => Text::Made(text),
         }),
@@ -216,7 +216,7 @@ pub(super) struct Names {
 }
 
 impl Names {
-    pub(super) fn slot(&mut self, name: &str) -> Slot {
+    pub(super) fn register_name(&mut self, name: &str) -> Slot {
         if let Some(known) = self.names.iter().position(|known| known == name) {
             return Slot(known);
         }
@@ -226,11 +226,11 @@ impl Names {
     }
 
     /// Like [`Self::slot`], but a name with dots may also be a path into a JSON field.
-    pub(super) fn field(&mut self, name: &str) -> Slot {
-        let slot = self.slot(name);
+    pub(super) fn register_field(&mut self, name: &str) -> Slot {
+        let slot = self.register_name(name);
         if name.contains('.') {
             let steps: Vec<String> = name.split('.').map(str::to_owned).collect();
-            let path = self.path(&steps);
+            let path = self.register_path(&steps);
             self.dotted.push((slot, path));
         }
         slot
@@ -240,12 +240,12 @@ impl Names {
         &self.names
     }
 
-    pub(super) fn path(&mut self, path: &[String]) -> FieldPath {
+    pub(super) fn register_path(&mut self, path: &[String]) -> FieldPath {
         let (first, rest) = path
             .split_first()
             .map_or(("", path), |(first, rest)| (first.as_str(), rest));
         FieldPath {
-            slot: self.slot(first),
+            slot: self.register_name(first),
             rest: rest.to_vec(),
         }
     }
@@ -255,31 +255,35 @@ impl Names {
     }
 
     /// Extracts the named members from a message; `None` if the message is not a JSON object.
-    pub(super) fn of_message<'a>(&self, content: &'a Bytes) -> Option<Fields<'a>> {
+    pub(super) fn message_fields<'a>(&self, content: &'a Bytes) -> Option<Fields<'a>> {
         let text = std::str::from_utf8(content).ok()?;
         let mut members = vec![None; self.names.len()];
         json::for_each_member(text, |written, value| {
-            if let Some(slot) = self.names.iter().position(|name| written.is(name)) {
+            if let Some(slot) = self.names.iter().position(|name| written.equals_text(name)) {
                 members[slot] = Some(value);
             }
         })
         .ok()?;
         for (slot, path) in &self.dotted {
-            let inside = |outer| path.rest.iter().try_fold(outer, |text, name| json::member(text, name));
+            let inside = |outer| {
+                path.rest
+                    .iter()
+                    .try_fold(outer, |text, name| json::find_member(text, name))
+            };
             members[slot.0] = members[slot.0].or_else(|| inside(members[path.slot.0]?));
         }
         Some(Fields::Members { members, content })
     }
 
     /// Whether this table was looked up last.
-    pub(super) fn is_of(&self, table: &Arc<Table>) -> bool {
+    pub(super) fn is_resolved_for(&self, table: &Arc<Table>) -> bool {
         self.table.as_ref().is_some_and(|known| Arc::ptr_eq(known, table))
     }
 
-    /// Looks up the field names among a table's columns, for [`Self::of_row`]. Returns true if the table differs from
+    /// Looks up the field names among a table's columns, for [`Self::row_fields`]. Returns true if the table differs from
     /// that of the previous call.
-    pub(super) fn look_up(&mut self, table: &Arc<Table>) -> bool {
-        let is_known = self.is_of(table);
+    pub(super) fn resolve_columns(&mut self, table: &Arc<Table>) -> bool {
+        let is_known = self.is_resolved_for(table);
         if !is_known {
             self.columns.clear();
             self.columns
@@ -290,13 +294,13 @@ impl Names {
     }
 
     /// The field's column index in the table that was looked up last.
-    pub(super) fn column(&self, slot: Slot) -> Option<usize> {
+    pub(super) fn column_index(&self, slot: Slot) -> Option<usize> {
         self.columns.get(slot.0).copied().flatten()
     }
 
     /// The fields of a row of the table that was looked up last. Unchanged cells are taken from the old row, if the log
     /// has them there.
-    pub(super) fn of_row<'a>(&'a self, table: &'a Table, row: &'a Row, old: Option<&'a Row>) -> Fields<'a> {
+    pub(super) fn row_fields<'a>(&'a self, table: &'a Table, row: &'a Row, old: Option<&'a Row>) -> Fields<'a> {
         Fields::Cells {
             names: self,
             table,
@@ -342,23 +346,23 @@ impl<'a> Fields<'a> {
     #[inline(never)]
     pub(super) fn field(&self, slot: Slot) -> Field<'a> {
         match self {
-            Self::Cells { names, .. } if !names.dotted.is_empty() => self.dotted(names, slot),
-            _ => self.direct(slot),
+            Self::Cells { names, .. } if !names.dotted.is_empty() => self.field_by_dotted_name(names, slot),
+            _ => self.top_level_field(slot),
         }
     }
 
     #[inline(always)]
-    fn direct(&self, slot: Slot) -> Field<'a> {
+    fn top_level_field(&self, slot: Slot) -> Field<'a> {
         let field = match self {
             Self::None => None,
             Self::Members { members, content } => members
                 .get(slot.0)
                 .copied()
                 .flatten()
-                .map(|text| Field::of_json(text, content)),
-            Self::Cells { names, table, row, old } => names.column(slot).and_then(|column| {
-                Some(Field::of_cell(
-                    cell(row, *old, column)?,
+                .map(|text| Field::from_json(text, content)),
+            Self::Cells { names, table, row, old } => names.column_index(slot).and_then(|column| {
+                Some(Field::from_cell(
+                    cell_or_old_value(row, *old, column)?,
                     table.columns.get(column)?.kind,
                 ))
             }),
@@ -367,31 +371,31 @@ impl<'a> Fields<'a> {
     }
 
     #[cold]
-    fn dotted(&self, names: &Names, slot: Slot) -> Field<'a> {
+    fn field_by_dotted_name(&self, names: &Names, slot: Slot) -> Field<'a> {
         match names.dotted.iter().find(|(dotted, _)| *dotted == slot) {
-            Some((_, path)) if names.column(slot).is_none() => self.at(path),
-            _ => self.direct(slot),
+            Some((_, path)) if names.column_index(slot).is_none() => self.field_at_path(path),
+            _ => self.top_level_field(slot),
         }
     }
 
-    pub(super) fn at(&self, path: &FieldPath) -> Field<'a> {
-        self.direct(path.slot).descend(&path.rest)
+    pub(super) fn field_at_path(&self, path: &FieldPath) -> Field<'a> {
+        self.top_level_field(path.slot).follow_path(&path.rest)
     }
 
     /// Whether the path starts at a column whose value the log does not contain.
-    pub(super) fn is_withheld(&self, path: &FieldPath) -> bool {
+    pub(super) fn is_unlogged(&self, path: &FieldPath) -> bool {
         let Self::Cells { names, row, old, .. } = self else {
             return false;
         };
-        let column = names.column(path.slot);
-        let value = column.and_then(|column| cell(row, *old, column));
+        let column = names.column_index(path.slot);
+        let value = column.and_then(|column| cell_or_old_value(row, *old, column));
         matches!(value, Some(Value::Unchanged | Value::Absent))
     }
 }
 
 /// Returns a row's cell. If the cell is unchanged or absent, the old row's value is used where there is one. For
 /// example, with `binlog_row_image=MINIMAL` the new row of an UPDATE lacks the key.
-pub(super) fn cell<'a>(row: &'a Row, old: Option<&'a Row>, column: usize) -> Option<&'a Value> {
+pub(super) fn cell_or_old_value<'a>(row: &'a Row, old: Option<&'a Row>, column: usize) -> Option<&'a Value> {
     let value = row.values.get(column)?;
     let old_value = || {
         old?.values
@@ -405,7 +409,7 @@ pub(super) fn cell<'a>(row: &'a Row, old: Option<&'a Row>, column: usize) -> Opt
 }
 
 /// A field's text, or an error that names the field if its value cannot be converted to text.
-pub(super) fn named_text<'a>(field: Field<'a>, name: &str) -> Result<Option<Text<'a>>, Problem> {
+pub(super) fn field_text_or_error<'a>(field: Field<'a>, name: &str) -> Result<Option<Text<'a>>, Problem> {
     field.text().map_err(|fault| Problem::NotText {
         field: name.to_owned(),
         fault,
@@ -418,21 +422,21 @@ mod tests {
 
     fn cell_text(text: &'static [u8], kind: ColumnKind) -> Result<Option<String>, TextFault> {
         let value = Value::Text(Bytes::from_static(text));
-        Ok(Field::of_cell(&value, kind)
+        Ok(Field::from_cell(&value, kind)
             .text()?
             .map(|text| text.as_str().to_owned()))
     }
 
     fn binary(bytes: &'static [u8]) -> String {
         let value = Value::Bytes(Bytes::from_static(bytes));
-        let text = Field::of_cell(&value, ColumnKind::Binary).text().unwrap().unwrap();
+        let text = Field::from_cell(&value, ColumnKind::Binary).text().unwrap().unwrap();
         String::from_utf8(text.into_bytes().to_vec()).unwrap()
     }
 
     fn json(text: &'static str) -> Result<Option<String>, TextFault> {
         let event = Bytes::from_static(text.as_bytes());
         let text = std::str::from_utf8(&event).unwrap();
-        Ok(Field::of_json(text, &event)
+        Ok(Field::from_json(text, &event)
             .text()?
             .map(|text| String::from_utf8(text.into_bytes().to_vec()).unwrap()))
     }
@@ -481,21 +485,24 @@ mod tests {
             text: &json,
             kind: ColumnKind::Text,
         }
-        .descend(&path)
+        .follow_path(&path)
         .text()
         .unwrap()
         .unwrap();
         assert_eq!(text.as_str(), "42");
-        assert_eq!(Field::Binary(&json).descend(&path).bytes().as_deref(), Some(&b"42"[..]));
+        assert_eq!(
+            Field::Binary(&json).follow_path(&path).bytes().as_deref(),
+            Some(&b"42"[..])
+        );
         let scalar = Bytes::from_static(b"5");
         assert_eq!(
             Field::Cell {
                 text: &scalar,
                 kind: ColumnKind::Json
             }
-            .descend(&path),
+            .follow_path(&path),
             Field::Missing
         );
-        assert_eq!(Field::Null.descend(&path), Field::Missing);
+        assert_eq!(Field::Null.follow_path(&path), Field::Missing);
     }
 }

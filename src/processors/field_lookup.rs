@@ -6,7 +6,7 @@
 //! as the new row.
 
 use super::error::Problem;
-use super::field::{Field, FieldPath, Fields, Names, Slot, Text, named_text};
+use super::field::{Field, FieldPath, Fields, Names, Slot, Text, field_text_or_error};
 use crate::model::event::{LogMessage, Operation, RowChange};
 
 /// The part of a change that a field name refers to.
@@ -20,11 +20,11 @@ pub(super) enum RowField {
 
 impl RowField {
     pub(super) fn new(path: &[String], names: &mut Names) -> Self {
-        match (ChangeFact::of(path), path.first().map(String::as_str)) {
+        match (ChangeFact::from_path(path), path.first().map(String::as_str)) {
             (Some(fact), _) => Self::Fact(fact),
-            (None, Some("before")) if path.len() > 1 => Self::Before(names.path(&path[1..])),
-            (None, Some("after")) if path.len() > 1 => Self::After(names.path(&path[1..])),
-            (None, _) => Self::Current(names.path(path)),
+            (None, Some("before")) if path.len() > 1 => Self::Before(names.register_path(&path[1..])),
+            (None, Some("after")) if path.len() > 1 => Self::After(names.register_path(&path[1..])),
+            (None, _) => Self::Current(names.register_path(path)),
         }
     }
 
@@ -48,7 +48,7 @@ pub(super) enum ChangeFact {
 }
 
 impl ChangeFact {
-    fn of(path: &[String]) -> Option<Self> {
+    fn from_path(path: &[String]) -> Option<Self> {
         let mut words = path.iter().map(String::as_str);
         match (words.next(), words.next(), words.next()) {
             (Some("op"), None, None) => Some(Self::Operation),
@@ -62,8 +62,8 @@ impl ChangeFact {
 }
 
 /// Whether the path names a property that every change has, such as `op` or `source.table`.
-pub(super) fn is_fact(path: &[String]) -> bool {
-    ChangeFact::of(path).is_some()
+pub(super) fn is_change_metadata(path: &[String]) -> bool {
+    ChangeFact::from_path(path).is_some()
 }
 
 /// The properties of one whole change: its operation, source and table.
@@ -78,7 +78,7 @@ pub(super) struct ChangeFacts<'a> {
 }
 
 impl<'a> ChangeFacts<'a> {
-    pub(super) fn of_row(source_id: &'a str, row: &'a RowChange) -> Self {
+    pub(super) fn from_row(source_id: &'a str, row: &'a RowChange) -> Self {
         Self {
             operation: row.operation,
             source_id,
@@ -87,7 +87,7 @@ impl<'a> ChangeFacts<'a> {
         }
     }
 
-    pub(super) fn of_message(source_id: &'a str, message: &'a LogMessage) -> Self {
+    pub(super) fn from_message(source_id: &'a str, message: &'a LogMessage) -> Self {
         Self {
             operation: Operation::Insert,
             source_id,
@@ -98,7 +98,7 @@ impl<'a> ChangeFacts<'a> {
 
     fn find(&self, fact: ChangeFact) -> Option<&'a str> {
         match fact {
-            ChangeFact::Operation => Some(self.operation.letter()),
+            ChangeFact::Operation => Some(self.operation.op_code()),
             ChangeFact::Source => Some(self.source_id),
             ChangeFact::Database => self.within.map(|(database, _)| database),
             ChangeFact::Schema => self.within.map(|(_, schema)| schema),
@@ -118,13 +118,16 @@ pub(super) struct OutboxField {
 impl OutboxField {
     pub(super) fn new(path: &[String], names: &mut Names) -> Self {
         Self {
-            path: names.path(path),
-            fact: ChangeFact::of(path),
+            path: names.register_path(path),
+            fact: ChangeFact::from_path(path),
         }
     }
 
     pub(super) fn find<'a>(&self, fields: &Fields<'a>, facts: ChangeFacts<'a>) -> FoundField<'a> {
-        match (fields.at(&self.path), self.fact.and_then(|fact| facts.find(fact))) {
+        match (
+            fields.field_at_path(&self.path),
+            self.fact.and_then(|fact| facts.find(fact)),
+        ) {
             (Field::Missing, Some(text)) => FoundField::Constant(text),
             (field, _) => FoundField::Field(field),
         }
@@ -137,9 +140,9 @@ impl OutboxField {
         facts: ChangeFacts<'a>,
         name: &str,
     ) -> Result<Option<Text<'a>>, Problem> {
-        match (fields.at(&self.path), self.fact) {
+        match (fields.field_at_path(&self.path), self.fact) {
             (Field::Missing, Some(fact)) => Ok(facts.find(fact).map(Text::Plain)),
-            (field, _) => named_text(field, name),
+            (field, _) => field_text_or_error(field, name),
         }
     }
 }
@@ -167,17 +170,17 @@ enum ChangeField<'a> {
 
 impl<'a> FieldLookup<'a> {
     /// Prepares lookups in a row's change. The row's table must be the one that was looked up last in `names`.
-    pub(super) fn of_row(names: &'a Names, source_id: &'a str, row: &'a RowChange) -> Self {
+    pub(super) fn for_row(names: &'a Names, source_id: &'a str, row: &'a RowChange) -> Self {
         Self {
-            facts: ChangeFacts::of_row(source_id, row),
+            facts: ChangeFacts::from_row(source_id, row),
             change: ChangeField::Row { names, row },
         }
     }
 
-    pub(super) fn of_message(names: &'a Names, source_id: &'a str, message: &'a LogMessage) -> Self {
-        let fields = names.of_message(&message.content).unwrap_or(Fields::None);
+    pub(super) fn for_message(names: &'a Names, source_id: &'a str, message: &'a LogMessage) -> Self {
+        let fields = names.message_fields(&message.content).unwrap_or(Fields::None);
         Self {
-            facts: ChangeFacts::of_message(source_id, message),
+            facts: ChangeFacts::from_message(source_id, message),
             change: ChangeField::Message { fields },
         }
     }
@@ -192,7 +195,7 @@ impl<'a> FieldLookup<'a> {
             (RowField::After(path), ChangeField::Row { names, row }) => find_cell(names, row, path, Side::After),
             (RowField::Current(path), ChangeField::Row { names, row }) => find_cell(names, row, path, Side::Current),
             (RowField::After(path) | RowField::Current(path), ChangeField::Message { fields }) => {
-                FoundField::Field(fields.at(path))
+                FoundField::Field(fields.field_at_path(path))
             }
             (RowField::Before(_), ChangeField::Message { .. }) => FoundField::Field(Field::Missing),
         }
@@ -208,7 +211,7 @@ impl<'a> FoundField<'a> {
     pub(super) fn text(self, name: &str) -> Result<Option<Text<'a>>, Problem> {
         match self {
             Self::Constant(text) => Ok(Some(Text::Plain(text))),
-            Self::Field(field) => named_text(field, name),
+            Self::Field(field) => field_text_or_error(field, name),
             Self::NotLogged => Ok(None),
         }
     }
@@ -225,15 +228,17 @@ enum Side {
 
 /// Whether the path names a key column in an UPDATE that did not change the key. The log then has no old row, but the
 /// new row has the same key.
-fn is_kept_key(names: &Names, change: &RowChange, path: &FieldPath) -> bool {
-    let column = names.column(path.slot()).and_then(|at| change.table.columns.get(at));
+fn is_unchanged_key(names: &Names, change: &RowChange, path: &FieldPath) -> bool {
+    let column = names
+        .column_index(path.slot())
+        .and_then(|at| change.table.columns.get(at));
     change.operation == Operation::Update && change.before.is_none() && column.is_some_and(|column| column.key)
 }
 
 fn find_cell<'a>(names: &'a Names, change: &'a RowChange, path: &FieldPath, side: Side) -> FoundField<'a> {
     let (before, after) = (change.before.as_ref(), change.after.as_ref());
     let (row, old) = match side {
-        Side::Before if is_kept_key(names, change, path) => (after, None),
+        Side::Before if is_unchanged_key(names, change, path) => (after, None),
         Side::Before => (before, None),
         Side::After => (after, before),
         Side::Current => (after.or(before), before),
@@ -249,9 +254,9 @@ fn find_cell<'a>(names: &'a Names, change: &'a RowChange, path: &FieldPath, side
             false => FoundField::Field(Field::Missing),
         };
     };
-    let fields = names.of_row(&change.table, row, old);
-    match fields.at(path) {
-        Field::Missing if fields.is_withheld(path) => FoundField::NotLogged,
+    let fields = names.row_fields(&change.table, row, old);
+    match fields.field_at_path(path) {
+        Field::Missing if fields.is_unlogged(path) => FoundField::NotLogged,
         field => FoundField::Field(field),
     }
 }

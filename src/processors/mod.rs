@@ -102,20 +102,20 @@ enum AnyProcessor {
 }
 
 impl AnyProcessor {
-    fn take_count(&mut self) -> (Arc<str>, u64) {
+    fn take_event_count(&mut self) -> (Arc<str>, u64) {
         match self {
-            Self::Outbox(outbox) => outbox.take_count(),
-            Self::Filter(filter) => filter.take_count(),
-            Self::Mask(mask) => mask.take_count(),
-            Self::Validate(validate) => validate.take_count(),
+            Self::Outbox(outbox) => outbox.take_event_count(),
+            Self::Filter(filter) => filter.take_dropped_count(),
+            Self::Mask(mask) => mask.take_masked_count(),
+            Self::Validate(validate) => validate.take_refused_count(),
         }
     }
 
     /// The known parts of the record that this processor would have built, for an event that failed earlier in the
     /// chain. `None` if this processor would not have taken the event.
-    fn outline(&mut self, event: &ChangeEvent) -> Option<Outline> {
+    fn record_outline(&mut self, event: &ChangeEvent) -> Option<Outline> {
         match self {
-            Self::Outbox(outbox) => outbox.outline_of(event),
+            Self::Outbox(outbox) => outbox.outline_if_matching(event),
             Self::Filter(_) | Self::Mask(_) | Self::Validate(_) => None,
         }
     }
@@ -179,9 +179,9 @@ impl<'a> TopicNaming<'a> {
         exchange: None,
     };
 
-    fn of_queue(target: &'a QueueTarget) -> Self {
+    fn for_queue(target: &'a QueueTarget) -> Self {
         Self {
-            key: target.topic_key(),
+            key: target.topic_key_name(),
             is_of_kafka: false,
             exchange: match target {
                 QueueTarget::Rabbitmq(rabbitmq) => Some(&rabbitmq.exchange),
@@ -210,7 +210,7 @@ impl<'a> SinkWishes<'a> {
             source_id,
             has_tables: false,
             target,
-            naming: sink.queue_target().map_or(TopicNaming::KAFKA, TopicNaming::of_queue),
+            naming: sink.queue_target().map_or(TopicNaming::KAFKA, TopicNaming::for_queue),
             payload: sink.payload(),
             retries: sink.ordering().is_some(),
             key: sink.key(),
@@ -222,7 +222,7 @@ impl<'a> SinkWishes<'a> {
 
     /// Collects the sink's settings, and also asks for event metadata if the pipeline records what happens to each
     /// event.
-    fn of_pipeline(pipeline: &'a Pipeline, bare_ids: Arc<OnceLock<BareIds>>) -> Self {
+    fn for_pipeline(pipeline: &'a Pipeline, bare_ids: Arc<OnceLock<BareIds>>) -> Self {
         let mut wishes = Self::new(pipeline.source.id(), &pipeline.sink, pipeline.dead_letter.as_ref());
         wishes.has_tables = pipeline.source.selects_tables();
         if let Some(QueueTarget::Nats(_) | QueueTarget::Aws(_)) = pipeline.sink.queue_target() {
@@ -246,11 +246,15 @@ impl Chain {
     /// Like [`Self::new`], for a pipeline whose checkpoint says whose ids stay bare. `bare_ids` is set before the first
     /// event, or never.
     pub(crate) fn with_bare_ids(pipeline: &Pipeline, bare_ids: Arc<OnceLock<BareIds>>) -> Self {
-        let wishes = SinkWishes::of_pipeline(pipeline, bare_ids);
-        Self::between(&pipeline.processors, &wishes, pipeline.sink.envelope())
+        let wishes = SinkWishes::for_pipeline(pipeline, bare_ids);
+        Self::from_processors(&pipeline.processors, &wishes, pipeline.sink.envelope())
     }
 
-    fn between(processors: &[pipeline::Processor], wishes: &SinkWishes<'_>, envelope: &pipeline::Envelope) -> Self {
+    fn from_processors(
+        processors: &[pipeline::Processor],
+        wishes: &SinkWishes<'_>,
+        envelope: &pipeline::Envelope,
+    ) -> Self {
         let source_id = wishes.source_id;
         let envelope = EnvelopeWriter::new(envelope, source_id);
         let links = processors.iter().map(|processor| match processor {
@@ -273,7 +277,7 @@ impl Chain {
     }
 
     /// Loads this sink's stored sequence numbers into the `validate` processors. Reads a file.
-    pub(crate) fn keep_sequences(&mut self, sequences: Arc<Sequences>, sink: &str) {
+    pub(crate) fn load_sequences(&mut self, sequences: Arc<Sequences>, sink: &str) {
         let mut counts: HashMap<String, usize> = HashMap::new();
         // Processors without their own id share a default id, so the second and later ones get a numeric suffix.
         let mut numbered = |name: String| {
@@ -288,11 +292,19 @@ impl Chain {
             let AnyProcessor::Validate(validate) = link else {
                 continue;
             };
-            if let Some((id, rule)) = validate.sequence() {
-                rule.keep(sequences.numbers(sink, &numbered(id.to_string()), rule.max_aggregates()));
+            if let Some((id, rule)) = validate.sequence_rule_mut() {
+                rule.use_stored_numbers(sequences.load_rule_numbers(
+                    sink,
+                    &numbered(id.to_string()),
+                    rule.max_aggregates(),
+                ));
             }
-            if let Some((id, rule)) = validate.unique() {
-                rule.keep(sequences.numbers(sink, &numbered(format!("{id}#unique")), rule.max_keys()));
+            if let Some((id, rule)) = validate.unique_rule_mut() {
+                rule.use_stored_digests(sequences.load_rule_numbers(
+                    sink,
+                    &numbered(format!("{id}#unique")),
+                    rule.max_keys(),
+                ));
             }
         }
         self.sequences = Some(sequences);
@@ -307,7 +319,7 @@ impl Chain {
     pub(crate) fn take_sequence_faults(&mut self) -> impl Iterator<Item = (Arc<str>, SequenceFaults)> {
         self.links.iter_mut().filter_map(|link| match link {
             AnyProcessor::Validate(validate) => {
-                let (id, rule) = validate.sequence()?;
+                let (id, rule) = validate.sequence_rule_mut()?;
                 let faults = rule.take_faults();
                 (!faults.counts.is_empty()).then(|| (Arc::clone(id), faults))
             }
@@ -321,7 +333,7 @@ impl Chain {
             let AnyProcessor::Validate(validate) = link else {
                 return None;
             };
-            let (id, rule) = validate.unique()?;
+            let (id, rule) = validate.unique_rule_mut()?;
             let conflicts = rule.take_conflicts();
             (conflicts.count > 0).then(|| (Arc::clone(id), conflicts))
         })
@@ -364,8 +376,8 @@ impl Chain {
     }
 
     /// Each processor's id, with the number of events that the processor acted on since the last call.
-    pub fn take_counts(&mut self) -> impl Iterator<Item = (Arc<str>, u64)> {
-        self.links.iter_mut().map(AnyProcessor::take_count)
+    pub fn take_event_counts(&mut self) -> impl Iterator<Item = (Arc<str>, u64)> {
+        self.links.iter_mut().map(AnyProcessor::take_event_count)
     }
 
     /// Processes one event as the pipeline file specifies.
@@ -376,10 +388,10 @@ impl Chain {
         let Some(sieve) = &mut self.sieve else {
             return self.process_from(0, event);
         };
-        sieve.begin(&event);
-        sieve.look_at(&event);
+        sieve.begin_event(&event);
+        sieve.test_conditions(&event);
         let result = self.process_from(0, event);
-        self.sifted(result)
+        self.apply_replay_filter(result)
     }
 
     /// The id of the event from which this chain built the record. Empty if the record does not carry the id.
@@ -388,45 +400,45 @@ impl Chain {
             return about.event_id.as_bytes();
         }
         let id = self.links.iter().find_map(|link| match link {
-            AnyProcessor::Outbox(outbox) => outbox.id_in(record),
+            AnyProcessor::Outbox(outbox) => outbox.record_event_id(record),
             AnyProcessor::Filter(_) | AnyProcessor::Mask(_) | AnyProcessor::Validate(_) => None,
         });
         id.unwrap_or_default()
     }
 
     /// The event that is waiting for a schema, if there is one.
-    pub(crate) fn waiting(&self) -> Option<&ChangeEvent> {
+    pub(crate) fn waiting_event(&self) -> Option<&ChangeEvent> {
         self.waiting.as_ref().map(|(_, event)| event)
     }
 
     /// The schema request of the waiting event; `None` if no event waits or the request was answered.
-    pub(crate) fn question(&self) -> Option<&SchemaQuestion> {
+    pub(crate) fn pending_schema_request(&self) -> Option<&SchemaQuestion> {
         let (index, _) = self.waiting.as_ref()?;
         match self.links.get(*index)? {
-            AnyProcessor::Validate(validate) => validate.question(),
+            AnyProcessor::Validate(validate) => validate.pending_schema_request(),
             AnyProcessor::Outbox(_) | AnyProcessor::Filter(_) | AnyProcessor::Mask(_) => None,
         }
     }
 
     /// Gives the registry's answer to the processor that asked for a schema.
-    pub(crate) fn answer(&mut self, answer: RegistryAnswer) {
+    pub(crate) fn accept_registry_answer(&mut self, answer: RegistryAnswer) {
         if let Some((index, _)) = self.waiting
             && let Some(AnyProcessor::Validate(validate)) = self.links.get_mut(index)
         {
-            validate.answer(answer);
+            validate.accept_registry_answer(answer);
         }
     }
 
     /// Resumes processing of the event that waited for a schema, like [`Chain::process`]. Returns `None` if no event is
     /// waiting.
-    pub(crate) fn go_on(&mut self) -> Option<Result<Outcome, ProcessError>> {
+    pub(crate) fn resume_waiting_event(&mut self) -> Option<Result<Outcome, ProcessError>> {
         let (index, event) = self.waiting.take()?;
         let result = self.process_from(index, event);
-        Some(self.sifted(result))
+        Some(self.apply_replay_filter(result))
     }
 
     /// Discards the event that is waiting for a schema.
-    pub(crate) fn let_go(&mut self) {
+    pub(crate) fn discard_waiting_event(&mut self) {
         self.waiting = None;
     }
 
@@ -440,10 +452,10 @@ impl Chain {
     }
 
     /// Marks the cached registry answers that can change as old, so that they are fetched again.
-    pub(crate) fn age_schemas(&mut self) {
+    pub(crate) fn mark_schemas_stale(&mut self) {
         for link in &mut self.links {
             if let AnyProcessor::Validate(validate) = link {
-                validate.age_schemas();
+                validate.mark_schemas_stale();
             }
         }
     }
@@ -454,7 +466,7 @@ impl Chain {
                 Ok(Step::Done(outcome)) => return Ok(outcome),
                 Ok(Step::Pass(passed)) => {
                     event = passed;
-                    self.pass_to_sieve(&event);
+                    self.pass_to_replay_filter(&event);
                 }
                 Ok(Step::Wait(event)) => {
                     self.waiting = Some((index, event));
@@ -466,11 +478,11 @@ impl Chain {
         // No processor takes an unreadable change.
         if let Change::Unreadable(unreadable) = event.change {
             event.change = unreadable.change;
-            self.pass_to_sieve(&event);
+            self.pass_to_replay_filter(&event);
             return self.process_unreadable(event, &unreadable.flaws);
         }
         self.default_outcome(&event).map_err(|problem| {
-            let outline = self.untaken_outline(&event);
+            let outline = self.default_outline(&event);
             ProcessError::new(event, problem, outline)
         })
     }
@@ -483,9 +495,9 @@ impl Chain {
         })
     }
 
-    fn pass_to_sieve(&mut self, event: &ChangeEvent) {
+    fn pass_to_replay_filter(&mut self, event: &ChangeEvent) {
         if let Some(sieve) = &mut self.sieve {
-            sieve.look_at(event);
+            sieve.test_conditions(event);
         }
     }
 
@@ -496,15 +508,17 @@ impl Chain {
         error.progress.processor = Some(index);
         if let Some(AnyProcessor::Mask(_) | AnyProcessor::Validate(_)) = self.links.get(index) {
             let event = &error.change;
-            let outline = self.links[index..].iter_mut().find_map(|link| link.outline(event));
-            *error.outline = outline.unwrap_or_else(|| self.untaken_outline(&error.change));
+            let outline = self.links[index..]
+                .iter_mut()
+                .find_map(|link| link.record_outline(event));
+            *error.outline = outline.unwrap_or_else(|| self.default_outline(&error.change));
         }
         error
     }
 
-    fn untaken_outline(&mut self, event: &ChangeEvent) -> Outline {
+    fn default_outline(&mut self, event: &ChangeEvent) -> Outline {
         match (&event.change, event.selection) {
-            (Change::Row(row), Selection::Table) => self.tables.outline(event, row),
+            (Change::Row(row), Selection::Table) => self.tables.record_outline(event, row),
             // Only an outbox processor knows which fields an outbox event has.
             _ => Outline::default(),
         }
@@ -517,8 +531,8 @@ impl Chain {
                 bytes: oversized.bytes,
                 limit: oversized.limit,
             }),
-            (Change::Row(row), Selection::Table) => self.tables.record(event, row).map(Outcome::Publish),
-            (Change::Row(row), Selection::Outbox) => SkipReason::of_outbox_row(row.operation)
+            (Change::Row(row), Selection::Table) => self.tables.build_record(event, row).map(Outcome::Publish),
+            (Change::Row(row), Selection::Outbox) => SkipReason::for_outbox_operation(row.operation)
                 .map(Outcome::Skip)
                 .ok_or(Problem::NotTaken),
             (Change::Message(_) | Change::Unreadable(_), _) => Err(Problem::NotTaken),

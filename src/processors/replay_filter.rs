@@ -36,13 +36,13 @@ struct RowMatches {
 
 impl RefusedEvents {
     /// Whether a row with this id and key has a dead letter. Counts the row.
-    fn claims_row(&self, id: &[u8], key: Option<Bytes>) -> bool {
+    fn claim_dead_lettered_row(&self, id: &[u8], key: Option<Bytes>) -> bool {
         let found = self.from_log.get(&(id.to_vec(), key));
         found.map(|found| found.rows.fetch_add(1, Ordering::Relaxed)).is_some()
     }
 
     /// The number of rows that were left out for the dead letter of another row with the same id and key.
-    pub(crate) fn mistaken_rows(&self) -> u64 {
+    pub(crate) fn wrongly_skipped_row_count(&self) -> u64 {
         let surplus = |found: &RowMatches| found.rows.load(Ordering::Relaxed).saturating_sub(found.letters);
         self.from_log.values().map(surplus).sum()
     }
@@ -76,7 +76,7 @@ struct WantedValue {
 }
 
 /// With `outbox`, the four standard names mean that processor's fields.
-fn filter(name: &str, text: &str, outbox: Option<&Outbox>) -> Filter {
+fn field_equals_filter(name: &str, text: &str, outbox: Option<&Outbox>) -> Filter {
     let field = match (name, outbox.map(|outbox| &outbox.columns)) {
         ("event_id", Some(columns)) => columns.event_id.name().unwrap_or(name),
         ("event_type", Some(columns)) => &columns.event_type,
@@ -99,22 +99,22 @@ fn filter(name: &str, text: &str, outbox: Option<&Outbox>) -> Filter {
 }
 
 impl ReplaySieve {
-    pub(super) fn begin(&mut self, event: &ChangeEvent) {
+    pub(super) fn begin_event(&mut self, event: &ChangeEvent) {
         (self.position, self.is_from_row) = (event.position.to_string(), event.position.is_backfilled());
         self.conditions.iter_mut().for_each(|wanted| wanted.is_met = false);
     }
 
     /// Tests the event as it is now.
     #[cold]
-    pub(super) fn look_at(&mut self, event: &ChangeEvent) {
+    pub(super) fn test_conditions(&mut self, event: &ChangeEvent) {
         for wanted in self.conditions.iter_mut().filter(|wanted| !wanted.is_met) {
             let Some(filter) = wanted.filters.iter_mut().find(|filter| filter.applies_to(event)) else {
                 continue;
             };
-            wanted.is_met = filter.keeps(event);
+            wanted.is_met = filter.keeps_event(event);
             if wanted.event_id.is_none() && !filter.take_unknown_columns().1.is_empty() {
                 tracing::warn!(
-                    field = filter.fields().join("."),
+                    field = filter.field_names().join("."),
                     "--where names a column that a table does not have"
                 );
             }
@@ -124,18 +124,18 @@ impl ReplaySieve {
 
 impl Chain {
     /// Makes this the chain of a replay. `conditions` has each field with the text that it must have.
-    pub(crate) fn sift(
+    pub(crate) fn with_replay_filter(
         mut self,
         pipeline: &Pipeline,
         conditions: &[(String, String)],
         refused: Arc<RefusedEvents>,
     ) -> Self {
         let wanted = |(name, text): &(String, String)| {
-            let outboxes = pipeline.processors.iter().filter_map(Processor::outbox).map(Some);
+            let outboxes = pipeline.processors.iter().filter_map(Processor::as_outbox).map(Some);
             let filters = [None]
                 .into_iter()
                 .chain(outboxes)
-                .map(|outbox| filter(name, text, outbox));
+                .map(|outbox| field_equals_filter(name, text, outbox));
             WantedValue {
                 filters: filters
                     .map(|filter| FilterProcessor::new(&filter, pipeline.source.id()))
@@ -156,7 +156,7 @@ impl Chain {
 
     /// Turns the result for the current event into a skip, unless the replay wants it.
     #[cold]
-    pub(super) fn sifted(&self, result: Result<Outcome, ProcessError>) -> Result<Outcome, ProcessError> {
+    pub(super) fn apply_replay_filter(&self, result: Result<Outcome, ProcessError>) -> Result<Outcome, ProcessError> {
         let outlined;
         let (sieve, record) = match (&self.sieve, &result) {
             (None, _) | (_, Ok(Outcome::Skip(_) | Outcome::Wait)) => return result,
@@ -184,7 +184,7 @@ impl Chain {
             return Ok(Outcome::Skip(SkipReason::Filtered));
         }
         if refused.positions.contains(&sieve.position)
-            || sieve.is_from_row && refused.claims_row(id, record.key.clone())
+            || sieve.is_from_row && refused.claim_dead_lettered_row(id, record.key.clone())
         {
             refused.left_out.fetch_add(1, Ordering::Relaxed);
             return Ok(Outcome::Skip(SkipReason::Filtered));

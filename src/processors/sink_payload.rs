@@ -6,7 +6,7 @@
 use bytes::Bytes;
 
 use super::error::Problem;
-use super::field::{Field, named_text};
+use super::field::{Field, field_text_or_error};
 use super::field_lookup::FoundField;
 use super::template::Compiled;
 use crate::json;
@@ -23,7 +23,7 @@ pub(super) fn render<'a, F>(template: &Compiled<F>, find: impl Fn(&F) -> FoundFi
                     field: name.to_owned(),
                 });
             }
-            FoundField::Field(field) => match named_text(field, name)? {
+            FoundField::Field(field) => match field_text_or_error(field, name)? {
                 Some(text) => write_text(out, text.as_str()),
                 // An object, an array or null.
                 None => out.extend_from_slice(field.bytes().as_deref().unwrap_or(b"null")),

@@ -16,10 +16,10 @@ pub(super) enum Subject<'a> {
 impl<'a> Subject<'a> {
     /// The event's row or message. `None` for a change that is not an event, such as an UPDATE of an outbox row, and
     /// for an oversized or unreadable change.
-    pub(super) fn of(event: &'a ChangeEvent) -> Option<Self> {
+    pub(super) fn from_event(event: &'a ChangeEvent) -> Option<Self> {
         match (&event.change, event.selection) {
             (Change::Row(row), Selection::Table) => Some(Self::Row(row)),
-            _ => match OutboxChange::of(event)? {
+            _ => match OutboxChange::from_event(event)? {
                 OutboxChange::Insert(row) => Some(Self::Row(row)),
                 OutboxChange::Message(message) => Some(Self::Message(message)),
             },
@@ -27,9 +27,9 @@ impl<'a> Subject<'a> {
     }
 
     /// Whether any of the patterns matches the row's table or the message's prefix.
-    pub(super) fn is_of(self, patterns: &[OutboxPattern]) -> bool {
+    pub(super) fn matches_any(self, patterns: &[OutboxPattern]) -> bool {
         patterns.iter().any(|pattern| match self {
-            Self::Row(row) => pattern.matches_table_in(row.table.name_case, &row.table.schema, &row.table.name),
+            Self::Row(row) => pattern.matches_table_with_case(row.table.name_case, &row.table.schema, &row.table.name),
             Self::Message(message) => pattern.matches_prefix(&message.prefix),
         })
     }

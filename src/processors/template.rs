@@ -72,7 +72,7 @@ impl<F> Compiled<F> {
     }
 
     /// The template's placeholders, each with its name as written in the pipeline file.
-    pub(super) fn places(&self) -> impl Iterator<Item = (&F, &str)> {
+    pub(super) fn placeholders(&self) -> impl Iterator<Item = (&F, &str)> {
         self.pieces.iter().filter_map(|piece| match piece {
             TemplatePiece::Text(_) => None,
             TemplatePiece::Field { place, name } => Some((place, name.as_str())),
@@ -81,14 +81,17 @@ impl<F> Compiled<F> {
 
     /// Renders the template; `None` if a field has no usable text. Errors are ignored, so this suits only values that
     /// must not fail an event.
-    pub(super) fn found<'a>(&self, text: impl FnMut(&F, &str) -> Result<Option<Text<'a>>, Problem>) -> Option<String> {
+    pub(super) fn render_if_complete<'a>(
+        &self,
+        text: impl FnMut(&F, &str) -> Result<Option<Text<'a>>, Problem>,
+    ) -> Option<String> {
         let mut out = String::new();
         let rendering = self.render(&mut out, text);
         (rendering == Ok(Rendering::Whole)).then_some(out)
     }
 
     /// The template as written in the pipeline file.
-    pub(super) fn source(&self) -> String {
+    pub(super) fn source_text(&self) -> String {
         let pieces = self.pieces.iter().map(|piece| match piece {
             TemplatePiece::Text(text) => text.clone(),
             TemplatePiece::Field { name, .. } => format!("${{{name}}}"),
@@ -137,7 +140,7 @@ mod tests {
             let rendering = template.render(&mut out, |_, _| Ok(values.next().map(Text::Made)));
             prop_assert_eq!(rendering, Ok(Rendering::Whole));
             prop_assert_eq!(out, parts.iter().map(|(before, _, value)| format!("{before}{value}")).collect::<String>());
-            prop_assert_eq!(template.source(), text);
+            prop_assert_eq!(template.source_text(), text);
         }
     }
 }

@@ -26,7 +26,7 @@ pub(crate) struct UnknownColumn {
 impl UnknownColumns {
     /// Records the columns in `asked` that the table lacks. Each item also says whether the column is expected in this
     /// table. The table must be the one that was looked up last in `names`.
-    pub(super) fn note<'a, P: ToString + ?Sized + 'a>(
+    pub(super) fn record_missing_columns<'a, P: ToString + ?Sized + 'a>(
         &mut self,
         names: &Names,
         table: &Table,
@@ -41,7 +41,7 @@ impl UnknownColumns {
         let is_new = |number: usize| noted.is_none_or(|noted| !noted.contains(&number));
         let missing = asked
             .enumerate()
-            .filter(|(number, (slot, ..))| names.column(*slot).is_none() && is_new(*number));
+            .filter(|(number, (slot, ..))| names.column_index(*slot).is_none() && is_new(*number));
         let new: Vec<_> = missing.collect();
         // This is the usual case, even when changes of several tables alternate.
         if new.is_empty() {
@@ -59,7 +59,7 @@ impl UnknownColumns {
     }
 
     /// Returns the missing columns that were found since the last call.
-    pub(super) fn take(&mut self) -> Vec<UnknownColumn> {
+    pub(super) fn take_unreported(&mut self) -> Vec<UnknownColumn> {
         std::mem::take(&mut self.unreported)
     }
 }

@@ -8,9 +8,9 @@ impl Chain {
     /// change of an ordinary table needs all columns.
     pub(crate) fn is_harmed_by(&self, flaw: &Flaw, selection: Selection) -> bool {
         let reads_it = |link: &AnyProcessor| match link {
-            AnyProcessor::Outbox(outbox) => flaw.affects(outbox.fields()),
-            AnyProcessor::Filter(filter) => flaw.affects(filter.fields()),
-            AnyProcessor::Validate(validate) => flaw.affects(validate.fields()),
+            AnyProcessor::Outbox(outbox) => flaw.affects_any_column(outbox.field_names()),
+            AnyProcessor::Filter(filter) => flaw.affects_any_column(filter.field_names()),
+            AnyProcessor::Validate(validate) => flaw.affects_any_column(validate.field_names()),
             AnyProcessor::Mask(_) => false,
         };
         selection == Selection::Table || self.links.iter().any(reads_it)
@@ -29,12 +29,12 @@ impl Chain {
         };
         let mut outline = None;
         for link in &mut self.links {
-            outline = link.outline(&event);
+            outline = link.record_outline(&event);
             let applies = match link {
                 _ if outline.is_some() => break,
                 // Run the mask processors, so that the dead letter is masked as far as possible.
                 AnyProcessor::Mask(_) => true,
-                AnyProcessor::Filter(filter) => !flaws.iter().any(|flaw| flaw.affects(filter.fields())),
+                AnyProcessor::Filter(filter) => !flaws.iter().any(|flaw| flaw.affects_any_column(filter.field_names())),
                 AnyProcessor::Outbox(_) | AnyProcessor::Validate(_) => false,
             };
             if applies {
@@ -45,7 +45,7 @@ impl Chain {
                 };
             }
         }
-        let outline = outline.unwrap_or_else(|| self.untaken_outline(&event));
+        let outline = outline.unwrap_or_else(|| self.default_outline(&event));
         let reason = harmful.reason.clone();
         Err(ProcessError::new(event, Problem::Unreadable { reason }, outline))
     }

@@ -12,18 +12,18 @@ use super::intake::ResumePoint;
 impl<S: Sink> Relay<S> {
     /// When a transactional sink should commit next. The commit comes early if no more events are waiting, or if no
     /// more records can be sent before it.
-    pub(super) fn commit_at(&self, ending: bool, paused: bool, nothing_waits: bool) -> Option<Instant> {
+    pub(super) fn next_commit_time(&self, ending: bool, paused: bool, nothing_waits: bool) -> Option<Instant> {
         let transaction = self.transaction.as_ref()?;
         if self.sink_busy || transaction.held.is_some() || self.failures.has_any() {
             return None;
         }
-        let due = transaction.due_at()?;
+        let due = transaction.commit_due_at()?;
         let quiet = !self.intake.has_batch() && nothing_waits;
         Some(match transaction.has_records() {
             true if ending || paused || (self.unsent.is_some() && self.window.needs_commit()) => {
                 due.min(Instant::now())
             }
-            true if quiet => due.min(transaction.quiet_at()),
+            true if quiet => due.min(transaction.idle_commit_at()),
             false if ending && quiet => due.min(Instant::now()),
             _ => due,
         })
@@ -31,18 +31,18 @@ impl<S: Sink> Relay<S> {
 
     /// Starts a commit of the records sent so far and the position after them. Returns false if there is no position to
     /// commit.
-    pub(super) fn commit(&mut self) -> bool {
+    pub(super) fn try_start_commit(&mut self) -> bool {
         if self.transaction.is_none() {
             return false;
         }
         if self.is_commit_held() {
             return true;
         }
-        let handled = self.after_handled();
+        let handled = self.take_point_after_handled();
         let Some(transaction) = &mut self.transaction else {
             return false;
         };
-        let Some(point) = transaction.take(handled) else {
+        let Some(point) = transaction.take_commit_point(handled) else {
             return false;
         };
         match self.gates.prepare_commit(&point.0) {
@@ -62,7 +62,7 @@ impl<S: Sink> Relay<S> {
     /// Begins the commit that waited for the gates, once they have written.
     pub(super) fn begin_held_commit(&mut self) {
         if let Some(transaction) = &mut self.transaction
-            && let Some(point) = transaction.held.take_if(|_| self.gates.is_prepared())
+            && let Some(point) = transaction.held.take_if(|_| self.gates.is_commit_prepared())
         {
             self.begin_commit(point);
         }
@@ -73,8 +73,9 @@ impl<S: Sink> Relay<S> {
         if let Some(sink) = self.sink.exactly_once() {
             sink.commit(self.window.next_seq(), &position);
         }
-        self.window.sent(0, i64::MAX, std::time::Instant::now(), Fate::Position);
-        self.window.boundary(position, skipped);
+        self.window
+            .add_sent_record(0, i64::MAX, std::time::Instant::now(), Fate::Position);
+        self.window.mark_boundary(position, skipped);
         self.sink_busy = true;
     }
 }

@@ -28,7 +28,7 @@ impl Failures {
         self.decide_at.is_some()
     }
 
-    pub(super) fn decide_at(&self) -> Option<Instant> {
+    pub(super) fn decision_deadline(&self) -> Option<Instant> {
         self.decide_at
     }
 

@@ -8,11 +8,11 @@ use crate::processors::{DeadLetterError, ProcessError};
 /// An event that stops the pipeline because it must not be skipped.
 #[derive(Debug, thiserror::Error)]
 pub enum HaltError {
-    #[error("{}", Diagnosis::of(error).and("; ", format!("policy {}: halt", error.policy_key())))]
+    #[error("{}", Diagnosis::from_message(error).joined_with("; ", format!("policy {}: halt", error.policy_key())))]
     Process { error: ProcessError },
-    #[error("event at {at}: {}", Diagnosis::of(error).and("; ", "policy errors.rejected: halt"))]
+    #[error("event at {at}: {}", Diagnosis::from_message(error).joined_with("; ", "policy errors.rejected: halt"))]
     Rejected { at: String, error: DeliveryError },
-    #[error("{}", Diagnosis::of(error).and("; it cannot be dead-lettered: ", reason))]
+    #[error("{}", Diagnosis::from_message(error).joined_with("; it cannot be dead-lettered: ", reason))]
     ProcessWithoutDeadLetter {
         error: ProcessError,
         reason: DeadLetterError,
@@ -25,7 +25,7 @@ pub enum HaltError {
     Schema { at: String, error: RegistryError },
     #[error(
         "cannot store the dead letter of the event at {at}: {}",
-        Diagnosis::of(error).and("; ", "the pipeline stops, because the event would be lost")
+        Diagnosis::from_message(error).joined_with("; ", "the pipeline stops, because the event would be lost")
     )]
     DeadLetter { at: String, error: DeliveryError },
     /// Adds the sink's id to the error, in a pipeline with several sinks.
@@ -35,9 +35,9 @@ pub enum HaltError {
 
 impl HaltError {
     /// Whether the cause is the schema registry, and not the event.
-    pub(crate) fn is_of_setup(&self) -> bool {
+    pub(crate) fn is_setup_error(&self) -> bool {
         match self {
-            Self::Of { source, .. } => source.is_of_setup(),
+            Self::Of { source, .. } => source.is_setup_error(),
             _ => matches!(self, Self::Schemas { .. } | Self::Schema { .. }),
         }
     }

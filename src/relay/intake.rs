@@ -32,12 +32,12 @@ struct OpenLogBatch {
 }
 
 impl Intake {
-    pub(super) fn take(&mut self, batch: LogBatch) {
+    pub(super) fn begin_batch(&mut self, batch: LogBatch) {
         self.more_follows = batch.more_follows;
         self.events = batch.events.into();
         self.batch = Some(OpenLogBatch {
             end: batch.end,
-            skipped: batch.skipped.of_source(),
+            skipped: batch.skipped.attributed_to_source(),
             current: None,
             previous: None,
         });
@@ -65,12 +65,12 @@ impl Intake {
     }
 
     /// Position of the current event.
-    pub(super) fn at(&self) -> Option<&EventPosition> {
+    pub(super) fn current_position(&self) -> Option<&EventPosition> {
         self.batch.as_ref()?.current.as_ref()
     }
 
     /// Counts the current event as skipped.
-    pub(super) fn skip(&mut self, reason: SkipReason) {
+    pub(super) fn count_skipped_event(&mut self, reason: SkipReason) {
         if let Some(batch) = &mut self.batch {
             batch.skipped.add(reason, 1);
         }
@@ -79,19 +79,25 @@ impl Intake {
     /// The point after the current event; `None` if there is no current event.
     ///
     /// This takes the batch's skip counts, because a session that resumes there does not see the skipped events again.
-    pub(super) fn after_current(&mut self) -> Option<ResumePoint> {
+    pub(super) fn take_point_after_current(&mut self) -> Option<ResumePoint> {
         let batch = self.batch.as_mut()?;
-        Some((batch.end.after(batch.current.as_ref()?), mem::take(&mut batch.skipped)))
+        Some((
+            batch.end.after_event(batch.current.as_ref()?),
+            mem::take(&mut batch.skipped),
+        ))
     }
 
-    /// Like [`Self::after_current`], for the point before the current event; `None` if it is the first of its batch.
-    pub(super) fn before_current(&mut self) -> Option<ResumePoint> {
+    /// Like [`Self::take_point_after_current`], for the point before the current event; `None` if it is the first of its batch.
+    pub(super) fn take_point_before_current(&mut self) -> Option<ResumePoint> {
         let batch = self.batch.as_mut()?;
-        Some((batch.end.after(batch.previous.as_ref()?), mem::take(&mut batch.skipped)))
+        Some((
+            batch.end.after_event(batch.previous.as_ref()?),
+            mem::take(&mut batch.skipped),
+        ))
     }
 
     /// Ends the current batch and drops its remaining events. Returns the point at the batch's end.
-    pub(super) fn close(&mut self) -> Option<ResumePoint> {
+    pub(super) fn close_batch(&mut self) -> Option<ResumePoint> {
         self.events.clear();
         self.batch.take().map(|batch| (batch.end, batch.skipped))
     }

@@ -187,9 +187,9 @@ impl<S: Sink> Relay<S> {
         }
     }
 
-    fn tell(&mut self, news: &News<'_>) {
-        self.gates.hear(news);
-        self.listeners.hear(news);
+    fn broadcast_news(&mut self, news: &News<'_>) {
+        self.gates.handle_news(news);
+        self.listeners.broadcast_news(news);
     }
 }
 

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::policy::{Culprit, Refusal};
-use super::sent_events::describe;
+use super::sent_events::describe_waiting_event;
 use super::{Relay, RelayEnd};
 use crate::model::acks::Seq;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
@@ -39,7 +39,7 @@ pub(super) struct Operator {
 impl Operator {
     pub(super) fn new(status: Arc<PipelineStatus>) -> Self {
         Self {
-            pauses: status.pauses(),
+            pauses: status.subscribe_to_pause(),
             status,
             rests: false,
             oldest: None,
@@ -50,7 +50,7 @@ impl Operator {
     /// Ends a pause, if there was one.
     pub(super) fn resume(&mut self) {
         if mem::take(&mut self.rests) {
-            self.status.rests(false);
+            self.status.set_sending_stopped(false);
             tracing::info!("resumed");
         }
     }
@@ -59,21 +59,21 @@ impl Operator {
 impl<S: Sink> Relay<S> {
     /// Pauses sending, and marks a boundary after the last handled event so that the progress gets saved. A
     /// transactional sink gets that boundary with its commit. Returns true if there is more work to do at once.
-    pub(super) fn rest(&mut self) -> bool {
+    pub(super) fn pause_sending(&mut self) -> bool {
         if !mem::replace(&mut self.operator.rests, true) {
-            self.operator.status.rests(true);
+            self.operator.status.set_sending_stopped(true);
             let in_flight = self.window.event_count();
             tracing::info!(
                 in_flight,
                 "paused; the events in flight are still delivered, and their position is saved"
             );
             if self.transaction.is_none()
-                && let Some(point) = self.after_handled()
+                && let Some(point) = self.take_point_after_handled()
             {
-                self.boundary(point);
+                self.mark_boundary(point);
             }
         }
-        if self.failures.has_any() || self.holds_event() || self.intake.peek().is_some() {
+        if self.failures.has_any() || self.is_current_event_blocked() || self.intake.peek().is_some() {
             return false;
         }
         // Batches without events still advance the position: an idle outbox must not make the server retain its log
@@ -82,11 +82,11 @@ impl<S: Sink> Relay<S> {
     }
 
     /// Updates the oldest waiting event in the status.
-    pub(super) fn show_oldest(&mut self) {
-        let low = self.window.low();
+    pub(super) fn report_oldest_waiting(&mut self) {
+        let low = self.window.first_unsettled_seq();
         let oldest = match self.operator.oldest {
             Some((first, since)) if first == low => (self.last_turn.duration_since(since) >= NAMED_AFTER)
-                .then(|| self.first_waiting())
+                .then(|| self.first_waiting_event())
                 .flatten(),
             _ => {
                 self.operator.oldest = Some((low, self.last_turn));
@@ -94,36 +94,41 @@ impl<S: Sink> Relay<S> {
             }
         };
         if mem::replace(&mut self.operator.shows_oldest, oldest.is_some()) || oldest.is_some() {
-            self.operator.status.oldest_waits(oldest);
+            self.operator.status.set_oldest_waiting_event(oldest);
         }
     }
 
-    fn first_waiting(&self) -> Option<WaitingEvent> {
-        let in_flight = self.sent.described().next().map(|(_, event)| event);
-        in_flight.or_else(|| self.unsent().map(|(_, event)| event)).or_else(|| {
-            let event = self.processing.chain.waiting().or(self.intake.peek())?;
-            Some(WaitingEvent {
-                seq: None,
-                id: None,
-                position: event.position.to_string(),
-                target: None,
+    fn first_waiting_event(&self) -> Option<WaitingEvent> {
+        let in_flight = self.sent.iter_with_descriptions().next().map(|(_, event)| event);
+        in_flight
+            .or_else(|| self.unsent_event().map(|(_, event)| event))
+            .or_else(|| {
+                let event = self.processing.chain.waiting_event().or(self.intake.peek())?;
+                Some(WaitingEvent {
+                    seq: None,
+                    id: None,
+                    position: event.position.to_string(),
+                    target: None,
+                })
             })
-        })
     }
 
     /// The event whose record the sink has not taken yet.
-    fn unsent(&self) -> Option<(EventPosition, WaitingEvent)> {
-        let (record, at) = (self.unsent.as_ref()?.outgoing.record(), self.intake.at()?.clone());
-        let event = describe(None, &at, &record.topic, self.processing.chain.event_id(record));
+    fn unsent_event(&self) -> Option<(EventPosition, WaitingEvent)> {
+        let (record, at) = (
+            self.unsent.as_ref()?.outgoing.record(),
+            self.intake.current_position()?.clone(),
+        );
+        let event = describe_waiting_event(None, &at, &record.topic, self.processing.chain.event_id(record));
         Some((at, event))
     }
 
     /// Answers an operator's requests to give up events. Returns `Some` if the session must end to get a record back
     /// from the sink.
-    pub(super) fn answer_give_ups(&mut self) -> Option<RelayEnd> {
-        while let Some(request) = self.operator.status.next_give_up() {
-            let found = self.find(&request.event);
-            let done = found.and_then(|(at, event)| Ok((self.give_up(at, event.seq)?, event)));
+    pub(super) fn answer_give_up_requests(&mut self) -> Option<RelayEnd> {
+        while let Some(request) = self.operator.status.take_give_up_request() {
+            let found = self.find_waiting_event(&request.event);
+            let done = found.and_then(|(at, event)| Ok((self.give_up_event(at, event.seq)?, event)));
             let (end, answer) = match done {
                 Ok((end, event)) => (end, Ok(event)),
                 Err(reason) => (None, Err(reason)),
@@ -138,21 +143,21 @@ impl<S: Sink> Relay<S> {
     }
 
     /// Finds a waiting event by its id or position. An event that is already becoming a dead letter does not count.
-    fn find(&self, name: &str) -> Result<(EventPosition, WaitingEvent), NotGivenUp> {
+    fn find_waiting_event(&self, name: &str) -> Result<(EventPosition, WaitingEvent), NotGivenUp> {
         let waits = |seq| self.window.fate(seq) == Some(Fate::Published) && !self.window.is_settled(seq);
-        let in_flight = self.sent.described().filter(|(sent, _)| waits(sent.seq));
+        let in_flight = self.sent.iter_with_descriptions().filter(|(sent, _)| waits(sent.seq));
         let is_record = self
             .unsent
             .as_ref()
             .is_some_and(|unsent| unsent.outgoing.fate() == Fate::Published);
         in_flight
             .map(|(sent, event)| (sent.at.clone(), event))
-            .chain(self.unsent().filter(|_| is_record))
+            .chain(self.unsent_event().filter(|_| is_record))
             .find(|(_, event)| event.position == name || event.id.as_deref() == Some(name))
             .ok_or(NotGivenUp::NotWaiting)
     }
 
-    fn give_up(&mut self, at: EventPosition, seq: Option<Seq>) -> Result<Option<RelayEnd>, NotGivenUp> {
+    fn give_up_event(&mut self, at: EventPosition, seq: Option<Seq>) -> Result<Option<RelayEnd>, NotGivenUp> {
         if self.policy.dead_letters.is_none() {
             return Err(NotGivenUp::NoDeadLetters);
         }
@@ -165,7 +170,7 @@ impl<S: Sink> Relay<S> {
         }
         // The record is only waiting for room in the in-flight window, so the sink has not seen it.
         if let Some(unsent) = self.unsent.take_if(|_| seq.is_none() && !self.sink_busy) {
-            self.reject(unsent, refusal);
+            self.apply_rejection_policy(unsent, refusal);
             return Ok(None);
         }
         // A restart would lose events, because the next session does not resend them to a sink that is not required.
@@ -174,7 +179,7 @@ impl<S: Sink> Relay<S> {
         }
         let text = format!("an operator gave up the event at {at}; the sink restarts without it");
         let refusals = vec![refusal];
-        self.leave_culprit(Culprit { at, refusals });
+        self.remember_refused_event(Culprit { at, refusals });
         let kind = DeliveryErrorKind::Unavailable;
         Ok(Some(RelayEnd::SinkFailed(DeliveryError { kind, text }.into())))
     }

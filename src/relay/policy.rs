@@ -74,8 +74,8 @@ impl Policy {
 
     /// Notes a refused record in the status, and returns its policy. An event that an operator gave up becomes a dead
     /// letter, whatever `errors.rejected` says.
-    pub(super) fn for_refusal(&self, error: &DeliveryError) -> ErrorPolicy {
-        self.status.refused(error);
+    pub(super) fn note_refusal_and_choose(&self, error: &DeliveryError) -> ErrorPolicy {
+        self.status.record_refusal(error);
         match error.is_given_up() {
             true => ErrorPolicy::DeadLetter,
             false => self.errors.rejected,
@@ -93,17 +93,20 @@ impl Policy {
     ) {
         let (reason, remedy) = (reason.label(), reason.remedy());
         tracing::warn!(%at, reason, attempts, %error, remedy, "event dead-lettered");
-        let (error, at) = (Diagnosis::of(error).and_remedy(Some(remedy.to_owned())), at.to_string());
+        let (error, at) = (
+            Diagnosis::from_message(error).with_added_remedy(Some(remedy.to_owned())),
+            at.to_string(),
+        );
         // A processing error already contains the event's position, so do not repeat it.
-        self.status.dead_lettered(&match error.cause.contains(&at) {
+        self.status.record_dead_letter_cause(&match error.cause.contains(&at) {
             true => format!("event dead-lettered: {error}"),
             false => format!("event at {at} dead-lettered: {error}"),
         });
     }
 
     fn log_skipped(&mut self, error: &ProcessError) {
-        let due = match error.repeats() {
-            true => self.repeats.due(&error.event, Instant::now()),
+        let due = match error.is_likely_to_recur() {
+            true => self.repeats.throttle_line(&error.event, Instant::now()),
             false => Some(0),
         };
         if let Some(spared) = due {
@@ -115,19 +118,21 @@ impl Policy {
 
 impl<S: Sink> Relay<S> {
     /// Applies the error policy to an event that the processors could not turn into a record.
-    pub(super) fn refuse_event(&mut self, error: ProcessError, commit_time_us: i64) {
+    pub(super) fn handle_process_error(&mut self, error: ProcessError, commit_time_us: i64) {
         match (error.policy(&self.policy.errors), &mut self.policy.dead_letters) {
-            (ErrorPolicy::DeadLetter, Some(dead_letters)) => match dead_letters.of_event(&error, SystemTime::now()) {
-                Ok(dead_letter) => {
-                    self.policy
-                        .log_dead_letter(&error.position, dead_letter.reason, None, &error);
-                    self.unsent = Some(UnsentRecord::new(dead_letter.into(), commit_time_us));
+            (ErrorPolicy::DeadLetter, Some(dead_letters)) => {
+                match dead_letters.build_for_event(&error, SystemTime::now()) {
+                    Ok(dead_letter) => {
+                        self.policy
+                            .log_dead_letter(&error.position, dead_letter.reason, None, &error);
+                        self.unsent = Some(UnsentRecord::new(dead_letter.into(), commit_time_us));
+                    }
+                    Err(reason) => self.halt(HaltError::ProcessWithoutDeadLetter { error, reason }),
                 }
-                Err(reason) => self.halt(HaltError::ProcessWithoutDeadLetter { error, reason }),
-            },
+            }
             (ErrorPolicy::Skip, _) => {
                 self.policy.log_skipped(&error);
-                self.skip_failed(SkippedEvent {
+                self.skip_failed_event(SkippedEvent {
                     next: self.window.next_seq(),
                     reason: error.skip_reason(),
                     at: &error.position,
@@ -144,30 +149,32 @@ impl<S: Sink> Relay<S> {
 
     /// Counts a failure and applies the error policy to a record that the sink refused before sending it.
     pub(super) fn reject_unsent(&mut self, unsent: UnsentRecord, error: DeliveryError) {
-        self.tell(&News::Rejected);
-        self.reject(unsent, Refusal { error, attempts: 1 });
+        self.broadcast_news(&News::Rejected);
+        self.apply_rejection_policy(unsent, Refusal { error, attempts: 1 });
     }
 
     /// If an earlier session found that the sink refuses the current event, applies the error policy without sending it
     /// again.
-    pub(super) fn repeat_refusals(&mut self) {
-        let Some(refusals) = self.search.known_refusals(self.intake.at()) else {
+    pub(super) fn apply_known_refusals(&mut self) {
+        let Some(refusals) = self.search.take_known_refusals(self.intake.current_position()) else {
             return;
         };
         for refusal in refusals {
             if let Some(unsent) = self.unsent.take() {
-                self.reject(unsent, refusal);
+                self.apply_rejection_policy(unsent, refusal);
             }
         }
         // Mark a boundary after the skipped event, so that it is not read again if the sink also refuses a later event.
         if self.unsent.is_none() && self.policy.halted.is_none() {
-            self.boundary_after_current();
+            self.mark_boundary_after_current();
         }
     }
 
     /// Applies the error policy to a record or a dead letter that the sink will never accept.
-    pub(super) fn reject(&mut self, mut unsent: UnsentRecord, refusal: Refusal) {
-        let Some(at) = self.intake.at().cloned() else { return };
+    pub(super) fn apply_rejection_policy(&mut self, mut unsent: UnsentRecord, refusal: Refusal) {
+        let Some(at) = self.intake.current_position().cloned() else {
+            return;
+        };
         let replacement = match unsent.outgoing {
             Outgoing::Record(record) => self.reject_record(record, &at, unsent.commit_time_us, &refusal),
             Outgoing::DeadLetter(dead_letter) => self.reject_dead_letter(*dead_letter, &at, &refusal.error),
@@ -187,16 +194,16 @@ impl<S: Sink> Relay<S> {
         commit_time_us: i64,
         Refusal { error, attempts }: &Refusal,
     ) -> Option<DeadLetter> {
-        match (self.policy.for_refusal(error), &self.policy.dead_letters) {
+        match (self.policy.note_refusal_and_choose(error), &self.policy.dead_letters) {
             (ErrorPolicy::DeadLetter, Some(dead_letters)) => {
-                let dead_letter = dead_letters.of_record(record, error, at, *attempts, SystemTime::now());
+                let dead_letter = dead_letters.build_for_record(record, error, at, *attempts, SystemTime::now());
                 self.policy.log_dead_letter(at, dead_letter.reason, None, error);
                 return Some(dead_letter);
             }
             (ErrorPolicy::Skip, _) => {
                 let reason = SkipReason::Rejected;
                 tracing::warn!(at = %at, reason = reason.label(), error = %error, "event skipped");
-                self.skip_failed(SkippedEvent {
+                self.skip_failed_event(SkippedEvent {
                     next: self.window.next_seq(),
                     reason,
                     at,
@@ -226,7 +233,7 @@ impl<S: Sink> Relay<S> {
         let at = at.to_string();
         let is_too_large = error.kind == DeliveryErrorKind::Record(RecordFault::TooLarge);
         let dead_letters = self.policy.dead_letters.as_ref().filter(|_| is_too_large);
-        match dead_letters.map(|dead_letters| dead_letters.stub(dead_letter)) {
+        match dead_letters.map(|dead_letters| dead_letters.shrink_to_stub(dead_letter)) {
             Some(Ok(stub)) => {
                 tracing::warn!(at, %error, "the dead letter is too large, so a stub without the payload is stored instead");
                 return Some(stub);
@@ -240,15 +247,15 @@ impl<S: Sink> Relay<S> {
         None
     }
 
-    fn skip_failed(&mut self, skipped: SkippedEvent<'_>) {
-        self.intake.skip(skipped.reason);
-        self.tell(&News::Skipped(skipped));
+    fn skip_failed_event(&mut self, skipped: SkippedEvent<'_>) {
+        self.intake.count_skipped_event(skipped.reason);
+        self.broadcast_news(&News::Skipped(skipped));
     }
 
     /// Halts the pipeline because a schema cannot be fetched until an operator acts.
     pub(super) fn halt_for_schema(&mut self, error: RegistryError) {
-        let at = self.intake.at().map(|at| at.to_string());
-        self.halt(match at.filter(|_| self.processing.chain.waiting().is_some()) {
+        let at = self.intake.current_position().map(|at| at.to_string());
+        self.halt(match at.filter(|_| self.processing.chain.waiting_event().is_some()) {
             Some(at) => HaltError::Schema { at, error },
             None => HaltError::Schemas { error },
         });
@@ -258,12 +265,12 @@ impl<S: Sink> Relay<S> {
     /// event.
     fn halt(&mut self, halt: HaltError) {
         self.processing.report_findings();
-        self.processing.chain.let_go();
+        self.processing.chain.discard_waiting_event();
         self.unsent = None;
-        if let Some(point) = self.intake.before_current() {
-            self.boundary(point);
+        if let Some(point) = self.intake.take_point_before_current() {
+            self.mark_boundary(point);
         }
-        self.intake.close();
+        self.intake.close_batch();
         self.policy.halted = Some(halt);
     }
 }

@@ -28,31 +28,31 @@ impl Processing {
     }
 
     /// Marks the cached schemas as stale once they are old enough.
-    pub(super) fn age_schemas(&mut self) {
-        if self.lookups.have_aged() {
-            self.chain.age_schemas();
+    pub(super) fn mark_old_schemas_stale(&mut self) {
+        if self.lookups.take_refresh_due() {
+            self.chain.mark_schemas_stale();
         }
     }
 
     pub(super) fn needs_schema(&self) -> bool {
-        self.chain.question().is_some() || self.lookups.are_curious()
+        self.chain.pending_schema_request().is_some() || self.lookups.awaits_first_contact()
     }
 
     /// Fetches the next schema that the processors need, and gives it to them. Cancel safe.
     pub(super) async fn fetch_schema(&mut self) -> Result<(), RegistryError> {
-        let waiting_us = self.chain.waiting().map_or(0, |event| event.commit_time_us);
+        let waiting_us = self.chain.waiting_event().map_or(0, |event| event.commit_time_us);
         let answer = self
             .lookups
-            .answer(self.chain.question(), waiting_us, &self.status)
+            .wait_for_answer(self.chain.pending_schema_request(), waiting_us, &self.status)
             .await?;
-        self.chain.answer(answer);
+        self.chain.accept_registry_answer(answer);
         Ok(())
     }
 
     /// Adds the number of events that each processor has acted on to the metrics.
-    pub(super) fn report_counts(&mut self) {
-        let counts = self.chain.take_counts().filter(|(_, count)| *count > 0);
-        self.status.count(|totals| {
+    pub(super) fn report_processor_counts(&mut self) {
+        let counts = self.chain.take_event_counts().filter(|(_, count)| *count > 0);
+        self.status.update_totals(|totals| {
             for (processor, count) in counts {
                 *totals.processed.entry(processor).or_default() += count;
             }
@@ -70,13 +70,16 @@ impl Processing {
     /// Counts events whose sequence number is out of order, and logs those that are let through with a warning.
     fn report_sequence_faults(&mut self) {
         for (processor, faults) in self.chain.take_sequence_faults() {
-            self.status.count(|totals| {
+            self.status.update_totals(|totals| {
                 for (fault, count) in &faults.counts {
                     *totals.sequence_faults.entry(*fault).or_default() += count;
                 }
             });
             let Some((text, at)) = faults.warned else { continue };
-            if let Some(spared) = self.repeats.due(&format!("sequence of {processor}"), Instant::now()) {
+            if let Some(spared) = self
+                .repeats
+                .throttle_line(&format!("sequence of {processor}"), Instant::now())
+            {
                 let spared = (spared > 0).then_some(spared);
                 tracing::warn!(%processor, at, error = text, spared, "an event of an aggregate is out of sequence");
             }
@@ -86,9 +89,13 @@ impl Processing {
     /// Counts reused idempotency keys, and logs the events that are let through with a warning.
     fn report_key_conflicts(&mut self) {
         for (processor, conflicts) in self.chain.take_key_conflicts() {
-            self.status.count(|totals| totals.key_conflicts += conflicts.count);
+            self.status
+                .update_totals(|totals| totals.key_conflicts += conflicts.count);
             let Some((text, at)) = conflicts.warned else { continue };
-            if let Some(spared) = self.repeats.due(&format!("keys of {processor}"), Instant::now()) {
+            if let Some(spared) = self
+                .repeats
+                .throttle_line(&format!("keys of {processor}"), Instant::now())
+            {
                 let spared = (spared > 0).then_some(spared);
                 tracing::warn!(%processor, at, error = text, spared, "idempotency key used twice");
             }

@@ -19,63 +19,65 @@ use crate::model::position::{EventPosition, Position};
 use crate::model::progress::{Fate, Progress};
 use crate::model::report::diagnosis::Diagnosis;
 use crate::model::skip::SkipReason;
-use crate::sinks::{NotTaken, Sink, report_now};
+use crate::sinks::{NotTaken, Sink, poll_reports_once};
 
 impl<S: Sink> Relay<S> {
     /// Acts on all reports since the last call. Returns `Some` if the relay must end.
-    pub(super) fn settle(&mut self, acked: &watch::Sender<Option<Position>>) -> Option<RelayEnd> {
-        report_now(&mut self.sink);
+    pub(super) fn handle_sink_reports(&mut self, acked: &watch::Sender<Option<Position>>) -> Option<RelayEnd> {
+        poll_reports_once(&mut self.sink);
         self.move_watermark(acked);
         self.begin_held_commit();
         for seq in self.policy.replaced.extract_if(.., |seq| self.window.is_settled(*seq)) {
             self.sink.release(seq);
         }
-        for refused in self.window.take_refused() {
+        for refused in self.window.take_refused_records() {
             if let Some(halt) = self.settle_refused(refused) {
                 return Some(RelayEnd::Halted(halt));
             }
         }
         if self.window.event_count() == 0 {
-            self.search.nothing_in_flight();
+            self.search.note_nothing_in_flight();
         }
-        self.sent.forget_before(self.window.low());
-        self.show_oldest();
+        self.sent.forget_before(self.window.first_unsettled_seq());
+        self.report_oldest_waiting();
         let failures = self.window.take_failures();
         if !failures.is_empty() {
-            self.tell(&News::Failed(&failures));
+            self.broadcast_news(&News::Failed(&failures));
             self.failures.add(failures);
         }
         if !self.failures.has_any() {
-            return self.answer_give_ups();
+            return self.answer_give_up_requests();
         }
         let Failure { seq, error } = self.failures.take_worst(self.window.unacked_count())?;
         let of_event = seq.is_some_and(|seq| self.window.fate(seq) != Some(Fate::Position));
-        Some(self.end_with(error, of_event))
+        Some(self.end_after_delivery_error(error, of_event))
     }
 
     /// Moves the watermark past the settled events and publishes the position that it reached.
     fn move_watermark(&mut self, acked: &watch::Sender<Option<Position>>) {
-        let progress = self.gates.advance(&mut self.window);
+        let progress = self.gates.advance_watermark(&mut self.window);
         // Only another sink can hold the checkpoint further back than this relay's last boundary.
-        if let (false, Some(last)) = (self.settings.is_only_sink, self.window.reached().0.checked_sub(1))
-            && let Some(at) = self.sent.position(Seq(last))
+        if let (false, Some(last)) = (
+            self.settings.is_only_sink,
+            self.window.seq_after_reached_boundary().0.checked_sub(1),
+        ) && let Some(at) = self.sent.position(Seq(last))
         {
-            self.search.reached(at);
+            self.search.note_boundary_reached(at);
         }
-        self.tell_reached(&progress);
+        self.broadcast_progress(&progress);
         if let Some(position) = progress.position {
             failpoint::hit("ack");
             acked.send_replace(Some(position));
         }
     }
 
-    pub(super) fn tell_reached(&mut self, progress: &Progress) {
-        let waiting = self.processing.chain.waiting().or(self.intake.peek());
+    pub(super) fn broadcast_progress(&mut self, progress: &Progress) {
+        let waiting = self.processing.chain.waiting_event().or(self.intake.peek());
         let unsent_us = self.unsent.as_ref().map(|unsent| unsent.commit_time_us);
-        self.listeners.hear(&News::Reached(ReachedPoint {
+        self.listeners.broadcast_news(&News::Reached(ReachedPoint {
             progress,
             window: &self.window,
-            unwritten: self.gates.unwritten(),
+            unwritten: self.gates.unwritten_count(),
             waiting_us: unsent_us.or(waiting.map(|event| event.commit_time_us)),
         }));
     }
@@ -95,16 +97,22 @@ impl<S: Sink> Relay<S> {
         if let Some(Fate::DeadLettered(_)) = self.window.fate(seq) {
             return Some(HaltError::DeadLetter { at, error });
         }
-        match (self.policy.for_refusal(&error), &self.policy.dead_letters, position) {
+        match (
+            self.policy.note_refusal_and_choose(&error),
+            &self.policy.dead_letters,
+            position,
+        ) {
             (ErrorPolicy::DeadLetter, Some(dead_letters), Some(at)) => {
-                let reason = DeadLetterReason::of_delivery(&error);
+                let reason = DeadLetterReason::from_delivery_error(&error);
                 self.policy.log_dead_letter(&at, reason, Some(attempts), &error);
                 // The target's answer may contain event data, so only the dead letter gets it.
                 let mut with_answer = error.clone();
                 if !said.is_empty() {
-                    with_answer.text = Diagnosis::of(&error).and(" ", format!("({said})")).to_string();
+                    with_answer.text = Diagnosis::from_message(&error)
+                        .joined_with(" ", format!("({said})"))
+                        .to_string();
                 }
-                let dead_letter = dead_letters.of_record(record, &with_answer, &at, attempts, SystemTime::now());
+                let dead_letter = dead_letters.build_for_record(record, &with_answer, &at, attempts, SystemTime::now());
                 self.change_fate(RefusedRecord {
                     seq,
                     fate: Fate::DeadLettered(reason),
@@ -112,7 +120,7 @@ impl<S: Sink> Relay<S> {
                     attempts,
                     error: &error,
                 });
-                self.send_in_place(seq, dead_letter);
+                self.send_replacement_dead_letter(seq, dead_letter);
             }
             (ErrorPolicy::Skip, ..) => {
                 let reason = SkipReason::Rejected;
@@ -125,7 +133,7 @@ impl<S: Sink> Relay<S> {
                     error: &error,
                 });
                 self.sink.release(seq);
-                self.window.acks().acked(seq);
+                self.window.acks().report_acked(seq);
             }
             (ErrorPolicy::Halt | ErrorPolicy::DeadLetter, ..) => return Some(HaltError::Rejected { at, error }),
         }
@@ -134,11 +142,11 @@ impl<S: Sink> Relay<S> {
 
     fn change_fate(&mut self, refused: RefusedRecord<'_>) {
         self.window.set_fate(refused.seq, refused.fate);
-        self.tell(&News::Refused(refused));
+        self.broadcast_news(&News::Refused(refused));
     }
 
     /// Sends a dead letter under the sequence number of its refused record. The session ends if the sink has no room.
-    fn send_in_place(&mut self, seq: Seq, dead_letter: DeadLetter) {
+    fn send_replacement_dead_letter(&mut self, seq: Seq, dead_letter: DeadLetter) {
         self.policy.replaced.push(seq);
         if let Err(given_back) = self.sink.send(seq, dead_letter.into()) {
             let text = match given_back.reason {
@@ -148,7 +156,7 @@ impl<S: Sink> Relay<S> {
                 }
             };
             let kind = DeliveryErrorKind::Unavailable;
-            self.window.acks().broken(DeliveryError { kind, text });
+            self.window.acks().report_sink_broken(DeliveryError { kind, text });
         }
     }
 }

@@ -40,7 +40,7 @@ pub struct SearchState {
 impl SearchState {
     /// Adapts the state to a session that starts at `position`, by dropping the events that will not be delivered
     /// again.
-    pub(crate) fn from(mut self, position: Option<&Position>) -> Self {
+    pub(crate) fn resumed_at(mut self, position: Option<&Position>) -> Self {
         let comes = |at: &EventPosition| position.is_none_or(|position| !position.covers(at));
         self.after = self.after.filter(|at| comes(at));
         self.culprits.retain(|culprit| comes(&culprit.at));
@@ -77,7 +77,7 @@ impl SearchProgress {
     }
 
     /// Whether the last session advanced any sink's search further than all earlier sessions did.
-    pub(crate) fn advanced(&mut self, search_state: &[SearchState]) -> bool {
+    pub(crate) fn update_furthest(&mut self, search_state: &[SearchState]) -> bool {
         let mut further = false;
         for ((known, least), search_state) in self.0.iter_mut().zip(search_state) {
             let narrowed = search_state.suspects > 0 && search_state.suspects < *least;
@@ -154,7 +154,7 @@ impl Search {
     }
 
     /// Notes a new batch that ends at `end`, and forgets the stored positions if the batch comes from a different log.
-    pub(super) fn enter(&mut self, end: &Position) {
+    pub(super) fn begin_batch(&mut self, end: &Position) {
         let history = end.history();
         if self.history.as_ref().is_some_and(|known| *known != history) {
             // In a different log, the same positions can hold different events.
@@ -166,7 +166,7 @@ impl Search {
     }
 
     /// Decides whether the next record is sent alone, in a limited group, or without a limit.
-    pub(super) fn grouping(&self, unsent: &UnsentRecord) -> Grouping {
+    pub(super) fn choose_grouping(&self, unsent: &UnsentRecord) -> Grouping {
         let is_on = self.suspects > 0 && self.after.is_none();
         // During a search, the replacement for a refused record is sent alone, so that no other record fails with it.
         // The last accepted record is also sent alone: if the first group then fails, the group's start is known.
@@ -181,7 +181,13 @@ impl Search {
     }
 
     /// Notes that a suspect record, or the first record after the suspects, was sent.
-    pub(super) fn sent(&mut self, grouping: Grouping, at: Option<EventPosition>, fate: Fate, refusals: Vec<Refusal>) {
+    pub(super) fn note_record_sent(
+        &mut self,
+        grouping: Grouping,
+        at: Option<EventPosition>,
+        fate: Fate,
+        refusals: Vec<Refusal>,
+    ) {
         if self.suspects == 0 {
             return;
         }
@@ -194,19 +200,19 @@ impl Search {
     }
 
     /// Notes the last event before a boundary that the watermark has reached.
-    pub(super) fn reached(&mut self, at: &EventPosition) {
+    pub(super) fn note_boundary_reached(&mut self, at: &EventPosition) {
         self.reached = Some(at.clone());
     }
 
     /// Notes that no record is in flight any more.
-    pub(super) fn nothing_in_flight(&mut self) {
+    pub(super) fn note_nothing_in_flight(&mut self) {
         self.alone = None;
         self.at_end = false;
     }
 
     /// Starts the search when the relay reaches the last event known to be accepted. That event is sent again with the
     /// suspects.
-    pub(super) fn arrive_at(&mut self, at: Option<&EventPosition>) {
+    pub(super) fn start_if_reached(&mut self, at: Option<&EventPosition>) {
         let Some((after, _)) = &self.after else { return };
         if at.is_some_and(|at| at.to_string() == *after) {
             self.after = None;
@@ -216,7 +222,7 @@ impl Search {
     }
 
     /// Returns the refusals that an earlier session recorded for the event at this position.
-    pub(super) fn known_refusals(&mut self, at: Option<&EventPosition>) -> Option<Vec<Refusal>> {
+    pub(super) fn take_known_refusals(&mut self, at: Option<&EventPosition>) -> Option<Vec<Refusal>> {
         if self.culprits.is_empty() {
             return None;
         }
@@ -232,11 +238,11 @@ impl Search {
     pub(super) fn take_state(&mut self, window: &InFlightWindow, reached: SessionProgress) -> SearchState {
         match self.search_state.take() {
             Some(search_state) => search_state,
-            None => self.leave(window, reached, false),
+            None => self.build_next_session_state(window, reached, false),
         }
     }
 
-    fn leave_with(&mut self, mut search_state: SearchState, culprit: Culprit) {
+    fn store_state_with_culprit(&mut self, mut search_state: SearchState, culprit: Culprit) {
         let text = culprit.at.to_string();
         search_state.culprits.retain(|known| known.at.to_string() != text);
         search_state.culprits.push(culprit);
@@ -246,10 +252,15 @@ impl Search {
 
     /// Computes the search state for the next session. `by_record` says that a record caused the failure, so a search
     /// is needed.
-    fn leave(&mut self, window: &InFlightWindow, reached: SessionProgress, by_record: bool) -> SearchState {
+    fn build_next_session_state(
+        &mut self,
+        window: &InFlightWindow,
+        reached: SessionProgress,
+        by_record: bool,
+    ) -> SearchState {
         let (since, reached) = match reached {
-            SessionProgress::Boundary { unwritten } => (window.since_boundary() + unwritten, None),
-            SessionProgress::Event(at) => (window.since_boundary(), Some(Box::new(at))),
+            SessionProgress::Boundary { unwritten } => (window.record_count_since_boundary() + unwritten, None),
+            SessionProgress::Event(at) => (window.record_count_since_boundary(), Some(Box::new(at))),
             SessionProgress::Start => (window.next_seq().0, None),
         };
         let (suspects, after) = match (self.after.take(), by_record) {
@@ -288,7 +299,7 @@ pub(super) enum Grouping {
 
 impl Grouping {
     /// Maximum number of records in flight, including this record.
-    pub(super) fn most(self) -> u64 {
+    pub(super) fn max_in_flight(self) -> u64 {
         match self {
             Self::Unlimited => u64::MAX,
             Self::Group(size) => size,
@@ -296,7 +307,7 @@ impl Grouping {
         }
     }
 
-    pub(super) fn is_searched(self) -> bool {
+    pub(super) fn is_part_of_search(self) -> bool {
         matches!(self, Self::Group(_) | Self::Alone { is_searched: true })
     }
 }
@@ -314,9 +325,9 @@ pub(super) enum SessionProgress {
 
 impl<S: Sink> Relay<S> {
     /// Ends the session after a delivery failure, and stores the search state for the next session.
-    pub(super) fn end_with(&mut self, error: DeliveryError, of_event: bool) -> RelayEnd {
-        let by_record = error.kind.is_record();
-        let reached = self.take_reached();
+    pub(super) fn end_after_delivery_error(&mut self, error: DeliveryError, of_event: bool) -> RelayEnd {
+        let by_record = error.kind.is_record_fault();
+        let reached = self.take_session_progress();
         match self.search.alone.take() {
             // The record was sent alone, so it is the refused record. The sink is unusable now, so the next session
             // applies the policy.
@@ -330,28 +341,31 @@ impl<S: Sink> Relay<S> {
                     attempts: CULPRIT_ATTEMPTS,
                 });
                 let rest = self.search.suspects;
-                let mut search_state = self.search.leave(&self.window, reached, true);
+                let mut search_state = self.search.build_next_session_state(&self.window, reached, true);
                 search_state.suspects += rest;
-                self.search.leave_with(search_state, Culprit { at, refusals });
+                self.search
+                    .store_state_with_culprit(search_state, Culprit { at, refusals });
             }
-            _ => self.search.search_state = Some(self.search.leave(&self.window, reached, by_record)),
+            _ => {
+                self.search.search_state = Some(self.search.build_next_session_state(&self.window, reached, by_record))
+            }
         }
         RelayEnd::SinkFailed(error.into())
     }
 
     /// The next session treats this event as refused, without a search.
-    pub(super) fn leave_culprit(&mut self, culprit: Culprit) {
-        let reached = self.take_reached();
-        let search_state = self.search.leave(&self.window, reached, false);
-        self.search.leave_with(search_state, culprit);
+    pub(super) fn remember_refused_event(&mut self, culprit: Culprit) {
+        let reached = self.take_session_progress();
+        let search_state = self.search.build_next_session_state(&self.window, reached, false);
+        self.search.store_state_with_culprit(search_state, culprit);
     }
 
-    pub(super) fn take_reached(&mut self) -> SessionProgress {
+    pub(super) fn take_session_progress(&mut self) -> SessionProgress {
         match self.search.reached.take() {
             // With a single sink, or a sink that commits the position with its records, the next session starts at the
             // boundary.
             _ if self.settings.is_only_sink || self.transaction.is_some() => SessionProgress::Boundary {
-                unwritten: self.gates.unwritten(),
+                unwritten: self.gates.unwritten_count(),
             },
             Some(at) => SessionProgress::Event(at),
             None => SessionProgress::Start,

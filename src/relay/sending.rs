@@ -38,29 +38,29 @@ impl UnsentRecord {
 
 impl<S: Sink> Relay<S> {
     /// Processes and sends events while there is room. Returns true if there is more work to do at once.
-    pub(super) fn work(&mut self) -> bool {
+    pub(super) fn process_and_send_events(&mut self) -> bool {
         if self.failures.has_any() || self.is_commit_held() {
             return false;
         }
-        if self.transaction.as_ref().is_some_and(SinkTransaction::is_over) && !self.sink_busy {
-            self.commit();
+        if self.transaction.as_ref().is_some_and(SinkTransaction::is_commit_due) && !self.sink_busy {
+            self.try_start_commit();
         }
         for _ in 0..TURN {
             if self.sink_busy || self.is_commit_held() {
                 return false;
             }
             if let Some(unsent) = self.unsent.take() {
-                if !self.send(unsent) {
+                if !self.try_send_record(unsent) {
                     return false;
                 }
                 continue;
             }
             let chain = &mut self.processing.chain;
-            if chain.question().is_some() {
+            if chain.pending_schema_request().is_some() {
                 return false;
             }
-            let waited_us = chain.waiting().map(|event| event.commit_time_us);
-            let (processed, commit_time_us) = match (chain.go_on(), waited_us) {
+            let waited_us = chain.waiting_event().map(|event| event.commit_time_us);
+            let (processed, commit_time_us) = match (chain.resume_waiting_event(), waited_us) {
                 (Some(processed), Some(commit_time_us)) => (processed, commit_time_us),
                 _ => {
                     let Some(mut event) = self.intake.next_event() else {
@@ -68,8 +68,8 @@ impl<S: Sink> Relay<S> {
                         return self.finish_batch();
                     };
                     let commit_time_us = event.commit_time_us;
-                    self.search.arrive_at(self.intake.at());
-                    self.gates.arrive_at(&mut event);
+                    self.search.start_if_reached(self.intake.current_position());
+                    self.gates.begin_event(&mut event);
                     (chain.process(event), commit_time_us)
                 }
             };
@@ -79,14 +79,14 @@ impl<S: Sink> Relay<S> {
                     self.unsent = Some(UnsentRecord::new(Outgoing::Record(record), commit_time_us));
                 }
                 Ok(Outcome::Skip(reason)) => {
-                    self.intake.skip(reason);
+                    self.intake.count_skipped_event(reason);
                     if !self.processing.chain.take_unseen_drop() {
-                        self.gates.filtered();
+                        self.gates.note_filtered_event();
                     }
                 }
-                Err(error) => self.refuse_event(error, commit_time_us),
+                Err(error) => self.handle_process_error(error, commit_time_us),
             }
-            self.repeat_refusals();
+            self.apply_known_refusals();
             if self.policy.halted.is_some() {
                 return true;
             }
@@ -95,10 +95,10 @@ impl<S: Sink> Relay<S> {
     }
 
     /// Sends a record. Returns false if the record must wait for room and was kept for a later try.
-    fn send(&mut self, unsent: UnsentRecord) -> bool {
+    fn try_send_record(&mut self, unsent: UnsentRecord) -> bool {
         let bytes = unsent.outgoing.byte_len() as u64 + RECORD_OVERHEAD;
-        let grouping = self.search.grouping(&unsent);
-        if self.window.event_count() as u64 >= grouping.most() || !self.window.has_room(bytes) {
+        let grouping = self.search.choose_grouping(&unsent);
+        if self.window.event_count() as u64 >= grouping.max_in_flight() || !self.window.has_room(bytes) {
             self.unsent = Some(unsent);
             return false;
         }
@@ -116,25 +116,30 @@ impl<S: Sink> Relay<S> {
                 commit_time_us,
                 refusals,
             };
-            return self.take_back(unsent, reason);
+            return self.handle_untaken_record(unsent, reason);
         }
-        self.window.sent(bytes, commit_time_us, std::time::Instant::now(), fate);
+        self.window
+            .add_sent_record(bytes, commit_time_us, std::time::Instant::now(), fate);
         failpoint::hit("send");
         if let Some(transaction) = &mut self.transaction {
-            transaction.taken(commit_time_us);
+            transaction.note_record_taken(commit_time_us);
         }
-        if grouping.is_searched() {
-            self.sent_in_search(grouping, fate, refusals);
+        if grouping.is_part_of_search() {
+            self.note_sent_in_search(grouping, fate, refusals);
         } else if refusals.iter().any(|refusal| refusal.error.is_given_up()) {
             // The checkpoint passes the event even while the rest of its batch waits.
-            self.boundary_after_current();
+            self.mark_boundary_after_current();
         }
         true
     }
 
     /// Announces the next record. This comes before the sending, because the sink keeps a record that it takes.
     fn announce_next_record(&mut self, unsent: &UnsentRecord) {
-        let (seq, record, at) = (self.window.next_seq(), unsent.outgoing.record(), self.intake.at());
+        let (seq, record, at) = (
+            self.window.next_seq(),
+            unsent.outgoing.record(),
+            self.intake.current_position(),
+        );
         // A transaction settles as a whole, so only its first event can be the oldest waiting event.
         if let (Some(at), false) = (at, self.transaction.as_ref().is_some_and(SinkTransaction::has_records)) {
             let id = self.processing.chain.event_id(record);
@@ -146,15 +151,15 @@ impl<S: Sink> Relay<S> {
             at,
             commit_time_us: unsent.commit_time_us,
         });
-        self.gates.hear(&news);
-        self.listeners.hear(&news);
+        self.gates.handle_news(&news);
+        self.listeners.broadcast_news(&news);
     }
 
     /// Handles a record that the sink did not take. Returns false if the record must wait.
-    fn take_back(&mut self, unsent: UnsentRecord, reason: NotTaken) -> bool {
+    fn handle_untaken_record(&mut self, unsent: UnsentRecord, reason: NotTaken) -> bool {
         let seq = self.window.next_seq();
-        self.sent.take_back(seq);
-        self.tell(&News::GivenBack(seq));
+        self.sent.forget_if_last(seq);
+        self.broadcast_news(&News::GivenBack(seq));
         match reason {
             NotTaken::NoRoom => {
                 self.unsent = Some(unsent);
@@ -165,7 +170,7 @@ impl<S: Sink> Relay<S> {
                 self.unsent = Some(unsent);
                 // A commit needs a position, which exists once a record was sent. Without a position, wait for the
                 // sink, which then reports what is wrong.
-                self.sink_busy |= !self.commit();
+                self.sink_busy |= !self.try_start_commit();
                 false
             }
             NotTaken::Rejected(error) => {
@@ -175,55 +180,56 @@ impl<S: Sink> Relay<S> {
         }
     }
 
-    fn sent_in_search(&mut self, grouping: Grouping, fate: Fate, refusals: Vec<Refusal>) {
-        self.search.sent(grouping, self.intake.at().cloned(), fate, refusals);
+    fn note_sent_in_search(&mut self, grouping: Grouping, fate: Fate, refusals: Vec<Refusal>) {
+        self.search
+            .note_record_sent(grouping, self.intake.current_position().cloned(), fate, refusals);
         // Mark a boundary after each record, so that records before the refused one are not sent again. A transactional
         // sink commits once per group instead.
-        if self.transaction.is_none() || self.window.event_count() as u64 >= grouping.most() {
-            self.boundary_after_current();
+        if self.transaction.is_none() || self.window.event_count() as u64 >= grouping.max_in_flight() {
+            self.mark_boundary_after_current();
         }
     }
 
     /// Marks the end of the current batch as a position to resume from. Returns false if there is no current batch.
     pub(super) fn finish_batch(&mut self) -> bool {
-        let Some(end) = self.intake.close() else {
+        let Some(end) = self.intake.close_batch() else {
             return false;
         };
         let next = self.window.next_seq();
-        self.tell(&News::BatchHandled { next });
-        self.boundary(end);
+        self.broadcast_news(&News::BatchHandled { next });
+        self.mark_boundary(end);
         self.processing.report_findings();
-        self.processing.report_counts();
+        self.processing.report_processor_counts();
         true
     }
 
     /// Marks a position to resume from. A transactional sink gets it with its next commit.
-    pub(super) fn boundary(&mut self, (position, skipped): ResumePoint) {
+    pub(super) fn mark_boundary(&mut self, (position, skipped): ResumePoint) {
         match &mut self.transaction {
-            None => self.window.boundary(position, skipped),
-            Some(transaction) => transaction.boundary(position, skipped),
+            None => self.window.mark_boundary(position, skipped),
+            Some(transaction) => transaction.mark_boundary(position, skipped),
         }
     }
 
     /// Marks the position after the current event as a position to resume from. A transactional sink commits it now.
-    pub(super) fn boundary_after_current(&mut self) {
+    pub(super) fn mark_boundary_after_current(&mut self) {
         if self.transaction.is_some() {
-            self.commit();
-        } else if let Some(point) = self.intake.after_current() {
-            self.boundary(point);
+            self.try_start_commit();
+        } else if let Some(point) = self.intake.take_point_after_current() {
+            self.mark_boundary(point);
         }
     }
 
     /// The point after the last sent or skipped event of the current batch; `None` if no event was handled yet.
-    pub(super) fn after_handled(&mut self) -> Option<ResumePoint> {
-        match self.holds_event() {
-            true => self.intake.before_current(),
-            false => self.intake.after_current(),
+    pub(super) fn take_point_after_handled(&mut self) -> Option<ResumePoint> {
+        match self.is_current_event_blocked() {
+            true => self.intake.take_point_before_current(),
+            false => self.intake.take_point_after_current(),
         }
     }
 
     /// Whether the current event is blocked, either in the processors or as a record that waits to be sent.
-    pub(super) fn holds_event(&self) -> bool {
-        self.unsent.is_some() || self.processing.chain.waiting().is_some()
+    pub(super) fn is_current_event_blocked(&self) -> bool {
+        self.unsent.is_some() || self.processing.chain.waiting_event().is_some()
     }
 }

@@ -46,7 +46,7 @@ impl SentEvents {
     }
 
     /// Forgets the last event if it was sent as `seq`. Called when the sink gives the record back.
-    pub(super) fn take_back(&mut self, seq: Seq) {
+    pub(super) fn forget_if_last(&mut self, seq: Seq) {
         if self.events.back().is_some_and(|event| event.seq == seq)
             && let Some(event) = self.events.pop_back()
         {
@@ -73,17 +73,20 @@ impl SentEvents {
     }
 
     /// Iterates over the events in flight and their descriptions, oldest first.
-    pub(super) fn described(&self) -> impl Iterator<Item = (&SentEvent, WaitingEvent)> {
+    pub(super) fn iter_with_descriptions(&self) -> impl Iterator<Item = (&SentEvent, WaitingEvent)> {
         let mut ids = self.ids.iter().copied();
         self.events.iter().map(move |event| {
             let id: Vec<u8> = ids.by_ref().take(event.id_len).collect();
-            (event, describe(Some(event.seq), &event.at, &event.target, &id))
+            (
+                event,
+                describe_waiting_event(Some(event.seq), &event.at, &event.target, &id),
+            )
         })
     }
 }
 
 /// Describes an event that already has a record. If `id` is empty, the event's position serves as its id.
-pub(super) fn describe(seq: Option<Seq>, at: &EventPosition, target: &str, id: &[u8]) -> WaitingEvent {
+pub(super) fn describe_waiting_event(seq: Option<Seq>, at: &EventPosition, target: &str, id: &[u8]) -> WaitingEvent {
     // Show only the server of a URL: the path and query can contain a secret or event data.
     let server = Url::parse(target).map(|url| url.origin().ascii_serialization());
     WaitingEvent {
@@ -119,11 +122,14 @@ mod tests {
         for (seq, id) in [(0, "first"), (1, "b"), (2, ""), (3, "given back")] {
             sent.push(Seq(seq), at(seq), &topic, id.as_bytes());
         }
-        sent.take_back(Seq(3));
-        sent.take_back(Seq(3));
+        sent.forget_if_last(Seq(3));
+        sent.forget_if_last(Seq(3));
         sent.push(Seq(3), at(3), &topic, &[b'x'; 1000]);
         sent.forget_before(Seq(1));
-        let ids: Vec<String> = sent.described().filter_map(|(_, event)| event.id).collect();
+        let ids: Vec<String> = sent
+            .iter_with_descriptions()
+            .filter_map(|(_, event)| event.id)
+            .collect();
         assert_eq!(ids, ["b".to_owned(), at(2).to_string(), "x".repeat(LONGEST_ID)]);
         sent.forget_before(Seq(4));
         assert!(sent.events.is_empty() && sent.ids.is_empty());
@@ -141,7 +147,7 @@ mod tests {
 
     #[test]
     fn only_the_server_of_a_url_is_shown() {
-        let target = |text| describe(None, &at(1), text, b"").target;
+        let target = |text| describe_waiting_event(None, &at(1), text, b"").target;
         assert_eq!(target("https://h:8/hook/s3cret?k=1").as_deref(), Some("https://h:8"));
         assert_eq!(target("orders.events").as_deref(), Some("orders.events"));
         assert_eq!(target(""), None);

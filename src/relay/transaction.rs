@@ -8,7 +8,7 @@ use crate::model::position::Position;
 use crate::model::skip::SkipCounts;
 
 use super::intake::ResumePoint;
-use super::window::unix_us;
+use super::window::now_unix_us;
 
 /// Minimum time between commits that contain only a position and no records.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -58,23 +58,23 @@ impl SinkTransaction {
 
     /// Notes that the sink took a record. `commit_time_us` is the event's database commit time, in microseconds since
     /// 1970.
-    pub(super) fn taken(&mut self, commit_time_us: i64) {
+    pub(super) fn note_record_taken(&mut self, commit_time_us: i64) {
         self.last = Instant::now();
         self.last_commit_us = commit_time_us;
         if self.due.is_none() {
-            let wait = (self.age() / AGE_PART).clamp(self.interval, self.longest);
+            let wait = (self.last_event_age() / AGE_PART).clamp(self.interval, self.longest);
             self.due = Some(self.last + wait);
         }
     }
 
     /// Time since the database committed the last event.
-    fn age(&self) -> Duration {
-        let age = unix_us().saturating_sub(self.last_commit_us);
+    fn last_event_age(&self) -> Duration {
+        let age = now_unix_us().saturating_sub(self.last_commit_us);
         Duration::from_micros(u64::try_from(age).unwrap_or(0))
     }
 
     /// Notes a position from which the source can safely resume.
-    pub(super) fn boundary(&mut self, position: Position, skipped: SkipCounts) {
+    pub(super) fn mark_boundary(&mut self, position: Position, skipped: SkipCounts) {
         let mut skips = match self.reached.take() {
             Some((_, skips)) => skips,
             None => SkipCounts::default(),
@@ -94,15 +94,15 @@ impl SinkTransaction {
     /// When to commit if no events are waiting. Fresh events are committed at once. Events older than the commit
     /// interval indicate a backlog, so the commit waits briefly for the source's next batch; a commit in every pause
     /// would cost too much.
-    pub(super) fn quiet_at(&self) -> Instant {
-        match self.age() > self.interval {
+    pub(super) fn idle_commit_at(&self) -> Instant {
+        match self.last_event_age() > self.interval {
             true => self.last + LULL,
             false => self.last,
         }
     }
 
     /// When a commit is due even if more events keep arriving.
-    pub(super) fn due_at(&self) -> Option<Instant> {
+    pub(super) fn commit_due_at(&self) -> Option<Instant> {
         match (self.due, &self.reached) {
             (Some(due), _) => Some(due),
             (None, Some(_)) => Some(self.idle_at),
@@ -110,15 +110,15 @@ impl SinkTransaction {
         }
     }
 
-    pub(super) fn is_over(&self) -> bool {
-        self.due_at().is_some_and(|due| due <= Instant::now())
+    pub(super) fn is_commit_due(&self) -> bool {
+        self.commit_due_at().is_some_and(|due| due <= Instant::now())
     }
 
     /// Takes the position and skip counts to commit: `inside` (a position within the current batch) if given, otherwise
     /// the last boundary.
-    pub(super) fn take(&mut self, inside: Option<ResumePoint>) -> Option<ResumePoint> {
+    pub(super) fn take_commit_point(&mut self, inside: Option<ResumePoint>) -> Option<ResumePoint> {
         if let Some((position, skipped)) = inside {
-            self.boundary(position, skipped);
+            self.mark_boundary(position, skipped);
         }
         let (position, skipped) = self.reached.take()?;
         self.due = None;
@@ -137,8 +137,8 @@ mod tests {
     fn lasts(interval: Duration, limit: Duration, age: Duration) -> Duration {
         let mut transaction = SinkTransaction::new(interval, limit);
         let age_us = i64::try_from(age.as_micros()).unwrap();
-        transaction.taken(unix_us() - age_us);
-        transaction.due_at().unwrap() - Instant::now()
+        transaction.note_record_taken(now_unix_us() - age_us);
+        transaction.commit_due_at().unwrap() - Instant::now()
     }
 
     #[tokio::test(start_paused = true)]
@@ -165,9 +165,9 @@ mod tests {
             "nor more than the sink lets them wait"
         );
         let mut ahead = SinkTransaction::new(100 * MS, wide);
-        ahead.taken(i64::MAX);
+        ahead.note_record_taken(i64::MAX);
         assert_eq!(
-            ahead.due_at(),
+            ahead.commit_due_at(),
             Some(Instant::now() + 100 * MS),
             "the database's clock can be ahead"
         );

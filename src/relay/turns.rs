@@ -51,11 +51,12 @@ impl<S: Sink> Relay<S> {
         stop: CancellationToken,
         abandon: CancellationToken,
     ) -> Ended {
-        self.relay(&mut batches, &acked, &stop, &abandon).await
+        self.run_with_borrowed_channels(&mut batches, &acked, &stop, &abandon)
+            .await
     }
 
     /// Like `run`, but only borrows the channels, so that a new relay can continue with them afterwards.
-    pub(crate) async fn relay(
+    pub(crate) async fn run_with_borrowed_channels(
         mut self,
         batches: &mut mpsc::Receiver<LogBatch>,
         acked: &watch::Sender<Option<Position>>,
@@ -63,7 +64,7 @@ impl<S: Sink> Relay<S> {
         abandon: &CancellationToken,
     ) -> Ended {
         self.last_turn = Instant::now();
-        self.operator.status.rests(false);
+        self.operator.status.set_sending_stopped(false);
         let mut around = Surroundings {
             batches,
             stop,
@@ -72,15 +73,22 @@ impl<S: Sink> Relay<S> {
             drain_until: None,
         };
         let end = loop {
-            if let Some(end) = self.settle(acked).or_else(|| self.lost_pipeline(abandon)) {
+            if let Some(end) = self
+                .handle_sink_reports(acked)
+                .or_else(|| self.end_if_taken_over(abandon))
+            {
                 break end;
             }
-            self.processing.age_schemas();
+            self.processing.mark_old_schemas_stale();
             let paused = *self.operator.pauses.borrow_and_update();
             if !paused {
                 self.operator.resume();
             }
-            let has_more = if paused { self.rest() } else { self.work() };
+            let has_more = if paused {
+                self.pause_sending()
+            } else {
+                self.process_and_send_events()
+            };
             if has_more {
                 // Yield, so that acknowledgements and a stop request are handled between rounds of work.
                 tokio::task::yield_now().await;
@@ -90,15 +98,15 @@ impl<S: Sink> Relay<S> {
                 self.sink.flush();
             }
             let ending = around.source_ended || around.drain_until.is_some();
-            let commit_at = self.commit_at(ending, paused, around.batches.is_empty());
-            if commit_at.is_some_and(|at| at <= Instant::now()) && self.commit() {
+            let commit_at = self.next_commit_time(ending, paused, around.batches.is_empty());
+            if commit_at.is_some_and(|at| at <= Instant::now()) && self.try_start_commit() {
                 continue;
             }
             if self.is_drained(&around, paused) {
                 break RelayEnd::Drained;
             }
             self.start_draining(&mut around);
-            if let Some(end) = self.wait(&mut around, commit_at).await {
+            if let Some(end) = self.wait_for_work(&mut around, commit_at).await {
                 break end;
             }
         };
@@ -106,7 +114,7 @@ impl<S: Sink> Relay<S> {
     }
 
     /// Returns `Some` if another instance has taken over, or may have. Nothing more may be sent then.
-    fn lost_pipeline(&mut self, abandon: &CancellationToken) -> Option<RelayEnd> {
+    fn end_if_taken_over(&mut self, abandon: &CancellationToken) -> Option<RelayEnd> {
         let gap = self.last_turn.elapsed();
         if self.settings.overtakable && gap >= SUSPENSION {
             return Some(RelayEnd::Suspended { seconds: gap.as_secs() });
@@ -141,7 +149,7 @@ impl<S: Sink> Relay<S> {
         // With several sinks, one halted sink does not mean that the pipeline drains: it may continue without that
         // sink.
         if self.settings.is_only_sink || around.stop.is_cancelled() {
-            self.operator.status.enter(State::Draining);
+            self.operator.status.enter_state(State::Draining);
         }
         let most = if self.operator.status.retries_denied_events() {
             DENIED_DRAIN
@@ -152,21 +160,21 @@ impl<S: Sink> Relay<S> {
     }
 
     /// Waits for a report, a batch, a schema, the operator or a deadline. Returns `Some` if the relay must end.
-    async fn wait(&mut self, around: &mut Surroundings<'_>, commit_at: Option<Instant>) -> Option<RelayEnd> {
-        let (drain_until, decide_at) = (around.drain_until, self.failures.decide_at());
+    async fn wait_for_work(&mut self, around: &mut Surroundings<'_>, commit_at: Option<Instant>) -> Option<RelayEnd> {
+        let (drain_until, decide_at) = (around.drain_until, self.failures.decision_deadline());
         let is_halted = self.policy.halted.is_some();
         let wants_batch = !self.intake.has_batch() && !is_halted && !around.source_ended;
         let needs_schema = !is_halted && self.processing.needs_schema();
         tokio::select! {
             biased; // handle acknowledgements first, because they make room for the next batch
-            () = self.window.changed() => {}
+            () = self.window.wait_for_report() => {}
             batch = around.batches.recv(), if wants_batch => match batch {
-                Some(batch) => self.take(batch),
+                Some(batch) => self.begin_batch(batch),
                 None => around.source_ended = true,
             },
-            ready = ready_or_reported(&mut self.sink, self.sink_busy, self.window.gathers()) => {
+            ready = wait_for_ready_or_report(&mut self.sink, self.sink_busy, self.window.should_gather_reports()) => {
                 self.sink_busy = false;
-                return ready.err().and_then(|error| self.sink_not_ready(error));
+                return ready.err().and_then(|error| self.handle_sink_error(error));
             }
             fetched = self.processing.fetch_schema(), if needs_schema => {
                 if let Err(error) = fetched {
@@ -190,17 +198,17 @@ impl<S: Sink> Relay<S> {
         None
     }
 
-    fn take(&mut self, batch: LogBatch) {
-        self.tell(&News::Taken(&batch));
-        self.search.enter(&batch.end);
-        self.intake.take(batch);
+    fn begin_batch(&mut self, batch: LogBatch) {
+        self.broadcast_news(&News::Taken(&batch));
+        self.search.begin_batch(&batch.end);
+        self.intake.begin_batch(batch);
     }
 
     /// Handles an error of [`Sink::ready`]. Returns `Some` if the relay must end at once.
-    fn sink_not_ready(&mut self, error: SinkError) -> Option<RelayEnd> {
+    fn handle_sink_error(&mut self, error: SinkError) -> Option<RelayEnd> {
         match error {
             // The error is caused by the record that is waiting to be sent.
-            SinkError::Delivery(error) if error.kind.is_record() => {
+            SinkError::Delivery(error) if error.kind.is_record_fault() => {
                 if let Some(unsent) = self.unsent.take() {
                     self.reject_unsent(unsent, error);
                 }
@@ -208,10 +216,12 @@ impl<S: Sink> Relay<S> {
             // Wait for the sink's reports on the records in flight: the failed record may not be reported yet, and it
             // decides how to continue. A fenced sink needs no wait, because no record is at fault.
             error if error.can_heal() && !error.is_fenced() && self.window.event_count() > 0 => {
-                self.window.acks().broken(DeliveryError::unavailable(match error {
-                    SinkError::Delivery(error) => error.text,
-                    error => error_chain(&error),
-                }));
+                self.window
+                    .acks()
+                    .report_sink_broken(DeliveryError::unavailable(match error {
+                        SinkError::Delivery(error) => error.text,
+                        error => error_chain(&error),
+                    }));
             }
             error => return Some(RelayEnd::SinkFailed(error)),
         }
@@ -222,18 +232,18 @@ impl<S: Sink> Relay<S> {
     async fn finish(mut self, end: RelayEnd) -> Ended {
         let mut unsettled = None;
         if self.transaction.is_some() {
-            if let Some(mut committed) = self.gates.take_committed() {
+            if let Some(mut committed) = self.gates.take_committed_progress() {
                 // Only count these events. The next session reads the position from the target.
                 committed.position = None;
-                self.tell_reached(&committed);
+                self.broadcast_progress(&committed);
             }
             if matches!(end, RelayEnd::SinkFailed(_) | RelayEnd::Abandoned) {
-                unsettled = self.window.unsettled();
+                unsettled = self.window.unsettled_commit();
             }
         }
-        let reached = self.take_reached();
+        let reached = self.take_session_progress();
         let search_state = self.search.take_state(&self.window, reached);
-        self.tell(&News::Ended);
+        self.broadcast_news(&News::Ended);
         // Close without delay: a sink that keeps sending after a failure could let later records overtake the failed
         // record.
         if let Err(error) = self.sink.close(Instant::now()).await {
@@ -253,7 +263,7 @@ impl<S: Sink> Relay<S> {
 
 /// Waits until a busy sink accepts records again, or until a sink that is not busy has delivery reports. With `gather`,
 /// the wait for reports is slightly longer, so that they accumulate. Cancel safe.
-async fn ready_or_reported(sink: &mut impl Sink, busy: bool, gather: bool) -> Result<(), SinkError> {
+async fn wait_for_ready_or_report(sink: &mut impl Sink, busy: bool, gather: bool) -> Result<(), SinkError> {
     if busy {
         return sink.ready().await;
     }

@@ -49,7 +49,7 @@ impl SinkParts {
                     let parts = RedisTransactionParts::new(redis, &queue.sending, pipeline);
                     TargetParts::RedisExactlyOnce(Arc::new(parts))
                 }
-                _ => TargetParts::Queue(queue.clone(), AgedStreams::of(pipeline)),
+                _ => TargetParts::Queue(queue.clone(), AgedStreams::for_pipeline(pipeline)),
             },
             config::SinkConfig::File(file) => TargetParts::File(file.path.clone()),
             config::SinkConfig::Stdout(_) => TargetParts::Stdout,
@@ -87,9 +87,9 @@ impl SinkParts {
     ///
     /// # Errors
     /// A configured file or client cannot be opened or set up.
-    pub(crate) fn make(&self, acks: Acks, status: &Arc<PipelineStatus>) -> Result<AnySink, SinkError> {
+    pub(crate) fn create_sink(&self, acks: Acks, status: &Arc<PipelineStatus>) -> Result<AnySink, SinkError> {
         // Clear the previous sink's error from the status, because the problem may be over.
-        status.sink_trouble(None);
+        status.set_sink_trouble(None);
         let (of_target, shown) = (acks.clone(), Arc::clone(status));
         let mut store = self.letters.as_ref().map(DeadLetterParts::open).transpose()?;
         let target = match &self.target {
@@ -106,9 +106,11 @@ impl SinkParts {
             ))),
             TargetParts::File(path) => AnyTarget::Thread(Worker::start(FileLines::open(path)?, of_target, shown)),
             TargetParts::Stdout => AnyTarget::Thread(Worker::start(StdoutLines::default(), of_target, shown)),
-            TargetParts::Shown(closed) => {
-                AnyTarget::Thread(Worker::start(StdoutLines::cancelling(closed.clone()), of_target, shown))
-            }
+            TargetParts::Shown(closed) => AnyTarget::Thread(Worker::start(
+                StdoutLines::with_closed_token(closed.clone()),
+                of_target,
+                shown,
+            )),
         };
         Ok(AnySink {
             target,
@@ -150,7 +152,7 @@ impl Sink for AnySink {
     fn send(&mut self, seq: Seq, outgoing: Outgoing) -> Result<(), GivenBack> {
         match (outgoing, &self.dead_letter_store) {
             (Outgoing::DeadLetter(dead_letter), Some(store)) => {
-                store.give(seq, *dead_letter);
+                store.enqueue_record(seq, *dead_letter);
                 Ok(())
             }
             (outgoing, _) => with_target!(&mut self.target, sink => sink.send(seq, outgoing)),

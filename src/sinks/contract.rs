@@ -80,7 +80,7 @@ pub trait ExactlyOnce: Send {
 
     /// Starts to commit the records taken since the last commit, together with the position after them. The relay sends
     /// nothing until [`Sink::ready`] returns. The sink acknowledges `seq` like a record, and reports the commit through
-    /// [`Acks::committed_through`](crate::model::acks::Acks::committed_through).
+    /// [`Acks::report_committed_through`](crate::model::acks::Acks::committed_through).
     fn commit(&mut self, seq: Seq, position: &Position);
 }
 
@@ -129,6 +129,6 @@ pub(crate) fn send_as_record(
 }
 
 /// Lets the sink report the results that have arrived, without waiting for more.
-pub(crate) fn report_now(sink: &mut impl Sink) {
+pub(crate) fn poll_reports_once(sink: &mut impl Sink) {
     let _ = pin!(sink.report()).poll(&mut Context::from_waker(Waker::noop()));
 }

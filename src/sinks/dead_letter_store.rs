@@ -28,7 +28,7 @@ impl DeadLetterParts {
     pub(super) fn new(pipeline: &Pipeline, state_dir: &Path) -> Option<Self> {
         match &pipeline.dead_letter.as_ref()?.place {
             DeadLetterStorage::File(file) => Some(Self::File {
-                file: file.in_folder(state_dir),
+                file: file.resolve_against_folder(state_dir),
                 pipeline: pipeline.name.clone(),
             }),
             DeadLetterStorage::Shared(place) => Some(Self::Shared {
@@ -65,7 +65,7 @@ impl Medium<DeadLetter> for DeadLetterMedium {
                 false => DeliveryError::fatal(error_chain(&error)),
             }),
             Self::Shared { place, pipeline } => {
-                shared::blocking(async { SharedDeadLetters::new(place, pipeline).insert(letters).await })
+                shared::block_on_own_runtime(async { SharedDeadLetters::new(place, pipeline).insert(letters).await })
             }
         }
     }

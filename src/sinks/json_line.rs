@@ -15,12 +15,12 @@ use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
-use crate::json::is_value;
+use crate::json::is_valid_json;
 use crate::model::record::{Header, Record};
 
 /// Whether the bytes are exactly one valid JSON document.
 pub(super) fn is_json(bytes: &[u8]) -> bool {
-    std::str::from_utf8(bytes).is_ok_and(is_value)
+    std::str::from_utf8(bytes).is_ok_and(is_valid_json)
 }
 
 /// Appends `json` with its line breaks replaced by spaces. The input must be valid JSON, whose strings contain no raw
@@ -33,7 +33,7 @@ pub(super) fn write_in_one_line(out: &mut Vec<u8>, json: &[u8]) {
 }
 
 /// Appends the record as a JSON object. `topic` says whether to include the record's topic.
-pub(super) fn write(out: &mut Vec<u8>, record: &Record, topic: bool) {
+pub(super) fn write_record(out: &mut Vec<u8>, record: &Record, topic: bool) {
     out.push(b'{');
     if topic {
         out.extend_from_slice(b"\"topic\":");
@@ -151,7 +151,7 @@ mod tests {
 
     fn line(record: &Record) -> String {
         let mut out = Vec::new();
-        write(&mut out, record, true);
+        write_record(&mut out, record, true);
         String::from_utf8(out).unwrap()
     }
 

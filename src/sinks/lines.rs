@@ -13,7 +13,7 @@ use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::record::Record;
 use crate::model::report::finding::Finding;
 use crate::stores::disk::{Needs, WrittenPath};
-use crate::stores::line_end::whole_lines;
+use crate::stores::line_end::complete_lines_len;
 
 /// Writes records to standard output.
 #[derive(Debug, Default)]
@@ -24,7 +24,7 @@ pub(super) struct StdoutLines {
 }
 
 impl StdoutLines {
-    pub(super) fn cancelling(closed: CancellationToken) -> Self {
+    pub(super) fn with_closed_token(closed: CancellationToken) -> Self {
         Self {
             closed: Some(closed),
             ..Self::default()
@@ -34,7 +34,7 @@ impl StdoutLines {
 
 impl Medium for StdoutLines {
     fn write(&mut self, records: &[Record]) -> Result<(), DeliveryError> {
-        render(&mut self.lines, records);
+        render_json_lines(&mut self.lines, records);
         let mut stdout = io::stdout().lock();
         let written = stdout.write_all(&self.lines).and_then(|()| stdout.flush());
         if let (Err(error), Some(closed)) = (&written, &self.closed)
@@ -93,7 +93,7 @@ impl FileLines {
                 TryLockError::WouldBlock => io::Error::new(io::ErrorKind::WouldBlock, LOCKED),
                 TryLockError::Error(error) => error,
             })?;
-            let length = whole_lines(&mut file)?;
+            let length = complete_lines_len(&mut file)?;
             if length < file.metadata()?.len() {
                 file.set_len(length)?;
             }
@@ -120,12 +120,12 @@ pub(super) fn preflight(file: &config::File) -> Finding {
         needs: Needs::File,
         opened_with: Vec::new(),
     };
-    place.look()
+    place.check_access_and_space()
 }
 
 impl Medium for FileLines {
     fn write(&mut self, records: &[Record]) -> Result<(), DeliveryError> {
-        render(&mut self.lines, records);
+        render_json_lines(&mut self.lines, records);
         let unavailable = |error: &io::Error| DeliveryError {
             kind: DeliveryErrorKind::Unavailable,
             text: format!("cannot write to `{}`: {error}; {}", self.path.display(), remedy(error)),
@@ -167,10 +167,10 @@ fn is_same_file(file: &File, path: &Path) -> bool {
     same(file.metadata(), std::fs::metadata(path)).unwrap_or(false)
 }
 
-fn render(lines: &mut Vec<u8>, records: &[Record]) {
+fn render_json_lines(lines: &mut Vec<u8>, records: &[Record]) {
     lines.clear();
     for record in records {
-        json_line::write(lines, record, true);
+        json_line::write_record(lines, record, true);
         lines.push(b'\n');
     }
 }

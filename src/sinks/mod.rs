@@ -19,7 +19,7 @@ use crate::stores::dead_letters::DeadLetterStoreError;
 pub use crate::clients::http::HttpClientError;
 pub(crate) use any::{AnySink, SinkParts};
 pub use contract::{ExactlyOnce, Fencing, GivenBack, NotTaken, Sink};
-pub(crate) use contract::{report_now, send_as_record};
+pub(crate) use contract::{poll_reports_once, send_as_record};
 pub use kafka::KafkaSinkError;
 pub use lines::LinesError;
 
@@ -61,20 +61,20 @@ impl SinkError {
     }
 
     /// Whether a login, a right or a certificate has failed.
-    pub(crate) fn is_denial(&self) -> bool {
+    pub(crate) fn is_access_denied(&self) -> bool {
         match self {
             Self::Kafka(error) => !error.can_heal(),
             Self::Delivery(error) => error.kind == DeliveryErrorKind::Refused,
-            Self::Of { source, .. } => source.is_denial(),
+            Self::Of { source, .. } => source.is_access_denied(),
             Self::Http(_) => true,
             Self::Lines(_) | Self::DeadLetterStore(_) | Self::Denied { .. } => false,
         }
     }
 
     /// Whether the cause is a server, a right or a setting.
-    pub(crate) fn is_of_setup(&self) -> bool {
+    pub(crate) fn is_setup_error(&self) -> bool {
         match self {
-            Self::Of { source, .. } => source.is_of_setup(),
+            Self::Of { source, .. } => source.is_setup_error(),
             Self::Delivery(error) if error.kind == DeliveryErrorKind::PartlyWritten => false,
             _ => !self.is_fenced(),
         }
@@ -107,7 +107,7 @@ pub(crate) fn acks_in_any_order(sink: &config::SinkConfig) -> bool {
 pub async fn preflight(pipeline: &Pipeline) -> Vec<Finding> {
     let mut findings = Vec::new();
     let leader = pipeline.sink.id();
-    for pipeline in pipeline.of_each_sink() {
+    for pipeline in pipeline.single_sink_pipelines() {
         findings.extend(match &pipeline.sink {
             config::SinkConfig::Kafka(kafka) => kafka::preflight(kafka, &pipeline, kafka.id == leader).await,
             config::SinkConfig::Http(http) => http::preflight(http).await,
@@ -121,9 +121,12 @@ pub async fn preflight(pipeline: &Pipeline) -> Vec<Finding> {
 
 /// Logs the warnings of `tailpost check` about queues. The Kafka sink warns when it looks a topic up.
 pub(crate) async fn warn_of_risks(pipeline: Pipeline) {
-    for pipeline in Vec::from_iter(pipeline.of_each_sink()) {
+    for pipeline in Vec::from_iter(pipeline.single_sink_pipelines()) {
         if let config::SinkConfig::Queue(queue) = &pipeline.sink {
-            queues::risks(queue, &pipeline).await.iter().for_each(Finding::log);
+            queues::check_risks(queue, &pipeline)
+                .await
+                .iter()
+                .for_each(Finding::log);
         }
     }
 }

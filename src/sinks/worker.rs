@@ -43,7 +43,7 @@ pub(super) struct Worker<T = Record> {
 
 impl Sink for Worker {
     fn send(&mut self, seq: Seq, outgoing: Outgoing) -> Result<(), GivenBack> {
-        self.give(seq, outgoing.into_record());
+        self.enqueue_record(seq, outgoing.into_record());
         Ok(())
     }
 
@@ -69,7 +69,7 @@ impl<T: Send + 'static> Worker<T> {
         Self { queue, stop, thread }
     }
 
-    pub(super) fn give(&self, seq: Seq, record: T) {
+    pub(super) fn enqueue_record(&self, seq: Seq, record: T) {
         // Sending fails only if the thread has ended after a failed write, which it has already reported.
         let _ = self.queue.send((seq, record));
     }
@@ -108,11 +108,11 @@ impl WorkerThread {
                 seqs.push(seq);
                 records.push(record);
             }
-            if !self.write(&mut medium, &records) {
+            if !self.write_with_retries(&mut medium, &records) {
                 return;
             }
             for seq in seqs.drain(..) {
-                self.acks.acked(seq);
+                self.acks.report_acked(seq);
             }
             records.clear();
         }
@@ -121,33 +121,33 @@ impl WorkerThread {
     fn should_retry(&self, error: &DeliveryError) -> bool {
         match error.kind {
             // Files and stdout have no login, so a refusal comes from the shared store for dead letters.
-            DeliveryErrorKind::Refused => self.status.access_denied(Access::DeadLetters, &error.text),
+            DeliveryErrorKind::Refused => self.status.record_access_denial(Access::DeadLetters, &error.text),
             kind => kind == DeliveryErrorKind::Unavailable,
         }
     }
 
     /// Writes the records, and retries while the target is unavailable. Returns false if the thread must end.
-    fn write<T>(&self, medium: &mut impl Medium<T>, records: &[T]) -> bool {
+    fn write_with_retries<T>(&self, medium: &mut impl Medium<T>, records: &[T]) -> bool {
         let mut backoff = Backoff::doubling(RETRY, LONGEST_RETRY);
         let mut failed = false;
         while !self.stop.load(Ordering::Acquire) {
             match medium.write(records) {
                 Ok(()) => {
                     if failed {
-                        self.status.access_works(Access::DeadLetters);
-                        self.status.sink_trouble(None);
+                        self.status.record_access_success(Access::DeadLetters);
+                        self.status.set_sink_trouble(None);
                     }
                     return true;
                 }
                 Err(error) if self.should_retry(&error) => {
                     failed = true;
-                    if self.status.sink_trouble(Some(error.text.clone())) {
+                    if self.status.set_sink_trouble(Some(error.text.clone())) {
                         tracing::warn!(error = %error, records = records.len(), "a write of the sink failed and will be retried");
                     }
-                    thread::park_timeout(backoff.wait());
+                    thread::park_timeout(backoff.next_delay());
                 }
                 Err(error) => {
-                    self.acks.broken(error);
+                    self.acks.report_sink_broken(error);
                     return false;
                 }
             }
@@ -159,7 +159,7 @@ impl WorkerThread {
 impl Drop for WorkerThread {
     fn drop(&mut self) {
         if thread::panicking() {
-            self.acks.broken(DeliveryError {
+            self.acks.report_sink_broken(DeliveryError {
                 kind: DeliveryErrorKind::Unavailable,
                 text: "a sink's thread failed; this is a bug in tailpost".to_owned(),
             });

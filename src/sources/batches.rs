@@ -45,7 +45,7 @@ impl BatchSender {
             last: from,
             status: None,
             echo: EchoFilter::Off,
-            share: ReadShare::of(ReadAhead::default()),
+            share: ReadShare::from_read_ahead(ReadAhead::default()),
             unpacker: None,
             receipts: None,
             replayed: None,
@@ -56,44 +56,44 @@ impl BatchSender {
     }
 
     /// Reports each batch that is sent to the pipeline's `status`.
-    pub fn reporting_to(mut self, status: Arc<PipelineStatus>) -> Self {
+    pub fn with_status(mut self, status: Arc<PipelineStatus>) -> Self {
         self.status = Some(status);
         self
     }
 
     /// Shares the read-ahead with the other pipelines of the process.
-    pub fn sharing(mut self, read_ahead: ReadAhead) -> Self {
-        self.share = ReadShare::of(read_ahead);
+    pub fn with_shared_read_ahead(mut self, read_ahead: ReadAhead) -> Self {
+        self.share = ReadShare::from_read_ahead(read_ahead);
         self
     }
 
     /// The size of a read and of a batch during a backlog, in bytes.
-    pub(super) fn backlog_bytes(&self) -> usize {
-        self.share.bytes()
+    pub(super) fn backlog_batch_bytes(&self) -> usize {
+        self.share.read_size_bytes()
     }
 
     /// Unpacks the rows of the tables that have a layout, and gives receipts to the rows that are cleaned up.
-    pub(crate) fn read_outboxes_by(&mut self, fields: &OutboxFields) {
-        self.receipts = fields.is_cleaned().then(|| ReceiptMaker::new(fields));
+    pub(crate) fn set_outbox_fields(&mut self, fields: &OutboxFields) {
+        self.receipts = fields.has_cleanup().then(|| ReceiptMaker::new(fields));
         self.chronicle = Chronicle::new(fields);
         self.unpacker = Unpacker::new(fields);
     }
 
     /// Leaves out the events that the filter does not keep. A filter that is already there stays, with what it has seen.
-    pub(crate) fn keep_only(&mut self, filter: Option<&ReplayFilter>) {
+    pub(crate) fn init_replay_filter(&mut self, filter: Option<&ReplayFilter>) {
         self.replayed = self.replayed.take().or_else(|| filter.cloned());
     }
 
     /// Notes the position at which the next batch begins.
-    pub(super) fn start_at(&mut self, start: &Position) {
+    pub(super) fn set_start_position(&mut self, start: &Position) {
         self.has_left_out = false;
         if let Some(unpacker) = &mut self.unpacker {
-            unpacker.start_at(start, self.last.as_ref());
+            unpacker.set_start_position(start, self.last.as_ref());
         }
     }
 
     /// Called at the start of each connection, with whether the pipeline may write to the source's own database.
-    pub(super) fn filter_echoes(&mut self, writes_to_source: bool) {
+    pub(super) fn reset_echo_filter(&mut self, writes_to_source: bool) {
         if writes_to_source {
             self.echo = EchoFilter::AfterFirstBatch;
         }
@@ -102,53 +102,53 @@ impl BatchSender {
     /// Waits for room in the channel and sends the batch. Cancel safe: `batch` is taken only when there is room.
     ///
     /// If the relay is gone, the batch is not sent. Its events will be read again from the checkpoint.
-    pub async fn hand_over(&mut self, batch: &mut Option<LogBatch>) {
-        self.hand_over_if(batch, || true).await;
+    pub async fn send_batch(&mut self, batch: &mut Option<LogBatch>) {
+        self.send_batch_if(batch, || true).await;
     }
 
     /// Sends the batch once the channel has room, but only if `may` returns true at that moment.
-    pub async fn hand_over_if(&mut self, batch: &mut Option<LogBatch>, may: impl Fn() -> bool) {
+    pub async fn send_batch_if(&mut self, batch: &mut Option<LogBatch>, may: impl Fn() -> bool) {
         let Some(sender) = self.sender.clone() else { return };
         let room = sender.reserve().await;
         if !may() {
             return;
         }
         if let (Ok(room), Some(mut batch)) = (room, batch.take()) {
-            self.prepare(&mut batch);
-            let held_back = self.echo.apply(&mut batch, self.last.as_ref());
+            self.prepare_batch(&mut batch);
+            let held_back = self.echo.hold_back_small_step(&mut batch, self.last.as_ref());
             self.last = Some(batch.end.clone());
             // Count the batch as read first, so that the relay cannot report it as taken before that.
             if let Some(status) = &self.status {
-                status.read(&batch);
+                status.record_batch_read(&batch);
                 if let Some(end) = held_back {
-                    status.has_no_events(batch.end.clone(), end);
+                    status.record_range_without_events(batch.end.clone(), end);
                 }
             }
             room.send(batch);
         }
     }
 
-    fn prepare(&mut self, batch: &mut LogBatch) {
-        self.share.follow(batch);
-        self.chronicle.watch(batch);
-        self.chronicle.stamp(
+    fn prepare_batch(&mut self, batch: &mut LogBatch) {
+        self.share.observe_batch(batch);
+        self.chronicle.observe_batch(batch);
+        self.chronicle.stamp_batch_position(
             batch,
             self.status.as_ref().map_or(0, |status| status.replay_slot_made_us()),
         );
         if let Some(receipts) = &mut self.receipts {
-            receipts.issue(batch);
+            receipts.attach_receipts(batch);
         }
         if let Some(filter) = &mut self.replayed {
-            batch.events.retain(|event| filter.keeps(event));
+            batch.events.retain(|event| filter.accept_event(event));
         }
         if let Some(unpacker) = &mut self.unpacker {
             unpacker.unpack(batch);
         }
-        note_left_out(&mut self.has_left_out, batch);
+        flag_left_out_events(&mut self.has_left_out, batch);
     }
 
     /// The position after the last batch sent. A new connection resumes there, so that no event is sent twice.
-    pub fn last(&self) -> Option<&Position> {
+    pub fn last_sent_position(&self) -> Option<&Position> {
         self.last.as_ref()
     }
 
@@ -163,8 +163,8 @@ impl BatchSender {
 }
 
 /// Makes the checkpoint say that the pipeline file has cost events, so that the alert outlasts this process.
-fn note_left_out(has_left_out: &mut bool, batch: &mut LogBatch) {
-    if batch.skipped.of(SkipReason::LeftOut) > 0 && !std::mem::replace(has_left_out, true) {
+fn flag_left_out_events(has_left_out: &mut bool, batch: &mut LogBatch) {
+    if batch.skipped.count_for(SkipReason::LeftOut) > 0 && !std::mem::replace(has_left_out, true) {
         tracing::warn!("an event was skipped, because the pipeline file no longer selects it");
     }
     if *has_left_out && let Some(read_by) = batch.end.read_by_mut() {

@@ -37,21 +37,21 @@ impl CaptureComparison {
     pub(super) fn into_findings(self, is_first_start: bool) -> Vec<Finding> {
         let faults = self.faults.into_iter().map(|text| Finding::bad("tables", text));
         let warnings = self.warnings.into_iter().map(|text| Finding::warning("tables", text));
-        let unmatched = self
-            .unmatched
-            .into_iter()
-            .map(|(pattern, text)| match may_await(&pattern, is_first_start) {
-                true => Finding::warning("tables", text),
-                false => Finding::bad("tables", text),
-            });
+        let unmatched =
+            self.unmatched.into_iter().map(
+                |(pattern, text)| match may_start_without_table(&pattern, is_first_start) {
+                    true => Finding::warning("tables", text),
+                    false => Finding::bad("tables", text),
+                },
+            );
         faults.chain(unmatched).chain(warnings).collect()
     }
 }
 
 /// Whether a process that starts may be ready without a table for this pattern. A new pipeline is often deployed before the
 /// migration that creates its table, and a wildcard can stand for future tables.
-fn may_await(pattern: &NamePattern, is_first_start: bool) -> bool {
-    is_first_start || !pattern.names_one()
+fn may_start_without_table(pattern: &NamePattern, is_first_start: bool) -> bool {
+    is_first_start || !pattern.is_literal()
 }
 
 /// Remembers the findings of one pipeline across its connections.
@@ -81,11 +81,11 @@ impl CaptureReport {
         !self.lock().faults.is_empty()
     }
 
-    pub(super) fn update(&self, view: &SourceView, now: CaptureComparison) {
+    pub(super) fn update_comparison(&self, view: &SourceView, now: CaptureComparison) {
         let mut reported = self.lock();
         let patterns = now.unmatched.iter().map(|(pattern, _)| pattern);
         let awaited = patterns.filter(|pattern| match reported.last {
-            None => may_await(pattern, reported.is_first_start),
+            None => may_start_without_table(pattern, reported.is_first_start),
             Some(_) => reported.awaited.contains(pattern.as_str()),
         });
         reported.awaited = awaited.map(NamePattern::to_string).collect();
@@ -106,17 +106,17 @@ impl CaptureReport {
     }
 
     /// Reports rows in an outbox whose new name the pipeline does not select.
-    pub(super) fn written_after_rename(&self, view: &SourceView, RenamedOutbox { before, now }: RenamedOutbox) {
+    pub(super) fn report_write_after_rename(&self, view: &SourceView, RenamedOutbox { before, now }: RenamedOutbox) {
         let text = format!(
             "rows inserted into `{now}` were skipped: the outbox table `{before}` had been renamed to `{now}`, or had \
              that name before, and the pipeline does not select it. Remedy: add `{now}` to `outbox.tables` or stop \
              writing to it, insert the missing events again, and restart tailpost"
         );
-        self.lost(view, text);
+        self.report_missed_events(view, text);
     }
 
     /// Reports events that were missed. The pipeline stays not ready until an operator restarts it.
-    pub(super) fn lost(&self, view: &SourceView, text: String) {
+    pub(super) fn report_missed_events(&self, view: &SourceView, text: String) {
         let mut reported = self.lock();
         reported.losses.insert(text);
         reported.publish(view);
@@ -158,7 +158,7 @@ impl ReportedFaults {
         if faults.is_empty() && !self.faults.is_empty() {
             tracing::info!("all selected tables are captured again");
         }
-        view.not_captured(faults.clone());
+        view.set_uncaptured_tables(faults.clone());
         (self.faults, self.warnings) = (faults, warnings);
     }
 }

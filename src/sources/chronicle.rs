@@ -37,13 +37,16 @@ struct WatchedTable {
 }
 
 /// The table's first key column, if it is an integer.
-pub(super) fn integer_key(table: &Table) -> Option<usize> {
+pub(super) fn integer_key_column(table: &Table) -> Option<usize> {
     let first = table.columns.iter().position(|column| column.key);
     first.filter(|at| table.keyed && table.columns[*at].kind == ColumnKind::Integer)
 }
 
 fn outbox_row(event: &ChangeEvent) -> Option<(&Arc<Table>, &Row)> {
-    event.change.inserted().filter(|_| event.selection == Selection::Outbox)
+    event
+        .change
+        .inserted_row()
+        .filter(|_| event.selection == Selection::Outbox)
 }
 
 fn keep_minimum(known: &mut Option<i64>, seen: Option<i64>) {
@@ -58,7 +61,7 @@ impl Chronicle {
         }
     }
 
-    pub(super) fn watch(&mut self, batch: &LogBatch) {
+    pub(super) fn observe_batch(&mut self, batch: &LogBatch) {
         let known = || batch.end.read_by()?.first_run.clone();
         let Some(mut first_run) = self.first_run.take().or_else(known) else {
             return;
@@ -76,21 +79,21 @@ impl Chronicle {
         while let Some(table) = rest.first().map(table_of) {
             let rows;
             (rows, rest) = rest.split_at(rest.iter().take_while(|event| table_of(event) == table).count());
-            self.watch_rows(rows, &mut first_run);
+            self.observe_table_rows(rows, &mut first_run);
         }
         self.first_run = Some(first_run);
     }
 
     /// The events belong to one table. Returns `None` if that table has no history.
-    fn watch_rows(&mut self, events: &[ChangeEvent], first_run: &mut FirstRun) -> Option<()> {
+    fn observe_table_rows(&mut self, events: &[ChangeEvent], first_run: &mut FirstRun) -> Option<()> {
         let (first, last) = events.first().zip(events.last())?;
-        let watched = self.watched_table(outbox_row(first)?.0);
+        let watched = self.watched_table_mut(outbox_row(first)?.0);
         let cells = |at: Option<usize>| {
             events
                 .iter()
                 .filter_map(move |event| outbox_row(event)?.1.values.get(at?)?.bytes())
         };
-        cells(watched.time_column).for_each(|text| watched.earliest.see(text));
+        cells(watched.time_column).for_each(|text| watched.earliest.observe_time(text));
         keep_minimum(&mut first_run.oldest_row_us, watched.earliest.micros());
 
         let history = first_run.outbox_mut(&watched.name, last.commit_time_us)?;
@@ -113,24 +116,24 @@ impl Chronicle {
         Some(())
     }
 
-    fn watched_table(&mut self, table: &Arc<Table>) -> &mut WatchedTable {
+    fn watched_table_mut(&mut self, table: &Arc<Table>) -> &mut WatchedTable {
         if self.tables.len() > MOST_TABLES {
             self.tables.clear();
         }
         self.tables.entry(Arc::as_ptr(table).addr()).or_insert_with(|| {
-            let fields = self.fields.of_table(table);
+            let fields = self.fields.fields_for_table(table);
             WatchedTable {
                 _description: Arc::clone(table),
                 name: format!("{}.{}", table.schema, table.name),
                 time_column: find_column(table, fields.time_column),
                 earliest: EarliestTime::new(fields.time_form),
-                integer_key: integer_key(table),
+                integer_key: integer_key_column(table),
             }
         })
     }
 
     /// `slot_made_us` is when this process made the slot for replays, or 0.
-    pub(super) fn stamp(&mut self, batch: &mut LogBatch, slot_made_us: i64) {
+    pub(super) fn stamp_batch_position(&mut self, batch: &mut LogBatch, slot_made_us: i64) {
         let Some(read_by) = batch.end.read_by_mut() else { return };
         self.last.take_if(|(of_source, _)| !Arc::ptr_eq(of_source, read_by));
         let (_, stamped) = self

@@ -20,7 +20,7 @@ pub(super) enum EchoFilter {
 
 impl EchoFilter {
     /// Sets the batch's end back to `last` if the step from there is not worth a save. Then returns the true end.
-    pub(super) fn apply(&mut self, batch: &mut LogBatch, last: Option<&Position>) -> Option<Position> {
+    pub(super) fn hold_back_small_step(&mut self, batch: &mut LogBatch, last: Option<&Position>) -> Option<Position> {
         match (*self, last) {
             (Self::AfterFirstBatch, _) => *self = Self::On,
             (Self::On, Some(last)) if batch.events.is_empty() && is_small_step(last, &batch.end) => {
@@ -40,6 +40,6 @@ fn is_small_step(from: &Position, to: &Position) -> bool {
         Position::Backfill(_) | Position::InRow(_) => false,
     };
     let has_same_facts = from.read_by() == to.read_by();
-    let (from, to) = (from.log_place(), to.log_place());
+    let (from, to) = (from.log_coordinates(), to.log_coordinates());
     is_complete && has_same_facts && from.file == to.file && from.offset.abs_diff(to.offset) < STEP_BYTES
 }

@@ -46,7 +46,7 @@ pub(crate) use table_access::{LogEnd, TimeRange};
 
 /// Tails one database's log.
 pub trait Source: Send + 'static {
-    /// Takes the source's lock, gets the start position from [`LogChannel::begin`], and streams until it is stopped.
+    /// Takes the source's lock, gets the start position from [`LogChannel::resolve_start_position`], and streams until it is stopped.
     /// With `--once`, the stream ends at the end of the log.
     ///
     /// On a clean end, the source closes [`LogChannel::batches`], waits until [`LogChannel::confirmed`] is closed too,
@@ -77,13 +77,13 @@ impl LogChannel {
     /// first start.
     ///
     /// Reading a checkpoint that is shared with other machines shuts out every other instance. So a source must take
-    /// its lock before this call, unless [`LogChannel::is_claimed`].
+    /// its lock before this call, unless [`LogChannel::is_start_position_known`].
     ///
     /// The source must hold the lock for the whole call. A call that is cancelled cannot be repeated.
     ///
     /// # Errors
     /// [`SourceError::Ended`] if the pipeline has ended. [`SourceError::TakenOver`] if an earlier call was cancelled.
-    pub async fn begin(&mut self) -> Result<Option<Position>, SourceError> {
+    pub async fn resolve_start_position(&mut self) -> Result<Option<Position>, SourceError> {
         if let Claim::Ask(claim) = &mut self.claim {
             // The connection that asked first has lost its lock, so another instance may have saved a newer checkpoint.
             if mem::replace(&mut claim.asked, true) {
@@ -100,15 +100,15 @@ impl LogChannel {
 
     /// Called by a source before its first batch, with the position at which its stream starts. Returns true if the
     /// batches now go to a backfill, which ends the stream itself. `word` is the operator's flag, if it has taken effect.
-    fn opened(&mut self, start: &Position, word: OperatorWord) -> bool {
-        self.batches.start_at(start);
+    fn begin_stream(&mut self, start: &Position, word: OperatorWord) -> bool {
+        self.batches.set_start_position(start);
         self.diversion
             .take()
-            .is_some_and(|diversion| diversion.apply(self, start, word))
+            .is_some_and(|diversion| diversion.divert_if_backfill_due(self, start, word))
     }
 
     /// Whether the start position is already known, so that the source need not take its lock first.
-    pub fn is_claimed(&self) -> bool {
+    pub fn is_start_position_known(&self) -> bool {
         matches!(self.claim, Claim::Known { .. })
     }
 
@@ -123,7 +123,7 @@ impl LogChannel {
 pub enum Claim {
     /// The checkpoint is shared with other machines, so the source asks for it only while holding its lock.
     Ask(CheckpointQuestion),
-    /// The start position is already in [`BatchSender::last`].
+    /// The start position is already in [`BatchSender::last_sent_position`].
     Known { shared: bool },
 }
 
@@ -158,7 +158,7 @@ impl CheckpointQuestion {
 
 impl CheckpointAnswer {
     /// Waits until the source asks for the checkpoint. Returns false if the source is gone. Cancel safe.
-    pub async fn asked(&self) -> bool {
+    pub async fn wait_until_asked(&self) -> bool {
         tokio::select! {
             biased; // a question that was asked is answered
             () = self.asked.notified() => true,
@@ -167,12 +167,12 @@ impl CheckpointAnswer {
     }
 
     /// Waits until the source no longer wants the checkpoint. Cancel safe.
-    pub async fn unwanted(&self) {
+    pub async fn wait_until_unwanted(&self) {
         self.answer.closed().await;
     }
 
     /// Sends the checkpoint to the source. If `self` is dropped without this call, the source's request fails.
-    pub fn give(self, from: Option<Position>) {
+    pub fn send_checkpoint(self, from: Option<Position>) {
         self.answer.send_replace(Some(from));
     }
 }
@@ -205,11 +205,11 @@ pub enum OperatorWord {
 
 /// Converts the checkpoint to this source's position type. A checkpoint from another kind of database is an error,
 /// unless `--from-slot` was given.
-fn own_position<P: TryFrom<Position, Error = Position>>(
+fn to_source_position<P: TryFrom<Position, Error = Position>>(
     from: Option<Position>,
     word: OperatorWord,
 ) -> Result<Option<P>, SourceError> {
-    match from.map(|from| P::try_from(Position::from(from.in_log()))) {
+    match from.map(|from| P::try_from(Position::from(from.log_position()))) {
         None => Ok(None),
         Some(Ok(position)) => Ok(Some(position)),
         Some(Err(_)) if word == OperatorWord::FromSlot => Ok(None),
@@ -274,19 +274,19 @@ impl SourceError {
     }
 
     /// Whether a login, a right or a certificate has failed.
-    pub(crate) fn is_denial(&self) -> bool {
+    pub(crate) fn is_access_denied(&self) -> bool {
         match self {
             Self::Postgres(PostgresError::Client(error)) => error.is_denial(),
-            Self::Mysql(error) => error.is_denial(),
+            Self::Mysql(error) => error.is_access_denied(),
             _ => false,
         }
     }
 
     /// Whether the cause is a server, a right or a setting, and not the log or the checkpoint.
-    pub(crate) fn is_of_setup(&self) -> bool {
+    pub(crate) fn is_setup_error(&self) -> bool {
         match self {
-            Self::Postgres(error) => error.is_of_setup(),
-            Self::Mysql(error) => error.is_of_setup(),
+            Self::Postgres(error) => error.is_setup_error(),
+            Self::Mysql(error) => error.is_setup_error(),
             Self::Table(error) => !matches!(error, TableError::OtherOrder { .. } | TableError::OtherChoice),
             Self::Ownership(_) | Self::FlagUsed { .. } | Self::Explained { .. } => false,
             Self::TakenOver(_) | Self::LockLost | Self::Ended => true,
@@ -296,8 +296,8 @@ impl SourceError {
     /// Whether this error may mean that another instance has taken over.
     pub fn may_be_overtaken(&self) -> bool {
         match self {
-            Self::Postgres(error) => error.may_be_overtaken(),
-            Self::Mysql(error) => error.may_be_overtaken(),
+            Self::Postgres(error) => error.may_indicate_takeover(),
+            Self::Mysql(error) => error.may_indicate_takeover(),
             Self::TakenOver(_) | Self::LockLost => true,
             Self::Explained { may_be_overtaken, .. } => *may_be_overtaken,
             Self::Table(_) | Self::Ownership(_) | Self::FlagUsed { .. } | Self::Ended => false,

@@ -53,7 +53,7 @@ pub(super) struct ReadShare {
 }
 
 impl ReadShare {
-    pub(super) fn of(all: ReadAhead) -> Self {
+    pub(super) fn from_read_ahead(all: ReadAhead) -> Self {
         Self {
             all,
             counted: None,
@@ -62,12 +62,12 @@ impl ReadShare {
     }
 
     /// The size of a read and of a batch during a backlog, in bytes.
-    pub(super) fn bytes(&self) -> usize {
+    pub(super) fn read_size_bytes(&self) -> usize {
         self.bytes
     }
 
     /// Takes note of a batch that this source hands over.
-    pub(super) fn follow(&mut self, batch: &LogBatch) {
+    pub(super) fn observe_batch(&mut self, batch: &LogBatch) {
         let bytes = || batch.events.iter().map(ChangeEvent::byte_len).sum::<usize>();
         if !batch.events.is_empty() && (batch.more_follows || bytes() >= SMALL_READ / 4) {
             self.note_busy();
@@ -99,14 +99,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn reads_shrink_while_many_sources_are_busy_and_grow_when_the_others_stop() {
         let all = ReadAhead::default();
-        let mut shares: Vec<ReadShare> = (0..100).map(|_| ReadShare::of(all.clone())).collect();
+        let mut shares: Vec<ReadShare> = (0..100).map(|_| ReadShare::from_read_ahead(all.clone())).collect();
         shares.iter_mut().for_each(ReadShare::note_busy);
-        let sizes = [0, 3, 7, 99].map(|at| shares[at].bytes());
+        let sizes = [0, 3, 7, 99].map(|at| shares[at].read_size_bytes());
         assert_eq!(sizes, [LARGE_READ, LARGE_READ, LARGE_READ / 2, SMALL_READ]);
         let mut alone = Vec::new();
         for _ in 0..3 {
             shares[0].note_busy();
-            alone.push(shares[0].bytes());
+            alone.push(shares[0].read_size_bytes());
             tokio::time::advance(PERIOD).await;
         }
         assert_eq!(alone, [SMALL_READ, SMALL_READ, LARGE_READ]);

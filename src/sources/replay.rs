@@ -8,7 +8,7 @@ use super::table_access::TimeRange;
 use crate::model::event::{Change, ChangeEvent};
 use crate::model::position::{FirstRun, Position, SelectionHistory};
 use crate::model::row::Table;
-use crate::model::scope::{Scope, includes};
+use crate::model::scope::{Scope, pattern_includes};
 
 /// The counts of the events that a replay left out or could not reach.
 #[derive(Debug, Clone, Default)]
@@ -48,7 +48,7 @@ pub(crate) struct ReplayedTable {
 pub(crate) struct ReplayTally(Arc<Mutex<ReplayFindings>>);
 
 impl ReplayTally {
-    pub(crate) fn findings(&self) -> MutexGuard<'_, ReplayFindings> {
+    pub(crate) fn lock_findings(&self) -> MutexGuard<'_, ReplayFindings> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -63,7 +63,7 @@ pub(crate) struct PipelinePast {
 }
 
 impl PipelinePast {
-    pub(crate) fn of(checkpoint: &Position, wants_earlier: bool) -> Self {
+    pub(crate) fn from_checkpoint(checkpoint: &Position, wants_earlier: bool) -> Self {
         let read_by = checkpoint.read_by();
         Self {
             run: read_by
@@ -75,23 +75,23 @@ impl PipelinePast {
     }
 
     /// The first run, unless earlier events are wanted.
-    pub(crate) fn limit(&self) -> Option<&FirstRun> {
+    pub(crate) fn limiting_first_run(&self) -> Option<&FirstRun> {
         (!self.wants_earlier).then_some(&self.run)
     }
 
     /// When the pipeline began to select the table; `None` if it did from its first start.
     pub(super) fn table_added_us(&self, table: &Table) -> Option<i64> {
-        self.added_us(|scope| scope.has_table(table.name_case, &table.schema, &table.name))
+        self.selection_added_us(|scope| scope.has_table(table.name_case, &table.schema, &table.name))
     }
 
-    fn added_us(&self, selects: impl Fn(&Scope) -> bool) -> Option<i64> {
+    fn selection_added_us(&self, selects: impl Fn(&Scope) -> bool) -> Option<i64> {
         self.selections
-            .added_us(selects, jiff::Timestamp::now().as_microsecond())
+            .first_selected_us(selects, jiff::Timestamp::now().as_microsecond())
     }
 }
 
 /// The start of a time's second. An event's own time may have whole seconds.
-pub(super) fn whole_second(micros: i64) -> i64 {
+pub(super) fn truncate_to_second(micros: i64) -> i64 {
     micros / 1_000_000 * 1_000_000
 }
 
@@ -118,10 +118,10 @@ pub(crate) struct PublishedSpan {
 
 impl ReplayFilter {
     /// Must be called for each event, in the order of the log.
-    pub(super) fn keeps(&mut self, event: &ChangeEvent) -> bool {
+    pub(super) fn accept_event(&mut self, event: &ChangeEvent) -> bool {
         match self {
-            Self::Log(span) => span.has(event),
-            Self::Kept(rows) => event.receipt.as_ref().is_some_and(|receipt| rows.has(receipt)),
+            Self::Log(span) => span.accept_event(event),
+            Self::Kept(rows) => event.receipt.as_ref().is_some_and(|receipt| rows.contains(receipt)),
         }
     }
 }
@@ -141,7 +141,7 @@ impl PublishedSpan {
         }
     }
 
-    fn has(&mut self, event: &ChangeEvent) -> bool {
+    fn accept_event(&mut self, event: &ChangeEvent) -> bool {
         // MariaDB's times are whole seconds, so the position must tell the first event from its neighbours.
         let (run, is_first) = (&self.past.run, |(_, position): &(i64, String)| {
             *position == event.position.to_string()
@@ -154,15 +154,15 @@ impl PublishedSpan {
         }
         match (self.published.covers(&event.position), self.is_before_start) {
             (true, false) => return self.past.wants_earlier || self.was_selected(event),
-            (true, true) => self.tally.findings().before_start += 1,
-            (false, _) => self.tally.findings().unpublished += 1,
+            (true, true) => self.tally.lock_findings().before_start += 1,
+            (false, _) => self.tally.lock_findings().unpublished += 1,
         }
         false
     }
 
     /// Whether the pipeline selected the event's table or prefix when it passed the event.
     fn was_selected(&mut self, event: &ChangeEvent) -> bool {
-        let (name, table) = match event.change.salvaged() {
+        let (name, table) = match event.change.readable_part() {
             Change::Message(message) => (message.prefix.to_string(), None),
             Change::Row(row) => (format!("{}.{}", row.table.schema, row.table.name), Some(&row.table)),
             Change::Oversized(_) | Change::Unreadable(_) => return true,
@@ -176,16 +176,16 @@ impl PublishedSpan {
                 Some(table) => self.past.table_added_us(table),
                 None => self
                     .past
-                    .added_us(|scope| scope.prefixes.iter().any(|pattern| includes(pattern, &name))),
+                    .selection_added_us(|scope| scope.prefixes.iter().any(|pattern| pattern_includes(pattern, &name))),
             };
             // The new file also applied to the log that the pipeline had not read yet.
             added_us.map_or(i64::MIN, |added_us| {
-                whole_second(added_us).min(history().first_us.unwrap_or(i64::MAX))
+                truncate_to_second(added_us).min(history().first_us.unwrap_or(i64::MAX))
             })
         });
         // The command itself says that a backfill's rows are not replayed from the log.
         if event.commit_time_us < since_us && history().backfilled.is_none() {
-            *self.tally.findings().before_selection.entry(name).or_default() += 1;
+            *self.tally.lock_findings().before_selection.entry(name).or_default() += 1;
         }
         event.commit_time_us >= since_us
     }

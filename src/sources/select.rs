@@ -26,33 +26,41 @@ pub(super) struct Selector {
 }
 
 impl Selector {
-    pub(super) fn of_postgres(config: &config::Postgres) -> Self {
+    pub(super) fn for_postgres(config: &config::Postgres) -> Self {
         let selector = Self {
             outbox_fields: config.outbox_fields.clone(),
-            ..Self::of(
+            ..Self::from_patterns(
                 config.outbox.prefixes.clone(),
                 config.outbox.tables.clone(),
                 config.tables.clone(),
             )
         };
-        selector.on_update(config.on_update).without(&config.state_tables)
+        selector
+            .with_on_update(config.on_update)
+            .without_state_tables(&config.state_tables)
     }
 
     /// Whether the rows of an outbox must come with their keys, for the clean-up.
     pub(super) fn needs_outbox_keys(&self) -> bool {
-        self.outbox_fields.is_cleaned()
+        self.outbox_fields.has_cleanup()
     }
 
-    pub(super) fn of_mysql(config: &config::Mysql) -> Self {
+    pub(super) fn for_mysql(config: &config::Mysql) -> Self {
         let selector = Self {
             narrowed_outbox: config.narrowed_outbox.clone(),
             outbox_fields: config.outbox_fields.clone(),
-            ..Self::of(Vec::new(), config.outbox.clone(), config.tables.clone())
+            ..Self::from_patterns(Vec::new(), config.outbox.clone(), config.tables.clone())
         };
-        selector.on_update(config.on_update).without(&config.state_tables)
+        selector
+            .with_on_update(config.on_update)
+            .without_state_tables(&config.state_tables)
     }
 
-    pub(super) fn of(prefixes: Vec<PrefixPattern>, outbox_tables: Vec<NamePattern>, tables: Vec<NamePattern>) -> Self {
+    pub(super) fn from_patterns(
+        prefixes: Vec<PrefixPattern>,
+        outbox_tables: Vec<NamePattern>,
+        tables: Vec<NamePattern>,
+    ) -> Self {
         Self {
             prefixes,
             outbox_tables,
@@ -66,13 +74,13 @@ impl Selector {
         }
     }
 
-    fn without(self, state_tables: &[StateTable]) -> Self {
+    fn without_state_tables(self, state_tables: &[StateTable]) -> Self {
         let state_tables = state_tables.to_vec();
         Self { state_tables, ..self }
     }
 
     /// Sets how UPDATEs of outbox rows are handled.
-    pub(super) fn on_update(self, on_update: OnUpdate) -> Self {
+    pub(super) fn with_on_update(self, on_update: OnUpdate) -> Self {
         Self { on_update, ..self }
     }
 
@@ -81,32 +89,34 @@ impl Selector {
     }
 
     /// Counts the skipped events of these earlier patterns as left out. Call it after [`Self::with_name_case`].
-    pub(super) fn leaving_out(self, earlier: &Scope) -> Self {
+    pub(super) fn with_earlier_scope(self, earlier: &Scope) -> Self {
         let names = |patterns: &BTreeSet<String>| patterns.iter().flat_map(|text| NamePattern::parse(text)).collect();
         let prefixes = earlier.prefixes.iter().flat_map(|text| PrefixPattern::parse(text));
-        let selector = Self::of(prefixes.collect(), names(&earlier.outboxes), names(&earlier.tables));
-        let selector = selector.with_name_case(self.name_case).without(&self.state_tables);
+        let selector = Self::from_patterns(prefixes.collect(), names(&earlier.outboxes), names(&earlier.tables));
+        let selector = selector
+            .with_name_case(self.name_case)
+            .without_state_tables(&self.state_tables);
         let left_out = (!earlier.is_empty()).then(|| Box::new(selector));
         Self { left_out, ..self }
     }
 
     /// The reason to skip a message whose prefix is not selected.
-    pub(super) fn unselected_prefix(&self, prefix: &str) -> SkipReason {
+    pub(super) fn unselected_prefix_reason(&self, prefix: &str) -> SkipReason {
         match &self.left_out {
-            Some(earlier) if earlier.prefix(prefix) => SkipReason::LeftOut,
+            Some(earlier) if earlier.selects_prefix(prefix) => SkipReason::LeftOut,
             _ => SkipReason::ForeignPrefix,
         }
     }
 
     /// The reason to skip a change of a table that is not selected. `name` gives the schema and the table.
-    pub(super) fn unselected_row<'n>(
+    pub(super) fn unselected_row_reason<'n>(
         &self,
         name: impl FnOnce() -> (&'n str, &'n str),
         operation: Operation,
     ) -> SkipReason {
         let earlier = self.left_out.as_ref().and_then(|earlier| {
             let (schema, table) = name();
-            earlier.table(schema, table)
+            earlier.table_selection(schema, table)
         });
         match (earlier, operation) {
             (Some(Selection::Table), _) | (Some(Selection::Outbox), Operation::Insert) => SkipReason::LeftOut,
@@ -123,32 +133,32 @@ impl Selector {
     pub(super) fn skip_reason(&self, operation: Operation) -> Option<SkipReason> {
         match (operation, self.on_update) {
             (Operation::Update, OnUpdate::Warn | OnUpdate::Halt) => None,
-            _ => SkipReason::of_outbox_row(operation),
+            _ => SkipReason::for_outbox_operation(operation),
         }
     }
 
     /// Whether the pipeline needs to see UPDATEs of outbox rows.
-    pub(super) fn sees_updates(&self) -> bool {
+    pub(super) fn needs_outbox_updates(&self) -> bool {
         self.on_update != OnUpdate::Skip && !self.outbox_tables.is_empty()
     }
 
     /// Whether a message with this prefix is an outbox message.
-    pub(super) fn prefix(&self, prefix: &str) -> bool {
+    pub(super) fn selects_prefix(&self, prefix: &str) -> bool {
         self.prefixes.iter().any(|pattern| pattern.matches(prefix))
     }
 
     /// The pattern that a foreign prefix was probably meant to match.
-    pub(super) fn near_prefix(&self, prefix: &str) -> Option<&PrefixPattern> {
+    pub(super) fn nearly_matching_pattern(&self, prefix: &str) -> Option<&PrefixPattern> {
         self.prefixes.iter().find(|pattern| pattern.nearly_matches(prefix))
     }
 
     /// Whether the table is an outbox or an ordinary table; `None` if it is not selected. A table in both lists is an
     /// outbox.
-    pub(super) fn table(&self, schema: &str, table: &str) -> Option<Selection> {
+    pub(super) fn table_selection(&self, schema: &str, table: &str) -> Option<Selection> {
         let listed = |patterns: &[NamePattern]| {
             patterns
                 .iter()
-                .any(|pattern| pattern.matches_in(self.name_case, schema, table))
+                .any(|pattern| pattern.matches_with_case(self.name_case, schema, table))
         };
         if self.state_tables.iter().any(|own| own.matches(schema, table)) {
             None
@@ -162,20 +172,20 @@ impl Selector {
     /// Whether a DeltaForge file's `outbox.tables` matches this table, which is not selected.
     pub(super) fn is_unlisted_outbox(&self, schema: &str, table: &str) -> bool {
         let mut patterns = self.narrowed_outbox.iter();
-        patterns.any(|pattern| pattern.matches_in(self.name_case, schema, table))
+        patterns.any(|pattern| pattern.matches_with_case(self.name_case, schema, table))
     }
 
     /// Whether the events of this outbox get their ids by default from a column that may be a counter.
-    pub(super) fn may_count_ids(&self, outbox: &Table) -> bool {
+    pub(super) fn may_have_counter_ids(&self, outbox: &Table) -> bool {
         let mut columns = outbox.columns.iter();
         columns.any(|column| column.name == Table::ID && column.kind == ColumnKind::Integer)
-            && self.outbox_fields.of_table(outbox).id == Some(&EventIdField::Default)
+            && self.outbox_fields.fields_for_table(outbox).id == Some(&EventIdField::Default)
     }
 
     /// Whether a pattern can match tables of this schema.
     pub(super) fn has_schema(&self, schema: &str) -> bool {
         self.table_patterns()
-            .any(|pattern| pattern.is_in(self.name_case, schema))
+            .any(|pattern| pattern.matches_schema(self.name_case, schema))
     }
 
     pub(super) fn has_prefixes(&self) -> bool {

@@ -33,11 +33,11 @@ pub(super) struct AccessHistory {
 }
 
 impl AccessHistory {
-    pub(super) fn works(&mut self, access: Access) {
+    pub(super) fn record_success(&mut self, access: Access) {
         self.awaited.insert(access);
         self.denied.remove(&access);
         if access == Access::SinkWrite {
-            self.works(Access::SinkLogin);
+            self.record_success(Access::SinkLogin);
             // The first dead letter may come after years, and that is no refusal at the start.
             self.awaited.insert(Access::DeadLetters);
         }
@@ -54,30 +54,31 @@ impl StatusFields {
 impl PipelineStatus {
     /// Lets the pipeline wait for logins and rights that have worked.
     pub(crate) fn allow_waiting_for_access(&self) {
-        self.all().for_each(|status| status.inner().access.may_wait = true);
+        self.sink_statuses()
+            .for_each(|status| status.lock_fields().access.may_wait = true);
     }
 
     /// Lets the sinks that are not required wait from the start. Their end would fail no pipeline, so nothing would
     /// start them again.
     pub(crate) fn let_optional_sinks_wait(&self) {
-        self.all()
+        self.sink_statuses()
             .filter(|sink| !sink.required)
-            .for_each(|sink| sink.access_works(Access::SinkWrite));
+            .for_each(|sink| sink.record_access_success(Access::SinkWrite));
     }
 
     /// Lets every sink wait for its right to write, although the target has taken no event yet.
     pub(crate) fn let_refused_writes_wait(&self) {
-        for sink in self.all() {
-            sink.inner().access.awaited.insert(Access::SinkWrite);
+        for sink in self.sink_statuses() {
+            sink.lock_fields().access.awaited.insert(Access::SinkWrite);
         }
     }
 
     /// Takes over the counts, and what has worked, from an earlier run of the same pipeline file.
-    pub(crate) fn continue_after(&self, earlier: &Self) {
-        for (status, earlier) in self.all().zip(earlier.all()) {
-            let (mut status, earlier) = (status.inner(), earlier.inner());
+    pub(crate) fn inherit_from_earlier_run(&self, earlier: &Self) {
+        for (status, earlier) in self.sink_statuses().zip(earlier.sink_statuses()) {
+            let (mut status, earlier) = (status.lock_fields(), earlier.lock_fields());
             status.access.awaited.clone_from(&earlier.access.awaited);
-            let received = earlier.totals.settled() + earlier.totals.lost;
+            let received = earlier.totals.settled_count() + earlier.totals.lost;
             status.totals = Totals {
                 received,
                 published_early: 0,
@@ -86,51 +87,52 @@ impl PipelineStatus {
         }
     }
 
-    pub(crate) fn access_works(&self, access: Access) {
-        self.inner().access.works(access);
+    pub(crate) fn record_access_success(&self, access: Access) {
+        self.lock_fields().access.record_success(access);
     }
 
     /// Whether the pipeline would wait if this access were refused.
-    pub(crate) fn waits_for(&self, access: Access) -> bool {
-        let history = &self.inner().access;
+    pub(crate) fn would_wait_for_access(&self, access: Access) -> bool {
+        let history = &self.lock_fields().access;
         history.may_wait && history.awaited.contains(&access)
     }
 
     /// Returns true if the pipeline waits for this refusal to end. The status then shows it until the access works.
-    pub(crate) fn access_denied(&self, access: Access, reason: &str) -> bool {
-        let waits = self.waits_for(access);
+    pub(crate) fn record_access_denial(&self, access: Access, reason: &str) -> bool {
+        let waits = self.would_wait_for_access(access);
         if waits {
-            self.inner().access.denied.insert(access, reason.to_owned());
+            self.lock_fields().access.denied.insert(access, reason.to_owned());
         }
         waits
     }
 
     /// Sets or clears the refusal of a task beside the delivery. Such a task always tries again.
-    pub(crate) fn show_denial(&self, access: Access, reason: Option<String>) {
+    pub(crate) fn set_denial(&self, access: Access, reason: Option<String>) {
         match reason {
-            Some(reason) => _ = self.inner().access.denied.insert(access, reason),
+            Some(reason) => _ = self.lock_fields().access.denied.insert(access, reason),
             None => self.forget_denial(access),
         }
     }
 
     /// Removes a refusal from the status. The next attempt reports it again if it still holds.
     pub(crate) fn forget_denial(&self, access: Access) {
-        self.inner().access.denied.remove(&access);
+        self.lock_fields().access.denied.remove(&access);
     }
 
     /// Whether the pipeline waits for any login or right.
     pub(crate) fn has_denial(&self) -> bool {
-        self.all().any(|status| status.inner().denials().next().is_some())
+        self.sink_statuses()
+            .any(|status| status.lock_fields().denials().next().is_some())
     }
 
     pub(crate) fn retries_denied_events(&self) -> bool {
-        self.inner()
+        self.lock_fields()
             .sink_retry
             .as_ref()
             .is_some_and(|(retry, _)| retry.is_denied)
     }
 
     pub(crate) fn is_denied(&self, access: Access) -> bool {
-        self.inner().access.denied.contains_key(&access)
+        self.lock_fields().access.denied.contains_key(&access)
     }
 }

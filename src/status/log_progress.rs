@@ -33,53 +33,53 @@ struct Waiting {
 
 impl LogProgress {
     /// Resets the positions to a new session's checkpoint, if there is one. Unfinished batches will be read again.
-    pub(crate) fn begin(&mut self, from: Option<&Position>) {
+    pub(crate) fn begin_session(&mut self, from: Option<&Position>) {
         self.waiting.clear();
         if let Some(from) = from {
-            let place = from.place();
+            let place = from.display_position();
             self.read = Some(place.clone());
             self.taken = Some(place.clone());
             self.acked = Some(place);
         }
     }
 
-    pub(crate) fn files(&mut self, files: Vec<LogCoordinates>, now: Instant) {
-        if !self.has_more() {
+    pub(crate) fn set_log_files(&mut self, files: Vec<LogCoordinates>, now: Instant) {
+        if !self.has_pending_work() {
             self.moved = Some(now);
         }
         self.files = files;
     }
 
-    pub(crate) fn read(&mut self, batch: &LogBatch, now: Instant) {
-        if !self.has_more() {
+    pub(crate) fn record_batch_read(&mut self, batch: &LogBatch, now: Instant) {
+        if !self.has_pending_work() {
             self.moved = Some(now);
         }
-        self.read = Some(batch.end.place());
+        self.read = Some(batch.end.display_position());
         self.waiting.push_back(Waiting {
             events: batch.events.len() as u64,
             oldest_us: batch.events.first().map(|event| event.commit_time_us),
         });
     }
 
-    pub(crate) fn taken(&mut self, end: &Position) {
+    pub(crate) fn record_batch_taken(&mut self, end: &Position) {
         self.waiting.pop_front();
-        self.taken = Some(end.place());
+        self.taken = Some(end.display_position());
     }
 
-    pub(crate) fn acked(&mut self, position: &Position, now: Instant) {
-        self.acked = Some(position.place());
+    pub(crate) fn record_acked(&mut self, position: &Position, now: Instant) {
+        self.acked = Some(position.display_position());
         self.moved = Some(now);
     }
 
     /// Whether any part of the log, or any batch, is not acknowledged yet.
-    pub(crate) fn has_more(&self) -> bool {
+    pub(crate) fn has_pending_work(&self) -> bool {
         self.acked != self.read || self.lag_bytes().is_some_and(|bytes| bytes > 0)
     }
 
     /// How long the pipeline has made no progress although work is pending.
-    pub(crate) fn stalled(&self, now: Instant) -> Duration {
+    pub(crate) fn stall_duration(&self, now: Instant) -> Duration {
         match self.moved {
-            Some(moved) if self.has_more() => now.saturating_duration_since(moved),
+            Some(moved) if self.has_pending_work() => now.saturating_duration_since(moved),
             _ => Duration::ZERO,
         }
     }
@@ -106,7 +106,7 @@ impl LogProgress {
     }
 
     fn bytes_behind(&self, place: &ShownPosition) -> Option<u64> {
-        let place = place.log_place();
+        let place = place.log_coordinates();
         self.files.first()?;
         let bytes = self.files.iter().filter(|file| file.file >= place.file).map(|end| {
             let done = if end.file == place.file { place.offset } else { 0 };
@@ -151,19 +151,19 @@ mod tests {
     fn pending_bytes_lie_between_the_last_batch_and_the_end_of_the_log() {
         let (mut reach, now) = (LogProgress::default(), Instant::now());
         assert_eq!((reach.lag_bytes(), reach.pending_bytes()), (None, None));
-        reach.begin(Some(&position(100)));
-        reach.files(end(1000), now);
+        reach.begin_session(Some(&position(100)));
+        reach.set_log_files(end(1000), now);
         assert_eq!((reach.lag_bytes(), reach.pending_bytes()), (Some(900), Some(900)));
-        reach.read(&batch(600), now);
-        reach.read(&batch(700), now);
+        reach.record_batch_read(&batch(600), now);
+        reach.record_batch_read(&batch(700), now);
         assert_eq!(reach.pending_bytes(), Some(900), "it waits for the relay");
-        reach.taken(&position(600));
+        reach.record_batch_taken(&position(600));
         assert_eq!((reach.lag_bytes(), reach.pending_bytes()), (Some(900), Some(400)));
-        reach.acked(&position(600), now);
+        reach.record_acked(&position(600), now);
         assert_eq!(reach.lag_bytes(), Some(400));
         // The binlog files in between count with their full size.
         let places = [(3, 500), (4, 700), (5, 20)].map(|(file, offset)| LogCoordinates { file, offset });
-        reach.files(places.to_vec(), now);
+        reach.set_log_files(places.to_vec(), now);
         assert_eq!(reach.lag_bytes(), Some(1220));
     }
 
@@ -171,23 +171,23 @@ mod tests {
     fn stall_time_grows_only_while_work_is_pending() {
         let (mut reach, begun) = (LogProgress::default(), Instant::now());
         let at = |seconds| begun + Duration::from_secs(seconds);
-        reach.begin(Some(&position(100)));
-        reach.files(end(100), at(0));
-        assert_eq!(reach.stalled(at(3600)), Duration::ZERO);
-        reach.files(end(200), at(3600));
+        reach.begin_session(Some(&position(100)));
+        reach.set_log_files(end(100), at(0));
+        assert_eq!(reach.stall_duration(at(3600)), Duration::ZERO);
+        reach.set_log_files(end(200), at(3600));
         assert_eq!(
-            reach.stalled(at(3605)),
+            reach.stall_duration(at(3605)),
             Duration::from_secs(5),
             "the quiet hour before does not count"
         );
-        reach.read(&batch(200), at(3606));
-        reach.acked(&position(200), at(3606));
-        assert_eq!(reach.stalled(at(3700)), Duration::ZERO, "all is done");
+        reach.record_batch_read(&batch(200), at(3606));
+        reach.record_acked(&position(200), at(3606));
+        assert_eq!(reach.stall_duration(at(3700)), Duration::ZERO, "all is done");
         // A batch can arrive before the end of the log is queried.
-        reach.read(&batch(300), at(4000));
-        assert_eq!(reach.stalled(at(4010)), Duration::from_secs(10));
-        reach.read(&batch(400), at(4011));
-        reach.acked(&position(300), at(4012));
-        assert_eq!(reach.stalled(at(4020)), Duration::from_secs(8));
+        reach.record_batch_read(&batch(300), at(4000));
+        assert_eq!(reach.stall_duration(at(4010)), Duration::from_secs(10));
+        reach.record_batch_read(&batch(400), at(4011));
+        reach.record_acked(&position(300), at(4012));
+        assert_eq!(reach.stall_duration(at(4020)), Duration::from_secs(8));
     }
 }

@@ -143,7 +143,7 @@ impl StatusFields {
     }
 
     /// The state to show to an operator, and the time at which it began.
-    fn shown(&self) -> (State, SystemTime) {
+    fn displayed_state(&self) -> (State, SystemTime) {
         match (self.paused_since, &self.state) {
             (Some(since), State::Starting | State::Streaming | State::Waiting { .. }) => (State::Paused, since),
             (_, state) => (state.clone(), self.since),
@@ -174,7 +174,7 @@ impl PipelineStatus {
             Arc::new(Self {
                 required: *required && outline.quorum.is_none(),
                 notices: notices.clone(),
-                ..Self::blank(&outline.name, id)
+                ..Self::with_defaults(&outline.name, id)
             })
         });
         Arc::new(Self {
@@ -185,13 +185,13 @@ impl PipelineStatus {
             labels: outline.labels,
             annotations: outline.annotations,
             notices,
-            ..Self::blank(&outline.name, &outline.leading_sink)
+            ..Self::with_defaults(&outline.name, &outline.leading_sink)
         })
     }
 
     /// Creates the status of a pipeline with one sink, for tests.
     #[cfg(test)]
-    pub(crate) fn named(
+    pub(crate) fn with_single_sink(
         name: &str,
         sink: &str,
         tenant: Option<String>,
@@ -202,11 +202,11 @@ impl PipelineStatus {
             tenant,
             labels,
             annotations,
-            ..Self::blank(name, sink)
+            ..Self::with_defaults(name, sink)
         })
     }
 
-    fn blank(name: &str, sink: &str) -> Self {
+    fn with_defaults(name: &str, sink: &str) -> Self {
         Self {
             name: name.to_owned(),
             sink: sink.to_owned(),
@@ -274,7 +274,7 @@ impl PipelineStatus {
     }
 
     /// Iterates over the status of every sink, the leading sink first.
-    pub(crate) fn all(&self) -> impl Iterator<Item = &Self> {
+    pub(crate) fn sink_statuses(&self) -> impl Iterator<Item = &Self> {
         std::iter::once(self).chain(self.further.iter().map(|further| &**further))
     }
 
@@ -284,18 +284,18 @@ impl PipelineStatus {
     }
 
     /// Counts events that an optional sink or a quorum member missed as received and lost.
-    pub fn lose(&self, events: u64) {
-        self.count(|totals| {
+    pub fn record_lost_events(&self, events: u64) {
+        self.update_totals(|totals| {
             totals.received += events;
             totals.lost += events;
         });
     }
 
     /// Counts all events in flight as lost after an optional sink or a quorum member has ended. Returns their number.
-    pub fn lose_in_flight(&self) -> u64 {
-        self.in_flight(0, 0, None);
+    pub fn record_in_flight_lost(&self) -> u64 {
+        self.set_in_flight(0, 0, None);
         let mut lost = 0;
-        self.count(|totals| {
+        self.update_totals(|totals| {
             lost = totals.in_flight();
             totals.lost += lost;
             (totals.published_early, totals.early_in_session) = (0, 0);
@@ -308,23 +308,23 @@ impl PipelineStatus {
         self.notices.as_ref()
     }
 
-    pub(crate) fn inner(&self) -> MutexGuard<'_, StatusFields> {
+    pub(crate) fn lock_fields(&self) -> MutexGuard<'_, StatusFields> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Enables tracing of batches and events for all relays that are created after this call.
-    pub fn trace(&self, tracer: Tracer) {
+    pub fn enable_tracing(&self, tracer: Tracer) {
         // If a tracer is already set, it is kept.
         for further in &self.further {
-            further.trace(tracer.clone());
+            further.enable_tracing(tracer.clone());
         }
         let _ = self.tracer.set(tracer);
     }
 
     /// Starts counting the dead letters of the last `within`. The counted period can be up to a twelfth longer.
     pub fn watch_dead_letters(&self, within: Duration) {
-        for status in self.all() {
-            status.inner().recent_dead_letters = Some(Rate::over(within, Instant::now()));
+        for status in self.sink_statuses() {
+            status.lock_fields().recent_dead_letters = Some(Rate::with_window(within, Instant::now()));
         }
     }
 
@@ -333,7 +333,7 @@ impl PipelineStatus {
     }
 
     /// Sets the queue through which dispatch records go to an OpenTelemetry collector.
-    pub fn export_dispatches(&self, queue: DispatchQueue) {
+    pub fn set_dispatch_queue(&self, queue: DispatchQueue) {
         // If a queue is already set, it is kept.
         let _ = self.dispatch_queue.set(queue);
     }
@@ -343,16 +343,17 @@ impl PipelineStatus {
     }
 
     /// Number of times that the source has started streaming.
-    pub fn streams(&self) -> u64 {
+    pub fn stream_start_count(&self) -> u64 {
         self.streams.load(Ordering::Relaxed)
     }
 
     /// Notes that the source has started streaming.
-    pub(crate) fn streaming(&self) {
+    pub(crate) fn record_stream_start(&self) {
         self.streams.fetch_add(1, Ordering::Relaxed);
-        self.access_works(Access::Source);
-        self.all().for_each(|status| status.inner().overlap.close());
-        let mut inner = self.inner();
+        self.record_access_success(Access::Source);
+        self.sink_statuses()
+            .for_each(|status| status.lock_fields().overlap.close());
+        let mut inner = self.lock_fields();
         if inner
             .retry
             .take()
@@ -361,35 +362,35 @@ impl PipelineStatus {
             inner.attempts = 0;
         }
         drop(inner);
-        self.enter(State::Streaming);
+        self.enter_state(State::Streaming);
     }
 
     /// The state that the pipeline last entered, ignoring any pause by an operator.
     pub fn state(&self) -> State {
-        self.inner().state.clone()
+        self.lock_fields().state.clone()
     }
 
     /// Pauses or resumes the pipeline. A pause lasts across sessions, but not across process restarts. Returns false if
     /// nothing changed.
-    pub fn pause(&self, paused: bool) -> bool {
+    pub fn set_paused(&self, paused: bool) -> bool {
         let changes = self.paused.send_if_modified(|now| mem::replace(now, paused) != paused);
         if changes {
-            self.inner().paused_since = paused.then(SystemTime::now);
+            self.lock_fields().paused_since = paused.then(SystemTime::now);
         }
         for further in &self.further {
-            further.pause(paused);
+            further.set_paused(paused);
         }
         changes
     }
 
     /// Subscribes to changes of the pause flag.
-    pub fn pauses(&self) -> watch::Receiver<bool> {
+    pub fn subscribe_to_pause(&self) -> watch::Receiver<bool> {
         self.paused.subscribe()
     }
 
     /// Notes that `part` will be restarted after `wait`.
-    pub fn retry(&self, part: PipelinePart, wait: Duration) {
-        let mut inner = self.inner();
+    pub fn record_part_retry(&self, part: PipelinePart, wait: Duration) {
+        let mut inner = self.lock_fields();
         inner.attempts += 1;
         inner.retry_delays.observe(wait);
         inner.retry = Some(RestartWait {
@@ -400,28 +401,28 @@ impl PipelineStatus {
     }
 
     /// Whether the pipeline has ended, and will not start again by itself.
-    pub(crate) fn is_over(&self) -> bool {
-        let inner = self.inner();
-        inner.state.is_end() && inner.retry.is_none()
+    pub(crate) fn has_ended_permanently(&self) -> bool {
+        let inner = self.lock_fields();
+        inner.state.is_stopped_or_failed() && inner.retry.is_none()
     }
 
     /// Notes that the failed pipeline will start again after `wait`.
-    pub(crate) fn starts_again(&self, attempt: u32, wait: Duration) {
+    pub(crate) fn record_pending_restart(&self, attempt: u32, wait: Duration) {
         let (part, at) = (PipelinePart::Pipeline, SystemTime::now() + wait);
-        self.inner().retry = Some(RestartWait { part, attempt, at });
+        self.lock_fields().retry = Some(RestartWait { part, attempt, at });
     }
 
     /// Records how long the sink waits before it retries a delivery.
-    pub fn delivery_delayed(&self, wait: Duration) {
-        self.inner().retry_delays.observe(wait);
+    pub fn record_retry_delay(&self, wait: Duration) {
+        self.lock_fields().retry_delays.observe(wait);
     }
 
-    pub(crate) fn log(&self) -> MutexGuard<'_, LogProgress> {
+    pub(crate) fn lock_log_progress(&self) -> MutexGuard<'_, LogProgress> {
         self.log.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn enter(&self, state: State) {
-        let mut inner = self.inner();
+    pub fn enter_state(&self, state: State) {
+        let mut inner = self.lock_fields();
         if let State::Waiting { reason } | State::StandBy { reason } | State::Failed { reason } = &state {
             inner.note_error(reason);
         }
@@ -429,7 +430,7 @@ impl PipelineStatus {
         if mem::discriminant(&inner.state) != mem::discriminant(&state) {
             inner.since = SystemTime::now();
         }
-        if state.is_end() {
+        if state.is_stopped_or_failed() {
             inner.retry = None;
         }
         inner.state = state;
@@ -437,13 +438,13 @@ impl PipelineStatus {
 
     /// Records the cause of a new dead letter as the last error. The pipeline continues, but an operator should
     /// investigate.
-    pub fn dead_lettered(&self, cause: &str) {
-        self.inner().note_error(cause);
+    pub fn record_dead_letter_cause(&self, cause: &str) {
+        self.lock_fields().note_error(cause);
     }
 
     /// Sets or clears the sink's current problem. Returns true if it has changed.
-    pub fn sink_trouble(&self, trouble: Option<String>) -> bool {
-        let mut inner = self.inner();
+    pub fn set_sink_trouble(&self, trouble: Option<String>) -> bool {
+        let mut inner = self.lock_fields();
         if let Some(trouble) = &trouble {
             inner.note_error(trouble);
         }
@@ -454,19 +455,19 @@ impl PipelineStatus {
 
     /// Records a failed delivery that the sink will retry. `failed_of` is its error, and `shown` summarises all current
     /// retries.
-    pub fn sink_retry(&self, shown: Option<(SinkRetry, &str)>, failed_of: &str) {
-        self.inner().note_error(failed_of);
-        self.sink_retried(shown);
+    pub fn record_failed_delivery(&self, shown: Option<(SinkRetry, &str)>, failed_of: &str) {
+        self.lock_fields().note_error(failed_of);
+        self.set_sink_retry(shown);
     }
 
     /// Replaces the summary of the sink's current retries; `None` means that there are none left.
-    pub fn sink_retried(&self, shown: Option<(SinkRetry, &str)>) {
-        self.inner().sink_retry = shown.map(|(retry, why)| (retry, why.to_owned()));
+    pub fn set_sink_retry(&self, shown: Option<(SinkRetry, &str)>) {
+        self.lock_fields().sink_retry = shown.map(|(retry, why)| (retry, why.to_owned()));
     }
 
     /// Records why the sink is not running; `None` means that it is running again.
-    pub fn sink_gone(&self, reason: Option<String>) {
-        let mut inner = self.inner();
+    pub fn set_sink_down_reason(&self, reason: Option<String>) {
+        let mut inner = self.lock_fields();
         if let Some(reason) = &reason {
             inner.note_error(reason);
         }
@@ -474,22 +475,22 @@ impl PipelineStatus {
     }
 
     /// Records why the sink has ended for good, while the pipeline continues.
-    pub(crate) fn sink_failed(&self, reason: String) {
-        self.sink_gone(Some(reason));
-        self.inner().has_sink_failed = true;
+    pub(crate) fn record_sink_failure(&self, reason: String) {
+        self.set_sink_down_reason(Some(reason));
+        self.lock_fields().has_sink_failed = true;
     }
 
     pub(crate) fn has_failed_sink(&self) -> bool {
-        self.all().any(|sink| sink.inner().has_sink_failed)
+        self.sink_statuses().any(|sink| sink.lock_fields().has_sink_failed)
     }
 
     /// Records how many bytes of log the server keeps for replays.
-    pub fn replay_keeps(&self, bytes: Option<u64>) {
-        self.inner().replay_kept_bytes = bytes;
+    pub fn set_replay_retained_bytes(&self, bytes: Option<u64>) {
+        self.lock_fields().replay_kept_bytes = bytes;
     }
 
     /// Notes that the slot for replays is new, and so lacks the events that were published before.
-    pub(crate) fn replay_slot_made(&self) {
+    pub(crate) fn record_replay_slot_created(&self) {
         self.replay_slot_made_us
             .store(jiff::Timestamp::now().as_microsecond(), Ordering::Relaxed);
     }
@@ -498,8 +499,8 @@ impl PipelineStatus {
         self.replay_slot_made_us.load(Ordering::Relaxed)
     }
 
-    pub fn checkpoint_trouble(&self, trouble: Option<String>) {
-        let mut inner = self.inner();
+    pub fn set_checkpoint_trouble(&self, trouble: Option<String>) {
+        let mut inner = self.lock_fields();
         if let Some(trouble) = &trouble {
             inner.note_error(trouble);
         }
@@ -507,8 +508,8 @@ impl PipelineStatus {
     }
 
     /// Sets or clears the audit log's current problem. Returns true if it has changed.
-    pub fn audit_trouble(&self, trouble: Option<String>) -> bool {
-        let mut inner = self.inner();
+    pub fn set_audit_trouble(&self, trouble: Option<String>) -> bool {
+        let mut inner = self.lock_fields();
         if let Some(trouble) = &trouble {
             inner.note_error(trouble);
         }
@@ -518,8 +519,8 @@ impl PipelineStatus {
     }
 
     /// Sets or clears the schema registry's current problem. Returns true if a problem has just begun or ended.
-    pub fn registry_trouble(&self, trouble: Option<String>) -> bool {
-        let mut inner = self.inner();
+    pub fn set_registry_trouble(&self, trouble: Option<String>) -> bool {
+        let mut inner = self.lock_fields();
         if let Some(trouble) = &trouble {
             inner.note_error(trouble);
         }
@@ -528,41 +529,41 @@ impl PipelineStatus {
         news
     }
 
-    pub fn saved(&self, position: &Position) {
-        self.access_works(Access::Checkpoint);
-        self.inner().saved = Some((position.clone(), Instant::now()));
+    pub fn record_checkpoint_saved(&self, position: &Position) {
+        self.record_access_success(Access::Checkpoint);
+        self.lock_fields().saved = Some((position.clone(), Instant::now()));
     }
 
     /// Notes that the log has no events from one position to the other.
-    pub(crate) fn has_no_events(&self, from: Position, to: Position) {
-        self.inner().without_events = Some((from, to));
+    pub(crate) fn record_range_without_events(&self, from: Position, to: Position) {
+        self.lock_fields().without_events = Some((from, to));
     }
 
     /// The furthest position before which the checkpoint has passed every event.
-    pub(crate) fn delivered(&self) -> Option<Position> {
-        let inner = self.inner();
+    pub(crate) fn delivered_position(&self) -> Option<Position> {
+        let inner = self.lock_fields();
         let (saved, _) = inner.saved.as_ref()?;
         let further = inner.without_events.as_ref().filter(|(from, _)| from == saved);
         Some(further.map_or(saved, |(_, to)| to).clone())
     }
 
-    pub fn count(&self, change: impl FnOnce(&mut Totals)) {
-        change(&mut self.inner().totals);
+    pub fn update_totals(&self, change: impl FnOnce(&mut Totals)) {
+        change(&mut self.lock_fields().totals);
     }
 
     /// Adds the counts and latencies of newly settled events, in one step.
-    pub fn settled(&self, progress: &Progress) {
+    pub fn record_settled(&self, progress: &Progress) {
         let settled = &progress.settled;
         if settled.is_empty() && progress.delivery.count() == 0 {
             return;
         }
-        let mut inner = self.inner();
+        let mut inner = self.lock_fields();
         if !settled.is_empty() {
             inner.attempts = 0;
         }
         // A binlog position does not count the changes that the source skips, so the source may read such a change more
         // or less often than the events around it. Counted as received any earlier, it could stay in flight for ever.
-        inner.totals.received += settled.skipped.by_source();
+        inner.totals.received += settled.skipped.skipped_by_source();
         let published = inner.totals.add_published(progress.arrived, settled.published);
         inner.published.add(Instant::now(), published);
         for (reason, count) in &settled.dead_lettered {
@@ -575,13 +576,13 @@ impl PipelineStatus {
         inner.delivery.merge(&progress.delivery);
         inner.end_to_end.merge(&progress.end_to_end);
         if settled.published > 0 {
-            inner.access.works(Access::SinkWrite);
+            inner.access.record_success(Access::SinkWrite);
         } else if inner.totals.in_flight() == 0 {
             inner.access.denied.remove(&Access::SinkWrite);
         }
         if published > 0 {
             inner.refusals = refusals::RefusalStreak::default();
-        } else if let Some(warning) = inner.refusals.news() {
+        } else if let Some(warning) = inner.refusals.take_unlogged_warning() {
             drop(inner);
             tracing::warn!("{warning}");
         }
@@ -589,57 +590,58 @@ impl PipelineStatus {
 
     /// Updates the in-flight gauges. `records` counts the unsettled records, and `bytes` is the size of the
     /// unacknowledged records.
-    pub fn in_flight(&self, records: u64, bytes: u64, oldest_us: Option<i64>) {
+    pub fn set_in_flight(&self, records: u64, bytes: u64, oldest_us: Option<i64>) {
         self.in_flight_records.store(records, Ordering::Relaxed);
         self.in_flight_bytes.store(bytes, Ordering::Relaxed);
         self.oldest_us.store(oldest_us.unwrap_or(i64::MAX), Ordering::Relaxed);
     }
 
     /// Records whether the relay has stopped sending, because it is paused or has ended.
-    pub fn rests(&self, rests: bool) {
+    pub fn set_sending_stopped(&self, rests: bool) {
         self.rests.store(rests, Ordering::Release);
     }
 
     /// Notes that a session starts, from the checkpoint `from` if there is one.
-    pub fn begins(&self, from: Option<&Position>) {
-        self.log().begin(from);
-        let last_run = std::mem::replace(&mut self.inner().last_run, LastRun::Interrupted);
-        self.overlaps(Overlap::of_checkpoint(from, &last_run));
-        self.all()
-            .for_each(|status| status.inner().knows_last_run = last_run != LastRun::Unknown);
+    pub fn begin_session(&self, from: Option<&Position>) {
+        self.lock_log_progress().begin_session(from);
+        let last_run = std::mem::replace(&mut self.lock_fields().last_run, LastRun::Interrupted);
+        self.set_overlap(Overlap::from_checkpoint(from, &last_run));
+        self.sink_statuses()
+            .for_each(|status| status.lock_fields().knows_last_run = last_run != LastRun::Unknown);
     }
 
     /// Notes how the run before this one ended.
-    pub fn follows(&self, last_run: LastRun) {
-        self.inner().last_run = last_run;
+    pub fn set_last_run(&self, last_run: LastRun) {
+        self.lock_fields().last_run = last_run;
     }
 
     /// Whether this session knows of an earlier one, which explains why a target has seen some events.
     pub fn knows_last_run(&self) -> bool {
-        self.inner().knows_last_run
+        self.lock_fields().knows_last_run
     }
 
-    fn overlaps(&self, overlap: Overlap) {
-        self.all().for_each(|status| status.inner().overlap = overlap);
+    fn set_overlap(&self, overlap: Overlap) {
+        self.sink_statuses()
+            .for_each(|status| status.lock_fields().overlap = overlap);
     }
 
     /// Whether no earlier session can have sent the record with this timestamp.
     pub fn is_first_delivery(&self, timestamp_ms: i64) -> bool {
-        !self.inner().overlap.may_have(timestamp_ms)
+        !self.lock_fields().overlap.may_include(timestamp_ms)
     }
 
     /// Notes that the source has handed over a batch.
-    pub fn read(&self, batch: &LogBatch) {
-        self.log().read(batch, Instant::now());
+    pub fn record_batch_read(&self, batch: &LogBatch) {
+        self.lock_log_progress().record_batch_read(batch, Instant::now());
     }
 
     /// Notes that the relay has taken the batch that ends at `end`.
-    pub fn taken(&self, end: &Position) {
-        self.log().taken(end);
+    pub fn record_batch_taken(&self, end: &Position) {
+        self.lock_log_progress().record_batch_taken(end);
     }
 
-    pub fn acked(&self, position: &Position) {
-        self.log().acked(position, Instant::now());
+    pub fn record_acked(&self, position: &Position) {
+        self.lock_log_progress().record_acked(position, Instant::now());
     }
 }
 

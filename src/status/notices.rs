@@ -80,7 +80,7 @@ impl Notices {
         }
     }
 
-    pub(crate) fn describe(&self, dead_letter: &DeadLetter) -> Notice {
+    pub(crate) fn build_notice(&self, dead_letter: &DeadLetter) -> Notice {
         (self.describe)(dead_letter)
     }
 
@@ -90,32 +90,32 @@ impl Notices {
             return;
         }
         let reasons = counts.iter().map(|(reason, count)| (reason.label(), *count));
-        self.unreported().add(reasons, letters.iter().cloned());
+        self.lock_unreported().add(reasons, letters.iter().cloned());
         self.changed.notify_one();
     }
 
     /// Takes all unreported dead letters. Returns `None` if there are none.
-    pub(crate) fn take(&self) -> Option<UnreportedDeadLetters> {
-        let unreported = std::mem::take(&mut *self.unreported());
+    pub(crate) fn take_unreported(&self) -> Option<UnreportedDeadLetters> {
+        let unreported = std::mem::take(&mut *self.lock_unreported());
         (unreported.count() > 0).then_some(unreported)
     }
 
     /// Puts back dead letters whose notification failed, ahead of those that were added since.
     pub(crate) fn put_back(&self, mut taken: UnreportedDeadLetters) {
-        let mut unreported = self.unreported();
+        let mut unreported = self.lock_unreported();
         let since = std::mem::take(&mut *unreported);
         taken.add(since.reasons, since.letters);
         *unreported = taken;
     }
 
     /// Waits until there is at least one unreported dead letter. Cancel safe.
-    pub(crate) async fn any(&self) {
-        while self.unreported().count() == 0 {
+    pub(crate) async fn wait_for_unreported(&self) {
+        while self.lock_unreported().count() == 0 {
             self.changed.notified().await;
         }
     }
 
-    fn unreported(&self) -> MutexGuard<'_, UnreportedDeadLetters> {
+    fn lock_unreported(&self) -> MutexGuard<'_, UnreportedDeadLetters> {
         self.unreported.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -153,20 +153,20 @@ mod tests {
         let notices = notices();
         add(&notices, 0..60);
         add(&notices, 60..150);
-        let unreported = notices.take().unwrap();
+        let unreported = notices.take_unreported().unwrap();
         assert_eq!((unreported.letters.len(), unreported.count()), (MOST, 150));
         assert_eq!(unreported.letters.last(), Some(&notice(99)));
-        assert_eq!(notices.take(), None);
+        assert_eq!(notices.take_unreported(), None);
     }
 
     #[test]
     fn unsent_notices_come_before_newer_ones() {
         let notices = notices();
         add(&notices, 0..2);
-        let taken = notices.take().unwrap();
+        let taken = notices.take_unreported().unwrap();
         add(&notices, 2..3);
         notices.put_back(taken);
-        let unreported = notices.take().unwrap();
+        let unreported = notices.take_unreported().unwrap();
         assert_eq!(unreported.letters, [notice(0), notice(1), notice(2)]);
         assert_eq!(unreported.reasons, [("poison_message", 3)].into());
     }
@@ -175,8 +175,8 @@ mod tests {
     async fn waiting_returns_at_once_if_notices_were_put_back() {
         let notices = notices();
         add(&notices, 0..1);
-        let taken = notices.take().unwrap();
+        let taken = notices.take_unreported().unwrap();
         notices.put_back(taken);
-        notices.any().await;
+        notices.wait_for_unreported().await;
     }
 }

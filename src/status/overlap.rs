@@ -27,7 +27,7 @@ pub(super) enum Overlap {
 }
 
 impl Overlap {
-    pub(super) fn of_checkpoint(checkpoint: Option<&Position>, last_run: &LastRun) -> Self {
+    pub(super) fn from_checkpoint(checkpoint: Option<&Position>, last_run: &LastRun) -> Self {
         match (checkpoint, last_run) {
             (None, LastRun::Unknown) => Self::None,
             (Some(position), LastRun::DrainedAt(end)) if position.to_string() == *end => Self::None,
@@ -43,7 +43,7 @@ impl Overlap {
         }
     }
 
-    pub(super) fn may_have(self, timestamp_ms: i64) -> bool {
+    pub(super) fn may_include(self, timestamp_ms: i64) -> bool {
         match self {
             Self::None => false,
             Self::Until(end_ms) => timestamp_ms <= end_ms,

@@ -22,10 +22,10 @@ pub(crate) struct Rate {
 impl Rate {
     /// Creates a counter with a window of one minute.
     pub(crate) fn new(now: Instant) -> Self {
-        Self::over(MINUTE, now)
+        Self::with_window(MINUTE, now)
     }
 
-    pub(crate) fn over(time: Duration, now: Instant) -> Self {
+    pub(crate) fn with_window(time: Duration, now: Instant) -> Self {
         Self {
             begun: now,
             slot: (time / SLOTS).max(Duration::from_millis(1)),
@@ -36,7 +36,7 @@ impl Rate {
 
     pub(crate) fn add(&mut self, now: Instant, count: u64) {
         self.advance_slots(now);
-        if let Some(slot) = self.slot(self.current) {
+        if let Some(slot) = self.slot_mut(self.current) {
             *slot += count;
         }
     }
@@ -46,17 +46,17 @@ impl Rate {
         let filled = age.as_nanos() % self.slot.as_nanos();
         let filled = Duration::from_nanos(u64::try_from(filled).unwrap_or(0));
         let covered = age.min(self.slot * SLOTS + filled).max(LEAST);
-        self.of_late(now) as f64 / covered.as_secs_f64()
+        self.count_in_window(now) as f64 / covered.as_secs_f64()
     }
 
     /// The total count in the window, including the slot that is being filled.
-    pub(crate) fn of_late(&self, now: Instant) -> u64 {
+    pub(crate) fn count_in_window(&self, now: Instant) -> u64 {
         let first = self
             .slot_number_at(now)
             .max(self.current)
             .saturating_sub(u64::from(SLOTS));
         (first..=self.current)
-            .filter_map(|number| self.slots.get(index(number)))
+            .filter_map(|number| self.slots.get(slot_index(number)))
             .sum()
     }
 
@@ -65,7 +65,7 @@ impl Rate {
         let now = self.slot_number_at(now);
         let begun = now.saturating_sub(self.current).min(self.slots.len() as u64);
         for number in 0..begun {
-            if let Some(slot) = self.slot(now - number) {
+            if let Some(slot) = self.slot_mut(now - number) {
                 *slot = 0;
             }
         }
@@ -78,13 +78,13 @@ impl Rate {
         u64::try_from(age.as_nanos() / self.slot.as_nanos()).unwrap_or(u64::MAX)
     }
 
-    fn slot(&mut self, number: u64) -> Option<&mut u64> {
-        self.slots.get_mut(index(number))
+    fn slot_mut(&mut self, number: u64) -> Option<&mut u64> {
+        self.slots.get_mut(slot_index(number))
     }
 }
 
 /// The array index of the slot with this number.
-fn index(number: u64) -> usize {
+fn slot_index(number: u64) -> usize {
     (number % (u64::from(SLOTS) + 1)) as usize
 }
 
@@ -116,11 +116,11 @@ mod tests {
     fn a_count_is_forgotten_one_slot_after_its_window() {
         let begun = Instant::now();
         let at = |seconds| begun + Duration::from_secs(seconds);
-        let mut rate = Rate::over(Duration::from_secs(120), begun);
+        let mut rate = Rate::with_window(Duration::from_secs(120), begun);
         rate.add(at(19), 3);
         rate.add(at(20), 2);
         for (seconds, count) in [(20, 5), (139, 5), (140, 2), (150, 0), (100_000, 0)] {
-            assert_eq!(rate.of_late(at(seconds)), count, "after {seconds} s");
+            assert_eq!(rate.count_in_window(at(seconds)), count, "after {seconds} s");
         }
     }
 }

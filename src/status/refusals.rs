@@ -21,7 +21,7 @@ impl RefusalStreak {
     }
 
     /// Returns the warning once for each streak.
-    pub(super) fn news(&mut self) -> Option<String> {
+    pub(super) fn take_unlogged_warning(&mut self) -> Option<String> {
         let warning = self.warning().filter(|_| !self.is_logged)?;
         self.is_logged = true;
         Some(warning)
@@ -30,10 +30,10 @@ impl RefusalStreak {
 
 impl PipelineStatus {
     /// Notes that the target has refused an event.
-    pub(crate) fn refused(&self, error: &DeliveryError) {
+    pub(crate) fn record_refusal(&self, error: &DeliveryError) {
         // Sizes and counts differ from event to event.
         let words = |text: &str| text.replace(|c: char| c.is_ascii_digit(), "");
-        let streak = &mut self.inner().refusals;
+        let streak = &mut self.lock_fields().refusals;
         if error.is_given_up() || words(&streak.text) != words(&error.text) {
             *streak = RefusalStreak::default();
         }

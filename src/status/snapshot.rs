@@ -114,7 +114,7 @@ pub struct SinkSnapshot {
 impl SinkSnapshot {
     /// Whether the sink still counts as ready: its only problem is retries, the target is reachable, and no delivery
     /// has exceeded `max_attempts`.
-    fn is_tolerated(&self, max_attempts: Option<u32>) -> bool {
+    fn has_only_tolerated_retries(&self, max_attempts: Option<u32>) -> bool {
         match (max_attempts, self.retry) {
             (Some(max), Some(retry)) => {
                 self.only_retries && retry.is_reached && !retry.is_denied && retry.attempts <= max
@@ -126,7 +126,7 @@ impl SinkSnapshot {
 
 impl PipelineStatus {
     /// Takes a snapshot of this status's own sink.
-    fn sink(&self, inner: &StatusFields) -> SinkSnapshot {
+    fn sink_snapshot(&self, inner: &StatusFields) -> SinkSnapshot {
         let totals = &inner.totals;
         let denied = inner.access.denied.range(Access::SinkLogin..=Access::SinkWrite).next();
         // Between two sessions, the state itself has this reason.
@@ -148,7 +148,7 @@ impl PipelineStatus {
             retry: retry.map(|(retry, _)| *retry),
             published: totals.published,
             dead_lettered: totals.dead_lettered.values().sum(),
-            skipped_by_policy: totals.skipped.by_policy(),
+            skipped_by_policy: totals.skipped.skipped_by_policy(),
             dropped_repeats: totals.dropped_repeats,
             lost: totals.lost,
             failed: totals.failed,
@@ -163,9 +163,13 @@ impl PipelineStatus {
     /// sinks with the smallest values.
     fn values_of_deciding_sinks<T: Ord>(&self, value: impl Fn(&Self) -> T) -> Vec<T> {
         match self.quorum {
-            None => self.all().filter(|status| status.required).map(value).collect(),
+            None => self
+                .sink_statuses()
+                .filter(|status| status.required)
+                .map(value)
+                .collect(),
             Some(size) => {
-                let mut values: Vec<T> = self.all().map(value).collect();
+                let mut values: Vec<T> = self.sink_statuses().map(value).collect();
                 values.sort();
                 values.truncate(size);
                 values
@@ -176,7 +180,10 @@ impl PipelineStatus {
     /// Describes the sink problems that keep the pipeline's position from advancing.
     fn trouble_of_sinks(&self, sinks: &[SinkSnapshot], max_attempts: Option<u32>) -> Option<String> {
         let told = |sink: &SinkSnapshot| {
-            let trouble = sink.trouble.clone().filter(|_| !sink.is_tolerated(max_attempts))?;
+            let trouble = sink
+                .trouble
+                .clone()
+                .filter(|_| !sink.has_only_tolerated_retries(max_attempts))?;
             Some(match sinks.len() {
                 1 => trouble,
                 _ => format!("sink `{}`: {trouble}", sink.id),
@@ -193,17 +200,17 @@ impl PipelineStatus {
 
     /// Takes a snapshot in which any problem of a sink that the checkpoint waits for makes the pipeline not ready.
     pub fn snapshot(&self) -> Snapshot {
-        self.snapshot_with(None)
+        self.snapshot_tolerating_retries(None)
     }
 
     /// Takes a snapshot in which up to `max_attempts` failed attempts against a reachable target do not affect
     /// readiness.
     ///
     /// This is one long function because the order of its reads and locks is what keeps the counts consistent.
-    pub(crate) fn snapshot_with(&self, max_attempts: Option<u32>) -> Snapshot {
+    pub(crate) fn snapshot_tolerating_retries(&self, max_attempts: Option<u32>) -> Snapshot {
         // Read the pause flags before the in-flight counts, so that the counts include every record sent before the
         // pause.
-        let rests = self.all().all(|status| status.rests.load(Ordering::Acquire));
+        let rests = self.sink_statuses().all(|status| status.rests.load(Ordering::Acquire));
         // Sort the youngest first, so that a quorum is judged by its fastest sinks.
         let oldest = self.values_of_deciding_sinks(|status| Reverse(status.oldest_us.load(Ordering::Relaxed)));
         let in_flight_us = oldest.into_iter().max().map_or(i64::MAX, |Reverse(oldest)| oldest);
@@ -212,30 +219,30 @@ impl PipelineStatus {
         let in_flight_records =
             self.values_of_deciding_sinks(|status| status.in_flight_records.load(Ordering::Relaxed));
         let in_flight_records = in_flight_records.into_iter().sum();
-        let log = self.log();
+        let log = self.lock_log_progress();
         let pending_us = log.oldest_pending_us().unwrap_or(i64::MAX);
         let (read, acked) = (log.read.clone(), log.acked.clone());
         let (lag_bytes, pending_bytes) = (log.lag_bytes(), log.pending_bytes());
-        let (pending_events, mut stalled) = (log.pending_events(), log.stalled(Instant::now()));
+        let (pending_events, mut stalled) = (log.pending_events(), log.stall_duration(Instant::now()));
         drop(log);
-        let inner = self.inner();
+        let inner = self.lock_fields();
         // Hold the locks of all sinks while reading their totals, so that every received event is either counted or in
         // flight.
         let further: Vec<(&Self, MutexGuard<'_, StatusFields>)> = self
             .further
             .iter()
-            .map(|further| (&**further, further.inner()))
+            .map(|further| (&**further, further.lock_fields()))
             .collect();
         let all = || std::iter::once((self, &*inner)).chain(further.iter().map(|(status, inner)| (*status, &**inner)));
-        let sinks: Vec<SinkSnapshot> = all().map(|(status, inner)| status.sink(inner)).collect();
+        let sinks: Vec<SinkSnapshot> = all().map(|(status, inner)| status.sink_snapshot(inner)).collect();
         let registry_trouble = all()
             .filter(|(status, _)| status.required || self.quorum.is_some())
             .find_map(|(_, inner)| inner.registry_trouble.clone());
-        let all_sinks = SumOfSinks::of(all().map(|(_, inner)| inner));
+        let all_sinks = SumOfSinks::from_sinks(all().map(|(_, inner)| inner));
         drop(further);
         let trouble_of_sinks = self.trouble_of_sinks(&sinks, max_attempts);
-        let (state, since) = inner.shown();
-        if state.is_end() {
+        let (state, since) = inner.displayed_state();
+        if state.is_stopped_or_failed() {
             stalled = Duration::ZERO;
         }
         let troubles = Troubles {
@@ -247,12 +254,16 @@ impl PipelineStatus {
             registry: registry_trouble.as_deref(),
         };
         let is_paused = state == State::Paused;
-        let not_ready = state::not_ready(&inner.state, is_paused, inner.retry.as_ref(), &troubles);
+        let not_ready = state::not_ready_reasons(&inner.state, is_paused, inner.retry.as_ref(), &troubles);
         let is_waiting = matches!(inner.state, State::Waiting { .. } | State::Failed { .. });
         Snapshot {
-            ready: state::ready(&inner.state, &not_ready),
+            ready: state::check_readiness(&inner.state, &not_ready),
             not_captured: inner.not_captured.clone(),
-            denied: if state.is_end() { Vec::new() } else { all_sinks.denied },
+            denied: if state.is_stopped_or_failed() {
+                Vec::new()
+            } else {
+                all_sinks.denied
+            },
             left_out: inner.left_out.clone(),
             left_out_earlier: inner.has_left_out,
             state,
@@ -310,13 +321,13 @@ struct SumOfSinks {
 }
 
 impl SumOfSinks {
-    fn of<'a>(sinks: impl Iterator<Item = &'a StatusFields>) -> Self {
+    fn from_sinks<'a>(sinks: impl Iterator<Item = &'a StatusFields>) -> Self {
         let mut sum = Self::default();
         for sink in sinks {
             sum.denied.extend(sink.denials().cloned());
             sum.retry_delays.merge(&sink.retry_delays);
             let recent = sink.recent_dead_letters.as_ref();
-            sum.dead_letters_of_late += recent.map_or(0, |rate| rate.of_late(Instant::now()));
+            sum.dead_letters_of_late += recent.map_or(0, |rate| rate.count_in_window(Instant::now()));
             for (reason, count) in &sink.totals.dead_lettered {
                 *sum.dead_lettered.entry(*reason).or_default() += count;
             }

@@ -47,24 +47,24 @@ impl SourceView {
         Self(status)
     }
 
-    pub fn streaming(&self) {
-        self.0.streaming();
+    pub fn record_stream_start(&self) {
+        self.0.record_stream_start();
     }
 
     /// Notes that this instance holds the source's lock and is waiting for the position to start from.
-    pub fn starting(&self) {
-        self.0.enter(State::Starting);
+    pub fn set_starting(&self) {
+        self.0.enter_state(State::Starting);
     }
 
     /// Notes that the source has closed its connection for now.
-    pub fn waiting(&self, reason: String) {
-        self.0.enter(State::Waiting { reason });
+    pub fn set_waiting(&self, reason: String) {
+        self.0.enter_state(State::Waiting { reason });
     }
 
     /// Sets or clears the reason why no events arrive although the log advances. The reason survives reconnects.
     /// Returns true if it has changed.
-    pub fn trouble(&self, trouble: Option<String>) -> bool {
-        let mut inner = self.0.inner();
+    pub fn set_trouble(&self, trouble: Option<String>) -> bool {
+        let mut inner = self.0.lock_fields();
         if let Some(trouble) = &trouble {
             inner.note_error(trouble);
         }
@@ -74,43 +74,43 @@ impl SourceView {
     }
 
     /// Replaces the list of selected tables whose changes do not arrive. The pipeline is ready only while it is empty.
-    pub fn not_captured(&self, lines: Vec<String>) {
-        self.0.inner().not_captured = lines;
+    pub fn set_uncaptured_tables(&self, lines: Vec<String>) {
+        self.0.lock_fields().not_captured = lines;
     }
 
     /// Sets or clears the warning that the pipeline file selects less than the checkpoint did. Returns true if it has
     /// changed. `has_left_out` says whether an earlier connection has skipped such events.
-    pub fn left_out(&self, warning: Option<String>, has_left_out: bool) -> bool {
-        let mut inner = self.0.inner();
+    pub fn set_left_out_warning(&self, warning: Option<String>, has_left_out: bool) -> bool {
+        let mut inner = self.0.lock_fields();
         inner.has_left_out = has_left_out;
         std::mem::replace(&mut inner.left_out, warning.clone()) != warning
     }
 
     /// Records the position that was confirmed to the database.
-    pub fn confirmed(&self, place: ShownPosition) {
-        self.0.inner().confirmed = Some((place, Instant::now()));
+    pub fn record_confirmed(&self, place: ShownPosition) {
+        self.0.lock_fields().confirmed = Some((place, Instant::now()));
     }
 
-    /// Records the end position of each log file, oldest first. The values are comparable with [`Position::log_place`].
+    /// Records the end position of each log file, oldest first. The values are comparable with [`Position::log_coordinates`].
     ///
-    /// [`Position::log_place`]: crate::model::position::Position::log_place
-    pub fn log_files(&self, files: Vec<LogCoordinates>) {
-        self.0.log().files(files, Instant::now());
+    /// [`Position::log_coordinates`]: crate::model::position::Position::log_place
+    pub fn set_log_files(&self, files: Vec<LogCoordinates>) {
+        self.0.lock_log_progress().set_log_files(files, Instant::now());
     }
 
     /// Records how much log the database server retains.
-    pub fn kept(&self, kept: RetainedLog) {
-        self.0.inner().kept = Some(kept);
+    pub fn set_retained_log(&self, kept: RetainedLog) {
+        self.0.lock_fields().kept = Some(kept);
     }
 
     /// Counts a gap in the log that an operator has accepted.
-    pub fn gap_accepted(&self) {
-        self.0.count(|totals| totals.accepted_gaps += 1);
+    pub fn record_accepted_gap(&self) {
+        self.0.update_totals(|totals| totals.accepted_gaps += 1);
         // A restored database gives its new events the numbers of lost ones.
-        self.0.overlaps(Overlap::None);
+        self.0.set_overlap(Overlap::None);
     }
 
-    pub(crate) fn replay_slot_made(&self) {
-        self.0.replay_slot_made();
+    pub(crate) fn record_replay_slot_created(&self) {
+        self.0.record_replay_slot_created();
     }
 }

@@ -59,7 +59,7 @@ impl State {
     }
 
     /// Whether the pipeline has stopped or failed.
-    pub fn is_end(&self) -> bool {
+    pub fn is_stopped_or_failed(&self) -> bool {
         matches!(self, Self::Stopped | Self::Failed { .. })
     }
 }
@@ -102,7 +102,7 @@ pub struct NotReady {
 
 impl NotReady {
     pub(crate) fn new(part: PipelinePart, reason: String) -> Self {
-        let remedy = Diagnosis::of(&reason).remedy;
+        let remedy = Diagnosis::from_message(&reason).remedy;
         Self { part, reason, remedy }
     }
 }
@@ -145,7 +145,7 @@ pub(crate) struct Troubles<'a> {
 }
 
 /// Lists the reasons why a pipeline is not ready: first a pause, then its state, then the problems of its parts.
-pub(crate) fn not_ready(
+pub(crate) fn not_ready_reasons(
     state: &State,
     is_paused: bool,
     retry: Option<&RestartWait>,
@@ -189,7 +189,7 @@ pub(crate) fn not_ready(
 }
 
 /// Returns `Ok` if the pipeline is ready, and otherwise all reasons joined into one text.
-pub(crate) fn ready(state: &State, not_ready: &[NotReady]) -> Result<(), String> {
+pub(crate) fn check_readiness(state: &State, not_ready: &[NotReady]) -> Result<(), String> {
     if not_ready.is_empty() {
         return Ok(());
     }

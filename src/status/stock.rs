@@ -30,30 +30,30 @@ pub struct KeptRows {
 
 impl PipelineStatus {
     /// Sets the last count; `None` if this instance does not count. Returns the count before.
-    pub(crate) fn keeps_rows(&self, kept: Option<KeptRows>) -> Option<KeptRows> {
-        std::mem::replace(&mut self.inner().kept_rows, kept)
+    pub(crate) fn replace_kept_rows(&self, kept: Option<KeptRows>) -> Option<KeptRows> {
+        std::mem::replace(&mut self.lock_fields().kept_rows, kept)
     }
 
     /// Records the size of the notes of delivered rows.
-    pub(crate) fn notes_take(&self, bytes: u64) {
-        self.inner().notes_bytes = Some(bytes);
+    pub(crate) fn set_delivery_notes_bytes(&self, bytes: u64) {
+        self.lock_fields().notes_bytes = Some(bytes);
     }
 
     /// Notes a metrics scrape, which triggers a new count of dead letters and outbox rows.
-    pub fn scraped(&self) {
+    pub fn record_scrape(&self) {
         self.scrapes.send_replace(());
     }
 
-    pub fn scrapes(&self) -> tokio::sync::watch::Receiver<()> {
+    pub fn subscribe_to_scrapes(&self) -> tokio::sync::watch::Receiver<()> {
         self.scrapes.subscribe()
     }
 
     /// Sets the counts of stored dead letters; `None` if counting failed.
-    pub fn stored_dead_letters(&self, letters: Option<DeadLetterCounts>) {
-        self.inner().stored_dead_letters = letters;
+    pub fn set_dead_letter_counts(&self, letters: Option<DeadLetterCounts>) {
+        self.lock_fields().stored_dead_letters = letters;
     }
 
-    pub fn outbox_sizes(&self, sizes: Vec<OutboxSize>) {
-        self.inner().outbox_sizes = sizes;
+    pub fn set_outbox_sizes(&self, sizes: Vec<OutboxSize>) {
+        self.lock_fields().outbox_sizes = sizes;
     }
 }

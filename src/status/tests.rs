@@ -3,7 +3,7 @@ use crate::model::dead_letter::DeadLetterReason;
 use crate::model::progress::Settled;
 
 fn status() -> Arc<PipelineStatus> {
-    PipelineStatus::named("p", "k", None, Default::default(), Default::default())
+    PipelineStatus::with_single_sink("p", "k", None, Default::default(), Default::default())
 }
 
 fn waiting(reason: &str) -> State {
@@ -15,8 +15,8 @@ fn waiting(reason: &str) -> State {
 #[test]
 fn paused_is_shown_over_running_states_but_not_over_draining_or_stopped() {
     let status = status();
-    assert!(status.pause(true));
-    assert!(!status.pause(true), "it is paused already");
+    assert!(status.set_paused(true));
+    assert!(!status.set_paused(true), "it is paused already");
     for (state, shown, ready) in [
         (State::Starting, State::Paused, "paused; starting"),
         (State::Streaming, State::Paused, "paused"),
@@ -24,29 +24,29 @@ fn paused_is_shown_over_running_states_but_not_over_draining_or_stopped() {
         (State::Draining, State::Draining, "draining"),
         (State::Stopped, State::Stopped, "stopped"),
     ] {
-        status.enter(state.clone());
+        status.enter_state(state.clone());
         let snapshot = status.snapshot();
         assert_eq!((&snapshot.state, snapshot.paused), (&shown, true));
         assert_eq!(snapshot.ready, Err(ready.to_owned()));
         assert_eq!(status.state(), state, "what its parts see");
     }
-    assert!(status.pause(false));
-    status.enter(State::Streaming);
+    assert!(status.set_paused(false));
+    status.enter_state(State::Streaming);
     assert_eq!(status.snapshot().ready, Ok(()));
 }
 
 #[test]
 fn readiness_lists_the_reason_of_each_failing_part() {
     let status = status();
-    status.enter(State::Streaming);
-    status.sink_trouble(Some("no broker".to_owned()));
-    status.checkpoint_trouble(Some("disk full".to_owned()));
+    status.enter_state(State::Streaming);
+    status.set_sink_trouble(Some("no broker".to_owned()));
+    status.set_checkpoint_trouble(Some("disk full".to_owned()));
     let snapshot = status.snapshot();
     assert_eq!(snapshot.ready, Err("no broker; disk full".to_owned()));
     let parts: Vec<PipelinePart> = snapshot.not_ready.iter().map(|found| found.part).collect();
     assert_eq!(parts, [PipelinePart::Sink, PipelinePart::Checkpoint]);
-    status.retry(PipelinePart::Sink, Duration::from_secs(1));
-    status.enter(waiting("fenced"));
+    status.record_part_retry(PipelinePart::Sink, Duration::from_secs(1));
+    status.enter_state(waiting("fenced"));
     assert_eq!(status.snapshot().not_ready[0].part, PipelinePart::Sink);
 }
 
@@ -56,28 +56,28 @@ fn consecutive_retries_are_counted_until_the_failed_part_recovers() {
     let attempt = |status: &PipelineStatus| status.snapshot().retry.map(|retry| retry.attempt);
     assert_eq!(attempt(&status), None);
     for expected in 1..=3 {
-        status.retry(PipelinePart::Source, Duration::from_secs(1));
-        status.enter(waiting("refused"));
+        status.record_part_retry(PipelinePart::Source, Duration::from_secs(1));
+        status.enter_state(waiting("refused"));
         assert_eq!(attempt(&status), Some(expected));
     }
-    status.streaming();
+    status.record_stream_start();
     assert_eq!(attempt(&status), None, "nothing is waited for");
-    status.retry(PipelinePart::Sink, Duration::from_secs(1));
-    status.enter(waiting("fenced"));
+    status.record_part_retry(PipelinePart::Sink, Duration::from_secs(1));
+    status.enter_state(waiting("fenced"));
     assert_eq!(attempt(&status), Some(1));
     // A streaming source does not mean that the sink has recovered.
-    status.streaming();
-    status.retry(PipelinePart::Sink, Duration::from_secs(1));
-    status.enter(waiting("fenced"));
+    status.record_stream_start();
+    status.record_part_retry(PipelinePart::Sink, Duration::from_secs(1));
+    status.enter_state(waiting("fenced"));
     assert_eq!(attempt(&status), Some(2));
 }
 
 #[test]
 fn a_new_reason_does_not_reset_the_state_s_start_time() {
     let status = status();
-    status.enter(waiting("refused"));
+    status.enter_state(waiting("refused"));
     let since = status.snapshot().since;
-    status.enter(waiting("timed out"));
+    status.enter_state(waiting("timed out"));
     let snapshot = status.snapshot();
     assert_eq!(snapshot.since, since);
     assert_eq!(snapshot.state, waiting("timed out"));
@@ -90,35 +90,35 @@ fn of_three() -> Arc<PipelineStatus> {
     let further = ["b", "c"].map(|id| {
         Arc::new(PipelineStatus {
             required: false,
-            ..PipelineStatus::blank("p", id)
+            ..PipelineStatus::with_defaults("p", id)
         })
     });
     Arc::new(PipelineStatus {
         required: false,
         quorum: Some(2),
         further: further.into(),
-        ..PipelineStatus::blank("p", "a")
+        ..PipelineStatus::with_defaults("p", "a")
     })
 }
 
 #[test]
 fn readiness_and_lag_follow_the_best_sinks_that_form_a_quorum() {
     let status = of_three();
-    status.enter(State::Streaming);
-    status.sink_trouble(Some("gone".to_owned()));
-    status.in_flight(5, 50, Some(0));
-    status.further_sinks()[0].in_flight(2, 20, Some(i64::MAX));
+    status.enter_state(State::Streaming);
+    status.set_sink_trouble(Some("gone".to_owned()));
+    status.set_in_flight(5, 50, Some(0));
+    status.further_sinks()[0].set_in_flight(2, 20, Some(i64::MAX));
     let snapshot = status.snapshot();
     assert_eq!(snapshot.ready, Ok(()));
     assert_eq!((snapshot.in_flight_records, snapshot.in_flight_bytes), (2, 20));
     assert_eq!(snapshot.lag_seconds, 0.0);
-    status.further_sinks()[1].sink_gone(Some("full".to_owned()));
+    status.further_sinks()[1].set_sink_down_reason(Some("full".to_owned()));
     let reason = status.snapshot().ready.unwrap_err();
     assert!(
         reason.ends_with("`commit_policy` needs 2 working sinks, but has only 1: sink `a`: gone; sink `c`: full"),
         "{reason}"
     );
-    status.further_sinks()[1].in_flight(1, 10, Some(0));
+    status.further_sinks()[1].set_in_flight(1, 10, Some(0));
     assert!(status.snapshot().lag_seconds > 0.0);
 }
 
@@ -132,11 +132,11 @@ fn recent_dead_letters_are_summed_over_all_sinks() {
         },
         ..Progress::default()
     };
-    status.settled(&dead_lettered(7));
+    status.record_settled(&dead_lettered(7));
     assert_eq!(status.snapshot().dead_letters_of_late, 0, "nobody asked");
     status.watch_dead_letters(Duration::from_secs(3600));
-    status.settled(&dead_lettered(1));
-    status.further_sinks()[1].settled(&dead_lettered(2));
+    status.record_settled(&dead_lettered(1));
+    status.further_sinks()[1].record_settled(&dead_lettered(2));
     assert_eq!(status.snapshot().dead_letters_of_late, 3);
 }
 
@@ -151,7 +151,7 @@ fn a_retry_is_shown_for_its_sink_and_cleared_when_the_sink_is_gone() {
         is_denied: false,
     };
     let further = &status.further_sinks()[0];
-    further.sink_retry(Some((retry, "answers 500")), "answers 500");
+    further.record_failed_delivery(Some((retry, "answers 500")), "answers 500");
     let of_sinks = || {
         status
             .snapshot()
@@ -161,7 +161,7 @@ fn a_retry_is_shown_for_its_sink_and_cleared_when_the_sink_is_gone() {
             .collect::<Vec<_>>()
     };
     assert_eq!(of_sinks(), [None, Some(retry), None]);
-    status.further_sinks()[0].sink_gone(Some("forbidden".to_owned()));
+    status.further_sinks()[0].set_sink_down_reason(Some("forbidden".to_owned()));
     assert_eq!(of_sinks(), [None; 3]);
 }
 
@@ -171,7 +171,7 @@ fn a_snapshot_has_the_counts_of_its_sink_of_the_same_moment() {
     std::thread::scope(|scope| {
         let counting = scope.spawn(|| {
             for _ in 0..20_000 {
-                status.count(|totals| {
+                status.update_totals(|totals| {
                     totals.received += 1;
                     totals.published += 1;
                 });

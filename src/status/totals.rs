@@ -46,7 +46,7 @@ pub struct Totals {
 
 impl Totals {
     /// Number of events that were published, skipped or stored as dead letters.
-    pub fn settled(&self) -> u64 {
+    pub fn settled_count(&self) -> u64 {
         self.published + self.skipped.total() + self.dead_lettered.values().sum::<u64>()
     }
 
@@ -62,13 +62,13 @@ impl Totals {
     }
 
     /// Number of received events that a new session would get again.
-    pub fn after_position(&self) -> u64 {
-        (self.received + self.published_early).saturating_sub(self.settled() + self.lost)
+    pub fn count_after_position(&self) -> u64 {
+        (self.received + self.published_early).saturating_sub(self.settled_count() + self.lost)
     }
 
     /// Number of received events that are neither settled nor lost.
     pub fn in_flight(&self) -> u64 {
-        self.received.saturating_sub(self.settled() + self.lost)
+        self.received.saturating_sub(self.settled_count() + self.lost)
     }
 }
 
@@ -83,10 +83,10 @@ mod tests {
             ..Totals::default()
         };
         assert_eq!(totals.add_published(100, 0), 100);
-        assert_eq!((totals.in_flight(), totals.after_position()), (1, 101));
+        assert_eq!((totals.in_flight(), totals.count_after_position()), (1, 101));
         totals.early_in_session = 0;
         assert_eq!(totals.add_published(60, 0), 0);
         assert_eq!(totals.add_published(41, 101), 1);
-        assert_eq!((totals.published, totals.after_position()), (101, 0));
+        assert_eq!((totals.published, totals.count_after_position()), (101, 0));
     }
 }

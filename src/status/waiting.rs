@@ -84,19 +84,19 @@ impl GiveUpRequests {
 }
 
 impl PipelineStatus {
-    pub fn oldest_waits(&self, event: Option<WaitingEvent>) {
-        self.inner().oldest = event;
+    pub fn set_oldest_waiting_event(&self, event: Option<WaitingEvent>) {
+        self.lock_fields().oldest = event;
     }
 
     /// Records the failed attempts of the earliest record that the sink is retrying.
-    pub fn earliest_retried(&self, attempts: Option<FailedAttempts>) {
-        self.inner().earliest_retried = attempts;
+    pub fn set_earliest_failed_attempts(&self, attempts: Option<FailedAttempts>) {
+        self.lock_fields().earliest_retried = attempts;
     }
 
     /// Describes the sink's oldest waiting event. The sink's current problem, `trouble`, is shown if the event has no
     /// error of its own.
     pub(super) fn oldest_event(&self, inner: &StatusFields, trouble: Option<&str>) -> Option<OldestEvent> {
-        let event = inner.oldest.as_ref().filter(|_| !inner.state.is_end())?;
+        let event = inner.oldest.as_ref().filter(|_| !inner.state.is_stopped_or_failed())?;
         let failed = inner.earliest_retried.as_ref();
         let failed = failed.filter(|failed| Some(failed.seq) == event.seq);
         Some(OldestEvent {
@@ -124,7 +124,7 @@ impl PipelineStatus {
     }
 
     /// Takes the next request whose sender still waits for the answer.
-    pub fn next_give_up(&self) -> Option<GiveUpRequest> {
+    pub fn take_give_up_request(&self) -> Option<GiveUpRequest> {
         if !self.give_ups.any.load(Ordering::Acquire) {
             return None;
         }

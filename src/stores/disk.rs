@@ -38,10 +38,10 @@ pub(crate) enum Needs {
 }
 
 impl WrittenPath {
-    pub(crate) fn look(&self) -> Finding {
+    pub(crate) fn check_access_and_space(&self) -> Finding {
         let subject = format!("{} {}", self.what, self.path.display());
         match self.check_access() {
-            Ok(found) => check_free_space(subject, found, nearest_existing(&self.path)),
+            Ok(found) => check_free_space(subject, found, nearest_existing_path(&self.path)),
             Err(fault) => Finding::bad(subject, fault),
         }
     }
@@ -49,12 +49,12 @@ impl WrittenPath {
     fn check_access(&self) -> Result<&'static str, String> {
         let key = self.key;
         if !self.path.exists() {
-            self.can_make_in(self.folder())?;
+            self.check_can_create_in(self.folder())?;
             return Ok("does not exist; it is created at the start");
         }
         match (self.needs, self.path.is_dir()) {
             (Needs::Folder, _) => {
-                self.can_make_in(&self.path)?;
+                self.check_can_create_in(&self.path)?;
             }
             (_, true) => {
                 return Err(format!(
@@ -69,7 +69,7 @@ impl WrittenPath {
                     )
                 })?;
                 if needs == Needs::FilesBeside {
-                    self.can_make_in(self.folder())?;
+                    self.check_can_create_in(self.folder())?;
                 }
             }
         }
@@ -86,7 +86,7 @@ impl WrittenPath {
     }
 
     /// Describes an SQLite database file, together with its `-wal` and `-shm` files.
-    pub(crate) fn of_sqlite(what: &'static str, path: PathBuf, key: &'static str) -> Self {
+    pub(crate) fn for_sqlite(what: &'static str, path: PathBuf, key: &'static str) -> Self {
         Self {
             what,
             opened_with: ["-wal", "-shm"].map(|end| with_suffix(&path, end)).into(),
@@ -97,13 +97,13 @@ impl WrittenPath {
     }
 
     fn folder(&self) -> &Path {
-        or_here(self.path.parent().unwrap_or(Path::new("/")))
+        current_dir_if_empty(self.path.parent().unwrap_or(Path::new("/")))
     }
 
     /// Checks that files can be created in this folder or, if it is missing, that the folder can be created.
-    fn can_make_in(&self, folder: &Path) -> Result<(), String> {
+    fn check_can_create_in(&self, folder: &Path) -> Result<(), String> {
         let key = self.key;
-        let there = nearest_existing(folder);
+        let there = nearest_existing_path(folder);
         let shown = there.display();
         if !there.is_dir() {
             return Err(format!(
@@ -135,13 +135,13 @@ fn with_suffix(path: &Path, end: &str) -> PathBuf {
 }
 
 /// The path itself if it exists, or else its nearest existing ancestor.
-fn nearest_existing(path: &Path) -> &Path {
-    let found = path.ancestors().map(or_here).find(|path| path.exists());
+fn nearest_existing_path(path: &Path) -> &Path {
+    let found = path.ancestors().map(current_dir_if_empty).find(|path| path.exists());
     found.unwrap_or(Path::new("."))
 }
 
 /// Replaces an empty path, which is the parent of a bare file name, with the current directory.
-fn or_here(path: &Path) -> &Path {
+fn current_dir_if_empty(path: &Path) -> &Path {
     match path.as_os_str().is_empty() {
         true => Path::new("."),
         false => path,
@@ -190,7 +190,7 @@ mod tests {
             needs,
             opened_with: Vec::new(),
         };
-        place.look().to_string()
+        place.check_access_and_space().to_string()
     }
 
     /// Runs the check as an unprivileged user.
@@ -313,7 +313,7 @@ mod tests {
 
     #[test]
     fn a_relative_path_is_resolved_from_the_working_directory() {
-        assert_eq!(nearest_existing(Path::new("no-such-folder/x")), Path::new("."));
+        assert_eq!(nearest_existing_path(Path::new("no-such-folder/x")), Path::new("."));
         let line = told(Path::new("no-such-file"), Needs::File);
         assert!(line.contains("it is created at the start"), "{line}");
     }

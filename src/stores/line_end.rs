@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 
 /// The length of the file in bytes, up to and including its last line break.
-pub(crate) fn whole_lines(file: &mut File) -> io::Result<u64> {
+pub(crate) fn complete_lines_len(file: &mut File) -> io::Result<u64> {
     let length = file.metadata()?.len();
     line_end_before(file, length)
 }

@@ -24,35 +24,35 @@ const LOCAL_PACE: Duration = Duration::from_secs(1);
 const REMOTE_PACE: Duration = Duration::from_secs(30);
 
 /// Starts the counting tasks. They run until the set is shut down.
-pub(super) fn start(pipeline: &Pipeline, state_dir: &Path, status: &Arc<PipelineStatus>) -> JoinSet<()> {
+pub(super) fn start_counting_tasks(pipeline: &Pipeline, state_dir: &Path, status: &Arc<PipelineStatus>) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     if let Some(census) = DeadLetterCensus::new(pipeline, state_dir) {
-        tasks.spawn(count_letters(census, Counter::new(status)).in_current_span());
+        tasks.spawn(count_dead_letters(census, Counter::new(status)).in_current_span());
     }
     if pipeline.source.selects_outbox_tables() {
-        tasks.spawn(measure_tables(pipeline.source.clone(), Counter::new(status)).in_current_span());
+        tasks.spawn(measure_outbox_tables(pipeline.source.clone(), Counter::new(status)).in_current_span());
     }
     tasks
 }
 
-async fn count_letters(mut census: DeadLetterCensus, mut counter: Counter) {
+async fn count_dead_letters(mut census: DeadLetterCensus, mut counter: Counter) {
     let pace = if census.is_remote() { REMOTE_PACE } else { LOCAL_PACE };
-    while counter.is_asked().await {
+    while counter.wait_for_scrape().await {
         let Ok((counted, same)) = spawn_blocking(move || (census.count(), census)).await else {
-            return counter.status.stored_dead_letters(None);
+            return counter.status.set_dead_letter_counts(None);
         };
         census = same;
-        let letters = counter.checked("dead letters", counted);
-        counter.status.stored_dead_letters(letters);
+        let letters = counter.ok_or_log_once("dead letters", counted);
+        counter.status.set_dead_letter_counts(letters);
         sleep(pace).await;
     }
 }
 
-async fn measure_tables(source: SourceConfig, mut counter: Counter) {
-    while counter.is_asked().await {
-        let measured = database::outbox_sizes(&source).await;
-        let sizes = counter.checked("outbox rows", measured);
-        counter.status.outbox_sizes(sizes.unwrap_or_default());
+async fn measure_outbox_tables(source: SourceConfig, mut counter: Counter) {
+    while counter.wait_for_scrape().await {
+        let measured = database::fetch_outbox_sizes(&source).await;
+        let sizes = counter.ok_or_log_once("outbox rows", measured);
+        counter.status.set_outbox_sizes(sizes.unwrap_or_default());
         sleep(REMOTE_PACE).await;
     }
 }
@@ -68,13 +68,13 @@ impl Counter {
     fn new(status: &Arc<PipelineStatus>) -> Self {
         Self {
             status: Arc::clone(status),
-            scrapes: status.scrapes(),
+            scrapes: status.subscribe_to_scrapes(),
             is_failing: false,
         }
     }
 
     /// Waits for the next metrics scrape. A stand-by ignores scrapes and leaves the counting to the active instance.
-    async fn is_asked(&mut self) -> bool {
+    async fn wait_for_scrape(&mut self) -> bool {
         while self.scrapes.changed().await.is_ok() {
             if !matches!(self.status.state(), State::Starting | State::StandBy { .. }) {
                 return true;
@@ -84,7 +84,7 @@ impl Counter {
     }
 
     /// Logs the first of several failures in a row.
-    fn checked<T>(&mut self, what: &str, result: Result<T, impl Error>) -> Option<T> {
+    fn ok_or_log_once<T>(&mut self, what: &str, result: Result<T, impl Error>) -> Option<T> {
         if let (false, Err(error)) = (std::mem::replace(&mut self.is_failing, result.is_err()), &result) {
             tracing::info!(cause = %error_chain(error), "cannot count {what} for the metrics; events are not affected");
         }

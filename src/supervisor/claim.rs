@@ -32,12 +32,12 @@ impl<P: Parts> Supervisor<P> {
         tracing::info!(position = %from, "checkpoint read");
         if store.gap_accepted() {
             tracing::warn!(position = %from, "the position was set by hand; events before it may be missing or delivered twice");
-            self.status.count(|totals| totals.accepted_gaps += 1);
+            self.status.update_totals(|totals| totals.accepted_gaps += 1);
         }
     }
 
     /// Waits until the source holds its lock, then fences older instances and reads the checkpoint.
-    pub(super) async fn claim(
+    pub(super) async fn claim_checkpoint(
         &self,
         answer: CheckpointAnswer,
         leading: Option<&mut P::Sink>,
@@ -45,26 +45,28 @@ impl<P: Parts> Supervisor<P> {
         unsettled: Option<&Unsettled>,
         stop: &CancellationToken,
     ) -> Claimed {
-        if !answer.asked().await {
+        if !answer.wait_until_asked().await {
             return Claimed::NotMade(None);
         }
         let claiming = async {
             if let Some(sink) = leading.and_then(Sink::exactly_once) {
                 sink.fence()
                     .await
-                    .map_err(|error| self.sinks[0].judge(error, Access::SinkTransactions))?;
-                self.status.access_works(Access::SinkTransactions);
-                self.status.access_works(Access::SinkLogin);
+                    .map_err(|error| self.sinks[0].classify_denial(error, Access::SinkTransactions))?;
+                self.status.record_access_success(Access::SinkTransactions);
+                self.status.record_access_success(Access::SinkLogin);
             }
             let from = store.load().await?;
-            self.journal.recover(self.pipeline.sink.id(), from.as_ref()).await;
+            self.journal
+                .recover_prepared_lines(self.pipeline.sink.id(), from.as_ref())
+                .await;
             Ok::<_, SessionError>(from)
         };
         let loaded = tokio::select! {
             biased; // a stop request or a failed source ends the wait for the broker
             () = stop.cancelled() => return Claimed::NotMade(None),
             // Abort if the source has lost its lock: the claim would fence the instance that holds the lock now.
-            () = answer.unwanted() => return Claimed::NotMade(None),
+            () = answer.wait_until_unwanted() => return Claimed::NotMade(None),
             loaded = claiming => loaded,
         };
         let from = match loaded {
@@ -80,14 +82,14 @@ impl<P: Parts> Supervisor<P> {
         self.log_checkpoint(from.as_ref(), store);
         if let Some(unsettled) = unsettled.filter(|unsettled| Some(&unsettled.position) == from.as_ref()) {
             tracing::info!("the last commit of the previous session succeeded, although its outcome was unknown");
-            self.status.settled(&unsettled.progress());
+            self.status.record_settled(&unsettled.progress());
             if let Some(notices) = self.status.notices() {
                 notices.add(&unsettled.settled.dead_lettered, &[]);
             }
         }
         // Reset the status before answering, because the source can hand over batches as soon as it has the checkpoint.
-        self.status.begins(from.as_ref());
-        answer.give(from.clone());
+        self.status.begin_session(from.as_ref());
+        answer.send_checkpoint(from.clone());
         Claimed::From(from)
     }
 }

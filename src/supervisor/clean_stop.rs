@@ -13,11 +13,11 @@ pub(super) struct CleanStop(StateNote);
 
 impl CleanStop {
     /// Gives the last run's note to `status`. Returns `None` if no target of the pipeline says what it drops.
-    pub(super) fn begin(pipeline: &Pipeline, state_dir: &Path, status: &PipelineStatus) -> Option<Self> {
+    pub(super) fn record_run_start(pipeline: &Pipeline, state_dir: &Path, status: &PipelineStatus) -> Option<Self> {
         let mut targets = pipeline.sinks().filter_map(SinkConfig::queue_target);
         targets.find(|target| matches!(target, QueueTarget::Nats(_)))?;
         let note = StateNote::new(state_dir, &pipeline.name, NoteKind::Drained);
-        status.follows(match note.read() {
+        status.set_last_run(match note.read() {
             None => LastRun::Unknown,
             Some(line) if line == RUNNING => LastRun::Interrupted,
             Some(position) => LastRun::DrainedAt(position),
@@ -27,9 +27,9 @@ impl CleanStop {
     }
 
     /// Leaves the note, unless an event is still in flight. Call this after the last save.
-    pub(super) fn end(self, status: &PipelineStatus) {
+    pub(super) fn record_if_drained(self, status: &PipelineStatus) {
         let status = status.snapshot();
-        if let (0, Some(saved)) = (status.totals.after_position(), &status.saved) {
+        if let (0, Some(saved)) = (status.totals.count_after_position(), &status.saved) {
             self.0.write(&saved.to_string());
         }
     }

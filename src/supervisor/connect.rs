@@ -35,9 +35,10 @@ impl<P: Parts> SourceConnector<P> {
     /// Whether the source connects again after this error.
     fn should_reconnect(&self, error: &SourceError) -> bool {
         if matches!(error.recovery(), Recovery::StandBy | Recovery::WaitForReader) {
-            self.status.access_works(Access::Source);
+            self.status.record_access_success(Access::Source);
         }
-        let waits_for_access = error.is_denial() && self.status.access_denied(Access::Source, &error_chain(error));
+        let waits_for_access =
+            error.is_access_denied() && self.status.record_access_denial(Access::Source, &error_chain(error));
         waits_for_access || error.recovery() != Recovery::Halt
     }
 
@@ -55,11 +56,11 @@ impl<P: Parts> SourceConnector<P> {
                 again,
             };
             let begun = Instant::now();
-            let streams = self.status.streams();
+            let streams = self.status.stream_start_count();
             // Read this flag before connecting, because the first connection makes the claim and so changes it.
             let claimed = log.may_be_overtaken();
             let result = self.parts.source(options, &mut log).await;
-            if self.status.streams() > streams {
+            if self.status.stream_start_count() > streams {
                 // The operator's option, such as `--accept-gap`, applies to one start only, and that start has now
                 // succeeded.
                 self.word = OperatorWord::Nothing;
@@ -92,11 +93,11 @@ impl<P: Parts> SourceConnector<P> {
             let wait = match error.recovery() {
                 Recovery::RetryWhenThereIsRoom => Duration::ZERO,
                 Recovery::StandBy | Recovery::WaitForReader => STAND_BY,
-                Recovery::Retry | Recovery::Halt => backoff.wait(),
+                Recovery::Retry | Recovery::Halt => backoff.next_delay(),
             };
             match error.recovery() {
-                Recovery::StandBy => stand_by(&self.status, reason),
-                Recovery::WaitForReader => wait_for_reader(&self.status, reason),
+                Recovery::StandBy => enter_stand_by(&self.status, reason),
+                Recovery::WaitForReader => report_waiting_for_reader(&self.status, reason),
                 _ => report_restart(&self.status, PipelinePart::Source, &reason, wait),
             }
             tokio::select! {
@@ -109,9 +110,9 @@ impl<P: Parts> SourceConnector<P> {
 }
 
 /// Enters the stand-by state, and logs it only if the state or its reason is new.
-pub(super) fn stand_by(status: &PipelineStatus, reason: String) {
+pub(super) fn enter_stand_by(status: &PipelineStatus, reason: String) {
     // A stand-by writes nothing, so it would never learn that these refusals have ended.
-    for status in status.all() {
+    for status in status.sink_statuses() {
         for access in [Access::SinkLogin, Access::SinkWrite, Access::Checkpoint] {
             status.forget_denial(access);
         }
@@ -122,23 +123,23 @@ pub(super) fn stand_by(status: &PipelineStatus, reason: String) {
     {
         tracing::warn!(reason, "standing by");
     }
-    status.enter(state);
+    status.enter_state(state);
 }
 
 /// Enters the waiting state, and logs it only if the state or its reason is new.
-fn wait_for_reader(status: &PipelineStatus, reason: String) {
+fn report_waiting_for_reader(status: &PipelineStatus, reason: String) {
     let state = State::Waiting { reason: reason.clone() };
     if status.state() != state {
         tracing::warn!(reason, "waiting for another reader to end");
     }
-    status.enter(state);
+    status.enter_state(state);
 }
 
 /// Counts a restart and enters the waiting state. A repeated reason is logged at debug level only.
 pub(super) fn report_restart(status: &PipelineStatus, part: PipelinePart, reason: &str, wait: Duration) {
     let what = part.name();
-    status.retry(part, wait);
-    status.count(|totals| totals.restarts += 1);
+    status.record_part_retry(part, wait);
+    status.update_totals(|totals| totals.restarts += 1);
     let news = status.state()
         != State::Waiting {
             reason: reason.to_owned(),
@@ -148,7 +149,7 @@ pub(super) fn report_restart(status: &PipelineStatus, part: PipelinePart, reason
     } else {
         tracing::debug!(error = %reason, wait_ms = wait.as_millis(), "{what} is started again");
     }
-    status.enter(State::Waiting {
+    status.enter_state(State::Waiting {
         reason: reason.to_owned(),
     });
 }
@@ -203,7 +204,7 @@ mod tests {
             match next {
                 Connection::Fails(error) => Err(error),
                 Connection::FailsClaimed(error) => {
-                    log.begin().await?;
+                    log.resolve_start_position().await?;
                     Err(error)
                 }
                 Connection::FailsStopped(error) => {
@@ -218,7 +219,7 @@ mod tests {
     /// Runs a connector over these connections, with a shared checkpoint. Returns its result and the number of unused
     /// connections.
     async fn end(script: Vec<Connection>) -> (Result<(), SourceError>, usize) {
-        let status = PipelineStatus::named("orders", "k1", None, Default::default(), Default::default());
+        let status = PipelineStatus::with_single_sink("orders", "k1", None, Default::default(), Default::default());
         let parts = Arc::new(Script(Mutex::new(script.into())));
         let connector = SourceConnector {
             parts: Arc::clone(&parts),
@@ -247,8 +248,8 @@ mod tests {
             diversion: None,
         };
         let claimed = async {
-            if answer.asked().await {
-                answer.give(None);
+            if answer.wait_until_asked().await {
+                answer.send_checkpoint(None);
             }
         };
         let ((end, _), ()) = tokio::join!(connector.run(log), claimed);

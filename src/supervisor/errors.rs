@@ -35,10 +35,10 @@ impl PipelineError {
     /// checkpoint and a fence, about which a person must decide.
     pub(crate) fn allows_new_start(&self) -> bool {
         match self {
-            Self::Source(error) => error.is_of_setup(),
-            Self::Sink(error) => error.is_of_setup(),
-            Self::Checkpoint(error) => error.is_of_setup(),
-            Self::Halted(error) => error.is_of_setup(),
+            Self::Source(error) => error.is_setup_error(),
+            Self::Sink(error) => error.is_setup_error(),
+            Self::Checkpoint(error) => error.is_setup_error(),
+            Self::Halted(error) => error.is_setup_error(),
             Self::Suspended { .. } | Self::NoQuorum { .. } | Self::Task(_) => true,
         }
     }
@@ -70,7 +70,7 @@ impl SessionError {
 
     /// Whether a stopping pipeline still counts as cleanly stopped after this error. It does if the next start or
     /// another instance will send the remaining events. A checkpoint that cannot be saved needs an operator.
-    pub(super) fn leaves_the_rest_to_the_next_start(&self) -> bool {
+    pub(super) fn allows_clean_stop(&self) -> bool {
         match self {
             Self::Sink(error) => error.can_heal(),
             Self::Checkpoint(error) => error.is_fenced(),
@@ -86,7 +86,7 @@ impl SessionError {
         }
     }
 
-    pub(super) fn part(&self) -> PipelinePart {
+    pub(super) fn failed_part(&self) -> PipelinePart {
         match self {
             Self::Sink(_) | Self::NoQuorum { .. } => PipelinePart::Sink,
             Self::Checkpoint(_) => PipelinePart::Checkpoint,

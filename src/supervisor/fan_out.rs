@@ -44,21 +44,21 @@ struct Meeting {
 }
 
 impl Junction {
-    fn meeting(&self) -> MutexGuard<'_, Meeting> {
+    fn lock_state(&self) -> MutexGuard<'_, Meeting> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether any batch has not yet reached the sinks that the commit policy requires.
-    pub(super) fn waits(&self) -> bool {
-        !self.meeting().progress.is_empty()
+    pub(super) fn has_pending_batches(&self) -> bool {
+        !self.lock_state().progress.is_empty()
     }
 
     /// Updates the sinks' progress, and publishes the pipeline's position if it has advanced.
-    pub(super) fn change(&self, change: impl FnOnce(&mut SinkProgress)) {
-        let mut meeting = self.meeting();
+    pub(super) fn update_progress(&self, change: impl FnOnce(&mut SinkProgress)) {
+        let mut meeting = self.lock_state();
         change(&mut meeting.progress);
-        if let Some(position) = meeting.progress.advance() {
-            self.status.acked(&position);
+        if let Some(position) = meeting.progress.advance_position() {
+            self.status.record_acked(&position);
             // Publish under the lock, so that positions are published in order.
             if let Some(acked) = &meeting.acked {
                 acked.send_replace(Some(position));
@@ -131,7 +131,7 @@ impl FanOut {
             let junction = Arc::clone(&junction);
             async move {
                 while following.join_next().await.is_some() {}
-                junction.meeting().acked = None;
+                junction.lock_state().acked = None;
             }
         });
         (Self { junction, inlets }, outlets)
@@ -141,11 +141,11 @@ impl FanOut {
     pub(super) async fn run(self, mut batches: mpsc::Receiver<LogBatch>, policy: CommitPolicy) {
         while let Some(batch) = batches.recv().await {
             if let CommitPolicy::Quorum(size) = policy {
-                self.room_for(size).await;
+                self.wait_for_quorum_capacity(size).await;
             }
             let mut number = 0;
             self.junction
-                .change(|progress| number = progress.given(batch.end.clone()));
+                .update_progress(|progress| number = progress.register_batch(batch.end.clone()));
             for (sink_index, inlet) in self.inlets.iter().enumerate() {
                 let batch = batch.clone();
                 if inlet.is_waited_for {
@@ -153,7 +153,7 @@ impl FanOut {
                         return;
                     }
                 } else {
-                    self.offer(sink_index, inlet, batch, number);
+                    self.offer_batch(sink_index, inlet, batch, number);
                 }
             }
         }
@@ -161,17 +161,18 @@ impl FanOut {
 
     /// Offers a batch to a sink that the source does not wait for. If its channel is full or closed, the batch counts
     /// as lost.
-    fn offer(&self, sink_index: SinkIndex, inlet: &Inlet, batch: LogBatch, number: u64) {
+    fn offer_batch(&self, sink_index: SinkIndex, inlet: &Inlet, batch: LogBatch, number: u64) {
         if let Err(TrySendError::Full(batch) | TrySendError::Closed(batch)) = inlet.sender.try_send(batch) {
             let events = batch.events.len() as u64;
-            inlet.status.lose(events);
-            self.junction.change(|progress| progress.lost(sink_index, number));
+            inlet.status.record_lost_events(events);
+            self.junction
+                .update_progress(|progress| progress.mark_batch_lost(sink_index, number));
         }
     }
 
     /// Waits until `size` sinks have room for a batch. Also returns if fewer than `size` sinks remain, which ends the
     /// session.
-    async fn room_for(&self, size: usize) {
+    async fn wait_for_quorum_capacity(&self, size: usize) {
         type Wait<'a> = Pin<Box<dyn Future<Output = bool> + Send + 'a>>;
         let mut waits: Vec<Option<Wait<'_>>> = self
             .inlets
@@ -211,7 +212,7 @@ async fn forward_positions(
     while positions.changed().await.is_ok() {
         let position = positions.borrow_and_update().clone();
         if let Some(position) = position {
-            junction.change(|progress| progress.had(sink_index, &position));
+            junction.update_progress(|progress| progress.mark_acked_up_to(sink_index, &position));
         }
     }
 }

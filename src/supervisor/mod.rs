@@ -44,7 +44,7 @@ use crate::stores::audit::Journal;
 use crate::stores::checkpoints::CheckpointStore;
 use crate::stores::dead_letters::notifier::Notifier;
 use clean_stop::CleanStop;
-use connect::{report_restart, stand_by};
+use connect::{enter_stand_by, report_restart};
 use errors::SessionError;
 use parts::{Parts, PipelineParts};
 use pipeline_sink::PipelineSink;
@@ -52,7 +52,7 @@ use session::SessionCarryOver;
 use upkeep::Upkeep;
 
 pub use errors::PipelineError;
-pub use pipeline_sink::status_of;
+pub use pipeline_sink::new_pipeline_status;
 
 /// How long an instance stands by after it was fenced twice in a row, so that the other instance can work.
 const FENCED_WAIT: Duration = Duration::from_secs(30);
@@ -88,12 +88,12 @@ pub async fn run(
         status.allow_waiting_for_access();
     }
     let journal = span.in_scope(|| Journal::start(&pipeline, &options.state_dir, &status));
-    let mut census = span.in_scope(|| census::start(&pipeline, &options.state_dir, &status));
+    let mut census = span.in_scope(|| census::start_counting_tasks(&pipeline, &options.state_dir, &status));
     let mut upkeep = span.in_scope(|| Upkeep::start(&pipeline, &file, &options, &status));
-    let clean_stop = CleanStop::begin(&pipeline, &options.state_dir, &status);
-    let sinks = PipelineSink::all(&pipeline, &status);
+    let clean_stop = CleanStop::record_run_start(&pipeline, &options.state_dir, &status);
+    let sinks = PipelineSink::all_from_pipeline(&pipeline, &status);
     let parts = PipelineParts::new(&pipeline, &sinks, file, options.clone(), &mut upkeep);
-    let journal_ended = journal.ended();
+    let journal_ended = journal.wait_for_writer_exit();
     let supervisor = Supervisor {
         parts: Arc::new(parts),
         pipeline,
@@ -108,7 +108,8 @@ pub async fn run(
     let result = supervisor.run().instrument(span.clone()).await;
     census.shutdown().await;
     if options.once && result.is_ok() {
-        stop.run_until_cancelled(upkeep.finish().instrument(span.clone())).await;
+        stop.run_until_cancelled(upkeep.finish_pending_work().instrument(span.clone()))
+            .await;
     }
     upkeep.shutdown().await;
     journal_ended.instrument(span.clone()).await;
@@ -119,15 +120,15 @@ pub async fn run(
     match &result {
         Ok(()) => {
             if let Some(clean_stop) = clean_stop {
-                clean_stop.end(&status);
+                clean_stop.record_if_drained(&status);
             }
-            status.enter(State::Stopped);
+            status.enter_state(State::Stopped);
             tracing::info!("pipeline stopped");
         }
         Err(error) => {
             let reason = error_chain(error);
             tracing::error!(error = %reason, "pipeline failed and has stopped");
-            status.enter(State::Failed { reason });
+            status.enter_state(State::Failed { reason });
         }
     }
     result
@@ -155,15 +156,15 @@ impl<P: Parts> Supervisor<P> {
         let mut fenced_before = false;
         let mut searches = SearchProgress::new(self.sinks.len());
         loop {
-            let settled = self.status.snapshot().totals.settled();
+            let settled = self.status.snapshot().totals.settled_count();
             let (from, search_state) = (carry_over.from.clone(), carry_over.search_state.clone());
             let (next, error) = self.run_session(carry_over).await?;
             carry_over = next;
             let error = match error {
                 None => return Ok(()),
-                Some(error) if self.may_pass(&error) && !self.stop.is_cancelled() => error,
+                Some(error) if self.should_restart_session(&error) && !self.stop.is_cancelled() => error,
                 // Treat this failure like an expired drain timeout.
-                Some(error) if error.leaves_the_rest_to_the_next_start() => {
+                Some(error) if error.allows_clean_stop() => {
                     tracing::warn!(
                         error = %error_chain(&error),
                         "the pipeline failed while it was stopping; unacknowledged events are sent again at the next \
@@ -176,16 +177,16 @@ impl<P: Parts> Supervisor<P> {
             // With several sinks, only a new position is progress: the healthy sinks settle the same events again in
             // each session.
             let has_moved = self.sinks.len() == 1 || carry_over.from != from;
-            if has_moved && self.status.snapshot().totals.settled() > settled {
+            if has_moved && self.status.snapshot().totals.settled_count() > settled {
                 backoff.reset();
                 searches = SearchProgress::new(self.sinks.len());
                 fenced_before = false;
             }
-            if searches.advanced(&carry_over.search_state) {
+            if searches.update_furthest(&carry_over.search_state) {
                 backoff.reset();
             }
             for ((configured, now), before) in self.sinks.iter().zip(&carry_over.search_state).zip(&search_state) {
-                self.span_of(configured).in_scope(|| now.log_progress(before));
+                self.sink_span(configured).in_scope(|| now.log_progress(before));
             }
             // One fencing can come from a transaction that took too long. A second in a row means that another instance
             // is running.
@@ -194,17 +195,17 @@ impl<P: Parts> Supervisor<P> {
                 if self
                     .pipeline
                     .sink
-                    .kafka()
+                    .as_kafka()
                     .is_some_and(|kafka| kafka.on_fenced == OnFenced::Stop)
                 {
                     return Err(error.into());
                 }
-                stand_by(&self.status, error_chain(&error));
-                self.wait(FENCED_WAIT).await;
+                enter_stand_by(&self.status, error_chain(&error));
+                self.sleep_unless_stopped(FENCED_WAIT).await;
             } else {
-                let wait = backoff.wait();
-                report_restart(&self.status, error.part(), &error_chain(&error), wait);
-                self.wait(wait).await;
+                let wait = backoff.next_delay();
+                report_restart(&self.status, error.failed_part(), &error_chain(&error), wait);
+                self.sleep_unless_stopped(wait).await;
             }
             fenced_before = fenced;
             if self.stop.is_cancelled() {
@@ -214,11 +215,11 @@ impl<P: Parts> Supervisor<P> {
     }
 
     /// Whether a new session follows this error.
-    fn may_pass(&self, error: &SessionError) -> bool {
+    fn should_restart_session(&self, error: &SessionError) -> bool {
         match error {
-            SessionError::Checkpoint(error) if error.is_denial() => {
-                self.status.access_denied(Access::Checkpoint, &error_chain(error))
-            }
+            SessionError::Checkpoint(error) if error.is_denial() => self
+                .status
+                .record_access_denial(Access::Checkpoint, &error_chain(error)),
             error => error.can_heal(),
         }
     }
@@ -241,24 +242,24 @@ impl<P: Parts> Supervisor<P> {
             store,
             from,
             word: self.word,
-            search_state: self.no_searches(),
+            search_state: self.empty_search_states(),
             unsettled: None,
         })
     }
 
     /// The tracing span that adds the sink's id to log lines, if the pipeline has several sinks.
-    pub(crate) fn span_of(&self, configured: &PipelineSink) -> tracing::Span {
+    pub(crate) fn sink_span(&self, configured: &PipelineSink) -> tracing::Span {
         match self.sinks.len() {
             1 => tracing::Span::current(),
             _ => tracing::info_span!("sink", id = configured.pipeline.sink.id()),
         }
     }
 
-    pub(crate) fn no_searches(&self) -> Vec<SearchState> {
+    pub(crate) fn empty_search_states(&self) -> Vec<SearchState> {
         self.sinks.iter().map(|_| SearchState::default()).collect()
     }
 
-    async fn wait(&self, wait: Duration) {
+    async fn sleep_unless_stopped(&self, wait: Duration) {
         tokio::select! {
             biased; // a stop request ends the wait
             () = self.stop.cancelled() => {}

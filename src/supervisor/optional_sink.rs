@@ -57,26 +57,26 @@ impl<P: Parts> OptionalSink<P> {
         let status = Arc::clone(&self.configured.status);
         let mut backoff = Backoff::new(self.configured.pipeline.restart);
         let error = loop {
-            let settled = status.snapshot().totals.settled();
-            let Err(error) = self.relay(&mut batches, &acked, &stop, &abandon).await else {
+            let settled = status.snapshot().totals.settled_count();
+            let Err(error) = self.create_and_run_relay(&mut batches, &acked, &stop, &abandon).await else {
                 break None;
             };
             if !error.can_heal() {
                 break Some(error);
             }
             // Count the events in flight as lost. They may have arrived, but there is no way to find out.
-            let lost = status.lose_in_flight();
+            let lost = status.record_in_flight_lost();
             self.mark_batches_lost(batches.len(), &acked);
             if stop.is_cancelled() || abandon.is_cancelled() {
                 break None;
             }
-            if status.snapshot().totals.settled() > settled {
+            if status.snapshot().totals.settled_count() > settled {
                 backoff.reset();
             }
-            let wait = backoff.wait();
+            let wait = backoff.next_delay();
             let reason = error.to_string();
             tracing::warn!(error = %reason, lost, again_in = ?wait, "the sink failed and will be restarted; the pipeline does not wait for it");
-            status.sink_gone(Some(reason));
+            status.set_sink_down_reason(Some(reason));
             tokio::select! {
                 () = stop.cancelled() => break None,
                 () = abandon.cancelled() => break None,
@@ -85,9 +85,9 @@ impl<P: Parts> OptionalSink<P> {
         };
         batches.close();
         while let Ok(batch) = batches.try_recv() {
-            status.lose(batch.events.len() as u64);
+            status.record_lost_events(batch.events.len() as u64);
         }
-        let lost = status.lose_in_flight();
+        let lost = status.record_in_flight_lost();
         self.mark_batches_lost(0, &acked);
         match &error {
             Some(error) => {
@@ -101,8 +101,8 @@ impl<P: Parts> OptionalSink<P> {
                         tracing::warn!(error = %reason, lost, "the sink failed permanently; the other sinks must now reach the quorum without it")
                     }
                 }
-                status.registry_trouble(None);
-                status.sink_failed(reason);
+                status.set_registry_trouble(None);
+                status.record_sink_failure(reason);
             }
             None if lost > 0 => {
                 tracing::warn!(
@@ -123,15 +123,15 @@ impl<P: Parts> OptionalSink<P> {
     /// Marks this sink's unacknowledged batches as lost, except for the last `waiting` batches, which are still queued.
     fn mark_batches_lost(&self, waiting: usize, acked: &watch::Sender<Option<Position>>) {
         let last = acked.borrow().clone();
-        self.junction.change(|progress| {
+        self.junction.update_progress(|progress| {
             if let Some(last) = last {
-                progress.had(self.sink_index, &last);
+                progress.mark_acked_up_to(self.sink_index, &last);
             }
-            progress.lost_all_but(self.sink_index, waiting);
+            progress.mark_lost_except_queued(self.sink_index, waiting);
         });
     }
 
-    async fn relay(
+    async fn create_and_run_relay(
         &mut self,
         batches: &mut mpsc::Receiver<LogBatch>,
         acked: &watch::Sender<Option<Position>>,
@@ -139,10 +139,10 @@ impl<P: Parts> OptionalSink<P> {
         abandon: &CancellationToken,
     ) -> Result<(), OptionalSinkError> {
         let pipeline = &self.configured.pipeline;
-        let window = InFlightWindow::new(WindowLimits::of(&pipeline.delivery, false));
+        let window = InFlightWindow::new(WindowLimits::from_delivery(&pipeline.delivery, false));
         let sink = self.parts.sink(self.sink_index, window.acks());
-        let sink = sink.map_err(|error| self.configured.judge(error, Access::SinkLogin))?;
-        self.configured.status.sink_gone(None);
+        let sink = sink.map_err(|error| self.configured.classify_denial(error, Access::SinkLogin))?;
+        self.configured.status.set_sink_down_reason(None);
         let search_state = mem::take(&mut self.first_search);
         let parts = self.configured.relay_parts(
             &*self.parts,
@@ -152,7 +152,7 @@ impl<P: Parts> OptionalSink<P> {
             self.overtakable,
         );
         let relay = Relay::new(parts);
-        let Ended { end, search_state, .. } = relay.relay(batches, acked, stop, abandon).await;
+        let Ended { end, search_state, .. } = relay.run_with_borrowed_channels(batches, acked, stop, abandon).await;
         if self
             .search_state
             .as_ref()
@@ -162,7 +162,7 @@ impl<P: Parts> OptionalSink<P> {
         }
         match end {
             RelayEnd::Drained | RelayEnd::Abandoned => Ok(()),
-            RelayEnd::SinkFailed(error) => Err(self.configured.judge_failure(error).into()),
+            RelayEnd::SinkFailed(error) => Err(self.configured.classify_runtime_denial(error).into()),
             RelayEnd::Halted(halt) => Err(OptionalSinkError::Halted(halt)),
             RelayEnd::Suspended { seconds } => Err(OptionalSinkError::Suspended { seconds }),
         }

@@ -86,7 +86,7 @@ impl PipelineParts {
             state_dir: state_dir.clone(),
             neighbours: options.neighbours,
         };
-        let identity = PipelineIdentity::running(marks, file, options.flag).giving_up_by(upkeep.give_up.take());
+        let identity = PipelineIdentity::for_run(marks, file, options.flag).with_give_up(upkeep.give_up.take());
         let sinks = sinks.iter().map(|configured| {
             (
                 SinkParts::new(&configured.pipeline, &state_dir),
@@ -102,7 +102,7 @@ impl PipelineParts {
                 BackfillPurpose::Pipeline(Box::new(pipeline.clone())),
             ),
             sequences: pipeline
-                .keeps_sequences()
+                .keeps_validation_state()
                 .then(|| Arc::new(Sequences::new(&state_dir, &pipeline.name))),
             notes: upkeep.notes.clone(),
             state_dir,
@@ -129,10 +129,10 @@ impl Parts for PipelineParts {
 
     fn begin(&self, from: Option<&Position>) {
         if let Some(sequences) = &self.sequences {
-            sequences.begin(from);
+            sequences.begin_session(from);
         }
         if let Some(notes) = &self.notes {
-            notes.begin(from);
+            notes.begin_session(from);
         }
     }
 
@@ -147,14 +147,14 @@ impl Parts for PipelineParts {
     fn chain(&self, pipeline: &Pipeline) -> Chain {
         let mut chain = Chain::with_bare_ids(pipeline, self.source.identity().bare_ids());
         if let Some(sequences) = &self.sequences {
-            chain.keep_sequences(Arc::clone(sequences), pipeline.sink.id());
+            chain.load_sequences(Arc::clone(sequences), pipeline.sink.id());
         }
         chain
     }
 
     fn sink(&self, sink_index: SinkIndex, acks: Acks) -> Result<AnySink, SinkError> {
         let (sink, status) = &self.sinks[sink_index];
-        sink.make(acks, status)
+        sink.create_sink(acks, status)
     }
 
     async fn source(&self, options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {

@@ -11,7 +11,7 @@ use crate::relay::{RelayParts, SearchState};
 use crate::sinks::{SinkError, acks_in_any_order};
 use crate::status::{Access, PipelineStatus, StatusOutline};
 use crate::stores::audit::Journal;
-use crate::stores::dead_letters::notifier::notices_of;
+use crate::stores::dead_letters::notifier::create_notices;
 
 /// The settings and status of one sink.
 #[derive(Debug, Clone)]
@@ -27,12 +27,12 @@ pub(crate) struct PipelineSink {
 
 impl PipelineSink {
     /// Returns one value for each sink of the pipeline, the leading sink first.
-    pub(crate) fn all(pipeline: &Pipeline, status: &Arc<PipelineStatus>) -> Vec<Self> {
+    pub(crate) fn all_from_pipeline(pipeline: &Pipeline, status: &Arc<PipelineStatus>) -> Vec<Self> {
         let counted = pipeline.commit_policy == CommitPolicy::Required;
         let required = pipeline.further_sinks.iter().map(|further| further.required);
         let required = std::iter::once(true).chain(required);
         let statuses = std::iter::once(status).chain(status.further_sinks()).cloned();
-        let parts = pipeline.of_each_sink().zip(statuses).zip(required);
+        let parts = pipeline.single_sink_pipelines().zip(statuses).zip(required);
         let sinks = parts.map(|((pipeline, status), required)| Self {
             pipeline,
             status,
@@ -43,18 +43,18 @@ impl PipelineSink {
     }
 
     /// Makes a refusal of this access a passing failure, if the pipeline waits for it.
-    pub(super) fn judge(&self, error: SinkError, access: Access) -> SinkError {
+    pub(super) fn classify_denial(&self, error: SinkError, access: Access) -> SinkError {
         let reason = error_chain(&error);
-        match error.is_denial() && self.status.access_denied(access, &reason) {
+        match error.is_access_denied() && self.status.record_access_denial(access, &reason) {
             true => SinkError::Denied { reason },
             false => error,
         }
     }
 
-    /// Like [`Self::judge`], for a sink that was running.
-    pub(super) fn judge_failure(&self, error: SinkError) -> SinkError {
+    /// Like [`Self::classify_denial`], for a sink that was running.
+    pub(super) fn classify_runtime_denial(&self, error: SinkError) -> SinkError {
         let is_of_login = self.status.is_denied(Access::SinkLogin) || self.status.snapshot().totals.in_flight() == 0;
-        self.judge(
+        self.classify_denial(
             error,
             if is_of_login {
                 Access::SinkLogin
@@ -79,7 +79,7 @@ impl PipelineSink {
             chain: parts.chain(pipeline),
             dead_letters: DeadLetters::new(pipeline),
             sink,
-            port: journal.port(pipeline.sink.id(), window.acks()),
+            port: journal.open_port(pipeline.sink.id(), window.acks()),
             notes: parts.notes().filter(|_| self.is_counted),
             window,
             policies: pipeline.errors,
@@ -95,7 +95,7 @@ impl PipelineSink {
 }
 
 /// Makes the status of a pipeline and of each of its sinks.
-pub fn status_of(pipeline: &Pipeline) -> Arc<PipelineStatus> {
+pub fn new_pipeline_status(pipeline: &Pipeline) -> Arc<PipelineStatus> {
     let further = pipeline.further_sinks.iter();
     PipelineStatus::new(StatusOutline {
         name: pipeline.name.clone(),
@@ -110,6 +110,6 @@ pub fn status_of(pipeline: &Pipeline) -> Arc<PipelineStatus> {
             CommitPolicy::Required => None,
             CommitPolicy::Quorum(size) => Some(size),
         },
-        notices: notices_of(pipeline),
+        notices: create_notices(pipeline),
     })
 }

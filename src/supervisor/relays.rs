@@ -73,7 +73,7 @@ impl<P: Parts> Supervisor<P> {
             let sink_index = required.sink_index;
             (
                 sink_index,
-                self.required_relay(required, mem::take(&mut search_state[sink_index]), is_shared),
+                self.build_required_relay(required, mem::take(&mut search_state[sink_index]), is_shared),
             )
         });
         let mut required = required.collect::<Vec<_>>().into_iter().peekable();
@@ -95,7 +95,7 @@ impl<P: Parts> Supervisor<P> {
             &mut relays.followers,
         );
         for ((sink_index, outlet), configured) in outlets.into_iter().enumerate().zip(&self.sinks) {
-            let span = self.span_of(configured);
+            let span = self.sink_span(configured);
             let SessionSignals { stop, abandon } = signals.clone();
             if let Some((_, relay)) = required.next_if(|(of, _)| *of == sink_index) {
                 let run = async move { (sink_index, relay.run(outlet.batches, outlet.acked, stop, abandon).await) };
@@ -125,7 +125,7 @@ impl<P: Parts> Supervisor<P> {
         relays
     }
 
-    fn required_relay(
+    fn build_required_relay(
         &self,
         required: RequiredSink<P::Sink>,
         search_state: SearchState,
@@ -135,7 +135,7 @@ impl<P: Parts> Supervisor<P> {
         // A transactional sink needs no take-over check, because its target fences the old instance.
         let overtakable = is_shared && !configured.pipeline.sink.is_exactly_once();
         Relay::new(RelayParts {
-            counted: configured.status.snapshot().totals.after_position(),
+            counted: configured.status.snapshot().totals.count_after_position(),
             is_only_sink: self.sinks.len() == 1,
             ..configured.relay_parts(
                 &*self.parts,
@@ -151,7 +151,7 @@ impl<P: Parts> Supervisor<P> {
 impl Relays {
     /// Waits for the required sinks to end, then gives the other sinks at most the drain timeout. The session ends
     /// early if more than `spare` of the other sinks fail permanently.
-    pub(super) async fn ended(
+    pub(super) async fn join_all(
         mut self,
         stop: &CancellationToken,
         drain: Duration,
@@ -197,7 +197,7 @@ impl Relays {
                 () = until(patience), if patience.is_some() => {
                     // Keep waiting while a batch still lacks its quorum. On a stop, each relay applies the drain
                     // timeout itself.
-                    if !self.junction.as_ref().is_some_and(|junction| junction.waits()) {
+                    if !self.junction.as_ref().is_some_and(|junction| junction.has_pending_batches()) {
                         self.abort_optional.cancel();
                     }
                     patience = None;

@@ -54,11 +54,11 @@ pub(super) async fn run<S: CheckpointStore>(
                 break;
             };
             failpoint::hit("before_save");
-            match save(&mut store, &journal, &position).await {
+            match sync_journal_and_save(&mut store, &journal, &position).await {
                 Ok(()) => {
                     failpoint::hit("after_save");
-                    status.checkpoint_trouble(None);
-                    status.saved(&position);
+                    status.set_checkpoint_trouble(None);
+                    status.record_checkpoint_saved(&position);
                     // Confirm only after the save. The database may delete its log up to a confirmed position at once,
                     // and a restart from an older checkpoint could then not read it.
                     confirmed.send_replace(Some(position));
@@ -70,7 +70,7 @@ pub(super) async fn run<S: CheckpointStore>(
                     let text = error_chain(&error);
                     let is_denied = error.is_denial()
                         && !error.needs_new_client()
-                        && status.access_denied(Access::Checkpoint, &text);
+                        && status.record_access_denial(Access::Checkpoint, &text);
                     if !(error.can_heal() || is_denied) || last_tries >= LAST_TRIES {
                         return (store, Err(error));
                     }
@@ -81,7 +81,7 @@ pub(super) async fn run<S: CheckpointStore>(
                              succeeds"
                         );
                     }
-                    status.checkpoint_trouble(Some(text));
+                    status.set_checkpoint_trouble(Some(text));
                     sleep(RETRY).await;
                     if is_denied {
                         let _ = timeout(LONGEST_RETRY.min(RETRY * (tries - 1)), wait_until_closed(&mut acked)).await;
@@ -97,7 +97,11 @@ pub(super) async fn run<S: CheckpointStore>(
 }
 
 /// Syncs the audit log, and then saves the position.
-async fn save(store: &mut impl CheckpointStore, journal: &Journal, position: &Position) -> Result<(), CheckpointError> {
+async fn sync_journal_and_save(
+    store: &mut impl CheckpointStore,
+    journal: &Journal,
+    position: &Position,
+) -> Result<(), CheckpointError> {
     // Events before a saved position are never delivered again, so their audit lines must survive a power loss too.
     journal.sync().await?;
     store.save(position).await
@@ -124,7 +128,7 @@ mod tests {
         }
 
         async fn save(&mut self, position: &Position) -> Result<(), CheckpointError> {
-            self.0.lock().unwrap().push(position.log_place().offset);
+            self.0.lock().unwrap().push(position.log_coordinates().offset);
             Ok(())
         }
     }
@@ -142,7 +146,7 @@ mod tests {
     }
 
     fn status() -> Arc<PipelineStatus> {
-        PipelineStatus::named("p", "k", None, Default::default(), Default::default())
+        PipelineStatus::with_single_sink("p", "k", None, Default::default(), Default::default())
     }
 
     #[tokio::test(start_paused = true)]

@@ -88,11 +88,14 @@ impl<P: Parts> Supervisor<P> {
         if let Some(answer) = answer {
             let leading = required.first_mut().map(|required| &mut required.sink);
             let (store, unsettled) = (&mut carry_over.store, carry_over.unsettled.as_ref());
-            match self.claim(answer, leading, store, unsettled, &signals.stop).await {
+            match self
+                .claim_checkpoint(answer, leading, store, unsettled, &signals.stop)
+                .await
+            {
                 Claimed::From(from) => carry_over.from = from,
                 Claimed::NotMade(failed) => {
                     let (ended, word) = source.task.await?;
-                    close(required).await;
+                    close_sinks(required).await;
                     (carry_over.from, carry_over.word) = (None, word);
                     return Ok((carry_over, failed.or(classify_source_end(ended)?)));
                 }
@@ -110,7 +113,9 @@ impl<P: Parts> Supervisor<P> {
             &signals,
         );
         let drain_timeout = self.pipeline.delivery.drain_timeout;
-        let ends = relays.ended(&signals.stop, drain_timeout, self.spare_sinks()).await;
+        let ends = relays
+            .join_all(&signals.stop, drain_timeout, self.tolerated_sink_failures())
+            .await;
         signals.stop.cancel();
         let (saver, source) = (saver.await, source.task.await);
         let ((store, saved), (source_ended, word), mut ends) = (saver?, source?, ends?);
@@ -118,11 +123,11 @@ impl<P: Parts> Supervisor<P> {
             store,
             from: last_acked.borrow().clone().or(carry_over.from),
             word,
-            search_state: self.no_searches(),
+            search_state: self.empty_search_states(),
             unsettled: None,
         };
         self.carry_searches_over(&mut ends, &mut next);
-        Ok((next, self.session_error(saved, source_ended, ends)?))
+        Ok((next, self.most_severe_error(saved, source_ended, ends)?))
     }
 
     fn start_source(
@@ -134,11 +139,11 @@ impl<P: Parts> Supervisor<P> {
     ) -> RunningSource {
         let (batch_sender, batches) = mpsc::channel(CHANNEL);
         let (confirmed, to_confirm) = watch::channel(None);
-        self.status.begins(from);
+        self.status.begin_session(from);
         let log = LogChannel {
             batches: BatchSender::new(batch_sender, from.cloned())
-                .reporting_to(Arc::clone(&self.status))
-                .sharing(self.parts.read_ahead()),
+                .with_status(Arc::clone(&self.status))
+                .with_shared_read_ahead(self.parts.read_ahead()),
             confirmed: to_confirm,
             stop: signals.stop.clone(),
             claim,
@@ -196,7 +201,7 @@ impl<P: Parts> Supervisor<P> {
     }
 
     /// Number of optional sinks or quorum members that may fail permanently while the pipeline continues.
-    fn spare_sinks(&self) -> usize {
+    fn tolerated_sink_failures(&self) -> usize {
         match self.pipeline.commit_policy {
             CommitPolicy::Required => self.sinks.len(),
             CommitPolicy::Quorum(size) => self.sinks.len() - size,
@@ -214,7 +219,7 @@ impl<P: Parts> Supervisor<P> {
             },
         ) in &mut ends.required
         {
-            next.search_state[*sink_index] = mem::take(search_state).from(next.from.as_ref());
+            next.search_state[*sink_index] = mem::take(search_state).resumed_at(next.from.as_ref());
             next.unsettled = next.unsettled.take().or(unsettled.take());
         }
         // Only quorum members keep their search state: an optional sink never gets the same events again.
@@ -225,14 +230,14 @@ impl<P: Parts> Supervisor<P> {
                 ..
             } in &mut ends.optional
             {
-                next.search_state[*sink_index] = mem::take(search_state).from(next.from.as_ref());
+                next.search_state[*sink_index] = mem::take(search_state).resumed_at(next.from.as_ref());
             }
         }
     }
 
     /// Picks the most severe error among those of the saver, the source and the relays.
     #[expect(clippy::result_large_err, reason = "called once per session")]
-    fn session_error(
+    fn most_severe_error(
         &self,
         saved: Result<(), CheckpointError>,
         source_ended: Result<(), SourceError>,
@@ -248,9 +253,9 @@ impl<P: Parts> Supervisor<P> {
         let mut failed = Vec::new();
         for (sink_index, ended) in ends.required {
             match ended.end {
-                RelayEnd::Halted(halt) => return Err(self.named_halt(sink_index, halt).into()),
+                RelayEnd::Halted(halt) => return Err(self.halt_with_sink_name(sink_index, halt).into()),
                 RelayEnd::SinkFailed(error) => {
-                    let error = self.sinks[sink_index].judge_failure(error);
+                    let error = self.sinks[sink_index].classify_runtime_denial(error);
                     failed.push(SessionError::from(self.error_with_sink_name(sink_index, error)));
                 }
                 RelayEnd::Suspended { seconds } => failed.push(SessionError::Suspended { seconds }),
@@ -268,7 +273,7 @@ impl<P: Parts> Supervisor<P> {
                 worst = Some(error);
             }
         }
-        let (spare, mut given_up) = (self.spare_sinks(), 0);
+        let (spare, mut given_up) = (self.tolerated_sink_failures(), 0);
         for OptionalSinkEnd { sink_index, error, .. } in ends.optional {
             given_up += usize::from(error.is_some());
             match error {
@@ -276,7 +281,7 @@ impl<P: Parts> Supervisor<P> {
                     worst = worst.or(Some(SessionError::Suspended { seconds }))
                 }
                 Some(OptionalSinkError::Halted(halt)) if given_up > spare => {
-                    return Err(self.named_halt(sink_index, halt).into());
+                    return Err(self.halt_with_sink_name(sink_index, halt).into());
                 }
                 Some(OptionalSinkError::Sink(error)) if given_up > spare => {
                     return Err(self.error_with_sink_name(sink_index, error).into());
@@ -292,13 +297,13 @@ impl<P: Parts> Supervisor<P> {
     }
 
     /// The sink's id for error messages; `None` if the pipeline has only one sink.
-    fn name_of(&self, sink_index: SinkIndex) -> Option<String> {
+    fn sink_name_for_errors(&self, sink_index: SinkIndex) -> Option<String> {
         let several = self.sinks.len() > 1;
         several.then(|| self.sinks[sink_index].pipeline.sink.id().to_owned())
     }
 
-    fn named_halt(&self, sink_index: SinkIndex, halt: HaltError) -> HaltError {
-        match self.name_of(sink_index) {
+    fn halt_with_sink_name(&self, sink_index: SinkIndex, halt: HaltError) -> HaltError {
+        match self.sink_name_for_errors(sink_index) {
             None => halt,
             Some(id) => HaltError::Of {
                 id,
@@ -308,7 +313,7 @@ impl<P: Parts> Supervisor<P> {
     }
 
     fn error_with_sink_name(&self, sink_index: SinkIndex, error: SinkError) -> SinkError {
-        match self.name_of(sink_index) {
+        match self.sink_name_for_errors(sink_index) {
             None => error,
             Some(id) => SinkError::Of {
                 id,
@@ -327,9 +332,9 @@ impl<P: Parts> Supervisor<P> {
             .filter(|(_, configured)| configured.is_waited_for)
         {
             let commits = configured.pipeline.sink.is_exactly_once();
-            let window = InFlightWindow::new(WindowLimits::of(&self.pipeline.delivery, commits));
+            let window = InFlightWindow::new(WindowLimits::from_delivery(&self.pipeline.delivery, commits));
             let made_here = self
-                .span_of(configured)
+                .sink_span(configured)
                 .in_scope(|| self.parts.sink(sink_index, window.acks()));
             match made_here {
                 Ok(sink) => made.push(RequiredSink {
@@ -338,8 +343,10 @@ impl<P: Parts> Supervisor<P> {
                     window,
                 }),
                 Err(error) => {
-                    close(made).await;
-                    return Err(self.error_with_sink_name(sink_index, configured.judge(error, Access::SinkLogin)));
+                    close_sinks(made).await;
+                    return Err(
+                        self.error_with_sink_name(sink_index, configured.classify_denial(error, Access::SinkLogin))
+                    );
                 }
             }
         }
@@ -358,7 +365,7 @@ fn classify_source_end(ended: Result<(), SourceError>) -> Result<Option<SessionE
     }
 }
 
-async fn close<S: Sink>(required: Vec<RequiredSink<S>>) {
+async fn close_sinks<S: Sink>(required: Vec<RequiredSink<S>>) {
     for RequiredSink { sink, .. } in required {
         if let Err(error) = sink.close(Instant::now()).await {
             tracing::debug!(error = %error_chain(&error), "the sink closed with an error");

@@ -48,13 +48,13 @@ impl SinkProgress {
     }
 
     /// Registers a new batch that ends at `end`, and returns the batch's number.
-    pub(super) fn given(&mut self, end: Position) -> u64 {
+    pub(super) fn register_batch(&mut self, end: Position) -> u64 {
         self.batches.push_back(Batch { end, had: 0, lost: 0 });
         self.first + self.batches.len() as u64 - 1
     }
 
     /// Notes that a sink has acknowledged everything up to `position`. A position inside a batch is ignored.
-    pub(super) fn had(&mut self, sink_index: SinkIndex, position: &Position) {
+    pub(super) fn mark_acked_up_to(&mut self, sink_index: SinkIndex, position: &Position) {
         let bit = 1 << sink_index;
         let from = self.next[sink_index].max(self.first);
         let skipped = usize::try_from(from - self.first).unwrap_or(usize::MAX);
@@ -72,7 +72,7 @@ impl SinkProgress {
     }
 
     /// Notes that a sink has lost the batch with this number.
-    pub(super) fn lost(&mut self, sink_index: SinkIndex, number: u64) {
+    pub(super) fn mark_batch_lost(&mut self, sink_index: SinkIndex, number: u64) {
         let at = number.checked_sub(self.first).and_then(|at| usize::try_from(at).ok());
         if let Some(batch) = at.and_then(|at| self.batches.get_mut(at)) {
             batch.lost |= (1 << sink_index) & !batch.had;
@@ -81,7 +81,7 @@ impl SinkProgress {
 
     /// Marks all batches that the sink has not acknowledged as lost, except for the last `waiting` batches, which are
     /// still queued for it.
-    pub(super) fn lost_all_but(&mut self, sink_index: SinkIndex, waiting: usize) {
+    pub(super) fn mark_lost_except_queued(&mut self, sink_index: SinkIndex, waiting: usize) {
         let bit = 1 << sink_index;
         let not_lost = self.batches.iter_mut().rev().filter(|batch| batch.lost & bit == 0);
         for batch in not_lost.skip(waiting) {
@@ -90,7 +90,7 @@ impl SinkProgress {
     }
 
     /// Removes the oldest batches that satisfy the commit policy, and returns the end position of the last one removed.
-    pub(super) fn advance(&mut self) -> Option<Position> {
+    pub(super) fn advance_position(&mut self) -> Option<Position> {
         let mut reached = None;
         while self
             .batches
@@ -146,68 +146,68 @@ mod tests {
     fn the_position_follows_the_slowest_required_sink() {
         let mut progress = SinkProgress::new(CommitPolicy::Required, &[true, true, false]);
         for end in 1..=3 {
-            progress.given(position(end));
+            progress.register_batch(position(end));
         }
-        progress.had(0, &position(3));
-        progress.had(2, &position(3));
-        assert_eq!(progress.advance(), None);
-        progress.had(1, &position(2));
-        assert_eq!(progress.advance(), Some(position(2)));
-        progress.had(1, &position(3));
-        assert_eq!(progress.advance(), Some(position(3)));
+        progress.mark_acked_up_to(0, &position(3));
+        progress.mark_acked_up_to(2, &position(3));
+        assert_eq!(progress.advance_position(), None);
+        progress.mark_acked_up_to(1, &position(2));
+        assert_eq!(progress.advance_position(), Some(position(2)));
+        progress.mark_acked_up_to(1, &position(3));
+        assert_eq!(progress.advance_position(), Some(position(3)));
     }
 
     #[test]
     fn an_optional_sink_is_never_waited_for() {
         let mut progress = SinkProgress::new(CommitPolicy::Required, &[true, false]);
-        let number = progress.given(position(1));
-        progress.lost(1, number);
+        let number = progress.register_batch(position(1));
+        progress.mark_batch_lost(1, number);
         assert!(!progress.is_quorum_lost());
-        progress.had(0, &position(1));
-        assert_eq!(progress.advance(), Some(position(1)));
+        progress.mark_acked_up_to(0, &position(1));
+        assert_eq!(progress.advance_position(), Some(position(1)));
     }
 
     #[test]
     fn each_batch_needs_its_own_quorum() {
         let mut progress = SinkProgress::new(CommitPolicy::Quorum(2), &[true, true, true]);
-        let first = progress.given(position(1));
-        progress.given(position(2));
-        progress.lost(0, first);
+        let first = progress.register_batch(position(1));
+        progress.register_batch(position(2));
+        progress.mark_batch_lost(0, first);
         // Two sinks have the second batch, but only one of them has the first.
-        progress.had(0, &position(2));
-        progress.had(1, &position(2));
-        assert_eq!(progress.advance(), None);
+        progress.mark_acked_up_to(0, &position(2));
+        progress.mark_acked_up_to(1, &position(2));
+        assert_eq!(progress.advance_position(), None);
         assert!(!progress.is_quorum_lost());
-        progress.had(2, &position(1));
-        assert_eq!(progress.advance(), Some(position(2)));
+        progress.mark_acked_up_to(2, &position(1));
+        assert_eq!(progress.advance_position(), Some(position(2)));
     }
 
     #[test]
     fn the_quorum_is_lost_when_too_many_sinks_lose_the_same_batch() {
         let mut progress = SinkProgress::new(CommitPolicy::Quorum(2), &[true, true, true]);
         for end in 1..=3 {
-            progress.given(position(end));
+            progress.register_batch(position(end));
         }
-        progress.had(0, &position(1));
-        progress.lost_all_but(0, 1);
+        progress.mark_acked_up_to(0, &position(1));
+        progress.mark_lost_except_queued(0, 1);
         assert!(!progress.is_quorum_lost());
-        progress.lost_all_but(1, 2);
+        progress.mark_lost_except_queued(1, 2);
         assert!(
             !progress.is_quorum_lost(),
             "the first is with 0 and 2, the second and third with 1 and 2"
         );
-        progress.lost_all_but(2, 0);
+        progress.mark_lost_except_queued(2, 0);
         assert!(progress.is_quorum_lost());
     }
 
     #[test]
     fn a_partly_acknowledged_batch_does_not_advance_the_position() {
         let mut progress = SinkProgress::new(CommitPolicy::Required, &[true]);
-        progress.given(position(5));
-        progress.had(0, &position(3));
-        assert_eq!(progress.advance(), None);
-        progress.had(0, &position(5));
-        assert_eq!(progress.advance(), Some(position(5)));
+        progress.register_batch(position(5));
+        progress.mark_acked_up_to(0, &position(3));
+        assert_eq!(progress.advance_position(), None);
+        progress.mark_acked_up_to(0, &position(5));
+        assert_eq!(progress.advance_position(), Some(position(5)));
     }
 
     proptest! {
@@ -226,8 +226,8 @@ mod tests {
             let loses = |sink_index: usize, batch: usize| lost[batch][sink_index] && (quorum.is_some() || !required[sink_index]);
             let mut progress = SinkProgress::new(policy, &required);
             for batch in 0..lost.len() {
-                let number = progress.given(position(batch as u64 + 1));
-                (0..3).filter(|sink_index| loses(*sink_index, batch)).for_each(|sink_index| progress.lost(sink_index, number));
+                let number = progress.register_batch(position(batch as u64 + 1));
+                (0..3).filter(|sink_index| loses(*sink_index, batch)).for_each(|sink_index| progress.mark_batch_lost(sink_index, number));
             }
             let mut told = [0_usize; 3];
             let mut passed = 0;
@@ -244,8 +244,8 @@ mod tests {
                 // A sink reports only the end of a batch that it has delivered.
                 let Some(upto) = (told[sink_index]..upto).rev().find(|batch| !loses(sink_index, *batch)) else { continue };
                 told[sink_index] = upto + 1;
-                progress.had(sink_index, &position(upto as u64 + 1));
-                if let Some(Position::Postgres(at)) = progress.advance() {
+                progress.mark_acked_up_to(sink_index, &position(upto as u64 + 1));
+                if let Some(Position::Postgres(at)) = progress.advance_position() {
                     passed = at.base.0 as usize;
                 }
                 let expected = (0..lost.len()).find(|batch| !met(&told, *batch)).unwrap_or(lost.len());

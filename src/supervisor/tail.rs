@@ -32,10 +32,14 @@ pub(crate) async fn tail(
     closed: CancellationToken,
 ) -> Result<(), PipelineError> {
     let span = tracing::info_span!("tail", name = pipeline.name);
-    let pipeline = for_visit(pipeline, "tail", &VisitStart::LogEnd);
-    let status = crate::supervisor::status_of(&pipeline);
+    let pipeline = strip_side_effects(pipeline, "tail", &VisitStart::LogEnd);
+    let status = crate::supervisor::new_pipeline_status(&pipeline);
     let parts = TailParts {
-        source: SourceMaker::new(visitor(&pipeline, "tail"), &pipeline.source, BackfillPurpose::None),
+        source: SourceMaker::new(
+            unique_reader_identity(&pipeline, "tail"),
+            &pipeline.source,
+            BackfillPurpose::None,
+        ),
         sink: SinkParts::for_tail(closed),
         status: Arc::clone(&status),
     };
@@ -45,9 +49,9 @@ pub(crate) async fn tail(
 }
 
 /// An identity with a unique name, because the real pipeline may be running and holding its own lock.
-pub(super) fn visitor(pipeline: &Pipeline, command: &str) -> PipelineIdentity {
+pub(super) fn unique_reader_identity(pipeline: &Pipeline, command: &str) -> PipelineIdentity {
     let name = format!("{} {command} {:08x}", pipeline.name, rand::random::<u32>());
-    PipelineIdentity::visiting(name, pipeline)
+    PipelineIdentity::for_visitor(name, pipeline)
 }
 
 /// Runs a pipeline that has no audit log, and whose parts store no position. With `once`, it ends at the end of the log.
@@ -60,7 +64,7 @@ pub(super) async fn run_without_checkpoint(
 ) -> Result<(), PipelineError> {
     let supervisor = Supervisor {
         parts: Arc::new(parts),
-        sinks: PipelineSink::all(&pipeline, status),
+        sinks: PipelineSink::all_from_pipeline(&pipeline, status),
         pipeline,
         once,
         word: OperatorWord::Nothing,
@@ -72,7 +76,7 @@ pub(super) async fn run_without_checkpoint(
 }
 
 /// Builds a pipeline without side effects from the settings that shape the leading sink's records.
-pub(super) fn for_visit(mut pipeline: Pipeline, command: &str, start: &VisitStart) -> Pipeline {
+pub(super) fn strip_side_effects(mut pipeline: Pipeline, command: &str, start: &VisitStart) -> Pipeline {
     pipeline.sink.set_at_least_once();
     // Every field is named, so that the compiler asks whether a visit needs a new feature.
     Pipeline {
@@ -80,7 +84,7 @@ pub(super) fn for_visit(mut pipeline: Pipeline, command: &str, start: &VisitStar
         tenant: pipeline.tenant,
         labels: pipeline.labels,
         annotations: pipeline.annotations,
-        source: database::visiting(pipeline.source, command, start),
+        source: database::config_for_visit(pipeline.source, command, start),
         processors: pipeline.processors,
         sink: pipeline.sink,
         commit_policy: pipeline.commit_policy,
@@ -116,7 +120,7 @@ impl Parts for TailParts {
     }
 
     fn sink(&self, _sink_index: SinkIndex, acks: Acks) -> Result<AnySink, SinkError> {
-        self.sink.make(acks, &self.status)
+        self.sink.create_sink(acks, &self.status)
     }
 
     async fn source(&self, options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {

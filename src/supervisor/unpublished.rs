@@ -3,7 +3,7 @@
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::tail::{for_visit, visitor};
+use super::tail::{strip_side_effects, unique_reader_identity};
 use crate::config::Pipeline;
 use crate::model::batch::LogBatch;
 use crate::model::position::Position;
@@ -13,12 +13,12 @@ use crate::sources::{BatchSender, Claim, LogChannel, OperatorWord, SourceError, 
 use crate::status::SourceView;
 
 /// Passes on each batch from `checkpoint` to the present end of the log.
-pub(crate) async fn each_batch(
+pub(crate) async fn read_batches_to_log_end(
     pipeline: &Pipeline,
     checkpoint: Position,
     mut take: impl FnMut(LogBatch) -> Result<(), SourceError>,
 ) -> Result<(), SourceError> {
-    let reader = for_visit(pipeline.clone(), "cleanup", &VisitStart::Checkpoint);
+    let reader = strip_side_effects(pipeline.clone(), "cleanup", &VisitStart::Checkpoint);
     let from = database::position_to_visit(&pipeline.source, checkpoint);
     let ((sender, mut batches), (confirming, confirmed)) = (mpsc::channel(1), watch::channel(None));
     let mut log = LogChannel {
@@ -26,7 +26,7 @@ pub(crate) async fn each_batch(
         confirmed,
         stop: CancellationToken::new(),
         claim: Claim::Known { shared: false },
-        view: SourceView::new(crate::supervisor::status_of(&reader)),
+        view: SourceView::new(crate::supervisor::new_pipeline_status(&reader)),
         diversion: None,
     };
     let options = SourceOptions {
@@ -36,7 +36,11 @@ pub(crate) async fn each_batch(
         word: OperatorWord::Nothing,
         again: true,
     };
-    let source = SourceMaker::new(visitor(&reader, "cleanup"), &reader.source, BackfillPurpose::None);
+    let source = SourceMaker::new(
+        unique_reader_identity(&reader, "cleanup"),
+        &reader.source,
+        BackfillPurpose::None,
+    );
     let taking = async move {
         while let Some(batch) = batches.recv().await {
             take(batch)?;

@@ -55,17 +55,17 @@ impl Upkeep {
         if let Some(slot) = database::replay_slot(&pipeline.source, status) {
             match options.once {
                 true => upkeep.replay_slot = Some(slot),
-                false => drop(upkeep.endless.spawn(slot.keep_behind().in_current_span())),
+                false => drop(upkeep.endless.spawn(slot.advance_periodically().in_current_span())),
             }
         }
         upkeep
     }
 
     /// Does the work that a run with `--once` must not leave behind.
-    pub(super) async fn finish(&mut self) {
+    pub(super) async fn finish_pending_work(&mut self) {
         self.giving_up.join_next().await;
         if let Some(slot) = &self.replay_slot {
-            slot.advance(&mut None).await;
+            slot.advance_once(&mut None).await;
         }
     }
 

@@ -15,7 +15,7 @@ fn unmarked_remedies(code: &str) -> Vec<String> {
     let product = joined.lines().take_while(|line| !line.ends_with("mod tests {"));
     product
         .filter(|line| !line.trim_start().starts_with("//") && remedy.is_match(line))
-        .filter(|line| Diagnosis::of(line).remedy.is_none())
+        .filter(|line| Diagnosis::from_message(line).remedy.is_none())
         .map(str::to_owned)
         .collect()
 }

@@ -173,7 +173,7 @@ fn the_checkpoint_advances_while_only_other_tables_are_written(db: Db) {
     let before = saved().expect("a position was committed with the event");
     bed.app().write_elsewhere(3);
     eventually(DEADLINE, "a later position", || {
-        saved().is_some_and(|saved| saved.log_place() > before.log_place())
+        saved().is_some_and(|saved| saved.log_coordinates() > before.log_coordinates())
     });
     if let Bed::Postgres(bed) = &bed {
         bed.wait_confirmed_to_the_end();

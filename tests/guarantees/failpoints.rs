@@ -132,7 +132,7 @@ fn confirmed(bed: &Bed) -> Option<u64> {
 /// Checks the saved and the confirmed position after a kill at this failpoint.
 fn assert_killed_at(point: &str, bed: &Bed, relay: &Relay, start: &Start, confirmed_before: Option<u64>) {
     let (saved, confirmed) = (relay.position(), confirmed(bed));
-    let place = saved.as_ref().map(|saved| saved.log_place().offset);
+    let place = saved.as_ref().map(|saved| saved.log_coordinates().offset);
     match point {
         "before_save:1" => assert_eq!(saved, start.saved, "{point}: saved"),
         "after_save:1" | "before_confirm:1" => {

@@ -145,7 +145,7 @@ impl Trial {
                 Bed::Postgres(bed) => bed.confirmed(),
                 Bed::Mysql(_) => None,
             },
-            saved: self.saved().map(|saved| saved.log_place()),
+            saved: self.saved().map(|saved| saved.log_coordinates()),
         }
     }
 }

@@ -58,7 +58,7 @@ impl Bench {
         let config = Arc::new(config.as_ref().clone());
         let source = MysqlSource::new(
             config,
-            Arc::new(PipelineIdentity::visiting(pipeline.name.clone(), &pipeline)),
+            Arc::new(PipelineIdentity::for_visitor(pipeline.name.clone(), &pipeline)),
             options,
             AcceptedLog::default(),
             CaptureReport::default(),
@@ -71,12 +71,12 @@ impl Bench {
             confirmed,
             stop: CancellationToken::new(),
             claim: Claim::Ask(question),
-            view: SourceView::new(tailpost::supervisor::status_of(&pipeline)),
+            view: SourceView::new(tailpost::supervisor::new_pipeline_status(&pipeline)),
             diversion: None,
         };
         let runtime = Runtime::new().expect("a runtime");
         let source = runtime.spawn(async move { source.run(&mut log).await });
-        let asked = runtime.block_on(async { tokio::time::timeout(DEADLINE, answer.asked()).await });
+        let asked = runtime.block_on(async { tokio::time::timeout(DEADLINE, answer.wait_until_asked()).await });
         assert!(asked.expect("a question"), "the source ended before it asked");
         Self {
             bed,
@@ -90,7 +90,7 @@ impl Bench {
     }
 
     fn answer(&mut self) {
-        self.answer.take().expect("an answer").give(None);
+        self.answer.take().expect("an answer").send_checkpoint(None);
     }
 
     fn batch(&mut self) -> Option<LogBatch> {
@@ -144,7 +144,7 @@ fn losing_the_lock_while_waiting_for_the_start_position_ends_the_session(db: Db)
     assert!(matches!(end, Err(SourceError::TakenOver(_))), "{end:?}");
     bench.second.wait_ready();
     let answer = bench.answer.take().expect("not given");
-    bench.runtime.block_on(answer.unwanted());
+    bench.runtime.block_on(answer.wait_until_unwanted());
 }
 
 over_each!(the_source_emits_no_batch_after_the_lock_is_lost: mariadb, mysql);

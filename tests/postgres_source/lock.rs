@@ -49,7 +49,7 @@ fn source(pipeline: &Pipeline) -> PostgresSource {
         word: OperatorWord::Nothing,
         again: false,
     };
-    let identity = PipelineIdentity::visiting(pipeline.name.clone(), pipeline);
+    let identity = PipelineIdentity::for_visitor(pipeline.name.clone(), pipeline);
     PostgresSource::new(
         Arc::new(source.as_ref().clone()),
         Arc::new(identity),
@@ -68,7 +68,7 @@ fn begin(runtime: &Runtime, pipeline: &Pipeline) -> ProcessRun {
         confirmed,
         stop: stop.clone(),
         claim: Claim::Ask(question),
-        view: SourceView::new(tailpost::supervisor::status_of(pipeline)),
+        view: SourceView::new(tailpost::supervisor::new_pipeline_status(pipeline)),
         diversion: None,
     };
     ProcessRun {
@@ -96,12 +96,12 @@ fn connect(
 impl ProcessRun {
     fn wait_asked(&self, runtime: &Runtime) {
         let answer = self.answer.as_ref().expect("not answered yet");
-        let asked = runtime.block_on(async { tokio::time::timeout(DEADLINE, answer.asked()).await });
+        let asked = runtime.block_on(async { tokio::time::timeout(DEADLINE, answer.wait_until_asked()).await });
         assert!(asked.expect("it asks"), "it ended before it asked");
     }
 
     fn answer(&mut self, from: Option<Position>) {
-        self.answer.take().expect("not answered yet").give(from);
+        self.answer.take().expect("not answered yet").send_checkpoint(from);
     }
 
     /// Reads batches until there are `count` events. Returns each event's content and the position after it.
@@ -115,7 +115,7 @@ impl ProcessRun {
                     panic!("a message")
                 };
                 let content = String::from_utf8(message.content.to_vec()).unwrap();
-                found.push((content, batch.end.after(&event.position)));
+                found.push((content, batch.end.after_event(&event.position)));
             }
         }
         found
@@ -167,7 +167,7 @@ fn the_slot_is_held_exclusively_while_the_source_waits_for_its_start_position() 
     let (ended, log) = begin(&runtime, &pipeline).ended(&runtime);
     let error = ended.expect_err("the slot is in use");
     assert_eq!(error.recovery(), Recovery::StandBy, "{error}");
-    assert!(!log.is_claimed());
+    assert!(!log.is_start_position_known());
 
     eventually(DEADLINE, "the slot held for three times the server's patience", || {
         assert_eq!(bed.active_pid(), holder);

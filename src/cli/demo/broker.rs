@@ -99,7 +99,7 @@ impl Broker {
         let stop = Arc::new(AtomicBool::new(false));
         let thread = std::thread::spawn({
             let (consumer, stop) = (Arc::clone(&consumer), Arc::clone(&stop));
-            move || read(&consumer, &sender, &stop)
+            move || forward_records(&consumer, &sender, &stop)
         });
         Ok(Self {
             consumer,
@@ -117,9 +117,9 @@ impl Broker {
     }
 
     /// Waits up to `limit` for the next record from the broker.
-    pub(super) async fn next(&mut self, what: &'static str, limit: Duration) -> Result<Arrival, DemoError> {
+    pub(super) async fn wait_for_record(&mut self, what: &'static str, limit: Duration) -> Result<Arrival, DemoError> {
         match timeout(limit, self.arrivals.recv()).await {
-            Err(_) => Err(wait::late(what, limit)),
+            Err(_) => Err(wait::deadline_error(what, limit)),
             Ok(Some(Ok(arrival))) => {
                 self.taken
                     .insert((arrival.topic.clone(), arrival.partition), arrival.offset + 1);
@@ -164,11 +164,11 @@ impl Drop for Broker {
     }
 }
 
-fn read(consumer: &BaseConsumer, sender: &mpsc::Sender<Result<Arrival, KafkaError>>, stop: &AtomicBool) {
+fn forward_records(consumer: &BaseConsumer, sender: &mpsc::Sender<Result<Arrival, KafkaError>>, stop: &AtomicBool) {
     while !stop.load(Ordering::Acquire) {
         let arrival = match consumer.poll(POLL) {
             None => continue,
-            Some(Ok(message)) => Ok(arrival(&message)),
+            Some(Ok(message)) => Ok(to_arrival(&message)),
             Some(Err(error)) => Err(error),
         };
         if sender.blocking_send(arrival).is_err() {
@@ -177,7 +177,7 @@ fn read(consumer: &BaseConsumer, sender: &mpsc::Sender<Result<Arrival, KafkaErro
     }
 }
 
-fn arrival(message: &impl Message) -> Arrival {
+fn to_arrival(message: &impl Message) -> Arrival {
     let text = |bytes: Option<&[u8]>| String::from_utf8_lossy(bytes.unwrap_or_default()).into_owned();
     let headers = message.headers().into_iter().flat_map(|headers| headers.iter());
     Arrival {

@@ -51,7 +51,7 @@ impl Count {
         }
     }
 
-    pub(super) fn arrived(&mut self, key: &str, number: u64, event_id: &str) -> Result<(), NeverWritten> {
+    pub(super) fn record_arrival(&mut self, key: &str, number: u64, event_id: &str) -> Result<(), NeverWritten> {
         let index = number.checked_sub(1).and_then(|index| usize::try_from(index).ok());
         let index = index.ok_or(NeverWritten)?;
         let (deliveries, id) = (self.deliveries.get_mut(index), self.ids.get_mut(index));
@@ -74,7 +74,7 @@ impl Count {
     }
 
     /// The number of messages that arrived at least once.
-    pub(super) fn distinct(&self) -> u64 {
+    pub(super) fn distinct_count(&self) -> u64 {
         self.distinct
     }
 
@@ -95,7 +95,7 @@ impl Count {
 }
 
 impl CountVerdict {
-    pub(super) fn is_good(&self) -> bool {
+    pub(super) fn has_no_faults(&self) -> bool {
         self.lost == 0 && self.out_of_order == 0 && self.changed_ids == 0
     }
 }
@@ -107,7 +107,9 @@ mod tests {
     fn verdict(expected: usize, deliveries: &[(&str, u64, &str)]) -> CountVerdict {
         let mut count = Count::new(expected);
         for (key, number, id) in deliveries {
-            count.arrived(key, *number, id).expect("a number that was written");
+            count
+                .record_arrival(key, *number, id)
+                .expect("a number that was written");
         }
         count.verdict()
     }
@@ -124,7 +126,7 @@ mod tests {
     fn keys_may_mix_while_each_keeps_its_order() {
         let found = verdict(4, &[("b", 2, "2"), ("a", 1, "1"), ("b", 4, "4"), ("a", 3, "3")]);
         assert_eq!(found, GOOD);
-        assert!(found.is_good());
+        assert!(found.has_no_faults());
     }
 
     #[test]
@@ -145,7 +147,7 @@ mod tests {
             ..GOOD
         };
         assert_eq!(found, expected);
-        assert!(found.is_good());
+        assert!(found.has_no_faults());
     }
 
     #[test]
@@ -157,7 +159,7 @@ mod tests {
             ..GOOD
         };
         assert_eq!(found, expected);
-        assert!(!found.is_good());
+        assert!(!found.has_no_faults());
     }
 
     #[test]
@@ -170,22 +172,22 @@ mod tests {
             ..GOOD
         };
         assert_eq!(found, expected);
-        assert!(!found.is_good());
+        assert!(!found.has_no_faults());
     }
 
     #[test]
     fn a_repetition_under_another_id_is_a_fault() {
         let found = verdict(1, &[("a", 1, "1"), ("a", 1, "other")]);
         assert_eq!(found.changed_ids, 1);
-        assert!(!found.is_good());
+        assert!(!found.has_no_faults());
     }
 
     #[test]
     fn an_event_number_that_was_never_written_is_an_error() {
         let mut count = Count::new(2);
-        assert_eq!(count.arrived("a", 0, "0"), Err(NeverWritten));
-        assert_eq!(count.arrived("a", 3, "3"), Err(NeverWritten));
-        assert_eq!(count.arrived("a", u64::MAX, "x"), Err(NeverWritten));
+        assert_eq!(count.record_arrival("a", 0, "0"), Err(NeverWritten));
+        assert_eq!(count.record_arrival("a", 3, "3"), Err(NeverWritten));
+        assert_eq!(count.record_arrival("a", u64::MAX, "x"), Err(NeverWritten));
         assert!(!count.is_complete());
     }
 }

@@ -59,7 +59,7 @@ impl Folder {
         let mut folder = Self { path, user: None };
         // The new folder's owner is the current user, so this tests whether the demo runs as root.
         if fs::metadata(&folder.path).map_err(failed)?.uid() == 0 {
-            let user = server_user()?;
+            let user = find_server_user()?;
             if !can_enter(user, &parent) {
                 return Ok(None);
             }
@@ -94,7 +94,7 @@ impl Drop for Folder {
     }
 }
 
-fn server_user() -> Result<OtherUser, DemoError> {
+fn find_server_user() -> Result<OtherUser, DemoError> {
     let known = |name| {
         Some(OtherUser {
             uid: look_up_id("-u", name)?,

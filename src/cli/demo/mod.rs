@@ -34,11 +34,11 @@ pub(super) struct DemoArguments {
 }
 
 pub(super) fn run(arguments: &DemoArguments) -> ExitCode {
-    let runtime = match super::runtime() {
+    let runtime = match super::create_runtime() {
         Ok(runtime) => runtime,
         Err(code) => return code,
     };
-    match runtime.block_on(play_or_stop(arguments.db)) {
+    match runtime.block_on(run_demo_until_signal(arguments.db)) {
         Ok(true) => super::SUCCESS,
         Ok(false) => {
             complain!("demo interrupted; its processes were stopped and its temporary folder was removed");
@@ -53,7 +53,7 @@ pub(super) fn run(arguments: &DemoArguments) -> ExitCode {
 
 /// Runs the demo, and returns `false` if a signal interrupted it. All of the demo's processes have stopped when this
 /// returns.
-async fn play_or_stop(database: DemoDatabase) -> Result<bool, DemoError> {
+async fn run_demo_until_signal(database: DemoDatabase) -> Result<bool, DemoError> {
     let listen = |kind| {
         signal(kind).map_err(|source| DemoError::Io {
             action: "listen for signals",
@@ -68,13 +68,13 @@ async fn play_or_stop(database: DemoDatabase) -> Result<bool, DemoError> {
         _ = interrupt.recv() => Ok(false),
         _ = terminate.recv() => Ok(false),
         _ = hang_up.recv() => Ok(false),
-        played = play(database) => played.map(|()| true),
+        played = run_demo(database) => played.map(|()| true),
     }
 }
 
-async fn play(database: DemoDatabase) -> Result<(), DemoError> {
+async fn run_demo(database: DemoDatabase) -> Result<(), DemoError> {
     let page = Page::new();
-    let mut stage = DemoStage::set(&page, database).await?;
-    stage.play(&page).await?;
-    stage.strike(&page)
+    let mut stage = DemoStage::set_up(&page, database).await?;
+    stage.run_steps(&page).await?;
+    stage.tear_down(&page)
 }

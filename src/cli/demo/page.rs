@@ -20,50 +20,50 @@ impl Page {
         }
     }
 
-    pub(super) fn title(&self, text: &str) -> io::Result<()> {
-        self.line(&self.painted("1", text))
+    pub(super) fn print_title(&self, text: &str) -> io::Result<()> {
+        self.print_line(&self.apply_style("1", text))
     }
 
-    pub(super) fn heading(&self, text: &str) -> io::Result<()> {
-        self.line("")?;
-        self.line(&self.painted("1;36", text))?;
-        self.line("")
+    pub(super) fn print_heading(&self, text: &str) -> io::Result<()> {
+        self.print_line("")?;
+        self.print_line(&self.apply_style("1;36", text))?;
+        self.print_line("")
     }
 
-    pub(super) fn say(&self, text: &str) -> io::Result<()> {
-        self.line(&format!("   {text}"))
+    pub(super) fn print_text(&self, text: &str) -> io::Result<()> {
+        self.print_line(&format!("   {text}"))
     }
 
     /// Prints SQL or a file's text as an indented block.
-    pub(super) fn code(&self, text: &str) -> io::Result<()> {
+    pub(super) fn print_code(&self, text: &str) -> io::Result<()> {
         for line in text.lines() {
-            self.line(&format!("     {}", self.painted("2", line)))?;
+            self.print_line(&format!("     {}", self.apply_style("2", line)))?;
         }
-        self.line("")
+        self.print_line("")
     }
 
     /// Prints a label and its value in two columns.
-    pub(super) fn entry(&self, name: &str, text: &str) -> io::Result<()> {
-        self.line(&format!("     {name:<14}{text}"))
+    pub(super) fn print_labelled_value(&self, name: &str, text: &str) -> io::Result<()> {
+        self.print_line(&format!("     {name:<14}{text}"))
     }
 
     /// Prints one number of the demo's final count. `good` selects green or red; `None` leaves the number uncoloured.
-    pub(super) fn number(&self, name: &str, number: u64, good: Option<bool>, note: &str) -> io::Result<()> {
-        let text = format!("{:>8}", grouped(number));
+    pub(super) fn print_count(&self, name: &str, number: u64, good: Option<bool>, note: &str) -> io::Result<()> {
+        let text = format!("{:>8}", format_thousands(number));
         let text = match good {
-            Some(true) => self.painted("1;32", &text),
-            Some(false) => self.painted("1;31", &text),
+            Some(true) => self.apply_style("1;32", &text),
+            Some(false) => self.apply_style("1;31", &text),
             None => text,
         };
         let line = format!("     {name:<14}{text}   {note}");
-        self.line(line.trim_end())
+        self.print_line(line.trim_end())
     }
 
-    pub(super) fn blank(&self) -> io::Result<()> {
-        self.line("")
+    pub(super) fn print_blank_line(&self) -> io::Result<()> {
+        self.print_line("")
     }
 
-    fn painted(&self, style: &str, text: &str) -> String {
+    fn apply_style(&self, style: &str, text: &str) -> String {
         if self.colours && !text.is_empty() {
             format!("\x1b[{style}m{text}\x1b[0m")
         } else {
@@ -71,7 +71,7 @@ impl Page {
         }
     }
 
-    fn line(&self, text: &str) -> io::Result<()> {
+    fn print_line(&self, text: &str) -> io::Result<()> {
         let mut out = io::stdout().lock();
         writeln!(out, "{text}")?;
         out.flush()
@@ -79,7 +79,7 @@ impl Page {
 }
 
 /// Formats a number with thousands separators: `20000` becomes `20,000`.
-pub(super) fn grouped(number: u64) -> String {
+pub(super) fn format_thousands(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::new();
     for (at, digit) in digits.chars().enumerate() {
@@ -104,7 +104,7 @@ mod tests {
             (20_000, "20,000"),
             (1_234_567, "1,234,567"),
         ] {
-            assert_eq!(grouped(number), text);
+            assert_eq!(format_thousands(number), text);
         }
     }
 }

@@ -67,24 +67,24 @@ impl Process {
 
     /// Returns an error if the process has already exited.
     pub(super) fn expect_alive(&mut self) -> Result<(), DemoError> {
-        match self.exited()? {
+        match self.poll_exit_status()? {
             None => Ok(()),
             Some(status) => Err(self.exit_error(status)),
         }
     }
 
     /// Waits up to `limit` for the process to exit, and fails unless it exits successfully.
-    pub(super) async fn finish(&mut self, what: &'static str, limit: Duration) -> Result<(), DemoError> {
-        let status = wait::until(what, limit, async || self.exited()).await;
+    pub(super) async fn wait_for_success(&mut self, what: &'static str, limit: Duration) -> Result<(), DemoError> {
+        let status = wait::poll_until_some(what, limit, async || self.poll_exit_status()).await;
         match status {
             Ok(status) if status.success() => Ok(()),
             Ok(status) => Err(self.exit_error(status)),
-            Err(error) => Err(self.explained(error)),
+            Err(error) => Err(self.add_log_to_timeout(error)),
         }
     }
 
     /// Sends the process a signal, given by a name such as `TERM`.
-    pub(super) fn signal(&self, name: &str) -> Result<(), DemoError> {
+    pub(super) fn send_signal(&self, name: &str) -> Result<(), DemoError> {
         // Use the shell's `kill`, because Rust's standard library can only send SIGKILL.
         let sent = Command::new("sh")
             .args(["-c", "kill -s \"$0\" \"$1\"", name, &self.pid().to_string()])
@@ -108,18 +108,18 @@ impl Process {
     }
 
     /// Adds the last lines of the process's log to a timeout error. Other errors are returned unchanged.
-    pub(super) fn explained(&self, error: DemoError) -> DemoError {
+    pub(super) fn add_log_to_timeout(&self, error: DemoError) -> DemoError {
         match error {
             DemoError::Deadline { what, limit, .. } => DemoError::Deadline {
                 what,
                 limit,
-                log: last_lines(self.what, &self.log),
+                log: read_log_tail(self.what, &self.log),
             },
             other => other,
         }
     }
 
-    fn exited(&mut self) -> Result<Option<ExitStatus>, DemoError> {
+    fn poll_exit_status(&mut self) -> Result<Option<ExitStatus>, DemoError> {
         self.child.try_wait().map_err(|source| DemoError::Io {
             action: "check whether a process of the demo still runs",
             source,
@@ -130,7 +130,7 @@ impl Process {
         DemoError::Ended {
             what: self.what,
             status: status.to_string(),
-            log: last_lines(self.what, &self.log),
+            log: read_log_tail(self.what, &self.log),
         }
     }
 }
@@ -144,7 +144,7 @@ impl Drop for Process {
         let patience = match self.farewell {
             Farewell::Kill => Duration::ZERO,
             Farewell::Wait => PATIENCE,
-            Farewell::Signal(name) => self.signal(name).map_or(Duration::ZERO, |()| PATIENCE),
+            Farewell::Signal(name) => self.send_signal(name).map_or(Duration::ZERO, |()| PATIENCE),
         };
         while let Ok(None) = self.child.try_wait() {
             if started.elapsed() >= patience {
@@ -158,7 +158,7 @@ impl Drop for Process {
 }
 
 /// Formats the last lines of a process's log for an error message, because the log is deleted with the demo's folder.
-fn last_lines(what: &str, log: &Path) -> String {
+fn read_log_tail(what: &str, log: &Path) -> String {
     let text = fs::read(log).unwrap_or_default();
     let text = String::from_utf8_lossy(&text);
     let lines: Vec<&str> = text.lines().collect();

@@ -45,20 +45,20 @@ impl DemoRelay {
             dsn,
             brokers,
         };
-        fs::write(relay.file(), script.pipeline).map_err(|source| DemoError::Io {
+        fs::write(relay.pipeline_file_path(), script.pipeline).map_err(|source| DemoError::Io {
             action: "write the pipeline file",
             source,
         })?;
         Ok(relay)
     }
 
-    fn file(&self) -> PathBuf {
+    fn pipeline_file_path(&self) -> PathBuf {
         self.folder.join("pipeline.yaml")
     }
 
     /// Reads the relay's checkpoint. Returns `None` if no position has been saved yet.
-    pub(super) fn saved(&self) -> Result<Option<Position>, DemoError> {
-        Ok(FileStore::peek(&self.state_dir(), PIPELINE, SOURCE)?)
+    pub(super) fn read_checkpoint(&self) -> Result<Option<Position>, DemoError> {
+        Ok(FileStore::peek_position(&self.state_dir(), PIPELINE, SOURCE)?)
     }
 
     fn state_dir(&self) -> PathBuf {
@@ -72,18 +72,18 @@ impl DemoRelay {
             source,
         })?;
         let mut command = Command::new(program);
-        command.arg("run").arg(self.file());
+        command.arg("run").arg(self.pipeline_file_path());
         command.args(["--http", "off", "--state-dir"]).arg(self.state_dir());
         command
             .env(self.script.dsn_variable, &self.dsn)
             .env("KAFKA_BROKERS", &self.brokers);
         let mut process = Process::start("the relay", &mut command, self.folder.join("relay.log"), Farewell::Kill)?;
-        let streaming = wait::until("the relay to start streaming", STREAMING, async || {
+        let streaming = wait::poll_until_some("the relay to start streaming", STREAMING, async || {
             process.expect_alive()?;
-            Ok(session.is_streaming().await?.then_some(()))
+            Ok(session.is_relay_streaming().await?.then_some(()))
         })
         .await;
-        streaming.map_err(|error| process.explained(error))?;
+        streaming.map_err(|error| process.add_log_to_timeout(error))?;
         Ok(Running { process })
     }
 }
@@ -100,18 +100,18 @@ impl Running {
 
     /// Sends SIGTERM, and waits while the relay drains, saves its checkpoint and exits.
     pub(super) async fn stop(mut self) -> Result<(), DemoError> {
-        self.process.signal("TERM")?;
+        self.process.send_signal("TERM")?;
         self.process
-            .finish("the relay to deliver its in-flight records and exit", DRAIN)
+            .wait_for_success("the relay to deliver its in-flight records and exit", DRAIN)
             .await
     }
 
     /// If the relay has exited, returns an error that says so. Otherwise returns `error`, with the relay's last log
     /// lines if it is a timeout.
-    pub(super) fn explained(&mut self, error: DemoError) -> DemoError {
+    pub(super) fn add_error_context(&mut self, error: DemoError) -> DemoError {
         match self.process.expect_alive() {
             Err(ended) => ended,
-            Ok(()) => self.process.explained(error),
+            Ok(()) => self.process.add_log_to_timeout(error),
         }
     }
 }

@@ -10,7 +10,7 @@ use super::count::Count;
 use super::database::{DemoConnection, DemoDatabase, DemoServer, Script};
 use super::error::DemoError;
 use super::folder::Folder;
-use super::page::{Page, grouped};
+use super::page::{Page, format_thousands};
 use super::relay::{DemoRelay, Running};
 use super::wait;
 
@@ -52,26 +52,30 @@ pub(super) struct DemoStage {
 
 impl DemoStage {
     /// Starts the database server and the Kafka broker, and prints a summary of the setup.
-    pub(super) async fn set(page: &Page, database: DemoDatabase) -> Result<Self, DemoError> {
-        page.title(&format!(
+    pub(super) async fn set_up(page: &Page, database: DemoDatabase) -> Result<Self, DemoError> {
+        page.print_title(&format!(
             "tailpost demo: from a commit in {} to Kafka, all on this machine",
             database.name()
         ))?;
-        page.blank()?;
+        page.print_blank_line()?;
         let folder = Folder::new()?;
         let server = DemoServer::start(database, &folder).await?;
         let broker = Broker::start(&TOPICS)?;
         let script = database.script();
         let relay = DemoRelay::new(folder.path(), script, server.dsn(), broker.address())?;
-        page.entry(
+        page.print_labelled_value(
             "database",
-            &format!("{}, a private server in {}", server.title(), folder.path().display()),
+            &format!(
+                "{}, a private server in {}",
+                server.name_and_version(),
+                folder.path().display()
+            ),
         )?;
-        page.entry(
+        page.print_labelled_value(
             "Kafka",
             "librdkafka's mock broker in this process: it needs no Kafka installation and stores nothing on disk",
         )?;
-        page.entry(
+        page.print_labelled_value(
             "tailpost",
             &format!("{}, in a separate process", env!("CARGO_PKG_VERSION")),
         )?;
@@ -86,15 +90,15 @@ impl DemoStage {
     }
 
     /// Runs the demo's three steps in order.
-    pub(super) async fn play(&mut self, page: &Page) -> Result<(), DemoError> {
-        let mut application = self.server.application().await?;
-        self.prepare(page, &mut application).await?;
+    pub(super) async fn run_steps(&mut self, page: &Page) -> Result<(), DemoError> {
+        let mut application = self.server.create_application_database().await?;
+        self.set_up_pipeline(page, &mut application).await?;
         self.commit_and_roll_back_orders(page, &mut application).await?;
-        self.crash(page, &mut application).await
+        self.run_crash_step(page, &mut application).await
     }
 
     /// Stops all of the demo's processes, removes its folder, and prints that nothing is left.
-    pub(super) fn strike(self, page: &Page) -> Result<(), DemoError> {
+    pub(super) fn tear_down(self, page: &Page) -> Result<(), DemoError> {
         let Self {
             running,
             broker,
@@ -108,26 +112,26 @@ impl DemoStage {
         drop(server);
         let path = folder.path().to_owned();
         folder.remove()?;
-        page.blank()?;
-        page.say(&format!(
+        page.print_blank_line()?;
+        page.print_text(&format!(
             "The demo stopped all of its processes and removed {}.",
             path.display()
         ))?;
         Ok(())
     }
 
-    async fn prepare(&mut self, page: &Page, application: &mut DemoConnection) -> Result<(), DemoError> {
-        page.heading("1. Set up a pipeline")?;
+    async fn set_up_pipeline(&mut self, page: &Page, application: &mut DemoConnection) -> Result<(), DemoError> {
+        page.print_heading("1. Set up a pipeline")?;
         for (why, sql) in self.script.preparations {
-            page.say(why)?;
-            page.code(sql)?;
+            page.print_text(why)?;
+            page.print_code(sql)?;
             application.execute("prepare the database", sql).await?;
         }
-        page.say("The pipeline file, pipeline.yaml:")?;
-        page.code(self.script.pipeline)?;
+        page.print_text("The pipeline file, pipeline.yaml:")?;
+        page.print_code(self.script.pipeline)?;
         let running = self.relay.start(application).await?;
-        page.say(&format!("$ tailpost run pipeline.yaml     (pid {})", running.pid()))?;
-        page.say(self.script.started)?;
+        page.print_text(&format!("$ tailpost run pipeline.yaml     (pid {})", running.pid()))?;
+        page.print_text(self.script.started)?;
         self.running = Some(running);
         Ok(())
     }
@@ -137,53 +141,56 @@ impl DemoStage {
         page: &Page,
         application: &mut DemoConnection,
     ) -> Result<(), DemoError> {
-        page.heading("2. Commit one order, roll back another")?;
-        page.code(self.script.committed)?;
+        page.print_heading("2. Commit one order, roll back another")?;
+        page.print_code(self.script.committed)?;
         application.execute("commit an order", self.script.committed).await?;
-        show(page, &self.expect_arrival(PLACED).await?)?;
-        page.code(self.script.rolled_back)?;
+        print_arrival(page, &self.expect_arrival(PLACED).await?)?;
+        page.print_code(self.script.rolled_back)?;
         application
             .execute("roll back an order", self.script.rolled_back)
             .await?;
-        page.say("No record arrives for the rolled-back order. The next record comes from the next commit:")?;
-        page.blank()?;
-        page.code(self.script.payment)?;
+        page.print_text("No record arrives for the rolled-back order. The next record comes from the next commit:")?;
+        page.print_blank_line()?;
+        page.print_code(self.script.payment)?;
         application.execute("commit a payment", self.script.payment).await?;
-        show(page, &self.expect_arrival(PAID).await?)?;
-        page.say("The payload has exactly the bytes that the application wrote.")?;
-        let confirmed = self.confirmed(application).await?;
-        page.say("Kafka acknowledged both records, and tailpost saved its checkpoint.")?;
-        page.say(&confirmed)?;
+        print_arrival(page, &self.expect_arrival(PAID).await?)?;
+        page.print_text("The payload has exactly the bytes that the application wrote.")?;
+        let confirmed = self.wait_until_confirmed(application).await?;
+        page.print_text("Kafka acknowledged both records, and tailpost saved its checkpoint.")?;
+        page.print_text(&confirmed)?;
         Ok(())
     }
 
     /// Waits until the checkpoint covers everything committed so far, and that position is confirmed to the database.
-    async fn confirmed(&mut self, application: &mut DemoConnection) -> Result<String, DemoError> {
-        let end = application.log_end().await?;
-        let saved = wait::until("the checkpoint to be saved", SAVED, async || {
-            Ok(self.relay.saved()?.filter(|position| position.log_place() >= end))
+    async fn wait_until_confirmed(&mut self, application: &mut DemoConnection) -> Result<String, DemoError> {
+        let end = application.fetch_log_end().await?;
+        let saved = wait::poll_until_some("the checkpoint to be saved", SAVED, async || {
+            Ok(self
+                .relay
+                .read_checkpoint()?
+                .filter(|position| position.log_coordinates() >= end))
         })
         .await;
-        saved.map_err(|error| self.explained(error))?;
-        let confirmed = wait::until(
+        saved.map_err(|error| self.add_error_context(error))?;
+        let confirmed = wait::poll_until_some(
             "the relay to confirm its position to the database",
             CONFIRMED,
-            async || application.confirmed(end).await,
+            async || application.check_confirmation(end).await,
         )
         .await;
-        confirmed.map_err(|error| self.explained(error))
+        confirmed.map_err(|error| self.add_error_context(error))
     }
 
     /// Adds the relay's exit status or last log lines to an error, if the relay was started.
-    fn explained(&mut self, error: DemoError) -> DemoError {
+    fn add_error_context(&mut self, error: DemoError) -> DemoError {
         match &mut self.running {
-            Some(running) => running.explained(error),
+            Some(running) => running.add_error_context(error),
             None => error,
         }
     }
 
     async fn expect_arrival(&mut self, topic: &str) -> Result<Arrival, DemoError> {
-        let arrival = self.next("a record to arrive in Kafka").await?;
+        let arrival = self.wait_for_record("a record to arrive in Kafka").await?;
         if arrival.topic == topic {
             Ok(arrival)
         } else {
@@ -191,23 +198,23 @@ impl DemoStage {
         }
     }
 
-    async fn next(&mut self, what: &'static str) -> Result<Arrival, DemoError> {
-        match self.broker.next(what, ARRIVES).await {
+    async fn wait_for_record(&mut self, what: &'static str) -> Result<Arrival, DemoError> {
+        match self.broker.wait_for_record(what, ARRIVES).await {
             Ok(arrival) if arrival.key == ROLLED_BACK_KEY => Err(DemoError::RolledBackArrived),
             Ok(arrival) => Ok(arrival),
-            Err(error) => Err(self.explained(error)),
+            Err(error) => Err(self.add_error_context(error)),
         }
     }
 
-    async fn crash(&mut self, page: &Page, application: &mut DemoConnection) -> Result<(), DemoError> {
-        page.heading("3. Kill the relay in the middle of 20,000 messages")?;
-        page.say(&format!(
+    async fn run_crash_step(&mut self, page: &Page, application: &mut DemoConnection) -> Result<(), DemoError> {
+        page.print_heading("3. Kill the relay in the middle of 20,000 messages")?;
+        page.print_text(&format!(
             "{} messages for {KEYS} keys, in {} transactions like this one, one every {} ms:",
-            grouped(MESSAGES),
+            format_thousands(MESSAGES),
             MESSAGES / PER_TRANSACTION,
             PACE.as_millis()
         ))?;
-        page.code(&transaction(self.script, 0))?;
+        page.print_code(&next_transaction_sql(self.script, 0))?;
         let mut count = Count::new(MESSAGES as usize);
         let (committed, killed) = (Cell::new(0), Cell::new(false));
         let script = self.script;
@@ -216,42 +223,46 @@ impl DemoStage {
             // Never cancel a commit in progress, because its outcome would be unknown.
             while committed.get() < BEFORE_THE_KILL && !killed.get() {
                 pace.tick().await;
-                commit(application, script, &committed).await?;
+                commit_next_transaction(application, script, &committed).await?;
             }
             Ok(())
         };
         let kill = async {
-            while count.distinct() < KILLED_AT {
-                let arrival = self.next("the first of the 20,000 messages to arrive").await?;
+            while count.distinct_count() < KILLED_AT {
+                let arrival = self
+                    .wait_for_record("the first of the 20,000 messages to arrive")
+                    .await?;
                 count_arrival(&mut count, &arrival)?;
             }
             let running = self.running.take();
             let pid = running.as_ref().map(Running::pid).unwrap_or_default();
             running.map(Running::kill).transpose()?;
             killed.set(true);
-            page.say(&format!("$ kill -9 {pid}"))?;
-            page.say(&format!(
+            page.print_text(&format!("$ kill -9 {pid}"))?;
+            page.print_text(&format!(
                 "The relay was killed. So far, {} of {} messages were committed, and {} were read from Kafka.",
-                grouped(committed.get()),
-                grouped(MESSAGES),
-                grouped(count.distinct())
+                format_thousands(committed.get()),
+                format_thousands(MESSAGES),
+                format_thousands(count.distinct_count())
             ))?;
             Ok::<(), DemoError>(())
         };
         tokio::try_join!(write, kill)?;
         while committed.get() < MESSAGES {
-            commit(application, script, &committed).await?;
+            commit_next_transaction(application, script, &committed).await?;
         }
-        page.say("The application is not affected, and commits the remaining messages.")?;
-        page.blank()?;
-        let saved = self.relay.saved()?;
+        page.print_text("The application is not affected, and commits the remaining messages.")?;
+        page.print_blank_line()?;
+        let saved = self.relay.read_checkpoint()?;
         let saved = saved.map_or_else(|| script.beginning.to_owned(), |position| position.to_string());
         let running = self.relay.start(application).await?;
-        page.say(&format!("$ tailpost run pipeline.yaml     (pid {})", running.pid()))?;
-        page.say(&format!("The relay continues from its checkpoint: {saved}."))?;
+        page.print_text(&format!("$ tailpost run pipeline.yaml     (pid {})", running.pid()))?;
+        page.print_text(&format!("The relay continues from its checkpoint: {saved}."))?;
         self.running = Some(running);
         while !count.is_complete() {
-            let arrival = self.next("the rest of the 20,000 messages to arrive").await?;
+            let arrival = self
+                .wait_for_record("the rest of the 20,000 messages to arrive")
+                .await?;
             count_arrival(&mut count, &arrival)?;
         }
         // Stop the relay first, so that no more records can arrive during the final count.
@@ -259,7 +270,7 @@ impl DemoStage {
             running.stop().await?;
         }
         while !self.broker.is_drained().await? {
-            let arrival = self.next("the last records to be read from Kafka").await?;
+            let arrival = self.wait_for_record("the last records to be read from Kafka").await?;
             count_arrival(&mut count, &arrival)?;
         }
         print_counts(page, &count)
@@ -268,22 +279,24 @@ impl DemoStage {
 
 fn print_counts(page: &Page, count: &Count) -> Result<(), DemoError> {
     let verdict = count.verdict();
-    page.heading("Message counts")?;
-    page.number("committed", MESSAGES, None, "")?;
-    page.number("arrived", verdict.arrived, None, "")?;
-    page.number("lost", verdict.lost, Some(verdict.lost == 0), "")?;
-    page.number(
+    page.print_heading("Message counts")?;
+    page.print_count("committed", MESSAGES, None, "")?;
+    page.print_count("arrived", verdict.arrived, None, "")?;
+    page.print_count("lost", verdict.lost, Some(verdict.lost == 0), "")?;
+    page.print_count(
         "out of order",
         verdict.out_of_order,
         Some(verdict.out_of_order == 0),
         "per key",
     )?;
-    page.number("doubled", verdict.doubled, None, "")?;
-    page.blank()?;
-    page.say("\"doubled\" counts duplicates. Delivery is at least once: the checkpoint is saved once a second,")?;
-    page.say("and after a crash the relay sends all records since the last checkpoint again.")?;
-    page.say("A duplicate has the same df-event-id header as the original, so a consumer can detect it.")?;
-    if verdict.is_good() {
+    page.print_count("doubled", verdict.doubled, None, "")?;
+    page.print_blank_line()?;
+    page.print_text(
+        "\"doubled\" counts duplicates. Delivery is at least once: the checkpoint is saved once a second,",
+    )?;
+    page.print_text("and after a crash the relay sends all records since the last checkpoint again.")?;
+    page.print_text("A duplicate has the same df-event-id header as the original, so a consumer can detect it.")?;
+    if verdict.has_no_faults() {
         return Ok(());
     }
     Err(DemoError::Bad {
@@ -294,12 +307,16 @@ fn print_counts(page: &Page, count: &Count) -> Result<(), DemoError> {
 }
 
 /// Builds the SQL for the next transaction, after `done` messages have been committed.
-fn transaction(script: &Script, done: u64) -> String {
+fn next_transaction_sql(script: &Script, done: u64) -> String {
     (script.messages)(done + 1, done + PER_TRANSACTION, KEYS)
 }
 
-async fn commit(application: &mut DemoConnection, script: &Script, committed: &Cell<u64>) -> Result<(), DemoError> {
-    let transaction = transaction(script, committed.get());
+async fn commit_next_transaction(
+    application: &mut DemoConnection,
+    script: &Script,
+    committed: &Cell<u64>,
+) -> Result<(), DemoError> {
+    let transaction = next_transaction_sql(script, committed.get());
     application.execute("commit messages", &transaction).await?;
     committed.set(committed.get() + PER_TRANSACTION);
     Ok(())
@@ -317,7 +334,7 @@ fn count_arrival(count: &mut Count, arrival: &Arrival) -> Result<(), DemoError> 
         return Err(unexpected_record_error(arrival));
     };
     count
-        .arrived(&arrival.key, n, id)
+        .record_arrival(&arrival.key, n, id)
         .map_err(|_| unexpected_record_error(arrival))
 }
 
@@ -328,14 +345,14 @@ fn unexpected_record_error(arrival: &Arrival) -> DemoError {
     }
 }
 
-fn show(page: &Page, arrival: &Arrival) -> Result<(), DemoError> {
-    page.say("A record arrives in Kafka:")?;
-    page.entry("topic", &arrival.topic)?;
-    page.entry("key", &arrival.key)?;
+fn print_arrival(page: &Page, arrival: &Arrival) -> Result<(), DemoError> {
+    page.print_text("A record arrives in Kafka:")?;
+    page.print_labelled_value("topic", &arrival.topic)?;
+    page.print_labelled_value("key", &arrival.key)?;
     for (index, (name, value)) in arrival.headers.iter().enumerate() {
-        page.entry(if index == 0 { "headers" } else { "" }, &format!("{name}: {value}"))?;
+        page.print_labelled_value(if index == 0 { "headers" } else { "" }, &format!("{name}: {value}"))?;
     }
-    page.entry("payload", &arrival.payload)?;
-    page.blank()?;
+    page.print_labelled_value("payload", &arrival.payload)?;
+    page.print_blank_line()?;
     Ok(())
 }

@@ -10,7 +10,7 @@ use super::error::DemoError;
 pub(super) const POLL: Duration = Duration::from_millis(20);
 
 /// Calls `look` repeatedly until it returns a value, and fails once `limit` has passed.
-pub(super) async fn until<T>(
+pub(super) async fn poll_until_some<T>(
     what: &'static str,
     limit: Duration,
     mut look: impl AsyncFnMut() -> Result<Option<T>, DemoError>,
@@ -21,13 +21,13 @@ pub(super) async fn until<T>(
             return Ok(found);
         }
         if Instant::now() >= deadline {
-            return Err(late(what, limit));
+            return Err(deadline_error(what, limit));
         }
         sleep(POLL).await;
     }
 }
 
-pub(super) fn late(what: &'static str, limit: Duration) -> DemoError {
+pub(super) fn deadline_error(what: &'static str, limit: Duration) -> DemoError {
     DemoError::Deadline {
         what,
         limit,

@@ -101,7 +101,7 @@ pub(in crate::cli) enum DlqError {
 
 impl DlqError {
     /// Whether the error is a mistake in the command line or the configuration.
-    pub(super) fn is_usage(&self) -> bool {
+    pub(super) fn is_usage_error(&self) -> bool {
         matches!(
             self,
             Self::NoDeadLetterStore { .. }

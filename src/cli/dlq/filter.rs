@@ -14,10 +14,10 @@ use crate::stores::dead_letters::{ListedDeadLetter, StoredDeadLetter};
 #[command(next_help_heading = "Filters")]
 pub(super) struct FilterArguments {
     /// Select dead letters stored at this time or later: an RFC 3339 time, or an age such as 2h.
-    #[arg(long, value_name = "TIME", value_parser = moment)]
+    #[arg(long, value_name = "TIME", value_parser = parse_time_argument)]
     pub(super) since: Option<SystemTime>,
     /// Select dead letters stored before this time.
-    #[arg(long, value_name = "TIME", value_parser = moment)]
+    #[arg(long, value_name = "TIME", value_parser = parse_time_argument)]
     pub(super) until: Option<SystemTime>,
     /// Select dead letters with this reason, such as permanent_failure.
     #[arg(long)]
@@ -53,11 +53,11 @@ pub(super) enum YesNo {
 
 impl FilterArguments {
     pub(super) fn is_empty(&self) -> bool {
-        self.is_until_alone() && self.until.is_none()
+        self.has_no_filter_but_until() && self.until.is_none()
     }
 
     /// Whether no filter option other than `--until` is given.
-    pub(super) fn is_until_alone(&self) -> bool {
+    pub(super) fn has_no_filter_but_until(&self) -> bool {
         let Self {
             since,
             until: _,
@@ -75,7 +75,7 @@ impl FilterArguments {
     }
 
     /// Whether a dead letter matches the options, apart from `--replayed` and `--limit`.
-    pub(super) fn takes(&self, letter: &StoredDeadLetter) -> bool {
+    pub(super) fn matches_dead_letter(&self, letter: &StoredDeadLetter) -> bool {
         let is = |wanted: &Option<String>, found: Option<&str>| wanted.is_none() || wanted.as_deref() == found;
         // Both times have the same RFC 3339 format, so they can be compared as text.
         let since = self.since.is_none_or(|since| *letter.parked_at >= *rfc3339(since));
@@ -91,7 +91,7 @@ impl FilterArguments {
     }
 
     /// Applies `--replayed` and `--limit`, which need all dead letters to be read first.
-    pub(super) fn choose(&self, letters: &mut Vec<ListedDeadLetter>) {
+    pub(super) fn apply_replayed_and_limit(&self, letters: &mut Vec<ListedDeadLetter>) {
         if let Some(replayed) = self.replayed {
             letters.retain(|listed| listed.is_replayed() == (replayed == YesNo::Yes));
         }
@@ -104,7 +104,7 @@ impl FilterArguments {
 #[error("expected a time such as 2026-11-28T05:17:01Z, or an age, which is {DURATION}")]
 pub(in crate::cli) struct ParseMomentError;
 
-pub(in crate::cli) fn moment(text: &str) -> Result<SystemTime, ParseMomentError> {
+pub(in crate::cli) fn parse_time_argument(text: &str) -> Result<SystemTime, ParseMomentError> {
     if let Some(back) = parse_duration(text) {
         return SystemTime::now().checked_sub(back).ok_or(ParseMomentError);
     }
@@ -223,10 +223,10 @@ mod tests {
             ),
         ];
         for (filter, expected) in cases {
-            assert_eq!(filter.takes(&letter()), expected, "{filter:?}");
+            assert_eq!(filter.matches_dead_letter(&letter()), expected, "{filter:?}");
             assert!(!filter.is_empty());
         }
-        assert!(none().is_empty() && none().takes(&letter()));
+        assert!(none().is_empty() && none().matches_dead_letter(&letter()));
     }
 
     #[test]
@@ -252,7 +252,7 @@ mod tests {
                 limit,
                 ..FilterArguments::default()
             }
-            .choose(&mut letters);
+            .apply_replayed_and_limit(&mut letters);
             letters.iter().map(|listed| listed.id.to_string()).collect::<String>()
         };
         assert_eq!(chosen(Some(YesNo::Yes), None), "2");
@@ -262,14 +262,17 @@ mod tests {
 
     #[test]
     fn a_time_argument_is_a_timestamp_or_a_duration_before_now() {
-        assert_eq!(moment("1970-01-01T00:00:05Z"), Ok(UNIX_EPOCH + Duration::from_secs(5)));
         assert_eq!(
-            moment("1970-01-01T01:00:05+01:00"),
+            parse_time_argument("1970-01-01T00:00:05Z"),
             Ok(UNIX_EPOCH + Duration::from_secs(5))
         );
-        assert!(moment("2h").is_ok_and(|moment| moment < SystemTime::now()));
+        assert_eq!(
+            parse_time_argument("1970-01-01T01:00:05+01:00"),
+            Ok(UNIX_EPOCH + Duration::from_secs(5))
+        );
+        assert!(parse_time_argument("2h").is_ok_and(|moment| moment < SystemTime::now()));
         for text in ["", "yesterday", "2026-11-28", "-2h"] {
-            assert_eq!(moment(text), Err(ParseMomentError), "{text}");
+            assert_eq!(parse_time_argument(text), Err(ParseMomentError), "{text}");
         }
     }
 }

@@ -19,7 +19,7 @@ pub(super) struct OpenedDeadLetters<'p> {
     /// The name of the pipeline whose dead letters these are.
     pub(super) owner: String,
     pub(super) store: OpenedStore<'p>,
-    /// The other pipelines whose dead letters [`Self::matching`] has passed over.
+    /// The other pipelines whose dead letters [`Self::read_matching`] has passed over.
     others: BTreeSet<String>,
 }
 
@@ -48,24 +48,29 @@ impl<'p> OpenedDeadLetters<'p> {
     }
 
     /// The owner's dead letters that match the filter, in the order in which they were stored.
-    pub(super) async fn matching(&mut self, filter: &FilterArguments) -> Result<Vec<ListedDeadLetter>, DlqError> {
+    pub(super) async fn read_matching(&mut self, filter: &FilterArguments) -> Result<Vec<ListedDeadLetter>, DlqError> {
         let (owner, wanted) = (self.owner.clone(), filter.clone());
         // One dead letter of each other pipeline is enough to name it.
         let mut others = BTreeSet::new();
         let is_wanted = move |_, letter: &StoredDeadLetter| match letter.pipeline == owner {
-            true => wanted.takes(letter),
+            true => wanted.matches_dead_letter(letter),
             false => others.insert(letter.pipeline.clone()),
         };
-        let letters = self.store.read(is_wanted).await?.letters.into_iter();
+        let letters = self.store.read_dead_letters(is_wanted).await?.letters.into_iter();
         let (mut own, others): (Vec<_>, Vec<_>) = letters.partition(|listed| listed.letter.pipeline == self.owner);
         self.others = others.into_iter().map(|listed| listed.letter.pipeline).collect();
-        filter.choose(&mut own);
+        filter.apply_replayed_and_limit(&mut own);
         Ok(own)
     }
 
-    pub(super) async fn one(&mut self, id: DeadLetterId) -> Result<ListedDeadLetter, DlqError> {
-        let found = self.store.read(move |found, _| found == id).await?.letters.pop();
-        let (place, pipeline) = (self.store.place(), self.owner.clone());
+    pub(super) async fn read_by_id(&mut self, id: DeadLetterId) -> Result<ListedDeadLetter, DlqError> {
+        let found = self
+            .store
+            .read_dead_letters(move |found, _| found == id)
+            .await?
+            .letters
+            .pop();
+        let (place, pipeline) = (self.store.display_name(), self.owner.clone());
         match found {
             Some(listed) if listed.letter.pipeline == pipeline => Ok(listed),
             Some(listed) => Err(DlqError::Foreign {
@@ -78,10 +83,10 @@ impl<'p> OpenedDeadLetters<'p> {
     }
 
     /// Names the other pipelines that have dead letters here, so that those of a renamed pipeline are not forgotten.
-    pub(super) fn note_other_pipelines(&self) {
+    pub(super) fn report_other_pipelines(&self) {
         if !self.others.is_empty() {
             let names = self.others.iter().map(|name| format!("`{}`", name.escape_debug()));
-            let (place, names) = (self.store.place(), names.collect::<Vec<_>>().join(", "));
+            let (place, names) = (self.store.display_name(), names.collect::<Vec<_>>().join(", "));
             complain!("note: {place} also has dead letters of {names}; `--pipeline NAME` shows them");
         }
     }
@@ -91,9 +96,9 @@ impl<'p> OpenedStore<'p> {
     /// A shared store keeps pipelines apart by itself, and is opened for `owner` only.
     fn open(pipeline: &'p Pipeline, owner: &str, state_dir: &Path) -> Result<Self, DlqError> {
         let place = pipeline.dead_letter.as_ref().map(|dead_letter| &dead_letter.place);
-        match (place, pipeline.sink.kafka()) {
+        match (place, pipeline.sink.as_kafka()) {
             (Some(DeadLetterStorage::File(file)), _) => {
-                let path = file.in_folder(state_dir).path;
+                let path = file.resolve_against_folder(state_dir).path;
                 Ok(Self::File {
                     store: DeadLetterStore::open_existing(&path)?,
                     path: path.display().to_string(),
@@ -112,23 +117,23 @@ impl<'p> OpenedStore<'p> {
     }
 
     /// Names the store for messages.
-    pub(super) fn place(&self) -> String {
+    pub(super) fn display_name(&self) -> String {
         match self {
             Self::File { path, .. } => format!("file `{path}`"),
-            Self::Shared(store) => store.place(),
+            Self::Shared(store) => store.storage_name(),
             Self::Topic { name, .. } => format!("Kafka topic `{name}`"),
         }
     }
 
     /// The wanted dead letters, of whichever pipeline.
-    pub(super) async fn read(
+    pub(super) async fn read_dead_letters(
         &mut self,
         mut wanted: impl FnMut(DeadLetterId, &StoredDeadLetter) -> bool + Send + 'static,
     ) -> Result<TopicContents, DlqError> {
         match self {
             Self::File { store, .. } => {
                 let mut held = TopicContents::default();
-                store.each(|kept| {
+                store.for_each_dead_letter(|kept| {
                     if wanted(DeadLetterId::Row(kept.id), &kept.letter) {
                         held.letters.push(kept.into());
                     }
@@ -145,7 +150,7 @@ impl<'p> OpenedStore<'p> {
                 pipeline,
             } => {
                 let (cluster, name) = (cluster.clone(), (*name).to_owned());
-                let fields = FieldNames::of(pipeline);
+                let fields = FieldNames::from_pipeline(pipeline);
                 let read = tokio::task::spawn_blocking(move || read_topic(&cluster, &name, &fields, wanted));
                 match read.await {
                     Ok(read) => Ok(read?),
@@ -158,11 +163,16 @@ impl<'p> OpenedStore<'p> {
     }
 
     /// Records the outcome of a replay for a dead letter that is not kept in a topic.
-    pub(super) async fn mark(&mut self, id: DeadLetterId, now: SystemTime, outcome: &str) -> Result<(), DlqError> {
+    pub(super) async fn record_replay_outcome(
+        &mut self,
+        id: DeadLetterId,
+        now: SystemTime,
+        outcome: &str,
+    ) -> Result<(), DlqError> {
         match (self, id) {
-            (Self::File { store, .. }, DeadLetterId::Row(id)) => Ok(store.mark(id, now, outcome)?),
+            (Self::File { store, .. }, DeadLetterId::Row(id)) => Ok(store.record_replay(id, now, outcome)?),
             (Self::Shared(store), DeadLetterId::Row(id)) => {
-                store.mark(id, now, outcome).await.map_err(DlqError::Shared)
+                store.record_replay(id, now, outcome).await.map_err(DlqError::Shared)
             }
             // Dead letters in a topic are marked by a record that is sent through the sink.
             _ => Ok(()),
@@ -170,7 +180,7 @@ impl<'p> OpenedStore<'p> {
     }
 
     /// Deletes dead letters that are not kept in a topic.
-    pub(super) async fn remove(&mut self, letters: &[ListedDeadLetter]) -> Result<(), DlqError> {
+    pub(super) async fn delete_dead_letters(&mut self, letters: &[ListedDeadLetter]) -> Result<(), DlqError> {
         let number = |listed: &ListedDeadLetter| match listed.id {
             DeadLetterId::Row(id) => Some(id),
             DeadLetterId::Record { .. } => None,
@@ -185,7 +195,7 @@ impl<'p> OpenedStore<'p> {
 }
 
 /// The events that have an open dead letter for this sink of the pipeline.
-pub(in crate::cli) async fn refused_events(
+pub(in crate::cli) async fn read_refused_events(
     pipeline: &Pipeline,
     sink: &str,
     state_dir: &Path,
@@ -193,9 +203,9 @@ pub(in crate::cli) async fn refused_events(
     let mut refused = RefusedEvents::default();
     match pipeline.dead_letter.as_ref().map(|dead_letter| &dead_letter.place) {
         None => return Ok(refused),
-        Some(DeadLetterStorage::File(file)) if !file.in_folder(state_dir).path.exists() => {
+        Some(DeadLetterStorage::File(file)) if !file.resolve_against_folder(state_dir).path.exists() => {
             return Err(DlqError::FileElsewhere {
-                path: file.in_folder(state_dir).path.display().to_string(),
+                path: file.resolve_against_folder(state_dir).path.display().to_string(),
             });
         }
         Some(_) => {}
@@ -204,12 +214,12 @@ pub(in crate::cli) async fn refused_events(
     let mut store = OpenedStore::open(pipeline, &owner, state_dir)?;
     let is_own =
         move |_, letter: &StoredDeadLetter| letter.pipeline == owner && (letter.sink == sink || letter.sink.is_empty());
-    let letters = match store.read(is_own).await {
+    let letters = match store.read_dead_letters(is_own).await {
         Err(DlqError::Topic(DeadLetterTopicError::Missing { .. })) => Vec::new(),
         read => read?.letters,
     };
     // `dlq replay` cannot send a stub's event, so only a replay can, once the file or the target takes it.
-    let is_open = |listed: &ListedDeadLetter| !listed.is_replayed() && !listed.letter.is_stub();
+    let is_open = |listed: &ListedDeadLetter| !listed.is_replayed() && !listed.letter.is_payload_omitted();
     for ListedDeadLetter { letter, .. } in letters.into_iter().filter(is_open) {
         refused.add(letter.position, letter.event_id, letter.key);
     }

@@ -26,12 +26,12 @@ use crate::observe::logs;
 use crate::observe::logs::LogFormat;
 use crate::stores::dead_letters::DeadLetterId;
 
-pub(super) use filter::moment;
+pub(super) use filter::parse_time_argument;
 
 pub(super) use error::DlqError;
 use filter::FilterArguments;
 use letter_store::OpenedDeadLetters;
-pub(super) use letter_store::refused_events;
+pub(super) use letter_store::read_refused_events;
 use purge::PurgeArguments;
 use replay::ReplayArguments;
 
@@ -137,15 +137,15 @@ impl DlqCommand {
 pub(super) fn run(arguments: DlqArguments) -> ExitCode {
     logs::start(LogFormat::Text);
     let target = arguments.command.target();
-    let pipeline = match super::load_one(&target.path) {
+    let pipeline = match super::load_single_pipeline(&target.path) {
         Ok(pipeline) => pipeline,
         Err(code) => return code,
     };
-    let runtime = match super::runtime() {
+    let runtime = match super::create_runtime() {
         Ok(runtime) => runtime,
         Err(code) => return code,
     };
-    let result = runtime.block_on(carry_out(&pipeline, &arguments.command));
+    let result = runtime.block_on(run_subcommand(&pipeline, &arguments.command));
     // Exit without waiting for threads that are still blocked on a broker.
     runtime.shutdown_background();
     match result {
@@ -154,7 +154,7 @@ pub(super) fn run(arguments: DlqArguments) -> ExitCode {
         Err(DlqError::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => super::SUCCESS,
         Err(error) => {
             complain!("{}", error_chain(&error));
-            ExitCode::from(if error.is_usage() {
+            ExitCode::from(if error.is_usage_error() {
                 super::BAD_CONFIG
             } else {
                 super::FAILURE
@@ -163,36 +163,36 @@ pub(super) fn run(arguments: DlqArguments) -> ExitCode {
     }
 }
 
-async fn carry_out(pipeline: &Pipeline, command: &DlqCommand) -> Result<ExitCode, DlqError> {
+async fn run_subcommand(pipeline: &Pipeline, command: &DlqCommand) -> Result<ExitCode, DlqError> {
     let mut stored = OpenedDeadLetters::open(pipeline, command.target())?;
     match command {
         DlqCommand::List(arguments) => {
-            let letters = stored.matching(&arguments.filter).await?;
+            let letters = stored.read_matching(&arguments.filter).await?;
             match arguments.json {
-                true => print(&[shown::list_json(&letters)?, b"\n".to_vec()].concat())?,
-                false => print(shown::table(&letters).as_bytes())?,
+                true => print(&[shown::to_json_array(&letters)?, b"\n".to_vec()].concat())?,
+                false => print(shown::format_table(&letters).as_bytes())?,
             }
-            stored.note_other_pipelines();
+            stored.report_other_pipelines();
         }
         DlqCommand::Show(arguments) => {
-            let listed = stored.one(arguments.id).await?;
+            let listed = stored.read_by_id(arguments.id).await?;
             match arguments.json {
                 true => print(&[shown::json_pretty(&listed)?, b"\n".to_vec()].concat())?,
-                false => print(shown::whole(&listed).as_bytes())?,
+                false => print(shown::format_details(&listed).as_bytes())?,
             }
         }
         DlqCommand::Replay(arguments) => return replay::run(pipeline, &mut stored, arguments).await,
         DlqCommand::Purge(arguments) => purge::run(&mut stored, arguments).await?,
         DlqCommand::Stats(arguments) => {
-            let letters = stored.matching(&arguments.filter).await?;
-            let stats = stats::Stats::of(&letters);
+            let letters = stored.read_matching(&arguments.filter).await?;
+            let stats = stats::Stats::from_dead_letters(&letters);
             match arguments.json {
-                true => print(&[stats.json()?, b"\n".to_vec()].concat())?,
-                false => print(stats.lines().as_bytes())?,
+                true => print(&[stats.to_json()?, b"\n".to_vec()].concat())?,
+                false => print(stats.to_text().as_bytes())?,
             }
         }
         DlqCommand::Export(arguments) => {
-            for listed in stored.matching(&arguments.filter).await? {
+            for listed in stored.read_matching(&arguments.filter).await? {
                 print(&[shown::json_line(&listed)?, b"\n".to_vec()].concat())?;
             }
         }

@@ -45,11 +45,11 @@ pub(super) async fn run(stored: &mut OpenedDeadLetters<'_>, arguments: &PurgeArg
     if arguments.all_pipelines {
         return Err(DlqError::NoTopic);
     }
-    let letters = stored.matching(&arguments.filter).await?;
-    if !confirm_purge(letters.len(), &stored.store.place(), arguments)? {
+    let letters = stored.read_matching(&arguments.filter).await?;
+    if !confirm_purge(letters.len(), &stored.store.display_name(), arguments)? {
         return Ok(());
     }
-    stored.store.remove(&letters).await?;
+    stored.store.delete_dead_letters(&letters).await?;
     print(format!("{} purged\n", letters.len()).as_bytes())
 }
 
@@ -60,27 +60,27 @@ async fn purge_topic(
     topic: &str,
     arguments: &PurgeArguments,
 ) -> Result<(), DlqError> {
-    if !arguments.filter.is_until_alone() {
+    if !arguments.filter.has_no_filter_but_until() {
         return Err(DlqError::SingleRecords);
     }
-    let held = stored.store.read(|_, _| true).await?;
+    let held = stored.store.read_dead_letters(|_, _| true).await?;
     let until = arguments.filter.until.map(rfc3339);
     let is_old = |letter: &StoredDeadLetter| until.as_ref().is_none_or(|until| letter.parked_at < *until);
     let is_own = |letter: &StoredDeadLetter| arguments.all_pipelines || letter.pipeline == stored.owner;
     let count_before = |cuts: &Cuts| {
         let letters = held.letters.iter().filter(|listed| is_own(&listed.letter));
-        letters.filter(|listed| is_before(listed.id, cuts)).count()
+        letters.filter(|listed| is_before_purge_offset(listed.id, cuts)).count()
     };
-    let old = limit_cuts(&held.letters, held.ends.clone(), is_old);
-    let old_and_own = limit_cuts(&held.letters, old.clone(), is_own);
+    let old = limit_purge_offsets(&held.letters, held.ends.clone(), is_old);
+    let old_and_own = limit_purge_offsets(&held.letters, old.clone(), is_own);
     let count = count_before(&old_and_own);
-    if confirm_purge(count, &stored.store.place(), arguments)? {
+    if confirm_purge(count, &stored.store.display_name(), arguments)? {
         let failed = |source| DlqError::Delete {
             topic: topic.to_owned(),
             source,
         };
         let admin = Admin::new(cluster).map_err(failed)?;
-        admin.delete_before(topic, &old_and_own).await.map_err(failed)?;
+        admin.delete_records_before(topic, &old_and_own).await.map_err(failed)?;
         print(format!("{count} purged\n").as_bytes())?;
     }
     match count_before(&old) - count {
@@ -96,7 +96,11 @@ async fn purge_topic(
 type Cuts = BTreeMap<i32, i64>;
 
 /// Moves each cut back to the first dead letter of its partition that must stay.
-fn limit_cuts(letters: &[ListedDeadLetter], mut cuts: Cuts, may_go: impl Fn(&StoredDeadLetter) -> bool) -> Cuts {
+fn limit_purge_offsets(
+    letters: &[ListedDeadLetter],
+    mut cuts: Cuts,
+    may_go: impl Fn(&StoredDeadLetter) -> bool,
+) -> Cuts {
     for listed in letters.iter().filter(|listed| !may_go(&listed.letter)) {
         if let DeadLetterId::Record { partition, offset } = listed.id {
             cuts.entry(partition).and_modify(|cut| *cut = offset.min(*cut));
@@ -105,7 +109,7 @@ fn limit_cuts(letters: &[ListedDeadLetter], mut cuts: Cuts, may_go: impl Fn(&Sto
     cuts
 }
 
-fn is_before(id: DeadLetterId, cuts: &Cuts) -> bool {
+fn is_before_purge_offset(id: DeadLetterId, cuts: &Cuts) -> bool {
     matches!(id, DeadLetterId::Record { partition, offset } if cuts.get(&partition).is_some_and(|cut| offset < *cut))
 }
 

@@ -38,15 +38,15 @@ pub(super) enum Remade {
 ///
 /// # Errors
 /// When the schema registry does not return the event's schema. The text says why.
-pub(super) async fn remake(
+pub(super) async fn rebuild_record(
     letter: &StoredDeadLetter,
     pipeline: &Pipeline,
     options: RemakeOptions<'_>,
 ) -> Result<Remade, String> {
     let Some(stored) = letter.stored_event().filter(|_| !options.as_is) else {
-        return Ok(stored_record(letter, options.to));
+        return Ok(reuse_stored_record(letter, options.to));
     };
-    let Revived { event, processors } = match stored.revive(pipeline, options.is_masked) {
+    let Revived { event, processors } = match stored.restore_for_replay(pipeline, options.is_masked) {
         Ok(revived) => revived,
         Err(error) => {
             return Ok(Remade::LeftOut(format!(
@@ -54,7 +54,9 @@ pub(super) async fn remake(
             )));
         }
     };
-    let Some(event) = layouts::for_replay(pipeline.source.outbox_fields(), event, stored.is_packed()) else {
+    let Some(event) =
+        layouts::prepare_event_for_replay(pipeline.source.outbox_fields(), event, stored.has_packed_library_row())
+    else {
         return Ok(Remade::LeftOut(
             "its row does not hold exactly one message for tailpost".to_owned(),
         ));
@@ -64,13 +66,16 @@ pub(super) async fn remake(
         ..pipeline.clone()
     };
     if options.to.is_some() {
-        pipeline.route_everything();
+        pipeline.set_fallback_targets();
     }
     // Use a new processor chain for each event, so that no sequence numbers are compared: the running pipeline owns
     // them and has moved on.
     let mut chain = Chain::new(&pipeline);
     let mut outcome = chain.process(event);
-    let (mut lookups, status) = (SchemaLookups::new([]), crate::supervisor::status_of(&pipeline));
+    let (mut lookups, status) = (
+        SchemaLookups::new([]),
+        crate::supervisor::new_pipeline_status(&pipeline),
+    );
     loop {
         match outcome {
             Ok(Outcome::Publish(mut record)) => {
@@ -99,14 +104,14 @@ pub(super) async fn remake(
     }
 }
 
-fn stored_record(letter: &StoredDeadLetter, to: Option<&str>) -> Remade {
+fn reuse_stored_record(letter: &StoredDeadLetter, to: Option<&str>) -> Remade {
     match to.or(letter.target.as_deref()) {
-        _ if letter.is_stub() => Remade::LeftOut(
+        _ if letter.is_payload_omitted() => Remade::LeftOut(
             "the dead letter is only a stub: the event's content was not stored. `tailpost replay` can \
                  send it while the log or the outbox has it; with `cleanup`, give --kept"
                 .to_owned(),
         ),
-        Some(target) => Remade::Record(Box::new(letter.record(Arc::from(target)))),
+        Some(target) => Remade::Record(Box::new(letter.to_original_record(Arc::from(target)))),
         None => Remade::LeftOut("the target of the dead letter is not known; pass --to with a topic or URL".to_owned()),
     }
 }
@@ -118,16 +123,20 @@ async fn fetch_schema_and_resume(
     status: &PipelineStatus,
     patience: Duration,
 ) -> Result<Result<Outcome, ProcessError>, String> {
-    let committed_us = chain.waiting().map_or(0, |event| event.commit_time_us);
-    let answer = tokio::time::timeout(patience, lookups.answer(chain.question(), committed_us, status)).await;
+    let committed_us = chain.waiting_event().map_or(0, |event| event.commit_time_us);
+    let answer = tokio::time::timeout(
+        patience,
+        lookups.wait_for_answer(chain.pending_schema_request(), committed_us, status),
+    )
+    .await;
     let answer = answer.map_err(|_| {
         format!(
             "the schema registry gave no answer within {} s (--timeout)",
             patience.as_secs()
         )
     })?;
-    chain.answer(answer.map_err(|error| error_chain(&error))?);
-    chain.go_on().ok_or_else(|| {
+    chain.accept_registry_answer(answer.map_err(|error| error_chain(&error))?);
+    chain.resume_waiting_event().ok_or_else(|| {
         "the schema registry answered, but no event is waiting for a schema; this is a bug in tailpost".to_owned()
     })
 }
@@ -140,7 +149,7 @@ mod tests {
 
     #[test]
     fn a_stored_record_needs_its_bytes_and_a_target() {
-        let target = |headers: &[(&str, &str)], to| match stored_record(&letter(headers), to) {
+        let target = |headers: &[(&str, &str)], to| match reuse_stored_record(&letter(headers), to) {
             Remade::Record(record) => Ok(record.topic.to_string()),
             Remade::LeftOut(why) | Remade::Invalid(why) => Err(why),
         };

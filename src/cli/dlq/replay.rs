@@ -15,7 +15,7 @@ use super::DlqTarget;
 use super::error::DlqError;
 use super::filter::{FilterArguments, YesNo};
 use super::letter_store::{OpenedDeadLetters, OpenedStore};
-use super::remake::{Remade, RemakeOptions, remake};
+use super::remake::{Remade, RemakeOptions, rebuild_record};
 use super::sender::{ReplayDelivery, Sender};
 use crate::cli::{self, output};
 use crate::config::syntax::quantity::{DURATION, parse_duration};
@@ -24,7 +24,7 @@ use crate::model::record::{Header, OrderingKey, REPLAYED_AT, Record};
 use crate::model::time::calendar::rfc3339;
 use crate::status::trace::span::Parent;
 use crate::stores::audit::{AuditEntry, AuditOutcome, DispatchLog};
-use crate::stores::dead_letters::{DeadLetterId, ListedDeadLetter, PUBLISHED, StoredDeadLetter, marker};
+use crate::stores::dead_letters::{DeadLetterId, ListedDeadLetter, PUBLISHED, StoredDeadLetter, replay_marker_record};
 
 const REPLAY_OF: &str = "tailpost-replay-of";
 
@@ -50,13 +50,13 @@ pub(super) struct ReplayArguments {
     #[arg(long, value_name = "YES|NO", hide_possible_values = true, conflicts_with = "as_is")]
     masked: Option<YesNo>,
     /// Add a header, or replace the header with this name. Can be given more than once.
-    #[arg(long, value_name = "NAME=VALUE", value_parser = set_header)]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_header_argument)]
     set_header: Vec<(String, String)>,
     /// Send at most this many dead letters per second.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     rate: Option<u32>,
     /// Time limit for the delivery of each dead letter.
-    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = patience)]
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse_timeout)]
     timeout: Duration,
     /// URL of the OpenTelemetry collector for dispatch records, if `spec.dispatches` has type otlp and no endpoint. The
     /// default is OTEL_EXPORTER_OTLP_ENDPOINT.
@@ -82,14 +82,14 @@ enum ParseValueError {
     Duration,
 }
 
-fn set_header(text: &str) -> Result<(String, String), ParseValueError> {
+fn parse_header_argument(text: &str) -> Result<(String, String), ParseValueError> {
     let parts = text.split_once('=').filter(|(name, _)| !name.is_empty());
     parts
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .ok_or(ParseValueError::Header)
 }
 
-fn patience(text: &str) -> Result<Duration, ParseValueError> {
+fn parse_timeout(text: &str) -> Result<Duration, ParseValueError> {
     parse_duration(text)
         .filter(|duration| !duration.is_zero())
         .ok_or(ParseValueError::Duration)
@@ -119,7 +119,7 @@ pub(super) async fn run(
     let mut replayer = Replayer::new(pipeline, stored, arguments)?;
     let mut result = Ok(());
     for ListedDeadLetter { id, letter, .. } in &letters {
-        result = replayer.replay(*id, letter).await;
+        result = replayer.replay_dead_letter(*id, letter).await;
         if result.is_err() {
             replayer.counts.failed += 1;
             break;
@@ -134,7 +134,7 @@ pub(super) async fn run(
         failed,
         left_out,
     } = replayer.counts;
-    replayer.say(match (arguments.dry_run, failed) {
+    replayer.print_progress(match (arguments.dry_run, failed) {
         (true, 0) => format!("{published} would be sent, {left_out} left out\n"),
         (true, _) => format!("{published} would be sent, {failed} would fail, {left_out} left out\n"),
         (false, _) => format!("{published} published, {failed} failed, {left_out} left out\n"),
@@ -165,7 +165,7 @@ impl<'a, 'p> Replayer<'a, 'p> {
         stored: &'a mut OpenedDeadLetters<'p>,
         arguments: &'a ReplayArguments,
     ) -> Result<Self, DlqError> {
-        let sinks = pipeline.of_each_sink().map(|pipeline| {
+        let sinks = pipeline.single_sink_pipelines().map(|pipeline| {
             let sender = Sender::new(&pipeline, arguments.timeout);
             (pipeline, sender)
         });
@@ -189,13 +189,13 @@ impl<'a, 'p> Replayer<'a, 'p> {
     }
 
     /// Sends one dead letter, marks it, counts it and says how it ended.
-    async fn replay(&mut self, id: DeadLetterId, letter: &StoredDeadLetter) -> Result<(), DlqError> {
+    async fn replay_dead_letter(&mut self, id: DeadLetterId, letter: &StoredDeadLetter) -> Result<(), DlqError> {
         let arguments = self.arguments;
         // A dead letter that names no sink belongs to the leading sink.
         let is_its_sink =
             |(pipeline, _): &(Pipeline, Sender)| letter.sink.is_empty() || pipeline.sink.id() == letter.sink;
         let Some(sink) = self.sinks.iter().position(is_its_sink) else {
-            return self.leave_out(id, "the dead letter's sink is not in the pipeline file");
+            return self.report_left_out(id, "the dead letter's sink is not in the pipeline file");
         };
         let options = RemakeOptions {
             to: arguments.to.as_deref(),
@@ -203,27 +203,27 @@ impl<'a, 'p> Replayer<'a, 'p> {
             is_masked: arguments.masked.map(|masked| masked == YesNo::Yes),
             patience: arguments.timeout,
         };
-        let remade = remake(letter, &self.sinks[sink].0, options).await;
+        let remade = rebuild_record(letter, &self.sinks[sink].0, options).await;
         match remade.map_err(|why| DlqError::Schema { id, why })? {
             Remade::LeftOut(why) if arguments.id.is_some() => Err(DlqError::NotToBeSent { id, why }),
-            Remade::LeftOut(why) => self.leave_out(id, &why),
+            Remade::LeftOut(why) => self.report_left_out(id, &why),
             Remade::Invalid(why) if arguments.dry_run => {
                 self.counts.failed += 1;
-                self.say(format!("{id}\twould fail: {why}\n"))
+                self.print_progress(format!("{id}\twould fail: {why}\n"))
             }
             Remade::Invalid(why) => {
                 store_replay_outcome(self.stored, &mut self.sinks[sink].1, id, SystemTime::now(), Some(&why)).await?;
-                self.fail(id, &why)
+                self.report_failed(id, &why)
             }
             Remade::Record(record) if arguments.dry_run => {
                 self.counts.published += 1;
-                self.say(format!("{id}\twould go to {}\n", record.topic))
+                self.print_progress(format!("{id}\twould go to {}\n", record.topic))
             }
-            Remade::Record(record) => self.send(sink, id, letter, *record).await,
+            Remade::Record(record) => self.send_record(sink, id, letter, *record).await,
         }
     }
 
-    async fn send(
+    async fn send_record(
         &mut self,
         sink: usize,
         id: DeadLetterId,
@@ -242,13 +242,13 @@ impl<'a, 'p> Replayer<'a, 'p> {
         }
         add_headers(&mut record, letter, &self.arguments.set_header, now);
         let (_, sender) = &mut self.sinks[sink];
-        let (patience, repeats) = (sender.patience(), sender.dropped_repeats());
+        let (patience, repeats) = (sender.delivery_timeout(), sender.dropped_duplicate_count());
         let why = match sender
             .deliver(&record)
             .await
             .map_err(|source| DlqError::Sink { id, source })?
         {
-            ReplayDelivery::Acked if sender.dropped_repeats() > repeats => Some(
+            ReplayDelivery::Acked if sender.dropped_duplicate_count() > repeats => Some(
                 "the target dropped it as a repeat, because it has seen its id: if that was another event, replay it after \
                  the target's deduplication window".to_owned()),
             ReplayDelivery::Acked => None,
@@ -257,30 +257,30 @@ impl<'a, 'p> Replayer<'a, 'p> {
         };
         store_replay_outcome(self.stored, sender, id, now, why.as_deref()).await?;
         if let Some(dispatches) = &mut self.dispatches
-            && let Err(error) = dispatches.write(&letter.sink, entry(letter, &record, why.clone()))
+            && let Err(error) = dispatches.write(&letter.sink, replay_audit_entry(letter, &record, why.clone()))
         {
             complain!("cannot write the dispatch record of dead letter {id}: {error}");
         }
         if let Some(why) = why {
-            return self.fail(id, &why);
+            return self.report_failed(id, &why);
         }
         self.counts.published += 1;
-        self.say(format!("{id}\tpublished to {}\n", record.topic))
+        self.print_progress(format!("{id}\tpublished to {}\n", record.topic))
     }
 
-    fn fail(&mut self, id: DeadLetterId, why: &str) -> Result<(), DlqError> {
+    fn report_failed(&mut self, id: DeadLetterId, why: &str) -> Result<(), DlqError> {
         self.counts.failed += 1;
-        self.say(format!("{id}\tfailed: {why}\n"))
+        self.print_progress(format!("{id}\tfailed: {why}\n"))
     }
 
-    fn leave_out(&mut self, id: DeadLetterId, why: &str) -> Result<(), DlqError> {
+    fn report_left_out(&mut self, id: DeadLetterId, why: &str) -> Result<(), DlqError> {
         self.counts.left_out += 1;
-        self.say(format!("{id}\tleft out: {why}\n"))
+        self.print_progress(format!("{id}\tleft out: {why}\n"))
     }
 
-    fn say(&self, text: String) -> Result<(), DlqError> {
+    fn print_progress(&self, text: String) -> Result<(), DlqError> {
         if self.is_stdout_taken {
-            output::tell(format_args!("{text}"));
+            output::print_to_stderr(format_args!("{text}"));
             return Ok(());
         }
         // A closed output pipe must not interrupt the replay.
@@ -309,7 +309,7 @@ async fn select_dead_letters(
         if !arguments.filter.is_empty() {
             return Err(DlqError::IdAndFilter);
         }
-        let listed = stored.one(id).await?;
+        let listed = stored.read_by_id(id).await?;
         if let (true, false, Some(replay)) = (listed.is_replayed(), arguments.again, &listed.replay) {
             let at = replay.at.clone();
             return Err(DlqError::Replayed { id, at });
@@ -323,7 +323,7 @@ async fn select_dead_letters(
     if !arguments.again && filter.replayed.is_none() {
         filter.replayed = Some(YesNo::No);
     }
-    let mut letters = stored.matching(&filter).await?;
+    let mut letters = stored.read_matching(&filter).await?;
     if !arguments.again {
         letters.retain(|listed| !listed.is_replayed());
     }
@@ -346,9 +346,13 @@ fn add_headers(record: &mut Record, letter: &StoredDeadLetter, set: &[(String, S
 }
 
 /// The dispatch record of a replayed dead letter. It counts as a repeat of the delivery that failed.
-fn entry(letter: &StoredDeadLetter, record: &Record, why: Option<String>) -> AuditEntry {
+fn replay_audit_entry(letter: &StoredDeadLetter, record: &Record, why: Option<String>) -> AuditEntry {
     AuditEntry {
-        about: record.about.as_deref().cloned().unwrap_or_else(|| letter.about()),
+        about: record
+            .about
+            .as_deref()
+            .cloned()
+            .unwrap_or_else(|| letter.event_identity()),
         position: letter.position.clone(),
         commit_time_us: letter.record_timestamp_ms.saturating_mul(1000),
         outcome: match &why {
@@ -359,7 +363,7 @@ fn entry(letter: &StoredDeadLetter, record: &Record, why: Option<String>) -> Aud
         last_error: why,
         repeated: true,
         time: SystemTime::now(),
-        context: Parent::of(record).map(|parent| parent.context),
+        context: Parent::from_record(record).map(|parent| parent.context),
     }
 }
 
@@ -371,20 +375,23 @@ async fn store_replay_outcome(
     now: SystemTime,
     why: Option<&str>,
 ) -> Result<(), DlqError> {
-    let patience = sender.patience();
+    let patience = sender.delivery_timeout();
     let outcome = match why {
         None => PUBLISHED.to_owned(),
         Some(why) => format!("failed: {why}"),
     };
     let (OpenedStore::Topic { name, .. }, DeadLetterId::Record { partition, offset }) = (&stored.store, id) else {
-        return stored.store.mark(id, now, &outcome).await;
+        return stored.store.record_replay_outcome(id, now, &outcome).await;
     };
     let unmarked = |why: String| DlqError::Mark {
         id,
         topic: (*name).to_owned(),
         why,
     };
-    match sender.deliver(&marker(name, partition, offset, now, &outcome)).await {
+    match sender
+        .deliver(&replay_marker_record(name, partition, offset, now, &outcome))
+        .await
+    {
         Ok(ReplayDelivery::Acked) => Ok(()),
         Ok(ReplayDelivery::Refused(error)) => Err(unmarked(error.text)),
         Ok(ReplayDelivery::NoAnswer) => Err(unmarked(format!(
@@ -405,7 +412,7 @@ pub(super) mod tests {
             name: Arc::from(*name),
             value: Some(Bytes::from((*value).to_owned())),
         };
-        StoredDeadLetter::of_record(&Record {
+        StoredDeadLetter::from_record(&Record {
             topic: Arc::from("dead"),
             partition: None,
             key: None,
@@ -425,7 +432,7 @@ pub(super) mod tests {
             (names::EVENT_ID, "7f"),
         ]);
         let set = [("a".to_owned(), "3".to_owned())];
-        let mut record = letter.record(Arc::from("orders"));
+        let mut record = letter.to_original_record(Arc::from("orders"));
         add_headers(&mut record, &letter, &set, SystemTime::UNIX_EPOCH);
         let headers: Vec<(&str, &[u8])> = record
             .headers
@@ -446,10 +453,10 @@ pub(super) mod tests {
 
     #[test]
     fn headers_are_set_by_name_and_value() {
-        assert_eq!(set_header("a=b=c"), Ok(("a".to_owned(), "b=c".to_owned())));
-        assert_eq!(set_header("a="), Ok(("a".to_owned(), String::new())));
+        assert_eq!(parse_header_argument("a=b=c"), Ok(("a".to_owned(), "b=c".to_owned())));
+        assert_eq!(parse_header_argument("a="), Ok(("a".to_owned(), String::new())));
         for text in ["", "a", "=b"] {
-            assert_eq!(set_header(text), Err(ParseValueError::Header), "{text}");
+            assert_eq!(parse_header_argument(text), Err(ParseValueError::Header), "{text}");
         }
     }
 }

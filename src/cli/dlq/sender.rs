@@ -9,7 +9,7 @@ use crate::model::outgoing::Outgoing;
 use crate::model::progress::{Fate, Progress};
 use crate::model::record::Record;
 use crate::relay::window::{InFlightWindow, WindowLimits};
-use crate::sinks::{AnySink, GivenBack, NotTaken, Sink, SinkError, SinkParts, report_now};
+use crate::sinks::{AnySink, GivenBack, NotTaken, Sink, SinkError, SinkParts, poll_reports_once};
 use crate::status::PipelineStatus;
 
 /// The outcome of sending one record.
@@ -41,18 +41,18 @@ impl Sender {
     pub(super) fn new(pipeline: &Pipeline, patience: Duration) -> Self {
         Self {
             parts: SinkParts::for_replay(pipeline),
-            status: crate::supervisor::status_of(pipeline),
+            status: crate::supervisor::new_pipeline_status(pipeline),
             patience,
             session: None,
         }
     }
 
-    pub(super) fn patience(&self) -> Duration {
+    pub(super) fn delivery_timeout(&self) -> Duration {
         self.patience
     }
 
     /// The number of records so far that the target acknowledged, but dropped as repeats.
-    pub(super) fn dropped_repeats(&self) -> u64 {
+    pub(super) fn dropped_duplicate_count(&self) -> u64 {
         self.status.snapshot().totals.dropped_repeats
     }
 
@@ -75,7 +75,9 @@ impl Sender {
                 session.close().await;
                 match ended {
                     Err(_) => Ok(ReplayDelivery::NoAnswer),
-                    Ok(Err(SinkError::Delivery(error))) if error.kind.is_record() => Ok(ReplayDelivery::Refused(error)),
+                    Ok(Err(SinkError::Delivery(error))) if error.kind.is_record_fault() => {
+                        Ok(ReplayDelivery::Refused(error))
+                    }
                     Ok(result) => result,
                 }
             }
@@ -96,7 +98,7 @@ impl Session {
             bytes: u64::MAX,
             uncommitted: None,
         });
-        let sink = parts.make(window.acks(), status)?;
+        let sink = parts.create_sink(window.acks(), status)?;
         Ok(Self { sink, window })
     }
 
@@ -111,22 +113,23 @@ impl Session {
             next = *outgoing;
             self.sink.ready().await?;
         }
-        self.window.sent(bytes, commit_time_us, Instant::now(), Fate::Published);
+        self.window
+            .add_sent_record(bytes, commit_time_us, Instant::now(), Fate::Published);
         self.sink.flush();
         loop {
-            report_now(&mut self.sink);
-            if let Some(refused) = self.window.take_refused().pop() {
+            poll_reports_once(&mut self.sink);
+            if let Some(refused) = self.window.take_refused_records().pop() {
                 return Ok(ReplayDelivery::Refused(refused.error));
             }
             if let Some(failure) = self.window.take_failures().pop() {
                 return Err(failure.error.into());
             }
-            self.window.advance(&mut Progress::default());
+            self.window.advance_watermark(&mut Progress::default());
             if self.window.is_empty() {
                 return Ok(ReplayDelivery::Acked);
             }
             tokio::select! {
-                () = self.window.changed() => {}
+                () = self.window.wait_for_report() => {}
                 () = self.sink.report() => {}
             }
         }

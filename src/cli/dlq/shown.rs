@@ -18,7 +18,7 @@ const WIDEST: usize = 60;
 const DUMP: usize = 16;
 
 /// Formats dead letters as a table with aligned columns and a header line.
-pub(super) fn table(letters: &[ListedDeadLetter]) -> String {
+pub(super) fn format_table(letters: &[ListedDeadLetter]) -> String {
     let head = [
         "ID",
         "STORED AT",
@@ -32,7 +32,7 @@ pub(super) fn table(letters: &[ListedDeadLetter]) -> String {
         "POSITION",
     ];
     let mut rows = vec![head.map(str::to_owned).to_vec()];
-    rows.extend(letters.iter().map(row));
+    rows.extend(letters.iter().map(row_cells));
     let widths: [usize; 10] =
         std::array::from_fn(|column| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0));
     let mut out = String::new();
@@ -45,7 +45,7 @@ pub(super) fn table(letters: &[ListedDeadLetter]) -> String {
     out
 }
 
-fn row(listed: &ListedDeadLetter) -> Vec<String> {
+fn row_cells(listed: &ListedDeadLetter) -> Vec<String> {
     let letter = &listed.letter;
     let replayed = match &listed.replay {
         None => "no".to_owned(),
@@ -57,18 +57,18 @@ fn row(listed: &ListedDeadLetter) -> Vec<String> {
         letter.parked_at.clone(),
         letter.reason.clone(),
         letter.event_type.clone().unwrap_or_else(|| "-".to_owned()),
-        aggregate(letter),
+        format_aggregate(letter),
         letter.target.clone().unwrap_or_else(|| "-".to_owned()),
         letter.attempts.to_string(),
         replayed,
     ]
     .map(|cell| cell_text(&cell));
     // The event id and the position are never cut, because users copy them into commands.
-    let whole = [&letter.event_id, &letter.position].map(|text| escaped(text));
+    let whole = [&letter.event_id, &letter.position].map(|text| escape_control_chars(text));
     short.into_iter().chain(whole).collect()
 }
 
-fn aggregate(letter: &StoredDeadLetter) -> String {
+fn format_aggregate(letter: &StoredDeadLetter) -> String {
     match (&letter.aggregate_type, &letter.aggregate_id) {
         (Some(kind), Some(id)) => format!("{kind}/{id}"),
         (Some(only), None) | (None, Some(only)) => only.clone(),
@@ -82,10 +82,10 @@ fn cell_text(text: &str) -> String {
     if text.chars().nth(WIDEST).is_some() {
         safe.push('…');
     }
-    escaped(&safe)
+    escape_control_chars(&safe)
 }
 
-fn escaped(text: &str) -> String {
+fn escape_control_chars(text: &str) -> String {
     let escape = |char: char| match char.is_control() {
         true => char.escape_default().to_string(),
         false => char.to_string(),
@@ -94,7 +94,7 @@ fn escaped(text: &str) -> String {
 }
 
 /// Formats all details of a dead letter as readable text.
-pub(super) fn whole(listed: &ListedDeadLetter) -> String {
+pub(super) fn format_details(listed: &ListedDeadLetter) -> String {
     let letter = &listed.letter;
     let mut lines = vec![
         ("id", listed.id.to_string()),
@@ -123,38 +123,43 @@ pub(super) fn whole(listed: &ListedDeadLetter) -> String {
     if let Some(replay) = &listed.replay {
         lines.push(("replayed", format!("{}: {}", replay.at, replay.outcome)));
     }
-    lines.push(("key", one_line(letter.key.as_ref())));
+    lines.push(("key", format_bytes_inline(letter.key.as_ref())));
     let mut out = String::new();
     for (name, text) in lines {
         // Writing to a string cannot fail.
-        let _ = writeln!(out, "{name:<20}{}", escaped(&text));
+        let _ = writeln!(out, "{name:<20}{}", escape_control_chars(&text));
     }
     out.push_str("headers\n");
     for header in &letter.headers {
-        let _ = writeln!(out, "  {}: {}", escaped(&header.name), one_line(header.value.as_ref()));
+        let _ = writeln!(
+            out,
+            "  {}: {}",
+            escape_control_chars(&header.name),
+            format_bytes_inline(header.value.as_ref())
+        );
     }
     match &letter.value {
         None => out.push_str("value: null\n"),
         Some(value) => {
             let _ = writeln!(out, "value ({} bytes)", value.len());
-            match printable(value) {
+            match as_printable_text(value) {
                 Some(text) => {
                     out.push_str(text);
                     if !text.ends_with('\n') && !text.is_empty() {
                         out.push('\n');
                     }
                 }
-                None => write_dump(&mut out, value),
+                None => write_hex_dump(&mut out, value),
             }
         }
     }
     out
 }
 
-fn one_line(bytes: Option<&Bytes>) -> String {
+fn format_bytes_inline(bytes: Option<&Bytes>) -> String {
     match bytes.map(|bytes| (bytes, std::str::from_utf8(bytes))) {
         None => "null".to_owned(),
-        Some((_, Ok(text))) => escaped(text),
+        Some((_, Ok(text))) => escape_control_chars(text),
         Some((bytes, Err(_))) => bytes.iter().fold("0x".to_owned(), |mut out, byte| {
             let _ = write!(out, "{byte:02x}");
             out
@@ -163,13 +168,13 @@ fn one_line(bytes: Option<&Bytes>) -> String {
 }
 
 /// The bytes as text, if they are UTF-8 that is safe to print on a terminal.
-fn printable(bytes: &[u8]) -> Option<&str> {
+fn as_printable_text(bytes: &[u8]) -> Option<&str> {
     let text = std::str::from_utf8(bytes).ok()?;
     let is_plain = |char: char| !char.is_control() || matches!(char, '\n' | '\r' | '\t');
     text.chars().all(is_plain).then_some(text)
 }
 
-fn write_dump(out: &mut String, bytes: &[u8]) {
+fn write_hex_dump(out: &mut String, bytes: &[u8]) {
     for (number, line) in bytes.chunks(DUMP).enumerate() {
         let _ = write!(out, "{:08x} ", number * DUMP);
         for byte in line {
@@ -188,23 +193,26 @@ fn write_dump(out: &mut String, bytes: &[u8]) {
 }
 
 /// The output of `tailpost dlq list --json`: one JSON array.
-pub(super) fn list_json(letters: &[ListedDeadLetter]) -> Result<Vec<u8>, DlqError> {
-    let all: Vec<Value> = letters.iter().map(|listed| Value::Object(fields(listed))).collect();
+pub(super) fn to_json_array(letters: &[ListedDeadLetter]) -> Result<Vec<u8>, DlqError> {
+    let all: Vec<Value> = letters
+        .iter()
+        .map(|listed| Value::Object(metadata_json_fields(listed)))
+        .collect();
     serde_json::to_vec_pretty(&all).map_err(DlqError::Json)
 }
 
 /// Formats a whole dead letter as one line of JSON.
 pub(super) fn json_line(listed: &ListedDeadLetter) -> Result<Vec<u8>, DlqError> {
-    serde_json::to_vec(&all_fields(listed)).map_err(DlqError::Json)
+    serde_json::to_vec(&all_json_fields(listed)).map_err(DlqError::Json)
 }
 
 /// Formats a whole dead letter as indented JSON.
 pub(super) fn json_pretty(listed: &ListedDeadLetter) -> Result<Vec<u8>, DlqError> {
-    serde_json::to_vec_pretty(&all_fields(listed)).map_err(DlqError::Json)
+    serde_json::to_vec_pretty(&all_json_fields(listed)).map_err(DlqError::Json)
 }
 
 /// The metadata of a dead letter as JSON fields, without its key, headers and value.
-fn fields(listed: &ListedDeadLetter) -> Map<String, Value> {
+fn metadata_json_fields(listed: &ListedDeadLetter) -> Map<String, Value> {
     #[derive(Serialize)]
     struct ShownFields<'a> {
         id: String,
@@ -256,9 +264,9 @@ fn fields(listed: &ListedDeadLetter) -> Map<String, Value> {
 
 /// A whole dead letter as JSON fields, including key, headers and value. Bytes that are not UTF-8 are encoded as
 /// base64.
-fn all_fields(listed: &ListedDeadLetter) -> Map<String, Value> {
+fn all_json_fields(listed: &ListedDeadLetter) -> Map<String, Value> {
     let letter = &listed.letter;
-    let mut all = fields(listed);
+    let mut all = metadata_json_fields(listed);
     let notes: Map<String, Value> = letter
         .notes
         .iter()
@@ -334,7 +342,7 @@ mod tests {
 
     #[test]
     fn a_table_is_aligned_and_escapes_control_characters() {
-        let lines = table(&[listed(b"1")]);
+        let lines = format_table(&[listed(b"1")]);
         let lines: Vec<&str> = lines.lines().collect();
         assert_eq!(lines[0].find("REASON"), lines[1].find("permanent_failure"));
         assert_eq!(
@@ -352,18 +360,18 @@ mod tests {
                 "0/1"
             ]
         );
-        assert_eq!(table(&[]).lines().count(), 1);
+        assert_eq!(format_table(&[]).lines().count(), 1);
     }
 
     #[test]
     fn a_binary_value_is_shown_as_a_hex_dump() {
-        let text = whole(&listed(b"{\"a\":1}"));
+        let text = format_details(&listed(b"{\"a\":1}"));
         assert!(text.ends_with("value (7 bytes)\n{\"a\":1}\n"), "{text}");
         assert!(
             text.contains("key                 0xff\n") && text.contains("  a: 0xfe\n"),
             "{text}"
         );
-        let text = whole(&listed(b"0123456789abcdef\xff!"));
+        let text = format_details(&listed(b"0123456789abcdef\xff!"));
         let dump = "00000000  30 31 32 33 34 35 36 37 38 39 61 62 63 64 65 66  0123456789abcdef\n\
                     00000010  ff 21                                            .!\n";
         assert!(text.ends_with(dump), "{text}");
@@ -375,7 +383,7 @@ mod tests {
         assert_eq!(line["value_base64"], json!("/w=="));
         assert_eq!(line["headers"], json!([{"name": "a", "value_base64": "/g=="}]));
         assert_eq!((&line["id"], &line["replayed"]), (&json!("0:17"), &json!(false)));
-        let list: Value = serde_json::from_slice(&list_json(&[listed(b"1")]).unwrap()).unwrap();
+        let list: Value = serde_json::from_slice(&to_json_array(&[listed(b"1")]).unwrap()).unwrap();
         assert_eq!(list[0]["reason"], json!("permanent_failure"));
         assert_eq!(list[0].get("value"), None);
     }

@@ -23,7 +23,7 @@ pub(super) struct Stats<'a> {
 }
 
 impl<'a> Stats<'a> {
-    pub(super) fn of(letters: &'a [ListedDeadLetter]) -> Self {
+    pub(super) fn from_dead_letters(letters: &'a [ListedDeadLetter]) -> Self {
         let mut stats = Self {
             letters: letters.len(),
             ..Self::default()
@@ -48,11 +48,11 @@ impl<'a> Stats<'a> {
         stats
     }
 
-    pub(super) fn json(&self) -> Result<Vec<u8>, DlqError> {
+    pub(super) fn to_json(&self) -> Result<Vec<u8>, DlqError> {
         serde_json::to_vec_pretty(self).map_err(DlqError::Json)
     }
 
-    pub(super) fn lines(&self) -> String {
+    pub(super) fn to_text(&self) -> String {
         let mut out = String::new();
         // Writing to a string cannot fail.
         let _ = writeln!(

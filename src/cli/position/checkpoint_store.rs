@@ -41,18 +41,18 @@ pub(super) enum Change {
 
 impl<'p> StoredPosition<'p> {
     pub(super) fn new(pipeline: &'p Pipeline, target: &'p PositionOwner) -> Result<Self, PositionError> {
-        Self::in_store(pipeline, &target.state_dir, target.store)
+        Self::with_store_override(pipeline, &target.state_dir, target.store)
     }
 
     /// `store` overrides the pipeline file's checkpoint store.
-    pub(super) fn in_store(
+    pub(super) fn with_store_override(
         pipeline: &'p Pipeline,
         state_dir: &'p Path,
         store: Option<StoreKind>,
     ) -> Result<Self, PositionError> {
         let in_topic = |topic| {
             Ok(CheckpointLocation::Topic(
-                pipeline.sink.kafka().ok_or(PositionError::NoCluster)?,
+                pipeline.sink.as_kafka().ok_or(PositionError::NoCluster)?,
                 topic,
             ))
         };
@@ -69,68 +69,74 @@ impl<'p> StoredPosition<'p> {
         })
     }
 
-    pub(super) fn store(&self) -> &CheckpointLocation<'p> {
+    pub(super) fn location(&self) -> &CheckpointLocation<'p> {
         &self.place
     }
 
     /// The path of the pipeline's checkpoint file, whether or not the file exists.
-    pub(super) fn file(&self) -> PathBuf {
-        FileStore::path_in(self.state_dir, &self.pipeline.name)
+    pub(super) fn file_path(&self) -> PathBuf {
+        FileStore::checkpoint_path(self.state_dir, &self.pipeline.name)
     }
 
     /// Describes the checkpoint store for messages to the operator.
-    pub(super) fn place(&self) -> String {
+    pub(super) fn describe_store(&self) -> String {
         match &self.place {
-            CheckpointLocation::File => self.file_place(),
+            CheckpointLocation::File => self.describe_file(),
             CheckpointLocation::Topic(_, topic) => format!("Kafka topic `{}`", topic.name),
             CheckpointLocation::Shared(place) => place.to_string(),
         }
     }
 
     /// Describes the checkpoint file for messages to the operator.
-    pub(super) fn file_place(&self) -> String {
-        format!("file `{}`", self.file().display())
+    pub(super) fn describe_file(&self) -> String {
+        format!("file `{}`", self.file_path().display())
     }
 
-    pub(super) fn nothing_saved(&self) -> PositionError {
+    pub(super) fn nothing_saved_error(&self) -> PositionError {
         PositionError::NothingSaved {
             pipeline: self.pipeline.name.clone(),
-            place: self.place(),
+            place: self.describe_store(),
         }
     }
 
-    pub(super) fn document(&self, position: &Position) -> Document {
-        self.heading().document(position)
+    pub(super) fn checkpoint_document(&self, position: &Position) -> Document {
+        self.checkpoint_heading().build_document(position)
     }
 
-    fn heading(&self) -> Heading {
+    fn checkpoint_heading(&self) -> Heading {
         Heading::new(&self.pipeline.name, self.pipeline.source.id())
     }
 
     /// Reads the last saved position without shutting out a running instance.
-    pub(super) async fn peek(&self) -> Result<Option<Position>, CheckpointError> {
+    pub(super) async fn peek_position(&self) -> Result<Option<Position>, CheckpointError> {
         let (name, source) = (&self.pipeline.name, self.pipeline.source.id());
         match &self.place {
-            CheckpointLocation::File => Ok(FileStore::peek(self.state_dir, name, source)?),
-            CheckpointLocation::Topic(cluster, topic) => self.kafka(cluster, topic, self.heading()).peek().await,
-            CheckpointLocation::Shared(place) => Ok(SharedStore::new(place, self.heading()).peek().await?),
+            CheckpointLocation::File => Ok(FileStore::peek_position(self.state_dir, name, source)?),
+            CheckpointLocation::Topic(cluster, topic) => {
+                self.kafka_store(cluster, topic, self.checkpoint_heading())
+                    .peek_position()
+                    .await
+            }
+            CheckpointLocation::Shared(place) => Ok(SharedStore::new(place, self.checkpoint_heading())
+                .peek_position()
+                .await?),
         }
     }
 
     /// Opens the checkpoint store for saving. Once the store is loaded, all other writers are shut out.
-    fn open(&self, heading: Heading) -> Result<Store, CheckpointError> {
+    fn open_store(&self, heading: Heading) -> Result<Store, CheckpointError> {
         Ok(match &self.place {
             CheckpointLocation::File => Store::File(FileStore::open(self.state_dir, heading)?),
-            CheckpointLocation::Topic(cluster, topic) => Store::Kafka(self.kafka(cluster, topic, heading)),
+            CheckpointLocation::Topic(cluster, topic) => Store::Kafka(self.kafka_store(cluster, topic, heading)),
             CheckpointLocation::Shared(place) => Store::Shared(SharedStore::new(place, heading)),
         })
     }
 
     /// Locks and returns the checkpoint file of a pipeline whose position goes to a server. Returns `None` if there is no
     /// such file.
-    pub(super) fn leftover(&self) -> Result<Option<FileStore>, CheckpointError> {
-        match self.file().exists() {
-            true => Ok(Some(FileStore::open(self.state_dir, self.heading())?)),
+    pub(super) fn open_leftover_file(&self) -> Result<Option<FileStore>, CheckpointError> {
+        match self.file_path().exists() {
+            true => Ok(Some(FileStore::open(self.state_dir, self.checkpoint_heading())?)),
             false => Ok(None),
         }
     }
@@ -140,18 +146,18 @@ impl<'p> StoredPosition<'p> {
     ///
     /// The load shuts out a running instance, which takes the store back as soon as it notices. So the save is retried:
     /// once it succeeds between two attempts of that instance, the instance reads the new position.
-    pub(super) async fn replace(
+    pub(super) async fn replace_position(
         &self,
         choose: impl Fn(&Saved) -> Result<Position, PositionError>,
         change: Change,
     ) -> Result<(Saved, Position), PositionError> {
         let mut tries = 1;
         loop {
-            let mut store = self.open(self.heading())?;
+            let mut store = self.open_store(self.checkpoint_heading())?;
             let saved = Saved::load(&mut store).await?;
             let position = choose(&saved)?;
             let kept = match change {
-                Change::Position => store.set(&position).await,
+                Change::Position => store.save_manual_position(&position).await,
                 Change::Import | Change::Selection => store.save(&position).await,
             };
             match kept {
@@ -164,7 +170,7 @@ impl<'p> StoredPosition<'p> {
         }
     }
 
-    fn kafka(&self, cluster: &Kafka, topic: &CheckpointTopic, heading: Heading) -> KafkaStore {
+    fn kafka_store(&self, cluster: &Kafka, topic: &CheckpointTopic, heading: Heading) -> KafkaStore {
         KafkaStore::new(Arc::new(cluster.clone()), topic.clone(), heading, WrittenBy::Operator)
     }
 }
@@ -188,13 +194,13 @@ impl Saved {
         match store.load().await {
             Ok(None) => Ok(Self::Nothing),
             Ok(Some(position)) => Ok(Self::Position(Box::new(position))),
-            Err(error) if error.is_of_content() => Ok(Self::Unreadable(error_chain(&error))),
+            Err(error) if error.is_content_error() => Ok(Self::Unreadable(error_chain(&error))),
             Err(error) => Err(error),
         }
     }
 
     /// Keeps `cleanup.delete_unpublished` from applying again after an older position has replaced this checkpoint.
-    pub(super) fn keep_given_up(&self, mut position: Position) -> Position {
+    pub(super) fn carry_over_given_up_flag(&self, mut position: Position) -> Position {
         if let (Self::Position(saved), Some(read_by)) = (self, position.read_by_mut()) {
             Arc::make_mut(read_by).has_given_up_rows |= saved.read_by().is_some_and(|saved| saved.has_given_up_rows);
         }

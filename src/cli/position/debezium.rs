@@ -86,18 +86,18 @@ const JAVA_OBJECTS: [u8; 4] = [0xac, 0xed, 0x00, 0x05];
 /// The input can be a bare offset, a key and an offset as a console consumer prints them, Kafka Connect's REST
 /// response, or Debezium Server's offsets file. If a server has several offsets, the last one wins, as in the offsets
 /// topic. With `as_this`, a single offset is accepted even if it names another server.
-pub(super) fn read(bytes: &[u8], server: &str, as_this: bool) -> Result<MysqlStart, OffsetError> {
+pub(super) fn parse_start_position(bytes: &[u8], server: &str, as_this: bool) -> Result<MysqlStart, OffsetError> {
     let mut unnamed = Vec::new();
     let mut named: BTreeMap<String, Value> = BTreeMap::new();
     let mut key = None;
-    for value in values(bytes)? {
+    for value in parse_json_values(bytes)? {
         match value {
             // A JSON array is a record key, which names the server of the offset that follows.
-            Value::Array(parts) => key = server_of(parts.get(1)),
+            Value::Array(parts) => key = server_name(parts.get(1)),
             Value::Object(_) if value.get("offsets").is_some() => {
                 let answer: ConnectOffsets = serde_json::from_value(value).map_err(OffsetError::Json)?;
                 for Partition { partition, offset } in answer.offsets {
-                    match server_of(partition.as_ref()) {
+                    match server_name(partition.as_ref()) {
                         Some(server) => drop(named.insert(server, offset)),
                         None => unnamed.push(offset),
                     }
@@ -136,12 +136,12 @@ pub(super) fn read(bytes: &[u8], server: &str, as_this: bool) -> Result<MysqlSta
 }
 
 /// Extracts the server name from a Debezium source partition such as `{"server": "shop"}`.
-fn server_of(partition: Option<&Value>) -> Option<String> {
+fn server_name(partition: Option<&Value>) -> Option<String> {
     Some(partition?.get("server")?.as_str()?.to_owned())
 }
 
 /// Parses a sequence of JSON values. In a file of serialized Java objects, it skips the binary data between them.
-fn values(bytes: &[u8]) -> Result<Vec<Value>, OffsetError> {
+fn parse_json_values(bytes: &[u8]) -> Result<Vec<Value>, OffsetError> {
     if !bytes.starts_with(&JAVA_OBJECTS) {
         let values = serde_json::Deserializer::from_slice(bytes).into_iter();
         return values.collect::<Result<_, _>>().map_err(OffsetError::Json);
@@ -189,7 +189,7 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> Result<MysqlStart, OffsetError> {
-        super::read(text.as_bytes(), "shop", false)
+        super::parse_start_position(text.as_bytes(), "shop", false)
     }
 
     const UUID: &str = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
@@ -264,10 +264,13 @@ mod tests {
         for text in [foreign.as_str(), answer] {
             let error = read(text).unwrap_err().to_string();
             assert!(error.contains("`other`") && error.contains("--as-this"), "{error}");
-            assert_eq!(super::read(text.as_bytes(), "shop", true).unwrap(), gtid("0-1-9"));
+            assert_eq!(
+                super::parse_start_position(text.as_bytes(), "shop", true).unwrap(),
+                gtid("0-1-9")
+            );
         }
         let both = line("other", "0-1-9") + &line("third", "0-1-8");
-        assert!(super::read(both.as_bytes(), "shop", true).is_err());
+        assert!(super::parse_start_position(both.as_bytes(), "shop", true).is_err());
         let deleted = line("shop", "0-1-5") + "[\"c\",{\"server\":\"shop\"}]\tnull\n";
         assert!(matches!(read(&deleted), Err(OffsetError::Nothing)));
     }
@@ -282,6 +285,9 @@ mod tests {
         file.extend(b"uq\0~\0\x02\0\0\0\x11");
         file.extend(br#"{"gtids":"0-1-5"}"#);
         file.push(b'x');
-        assert_eq!(super::read(&file, "shop", false).unwrap(), gtid("0-1-5"));
+        assert_eq!(
+            super::parse_start_position(&file, "shop", false).unwrap(),
+            gtid("0-1-5")
+        );
     }
 }

@@ -46,7 +46,7 @@ pub(in crate::cli) enum PositionError {
 
 impl PositionError {
     /// Whether the error is caused by wrong command-line arguments.
-    pub(super) fn is_usage(&self) -> bool {
+    pub(super) fn is_usage_error(&self) -> bool {
         matches!(
             self,
             Self::GapNotAccepted | Self::NoCluster | Self::Given(GivenPositionError::OtherLog { .. })

@@ -128,11 +128,11 @@ pub(super) fn run(arguments: PositionArguments) -> ExitCode {
         PositionCommand::Import(arguments) => &arguments.target,
         PositionCommand::Set(arguments) => &arguments.target,
     };
-    let pipeline = match super::load_one(&target.path) {
+    let pipeline = match super::load_single_pipeline(&target.path) {
         Ok(pipeline) => pipeline,
         Err(code) => return code,
     };
-    let runtime = match super::runtime() {
+    let runtime = match super::create_runtime() {
         Ok(runtime) => runtime,
         Err(code) => return code,
     };
@@ -140,8 +140,8 @@ pub(super) fn run(arguments: PositionArguments) -> ExitCode {
         let stored = StoredPosition::new(&pipeline, target)?;
         match &arguments.command {
             PositionCommand::Show(arguments) => show::run(&stored, arguments.json).await,
-            PositionCommand::Export(_) => export(&stored).await,
-            PositionCommand::Import(arguments) => import(&stored, arguments).await,
+            PositionCommand::Export(_) => export_checkpoint(&stored).await,
+            PositionCommand::Import(arguments) => import_checkpoint(&stored, arguments).await,
             PositionCommand::Set(arguments) => set::run(&stored, arguments).await,
         }
     });
@@ -151,7 +151,7 @@ pub(super) fn run(arguments: PositionArguments) -> ExitCode {
         Ok(()) => super::SUCCESS,
         Err(error) => {
             complain!("{}", error_chain(&error));
-            ExitCode::from(if error.is_usage() {
+            ExitCode::from(if error.is_usage_error() {
                 super::BAD_CONFIG
             } else {
                 super::FAILURE
@@ -160,21 +160,24 @@ pub(super) fn run(arguments: PositionArguments) -> ExitCode {
     }
 }
 
-async fn export(stored: &StoredPosition<'_>) -> Result<(), PositionError> {
-    let Some(position) = stored.peek().await? else {
-        return Err(stored.nothing_saved());
+async fn export_checkpoint(stored: &StoredPosition<'_>) -> Result<(), PositionError> {
+    let Some(position) = stored.peek_position().await? else {
+        return Err(stored.nothing_saved_error());
     };
-    let text = stored.document(&position).to_text().map_err(PositionError::Json)?;
+    let text = stored
+        .checkpoint_document(&position)
+        .to_pretty_json()
+        .map_err(PositionError::Json)?;
     output::print(&text).map_err(PositionError::Output)
 }
 
-async fn import(stored: &StoredPosition<'_>, arguments: &ImportArguments) -> Result<(), PositionError> {
+async fn import_checkpoint(stored: &StoredPosition<'_>, arguments: &ImportArguments) -> Result<(), PositionError> {
     let mut text = Vec::new();
     let mut stdin = std::io::stdin().lock().take(MAX_DOCUMENT_BYTES);
     stdin.read_to_end(&mut text).map_err(PositionError::Input)?;
     let position = match arguments.debezium {
-        true => read_offset(stored.pipeline, &text, arguments.as_this).await?,
-        false => read_document(stored.pipeline, &text, arguments.as_this)?,
+        true => resolve_debezium_offset(stored.pipeline, &text, arguments.as_this).await?,
+        false => parse_exported_position(stored.pipeline, &text, arguments.as_this)?,
     };
     let free = |saved: &Saved, place: String| match arguments.replace || saved.is_empty_or_equal(&position) {
         true => Ok(()),
@@ -184,16 +187,17 @@ async fn import(stored: &StoredPosition<'_>, arguments: &ImportArguments) -> Res
         }),
     };
     // Keep the checkpoint file locked until the import ends, so that no running pipeline saves to it meanwhile.
-    let mut leftover = match stored.store() {
+    let mut leftover = match stored.location() {
         CheckpointLocation::File => None,
-        CheckpointLocation::Topic(..) | CheckpointLocation::Shared(_) => stored.leftover()?,
+        CheckpointLocation::Topic(..) | CheckpointLocation::Shared(_) => stored.open_leftover_file()?,
     };
     if let Some(file) = &mut leftover {
         // The checkpoint file may have advanced since the export.
-        free(&Saved::load(file).await?, stored.file_place())?;
+        free(&Saved::load(file).await?, stored.describe_file())?;
     }
-    let chosen = |saved: &Saved| free(saved, stored.place()).map(|()| saved.keep_given_up(position.clone()));
-    let (saved, position) = stored.replace(chosen, Change::Import).await?;
+    let chosen =
+        |saved: &Saved| free(saved, stored.describe_store()).map(|()| saved.carry_over_given_up_flag(position.clone()));
+    let (saved, position) = stored.replace_position(chosen, Change::Import).await?;
     print_change(stored, &saved, &position)?;
     if let Some(path) = leftover
         .map(FileStore::set_aside)
@@ -208,17 +212,17 @@ async fn import(stored: &StoredPosition<'_>, arguments: &ImportArguments) -> Res
 
 /// Converts a Debezium connector's offset to a position. This needs the database server, which supplies the missing
 /// parts.
-async fn read_offset(pipeline: &Pipeline, text: &[u8], as_this: bool) -> Result<Position, PositionError> {
-    if pipeline.source.keeps_position() {
+async fn resolve_debezium_offset(pipeline: &Pipeline, text: &[u8], as_this: bool) -> Result<Position, PositionError> {
+    if pipeline.source.server_keeps_position() {
         return Err(debezium::OffsetError::Postgres.into());
     }
-    let start = debezium::read(text, pipeline.source.id(), as_this)?;
-    Ok(database::position_at(&pipeline.source, GivenPosition::Binlog(start)).await?)
+    let start = debezium::parse_start_position(text, pipeline.source.id(), as_this)?;
+    Ok(database::resolve_given_position(&pipeline.source, GivenPosition::Binlog(start)).await?)
 }
 
 /// Reads the position from an exported checkpoint, and checks that it fits this pipeline.
-fn read_document(pipeline: &Pipeline, text: &[u8], as_this: bool) -> Result<Position, PositionError> {
-    let document = Document::read(text).map_err(PositionError::Document)?;
+fn parse_exported_position(pipeline: &Pipeline, text: &[u8], as_this: bool) -> Result<Position, PositionError> {
+    let document = Document::parse(text).map_err(PositionError::Document)?;
     let name = |pipeline: &str, source: &str| format!("pipeline `{pipeline}` with source `{source}`");
     let found = name(&document.pipeline, &document.source);
     let expected = name(&pipeline.name, pipeline.source.id());
@@ -230,13 +234,15 @@ fn read_document(pipeline: &Pipeline, text: &[u8], as_this: bool) -> Result<Posi
 }
 
 /// Reads a pipeline's checkpoint without shutting out a running instance.
-pub(super) async fn peek(pipeline: &Pipeline, state_dir: &Path) -> Result<Option<Position>, PositionError> {
-    Ok(StoredPosition::in_store(pipeline, state_dir, None)?.peek().await?)
+pub(super) async fn peek_checkpoint(pipeline: &Pipeline, state_dir: &Path) -> Result<Option<Position>, PositionError> {
+    Ok(StoredPosition::with_store_override(pipeline, state_dir, None)?
+        .peek_position()
+        .await?)
 }
 
 /// Prints the previous and the new position or selection.
 fn print_change(stored: &StoredPosition<'_>, before: &impl Display, now: &impl Display) -> Result<(), PositionError> {
-    let (name, place) = (&stored.pipeline.name, stored.place());
+    let (name, place) = (&stored.pipeline.name, stored.describe_store());
     let said = format!("pipeline `{name}` in {place}\nbefore: {before}\nnow: {now}\n");
     output::print(said).map_err(PositionError::Output)
 }

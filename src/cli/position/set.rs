@@ -53,9 +53,10 @@ pub(super) async fn run(stored: &StoredPosition<'_>, arguments: &SetArguments) -
     }
     // Ask the database first. Opening the store shuts out a running pipeline, which must not happen for a position that
     // the database refuses.
-    let position = database::position_at(&stored.pipeline.source, arguments.place.given()).await?;
-    let chosen = |saved: &Saved| Ok(keep_past(position.clone(), saved));
-    let (saved, position) = stored.replace(chosen, Change::Position).await?;
+    let position =
+        database::resolve_given_position(&stored.pipeline.source, arguments.place.to_given_position()).await?;
+    let chosen = |saved: &Saved| Ok(carry_over_saved_state(position.clone(), saved));
+    let (saved, position) = stored.replace_position(chosen, Change::Position).await?;
     print_change(stored, &saved, &position)
 }
 
@@ -64,15 +65,15 @@ async fn set_selection(stored: &StoredPosition<'_>) -> Result<(), PositionError>
     let scope = stored.pipeline.source.scope();
     let chosen = |saved: &Saved| {
         let Saved::Position(saved) = saved else {
-            return Err(stored.nothing_saved());
+            return Err(stored.nothing_saved_error());
         };
         let mut position = Position::clone(saved);
         if let Some(read_by) = position.read_by_mut() {
-            Arc::make_mut(read_by).confirm(scope.clone());
+            Arc::make_mut(read_by).confirm_scope(scope.clone());
         }
         Ok(position)
     };
-    let (saved, _) = stored.replace(chosen, Change::Selection).await?;
+    let (saved, _) = stored.replace_position(chosen, Change::Selection).await?;
     let before = match &saved {
         Saved::Position(saved) => saved.read_by().map(|read_by| read_by.selected.to_string()),
         Saved::Nothing | Saved::Unreadable(_) => None,
@@ -81,7 +82,7 @@ async fn set_selection(stored: &StoredPosition<'_>) -> Result<(), PositionError>
 }
 
 impl NamedPosition {
-    fn given(&self) -> GivenPosition {
+    fn to_given_position(&self) -> GivenPosition {
         match (self.lsn, &self.gtid) {
             (Some(lsn), _) => GivenPosition::Wal(lsn),
             (None, Some(gtid)) => GivenPosition::Binlog(MysqlStart::Gtid(gtid.clone())),
@@ -94,7 +95,7 @@ impl NamedPosition {
 }
 
 /// Keeps an unfinished backfill, and the old checkpoint's facts about the pipeline. The operator names only a place in the log.
-fn keep_past(position: Position, saved: &Saved) -> Position {
+fn carry_over_saved_state(position: Position, saved: &Saved) -> Position {
     let Saved::Position(saved) = saved else { return position };
     let mut position = database::keep_last_event(position, Some(saved));
     *position.read_by_mut() = saved.read_by().cloned();

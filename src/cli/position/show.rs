@@ -8,17 +8,17 @@ use crate::model::position::Position;
 use crate::sources::database;
 
 pub(super) async fn run(stored: &StoredPosition<'_>, as_json: bool) -> Result<(), PositionError> {
-    let position = stored.peek().await?;
+    let position = stored.peek_position().await?;
     let text = match as_json {
-        true => json_text(stored, position.as_ref())?,
-        false => lines(stored, position.as_ref()),
+        true => format_json(stored, position.as_ref())?,
+        false => format_text(stored, position.as_ref()),
     };
     crate::cli::output::print(text + "\n").map_err(PositionError::Output)
 }
 
-fn json_text(stored: &StoredPosition<'_>, position: Option<&Position>) -> Result<String, PositionError> {
-    let store = match stored.store() {
-        CheckpointLocation::File => json!({"type": "file", "path": stored.file()}),
+fn format_json(stored: &StoredPosition<'_>, position: Option<&Position>) -> Result<String, PositionError> {
+    let store = match stored.location() {
+        CheckpointLocation::File => json!({"type": "file", "path": stored.file_path()}),
         CheckpointLocation::Topic(_, topic) => json!({"type": "kafka", "topic": topic.name}),
         CheckpointLocation::Shared(place) => json!({"type": place.kind(), "place": place.to_string()}),
     };
@@ -31,11 +31,11 @@ fn json_text(stored: &StoredPosition<'_>, position: Option<&Position>) -> Result
     serde_json::to_string_pretty(&shown).map_err(PositionError::Json)
 }
 
-fn lines(stored: &StoredPosition<'_>, position: Option<&Position>) -> String {
+fn format_text(stored: &StoredPosition<'_>, position: Option<&Position>) -> String {
     let mut lines = vec![
         ("pipeline", stored.pipeline.name.clone()),
         ("source", stored.pipeline.source.id().to_owned()),
-        ("store", stored.place()),
+        ("store", stored.describe_store()),
     ];
     if let Some(Position::InRow(inside)) = position {
         lines.push((

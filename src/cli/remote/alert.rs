@@ -50,26 +50,26 @@ struct AlertCheckArguments {
     #[arg(long, value_name = "FILE", env = "TAILPOST_ALERT_CONFIG")]
     config: Option<PathBuf>,
     /// Alert at this number of dead letters [default: 1]
-    #[arg(long, value_name = "COUNT", env = "TAILPOST_ALERT_DEAD_LETTERS", value_parser = count)]
+    #[arg(long, value_name = "COUNT", env = "TAILPOST_ALERT_DEAD_LETTERS", value_parser = parse_count_limit)]
     dead_letters: Option<Limit<u64>>,
     /// Alert at this number of events that an error policy skipped [default: 1]
-    #[arg(long, value_name = "COUNT", env = "TAILPOST_ALERT_SKIPPED", value_parser = count)]
+    #[arg(long, value_name = "COUNT", env = "TAILPOST_ALERT_SKIPPED", value_parser = parse_count_limit)]
     skipped: Option<Limit<u64>>,
     /// Alert at this number of restarts of a source or sink [default: 50]
-    #[arg(long, value_name = "COUNT", env = "TAILPOST_ALERT_RESTARTS", value_parser = count)]
+    #[arg(long, value_name = "COUNT", env = "TAILPOST_ALERT_RESTARTS", value_parser = parse_count_limit)]
     restarts: Option<Limit<u64>>,
     /// Alert at this number of events that were read and are waiting to be published [default: 200]
-    #[arg(long, value_name = "COUNT", env = "TAILPOST_ALERT_PENDING_EVENTS", value_parser = count)]
+    #[arg(long, value_name = "COUNT", env = "TAILPOST_ALERT_PENDING_EVENTS", value_parser = parse_count_limit)]
     pending_events: Option<Limit<u64>>,
     /// Alert when the oldest event that was read but not published is this old [default: 15m]
-    #[arg(long, value_name = "AGE", env = "TAILPOST_ALERT_OLDEST_UNPUBLISHED", value_parser = duration)]
+    #[arg(long, value_name = "AGE", env = "TAILPOST_ALERT_OLDEST_UNPUBLISHED", value_parser = parse_duration_limit)]
     oldest_unpublished: Option<Limit<Duration>>,
     /// Alert when events have waited this long without progress, or the source has not streamed for this long
     /// [default: 10m]
-    #[arg(long, value_name = "TIME", env = "TAILPOST_ALERT_STALLED", value_parser = duration)]
+    #[arg(long, value_name = "TIME", env = "TAILPOST_ALERT_STALLED", value_parser = parse_duration_limit)]
     stalled: Option<Limit<Duration>>,
     /// Alert when this much of the database's log is not acknowledged [default: 1GiB]
-    #[arg(long, value_name = "SIZE", env = "TAILPOST_ALERT_LAG", value_parser = bytes)]
+    #[arg(long, value_name = "SIZE", env = "TAILPOST_ALERT_LAG", value_parser = parse_size_limit)]
     lag: Option<Limit<u64>>,
     /// Send all alerts to this URL, as JSON in one POST request.
     #[arg(long, value_name = "URL", env = "TAILPOST_ALERT_WEBHOOK", hide_env_values = true)]
@@ -79,22 +79,22 @@ struct AlertCheckArguments {
     fail_on_alert: bool,
 }
 
-fn count(text: &str) -> Result<Limit<u64>, &'static str> {
+fn parse_count_limit(text: &str) -> Result<Limit<u64>, &'static str> {
     let count = |text: &str| text.parse().ok().filter(|count| *count > 0);
-    limit(text, count).ok_or("expected a whole number, 1 or more, or off")
+    parse_limit(text, count).ok_or("expected a whole number, 1 or more, or off")
 }
 
-fn duration(text: &str) -> Result<Limit<Duration>, String> {
+fn parse_duration_limit(text: &str) -> Result<Limit<Duration>, String> {
     let duration = |text: &str| parse_duration(text).filter(|duration| !duration.is_zero());
-    limit(text, duration).ok_or_else(|| format!("expected {}, or off", quantity::DURATION))
+    parse_limit(text, duration).ok_or_else(|| format!("expected {}, or off", quantity::DURATION))
 }
 
-fn bytes(text: &str) -> Result<Limit<u64>, String> {
+fn parse_size_limit(text: &str) -> Result<Limit<u64>, String> {
     let bytes = |text: &str| parse_size(text).filter(|bytes| *bytes > 0);
-    limit(text, bytes).ok_or_else(|| format!("expected {}, or off", quantity::SIZE))
+    parse_limit(text, bytes).ok_or_else(|| format!("expected {}, or off", quantity::SIZE))
 }
 
-fn limit<T>(text: &str, read: impl FnOnce(&str) -> Option<T>) -> Option<Limit<T>> {
+fn parse_limit<T>(text: &str, read: impl FnOnce(&str) -> Option<T>) -> Option<Limit<T>> {
     match text {
         "off" => Some(Limit::Off),
         text => read(text).map(Limit::At),
@@ -127,8 +127,15 @@ pub(crate) fn run(arguments: AlertArguments) -> ExitCode {
             }
         },
     };
-    let thresholds = Thresholds::default().with(&file.overrides).with(&arguments.overrides());
-    let webhook = match arguments.webhook.as_ref().or(file.webhook.as_ref()).map(webhook_url) {
+    let thresholds = Thresholds::default()
+        .with_overrides(&file.overrides)
+        .with_overrides(&arguments.overrides());
+    let webhook = match arguments
+        .webhook
+        .as_ref()
+        .or(file.webhook.as_ref())
+        .map(parse_webhook_url)
+    {
         None => None,
         Some(Ok(url)) => Some(url),
         Some(Err(expected)) => {
@@ -145,7 +152,9 @@ pub(crate) fn run(arguments: AlertArguments) -> ExitCode {
     };
     let checked = client::block_on(async {
         let alerts = fetch_alerts(&client, &thresholds).await;
-        alerts.iter().for_each(|alert| output::say(alert.line() + "\n"));
+        alerts
+            .iter()
+            .for_each(|alert| output::print_or_report_error(alert.to_line() + "\n"));
         let told = match webhook {
             Some(url) if !alerts.is_empty() => post_alerts(url, &alerts).await,
             _ => Ok(()),
@@ -167,8 +176,8 @@ pub(crate) fn run(arguments: AlertArguments) -> ExitCode {
 }
 
 async fn fetch_alerts(client: &ProcessClient, thresholds: &Thresholds) -> Vec<Alert> {
-    match client.status().await {
-        Ok((_, report)) => alerts::check(&report, thresholds),
+    match client.fetch_status().await {
+        Ok((_, report)) => alerts::find_alerts(&report, thresholds),
         Err(error) => vec![Alert {
             alert: AlertKind::Unreachable,
             pipeline: None,
@@ -188,15 +197,15 @@ enum AlertWebhookError {
     Answer { code: u16 },
 }
 
-fn webhook_url(text: &SecretString) -> Result<Url, &'static str> {
+fn parse_webhook_url(text: &SecretString) -> Result<Url, &'static str> {
     parse_url(text.expose_secret()).ok_or("expected an http:// or https:// URL")
 }
 
 async fn post_alerts(url: Url, alerts: &[Alert]) -> Result<(), AlertWebhookError> {
-    let http = client::builder().build().map_err(ClientError::SetUp)?;
+    let http = client::http_client_builder().build().map_err(ClientError::SetUp)?;
     let body = json!({
         "version": env!("CARGO_PKG_VERSION"),
-        "text": alerts.iter().map(Alert::line).collect::<Vec<_>>().join("\n"),
+        "text": alerts.iter().map(Alert::to_line).collect::<Vec<_>>().join("\n"),
         "alerts": alerts,
     });
     let sent = http.post(url).json(&body).send().await;
@@ -263,7 +272,7 @@ mod tests {
             Limit::Off => "off".to_owned(),
         };
         let age = |limit: Limit<Duration>| match limit {
-            Limit::At(age) => quantity::show_duration(age),
+            Limit::At(age) => quantity::format_duration(age),
             Limit::Off => "off".to_owned(),
         };
         let Limit::At(lag) = default.lag else { panic!("off") };
@@ -276,7 +285,7 @@ mod tests {
             ("pending-events", count(default.pending_events)),
             ("oldest-unpublished", age(default.oldest_unpublished)),
             ("stalled", age(default.stalled)),
-            ("lag", quantity::show_size(lag)),
+            ("lag", quantity::format_size(lag)),
         ] {
             let help = help(flag);
             assert!(help.ends_with(&format!("[default: {text}]")), "{help}");

@@ -108,20 +108,20 @@ impl ProcessClient {
     pub(crate) fn new(server: ProcessUrl) -> Result<Self, ClientError> {
         // Ignore proxy settings: they are meant for outbound traffic, and the tailpost process runs on this machine or
         // nearby.
-        let http = builder().no_proxy().build().map_err(ClientError::SetUp)?;
+        let http = http_client_builder().no_proxy().build().map_err(ClientError::SetUp)?;
         Ok(Self { http, server })
     }
 
     /// Fetches `/status`, and returns both the raw JSON and the parsed report.
-    pub(crate) async fn status(&self) -> Result<(Value, Report), ClientError> {
+    pub(crate) async fn fetch_status(&self) -> Result<(Value, Report), ClientError> {
         let url = self.server.endpoint(&["status"]);
-        let json: Value = read(url.clone(), self.http.get(url.clone()).send().await).await?;
+        let json: Value = read_json_response(url.clone(), self.http.get(url.clone()).send().await).await?;
         let report = serde_json::from_value(json.clone()).map_err(|source| ClientError::Report { url, source })?;
         Ok((json, report))
     }
 
     /// Asks `/healthz` whether the process is alive.
-    pub(crate) async fn health(&self) -> Result<(), ClientError> {
+    pub(crate) async fn check_health(&self) -> Result<(), ClientError> {
         let url = self.server.endpoint(&["healthz"]);
         require_success(url.clone(), self.http.get(url).send().await)
             .await
@@ -129,7 +129,7 @@ impl ProcessClient {
     }
 
     /// Pauses or resumes one pipeline, or all pipelines if `pipeline` is `None`.
-    pub(crate) async fn hold(
+    pub(crate) async fn set_paused(
         &self,
         pipeline: Option<&str>,
         paused: bool,
@@ -138,26 +138,30 @@ impl ProcessClient {
         let action = if paused { "pause" } else { "resume" };
         let segments: Vec<&str> = ["pipelines"].into_iter().chain(pipeline).chain([action]).collect();
         let url = self.server.endpoint(&segments);
-        read(url.clone(), self.post(url, token).send().await).await
+        read_json_response(url.clone(), self.build_post_request(url, token).send().await).await
     }
 
     /// Turns a waiting event into a dead letter.
-    pub(crate) async fn give_up(
+    pub(crate) async fn give_up_event(
         &self,
         pipeline: &str,
         request: &GiveUp,
         token: Option<&SecretString>,
     ) -> Result<Vec<GivenUp>, ClientError> {
         let url = self.server.endpoint(&["pipelines", pipeline, "give-up"]);
-        read(url.clone(), self.post(url, token).json(request).send().await).await
+        read_json_response(
+            url.clone(),
+            self.build_post_request(url, token).json(request).send().await,
+        )
+        .await
     }
 
     pub(crate) async fn reload(&self, token: Option<&SecretString>) -> Result<ReloadReport, ClientError> {
         let url = self.server.endpoint(&["reload"]);
-        read(url.clone(), self.post(url, token).send().await).await
+        read_json_response(url.clone(), self.build_post_request(url, token).send().await).await
     }
 
-    fn post(&self, url: Url, token: Option<&SecretString>) -> RequestBuilder {
+    fn build_post_request(&self, url: Url, token: Option<&SecretString>) -> RequestBuilder {
         let request = self.http.post(url).header(REQUEST_HEADER, "1");
         match token {
             Some(token) => request.bearer_auth(token.expose_secret()),
@@ -167,11 +171,14 @@ impl ProcessClient {
 }
 
 /// Returns a builder for an HTTP client whose requests time out after `PATIENCE`.
-pub(crate) fn builder() -> reqwest::ClientBuilder {
+pub(crate) fn http_client_builder() -> reqwest::ClientBuilder {
     http::builder().timeout(PATIENCE)
 }
 
-async fn read<T: DeserializeOwned>(url: Url, answer: Result<Response, reqwest::Error>) -> Result<T, ClientError> {
+async fn read_json_response<T: DeserializeOwned>(
+    url: Url,
+    answer: Result<Response, reqwest::Error>,
+) -> Result<T, ClientError> {
     let read = require_success(url.clone(), answer).await?.json().await;
     read.map_err(|source| ClientError::Answer {
         url,

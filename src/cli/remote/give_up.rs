@@ -37,13 +37,13 @@ pub(crate) fn run(arguments: GiveUpArguments) -> ExitCode {
     let request = GiveUp { event, sink };
     let asked = client::block_on(async {
         ProcessClient::new(server.http)?
-            .give_up(&pipeline, &request, token.http_token.as_ref())
+            .give_up_event(&pipeline, &request, token.http_token.as_ref())
             .await
     });
     match asked {
         Ok(Ok(given_up)) => {
             for event in given_up {
-                output::say(format!(
+                output::print_or_report_error(format!(
                     "{pipeline}: gave up the event at {} for sink {}; the event becomes a dead letter\n",
                     event.position, event.sink
                 ));

@@ -36,11 +36,11 @@ pub(crate) fn run(arguments: &PauseArguments, hold: PauseAction) -> ExitCode {
     };
     let mut code = crate::cli::SUCCESS;
     for name in names {
-        let asked = client.hold(name, hold == PauseAction::Pause, arguments.token.http_token.as_ref());
+        let asked = client.set_paused(name, hold == PauseAction::Pause, arguments.token.http_token.as_ref());
         match client::block_on(asked) {
             Ok(Ok(done)) => {
                 let state = if done.paused { "paused" } else { "resumed" };
-                let say = |name: &String| output::say(format!("{name}: {state}\n"));
+                let say = |name: &String| output::print_or_report_error(format!("{name}: {state}\n"));
                 done.pipelines.iter().for_each(say);
             }
             // Report the error, and continue with the remaining pipelines.

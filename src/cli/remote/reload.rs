@@ -27,7 +27,7 @@ pub(crate) fn run(arguments: ReloadArguments) -> ExitCode {
         Err(code) => return code,
     };
     let (pipelines, invalid) = (report.pipelines.len(), report.invalid_files.len());
-    output::say(format!(
+    output::print_or_report_error(format!(
         "the files were read again; pipelines: {pipelines}, invalid files: {invalid}\n"
     ));
     for error in report.invalid_files.iter().flat_map(|file| &file.errors) {

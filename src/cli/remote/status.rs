@@ -29,8 +29,8 @@ pub(crate) fn run(arguments: StatusArguments) -> ExitCode {
     let asked = client::block_on(async {
         let process = ProcessClient::new(arguments.server.http)?;
         match arguments.alive {
-            true => process.health().await.map(|()| None),
-            false => process.status().await.map(Some),
+            true => process.check_health().await.map(|()| None),
+            false => process.fetch_status().await.map(Some),
         }
     });
     let (json, report) = match asked {

@@ -13,9 +13,9 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::dlq::{DlqError, moment, refused_events};
+use super::dlq::{DlqError, parse_time_argument, read_refused_events};
 use super::position::PositionError;
-use crate::config::syntax::quantity::show_duration;
+use crate::config::syntax::quantity::format_duration;
 use crate::config::{Pipeline, SinkConfig};
 use crate::model::position::{FirstRun, KeptSpan, Position};
 use crate::model::report::error_text::error_chain;
@@ -44,13 +44,13 @@ pub(super) struct ReplayArguments {
     #[arg(long, value_name = "DIR", default_value = "./data")]
     state_dir: PathBuf,
     /// Replay the events from this time on. Give a time such as 2026-11-28T05:17:01Z, or an age such as 2h.
-    #[arg(long, value_name = "TIME", value_parser = moment, required_unless_present = "kept")]
+    #[arg(long, value_name = "TIME", value_parser = parse_time_argument, required_unless_present = "kept")]
     since: Option<SystemTime>,
     /// Replay the events before this time. The default is now.
-    #[arg(long, value_name = "TIME", value_parser = moment, requires = "since")]
+    #[arg(long, value_name = "TIME", value_parser = parse_time_argument, requires = "since")]
     until: Option<SystemTime>,
     /// Replay only the events whose field has this value, such as aggregate_id=42. Can be given more than once.
-    #[arg(long = "where", value_name = "FIELD=VALUE", value_parser = condition)]
+    #[arg(long = "where", value_name = "FIELD=VALUE", value_parser = parse_field_condition)]
     conditions: Vec<(String, String)>,
     /// Send to this topic instead of the original target. For a sink of type http, give a URL. For RabbitMQ, give a
     /// routing key or EXCHANGE/ROUTING_KEY.
@@ -89,7 +89,7 @@ enum ReplayFrom {
     Rows,
 }
 
-fn condition(text: &str) -> Result<(String, String), &'static str> {
+fn parse_field_condition(text: &str) -> Result<(String, String), &'static str> {
     let pair = text.split_once('=').filter(|(field, _)| !field.is_empty());
     let (field, value) = pair.ok_or("expected a field and a value, such as aggregate_id=42")?;
     Ok((field.to_owned(), value.to_owned()))
@@ -127,7 +127,7 @@ enum ReplayError {
 pub(super) fn run(arguments: &ReplayArguments) -> ExitCode {
     logs::start(LogFormat::Text);
     super::with_pipeline(&arguments.path, async |pipeline| {
-        let ended = Box::pin(arguments.replay(pipeline)).await;
+        let ended = Box::pin(arguments.run_replay(pipeline)).await;
         ended.unwrap_or_else(|error| {
             complain!("error: {}", error_chain(&error));
             match error {
@@ -139,8 +139,9 @@ pub(super) fn run(arguments: &ReplayArguments) -> ExitCode {
 }
 
 impl ReplayArguments {
-    async fn replay(&self, whole: Pipeline) -> Result<ExitCode, ReplayError> {
-        let pipeline = super::tail::of_sink(whole.clone(), self.sink.as_deref()).map_err(ReplayError::Usage)?;
+    async fn run_replay(&self, whole: Pipeline) -> Result<ExitCode, ReplayError> {
+        let pipeline =
+            super::tail::pipeline_for_sink(whole.clone(), self.sink.as_deref()).map_err(ReplayError::Usage)?;
         if self.kept && self.sink.is_none() && !whole.further_sinks.is_empty() {
             let sinks = [&whole.sink]
                 .into_iter()
@@ -151,7 +152,7 @@ impl ReplayArguments {
                 options.join(", ")
             )));
         }
-        let times = self.times().map_err(ReplayError::Usage)?;
+        let times = self.time_range().map_err(ReplayError::Usage)?;
         let place = self.choose_origin(&pipeline).map_err(ReplayError::Usage)?;
         if self.until.is_none() {
             let rest = Duration::try_from(times.until.duration_since(Timestamp::now()));
@@ -161,12 +162,12 @@ impl ReplayArguments {
         let refused = match self.kept {
             // No dead letter is known to restore a kept row, and `tailpost cleanup` is about to delete it.
             true => RefusedEvents::default(),
-            false => refused_events(&whole, pipeline.sink.id(), &self.state_dir)
+            false => read_refused_events(&whole, pipeline.sink.id(), &self.state_dir)
                 .await
                 .map_err(Box::new)?,
         };
         let mut verdict = ReplayVerdict::new(times, self.dry_run, refused);
-        let past = PipelinePast::of(&published, self.before_start || self.kept);
+        let past = PipelinePast::from_checkpoint(&published, self.before_start || self.kept);
         let request = ReplayRequest {
             origin: match place {
                 ReplayFrom::Rows => self.prepare_row_replay(&whole, &published, &past, &mut verdict).await?,
@@ -187,7 +188,7 @@ impl ReplayArguments {
         signals.abort();
         match totals? {
             totals if stop.is_cancelled() || totals.in_flight() > 0 => Err(ReplayError::Stopped(totals.published)),
-            totals => Ok(verdict.report(&totals)),
+            totals => Ok(verdict.print_summary(&totals)),
         }
     }
 
@@ -200,18 +201,18 @@ impl ReplayArguments {
         match self.from {
             _ if dropped.is_empty() => {}
             Some(_) => complain!("note: {text}"),
-            None => verdict.fail(format!("{text}. Give --from log if the other events are enough")),
+            None => verdict.add_failure(format!("{text}. Give --from log if the other events are enough")),
         }
     }
 
     /// Reads the checkpoint. It follows the delivery by a moment, so this waits a little for it to reach the present.
     async fn wait_for_checkpoint(&self, pipeline: &Pipeline) -> Result<Position, ReplayError> {
         let (end, deadline) = (
-            LogEnd::now(&pipeline.source).await?,
+            LogEnd::query_current(&pipeline.source).await?,
             Instant::now() + CHECKPOINT_PATIENCE,
         );
         loop {
-            let saved = super::position::peek(pipeline, &self.state_dir).await?;
+            let saved = super::position::peek_checkpoint(pipeline, &self.state_dir).await?;
             let saved = saved.ok_or(ReplayError::NoCheckpoint)?;
             if end.is_reached_at(&saved) == Some(true) || Instant::now() >= deadline {
                 return match saved.backfill() {
@@ -223,7 +224,7 @@ impl ReplayArguments {
         }
     }
 
-    fn times(&self) -> Result<TimeRange, String> {
+    fn time_range(&self) -> Result<TimeRange, String> {
         let time = |time: SystemTime| Timestamp::try_from(time).map_err(|error| error.to_string());
         let (since, until) = (
             time(self.since.unwrap_or(UNIX_EPOCH))?,
@@ -240,7 +241,7 @@ impl ReplayArguments {
 
     /// Chooses where to find the events, and refuses options that do not fit the pipeline.
     fn choose_origin(&self, pipeline: &Pipeline) -> Result<ReplayFrom, String> {
-        let has_log = database::keeps_log(&pipeline.source);
+        let has_log = database::keeps_log_before_checkpoint(&pipeline.source);
         let is_url = |to: &String| to.starts_with("http://") || to.starts_with("https://");
         let place = self.from.unwrap_or(if has_log && !self.kept {
             ReplayFrom::Log
@@ -276,7 +277,11 @@ impl ReplayArguments {
         verdict: &mut ReplayVerdict,
     ) -> Result<ReplayOrigin, ReplayError> {
         let (source, mut kept) = (&pipeline.source, None);
-        let context = CleanupContext::new(pipeline, &self.state_dir, &crate::supervisor::status_of(pipeline));
+        let context = CleanupContext::new(
+            pipeline,
+            &self.state_dir,
+            &crate::supervisor::new_pipeline_status(pipeline),
+        );
         if let Some((context, keeping)) = context.filter(|_| self.kept) {
             let _keeping = AbortOnDropHandle::new(tokio::spawn(keeping));
             kept = Some(Arc::new(KeptRowSet::read(context).await?));
@@ -288,20 +293,24 @@ impl ReplayArguments {
                 Timestamp::now().as_microsecond(),
                 published.read_by().and_then(|read_by| read_by.uncleaned),
             );
-            let begins_us = KeptSpan::continued(earlier, cleanup.after, now_us).begins_us(now_us);
+            let begins_us = KeptSpan::with_retention(earlier, cleanup.after, now_us).kept_since_us(now_us);
             let cause = format!(
                 "the clean-up deletes older rows (`cleanup.after` is {}). Give --kept for the rows that were never delivered",
-                show_duration(cleanup.after)
+                format_duration(cleanup.after)
             );
-            verdict.reaches_back_to(begins_us, past.limit().map(FirstRun::rows_since_us), &cause);
-        } else if past.run.started_us == 0 || past.run.is_full() {
+            verdict.check_range_start(
+                begins_us,
+                past.limiting_first_run().map(FirstRun::rows_since_us),
+                &cause,
+            );
+        } else if past.run.started_us == 0 || past.run.is_at_outbox_limit() {
             complain!("note: only the rows that the tables still have are replayed");
         }
-        if database::selects_messages(source) || source.selects_tables() {
+        if database::selects_log_messages(source) || source.selects_tables() {
             let text = "only the rows of outbox tables are replayed, and no messages or other changes";
             match self.from.is_some() || self.kept {
                 true => complain!("note: {text}"),
-                false => verdict.fail(format!(
+                false => verdict.add_failure(format!(
                     "{text}: {KEEP_THE_LOG}. Give --from rows if the rows are enough"
                 )),
             }
@@ -330,21 +339,26 @@ impl ReplayArguments {
             start,
             begins_us,
             cause,
-        } = database::kept_log(&pipeline.source, since, published, &past.run).await?;
+        } = database::find_kept_log(&pipeline.source, since, published, &past.run).await?;
         let remedy = if pipeline.source.selects_outbox_tables() {
             ". Give --from rows for the rows that the tables still have"
         } else {
             ""
         };
-        verdict.reaches_back_to(begins_us, past.limit().map(FirstRun::log_since_us), &(cause + remedy));
-        let dropped = past.selections.dropped_after(verdict.since_us());
-        self.report_dropped_patterns(&dropped.beyond(&pipeline.source.scope()), verdict);
+        verdict.check_range_start(
+            begins_us,
+            past.limiting_first_run().map(FirstRun::log_since_us),
+            &(cause + remedy),
+        );
+        let dropped = past.selections.patterns_dropped_after(verdict.since_us());
+        self.report_dropped_patterns(&dropped.difference(&pipeline.source.scope()), verdict);
         let run = Some(&past.run).filter(|run| run.started_us > 0 || run.backfilled_us.is_some());
-        let has_backfilled = run.map(|run| verdict.wants(run.rows_since_us(), run.backfilled_us.unwrap_or(0)));
+        let has_backfilled =
+            run.map(|run| verdict.overlaps_requested_range(run.rows_since_us(), run.backfilled_us.unwrap_or(0)));
         if has_backfilled.unwrap_or(pipeline.backfill.is_some()) {
             let text = "the log does not have the rows of a backfill; --from rows replays those too";
             match self.from.is_none() && has_backfilled.is_some() {
-                true => verdict.fail(format!("{text}. Give --from log if the log is enough")),
+                true => verdict.add_failure(format!("{text}. Give --from log if the log is enough")),
                 false => complain!("note: {text}"),
             }
         }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use jiff::Timestamp;
 
-use crate::cli::output::say;
+use crate::cli::output::print_or_report_error;
 use crate::cli::{FAILURE, SUCCESS};
 use crate::processors::RefusedEvents;
 use crate::sources::TimeRange;
@@ -37,42 +37,42 @@ impl ReplayVerdict {
         self.times.since.map_or(0, Timestamp::as_microsecond)
     }
 
-    pub(super) fn fail(&mut self, text: String) {
+    pub(super) fn add_failure(&mut self, text: String) {
         self.failures.push(text);
     }
 
     /// Whether a part of the time between these two is wanted.
-    pub(super) fn wants(&self, since_us: i64, until_us: i64) -> bool {
+    pub(super) fn overlaps_requested_range(&self, since_us: i64, until_us: i64) -> bool {
         self.since_us().max(since_us) < until_us.min(self.times.until.as_microsecond())
     }
 
     /// Fails if events before `begins_us` are wanted. The pipeline has published none before `first_us`.
-    pub(super) fn reaches_back_to(&mut self, begins_us: i64, first_us: Option<i64>, cause: &str) {
-        if self.wants(first_us.unwrap_or(0), begins_us) {
+    pub(super) fn check_range_start(&mut self, begins_us: i64, first_us: Option<i64>, cause: &str) {
+        if self.overlaps_requested_range(first_us.unwrap_or(0), begins_us) {
             let begins = Timestamp::from_microsecond(begins_us).unwrap_or_default();
-            self.fail(format!(
+            self.add_failure(format!(
                 "the events before {begins} may be gone, and were then not replayed: {cause}"
             ));
         }
     }
 
-    pub(super) fn report(mut self, totals: &Totals) -> ExitCode {
+    pub(super) fn print_summary(mut self, totals: &Totals) -> ExitCode {
         let verb = if self.is_dry_run { "would replay" } else { "replayed" };
         let times = self
             .times
             .since
             .map(|since| format!(": --since {since} --until {}", self.times.until));
         let stored = totals.published.saturating_sub(totals.dropped_repeats);
-        say(format!("{verb} {stored} events{}\n", times.unwrap_or_default()));
+        print_or_report_error(format!("{verb} {stored} events{}\n", times.unwrap_or_default()));
         self.report_left_out();
         if let dropped @ 1.. = totals.dropped_repeats {
-            self.fail(format!(
+            self.add_failure(format!(
                 "the target dropped {dropped} more events as repeats, because it had seen their ids: wait until its \
                  deduplication window is over, or replay with a copy of the file that has another `id_prefix`"
             ));
         }
-        if let failed @ 1.. = totals.skipped.by_policy() {
-            self.fail(format!(
+        if let failed @ 1.. = totals.skipped.skipped_by_policy() {
+            self.add_failure(format!(
                 "{failed} more events cannot be delivered; the warnings above say why"
             ));
         }
@@ -88,7 +88,7 @@ impl ReplayVerdict {
 
     fn report_left_out(&mut self) {
         const NAME_THE_ZONE: &str = "if the application writes local times, set `time_zone` of the outbox processor";
-        let found = self.tally.findings().clone();
+        let found = self.tally.lock_findings().clone();
         if let count @ 1.. = found.unpublished {
             complain!("note: {count} events are left out, because the pipeline has not published them yet");
         }
@@ -103,51 +103,51 @@ impl ReplayVerdict {
                 "note: {count} events are left out, because they are open dead letters; `tailpost dlq replay` sends them"
             );
         }
-        if let count @ 1.. = self.refused.mistaken_rows() {
-            self.fail(format!(
+        if let count @ 1.. = self.refused.wrongly_skipped_row_count() {
+            self.add_failure(format!(
                 "{count} rows were left out, because they have the id and the key of another event's dead letter: replay \
                  from the log, or run `tailpost dlq replay` first"
             ));
         }
         for name in found.lost_tables {
-            self.fail(format!(
+            self.add_failure(format!(
                 "`{name}` had events within the range, but it is gone, hidden from the DSN's user, or not in this file: \
                  replay from the log. If the table was renamed, select its new name; --before-start then sends its rows"
             ));
         }
         for (name, count) in found.before_selection {
-            self.fail(format!(
+            self.add_failure(format!(
                 "{count} events of `{name}` are from before the pipeline file selected it, and were not replayed, because they \
                  may never have been published: --before-start sends them too"
             ));
         }
         for (name, table) in found.tables {
             if table.is_purged {
-                self.fail(format!(
+                self.add_failure(format!(
                     "published rows were deleted or changed, and `{name}` does not reach back to --since, so events may be \
                      missing: replay from the log, or give a later --since"
                 ));
             }
             if table.has_changed_since_backfill {
-                self.fail(format!(
+                self.add_failure(format!(
                     "backfilled rows of `{name}` were deleted or changed, so `start.backfill.where` no longer tells which rows \
                      were published: --before-start sends all rows of the range"
                 ));
             }
             if let count @ 1.. = table.spent {
-                self.fail(format!("{count} rows of `{name}` are marked as sent by their library, and were not replayed: replay from the log"));
+                self.add_failure(format!("{count} rows of `{name}` are marked as sent by their library, and were not replayed: replay from the log"));
             }
             if let count @ 1.. = table.timeless {
-                self.fail(format!(
+                self.add_failure(format!(
                     "{count} rows of `{name}` have no time, and were not replayed: name another --time-column"
                 ));
             }
             if let count @ 1.. = table.future {
-                self.fail(format!(
+                self.add_failure(format!(
                     "{count} rows of `{name}` have a time in the future, and were not replayed: {NAME_THE_ZONE}"
                 ));
             } else if table.lacks_zone && table.is_behind_commits {
-                self.fail(format!(
+                self.add_failure(format!(
                     "the times of `{name}` are hours behind their commits, so rows may be missing: {NAME_THE_ZONE}"
                 ));
             } else if table.lacks_zone {

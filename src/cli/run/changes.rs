@@ -31,7 +31,7 @@ pub(super) struct Reloaded {
 }
 
 /// Starts a task that reports each reload until the receiver is dropped.
-pub(super) fn listen(
+pub(super) fn spawn_reload_watcher(
     files: PipelineFiles,
     watches: bool,
     requests: mpsc::Receiver<ReloadAnswer>,
@@ -46,7 +46,7 @@ pub(super) fn listen(
         watches,
     };
     tokio::spawn(async move {
-        while let Some(reloaded) = reader.next().await
+        while let Some(reloaded) = reader.wait_for_reload().await
             && sender.send(reloaded).await.is_ok()
         {}
     });
@@ -62,7 +62,7 @@ struct FileWatcher {
 }
 
 impl FileWatcher {
-    async fn next(&mut self) -> Option<Reloaded> {
+    async fn wait_for_reload(&mut self) -> Option<Reloaded> {
         let mut earlier: Option<InputFiles> = None;
         let (is_asked_for, answer) = loop {
             tokio::select! {
@@ -71,19 +71,20 @@ impl FileWatcher {
                 () = sleep(LOOK) => {}
             }
             if !self.watches {
-                match self.with_new_secrets().await {
+                match self.reload_if_secrets_changed().await {
                     None => continue,
                     reloaded => return reloaded,
                 }
             }
             // A change counts when two looks agree, so that a file is not read while it is being written.
-            let change = self.with_files(|files| files.change()).await?;
+            let change = self.with_files(|files| files.detect_change()).await?;
             if change.is_some() && change == earlier {
                 break (false, None);
             }
             earlier = change;
         };
-        let reload = |files: &mut PipelineFiles| (files.reload(&ProcessEnvironment), files.accepted().to_vec());
+        let reload =
+            |files: &mut PipelineFiles| (files.reload(&ProcessEnvironment), files.accepted_pipelines().to_vec());
         let (errors, wanted) = self.with_files(reload).await?;
         let invalid = errors.into_iter().map(|error| InvalidFile {
             path: error.path.display().to_string(),
@@ -98,7 +99,7 @@ impl FileWatcher {
     }
 
     /// Returns `None` unless a secret file of a denied pipeline or a stand-by has changed.
-    async fn with_new_secrets(&self) -> Option<Reloaded> {
+    async fn reload_if_secrets_changed(&self) -> Option<Reloaded> {
         let mut roster = self.roster.borrow().clone();
         roster
             .pipelines
@@ -109,7 +110,7 @@ impl FileWatcher {
         let renew = move |files: &mut PipelineFiles| {
             let mut waiting = roster.pipelines.iter();
             let has_changed = waiting.any(|status| files.renew_secrets(&status.name, &ProcessEnvironment));
-            has_changed.then(|| files.accepted().to_vec())
+            has_changed.then(|| files.accepted_pipelines().to_vec())
         };
         Some(Reloaded {
             wanted: self.with_files(renew).await??,

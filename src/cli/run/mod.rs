@@ -96,11 +96,11 @@ pub(super) struct RunArguments {
 
 impl RunArguments {
     /// Returns `None` without `--group`. The error is the exit code; the failure is already reported.
-    fn group_place(&self, files: &[Loaded]) -> Result<Option<GroupCluster>, ExitCode> {
-        let mut place = self.group.place(files);
+    fn find_group_cluster(&self, files: &[Loaded]) -> Result<Option<GroupCluster>, ExitCode> {
+        let mut place = self.group.find_cluster(files);
         if let Ok(Some(_)) = place {
             for file in files {
-                if let Some(obstacle) = group_options::obstacle(&file.pipeline) {
+                if let Some(obstacle) = group_options::reason_not_movable(&file.pipeline) {
                     complain!("{}: {obstacle}", file.path.display());
                     place = Err(ExitCode::from(super::BAD_CONFIG));
                 }
@@ -148,11 +148,11 @@ impl FromStr for HttpAddress {
 pub(super) fn run(arguments: RunArguments) -> ExitCode {
     logs::start(arguments.log_format);
     // Validate all pipeline files before any pipeline starts.
-    let loaded = match super::load(&arguments.paths) {
+    let loaded = match super::load_pipeline_files(&arguments.paths) {
         Ok(loaded) => loaded,
         Err(code) => return code,
     };
-    let place = match arguments.group_place(&loaded) {
+    let place = match arguments.find_group_cluster(&loaded) {
         Ok(place) => place,
         Err(code) => return code,
     };
@@ -163,16 +163,16 @@ pub(super) fn run(arguments: RunArguments) -> ExitCode {
             return ExitCode::from(super::FAILURE);
         }
     };
-    let code = runtime.block_on(run_all(arguments, loaded, place));
+    let code = runtime.block_on(run_pipelines(arguments, loaded, place));
     // Do not wait for threads that are still blocked on a Kafka broker.
     runtime.shutdown_background();
     code
 }
 
-async fn run_all(arguments: RunArguments, loaded: Vec<Loaded>, place: Option<GroupCluster>) -> ExitCode {
+async fn run_pipelines(arguments: RunArguments, loaded: Vec<Loaded>, place: Option<GroupCluster>) -> ExitCode {
     let stop = CancellationToken::new();
     let files = PipelineFiles::new(arguments.paths.clone(), loaded.clone());
-    let exporter = match exporter(arguments.otlp.as_deref()) {
+    let exporter = match start_span_exporter(arguments.otlp.as_deref()) {
         Ok(exporter) => exporter,
         Err(error) => {
             tracing::error!(error = %error_chain(&error), "cannot start the export of trace spans");
@@ -203,7 +203,7 @@ async fn run_all(arguments: RunArguments, loaded: Vec<Loaded>, place: Option<Gro
         }
     };
     let (reload, requests) = tokio::sync::mpsc::channel(1);
-    let listen = || changes::listen(files, arguments.watch, requests, pipelines.roster());
+    let listen = || changes::spawn_reload_watcher(files, arguments.watch, requests, pipelines.subscribe_to_roster());
     let listening = stop_on_signals(stop.clone()).and_then(|task| Ok((task, listen()?)));
     let (signals, reloads) = match listening {
         Ok(listening) => listening,
@@ -216,7 +216,7 @@ async fn run_all(arguments: RunArguments, loaded: Vec<Loaded>, place: Option<Gro
         match http::listen(address).await {
             Ok(listener) => {
                 let shown = Endpoints {
-                    roster: pipelines.roster(),
+                    roster: pipelines.subscribe_to_roster(),
                     reload: (!arguments.once).then_some(reload),
                     metrics_prefix: arguments.metrics_prefix,
                     bounds: ReadyBounds {
@@ -236,10 +236,10 @@ async fn run_all(arguments: RunArguments, loaded: Vec<Loaded>, place: Option<Gro
             }
         }
     }
-    tokio::spawn(systemd::report(stop));
+    tokio::spawn(systemd::report_service_state(stop));
     let failed = pipelines.run(reloads, arguments.watch).await;
     if let Some(membership) = membership {
-        membership.left().await;
+        membership.wait_until_left().await;
     }
     stop_http.cancel();
     if let Some(endpoints) = endpoints {
@@ -256,11 +256,11 @@ async fn run_all(arguments: RunArguments, loaded: Vec<Loaded>, place: Option<Gro
 
 /// Starts the span exporter for the `--otlp` URL, or else for the collector in OpenTelemetry's environment variables.
 /// Those variables may be set for the whole machine, so a failure with them is only a warning.
-fn exporter(url: Option<&str>) -> Result<Option<Exporter>, OtlpError> {
+fn start_span_exporter(url: Option<&str>) -> Result<Option<Exporter>, OtlpError> {
     if let Some(url) = url {
-        return Exporter::start(&Collector::below(url)).map(Some);
+        return Exporter::start(&Collector::from_base_url(url)).map(Some);
     }
-    let Some(collector) = Collector::of_environment("TRACES") else {
+    let Some(collector) = Collector::from_environment("TRACES") else {
         return Ok(None);
     };
     match Exporter::start(&collector) {

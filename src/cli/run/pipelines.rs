@@ -32,15 +32,15 @@ pub(super) struct StatusSettings {
 }
 
 impl StatusSettings {
-    fn apply(&mut self, file: &Loaded, status: &PipelineStatus) -> Result<(), OtlpError> {
+    fn apply_to_status(&mut self, file: &Loaded, status: &PipelineStatus) -> Result<(), OtlpError> {
         if let Some(max) = self.max_dead_letters {
             status.watch_dead_letters(max.within);
         }
         if let Some(exporter) = &self.spans {
-            status.trace(exporter.tracer(&file.pipeline));
+            status.enable_tracing(exporter.tracer(&file.pipeline));
         }
-        if let Some(queue) = self.dispatches.queue(&file.pipeline, self.otlp.as_deref())? {
-            status.export_dispatches(queue);
+        if let Some(queue) = self.dispatches.create_queue(&file.pipeline, self.otlp.as_deref())? {
+            status.set_dispatch_queue(queue);
         }
         Ok(())
     }
@@ -73,24 +73,24 @@ struct RunningPipeline {
 
 impl RunningPipeline {
     /// Shows a failure that the pipeline's own task cannot show.
-    fn fail(&mut self, reason: String) {
+    fn report_failure(&mut self, reason: String) {
         tracing::error!(
             name = self.status.name,
             error = reason,
             "pipeline failed and has stopped"
         );
-        self.status.enter(State::Failed { reason });
+        self.status.enter_state(State::Failed { reason });
         self.has_failed = true;
     }
 
     /// Takes over what outlasts a run: a pause and, if the file's text is the same, the counts and what has worked.
-    fn follow(&mut self, earlier: &Self) {
-        self.status.pause(*earlier.status.pauses().borrow());
+    fn inherit_state(&mut self, earlier: &Self) {
+        self.status.set_paused(*earlier.status.subscribe_to_pause().borrow());
         if self.file.digest == earlier.file.digest {
-            self.status.continue_after(&earlier.status);
+            self.status.inherit_from_earlier_run(&earlier.status);
             self.restart = RestartPlan::new(Some(&earlier.restart));
             // A start that failed before it read the log has not used its recovery flag.
-            if earlier.status.streams() == 0 {
+            if earlier.status.stream_start_count() == 0 {
                 self.word = earlier.word;
             }
         }
@@ -139,15 +139,15 @@ impl RunningPipelines {
         // In a group, a pipeline starts only when it is assigned.
         let own = if all.group.is_none() { files } else { Vec::new() };
         for file in own {
-            let pipeline = all.prepare(file);
-            all.settings.apply(&pipeline.file, &pipeline.status)?;
+            let pipeline = all.build_pipeline(file);
+            all.settings.apply_to_status(&pipeline.file, &pipeline.status)?;
             all.pipelines.push(pipeline);
         }
-        all.show();
+        all.publish_roster();
         Ok(all)
     }
 
-    pub(super) fn roster(&self) -> watch::Receiver<Roster> {
+    pub(super) fn subscribe_to_roster(&self) -> watch::Receiver<Roster> {
         self.roster.subscribe()
     }
 
@@ -156,7 +156,7 @@ impl RunningPipelines {
     pub(super) async fn run(mut self, mut reloads: mpsc::Receiver<Reloaded>, watches: bool) -> bool {
         self.stays = watches || self.group.is_some();
         for mut pipeline in std::mem::take(&mut self.pipelines) {
-            self.start(&mut pipeline);
+            self.spawn_pipeline(&mut pipeline);
             self.pipelines.push(pipeline);
         }
         // `--accept-gap` and `--from-slot` hold for the first start only.
@@ -164,10 +164,10 @@ impl RunningPipelines {
         while !self.tasks.is_empty() || (self.stays && !self.stop.is_cancelled()) {
             let restart = self.pipelines.iter().filter_map(|pipeline| pipeline.restart.due).min();
             tokio::select! {
-                Some(ended) = self.tasks.join_next_with_id() => self.note_end(ended),
-                () = until(restart) => self.release_due(),
+                Some(ended) = self.tasks.join_next_with_id() => self.handle_task_end(ended),
+                () = until(restart) => self.release_due_restarts(),
                 Some(reloaded) = reloads.recv(), if !self.options.once => self.stop_outdated(reloaded),
-                Some(()) = share_changed(&mut self.group) => self.stop_moved(),
+                Some(()) = wait_for_reassignment(&mut self.group) => self.stop_reassigned_pipelines(),
                 () = self.stop.cancelled(), if self.tasks.is_empty() => {}
             }
             self.start_pending();
@@ -181,9 +181,9 @@ impl RunningPipelines {
         self.pipelines.iter().any(|pipeline| pipeline.has_failed)
     }
 
-    fn prepare(&self, file: Loaded) -> RunningPipeline {
+    fn build_pipeline(&self, file: Loaded) -> RunningPipeline {
         RunningPipeline {
-            status: crate::supervisor::status_of(&file.pipeline),
+            status: crate::supervisor::new_pipeline_status(&file.pipeline),
             file,
             stop: self.stop.child_token(),
             is_outdated: false,
@@ -194,7 +194,7 @@ impl RunningPipelines {
         }
     }
 
-    fn start(&mut self, pipeline: &mut RunningPipeline) {
+    fn spawn_pipeline(&mut self, pipeline: &mut RunningPipeline) {
         let (status, stop) = (Arc::clone(&pipeline.status), pipeline.stop.clone());
         // Without `--watch` or `--group`, the sinks of a quorum must still halt if they are refused at the start.
         if self.stays || pipeline.file.pipeline.commit_policy == CommitPolicy::Required {
@@ -217,7 +217,7 @@ impl RunningPipelines {
         pipeline.task = Some(self.tasks.spawn(running).id());
     }
 
-    fn note_end(&mut self, ended: Result<(task::Id, Result<(), PipelineError>), JoinError>) {
+    fn handle_task_end(&mut self, ended: Result<(task::Id, Result<(), PipelineError>), JoinError>) {
         let task = ended.as_ref().map_or_else(JoinError::id, |(task, _)| *task);
         let Some(pipeline) = self.pipelines.iter_mut().find(|pipeline| pipeline.task == Some(task)) else {
             return;
@@ -226,18 +226,18 @@ impl RunningPipelines {
             Ok((_, result)) => result.err(),
             Err(error) => {
                 let error = PipelineError::Task(error);
-                pipeline.fail(error_chain(&error));
+                pipeline.report_failure(error_chain(&error));
                 Some(error)
             }
         };
         (pipeline.task, pipeline.has_failed) = (None, failure.is_some());
         if self.stays && !pipeline.stop.is_cancelled() && failure.is_some_and(|error| error.allows_new_start()) {
-            pipeline.restart.schedule(&pipeline.status);
+            pipeline.restart.schedule_restart(&pipeline.status);
         }
     }
 
     /// Marks the failed pipelines whose wait is over as stopped, so that they are replaced.
-    fn release_due(&mut self) {
+    fn release_due_restarts(&mut self) {
         for pipeline in &mut self.pipelines {
             if pipeline.restart.due.take_if(|due| *due <= Instant::now()).is_some() {
                 pipeline.stop.cancel();
@@ -255,7 +255,7 @@ impl RunningPipelines {
         if self.group.is_some() {
             wanted = wanted
                 .into_iter()
-                .filter_map(|file| self.fit_for_group(file, &mut invalid))
+                .filter_map(|file| self.validate_for_group(file, &mut invalid))
                 .collect();
         }
         tracing::info!(
@@ -293,8 +293,8 @@ impl RunningPipelines {
     }
 
     /// Returns the file, or its last accepted content if the new content cannot run in a group.
-    fn fit_for_group(&self, file: Loaded, invalid: &mut Vec<InvalidFile>) -> Option<Loaded> {
-        let Some(obstacle) = group_options::obstacle(&file.pipeline) else {
+    fn validate_for_group(&self, file: Loaded, invalid: &mut Vec<InvalidFile>) -> Option<Loaded> {
+        let Some(obstacle) = group_options::reason_not_movable(&file.pipeline) else {
             return Some(file);
         };
         invalid.push(InvalidFile {
@@ -306,7 +306,7 @@ impl RunningPipelines {
 
     fn set_files(&mut self, files: Vec<Loaded>) {
         if let Some(group) = &self.group {
-            group.offered.send_replace(group_options::summaries(&files));
+            group.offered.send_replace(group_options::summarize_files(&files));
             group
                 .kafka
                 .send_if_modified(|kafka| group_options::renew_login(kafka, &files));
@@ -316,14 +316,14 @@ impl RunningPipelines {
     }
 
     /// Whether this process must run the pipeline with this name.
-    fn is_own(&self, name: &str) -> bool {
-        self.group.as_ref().is_none_or(|group| group.is_own(name))
+    fn should_run_here(&self, name: &str) -> bool {
+        self.group.as_ref().is_none_or(|group| group.should_run_here(name))
     }
 
-    fn stop_moved(&self) {
+    fn stop_reassigned_pipelines(&self) {
         for pipeline in self.pipelines.iter().filter(|pipeline| !pipeline.stop.is_cancelled()) {
             let name = &pipeline.status.name;
-            if !self.is_own(name) {
+            if !self.should_run_here(name) {
                 tracing::info!(name, "stopping a pipeline that the group gives to another machine");
                 pipeline.stop.cancel();
             }
@@ -341,39 +341,39 @@ impl RunningPipelines {
             let old = before.iter().position(|old| old.status.name == file.pipeline.name);
             let pipeline = match old.map(|index| before.swap_remove(index)) {
                 Some(old) if !old.stop.is_cancelled() || old.task.is_some() => old,
-                _ if !self.is_own(&file.pipeline.name) => continue,
-                old => self.start_new(file.clone(), old.as_ref()),
+                _ if !self.should_run_here(&file.pipeline.name) => continue,
+                old => self.start_from_file(file.clone(), old.as_ref()),
             };
             self.pipelines.push(pipeline);
         }
         self.files = files;
-        self.show();
+        self.publish_roster();
     }
 
-    fn start_new(&mut self, file: Loaded, earlier: Option<&RunningPipeline>) -> RunningPipeline {
-        let mut pipeline = self.prepare(file);
+    fn start_from_file(&mut self, file: Loaded, earlier: Option<&RunningPipeline>) -> RunningPipeline {
+        let mut pipeline = self.build_pipeline(file);
         let (name, file) = (pipeline.status.name.clone(), pipeline.file.path.display().to_string());
         tracing::info!(name, file, "starting a pipeline from its file");
         for note in &pipeline.file.notes {
             tracing::warn!(name, "{note}");
         }
         if let Some(earlier) = earlier {
-            pipeline.follow(earlier);
+            pipeline.inherit_state(earlier);
         }
-        match self.settings.apply(&pipeline.file, &pipeline.status) {
-            Ok(()) => self.start(&mut pipeline),
-            Err(error) => pipeline.fail(error_chain(&error)),
+        match self.settings.apply_to_status(&pipeline.file, &pipeline.status) {
+            Ok(()) => self.spawn_pipeline(&mut pipeline),
+            Err(error) => pipeline.report_failure(error_chain(&error)),
         }
         pipeline
     }
 
-    fn show(&self) {
+    fn publish_roster(&self) {
         let statuses = self.pipelines.iter().map(|pipeline| Arc::clone(&pipeline.status));
         self.roster.send_modify(|roster| roster.pipelines = statuses.collect());
     }
 }
 
 /// Waits until the group changes this machine's pipelines. Returns `None` without a group. Cancel safe.
-async fn share_changed(group: &mut Option<GroupLink>) -> Option<()> {
+async fn wait_for_reassignment(group: &mut Option<GroupLink>) -> Option<()> {
     group.as_mut()?.share.changed().await.ok()
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::clients::backoff::delay;
+use crate::clients::backoff::retry_delay;
 use crate::config::Restart;
 use crate::status::PipelineStatus;
 
@@ -40,14 +40,14 @@ impl RestartPlan {
         self.failures > 0
     }
 
-    pub(super) fn schedule(&mut self, status: &PipelineStatus) {
+    pub(super) fn schedule_restart(&mut self, status: &PipelineStatus) {
         self.failures = match self.started.elapsed() < GOOD_RUN {
             true => self.failures.saturating_add(1),
             false => 1,
         };
-        let wait = delay(&WAITS, self.failures);
+        let wait = retry_delay(&WAITS, self.failures);
         self.due = Some(Instant::now() + wait);
-        status.starts_again(self.failures, wait);
+        status.record_pending_restart(self.failures, wait);
         let (name, wait_ms) = (&status.name, wait.as_millis());
         tracing::warn!(name, wait_ms, "the failed pipeline will start again");
     }

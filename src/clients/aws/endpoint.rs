@@ -20,20 +20,24 @@ const PARTITIONS: [(&str, &str, &str); 7] = [
 ];
 
 /// The second part of an ARN in this region, and the domain of the region's services.
-pub(super) fn partition(region: &str) -> (&'static str, &'static str) {
+pub(super) fn partition_and_domain(region: &str) -> (&'static str, &'static str) {
     let known = PARTITIONS.iter().find(|(start, ..)| region.starts_with(start));
     known.map_or(("aws", "amazonaws.com"), |(_, name, domain)| (name, domain))
 }
 
 /// A setting such as `ca_bundle`, from the variable `AWS_CA_BUNDLE` or else from the profile.
-pub(super) fn setting(profile: &Profile, name: &str) -> Option<String> {
+pub(super) fn env_or_profile_setting(profile: &Profile, name: &str) -> Option<String> {
     let variable = std::env::var(format!("AWS_{}", name.to_uppercase())).ok();
     variable
         .filter(|value| !value.is_empty())
         .or_else(|| profile.get(name).map(str::to_owned))
 }
 
-pub(super) fn of(service: &str, region: &str, setting: impl Fn(&str) -> Option<String>) -> Result<Url, DeliveryError> {
+pub(super) fn resolve_url(
+    service: &str,
+    region: &str,
+    setting: impl Fn(&str) -> Option<String>,
+) -> Result<Url, DeliveryError> {
     let is_on = |name| setting(name).is_some_and(|value| value.eq_ignore_ascii_case("true"));
     let given = setting(&format!("endpoint_url_{service}")).or_else(|| setting("endpoint_url"));
     if let Some(url) = given.filter(|_| !is_on("ignore_configured_endpoint_urls")) {
@@ -43,7 +47,7 @@ pub(super) fn of(service: &str, region: &str, setting: impl Fn(&str) -> Option<S
             .filter(Url::has_host)
             .ok_or_else(|| DeliveryError::refused(text.to_owned()));
     }
-    let (partition, domain) = partition(region);
+    let (partition, domain) = partition_and_domain(region);
     // In GovCloud, the ordinary endpoints are those for FIPS.
     let fips = if is_on("use_fips_endpoint") && partition != "aws-us-gov" {
         "-fips"
@@ -94,8 +98,8 @@ mod tests {
             ("us-gov-west-1", true, "sqs.us-gov-west-1.amazonaws.com"),
         ] {
             let setting = |name: &str| (name == "use_fips_endpoint").then(|| fips.to_string());
-            assert_eq!(of("sqs", region, setting).unwrap().host_str(), Some(host));
+            assert_eq!(resolve_url("sqs", region, setting).unwrap().host_str(), Some(host));
         }
-        assert_eq!(partition("eusc-de-east-1").0, "aws-eusc");
+        assert_eq!(partition_and_domain("eusc-de-east-1").0, "aws-eusc");
     }
 }

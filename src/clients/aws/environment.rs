@@ -14,7 +14,7 @@ const LOCAL_CONNECT: Duration = Duration::from_secs(1);
 const REQUEST: Duration = Duration::from_secs(10);
 
 /// A context with the variables, files and commands of this machine, and no network.
-pub(super) fn local() -> Context {
+pub(super) fn offline_context() -> Context {
     Context::new()
         .with_env(OsEnv)
         .with_file_read(ThisMachine)
@@ -26,13 +26,13 @@ struct ThisMachine;
 
 impl FileRead for ThisMachine {
     async fn file_read(&self, path: &str) -> reqsign_core::Result<Vec<u8>> {
-        let read = tokio::fs::read(path).await.map(in_plain_form);
+        let read = tokio::fs::read(path).await.map(normalize_config_file);
         read.map_err(|error| Error::unexpected(format!("cannot read `{path}`")).with_source(error))
     }
 }
 
 /// The AWS tools also accept keys in capitals, and `[profile default]`. The library would overlook both.
-fn in_plain_form(file: Vec<u8>) -> Vec<u8> {
+fn normalize_config_file(file: Vec<u8>) -> Vec<u8> {
     let has_sections = |text: &&str| text.lines().any(|line| line.starts_with('['));
     let Some(text) = std::str::from_utf8(&file).ok().filter(has_sections) else {
         return file;

@@ -17,7 +17,7 @@ use crate::model::delivery::DeliveryError;
 use crate::model::report::error_text::error_chain;
 use search::CredentialSearch;
 
-pub(crate) use search::doubt;
+pub(crate) use search::force_credential_renewal;
 
 #[derive(Debug)]
 pub(crate) struct AwsClient {
@@ -49,7 +49,9 @@ impl AwsClient {
         .await?;
         let endpoint = match config.endpoint.clone() {
             Some(endpoint) => endpoint,
-            None => endpoint::of(service, &search.region, |name| endpoint::setting(&search.profile, name))?,
+            None => endpoint::resolve_url(service, &search.region, |name| {
+                endpoint::env_or_profile_setting(&search.profile, name)
+            })?,
         };
         Ok(Self {
             signer: RequestSigner::new(service, &search.region),
@@ -60,13 +62,16 @@ impl AwsClient {
     }
 
     /// The second part of an ARN in this region.
-    pub(crate) fn partition(&self) -> &'static str {
-        endpoint::partition(&self.region).0
+    pub(crate) fn arn_partition(&self) -> &'static str {
+        endpoint::partition_and_domain(&self.region).0
     }
 
     /// Sends a signed POST to the endpoint, and returns the answer's status and body.
     pub(crate) async fn post(&self, headers: &[(&str, &str)], body: Vec<u8>) -> Result<(u16, Bytes), AwsFailure> {
-        let request = self.signed(headers, &body).await.map_err(AwsFailure::Unsent)?;
+        let request = self
+            .build_signed_request(headers, &body)
+            .await
+            .map_err(AwsFailure::Unsent)?;
         let request = self.search.http.post(self.endpoint.clone()).headers(request.headers);
         let answer = async { http_client::read_bounded(request.body(body).send().await?).await };
         let (status, body) = answer.await.map_err(|error| {
@@ -85,7 +90,11 @@ impl AwsClient {
         Ok((status.as_u16(), body))
     }
 
-    async fn signed(&self, headers: &[(&str, &str)], body: &[u8]) -> Result<http::request::Parts, DeliveryError> {
+    async fn build_signed_request(
+        &self,
+        headers: &[(&str, &str)],
+        body: &[u8],
+    ) -> Result<http::request::Parts, DeliveryError> {
         let mut request = http::Request::post(self.endpoint.as_str());
         for (name, value) in headers {
             request = request.header(*name, *value);
@@ -95,7 +104,7 @@ impl AwsClient {
         let request =
             request.map_err(|error| DeliveryError::refused(format!("cannot build an AWS request: {error}")))?;
         let (mut request, ()) = request.into_parts();
-        let mut credential = self.search.credential().await?;
+        let mut credential = self.search.resolve_credential().await?;
         // The library would refuse credentials in their last seconds, although the service takes them.
         credential.expires_in = None;
         let signed = self

@@ -7,7 +7,7 @@ use reqsign_core::Context;
 use reqwest::{Client, Url};
 use tokio::sync::Semaphore;
 
-use super::endpoint::{self, setting};
+use super::endpoint::{self, env_or_profile_setting};
 use super::environment::{self, CredentialRequests};
 use super::sources::CredentialSources;
 use crate::clients::http::{self as http_client, HttpClientError};
@@ -43,17 +43,19 @@ impl CredentialSearch {
         mut tls: Ssl,
         connect_timeout: Duration,
     ) -> Result<Self, DeliveryError> {
-        let local = environment::local();
-        let profile = profile(identity, &local).await?;
-        tls.root_cert = tls.root_cert.or(setting(&profile, "ca_bundle").map(Into::into));
+        let local = environment::offline_context();
+        let profile = load_profile(identity, &local).await?;
+        tls.root_cert = tls
+            .root_cert
+            .or(env_or_profile_setting(&profile, "ca_bundle").map(Into::into));
         let clients = || {
-            let http = http_client::builder_with(&tls)?.retry(reqwest::retry::never());
+            let http = http_client::builder_with_tls(&tls)?.retry(reqwest::retry::never());
             let http = http.connect_timeout(connect_timeout).build()?;
             Ok::<_, HttpClientError>((CredentialRequests::new(http.clone())?, http))
         };
         let (mut requests, http) = clients().map_err(|error| DeliveryError::refused(error_chain(&error)))?;
-        let region = region(identity, &profile, &local.clone().with_http_send(requests.clone())).await?;
-        let sts = endpoint::of("sts", &region, |name| setting(&profile, name))?;
+        let region = determine_region(identity, &profile, &local.clone().with_http_send(requests.clone())).await?;
+        let sts = endpoint::resolve_url("sts", &region, |name| env_or_profile_setting(&profile, name))?;
         requests.sts = Some(sts.clone());
         Ok(Self {
             context: local.with_http_send(requests),
@@ -67,7 +69,7 @@ impl CredentialSearch {
     }
 
     /// Valid credentials. The last ones stay in use while their source fails.
-    pub(super) async fn credential(&self) -> Result<Credential, DeliveryError> {
+    pub(super) async fn resolve_credential(&self) -> Result<Credential, DeliveryError> {
         if let Some(credential) = cached_credential(&self.identity) {
             return Ok(credential);
         }
@@ -80,13 +82,14 @@ impl CredentialSearch {
             region: &self.region,
             sts: &self.sts,
         };
-        let profile = profile(&self.identity, &self.context).await?;
+        let profile = load_profile(&self.identity, &self.context).await?;
         let last = self
             .identity
             .memory
-            .own(|LastCredentials(last)| last.clone())
+            .with_own_fact(|LastCredentials(last)| last.clone())
             .map(|(credential, _)| credential);
-        let fetched = Box::pin(sources.fetch(&profile, self.identity.profile.is_some(), &self.identity.memory)).await;
+        let fetched =
+            Box::pin(sources.fetch_credential(&profile, self.identity.profile.is_some(), &self.identity.memory)).await;
         let is_valid = |credential: &Credential| time_until_expiry(credential) != Some(Duration::ZERO);
         let fetched = fetched.and_then(|new| Some(new).filter(is_valid).ok_or_else(|| "they have expired".to_owned()));
         let credential = match (fetched, last.filter(is_valid)) {
@@ -106,20 +109,20 @@ impl CredentialSearch {
         let keep = time_until_expiry(&credential).map_or(REREAD, |life| life - AHEAD.min(life / 2));
         self.identity
             .memory
-            .own(|LastCredentials(last)| *last = Some((credential.clone(), SystemTime::now() + keep)));
+            .with_own_fact(|LastCredentials(last)| *last = Some((credential.clone(), SystemTime::now() + keep)));
         Ok(credential)
     }
 }
 
 /// The last credentials, unless they must be renewed.
 fn cached_credential(identity: &AwsIdentity) -> Option<Credential> {
-    let (credential, renewal) = identity.memory.own(|LastCredentials(last)| last.clone())?;
+    let (credential, renewal) = identity.memory.with_own_fact(|LastCredentials(last)| last.clone())?;
     (SystemTime::now() < renewal).then_some(credential)
 }
 
 /// Makes the next request renew the credentials, because a server has refused them.
-pub(crate) fn doubt(identity: &AwsIdentity) {
-    identity.memory.own(|LastCredentials(last)| {
+pub(crate) fn force_credential_renewal(identity: &AwsIdentity) {
+    identity.memory.with_own_fact(|LastCredentials(last)| {
         if let Some((_, renewal)) = last {
             *renewal = UNIX_EPOCH;
         }
@@ -132,7 +135,7 @@ fn time_until_expiry(credential: &Credential) -> Option<Duration> {
     Some(end.saturating_sub(UNIX_EPOCH.elapsed().unwrap_or_default()))
 }
 
-async fn profile(identity: &AwsIdentity, context: &Context) -> Result<Profile, DeliveryError> {
+async fn load_profile(identity: &AwsIdentity, context: &Context) -> Result<Profile, DeliveryError> {
     let given = identity
         .profile
         .clone()
@@ -168,7 +171,11 @@ async fn has_profile(context: &Context, name: &str) -> bool {
     false
 }
 
-async fn region(identity: &AwsIdentity, profile: &Profile, context: &Context) -> Result<String, DeliveryError> {
+async fn determine_region(
+    identity: &AwsIdentity,
+    profile: &Profile,
+    context: &Context,
+) -> Result<String, DeliveryError> {
     if let Some(region) = &identity.region {
         return Ok(region.clone());
     }

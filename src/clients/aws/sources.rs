@@ -13,7 +13,7 @@ use reqsign_core::{Context, ProvideCredential, Signer};
 use tokio::time::timeout;
 
 use crate::model::client_memory::ClientMemory;
-use crate::model::report::error_text::{error_chain, shown_text};
+use crate::model::report::error_text::{error_chain, one_line_excerpt};
 
 /// Shorter than a delivery attempt, so that the last credentials can still serve that attempt.
 const PATIENCE: Duration = Duration::from_secs(15);
@@ -36,7 +36,7 @@ struct ProfileHasWorked(bool);
 
 impl CredentialSources<'_> {
     /// As with `aws --profile`, a profile that the pipeline file names wins over the environment.
-    pub(super) async fn fetch(
+    pub(super) async fn fetch_credential(
         &self,
         profile: &Profile,
         is_named: bool,
@@ -49,16 +49,16 @@ impl CredentialSources<'_> {
                 .await;
         }
         if let Some(credential) = self.fetch_from_profile(profile.clone()).await? {
-            memory.own(|ProfileHasWorked(has_worked)| *has_worked = true);
+            memory.with_own_fact(|ProfileHasWorked(has_worked)| *has_worked = true);
             return Ok(credential);
         }
         // A file is empty for a moment while a tool rewrites it.
-        if memory.own(|ProfileHasWorked(has_worked)| *has_worked) {
+        if memory.with_own_fact(|ProfileHasWorked(has_worked)| *has_worked) {
             return Err(format!("profile `{}` has none any more", profile.name()));
         }
         if is_set("AWS_WEB_IDENTITY_TOKEN_FILE") {
             return self
-                .of_web_identity(AssumeRoleWithWebIdentityCredentialProvider::new())
+                .fetch_from_web_identity(AssumeRoleWithWebIdentityCredentialProvider::new())
                 .await;
         }
         let source = if CONTAINER.into_iter().any(is_set) {
@@ -76,7 +76,7 @@ impl CredentialSources<'_> {
     ) -> Result<Credential, String> {
         let found = timeout(PATIENCE, Box::pin(provider.provide_credential(self.context))).await;
         let found = found.map_err(|_| format!("{source} gave none within {PATIENCE:?}"))?;
-        let found = found.map_err(|error| format!("{source}: {}", shown_text(error_chain(&error).as_bytes())))?;
+        let found = found.map_err(|error| format!("{source}: {}", one_line_excerpt(error_chain(&error).as_bytes())))?;
         found
             .filter(|found| !found.access_key_id.is_empty() && !found.secret_access_key.is_empty())
             .ok_or_else(|| format!("{source} has none"))
@@ -102,7 +102,7 @@ impl CredentialSources<'_> {
     }
 
     /// The endpoint of STS is chosen when the request is sent.
-    async fn of_web_identity(
+    async fn fetch_from_web_identity(
         &self,
         provider: AssumeRoleWithWebIdentityCredentialProvider,
     ) -> Result<Credential, String> {
@@ -123,7 +123,7 @@ impl CredentialSources<'_> {
             // A profile may be its own source, if it has keys.
             let is_source = !roles.is_empty() && profile.get("aws_access_key_id").is_some();
             let Some(role) = profile.get("role_arn").filter(|_| !is_source) else {
-                match self.without_role(&profile).await? {
+                match self.fetch_without_role(&profile).await? {
                     Some(credential) => break credential,
                     None if roles.is_empty() => return Ok(None),
                     None => return Err(format!("the source profile `{name}` has none")),
@@ -132,7 +132,7 @@ impl CredentialSources<'_> {
             if let Some(file) = profile.get("web_identity_token_file") {
                 let provider = AssumeRoleWithWebIdentityCredentialProvider::with_config(role.to_owned(), file.into());
                 break self
-                    .of_web_identity(provider.with_role_session_name(session_name(&profile)))
+                    .fetch_from_web_identity(provider.with_role_session_name(session_name(&profile)))
                     .await?;
             }
             roles.push(profile.clone());
@@ -151,12 +151,12 @@ impl CredentialSources<'_> {
             };
         };
         for role in roles.iter().rev() {
-            credential = self.assume(role, &credential).await?;
+            credential = self.assume_role(role, &credential).await?;
         }
         Ok(Some(credential))
     }
 
-    async fn without_role(&self, profile: &Profile) -> Result<Option<Credential>, String> {
+    async fn fetch_without_role(&self, profile: &Profile) -> Result<Option<Credential>, String> {
         let (name, source) = (profile.name(), &format!("profile `{}`", profile.name()));
         let has = |key| profile.get(key).is_some();
         Ok(Some(if has("aws_access_key_id") {
@@ -175,7 +175,7 @@ impl CredentialSources<'_> {
         }))
     }
 
-    async fn assume(&self, profile: &Profile, credential: &Credential) -> Result<Credential, String> {
+    async fn assume_role(&self, profile: &Profile, credential: &Credential) -> Result<Credential, String> {
         let mut keys = StaticCredentialProvider::new(&credential.access_key_id, &credential.secret_access_key);
         if let Some(token) = &credential.session_token {
             keys = keys.with_session_token(token);

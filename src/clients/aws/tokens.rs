@@ -21,18 +21,22 @@ const LIFE: i64 = 900;
 const CONNECT: Duration = Duration::from_secs(10);
 
 /// The password for a user of an RDS or Aurora server.
-pub(crate) async fn for_rds(identity: &AwsIdentity, address: &str, user: &str) -> Result<String, DeliveryError> {
+pub(crate) async fn create_rds_token(
+    identity: &AwsIdentity,
+    address: &str,
+    user: &str,
+) -> Result<String, DeliveryError> {
     let signer = UrlSigner::new(identity).await?;
     Ok(signer.sign("rds-db", address, &[("Action", "connect"), ("DBUser", user)]))
 }
 
 /// A token for MSK, and how long it is valid.
-pub(crate) async fn for_msk(identity: &AwsIdentity) -> Result<(String, Duration), DeliveryError> {
+pub(crate) async fn create_msk_token(identity: &AwsIdentity) -> Result<(String, Duration), DeliveryError> {
     let signer = UrlSigner::new(identity).await?;
     let host = format!("kafka.{}.amazonaws.com", signer.region);
     let url = signer.sign("kafka-cluster", &host, &[("Action", "kafka-cluster:Connect")]);
     let token = URL_SAFE_NO_PAD.encode(format!("https://{url}&User-Agent=tailpost"));
-    Ok((token, Duration::from_secs(signer.life().unsigned_abs())))
+    Ok((token, Duration::from_secs(signer.lifetime_seconds().unsigned_abs())))
 }
 
 struct UrlSigner {
@@ -45,14 +49,14 @@ impl UrlSigner {
     async fn new(identity: &AwsIdentity) -> Result<Self, DeliveryError> {
         let search = Box::pin(CredentialSearch::new(identity, Ssl::SYSTEM, CONNECT)).await?;
         Ok(Self {
-            credential: search.credential().await?,
+            credential: search.resolve_credential().await?,
             region: search.region,
             now: Timestamp::now(),
         })
     }
 
     /// The seconds for which a token is valid. It ends with its credentials.
-    fn life(&self) -> i64 {
+    fn lifetime_seconds(&self) -> i64 {
         let end = self.credential.expires_in;
         end.map_or(LIFE, |end| (end.as_second() - self.now.as_second()).clamp(1, LIFE))
     }
@@ -62,7 +66,7 @@ impl UrlSigner {
         let (date, time, life) = (
             self.now.format_date(),
             self.now.format_iso8601(),
-            self.life().to_string(),
+            self.lifetime_seconds().to_string(),
         );
         let scope = [&date, &self.region, service, "aws4_request"];
         let credential = format!("{}/{}", self.credential.access_key_id, scope.join("/"));

@@ -64,22 +64,22 @@ pub(crate) async fn read_body(answer: &mut reqwest::Response, limit: usize) -> R
 
 /// A builder for an HTTP client that trusts the system's root certificates.
 pub(crate) fn builder() -> ClientBuilder {
-    tls::install_provider();
-    plain()
+    tls::install_crypto_provider();
+    base_builder()
 }
 
 /// A builder for an HTTP client that uses the certificates named in the pipeline file.
 ///
 /// # Errors
 /// When a certificate or key cannot be used.
-pub(crate) fn builder_with(ssl: &Ssl) -> Result<ClientBuilder, HttpClientError> {
+pub(crate) fn builder_with_tls(ssl: &Ssl) -> Result<ClientBuilder, HttpClientError> {
     let tls = tls::client_config(ssl, tls::HTTP)?;
-    Ok(plain().tls_backend_preconfigured(Arc::unwrap_or_clone(tls)))
+    Ok(base_builder().tls_backend_preconfigured(Arc::unwrap_or_clone(tls)))
 }
 
 /// A builder for an HTTP client without TLS settings.
-pub(crate) fn plain() -> ClientBuilder {
-    proxy::configure(Client::builder())
+pub(crate) fn base_builder() -> ClientBuilder {
+    proxy::apply_env_proxies(Client::builder())
         .redirect(Policy::none())
         .user_agent(concat!("tailpost/", env!("CARGO_PKG_VERSION")))
 }

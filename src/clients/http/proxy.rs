@@ -6,7 +6,7 @@ use hyper_util::client::proxy::matcher::Matcher;
 use reqwest::{ClientBuilder, NoProxy, Proxy, Url};
 
 /// The value of the first of these environment variables that is set, in upper or lower case. Empty if none is set.
-fn variable(names: &[&str]) -> String {
+fn first_env_value(names: &[&str]) -> String {
     let values = names
         .iter()
         .flat_map(|name| [env::var(name), env::var(name.to_lowercase())]);
@@ -14,16 +14,16 @@ fn variable(names: &[&str]) -> String {
 }
 
 /// Returns the proxy for `http`, the proxy for `https`, and the hosts that bypass the proxies.
-fn settings() -> [String; 3] {
+fn proxy_settings_from_env() -> [String; 3] {
     [
-        variable(&["HTTP_PROXY", "ALL_PROXY"]),
-        variable(&["HTTPS_PROXY", "ALL_PROXY"]),
-        format!("localhost,127.0.0.0/8,::1,{}", variable(&["NO_PROXY"])),
+        first_env_value(&["HTTP_PROXY", "ALL_PROXY"]),
+        first_env_value(&["HTTPS_PROXY", "ALL_PROXY"]),
+        format!("localhost,127.0.0.0/8,::1,{}", first_env_value(&["NO_PROXY"])),
     ]
 }
 
-pub(super) fn configure(builder: ClientBuilder) -> ClientBuilder {
-    let [http, https, direct] = settings();
+pub(super) fn apply_env_proxies(builder: ClientBuilder) -> ClientBuilder {
+    let [http, https, direct] = proxy_settings_from_env();
     let proxies = [Proxy::http(http), Proxy::https(https)].into_iter().flatten();
     proxies.fold(builder.no_proxy(), |builder, proxy| {
         builder.proxy(proxy.no_proxy(NoProxy::from_string(&direct)))
@@ -32,7 +32,7 @@ pub(super) fn configure(builder: ClientBuilder) -> ClientBuilder {
 
 /// The proxy that requests for this URL go through, without its credentials.
 pub(crate) fn proxy_for(url: &Url) -> Option<Url> {
-    let [http, https, direct] = settings();
+    let [http, https, direct] = proxy_settings_from_env();
     let matcher = Matcher::builder().http(http).https(https).no(direct).build();
     let proxy = matcher.intercept(&url.origin().ascii_serialization().parse().ok()?)?;
     proxy.uri().to_string().parse().ok()

@@ -24,7 +24,7 @@ use crate::model::delivery::DeliveryError;
 use super::asking::Asking;
 use super::connection::client_config;
 use super::login::TokenClient;
-use super::metadata::{REQUEST, first_broker, lists, unavailable};
+use super::metadata::{REQUEST, contains_topic, first_broker_id, unavailable_error};
 use super::obstacle::LookupError;
 use super::service::KafkaService;
 
@@ -63,13 +63,13 @@ impl Admin {
         self.asking.service()
     }
 
-    /// Fetches the metadata of one topic, or of all topics: see [`Asking::metadata`]. The client can only query brokers
+    /// Fetches the metadata of one topic, or of all topics: see [`Asking::fetch_metadata`]. The client can only query brokers
     /// that it knows from its own metadata. A request to any other broker waits.
     ///
     /// # Errors
     /// When no broker answers.
-    pub(crate) fn cluster(&self, topic: Option<&str>) -> Result<Metadata, LookupError> {
-        let answer = self.asking.metadata(self.client.inner(), topic, REQUEST);
+    pub(crate) fn fetch_metadata(&self, topic: Option<&str>) -> Result<Metadata, LookupError> {
+        let answer = self.asking.fetch_metadata(self.client.inner(), topic, REQUEST);
         answer.map_err(|_| LookupError::no_answer(self.brokers()))
     }
 
@@ -79,16 +79,16 @@ impl Admin {
     /// # Errors
     /// `Unavailable` if no broker answers, or the metadata lists no broker yet.
     pub(crate) fn has_topic(&self, name: &str) -> Result<bool, DeliveryError> {
-        let metadata = self.cluster(None)?;
-        first_broker(&metadata, self.brokers())?;
-        Ok(lists(&metadata, name))
+        let metadata = self.fetch_metadata(None)?;
+        first_broker_id(&metadata, self.brokers())?;
+        Ok(contains_topic(&metadata, name))
     }
 
     /// Deletes the records before the given offset in each partition.
     ///
     /// # Errors
     /// When the request fails, or the brokers refuse it for a partition.
-    pub(crate) async fn delete_before(&self, topic: &str, offsets: &BTreeMap<i32, i64>) -> KafkaResult<()> {
+    pub(crate) async fn delete_records_before(&self, topic: &str, offsets: &BTreeMap<i32, i64>) -> KafkaResult<()> {
         let mut list = TopicPartitionList::new();
         for (partition, offset) in offsets {
             list.add_partition_offset(topic, *partition, Offset::Offset(*offset))?;
@@ -115,16 +115,18 @@ struct CachedAdmin {
 
 impl AdminOnDemand {
     pub(crate) fn new(config: &Arc<config::Kafka>) -> Self {
-        config.memory.shared(|SharedAdmins(shared)| {
+        config.memory.with_shared_fact(|SharedAdmins(shared)| {
             shared.retain(|(_, kept)| kept.strong_count() > 0);
             let mut alive = shared
                 .iter()
                 .filter_map(|(config, kept)| config.upgrade().zip(kept.upgrade()));
-            let (config, kept) = alive.find(|(other, _)| other.connects_like(config)).unwrap_or_else(|| {
-                let kept = Arc::default();
-                shared.push((Arc::downgrade(config), Arc::downgrade(&kept)));
-                (Arc::clone(config), kept)
-            });
+            let (config, kept) = alive
+                .find(|(other, _)| other.has_same_connection(config))
+                .unwrap_or_else(|| {
+                    let kept = Arc::default();
+                    shared.push((Arc::downgrade(config), Arc::downgrade(&kept)));
+                    (Arc::clone(config), kept)
+                });
             Self { config, kept }
         })
     }
@@ -134,7 +136,7 @@ impl AdminOnDemand {
     ///
     /// # Errors
     /// `Unavailable` if the client cannot be created, for example for lack of memory or threads.
-    pub(crate) fn get(&self) -> Result<Arc<Admin>, DeliveryError> {
+    pub(crate) fn reuse_or_create(&self) -> Result<Arc<Admin>, DeliveryError> {
         let until = Instant::now() + KEPT;
         let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(kept) = kept
@@ -145,7 +147,7 @@ impl AdminOnDemand {
             return Ok(Arc::clone(&kept.admin));
         }
         let made = Admin::new(&self.config)
-            .map_err(|error| unavailable(format!("cannot create the Kafka admin client: {error}")))?;
+            .map_err(|error| unavailable_error(format!("cannot create the Kafka admin client: {error}")))?;
         let admin = Arc::new(made);
         *kept = Some(CachedAdmin {
             admin: Arc::clone(&admin),

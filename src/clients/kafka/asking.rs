@@ -26,9 +26,9 @@ pub(crate) struct Asking {
 impl Asking {
     pub(crate) fn new(kafka: &crate::config::Kafka) -> Self {
         Self {
-            brokers: Brokers::of(kafka),
+            brokers: Brokers::from_config(kafka),
             failures: AtomicU32::new(0),
-            service: Mutex::new(KafkaService::of_addresses(&kafka.brokers)),
+            service: Mutex::new(KafkaService::from_addresses(&kafka.brokers)),
         }
     }
 
@@ -52,7 +52,7 @@ impl Asking {
     ///
     /// # Errors
     /// When no broker answers within `timeout`.
-    pub(crate) fn metadata<C: ClientContext>(
+    pub(crate) fn fetch_metadata<C: ClientContext>(
         &self,
         client: &Client<C>,
         topic: Option<&str>,
@@ -60,10 +60,10 @@ impl Asking {
     ) -> KafkaResult<Metadata> {
         let answer = client.fetch_metadata(topic, timeout);
         if let Ok(metadata) = &answer {
-            if let Some(service) = KafkaService::of_metadata(metadata) {
+            if let Some(service) = KafkaService::from_metadata(metadata) {
                 self.set_service(service);
             }
-            self.count_success();
+            self.reset_failure_count();
             return answer;
         }
         self.count_failure(client);
@@ -81,7 +81,7 @@ impl Asking {
     }
 
     /// Notes that the client has reached a broker.
-    pub(crate) fn count_success(&self) {
+    pub(crate) fn reset_failure_count(&self) {
         self.failures.store(0, Ordering::Relaxed);
     }
 

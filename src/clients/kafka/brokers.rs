@@ -14,7 +14,7 @@ pub(crate) struct Brokers {
 }
 
 impl Brokers {
-    pub(crate) fn of(kafka: &config::Kafka) -> Self {
+    pub(crate) fn from_config(kafka: &config::Kafka) -> Self {
         Self {
             addresses: kafka.brokers.clone(),
             memory: kafka.memory.clone(),

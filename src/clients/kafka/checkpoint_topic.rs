@@ -11,10 +11,10 @@ use crate::config::CheckpointTopic;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 
 use super::admin::Admin;
-use super::metadata::{first_broker, lists, unavailable};
+use super::metadata::{contains_topic, first_broker_id, unavailable_error};
 use super::native::creation::{Creation, CreationError, WantedTopic, create_topic};
 use super::obstacle::LookupError;
-use super::settings::{KafkaSettings, SettingsOf, describe};
+use super::settings::{KafkaSettings, SettingsOf, fetch_settings};
 
 /// Settings for a new checkpoint topic. Small segments are compacted sooner, which keeps reading fast. Only the first
 /// setting is required.
@@ -36,11 +36,11 @@ pub(crate) fn ensure_checkpoint_topic(admin: &Admin, topic: &CheckpointTopic) ->
     let name = &topic.name;
     let mut created = false;
     for _ in 0..TRIES {
-        match settings_if_there(admin, name)? {
-            Some(settings) => return Ok(check_retention(name, &settings).map_err(refused)?),
+        match fetch_settings_if_exists(admin, name)? {
+            Some(settings) => return Ok(check_retention(name, &settings).map_err(refused_error)?),
             None if created => std::thread::sleep(WAIT),
             None if topic.create => {
-                create(admin, topic, Creation::Real)?;
+                create_checkpoint_topic(admin, topic, Creation::Real)?;
                 created = true;
             }
             None => return Err(missing_topic_error(name).into()),
@@ -50,20 +50,20 @@ pub(crate) fn ensure_checkpoint_topic(admin: &Admin, topic: &CheckpointTopic) ->
         "checkpoint topic `{name}` was created, but the brokers do not list it yet: wait, or allow the user to \
          describe the topic (ACL DESCRIBE)"
     );
-    Err(unavailable(text).into())
+    Err(unavailable_error(text).into())
 }
 
 /// Finds the errors of [`ensure_checkpoint_topic`] without creating anything. Blocks: not for a task.
-pub(crate) fn check(admin: &Admin, topic: &CheckpointTopic) -> Result<(), DeliveryError> {
-    match settings_if_there(admin, &topic.name)? {
-        Some(settings) => check_retention(&topic.name, &settings).map_err(refused),
-        None if topic.create => create(admin, topic, Creation::Trial),
+pub(crate) fn validate_checkpoint_topic(admin: &Admin, topic: &CheckpointTopic) -> Result<(), DeliveryError> {
+    match fetch_settings_if_exists(admin, &topic.name)? {
+        Some(settings) => check_retention(&topic.name, &settings).map_err(refused_error),
+        None if topic.create => create_checkpoint_topic(admin, topic, Creation::Trial),
         None => Err(missing_topic_error(&topic.name)),
     }
 }
 
 fn missing_topic_error(name: &str) -> DeliveryError {
-    unavailable(format!(
+    unavailable_error(format!(
         "checkpoint topic `{name}` does not exist. Remedy: create it with cleanup.policy=compact, or let tailpost \
          create it (`create: true` in the checkpoint settings)"
     ))
@@ -74,13 +74,13 @@ fn missing_topic_error(name: &str) -> DeliveryError {
 /// # Errors
 /// The setting that lets positions expire, with the remedy.
 fn check_retention(name: &str, settings: &KafkaSettings) -> Result<(), String> {
-    let is_unlimited = |setting| settings.number::<i64>(setting).is_some_and(|limit| limit < 0);
-    let never_deletes = settings.has_policy("delete") == Some(false)
+    let is_unlimited = |setting| settings.numeric_value::<i64>(setting).is_some_and(|limit| limit < 0);
+    let never_deletes = settings.has_cleanup_policy("delete") == Some(false)
         || (is_unlimited("retention.ms") && is_unlimited("retention.bytes"));
-    if settings.has_policy("compact") == Some(true) && never_deletes {
+    if settings.has_cleanup_policy("compact") == Some(true) && never_deletes {
         return Ok(());
     }
-    let policy = settings.text("cleanup.policy").unwrap_or_default();
+    let policy = settings.text_value("cleanup.policy").unwrap_or_default();
     Err(format!(
         "checkpoint topic `{name}` has cleanup.policy={policy}, expected compact: with `{policy}`, Kafka deletes old \
          checkpoints, and events are then sent again. Remedy: set cleanup.policy=compact on the topic, or name another \
@@ -89,35 +89,35 @@ fn check_retention(name: &str, settings: &KafkaSettings) -> Result<(), String> {
 }
 
 /// Reads the topic's settings; `None` if the topic does not exist or is hidden from the Kafka user.
-fn settings_if_there(admin: &Admin, name: &str) -> Result<Option<KafkaSettings>, LookupError> {
+fn fetch_settings_if_exists(admin: &Admin, name: &str) -> Result<Option<KafkaSettings>, LookupError> {
     use RDKafkaErrorCode as Code;
     // Fetch the metadata of all topics: asking for one may create it.
-    let metadata = admin.cluster(None)?;
-    let broker = first_broker(&metadata, admin.brokers())?;
-    if !lists(&metadata, name) {
+    let metadata = admin.fetch_metadata(None)?;
+    let broker = first_broker_id(&metadata, admin.brokers())?;
+    if !contains_topic(&metadata, name) {
         return Ok(None);
     }
-    let code = match describe(admin, SettingsOf::Topic(name), broker) {
+    let code = match fetch_settings(admin, SettingsOf::Topic(name), broker) {
         Ok(settings) => return Ok(Some(settings)),
         Err(code) => code,
     };
     let error = match code {
-        Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => refused(format!(
+        Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => refused_error(format!(
             "the Kafka user may not read the settings of checkpoint topic `{name}`. Remedy: grant ACL \
              DESCRIBE_CONFIGS on the topic. tailpost must check that the topic is compacted, because checkpoints are \
              lost otherwise"
         )),
-        code => unavailable(format!(
+        code => unavailable_error(format!(
             "cannot read cleanup.policy of checkpoint topic `{name}`: {code}"
         )),
     };
     Err(error.into())
 }
 
-fn create(admin: &Admin, topic: &CheckpointTopic, creation: Creation) -> Result<(), DeliveryError> {
+fn create_checkpoint_topic(admin: &Admin, topic: &CheckpointTopic, creation: Creation) -> Result<(), DeliveryError> {
     use RDKafkaErrorCode as Code;
     let name = &topic.name;
-    let created = with_allowed_settings(|settings| {
+    let created = create_with_settings_fallback(|settings| {
         let wanted = WantedTopic {
             name,
             partitions: 1,
@@ -140,31 +140,31 @@ fn create(admin: &Admin, topic: &CheckpointTopic, creation: Creation) -> Result<
     match error.code {
         // Another instance or pipeline has created the topic meanwhile.
         Code::TopicAlreadyExists => Ok(()),
-        Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => Err(refused(format!(
+        Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => Err(refused_error(format!(
             "{text}. Remedy: if it exists, allow the user to describe, read and write it. Otherwise \
              allow the user to create it, or {by_hand}"
         ))),
-        _ if error.is_by_rule() => Err(refused(format!("{text}. Remedy: {by_hand}"))),
+        _ if error.is_policy_or_config_error() => Err(refused_error(format!("{text}. Remedy: {by_hand}"))),
         // A retry can succeed: the missing brokers may come back.
-        Code::InvalidReplicationFactor => Err(unavailable(format!(
+        Code::InvalidReplicationFactor => Err(unavailable_error(format!(
             "{text}. Remedy: start more brokers, or lower replication_factor in the checkpoint settings"
         ))),
-        _ => Err(unavailable(text)),
+        _ => Err(unavailable_error(text)),
     }
 }
 
 /// Tries all settings, then `cleanup.policy` alone if the cluster's rules forbid one of them: Confluent Cloud has no small
 /// segments. Returns the first refusal if the second try succeeded.
-fn with_allowed_settings(
+fn create_with_settings_fallback(
     mut create: impl FnMut(&[(&str, &str)]) -> Result<(), CreationError>,
 ) -> Result<Option<CreationError>, CreationError> {
     match create(&SETTINGS) {
-        Err(refusal) if refusal.is_by_rule() => create(&SETTINGS[..1]).map(|()| Some(refusal)),
+        Err(refusal) if refusal.is_policy_or_config_error() => create(&SETTINGS[..1]).map(|()| Some(refusal)),
         created => created.map(|()| None),
     }
 }
 
-fn refused(text: String) -> DeliveryError {
+fn refused_error(text: String) -> DeliveryError {
     DeliveryError {
         kind: DeliveryErrorKind::Refused,
         text,
@@ -188,7 +188,7 @@ mod tests {
                 code,
                 sentence: "no small segments".to_owned(),
             };
-            let created = with_allowed_settings(|settings| match settings {
+            let created = create_with_settings_fallback(|settings| match settings {
                 [("cleanup.policy", "compact")] => Ok(()),
                 _ => Err(error.clone()),
             });

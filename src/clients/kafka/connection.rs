@@ -28,7 +28,7 @@ pub(crate) fn client_config(kafka: &config::Kafka) -> ClientConfig {
     for (name, value) in &kafka.client_conf {
         client.set(name, value.expose_secret());
     }
-    if cfg!(feature = "static") && !names_authorities(&client) {
+    if cfg!(feature = "static") && !has_ca_configured(&client) {
         // The built-in OpenSSL does not know where this system keeps its root certificates.
         client.set("ssl.ca.location", "probe");
     }
@@ -36,7 +36,7 @@ pub(crate) fn client_config(kafka: &config::Kafka) -> ClientConfig {
 }
 
 /// Whether the settings or OpenSSL's environment variables say which certificate authorities are trusted.
-fn names_authorities(client: &ClientConfig) -> bool {
+fn has_ca_configured(client: &ClientConfig) -> bool {
     let in_settings = ["ssl.ca.location", "ssl.ca.pem"]
         .iter()
         .any(|name| client.get(name).is_some());
@@ -60,21 +60,21 @@ pub(crate) enum Trouble {
 
 impl Trouble {
     /// Classifies an error that librdkafka reports; `None` if the error can be ignored.
-    pub(crate) fn of(error: &KafkaError, reason: &str, brokers: &Brokers) -> Option<Self> {
+    pub(crate) fn from_error(error: &KafkaError, reason: &str, brokers: &Brokers) -> Option<Self> {
         // A connection that breaks during the SASL handshake is reported as an authentication failure too.
         let broke = ["Broker transport failure", "Timed out", "Host resolution"]
             .iter()
             .any(|cause| reason.contains(cause));
         let remedy = match error.rdkafka_error_code()? {
             RDKafkaErrorCode::Authentication | RDKafkaErrorCode::SaslAuthenticationFailed if !broke => {
-                login::refused(brokers);
-                match login::failure(brokers) {
+                login::request_new_tokens(brokers);
+                match login::token_fetch_error(brokers) {
                     Some(error) if error.kind == DeliveryErrorKind::Refused => return Some(Self::Refused(error.text)),
-                    _ if login::may_have_expired(brokers) => return Some(Self::Unreachable),
-                    _ if login::is_used_for(brokers) => {
+                    _ if login::token_may_have_expired(brokers) => return Some(Self::Unreachable),
+                    _ if login::uses_token_login(brokers) => {
                         "check the sink's `auth`, and that the brokers trust its issuer and know its identity"
                     }
-                    _ => KafkaService::of_addresses(brokers).login_remedy(),
+                    _ => KafkaService::from_addresses(brokers).login_remedy(),
                 }
             }
             // Only certificate errors count as a refusal. Other TLS failures also happen while a broker restarts.
@@ -85,7 +85,7 @@ impl Trouble {
             RDKafkaErrorCode::AllBrokersDown => return Some(Self::Unreachable),
             _ => return None,
         };
-        let reason = without_addresses(reason);
+        let reason = strip_prefix_and_timing(reason);
         Some(Self::Refused(format!(
             "Kafka at {brokers} refuses the connection: {reason}. Remedy: {remedy}"
         )))
@@ -93,9 +93,9 @@ impl Trouble {
 }
 
 /// The error text that is shown while no broker answers.
-pub(crate) fn no_answer(brokers: &Brokers) -> String {
+pub(crate) fn no_answer_message(brokers: &Brokers) -> String {
     // A client without a token does not connect.
-    if let Some(error) = login::failure(brokers) {
+    if let Some(error) = login::token_fetch_error(brokers) {
         return error.text;
     }
     format!(
@@ -105,7 +105,7 @@ pub(crate) fn no_answer(brokers: &Brokers) -> String {
 }
 
 /// librdkafka's reason without its own prefixes and timings, which make each repetition look new.
-pub(crate) fn without_addresses(reason: &str) -> &str {
+pub(crate) fn strip_prefix_and_timing(reason: &str) -> &str {
     let reason = reason.rsplit_once("/bootstrap: ").map_or(reason, |(_, rest)| rest);
     reason.split(" (after ").next().unwrap_or(reason)
 }

@@ -29,10 +29,10 @@ pub(crate) fn leave_configured_address(mut ask: impl FnMut(Duration) -> KafkaRes
 ///
 /// # Errors
 /// `Unavailable` if the metadata lists no broker.
-pub(crate) fn first_broker(metadata: &Metadata, brokers: &Brokers) -> Result<i32, DeliveryError> {
+pub(crate) fn first_broker_id(metadata: &Metadata, brokers: &Brokers) -> Result<i32, DeliveryError> {
     let first = metadata.brokers().first();
     first.map(MetadataBroker::id).ok_or_else(|| {
-        unavailable(format!(
+        unavailable_error(format!(
             "Kafka at {brokers} answers, but names no broker yet: the broker is still starting, or it is not \
              registered with its controller"
         ))
@@ -40,11 +40,11 @@ pub(crate) fn first_broker(metadata: &Metadata, brokers: &Brokers) -> Result<i32
 }
 
 /// Whether the metadata lists the topic.
-pub(crate) fn lists(metadata: &Metadata, name: &str) -> bool {
+pub(crate) fn contains_topic(metadata: &Metadata, name: &str) -> bool {
     metadata.topics().iter().any(|topic| topic.name() == name)
 }
 
-pub(crate) fn unavailable(text: String) -> DeliveryError {
+pub(crate) fn unavailable_error(text: String) -> DeliveryError {
     DeliveryError {
         kind: DeliveryErrorKind::Unavailable,
         text,

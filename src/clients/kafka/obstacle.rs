@@ -5,8 +5,8 @@ use std::time::Instant;
 use crate::clients::kafka::brokers::Brokers;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 
-use super::connection::no_answer;
-use super::metadata::unavailable;
+use super::connection::no_answer_message;
+use super::metadata::unavailable_error;
 
 /// A reason to wait that the sink sees itself, without a diagnosis.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,16 +31,18 @@ pub(crate) struct KafkaWait {
 
 impl KafkaWait {
     /// The line for the log and the status; `None` if the sink does not wait.
-    pub(crate) fn text(&self, brokers: &Brokers) -> Option<String> {
+    pub(crate) fn status_message(&self, brokers: &Brokers) -> Option<String> {
         self.cause.clone().or_else(|| match self.obstacle.as_ref()? {
-            Obstacle::NoAnswer | Obstacle::SlowCall(_) if self.throttled_until.is_some() => Some(throttled(brokers)),
-            Obstacle::NoAnswer => Some(no_answer(brokers)),
+            Obstacle::NoAnswer | Obstacle::SlowCall(_) if self.throttled_until.is_some() => {
+                Some(throttled_message(brokers))
+            }
+            Obstacle::NoAnswer => Some(no_answer_message(brokers)),
             Obstacle::SlowCall(text) | Obstacle::Topic(text) => Some(text.clone()),
         })
     }
 }
 
-pub(crate) fn throttled(brokers: &Brokers) -> String {
+pub(crate) fn throttled_message(brokers: &Brokers) -> String {
     format!(
         "Kafka at {brokers} throttles this client, because it is over its quota. Remedy: raise producer_byte_rate or \
          request_percentage for its user or client.id"
@@ -50,7 +52,7 @@ pub(crate) fn throttled(brokers: &Brokers) -> String {
 /// Why a request for information about the cluster or a topic failed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum LookupError {
-    #[error("{}", no_answer(brokers))]
+    #[error("{}", no_answer_message(brokers))]
     NoAnswer { brokers: Brokers },
     #[error(transparent)]
     Answered(#[from] DeliveryError),
@@ -79,7 +81,7 @@ impl LookupError {
 impl From<LookupError> for DeliveryError {
     fn from(error: LookupError) -> Self {
         match error {
-            LookupError::NoAnswer { brokers } => unavailable(no_answer(&brokers)),
+            LookupError::NoAnswer { brokers } => unavailable_error(no_answer_message(&brokers)),
             LookupError::Answered(error) => error,
         }
     }

@@ -7,18 +7,18 @@ use crate::clients::kafka::service::KafkaService;
 use crate::config;
 
 /// Explains why a client cannot be created, without quoting the values of its settings.
-pub(crate) fn client_reason(error: &KafkaError, kafka: &config::Kafka) -> String {
+pub(crate) fn explain_client_error(error: &KafkaError, kafka: &config::Kafka) -> String {
     match error {
-        KafkaError::ClientConfig(_, description, name, _) => format!("{name}: {}", without_value(description)),
+        KafkaError::ClientConfig(_, description, name, _) => format!("{name}: {}", redact_setting_value(description)),
         KafkaError::ClientCreation(description) => {
-            unreadable_file(description, kafka).unwrap_or_else(|| description.clone())
+            explain_unreadable_file(description, kafka).unwrap_or_else(|| description.clone())
         }
         other => other.to_string(),
     }
 }
 
 /// Names the file that `description` is about, if it cannot be opened. OpenSSL's own error does not.
-pub(crate) fn unreadable_file(description: &str, kafka: &config::Kafka) -> Option<String> {
+pub(crate) fn explain_unreadable_file(description: &str, kafka: &config::Kafka) -> Option<String> {
     let (name, path) = kafka
         .client_conf
         .iter()
@@ -35,7 +35,7 @@ pub(crate) fn unreadable_file(description: &str, kafka: &config::Kafka) -> Optio
 }
 
 /// Replaces librdkafka's error text if it quotes the setting's value, which may be a secret.
-pub(crate) fn without_value(description: &str) -> &str {
+pub(crate) fn redact_setting_value(description: &str) -> &str {
     if description.contains("Invalid value") {
         "invalid value"
     } else {
@@ -49,14 +49,14 @@ pub(crate) fn refusal_remedy(code: RDKafkaErrorCode, transactional_id: &str, ser
     let is_event_hubs = service == KafkaService::EventHubs;
     match code {
         Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed if is_event_hubs => {
-            Some(service.write_right_remedy().to_owned())
+            Some(service.write_permission_remedy().to_owned())
         }
         Code::UnsupportedFeature | Code::UnsupportedVersion if is_event_hubs => Some(
             "use the Premium or Dedicated tier of Event Hubs, or keep the checkpoint in a file, without exactly_once"
                 .to_owned(),
         ),
         Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed if service == KafkaService::Msk => {
-            Some(service.write_right_remedy().to_owned())
+            Some(service.write_permission_remedy().to_owned())
         }
         Code::TransactionalIdAuthorizationFailed if service == KafkaService::Msk => Some(format!(
             "allow the user to use the transactional id `{transactional_id}` (ACL WRITE and DESCRIBE; with IAM, the \

@@ -7,7 +7,7 @@ use rdkafka::metadata::{Metadata, MetadataTopic};
 
 use super::admin::Admin;
 use super::service::KafkaService;
-use super::settings::{SettingsOf, describe};
+use super::settings::{SettingsOf, fetch_settings};
 
 /// The state of one partition.
 #[derive(Debug, Clone, Copy)]
@@ -29,10 +29,14 @@ pub(crate) struct Shortage {
 
 /// Finds a lack of in-sync replicas in the topics that `is_used` selects. A certain finding wins over a possible one.
 /// This call blocks.
-pub(crate) fn first_shortage(admin: &Admin, metadata: &Metadata, is_used: impl Fn(&str) -> bool) -> Option<Shortage> {
+pub(crate) fn find_replica_shortage(
+    admin: &Admin,
+    metadata: &Metadata,
+    is_used: impl Fn(&str) -> bool,
+) -> Option<Shortage> {
     let mut possible = None;
     for topic in metadata.topics().iter().filter(|topic| is_used(topic.name())) {
-        match shortage(admin, metadata, topic) {
+        match fetch_topic_shortage(admin, metadata, topic) {
             Some(found) if found.is_certain => return Some(found),
             found => possible = possible.or(found),
         }
@@ -41,29 +45,29 @@ pub(crate) fn first_shortage(admin: &Admin, metadata: &Metadata, is_used: impl F
 }
 
 /// Explains why writes to this topic are slow, if its replicas are the cause. This call blocks.
-pub(crate) fn shortage_of(admin: &Admin, topic: &str) -> Option<String> {
-    let metadata = admin.cluster(None).ok()?;
-    first_shortage(admin, &metadata, |name| name == topic).map(|shortage| shortage.text)
+pub(crate) fn explain_replica_shortage(admin: &Admin, topic: &str) -> Option<String> {
+    let metadata = admin.fetch_metadata(None).ok()?;
+    find_replica_shortage(admin, &metadata, |name| name == topic).map(|shortage| shortage.text)
 }
 
 /// Whether a replica of the topic is out of sync. Needs no request.
 pub(crate) fn is_degraded(topic: &MetadataTopic) -> bool {
-    counts(topic).any(|count| !count.has_leader || count.in_sync < count.assigned)
+    replica_counts(topic).any(|count| !count.has_leader || count.in_sync < count.assigned)
 }
 
-fn shortage(admin: &Admin, metadata: &Metadata, topic: &MetadataTopic) -> Option<Shortage> {
+fn fetch_topic_shortage(admin: &Admin, metadata: &Metadata, topic: &MetadataTopic) -> Option<Shortage> {
     let broker = metadata.brokers().first()?.id();
-    let settings = describe(admin, SettingsOf::Topic(topic.name()), broker).unwrap_or_default();
-    let worst = counts(topic).min_by_key(|count| (count.has_leader, count.in_sync, count.partition))?;
+    let settings = fetch_settings(admin, SettingsOf::Topic(topic.name()), broker).unwrap_or_default();
+    let worst = replica_counts(topic).min_by_key(|count| (count.has_leader, count.in_sync, count.partition))?;
     partition_shortage(
         topic.name(),
         worst,
-        settings.number("min.insync.replicas"),
+        settings.numeric_value("min.insync.replicas"),
         admin.service(),
     )
 }
 
-fn counts(topic: &MetadataTopic) -> impl Iterator<Item = ReplicaCount> {
+fn replica_counts(topic: &MetadataTopic) -> impl Iterator<Item = ReplicaCount> {
     topic.partitions().iter().map(|partition| ReplicaCount {
         partition: partition.id(),
         has_leader: partition.leader() >= 0,

@@ -20,8 +20,8 @@ const EVENT_HUBS_DOMAINS: [&str; 3] = [
 
 impl KafkaService {
     /// Recognises the service by the addresses in the pipeline file. Used until a broker has answered.
-    pub(crate) fn of_addresses(brokers: &str) -> Self {
-        Self::of_hosts(brokers.split(',').map(|address| {
+    pub(crate) fn from_addresses(brokers: &str) -> Self {
+        Self::from_hosts(brokers.split(',').map(|address| {
             let address = address.trim();
             address.rsplit_once(':').map_or(address, |(host, _port)| host)
         }))
@@ -29,16 +29,16 @@ impl KafkaService {
 
     /// Recognises the service by the brokers' advertised names, which works behind a DNS alias too. `None` if the
     /// metadata lists no broker.
-    pub(crate) fn of_metadata(metadata: &Metadata) -> Option<Self> {
+    pub(crate) fn from_metadata(metadata: &Metadata) -> Option<Self> {
         let brokers = metadata.brokers();
-        (!brokers.is_empty()).then(|| Self::of_hosts(brokers.iter().map(MetadataBroker::host)))
+        (!brokers.is_empty()).then(|| Self::from_hosts(brokers.iter().map(MetadataBroker::host)))
     }
 
-    fn of_hosts<'a>(mut hosts: impl Iterator<Item = &'a str>) -> Self {
-        hosts.find_map(Self::of_host).unwrap_or(Self::SelfManaged)
+    fn from_hosts<'a>(mut hosts: impl Iterator<Item = &'a str>) -> Self {
+        hosts.find_map(Self::from_host).unwrap_or(Self::SelfManaged)
     }
 
-    fn of_host(host: &str) -> Option<Self> {
+    fn from_host(host: &str) -> Option<Self> {
         let host = host.trim_end_matches('.').to_ascii_lowercase();
         if host.ends_with(".confluent.cloud") {
             return Some(Self::ConfluentCloud);
@@ -79,7 +79,7 @@ impl KafkaService {
         }
     }
 
-    pub(crate) fn advertised_remedy(self) -> &'static str {
+    pub(crate) fn advertised_address_remedy(self) -> &'static str {
         match self {
             Self::SelfManaged => "correct advertised.listeners of the brokers, or name another listener in `brokers`",
             Self::Msk => {
@@ -95,7 +95,7 @@ impl KafkaService {
         }
     }
 
-    pub(crate) fn write_right_remedy(self) -> &'static str {
+    pub(crate) fn write_permission_remedy(self) -> &'static str {
         match self {
             Self::SelfManaged => {
                 "allow the user to write to the topic (ACL WRITE, and IDEMPOTENT_WRITE on older brokers)"
@@ -217,7 +217,7 @@ mod tests {
             ("amazonaws.com", SelfManaged),
             ("", SelfManaged),
         ] {
-            assert_eq!(KafkaService::of_hosts([host].into_iter()), service, "{host}");
+            assert_eq!(KafkaService::from_hosts([host].into_iter()), service, "{host}");
         }
     }
 
@@ -228,7 +228,7 @@ mod tests {
             ("pkc-ab12c.us-east-1.aws.confluent.cloud", ConfluentCloud),
             ("[::1]:9092,127.0.0.1:9092", SelfManaged),
         ] {
-            assert_eq!(KafkaService::of_addresses(brokers), service, "{brokers}");
+            assert_eq!(KafkaService::from_addresses(brokers), service, "{brokers}");
         }
     }
 
@@ -236,7 +236,7 @@ mod tests {
     fn no_remedy_names_a_broker_setting_that_the_service_does_not_offer() {
         for service in [ConfluentCloud, EventHubs] {
             let remedies = [
-                service.advertised_remedy(),
+                service.advertised_address_remedy(),
                 service.request_limit_remedy(),
                 service.transaction_timeout_remedy(),
                 service.missing_topic_remedy(),

@@ -30,17 +30,17 @@ impl From<ConfigResource> for KafkaSettings {
 }
 
 impl KafkaSettings {
-    pub(crate) fn text(&self, name: &str) -> Option<&str> {
+    pub(crate) fn text_value(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str)
     }
 
-    pub(crate) fn number<T: FromStr>(&self, name: &str) -> Option<T> {
-        self.text(name)?.parse().ok()
+    pub(crate) fn numeric_value<T: FromStr>(&self, name: &str) -> Option<T> {
+        self.text_value(name)?.parse().ok()
     }
 
     /// Whether `cleanup.policy` lists this policy; `None` if the setting is not known.
-    pub(crate) fn has_policy(&self, policy: &str) -> Option<bool> {
-        let mut policies = self.text("cleanup.policy")?.split(',');
+    pub(crate) fn has_cleanup_policy(&self, policy: &str) -> Option<bool> {
+        let mut policies = self.text_value("cleanup.policy")?.split(',');
         Some(policies.any(|word| word.trim() == policy))
     }
 }
@@ -50,7 +50,11 @@ impl KafkaSettings {
 /// # Errors
 /// Returns the broker's error code. The `rdkafka` crate turns a refusal into an empty list, which is reported here as a
 /// missing permission.
-pub(crate) fn describe(admin: &Admin, of: SettingsOf<'_>, broker: i32) -> Result<KafkaSettings, RDKafkaErrorCode> {
+pub(crate) fn fetch_settings(
+    admin: &Admin,
+    of: SettingsOf<'_>,
+    broker: i32,
+) -> Result<KafkaSettings, RDKafkaErrorCode> {
     let (resource, refusal) = match of {
         SettingsOf::Topic(name) => (
             ResourceSpecifier::Topic(name),

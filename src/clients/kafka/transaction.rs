@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::producer::{Producer, ProducerContext};
 
-pub(crate) use super::native::calls::{commit, flush};
+pub(crate) use super::native::calls::{commit_transaction, flush};
 
 /// Timeout of a single call. Between calls, the caller checks whether it should give up.
 pub(crate) const SLICE: Duration = Duration::from_secs(1);
@@ -42,7 +42,12 @@ pub(crate) enum TransactionErrorKind {
 }
 
 impl TransactionErrorKind {
-    pub(super) fn of(code: RDKafkaErrorCode, is_fatal: bool, is_retriable: bool, requires_abort: bool) -> Self {
+    pub(super) fn from_code_and_flags(
+        code: RDKafkaErrorCode,
+        is_fatal: bool,
+        is_retriable: bool,
+        requires_abort: bool,
+    ) -> Self {
         if is_fenced(code) {
             Self::Fenced
         } else if is_fatal {
@@ -68,7 +73,7 @@ impl From<KafkaError> for TransactionError {
     fn from(error: KafkaError) -> Self {
         match error {
             KafkaError::Transaction(error) => Self {
-                kind: TransactionErrorKind::of(
+                kind: TransactionErrorKind::from_code_and_flags(
                     error.code(),
                     error.is_fatal(),
                     error.is_retriable(),
@@ -107,7 +112,7 @@ pub(crate) fn abort<C: ProducerContext>(
 
 /// Repeats a call until its outcome is known, `is_over` is set or `patience` has elapsed. After each call that timed
 /// out, `unfinished` gets the error and the total time waited.
-pub(crate) fn until_known(
+pub(crate) fn retry_until_outcome_known(
     is_over: &AtomicBool,
     patience: Option<Duration>,
     mut call: impl FnMut(Duration) -> Result<(), TransactionError>,
@@ -148,16 +153,22 @@ mod tests {
         use super::TransactionErrorKind as Kind;
         use RDKafkaErrorCode as Code;
         for code in [Code::Fenced, Code::ProducerFenced, Code::InvalidProducerEpoch] {
-            assert_eq!(Kind::of(code, true, false, false), Kind::Fenced);
-            assert_eq!(Kind::of(code, false, false, true), Kind::Fenced);
+            assert_eq!(Kind::from_code_and_flags(code, true, false, false), Kind::Fenced);
+            assert_eq!(Kind::from_code_and_flags(code, false, false, true), Kind::Fenced);
         }
-        assert_eq!(Kind::of(Code::OperationTimedOut, false, true, false), Kind::Unfinished);
-        assert_eq!(Kind::of(Code::MessageSizeTooLarge, false, true, true), Kind::Abortable);
         assert_eq!(
-            Kind::of(Code::ClusterAuthorizationFailed, true, false, false),
+            Kind::from_code_and_flags(Code::OperationTimedOut, false, true, false),
+            Kind::Unfinished
+        );
+        assert_eq!(
+            Kind::from_code_and_flags(Code::MessageSizeTooLarge, false, true, true),
+            Kind::Abortable
+        );
+        assert_eq!(
+            Kind::from_code_and_flags(Code::ClusterAuthorizationFailed, true, false, false),
             Kind::Fatal
         );
-        assert_eq!(Kind::of(Code::State, false, false, false), Kind::Fatal);
+        assert_eq!(Kind::from_code_and_flags(Code::State, false, false, false), Kind::Fatal);
     }
 
     #[test]
@@ -168,7 +179,7 @@ mod tests {
             Err(error(TransactionErrorKind::Unfinished)),
         ];
         let mut heard = 0;
-        let known = until_known(
+        let known = retry_until_outcome_known(
             &AtomicBool::new(false),
             None,
             |_| answers.pop().expect("no call after the last answer"),
@@ -182,7 +193,7 @@ mod tests {
     fn a_cancelled_or_timed_out_call_is_not_retried() {
         let unfinished = |_| Err(error(TransactionErrorKind::Unfinished));
         for (is_over, patience) in [(true, None), (false, Some(Duration::ZERO))] {
-            let known = until_known(&AtomicBool::new(is_over), patience, unfinished, |_, _| {
+            let known = retry_until_outcome_known(&AtomicBool::new(is_over), patience, unfinished, |_, _| {
                 panic!("it is not called again")
             });
             assert_eq!(known.unwrap_err().kind, TransactionErrorKind::Unfinished);

@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use super::packet::MysqlServerError;
-use crate::clients::tls::{TlsSetupError, is_tls_verdict};
+use crate::clients::tls::{TlsSetupError, is_tls_protocol_error};
 
 #[derive(Debug, thiserror::Error)]
 pub enum MysqlClientError {
@@ -54,7 +54,7 @@ pub enum MysqlClientError {
 }
 
 impl MysqlClientError {
-    pub(crate) fn server(action: &'static str, source: MysqlServerError) -> Self {
+    pub(crate) fn from_server_error(action: &'static str, source: MysqlServerError) -> Self {
         Self::Server {
             action,
             source: Box::new(source),
@@ -70,8 +70,8 @@ impl MysqlClientError {
             | Self::Io { .. }
             | Self::Closed
             | Self::Silent { .. } => true,
-            Self::Tls { source, .. } => !is_tls_verdict(source),
-            Self::Server { source, .. } => source.heals(),
+            Self::Tls { source, .. } => !is_tls_protocol_error(source),
+            Self::Server { source, .. } => source.can_heal(),
             _ => false,
         }
     }
@@ -85,7 +85,7 @@ impl MysqlClientError {
             | Self::ClearTextUnverified
             | Self::Authentication { .. }
             | Self::Password(_) => true,
-            Self::Tls { source, .. } => is_tls_verdict(source),
+            Self::Tls { source, .. } => is_tls_protocol_error(source),
             Self::Server { source, .. } => matches!(
                 source.code,
                 1044 | 1045 | 1129 | 1130 | 1142 | 1143 | 1227 | 1698 | 1820 | 1862 | 3118 | 3159 | 3955 | 4150 | 4151

@@ -19,7 +19,7 @@ pub(crate) fn payload_len(buffer: &[u8]) -> Option<usize> {
 }
 
 /// Splits a payload into packets that are numbered from `sequence`. Returns the next unused sequence number.
-pub(crate) fn frame(payload: &[u8], mut sequence: u8, out: &mut Vec<u8>) -> u8 {
+pub(crate) fn encode_packets(payload: &[u8], mut sequence: u8, out: &mut Vec<u8>) -> u8 {
     let mut rest = payload;
     loop {
         let (now, later) = rest.split_at(rest.len().min(MAX_PAYLOAD));
@@ -119,7 +119,7 @@ impl MysqlServerError {
 
     /// Whether a retry can help: the server is starting, stopping or overloaded, or it lost the connection. The codes
     /// are from MySQL's error reference.
-    pub(crate) fn heals(&self) -> bool {
+    pub(crate) fn can_heal(&self) -> bool {
         matches!(
             self.code,
             1040 | 1041 | 1053 | 1080 | 1135 | 1152 | 1158
@@ -132,7 +132,7 @@ impl MysqlServerError {
 pub(crate) type MysqlTextRow = Vec<Option<String>>;
 
 /// Parses one row of a query result. Returns `None` if the bytes are malformed.
-pub(crate) fn raw_row(payload: &Bytes, columns: u64) -> Option<Vec<Option<Bytes>>> {
+pub(crate) fn parse_raw_row(payload: &Bytes, columns: u64) -> Option<Vec<Option<Bytes>>> {
     let mut rest = payload.as_ref();
     let mut row = Vec::new();
     for _ in 0..columns {
@@ -141,32 +141,32 @@ pub(crate) fn raw_row(payload: &Bytes, columns: u64) -> Option<Vec<Option<Bytes>
             row.push(None);
             continue;
         }
-        let length = usize::try_from(length_encoded(&mut rest)?).ok()?;
+        let length = usize::try_from(read_length_encoded_int(&mut rest)?).ok()?;
         row.push(Some(payload.slice_ref(rest.get(..length)?)));
         rest.advance(length);
     }
     rest.is_empty().then_some(row)
 }
 
-/// Like [`raw_row`], for cells that are text.
-pub(crate) fn text_row(payload: &Bytes, columns: u64) -> Option<MysqlTextRow> {
+/// Like [`parse_raw_row`], for cells that are text.
+pub(crate) fn parse_text_row(payload: &Bytes, columns: u64) -> Option<MysqlTextRow> {
     let text = |cell: Option<Bytes>| Some(String::from_utf8_lossy(&cell?).into_owned());
-    Some(raw_row(payload, columns)?.into_iter().map(text).collect())
+    Some(parse_raw_row(payload, columns)?.into_iter().map(text).collect())
 }
 
 /// Extracts the column name from a column description. The name follows the catalog, the schema and two table names.
-pub(crate) fn column_name(mut description: &[u8]) -> Option<String> {
+pub(crate) fn parse_column_name(mut description: &[u8]) -> Option<String> {
     let mut texts = std::iter::from_fn(|| {
-        let length = usize::try_from(length_encoded(&mut description)?).ok()?;
+        let length = usize::try_from(read_length_encoded_int(&mut description)?).ok()?;
         description.split_off(..length)
     });
     texts.nth(4).map(|name| String::from_utf8_lossy(name).into_owned())
 }
 
 /// Reads a length-encoded integer.
-pub(crate) fn length_encoded(rest: &mut &[u8]) -> Option<u64> {
+pub(crate) fn read_length_encoded_int(rest: &mut &[u8]) -> Option<u64> {
     let first = rest.try_get_u8().ok()?;
-    match length_width(first)? {
+    match length_encoded_int_width(first)? {
         0 => Some(u64::from(first)),
         width => rest.try_get_uint_le(width).ok(),
     }
@@ -174,7 +174,7 @@ pub(crate) fn length_encoded(rest: &mut &[u8]) -> Option<u64> {
 
 /// The number of bytes after the first byte of a length-encoded integer. With 0, that byte is the value. `None` if no
 /// integer begins with that byte.
-pub(crate) fn length_width(first: u8) -> Option<usize> {
+pub(crate) fn length_encoded_int_width(first: u8) -> Option<usize> {
     match first {
         0..=0xFA => Some(0),
         0xFC => Some(2),
@@ -193,12 +193,12 @@ mod tests {
     #[test]
     fn a_payload_that_fills_its_packet_is_followed_by_another() {
         let mut out = Vec::new();
-        assert_eq!(frame(&vec![7; MAX_PAYLOAD], 255, &mut out), 1);
+        assert_eq!(encode_packets(&vec![7; MAX_PAYLOAD], 255, &mut out), 1);
         assert_eq!(out.len(), MAX_PAYLOAD + 2 * HEADER_BYTES);
         assert_eq!(payload_len(&out), Some(MAX_PAYLOAD));
         assert_eq!(out[MAX_PAYLOAD + HEADER_BYTES..], [0, 0, 0, 0]);
         out.clear();
-        assert_eq!(frame(b"abc", 3, &mut out), 4);
+        assert_eq!(encode_packets(b"abc", 3, &mut out), 4);
         assert_eq!(out, b"\x03\0\0\x03abc");
     }
 
@@ -209,7 +209,7 @@ mod tests {
         assert!(error.to_string().contains("check the user and password"), "{error}");
         let error = MysqlServerError::parse(&Bytes::from_static(b"\xff\x10\x04Too many connections")).unwrap();
         assert_eq!((error.code, error.message.as_str()), (1040, "Too many connections"));
-        assert!(error.heals());
+        assert!(error.can_heal());
     }
 
     proptest! {
@@ -217,7 +217,7 @@ mod tests {
         fn parsing_arbitrary_bytes_never_panics(bytes: Vec<u8>, columns in 0_u64..5) {
             let bytes = Bytes::from(bytes);
             let _ = MysqlServerError::parse(&bytes);
-            let _ = text_row(&bytes, columns);
+            let _ = parse_text_row(&bytes, columns);
             let _ = payload_len(&bytes);
         }
     }

@@ -43,20 +43,21 @@ pub(crate) struct StreamSettings {
 
 impl NatsConnection {
     /// The streams that take messages for this subject, which may have wildcards.
-    pub(crate) async fn streams_of(&self, subject: &str) -> Result<Vec<String>, DeliveryError> {
+    pub(crate) async fn find_streams_for_subject(&self, subject: &str) -> Result<Vec<String>, DeliveryError> {
         Ok(self
-            .ask("STREAM.NAMES", json!({"subject": subject}), "streams")
+            .call_jetstream_api("STREAM.NAMES", json!({"subject": subject}), "streams")
             .await?
             .unwrap_or_default())
     }
 
     /// `None` if the stream does not exist.
-    pub(crate) async fn stream(&self, name: &str) -> Result<Option<StreamSettings>, DeliveryError> {
-        self.ask(&format!("STREAM.INFO.{name}"), json!({}), "config").await
+    pub(crate) async fn fetch_stream_settings(&self, name: &str) -> Result<Option<StreamSettings>, DeliveryError> {
+        self.call_jetstream_api(&format!("STREAM.INFO.{name}"), json!({}), "config")
+            .await
     }
 
     /// Returns one field of the answer.
-    async fn ask<T: DeserializeOwned>(
+    async fn call_jetstream_api<T: DeserializeOwned>(
         &self,
         question: &str,
         body: Value,
@@ -66,7 +67,7 @@ impl NatsConnection {
         let request = Request::new().payload(body.to_string().into()).timeout(Some(PATIENCE));
         let answer = tokio::select! {
             biased; // nothing is begun on a failed connection
-            error = self.failed() => return Err(error),
+            error = self.wait_for_failure() => return Err(error),
             answer = self.client.send_request(format!("$JS.API.{question}"), request) => answer,
         };
         let answer = answer.map_err(|error| failed(error.to_string()))?;

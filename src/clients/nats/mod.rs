@@ -44,7 +44,7 @@ impl NatsConnection {
     /// # Errors
     /// No server answers, or the login is refused.
     pub(crate) async fn connect(config: &NatsConfig) -> Result<Self, DeliveryError> {
-        first_that_answers(config, |address| Box::pin(Self::connect_to(config, address))).await
+        connect_to_any_server(config, |address| Box::pin(Self::connect_to(config, address))).await
     }
 
     async fn connect_to(config: &NatsConfig, address: HostPort) -> Result<Self, DeliveryError> {
@@ -52,8 +52,8 @@ impl NatsConnection {
         let name = format!("NATS {servers}");
         let (fail, failure) = watch::channel(None);
         let of_events = name.clone();
-        let options = login(config).await?.event_callback(move |event| {
-            if let Some(error) = failure_in(&of_events, event) {
+        let options = load_login_options(config).await?.event_callback(move |event| {
+            if let Some(error) = error_from_event(&of_events, event) {
                 fail.send_modify(|first| _ = first.get_or_insert(error));
             }
             std::future::ready(())
@@ -64,19 +64,19 @@ impl NatsConnection {
             .ignore_discovered_servers()
             .max_reconnects(1);
         // A server may ask for TLS although the URL does not. The library then builds its own configuration.
-        tls::install_provider();
-        if let Some(tls) = tls::for_servers(servers)? {
+        tls::install_crypto_provider();
+        if let Some(tls) = tls::queue_client_config(servers)? {
             options = options.require_tls(true).tls_client_config(Arc::unwrap_or_clone(tls));
         }
         let client = Box::pin(options.connect(format!("nats://{address}"))).await;
         let client = client.map_err(|error| connect_failure(&name, &error))?;
-        learn(config, &client.server_info());
+        store_announced_servers(config, &client.server_info());
         Ok(Self { client, failure })
     }
 
     /// Notes the servers that have joined the cluster since the login.
-    pub(crate) fn learn_servers(&self, config: &NatsConfig) {
-        learn(config, &self.client.server_info());
+    pub(crate) fn update_known_servers(&self, config: &NatsConfig) {
+        store_announced_servers(config, &self.client.server_info());
     }
 
     pub(crate) fn is_open(&self) -> bool {
@@ -84,7 +84,7 @@ impl NatsConnection {
     }
 
     /// Waits until the connection fails, and returns the reason. Cancel safe.
-    pub(crate) async fn failed(&self) -> DeliveryError {
+    pub(crate) async fn wait_for_failure(&self) -> DeliveryError {
         let mut failure = self.failure.clone();
         let error = failure
             .wait_for(Option::is_some)
@@ -96,11 +96,11 @@ impl NatsConnection {
 }
 
 /// Tries the servers of the pipeline file, and then those that the cluster has announced.
-async fn first_that_answers<C, F: Future<Output = Result<C, DeliveryError>>>(
+async fn connect_to_any_server<C, F: Future<Output = Result<C, DeliveryError>>>(
     config: &NatsConfig,
     connect: impl Fn(HostPort) -> F,
 ) -> Result<C, DeliveryError> {
-    let (mut untried, mut attempts) = (config.servers.known().into_iter(), FuturesUnordered::new());
+    let (mut untried, mut attempts) = (config.servers.known_addresses().into_iter(), FuturesUnordered::new());
     let mut failure = None;
     loop {
         attempts.extend(untried.next().map(&connect));
@@ -115,7 +115,7 @@ async fn first_that_answers<C, F: Future<Output = Result<C, DeliveryError>>>(
     }
 }
 
-fn learn(config: &NatsConfig, server: &ServerInfo) {
+fn store_announced_servers(config: &NatsConfig, server: &ServerInfo) {
     let address = |text: &String| {
         let (host, port) = text.rsplit_once(':')?;
         Some(HostPort {
@@ -124,7 +124,7 @@ fn learn(config: &NatsConfig, server: &ServerInfo) {
         })
     };
     if !server.connect_urls.is_empty() {
-        config.servers.note_announced(
+        config.servers.set_announced_servers(
             server
                 .connect_urls
                 .iter()
@@ -135,7 +135,7 @@ fn learn(config: &NatsConfig, server: &ServerInfo) {
     }
 }
 
-async fn login(config: &NatsConfig) -> Result<ConnectOptions, DeliveryError> {
+async fn load_login_options(config: &NatsConfig) -> Result<ConnectOptions, DeliveryError> {
     let options = ConnectOptions::new();
     let servers = &config.servers;
     let password = servers
@@ -148,7 +148,7 @@ async fn login(config: &NatsConfig) -> Result<ConnectOptions, DeliveryError> {
         (Some(NatsLogin::CredentialsFile(path)), ..) => options
             .credentials_file(path)
             .await
-            .map_err(|error| bad_credentials(path, &error))?,
+            .map_err(|error| credentials_file_error(path, &error))?,
         (None, Some(user), Some(password)) => options.user_and_password(user, password),
         // In a NATS URL, a user name without a password is a token.
         (None, Some(token), None) => options.token(token),
@@ -156,7 +156,7 @@ async fn login(config: &NatsConfig) -> Result<ConnectOptions, DeliveryError> {
     })
 }
 
-fn bad_credentials(path: &Path, why: &dyn Display) -> DeliveryError {
+fn credentials_file_error(path: &Path, why: &dyn Display) -> DeliveryError {
     DeliveryError::refused(format!(
         "cannot use the NATS credentials file `{}` ({why}), expected a user's JWT and seed. Remedy: correct \
          `credentials_file` of the sink",
@@ -164,14 +164,14 @@ fn bad_credentials(path: &Path, why: &dyn Display) -> DeliveryError {
     ))
 }
 
-fn refused_login(name: &str, why: &dyn Display) -> DeliveryError {
+fn login_refused_error(name: &str, why: &dyn Display) -> DeliveryError {
     DeliveryError::refused(format!(
         "{name} refuses the login ({why}), expected a known user. Remedy: correct `username` and `password`, `token`, \
          `nkey_seed` or `credentials_file` of the sink"
     ))
 }
 
-fn unreached(name: &str, why: &dyn Display) -> DeliveryError {
+fn unreachable_error(name: &str, why: &dyn Display) -> DeliveryError {
     DeliveryError::unavailable(format!(
         "cannot connect to {name} ({why}), expected a connection. Remedy: start the server, or correct `url` and `tls` \
          of the sink"
@@ -181,10 +181,10 @@ fn unreached(name: &str, why: &dyn Display) -> DeliveryError {
 fn connect_failure(name: &str, error: &ConnectError) -> DeliveryError {
     match error.kind() {
         ConnectErrorKind::AuthorizationViolation | ConnectErrorKind::Authentication => {
-            refused_login(name, &error.kind())
+            login_refused_error(name, &error.kind())
         }
         // The library's text already contains its cause.
-        _ => unreached(
+        _ => unreachable_error(
             name,
             &std::error::Error::source(error).map_or_else(|| error.to_string(), error_chain),
         ),
@@ -192,7 +192,7 @@ fn connect_failure(name: &str, error: &ConnectError) -> DeliveryError {
 }
 
 /// The error for a missing permission; `None` if the server's error is another one.
-pub(crate) fn violation(name: &str, error: &str) -> Option<DeliveryError> {
+pub(crate) fn permission_error(name: &str, error: &str) -> Option<DeliveryError> {
     let lower = error.to_lowercase();
     let (error, right) = match lower.contains("violation for subscription") {
         // The inbox has another name in each connection.
@@ -205,10 +205,12 @@ pub(crate) fn violation(name: &str, error: &str) -> Option<DeliveryError> {
         .then(|| DeliveryError::refused(text))
 }
 
-fn failure_in(name: &str, event: Event) -> Option<DeliveryError> {
+fn error_from_event(name: &str, event: Event) -> Option<DeliveryError> {
     match event {
         // The server drops such a message and answers nothing else.
-        Event::ServerError(ServerError::Other(text)) if violation(name, &text).is_some() => violation(name, &text),
+        Event::ServerError(ServerError::Other(text)) if permission_error(name, &text).is_some() => {
+            permission_error(name, &text)
+        }
         Event::ServerError(error) => Some(DeliveryError::unavailable(format!("{name} reports an error: {error}"))),
         Event::Disconnected | Event::Closed => Some(DeliveryError::unavailable(format!(
             "the connection to {name} broke; tailpost connects again"

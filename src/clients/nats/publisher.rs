@@ -17,7 +17,9 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use super::{bad_credentials, first_that_answers, learn, refused_login, unreached};
+use super::{
+    connect_to_any_server, credentials_file_error, login_refused_error, store_announced_servers, unreachable_error,
+};
 use crate::clients::tls;
 use crate::clients::transport::Transport;
 use crate::config::{HostPort, NatsConfig, NatsLogin, Ssl};
@@ -40,20 +42,20 @@ pub(crate) struct CorePublisher {
 impl CorePublisher {
     pub(crate) async fn connect(config: &NatsConfig) -> Result<Self, DeliveryError> {
         let name = &format!("NATS {}", config.servers);
-        first_that_answers(config, |address| async move {
+        connect_to_any_server(config, |address| async move {
             let connected = timeout(
                 config.servers.connect_timeout,
                 Box::pin(Self::connect_to(config, &address, name)),
             )
             .await;
-            connected.map_err(|_| unreached(name, &"no answer within `connect_timeout`"))?
+            connected.map_err(|_| unreachable_error(name, &"no answer within `connect_timeout`"))?
         })
         .await
     }
 
     async fn connect_to(config: &NatsConfig, address: &HostPort, name: &str) -> Result<Self, DeliveryError> {
-        let failed = |error: io::Error| unreached(name, &error);
-        let socket = Transport::tcp(&address.host, address.port, KEEPALIVE)
+        let failed = |error: io::Error| unreachable_error(name, &error);
+        let socket = Transport::connect_tcp(&address.host, address.port, KEEPALIVE)
             .await
             .map_err(failed)?;
         let mut publisher = Self {
@@ -63,23 +65,26 @@ impl CorePublisher {
             unsent_messages: 0,
             server: ServerInfo::default(),
         };
-        if !publisher.next_line().await.map_err(failed)?.starts_with("INFO") {
-            return Err(unreached(name, &"the server does not greet as NATS does"));
+        if !publisher.read_line().await.map_err(failed)?.starts_with("INFO") {
+            return Err(unreachable_error(name, &"the server does not greet as NATS does"));
         }
         let mut servers = config.servers.clone();
         if publisher.server.tls_required {
             servers.tls.get_or_insert(Ssl::SYSTEM);
         }
-        publisher.socket = BufReader::new(match (tls::for_servers(&servers)?, publisher.socket.into_inner()) {
-            (Some(tls), Transport::Tcp(socket)) => {
-                let host = ServerName::try_from(address.host.clone()).map_err(|error| unreached(name, &error))?;
-                Transport::Tls(Box::new(
-                    TlsConnector::from(tls).connect(host, socket).await.map_err(failed)?,
-                ))
-            }
-            (_, socket) => socket,
-        });
-        let mut greeting = login(config, name, &publisher.server.nonce).await?;
+        publisher.socket = BufReader::new(
+            match (tls::queue_client_config(&servers)?, publisher.socket.into_inner()) {
+                (Some(tls), Transport::Tcp(socket)) => {
+                    let host =
+                        ServerName::try_from(address.host.clone()).map_err(|error| unreachable_error(name, &error))?;
+                    Transport::Tls(Box::new(
+                        TlsConnector::from(tls).connect(host, socket).await.map_err(failed)?,
+                    ))
+                }
+                (_, socket) => socket,
+            },
+        );
+        let mut greeting = build_login_fields(config, name, &publisher.server.nonce).await?;
         for (key, value) in [
             ("name", json!("tailpost")),
             ("verbose", json!(false)),
@@ -89,10 +94,10 @@ impl CorePublisher {
             greeting[key] = value;
         }
         publisher.unsent = format!("CONNECT {greeting}\r\n").into_bytes();
-        match publisher.send(config).await {
+        match publisher.flush_messages(config).await {
             Ok(_) => Ok(publisher),
             Err(error) if error.to_string().eq_ignore_ascii_case("authorization violation") => {
-                Err(refused_login(name, &error))
+                Err(login_refused_error(name, &error))
             }
             Err(error) => Err(failed(error)),
         }
@@ -104,7 +109,7 @@ impl CorePublisher {
 
     /// Whether an idle connection is still usable.
     pub(crate) fn is_open(&mut self) -> bool {
-        while let Some(line) = self.next_line().now_or_never() {
+        while let Some(line) = self.read_line().now_or_never() {
             if !line.is_ok_and(|line| line == "PING" || line.starts_with("INFO")) {
                 return false;
             }
@@ -112,8 +117,8 @@ impl CorePublisher {
         true
     }
 
-    /// Adds a message for the next [`Self::send`]. Returns false if the message is too large.
-    pub(crate) fn add(&mut self, subject: &str, headers: &HeaderMap, payload: &[u8]) -> bool {
+    /// Adds a message for the next [`Self::flush_messages`]. Returns false if the message is too large.
+    pub(crate) fn buffer_message(&mut self, subject: &str, headers: &HeaderMap, payload: &[u8]) -> bool {
         let headers = header_bytes(headers);
         let size = headers.len() + payload.len();
         if size > self.max_payload() {
@@ -128,13 +133,13 @@ impl CorePublisher {
     }
 
     /// Sends the messages, and returns the server's error for each message that lacks a permission.
-    pub(crate) async fn send(&mut self, config: &NatsConfig) -> io::Result<Vec<String>> {
+    pub(crate) async fn flush_messages(&mut self, config: &NatsConfig) -> io::Result<Vec<String>> {
         self.unsent.extend_from_slice(b"PING\r\n");
         self.socket.write_all(&std::mem::take(&mut self.unsent)).await?;
         self.socket.flush().await?;
         let (most, mut violations) = (std::mem::take(&mut self.unsent_messages), Vec::new());
         loop {
-            let line = self.next_line().await?;
+            let line = self.read_line().await?;
             match line.strip_prefix("-ERR").map(|error| error.trim_matches([' ', '\''])) {
                 Some(error) if error.starts_with("Permissions Violation") && violations.len() < most => {
                     violations.push(error.to_owned())
@@ -144,12 +149,12 @@ impl CorePublisher {
                 None => {}
             }
         }
-        learn(config, &self.server);
+        store_announced_servers(config, &self.server);
         Ok(violations)
     }
 
     /// Cancel safe.
-    async fn next_line(&mut self) -> io::Result<String> {
+    async fn read_line(&mut self) -> io::Result<String> {
         let room = LONGEST_LINE.saturating_sub(self.line.len() as u64);
         (&mut self.socket).take(room).read_until(b'\n', &mut self.line).await?;
         if !self.line.ends_with(b"\n") {
@@ -178,7 +183,7 @@ pub(crate) fn header_bytes(headers: &HeaderMap) -> Vec<u8> {
 }
 
 /// The fields of `CONNECT` that log in.
-async fn login(config: &NatsConfig, name: &str, nonce: &str) -> Result<Value, DeliveryError> {
+async fn build_login_fields(config: &NatsConfig, name: &str, nonce: &str) -> Result<Value, DeliveryError> {
     let sign = |seed: &str| {
         let pair = nkeys::KeyPair::from_seed(seed.trim()).ok()?;
         Some((
@@ -191,16 +196,16 @@ async fn login(config: &NatsConfig, name: &str, nonce: &str) -> Result<Value, De
             (Some(NatsLogin::Token(token)), ..) => json!({"auth_token": token.expose_secret()}),
             (Some(NatsLogin::Nkey(seed)), ..) => {
                 let (key, signature) =
-                    sign(seed.expose_secret()).ok_or_else(|| refused_login(name, &"the seed is invalid"))?;
+                    sign(seed.expose_secret()).ok_or_else(|| login_refused_error(name, &"the seed is invalid"))?;
                 json!({"nkey": key, "sig": signature})
             }
             (Some(NatsLogin::CredentialsFile(path)), ..) => {
                 let text = tokio::fs::read_to_string(path)
                     .await
-                    .map_err(|error| bad_credentials(path, &error))?;
+                    .map_err(|error| credentials_file_error(path, &error))?;
                 let mut blocks = text.split("-BEGIN ").skip(1).filter_map(|block| block.lines().nth(1));
                 let (Some(jwt), Some((_, signature))) = (blocks.next(), blocks.next().and_then(sign)) else {
-                    return Err(bad_credentials(path, &"it has another form"));
+                    return Err(credentials_file_error(path, &"it has another form"));
                 };
                 json!({"jwt": jwt.trim(), "sig": signature})
             }

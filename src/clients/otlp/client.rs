@@ -42,7 +42,7 @@ impl CollectorClient {
             },
             tls::HTTP,
         )?;
-        let http = http::plain()
+        let http = http::base_builder()
             .tls_backend_preconfigured(Arc::unwrap_or_clone(tls))
             .timeout(TIMEOUT);
         Ok(Self {
@@ -52,7 +52,7 @@ impl CollectorClient {
     }
 
     /// Takes the reason why the last request got no response.
-    pub(super) fn take_unanswered(&self) -> Option<String> {
+    pub(super) fn take_no_response_reason(&self) -> Option<String> {
         self.unanswered.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
@@ -65,14 +65,14 @@ impl CollectorClient {
         body: Bytes,
     ) -> Result<Response<Bytes>, reqwest::Error> {
         let request = self.http.post(url.clone()).headers(headers.clone()).body(body);
-        Self::read(request.send().await?).await
+        Self::read_response(request.send().await?).await
     }
 
     async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, reqwest::Error> {
-        Self::read(self.http.execute(request.try_into()?).await?).await
+        Self::read_response(self.http.execute(request.try_into()?).await?).await
     }
 
-    async fn read(mut response: reqwest::Response) -> Result<Response<Bytes>, reqwest::Error> {
+    async fn read_response(mut response: reqwest::Response) -> Result<Response<Bytes>, reqwest::Error> {
         let body = read_body(&mut response, MAX_ANSWER).await?;
         let mut answer = Response::new(if body.is_cut { Bytes::new() } else { body.bytes.into() });
         *answer.status_mut() = response.status();

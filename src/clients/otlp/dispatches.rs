@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::{Collector, OtlpError, is_off};
+use super::{Collector, OtlpError, is_sdk_disabled};
 use crate::config::syntax::url::parse_url;
 use crate::config::{Dispatches, Pipeline};
 use crate::status::trace::dispatch::{Dispatch, DispatchOrigin, DispatchQueue};
@@ -33,15 +33,18 @@ impl DispatchExporter {
     ///
     /// # Errors
     /// The settings are invalid. Whether the collector is reachable is not checked.
-    pub fn of(pipeline: &Pipeline, otlp: Option<&str>) -> Result<Option<(Self, DispatchQueue)>, OtlpError> {
+    pub fn start_for_pipeline(
+        pipeline: &Pipeline,
+        otlp: Option<&str>,
+    ) -> Result<Option<(Self, DispatchQueue)>, OtlpError> {
         let Some(Dispatches::Otlp { endpoint }) = &pipeline.dispatches else {
             return Ok(None);
         };
-        let Some(collector) = collector(pipeline, endpoint.as_ref(), otlp)? else {
+        let Some(collector) = choose_collector(pipeline, endpoint.as_ref(), otlp)? else {
             return Ok(None);
         };
         let mut exporter = Self::start(&collector)?;
-        let queue = exporter.queue(&pipeline.name);
+        let queue = exporter.create_queue(&pipeline.name);
         Ok(Some((exporter, queue)))
     }
 
@@ -57,7 +60,7 @@ impl DispatchExporter {
         })
     }
 
-    fn queue(&mut self, pipeline: &str) -> DispatchQueue {
+    fn create_queue(&mut self, pipeline: &str) -> DispatchQueue {
         let origin = DispatchOrigin::new(pipeline);
         self.origins.push(Arc::clone(&origin));
         DispatchQueue::new(origin, self.queue.clone())
@@ -69,7 +72,7 @@ impl DispatchExporter {
         if let Err(error) = self.task.await {
             tracing::error!(error = %error, "the task that exports dispatch records failed; this is a bug in tailpost");
         }
-        self.origins.iter().for_each(|origin| origin.log_rest());
+        self.origins.iter().for_each(|origin| origin.log_remaining_loss());
     }
 }
 
@@ -83,11 +86,15 @@ impl DispatchExporters {
     ///
     /// # Errors
     /// The settings are invalid. Whether the collector is reachable is not checked.
-    pub fn queue(&mut self, pipeline: &Pipeline, otlp: Option<&str>) -> Result<Option<DispatchQueue>, OtlpError> {
+    pub fn create_queue(
+        &mut self,
+        pipeline: &Pipeline,
+        otlp: Option<&str>,
+    ) -> Result<Option<DispatchQueue>, OtlpError> {
         let Some(Dispatches::Otlp { endpoint }) = &pipeline.dispatches else {
             return Ok(None);
         };
-        let Some(collector) = collector(pipeline, endpoint.as_ref(), otlp)? else {
+        let Some(collector) = choose_collector(pipeline, endpoint.as_ref(), otlp)? else {
             return Ok(None);
         };
         let exporter = match self.0.entry(collector) {
@@ -97,7 +104,7 @@ impl DispatchExporters {
                 entry.insert(exporter)
             }
         };
-        Ok(Some(exporter.queue(&pipeline.name)))
+        Ok(Some(exporter.create_queue(&pipeline.name)))
     }
 
     /// Exports the queued records of all exporters, for at most five seconds in total.
@@ -111,15 +118,19 @@ impl DispatchExporters {
 
 /// Chooses the collector: from the pipeline file, else the command line, else the environment. Returns `None` if
 /// neither of the first two names a collector and `OTEL_SDK_DISABLED` is set.
-fn collector(pipeline: &Pipeline, endpoint: Option<&Url>, otlp: Option<&str>) -> Result<Option<Collector>, OtlpError> {
-    let named = endpoint.map(Url::as_str).or(otlp).map(Collector::below);
-    match named.or_else(|| Collector::of_environment("LOGS")) {
+fn choose_collector(
+    pipeline: &Pipeline,
+    endpoint: Option<&Url>,
+    otlp: Option<&str>,
+) -> Result<Option<Collector>, OtlpError> {
+    let named = endpoint.map(Url::as_str).or(otlp).map(Collector::from_base_url);
+    match named.or_else(|| Collector::from_environment("LOGS")) {
         // Normalise the URL, so that different spellings of one collector share an exporter.
         Some(Collector { url, is_exact }) => Ok(Some(Collector {
             url: parse_url(&url).map_or(url, String::from),
             is_exact,
         })),
-        None if is_off() => {
+        None if is_sdk_disabled() => {
             tracing::info!(pipeline = %pipeline.name, "OTEL_SDK_DISABLED is set, so tailpost exports no dispatch records");
             Ok(None)
         }
@@ -178,11 +189,11 @@ pub(crate) mod tests {
     fn records_beyond_a_full_queue_are_counted() {
         let (queue, mut records) = queue(2);
         let of = |count: usize| (0..count).map(|id| dispatch(queue.origin(), &id.to_string()));
-        queue.give(of(5));
-        assert_eq!(queue.dropped(), 3);
+        queue.enqueue_records(of(5));
+        assert_eq!(queue.dropped_count(), 3);
         assert_eq!(records.try_recv().unwrap().outbox_id, "0");
         drop(records);
-        queue.give(of(1));
-        assert_eq!(queue.dropped(), 4, "nobody exports any more");
+        queue.enqueue_records(of(1));
+        assert_eq!(queue.dropped_count(), 4, "nobody exports any more");
     }
 }

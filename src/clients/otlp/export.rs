@@ -17,7 +17,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use super::OtlpError;
-use super::batching::next_batch;
+use super::batching::fill_batch;
 use super::client::CollectorClient;
 use crate::status::trace::span::{Span, SpanContext, SpanKind};
 
@@ -42,18 +42,18 @@ pub(super) fn start(
     let mut exporter = exporter.map_err(|error| OtlpError::Settings {
         text: error.to_string(),
     })?;
-    exporter.set_resource(&resource());
+    exporter.set_resource(&process_resource());
     let task = SpanExportTask {
         exporter,
         client,
-        scope: scope(),
+        scope: build_instrumentation_scope(),
         in_trouble: false,
     };
     Ok(tokio::spawn(task.run(spans, stop)))
 }
 
 /// The OpenTelemetry resource that describes this process, from `OTEL_SERVICE_NAME` and `OTEL_RESOURCE_ATTRIBUTES`.
-pub(super) fn resource() -> Resource {
+pub(super) fn process_resource() -> Resource {
     let builder = || Resource::builder().with_attribute(KeyValue::new("service.version", env!("CARGO_PKG_VERSION")));
     let resource = builder().build();
     let named = resource.get(&Key::from_static_str("service.name"));
@@ -64,7 +64,7 @@ pub(super) fn resource() -> Resource {
 }
 
 /// The instrumentation scope of all spans and log records.
-pub(super) fn scope() -> InstrumentationScope {
+pub(super) fn build_instrumentation_scope() -> InstrumentationScope {
     let scope = InstrumentationScope::builder("tailpost").with_version(env!("CARGO_PKG_VERSION"));
     scope.build()
 }
@@ -80,7 +80,7 @@ impl SpanExportTask {
     /// Exports spans until `stop` is cancelled and the queue is empty.
     async fn run(mut self, mut spans: mpsc::Receiver<Span>, stop: CancellationToken) {
         let mut batch = Vec::with_capacity(MAX_SPANS);
-        while next_batch(&mut spans, &mut batch, MAX_SPANS, &stop).await {
+        while fill_batch(&mut spans, &mut batch, MAX_SPANS, &stop).await {
             self.export(&batch).await;
             batch.clear();
         }
@@ -95,8 +95,11 @@ impl SpanExportTask {
                 }
             }
             Err(error) => {
-                spans.iter().for_each(|span| span.origin.dropped(1));
-                let error = self.client.take_unanswered().unwrap_or_else(|| error.to_string());
+                spans.iter().for_each(|span| span.origin.add_dropped(1));
+                let error = self
+                    .client
+                    .take_no_response_reason()
+                    .unwrap_or_else(|| error.to_string());
                 if !std::mem::replace(&mut self.in_trouble, true) {
                     tracing::warn!(
                         error,
@@ -119,7 +122,7 @@ fn to_span_data(span: &Span, scope: &InstrumentationScope) -> SpanData {
     let mut links = SpanLinks::default();
     let (name, parent, tracestate): (Cow<'static, str>, _, _) = match &span.kind {
         SpanKind::Batch { events, position } => {
-            attributes.push(KeyValue::new("tailpost.events", count(*events)));
+            attributes.push(KeyValue::new("tailpost.events", saturating_i64(*events)));
             attributes.push(KeyValue::new("tailpost.position", position.clone()));
             ("relay batch".into(), None, None)
         }
@@ -136,14 +139,14 @@ fn to_span_data(span: &Span, scope: &InstrumentationScope) -> SpanData {
                 KeyValue::new("messaging.operation.name", "send"),
                 KeyValue::new("messaging.operation.type", "send"),
                 KeyValue::new("messaging.destination.name", Arc::clone(destination)),
-                KeyValue::new("messaging.message.body.size", count(*bytes)),
+                KeyValue::new("messaging.message.body.size", saturating_i64(*bytes)),
                 KeyValue::new("tailpost.sink", origin.sink.clone()),
-                KeyValue::new("tailpost.commit_delay_ms", millis(*waited)),
+                KeyValue::new("tailpost.commit_delay_ms", saturating_millis(*waited)),
             ]);
             attributes.extend(event_id.clone().map(|id| KeyValue::new("messaging.message.id", id)));
             links.links.extend(batch.map(|batch| {
                 let none = TraceState::default();
-                Link::with_context(context(batch, false, none))
+                Link::with_context(to_otel_context(batch, false, none))
             }));
             // Only a Kafka topic goes into the span name. A URL can contain event fields, which would create too many
             // distinct names.
@@ -157,7 +160,7 @@ fn to_span_data(span: &Span, scope: &InstrumentationScope) -> SpanData {
     attributes.extend(span.error.map(|error| KeyValue::new("error.type", error)));
     let tracestate = tracestate.and_then(|text| TraceState::from_str(text).ok());
     SpanData {
-        span_context: context(span.context, false, tracestate.unwrap_or_default()),
+        span_context: to_otel_context(span.context, false, tracestate.unwrap_or_default()),
         parent_span_id: parent.map_or(SpanId::INVALID, |parent| SpanId::from_bytes(parent.span_id)),
         parent_span_is_remote: parent.is_some(),
         span_kind: match span.kind {
@@ -176,7 +179,7 @@ fn to_span_data(span: &Span, scope: &InstrumentationScope) -> SpanData {
     }
 }
 
-fn context(of: SpanContext, is_remote: bool, tracestate: TraceState) -> Context {
+fn to_otel_context(of: SpanContext, is_remote: bool, tracestate: TraceState) -> Context {
     Context::new(
         TraceId::from_bytes(of.trace_id),
         SpanId::from_bytes(of.span_id),
@@ -186,10 +189,10 @@ fn context(of: SpanContext, is_remote: bool, tracestate: TraceState) -> Context 
     )
 }
 
-fn count(of: usize) -> i64 {
+fn saturating_i64(of: usize) -> i64 {
     i64::try_from(of).unwrap_or(i64::MAX)
 }
 
-fn millis(of: Duration) -> i64 {
+fn saturating_millis(of: Duration) -> i64 {
     i64::try_from(of.as_millis()).unwrap_or(i64::MAX)
 }

@@ -18,9 +18,9 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use super::batching::next_batch;
+use super::batching::fill_batch;
 use super::client::CollectorClient;
-use super::export::{resource, scope};
+use super::export::{build_instrumentation_scope, process_resource};
 use super::log_record::LogScope;
 use super::{FLUSH, OtlpError};
 use crate::clients::backoff::Backoff;
@@ -46,7 +46,7 @@ const RETRY: Restart = Restart {
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
 /// Builds the logs endpoint from the collector's base URL.
-fn logs_below(url: &str) -> Option<Url> {
+fn logs_endpoint(url: &str) -> Option<Url> {
     let mut url = parse_url(url).filter(|url| url.query().is_none())?;
     url.set_path(&format!("{}/v1/logs", url.path().trim_end_matches('/')));
     Some(url)
@@ -61,7 +61,7 @@ pub(super) fn start(
     let logs = if collector.is_exact {
         parse_url(url)
     } else {
-        logs_below(url)
+        logs_endpoint(url)
     };
     let mut headers = match env::var("OTEL_EXPORTER_OTLP_HEADERS") {
         Ok(text) => parse_headers(&text).ok_or_else(|| OtlpError::Settings {
@@ -75,7 +75,7 @@ pub(super) fn start(
         client: CollectorClient::new()?,
         url: logs.ok_or_else(|| OtlpError::Url { url: url.to_owned() })?,
         headers,
-        envelope: LogScope::new(&resource(), &scope()),
+        envelope: LogScope::new(&process_resource(), &build_instrumentation_scope()),
         records,
         batch: Vec::with_capacity(MAX_RECORDS),
         in_trouble: false,
@@ -118,7 +118,7 @@ enum ExportVerdict {
 
 impl ExportVerdict {
     /// Classifies a response according to the OTLP specification.
-    fn of(answer: Result<Response<Bytes>, reqwest::Error>, now: SystemTime) -> Self {
+    fn from_response(answer: Result<Response<Bytes>, reqwest::Error>, now: SystemTime) -> Self {
         let answer = match answer {
             Ok(answer) => answer,
             Err(error) => {
@@ -181,22 +181,25 @@ impl LogExportTask {
     }
 
     async fn export_all(&mut self, stop: &CancellationToken) {
-        while next_batch(&mut self.records, &mut self.batch, MAX_RECORDS, stop).await {
-            self.export().await;
+        while fill_batch(&mut self.records, &mut self.batch, MAX_RECORDS, stop).await {
+            self.export_batch().await;
             self.batch.clear();
         }
     }
 
     /// Sends the batch, and retries until the collector accepts it, refuses it permanently, or the time limit is
     /// reached.
-    async fn export(&mut self) {
-        let body = self.envelope.request(&self.batch, SystemTime::now()).encode_to_vec();
+    async fn export_batch(&mut self) {
+        let body = self
+            .envelope
+            .build_export_request(&self.batch, SystemTime::now())
+            .encode_to_vec();
         let body = Bytes::from(body);
         let give_up = Instant::now() + GIVE_UP;
         let mut backoff = Backoff::new(RETRY);
         loop {
             let answer = self.client.post(&self.url, &self.headers, body.clone()).await;
-            match ExportVerdict::of(answer, SystemTime::now()) {
+            match ExportVerdict::from_response(answer, SystemTime::now()) {
                 ExportVerdict::Taken { rejected, why } => {
                     if std::mem::take(&mut self.in_trouble) {
                         tracing::info!("dispatch records are exported again");
@@ -212,7 +215,7 @@ impl LogExportTask {
                 ExportVerdict::Later { why, after } => {
                     self.warn_of_export_failure(&why);
                     let asked = after.unwrap_or_default().min(LONGEST_WAIT);
-                    let next = Instant::now() + backoff.wait().max(asked);
+                    let next = Instant::now() + backoff.next_delay().max(asked);
                     if next > give_up {
                         count_dropped(&self.batch, &why);
                         return;
@@ -242,7 +245,7 @@ impl LogExportTask {
 fn count_dropped(records: &[Dispatch], why: &str) {
     for of_one in records.chunk_by(|one, next| Arc::ptr_eq(&one.origin, &next.origin)) {
         if let Some(first) = of_one.first() {
-            first.origin.dropped(of_one.len() as u64, why);
+            first.origin.report_dropped(of_one.len() as u64, why);
         }
     }
 }
@@ -258,7 +261,7 @@ mod tests {
         *answer.status_mut() = status.try_into().unwrap();
         let headers = answer.headers_mut();
         headers.extend(retry_after.map(|text| (reqwest::header::RETRY_AFTER, HeaderValue::from_static(text))));
-        ExportVerdict::of(Ok(answer), SystemTime::UNIX_EPOCH)
+        ExportVerdict::from_response(Ok(answer), SystemTime::UNIX_EPOCH)
     }
 
     #[test]

@@ -44,10 +44,10 @@ impl LogScope {
     }
 
     /// Builds one export request for all `records`. `now` becomes their observed time.
-    pub(super) fn request(&self, records: &[Dispatch], now: SystemTime) -> ExportLogsServiceRequest {
+    pub(super) fn build_export_request(&self, records: &[Dispatch], now: SystemTime) -> ExportLogsServiceRequest {
         let scope_logs = ScopeLogs {
             scope: Some(self.scope.clone()),
-            log_records: records.iter().map(|record| log_record(record, now)).collect(),
+            log_records: records.iter().map(|record| to_log_record(record, now)).collect(),
             ..ScopeLogs::default()
         };
         ExportLogsServiceRequest {
@@ -62,21 +62,21 @@ impl LogScope {
 
 /// Converts one dispatch record. The attributes have the same names as the fields of its JSON line; null fields are
 /// left out.
-fn log_record(record: &Dispatch, now: SystemTime) -> LogRecord {
+fn to_log_record(record: &Dispatch, now: SystemTime) -> LogRecord {
     let attributes = [
-        ("outbox_id", Some(text(&record.outbox_id))),
-        ("pipeline_id", Some(text(&record.origin.pipeline))),
-        ("event_name", record.event_name.as_deref().map(text)),
-        ("sink", Some(text(&record.sink))),
-        ("dispatch_status", Some(text(record.status))),
-        ("reason", record.reason.map(text)),
+        ("outbox_id", Some(string_value(&record.outbox_id))),
+        ("pipeline_id", Some(string_value(&record.origin.pipeline))),
+        ("event_name", record.event_name.as_deref().map(string_value)),
+        ("sink", Some(string_value(&record.sink))),
+        ("dispatch_status", Some(string_value(record.status))),
+        ("reason", record.reason.map(string_value)),
         ("attempt", Some(Value::IntValue(i64::from(record.attempt)))),
         (
             "latency_ms",
             Some(Value::IntValue(i64::try_from(record.latency_ms).unwrap_or(i64::MAX))),
         ),
         ("duplicate_detected", Some(Value::BoolValue(record.is_duplicate))),
-        ("last_error", record.last_error.as_deref().map(text)),
+        ("last_error", record.last_error.as_deref().map(string_value)),
     ];
     let (number, name) = match record.severity {
         Severity::Info => (SeverityNumber::Info, "INFO"),
@@ -85,8 +85,8 @@ fn log_record(record: &Dispatch, now: SystemTime) -> LogRecord {
     };
     let context = record.context;
     LogRecord {
-        time_unix_nano: nanos(record.time),
-        observed_time_unix_nano: nanos(now),
+        time_unix_nano: unix_nanos(record.time),
+        observed_time_unix_nano: unix_nanos(now),
         severity_number: number.into(),
         severity_text: name.to_owned(),
         // Add a short body for log viewers that do not show attributes.
@@ -112,7 +112,7 @@ fn log_record(record: &Dispatch, now: SystemTime) -> LogRecord {
     }
 }
 
-fn text(of: &str) -> Value {
+fn string_value(of: &str) -> Value {
     Value::StringValue(of.to_owned())
 }
 
@@ -120,7 +120,7 @@ fn to_any_value(value: Value) -> AnyValue {
     AnyValue { value: Some(value) }
 }
 
-fn nanos(time: SystemTime) -> u64 {
+fn unix_nanos(time: SystemTime) -> u64 {
     let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
 }
@@ -130,7 +130,7 @@ mod tests {
     use std::time::Duration;
 
     use super::super::dispatches::tests::dispatch;
-    use super::super::export::{resource, scope};
+    use super::super::export::{build_instrumentation_scope, process_resource};
     use super::*;
     use crate::status::trace::dispatch::DispatchOrigin;
     use crate::status::trace::span::SpanContext;
@@ -161,9 +161,9 @@ mod tests {
             trace_id: [1; 16],
             span_id: [2; 8],
         });
-        let envelope = LogScope::new(&resource(), &scope());
+        let envelope = LogScope::new(&process_resource(), &build_instrumentation_scope());
         let now = UNIX_EPOCH + Duration::from_secs(1_700_000_001);
-        let request = envelope.request(&[dispatch(&origin, "e1"), dead_letter], now);
+        let request = envelope.build_export_request(&[dispatch(&origin, "e1"), dead_letter], now);
         let logs = &request.resource_logs[0].scope_logs[0];
         assert_eq!(logs.scope.as_ref().unwrap().name, "tailpost");
         let [published, dead_letter] = &logs.log_records[..] else {

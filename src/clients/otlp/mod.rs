@@ -73,7 +73,7 @@ pub struct Collector {
 }
 
 impl Collector {
-    pub fn below(url: &str) -> Self {
+    pub fn from_base_url(url: &str) -> Self {
         Self {
             url: url.to_owned(),
             is_exact: false,
@@ -81,14 +81,14 @@ impl Collector {
     }
 
     /// The collector that OpenTelemetry's environment variables name for `signal`, which is `TRACES` or `LOGS`.
-    pub fn of_environment(signal: &str) -> Option<Self> {
+    pub fn from_environment(signal: &str) -> Option<Self> {
         let variable = |name: &str| {
             env::var(format!("OTEL_EXPORTER_OTLP_{name}"))
                 .ok()
-                .filter(|value| !value.is_empty() && !is_off())
+                .filter(|value| !value.is_empty() && !is_sdk_disabled())
         };
         let exact = variable(&format!("{signal}_ENDPOINT")).map(|url| Self { url, is_exact: true });
-        let collector = exact.or_else(|| variable("ENDPOINT").as_deref().map(Self::below))?;
+        let collector = exact.or_else(|| variable("ENDPOINT").as_deref().map(Self::from_base_url))?;
         let protocol = variable(&format!("{signal}_PROTOCOL")).or_else(|| variable("PROTOCOL"));
         if let Some(protocol) = protocol.filter(|protocol| protocol != "http/protobuf") {
             tracing::warn!(
@@ -102,7 +102,7 @@ impl Collector {
 }
 
 /// Whether `OTEL_SDK_DISABLED` turns off the exports that environment variables configure.
-fn is_off() -> bool {
+fn is_sdk_disabled() -> bool {
     env::var("OTEL_SDK_DISABLED").is_ok_and(|text| text.eq_ignore_ascii_case("true"))
 }
 
@@ -127,7 +127,7 @@ impl Exporter {
         }
         let variable = |name| env::var(name).ok();
         let (sampler, argument) = (variable("OTEL_TRACES_SAMPLER"), variable("OTEL_TRACES_SAMPLER_ARG"));
-        let sampling = Sampling::of(sampler.as_deref(), argument.as_deref());
+        let sampling = Sampling::from_env_values(sampler.as_deref(), argument.as_deref());
         let (queue, spans) = mpsc::channel(QUEUE);
         let stop = CancellationToken::new();
         let task = start(collector, spans, stop.clone())?;
@@ -200,26 +200,29 @@ pub(crate) mod tests {
             system: "kafka",
             dropped: AtomicU64::new(0),
         });
-        (Tracer::new(origin, queue, Sampling::of(None, None)), spans)
+        (Tracer::new(origin, queue, Sampling::from_env_values(None, None)), spans)
     }
 
     #[test]
     fn spans_beyond_a_full_queue_are_counted_and_dropped() {
         let (tracer, mut spans) = tracer(2);
-        let end_one = || tracer.ended(tracer.batch(1, String::new).expect("all are recorded"));
+        let end_one = || tracer.enqueue_span(tracer.start_batch_span(1, String::new).expect("all are recorded"));
         (0..5).for_each(|_| end_one());
-        assert_eq!(tracer.dropped(), 3);
+        assert_eq!(tracer.dropped_count(), 3);
         assert!(spans.try_recv().is_ok());
         drop(spans);
         end_one();
-        assert_eq!(tracer.dropped(), 4, "nobody exports any more");
+        assert_eq!(tracer.dropped_count(), 4, "nobody exports any more");
     }
 
     #[test]
     fn an_invalid_collector_url_is_refused() {
         for url in ["", "127.0.0.1:4318", "grpc://h:4317", "http://"] {
             assert!(
-                matches!(Exporter::start(&Collector::below(url)), Err(OtlpError::Url { .. })),
+                matches!(
+                    Exporter::start(&Collector::from_base_url(url)),
+                    Err(OtlpError::Url { .. })
+                ),
                 "{url}"
             );
         }

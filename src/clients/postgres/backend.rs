@@ -43,35 +43,35 @@ impl Backend {
     /// Runs one statement with the simple query protocol and returns its rows.
     pub(crate) async fn query(&mut self, statement: &str) -> Result<Vec<PostgresTextRow>, PostgresClientError> {
         let mut out = BytesMut::new();
-        frontend::query(statement, &mut out).map_err(writing)?;
+        frontend::query(statement, &mut out).map_err(write_failed_error)?;
         self.send(&mut out).await?;
         let mut rows = Vec::new();
         let mut failed = None;
         loop {
-            let message = match self.frame().await {
+            let message = match self.read_frame().await {
                 // A fatal error ends the connection, and it names the cause. A pooler's late refusal comes this way.
                 Err(_) if failed.is_some() => break,
                 message => message?,
             };
             match message {
-                Message::DataRow(body) => rows.push(text_row(&body)?),
+                Message::DataRow(body) => rows.push(parse_text_row(&body)?),
                 Message::ErrorResponse(body) => failed = Some(server_error(&body)?),
                 // PostgreSQL 18 only warns of a missing publication, and skips the rows.
-                Message::NoticeResponse(body) => match server_fields(body.fields())? {
+                Message::NoticeResponse(body) => match parse_error_fields(body.fields())? {
                     notice if notice.is_missing_publication() => failed = Some(notice),
-                    notice => show_notice(&notice),
+                    notice => log_notice(&notice),
                 },
                 Message::ReadyForQuery(_) => break,
                 Message::RowDescription(_)
                 | Message::CommandComplete(_)
                 | Message::ParameterStatus(_)
                 | Message::EmptyQueryResponse => {}
-                other => return Err(unexpected(&other, "the result of a statement")),
+                other => return Err(unexpected_message_error(&other, "the result of a statement")),
             }
         }
         match failed {
             // The error names only the statement's first word, which is the command.
-            Some(error) => Err(PostgresClientError::server(
+            Some(error) => Err(PostgresClientError::from_server_error(
                 format!("run {}", statement.split(' ').next().unwrap_or_default()),
                 error,
             )),
@@ -80,50 +80,50 @@ impl Backend {
     }
 
     pub(crate) async fn send(&mut self, out: &mut BytesMut) -> Result<(), PostgresClientError> {
-        self.transport.write_all(out).await.map_err(writing)?;
-        self.transport.flush().await.map_err(writing)?;
+        self.transport.write_all(out).await.map_err(write_failed_error)?;
+        self.transport.flush().await.map_err(write_failed_error)?;
         out.clear();
         Ok(())
     }
 
     /// Returns the next message that is not a notice. Notices are logged.
-    pub(crate) async fn message(&mut self) -> Result<Message, PostgresClientError> {
+    pub(crate) async fn read_message(&mut self) -> Result<Message, PostgresClientError> {
         loop {
             // Skip NegotiateProtocolVersion: tailpost does not depend on any protocol option.
-            if self.next_tag().await? == b'v' {
+            if self.peek_tag().await? == b'v' {
                 self.skip_frame().await?;
                 continue;
             }
-            match self.frame().await? {
-                Message::NoticeResponse(body) => show_notice(&server_fields(body.fields())?),
+            match self.read_frame().await? {
+                Message::NoticeResponse(body) => log_notice(&parse_error_fields(body.fields())?),
                 message => return Ok(message),
             }
         }
     }
 
-    pub(crate) async fn frame(&mut self) -> Result<Message, PostgresClientError> {
-        let header = self.header().await?;
-        self.fill(frame_len(&header)?).await?;
+    pub(crate) async fn read_frame(&mut self) -> Result<Message, PostgresClientError> {
+        let header = self.peek_header().await?;
+        self.fill_buffer(frame_len(&header)?).await?;
         Message::parse(&mut self.buffer)
-            .map_err(malformed)?
+            .map_err(malformed_error)?
             .ok_or(PostgresClientError::Closed)
     }
 
-    pub(crate) async fn next_tag(&mut self) -> Result<u8, PostgresClientError> {
-        Ok(self.header().await?.tag())
+    pub(crate) async fn peek_tag(&mut self) -> Result<u8, PostgresClientError> {
+        Ok(self.peek_header().await?.tag())
     }
 
     pub(crate) async fn skip_frame(&mut self) -> Result<(), PostgresClientError> {
-        let length = frame_len(&self.header().await?)?;
-        self.fill(length).await?;
+        let length = frame_len(&self.peek_header().await?)?;
+        self.fill_buffer(length).await?;
         self.buffer.advance(length);
         Ok(())
     }
 
-    async fn header(&mut self) -> Result<backend::Header, PostgresClientError> {
-        self.fill(5).await?;
+    async fn peek_header(&mut self) -> Result<backend::Header, PostgresClientError> {
+        self.fill_buffer(5).await?;
         let header = backend::Header::parse(&self.buffer)
-            .map_err(malformed)?
+            .map_err(malformed_error)?
             .ok_or(PostgresClientError::Closed)?;
         let length = frame_len(&header)? as u64;
         if length > MAX_SETUP_FRAME {
@@ -141,9 +141,15 @@ impl Backend {
         Ok(header)
     }
 
-    async fn fill(&mut self, length: usize) -> Result<(), PostgresClientError> {
+    async fn fill_buffer(&mut self, length: usize) -> Result<(), PostgresClientError> {
         while self.buffer.len() < length {
-            if self.transport.read_buf(&mut self.buffer).await.map_err(reading)? == 0 {
+            if self
+                .transport
+                .read_buf(&mut self.buffer)
+                .await
+                .map_err(read_failed_error)?
+                == 0
+            {
                 return Err(PostgresClientError::Closed);
             }
         }
@@ -163,14 +169,14 @@ fn frame_len(header: &backend::Header) -> Result<usize, PostgresClientError> {
 }
 
 pub(crate) fn server_error(body: &backend::ErrorResponseBody) -> Result<PostgresServerError, PostgresClientError> {
-    server_fields(body.fields())
+    parse_error_fields(body.fields())
 }
 
 /// Parses an error or notice from the server. `frame` holds the whole message, with tag and length.
-pub(crate) fn parse_report(frame: Bytes) -> Result<PostgresServerError, PostgresClientError> {
-    match Message::parse(&mut BytesMut::from(frame)).map_err(malformed)? {
-        Some(Message::ErrorResponse(body)) => server_fields(body.fields()),
-        Some(Message::NoticeResponse(body)) => server_fields(body.fields()),
+pub(crate) fn parse_error_or_notice(frame: Bytes) -> Result<PostgresServerError, PostgresClientError> {
+    match Message::parse(&mut BytesMut::from(frame)).map_err(malformed_error)? {
+        Some(Message::ErrorResponse(body)) => parse_error_fields(body.fields()),
+        Some(Message::NoticeResponse(body)) => parse_error_fields(body.fields()),
         _ => Err(PostgresClientError::Unexpected {
             found: "a message of an unexpected type".to_owned(),
             expected: "an error message or a notice",
@@ -178,9 +184,11 @@ pub(crate) fn parse_report(frame: Bytes) -> Result<PostgresServerError, Postgres
     }
 }
 
-pub(crate) fn server_fields(mut fields: backend::ErrorFields<'_>) -> Result<PostgresServerError, PostgresClientError> {
+pub(crate) fn parse_error_fields(
+    mut fields: backend::ErrorFields<'_>,
+) -> Result<PostgresServerError, PostgresClientError> {
     let mut error = PostgresServerError::default();
-    while let Some(field) = fallible_iterator::FallibleIterator::next(&mut fields).map_err(malformed)? {
+    while let Some(field) = fallible_iterator::FallibleIterator::next(&mut fields).map_err(malformed_error)? {
         let text = String::from_utf8_lossy(field.value_bytes()).into_owned();
         match field.type_() {
             // Prefer the severity in field V, which is never translated, to field S.
@@ -197,7 +205,7 @@ pub(crate) fn server_fields(mut fields: backend::ErrorFields<'_>) -> Result<Post
     Ok(error)
 }
 
-pub(crate) fn show_notice(notice: &PostgresServerError) {
+pub(crate) fn log_notice(notice: &PostgresServerError) {
     // A log filter for the sources includes this line.
     tracing::info!(
         target: "tailpost::sources::postgres",
@@ -208,10 +216,10 @@ pub(crate) fn show_notice(notice: &PostgresServerError) {
     );
 }
 
-fn text_row(body: &DataRowBody) -> Result<PostgresTextRow, PostgresClientError> {
+fn parse_text_row(body: &DataRowBody) -> Result<PostgresTextRow, PostgresClientError> {
     let mut ranges = body.ranges();
     let mut row = PostgresTextRow::new();
-    while let Some(range) = fallible_iterator::FallibleIterator::next(&mut ranges).map_err(malformed)? {
+    while let Some(range) = fallible_iterator::FallibleIterator::next(&mut ranges).map_err(malformed_error)? {
         let cell = range.and_then(|range| body.buffer().get(range));
         row.push(cell.map(|bytes| String::from_utf8_lossy(bytes).into_owned()));
     }
@@ -219,9 +227,9 @@ fn text_row(body: &DataRowBody) -> Result<PostgresTextRow, PostgresClientError> 
 }
 
 /// Classifies a read error. Invalid data means that the peer violated TLS; any other error is a broken connection.
-pub(crate) fn reading(source: io::Error) -> PostgresClientError {
+pub(crate) fn read_failed_error(source: io::Error) -> PostgresClientError {
     match source.kind() {
-        io::ErrorKind::InvalidData => malformed(source),
+        io::ErrorKind::InvalidData => malformed_error(source),
         _ => PostgresClientError::Io {
             action: "read from PostgreSQL",
             source,
@@ -230,18 +238,18 @@ pub(crate) fn reading(source: io::Error) -> PostgresClientError {
 }
 
 /// The error for bytes that violate the protocol. It is not retried, because a new connection would get the same bytes.
-pub(crate) fn malformed(source: io::Error) -> PostgresClientError {
+pub(crate) fn malformed_error(source: io::Error) -> PostgresClientError {
     PostgresClientError::Malformed { source }
 }
 
-pub(crate) fn writing(source: io::Error) -> PostgresClientError {
+pub(crate) fn write_failed_error(source: io::Error) -> PostgresClientError {
     PostgresClientError::Io {
         action: "write to PostgreSQL",
         source,
     }
 }
 
-pub(crate) fn unexpected(message: &Message, expected: &'static str) -> PostgresClientError {
+pub(crate) fn unexpected_message_error(message: &Message, expected: &'static str) -> PostgresClientError {
     let found = match message {
         Message::CopyData(_) | Message::CopyDone => "a CopyData or CopyDone message",
         Message::DataRow(_) | Message::RowDescription(_) => "a row",

@@ -38,7 +38,7 @@ pub(crate) struct PostgresEndpoint {
 
 impl PostgresEndpoint {
     /// The DSN's servers, in the order in which they are tried.
-    pub(crate) fn all(dsn: &PostgresDsn) -> Vec<Self> {
+    pub(crate) fn list_from_dsn(dsn: &PostgresDsn) -> Vec<Self> {
         let config = &dsn.config;
         let hosts: Vec<Host> = match (config.get_hosts(), config.get_hostaddrs()) {
             ([], []) => vec![Host::Unix(PathBuf::from("/var/run/postgresql"))],
@@ -69,10 +69,10 @@ impl PostgresEndpoint {
 }
 
 /// The kind of server that each pass over the DSN's servers looks for.
-pub(crate) fn rounds(dsn: &PostgresDsn) -> Vec<TargetSessionAttrs> {
+pub(crate) fn session_attrs_to_try(dsn: &PostgresDsn) -> Vec<TargetSessionAttrs> {
     use TargetSessionAttrs::{Any, ReadOnly, ReadWrite};
     match dsn.config.get_target_session_attrs() {
-        Any if PostgresEndpoint::all(dsn).len() > 1 => {
+        Any if PostgresEndpoint::list_from_dsn(dsn).len() > 1 => {
             vec![if dsn.prefers_standby { ReadOnly } else { ReadWrite }, Any]
         }
         wanted => vec![wanted],
@@ -80,7 +80,7 @@ pub(crate) fn rounds(dsn: &PostgresDsn) -> Vec<TargetSessionAttrs> {
 }
 
 /// Connects by the DSN's `sslmode`. `prefer` tries again without TLS if TLS fails, or if pg_hba.conf refuses the connection.
-pub(crate) async fn with_fallback<T, F: Future<Output = Result<T, PostgresClientError>>>(
+pub(crate) async fn connect_with_tls_fallback<T, F: Future<Output = Result<T, PostgresClientError>>>(
     dsn: &PostgresDsn,
     connect: impl Fn(SslMode) -> F,
 ) -> Result<T, PostgresClientError> {
@@ -98,7 +98,7 @@ pub(crate) async fn with_fallback<T, F: Future<Output = Result<T, PostgresClient
 }
 
 /// Opens the socket, with TLS as `mode` says.
-pub(crate) async fn open(
+pub(crate) async fn open_transport(
     dsn: &PostgresDsn,
     endpoint: &PostgresEndpoint,
     tls: &Arc<ClientConfig>,
@@ -110,10 +110,12 @@ pub(crate) async fn open(
         source,
     };
     let Host::Tcp(host) = &endpoint.host else {
-        return Transport::unix(address.as_ref()).await.map_err(connect);
+        return Transport::connect_unix(address.as_ref()).await.map_err(connect);
     };
     let name_or_ip = endpoint.ip.map_or_else(|| host.clone(), |ip| ip.to_string());
-    let mut stream = tcp(&name_or_ip, endpoint.port, &dsn.config).await.map_err(connect)?;
+    let mut stream = connect_tcp(&name_or_ip, endpoint.port, &dsn.config)
+        .await
+        .map_err(connect)?;
     if mode == SslMode::Disable {
         return Ok(Transport::Tcp(stream));
     }
@@ -148,8 +150,8 @@ fn keepalive_idle(config: &Config) -> Duration {
     }
 }
 
-async fn tcp(host: &str, port: u16, config: &Config) -> io::Result<TcpStream> {
-    let stream = Transport::tcp(host, port, keepalive_idle(config)).await?;
+async fn connect_tcp(host: &str, port: u16, config: &Config) -> io::Result<TcpStream> {
+    let stream = Transport::connect_tcp(host, port, keepalive_idle(config)).await?;
     let socket = SockRef::from(&stream);
     if let Some(interval) = config.get_keepalives_interval() {
         socket.set_tcp_keepalive(&TcpKeepalive::new().with_interval(interval))?;
@@ -180,7 +182,7 @@ mod tests {
         let dsn = dsn(
             "host=h port=1 keepalives=0 keepalives_idle=90 keepalives_interval=7 keepalives_count=3 tcp_user_timeout=4000",
         );
-        let stream = tcp("127.0.0.1", port, &dsn.config).await.unwrap();
+        let stream = connect_tcp("127.0.0.1", port, &dsn.config).await.unwrap();
         let socket = SockRef::from(&stream);
         let times = [
             socket.tcp_keepalive_time().unwrap(),
@@ -198,7 +200,7 @@ mod tests {
     fn the_dsn_decides_the_order_of_its_servers() {
         let firsts = |text| {
             (0..100)
-                .map(|_| PostgresEndpoint::all(&dsn(text))[0].address())
+                .map(|_| PostgresEndpoint::list_from_dsn(&dsn(text))[0].address())
                 .collect::<HashSet<_>>()
                 .len()
         };
@@ -207,7 +209,7 @@ mod tests {
             [1, 2]
         );
         assert_eq!(
-            rounds(&dsn("host=a,b target_session_attrs=prefer-standby")),
+            session_attrs_to_try(&dsn("host=a,b target_session_attrs=prefer-standby")),
             [TargetSessionAttrs::ReadOnly, TargetSessionAttrs::Any]
         );
     }

@@ -7,7 +7,7 @@ use std::{fmt, io};
 use super::pooler;
 use super::scram::ScramError;
 use crate::clients::hosting::Hosting;
-use crate::clients::tls::{TlsSetupError, is_tls_verdict};
+use crate::clients::tls::{TlsSetupError, is_tls_protocol_error};
 
 #[derive(Debug, thiserror::Error)]
 pub enum PostgresClientError {
@@ -73,7 +73,7 @@ pub enum PostgresClientError {
 }
 
 impl PostgresClientError {
-    pub(crate) fn server(action: impl Into<String>, source: PostgresServerError) -> Self {
+    pub(crate) fn from_server_error(action: impl Into<String>, source: PostgresServerError) -> Self {
         Self::Server {
             action: action.into(),
             source: Box::new(source),
@@ -94,7 +94,7 @@ impl PostgresClientError {
             | Self::Password(_)
             | Self::Io { .. }
             | Self::Closed => true,
-            Self::Tls { source, .. } => !is_tls_verdict(source),
+            Self::Tls { source, .. } => !is_tls_protocol_error(source),
             Self::Server { source, .. } => source.can_heal(),
             _ => false,
         }
@@ -110,7 +110,7 @@ impl PostgresClientError {
             | Self::Password(_)
             | Self::ChannelBinding { .. }
             | Self::Scram(_) => true,
-            Self::Tls { source, .. } => is_tls_verdict(source),
+            Self::Tls { source, .. } => is_tls_protocol_error(source),
             Self::Server { source, .. } => match (&*source.code, &*source.routine) {
                 ("28000" | "28P01" | "42501", _) | ("55000", "CheckMyDatabase") => true,
                 ("08P01", _) => pooler::remedy(source).is_some(),
@@ -156,7 +156,7 @@ impl fmt::Display for PostgresServerError {
 impl Error for PostgresServerError {}
 
 impl PostgresServerError {
-    pub(crate) fn from_db(error: &tokio_postgres::error::DbError) -> Self {
+    pub(crate) fn from_db_error(error: &tokio_postgres::error::DbError) -> Self {
         Self {
             severity: error.severity().to_owned(),
             code: error.code().code().to_owned(),
@@ -187,7 +187,7 @@ impl PostgresServerError {
                     "InitPostgres" | "CheckSlotPermissions" | "check_permissions"
                 ) =>
             {
-                Some(allow_replication(self.hosting))
+                Some(replication_grant_remedy(self.hosting))
             }
             "42501" => Some("grant the missing privilege to the role, or let an administrator run the statement"),
             "53400" | "53300" => Some("raise max_replication_slots, max_wal_senders or max_connections"),
@@ -211,7 +211,7 @@ impl PostgresServerError {
     }
 }
 
-fn allow_replication(hosting: Hosting) -> &'static str {
+fn replication_grant_remedy(hosting: Hosting) -> &'static str {
     match hosting {
         Hosting::Rds | Hosting::Aurora => "on Amazon RDS and Aurora, GRANT rds_replication TO the DSN's user",
         Hosting::Neon => {

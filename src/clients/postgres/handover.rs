@@ -19,7 +19,7 @@ use crate::clients::transport::Transport;
 /// AuthenticationOk and ReadyForQuery.
 const WELCOME: &[u8] = b"R\0\0\0\x08\0\0\0\0Z\0\0\0\x05I";
 
-pub(crate) async fn hand_over(
+pub(crate) async fn into_tokio_postgres(
     backend: Backend,
 ) -> Result<(Client, Connection<LoggedIn, NoTlsStream>), tokio_postgres::Error> {
     let socket = LoggedIn {

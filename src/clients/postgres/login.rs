@@ -13,13 +13,13 @@ use rustls::ClientConfig;
 use tokio::time::timeout;
 use tokio_postgres::config::ChannelBinding;
 
-use super::backend::{Backend, malformed, server_error, unexpected, writing};
-use super::endpoint::{PostgresEndpoint, open, with_fallback};
+use super::backend::{Backend, malformed_error, server_error, unexpected_message_error, write_failed_error};
+use super::endpoint::{PostgresEndpoint, connect_with_tls_fallback, open_transport};
 use super::error::PostgresClientError;
 use super::pooler;
 use super::scram::{Binding, PLAIN_MECHANISM, PLUS_MECHANISM, ScramError, ScramExchange};
 use crate::clients::password::{self, PasswordError};
-use crate::clients::tls::{is_tls_verdict, server_end_point};
+use crate::clients::tls::{channel_binding_hash, is_tls_protocol_error};
 use crate::clients::transport::Transport;
 use crate::config::PostgresDsn;
 
@@ -34,7 +34,7 @@ pub(crate) enum SettingScope {
 
 /// SQL that switches off the timeouts of the role or database. They are meant for applications, and creating a slot can
 /// wait a long time for other transactions.
-pub(crate) fn no_timeouts(scope: SettingScope) -> String {
+pub(crate) fn disable_timeouts_sql(scope: SettingScope) -> String {
     format!(
         "SELECT set_config(name, '0', {}) FROM unnest(ARRAY['statement_timeout', 'lock_timeout', \
          'idle_in_transaction_session_timeout', 'transaction_timeout', 'idle_session_timeout']) AS name \
@@ -63,21 +63,21 @@ pub(crate) async fn connect(
     tls: &Arc<ClientConfig>,
     kind: ConnectionKind,
 ) -> Result<Backend, PostgresClientError> {
-    let with_password = password::for_postgres(dsn, &endpoint.host, endpoint.port).await?;
+    let with_password = password::resolve_postgres_password(dsn, &endpoint.host, endpoint.port).await?;
     let dsn = &*with_password;
     let given = dsn.config.get_connect_timeout().filter(|limit| !limit.is_zero());
     let limit = given.copied().unwrap_or(DEFAULT_CONNECT_TIMEOUT);
-    let connecting = with_fallback(dsn, |mode| async move {
-        let mut backend = Backend::new(open(dsn, endpoint, tls, mode).await?);
+    let connecting = connect_with_tls_fallback(dsn, |mode| async move {
+        let mut backend = Backend::new(open_transport(dsn, endpoint, tls, mode).await?);
         match (log_in(&mut backend, dsn, kind).await, &dsn.auth) {
             (Ok(()), _) => Ok(backend),
             // RDS checks tokens with PAM, whose refusal has the same code as one by pg_hba.conf.
             (Err(PostgresClientError::Server { source, .. }), Some(auth))
                 if source.code == "28P01" || source.message.contains("PAM") =>
             {
-                Err(PasswordError::refused(auth, &source.message).into())
+                Err(PasswordError::handle_refusal(auth, &source.message).into())
             }
-            (Err(error), _) => Err(with_address(error, endpoint.address(), kind)),
+            (Err(error), _) => Err(add_address_to_error(error, endpoint.address(), kind)),
         }
     });
     timeout(limit, Box::pin(connecting)).await.unwrap_or_else(|_| {
@@ -88,11 +88,11 @@ pub(crate) async fn connect(
     })
 }
 
-fn with_address(error: PostgresClientError, address: String, kind: ConnectionKind) -> PostgresClientError {
+fn add_address_to_error(error: PostgresClientError, address: String, kind: ConnectionKind) -> PostgresClientError {
     match error {
         // In TLS 1.3, the server rejects a client certificate only after the handshake, so the error appears on the
         // first read.
-        PostgresClientError::Malformed { source } if is_tls_verdict(&source) => {
+        PostgresClientError::Malformed { source } if is_tls_protocol_error(&source) => {
             PostgresClientError::Tls { address, source }
         }
         PostgresClientError::Io { source, .. } => PostgresClientError::Connect { address, source },
@@ -127,27 +127,27 @@ async fn log_in(backend: &mut Backend, dsn: &PostgresDsn, kind: ConnectionKind) 
     parameters.extend((kind == ConnectionKind::Replication).then_some(("replication", "database")));
     parameters.extend(config.get_options().map(|options| ("options", options)));
     let mut out = BytesMut::new();
-    frontend::startup_message(parameters, &mut out).map_err(writing)?;
+    frontend::startup_message(parameters, &mut out).map_err(write_failed_error)?;
     backend.send(&mut out).await?;
     authenticate(backend, dsn, user).await?;
     loop {
-        match backend.message().await? {
+        match backend.read_message().await? {
             Message::BackendKeyData(body) => backend.pid = body.process_id(),
             Message::ParameterStatus(_) => {}
-            Message::ReadyForQuery(_) => return ask_for_pid(backend).await,
+            Message::ReadyForQuery(_) => return fetch_backend_pid(backend).await,
             Message::ErrorResponse(body) => {
-                return Err(PostgresClientError::server(
+                return Err(PostgresClientError::from_server_error(
                     "open a replication connection",
                     server_error(&body)?,
                 ));
             }
-            other => return Err(unexpected(&other, "the server's parameters")),
+            other => return Err(unexpected_message_error(&other, "the server's parameters")),
         }
     }
 }
 
 /// A pooler makes up the process id that it sends with the log-in, so the server is asked for the real one.
-async fn ask_for_pid(backend: &mut Backend) -> Result<(), PostgresClientError> {
+async fn fetch_backend_pid(backend: &mut Backend) -> Result<(), PostgresClientError> {
     let rows = backend.query("SELECT pg_backend_pid()").await?;
     let pid = rows.first().and_then(|row| row.first()?.as_deref()?.parse().ok());
     let pid = pid.ok_or_else(|| PostgresClientError::Unexpected {
@@ -165,7 +165,7 @@ async fn authenticate(backend: &mut Backend, dsn: &PostgresDsn, user: &str) -> R
     let bound_only = config.get_channel_binding() == ChannelBinding::Require;
     let mut out = BytesMut::new();
     loop {
-        match backend.message().await? {
+        match backend.read_message().await? {
             Message::AuthenticationOk if bound_only => {
                 return Err(PostgresClientError::ChannelBinding {
                     reason: "the server did not ask for SCRAM authentication",
@@ -173,12 +173,12 @@ async fn authenticate(backend: &mut Backend, dsn: &PostgresDsn, user: &str) -> R
             }
             Message::AuthenticationOk => return Ok(()),
             Message::AuthenticationCleartextPassword if !bound_only => {
-                frontend::password_message(password()?, &mut out).map_err(writing)?;
+                frontend::password_message(password()?, &mut out).map_err(write_failed_error)?;
                 backend.send(&mut out).await?;
             }
             Message::AuthenticationMd5Password(body) if !bound_only => {
                 let hash = md5_hash(user.as_bytes(), password()?, body.salt());
-                frontend::password_message(hash.as_bytes(), &mut out).map_err(writing)?;
+                frontend::password_message(hash.as_bytes(), &mut out).map_err(write_failed_error)?;
                 backend.send(&mut out).await?;
             }
             Message::AuthenticationSasl(body) => {
@@ -195,12 +195,12 @@ async fn authenticate(backend: &mut Backend, dsn: &PostgresDsn, user: &str) -> R
                 });
             }
             Message::ErrorResponse(body) => {
-                return Err(PostgresClientError::server(
+                return Err(PostgresClientError::from_server_error(
                     "log in to PostgreSQL",
                     server_error(&body)?,
                 ));
             }
-            other => return Err(unexpected(&other, "an authentication request")),
+            other => return Err(unexpected_message_error(&other, "an authentication request")),
         }
     }
 }
@@ -219,29 +219,30 @@ async fn authenticate_scram(
     let mechanism = binding.mechanism();
     let exchange = ScramExchange::new(password, binding);
     let mut out = BytesMut::new();
-    frontend::sasl_initial_response(mechanism, exchange.first_message().as_bytes(), &mut out).map_err(writing)?;
+    frontend::sasl_initial_response(mechanism, exchange.first_message().as_bytes(), &mut out)
+        .map_err(write_failed_error)?;
     backend.send(&mut out).await?;
 
-    let Message::AuthenticationSaslContinue(challenge) = scram_message(backend).await? else {
-        return Err(no_proof());
+    let Message::AuthenticationSaslContinue(challenge) = read_scram_message(backend).await? else {
+        return Err(missing_proof_error());
     };
-    let (answer, server_proof) = exchange.answer(challenge.data(), &dsn.memory).await?;
-    frontend::sasl_response(answer.as_bytes(), &mut out).map_err(writing)?;
+    let (answer, server_proof) = exchange.answer_challenge(challenge.data(), &dsn.memory).await?;
+    frontend::sasl_response(answer.as_bytes(), &mut out).map_err(write_failed_error)?;
     backend.send(&mut out).await?;
 
-    let Message::AuthenticationSaslFinal(last) = scram_message(backend).await? else {
-        return Err(no_proof());
+    let Message::AuthenticationSaslFinal(last) = read_scram_message(backend).await? else {
+        return Err(missing_proof_error());
     };
     server_proof.verify(last.data())?;
-    match scram_message(backend).await? {
+    match read_scram_message(backend).await? {
         Message::AuthenticationOk => Ok(()),
-        other => Err(unexpected(&other, "the end of the authentication")),
+        other => Err(unexpected_message_error(&other, "the end of the authentication")),
     }
 }
 
-async fn scram_message(backend: &mut Backend) -> Result<Message, PostgresClientError> {
-    match backend.message().await? {
-        Message::ErrorResponse(body) => Err(PostgresClientError::server(
+async fn read_scram_message(backend: &mut Backend) -> Result<Message, PostgresClientError> {
+    match backend.read_message().await? {
+        Message::ErrorResponse(body) => Err(PostgresClientError::from_server_error(
             "log in to PostgreSQL",
             server_error(&body)?,
         )),
@@ -250,7 +251,7 @@ async fn scram_message(backend: &mut Backend) -> Result<Message, PostgresClientE
 }
 
 /// The error for a server that skips a SCRAM step, as an impostor that does not know the password would.
-fn no_proof() -> PostgresClientError {
+fn missing_proof_error() -> PostgresClientError {
     ScramError::NoProof.into()
 }
 
@@ -259,7 +260,7 @@ fn choose_binding(
     end_point: Option<Vec<u8>>,
     wanted: ChannelBinding,
 ) -> Result<Binding, PostgresClientError> {
-    let mechanisms: Vec<&str> = offer.mechanisms().collect().map_err(malformed)?;
+    let mechanisms: Vec<&str> = offer.mechanisms().collect().map_err(malformed_error)?;
     let (plain, plus) = (
         mechanisms.contains(&PLAIN_MECHANISM),
         mechanisms.contains(&PLUS_MECHANISM),
@@ -288,5 +289,5 @@ fn end_point_hash(transport: &Transport) -> Option<Vec<u8>> {
         return None;
     };
     let (_, connection) = stream.get_ref();
-    connection.peer_certificates()?.first().and_then(server_end_point)
+    connection.peer_certificates()?.first().and_then(channel_binding_hash)
 }

@@ -81,7 +81,7 @@ impl Binding {
         }
     }
 
-    fn header(&self) -> &'static str {
+    fn gs2_header(&self) -> &'static str {
         match self {
             Self::Unused => "n,,",
             Self::NotOffered => "y,,",
@@ -89,8 +89,8 @@ impl Binding {
         }
     }
 
-    fn encoded(&self) -> String {
-        let mut bytes = self.header().as_bytes().to_vec();
+    fn to_base64(&self) -> String {
+        let mut bytes = self.gs2_header().as_bytes().to_vec();
         if let Self::EndPoint(hash) = self {
             bytes.extend_from_slice(hash);
         }
@@ -122,7 +122,7 @@ impl ScramExchange {
     }
 
     pub(super) fn first_message(&self) -> String {
-        format!("{}{}", self.binding.header(), self.bare_first_message())
+        format!("{}{}", self.binding.gs2_header(), self.bare_first_message())
     }
 
     fn bare_first_message(&self) -> String {
@@ -130,25 +130,25 @@ impl ScramExchange {
     }
 
     /// Returns the client's last message, and the proof that the server must send in return.
-    pub(super) async fn answer(
+    pub(super) async fn answer_challenge(
         self,
         challenge: &[u8],
         memory: &ClientMemory,
     ) -> Result<(String, ServerProof), ScramError> {
         let challenge = str::from_utf8(challenge).map_err(|_| ScramError::Challenge { field: "text" })?;
         let (nonce, salt, iterations) = parse_challenge(challenge, &self.nonce)?;
-        let without_proof = format!("c={},r={nonce}", self.binding.encoded());
+        let without_proof = format!("c={},r={nonce}", self.binding.to_base64());
         let transcript = format!("{},{challenge},{without_proof}", self.bare_first_message());
         let salted = salt_password(self.password, salt, iterations, memory).await?;
 
-        let client_key = hmac_of(&salted, b"Client Key")?.finalize().into_bytes();
-        let signature = hmac_of(&Sha256::digest(client_key), transcript.as_bytes())?;
+        let client_key = hmac_sha256(&salted, b"Client Key")?.finalize().into_bytes();
+        let signature = hmac_sha256(&Sha256::digest(client_key), transcript.as_bytes())?;
         let signature = signature.finalize().into_bytes();
         let proof: Vec<u8> = client_key.iter().zip(signature).map(|(key, byte)| key ^ byte).collect();
-        let server_key = hmac_of(&salted, b"Server Key")?.finalize().into_bytes();
+        let server_key = hmac_sha256(&salted, b"Server Key")?.finalize().into_bytes();
         Ok((
             format!("{without_proof},p={}", STANDARD.encode(proof)),
-            ServerProof(hmac_of(&server_key, transcript.as_bytes())?),
+            ServerProof(hmac_sha256(&server_key, transcript.as_bytes())?),
         ))
     }
 }
@@ -192,34 +192,34 @@ async fn salt_password(
     iterations: usize,
     memory: &ClientMemory,
 ) -> Result<[u8; 32], ScramError> {
-    let inputs = hmac_of(&password, &salt)?.chain_update(iterations.to_be_bytes());
-    let kept = memory.shared(|SaltedPasswords(salted)| {
+    let inputs = hmac_sha256(&password, &salt)?.chain_update(iterations.to_be_bytes());
+    let kept = memory.with_shared_fact(|SaltedPasswords(salted)| {
         let inputs = inputs.finalize().into_bytes().into();
         let kept: Arc<SaltedPassword> = salted.get(&inputs).cloned().unwrap_or_default();
         salted.insert(inputs, Arc::clone(&kept));
         kept
     });
-    kept.get_or_try_init(|| derive(password, salt, iterations))
+    kept.get_or_try_init(|| derive_key(password, salt, iterations))
         .await
         .copied()
 }
 
 /// Hashes on a thread of its own, so that the streams of other pipelines continue.
-async fn derive(password: Vec<u8>, salt: Vec<u8>, iterations: usize) -> Result<[u8; 32], ScramError> {
+async fn derive_key(password: Vec<u8>, salt: Vec<u8>, iterations: usize) -> Result<[u8; 32], ScramError> {
     let hashing = spawn_blocking(move || {
         let mut key = [0; 32];
         pbkdf2_hmac(&password, &salt, iterations, MessageDigest::sha256(), &mut key).map(|()| key)
     });
-    hashing.await.map_err(derivation)?.map_err(derivation)
+    hashing.await.map_err(derivation_error)?.map_err(derivation_error)
 }
 
-fn hmac_of(key: &[u8], message: &[u8]) -> Result<Hmac<Sha256>, ScramError> {
+fn hmac_sha256(key: &[u8], message: &[u8]) -> Result<Hmac<Sha256>, ScramError> {
     Ok(Hmac::<Sha256>::new_from_slice(key)
-        .map_err(derivation)?
+        .map_err(derivation_error)?
         .chain_update(message))
 }
 
-fn derivation(error: impl std::error::Error + Send + Sync + 'static) -> ScramError {
+fn derivation_error(error: impl std::error::Error + Send + Sync + 'static) -> ScramError {
     ScramError::Derivation(Box::new(error))
 }
 
@@ -240,7 +240,9 @@ mod tests {
             // SASLprep removes the soft hyphen.
             ..ScramExchange::new("pen\u{ad}cil".as_bytes(), Binding::Unused)
         };
-        exchange.answer(challenge.as_bytes(), &ClientMemory::default()).await
+        exchange
+            .answer_challenge(challenge.as_bytes(), &ClientMemory::default())
+            .await
     }
 
     #[tokio::test]
@@ -313,7 +315,10 @@ mod tests {
             let kept = salt_password(password.into(), salt.into(), iterations, &memory)
                 .await
                 .unwrap();
-            assert_eq!(kept, derive(password.into(), salt.into(), iterations).await.unwrap());
+            assert_eq!(
+                kept,
+                derive_key(password.into(), salt.into(), iterations).await.unwrap()
+            );
         }
     }
 }

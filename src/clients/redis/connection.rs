@@ -77,10 +77,12 @@ impl RedisConnection {
             commands.cmd("SELECT").arg(login.database);
         }
         if !commands.is_empty() {
-            self.run(&commands).await.map_err(RedisFailure::of_settings)?;
+            self.run_commands(&commands)
+                .await
+                .map_err(RedisFailure::attribute_to_settings)?;
         }
         // Shows a missing password now. A user may lack the permission for PING.
-        self.ask_if_allowed(&redis::cmd("PING")).await.map(drop)
+        self.run_command_if_allowed(&redis::cmd("PING")).await.map(drop)
     }
 
     pub(crate) fn is_open(&mut self) -> bool {
@@ -91,7 +93,7 @@ impl RedisConnection {
     ///
     /// # Errors
     /// The first command that failed, or a broken connection.
-    pub(crate) async fn run(&mut self, commands: &Pipeline) -> Result<Vec<Value>, RedisFailure> {
+    pub(crate) async fn run_commands(&mut self, commands: &Pipeline) -> Result<Vec<Value>, RedisFailure> {
         let sent = self
             .socket
             .send(&commands.get_packed_pipeline()[..], commands.len())
@@ -102,23 +104,23 @@ impl RedisConnection {
         received.map_err(|error| self.broken_connection_error(error))?;
         let answers: Result<Vec<Value>, _> = answers.into_iter().collect();
         let answers = answers.map_err(|error| self.broken_connection_error(error))?;
-        match answers.iter().find_map(|answer| self.failure_in(answer)) {
+        match answers.iter().find_map(|answer| self.failure_from_reply(answer)) {
             Some(failure) => Err(failure),
             None => Ok(answers),
         }
     }
 
-    pub(crate) async fn ask(&mut self, command: &Cmd) -> Result<Value, RedisFailure> {
+    pub(crate) async fn run_command(&mut self, command: &Cmd) -> Result<Value, RedisFailure> {
         let mut commands = Pipeline::new();
         commands.add_command(command.clone());
-        Ok(self.run(&commands).await?.pop().unwrap_or_default())
+        Ok(self.run_commands(&commands).await?.pop().unwrap_or_default())
     }
 
-    /// Like [`Self::ask`], but returns `None` if the user may not run the command, or the server does not have it.
-    pub(crate) async fn ask_if_allowed(&mut self, command: &Cmd) -> Result<Option<Value>, RedisFailure> {
-        match self.ask(command).await {
+    /// Like [`Self::run_command`], but returns `None` if the user may not run the command, or the server does not have it.
+    pub(crate) async fn run_command_if_allowed(&mut self, command: &Cmd) -> Result<Option<Value>, RedisFailure> {
+        match self.run_command(command).await {
             Err(failure)
-                if matches!(failure.code.as_deref(), Some("NOPERM" | "ERR")) && !failure.is_of_full_server() =>
+                if matches!(failure.code.as_deref(), Some("NOPERM" | "ERR")) && !failure.is_max_clients_error() =>
             {
                 Ok(None)
             }
@@ -127,15 +129,17 @@ impl RedisConnection {
     }
 
     /// One section of `INFO`; empty if the user may not read it.
-    pub(crate) async fn info(&mut self, section: &str) -> Result<String, RedisFailure> {
-        let answer = self.ask_if_allowed(redis::cmd("INFO").arg(section)).await?;
-        Ok(answer.as_ref().and_then(text_of).unwrap_or_default())
+    pub(crate) async fn fetch_info(&mut self, section: &str) -> Result<String, RedisFailure> {
+        let answer = self.run_command_if_allowed(redis::cmd("INFO").arg(section)).await?;
+        Ok(answer.as_ref().and_then(reply_text).unwrap_or_default())
     }
 
     /// A setting of the server; `None` if the server does not show it, as many managed services do not.
-    pub(crate) async fn setting(&mut self, name: &str) -> Result<Option<String>, RedisFailure> {
-        let answer = self.ask_if_allowed(redis::cmd("CONFIG").arg("GET").arg(name)).await?;
-        Ok(answer.and_then(|answer| text_of(answer.as_sequence()?.get(1)?)))
+    pub(crate) async fn fetch_setting(&mut self, name: &str) -> Result<Option<String>, RedisFailure> {
+        let answer = self
+            .run_command_if_allowed(redis::cmd("CONFIG").arg("GET").arg(name))
+            .await?;
+        Ok(answer.and_then(|answer| reply_text(answer.as_sequence()?.get(1)?)))
     }
 
     /// Runs the commands that `write` adds in one `MULTI`. Returns the answer of each, which can be an error although
@@ -143,28 +147,28 @@ impl RedisConnection {
     ///
     /// # Errors
     /// The server refused the transaction, or its outcome is unknown.
-    pub(crate) async fn transaction(
+    pub(crate) async fn run_transaction(
         &mut self,
         write: impl FnOnce(&mut Pipeline),
     ) -> Result<Option<Vec<Value>>, RedisFailure> {
         let mut commands = Pipeline::new();
         write(commands.cmd("MULTI"));
         commands.cmd("EXEC");
-        Ok(match self.run(&commands).await?.pop() {
+        Ok(match self.run_commands(&commands).await?.pop() {
             Some(Value::Array(answers)) => Some(answers),
             _ => None,
         })
     }
 
     /// Adds commands to a transaction, and does not wait for the server. The first call opens the transaction, and
-    /// only [`Self::execute`] may end it.
-    pub(crate) async fn queue(&mut self, commands: &PackedCommands) -> Result<(), RedisFailure> {
-        self.send_part(commands, None).await
+    /// only [`Self::execute_transaction`] may end it.
+    pub(crate) async fn queue_in_transaction(&mut self, commands: &PackedCommands) -> Result<(), RedisFailure> {
+        self.send_transaction_part(commands, None).await
     }
 
     /// The number of commands in the open transaction.
-    pub(crate) fn queued(&self) -> usize {
-        self.socket.unanswered().saturating_sub(1)
+    pub(crate) fn queued_command_count(&self) -> usize {
+        self.socket.pending_reply_count().saturating_sub(1)
     }
 
     /// Runs the queued commands and `last` in one `MULTI`. Returns the commands that failed, by their index; the other
@@ -172,13 +176,13 @@ impl RedisConnection {
     ///
     /// # Errors
     /// The server refused the transaction, or its outcome is unknown.
-    pub(crate) async fn execute(
+    pub(crate) async fn execute_transaction(
         &mut self,
         last: &PackedCommands,
     ) -> Result<Option<Vec<(usize, RedisFailure)>>, RedisFailure> {
-        self.send_part(last, Some(EXEC)).await?;
+        self.send_transaction_part(last, Some(EXEC)).await?;
         // `MULTI` and `EXEC` have answers of their own.
-        let commands = self.socket.unanswered() - 2;
+        let commands = self.socket.pending_reply_count() - 2;
         // The first error says why the server refuses the transaction. Without such an error, `EXEC` decides.
         let mut deciding: Option<PackedAnswer> = None;
         let receiving = self.socket.receive(|answer| {
@@ -192,17 +196,21 @@ impl RedisConnection {
         };
         match answer.decode().map_err(|error| self.broken_connection_error(error))? {
             Value::Nil => Ok(None),
-            Value::ServerError(error) => Err(RedisFailure::of_server(&self.address, &error)),
+            Value::ServerError(error) => Err(RedisFailure::from_server_error(&self.address, &error)),
             Value::Array(answers) if answers.len() == commands => {
-                let failure = |(index, answer)| Some((index, self.failure_in(answer)?));
+                let failure = |(index, answer)| Some((index, self.failure_from_reply(answer)?));
                 Ok(Some(answers.iter().enumerate().filter_map(failure).collect()))
             }
             _ => Err(self.broken_connection_error("the server does not answer for each command of a transaction")),
         }
     }
 
-    async fn send_part(&mut self, commands: &PackedCommands, end: Option<&[u8]>) -> Result<(), RedisFailure> {
-        let start = (self.socket.unanswered() == 0).then_some(MULTI);
+    async fn send_transaction_part(
+        &mut self,
+        commands: &PackedCommands,
+        end: Option<&[u8]>,
+    ) -> Result<(), RedisFailure> {
+        let start = (self.socket.pending_reply_count() == 0).then_some(MULTI);
         let count = commands.count() + usize::from(start.is_some()) + usize::from(end.is_some());
         let bytes = start
             .unwrap_or_default()
@@ -223,13 +231,13 @@ impl RedisConnection {
     }
 
     /// Waits until this connection's writes have arrived where `wait` asks, and would outlast a planned fail-over.
-    pub(crate) async fn wait(&mut self, wait: RedisWait) -> Result<(), RedisFailure> {
+    pub(crate) async fn wait_for_durability(&mut self, wait: RedisWait) -> Result<(), RedisFailure> {
         if let Some(sentinels) = self.sentinels.clone() {
             // A fail-over may begin right after the sentinels have answered, so the replicas must have the writes first.
             let info = self.wait_for_connected_replicas().await?;
             let is_on_all_replicas = sentinels.confirm_primary(&self.address, &info).await?;
             self.wait_for_copies(wait).await?;
-            sentinels.note_write(&self.address, &info, is_on_all_replicas);
+            sentinels.track_write(&self.address, &info, is_on_all_replicas);
             return Ok(());
         }
         self.wait_for_copies(wait).await
@@ -237,15 +245,15 @@ impl RedisConnection {
 
     /// A user without the rights for this does not wait, and `check` warns of that.
     async fn wait_for_connected_replicas(&mut self) -> Result<ReplicationInfo, RedisFailure> {
-        let info = ReplicationInfo(self.info("replication").await?);
+        let info = ReplicationInfo(self.fetch_info("replication").await?);
         let connected = info.connected_replicas().unwrap_or(0);
         if connected > 0
             && let Some(Value::Int(copies)) = self
-                .ask_if_allowed(redis::cmd("WAIT").arg(connected).arg(CATCHING_UP_MS))
+                .run_command_if_allowed(redis::cmd("WAIT").arg(connected).arg(CATCHING_UP_MS))
                 .await?
             && copies < connected as i64
         {
-            return Err(RedisFailure::of_missing_replicas(DeliveryError::unavailable(format!(
+            return Err(RedisFailure::missing_replicas(DeliveryError::unavailable(format!(
                 "{copies} of {connected} replicas of Redis {} have the last write. \
                  Remedy: let the slow replica catch up, or stop it",
                 self.address
@@ -258,11 +266,14 @@ impl RedisConnection {
         let (wanted, millis) = (i64::from(wait.replicas), WAIT.as_secs() * 1000);
         let answer = match (wait.fsync, wanted) {
             (false, 0) => return Ok(()),
-            (false, _) => self.ask(redis::cmd("WAIT").arg(wanted).arg(millis)).await,
-            (true, _) => self.ask(redis::cmd("WAITAOF").arg(1).arg(wanted).arg(millis)).await,
+            (false, _) => self.run_command(redis::cmd("WAIT").arg(wanted).arg(millis)).await,
+            (true, _) => {
+                self.run_command(redis::cmd("WAITAOF").arg(1).arg(wanted).arg(millis))
+                    .await
+            }
         };
         let address = &self.address;
-        let text = match answer.map_err(RedisFailure::of_settings)? {
+        let text = match answer.map_err(RedisFailure::attribute_to_settings)? {
             Value::Int(replicas) if replicas >= wanted => return Ok(()),
             Value::Int(replicas) => format!("{replicas} replicas of Redis {address} have the last write"),
             Value::Array(counts) => match counts[..] {
@@ -278,20 +289,20 @@ impl RedisConnection {
             "{text} after {WAIT:?}, expected {wanted} replicas. Remedy: start the replicas, check their disks, or \
              lower `wait_for_replicas`"
         ));
-        Err(RedisFailure::of_missing_replicas(error))
+        Err(RedisFailure::missing_replicas(error))
     }
 
     /// The failure that an answer stands for, if it is an error.
-    pub(crate) fn failure_in(&self, answer: &Value) -> Option<RedisFailure> {
+    pub(crate) fn failure_from_reply(&self, answer: &Value) -> Option<RedisFailure> {
         match answer {
-            Value::ServerError(error) => Some(RedisFailure::of_server(&self.address, error)),
+            Value::ServerError(error) => Some(RedisFailure::from_server_error(&self.address, error)),
             _ => None,
         }
     }
 }
 
 /// The text of an answer; `None` for nil and for an answer of another type.
-pub(crate) fn text_of(answer: &Value) -> Option<String> {
+pub(crate) fn reply_text(answer: &Value) -> Option<String> {
     match answer {
         Value::BulkString(bytes) => Some(String::from_utf8_lossy(bytes).into_owned()),
         Value::SimpleString(text) => Some(text.clone()),

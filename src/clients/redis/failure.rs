@@ -36,7 +36,7 @@ impl From<RedisFailure> for DeliveryError {
 }
 
 impl RedisFailure {
-    pub(super) fn of_server(address: &HostPort, error: &ServerError) -> Self {
+    pub(super) fn from_server_error(address: &HostPort, error: &ServerError) -> Self {
         use DeliveryErrorKind::{Record, Refused, Unavailable};
         let (code, details) = (error.code(), error.details().unwrap_or_default());
         // The server repeats the arguments of an unknown command, which can be a payload or a password.
@@ -94,12 +94,12 @@ impl RedisFailure {
     }
 
     /// Whether the server has refused the connection, whatever its first command was.
-    pub(super) fn is_of_full_server(&self) -> bool {
+    pub(super) fn is_max_clients_error(&self) -> bool {
         self.answer.contains(FULL)
     }
 
     /// Too few replicas have a write. This is handled like the server's own error for that case.
-    pub(super) fn of_missing_replicas(error: DeliveryError) -> Self {
+    pub(super) fn missing_replicas(error: DeliveryError) -> Self {
         Self {
             code: Some("NOREPLICAS".to_owned()),
             ..error.into()
@@ -107,10 +107,10 @@ impl RedisFailure {
     }
 
     /// For a command that only the sink's settings shape: a plain error then means that they do not fit the server.
-    pub(super) fn of_settings(mut self) -> Self {
+    pub(super) fn attribute_to_settings(mut self) -> Self {
         if self.code.as_deref() == Some("ERR")
             && !self.answer.contains("replica instances")
-            && !self.is_of_full_server()
+            && !self.is_max_clients_error()
         {
             let answer = &self.answer;
             let text = format!(

@@ -11,7 +11,7 @@ mod socket;
 mod uncopied;
 mod wire;
 
-pub(crate) use connection::{RedisConnection, text_of};
+pub(crate) use connection::{RedisConnection, reply_text};
 pub(crate) use failure::{NEEDS_MINID, RedisFailure};
-pub(crate) use nodes::{RedisNodes, slot_of};
+pub(crate) use nodes::{RedisNodes, hash_slot};
 pub(crate) use wire::PackedCommands;

@@ -8,7 +8,7 @@ use rand::seq::SliceRandom;
 use redis::Value;
 use tokio::time::timeout;
 
-use super::connection::{RedisConnection, RedisLogin, text_of};
+use super::connection::{RedisConnection, RedisLogin, reply_text};
 use super::failure::RedisFailure;
 use super::sentinels::Sentinels;
 use crate::clients::tls;
@@ -20,7 +20,7 @@ const SLOTS: u16 = 16_384;
 const MOST_LEARNT: usize = 6;
 
 /// The slot of a key in a Redis Cluster.
-pub(crate) fn slot_of(key: &str) -> u16 {
+pub(crate) fn hash_slot(key: &str) -> u16 {
     crc16::State::<crc16::XMODEM>::calculate(hash_tag(key).unwrap_or(key).as_bytes()) % SLOTS
 }
 
@@ -48,7 +48,7 @@ impl RedisNodes {
     /// No server answers, or the login is refused.
     pub(crate) async fn connect(&self, key: &str) -> Result<(RedisConnection, Vec<RangeInclusive<u16>>), RedisFailure> {
         let servers = &self.config.servers;
-        let tls = tls::for_servers(servers)?;
+        let tls = tls::queue_client_config(servers)?;
         let login = RedisLogin {
             tls: tls.as_ref(),
             username: servers.username.as_deref(),
@@ -56,16 +56,18 @@ impl RedisNodes {
             database: &servers.path,
             timeout: servers.connect_timeout,
         };
-        let addresses = servers.known();
+        let addresses = servers.known_addresses();
         // Ask all at once and take the first answer, so that a frozen server delays nothing.
-        let questions = addresses.iter().map(|address| Box::pin(self.ask(address, login, key)));
+        let questions = addresses
+            .iter()
+            .map(|address| Box::pin(self.query_primary(address, login, key)));
         let Ok(answer) = timeout(2 * servers.connect_timeout, select_ok(questions)).await else {
             let text = format!("no server of Redis {servers} says which is the primary. Remedy: start the servers");
             return Err(DeliveryError::unavailable(text).into());
         };
         let ((mut address, slots), _) = answer?;
         if let Some(sentinels) = &self.sentinels {
-            address = sentinels.successor(&address).await?.unwrap_or(address);
+            address = sentinels.find_new_primary(&address).await?.unwrap_or(address);
         }
         let mut connection = RedisConnection::connect(&address, login).await?;
         connection.sentinels = self.sentinels.clone();
@@ -73,7 +75,12 @@ impl RedisNodes {
     }
 
     /// Asks one server for the key's primary.
-    async fn ask(&self, address: &HostPort, login: RedisLogin<'_>, key: &str) -> Result<Primary, RedisFailure> {
+    async fn query_primary(
+        &self,
+        address: &HostPort,
+        login: RedisLogin<'_>,
+        key: &str,
+    ) -> Result<Primary, RedisFailure> {
         let all_slots = || std::iter::once(0..=SLOTS).collect();
         match &self.config.topology {
             RedisTopology::Single => Ok((address.clone(), all_slots())),
@@ -86,8 +93,11 @@ impl RedisNodes {
                 };
                 let mut question = redis::cmd("SENTINEL");
                 question.arg("GET-MASTER-ADDR-BY-NAME").arg(&sentinel.master);
-                let answer = RedisConnection::connect(address, login).await?.ask(&question).await?;
-                let primary = node_in(&answer, address).ok_or_else(|| {
+                let answer = RedisConnection::connect(address, login)
+                    .await?
+                    .run_command(&question)
+                    .await?;
+                let primary = parse_node_address(&answer, address).ok_or_else(|| {
                     DeliveryError::unavailable(format!(
                         "sentinel {address} knows no primary `{}`, expected the name from its `sentinel monitor` \
                          line. Remedy: correct `sentinel.master` of the sink",
@@ -98,12 +108,12 @@ impl RedisNodes {
             }
             RedisTopology::Cluster => {
                 let mut connection = RedisConnection::connect(address, login).await?;
-                let answer = connection.ask(redis::cmd("CLUSTER").arg("SLOTS")).await?;
+                let answer = connection.run_command(redis::cmd("CLUSTER").arg("SLOTS")).await?;
                 let ranges = answer.as_sequence().unwrap_or_default().iter();
-                let ranges: Vec<_> = ranges.filter_map(|range| range_in(range, address)).collect();
+                let ranges: Vec<_> = ranges.filter_map(|range| parse_slot_range(range, address)).collect();
                 self.remember_nodes(ranges.iter().flat_map(|(_, nodes)| nodes));
-                let slot = slot_of(key);
-                owner_of(slot, &ranges).ok_or_else(|| {
+                let slot = hash_slot(key);
+                primary_for_slot(slot, &ranges).ok_or_else(|| {
                     let text = format!(
                         "no node of the cluster at {address} has slot {slot}. Remedy: start its nodes, or assign the \
                          slot"
@@ -119,37 +129,37 @@ impl RedisNodes {
         let mut nodes: Vec<HostPort> = nodes.into_iter().cloned().collect();
         nodes.shuffle(&mut rand::rng());
         nodes.truncate(MOST_LEARNT);
-        self.config.servers.note_announced(nodes);
+        self.config.servers.set_announced_servers(nodes);
     }
 }
 
 /// One entry of `CLUSTER SLOTS`: the slots, and their primary followed by its replicas.
 type SlotRange = (RangeInclusive<u16>, Vec<HostPort>);
 
-fn range_in(entry: &Value, asked: &HostPort) -> Option<SlotRange> {
+fn parse_slot_range(entry: &Value, asked: &HostPort) -> Option<SlotRange> {
     let [Value::Int(first), Value::Int(last), nodes @ ..] = entry.as_sequence()? else {
         return None;
     };
-    let nodes: Option<Vec<HostPort>> = nodes.iter().map(|node| node_in(node, asked)).collect();
+    let nodes: Option<Vec<HostPort>> = nodes.iter().map(|node| parse_node_address(node, asked)).collect();
     Some((u16::try_from(*first).ok()?..=u16::try_from(*last).ok()?, nodes?))
 }
 
-fn owner_of(slot: u16, ranges: &[SlotRange]) -> Option<Primary> {
+fn primary_for_slot(slot: u16, ranges: &[SlotRange]) -> Option<Primary> {
     let primary = ranges.iter().find(|(slots, _)| slots.contains(&slot))?.1.first()?;
     let owned = ranges.iter().filter(|(_, nodes)| nodes.first() == Some(primary));
     Some((primary.clone(), owned.map(|(slots, _)| slots.clone()).collect()))
 }
 
 /// Reads a host and a port. A node without a host is on the host that was asked.
-pub(super) fn node_in(answer: &Value, asked: &HostPort) -> Option<HostPort> {
+pub(super) fn parse_node_address(answer: &Value, asked: &HostPort) -> Option<HostPort> {
     let [host, port, ..] = answer.as_sequence()? else {
         return None;
     };
     let port = match port {
         Value::Int(port) => u16::try_from(*port).ok()?,
-        port => text_of(port)?.parse().ok()?,
+        port => reply_text(port)?.parse().ok()?,
     };
-    let host = text_of(host).filter(|host| !host.is_empty());
+    let host = reply_text(host).filter(|host| !host.is_empty());
     let host = host.unwrap_or_else(|| asked.host.clone());
     Some(HostPort { host, port })
 }
@@ -161,8 +171,8 @@ mod tests {
     #[test]
     fn a_key_s_slot_depends_on_its_first_hash_tag() {
         // 0x31C3 is the check value of CRC-16/XMODEM.
-        assert_eq!(slot_of("123456789"), 0x31C3);
-        assert_eq!(slot_of("a{123456789}{b}"), 0x31C3);
-        assert_ne!(slot_of("{}{123456789}"), 0x31C3);
+        assert_eq!(hash_slot("123456789"), 0x31C3);
+        assert_eq!(hash_slot("a{123456789}{b}"), 0x31C3);
+        assert_ne!(hash_slot("{}{123456789}"), 0x31C3);
     }
 }

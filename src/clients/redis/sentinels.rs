@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::connection::{RedisConnection, RedisLogin};
 use super::failure::RedisFailure;
-use super::nodes::node_in;
+use super::nodes::parse_node_address;
 use super::uncopied::{ReplicationInfo, UncopiedWrites};
 use crate::clients::tls;
 use crate::config::{HostPort, QueueServers, RedisSentinel};
@@ -68,7 +68,7 @@ impl Sentinels {
     }
 
     /// Waits a moment if a replica has left. A sentinel that does not answer us may have promoted it.
-    async fn note_replicas(&self, count: usize) {
+    async fn wait_if_replica_left(&self, count: usize) {
         let sure_at = {
             let (known, sure_at) = &mut *self.replicas.lock().unwrap_or_else(PoisonError::into_inner);
             if count < std::mem::replace(known, count) {
@@ -82,8 +82,8 @@ impl Sentinels {
     }
 
     /// The primary that has replaced this server; `None` if no sentinel knows of one.
-    pub(super) async fn successor(&self, server: &HostPort) -> Result<Option<HostPort>, RedisFailure> {
-        let mut views = self.newest_views(server, None).await?;
+    pub(super) async fn find_new_primary(&self, server: &HostPort) -> Result<Option<HostPort>, RedisFailure> {
+        let mut views = self.fetch_newest_views(server, None).await?;
         let is_named = views.iter().any(|view| view.primary == *server);
         Ok(views.pop().filter(|_| !is_named).map(|view| view.primary))
     }
@@ -98,8 +98,8 @@ impl Sentinels {
         info: &ReplicationInfo,
     ) -> Result<bool, RedisFailure> {
         let copies = info.connected_replicas();
-        self.note_replicas(copies.unwrap_or(0)).await;
-        let views = self.newest_views(server, copies).await?;
+        self.wait_if_replica_left(copies.unwrap_or(0)).await;
+        let views = self.fetch_newest_views(server, copies).await?;
         if views.iter().all(|view| view.primary != *server) {
             return Err(failover_error(server));
         }
@@ -112,7 +112,7 @@ impl Sentinels {
             writes.report_if_missing(server, info);
         }
         if let Some(replicas) = views.iter().find_map(|view| view.missed_replicas.as_ref()) {
-            return Err(RedisFailure::of_missing_replicas(DeliveryError::unavailable(format!(
+            return Err(RedisFailure::missing_replicas(DeliveryError::unavailable(format!(
                 "a replica lacks the last write to Redis {server}, and the sentinels may promote it ({replicas}). \
                  Remedy: let it catch up directly from that server, stop it, or set its `replica-priority` to 0"
             ))));
@@ -121,24 +121,28 @@ impl Sentinels {
     }
 
     /// Notes a write that is about to be acknowledged.
-    pub(super) fn note_write(&self, server: &HostPort, info: &ReplicationInfo, is_on_all_replicas: bool) {
+    pub(super) fn track_write(&self, server: &HostPort, info: &ReplicationInfo, is_on_all_replicas: bool) {
         let mut uncopied = self.uncopied.lock().unwrap_or_else(PoisonError::into_inner);
         let earlier = uncopied.take();
         if !is_on_all_replicas {
-            *uncopied = UncopiedWrites::with_one_more(earlier, server, info);
+            *uncopied = UncopiedWrites::with_added_write(earlier, server, info);
         }
     }
 
     /// The answers of the sentinels that know the last fail-over. After a write, `copies` replicas have it.
-    async fn newest_views(&self, server: &HostPort, copies: Option<usize>) -> Result<Vec<SentinelView>, RedisFailure> {
-        let known = self.servers.known();
+    async fn fetch_newest_views(
+        &self,
+        server: &HostPort,
+        copies: Option<usize>,
+    ) -> Result<Vec<SentinelView>, RedisFailure> {
+        let known = self.servers.known_addresses();
         self.links
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .retain(|address, _| known.contains(address));
         let asked: Vec<_> = known
             .iter()
-            .map(|address| Box::pin(self.view_of(address, copies)))
+            .map(|address| Box::pin(self.fetch_view_with_timeout(address, copies)))
             .collect();
         let mut views: Vec<SentinelView> = join_all(asked).await.into_iter().flatten().collect();
         if views.is_empty() {
@@ -155,7 +159,7 @@ impl Sentinels {
         Ok(views)
     }
 
-    fn link<T>(&self, address: &HostPort, change: impl FnOnce(&mut SentinelLink) -> T) -> T {
+    fn with_link<T>(&self, address: &HostPort, change: impl FnOnce(&mut SentinelLink) -> T) -> T {
         change(
             self.links
                 .lock()
@@ -165,13 +169,13 @@ impl Sentinels {
         )
     }
 
-    async fn view_of(&self, address: &HostPort, copies: Option<usize>) -> Option<SentinelView> {
-        if self.link(address, |link| link.rests_until > Some(Instant::now())) {
+    async fn fetch_view_with_timeout(&self, address: &HostPort, copies: Option<usize>) -> Option<SentinelView> {
+        if self.with_link(address, |link| link.rests_until > Some(Instant::now())) {
             return None;
         }
-        let view = timeout(PATIENCE, self.ask(address, copies)).await;
+        let view = timeout(PATIENCE, self.fetch_view(address, copies)).await;
         if view.is_err() {
-            self.link(address, |link| {
+            self.with_link(address, |link| {
                 *link = SentinelLink {
                     idle: Vec::new(),
                     rests_until: Some(Instant::now() + REST),
@@ -181,8 +185,8 @@ impl Sentinels {
         view.ok()?
     }
 
-    async fn ask(&self, address: &HostPort, copies: Option<usize>) -> Option<SentinelView> {
-        let idle = self.link(address, |link| {
+    async fn fetch_view(&self, address: &HostPort, copies: Option<usize>) -> Option<SentinelView> {
+        let idle = self.with_link(address, |link| {
             link.idle.retain_mut(RedisConnection::is_open);
             link.idle.pop()
         });
@@ -191,25 +195,28 @@ impl Sentinels {
             None => self.connect(address).await?,
         };
         // In this order, a promotion between the two questions shows in the second answer.
-        let state = connection.ask_if_allowed(&self.sentinel_command("MASTER")).await.ok()?;
+        let state = connection
+            .run_command_if_allowed(&self.sentinel_command("MASTER"))
+            .await
+            .ok()?;
         let primary = connection
-            .ask(&self.sentinel_command("GET-MASTER-ADDR-BY-NAME"))
+            .run_command(&self.sentinel_command("GET-MASTER-ADDR-BY-NAME"))
             .await
             .ok()?;
         let state: Fields = state
             .and_then(|state| redis::from_redis_value(state).ok())
             .unwrap_or_default();
         let mut missed_replicas = None;
-        if let Some(copies) = copies.filter(|copies| Some(*copies as u64) < number(&state, "num-slaves")) {
-            let replicas = self.list(&mut connection, "REPLICAS").await?;
+        if let Some(copies) = copies.filter(|copies| Some(*copies as u64) < numeric_field(&state, "num-slaves")) {
+            let replicas = self.fetch_list(&mut connection, "REPLICAS").await?;
             missed_replicas = describe_missing_copies(&replicas, copies);
         }
-        self.link(address, |link| link.idle.push(connection));
+        self.with_link(address, |link| link.idle.push(connection));
         Some(SentinelView {
             missed_replicas,
-            replicas: number(&state, "num-slaves").unwrap_or(0),
-            epoch: number(&state, "config-epoch").unwrap_or(0),
-            primary: node_in(&primary, address)?,
+            replicas: numeric_field(&state, "num-slaves").unwrap_or(0),
+            epoch: numeric_field(&state, "config-epoch").unwrap_or(0),
+            primary: parse_node_address(&primary, address)?,
             is_promoting: state
                 .get("failover-state")
                 .is_some_and(|step| PROMOTING.contains(&step.as_str())),
@@ -218,7 +225,7 @@ impl Sentinels {
 
     /// Also learns the other sentinels, because `url` may name only one.
     async fn connect(&self, address: &HostPort) -> Option<RedisConnection> {
-        let tls = tls::for_servers(&self.servers).ok()?;
+        let tls = tls::queue_client_config(&self.servers).ok()?;
         let login = RedisLogin {
             tls: tls.as_ref(),
             username: self.settings.username.as_deref(),
@@ -227,7 +234,7 @@ impl Sentinels {
             timeout: 2 * PATIENCE,
         };
         let mut connection = RedisConnection::connect(address, login).await.ok()?;
-        let others = self.list(&mut connection, "SENTINELS").await?;
+        let others = self.fetch_list(&mut connection, "SENTINELS").await?;
         let living = others
             .iter()
             .filter(|other| other.get("flags").is_none_or(|flags| !flags.contains("s_down")));
@@ -238,13 +245,16 @@ impl Sentinels {
             })
         });
         self.servers
-            .note_announced(living.take(MOST_SENTINELS).chain([address.clone()]).collect());
+            .set_announced_servers(living.take(MOST_SENTINELS).chain([address.clone()]).collect());
         Some(connection)
     }
 
     /// Empty if the user may not ask this.
-    async fn list(&self, connection: &mut RedisConnection, name: &str) -> Option<Vec<Fields>> {
-        let list = connection.ask_if_allowed(&self.sentinel_command(name)).await.ok()?;
+    async fn fetch_list(&self, connection: &mut RedisConnection, name: &str) -> Option<Vec<Fields>> {
+        let list = connection
+            .run_command_if_allowed(&self.sentinel_command(name))
+            .await
+            .ok()?;
         Some(
             list.and_then(|list| redis::from_redis_value(list).ok())
                 .unwrap_or_default(),
@@ -261,38 +271,39 @@ impl Sentinels {
 /// Describes the replicas that must have a write, if there are more of them than `copies`.
 fn describe_missing_copies(replicas: &[Fields], copies: usize) -> Option<String> {
     // A linked replica is among the copies, even if it cannot be promoted.
-    let is_linked = |replica| text(replica, "flags") == "slave" && text(replica, "master-link-status") == "ok";
+    let is_linked =
+        |replica| text_field(replica, "flags") == "slave" && text_field(replica, "master-link-status") == "ok";
     let needed = replicas
         .iter()
         .filter(|replica| may_be_promoted(replica) || is_linked(replica));
     // One server can be listed under several addresses.
-    let servers: HashSet<&str> = needed.clone().map(|replica| text(replica, "runid")).collect();
+    let servers: HashSet<&str> = needed.clone().map(|replica| text_field(replica, "runid")).collect();
     let line = |replica| {
         let [name, host, port, link] =
-            ["name", "master-host", "master-port", "master-link-status"].map(|name| text(replica, name));
+            ["name", "master-host", "master-port", "master-link-status"].map(|name| text_field(replica, name));
         format!("the link of {name} to {host}:{port} is `{link}`")
     };
     (copies < servers.len()).then(|| Vec::from_iter(needed.map(line)).join(", "))
 }
 
-fn text<'a>(fields: &'a Fields, name: &str) -> &'a str {
+fn text_field<'a>(fields: &'a Fields, name: &str) -> &'a str {
     fields.get(name).map_or("", String::as_str)
 }
 
-fn number(fields: &Fields, name: &str) -> Option<u64> {
+fn numeric_field(fields: &Fields, name: &str) -> Option<u64> {
     fields.get(name)?.parse().ok()
 }
 
 /// A sentinel promotes a replica whose link has been down for up to ten times `down-after-milliseconds`. A replica that
 /// never had a link has a negative time, and is promoted too.
 fn may_be_promoted(replica: &Fields) -> bool {
-    let has = |name, value| text(replica, name) == value;
-    let longest = number(replica, "down-after-milliseconds")
+    let has = |name, value| text_field(replica, name) == value;
+    let longest = numeric_field(replica, "down-after-milliseconds")
         .unwrap_or(0)
         .saturating_mul(10);
     has("flags", "slave")
         && !has("slave-priority", "0")
-        && number(replica, "master-link-down-time").is_none_or(|down| down <= longest)
+        && numeric_field(replica, "master-link-down-time").is_none_or(|down| down <= longest)
 }
 
 fn failover_error(server: &HostPort) -> RedisFailure {

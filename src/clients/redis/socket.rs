@@ -41,14 +41,14 @@ impl RedisSocket {
         stream.set_nodelay(true)?;
         SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE))?;
         let Some(tls) = tls else {
-            return Ok(Self::over(stream));
+            return Ok(Self::from_stream(stream));
         };
         let name = ServerName::try_from(address.host.clone()).map_err(io::Error::other)?;
         let stream = TlsConnector::from(Arc::clone(tls)).connect(name, stream).await?;
-        Ok(Self::over(stream))
+        Ok(Self::from_stream(stream))
     }
 
-    fn over(stream: impl RedisStream + 'static) -> Self {
+    fn from_stream(stream: impl RedisStream + 'static) -> Self {
         Self {
             stream: Box::new(stream),
             inbox: Inbox::default(),
@@ -63,13 +63,13 @@ impl RedisSocket {
         !self.is_interrupted
     }
 
-    pub(super) fn unanswered(&self) -> usize {
+    pub(super) fn pending_reply_count(&self) -> usize {
         self.unanswered
     }
 
     /// Sends `count` commands, and does not wait for their answers.
     pub(super) async fn send(&mut self, mut commands: impl Buf, count: usize) -> io::Result<()> {
-        self.begin()?;
+        self.begin_operation()?;
         let (mut reader, mut writer) = tokio::io::split(&mut self.stream);
         let writing = async {
             writer.write_all_buf(&mut commands).await?;
@@ -93,9 +93,9 @@ impl RedisSocket {
 
     /// Reads the answers to all commands that were sent, and passes each answer to `take`.
     pub(super) async fn receive(&mut self, mut take: impl FnMut(PackedAnswer)) -> io::Result<()> {
-        self.begin()?;
+        self.begin_operation()?;
         while self.unanswered > 0 {
-            match self.inbox.take().map_err(io::Error::other)? {
+            match self.inbox.take_answer().map_err(io::Error::other)? {
                 Some(answer) => {
                     self.unanswered -= 1;
                     take(answer);
@@ -107,7 +107,7 @@ impl RedisSocket {
         Ok(())
     }
 
-    fn begin(&mut self) -> io::Result<()> {
+    fn begin_operation(&mut self) -> io::Result<()> {
         match std::mem::replace(&mut self.is_interrupted, true) {
             true => Err(io::Error::other("an earlier command was interrupted")),
             false => Ok(()),
@@ -134,7 +134,7 @@ mod tests {
     #[tokio::test]
     async fn a_peer_that_reads_only_while_its_answers_are_read_gets_all_commands() {
         let (near, mut far) = duplex(8);
-        let mut socket = RedisSocket::over(near);
+        let mut socket = RedisSocket::from_stream(near);
         let answering = async {
             for _ in 0..100 {
                 far.read_exact(&mut [0; 6]).await.unwrap();
@@ -153,7 +153,7 @@ mod tests {
     #[tokio::test]
     async fn the_answer_to_a_cancelled_command_is_never_taken_for_the_next_answer() {
         let (near, mut far) = duplex(64);
-        let mut socket = RedisSocket::over(near);
+        let mut socket = RedisSocket::from_stream(near);
         socket.send(&b"PING\r\n"[..], 1).await.unwrap();
         assert!(socket.receive(drop).now_or_never().is_none());
         far.write_all(b"+OK\r\n").await.unwrap();
@@ -163,7 +163,7 @@ mod tests {
     #[tokio::test]
     async fn an_idle_socket_knows_that_the_server_has_closed_it() {
         let (near, far) = duplex(64);
-        let mut socket = RedisSocket::over(near);
+        let mut socket = RedisSocket::from_stream(near);
         assert!(socket.is_open());
         drop(far);
         assert!(!socket.is_open());

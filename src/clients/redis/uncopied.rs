@@ -39,7 +39,7 @@ pub(super) struct UncopiedWrites {
 
 impl UncopiedWrites {
     /// Adds a write to the `earlier` ones. `info` is from after the write.
-    pub(super) fn with_one_more(earlier: Option<Self>, server: &HostPort, info: &ReplicationInfo) -> Option<Self> {
+    pub(super) fn with_added_write(earlier: Option<Self>, server: &HostPort, info: &ReplicationInfo) -> Option<Self> {
         Some(Self {
             server: server.clone(),
             since: earlier.map_or_else(Timestamp::now, |earlier| earlier.since),

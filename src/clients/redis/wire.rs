@@ -24,7 +24,7 @@ impl PackedCommands {
     const PART_BYTES: usize = 32 << 10;
 
     /// Has room for one part, including the command that fills it.
-    pub(crate) fn for_a_part() -> Self {
+    pub(crate) fn with_part_capacity() -> Self {
         Self {
             bytes: Vec::with_capacity(Self::PART_BYTES + Self::PART_BYTES / 8),
             count: 0,
@@ -35,15 +35,15 @@ impl PackedCommands {
         self.bytes.len() >= Self::PART_BYTES
     }
 
-    /// Begins a command. Exactly `arguments` calls of [`Self::argument`] must follow, the first with its name.
-    pub(crate) fn begin(&mut self, arguments: usize) {
+    /// Begins a command. Exactly `arguments` calls of [`Self::push_argument`] must follow, the first with its name.
+    pub(crate) fn begin_command(&mut self, arguments: usize) {
         self.count += 1;
-        self.line(b'*', arguments);
+        self.push_length_line(b'*', arguments);
     }
 
     /// Adds one argument, which consists of these pieces.
-    pub(crate) fn argument<const N: usize>(&mut self, pieces: [&[u8]; N]) -> &mut Self {
-        self.line(b'$', pieces.iter().map(|piece| piece.len()).sum());
+    pub(crate) fn push_argument<const N: usize>(&mut self, pieces: [&[u8]; N]) -> &mut Self {
+        self.push_length_line(b'$', pieces.iter().map(|piece| piece.len()).sum());
         for piece in pieces {
             self.bytes.extend_from_slice(piece);
         }
@@ -51,7 +51,7 @@ impl PackedCommands {
         self
     }
 
-    pub(crate) fn add(&mut self, commands: &Pipeline) {
+    pub(crate) fn append_commands(&mut self, commands: &Pipeline) {
         self.bytes.append(&mut commands.get_packed_pipeline());
         self.count += commands.len();
     }
@@ -69,7 +69,7 @@ impl PackedCommands {
         self.count
     }
 
-    fn line(&mut self, kind: u8, number: usize) {
+    fn push_length_line(&mut self, kind: u8, number: usize) {
         self.bytes.push(kind);
         match u8::try_from(number) {
             Ok(digit @ 0..10) => self.bytes.push(b'0' + digit),
@@ -104,8 +104,8 @@ impl PackedAnswer {
 
     /// The number of values in the list; `None` if the answer is not a list.
     pub(super) fn list_len(&self) -> Option<usize> {
-        let (line, _) = line_in(self.bytes.strip_prefix(b"*")?).ok()??;
-        length_in(line).ok()?
+        let (line, _) = first_line(self.bytes.strip_prefix(b"*")?).ok()??;
+        parse_length(line).ok()?
     }
 }
 
@@ -122,7 +122,7 @@ pub(super) struct Inbox {
 
 impl Inbox {
     /// Takes the first answer; `None` if it has not arrived completely.
-    pub(super) fn take(&mut self) -> Result<Option<PackedAnswer>, BadAnswer> {
+    pub(super) fn take_answer(&mut self) -> Result<Option<PackedAnswer>, BadAnswer> {
         loop {
             let Some((&kind, rest)) = self.bytes.get(self.scanned..).and_then(<[u8]>::split_first) else {
                 return Ok(None);
@@ -130,12 +130,12 @@ impl Inbox {
             if !b"+-:$*".contains(&kind) {
                 return Err(BadAnswer::Malformed);
             }
-            let Some((line, line_bytes)) = line_in(rest)? else {
+            let Some((line, line_bytes)) = first_line(rest)? else {
                 return Ok(None);
             };
             let (text_bytes, values) = match kind {
-                b'$' => (length_in(line)?.map_or(0, |length| length + 2), 0),
-                b'*' => (0, length_in(line)?.unwrap_or(0)),
+                b'$' => (parse_length(line)?.map_or(0, |length| length + 2), 0),
+                b'*' => (0, parse_length(line)?.unwrap_or(0)),
                 _ => (0, 0),
             };
             let end = self.scanned + 1 + line_bytes + text_bytes;
@@ -159,7 +159,7 @@ impl Inbox {
 }
 
 /// Returns the first line, and its length including the line end; `None` if the line is not complete.
-fn line_in(bytes: &[u8]) -> Result<Option<(&[u8], usize)>, BadAnswer> {
+fn first_line(bytes: &[u8]) -> Result<Option<(&[u8], usize)>, BadAnswer> {
     let searched = bytes.get(..LONGEST_LINE).unwrap_or(bytes);
     match searched.iter().position(|byte| *byte == b'\n') {
         Some(end) => {
@@ -172,7 +172,7 @@ fn line_in(bytes: &[u8]) -> Result<Option<(&[u8], usize)>, BadAnswer> {
 }
 
 /// Reads the length of a text or a list; `None` for nil.
-fn length_in(line: &[u8]) -> Result<Option<usize>, BadAnswer> {
+fn parse_length(line: &[u8]) -> Result<Option<usize>, BadAnswer> {
     if line == b"-1" {
         return Ok(None);
     }
@@ -210,7 +210,7 @@ mod tests {
         let (mut inbox, mut answers) = (Inbox::default(), Vec::new());
         for piece in bytes.chunks(read) {
             inbox.bytes.extend_from_slice(piece);
-            while let Some(answer) = inbox.take()? {
+            while let Some(answer) = inbox.take_answer()? {
                 answers.push(answer);
             }
         }
@@ -225,9 +225,9 @@ mod tests {
             let (mut packed, mut expected) = (PackedCommands::default(), Pipeline::new());
             for arguments in &commands {
                 let mut command = redis::Cmd::new();
-                packed.begin(arguments.len());
+                packed.begin_command(arguments.len());
                 for (first, second) in arguments {
-                    packed.argument([first.as_bytes(), second.as_bytes()]);
+                    packed.push_argument([first.as_bytes(), second.as_bytes()]);
                     command.arg(format!("{first}{second}"));
                 }
                 expected.add_command(command);

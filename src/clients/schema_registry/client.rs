@@ -51,7 +51,7 @@ impl RegistryClient {
             url: config.url.to_string(),
             cause,
         };
-        let builder = http::builder_with(&config.tls).map_err(|error| set_up(error_chain(&error)))?;
+        let builder = http::builder_with_tls(&config.tls).map_err(|error| set_up(error_chain(&error)))?;
         let http = builder
             .timeout(PATIENCE)
             .connect_timeout(CONNECTING)
@@ -63,13 +63,13 @@ impl RegistryClient {
         })
     }
 
-    pub(super) fn is_of(&self, registry: &Arc<SchemaRegistry>) -> bool {
+    pub(super) fn is_for_registry(&self, registry: &Arc<SchemaRegistry>) -> bool {
         Arc::ptr_eq(&self.config, registry)
     }
 
     /// Checks that the registry answers, allows reading, and supports JSON Schema.
-    pub(super) async fn contact(&self) -> Result<(), RegistryError> {
-        match self.get::<Vec<String>>(&["schemas", "types"]).await? {
+    pub(super) async fn check_registry(&self) -> Result<(), RegistryError> {
+        match self.fetch_json::<Vec<String>>(&["schemas", "types"]).await? {
             RegistryReply::Found(types) if types.iter().any(|found| found == "JSON") => Ok(()),
             RegistryReply::Found(types) => Err(RegistryError::NoJson {
                 url: self.config.url.to_string(),
@@ -80,8 +80,8 @@ impl RegistryClient {
     }
 
     /// Fetches a schema and all schemas that it refers to, and compiles them.
-    pub(super) async fn schema(&self, id: &SchemaId) -> Result<RegistryAnswer, RegistryError> {
-        let RegistryReply::Found(registered) = self.version(&id.subject, id.version).await? else {
+    pub(super) async fn fetch_and_compile_schema(&self, id: &SchemaId) -> Result<RegistryAnswer, RegistryError> {
+        let RegistryReply::Found(registered) = self.fetch_subject_version(&id.subject, id.version).await? else {
             return Ok(RegistryAnswer::Missing);
         };
         let (mut assembly, mut open) = match Assembly::new(&registered) {
@@ -89,7 +89,7 @@ impl RegistryClient {
             Err(fault) => return Ok(RegistryAnswer::Unusable(fault)),
         };
         while let Some(wanted) = open.pop() {
-            if assembly.has(&wanted) {
+            if assembly.has_reference(&wanted) {
                 continue;
             }
             if assembly.len() == MOST_REFERENCED {
@@ -98,7 +98,7 @@ impl RegistryClient {
             }
             let reference = &wanted.reference;
             let found = self
-                .version(&reference.subject, SchemaVersion::Number(reference.version))
+                .fetch_subject_version(&reference.subject, SchemaVersion::Number(reference.version))
                 .await?;
             let RegistryReply::Found(registered) = found else {
                 return Ok(RegistryAnswer::Unusable(format!(
@@ -106,7 +106,7 @@ impl RegistryClient {
                     wanted.error_prefix()
                 )));
             };
-            match assembly.add(wanted, &registered) {
+            match assembly.add_referenced_schema(wanted, &registered) {
                 Ok(more) => open.extend(more),
                 Err(fault) => return Ok(RegistryAnswer::Unusable(fault)),
             }
@@ -118,9 +118,13 @@ impl RegistryClient {
         })
     }
 
-    async fn version(&self, subject: &str, version: SchemaVersion) -> Result<RegistryReply<Registered>, RegistryError> {
+    async fn fetch_subject_version(
+        &self,
+        subject: &str,
+        version: SchemaVersion,
+    ) -> Result<RegistryReply<Registered>, RegistryError> {
         let mut reply: RegistryReply<Registered> = self
-            .get(&["subjects", subject, "versions", &version.to_string()])
+            .fetch_json(&["subjects", subject, "versions", &version.to_string()])
             .await?;
         if let RegistryReply::Found(registered) = &mut reply {
             registered.qualify_references(subject);
@@ -128,7 +132,7 @@ impl RegistryClient {
         Ok(reply)
     }
 
-    async fn get<T: DeserializeOwned>(&self, path: &[&str]) -> Result<RegistryReply<T>, RegistryError> {
+    async fn fetch_json<T: DeserializeOwned>(&self, path: &[&str]) -> Result<RegistryReply<T>, RegistryError> {
         let request = self.http.get(self.endpoint(path));
         let request = match &self.config.auth {
             None => request,
@@ -137,9 +141,9 @@ impl RegistryClient {
             }
             Some(HttpAuth::Bearer { token }) => request.bearer_auth(token.expose_secret()),
         };
-        let response = request.send().await.map_err(|error| self.unreachable(error))?;
+        let response = request.send().await.map_err(|error| self.unreachable_error(error))?;
         let code = response.status();
-        let body = self.body(response).await?;
+        let body = self.read_bounded_body(response).await?;
         match code {
             _ if code.is_success() => serde_json::from_slice(&body)
                 .map(RegistryReply::Found)
@@ -157,18 +161,18 @@ impl RegistryClient {
                 }) => Ok(RegistryReply::Missing),
                 _ => Err(self.not_a_registry_error(code)),
             },
-            StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS => Err(self.busy(code)),
-            _ if code.is_server_error() => Err(self.busy(code)),
+            StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS => Err(self.busy_error(code)),
+            _ if code.is_server_error() => Err(self.busy_error(code)),
             _ => Err(self.not_a_registry_error(code)),
         }
     }
 
     /// Reads the body of a response. Fails if the body is larger than `MAX_BYTES`.
-    async fn body(&self, mut response: Response) -> Result<Vec<u8>, RegistryError> {
+    async fn read_bounded_body(&self, mut response: Response) -> Result<Vec<u8>, RegistryError> {
         match read_body(&mut response, MAX_BYTES as usize).await {
             Ok(body) if body.is_cut => Err(self.not_a_registry_error(response.status())),
             Ok(body) => Ok(body.bytes),
-            Err(error) => Err(self.unreachable(error)),
+            Err(error) => Err(self.unreachable_error(error)),
         }
     }
 
@@ -181,14 +185,14 @@ impl RegistryClient {
         url
     }
 
-    fn unreachable(&self, error: reqwest::Error) -> RegistryError {
+    fn unreachable_error(&self, error: reqwest::Error) -> RegistryError {
         RegistryError::Unreachable {
             url: self.config.url.to_string(),
             cause: error_chain(&error.without_url()),
         }
     }
 
-    fn busy(&self, code: StatusCode) -> RegistryError {
+    fn busy_error(&self, code: StatusCode) -> RegistryError {
         RegistryError::Unreachable {
             url: self.config.url.to_string(),
             cause: format!("it answered with HTTP status {}", code.as_u16()),
@@ -209,7 +213,7 @@ pub(crate) async fn preflight(pipeline: &Pipeline) -> Vec<Finding> {
     for registry in pipeline.schema_registries() {
         let subject = "schemas";
         let contacted = match RegistryClient::new(registry) {
-            Ok(client) => client.contact().await,
+            Ok(client) => client.check_registry().await,
             Err(error) => Err(error),
         };
         findings.push(match contacted {

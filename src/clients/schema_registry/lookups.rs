@@ -78,7 +78,7 @@ impl SchemaLookups {
     }
 
     /// Returns true once per `AGE`, when the cached answers that can change must be refreshed.
-    pub(crate) fn have_aged(&mut self) -> bool {
+    pub(crate) fn take_refresh_due(&mut self) -> bool {
         let is_due = self.aged.elapsed() >= AGE;
         if is_due {
             self.aged = Instant::now();
@@ -87,7 +87,7 @@ impl SchemaLookups {
     }
 
     /// Whether some registry has not answered yet, and so must be contacted even if no event waits for a schema.
-    pub(crate) fn are_curious(&self) -> bool {
+    pub(crate) fn awaits_first_contact(&self) -> bool {
         !self.silent.is_empty()
     }
 
@@ -99,7 +99,7 @@ impl SchemaLookups {
     ///
     /// # Errors
     /// The request failed for a reason that a person must fix.
-    pub(crate) async fn answer(
+    pub(crate) async fn wait_for_answer(
         &mut self,
         question: Option<&SchemaQuestion>,
         committed_us: i64,
@@ -109,7 +109,7 @@ impl SchemaLookups {
         let Some(registry) = registry.map(Arc::clone) else {
             return std::future::pending().await;
         };
-        let index = self.client(&registry)?;
+        let index = self.find_or_create_client(&registry)?;
         let known_is_enough = question.is_some_and(|question| match question.known {
             Known::Nothing => false,
             Known::Old => self.failed_at.is_some_and(|at| at.elapsed() < AWAY),
@@ -127,18 +127,18 @@ impl SchemaLookups {
                 sleep_until(at).await;
                 self.retry_at = None;
             }
-            let error = match self.ask(index, question).await {
+            let error = match self.start_or_resume_request(index, question).await {
                 Ok(answer) => {
                     self.silent.retain(|silent| !Arc::ptr_eq(silent, &registry));
                     self.clear_failure(status);
-                    status.access_works(Access::Registry);
+                    status.record_access_success(Access::Registry);
                     if let Some(question) = question {
-                        self.remember(index, &question.id);
+                        self.record_lookup_time(index, &question.id);
                     }
                     return Ok(answer);
                 }
                 Err(error @ RegistryError::Refused { .. })
-                    if status.access_denied(Access::Registry, &error.to_string()) =>
+                    if status.record_access_denial(Access::Registry, &error.to_string()) =>
                 {
                     error
                 }
@@ -150,20 +150,20 @@ impl SchemaLookups {
                 self.clients[index] = client;
             }
             self.failed_at = Some(Instant::now());
-            if status.registry_trouble(Some(error.to_string())) {
+            if status.set_registry_trouble(Some(error.to_string())) {
                 tracing::warn!(%error, "a request to the schema registry failed; retrying");
             }
             if question.is_some_and(|question| question.known == Known::Old) {
                 // The registry is unreachable, so keep using the old cached answer.
                 return Ok(RegistryAnswer::Unchanged);
             }
-            self.retry_at = Some(Instant::now() + self.backoff.wait());
+            self.retry_at = Some(Instant::now() + self.backoff.next_delay());
         }
     }
 
     /// The index of the registry's client in `clients`. The client is created on first use.
-    fn client(&mut self, registry: &Arc<SchemaRegistry>) -> Result<usize, RegistryError> {
-        if let Some(index) = self.clients.iter().position(|client| client.is_of(registry)) {
+    fn find_or_create_client(&mut self, registry: &Arc<SchemaRegistry>) -> Result<usize, RegistryError> {
+        if let Some(index) = self.clients.iter().position(|client| client.is_for_registry(registry)) {
             return Ok(index);
         }
         self.clients.push(RegistryClient::new(registry)?);
@@ -171,7 +171,11 @@ impl SchemaLookups {
     }
 
     /// Starts a request, or continues to wait for it if the same request is already running.
-    async fn ask(&mut self, index: usize, question: Option<&SchemaQuestion>) -> Result<RegistryAnswer, RegistryError> {
+    async fn start_or_resume_request(
+        &mut self,
+        index: usize,
+        question: Option<&SchemaQuestion>,
+    ) -> Result<RegistryAnswer, RegistryError> {
         let of = (index, question.map(|question| question.id.clone()));
         if self.under_way.as_ref().is_some_and(|request| request.of != of) {
             self.under_way = None;
@@ -182,8 +186,8 @@ impl SchemaLookups {
                 let (client, id) = (self.clients[index].clone(), of.1.clone());
                 let task = tokio::spawn(async move {
                     match id {
-                        Some(id) => client.schema(&id).await,
-                        None => client.contact().await.map(|()| RegistryAnswer::Unchanged),
+                        Some(id) => client.fetch_and_compile_schema(&id).await,
+                        None => client.check_registry().await.map(|()| RegistryAnswer::Unchanged),
                     }
                 });
                 self.under_way.insert(RegistryRequest { of, task })
@@ -198,12 +202,12 @@ impl SchemaLookups {
     fn clear_failure(&mut self, status: &PipelineStatus) {
         self.backoff.reset();
         self.failed_at = None;
-        if status.registry_trouble(None) {
+        if status.set_registry_trouble(None) {
             tracing::info!("the schema registry answers again");
         }
     }
 
-    fn remember(&mut self, index: usize, id: &SchemaId) {
+    fn record_lookup_time(&mut self, index: usize, id: &SchemaId) {
         if self.times.len() >= MOST_TIMES {
             self.times.clear();
         }

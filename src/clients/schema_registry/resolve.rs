@@ -7,7 +7,7 @@ use reqwest::Url;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::config::payload_schemas::not_a_schema;
+use crate::config::payload_schemas::invalid_schema_fault;
 
 /// One version of a subject, as returned by `GET /subjects/{subject}/versions/{version}`.
 #[derive(Debug, Clone, Deserialize)]
@@ -66,8 +66,8 @@ impl Assembly {
     /// # Errors
     /// The schema is not a JSON Schema.
     pub(super) fn new(registered: &Registered) -> Result<(Self, Vec<WantedReference>), String> {
-        let root = document(registered)?;
-        let wanted = wanted(&root, &base()?, registered);
+        let root = parse_json_schema(registered)?;
+        let wanted = resolve_references(&root, &base_url()?, registered);
         let assembly = Self {
             root,
             version: registered.version,
@@ -80,19 +80,19 @@ impl Assembly {
     ///
     /// # Errors
     /// The schema is not a JSON Schema.
-    pub(super) fn add(
+    pub(super) fn add_referenced_schema(
         &mut self,
         wanted: WantedReference,
         registered: &Registered,
     ) -> Result<Vec<WantedReference>, String> {
-        let document = document(registered).map_err(|fault| format!("{} {fault}", wanted.error_prefix()))?;
-        let more = self::wanted(&document, &wanted.uri, registered)?;
-        let more = more.into_iter().filter(|one| !self.has(one)).collect();
+        let document = parse_json_schema(registered).map_err(|fault| format!("{} {fault}", wanted.error_prefix()))?;
+        let more = self::resolve_references(&document, &wanted.uri, registered)?;
+        let more = more.into_iter().filter(|one| !self.has_reference(one)).collect();
         self.referenced.insert(wanted.uri.to_string(), document);
         Ok(more)
     }
 
-    pub(super) fn has(&self, wanted: &WantedReference) -> bool {
+    pub(super) fn has_reference(&self, wanted: &WantedReference) -> bool {
         self.referenced.contains_key(wanted.uri.as_str())
     }
 
@@ -110,7 +110,9 @@ impl Assembly {
     /// The schema is invalid, or refers to a schema that is not among its registered references.
     pub(super) fn compile(self) -> Result<Validator, String> {
         let options = jsonschema::options().with_retriever(Referenced(self.referenced));
-        options.build(&self.root).map_err(|err| not_a_schema(&err).to_string())
+        options
+            .build(&self.root)
+            .map_err(|err| invalid_schema_fault(&err).to_string())
     }
 }
 
@@ -129,11 +131,11 @@ impl WantedReference {
     }
 }
 
-fn base() -> Result<Url, String> {
+fn base_url() -> Result<Url, String> {
     Url::parse(BASE).map_err(|err| err.to_string())
 }
 
-fn document(registered: &Registered) -> Result<Value, String> {
+fn parse_json_schema(registered: &Registered) -> Result<Value, String> {
     match registered.schema_type.as_deref() {
         Some("JSON") => {}
         other => {
@@ -145,7 +147,11 @@ fn document(registered: &Registered) -> Result<Value, String> {
 }
 
 /// Resolves the names of a schema's references against its `$id`. The `$id` itself is resolved against `found_at`.
-fn wanted(document: &Value, found_at: &Url, registered: &Registered) -> Result<Vec<WantedReference>, String> {
+fn resolve_references(
+    document: &Value,
+    found_at: &Url,
+    registered: &Registered,
+) -> Result<Vec<WantedReference>, String> {
     let id = document
         .get("$id")
         .or_else(|| document.get("id"))
@@ -201,9 +207,9 @@ mod tests {
         let find = |subject: &str| &documents.iter().find(|(found, _)| *found == subject).unwrap().1;
         let (mut assembly, mut open) = Assembly::new(find("root"))?;
         while let Some(wanted) = open.pop() {
-            if !assembly.has(&wanted) {
+            if !assembly.has_reference(&wanted) {
                 let registered = find(&wanted.reference.subject);
-                open.extend(assembly.add(wanted, registered)?);
+                open.extend(assembly.add_referenced_schema(wanted, registered)?);
             }
         }
         assembly.compile()

@@ -26,14 +26,14 @@ pub(super) fn has_no_alt_names(certificate: &CertificateDer<'_>) -> bool {
 }
 
 /// The public key of an X.509 version 1 certificate; `None` for any other certificate.
-pub(super) fn version_1_key(certificate: &CertificateDer<'_>) -> Option<SubjectPublicKeyInfoDer<'static>> {
+pub(super) fn x509_v1_public_key(certificate: &CertificateDer<'_>) -> Option<SubjectPublicKeyInfoDer<'static>> {
     let parsed = Certificate::from_der(certificate).ok()?.tbs_certificate;
     let key = parsed.subject_public_key_info.to_der().ok()?;
     (parsed.version == x509_cert::Version::V1).then(|| key.into())
 }
 
 /// Verifies that the certificate chains to one of `roots`. If `host` is given, the common name must match it.
-pub(super) fn verify(
+pub(super) fn verify_certificate(
     certificate: &CertificateDer<'_>,
     intermediates: &[CertificateDer<'_>],
     roots: &[CertificateDer<'_>],

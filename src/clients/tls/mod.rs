@@ -79,29 +79,29 @@ pub(crate) const HTTP: FileOptions = FileOptions {
 };
 
 /// Whether the I/O error comes from TLS itself, and not from a broken connection.
-pub(crate) fn is_tls_verdict(error: &io::Error) -> bool {
+pub(crate) fn is_tls_protocol_error(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|inner| inner.is::<rustls::Error>())
 }
 
 /// Whether a message quotes rustls about a refused certificate. The libraries for queues pass on only the text.
-pub(crate) fn quotes_refusal(text: &str) -> bool {
+pub(crate) fn mentions_certificate_refusal(text: &str) -> bool {
     let alert = text.split_once("received fatal alert: ").map_or("", |(_, alert)| alert);
     text.contains("invalid peer certificate") || alert.contains("Certificate") || alert.starts_with("UnknownCA")
 }
 
 /// Whether one side of a TLS connection has refused the other, by this error or by one of its causes.
-pub(crate) fn is_refusal(error: &(dyn std::error::Error + 'static)) -> bool {
+pub(crate) fn is_caused_by_tls_refusal(error: &(dyn std::error::Error + 'static)) -> bool {
     // An I/O error does not name its inner error as its source.
     let inner = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
     matches!(
         error.downcast_ref(),
         Some(rustls::Error::InvalidCertificate(_) | rustls::Error::AlertReceived(_))
-    ) || inner.is_some_and(|inner| is_refusal(inner))
-        || error.source().is_some_and(is_refusal)
+    ) || inner.is_some_and(|inner| is_caused_by_tls_refusal(inner))
+        || error.source().is_some_and(is_caused_by_tls_refusal)
 }
 
 /// Makes ring the provider for libraries that build their own TLS configuration. Has no effect the second time.
-pub(crate) fn install_provider() {
+pub(crate) fn install_crypto_provider() {
     let _ = ring::default_provider().install_default();
 }
 
@@ -110,7 +110,7 @@ pub(crate) fn install_provider() {
 ///
 /// # Errors
 /// A certificate or key file cannot be used.
-pub(crate) fn for_servers(servers: &QueueServers) -> Result<Option<Arc<ClientConfig>>, DeliveryError> {
+pub(crate) fn queue_client_config(servers: &QueueServers) -> Result<Option<Arc<ClientConfig>>, DeliveryError> {
     let hosts = servers
         .addresses
         .iter()
@@ -118,7 +118,7 @@ pub(crate) fn for_servers(servers: &QueueServers) -> Result<Option<Arc<ClientCon
     let config = servers
         .tls
         .as_ref()
-        .map(|ssl| config_for(ssl, HTTP, hosts.collect()))
+        .map(|ssl| build_client_config(ssl, HTTP, hosts.collect()))
         .transpose();
     config.map_err(|error| DeliveryError::refused(error_chain(&error)))
 }
@@ -128,10 +128,10 @@ pub(crate) fn for_servers(servers: &QueueServers) -> Result<Option<Arc<ClientCon
 /// # Errors
 /// A certificate or key file cannot be used. A person must fix the file.
 pub(crate) fn client_config(ssl: &Ssl, names: FileOptions) -> Result<Arc<ClientConfig>, TlsSetupError> {
-    config_for(ssl, names, Vec::new())
+    build_client_config(ssl, names, Vec::new())
 }
 
-fn config_for(
+fn build_client_config(
     ssl: &Ssl,
     names: FileOptions,
     cluster_names: Vec<ServerName<'static>>,
@@ -140,18 +140,18 @@ fn config_for(
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions()?;
     let verifier = Arc::new(CertificateVerifier {
         cluster_names,
-        ..verifier(ssl, names, Arc::clone(&provider))?
+        ..build_verifier(ssl, names, Arc::clone(&provider))?
     });
     let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
     let config = match (&ssl.client_cert, &ssl.client_key) {
         (Some(cert), Some(key)) => {
-            let chain = certificates(names.cert, cert)?;
+            let chain = read_certificates(names.cert, cert)?;
             let key = PrivateKeyDer::from_pem_file(key).map_err(|source| TlsSetupError::Read {
                 what: names.key,
                 path: key.clone(),
                 source,
             })?;
-            if chain.first().and_then(legacy::version_1_key).is_some() {
+            if chain.first().and_then(legacy::x509_v1_public_key).is_some() {
                 // rustls cannot check that an X.509 version 1 certificate matches its key. The server checks this
                 // instead.
                 let certified = CertifiedKey::new(chain, provider.key_provider.load_private_key(key)?);
@@ -165,7 +165,7 @@ fn config_for(
     Ok(Arc::new(config))
 }
 
-fn certificates(what: &'static str, path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsSetupError> {
+fn read_certificates(what: &'static str, path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsSetupError> {
     let read = |source| TlsSetupError::Read {
         what,
         path: path.to_owned(),
@@ -184,7 +184,7 @@ fn certificates(what: &'static str, path: &Path) -> Result<Vec<CertificateDer<'s
     Ok(list)
 }
 
-fn verifier(
+fn build_verifier(
     ssl: &Ssl,
     names: FileOptions,
     provider: Arc<CryptoProvider>,
@@ -192,7 +192,7 @@ fn verifier(
     let (chain, pinned) = match (ssl.mode, &ssl.root_cert) {
         (SslMode::Disable | SslMode::Prefer | SslMode::Require, None) => (None, Vec::new()),
         (_, Some(path)) if path != Path::new("system") => {
-            let given = certificates(names.root, path)?;
+            let given = read_certificates(names.root, path)?;
             let mut roots = RootCertStore::empty();
             roots.add_parsable_certificates(given.iter().cloned());
             (Some(roots), given)
@@ -272,11 +272,11 @@ impl ServerCertVerifier for CertificateVerifier {
                     && (self.host || !self.pinned.contains(end_entity)) =>
             {
                 let host = self.host.then(|| server_name.to_str());
-                legacy::verify(end_entity, intermediates, &self.pinned, host.as_deref())?;
+                legacy::verify_certificate(end_entity, intermediates, &self.pinned, host.as_deref())?;
                 Ok(ServerCertVerified::assertion())
             }
             Err(error) if !name_is_wrong(&error) && self.pinned.iter().any(|pinned| pinned == end_entity) => {
-                within_validity(end_entity, now)?;
+                check_validity_period(end_entity, now)?;
                 if self.host {
                     rustls::client::verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;
                 }
@@ -293,7 +293,7 @@ impl ServerCertVerifier for CertificateVerifier {
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
         let algorithms = &self.provider.signature_verification_algorithms;
-        match legacy::version_1_key(cert) {
+        match legacy::x509_v1_public_key(cert) {
             Some(key) => legacy::verify_tls12_signature(message, &key, dss, algorithms),
             None => verify_tls12_signature(message, cert, dss, algorithms),
         }
@@ -306,7 +306,7 @@ impl ServerCertVerifier for CertificateVerifier {
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
         let algorithms = &self.provider.signature_verification_algorithms;
-        match legacy::version_1_key(cert) {
+        match legacy::x509_v1_public_key(cert) {
             Some(key) => verify_tls13_signature_with_raw_key(message, &key, dss, algorithms),
             None => verify_tls13_signature(message, cert, dss, algorithms),
         }
@@ -317,7 +317,7 @@ impl ServerCertVerifier for CertificateVerifier {
     }
 }
 
-fn within_validity(certificate: &CertificateDer<'_>, now: UnixTime) -> Result<(), rustls::Error> {
+fn check_validity_period(certificate: &CertificateDer<'_>, now: UnixTime) -> Result<(), rustls::Error> {
     let parsed = Certificate::from_der(certificate)
         .map_err(|_| rustls::Error::InvalidCertificate(CertificateError::BadEncoding))?;
     let validity = parsed.tbs_certificate.validity;
@@ -334,7 +334,7 @@ fn within_validity(certificate: &CertificateDer<'_>, now: UnixTime) -> Result<()
 /// 4.1). It uses the hash function of the certificate's signature, except that SHA-256 replaces MD5 and SHA-1.
 ///
 /// Returns `None` if the signature algorithm has no hash function, such as Ed25519. Channel binding is then impossible.
-pub(crate) fn server_end_point(certificate: &CertificateDer<'_>) -> Option<Vec<u8>> {
+pub(crate) fn channel_binding_hash(certificate: &CertificateDer<'_>) -> Option<Vec<u8>> {
     let parsed = Certificate::from_der(certificate).ok()?;
     match parsed.signature_algorithm.oid.to_string().as_str() {
         // The OIDs of RSA and ECDSA signatures with MD5, SHA-1 or SHA-256.

@@ -106,10 +106,10 @@ fn a_certificate_binds_the_channel_by_its_signatures_hash() {
     let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P384_SHA384).unwrap();
     let params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
     let certificate = params.self_signed(&key).unwrap();
-    assert_eq!(server_end_point(certificate.der()).map(|hash| hash.len()), Some(48));
+    assert_eq!(channel_binding_hash(certificate.der()).map(|hash| hash.len()), Some(48));
     let key = KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap();
     let params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
-    assert_eq!(server_end_point(params.self_signed(&key).unwrap().der()), None);
+    assert_eq!(channel_binding_hash(params.self_signed(&key).unwrap().der()), None);
 }
 
 #[test]

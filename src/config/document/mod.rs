@@ -1,7 +1,7 @@
 //! Parses YAML into a tree of nodes that keeps the order of keys and any duplicate keys.
 //!
 //! The YAML library reports a line and column only with an error. So each node gets a number in reading order, and
-//! [`locate`] parses the text again and fails on purpose at the wanted node. Only nodes that a message refers to are
+//! [`locate_nodes`] parses the text again and fails on purpose at the wanted node. Only nodes that a message refers to are
 //! looked up.
 //!
 //! To bound the cost of hostile input, there are limits on the file size, the nesting depth, and the number of nodes
@@ -54,9 +54,9 @@ pub(super) struct UnreadableDocument {
 /// Parses a YAML text, which must contain exactly one document.
 pub(super) fn parse(text: &str) -> Result<Node, UnreadableDocument> {
     if text.len() > MAX_BYTES {
-        return Err(too_large("1 MiB of text"));
+        return Err(too_large_error("1 MiB of text"));
     }
-    refuse_deep_flow(text)?;
+    check_bracket_depth(text)?;
     let reading = DocumentBudget::default();
     let mut documents = Deserializer::from_str(text);
     let first = documents.next().map(|document| {
@@ -73,24 +73,24 @@ pub(super) fn parse(text: &str) -> Result<Node, UnreadableDocument> {
                 problem: FileProblem::Empty,
             });
         }
-        Some(Err(err)) if text.trim().is_empty() || reading.started() == 0 && err.location().is_none() => {
+        Some(Err(err)) if text.trim().is_empty() || reading.started_node_count() == 0 && err.location().is_none() => {
             return Err(UnreadableDocument {
                 place: None,
                 problem: FileProblem::Empty,
             });
         }
-        Some(Err(err)) => return Err(reading.explain(text, &err)),
+        Some(Err(err)) => return Err(reading.explain_yaml_error(text, &err)),
         Some(Ok(root)) => root,
     };
     if let Some(second) = documents.next() {
-        let number = reading.started();
+        let number = reading.started_node_count();
         NodeSeed {
             reading: &reading,
             depth: 0,
         }
         .deserialize(second)
-        .map_err(|err| reading.explain(text, &err))?;
-        let place = locate(text, &BTreeSet::from([number])).remove(&number);
+        .map_err(|err| reading.explain_yaml_error(text, &err))?;
+        let place = locate_nodes(text, &BTreeSet::from([number])).remove(&number);
         return Err(UnreadableDocument {
             place,
             problem: FileProblem::SecondDocument,
@@ -101,14 +101,14 @@ pub(super) fn parse(text: &str) -> Result<Node, UnreadableDocument> {
 
 /// Finds the line and column of the nodes with these numbers, in a text that [`parse`] accepted. A node reached through
 /// an alias is located at its anchor.
-pub(super) fn locate(text: &str, numbers: &BTreeSet<usize>) -> BTreeMap<usize, LineAndColumn> {
+pub(super) fn locate_nodes(text: &str, numbers: &BTreeSet<usize>) -> BTreeMap<usize, LineAndColumn> {
     numbers
         .iter()
-        .filter_map(|&number| Some((number, locate_one(text, number)?)))
+        .filter_map(|&number| Some((number, locate_node(text, number)?)))
         .collect()
 }
 
-fn locate_one(text: &str, number: usize) -> Option<LineAndColumn> {
+fn locate_node(text: &str, number: usize) -> Option<LineAndColumn> {
     let reading = DocumentBudget {
         fail_at: Some(number),
         ..DocumentBudget::default()
@@ -120,13 +120,13 @@ fn locate_one(text: &str, number: usize) -> Option<LineAndColumn> {
         })
         .deserialize(document)
         {
-            return err.location().map(|location| place_of(text, &location));
+            return err.location().map(|location| line_and_column(text, &location));
         }
     }
     None
 }
 
-fn too_large(limit: &'static str) -> UnreadableDocument {
+fn too_large_error(limit: &'static str) -> UnreadableDocument {
     UnreadableDocument {
         place: None,
         problem: FileProblem::TooLarge { limit },
@@ -135,7 +135,7 @@ fn too_large(limit: &'static str) -> UnreadableDocument {
 
 /// Computes the line and column the way an editor counts them. The YAML library also ends lines at U+0085, U+2028 and
 /// U+2029, which YAML 1.2 does not.
-fn place_of(text: &str, location: &Location) -> LineAndColumn {
+fn line_and_column(text: &str, location: &Location) -> LineAndColumn {
     let mut place = LineAndColumn { line: 1, column: 1 };
     let mut before = None;
     for (_, c) in text.char_indices().take_while(|(at, _)| *at < location.index()) {
@@ -157,7 +157,7 @@ fn place_of(text: &str, location: &Location) -> LineAndColumn {
 /// Rejects deeply nested brackets before parsing, because the YAML scanner takes quadratic time on them before our
 /// depth limit applies. Brackets in strings and comments also count, which is harmless: only a long run of unclosed
 /// brackets reaches the limit.
-fn refuse_deep_flow(text: &str) -> Result<(), UnreadableDocument> {
+fn check_bracket_depth(text: &str) -> Result<(), UnreadableDocument> {
     let mut depth: usize = 0;
     for byte in text.bytes() {
         match byte {
@@ -166,7 +166,7 @@ fn refuse_deep_flow(text: &str) -> Result<(), UnreadableDocument> {
             _ => {}
         }
         if depth > 1000 {
-            return Err(too_large("64 levels of nesting"));
+            return Err(too_large_error("64 levels of nesting"));
         }
     }
     Ok(())
@@ -182,7 +182,7 @@ struct DocumentBudget {
 }
 
 impl DocumentBudget {
-    fn started(&self) -> usize {
+    fn started_node_count(&self) -> usize {
         self.nodes.get()
     }
 
@@ -193,28 +193,28 @@ impl DocumentBudget {
             return Err(E::custom("the wanted node"));
         }
         if number >= MAX_NODES {
-            return Err(self.exceed("50,000 values after expanding YAML aliases"));
+            return Err(self.record_exceeded_limit("50,000 values after expanding YAML aliases"));
         }
         if depth > MAX_DEPTH {
-            return Err(self.exceed("64 levels of nesting"));
+            return Err(self.record_exceeded_limit("64 levels of nesting"));
         }
         Ok(number)
     }
 
-    fn take_text<E: serde::de::Error>(&self, text: &str) -> Result<(), E> {
+    fn count_text_bytes<E: serde::de::Error>(&self, text: &str) -> Result<(), E> {
         self.text_bytes.set(self.text_bytes.get() + text.len());
         if self.text_bytes.get() > MAX_TEXT_BYTES {
-            return Err(self.exceed("4 MiB of text after expanding YAML aliases"));
+            return Err(self.record_exceeded_limit("4 MiB of text after expanding YAML aliases"));
         }
         Ok(())
     }
 
-    fn exceed<E: serde::de::Error>(&self, limit: &'static str) -> E {
+    fn record_exceeded_limit<E: serde::de::Error>(&self, limit: &'static str) -> E {
         self.exceeded.set(Some(limit));
         E::custom("too large")
     }
 
-    fn explain(&self, text: &str, err: &serde_yaml::Error) -> UnreadableDocument {
+    fn explain_yaml_error(&self, text: &str, err: &serde_yaml::Error) -> UnreadableDocument {
         let location = err.location();
         let problem = match self.exceeded.get() {
             Some(limit) => FileProblem::TooLarge { limit },
@@ -229,7 +229,7 @@ impl DocumentBudget {
             }
         };
         UnreadableDocument {
-            place: location.map(|location| place_of(text, &location)),
+            place: location.map(|location| line_and_column(text, &location)),
             problem,
         }
     }
@@ -250,16 +250,16 @@ impl<'de> DeserializeSeed<'de> for NodeSeed<'_> {
 }
 
 impl NodeSeed<'_> {
-    fn scalar<E: serde::de::Error>(self, value: NodeValue) -> Result<Node, E> {
+    fn scalar_node<E: serde::de::Error>(self, value: NodeValue) -> Result<Node, E> {
         Ok(Node {
             number: self.reading.start_node(self.depth)?,
             value,
         })
     }
 
-    fn integer<N: TryInto<i128>, E: serde::de::Error>(self, number: N) -> Result<Node, E> {
+    fn integer_node<N: TryInto<i128>, E: serde::de::Error>(self, number: N) -> Result<Node, E> {
         // Clamping a number that exceeds i128 is safe, because the result is still out of range for every key.
-        self.scalar(NodeValue::Integer(number.try_into().unwrap_or(i128::MAX)))
+        self.scalar_node(NodeValue::Integer(number.try_into().unwrap_or(i128::MAX)))
     }
 
     fn child(self) -> Self {
@@ -278,40 +278,40 @@ impl<'de> Visitor<'de> for NodeSeed<'_> {
     }
 
     fn visit_unit<E: serde::de::Error>(self) -> Result<Node, E> {
-        self.scalar(NodeValue::Null)
+        self.scalar_node(NodeValue::Null)
     }
 
     fn visit_none<E: serde::de::Error>(self) -> Result<Node, E> {
-        self.scalar(NodeValue::Null)
+        self.scalar_node(NodeValue::Null)
     }
 
     fn visit_bool<E: serde::de::Error>(self, flag: bool) -> Result<Node, E> {
-        self.scalar(NodeValue::Bool(flag))
+        self.scalar_node(NodeValue::Bool(flag))
     }
 
     fn visit_i64<E: serde::de::Error>(self, number: i64) -> Result<Node, E> {
-        self.integer(number)
+        self.integer_node(number)
     }
 
     fn visit_u64<E: serde::de::Error>(self, number: u64) -> Result<Node, E> {
-        self.integer(number)
+        self.integer_node(number)
     }
 
     fn visit_i128<E: serde::de::Error>(self, number: i128) -> Result<Node, E> {
-        self.integer(number)
+        self.integer_node(number)
     }
 
     fn visit_u128<E: serde::de::Error>(self, number: u128) -> Result<Node, E> {
-        self.integer(number)
+        self.integer_node(number)
     }
 
     fn visit_f64<E: serde::de::Error>(self, number: f64) -> Result<Node, E> {
-        self.scalar(NodeValue::Float(number))
+        self.scalar_node(NodeValue::Float(number))
     }
 
     fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<Node, E> {
-        self.reading.take_text(text)?;
-        self.scalar(NodeValue::Text(text.to_owned()))
+        self.reading.count_text_bytes(text)?;
+        self.scalar_node(NodeValue::Text(text.to_owned()))
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Node, A::Error> {

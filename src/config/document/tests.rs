@@ -23,7 +23,7 @@ fn number_of<'n>(node: &'n Node, path: &[&str]) -> &'n Node {
 fn place(text: &str, path: &[&str]) -> (usize, usize) {
     let root = parse(text).unwrap();
     let number = number_of(&root, path).number;
-    let place = locate(text, &BTreeSet::from([number]))[&number];
+    let place = locate_nodes(text, &BTreeSet::from([number]))[&number];
     (place.line, place.column)
 }
 
@@ -190,7 +190,7 @@ proptest! {
     #[test]
     fn parsing_never_panics(text in "\\PC*|[-a-c:&*!|>{}\\[\\],'\"# \n?%<~0-2]{0,60}") {
         if let Ok(root) = parse(&text) {
-            locate(&text, &BTreeSet::from([root.number, root.number + 1]));
+            locate_nodes(&text, &BTreeSet::from([root.number, root.number + 1]));
         }
     }
 }

@@ -13,12 +13,12 @@ use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
-use super::suggest::nearest;
+use super::suggest::closest_match;
 
 pub use mysql::{MysqlDsn, MysqlHost};
 pub use postgres::PostgresDsn;
 pub(crate) use syntax::percent_encode;
-pub(crate) use written::written_settings;
+pub(crate) use written::unexpanded_settings;
 
 /// A mistake in a DSN.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -42,7 +42,7 @@ pub enum DsnError {
     Unencoded { part: &'static str },
     #[error("the DSN contains a zero byte, which {server} does not accept")]
     Zero { server: &'static str },
-    #[error("option number {number} of the DSN is not known{}", suggest(*.suggestion))]
+    #[error("option number {number} of the DSN is not known{}", format_suggestion(*.suggestion))]
     UnknownOption {
         number: usize,
         suggestion: Option<&'static str>,
@@ -51,7 +51,7 @@ pub enum DsnError {
     Unsupported { option: &'static str },
     #[error("option `{option}` belongs to another MySQL client: {remedy}")]
     Foreign { option: &'static str, remedy: &'static str },
-    #[error("option `{option}`: expected {expected}{}", suggest(*.suggestion))]
+    #[error("option `{option}`: expected {expected}{}", format_suggestion(*.suggestion))]
     Value {
         option: &'static str,
         expected: &'static str,
@@ -94,11 +94,11 @@ pub enum DsnError {
     SocketTls { mode: &'static str },
 }
 
-fn suggest(word: Option<&str>) -> String {
+fn format_suggestion(word: Option<&str>) -> String {
     word.map_or_else(String::new, |word| format!("; did you mean `{word}`?"))
 }
 
-fn filled<'v>(option: &'static str, value: &'v str) -> Result<&'v str, DsnError> {
+fn require_non_empty<'v>(option: &'static str, value: &'v str) -> Result<&'v str, DsnError> {
     let wrong = DsnError::Value {
         option,
         expected: "a value that is not empty",
@@ -107,7 +107,7 @@ fn filled<'v>(option: &'static str, value: &'v str) -> Result<&'v str, DsnError>
     if value.is_empty() { Err(wrong) } else { Ok(value) }
 }
 
-fn word<T: Copy>(
+fn parse_keyword<T: Copy>(
     option: &'static str,
     value: &str,
     words: &[(&'static str, T)],
@@ -118,7 +118,7 @@ fn word<T: Copy>(
         .find(|(word, _)| *word == value)
         .map(|(_, meaning)| *meaning)
         .ok_or_else(|| {
-            let suggestion = nearest(value, words.iter().map(|(word, _)| *word));
+            let suggestion = closest_match(value, words.iter().map(|(word, _)| *word));
             DsnError::Value {
                 option,
                 expected,
@@ -127,7 +127,7 @@ fn word<T: Copy>(
         })
 }
 
-fn readable(option: &'static str, value: &str) -> Result<PathBuf, DsnError> {
+fn require_readable_file(option: &'static str, value: &str) -> Result<PathBuf, DsnError> {
     let is_file_name = [".pem", ".crt", ".cer", ".key"]
         .iter()
         .any(|ending| value.ends_with(ending))

@@ -15,7 +15,7 @@ pub(super) struct Setting {
 ///
 /// The fixed parts become the settings user, password, host, port and dbname, unless they are empty. `expected`
 /// describes the right form in the error for a malformed URL.
-pub(super) fn url_settings(text: &str, expected: &'static str) -> Result<Vec<Setting>, DsnError> {
+pub(super) fn parse_url_settings(text: &str, expected: &'static str) -> Result<Vec<Setting>, DsnError> {
     let mut settings = Vec::new();
     let mut push = |name: &str, value: Vec<u8>| {
         if !value.is_empty() {
@@ -45,7 +45,7 @@ pub(super) fn url_settings(text: &str, expected: &'static str) -> Result<Vec<Set
         });
     }
     let shape = || DsnError::Shape { expected };
-    let (hosts, ports) = hosts_and_ports(authority, shape)?;
+    let (hosts, ports) = split_hosts_and_ports(authority, shape)?;
     push("host", hosts);
     push("port", ports);
     push("dbname", percent_decode(database, "database")?);
@@ -65,7 +65,7 @@ pub(super) fn url_settings(text: &str, expected: &'static str) -> Result<Vec<Set
     Ok(settings)
 }
 
-fn hosts_and_ports(authority: &str, shape: impl Fn() -> DsnError) -> Result<(Vec<u8>, Vec<u8>), DsnError> {
+fn split_hosts_and_ports(authority: &str, shape: impl Fn() -> DsnError) -> Result<(Vec<u8>, Vec<u8>), DsnError> {
     let (mut hosts, mut ports) = (Vec::new(), Vec::new());
     let mut names_port = false;
     for (index, place) in authority.split(',').enumerate() {
@@ -97,7 +97,7 @@ fn hosts_and_ports(authority: &str, shape: impl Fn() -> DsnError) -> Result<(Vec
 
 /// Splits `name=value` pairs that are separated by spaces. A value in single quotes may contain spaces. A backslash
 /// escapes the next character.
-pub(super) fn pair_settings(text: &str, expected: &'static str) -> Result<Vec<Setting>, DsnError> {
+pub(super) fn parse_pair_settings(text: &str, expected: &'static str) -> Result<Vec<Setting>, DsnError> {
     let shape = || DsnError::Shape { expected };
     let mut settings = Vec::new();
     let mut rest = text.trim_start();
@@ -107,7 +107,7 @@ pub(super) fn pair_settings(text: &str, expected: &'static str) -> Result<Vec<Se
         if name.is_empty() || name.contains(char::is_whitespace) {
             return Err(shape());
         }
-        let (value, after) = pair_value(after.trim_start())?;
+        let (value, after) = parse_pair_value(after.trim_start())?;
         let number = settings.len() + 1;
         settings.push(Setting {
             number,
@@ -123,7 +123,7 @@ pub(super) fn pair_settings(text: &str, expected: &'static str) -> Result<Vec<Se
     }
 }
 
-fn pair_value(text: &str) -> Result<(String, &str), DsnError> {
+fn parse_pair_value(text: &str) -> Result<(String, &str), DsnError> {
     let quoted = text.strip_prefix('\'');
     let mut value = String::new();
     let mut chars = quoted.unwrap_or(text).chars();
@@ -176,7 +176,7 @@ pub(crate) fn percent_encode(text: &str) -> String {
 }
 
 /// Formats a host for a URL: an IPv6 address gets brackets, and a name is percent-encoded.
-pub(super) fn bracketed(name: &str) -> String {
+pub(super) fn format_url_host(name: &str) -> String {
     if name.contains(':') {
         format!("[{name}]")
     } else {

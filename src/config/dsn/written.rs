@@ -1,15 +1,15 @@
 //! Splits a DSN as it is written in the pipeline file, with its `${...}` placeholders still unresolved.
 
-use super::syntax::{Setting, pair_settings, url_settings};
-use crate::config::syntax::placeholder::{Segment, split};
+use super::syntax::{Setting, parse_pair_settings, parse_url_settings};
+use crate::config::syntax::placeholder::{Segment, split_into_segments};
 
 /// Characters that enclose a placeholder's number while the DSN is split. They are not separators in any DSN.
 const MARKS: [char; 2] = ['\u{E000}', '\u{E001}'];
 
 /// Returns the DSN's settings as names and values, with placeholders unchanged. A URL also has the setting `scheme`.
 /// Returns `None` if the DSN cannot be split; any piece of it may then be part of the password.
-pub(crate) fn written_settings(dsn: &str) -> Option<Vec<(String, String)>> {
-    let segments = split(dsn).ok()?;
+pub(crate) fn unexpanded_settings(dsn: &str) -> Option<Vec<(String, String)>> {
+    let segments = split_into_segments(dsn).ok()?;
     let marked: String = segments
         .iter()
         .enumerate()
@@ -28,8 +28,8 @@ pub(crate) fn written_settings(dsn: &str) -> Option<Vec<(String, String)>> {
         text
     };
     let (scheme, settings) = match marked.split_once("://") {
-        Some((scheme, rest)) => (Some(scheme), url_settings(rest, "").ok()?),
-        None => (None, pair_settings(&marked, "").ok()?),
+        Some((scheme, rest)) => (Some(scheme), parse_url_settings(rest, "").ok()?),
+        None => (None, parse_pair_settings(&marked, "").ok()?),
     };
     let settings = settings.into_iter().map(|Setting { name, value, .. }| {
         let value = String::from_utf8(value).ok()?;
@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     fn settings(dsn: &str) -> Option<String> {
-        let settings = written_settings(dsn)?;
+        let settings = unexpanded_settings(dsn)?;
         let settings: Vec<_> = settings.iter().map(|(name, value)| format!("{name}={value}")).collect();
         Some(settings.join(" "))
     }

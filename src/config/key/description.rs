@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::config::shown::in_words;
-use crate::config::syntax::quantity::{show_duration, show_size};
+use crate::config::shown::join_with_or;
+use crate::config::syntax::quantity::{format_duration, format_size};
 
 /// The description of one key in a YAML mapping.
 #[derive(Debug, Clone, PartialEq)]
@@ -44,7 +44,7 @@ pub(in crate::config) enum Absent {
 }
 
 impl KeyDescription {
-    pub(in crate::config) fn is_of_deltaforge(&self) -> bool {
+    pub(in crate::config) fn is_deltaforge_only(&self) -> bool {
         self.files == Files::Deltaforge
     }
 
@@ -123,7 +123,7 @@ pub(in crate::config) struct OpenMapping {
 
 impl Tagged {
     /// Returns all allowed values of the `type` key.
-    pub(in crate::config) fn words(&self) -> Vec<&'static str> {
+    pub(in crate::config) fn type_names(&self) -> Vec<&'static str> {
         self.variants
             .iter()
             .flat_map(|variant| &variant.words)
@@ -135,7 +135,7 @@ impl Tagged {
     pub(in crate::config) fn type_key(&self) -> KeyDescription {
         KeyDescription {
             name: "type",
-            takes: Takes::Word(self.words()),
+            takes: Takes::Word(self.type_names()),
             meaning: self.meaning,
             absent: Absent::Refused,
             files: Files::All,
@@ -145,15 +145,15 @@ impl Tagged {
 
 impl Takes {
     /// Returns the alternative types as a flat list.
-    pub(in crate::config) fn kinds(&self) -> Vec<&Takes> {
+    pub(in crate::config) fn alternatives(&self) -> Vec<&Takes> {
         match self {
-            Self::Either(kinds) => kinds.iter().flat_map(Self::kinds).collect(),
+            Self::Either(kinds) => kinds.iter().flat_map(Self::alternatives).collect(),
             kind => vec![kind],
         }
     }
 
     /// Describes the value type for the documentation, in Markdown.
-    pub(in crate::config) fn words(&self) -> String {
+    pub(in crate::config) fn describe_in_markdown(&self) -> String {
         match self {
             Self::Text(Form::Like(name, _)) => (*name).to_owned(),
             Self::Text(_) => "text".to_owned(),
@@ -161,15 +161,15 @@ impl Takes {
             Self::Boolean => "`true` or `false`".to_owned(),
             Self::Null => "`null`".to_owned(),
             Self::Integer(range) if *range == (i64::MIN..=i64::MAX) => "whole number".to_owned(),
-            Self::Integer(range) => format!("whole number {}", range_in_words(range, i64::to_string)),
+            Self::Integer(range) => format!("whole number {}", describe_range(range, i64::to_string)),
             Self::Number(range) if *range.start() == f64::MIN_POSITIVE => {
                 format!("number above 0 and at most `{}`", range.end())
             }
             Self::Number(range) if *range == (f64::MIN..=f64::MAX) => "number".to_owned(),
-            Self::Number(range) => format!("number {}", range_in_words(range, f64::to_string)),
-            Self::Duration(range) => format!("duration {}", range_in_words(range, |&value| show_duration(value))),
-            Self::Size(range) => format!("size {}", range_in_words(range, |&value| show_size(value))),
-            Self::Word(words) => in_words(words.iter().map(|word| format!("`{word}`")).collect()),
+            Self::Number(range) => format!("number {}", describe_range(range, f64::to_string)),
+            Self::Duration(range) => format!("duration {}", describe_range(range, |&value| format_duration(value))),
+            Self::Size(range) => format!("size {}", describe_range(range, |&value| format_size(value))),
+            Self::Word(words) => join_with_or(words.iter().map(|word| format!("`{word}`")).collect()),
             Self::List(list) => list.name.to_owned(),
             Self::Mapping(_) | Self::Tagged(_) => "mapping".to_owned(),
             Self::Open(open) => open.name.to_owned(),
@@ -177,17 +177,17 @@ impl Takes {
                 let each = |kind: &Self| match kind {
                     Self::Boolean => vec!["`true`".to_owned(), "`false`".to_owned()],
                     Self::Word(words) => words.iter().map(|word| format!("`{word}`")).collect(),
-                    kind => vec![kind.words()],
+                    kind => vec![kind.describe_in_markdown()],
                 };
-                let mut words: Vec<String> = self.kinds().into_iter().flat_map(each).collect();
+                let mut words: Vec<String> = self.alternatives().into_iter().flat_map(each).collect();
                 words.dedup();
-                in_words(words)
+                join_with_or(words)
             }
             Self::Anything => "anything".to_owned(),
         }
     }
 }
 
-fn range_in_words<T>(range: &RangeInclusive<T>, show: impl Fn(&T) -> String) -> String {
+fn describe_range<T>(range: &RangeInclusive<T>, show: impl Fn(&T) -> String) -> String {
     format!("from `{}` to `{}`", show(range.start()), show(range.end()))
 }

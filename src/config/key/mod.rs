@@ -15,13 +15,15 @@ mod value;
 use serde_json::{Value, json};
 
 pub(super) use description::Takes;
-pub(super) use section::{Build, KeyValue, Section, SectionPart, fixed, keys, mapping, one_mapping_of};
+pub(super) use section::{
+    Build, KeyValue, Section, SectionPart, constant_section, keys, mapping, mapping_of_alternatives,
+};
 pub(super) use tagged::{Choice, TypeKey};
 pub(super) use value::*;
 
 use super::document::{Node, NodeValue};
 use super::reader::{FileField, FileReader, Mapping, Read};
-use super::shown::join;
+use super::shown::join_key_path;
 use description::{Absent, Files, KeyDescription};
 
 /// One key of a mapping: its description, and how to get its value.
@@ -42,7 +44,7 @@ enum Fallback<T> {
 
 impl<T: 'static> ValueType<T> {
     pub(super) fn required(self) -> Key<T> {
-        self.key(Absent::Refused, Fallback::Missing)
+        self.into_key(Absent::Refused, Fallback::Missing)
     }
 
     /// An absent key gives `None`.
@@ -53,7 +55,7 @@ impl<T: 'static> ValueType<T> {
     /// An absent key has this value, written as in a pipeline file: `8`, `true`, `"30s"`.
     pub(super) fn default(self, value: impl Into<Value>) -> Key<T> {
         let value = value.into();
-        self.key(Absent::Value(value.clone()), Fallback::Written(value))
+        self.into_key(Absent::Value(value.clone()), Fallback::Written(value))
     }
 
     /// An absent key gives an empty list or map.
@@ -66,15 +68,15 @@ impl<T: 'static> ValueType<T> {
 
     /// An absent mapping is read like an empty mapping, so each of its keys has its default.
     pub(super) fn or_defaults(self) -> Key<T> {
-        self.key(Absent::Nothing, Fallback::Written(json!({})))
+        self.into_key(Absent::Nothing, Fallback::Written(json!({})))
     }
 
     /// An absent key gives a computed value. Explain the value with [`Key::default_text`].
     pub(super) fn or_else(self, compute: impl Fn(&FileReader<'_>) -> T + 'static) -> Key<T> {
-        self.key(Absent::Nothing, Fallback::Computed(Box::new(compute)))
+        self.into_key(Absent::Nothing, Fallback::Computed(Box::new(compute)))
     }
 
-    fn key(self, absent: Absent, fallback: Fallback<T>) -> Key<T> {
+    fn into_key(self, absent: Absent, fallback: Fallback<T>) -> Key<T> {
         let description = KeyDescription {
             name: "",
             takes: self.takes.clone(),
@@ -121,14 +123,14 @@ impl<T> Key<T> {
         self
     }
 
-    fn read_absent(&self, reader: &mut FileReader<'_>, mapping: &FileField<'_>) -> Read<T> {
+    fn read_fallback(&self, reader: &mut FileReader<'_>, mapping: &FileField<'_>) -> Read<T> {
         let name = self.description.name;
         match &self.fallback {
-            Fallback::Missing => Err(reader.missing(mapping, name, &self.value.expected)),
+            Fallback::Missing => Err(reader.report_missing_key(mapping, name, &self.value.expected)),
             Fallback::Computed(compute) => Ok(compute(reader)),
             Fallback::Written(value) => {
-                let node = node_of(value, mapping.value);
-                let field = FileField::new(join(&mapping.path, name), node.number, &node);
+                let node = default_to_node(value, mapping.value);
+                let field = FileField::new(join_key_path(&mapping.path, name), node.number, &node);
                 self.value.read(reader, &field)
             }
         }
@@ -162,7 +164,7 @@ impl<T> SectionPart<T> for Key<T> {
                 locations: vec![field.at],
             },
             None => KeyValue {
-                value: self.read_absent(reader, &mapping.whole),
+                value: self.read_fallback(reader, &mapping.whole),
                 locations: Vec::new(),
             },
         }
@@ -170,7 +172,7 @@ impl<T> SectionPart<T> for Key<T> {
 }
 
 /// Converts a default value into a YAML node. `number` is the node at which a violation would be reported.
-fn node_of(value: &Value, number: usize) -> Node {
+fn default_to_node(value: &Value, number: usize) -> Node {
     let value = match value {
         Value::Null => NodeValue::Null,
         Value::Bool(flag) => NodeValue::Bool(*flag),
@@ -179,9 +181,10 @@ fn node_of(value: &Value, number: usize) -> Node {
             None => NodeValue::Float(number.as_f64().unwrap_or(f64::NAN)),
         },
         Value::String(text) => NodeValue::Text(text.clone()),
-        Value::Array(items) => NodeValue::List(items.iter().map(|item| node_of(item, number)).collect()),
+        Value::Array(items) => NodeValue::List(items.iter().map(|item| default_to_node(item, number)).collect()),
         Value::Object(members) => {
-            let pair = |(name, value): (&String, _)| (node_of(&json!(name), number), node_of(value, number));
+            let pair =
+                |(name, value): (&String, _)| (default_to_node(&json!(name), number), default_to_node(value, number));
             NodeValue::Mapping(members.iter().map(pair).collect())
         }
     };

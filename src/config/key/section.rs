@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::description::{Absent, KeyDescription, Takes};
-use super::{Key, ValueType, node_of};
+use super::{Key, ValueType, default_to_node};
 use crate::config::environment::ProcessEnvironment;
 use crate::config::reader::{FileField, FileReader, KeyLocation, Mapping, Read};
 
@@ -25,7 +25,7 @@ use crate::config::reader::{FileField, FileReader, KeyLocation, Mapping, Read};
 /// not stop the reading. [`Build`] turns the keys into the settings.
 ///
 /// - `struct BatchKeys` alone declares only the keys, for settings that have another shape, such as an enum.
-/// - The right side of a field is a [`Key`], a [`Section`] whose keys together give the value, or [`fixed`].
+/// - The right side of a field is a [`Key`], a [`Section`] whose keys together give the value, or [`constant_section`].
 /// - `BatchKeys(limit: i64)` declares parameters of `section()`, which the right sides can use.
 macro_rules! keys {
     (
@@ -109,15 +109,15 @@ impl<T> KeyValue<T> {
     }
 
     /// Returns the key's location, or `None` if the file does not set the key.
-    pub(in crate::config) fn at(&self) -> Option<&KeyLocation> {
+    pub(in crate::config) fn location(&self) -> Option<&KeyLocation> {
         self.locations.first()
     }
 
     /// Rejects the key if the file sets it although it is not allowed. An invalid value is not reported twice.
-    pub(in crate::config) fn allow_if(&mut self, is_allowed: bool, reader: &mut FileReader<'_>, message: &str) {
+    pub(in crate::config) fn refuse_unless(&mut self, is_allowed: bool, reader: &mut FileReader<'_>, message: &str) {
         if !is_allowed && self.value.is_ok() {
             for location in &self.locations {
-                self.value = Err(reader.refuse(location, message));
+                self.value = Err(reader.refuse_value(location, message));
             }
         }
     }
@@ -141,14 +141,17 @@ impl<T: 'static> Section<T> {
     }
 
     /// Returns a section that has only this key.
-    pub(in crate::config) fn of(key: Key<T>) -> Self {
+    pub(in crate::config) fn from_key(key: Key<T>) -> Self {
         Self::new(key.descriptions(), move |reader, mapping| {
             key.read(reader, mapping).value
         })
     }
 
     /// Adds keys that are checked, but whose values are not needed.
-    pub(in crate::config) fn also<U>(self, parts: impl IntoIterator<Item = impl SectionPart<U> + 'static>) -> Self {
+    pub(in crate::config) fn with_checked_keys<U>(
+        self,
+        parts: impl IntoIterator<Item = impl SectionPart<U> + 'static>,
+    ) -> Self {
         let Self { mut keys, read } = self;
         let parts: Vec<_> = parts.into_iter().collect();
         keys.extend(parts.iter().flat_map(SectionPart::descriptions));
@@ -196,8 +199,8 @@ impl<T: 'static> Section<T> {
     ///
     /// # Panics
     /// Panics if the section has a required key or an invalid default.
-    pub(in crate::config) fn defaults(self) -> T {
-        let empty = node_of(&json!({}), 0);
+    pub(in crate::config) fn into_default_settings(self) -> T {
+        let empty = default_to_node(&json!({}), 0);
         let settings = mapping(self).read(&mut FileReader::new(&ProcessEnvironment), &FileField::root(&empty));
         settings.expect("each key of the section has a valid default")
     }
@@ -205,7 +208,7 @@ impl<T: 'static> Section<T> {
     /// Reads the section's keys, and reports all other keys of the mapping as unknown.
     pub(super) fn read_to_end(&self, reader: &mut FileReader<'_>, mut mapping: Mapping<'_>) -> Read<T> {
         let value = (self.read)(reader, &mut mapping);
-        reader.finish(mapping);
+        reader.report_unknown_keys(mapping);
         value
     }
 }
@@ -230,21 +233,21 @@ impl<T> SectionPart<T> for Section<T> {
 }
 
 /// A value that no key sets.
-pub(in crate::config) fn fixed<T: Clone + 'static>(value: T) -> Section<T> {
+pub(in crate::config) fn constant_section<T: Clone + 'static>(value: T) -> Section<T> {
     Section::new(Vec::new(), move |_, _| Ok(value.clone()))
 }
 
 /// A mapping with the keys of this section and no others.
 pub(in crate::config) fn mapping<T: 'static>(section: Section<T>) -> ValueType<T> {
     ValueType::new(Takes::Mapping(section.keys.clone()), move |reader, field| {
-        let mapping = reader.mapping(field)?;
+        let mapping = reader.read_mapping(field)?;
         section.read_to_end(reader, mapping)
     })
 }
 
 /// Like [`mapping`], for a section whose keys are alternatives. An alternative begins at each key in `first_keys`, and
 /// is documented as requiring that key. The section's own rule must enforce this.
-pub(in crate::config) fn one_mapping_of<T: 'static>(first_keys: &[&str], section: Section<T>) -> ValueType<T> {
+pub(in crate::config) fn mapping_of_alternatives<T: 'static>(first_keys: &[&str], section: Section<T>) -> ValueType<T> {
     let alternatives = section.keys.chunk_by(|_, next| !first_keys.contains(&next.name));
     let alternatives = alternatives.map(|keys| {
         let mut keys = keys.to_vec();

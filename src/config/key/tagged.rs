@@ -4,7 +4,7 @@ use super::description::{Tagged, Takes, Variant};
 use super::{Section, ValueType};
 use crate::config::error::FileProblem;
 use crate::config::reader::{FileField, FileReader, Read};
-use crate::config::suggest::nearest;
+use crate::config::suggest::closest_match;
 
 /// The keys that a mapping has for one value of `type`.
 pub(in crate::config) struct Choice<T> {
@@ -25,7 +25,7 @@ impl<T> Choice<T> {
     }
 
     /// Refuses this type in a DeltaForge file. Its other keys are then not read, because they are DeltaForge's.
-    pub(in crate::config) fn not_for_deltaforge(mut self, remedy: &'static str) -> Self {
+    pub(in crate::config) fn refuse_in_deltaforge(mut self, remedy: &'static str) -> Self {
         self.not_for_deltaforge = Some(remedy);
         self
     }
@@ -47,7 +47,7 @@ pub(in crate::config) struct TypeKey<T> {
 
 impl<T: 'static> TypeKey<T> {
     /// A mapping with `type` and the keys of that type.
-    pub(in crate::config) fn mapping(self) -> ValueType<T> {
+    pub(in crate::config) fn into_mapping_value(self) -> ValueType<T> {
         let variant = |choice: &Choice<T>| Variant {
             words: choice.words.to_vec(),
             keys: choice.section.keys.clone(),
@@ -60,41 +60,41 @@ impl<T: 'static> TypeKey<T> {
     }
 
     /// Only the type's name, which stands for a mapping with no other key than `type`.
-    pub(in crate::config) fn word(self) -> ValueType<T> {
-        ValueType::new(self.takes(), move |reader, field| {
-            let text = reader.text(field)?;
-            let Some(choice) = self.choice(&text.value) else {
-                return Err(reader.unknown_word(field, &text, self.words()));
+    pub(in crate::config) fn into_name_value(self) -> ValueType<T> {
+        ValueType::new(self.accepted_values(), move |reader, field| {
+            let text = reader.read_text(field)?;
+            let Some(choice) = self.find_choice(&text.value) else {
+                return Err(reader.report_unknown_keyword(field, &text, self.type_names()));
             };
-            let empty = super::node_of(&serde_json::json!({}), field.value);
-            let mapping = reader.mapping(&FileField::new(field.path.clone(), field.key, &empty))?;
+            let empty = super::default_to_node(&serde_json::json!({}), field.value);
+            let mapping = reader.read_mapping(&FileField::new(field.path.clone(), field.key, &empty))?;
             choice.section.read_to_end(reader, mapping)
         })
     }
 
-    fn words(&self) -> impl Iterator<Item = &'static str> + Clone {
+    fn type_names(&self) -> impl Iterator<Item = &'static str> + Clone {
         self.choices.iter().flat_map(|choice| choice.words).copied()
     }
 
-    fn takes(&self) -> Takes {
-        Takes::Word(self.words().collect())
+    fn accepted_values(&self) -> Takes {
+        Takes::Word(self.type_names().collect())
     }
 
-    fn choice(&self, word: &str) -> Option<&Choice<T>> {
+    fn find_choice(&self, word: &str) -> Option<&Choice<T>> {
         self.choices.iter().find(|choice| choice.words.contains(&word))
     }
 
     fn read(&self, reader: &mut FileReader<'_>, whole: &FileField<'_>) -> Read<T> {
-        let mut mapping = reader.mapping(whole)?;
-        let expected = self.takes().words();
+        let mut mapping = reader.read_mapping(whole)?;
+        let expected = self.accepted_values().describe_in_markdown();
         let written = match mapping.take("type") {
-            Some(field) => reader.text(&field).map(|text| (field, text)),
-            None => Err(reader.missing(whole, "type", &expected)),
+            Some(field) => reader.read_text(&field).map(|text| (field, text)),
+            None => Err(reader.report_missing_key(whole, "type", &expected)),
         };
         let (reported, similar) = match written {
             Err(reported) => (reported, None),
             Ok((field, text)) => {
-                let remedy = match self.choice(&text.value) {
+                let remedy = match self.find_choice(&text.value) {
                     Some(choice) => match choice.not_for_deltaforge.filter(|_| reader.is_deltaforge()) {
                         None => return choice.section.read_to_end(reader, mapping),
                         remedy => remedy.map(str::to_owned),
@@ -102,16 +102,16 @@ impl<T: 'static> TypeKey<T> {
                     None => (self.unsupported.contains(&text.value.as_str())).then(|| format!("expected {expected}")),
                 };
                 if remedy.is_some() {
-                    let what = format!("{} {}", self.what, text.found());
+                    let what = format!("{} {}", self.what, text.describe_for_error());
                     return Err(reader.report(&field, FileProblem::NotSupported { what, remedy }));
                 }
-                let reported = reader.unknown_word(&field, &text, self.words());
-                (reported, nearest(&text.value, self.words()))
+                let reported = reader.report_unknown_keyword(&field, &text, self.type_names());
+                (reported, closest_match(&text.value, self.type_names()))
             }
         };
         if let Some(likely) = similar
             .or_else(|| (self.guess)(whole))
-            .and_then(|word| self.choice(word))
+            .and_then(|word| self.find_choice(word))
         {
             let _ = likely.section.read_to_end(reader, mapping);
         }

@@ -37,7 +37,7 @@ impl<T: 'static> ValueType<T> {
         read: impl Fn(&mut FileReader<'_>, &FileField<'_>) -> Read<T> + 'static,
     ) -> Self {
         Self {
-            expected: takes.words(),
+            expected: takes.describe_in_markdown(),
             takes,
             read: Box::new(read),
         }
@@ -96,7 +96,7 @@ impl<T: 'static> ValueType<Vec<T>> {
     pub(in crate::config) fn not_empty(self, expected: &'static str) -> Self {
         self.documented_length(1..=usize::MAX)
             .then(move |reader, field, items| match items.is_empty() {
-                true => Err(reader.unexpected(field, expected, "an empty list".to_owned())),
+                true => Err(reader.report_unexpected(field, expected, "an empty list".to_owned())),
                 false => Ok(items),
             })
     }
@@ -119,15 +119,16 @@ pub(in crate::config) fn is_mapping(value: &NodeValue) -> bool {
 }
 
 pub(in crate::config) fn boolean() -> ValueType<bool> {
-    ValueType::new(Takes::Boolean, |reader, field| reader.boolean(field))
+    ValueType::new(Takes::Boolean, |reader, field| reader.read_boolean(field))
 }
 
 /// A whole number. Every number in `range` must fit into `T`.
 pub(in crate::config) fn integer<T: TryFrom<i64> + 'static>(range: RangeInclusive<i64>) -> ValueType<T> {
     let expected = format!("a whole number from {} to {}", range.start(), range.end());
     let integer = ValueType::new(Takes::Integer(range.clone()), move |reader, field| {
-        let number = reader.integer(field, range.clone())?;
-        T::try_from(number).map_err(|_| reader.refuse(field, "bug in tailpost: the number does not fit its setting"))
+        let number = reader.read_integer(field, range.clone())?;
+        T::try_from(number)
+            .map_err(|_| reader.refuse_value(field, "bug in tailpost: the number does not fit its setting"))
     });
     integer.expecting(expected)
 }
@@ -139,37 +140,41 @@ pub(in crate::config) fn number(range: RangeInclusive<f64>) -> ValueType<f64> {
         false => format!("a number from {} to {}", range.start(), range.end()),
     };
     ValueType::new(Takes::Number(range.clone()), move |reader, field| {
-        reader.number(field, range.clone(), &expected)
+        reader.read_number(field, range.clone(), &expected)
     })
 }
 
 pub(in crate::config) fn duration(range: RangeInclusive<Duration>) -> ValueType<Duration> {
     ValueType::new(Takes::Duration(range.clone()), move |reader, field| {
-        reader.duration(field, range.clone())
+        reader.read_duration(field, range.clone())
     })
 }
 
 /// A size in bytes.
 pub(in crate::config) fn size(range: RangeInclusive<u64>) -> ValueType<u64> {
     ValueType::new(Takes::Size(range.clone()), move |reader, field| {
-        reader.size(field, range.clone())
+        reader.read_size(field, range.clone())
     })
 }
 
 /// One of these words, each with the value that it stands for.
 pub(in crate::config) fn words<T: Clone + 'static, const N: usize>(words: [(&'static str, T); N]) -> ValueType<T> {
     let takes = Takes::Word(words.iter().map(|(word, _)| *word).collect());
-    ValueType::new(takes, move |reader, field| reader.word(field, &words))
+    ValueType::new(takes, move |reader, field| reader.read_keyword(field, &words))
 }
 
 /// Any text, even an empty text.
 pub(in crate::config) fn text() -> ValueType<String> {
-    ValueType::new(Takes::Text(Form::Any), |reader, field| Ok(reader.text(field)?.value))
+    ValueType::new(Takes::Text(Form::Any), |reader, field| {
+        Ok(reader.read_text(field)?.value)
+    })
 }
 
 /// A text that is not empty.
 pub(in crate::config) fn filled() -> ValueType<String> {
-    ValueType::new(Takes::Text(Form::Filled), |reader, field| reader.filled(field))
+    ValueType::new(Takes::Text(Form::Filled), |reader, field| {
+        reader.read_non_empty_text(field)
+    })
 }
 
 pub(in crate::config) fn file_path() -> ValueType<PathBuf> {
@@ -179,7 +184,7 @@ pub(in crate::config) fn file_path() -> ValueType<PathBuf> {
 /// A text that never appears in a message. `expected` describes the value for error messages.
 pub(in crate::config) fn secret(expected: &'static str) -> ValueType<String> {
     ValueType::new(Takes::Text(Form::Any), move |reader, field| {
-        reader.secret(field, expected)
+        reader.read_secret(field, expected)
     })
     .expecting(expected)
 }
@@ -187,7 +192,7 @@ pub(in crate::config) fn secret(expected: &'static str) -> ValueType<String> {
 /// A text whose placeholders are not expanded, such as a regular expression, in which `$` has its own meaning.
 pub(in crate::config) fn as_written() -> ValueType<String> {
     ValueType::new(Takes::Text(Form::Any), |reader, field| {
-        Ok(reader.as_written(field)?.to_owned())
+        Ok(reader.read_unexpanded_text(field)?.to_owned())
     })
 }
 
@@ -204,8 +209,8 @@ pub(in crate::config) fn parsed<T: 'static>(
     parse: impl Fn(&str) -> Option<T> + 'static,
 ) -> ValueType<T> {
     let parsed = ValueType::new(takes, move |reader, field| {
-        let text = reader.text(field)?;
-        parse(&text.value).ok_or_else(|| reader.unexpected(field, expected, text.found()))
+        let text = reader.read_text(field)?;
+        parse(&text.value).ok_or_else(|| reader.report_unexpected(field, expected, text.describe_for_error()))
     });
     parsed.expecting(expected)
 }
@@ -222,8 +227,8 @@ pub(in crate::config) fn checked(
 /// A list of name patterns.
 pub(in crate::config) fn patterns<P: 'static>(parse: fn(&str) -> Result<P, PatternError>) -> ValueType<Vec<P>> {
     let pattern = ValueType::new(like("pattern", "."), move |reader, field| {
-        let text = reader.text(field)?;
-        parse(&text.value).map_err(|err| reader.unexpected(field, err.to_string(), text.found()))
+        let text = reader.read_text(field)?;
+        parse(&text.value).map_err(|err| reader.report_unexpected(field, err.to_string(), text.describe_for_error()))
     });
     list("list of patterns", pattern)
 }
@@ -236,7 +241,7 @@ pub(in crate::config) fn list<T: 'static>(name: &'static str, item: ValueType<T>
         count: 0..=usize::MAX,
     });
     let list = ValueType::new(takes, move |reader, field| {
-        let fields = reader.list(field)?;
+        let fields = reader.read_list(field)?;
         read_all(fields.iter().map(|field| item.read(reader, field)))
     });
     list.expecting(format!("a {name}"))
@@ -250,7 +255,7 @@ pub(in crate::config) fn entries<V: 'static, T: 'static>(
     read: impl Fn(&mut FileReader<'_>, &FileField<'_>, &str, &ValueType<V>) -> Read<T> + 'static,
 ) -> ValueType<Vec<T>> {
     ValueType::new(open(name, values.takes.clone(), Vec::new()), move |reader, field| {
-        let mut mapping = reader.mapping(field)?;
+        let mut mapping = reader.read_mapping(field)?;
         read_all(
             mapping
                 .take_all()

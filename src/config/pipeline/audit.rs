@@ -5,15 +5,15 @@ use std::path::PathBuf;
 
 use reqwest::Url;
 
-use super::config;
-use super::http_client::base_url;
-use super::template::change_template;
+use super::http_client::base_url_value;
+use super::required_config_section;
+use super::template::metadata_template_value;
 use crate::config::error::FileProblem;
 use crate::config::key::{
-    Choice, Section, TypeKey, ValueType, file_path, filled, fixed, integer, keys, mapping, pairs, size,
+    Choice, Section, TypeKey, ValueType, constant_section, file_path, filled, integer, keys, mapping, pairs, size,
 };
 use crate::config::reader::{FileField, FileReader};
-use crate::config::shown::quoted;
+use crate::config::shown::quote_or_redact;
 use crate::config::syntax::template::Template;
 
 keys! {
@@ -25,9 +25,9 @@ keys! {
         path: PathBuf = file_path().expecting("the path of the file to append lines to").required(),
         /// Additional members of each line, filled from the event's columns or message members as in a processor's
         /// templates. A member is null if its field has no text.
-        fields: Vec<(String, Template)> = pairs("`{name: template}`", change_template()).or_empty(),
+        fields: Vec<(String, Template)> = pairs("`{name: template}`", metadata_template_value()).or_empty(),
         /// Renames the standard members of each line.
-        names: AuditNames = names().or_defaults(),
+        names: AuditNames = audit_names_value().or_defaults(),
         /// The size at which the file is rotated. The full file is renamed to `PATH.000001`, `PATH.000002` and so on.
         max_size: u64 = size(64 << 10..=1 << 40).default("64MiB"),
         /// The number of rotated files to keep.
@@ -61,30 +61,30 @@ keys! {
     #[derive(Debug, Clone, PartialEq, Eq)]
     pub struct AuditNames from AuditNameKeys {
         /// The name of the member with the event's id.
-        outbox_id: String = member().default("outbox_id"),
+        outbox_id: String = member_name_value().default("outbox_id"),
         /// The name of the member with the event's type.
-        event_name: String = member().default("event_name"),
+        event_name: String = member_name_value().default("event_name"),
         /// The name of the member with the sink's id.
-        sink: String = member().default("sink"),
+        sink: String = member_name_value().default("sink"),
         /// The name of the member with the outcome: `published`, `dead_letter` or `skipped`.
-        status: String = member().default("status"),
+        status: String = member_name_value().default("status"),
         /// The name of the member that says why the event was dead-lettered or skipped.
-        reason: String = member().default("reason"),
+        reason: String = member_name_value().default("reason"),
         /// The name of the member with the number of delivery attempts.
-        attempt: String = member().default("attempt"),
+        attempt: String = member_name_value().default("attempt"),
         /// The name of the member with the error of the last failed attempt.
-        last_error: String = member().default("last_error"),
+        last_error: String = member_name_value().default("last_error"),
         /// The name of the member with the event's position in the database's log.
-        position: String = member().default("position"),
+        position: String = member_name_value().default("position"),
         /// The name of the member that says whether the event already had an outcome before.
-        duplicate: String = member().default("duplicate"),
+        duplicate: String = member_name_value().default("duplicate"),
         /// The name of the member with the time of the outcome.
-        time: String = member().default("time"),
+        time: String = member_name_value().default("time"),
     }
 }
 
 impl AuditNames {
-    pub(in crate::config) fn all(&self) -> [&str; 10] {
+    pub(in crate::config) fn all_names(&self) -> [&str; 10] {
         [
             &self.outbox_id,
             &self.event_name,
@@ -112,7 +112,7 @@ keys! {
     struct DispatchOtlpKeys {
         /// The `http` or `https` URL of a collector that accepts OTLP over HTTP. tailpost appends `/v1/logs` to it.
         endpoint: Option<Url> =
-            endpoint().optional().default_text("the value of `--otlp`, or else of `OTEL_EXPORTER_OTLP_ENDPOINT`"),
+            otlp_endpoint_value().optional().default_text("the value of `--otlp`, or else of `OTEL_EXPORTER_OTLP_ENDPOINT`"),
     }
 }
 
@@ -120,7 +120,7 @@ keys! {
 /// file.
 const CONTINUES: &str = "continues";
 
-pub(super) fn audit() -> ValueType<Audit> {
+pub(super) fn audit_value() -> ValueType<Audit> {
     mapping(AuditKeys::section().check(check_field_names).build())
 }
 
@@ -128,24 +128,24 @@ pub(super) fn audit() -> ValueType<Audit> {
 fn check_field_names(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: &mut AuditKeys) {
     let names = keys.names.value.clone().unwrap_or_default();
     for (name, field) in whole.child("fields").iter().flat_map(FileField::entries) {
-        if is_reserved(name) || names.all().contains(&name) {
+        if is_hash_chain_member(name) || names.all_names().contains(&name) {
             let message = format!(
                 "each line of the audit log already has a member `{name}`: choose another name, or rename that member \
                  in `names`"
             );
-            keys.fields.value = Err(reader.refuse(&field, message));
+            keys.fields.value = Err(reader.refuse_value(&field, message));
         }
     }
 }
 
 /// Whether the audit log reserves this member name for its hash chain.
-fn is_reserved(name: &str) -> bool {
+fn is_hash_chain_member(name: &str) -> bool {
     LINK_NAMES.contains(&name) || name == CONTINUES
 }
 
-fn member() -> ValueType<String> {
-    filled().then(|reader, field, name| match is_reserved(&name) {
-        true => Err(reader.refuse(
+fn member_name_value() -> ValueType<String> {
+    filled().then(|reader, field, name| match is_hash_chain_member(&name) {
+        true => Err(reader.refuse_value(
             field,
             format!("`{name}` is reserved for the hash chain of the audit log: choose another name"),
         )),
@@ -153,12 +153,12 @@ fn member() -> ValueType<String> {
     })
 }
 
-fn names() -> ValueType<AuditNames> {
+fn audit_names_value() -> ValueType<AuditNames> {
     mapping(AuditNameKeys::section().build()).then(|reader, field, names| {
         let mut seen = BTreeSet::new();
-        if let Some(twice) = names.all().into_iter().find(|name| !seen.insert(*name)) {
+        if let Some(twice) = names.all_names().into_iter().find(|name| !seen.insert(*name)) {
             let message = format!("two members are called `{twice}`: give each member its own name");
-            return Err(reader.refuse(field, message));
+            return Err(reader.refuse_value(field, message));
         }
         Ok(names)
     })
@@ -166,14 +166,14 @@ fn names() -> ValueType<AuditNames> {
 
 impl Default for AuditNames {
     fn default() -> Self {
-        AuditNameKeys::section().build().defaults()
+        AuditNameKeys::section().build().into_default_settings()
     }
 }
 
-pub(super) fn dispatches() -> ValueType<Dispatches> {
+pub(super) fn dispatches_value() -> ValueType<Dispatches> {
     let file = DispatchFileKeys::section().then(|_, _, keys| keys.path.value.map(Dispatches::File));
-    let otlp = Section::of(mapping(DispatchOtlpKeys::section()).or_defaults().named("config"))
-        .check(|reader, whole, _| require_otlp(reader, whole))
+    let otlp = Section::from_key(mapping(DispatchOtlpKeys::section()).or_defaults().named("config"))
+        .check(|reader, whole, _| require_otlp_feature(reader, whole))
         .then(|_, _, keys| keys.endpoint.value.map(|endpoint| Dispatches::Otlp { endpoint }));
     let types = TypeKey {
         what: "type of dispatch records",
@@ -181,18 +181,18 @@ pub(super) fn dispatches() -> ValueType<Dispatches> {
                   logs](operate.md#dispatch-records-as-logs) to an OpenTelemetry collector. `otlp` needs a build with \
                   the cargo feature `otlp`.",
         choices: vec![
-            Choice::new(&["file"], config(file, "a mapping with a path")),
-            Choice::new(&["stdout"], fixed(Dispatches::Stdout)),
+            Choice::new(&["file"], required_config_section(file, "a mapping with a path")),
+            Choice::new(&["stdout"], constant_section(Dispatches::Stdout)),
             Choice::new(&["otlp"], otlp),
         ],
         unsupported: &[],
         guess: |_| Some("file"),
     };
-    types.mapping()
+    types.into_mapping_value()
 }
 
-fn endpoint() -> ValueType<Url> {
-    base_url(
+fn otlp_endpoint_value() -> ValueType<Url> {
+    base_url_value(
         "an http or https URL, without query",
         "the URL contains credentials: set `authorization` in OTEL_EXPORTER_OTLP_HEADERS instead, which is never \
          logged",
@@ -200,11 +200,11 @@ fn endpoint() -> ValueType<Url> {
 }
 
 /// Rejects `type: otlp` in a build without that feature.
-fn require_otlp(reader: &mut FileReader<'_>, whole: &FileField<'_>) {
+fn require_otlp_feature(reader: &mut FileReader<'_>, whole: &FileField<'_>) {
     if let Some(field) = whole.child("type").filter(|_| !cfg!(feature = "otlp")) {
         let problem = FileProblem::Unexpected {
             expected: "`file` or `stdout`".to_owned(),
-            found: quoted("otlp"),
+            found: quote_or_redact("otlp"),
             remedy: Some(WITHOUT_OTLP.to_owned()),
         };
         reader.report(&field, problem);

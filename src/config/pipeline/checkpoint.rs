@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use super::shared;
-use super::sink::replication_factor;
-use super::template::topic_name;
-use crate::config::key::{Choice, Section, TypeKey, ValueType, boolean, fixed, keys, mapping};
+use super::sink::replication_factor_key;
+use super::template::topic_name_value;
+use crate::config::key::{Choice, Section, TypeKey, ValueType, boolean, constant_section, keys, mapping};
 use crate::config::pipeline::SharedStorage;
 use crate::config::reader::KeyLocation;
 
@@ -14,9 +14,9 @@ keys! {
     #[derive(Debug, Clone, PartialEq, Eq)]
     pub struct CheckpointTopic from CheckpointTopicKeys {
         /// The topic that stores the checkpoint. Any number of pipelines can share it.
-        name: String = topic_name().default("tailpost-checkpoints").named("topic"),
+        name: String = topic_name_value().default("tailpost-checkpoints").named("topic"),
         // The topic's replication factor: at least 1, or -1 for the broker's default.
-        replication_factor: i32 = replication_factor(),
+        replication_factor: i32 = replication_factor_key(),
         /// Whether tailpost creates the topic if it is missing. With `false`, the topic must exist and have
         /// `cleanup.policy=compact`.
         create: bool = boolean().default(true),
@@ -40,22 +40,22 @@ pub(super) struct CheckpointReading {
     pub(super) type_at: KeyLocation,
 }
 
-pub(super) fn checkpoint() -> ValueType<CheckpointReading> {
+pub(super) fn checkpoint_value() -> ValueType<CheckpointReading> {
     let config = mapping(CheckpointTopicKeys::section().build())
         .or_defaults()
         .named("config");
     let mut choices = vec![
-        Choice::new(&["file"], fixed(Checkpoint::File)),
-        Choice::new(&["kafka"], Section::of(config).map(Checkpoint::Kafka)),
+        Choice::new(&["file"], constant_section(Checkpoint::File)),
+        Choice::new(&["kafka"], Section::from_key(config).map(Checkpoint::Kafka)),
     ];
-    choices.extend(shared::types().map(|shared| {
+    choices.extend(shared::shared_storage_types().map(|shared| {
         let config = match shared.needs_config {
             true => mapping(shared.keys).expecting("a mapping with a dsn").required(),
             false => mapping(shared.keys).or_defaults(),
         };
         Choice::new(
             shared.words,
-            Section::of(config.named("config")).map(Checkpoint::Shared),
+            Section::from_key(config.named("config")).map(Checkpoint::Shared),
         )
     }));
     let types = TypeKey {
@@ -68,7 +68,7 @@ pub(super) fn checkpoint() -> ValueType<CheckpointReading> {
         unsupported: &[],
         guess: |_| Some("kafka"),
     };
-    types.mapping().then(|_, field, checkpoint| {
+    types.into_mapping_value().then(|_, field, checkpoint| {
         let type_at = field.child("type").unwrap_or_else(|| field.clone()).at;
         Ok(CheckpointReading { checkpoint, type_at })
     })
@@ -76,6 +76,6 @@ pub(super) fn checkpoint() -> ValueType<CheckpointReading> {
 
 impl Default for CheckpointTopic {
     fn default() -> Self {
-        CheckpointTopicKeys::section().build().defaults()
+        CheckpointTopicKeys::section().build().into_default_settings()
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::config::key::{
     Build, DAY, HOUR, MILLISECOND, SECOND, Section, ValueType, duration, integer, keys, list, number, size,
 };
-use crate::config::syntax::quantity::show_duration;
+use crate::config::syntax::quantity::format_duration;
 
 keys! {
     /// Limits and timeouts for delivering events from the source to the sink.
@@ -45,54 +45,54 @@ keys! {
         /// The factor by which each wait is longer than the previous wait.
         multiplier: f64 = number(1.0..=100.0).default(2.0),
         /// Each wait is multiplied by a random factor between these two numbers. Both must be above 0 and at most 10.
-        jitter: (f64, f64) = jitter().default(factors),
+        jitter: (f64, f64) = jitter_value().default(factors),
     }
 }
 
-pub(super) fn delivery() -> Section<Delivery> {
+pub(super) fn delivery_section() -> Section<Delivery> {
     DeliveryKeys::section()
-        .check(|reader, _, keys| reader.facts.transaction_interval = keys.transaction_interval.at().cloned())
+        .check(|reader, _, keys| reader.facts.transaction_interval = keys.transaction_interval.location().cloned())
         .build()
 }
 
-pub(super) fn restart() -> Section<Restart> {
-    backoff("200ms", "30s", [0.5, 1.0])
+pub(super) fn restart_section() -> Section<Restart> {
+    backoff_section("200ms", "30s", [0.5, 1.0])
 }
 
 /// The keys of an exponential backoff, with these defaults.
-pub(super) fn backoff(base_delay: &str, max_delay: &str, jitter: [f64; 2]) -> Section<Restart> {
+pub(super) fn backoff_section(base_delay: &str, max_delay: &str, jitter: [f64; 2]) -> Section<Restart> {
     BackoffKeys::section(base_delay, max_delay, jitter).then(|reader, _, keys| {
-        let at = keys.base_delay.at().or(keys.max_delay.at()).cloned();
+        let at = keys.base_delay.location().or(keys.max_delay.location()).cloned();
         let backoff = keys.build()?;
         if let Some(at) = at.filter(|_| backoff.base_delay > backoff.max_delay) {
-            let (base, max) = (show_duration(backoff.base_delay), show_duration(backoff.max_delay));
+            let (base, max) = (format_duration(backoff.base_delay), format_duration(backoff.max_delay));
             let message = format!("expected a `base_delay` of at most `max_delay`, found {base} and {max}");
-            return Err(reader.refuse(&at, message));
+            return Err(reader.refuse_value(&at, message));
         }
         Ok(backoff)
     })
 }
 
-fn jitter() -> ValueType<(f64, f64)> {
+fn jitter_value() -> ValueType<(f64, f64)> {
     let factors = list("two numbers", number(f64::MIN_POSITIVE..=10.0)).documented_length(2..=2);
     factors.then(|reader, field, factors| match factors[..] {
         [least, largest] if least <= largest => Ok((least, largest)),
         _ => {
             let found = factors.iter().map(f64::to_string).collect::<Vec<_>>().join(", ");
             let expected = "two factors, the smaller one first, such as [0.5, 1.0]";
-            Err(reader.unexpected(field, expected, format!("[{found}]")))
+            Err(reader.report_unexpected(field, expected, format!("[{found}]")))
         }
     })
 }
 
 impl Default for Delivery {
     fn default() -> Self {
-        delivery().defaults()
+        delivery_section().into_default_settings()
     }
 }
 
 impl Default for Restart {
     fn default() -> Self {
-        restart().defaults()
+        restart_section().into_default_settings()
     }
 }

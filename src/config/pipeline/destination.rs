@@ -8,7 +8,7 @@ impl Pipeline {
     /// A hash for each topic, URL and file. The servers of Kafka and of the queues are no part of it, because their
     /// addresses change.
     pub fn destination_hashes(&self) -> BTreeSet<String> {
-        let outboxes = self.processors.iter().filter_map(Processor::outbox);
+        let outboxes = self.processors.iter().filter_map(Processor::as_outbox);
         let without_topic = outboxes.clone().filter(|outbox| outbox.topic.is_none());
         let defaults: Vec<_> = without_topic
             .filter_map(|outbox| outbox.default_topic.as_ref())
@@ -30,14 +30,14 @@ impl Pipeline {
             places.extend(defaults.iter().map(|topic| format!("{place} {topic}")));
             places.extend(topics.is_empty().then_some(place));
         }
-        places.into_iter().map(hash).collect()
+        places.into_iter().map(crc32_hex).collect()
     }
 
     /// A hash for each address of Kafka and of the queues, with the part of that server that the pipeline uses.
     pub fn server_hashes(&self) -> BTreeSet<String> {
         let brokers = self
             .sinks()
-            .filter_map(SinkConfig::kafka)
+            .filter_map(SinkConfig::as_kafka)
             .flat_map(|kafka| kafka.brokers.split(','));
         let each = |servers: &QueueServers, part: &str| -> Vec<String> {
             let addresses = servers.addresses.iter();
@@ -61,11 +61,11 @@ impl Pipeline {
         brokers
             .map(|broker| broker.trim().to_owned())
             .chain(queues)
-            .map(hash)
+            .map(crc32_hex)
             .collect()
     }
 }
 
-fn hash(text: String) -> String {
+fn crc32_hex(text: String) -> String {
     format!("{:08x}", crc32fast::hash(text.as_bytes()))
 }

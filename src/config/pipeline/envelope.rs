@@ -4,10 +4,10 @@ use serde_json::Value;
 
 use crate::config::document::NodeValue;
 use crate::config::key::{
-    Choice, Section, Takes, TypeKey, ValueType, checked, fixed, is_mapping, is_text, keys, text, words,
+    Choice, Section, Takes, TypeKey, ValueType, checked, constant_section, is_mapping, is_text, keys, text, words,
 };
 use crate::config::reader::{FileReader, KeyLocation};
-use crate::config::shown::describe;
+use crate::config::shown::describe_value;
 
 /// The default prefix of a CloudEvent's `type` attribute.
 pub const DEFAULT_TYPE_PREFIX: &str = "tailpost";
@@ -49,7 +49,7 @@ pub enum ChangeTypes {
 keys! {
     struct DebeziumKeys {
         /// `omit` leaves out the wrapper with `schema` and `payload`, so that the value is only the payload.
-        schema: DebeziumSchema = debezium_schema().default(Value::Null),
+        schema: DebeziumSchema = debezium_schema_value().default(Value::Null),
     }
 }
 
@@ -67,24 +67,26 @@ keys! {
             checked(text().takes, TYPE_PREFIX, is_type_prefix).optional().default_text(BY_EVENT),
         /// The `source` attribute of all events, a URI reference.
         source: Option<String> = checked(text().takes, SOURCE, is_uri_reference).optional().default_text(BY_EVENT),
-        change_types: ChangeTypes = change_types(),
+        change_types: ChangeTypes = change_types_section(),
     }
 }
 
 const BY_EVENT: &str = "[depends on the event](#envelopes)";
 
-pub(super) fn envelope() -> ValueType<Envelope> {
-    types().word().or(types().mapping(), is_mapping)
+pub(super) fn envelope_value() -> ValueType<Envelope> {
+    envelope_type_key()
+        .into_name_value()
+        .or(envelope_type_key().into_mapping_value(), is_mapping)
 }
 
-fn types() -> TypeKey<Envelope> {
+fn envelope_type_key() -> TypeKey<Envelope> {
     let debezium =
         DebeziumKeys::section().then(|_, _, keys| keys.schema.value.map(|schema| Envelope::Debezium { schema }));
     TypeKey {
         what: "envelope",
         meaning: "The [envelope format](#envelopes). If you need no other key, write just `envelope: NAME`.",
         choices: vec![
-            Choice::new(&["native"], fixed(Envelope::Native)),
+            Choice::new(&["native"], constant_section(Envelope::Native)),
             Choice::new(&["debezium"], debezium),
             Choice::new(
                 &["cloudevents"],
@@ -96,17 +98,17 @@ fn types() -> TypeKey<Envelope> {
     }
 }
 
-fn change_types() -> Section<ChangeTypes> {
+fn change_types_section() -> Section<ChangeTypes> {
     Section::new(Vec::new(), |reader, _| match reader.is_deltaforge() {
         true => Ok(ChangeTypes::Operation),
         false => Ok(ChangeTypes::TableAndOperation),
     })
 }
 
-fn debezium_schema() -> ValueType<DebeziumSchema> {
+fn debezium_schema_value() -> ValueType<DebeziumSchema> {
     let null = ValueType::new(Takes::Null, |reader, field| match &field.node.value {
         NodeValue::Null => Ok(DebeziumSchema::Null),
-        value => Err(reader.unexpected(field, "`omit`, or null", describe(value))),
+        value => Err(reader.report_unexpected(field, "`omit`, or null", describe_value(value))),
     });
     words([("omit", DebeziumSchema::Omit)]).or(null, |value| !is_text(value))
 }
@@ -137,7 +139,11 @@ fn is_uri_reference(text: &str) -> bool {
 
 /// Rejects an outbox processor's header if the envelope sets a header of the same name, because a consumer would get
 /// both.
-pub(super) fn check_headers(reader: &mut FileReader<'_>, envelope: &Envelope, headers: &[(String, KeyLocation)]) {
+pub(super) fn check_header_conflicts(
+    reader: &mut FileReader<'_>,
+    envelope: &Envelope,
+    headers: &[(String, KeyLocation)],
+) {
     let Envelope::CloudEvents(CloudEvents { mode, .. }) = envelope else {
         return;
     };
@@ -152,7 +158,7 @@ pub(super) fn check_headers(reader: &mut FileReader<'_>, envelope: &Envelope, he
     for (name, at) in headers {
         let is_attribute = *mode == CloudEventsMode::Binary && ATTRIBUTES.contains(&name.as_str());
         if is_attribute || name == "content-type" {
-            reader.refuse(
+            reader.refuse_value(
                 at,
                 format!("the sink's envelope sets the header `{name}` itself: expected another name"),
             );

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use secrecy::SecretString;
 
-use super::http_client::headers;
+use super::http_client::headers_value;
 use super::shared;
-use super::template::fixed_topic;
+use super::template::fixed_topic_value;
 use crate::config::key::{
     Choice, DAY, HOUR, Key, KeyValue, SECOND, Section, TypeKey, ValueType, duration, file_path, keys, mapping, secret,
     words,
@@ -78,12 +78,12 @@ pub enum OversizedDeadLetter {
 keys! {
     pub(super) struct PolicyKeys {
         /// The policy for an event in which a value that a processor needs is missing or malformed.
-        invalid: Option<ErrorPolicy> = policy(),
+        invalid: Option<ErrorPolicy> = error_policy_key(),
         /// The policy for an event that has no topic or URL, whose topic name Kafka does not allow, or that no
         /// processor takes.
-        unroutable: Option<ErrorPolicy> = policy(),
+        unroutable: Option<ErrorPolicy> = error_policy_key(),
         /// The policy for an event that exceeds a limit, or that the target refuses permanently or in all attempts.
-        rejected: Option<ErrorPolicy> = policy(),
+        rejected: Option<ErrorPolicy> = error_policy_key(),
     }
 }
 
@@ -109,7 +109,7 @@ keys! {
 keys! {
     struct DeadLetterTopicKeys {
         /// The topic for dead letters, in the sink's cluster. It must not be the checkpoint topic.
-        topic: String = fixed_topic().expecting("the topic for dead letters").required(),
+        topic: String = fixed_topic_value().expecting("the topic for dead letters").required(),
     }
 }
 
@@ -127,7 +127,7 @@ keys! {
 
 impl DeadLetterFile {
     /// Returns a copy in which a relative path is resolved against `folder`.
-    pub fn in_folder(&self, folder: &Path) -> Self {
+    pub fn resolve_against_folder(&self, folder: &Path) -> Self {
         Self {
             path: folder.join(&self.path),
             retention: self.retention,
@@ -141,19 +141,19 @@ keys! {
     pub struct Notify from NotifyKeys {
         /// The `http` or `https` URL that receives the notifications as JSON. If it contains a secret, take it from the
         /// environment or a file.
-        webhook: SecretString = webhook().required(),
+        webhook: SecretString = webhook_url_value().required(),
         /// Headers to send with each notification.
-        headers: Vec<(String, SecretString)> = headers().or_empty(),
+        headers: Vec<(String, SecretString)> = headers_value().or_empty(),
         /// The minimum time between two notifications.
         interval: Duration = duration(SECOND..=HOUR).default("1m"),
     }
 }
 
-pub(super) fn policies() -> ValueType<PolicyKeys> {
+pub(super) fn error_policies_value() -> ValueType<PolicyKeys> {
     mapping(PolicyKeys::section())
 }
 
-fn policy() -> Key<Option<ErrorPolicy>> {
+fn error_policy_key() -> Key<Option<ErrorPolicy>> {
     let policies = [
         ("halt", ErrorPolicy::Halt),
         ("dead_letter", ErrorPolicy::DeadLetter),
@@ -164,7 +164,7 @@ fn policy() -> Key<Option<ErrorPolicy>> {
         .default_text("`dead_letter` if `spec.dead_letter` is set, else `halt`")
 }
 
-pub(super) fn dead_letter() -> ValueType<DeadLetterConfig> {
+pub(super) fn dead_letter_value() -> ValueType<DeadLetterConfig> {
     // `expected` describes `config`, if that key is required.
     let stored_in = |place, expected: Option<&str>| {
         let config = mapping(DeadLetterConfigKeys::section(place));
@@ -188,7 +188,7 @@ pub(super) fn dead_letter() -> ValueType<DeadLetterConfig> {
         Choice::new(&["kafka"], stored_in(topic, named)),
         Choice::new(&["sqlite"], stored_in(file, named)),
     ];
-    choices.extend(shared::types().map(|shared| {
+    choices.extend(shared::shared_storage_types().map(|shared| {
         let expected = shared.needs_config.then_some("a mapping with a dsn");
         Choice::new(
             shared.words,
@@ -203,15 +203,15 @@ pub(super) fn dead_letter() -> ValueType<DeadLetterConfig> {
         unsupported: &[],
         guess: |_| Some("kafka"),
     };
-    types.mapping()
+    types.into_mapping_value()
 }
 
-fn webhook() -> ValueType<SecretString> {
+fn webhook_url_value() -> ValueType<SecretString> {
     const URL: &str = "an http or https URL";
     secret(URL).then(|reader, field, url| match parse_url(&url) {
         Some(_) => Ok(SecretString::from(url)),
         // Do not show the invalid URL in the message, because it can contain a secret.
-        None => Err(reader.refuse(field, format!("the webhook URL is invalid: expected {URL}"))),
+        None => Err(reader.refuse_value(field, format!("the webhook URL is invalid: expected {URL}"))),
     })
 }
 
@@ -230,7 +230,7 @@ pub(super) fn resolve_policies(
     };
     let [invalid, unroutable, rejected] = [keys.invalid, keys.unroutable, keys.rejected].map(|mut key| {
         let is_possible = dead_letter.is_set() || !matches!(key.value, Ok(Some(ErrorPolicy::DeadLetter)));
-        key.allow_if(is_possible, reader, &format!("{NO_PLACE}, or write `halt` or `skip`"));
+        key.refuse_unless(is_possible, reader, &format!("{NO_PLACE}, or write `halt` or `skip`"));
         key.value.map(|policy| policy.unwrap_or(default))
     });
     let policies = ErrorPolicies {
@@ -239,8 +239,8 @@ pub(super) fn resolve_policies(
         rejected: rejected?,
     };
     let is_used = [policies.invalid, policies.unroutable, policies.rejected].contains(&ErrorPolicy::DeadLetter);
-    if let Some(at) = dead_letter.at().filter(|_| !is_used) {
-        reader.note(
+    if let Some(at) = dead_letter.location().filter(|_| !is_used) {
+        reader.add_note(
             at,
             "no error policy stores dead letters here: no key in `spec.errors` is set to `dead_letter`",
         );
@@ -249,10 +249,10 @@ pub(super) fn resolve_policies(
 }
 
 /// Rejects each `dead_letter` action of a processor if `spec.dead_letter` is not set.
-pub(super) fn check_actions(reader: &mut FileReader<'_>, dead_letter: &KeyValue<Option<DeadLetterConfig>>) {
+pub(super) fn check_dead_letter_actions(reader: &mut FileReader<'_>, dead_letter: &KeyValue<Option<DeadLetterConfig>>) {
     if !dead_letter.is_set() {
         for at in std::mem::take(&mut reader.facts.dead_letter_actions) {
-            reader.refuse(&at, format!("{NO_PLACE}, or write `halt` or `warn`"));
+            reader.refuse_value(&at, format!("{NO_PLACE}, or write `halt` or `warn`"));
         }
     }
 }

@@ -17,7 +17,7 @@ pub enum HttpAuth {
 keys! {
     struct BasicAuthKeys {
         /// The user name.
-        username: String = username().required(),
+        username: String = username_value().required(),
         /// The password. Take it from the environment or a file.
         password: SecretString = secret("text").map(SecretString::from).expecting("the password").required(),
     }
@@ -26,11 +26,11 @@ keys! {
 keys! {
     struct BearerAuthKeys {
         /// The token. Take it from the environment or a file.
-        token: SecretString = token().required(),
+        token: SecretString = bearer_token_value().required(),
     }
 }
 
-pub(super) fn auth() -> Key<Option<HttpAuth>> {
+pub(super) fn http_auth_key() -> Key<Option<HttpAuth>> {
     let basic = BasicAuthKeys::section().then(|_, _, keys| {
         let (username, password) = (keys.username.value?, keys.password.value?);
         Ok(HttpAuth::Basic { username, password })
@@ -44,27 +44,27 @@ pub(super) fn auth() -> Key<Option<HttpAuth>> {
         guess: |_| Some("bearer"),
     };
     types
-        .mapping()
+        .into_mapping_value()
         .optional()
         .meaning("The credentials to send with each request.")
 }
 
-fn username() -> ValueType<String> {
+fn username_value() -> ValueType<String> {
     const USERNAME: &str = "text without a colon";
     filled()
         .expecting(USERNAME)
         .then(|reader, field, name| match name.contains(':') {
-            true => Err(reader.unexpected(field, USERNAME, "text with a colon".to_owned())),
+            true => Err(reader.report_unexpected(field, USERNAME, "text with a colon".to_owned())),
             false => Ok(name),
         })
 }
 
-fn token() -> ValueType<SecretString> {
+fn bearer_token_value() -> ValueType<SecretString> {
     secret("text")
         .expecting("the token")
         .then(|reader, field, token| match HeaderValue::from_str(&token) {
             Ok(_) if !token.is_empty() => Ok(SecretString::from(token)),
-            _ => Err(reader.refuse(
+            _ => Err(reader.refuse_value(
                 field,
                 "the token is empty or not valid in an HTTP header: expected printable text",
             )),
@@ -85,18 +85,18 @@ pub(crate) const RESERVED_HEADERS: [&str; 9] = [
 ];
 
 /// The headers to send with each request. Their values can be secrets.
-pub(super) fn headers() -> ValueType<Vec<(String, SecretString)>> {
+pub(super) fn headers_value() -> ValueType<Vec<(String, SecretString)>> {
     entries("`{header: text}`", secret("text"), |reader, field, name, values| {
         let Ok(name) = HeaderName::from_bytes(name.as_bytes()) else {
-            return Err(reader.refuse(field, "the name is not a valid HTTP header name"));
+            return Err(reader.refuse_value(field, "the name is not a valid HTTP header name"));
         };
         if RESERVED_HEADERS.contains(&name.as_str()) {
-            return Err(reader.refuse(field, "the HTTP client sets this header itself: remove it"));
+            return Err(reader.refuse_value(field, "the HTTP client sets this header itself: remove it"));
         }
         let value = values.read(reader, field)?;
         match HeaderValue::from_str(&value) {
             Ok(_) => Ok((name.as_str().to_owned(), SecretString::from(value))),
-            Err(_) => Err(reader.refuse(
+            Err(_) => Err(reader.refuse_value(
                 field,
                 "the value is not valid in an HTTP header: expected printable text",
             )),
@@ -108,17 +108,17 @@ pub(super) fn headers() -> ValueType<Vec<(String, SecretString)>> {
 pub(super) const USE_AUTH: &str = "the URL contains credentials: use `auth` instead, which is never logged";
 
 /// A URL without credentials, query or fragment. `if_credentials` is the message for a URL that has credentials.
-pub(super) fn base_url(expected: &'static str, if_credentials: &'static str) -> ValueType<Url> {
+pub(super) fn base_url_value(expected: &'static str, if_credentials: &'static str) -> ValueType<Url> {
     filled()
         .expecting(expected)
         .then(move |reader, field, text| match parse_url(&text) {
             Some(url) if !url.username().is_empty() || url.password().is_some() => {
-                Err(reader.refuse(field, if_credentials))
+                Err(reader.refuse_value(field, if_credentials))
             }
             Some(url) if url.query().is_none() && url.fragment().is_none() => Ok(url),
             _ => {
-                let found = reader.text(field)?.found();
-                Err(reader.unexpected(field, expected, found))
+                let found = reader.read_text(field)?.describe_for_error();
+                Err(reader.report_unexpected(field, expected, found))
             }
         })
 }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use reqwest::Url;
 use secrecy::{ExposeSecret, SecretString};
 
-use super::http_client::base_url;
-use super::tls::tls;
+use super::http_client::base_url_value;
+use super::tls::tls_key;
 use crate::config::dsn::{MysqlDsn, PostgresDsn};
 use crate::config::key::{
     Choice, HOUR, Key, SECOND, Section, TypeKey, ValueType, checked, duration, entries, file_path, filled, keys, like,
@@ -22,10 +22,10 @@ keys! {
     #[derive(Debug, Clone, PartialEq, Eq)]
     pub struct AwsIdentity from AwsIdentityKeys {
         /// The AWS region.
-        region: Option<String> = region().optional().default_text("`AWS_REGION`, or the profile's region"),
+        region: Option<String> = aws_region_value().optional().default_text("`AWS_REGION`, or the profile's region"),
         /// The profile in the AWS configuration files. See [credentials](logins.md#aws-credentials).
         profile: Option<String> = filled().optional().default_text("`AWS_PROFILE`, or `default`"),
-        memory: ClientMemory = client_memory(),
+        memory: ClientMemory = client_memory_section(),
     }
 }
 
@@ -67,15 +67,15 @@ pub enum KafkaLogin {
     AwsIam(AwsIdentity),
 }
 
-pub(super) fn aws_identity() -> Section<AwsIdentity> {
+pub(super) fn aws_identity_section() -> Section<AwsIdentity> {
     AwsIdentityKeys::section().build()
 }
 
-pub(super) fn client_memory() -> Section<ClientMemory> {
+pub(super) fn client_memory_section() -> Section<ClientMemory> {
     Section::new(Vec::new(), |reader, _| Ok(reader.environment.client_memory()))
 }
 
-fn region() -> ValueType<String> {
+fn aws_region_value() -> ValueType<String> {
     checked(like("text", "^[a-z0-9-]+$"), "a region such as `eu-west-1`", |name| {
         let is_allowed = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
         !name.is_empty() && name.bytes().all(is_allowed)
@@ -98,7 +98,7 @@ keys! {
     }
 }
 
-fn password_source() -> Key<Option<PasswordSource>> {
+fn password_source_key() -> Key<Option<PasswordSource>> {
     let file = PasswordFileKeys::section().then(|_, _, keys| keys.path.value.map(PasswordSource::File));
     let command = PasswordCommandKeys::section().then(|_, _, keys| {
         let (run, timeout) = (keys.run.value?, keys.timeout.value?);
@@ -110,27 +110,27 @@ fn password_source() -> Key<Option<PasswordSource>> {
         choices: vec![
             Choice::new(&["file"], file),
             Choice::new(&["command"], command),
-            Choice::new(&["aws-iam"], aws_identity().map(PasswordSource::AwsIam)),
+            Choice::new(&["aws-iam"], aws_identity_section().map(PasswordSource::AwsIam)),
         ],
         unsupported: &[],
         guess: |_| None,
     };
     let meaning =
         "Fetches the [password or token](logins.md#databases) for each connection. `dsn` then has no password.";
-    types.mapping().optional().meaning(meaning)
+    types.into_mapping_value().optional().meaning(meaning)
 }
 
 keys! {
     struct PostgresLoginKeys(given: Key<PostgresDsn>) {
         dsn: PostgresDsn = given,
-        auth: Option<PasswordSource> = password_source(),
+        auth: Option<PasswordSource> = password_source_key(),
     }
 }
 
 keys! {
     struct MysqlLoginKeys(given: Key<MysqlDsn>) {
         dsn: MysqlDsn = given,
-        auth: Option<PasswordSource> = password_source(),
+        auth: Option<PasswordSource> = password_source_key(),
     }
 }
 
@@ -141,7 +141,7 @@ pub(super) fn with_postgres_auth(dsn: Key<PostgresDsn>) -> Section<PostgresDsn> 
     PostgresLoginKeys::section(dsn).then(|reader, _, mut keys| {
         let dsn = keys.dsn.value?;
         keys.auth
-            .allow_if(dsn.config.get_password().is_none(), reader, TWO_PASSWORDS);
+            .refuse_unless(dsn.config.get_password().is_none(), reader, TWO_PASSWORDS);
         let auth = keys.auth.value?;
         let memory = reader.environment.client_memory();
         Ok(PostgresDsn { auth, memory, ..dsn })
@@ -152,7 +152,7 @@ pub(super) fn with_postgres_auth(dsn: Key<PostgresDsn>) -> Section<PostgresDsn> 
 pub(super) fn with_mysql_auth(dsn: Key<MysqlDsn>) -> Section<MysqlDsn> {
     MysqlLoginKeys::section(dsn).then(|reader, _, mut keys| {
         let dsn = keys.dsn.value?;
-        keys.auth.allow_if(dsn.password.is_none(), reader, TWO_PASSWORDS);
+        keys.auth.refuse_unless(dsn.password.is_none(), reader, TWO_PASSWORDS);
         let auth = keys.auth.value?;
         Ok(MysqlDsn { auth, ..dsn })
     })
@@ -163,7 +163,7 @@ keys! {
     #[derive(Debug, Clone)]
     pub struct OauthClient from OauthKeys {
         /// The identity provider's token endpoint.
-        token_url: Url = base_url("an http or https URL", "the URL contains credentials: use `client_secret`").required(),
+        token_url: Url = base_url_value("an http or https URL", "the URL contains credentials: use `client_secret`").required(),
         /// The client's id.
         client_id: String = filled().required(),
         /// The client's secret. Take it from the environment or a file.
@@ -173,8 +173,8 @@ keys! {
         /// More parameters of the request for a token, such as `audience`.
         parameters: Vec<(String, String)> = pairs("`{name: text}`", text()).or_empty(),
         /// SASL extensions for the brokers, such as Confluent Cloud's `logicalCluster` and `identityPoolId`.
-        extensions: Vec<(String, String)> = extensions().or_empty(),
-        tls: Ssl = tls().meaning("Certificate files in PEM format, used if `token_url` is an `https` URL."),
+        extensions: Vec<(String, String)> = sasl_extensions_value().or_empty(),
+        tls: Ssl = tls_key().meaning("Certificate files in PEM format, used if `token_url` is an `https` URL."),
     }
 }
 
@@ -188,13 +188,13 @@ impl PartialEq for OauthClient {
 }
 
 /// RFC 7628 sets these rules.
-fn extensions() -> ValueType<Vec<(String, String)>> {
+fn sasl_extensions_value() -> ValueType<Vec<(String, String)>> {
     entries("`{name: text}`", filled(), |reader, field, name, values| {
         let value = values.read(reader, field)?;
         let is_name = !["", "auth"].contains(&name) && name.bytes().all(|byte| byte.is_ascii_alphabetic());
         match is_name && value.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
             true => Ok((name.to_owned(), value)),
-            false => Err(reader.refuse(
+            false => Err(reader.refuse_value(
                 field,
                 "expected a name of letters that is not `auth`, and a value of printable ASCII characters",
             )),
@@ -202,19 +202,19 @@ fn extensions() -> ValueType<Vec<(String, String)>> {
     })
 }
 
-pub(super) fn kafka_login() -> Key<Option<KafkaLogin>> {
+pub(super) fn kafka_login_key() -> Key<Option<KafkaLogin>> {
     let oauth = OauthKeys::section().build().map(Box::new).map(KafkaLogin::Oauth);
     let types = TypeKey {
         what: "authentication",
         meaning: "Where the tokens come from.",
         choices: vec![
             Choice::new(&["oauth"], oauth),
-            Choice::new(&["aws-iam"], aws_identity().map(KafkaLogin::AwsIam)),
+            Choice::new(&["aws-iam"], aws_identity_section().map(KafkaLogin::AwsIam)),
         ],
         unsupported: &[],
         guess: |_| None,
     };
     let meaning = "Logs in with [tokens](logins.md#kafka), by SASL `OAUTHBEARER`. `security.protocol` is then `SASL_SSL` \
                    by default.";
-    types.mapping().optional().meaning(meaning)
+    types.into_mapping_value().optional().meaning(meaning)
 }

@@ -28,7 +28,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::config::syntax::template::Template;
-use top_level::{IGNORED, config, ignored};
+use top_level::{IGNORED, ignored_deltaforge_key, required_config_section};
 
 pub use crate::model::time::moment::TimeUnit;
 pub use audit::{Audit, AuditNames, Dispatches, WITHOUT_OTLP};
@@ -62,7 +62,7 @@ pub use source::{
     GtidStart, Mysql, MysqlStart, OutboxSelection, ParseGtidStartError, Postgres, SlotKind, SourceConfig, Start,
 };
 pub use tls::{Ssl, SslMode};
-pub(super) use top_level::{descriptions, read};
+pub(super) use top_level::{key_descriptions, read_pipeline};
 
 /// The configuration of one pipeline: a source, its processors and its sinks.
 #[derive(Debug, Clone)]
@@ -104,7 +104,7 @@ impl Pipeline {
     }
 
     /// Returns one copy of the pipeline per sink, each with only that sink. The copy for the leading sink comes first.
-    pub fn of_each_sink(&self) -> impl Iterator<Item = Self> {
+    pub fn single_sink_pipelines(&self) -> impl Iterator<Item = Self> {
         self.sinks().map(|sink| Self {
             sink: sink.clone(),
             further_sinks: Vec::new(),
@@ -113,7 +113,7 @@ impl Pipeline {
     }
 
     /// Whether a `validate` processor has a `sequence` or `unique` rule. These rules keep state across restarts.
-    pub fn keeps_sequences(&self) -> bool {
+    pub fn keeps_validation_state(&self) -> bool {
         let keeps = |processor: &Processor| match processor {
             Processor::Validate(validate) => validate.sequence.is_some() || validate.unique.is_some(),
             Processor::Outbox(_) | Processor::Filter(_) | Processor::Mask(_) => false,
@@ -134,8 +134,8 @@ impl Pipeline {
 
     /// The topics for events that the file names literally for the leading sink. Templates with fields are left out,
     /// because they depend on the event.
-    pub fn named_topics(&self) -> BTreeSet<String> {
-        let outboxes = || self.processors.iter().filter_map(Processor::outbox);
+    pub fn literal_topics(&self) -> BTreeSet<String> {
+        let outboxes = || self.processors.iter().filter_map(Processor::as_outbox);
         let templates = outboxes().filter_map(|outbox| outbox.topic.as_ref()?.template());
         let constants = templates
             .chain(self.sink.topic())
@@ -146,18 +146,18 @@ impl Pipeline {
 
     /// The topics that depend on the event, with `any` in place of each field.
     pub(crate) fn topic_patterns(&self, any: &str) -> BTreeSet<String> {
-        let outboxes = self.processors.iter().filter_map(Processor::outbox);
+        let outboxes = self.processors.iter().filter_map(Processor::as_outbox);
         let templates = outboxes
             .filter_map(|outbox| outbox.topic.as_ref()?.template())
             .chain(self.sink.topic());
         templates
             .filter(|template| !template.is_constant())
-            .map(|template| template.with_fields_as(any))
+            .map(|template| template.render_with_field_value(any))
             .collect()
     }
 
     /// Gives every event a target, which `--to` then replaces: an event without a topic or URL of its own must not fail for that.
-    pub fn route_everything(&mut self) {
+    pub fn set_fallback_targets(&mut self) {
         let anywhere = Template::parse("replay").expect("a text without placeholders is a valid template");
         for processor in &mut self.processors {
             if let Processor::Outbox(outbox) = processor {
@@ -181,7 +181,7 @@ impl Pipeline {
     /// Returns the Kafka transactional id of the leading sink. `None` unless the pipeline uses `exactly_once` or stores
     /// its checkpoint in Kafka.
     pub fn transactional_id(&self) -> Option<&str> {
-        let kafka = self.sink.kafka()?;
+        let kafka = self.sink.as_kafka()?;
         let in_use = kafka.exactly_once || matches!(self.checkpoint, Checkpoint::Kafka(_));
         in_use.then_some(kafka.transactional_id.as_str())
     }

@@ -75,10 +75,10 @@ keys! {
 }
 
 /// The value of `start.backfill`. It is recorded as a fact, because it belongs to the whole pipeline.
-pub(super) fn backfill() -> ValueType<()> {
+pub(super) fn backfill_value() -> ValueType<()> {
     let whole = boolean().then(|reader, field, is_wanted| match is_wanted {
         true => Ok(Backfill::default()),
-        false => Err(reader.refuse(field, "expected `true` or a mapping: for no backfill, remove `start`")),
+        false => Err(reader.refuse_value(field, "expected `true` or a mapping: for no backfill, remove `start`")),
     });
     let either = whole.or(mapping(BackfillKeys::section().build()), is_mapping);
     either.then(|reader, field, backfill| {
@@ -87,15 +87,15 @@ pub(super) fn backfill() -> ValueType<()> {
     })
 }
 
-pub(super) fn existing_rows() -> ValueType<ExistingRows> {
+pub(super) fn existing_rows_value() -> ValueType<ExistingRows> {
     words([("publish", ExistingRows::Publish), ("skip", ExistingRows::Skip)])
 }
 
-pub(super) fn replay() -> ValueType<Duration> {
+pub(super) fn replay_value() -> ValueType<Duration> {
     mapping(ReplayKeys::section().then(|_, _, keys| keys.keep.value))
 }
 
-pub(super) fn cleanup() -> ValueType<Cleanup> {
+pub(super) fn cleanup_value() -> ValueType<Cleanup> {
     mapping(CleanupKeys::section().build())
 }
 
@@ -106,8 +106,8 @@ pub(super) fn take_backfill(
     existing_rows: &KeyValue<Option<ExistingRows>>,
 ) -> Read<Option<Backfill>> {
     let has_tables = source.selects_tables() || source.selects_outbox_tables();
-    if let Some(at) = existing_rows.at().filter(|_| !has_tables) {
-        return Err(reader.refuse(at, "has no effect, because the source selects only messages: remove it"));
+    if let Some(at) = existing_rows.location().filter(|_| !has_tables) {
+        return Err(reader.refuse_value(at, "has no effect, because the source selects only messages: remove it"));
     }
     let Some((at, backfill)) = reader.facts.backfill.take() else {
         return Ok(matches!(existing_rows.value, Ok(Some(ExistingRows::Publish))).then(Backfill::default));
@@ -117,32 +117,32 @@ pub(super) fn take_backfill(
     }
     let message =
         "a backfill reads tables, and the source selects only messages: remove `start`, or add `outbox.tables`";
-    Err(reader.refuse(&at, message))
+    Err(reader.refuse_value(&at, message))
 }
 
 /// Passes `replay.keep` to the source.
-pub(super) fn apply_replay(
+pub(super) fn apply_replay_retention(
     reader: &mut FileReader<'_>,
     replay: KeyValue<Option<Duration>>,
     source: &mut SourceConfig,
 ) -> Read<()> {
-    let (Some(keep), Some(at)) = (replay.value?, replay.at()) else {
+    let (Some(keep), Some(at)) = (replay.value?, replay.location()) else {
         return Ok(());
     };
     match source {
-        SourceConfig::Postgres(postgres) if postgres.replay_slot().len() > Postgres::LONGEST_SLOT => {
+        SourceConfig::Postgres(postgres) if postgres.replay_slot_name().len() > Postgres::LONGEST_SLOT => {
             let message = format!(
                 "the second slot `{}` would have more than {} characters: choose a shorter `slot`",
-                postgres.replay_slot(),
+                postgres.replay_slot_name(),
                 Postgres::LONGEST_SLOT
             );
-            Err(reader.refuse(at, message))
+            Err(reader.refuse_value(at, message))
         }
         SourceConfig::Postgres(postgres) => {
             postgres.replay_keep = Some(keep);
             Ok(())
         }
-        SourceConfig::Mysql(_) => Err(reader.refuse(
+        SourceConfig::Mysql(_) => Err(reader.refuse_value(
             at,
             "has no effect: MySQL and MariaDB keep their binlog for binlog_expire_logs_seconds, and `tailpost replay` \
              reads it; remove this key",
@@ -156,7 +156,7 @@ pub(super) fn check_cleanup(
     cleanup: KeyValue<Option<Cleanup>>,
     source: &SourceConfig,
 ) -> Read<Option<Cleanup>> {
-    let at = cleanup.at().cloned();
+    let at = cleanup.location().cloned();
     let (Some(cleanup), Some(at)) = (cleanup.value?, at) else {
         return Ok(None);
     };
@@ -167,5 +167,5 @@ pub(super) fn check_cleanup(
     } else {
         return Ok(Some(cleanup));
     };
-    Err(reader.refuse(&at, message))
+    Err(reader.refuse_value(&at, message))
 }

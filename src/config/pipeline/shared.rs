@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::source::{mysql_dsn, postgres_dsn};
 use crate::config::dsn::{MysqlDsn, PostgresDsn};
-use crate::config::key::{Key, Section, checked, fixed, integer, keys, like, parsed};
+use crate::config::key::{Key, Section, checked, constant_section, integer, keys, like, parsed};
 use crate::config::pipeline::{NatsConfig, QueueTarget, RedisConfig, SinkConfig};
 use crate::config::reader::{FileField, FileReader, Read};
 
@@ -76,7 +76,7 @@ impl StateTable {
     }
 
     /// The name for an SQL statement, with each part between these quotes.
-    pub fn quoted(&self, quote: char) -> String {
+    pub fn quoted_name(&self, quote: char) -> String {
         let parts = self.schema.iter().chain([&self.name]);
         let parts: Vec<String> = parts.map(|part| format!("{quote}{part}{quote}")).collect();
         parts.join(".")
@@ -95,14 +95,14 @@ impl fmt::Display for StateTable {
 keys! {
     struct PostgresTableKeys {
         dsn: PostgresDsn = postgres_dsn(),
-        table: StateTable = table(),
+        table: StateTable = state_table_key(),
     }
 }
 
 keys! {
     struct MysqlTableKeys {
         dsn: MysqlDsn = mysql_dsn(),
-        table: StateTable = table(),
+        table: StateTable = state_table_key(),
     }
 }
 
@@ -111,7 +111,7 @@ keys! {
     pub struct NatsBucket from BucketKeys {
         /// The bucket on the servers of the first sink of type `nats`. tailpost creates it if it is missing. Any number
         /// of pipelines can share it.
-        name: String = checked(like("text", "^[a-zA-Z0-9_-]{1,200}$"), BUCKET, is_bucket)
+        name: String = checked(like("text", "^[a-zA-Z0-9_-]{1,200}$"), BUCKET, is_valid_bucket_name)
             .default("tailpost")
             .named("bucket"),
         /// The number of copies of a bucket that tailpost creates.
@@ -123,7 +123,7 @@ const DEFAULT_TABLE: &str = "tailpost_state";
 
 const BUCKET: &str = "a bucket's name of 1 to 200 characters from a-z, A-Z, 0-9, `_` and `-`";
 
-fn is_bucket(name: &str) -> bool {
+fn is_valid_bucket_name(name: &str) -> bool {
     (1..=200).contains(&name.len())
         && name
             .bytes()
@@ -140,7 +140,7 @@ pub(super) struct SharedType {
     pub(super) needs_config: bool,
 }
 
-pub(super) fn types() -> [SharedType; 4] {
+pub(super) fn shared_storage_types() -> [SharedType; 4] {
     let postgres = PostgresTableKeys::section().then(|_, _, keys| {
         let (dsn, table) = (keys.dsn.value?, keys.table.value?);
         Ok(SharedStorage::Postgres { dsn, table })
@@ -149,19 +149,21 @@ pub(super) fn types() -> [SharedType; 4] {
         let (dsn, table) = (keys.dsn.value?, keys.table.value?);
         if dsn.database.is_none() && table.schema.is_none() {
             let message = "names no database: end `dsn` with `/database`, or write `table: database.tailpost_state`";
-            return Err(reader.refuse(whole, message));
+            return Err(reader.refuse_value(whole, message));
         }
         Ok(SharedStorage::Mysql { dsn, table })
     });
-    let redis = fixed(()).then(|reader, whole, ()| match target_of_sink(reader, whole, "redis")? {
+    let redis = constant_section(()).then(|reader, whole, ()| match find_queue_target(reader, whole, "redis")? {
         QueueTarget::Redis(redis) => Ok(SharedStorage::Redis(redis)),
         _ => unreachable!("a sink of type redis has the settings of Redis"),
     });
     let nats = BucketKeys::section().build();
-    let nats = nats.then(|reader, whole, bucket| match target_of_sink(reader, whole, "nats")? {
-        QueueTarget::Nats(nats) => Ok(SharedStorage::Nats { nats, bucket }),
-        _ => unreachable!("a sink of type nats has the settings of NATS"),
-    });
+    let nats = nats.then(
+        |reader, whole, bucket| match find_queue_target(reader, whole, "nats")? {
+            QueueTarget::Nats(nats) => Ok(SharedStorage::Nats { nats, bucket }),
+            _ => unreachable!("a sink of type nats has the settings of NATS"),
+        },
+    );
     let shared = |words, keys: Section<SharedStorage>, needs_config| SharedType {
         words,
         keys: keys.map(Arc::new),
@@ -176,7 +178,7 @@ pub(super) fn types() -> [SharedType; 4] {
 }
 
 /// The target of the first sink of this type. A sink with `exactly_once` comes first, because it writes the checkpoint.
-fn target_of_sink(reader: &mut FileReader<'_>, whole: &FileField<'_>, kind: &str) -> Read<QueueTarget> {
+fn find_queue_target(reader: &mut FileReader<'_>, whole: &FileField<'_>, kind: &str) -> Read<QueueTarget> {
     let sinks = reader.facts.queue_sinks.iter().filter(|(word, _)| *word == kind);
     let first = sinks.min_by_key(|(_, sink)| !sink.as_ref().is_ok_and(SinkConfig::is_exactly_once));
     let sink = first.map(|(_, sink)| sink.clone()).transpose()?;
@@ -185,11 +187,11 @@ fn target_of_sink(reader: &mut FileReader<'_>, whole: &FileField<'_>, kind: &str
             "`type: {kind}` uses the servers of a sink of type `{kind}`, and the pipeline has no such sink: write \
              `postgres` or `mysql`, which name their own database"
         );
-        reader.refuse(whole, message)
+        reader.refuse_value(whole, message)
     })
 }
 
-fn table() -> Key<StateTable> {
+fn state_table_key() -> Key<StateTable> {
     const EXPECTED: &str = "`table` or `schema.table`, each of 1 to 63 characters from a-z, 0-9 and `_`";
     let table = parsed(
         like("text", r"^([a-z0-9_]{1,63}\.)?[a-z0-9_]{1,63}$"),
@@ -227,6 +229,6 @@ impl Default for StateTable {
 
 impl Default for NatsBucket {
     fn default() -> Self {
-        BucketKeys::section().build().defaults()
+        BucketKeys::section().build().into_default_settings()
     }
 }

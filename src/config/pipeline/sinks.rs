@@ -1,7 +1,7 @@
 //! The keys `spec.sinks` and `spec.commit_policy`. Chooses the leading sink, and the sinks that must acknowledge before
 //! the position advances.
 
-use super::sink::{SinkKind, SinkReading, sink};
+use super::sink::{SinkKind, SinkReading, sink_value};
 use crate::config::document::NodeValue;
 use crate::config::key::{Section, ValueType, integer, keys, list, mapping, words};
 use crate::config::pipeline::{QueueTarget, SinkConfig};
@@ -31,9 +31,9 @@ const MOST_SINKS: u8 = 16;
 keys! {
     struct SinksKeys {
         /// The [targets](#specsinks) that records are sent to.
-        sinks: Vec<SinkReading> = sinks().required(),
+        sinks: Vec<SinkReading> = sink_list_value().required(),
         /// [Which of several sinks](#several-sinks) must acknowledge an event before the checkpoint moves past it.
-        commit_policy: Mode = commit_policy().or_else(|_| Mode::Required).default_text("all required sinks"),
+        commit_policy: Mode = commit_policy_value().or_else(|_| Mode::Required).default_text("all required sinks"),
     }
 }
 
@@ -55,19 +55,19 @@ pub(super) struct SinksReading {
 }
 
 impl SinksReading {
-    pub(super) fn all(&self) -> impl Iterator<Item = &SinkReading> {
+    pub(super) fn all_sinks(&self) -> impl Iterator<Item = &SinkReading> {
         std::iter::once(&self.leading).chain(&self.further)
     }
 
     /// Whether all sinks are Kafka sinks with the same brokers. The brokers of a sink with invalid settings are assumed
     /// to match.
-    pub(super) fn are_of_one_cluster(&self) -> bool {
+    pub(super) fn share_one_kafka_cluster(&self) -> bool {
         let brokers = |sink: &SinkReading| match &sink.sink {
             Ok(SinkConfig::Kafka(kafka)) => Some(kafka.brokers.clone()),
             _ => None,
         };
         let leading = brokers(&self.leading);
-        self.all().all(|sink| {
+        self.all_sinks().all(|sink| {
             let own = brokers(sink);
             sink.kind == SinkKind::Kafka && (own.is_none() || leading.is_none() || own == leading)
         })
@@ -82,12 +82,12 @@ enum Mode {
     Quorum(usize),
 }
 
-pub(super) fn section() -> Section<SinksReading> {
-    SinksKeys::section().then(choose_leading)
+pub(super) fn sinks_section() -> Section<SinksReading> {
+    SinksKeys::section().then(choose_leading_sink)
 }
 
-fn sinks() -> ValueType<Vec<SinkReading>> {
-    list("list of mappings", sink())
+fn sink_list_value() -> ValueType<Vec<SinkReading>> {
+    list("list of mappings", sink_value())
         .documented_length(1..=MOST_SINKS.into())
         .expecting("a list of sinks")
         .wrap(|reader, field, sinks| {
@@ -98,20 +98,20 @@ fn sinks() -> ValueType<Vec<SinkReading>> {
         })
 }
 
-fn choose_leading(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: SinksKeys) -> Read<SinksReading> {
-    let at = keys.sinks.at().unwrap_or(whole).clone();
+fn choose_leading_sink(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: SinksKeys) -> Read<SinksReading> {
+    let at = keys.sinks.location().unwrap_or(whole).clone();
     let mut sinks = keys.sinks.value?;
     check_ids(reader, &sinks);
     let policy = keys
         .commit_policy
         .value
-        .and_then(|mode| check_required(reader, mode, &sinks));
+        .and_then(|mode| resolve_commit_policy(reader, mode, &sinks));
     if !(1..=MOST_SINKS.into()).contains(&sinks.len()) {
         let found = match sinks.len() {
             0 => "an empty list".to_owned(),
             many => format!("{many} sinks"),
         };
-        return Err(reader.unexpected(&at, format!("1 to {MOST_SINKS} sinks"), found));
+        return Err(reader.report_unexpected(&at, format!("1 to {MOST_SINKS} sinks"), found));
     }
     let waited_for = |sink: &SinkReading| !matches!(policy, Ok(CommitPolicy::Required)) || sink.is_required();
     let commits = |sink: &SinkReading| matches!(sink.facts.exactly_once, Ok(true));
@@ -129,12 +129,12 @@ fn choose_leading(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: Sink
 }
 
 /// The commit policy. Its keys are read only if there are several sinks.
-fn commit_policy() -> ValueType<Mode> {
+fn commit_policy_value() -> ValueType<Mode> {
     mapping(CommitPolicyKeys::section()).wrap(|reader, field, policy| {
         match reader.facts.sink_count {
             None => {}
             Some(0 | 1) if reader.is_deltaforge() => {
-                reader.note(field, "accepted, but has no effect with only one sink")
+                reader.add_note(field, "accepted, but has no effect with only one sink")
             }
             Some(0 | 1) => {
                 reader.refuse_key(field, "has no effect with one sink: remove it");
@@ -155,16 +155,16 @@ fn resolve_quorum(
     keys: &CommitPolicyKeys,
     sinks: usize,
 ) -> Read<Mode> {
-    match (keys.mode.value?, keys.quorum.value?.zip(keys.quorum.at())) {
+    match (keys.mode.value?, keys.quorum.value?.zip(keys.quorum.location())) {
         (Mode::Quorum(_), Some((size, _))) if size <= sinks => Ok(Mode::Quorum(size)),
         (Mode::Quorum(_), Some((size, at))) => {
             let expected = format!("at most {sinks}, the number of sinks");
-            Err(reader.unexpected(at, expected, size.to_string()))
+            Err(reader.report_unexpected(at, expected, size.to_string()))
         }
         (Mode::Quorum(_), None) => {
             let message =
                 format!("`mode: quorum` needs `quorum: N`: how many of the {sinks} sinks must acknowledge an event");
-            Err(reader.refuse(whole, message))
+            Err(reader.refuse_value(whole, message))
         }
         (_, Some((_, at))) => Err(reader.refuse_key(at, "has no effect without `mode: quorum`: remove it")),
         (mode, None) => Ok(mode),
@@ -178,16 +178,16 @@ fn check_ids(reader: &mut FileReader<'_>, sinks: &[SinkReading]) {
         let before = &sinks[..index];
         if before.iter().any(|first| id(first).as_ref() == Some(&second_id)) {
             let message = format!("an earlier sink also has the id `{second_id}`: give each sink its own id");
-            reader.refuse(&second.at, message);
+            reader.refuse_value(&second.at, message);
         }
-        if let Some(place) = before.iter().find_map(|first| same_lines(first, second)) {
+        if let Some(place) = before.iter().find_map(|first| describe_shared_output(first, second)) {
             let message = format!("an earlier sink also writes to {place}: only one sink may write there");
-            reader.refuse(&second.at, message);
+            reader.refuse_value(&second.at, message);
         }
         if before.iter().any(|first| share_message_ids(first, second)) {
             let message = "an earlier sink sends the same message ids to the same servers, and a stream drops a message \
                            whose id it has seen: give each sink its own `id_prefix` or `stream`";
-            reader.refuse(&second.at, message);
+            reader.refuse_value(&second.at, message);
         }
     }
 }
@@ -207,7 +207,7 @@ fn share_message_ids(first: &SinkReading, second: &SinkReading) -> bool {
 }
 
 /// If two sinks write to the same file or both to standard output, describes that destination.
-fn same_lines(first: &SinkReading, second: &SinkReading) -> Option<String> {
+fn describe_shared_output(first: &SinkReading, second: &SinkReading) -> Option<String> {
     match (&first.sink, &second.sink) {
         (Ok(SinkConfig::File(first)), Ok(SinkConfig::File(second))) if first.path == second.path => {
             Some(format!("file `{}`", second.path.display()))
@@ -218,10 +218,10 @@ fn same_lines(first: &SinkReading, second: &SinkReading) -> Option<String> {
 }
 
 /// Checks each sink's `required` key against the commit policy, and returns the policy if they agree.
-fn check_required(reader: &mut FileReader<'_>, mode: Mode, sinks: &[SinkReading]) -> Read<CommitPolicy> {
+fn resolve_commit_policy(reader: &mut FileReader<'_>, mode: Mode, sinks: &[SinkReading]) -> Read<CommitPolicy> {
     let mut reported = None;
     for sink in sinks {
-        let (Some(at), Ok(required)) = (sink.required.at(), sink.required.value) else {
+        let (Some(at), Ok(required)) = (sink.required.location(), sink.required.value) else {
             continue;
         };
         let message = match mode {
@@ -236,7 +236,7 @@ fn check_required(reader: &mut FileReader<'_>, mode: Mode, sinks: &[SinkReading]
     }
     if mode == Mode::Required
         && sinks.iter().all(|sink| !sink.is_required())
-        && let Some(at) = sinks.iter().find_map(|sink| sink.required.at())
+        && let Some(at) = sinks.iter().find_map(|sink| sink.required.location())
     {
         let message = "no sink is required, so any event could be lost: remove `required: false` from at least one \
                        sink, or set `commit_policy: {mode: quorum, quorum: 1}`";
@@ -256,7 +256,7 @@ fn check_transactions(reader: &mut FileReader<'_>, sinks: &SinksReading) {
         if matches!(sink.facts.exactly_once, Ok(true)) {
             let message = "only the first required sink of type `kafka` or `redis` can have `exactly_once: true`, \
                            because the checkpoint is stored in that sink's transactions";
-            reader.refuse(&sink.at, message);
+            reader.refuse_value(&sink.at, message);
         } else {
             for at in &sink.facts.transaction_keys {
                 let message = "has no effect: this sink uses no transactions, and only the first required sink of \
@@ -271,12 +271,12 @@ fn check_transactions(reader: &mut FileReader<'_>, sinks: &SinksReading) {
     if let Ok(CommitPolicy::Quorum(_)) = sinks.policy {
         let message = "`exactly_once: true` clashes with `commit_policy: {mode: quorum}`: this sink's transactions \
                        move the checkpoint without waiting for other sinks";
-        reader.refuse(&sinks.leading.at, message);
+        reader.refuse_value(&sinks.leading.at, message);
         return;
     }
     for sink in sinks.further.iter().filter(|sink| sink.is_required()) {
         let message = "this sink cannot be required, because another sink has `exactly_once: true` and moves the \
                        checkpoint without waiting: write `required: false`, or move this sink to its own pipeline";
-        reader.refuse(&sink.at, message);
+        reader.refuse_value(&sink.at, message);
     }
 }

@@ -8,7 +8,7 @@ use super::errors::{self, PolicyKeys};
 use super::processors::{self, order};
 use super::sink::{SinkKind, SinkReading};
 use super::sinks::{self, SinksReading};
-use super::{audit, delivery, envelope, ignored, past, source, transactions};
+use super::{audit, delivery, envelope, ignored_deltaforge_key, past, source, transactions};
 use crate::config::OutboxFields;
 use crate::config::key::{Section, keys, mapping};
 use crate::config::pipeline::{
@@ -20,36 +20,36 @@ use crate::config::reader::{FileReader, KeyLocation, Read};
 keys! {
     struct SpecKeys {
         /// The [database](#specsource) whose log the pipeline reads.
-        source: SourceConfig = source::source().required(),
+        source: SourceConfig = source::source_value().required(),
         /// The [steps](#specprocessors) that filter, mask or validate events, and that turn outbox events into records.
         /// An event passes through them in order, until an outbox processor takes it.
-        processors: Vec<Processor> = processors::processors().or_empty(),
-        sinks: SinksReading = sinks::section(),
+        processors: Vec<Processor> = processors::processors_value().or_empty(),
+        sinks: SinksReading = sinks::sinks_section(),
         /// [The policies](#specerrors) for an event that cannot be delivered.
-        errors: PolicyKeys = errors::policies().or_defaults(),
+        errors: PolicyKeys = errors::error_policies_value().or_defaults(),
         /// [Where dead letters are stored](#specdead_letter).
-        dead_letter: Option<DeadLetterConfig> = errors::dead_letter().optional(),
+        dead_letter: Option<DeadLetterConfig> = errors::dead_letter_value().optional(),
         /// The [audit log](#specaudit), a file with one line for each event. A chain of hashes links the lines.
-        audit: Option<Audit> = audit::audit().optional(),
+        audit: Option<Audit> = audit::audit_value().optional(),
         /// Where to write [dispatch records](#specdispatches), which describe each delivery.
-        dispatches: Option<Dispatches> = audit::dispatches().optional(),
+        dispatches: Option<Dispatches> = audit::dispatches_value().optional(),
         /// [Where the checkpoint is stored](#speccheckpoint). The checkpoint is the saved position in the database's
         /// log.
         checkpoint: Option<CheckpointReading> =
-            checkpoint::checkpoint().optional().default_text("`file`, or the sink's type with `exactly_once`"),
+            checkpoint::checkpoint_value().optional().default_text("`file`, or the sink's type with `exactly_once`"),
         /// [Limits and timeouts](#specdelivery) for the delivery from the database to the sinks.
-        delivery: Delivery = mapping(delivery::delivery()).or_defaults(),
+        delivery: Delivery = mapping(delivery::delivery_section()).or_defaults(),
         /// [How long to wait](#specrestart) before a source or sink is restarted after a temporary failure.
-        restart: Restart = mapping(delivery::restart()).or_defaults(),
+        restart: Restart = mapping(delivery::restart_section()).or_defaults(),
         /// Whether the rows are sent that a table already has, at the first start or when you add it to the file later.
-        existing_rows: Option<ExistingRows> = past::existing_rows()
+        existing_rows: Option<ExistingRows> = past::existing_rows_value()
             .optional()
             .only_tailpost()
             .default_text("[see Backfill](backfill.md#the-rows-that-a-table-already-has)"),
         /// [How long PostgreSQL keeps published events](#specreplay) for `tailpost replay`.
-        replay: Option<Duration> = past::replay().optional().only_tailpost(),
+        replay: Option<Duration> = past::replay_value().optional().only_tailpost(),
         /// [Deletes delivered rows](#speccleanup) from the outbox tables.
-        cleanup: Option<Cleanup> = past::cleanup().optional().only_tailpost(),
+        cleanup: Option<Cleanup> = past::cleanup_value().optional().only_tailpost(),
     }
 }
 
@@ -82,44 +82,49 @@ pub(super) struct Spec {
     pub(super) cleanup: Option<Cleanup>,
 }
 
-pub(super) fn section() -> Section<Spec> {
+pub(super) fn spec_section() -> Section<Spec> {
     SpecKeys::section()
-        .then(|reader, _, keys| build(reader, keys))
-        .also(SPEC_WITHOUT_EFFECT.map(ignored))
+        .then(|reader, _, keys| build_spec(reader, keys))
+        .with_checked_keys(SPEC_WITHOUT_EFFECT.map(ignored_deltaforge_key))
 }
 
-fn build(reader: &mut FileReader<'_>, keys: SpecKeys) -> Read<Spec> {
-    errors::check_actions(reader, &keys.dead_letter);
+fn build_spec(reader: &mut FileReader<'_>, keys: SpecKeys) -> Read<Spec> {
+    errors::check_dead_letter_actions(reader, &keys.dead_letter);
     let errors = keys.errors.value;
     let errors = errors.and_then(|policies| errors::resolve_policies(reader, policies, &keys.dead_letter));
     let checkpoint = match &keys.sinks.value {
         Ok(sinks) => {
             check_checkpoint_sink(reader, sinks, &keys.checkpoint.value);
-            if let (Ok(Some(dead_letter)), Some(at)) = (&keys.dead_letter.value, keys.dead_letter.at()) {
+            if let (Ok(Some(dead_letter)), Some(at)) = (&keys.dead_letter.value, keys.dead_letter.location()) {
                 check_dead_letter_sinks(reader, sinks, dead_letter, at);
             }
             check_processor_sinks(reader, sinks);
-            transactions::check(reader, &sinks.leading, &keys.checkpoint.value, &keys.delivery.value)
+            transactions::check_and_resolve_checkpoint(
+                reader,
+                &sinks.leading,
+                &keys.checkpoint.value,
+                &keys.delivery.value,
+            )
         }
         Err(reported) => Err(*reported),
     };
-    let (source_at, dispatches_at) = (keys.source.at().cloned(), keys.dispatches.at().cloned());
+    let (source_at, dispatches_at) = (keys.source.location().cloned(), keys.dispatches.location().cloned());
     let (mut source, mut processors) = (keys.source.value?, keys.processors.value?);
-    processors::eventuate::follow_wrapper_paths(&mut processors);
+    processors::eventuate::adapt_wrapper_paths(&mut processors);
     check_processor_source(reader, &mut source)?;
     let backfill = past::take_backfill(reader, &source, &keys.existing_rows);
-    let replay = past::apply_replay(reader, keys.replay, &mut source);
+    let replay = past::apply_replay_retention(reader, keys.replay, &mut source);
     let cleanup = past::check_cleanup(reader, keys.cleanup, &source);
     replay?;
-    let has_outbox_processor = processors.iter().any(|processor| processor.outbox().is_some());
+    let has_outbox_processor = processors.iter().any(|processor| processor.as_outbox().is_some());
     if let Some(at) = source_at.filter(|_| source.selects_outboxes() && !has_outbox_processor) {
-        reader.note(
+        reader.add_note(
             &at,
             "the source selects outbox events, but there is no processor of type `outbox`: all these events will be \
              unroutable",
         );
     }
-    let (sink, further_sinks, commit_policy) = whole_sinks(keys.sinks.value?, &errors)?;
+    let (sink, further_sinks, commit_policy) = apply_defaults_to_sinks(keys.sinks.value?, &errors)?;
     let all_sinks = || further_sinks.iter().map(|further| &further.sink).chain([&sink]);
     source.set_outbox_fields(OutboxFields::new(
         &processors,
@@ -127,19 +132,19 @@ fn build(reader: &mut FileReader<'_>, keys: SpecKeys) -> Read<Spec> {
         cleanup.as_ref().ok().and_then(Option::as_ref),
     ));
     if let Ok(Checkpoint::Shared(place)) = &checkpoint {
-        source.add_shared_place(place);
+        source.register_state_table(place);
     }
     if let Ok(Some(DeadLetterConfig {
         place: DeadLetterStorage::Shared(place),
         ..
     })) = &keys.dead_letter.value
     {
-        source.add_shared_place(place);
+        source.register_state_table(place);
     }
     if let (Some(at), Ok(Some(Dispatches::Stdout))) = (dispatches_at, &keys.dispatches.value)
         && all_sinks().any(|sink| matches!(sink, SinkConfig::Stdout(_)))
     {
-        return Err(reader.refuse(
+        return Err(reader.refuse_value(
             &at,
             "dispatch records cannot go to stdout, because a sink writes its records there: write `{type: file, \
              config: {path: ...}}`",
@@ -170,11 +175,11 @@ fn check_processor_source(reader: &mut FileReader<'_>, source: &mut SourceConfig
         take(&mut reader.facts.inspectors),
         take(&mut reader.facts.outbox_patterns),
     );
-    order::check(reader, source, &inspectors);
-    order::check_names(reader, source, &patterns);
+    order::check_processor_order(reader, source, &inspectors);
+    order::note_unmatched_patterns(reader, source, &patterns);
     if reader.facts.is_mariadb {
         for at in take(&mut reader.facts.json_column_keys) {
-            reader.note(
+            reader.add_note(
                 &at,
                 "has no effect on MariaDB: its JSON columns are LONGTEXT, and tailpost does not compact text",
             );
@@ -186,11 +191,11 @@ fn check_processor_source(reader: &mut FileReader<'_>, source: &mut SourceConfig
     {
         let message =
             "a layout describes a table, and the source has no `outbox.tables`: name the library's table there";
-        return Err(reader.refuse(at, message));
+        return Err(reader.refuse_value(at, message));
     }
     if let Some((at, on_update)) = reader.facts.on_update.take() {
         if !source.selects_outbox_tables() {
-            return Err(reader.refuse(
+            return Err(reader.refuse_value(
                 &at,
                 "has no effect, because only rows can be updated and the source has no `outbox.tables`: remove it",
             ));
@@ -203,13 +208,13 @@ fn check_processor_source(reader: &mut FileReader<'_>, source: &mut SourceConfig
 /// Rejects processor keys that no sink can use, and header names that a sink's envelope also sets.
 fn check_processor_sinks(reader: &mut FileReader<'_>, sinks: &SinksReading) {
     let headers = take(&mut reader.facts.headers);
-    for sink in sinks.all().filter_map(|reading| reading.sink.as_ref().ok()) {
-        envelope::check_headers(reader, sink.envelope(), &headers);
+    for sink in sinks.all_sinks().filter_map(|reading| reading.sink.as_ref().ok()) {
+        envelope::check_header_conflicts(reader, sink.envelope(), &headers);
     }
     let retries = |sink: &SinkReading| {
         matches!(sink.kind, SinkKind::Http | SinkKind::Queue) && !matches!(sink.facts.exactly_once, Ok(true))
     };
-    if !sinks.all().any(retries) {
+    if !sinks.all_sinks().any(retries) {
         for at in take(&mut reader.facts.retry_keys) {
             reader.refuse_key(
                 &at,
@@ -218,7 +223,7 @@ fn check_processor_sinks(reader: &mut FileReader<'_>, sinks: &SinksReading) {
             );
         }
     }
-    if sinks.all().all(|sink| sink.kind == SinkKind::Http) {
+    if sinks.all_sinks().all(|sink| sink.kind == SinkKind::Http) {
         for at in take(&mut reader.facts.topic_keys) {
             reader.refuse_key(
                 &at,
@@ -227,7 +232,7 @@ fn check_processor_sinks(reader: &mut FileReader<'_>, sinks: &SinksReading) {
             );
         }
     } else if sinks
-        .all()
+        .all_sinks()
         .all(|sink| matches!(sink.kind, SinkKind::Http | SinkKind::Queue))
     {
         for at in take(&mut reader.facts.partition_keys) {
@@ -246,7 +251,7 @@ fn check_checkpoint_sink(
         && matches!(written.checkpoint, Checkpoint::Kafka(_))
         && sinks.leading.kind != SinkKind::Kafka
     {
-        reader.refuse(
+        reader.refuse_value(
             &written.type_at,
             "a checkpoint in Kafka needs a required sink of type `kafka`, and the \
             pipeline has no such sink: write `file`, or the type of a shared store",
@@ -267,7 +272,7 @@ fn check_dead_letter_sinks(
              shared store: write `{type: kafka, config: {topic: ...}}`"
         }
         None => return,
-        Some(_) if sinks.are_of_one_cluster() => return,
+        Some(_) if sinks.share_one_kafka_cluster() => return,
         Some(_) if sinks.further.is_empty() => {
             "a dead-letter topic needs a sink of type `kafka`, and the sink has another type: write `{type: sqlite, \
              config: {path: ...}}`"
@@ -277,11 +282,11 @@ fn check_dead_letter_sinks(
              config: {path: ...}}`"
         }
     };
-    reader.refuse(at, message);
+    reader.refuse_value(at, message);
 }
 
 /// Completes the sinks with the defaults that depend on the error policies.
-fn whole_sinks(
+fn apply_defaults_to_sinks(
     reading: SinksReading,
     errors: &Read<ErrorPolicies>,
 ) -> Read<(SinkConfig, Vec<FurtherSink>, CommitPolicy)> {
@@ -290,19 +295,19 @@ fn whole_sinks(
         further,
         policy,
     } = reading;
-    let leading = whole_sink(leading, errors);
+    let leading = apply_sink_defaults(leading, errors);
     let further: Vec<_> = further
         .into_iter()
         .map(|reading| {
             let required = reading.is_required();
-            let sink = whole_sink(reading, errors)?;
+            let sink = apply_sink_defaults(reading, errors)?;
             Ok(FurtherSink { sink, required })
         })
         .collect();
     Ok((leading?, further.into_iter().collect::<Read<_>>()?, policy?))
 }
 
-fn whole_sink(reading: SinkReading, errors: &Read<ErrorPolicies>) -> Read<SinkConfig> {
+fn apply_sink_defaults(reading: SinkReading, errors: &Read<ErrorPolicies>) -> Read<SinkConfig> {
     let mut sink = reading.sink?;
     let retry = match &mut sink {
         SinkConfig::Http(http) => Some(&mut http.retry),

@@ -3,21 +3,21 @@
 use crate::config::error::FileProblem;
 use crate::config::key::{Takes, ValueType, checked, like};
 use crate::config::reader::{FileField, FileReader, Read};
-use crate::config::shown::describe;
-use crate::config::suggest::nearest;
+use crate::config::shown::describe_value;
+use crate::config::suggest::closest_match;
 use crate::config::syntax::placeholder::{self, Segment, is_in_capitals};
-use crate::config::syntax::template::{Part, Template, TemplateError, asks_environment};
+use crate::config::syntax::template::{Part, Template, TemplateError, is_env_or_file};
 
 /// A text with placeholders for the fields of an event.
-pub(super) fn template() -> ValueType<Template> {
+pub(super) fn template_value() -> ValueType<Template> {
     ValueType::new(Takes::Template, read_template)
 }
 
 /// Reads a template. Placeholders are event fields, except for `${env:NAME}` and `${file:/path}`. In a DeltaForge file,
 /// an upper-case name is taken from the environment if that variable is set.
 fn read_template(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Template> {
-    let source = reader.as_written(field)?;
-    let segments = match placeholder::split(source) {
+    let source = reader.read_unexpanded_text(field)?;
+    let segments = match placeholder::split_into_segments(source) {
         Ok(segments) => segments,
         Err(message) => return Err(reader.report(field, FileProblem::Placeholder { message })),
     };
@@ -26,8 +26,8 @@ fn read_template(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Tem
     for segment in segments {
         match segment {
             Segment::Literal(text) => template.push_literal(&text),
-            Segment::Placeholder(asked) if asks_environment(asked) => {
-                match placeholder::resolve(asked, reader.environment) {
+            Segment::Placeholder(asked) if is_env_or_file(asked) => {
+                match placeholder::resolve_placeholder(asked, reader.environment) {
                     Ok(text) => template.push_literal(&text),
                     Err(problem) => result = Err(reader.report(field, problem)),
                 }
@@ -35,7 +35,7 @@ fn read_template(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Tem
             Segment::Placeholder(name) => match deltaforge_variable(reader, name) {
                 Some(text) => {
                     template.push_literal(&text);
-                    reader.note(
+                    reader.add_note(
                         field,
                         format!("`${{{name}}}` is taken from the environment; write `${{env:{name}}}`"),
                     );
@@ -47,7 +47,7 @@ fn read_template(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Tem
                         } else {
                             "; write `$${` for a literal `${`"
                         };
-                        result = Err(reader.refuse(field, format!("{err}{example}")));
+                        result = Err(reader.refuse_value(field, format!("{err}{example}")));
                     }
                 }
             },
@@ -66,19 +66,23 @@ fn deltaforge_variable(reader: &FileReader<'_>, name: &str) -> Option<String> {
 
 /// A template that can also use the metadata of a change, such as `source.table`. The templates of sinks are of this
 /// type.
-pub(super) fn change_template() -> ValueType<Template> {
-    template().then(note_unknown_facts)
+pub(super) fn metadata_template_value() -> ValueType<Template> {
+    template_value().then(note_unknown_source_fields)
 }
 
 /// A topic template that can also use the metadata of a change.
-pub(super) fn change_topic() -> ValueType<Template> {
-    topic_template().then(note_unknown_facts)
+pub(super) fn metadata_topic_value() -> ValueType<Template> {
+    topic_template_value().then(note_unknown_source_fields)
 }
 
-fn note_unknown_facts(reader: &mut FileReader<'_>, field: &FileField<'_>, template: Template) -> Read<Template> {
+fn note_unknown_source_fields(
+    reader: &mut FileReader<'_>,
+    field: &FileField<'_>,
+    template: Template,
+) -> Read<Template> {
     template
         .fields()
-        .for_each(|path| note_unknown_fact(reader, field, path));
+        .for_each(|path| note_unknown_source_field(reader, field, path));
     Ok(template)
 }
 
@@ -86,14 +90,15 @@ const FACTS: [&str; 4] = ["name", "db", "schema", "table"];
 
 /// Adds a note if a `source.*` path is not known metadata. This is no error, because a table may have a JSON column
 /// named `source`.
-pub(super) fn note_unknown_fact(reader: &mut FileReader<'_>, field: &FileField<'_>, path: &[String]) {
+pub(super) fn note_unknown_source_field(reader: &mut FileReader<'_>, field: &FileField<'_>, path: &[String]) {
     let [source, word, ..] = path else { return };
     if source != "source" || (path.len() == 2 && FACTS.contains(&word.as_str())) {
         return;
     }
     let written = path.join(".");
-    let meant = nearest(word, FACTS).map_or_else(String::new, |meant| format!("; did you mean `source.{meant}`?"));
-    reader.note(
+    let meant =
+        closest_match(word, FACTS).map_or_else(String::new, |meant| format!("; did you mean `source.{meant}`?"));
+    reader.add_note(
         field,
         format!(
             "`{written}` is read from the event's own field `source`, because the metadata of a change has only \
@@ -105,32 +110,36 @@ pub(super) fn note_unknown_fact(reader: &mut FileReader<'_>, field: &FileField<'
 /// Kafka's rule for topic names, in the words of an error message.
 const TOPIC: &str = "a topic name of 1 to 249 characters from a-z, A-Z, 0-9, `.`, `_` and `-`, other than `.` and `..`";
 
-fn is_topic(name: &str) -> bool {
-    !name.is_empty() && is_topic_text(name) && name != "." && name != ".."
+fn is_valid_topic_name(name: &str) -> bool {
+    !name.is_empty() && is_valid_topic_fragment(name) && name != "." && name != ".."
 }
 
-fn is_topic_text(text: &str) -> bool {
+fn is_valid_topic_fragment(text: &str) -> bool {
     text.len() <= 249
         && text
             .bytes()
             .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
 }
 
-pub(super) fn topic_name() -> ValueType<String> {
-    checked(like("topic", "^[a-zA-Z0-9._-]{1,249}$"), TOPIC, is_topic)
+pub(super) fn topic_name_value() -> ValueType<String> {
+    checked(like("topic", "^[a-zA-Z0-9._-]{1,249}$"), TOPIC, is_valid_topic_name)
 }
 
 /// The name of a topic for events or dead letters. It is recorded, so that it can be compared with the checkpoint
 /// topic.
-pub(super) fn fixed_topic() -> ValueType<String> {
-    topic_name().then(|reader, field, name| {
+pub(super) fn fixed_topic_value() -> ValueType<String> {
+    topic_name_value().then(|reader, field, name| {
         reader.facts.topics.push((name.clone(), field.at.clone()));
         Ok(name)
     })
 }
 
-/// Records the topic of a template like [`fixed_topic`] does, if the topic does not depend on the event.
-pub(super) fn record_topic(reader: &mut FileReader<'_>, field: &FileField<'_>, template: Template) -> Read<Template> {
+/// Records the topic of a template like [`fixed_topic_value`] does, if the topic does not depend on the event.
+pub(super) fn register_constant_topic(
+    reader: &mut FileReader<'_>,
+    field: &FileField<'_>,
+    template: Template,
+) -> Read<Template> {
     if template.is_constant() {
         reader.facts.topics.push((template.to_string(), field.at.clone()));
     }
@@ -138,8 +147,8 @@ pub(super) fn record_topic(reader: &mut FileReader<'_>, field: &FileField<'_>, t
 }
 
 /// A template for a topic. Only its literal text is checked here. The values of its fields are checked for each event.
-pub(super) fn topic_template() -> ValueType<Template> {
-    template().then(|reader, field, template| {
+pub(super) fn topic_template_value() -> ValueType<Template> {
+    template_value().then(|reader, field, template| {
         let literals: String = template
             .parts()
             .iter()
@@ -149,12 +158,12 @@ pub(super) fn topic_template() -> ValueType<Template> {
             })
             .collect();
         let legal = match template.is_constant() {
-            true => is_topic(&literals),
-            false => is_topic_text(&literals),
+            true => is_valid_topic_name(&literals),
+            false => is_valid_topic_fragment(&literals),
         };
         match legal {
             true => Ok(template),
-            false => Err(reader.unexpected(field, TOPIC, describe(&field.node.value))),
+            false => Err(reader.report_unexpected(field, TOPIC, describe_value(&field.node.value))),
         }
     })
 }

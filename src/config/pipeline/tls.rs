@@ -2,13 +2,13 @@
 
 use std::path::PathBuf;
 
-use crate::config::key::{Key, file_path, fixed, keys, mapping};
+use crate::config::key::{Key, constant_section, file_path, keys, mapping};
 
 keys! {
     /// The TLS settings of a connection.
     #[derive(Debug, Clone, PartialEq, Eq)]
     pub struct Ssl from TlsKeys {
-        mode: SslMode = fixed(SslMode::VerifyFull),
+        mode: SslMode = constant_section(SslMode::VerifyFull),
         /// The file with the certificates of trusted certificate authorities.
         root_cert: Option<PathBuf> = file_path().optional().named("ca").default_text("the system's certificates"),
         // It is always set together with `client_key`.
@@ -63,11 +63,11 @@ impl SslMode {
     }
 }
 
-pub(super) fn tls() -> Key<Ssl> {
+pub(super) fn tls_key() -> Key<Ssl> {
     let tls = mapping(TlsKeys::section().build()).then(|reader, field, ssl| {
         match ssl.client_cert.is_some() == ssl.client_key.is_some() {
             true => Ok(ssl),
-            false => Err(reader.refuse(field, "only one of `cert` and `key` is set: set both or neither")),
+            false => Err(reader.refuse_value(field, "only one of `cert` and `key` is set: set both or neither")),
         }
     });
     tls.or_defaults()

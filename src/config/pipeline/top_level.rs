@@ -15,13 +15,13 @@ use crate::config::reader::{ApiVersion, FileField, FileReader, Read};
 keys! {
     struct FileKeys {
         /// The format of the file. With `deltaforge/v1`, tailpost reads a file that was written for DeltaForge.
-        api_version: () = api_version().required().named("apiVersion"),
+        api_version: () = api_version_value().required().named("apiVersion"),
         /// The kind of the file. It is always `Pipeline`.
         kind: () = words([("Pipeline", ())]).required(),
         /// The pipeline's [name and labels](#metadata).
         metadata: Metadata = mapping(MetadataKeys::section().build()).expecting("a mapping with a name").required(),
         /// The pipeline's [source, processors, sinks and other settings](#spec).
-        spec: Spec = mapping(spec::section()).expecting("a mapping with source and sinks").required(),
+        spec: Spec = mapping(spec::spec_section()).expecting("a mapping with source and sinks").required(),
     }
 }
 
@@ -29,18 +29,18 @@ keys! {
     struct Metadata from MetadataKeys {
         /// The pipeline's name in its checkpoint, logs and metrics. It has at most 63 characters from `a-z 0-9 . _ -`.
         /// Two pipelines with the same name are refused.
-        name: String = name().required(),
+        name: String = pipeline_name_value().required(),
         /// The owner of the pipeline. It appears in each log line and in the metric `tailpost_pipeline_info`.
         tenant: Option<String> = filled().optional(),
         /// Names and values of your choice. They appear in the first log line and in the metrics.
-        labels: BTreeMap<String, String> = texts().or_empty(),
+        labels: BTreeMap<String, String> = text_map_value().or_empty(),
         /// More names and values of your choice. They appear in the same places as `labels`.
-        annotations: BTreeMap<String, String> = texts().or_empty(),
+        annotations: BTreeMap<String, String> = text_map_value().or_empty(),
     }
 }
 
 /// Describes the top-level keys of a pipeline file, and all keys below them.
-pub(in crate::config) fn descriptions() -> Vec<KeyDescription> {
+pub(in crate::config) fn key_descriptions() -> Vec<KeyDescription> {
     FileKeys::section().descriptions()
 }
 
@@ -50,7 +50,7 @@ thread_local! {
 }
 
 /// Reads a whole pipeline file. Violations are recorded in `reader`.
-pub(in crate::config) fn read(reader: &mut FileReader<'_>, root: &Node) -> Read<Pipeline> {
+pub(in crate::config) fn read_pipeline(reader: &mut FileReader<'_>, root: &Node) -> Read<Pipeline> {
     let root = FileField::root(root);
     if matches!(root.node.value, NodeValue::Null) {
         return Err(reader.report(&root, FileProblem::Empty));
@@ -83,7 +83,7 @@ pub(in crate::config) fn read(reader: &mut FileReader<'_>, root: &Node) -> Read<
 }
 
 /// Sets the format in which the rest of the file is read.
-fn api_version() -> ValueType<()> {
+fn api_version_value() -> ValueType<()> {
     let versions = words([
         ("tailpost/v1", ApiVersion::Tailpost),
         ("deltaforge/v1", ApiVersion::DeltaForge),
@@ -100,7 +100,7 @@ fn api_version() -> ValueType<()> {
     version.expecting("`tailpost/v1`")
 }
 
-fn name() -> ValueType<String> {
+fn pipeline_name_value() -> ValueType<String> {
     const NAME: &str =
         "a name of at most 63 characters from a-z, 0-9, `.`, `_` and `-` that begins with a letter or digit";
     let name = checked(like("name", "^[a-z0-9][a-z0-9._-]{0,62}$"), NAME, |name| {
@@ -116,21 +116,21 @@ fn name() -> ValueType<String> {
     })
 }
 
-fn texts() -> ValueType<BTreeMap<String, String>> {
+fn text_map_value() -> ValueType<BTreeMap<String, String>> {
     pairs("`{name: text}`", text()).map(BTreeMap::from_iter)
 }
 
 /// A section whose only key is a required `config` mapping. `expected` describes that mapping for error messages.
-pub(super) fn config<T: 'static>(section: Section<T>, expected: &str) -> Section<T> {
-    Section::of(mapping(section).expecting(expected).required().named("config"))
+pub(super) fn required_config_section<T: 'static>(section: Section<T>, expected: &str) -> Section<T> {
+    Section::from_key(mapping(section).expecting(expected).required().named("config"))
 }
 
 pub(super) const IGNORED: &str = "accepted, but has no effect in tailpost";
 
 /// A DeltaForge key that has no effect in tailpost. It takes any value, and adds a note.
-pub(super) fn ignored(name: &'static str) -> Key<()> {
+pub(super) fn ignored_deltaforge_key(name: &'static str) -> Key<()> {
     let anything = ValueType::new(Takes::Anything, |reader, field| {
-        reader.note(field, IGNORED);
+        reader.add_note(field, IGNORED);
         Ok(())
     });
     anything.or_empty().named(name).only_deltaforge()

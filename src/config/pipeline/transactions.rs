@@ -10,10 +10,10 @@ use super::facts::SinkFacts;
 use super::sink::{SinkKind, SinkReading};
 use crate::config::pipeline::{Checkpoint, CheckpointTopic, Delivery, SharedStorage};
 use crate::config::reader::{FileReader, Read};
-use crate::config::syntax::quantity::show_duration;
+use crate::config::syntax::quantity::format_duration;
 
 /// Runs all checks for the leading sink, and returns where the checkpoint is stored.
-pub(super) fn check(
+pub(super) fn check_and_resolve_checkpoint(
     reader: &mut FileReader<'_>,
     sink: &SinkReading,
     checkpoint: &Read<Option<CheckpointReading>>,
@@ -24,29 +24,31 @@ pub(super) fn check(
     }
     let written = checkpoint.as_ref().map_err(|reported| *reported)?;
     if sink.kind == SinkKind::Queue && sink.facts.exactly_once? {
-        return checkpoint_in_redis(reader, sink, written.as_ref());
+        return resolve_redis_checkpoint(reader, sink, written.as_ref());
     }
     let checkpoint = resolve_checkpoint(reader, &sink.facts, written.as_ref())?;
     if let Checkpoint::Kafka(topic) = &checkpoint {
-        check_topics(reader, topic);
+        check_topic_conflicts(reader, topic);
     }
     Ok(checkpoint)
 }
 
 /// The checkpoint of a Redis sink with `exactly_once`, which the sink writes itself.
-fn checkpoint_in_redis(
+fn resolve_redis_checkpoint(
     reader: &mut FileReader<'_>,
     sink: &SinkReading,
     written: Option<&CheckpointReading>,
 ) -> Read<Checkpoint> {
     let sink = sink.sink.as_ref().map_err(|reported| *reported)?;
-    let place = sink.redis().map(|redis| Arc::new(SharedStorage::Redis(redis.clone())));
+    let place = sink
+        .as_redis()
+        .map(|redis| Arc::new(SharedStorage::Redis(redis.clone())));
     let checkpoint = place.map_or(Checkpoint::File, Checkpoint::Shared);
     match written {
         Some(written) if written.checkpoint != checkpoint => {
             let message = "clashes with the sink's `exactly_once: true`, which stores the checkpoint in Redis together \
                            with the records: write `redis`, or remove `spec.checkpoint`";
-            Err(reader.refuse(&written.type_at, message))
+            Err(reader.refuse_value(&written.type_at, message))
         }
         _ => Ok(checkpoint),
     }
@@ -71,7 +73,7 @@ fn resolve_checkpoint(
                 "`{kind}` clashes with the sink's `exactly_once: true`, which stores the checkpoint in Kafka \
                  transactions: write `kafka`, or remove `spec.checkpoint`"
             );
-            return Err(reader.refuse(&written.type_at, message));
+            return Err(reader.refuse_value(&written.type_at, message));
         }
         (_, Some(written)) => written.checkpoint.clone(),
     };
@@ -97,20 +99,20 @@ fn check_interval(reader: &mut FileReader<'_>, sink: &SinkFacts, delivery: &Deli
             "has no effect without `exactly_once: true`: remove it, or set that key in the sink",
         );
     } else if interval * 2 > timeout {
-        let (timeout, interval) = (show_duration(timeout), show_duration(interval));
+        let (timeout, interval) = (format_duration(timeout), format_duration(interval));
         let message = format!(
             "expected at most half of the sink's `transaction.timeout.ms` ({timeout}), found {interval}: the broker \
              aborts a transaction that stays open too long"
         );
-        reader.refuse(&at, message);
+        reader.refuse_value(&at, message);
     }
 }
 
 /// Rejects the checkpoint topic as a topic for events or dead letters, because the checkpoint topic is compacted.
-fn check_topics(reader: &mut FileReader<'_>, checkpoints: &CheckpointTopic) {
+fn check_topic_conflicts(reader: &mut FileReader<'_>, checkpoints: &CheckpointTopic) {
     for (name, at) in std::mem::take(&mut reader.facts.topics) {
         if name == checkpoints.name {
-            reader.refuse(&at, format!("`{name}` is the checkpoint topic: choose another topic"));
+            reader.refuse_value(&at, format!("`{name}` is the checkpoint topic: choose another topic"));
         }
     }
 }

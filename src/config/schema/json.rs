@@ -10,7 +10,7 @@ use crate::config::pipeline;
 
 /// Returns the JSON Schema (draft 2020-12) of a pipeline file.
 pub fn json_schema() -> Value {
-    let mut schema = mapping(&pipeline::descriptions());
+    let mut schema = mapping_schema(&pipeline::key_descriptions());
     let own = json!({
         "$schema": "https://json-schema.org/draft/2020-12/schema",
         "$id": "urn:tailpost:pipeline-file:v1",
@@ -35,14 +35,14 @@ pub fn json_schema() -> Value {
 pub(super) const WITHOUT_EFFECT: &str = "Has no effect.";
 
 /// Lists the names of a mapping's keys, without the keys that only DeltaForge files have.
-fn names(keys: &[KeyDescription]) -> String {
-    let own = keys.iter().filter(|key| !key.is_of_deltaforge());
+fn format_key_names(keys: &[KeyDescription]) -> String {
+    let own = keys.iter().filter(|key| !key.is_deltaforge_only());
     let mut names: Vec<String> = own.map(|key| format!("`{}`", key.name)).collect();
     names.dedup();
     names.join(", ")
 }
 
-fn object(value: Value) -> Map<String, Value> {
+fn into_object(value: Value) -> Map<String, Value> {
     match value {
         Value::Object(map) => map,
         _ => Map::new(),
@@ -50,10 +50,10 @@ fn object(value: Value) -> Map<String, Value> {
 }
 
 /// Builds the JSON Schema of a mapping that has these keys and no others.
-fn mapping(keys: &[KeyDescription]) -> Map<String, Value> {
-    let mut schema_of_mapping = object(json!({
+fn mapping_schema(keys: &[KeyDescription]) -> Map<String, Value> {
+    let mut schema_of_mapping = into_object(json!({
         "type": "object",
-        "properties": properties(keys),
+        "properties": property_schemas(keys),
         "additionalProperties": false,
     }));
     let required: Vec<&str> = keys
@@ -69,15 +69,15 @@ fn mapping(keys: &[KeyDescription]) -> Map<String, Value> {
 
 /// Builds the JSON Schema of each key. A key that has another meaning in DeltaForge files accepts the values of both
 /// formats.
-fn properties(keys: &[KeyDescription]) -> Map<String, Value> {
+fn property_schemas(keys: &[KeyDescription]) -> Map<String, Value> {
     let mut properties = Map::new();
     for key in keys {
         let property = match properties.remove(key.name) {
-            None => property(key),
+            None => property_schema(key),
             Some(other) => {
-                let (own, theirs) = match key.is_of_deltaforge() {
-                    true => (other, property(key)),
-                    false => (property(key), other),
+                let (own, theirs) = match key.is_deltaforge_only() {
+                    true => (other, property_schema(key)),
+                    false => (property_schema(key), other),
                 };
                 json!({"description": own["description"], "anyOf": [own, theirs]})
             }
@@ -87,26 +87,26 @@ fn properties(keys: &[KeyDescription]) -> Map<String, Value> {
     properties
 }
 
-fn property(key: &KeyDescription) -> Value {
-    let mut schema = schema(&key.takes);
+fn property_schema(key: &KeyDescription) -> Value {
+    let mut schema = value_schema(&key.takes);
     let mut description = match (key.meaning, &key.takes) {
-        ("", _) if key.is_of_deltaforge() => WITHOUT_EFFECT.to_owned(),
-        ("", Takes::Mapping(keys)) => format!("A mapping with the keys {}.", names(keys)),
-        (meaning, _) => without_links(meaning),
+        ("", _) if key.is_deltaforge_only() => WITHOUT_EFFECT.to_owned(),
+        ("", Takes::Mapping(keys)) => format!("A mapping with the keys {}.", format_key_names(keys)),
+        (meaning, _) => strip_markdown_links(meaning),
     };
     // JSON Schema cannot express the range of a duration or size string, so add the range to the description.
     if let Takes::Duration(_) | Takes::Size(_) = key.takes {
-        description = format!("{description} Expects a {}.", key.takes.words());
+        description = format!("{description} Expects a {}.", key.takes.describe_in_markdown());
     }
     match &key.absent {
         Absent::Value(value) => {
             schema.insert("default".to_owned(), value.clone());
         }
-        Absent::Words(words) => description = format!("{description} Default: {}.", without_links(words)),
+        Absent::Words(words) => description = format!("{description} Default: {}.", strip_markdown_links(words)),
         Absent::Refused | Absent::Nothing => {}
     }
     schema.insert("description".to_owned(), description.into());
-    if key.is_of_deltaforge() {
+    if key.is_deltaforge_only() {
         let effect = match key.meaning {
             "" => WITHOUT_EFFECT,
             meaning => meaning,
@@ -119,21 +119,21 @@ fn property(key: &KeyDescription) -> Value {
     Value::Object(schema)
 }
 
-fn schema(takes: &Takes) -> Map<String, Value> {
-    let kinds = takes.kinds();
+fn value_schema(takes: &Takes) -> Map<String, Value> {
+    let kinds = takes.alternatives();
     let mut schemas: Vec<Value> = kinds.iter().map(|kind| Value::Object(kind_schema(kind))).collect();
-    if kinds.iter().any(|kind| takes_placeholder(kind)) {
+    if kinds.iter().any(|kind| needs_placeholder_schema(kind)) {
         schemas.push(json!({"$ref": "#/$defs/placeholder"}));
     }
     match schemas.len() {
-        1 => object(schemas.remove(0)),
-        _ => object(json!({"anyOf": schemas})),
+        1 => into_object(schemas.remove(0)),
+        _ => into_object(json!({"anyOf": schemas})),
     }
 }
 
 /// Whether the JSON Schema of this type would reject a `${...}` placeholder, and so needs an alternative that allows
 /// it.
-fn takes_placeholder(kind: &Takes) -> bool {
+fn needs_placeholder_schema(kind: &Takes) -> bool {
     match kind {
         Takes::Text(Form::Like(..))
         | Takes::Boolean
@@ -155,7 +155,7 @@ fn takes_placeholder(kind: &Takes) -> bool {
 }
 
 fn kind_schema(kind: &Takes) -> Map<String, Value> {
-    object(match kind {
+    into_object(match kind {
         Takes::Text(Form::Any) | Takes::Template => json!({"type": "string"}),
         Takes::Text(Form::Filled) => json!({"type": "string", "minLength": 1}),
         Takes::Text(Form::Like(_, pattern)) => json!({"type": "string", "pattern": pattern}),
@@ -175,16 +175,16 @@ fn kind_schema(kind: &Takes) -> Map<String, Value> {
         ]}),
         Takes::Word(words) => json!({"enum": words}),
         Takes::List(list) => return list_schema(list),
-        Takes::Mapping(keys) => return mapping(keys),
+        Takes::Mapping(keys) => return mapping_schema(keys),
         Takes::Tagged(tagged) => return tagged_schema(tagged),
-        Takes::Open(open) => return open_schema(open),
-        Takes::Either(_) => return schema(kind),
+        Takes::Open(open) => return open_mapping_schema(open),
+        Takes::Either(_) => return value_schema(kind),
         Takes::Anything => json!({}),
     })
 }
 
 fn list_schema(list: &List) -> Map<String, Value> {
-    let mut schema_of_list = object(json!({"type": "array", "items": schema(&list.of)}));
+    let mut schema_of_list = into_object(json!({"type": "array", "items": value_schema(&list.of)}));
     if *list.count.start() > 0 {
         schema_of_list.insert("minItems".to_owned(), (*list.count.start()).into());
     }
@@ -199,7 +199,7 @@ fn list_schema(list: &List) -> Map<String, Value> {
 fn tagged_schema(tagged: &Tagged) -> Map<String, Value> {
     let type_key = tagged.type_key();
     if let [only] = &tagged.variants[..] {
-        return mapping(&with_type(type_key, only));
+        return mapping_schema(&variant_keys_with_type(type_key, only));
     }
     let variants: Vec<Value> = tagged
         .variants
@@ -207,25 +207,26 @@ fn tagged_schema(tagged: &Tagged) -> Map<String, Value> {
         .map(|variant| {
             json!({
                 "if": {"properties": {"type": {"enum": variant.words}}, "required": ["type"]},
-                "then": mapping(&with_type(type_key.clone(), variant)),
+                "then": mapping_schema(&variant_keys_with_type(type_key.clone(), variant)),
             })
         })
         .collect();
-    object(json!({
+    into_object(json!({
         "type": "object",
-        "properties": {"type": property(&type_key)},
+        "properties": {"type": property_schema(&type_key)},
         "required": ["type"],
         "allOf": variants,
     }))
 }
 
-fn with_type(type_key: KeyDescription, variant: &Variant) -> Vec<KeyDescription> {
+fn variant_keys_with_type(type_key: KeyDescription, variant: &Variant) -> Vec<KeyDescription> {
     [type_key].into_iter().chain(variant.keys.iter().cloned()).collect()
 }
 
-fn open_schema(open: &OpenMapping) -> Map<String, Value> {
-    let known = properties(&open.known);
-    let mut schema_of_mapping = object(json!({"type": "object", "additionalProperties": schema(&open.values)}));
+fn open_mapping_schema(open: &OpenMapping) -> Map<String, Value> {
+    let known = property_schemas(&open.known);
+    let mut schema_of_mapping =
+        into_object(json!({"type": "object", "additionalProperties": value_schema(&open.values)}));
     if !known.is_empty() {
         schema_of_mapping.insert("properties".to_owned(), Value::Object(known));
     }
@@ -233,7 +234,7 @@ fn open_schema(open: &OpenMapping) -> Map<String, Value> {
 }
 
 /// Replaces each Markdown link with its label, because the links do not work in an editor.
-fn without_links(markdown: &str) -> String {
+fn strip_markdown_links(markdown: &str) -> String {
     let mut text = String::new();
     let mut rest = markdown;
     while let Some((before, link)) = rest.split_once('[') {
@@ -268,7 +269,7 @@ mod tests {
             ("no link [at all", "no link [at all"),
             ("", ""),
         ] {
-            assert_eq!(without_links(markdown), text);
+            assert_eq!(strip_markdown_links(markdown), text);
         }
     }
 }

@@ -64,18 +64,19 @@ impl EventPath {
             Some(rest) if rest.is_empty() || rest.starts_with(['.', '[']) => rest,
             // Without a leading `$`, the first name has no dot before it.
             _ => {
-                let (step, rest) = name(text).map_err(|err| if text.is_empty() { PathError::Empty } else { err })?;
+                let (step, rest) =
+                    parse_name_step(text).map_err(|err| if text.is_empty() { PathError::Empty } else { err })?;
                 steps.extend(step);
                 rest
             }
         };
         while !rest.is_empty() {
             let (step, after) = match rest.strip_prefix('.') {
-                Some(after) => match name(after)? {
+                Some(after) => match parse_name_step(after)? {
                     (None, _) => return Err(PathError::EmptyName),
                     named => named,
                 },
-                None => bracketed(rest.strip_prefix('[').ok_or(PathError::Joint)?)?,
+                None => parse_bracketed_step(rest.strip_prefix('[').ok_or(PathError::Joint)?)?,
             };
             steps.extend(step);
             rest = after;
@@ -101,7 +102,7 @@ impl EventPath {
 
 /// Parses a name up to the next dot or bracket, and also returns the remaining text. The step is `None` if the text
 /// starts with a bracket.
-fn name(text: &str) -> Result<(Option<PathStep>, &str), PathError> {
+fn parse_name_step(text: &str) -> Result<(Option<PathStep>, &str), PathError> {
     if text.starts_with('[') {
         return Ok((None, text));
     }
@@ -117,9 +118,9 @@ fn name(text: &str) -> Result<(Option<PathStep>, &str), PathError> {
 }
 
 /// Parses a path step that follows an opening bracket, and also returns the remaining text.
-fn bracketed(text: &str) -> Result<(Option<PathStep>, &str), PathError> {
+fn parse_bracketed_step(text: &str) -> Result<(Option<PathStep>, &str), PathError> {
     let (step, rest) = match text.chars().next() {
-        Some(quote @ ('\'' | '"')) => quoted(&text[1..], quote).ok_or(PathError::Brackets)?,
+        Some(quote @ ('\'' | '"')) => parse_quoted_step(&text[1..], quote).ok_or(PathError::Brackets)?,
         Some('*') => (PathStep::EveryItem, &text[1..]),
         _ => {
             let (digits, rest) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
@@ -132,7 +133,7 @@ fn bracketed(text: &str) -> Result<(Option<PathStep>, &str), PathError> {
 }
 
 /// Parses a quoted name from after its opening quote to its closing quote. `\` escapes a quote or another `\`.
-fn quoted(text: &str, quote: char) -> Option<(PathStep, &str)> {
+fn parse_quoted_step(text: &str, quote: char) -> Option<(PathStep, &str)> {
     let mut name = String::new();
     let mut characters = text.chars();
     loop {
@@ -150,7 +151,7 @@ impl fmt::Display for EventPath {
         for (index, step) in self.steps.iter().enumerate() {
             match step {
                 PathStep::Member(member) => {
-                    let is_plain = !member.starts_with('$') && matches!(name(member), Ok((Some(_), "")));
+                    let is_plain = !member.starts_with('$') && matches!(parse_name_step(member), Ok((Some(_), "")));
                     match (is_plain, index) {
                         (true, 0) => f.write_str(member)?,
                         (true, _) => write!(f, ".{member}")?,

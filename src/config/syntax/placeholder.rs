@@ -4,7 +4,7 @@ use std::io::{self, Read};
 
 use crate::config::environment::Environment;
 use crate::config::error::FileProblem;
-use crate::config::shown::shown;
+use crate::config::shown::shorten_to_one_line;
 
 /// Size limit for a secret file. A secret is one line or a certificate, so a larger file is the wrong file or is
 /// endless.
@@ -25,7 +25,7 @@ const NOT_A_NAME: &str =
     "expected `${NAME}`, `${NAME:-default}` or `${file:/path}`, with letters, digits and _ in NAME";
 
 /// Splits a text into literals and placeholders. Adjacent literals are merged.
-pub(crate) fn split(text: &str) -> Result<Vec<Segment<'_>>, &'static str> {
+pub(crate) fn split_into_segments(text: &str) -> Result<Vec<Segment<'_>>, &'static str> {
     let mut segments = Vec::new();
     let mut literal = String::new();
     let mut rest = text;
@@ -62,11 +62,11 @@ pub(crate) fn split(text: &str) -> Result<Vec<Segment<'_>>, &'static str> {
 
 /// Returns the value of a placeholder that names a file or a variable (`NAME` or `NAME:-default`, optionally after
 /// `env:`).
-pub(crate) fn resolve(placeholder: &str, environment: &dyn Environment) -> Result<String, FileProblem> {
+pub(crate) fn resolve_placeholder(placeholder: &str, environment: &dyn Environment) -> Result<String, FileProblem> {
     if let Some(path) = placeholder.strip_prefix("file:") {
         environment.will_read(path.as_ref());
         return read_secret(path).map_err(|err| FileProblem::SecretFile {
-            path: shown(path),
+            path: shorten_to_one_line(path),
             kind: err.kind(),
         });
     }
@@ -132,26 +132,26 @@ mod tests {
     }
 
     fn resolved(placeholder: &str) -> Result<String, FileProblem> {
-        resolve(placeholder, &environment())
+        resolve_placeholder(placeholder, &environment())
     }
 
     #[test]
     fn a_text_is_split_at_its_placeholders() {
         let literal = |text: &str| Segment::Literal(text.to_owned());
-        assert_eq!(split("").unwrap(), []);
-        assert_eq!(split("a$b$").unwrap(), [literal("a$b$")]);
-        assert_eq!(split("$${A}").unwrap(), [literal("${A}")]);
+        assert_eq!(split_into_segments("").unwrap(), []);
+        assert_eq!(split_into_segments("a$b$").unwrap(), [literal("a$b$")]);
+        assert_eq!(split_into_segments("$${A}").unwrap(), [literal("${A}")]);
         assert_eq!(
-            split("$$${A}é").unwrap(),
+            split_into_segments("$$${A}é").unwrap(),
             [literal("$"), Segment::Placeholder("A"), literal("é")]
         );
         assert_eq!(
-            split("${a}${b}").unwrap(),
+            split_into_segments("${a}${b}").unwrap(),
             [Segment::Placeholder("a"), Segment::Placeholder("b")]
         );
-        assert_eq!(split("x ${a"), Err(UNTERMINATED));
-        assert_eq!(split("${a:-${b}}"), Err(NESTED));
-        assert_eq!(split("${}"), Err(EMPTY));
+        assert_eq!(split_into_segments("x ${a"), Err(UNTERMINATED));
+        assert_eq!(split_into_segments("${a:-${b}}"), Err(NESTED));
+        assert_eq!(split_into_segments("${}"), Err(EMPTY));
     }
 
     #[test]

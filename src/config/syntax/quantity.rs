@@ -7,7 +7,7 @@ pub(crate) const SIZE: &str = "a size such as 64KiB, 32MiB, 10MB or a number of 
 
 /// Parses a duration: an integer followed by a unit, with no space between them.
 pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
-    let (number, unit) = split(text)?;
+    let (number, unit) = split_number_and_unit(text)?;
     let millis = match unit {
         "ms" => 1,
         "s" => 1000,
@@ -22,7 +22,7 @@ pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
 /// Parses a size: an integer number of bytes, or an integer directly followed by a binary (KiB, MiB, GiB) or decimal
 /// (KB, MB, GB) unit.
 pub(crate) fn parse_size(text: &str) -> Option<u64> {
-    let (number, unit) = split(text)?;
+    let (number, unit) = split_number_and_unit(text)?;
     let bytes = match unit {
         "" | "B" => 1,
         "KiB" => 1 << 10,
@@ -37,7 +37,7 @@ pub(crate) fn parse_size(text: &str) -> Option<u64> {
 }
 
 /// Formats a size in the largest binary unit that divides it evenly.
-pub(crate) fn show_size(bytes: u64) -> String {
+pub(crate) fn format_size(bytes: u64) -> String {
     for (unit, size) in [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)] {
         if bytes >= size && bytes.is_multiple_of(size) {
             return format!("{}{unit}", bytes / size);
@@ -47,7 +47,7 @@ pub(crate) fn show_size(bytes: u64) -> String {
 }
 
 /// Formats a duration in the largest unit, up to hours, that divides it evenly.
-pub(crate) fn show_duration(duration: Duration) -> String {
+pub(crate) fn format_duration(duration: Duration) -> String {
     let millis = duration.as_millis();
     for (unit, size) in [("h", 3_600_000), ("m", 60_000), ("s", 1000)] {
         if millis >= size && millis.is_multiple_of(size) {
@@ -61,7 +61,7 @@ pub(crate) fn show_duration(duration: Duration) -> String {
     }
 }
 
-fn split(text: &str) -> Option<(u64, &str)> {
+fn split_number_and_unit(text: &str) -> Option<(u64, &str)> {
     let unit_at = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (digits, unit) = text.split_at(unit_at);
     Some((digits.parse().ok()?, unit))
@@ -123,8 +123,8 @@ mod tests {
     proptest! {
         #[test]
         fn a_formatted_quantity_reads_back(millis in 0..10_000_000_000u64, bytes in 0..1_u64 << 40) {
-            prop_assert_eq!(parse_duration(&show_duration(Duration::from_millis(millis))), Some(Duration::from_millis(millis)));
-            prop_assert_eq!(parse_size(&show_size(bytes).replace(" bytes", "")), Some(bytes));
+            prop_assert_eq!(parse_duration(&format_duration(Duration::from_millis(millis))), Some(Duration::from_millis(millis)));
+            prop_assert_eq!(parse_size(&format_size(bytes).replace(" bytes", "")), Some(bytes));
         }
     }
 }

@@ -53,10 +53,10 @@ impl Rewrite {
     /// fails if `replacement` refers to an unknown group. Groups are referred to by name or by number, where 0 is the
     /// whole match.
     pub fn new(regex: &str, replacement: &Template) -> Result<Self, RewriteError> {
-        let regex = whole(regex)?;
+        let regex = compile_anchored(regex)?;
         let piece = |part: &Part| match part {
             Part::Literal(text) => Ok(RewritePiece::Text(text.clone())),
-            Part::Field(path) => group(&regex, &path.join(".")).map(RewritePiece::Group),
+            Part::Field(path) => capture_group_index(&regex, &path.join(".")).map(RewritePiece::Group),
         };
         let pieces = replacement.parts().iter().map(piece).collect::<Result<_, _>>()?;
         Ok(Self { regex, pieces })
@@ -64,7 +64,7 @@ impl Rewrite {
 
     /// Appends the replacement for `text` to `out`. Returns false and appends nothing if the regular expression does
     /// not match the whole text. A group that took no part in the match is empty.
-    pub fn append(&self, text: &str, out: &mut String) -> bool {
+    pub fn append_replacement(&self, text: &str, out: &mut String) -> bool {
         let Some(groups) = self.regex.captures(text) else {
             return false;
         };
@@ -79,15 +79,15 @@ impl Rewrite {
 }
 
 /// Compiles a regular expression that must match a whole text.
-pub(crate) fn whole(regex: &str) -> Result<Regex, RewriteError> {
+pub(crate) fn compile_anchored(regex: &str) -> Result<Regex, RewriteError> {
     // Compile the expression alone first, because an invalid one such as `a)(b` would be valid inside the wrapping
     // group.
-    anywhere(regex)?;
-    anywhere(&format!(r"\A(?:{regex})\z"))
+    compile_unanchored(regex)?;
+    compile_unanchored(&format!(r"\A(?:{regex})\z"))
 }
 
 /// Compiles a regular expression that may match anywhere in a text.
-pub(crate) fn anywhere(regex: &str) -> Result<Regex, RewriteError> {
+pub(crate) fn compile_unanchored(regex: &str) -> Result<Regex, RewriteError> {
     Regex::new(regex).map_err(|error| RewriteError::Regex(last_line(&error.to_string())))
 }
 
@@ -97,16 +97,16 @@ fn last_line(text: &str) -> String {
     line.trim_start_matches("error: ").to_owned()
 }
 
-fn group(regex: &Regex, name: &str) -> Result<usize, RewriteError> {
+fn capture_group_index(regex: &Regex, name: &str) -> Result<usize, RewriteError> {
     let by_number = name.parse().ok().filter(|at| *at < regex.captures_len());
     let by_name = || regex.capture_names().position(|known| known == Some(name));
     by_number.or_else(by_name).ok_or_else(|| RewriteError::UnknownGroup {
         name: name.to_owned(),
-        known: known_groups(regex),
+        known: describe_capture_groups(regex),
     })
 }
 
-fn known_groups(regex: &Regex) -> String {
+fn describe_capture_groups(regex: &Regex) -> String {
     let groups = regex.capture_names().enumerate().skip(1);
     let groups: Vec<String> = groups
         .map(|(at, name)| format!("`{}`", name.map_or_else(|| at.to_string(), str::to_owned)))
@@ -127,7 +127,7 @@ mod tests {
 
     fn rewritten(regex: &str, replacement: &str, text: &str) -> Option<String> {
         let mut out = String::new();
-        let matched = rewrite(regex, replacement).unwrap().append(text, &mut out);
+        let matched = rewrite(regex, replacement).unwrap().append_replacement(text, &mut out);
         assert!(matched || out.is_empty());
         matched.then_some(out)
     }

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use thiserror::Error;
 
-use super::placeholder::{Segment, split};
+use super::placeholder::{Segment, split_into_segments};
 
 /// A parsed template. Display writes the template in canonical form, with each literal `$` as `$$`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,7 +43,7 @@ pub enum TemplateError {
 
 impl Template {
     /// The text that results if each field has this value.
-    pub(crate) fn with_fields_as(&self, value: &str) -> String {
+    pub(crate) fn render_with_field_value(&self, value: &str) -> String {
         self.parts
             .iter()
             .map(|part| match part {
@@ -58,14 +58,14 @@ impl Template {
     /// # Errors
     /// Fails if a placeholder is empty, unterminated, nested, not a valid field path, or refers to the environment.
     pub fn parse(text: &str) -> Result<Self, TemplateError> {
-        let segments = split(text).map_err(|message| TemplateError::Placeholder { message })?;
+        let segments = split_into_segments(text).map_err(|message| TemplateError::Placeholder { message })?;
         let mut template = Template {
             parts: Vec::with_capacity(segments.len()),
         };
         for segment in segments {
             match segment {
                 Segment::Literal(text) => template.push_literal(&text),
-                Segment::Placeholder(name) if asks_environment(name) => return Err(TemplateError::Environment),
+                Segment::Placeholder(name) if is_env_or_file(name) => return Err(TemplateError::Environment),
                 Segment::Placeholder(name) => template.push_field(name)?,
             }
         }
@@ -118,7 +118,7 @@ impl Template {
 }
 
 /// Whether a template placeholder refers to an environment variable or a file, instead of an event field.
-pub(crate) fn asks_environment(placeholder: &str) -> bool {
+pub(crate) fn is_env_or_file(placeholder: &str) -> bool {
     placeholder.starts_with("env:") || placeholder.starts_with("file:")
 }
 

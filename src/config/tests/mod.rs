@@ -160,5 +160,5 @@ fn topic(loaded: &Loaded) -> String {
 }
 
 fn kafka(loaded: &Loaded) -> &Kafka {
-    loaded.pipeline.sink.kafka().unwrap()
+    loaded.pipeline.sink.as_kafka().unwrap()
 }

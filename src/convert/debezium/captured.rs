@@ -31,38 +31,41 @@ pub(super) struct Captured {
 impl Captured {
     /// Consumes the connector's include and exclude lists. `decodes` is true if a transform turns log messages into
     /// events.
-    pub(super) fn take(work: &mut ConversionState, database: ConnectorDatabase, decodes: bool) -> Self {
+    pub(super) fn take_from_options(work: &mut ConversionState, database: ConnectorDatabase, decodes: bool) -> Self {
         let delimiter = work.settings.get("topic.delimiter");
         let mut captured = Self {
             delimiter: delimiter.map_or(".", |given| &given.value).to_owned(),
             ..Self::default()
         };
-        captured.take_tables(work);
-        captured.take_schemas(work);
-        captured.leave_out_tables(work);
+        captured.take_table_include_list(work);
+        captured.apply_schema_lists(work);
+        captured.apply_table_exclude_lists(work);
         match database {
             ConnectorDatabase::Postgres if decodes => captured.take_prefixes(work),
-            ConnectorDatabase::Postgres => report_messages(work),
+            ConnectorDatabase::Postgres => report_undecoded_messages(work),
             ConnectorDatabase::Mysql | ConnectorDatabase::Mariadb => {}
         }
         captured
     }
 
-    fn take_tables(&mut self, work: &mut ConversionState) {
-        let Some(given) = work.settings.take_any(&["table.include.list", "table.whitelist"]) else {
+    fn take_table_include_list(&mut self, work: &mut ConversionState) {
+        let Some(given) = work
+            .settings
+            .take_first_present(&["table.include.list", "table.whitelist"])
+        else {
             // With the mode `no_tables`, the publication carries only log messages and no tables.
             let has_none = work.settings.get("publication.autocreate.mode");
-            if !has_none.is_some_and(|given| given.is("no_tables")) {
+            if !has_none.is_some_and(|given| given.value_eq_ignore_case("no_tables")) {
                 self.tables.push(EVERY_TABLE.to_owned());
                 self.is_every_table = true;
             }
             return;
         };
         self.tables_option.clone_from(&given.option);
-        for expression in names::expressions(&given.value) {
-            match names::tables(&expression) {
+        for expression in names::split_regex_list(&given.value) {
+            match names::regex_to_table_patterns(&expression) {
                 Some(patterns) => self.tables.extend(patterns),
-                None => work.not_possible(
+                None => work.report_not_possible(
                     &given.option,
                     format!(
                         "the regular expression `{expression}` cannot be converted to table patterns: add the tables \
@@ -75,7 +78,7 @@ impl Captured {
 
     /// Applies the include and exclude lists for schemas or databases. Both restrict the part of a table pattern before
     /// the dot.
-    fn take_schemas(&mut self, work: &mut ConversionState) {
+    fn apply_schema_lists(&mut self, work: &mut ConversionState) {
         let included = [
             "schema.include.list",
             "database.include.list",
@@ -83,8 +86,8 @@ impl Captured {
             "database.whitelist",
         ];
         for given in work.settings.take_each(&included) {
-            let expressions = names::expressions(&given.value);
-            self.narrow(work, &given, |table| restrict_to_schemas(table, &expressions));
+            let expressions = names::split_regex_list(&given.value);
+            self.narrow_table_patterns(work, &given, |table| restrict_to_schemas(table, &expressions));
             if self.is_every_table {
                 self.is_every_table = false;
                 self.tables_option.clone_from(&given.option);
@@ -97,26 +100,38 @@ impl Captured {
             "database.blacklist",
         ];
         for given in work.settings.take_each(&excluded) {
-            let expressions = names::expressions(&given.value);
-            self.narrow(work, &given, |table| {
+            let expressions = names::split_regex_list(&given.value);
+            self.narrow_table_patterns(work, &given, |table| {
                 let (schema, _) = table.split_once('.').ok_or(Unwritable)?;
-                apply_exclude_list(table, schema, &expressions, names::prefixes, names::part_intersection)
+                apply_exclude_list(
+                    table,
+                    schema,
+                    &expressions,
+                    names::regex_to_prefix_patterns,
+                    names::part_intersection,
+                )
             });
         }
     }
 
-    fn leave_out_tables(&mut self, work: &mut ConversionState) {
+    fn apply_table_exclude_lists(&mut self, work: &mut ConversionState) {
         let excluded = ["table.exclude.list", "table.blacklist"];
         for given in work.settings.take_each(&excluded) {
-            let expressions = names::expressions(&given.value);
-            self.narrow(work, &given, |table| {
-                apply_exclude_list(table, table, &expressions, names::tables, names::intersection)
+            let expressions = names::split_regex_list(&given.value);
+            self.narrow_table_patterns(work, &given, |table| {
+                apply_exclude_list(
+                    table,
+                    table,
+                    &expressions,
+                    names::regex_to_table_patterns,
+                    names::intersection,
+                )
             });
         }
     }
 
     /// Narrows each table pattern by an include or exclude list, and reports how that list was handled.
-    fn narrow(
+    fn narrow_table_patterns(
         &mut self,
         work: &mut ConversionState,
         given: &GivenOption,
@@ -127,7 +142,7 @@ impl Captured {
         for table in &self.tables {
             let left = left(table).unwrap_or_else(|Unwritable| {
                 is_expressible = false;
-                work.not_possible(
+                work.report_not_possible(
                     &given.option,
                     format!(
                         "no table pattern can express `{table}` together with the restriction of this option: list \
@@ -138,29 +153,29 @@ impl Captured {
             });
             tables.extend(left);
         }
-        tables = distinct(tables);
+        tables = dedup_patterns(tables);
         match tables == self.tables {
-            true if is_expressible => work.not_needed(
+            true if is_expressible => work.report_not_needed(
                 &given.option,
                 "this option excludes none of the tables that tailpost reads",
             ),
             // If no other list selects tables, this list is reported later as the option that selects them.
             false if self.is_every_table => {}
-            false => work.taken(&given.option, TABLES),
+            false => work.report_converted(&given.option, TABLES),
             true => {}
         }
         self.tables = tables;
     }
 
     fn take_prefixes(&mut self, work: &mut ConversionState) {
-        let excluded = work.take("message.prefix.exclude.list");
-        match work.take("message.prefix.include.list") {
+        let excluded = work.take_option("message.prefix.exclude.list");
+        match work.take_option("message.prefix.include.list") {
             Some(given) => {
                 self.prefixes_option.clone_from(&given.option);
-                for expression in names::expressions(&given.value) {
-                    match names::prefixes(&expression) {
+                for expression in names::split_regex_list(&given.value) {
+                    match names::regex_to_prefix_patterns(&expression) {
                         Some(patterns) => self.prefixes.extend(patterns),
-                        None => work.not_possible(
+                        None => work.report_not_possible(
                             &given.option,
                             format!(
                                 "the regular expression `{expression}` cannot be converted to prefix patterns: add \
@@ -176,7 +191,7 @@ impl Captured {
             }
         }
         if let Some(given) = excluded {
-            work.not_possible(
+            work.report_not_possible(
                 &given.option,
                 "tailpost cannot exclude message prefixes: list the prefixes of your outbox messages in \
                  `outbox.prefixes`",
@@ -185,34 +200,34 @@ impl Captured {
     }
 
     /// Returns the captured tables that a router with this predicate handles, or `None` if that cannot be determined.
-    pub(super) fn tables_of(&self, predicate: Option<&Predicate>, prefix: &str) -> Option<Vec<String>> {
+    pub(super) fn tables_for_predicate(&self, predicate: Option<&Predicate>, prefix: &str) -> Option<Vec<String>> {
         let Some(predicate) = predicate else {
             return Some(self.tables.clone());
         };
         let mut taken = Vec::new();
         for table in &self.tables {
             match table.contains(['*', '?']) {
-                false if predicate.takes(&self.topic(prefix, table))? => taken.push(table.clone()),
+                false if predicate.accepts_topic(&self.topic_for_table(prefix, table))? => taken.push(table.clone()),
                 false => {}
                 true if self.delimiter != "." => return None,
                 true => {
-                    for chosen in predicate.tables(prefix)? {
+                    for chosen in predicate.accepted_table_patterns(prefix)? {
                         taken.extend(names::intersection(table, &chosen).ok()?);
                     }
                 }
             }
         }
-        Some(distinct(taken))
+        Some(dedup_patterns(taken))
     }
 
-    fn topic(&self, prefix: &str, table: &str) -> String {
+    fn topic_for_table(&self, prefix: &str, table: &str) -> String {
         let delimiter = &self.delimiter;
         format!("{prefix}{delimiter}{}", table.replace('.', delimiter))
     }
 
     /// Returns the table patterns that no outbox pattern fully covers. A partly covered pattern stays, which is safe
     /// because a table in both lists counts as an outbox.
-    pub(super) fn beside(&self, outboxes: &[String]) -> Vec<String> {
+    pub(super) fn non_outbox_tables(&self, outboxes: &[String]) -> Vec<String> {
         let is_beside = |table: &&String| !outboxes.iter().any(|outbox| names::covers(outbox, table));
         self.tables.iter().filter(is_beside).cloned().collect()
     }
@@ -229,13 +244,13 @@ fn restrict_to_schemas(table: &str, schemas: &[String]) -> Result<Vec<String>, U
             }
             continue;
         }
-        for pattern in names::prefixes(expression).ok_or(Unwritable)? {
+        for pattern in names::regex_to_prefix_patterns(expression).ok_or(Unwritable)? {
             if let Some(schema) = names::part_intersection(schema, &pattern)? {
                 left.push(format!("{schema}.{name}"));
             }
         }
     }
-    Ok(distinct(left))
+    Ok(dedup_patterns(left))
 }
 
 /// Applies an exclude list to a table pattern, which is kept or dropped as a whole. `compared` is the part of the
@@ -265,7 +280,7 @@ fn apply_exclude_list(
     Ok(vec![table.to_owned()])
 }
 
-fn distinct(patterns: Vec<String>) -> Vec<String> {
+fn dedup_patterns(patterns: Vec<String>) -> Vec<String> {
     let mut distinct: Vec<String> = Vec::with_capacity(patterns.len());
     for pattern in patterns {
         if !distinct.contains(&pattern) {
@@ -277,29 +292,34 @@ fn distinct(patterns: Vec<String>) -> Vec<String> {
 
 /// Reports that tailpost does not publish undecoded log messages. Without a decoding transform, Debezium sends them raw
 /// to its own topic.
-fn report_messages(work: &mut ConversionState) {
+fn report_undecoded_messages(work: &mut ConversionState) {
     const RAW: &str = "Debezium publishes messages of pg_logical_emit_message raw to `<topic.prefix>.message`, but tailpost does \
          not";
-    let excluded = work.take("message.prefix.exclude.list");
-    match (work.take("message.prefix.include.list"), excluded) {
-        (Some(given), _) => work.not_possible(
+    let excluded = work.take_option("message.prefix.exclude.list");
+    match (work.take_option("message.prefix.include.list"), excluded) {
+        (Some(given), _) => work.report_not_possible(
             &given.option,
             format!(
                 "{RAW}: if some messages are events, list their prefixes in `outbox.prefixes` and add a processor \
                  for them"
             ),
         ),
-        (None, Some(given)) if given.value == ".*" => work.not_needed(
+        (None, Some(given)) if given.value == ".*" => work.report_not_needed(
             &given.option,
             "this pipeline reads no messages of pg_logical_emit_message",
         ),
-        (None, Some(given)) => work.different(&given.option, RAW),
-        (None, None) => work.different("message.prefix.include.list, by default", RAW),
+        (None, Some(given)) => work.report_difference(&given.option, RAW),
+        (None, None) => work.report_difference("message.prefix.include.list, by default", RAW),
     }
 }
 
 /// Reports that tailpost matches names case-sensitively, while Debezium ignores case.
-pub(super) fn report_case(work: &mut ConversionState, database: ConnectorDatabase, option: &str, names: &[String]) {
+pub(super) fn report_case_sensitivity(
+    work: &mut ConversionState,
+    database: ConnectorDatabase,
+    option: &str,
+    names: &[String],
+) {
     let names: Vec<&str> = names
         .iter()
         .map(String::as_str)
@@ -309,12 +329,12 @@ pub(super) fn report_case(work: &mut ConversionState, database: ConnectorDatabas
         return;
     }
     let shown = names.join("`, `");
-    work.different(
+    work.report_difference(
         option,
         format!("Debezium ignores case in names, but tailpost does not: check the exact spelling of `{shown}`"),
     );
     if database == ConnectorDatabase::Postgres && shown.contains(char::is_uppercase) {
-        work.not_possible(
+        work.report_not_possible(
             option,
             format!(
                 "`{shown}` has capital letters, which are rare in PostgreSQL names, and tailpost reads nothing if \
@@ -354,14 +374,26 @@ mod tests {
         assert_eq!(restrict_to_schemas("*_a.*", &list(&["shop_.*"])), Err(Unwritable));
         let without_schemas = |table: &str, names: &[&str]| {
             let (schema, _) = table.split_once('.').unwrap();
-            apply_exclude_list(table, schema, &list(names), names::prefixes, names::part_intersection)
+            apply_exclude_list(
+                table,
+                schema,
+                &list(names),
+                names::regex_to_prefix_patterns,
+                names::part_intersection,
+            )
         };
         assert_eq!(without_schemas("shop.outbox", &["Shop"]).unwrap(), Vec::<String>::new());
         assert_eq!(without_schemas("shop.outbox", &["test"]).unwrap(), ["shop.outbox"]);
         assert_eq!(without_schemas("*.outbox", &["test"]), Err(Unwritable));
         assert_eq!(without_schemas("shop*.outbox", &["test"]).unwrap(), ["shop*.outbox"]);
         let without_tables = |table: &str, names: &[&str]| {
-            apply_exclude_list(table, table, &list(names), names::tables, names::intersection)
+            apply_exclude_list(
+                table,
+                table,
+                &list(names),
+                names::regex_to_table_patterns,
+                names::intersection,
+            )
         };
         assert_eq!(without_tables("public.*", &[r"public\.secret"]), Err(Unwritable));
         assert_eq!(
@@ -375,10 +407,10 @@ mod tests {
     fn other_tables_that_match_the_pattern_are_ordinary_tables() {
         let outboxes = ["public.outbox".to_owned()];
         let all = captured(&["public.outbox", "public.order_*", "public.customer"]);
-        assert_eq!(all.beside(&outboxes), ["public.order_*", "public.customer"]);
-        assert_eq!(captured(&["public.*"]).beside(&outboxes), ["public.*"]);
+        assert_eq!(all.non_outbox_tables(&outboxes), ["public.order_*", "public.customer"]);
+        assert_eq!(captured(&["public.*"]).non_outbox_tables(&outboxes), ["public.*"]);
         assert_eq!(
-            captured(&["public.outbox_*"]).beside(&["*.outbox*".to_owned()]),
+            captured(&["public.outbox_*"]).non_outbox_tables(&["*.outbox*".to_owned()]),
             Vec::<String>::new()
         );
     }

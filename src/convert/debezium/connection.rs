@@ -22,50 +22,50 @@ const MYSQL_MODES: [(&str, &str); 8] = [
 pub(super) fn set_dsn(work: &mut ConversionState, config: &mut YamlMapping, database: ConnectorDatabase) {
     let mut options = Vec::new();
     let dsn = match database {
-        ConnectorDatabase::Postgres => postgres(work, &mut options),
-        ConnectorDatabase::Mysql | ConnectorDatabase::Mariadb => mysql(work, database, &mut options),
+        ConnectorDatabase::Postgres => build_postgres_dsn(work, &mut options),
+        ConnectorDatabase::Mysql | ConnectorDatabase::Mariadb => build_mysql_dsn(work, database, &mut options),
     };
     config.set("dsn", YamlNode::text(dsn), options.join(", "));
     for option in options {
-        work.taken(&option, "spec.source.config.dsn");
+        work.report_converted(&option, "spec.source.config.dsn");
     }
 }
 
 /// Consumes an option and returns its value for the DSN. Adds the option's name to `options`.
 fn take_dsn_part(work: &mut ConversionState, name: &str, options: &mut Vec<String>) -> Option<String> {
-    let given = work.take(name)?;
+    let given = work.take_option(name)?;
     options.push(given.option.clone());
-    Some(work.value(&given))
+    Some(work.convert_value(&given))
 }
 
-fn secret(work: &mut ConversionState, name: &str, options: &mut Vec<String>) -> Option<String> {
-    let given = work.take(name).filter(|given| !given.value.is_empty())?;
+fn take_secret_placeholder(work: &mut ConversionState, name: &str, options: &mut Vec<String>) -> Option<String> {
+    let given = work.take_option(name).filter(|given| !given.value.is_empty())?;
     options.push(given.option.clone());
-    Some(work.secret(&given))
+    Some(work.convert_secret(&given))
 }
 
-fn ssl_mode(work: &mut ConversionState, name: &str, options: &mut Vec<String>) -> Option<String> {
+fn take_ssl_mode(work: &mut ConversionState, name: &str, options: &mut Vec<String>) -> Option<String> {
     let mode = take_dsn_part(work, name, options)?;
     if mode != "allow" {
         return Some(mode);
     }
-    work.different(
+    work.report_difference(
         options.last().map_or(name, |option| option.as_str()),
         "the TLS mode `allow` becomes `prefer`: tailpost tries TLS first, not last",
     );
     Some("prefer".to_owned())
 }
 
-fn host(work: &mut ConversionState, options: &mut Vec<String>) -> String {
+fn take_host(work: &mut ConversionState, options: &mut Vec<String>) -> String {
     take_dsn_part(work, "database.hostname", options).unwrap_or_else(|| {
         let what = "the connector's configuration does not name the database host";
-        work.ask("database.hostname", "DATABASE_HOSTNAME", what)
+        work.require_env_variable("database.hostname", "DATABASE_HOSTNAME", what)
     })
 }
 
 /// Builds a PostgreSQL DSN as key=value pairs, because a password needs no percent-encoding in that form.
-fn postgres(work: &mut ConversionState, options: &mut Vec<String>) -> String {
-    let mut pairs = vec![("host", host(work, options))];
+fn build_postgres_dsn(work: &mut ConversionState, options: &mut Vec<String>) -> String {
+    let mut pairs = vec![("host", take_host(work, options))];
     let given = [
         ("port", "database.port"),
         ("user", "database.user"),
@@ -78,21 +78,21 @@ fn postgres(work: &mut ConversionState, options: &mut Vec<String>) -> String {
     ];
     for (key, name) in given {
         let value = match key {
-            "password" => secret(work, name, options),
-            "sslmode" => ssl_mode(work, name, options),
+            "password" => take_secret_placeholder(work, name, options),
+            "sslmode" => take_ssl_mode(work, name, options),
             _ => take_dsn_part(work, name, options),
         };
         pairs.extend(value.map(|value| (key, value)));
     }
     if pairs.iter().any(|(key, _)| *key == "sslkey") {
-        work.different(
+        work.report_difference(
             "database.sslkey",
             "tailpost needs the client key in PEM format: convert a Java driver's key with `openssl pkcs8 -inform \
              der -in key.pk8 -out key.pem`",
         );
     }
-    if let Some(given) = work.take("database.sslpassword") {
-        work.not_possible(
+    if let Some(given) = work.take_option("database.sslpassword") {
+        work.report_not_possible(
             &given.option,
             "tailpost needs a client key without a password: remove the password with `openssl pkey -in key.pem -out \
              plain.pem`",
@@ -100,13 +100,13 @@ fn postgres(work: &mut ConversionState, options: &mut Vec<String>) -> String {
     }
     let pairs: Vec<String> = pairs
         .iter()
-        .map(|(key, value)| format!("{key}={}", quoted(value)))
+        .map(|(key, value)| format!("{key}={}", quote_dsn_value(value)))
         .collect();
     pairs.join(" ")
 }
 
 /// Quotes a DSN value by libpq's rules, if it needs quotes.
-fn quoted(value: &str) -> String {
+fn quote_dsn_value(value: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-/:".contains(c);
     match !value.is_empty() && value.chars().all(is_plain) {
         true => value.to_owned(),
@@ -114,29 +114,32 @@ fn quoted(value: &str) -> String {
     }
 }
 
-fn mysql(work: &mut ConversionState, database: ConnectorDatabase, options: &mut Vec<String>) -> String {
-    let mut host = host(work, options);
+fn build_mysql_dsn(work: &mut ConversionState, database: ConnectorDatabase, options: &mut Vec<String>) -> String {
+    let mut host = take_host(work, options);
     // An IPv6 address needs brackets in a URL. A colon inside a placeholder does not indicate IPv6.
     if host.contains(':') && !host.contains("${") && !host.starts_with('[') {
         host = format!("[{host}]");
     }
     let port = take_dsn_part(work, "database.port", options);
-    let user = work.take("database.user").map(|given| {
+    let user = work.take_option("database.user").map(|given| {
         options.push(given.option.clone());
         match given.value.contains("${") {
-            true => work.value(&given),
+            true => work.convert_value(&given),
             false => percent_encode(&given.value),
         }
     });
-    let password = secret(work, "database.password", options);
+    let password = take_secret_placeholder(work, "database.password", options);
     if let Some(password) = &password {
-        work.different(
+        work.report_difference(
             "database.password",
             format!("the DSN is a URL, so the value of {password} must be percent-encoded"),
         );
     }
     let mut queries = Vec::new();
-    if let Some(given) = work.settings.take_any(&["database.ssl.mode", "database.sslmode"]) {
+    if let Some(given) = work
+        .settings
+        .take_first_present(&["database.ssl.mode", "database.sslmode"])
+    {
         let modes = MYSQL_MODES.iter();
         let known = modes
             .clone()
@@ -146,7 +149,7 @@ fn mysql(work: &mut ConversionState, database: ConnectorDatabase, options: &mut 
                 queries.push(format!("ssl-mode={mode}"));
                 options.push(given.option);
             }
-            None => work.not_possible(&given.option, "unknown TLS mode: set `ssl-mode` in the DSN by hand"),
+            None => work.report_not_possible(&given.option, "unknown TLS mode: set `ssl-mode` in the DSN by hand"),
         }
     }
     report_key_stores(work);
@@ -184,10 +187,10 @@ fn report_key_stores(work: &mut ConversionState) {
     for (store, remedy) in stores {
         let given: Vec<GivenOption> = ["", ".location", ".password"]
             .iter()
-            .filter_map(|end| work.take(&format!("database.ssl.{store}{end}")))
+            .filter_map(|end| work.take_option(&format!("database.ssl.{store}{end}")))
             .collect();
         for given in given {
-            work.not_possible(&given.option, remedy);
+            work.report_not_possible(&given.option, remedy);
         }
     }
 }

@@ -40,15 +40,15 @@ enum Converter {
 const KEY_SCHEMA: &str = r#"{"type":"string","optional":true}"#;
 const JSON_SCHEMA: &str = r#"{"type":"string","optional":true,"name":"io.debezium.data.Json","version":1}"#;
 
-pub(super) fn formats(work: &mut ConversionState) -> Formats {
-    let (key, key_option) = converter(work, "key");
-    let (value, payload_option) = converter(work, "value");
-    let (header, header_option) = converter(work, "header");
+pub(super) fn take_formats(work: &mut ConversionState) -> Formats {
+    let (key, key_option) = take_converter(work, "key");
+    let (value, payload_option) = take_converter(work, "value");
+    let (header, header_option) = take_converter(work, "header");
     let key = match key {
         Converter::Text => KeyFormat::Text,
         Converter::Json { has_schemas } => KeyFormat::Json {
             schema: has_schemas.then(|| {
-                work.different(
+                work.report_difference(
                     &key_option,
                     "tailpost writes a fixed key schema, for a nullable text column: check that your key column has \
                      this type",
@@ -57,7 +57,7 @@ pub(super) fn formats(work: &mut ConversionState) -> Formats {
             }),
         },
         Converter::Other => {
-            work.not_possible(
+            work.report_not_possible(
                 &key_option,
                 "tailpost does not know this converter, and sends the key as the text of its column",
             );
@@ -68,7 +68,7 @@ pub(super) fn formats(work: &mut ConversionState) -> Formats {
         Converter::Text => PayloadFormat::Text,
         Converter::Json { has_schemas } => PayloadFormat::Json {
             schema: has_schemas.then(|| {
-                work.different(
+                work.report_difference(
                     &payload_option,
                     "tailpost writes a fixed value schema, for a nullable jsonb or json column: if the payload is a \
                      text column, remove `name` and `version` from `payload_schema`",
@@ -77,7 +77,7 @@ pub(super) fn formats(work: &mut ConversionState) -> Formats {
             }),
         },
         Converter::Other => {
-            work.not_possible(
+            work.report_not_possible(
                 &payload_option,
                 "tailpost does not know this converter, and sends the payload's bytes unchanged. If you use a schema \
                  registry, let the application write the registry's format into a binary column",
@@ -89,7 +89,7 @@ pub(super) fn formats(work: &mut ConversionState) -> Formats {
         Converter::Text => false,
         Converter::Json { has_schemas } => {
             if has_schemas {
-                work.not_possible(
+                work.report_not_possible(
                     &header_option,
                     "tailpost cannot wrap each header in a schema: it sends headers as plain JSON, as with \
                      `schemas.enable=false`",
@@ -98,7 +98,7 @@ pub(super) fn formats(work: &mut ConversionState) -> Formats {
             true
         }
         Converter::Other => {
-            work.not_possible(
+            work.report_not_possible(
                 &header_option,
                 "tailpost does not know this converter, and sends headers as text",
             );
@@ -116,10 +116,10 @@ pub(super) fn formats(work: &mut ConversionState) -> Formats {
     }
 }
 
-fn converter(work: &mut ConversionState, of: &str) -> (Converter, String) {
+fn take_converter(work: &mut ConversionState, of: &str) -> (Converter, String) {
     match work.platform {
-        Platform::Server => server_format(work, of),
-        Platform::Connect => connect_converter(work, of),
+        Platform::Server => take_server_format(work, of),
+        Platform::Connect => take_connect_converter(work, of),
     }
 }
 
@@ -128,16 +128,16 @@ const DELEGATE: &str = "delegate.converter.type";
 /// The prefix of the delegate converter's own options.
 const DELEGATES_OWN: &str = "delegate.converter.type.";
 
-fn connect_converter(work: &mut ConversionState, of: &str) -> (Converter, String) {
+fn take_connect_converter(work: &mut ConversionState, of: &str) -> (Converter, String) {
     let name = format!("{of}.converter");
-    let (own, sub) = (work.take(&name), format!("{name}."));
-    let mut settings = work.settings.take_under(&sub);
-    let cloud = cloud_format(work, of);
+    let (own, sub) = (work.take_option(&name), format!("{name}."));
+    let mut settings = work.settings.take_with_prefix(&sub);
+    let cloud = take_confluent_format(work, of);
     let given = match (own, &mut work.worker) {
         (Some(given), _) => Some(given),
         (None, Some(worker)) => {
             // A converter that the worker defines also takes its settings from the worker.
-            settings = worker.take_under(&sub);
+            settings = worker.take_with_prefix(&sub);
             worker.take(&name)
         }
         (None, None) => None,
@@ -145,7 +145,7 @@ fn connect_converter(work: &mut ConversionState, of: &str) -> (Converter, String
     let Some(given) = given else {
         // Converter settings have no effect if no converter is named.
         for (_, given) in settings {
-            work.not_needed(
+            work.report_not_needed(
                 &given.option,
                 "this is a setting of a converter, but the configuration does not name that converter",
             );
@@ -153,11 +153,11 @@ fn connect_converter(work: &mut ConversionState, of: &str) -> (Converter, String
         return cloud.unwrap_or_else(|| assume_text_converter(work, of, &name));
     };
     // A binary converter passes non-binary values to a delegate converter, which has its own settings.
-    let is_of_binary = matches!(simple_name(&given), "BinaryDataConverter" | "ByteBufferConverter");
+    let is_of_binary = matches!(simple_class_name(&given), "BinaryDataConverter" | "ByteBufferConverter");
     let delegate = settings.iter().position(|(name, _)| is_of_binary && name == DELEGATE);
     let delegate = delegate.map(|at| settings.remove(at).1);
     // Assume that the payload is binary, and that keys and headers are not and so use the delegate.
-    let class = simple_name(delegate.as_ref().filter(|_| of != "value").unwrap_or(&given));
+    let class = simple_class_name(delegate.as_ref().filter(|_| of != "value").unwrap_or(&given));
     let prefix = if delegate.is_some() { DELEGATES_OWN } else { "" };
     let setting = |name: &str| {
         let mut settings = settings.iter();
@@ -171,43 +171,43 @@ fn connect_converter(work: &mut ConversionState, of: &str) -> (Converter, String
         | "BinaryDataConverter"
         | "ByteBufferConverter" => Converter::Text,
         "JsonConverter" => Converter::Json {
-            has_schemas: !setting("schemas.enable").is_some_and(|given| given.is("false")),
+            has_schemas: !setting("schemas.enable").is_some_and(|given| given.value_eq_ignore_case("false")),
         },
         _ => Converter::Other,
     };
     if is_of_binary {
         let delegate = delegate.as_ref();
-        report_delegate(work, of, &given, delegate, converter);
+        report_delegate_converter(work, of, &given, delegate, converter);
     }
     if class == "StringConverter" && of == "value" {
-        work.different(
+        work.report_difference(
             &given.option,
             "for a binary payload, this converter writes the name of a Java object; tailpost sends the payload's \
              bytes",
         );
     }
     if converter != Converter::Other {
-        work.taken(&given.option, config_key_for(of));
+        work.report_converted(&given.option, format_key_path(of));
     }
     for (name, given) in &settings {
         match (converter, name.strip_prefix(prefix).unwrap_or_default()) {
-            (Converter::Json { .. }, "schemas.enable") => work.taken(&given.option, config_key_for(of)),
-            (Converter::Other, _) => work.not_possible(
+            (Converter::Json { .. }, "schemas.enable") => work.report_converted(&given.option, format_key_path(of)),
+            (Converter::Other, _) => work.report_not_possible(
                 &given.option,
                 "this setting belongs to a converter that tailpost does not know: see the entry for that converter",
             ),
-            (Converter::Json { .. }, "decimal.format") if work.has_placed || of == "key" => work.different(
+            (Converter::Json { .. }, "decimal.format") if work.has_placed || of == "key" => work.report_difference(
                 &given.option,
                 "tailpost writes decimals as digits, and as a string if they come from an additional field",
             ),
-            _ => work.not_needed(&given.option, "tailpost sends payloads unchanged"),
+            _ => work.report_not_needed(&given.option, "tailpost sends payloads unchanged"),
         }
     }
     (converter, given.option)
 }
 
 /// Reports on a binary converter and on the delegate that it uses for non-binary values.
-fn report_delegate(
+fn report_delegate_converter(
     work: &mut ConversionState,
     of: &str,
     binary: &GivenOption,
@@ -215,20 +215,22 @@ fn report_delegate(
     converter: Converter,
 ) {
     match (delegate, converter) {
-        (Some(delegate), _) if of == "value" => work.different(
+        (Some(delegate), _) if of == "value" => work.report_difference(
             &delegate.option,
             "Debezium uses this converter for expanded payloads and for payloads that are not binary, such as a \
              jsonb or text column; tailpost sends them unchanged. A JsonConverter writes them as quoted strings: for \
              the same result, set `payload_as: json_string`",
         ),
         (Some(delegate), Converter::Other) => {
-            work.not_possible(
+            work.report_not_possible(
                 &delegate.option,
                 "tailpost does not know this delegate converter: see the entry for the converter that uses it",
             );
         }
-        (Some(delegate), Converter::Json { .. } | Converter::Text) => work.taken(&delegate.option, config_key_for(of)),
-        (None, _) => work.different(
+        (Some(delegate), Converter::Json { .. } | Converter::Text) => {
+            work.report_converted(&delegate.option, format_key_path(of))
+        }
+        (None, _) => work.report_difference(
             &binary.option,
             "without a delegate, this converter fails on payloads that are not binary; tailpost sends all payloads \
              unchanged",
@@ -237,11 +239,11 @@ fn report_delegate(
 }
 
 /// Returns a Java class name without its package.
-fn simple_name(given: &GivenOption) -> &str {
+fn simple_class_name(given: &GivenOption) -> &str {
     given.value.rsplit('.').next().unwrap_or_default()
 }
 
-fn config_key_for(of: &str) -> &'static str {
+fn format_key_path(of: &str) -> &'static str {
     match of {
         "key" => "spec.processors[].key_as",
         "value" => "spec.processors[].payload_as",
@@ -250,20 +252,20 @@ fn config_key_for(of: &str) -> &'static str {
 }
 
 /// Reads `output.data.format` or `output.key.format`, which Confluent's managed connectors use instead of converters.
-fn cloud_format(work: &mut ConversionState, of: &str) -> Option<(Converter, String)> {
+fn take_confluent_format(work: &mut ConversionState, of: &str) -> Option<(Converter, String)> {
     let name = match of {
         "key" => "output.key.format",
         "value" => "output.data.format",
         _ => return None,
     };
-    let GivenOption { option, value } = work.take(name)?;
+    let GivenOption { option, value } = work.take_option(name)?;
     let converter = match value.to_ascii_uppercase().as_str() {
         "STRING" | "BYTES" => Converter::Text,
         "JSON" => Converter::Json { has_schemas: false },
         _ => Converter::Other,
     };
     if converter != Converter::Other {
-        work.taken(&option, config_key_for(of));
+        work.report_converted(&option, format_key_path(of));
     }
     Some((converter, option))
 }
@@ -271,7 +273,7 @@ fn cloud_format(work: &mut ConversionState, of: &str) -> Option<(Converter, Stri
 /// Assumes a text converter when the connector's file names none and the worker's converter is not known.
 fn assume_text_converter(work: &mut ConversionState, of: &str, name: &str) -> (Converter, String) {
     if of != "header" {
-        work.different(
+        work.report_difference(
             name,
             "the connector leaves this option to the Connect worker, so a StringConverter is assumed: pass the \
              worker's properties with --worker to use the real value",
@@ -280,9 +282,9 @@ fn assume_text_converter(work: &mut ConversionState, of: &str, name: &str) -> (C
     (Converter::Text, format!("{name}, assumed"))
 }
 
-fn server_format(work: &mut ConversionState, of: &str) -> (Converter, String) {
-    let given = work.take(&format!("format.{of}"));
-    let own = work.take(&format!("format.{of}.schemas.enable"));
+fn take_server_format(work: &mut ConversionState, of: &str) -> (Converter, String) {
+    let given = work.take_option(&format!("format.{of}"));
+    let own = work.take_option(&format!("format.{of}.schemas.enable"));
     // This option applies to keys, values and headers alike, so it is not consumed here.
     let common = work.settings.get("format.schemas.enable").cloned();
     let schemas = own.or(common);
@@ -293,19 +295,21 @@ fn server_format(work: &mut ConversionState, of: &str) -> (Converter, String) {
     let format = given.as_ref().map_or("json", |given| &given.value).to_ascii_lowercase();
     let converter = match format.as_str() {
         "json" | "jsonbytearray" => Converter::Json {
-            has_schemas: !schemas.as_ref().is_some_and(|given| given.is("false")),
+            has_schemas: !schemas
+                .as_ref()
+                .is_some_and(|given| given.value_eq_ignore_case("false")),
         },
         "simplestring" | "binary" => Converter::Text,
         _ => Converter::Other,
     };
     let known = given.filter(|_| converter != Converter::Other);
     for given in [known, schemas].into_iter().flatten() {
-        work.taken(&given.option, config_key_for(of));
+        work.report_converted(&given.option, format_key_path(of));
     }
     (converter, option)
 }
 
 /// Consumes the shared `format.schemas.enable` option, after the key, value and header formats have used it.
-pub(super) fn finish(work: &mut ConversionState) {
-    work.take("format.schemas.enable");
+pub(super) fn discard_schemas_option(work: &mut ConversionState) {
+    work.take_option("format.schemas.enable");
 }

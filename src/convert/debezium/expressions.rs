@@ -17,7 +17,11 @@ const MAX_BYTES: usize = 64 * 1024;
 ///
 /// # Errors
 /// Fails if the expansion exceeds the depth or size limit, for example when a property refers to itself.
-pub(super) fn connect_value(option: &str, value: &str, properties: &[(String, String)]) -> Result<String, InputError> {
+pub(super) fn expand_property_value(
+    option: &str,
+    value: &str,
+    properties: &[(String, String)],
+) -> Result<String, InputError> {
     let mut expansion = Expansion {
         properties,
         bytes_left: MAX_BYTES.max(value.len() * 2),
@@ -77,7 +81,7 @@ impl Expansion<'_> {
         if let Some((_, value)) = self.properties.iter().find(|(known, _)| known == name) {
             return self.expand(value, depth);
         }
-        let variable = variable(name);
+        let variable = env_variable_name(name);
         Some(match default.map(|default| self.expand(default, depth)) {
             // A pipeline file cannot express a default that contains another placeholder, so such a default is dropped.
             Some(default) if !default.as_ref()?.contains("${") => format!("${{env:{variable}:-{}}}", default?),
@@ -101,7 +105,7 @@ fn split_at_closing_brace(text: &str) -> Option<(&str, &str)> {
 }
 
 /// Returns the name of the environment variable that corresponds to a property name.
-fn variable(name: &str) -> String {
+fn env_variable_name(name: &str) -> String {
     let is_variable = |c: char| c.is_ascii_alphanumeric() || c == '_';
     match name.chars().all(is_variable) {
         true => name.to_owned(),
@@ -138,7 +142,11 @@ mod tests {
             ("${open", "${open"),
         ];
         for (value, expected) in cases {
-            assert_eq!(connect_value("o", value, &properties).unwrap(), expected, "{value}");
+            assert_eq!(
+                expand_property_value("o", value, &properties).unwrap(),
+                expected,
+                "{value}"
+            );
         }
     }
 
@@ -150,12 +158,12 @@ mod tests {
         properties.extend([named("a40", ""), named("self", "${self}")]);
         let (open, close) = ("${b:".repeat(12_000), "}".repeat(12_000));
         for value in ["${a0}", "${a20}", "${self}", &open, &format!("{open}{close}")] {
-            let error = connect_value("the.option", value, &properties).unwrap_err();
+            let error = expand_property_value("the.option", value, &properties).unwrap_err();
             assert!(error.to_string().contains("option `the.option`"), "{error}");
         }
         let long = "x".repeat(2 * MAX_BYTES);
-        assert_eq!(connect_value("o", &long, &properties).unwrap(), long);
+        assert_eq!(expand_property_value("o", &long, &properties).unwrap(), long);
         let nested = format!("{}x{}", "${b:".repeat(MAX_DEPTH), "}".repeat(MAX_DEPTH));
-        assert_eq!(connect_value("o", &nested, &properties).unwrap(), "${env:b}");
+        assert_eq!(expand_property_value("o", &nested, &properties).unwrap(), "${env:b}");
     }
 }

@@ -71,16 +71,16 @@ pub enum InputError {
 const SOURCE: &str = "debezium.source.";
 const SINK: &str = "debezium.sink.";
 
-pub(super) fn read(text: &str) -> Result<ConnectorInput, InputError> {
+pub(super) fn parse_connector(text: &str) -> Result<ConnectorInput, InputError> {
     let text = text.trim_start_matches('\u{feff}');
-    check_beginning(text)?;
+    refuse_foreign_preamble(text)?;
     if text.trim_start().starts_with('{') {
         return parse_json(text);
     }
     if is_strimzi(text) {
         return parse_strimzi(text);
     }
-    let properties = properties(text)?;
+    let properties = parse_properties(text)?;
     let is_server = properties
         .iter()
         .any(|(name, _)| name.starts_with(SOURCE) || name.starts_with(SINK));
@@ -88,10 +88,10 @@ pub(super) fn read(text: &str) -> Result<ConnectorInput, InputError> {
     for (name, value) in &properties {
         match is_server {
             true => {
-                let value = expressions::connect_value(name, value, &properties)?;
-                settings.insert(server_name(name), name, &value);
+                let value = expressions::expand_property_value(name, value, &properties)?;
+                settings.insert(normalize_server_option(name), name, &value);
             }
-            false => settings.insert(connect_name(name), name, value),
+            false => settings.insert(normalize_connect_option(name), name, value),
         }
     }
     let platform = match is_server {
@@ -103,14 +103,14 @@ pub(super) fn read(text: &str) -> Result<ConnectorInput, InputError> {
 
 /// Detects input that starts with something foreign, such as a Markdown fence. Almost any text parses as properties,
 /// which would give a misleading error about a missing option.
-fn check_beginning(text: &str) -> Result<(), InputError> {
+fn refuse_foreign_preamble(text: &str) -> Result<(), InputError> {
     let mut lines = (1..)
         .zip(text.lines().map(str::trim))
         .filter(|(_, line)| !line.is_empty());
     let (line, first) = lines.next().ok_or(InputError::Empty)?;
     let is_comment = ["//", "/*", "#"].iter().any(|mark| first.starts_with(mark));
     let has_class_property =
-        || properties(text).is_ok_and(|all| all.iter().any(|(name, _)| name.ends_with("connector.class")));
+        || parse_properties(text).is_ok_and(|all| all.iter().any(|(name, _)| name.ends_with("connector.class")));
     let what = if first.starts_with("```") {
         "a Markdown fence"
     } else if has_class_property() {
@@ -130,7 +130,7 @@ fn is_strimzi(text: &str) -> bool {
 }
 
 /// Parses the properties file of a Kafka Connect worker.
-pub(super) fn read_worker(text: &str) -> Result<ConnectorOptions, InputError> {
+pub(super) fn parse_worker_properties(text: &str) -> Result<ConnectorOptions, InputError> {
     const KNOWN: [&str; 4] = [
         "key.converter",
         "value.converter",
@@ -138,7 +138,7 @@ pub(super) fn read_worker(text: &str) -> Result<ConnectorOptions, InputError> {
         "bootstrap.servers",
     ];
     let mut settings = ConnectorOptions::default();
-    for (name, value) in properties(text.trim_start_matches('\u{feff}'))? {
+    for (name, value) in parse_properties(text.trim_start_matches('\u{feff}'))? {
         settings.insert(name.clone(), name, &value);
     }
     match KNOWN.iter().any(|name| settings.get(name).is_some()) {
@@ -147,7 +147,7 @@ pub(super) fn read_worker(text: &str) -> Result<ConnectorOptions, InputError> {
     }
 }
 
-fn properties(text: &str) -> Result<Vec<(String, String)>, InputError> {
+fn parse_properties(text: &str) -> Result<Vec<(String, String)>, InputError> {
     let mut pairs = Vec::new();
     java_properties::PropertiesIter::new_with_encoding(io::Cursor::new(text), encoding_rs::UTF_8)
         .read_into(|name, value| pairs.push((name, value)))
@@ -170,7 +170,7 @@ fn parse_object(mut object: Map<String, Value>) -> Result<ConnectorInput, InputE
             for told in ["tasks", "type", "initial_state"] {
                 object.remove(told);
             }
-            insert_all(&mut settings, object)?;
+            insert_json_options(&mut settings, object)?;
             config
         }
         Some(_) => return Err(InputError::NoObject),
@@ -182,7 +182,7 @@ fn parse_object(mut object: Map<String, Value>) -> Result<ConnectorInput, InputE
         }
         None => object,
     };
-    insert_all(&mut settings, config)?;
+    insert_json_options(&mut settings, config)?;
     Ok(ConnectorInput {
         platform: Platform::Connect,
         settings,
@@ -190,7 +190,7 @@ fn parse_object(mut object: Map<String, Value>) -> Result<ConnectorInput, InputE
 }
 
 /// Adds the members of a JSON object as options. A null member counts as not set.
-fn insert_all(settings: &mut ConnectorOptions, options: Map<String, Value>) -> Result<(), InputError> {
+fn insert_json_options(settings: &mut ConnectorOptions, options: Map<String, Value>) -> Result<(), InputError> {
     for (option, value) in options {
         let text = match value {
             Value::Null => continue,
@@ -199,7 +199,7 @@ fn insert_all(settings: &mut ConnectorOptions, options: Map<String, Value>) -> R
             Value::Bool(flag) => flag.to_string(),
             Value::Array(_) | Value::Object(_) => return Err(InputError::NotScalar { option }),
         };
-        settings.insert(connect_name(&option), option, &text);
+        settings.insert(normalize_connect_option(&option), option, &text);
     }
     Ok(())
 }
@@ -236,7 +236,7 @@ fn parse_strimzi(text: &str) -> Result<ConnectorInput, InputError> {
 }
 
 /// Renames `producer.override.*` to `producer.*`, because the connector's option means the same as the worker's.
-fn connect_name(option: &str) -> String {
+fn normalize_connect_option(option: &str) -> String {
     match option.strip_prefix("producer.override.") {
         Some(property) => format!("producer.{property}"),
         None => option.to_owned(),
@@ -244,7 +244,7 @@ fn connect_name(option: &str) -> String {
 }
 
 /// Translates the name of a Debezium Server option to its name in Kafka Connect.
-fn server_name(option: &str) -> String {
+fn normalize_server_option(option: &str) -> String {
     if let Some(name) = option.strip_prefix(SOURCE) {
         return name.to_owned();
     }
@@ -277,7 +277,7 @@ mod tests {
             r#"{{"name": "c", "config": {options}, "tasks": [], "type": "source", "initial_state": "STOPPED"}}"#
         );
         for text in [options, &framed, &format!("\u{feff}\n {framed}")] {
-            let ConnectorInput { platform, mut settings } = read(text).unwrap();
+            let ConnectorInput { platform, mut settings } = parse_connector(text).unwrap();
             assert_eq!(platform, Platform::Connect);
             assert_eq!(settings.take("slot.name"), given("slot.name", "orders"));
             assert_eq!(settings.take("tasks.max"), given("tasks.max", "1"));
@@ -292,7 +292,7 @@ mod tests {
     fn a_strimzi_kafka_connector_resource_is_read() {
         let text = "apiVersion: kafka.strimzi.io/v1beta2\nkind: KafkaConnector\nmetadata: {name: c}\nspec:\n  class: K\n  \
                     tasksMax: 1\n  config:\n    slot.name: s\n    database.port: 5432\n";
-        let mut settings = read(text).unwrap().settings;
+        let mut settings = parse_connector(text).unwrap().settings;
         for (name, value) in [
             ("name", "c"),
             ("connector.class", "K"),
@@ -305,14 +305,14 @@ mod tests {
 
     #[test]
     fn kafka_connect_and_debezium_server_properties_files_are_read() {
-        let mut settings = read("# a comment\nname = c\nslot.name:s\\u0031\ntable.include.list=a,\\\n  b\n")
+        let mut settings = parse_connector("# a comment\nname = c\nslot.name:s\\u0031\ntable.include.list=a,\\\n  b\n")
             .unwrap()
             .settings;
         assert_eq!(settings.take("slot.name"), given("slot.name", "s1"));
         assert_eq!(settings.take("table.include.list"), given("table.include.list", "a,b"));
         let text = "debezium.source.slot.name=s\ndebezium.sink.type=kafka\ndebezium.sink.kafka.producer.acks=all\n\
                     debezium.transforms=outbox\nquarkus.log.level=INFO\n";
-        let ConnectorInput { platform, mut settings } = read(text).unwrap();
+        let ConnectorInput { platform, mut settings } = parse_connector(text).unwrap();
         assert_eq!(platform, Platform::Server);
         assert_eq!(settings.take("slot.name"), given("debezium.source.slot.name", "s"));
         assert_eq!(settings.take("sink.type"), given("debezium.sink.type", "kafka"));
@@ -324,7 +324,7 @@ mod tests {
 
     #[test]
     fn an_input_that_is_no_connector_is_refused() {
-        let wrong = |text| read(text).err().map(|error| error.to_string());
+        let wrong = |text| parse_connector(text).err().map(|error| error.to_string());
         assert!(wrong("{").is_some_and(|error| error.contains("JSON")));
         let list = wrong(r#"{"transforms": ["a"]}"#);
         assert!(list.is_some_and(|error| error.contains("`transforms`")));
@@ -339,14 +339,20 @@ mod tests {
     #[test]
     fn a_connector_among_other_resources_is_found() {
         let text = "kind: KafkaTopic\n---\nkind: KafkaConnector\nspec: {class: K, config: {slot.name: s}}\n";
-        assert_eq!(read(text).unwrap().settings.take("slot.name"), given("slot.name", "s"));
+        assert_eq!(
+            parse_connector(text).unwrap().settings.take("slot.name"),
+            given("slot.name", "s")
+        );
     }
 
     #[test]
     fn a_worker_s_file_without_an_option_of_a_worker_is_refused() {
         for text in ["{\"key.converter\": \"x\"}", "CONNECT_KEY_CONVERTER=x\n", ""] {
-            assert!(matches!(read_worker(text), Err(InputError::NoWorker)), "{text}");
+            assert!(
+                matches!(parse_worker_properties(text), Err(InputError::NoWorker)),
+                "{text}"
+            );
         }
-        assert!(read_worker("\u{feff}key.converter=x\n").is_ok());
+        assert!(parse_worker_properties("\u{feff}key.converter=x\n").is_ok());
     }
 }

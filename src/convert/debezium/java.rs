@@ -3,7 +3,7 @@
 
 /// Translates a Java regular expression for the `regex` crate, which may still reject the result. Returns `None` if the
 /// expression has a possessive quantifier.
-pub(super) fn translated(expression: &str) -> Option<String> {
+pub(super) fn translate_regex(expression: &str) -> Option<String> {
     let mut out = String::with_capacity(expression.len());
     let mut rest = expression;
     let mut is_behind_quantifier = false;
@@ -11,12 +11,12 @@ pub(super) fn translated(expression: &str) -> Option<String> {
     let mut depth = 0_usize;
     while let Some(first) = rest.chars().next() {
         let piece = match first {
-            '\\' => escape(rest),
-            '[' => class_start(rest),
+            '\\' => leading_escape_sequence(rest),
+            '[' => character_class_opening(rest),
             _ => &rest[..first.len_utf8()],
         };
         rest = &rest[piece.len()..];
-        match quoted(piece) {
+        match strip_quote_markers(piece) {
             // An empty `\Q\E` quotes nothing, so a quantifier after it applies to the preceding item.
             Some("") => continue,
             Some(text) => out.push_str(&regex::escape(text)),
@@ -35,7 +35,7 @@ pub(super) fn translated(expression: &str) -> Option<String> {
 
 /// Returns the escape sequence at the start of `text`: a `\Q…\E` quote, a named class, a character code, or one escaped
 /// character.
-fn escape(text: &str) -> &str {
+fn leading_escape_sequence(text: &str) -> &str {
     let end_of = |end: &str| text.find(end).map_or(text.len(), |at| at + end.len());
     let mut characters = text.chars().skip(1);
     let length = match (characters.next(), characters.next()) {
@@ -49,12 +49,12 @@ fn escape(text: &str) -> &str {
 
 /// Returns the opening of a character class, including a leading `]` that is literal, as in `[]a]` or `[^]a]`. The same
 /// rule applies to nested classes such as `&&[`.
-fn class_start(text: &str) -> &str {
+fn character_class_opening(text: &str) -> &str {
     let start = ["[^]", "[]"].into_iter().find(|start| text.starts_with(start));
     start.unwrap_or("[")
 }
 
-fn quoted(piece: &str) -> Option<&str> {
+fn strip_quote_markers(piece: &str) -> Option<&str> {
     let quotation = piece.strip_prefix(r"\Q")?;
     Some(quotation.strip_suffix(r"\E").unwrap_or(quotation))
 }
@@ -77,7 +77,7 @@ mod tests {
             ("", ""),
         ];
         for (java, ours) in cases {
-            assert_eq!(translated(java).as_deref(), Some(ours), "{java}");
+            assert_eq!(translate_regex(java).as_deref(), Some(ours), "{java}");
         }
     }
 
@@ -94,7 +94,7 @@ mod tests {
             "a*\\Q\\E+",
             "[a&&[b]]?+",
         ] {
-            assert_eq!(translated(java), None, "{java}");
+            assert_eq!(translate_regex(java), None, "{java}");
         }
         for java in [
             "[*+]",
@@ -109,7 +109,7 @@ mod tests {
             "a+?",
             "(+)",
         ] {
-            assert!(translated(java).is_some(), "{java}");
+            assert!(translate_regex(java).is_some(), "{java}");
         }
     }
 }

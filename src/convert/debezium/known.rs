@@ -269,46 +269,52 @@ const OF_VALUES: [&str; 8] = [
 ];
 
 /// Adds a report entry for every option that is still unconsumed.
-pub(super) fn finish(work: &mut ConversionState) {
+pub(super) fn report_remaining_options(work: &mut ConversionState) {
     let rest: Vec<_> = work.settings.take_rest().collect();
     for (name, given) in rest {
         let fits = |pattern: &&str| match pattern.strip_suffix('*') {
             Some(beginning) => name.starts_with(beginning),
             None => name == **pattern,
         };
-        if let Some((fate, text)) = fate_by_value(work, &name, &given) {
+        if let Some((fate, text)) = classify_option_by_value(work, &name, &given) {
             work.report.add(fate, given.option, text);
             continue;
         }
         if let Some((_, why, fate, text)) = OF_TABLES.iter().find(|(names, ..)| names.iter().any(fits)) {
             match work.has_ordinary {
                 true => work.report.add(*fate, given.option, *text),
-                false => work.not_needed(&given.option, why),
+                false => work.report_not_needed(&given.option, why),
             }
             continue;
         }
         let why = NOT_NEEDED.iter().find(|(names, _)| names.iter().any(fits));
         let remedy = NOT_POSSIBLE.iter().find(|(known, _)| fits(known));
         match (why, remedy) {
-            (Some((_, why)), _) => work.not_needed(&given.option, why),
-            (None, Some((_, remedy))) => work.not_possible(&given.option, *remedy),
-            (None, None) => work.unknown(&given.option),
+            (Some((_, why)), _) => work.report_not_needed(&given.option, why),
+            (None, Some((_, remedy))) => work.report_not_possible(&given.option, *remedy),
+            (None, None) => work.report_unknown(&given.option),
         }
     }
 }
 
 /// Returns the report entry for an option whose outcome depends on its value.
-fn fate_by_value(work: &ConversionState, name: &str, given: &GivenOption) -> Option<(OptionFate, &'static str)> {
+fn classify_option_by_value(
+    work: &ConversionState,
+    name: &str,
+    given: &GivenOption,
+) -> Option<(OptionFate, &'static str)> {
     let needs_nothing = |why| Some((OptionFate::NotNeeded, why));
     match name {
-        "binary.handling.mode" if given.is("bytes") => needs_nothing("tailpost sends a binary payload as raw bytes"),
+        "binary.handling.mode" if given.value_eq_ignore_case("bytes") => {
+            needs_nothing("tailpost sends a binary payload as raw bytes")
+        }
         "binary.handling.mode" => Some((
             OptionFate::NotPossible,
             "Debezium encodes binary columns as text in this mode, but tailpost sends a binary payload as raw bytes: \
              if the payload, the key or an additional field is binary, let the consumers read bytes, or let the \
              application write the encoded text",
         )),
-        "decimal.handling.mode" if given.is("string") => {
+        "decimal.handling.mode" if given.value_eq_ignore_case("string") => {
             needs_nothing("tailpost always writes decimals as a text of digits")
         }
         name if OF_VALUES.contains(&name) => match work.has_ordinary || work.has_placed {
@@ -336,7 +342,7 @@ fn fate_by_value(work: &ConversionState, name: &str, given: &GivenOption) -> Opt
         },
         "event.processing.failure.handling.mode"
         | "event.deserialization.failure.handling.mode"
-        | "inconsistent.schema.handling.mode" => match given.is("fail") {
+        | "inconsistent.schema.handling.mode" => match given.value_eq_ignore_case("fail") {
             true => needs_nothing(LOGGED),
             false => Some((
                 OptionFate::Different,
@@ -344,14 +350,14 @@ fn fate_by_value(work: &ConversionState, name: &str, given: &GivenOption) -> Opt
                  events in `spec.dead_letter`, or set `errors: {invalid: skip, unroutable: skip}`",
             )),
         },
-        "provide.transaction.metadata" => match given.is("true") {
+        "provide.transaction.metadata" => match given.value_eq_ignore_case("true") {
             true => Some((
                 OptionFate::Different,
                 "tailpost does not publish transaction metadata to `<topic.prefix>.transaction`",
             )),
             false => needs_nothing(NAMING),
         },
-        "include.schema.changes" => match given.is("true") {
+        "include.schema.changes" => match given.value_eq_ignore_case("true") {
             true => Some((
                 OptionFate::Different,
                 "tailpost does not publish schema changes to the topic `<topic.prefix>`",
@@ -365,8 +371,12 @@ fn fate_by_value(work: &ConversionState, name: &str, given: &GivenOption) -> Opt
         "topic.naming.strategy" if NAMED_BY_TABLE.iter().any(|class| given.value.ends_with(class)) => {
             needs_nothing("tailpost names the topics of tables in the same way")
         }
-        "tombstones.on.delete" if given.is("false") => needs_nothing("tailpost sends no tombstone after a DELETE"),
-        "skip.messages.without.change" | "after.state.only" | "include.query" if given.is("false") => {
+        "tombstones.on.delete" if given.value_eq_ignore_case("false") => {
+            needs_nothing("tailpost sends no tombstone after a DELETE")
+        }
+        "skip.messages.without.change" | "after.state.only" | "include.query"
+            if given.value_eq_ignore_case("false") =>
+        {
             needs_nothing("this option is turned off in the connector")
         }
         _ => None,
@@ -395,7 +405,7 @@ mod tests {
             has_ordinary,
             has_placed,
         };
-        finish(&mut work);
+        report_remaining_options(&mut work);
         let [entry] = work.report.entries() else {
             panic!("{name}: {}", work.report);
         };

@@ -90,7 +90,7 @@ enum ConnectorDatabase {
 }
 
 impl ConnectorDatabase {
-    fn of_class(class: &str) -> Option<Self> {
+    fn from_connector_class(class: &str) -> Option<Self> {
         match class.rsplit('.').next()? {
             "PostgresConnector" | "PostgresCdcSource" | "PostgresCdcSourceV2" => Some(Self::Postgres),
             "MySqlConnector" | "MySqlCdcSource" | "MySqlCdcSourceV2" => Some(Self::Mysql),
@@ -114,8 +114,8 @@ impl ConnectorDatabase {
 /// Fails if the text is not a connector's configuration, or the connector is of an unsupported class or has no event
 /// router.
 pub fn convert(connector: Connector<'_>) -> Result<Conversion, ConvertError> {
-    let ConnectorInput { platform, settings } = input::read(connector.text)?;
-    let worker = connector.worker.map(input::read_worker).transpose();
+    let ConnectorInput { platform, settings } = input::parse_connector(connector.text)?;
+    let worker = connector.worker.map(input::parse_worker_properties).transpose();
     let mut work = ConversionState {
         platform,
         settings,
@@ -125,17 +125,17 @@ pub fn convert(connector: Connector<'_>) -> Result<Conversion, ConvertError> {
         has_placed: false,
     };
     for given in work.settings.take_empty() {
-        work.not_needed(&given.option, "the option is empty");
+        work.report_not_needed(&given.option, "the option is empty");
     }
-    let class = work.take("connector.class").ok_or(ConvertError::NoClass)?;
-    let database = ConnectorDatabase::of_class(&class.value).ok_or_else(|| ConvertError::OtherClass {
+    let class = work.take_option("connector.class").ok_or(ConvertError::NoClass)?;
+    let database = ConnectorDatabase::from_connector_class(&class.value).ok_or_else(|| ConvertError::OtherClass {
         class: class.value.clone(),
     })?;
-    work.taken(&class.option, "spec.source.type");
-    let chain = transforms::take(&mut work);
-    let pipeline = pipeline(&mut work, database, chain)?;
-    converters::finish(&mut work);
-    known::finish(&mut work);
+    work.report_converted(&class.option, "spec.source.type");
+    let chain = transforms::take_transforms(&mut work);
+    let pipeline = build_pipeline(&mut work, database, chain)?;
+    converters::discard_schemas_option(&mut work);
+    known::report_remaining_options(&mut work);
     let pipeline = format!("{HEAD}{}", pipeline.to_text());
     validated::report_violations(&mut work.report, &pipeline);
     Ok(Conversion {
@@ -145,42 +145,44 @@ pub fn convert(connector: Connector<'_>) -> Result<Conversion, ConvertError> {
 }
 
 /// Builds the sections of the pipeline file. Each section consumes the connector options that belong to it.
-fn pipeline(
+fn build_pipeline(
     work: &mut ConversionState,
     database: ConnectorDatabase,
     chain: Vec<Transform>,
 ) -> Result<YamlMapping, ConvertError> {
-    let prefix = TopicPrefix::take(work);
-    let metadata = metadata(work, &prefix);
+    let prefix = TopicPrefix::take_from_options(work);
+    let metadata = build_metadata(work, &prefix);
     let TransformChain {
         routers,
         decoder,
         tracer,
         others,
-    } = TransformChain::of(chain);
+    } = TransformChain::from_transforms(chain);
     if routers.is_empty() {
         return Err(ConvertError::NoRouter);
     }
-    work.has_placed = routers.iter().any(Transform::places_columns);
-    let mut formats = converters::formats(work);
+    work.has_placed = routers.iter().any(Transform::has_additional_columns);
+    let mut formats = converters::take_formats(work);
     let decodes = decoder.is_some();
     if let Some(decoder) = decoder {
-        formats.messages_keep_nulls = take_decoder(work, decoder);
+        formats.messages_keep_nulls = convert_message_decoder(work, decoder);
     }
-    let trace = tracer.map(|tracer| others::take_tracer(work, tracer));
-    let captured = Captured::take(work, database, decodes);
+    let trace = tracer.map(|tracer| others::convert_tracing_transform(work, tracer));
+    let captured = Captured::take_from_options(work, database, decodes);
     let takes_all = routers.iter().any(|router| router.predicate.is_none());
     let shares: Vec<Share> = routers
         .into_iter()
-        .flat_map(|router| shares(work, &captured, &prefix, decodes, router))
+        .flat_map(|router| assign_outboxes_to_router(work, &captured, &prefix, decodes, router))
         .collect();
-    let chosen = chosen(work, database, &captured, &shares, takes_all);
+    let chosen = split_outboxes_and_tables(work, database, &captured, &shares, takes_all);
     work.has_ordinary = !chosen.ordinary.is_empty();
     let has_outbox_tables = !chosen.outboxes.is_empty();
-    let id = (work.value(&prefix.given), prefix.given.option.clone());
-    let source = source::source(work, database, id, &captured, chosen);
+    let id = (work.convert_value(&prefix.given), prefix.given.option.clone());
+    let source = source::build_source(work, database, id, &captured, chosen);
     let is_only = shares.len() == 1;
-    let mut processors: Vec<YamlMapping> = others::take_skipped(work, has_outbox_tables).into_iter().collect();
+    let mut processors: Vec<YamlMapping> = others::convert_skipped_operations(work, has_outbox_tables)
+        .into_iter()
+        .collect();
     for mut share in shares {
         let outboxes = Outboxes {
             database,
@@ -189,16 +191,16 @@ fn pipeline(
             formats: &formats,
             trace: trace.as_ref(),
         };
-        processors.push(router::processor(work, &mut share.router, &outboxes));
-        others::report_rest(work, share.router);
+        processors.push(router::build_outbox_processor(work, &mut share.router, &outboxes));
+        others::report_leftover_options(work, share.router);
     }
     for other in others {
         others::report_transform(work, other);
     }
     let ordinary = work.has_ordinary.then_some((&prefix.given, database));
-    let sink = match queues::sink(work, &mut processors, ordinary) {
+    let sink = match queues::build_queue_sink(work, &mut processors, ordinary) {
         Some(queue) => queue,
-        None => sink::sink(work, ordinary),
+        None => sink::build_kafka_sink(work, ordinary),
     };
     report_general_options(work);
     let mut spec = YamlMapping::default();
@@ -219,14 +221,16 @@ struct TopicPrefix {
 }
 
 impl TopicPrefix {
-    fn take(work: &mut ConversionState) -> Self {
-        let given = work.settings.take_any(&["topic.prefix", "database.server.name"]);
+    fn take_from_options(work: &mut ConversionState) -> Self {
+        let given = work
+            .settings
+            .take_first_present(&["topic.prefix", "database.server.name"]);
         if let Some(given) = &given {
-            work.taken(&given.option, "spec.source.config.id");
+            work.report_converted(&given.option, "spec.source.config.id");
         }
         // `database.server.name` was the name of `topic.prefix` before Debezium 2.
-        if let Some(old) = work.take("database.server.name") {
-            work.not_needed(&old.option, "topic.prefix overrides this option");
+        if let Some(old) = work.take_option("database.server.name") {
+            work.report_not_needed(&old.option, "topic.prefix overrides this option");
         }
         Self {
             given: given.unwrap_or_else(|| GivenOption {
@@ -238,17 +242,17 @@ impl TopicPrefix {
 }
 
 /// Builds the `metadata` section, and names the pipeline after the connector.
-fn metadata(work: &mut ConversionState, prefix: &TopicPrefix) -> YamlMapping {
-    let given = work.take("name").unwrap_or_else(|| prefix.given.clone());
-    let (name, option) = (work.value(&given), given.option);
+fn build_metadata(work: &mut ConversionState, prefix: &TopicPrefix) -> YamlMapping {
+    let given = work.take_option("name").unwrap_or_else(|| prefix.given.clone());
+    let (name, option) = (work.convert_value(&given), given.option);
     let ours = match name.contains("${") {
         true => name.clone(),
-        false => pipeline_name(&name),
+        false => sanitize_pipeline_name(&name),
     };
     if ours == name {
-        work.taken(&option, "metadata.name");
+        work.report_converted(&option, "metadata.name");
     } else {
-        work.different(
+        work.report_difference(
             &option,
             format!(
                 "the pipeline is named `{ours}`, because a pipeline name can have at most 63 characters, and only \
@@ -261,7 +265,7 @@ fn metadata(work: &mut ConversionState, prefix: &TopicPrefix) -> YamlMapping {
     metadata
 }
 
-fn pipeline_name(name: &str) -> String {
+fn sanitize_pipeline_name(name: &str) -> String {
     let allowed = |c: char| match c.to_ascii_lowercase() {
         c if c.is_ascii_alphanumeric() || "._-".contains(c) => c,
         _ => '-',
@@ -285,7 +289,7 @@ struct TransformChain {
 }
 
 impl TransformChain {
-    fn of(transforms: Vec<Transform>) -> Self {
+    fn from_transforms(transforms: Vec<Transform>) -> Self {
         let mut chain = Self::default();
         for transform in transforms {
             match transform.class.as_str() {
@@ -306,7 +310,7 @@ struct Share {
     patterns: Vec<String>,
 }
 
-fn shares(
+fn assign_outboxes_to_router(
     work: &mut ConversionState,
     captured: &Captured,
     prefix: &TopicPrefix,
@@ -316,7 +320,8 @@ fn shares(
     let mut shares = Vec::new();
     let predicate = router.predicate.as_ref();
     let messages = format!("{}{}message", prefix.given.value, captured.delimiter);
-    let takes_messages = decodes && predicate.is_none_or(|predicate| predicate.takes(&messages).unwrap_or(true));
+    let takes_messages =
+        decodes && predicate.is_none_or(|predicate| predicate.accepts_topic(&messages).unwrap_or(true));
     if takes_messages {
         shares.push(Share {
             router: router.clone(),
@@ -326,7 +331,7 @@ fn shares(
     }
     if takes_messages && (captured.tables.is_empty() || (captured.is_every_table && predicate.is_none())) {
         if !captured.tables.is_empty() {
-            work.different(
+            work.report_difference(
                 "table.include.list, by default",
                 "Debezium's event router also handles table rows, but this pipeline reads no tables: list your \
                  outbox tables in `outbox.tables`",
@@ -334,19 +339,21 @@ fn shares(
         }
         return shares;
     }
-    let tables = captured.tables_of(predicate, &prefix.given.value).unwrap_or_else(|| {
-        if let Some(predicate) = predicate {
-            work.not_possible(
-                &predicate.option,
-                format!(
-                    "{}: cannot determine which tables this predicate selects, so all tables are assumed; correct \
+    let tables = captured
+        .tables_for_predicate(predicate, &prefix.given.value)
+        .unwrap_or_else(|| {
+            if let Some(predicate) = predicate {
+                work.report_not_possible(
+                    &predicate.option,
+                    format!(
+                        "{}: cannot determine which tables this predicate selects, so all tables are assumed; correct \
                      `outbox.tables` and `tables`",
-                    predicate.described()
-                ),
-            );
-        }
-        captured.tables.clone()
-    });
+                        predicate.describe_for_report()
+                    ),
+                );
+            }
+            captured.tables.clone()
+        });
     let is_everything = predicate.is_none() && captured.is_every_table;
     let is_known = !is_everything && !tables.is_empty();
     let is_asked = !is_known && !takes_messages;
@@ -363,7 +370,7 @@ fn shares(
                          of them"
                     }
                 };
-                vec![work.ask("table.include.list", "OUTBOX_TABLE", what)]
+                vec![work.require_env_variable("table.include.list", "OUTBOX_TABLE", what)]
             }
             false => tables,
         };
@@ -378,7 +385,7 @@ fn shares(
 
 /// Splits the captured tables into outboxes and ordinary tables. `takes_all` is true if some router handles every
 /// captured table.
-fn chosen(
+fn split_outboxes_and_tables(
     work: &mut ConversionState,
     database: ConnectorDatabase,
     captured: &Captured,
@@ -397,7 +404,7 @@ fn chosen(
     let (outboxes, prefixes) = (patterns_of(false), patterns_of(true));
     let ordinary = match takes_all {
         true => Vec::new(),
-        false => captured.beside(&outboxes),
+        false => captured.non_outbox_tables(&outboxes),
     };
     let option = match captured.tables_option.is_empty() {
         true => "table.include.list, by default",
@@ -410,7 +417,7 @@ fn chosen(
                 ", which includes the server's own schemas such as `mysql`"
             }
         };
-        work.different(
+        work.report_difference(
             option,
             format!(
                 "Debezium publishes the changes of every table that no event router handles, so `tables` is \
@@ -422,11 +429,11 @@ fn chosen(
             true => "spec.source.config.outbox.tables",
             false => "spec.source.config.outbox.tables and .tables",
         };
-        work.taken(option, place);
+        work.report_converted(option, place);
     }
     let named: Vec<String> = outboxes.iter().chain(&ordinary).cloned().collect();
-    captured::report_case(work, database, option, &named);
-    captured::report_case(work, database, &captured.prefixes_option, &prefixes);
+    captured::report_case_sensitivity(work, database, option, &named);
+    captured::report_case_sensitivity(work, database, &captured.prefixes_option, &prefixes);
     Chosen {
         outboxes,
         ordinary,
@@ -435,35 +442,35 @@ fn chosen(
 }
 
 /// Converts the transform that decodes log messages. Returns whether decoded messages keep their null members.
-fn take_decoder(work: &mut ConversionState, mut decoder: Transform) -> bool {
-    work.taken(&decoder.option, "spec.source.config.outbox.prefixes");
-    work.different(
+fn convert_message_decoder(work: &mut ConversionState, mut decoder: Transform) -> bool {
+    work.report_converted(&decoder.option, "spec.source.config.outbox.prefixes");
+    work.report_difference(
         &decoder.option,
         "a message that is not a JSON object stops Debezium; tailpost uses the whole message as the payload, and \
          treats it as unroutable if it gets no topic",
     );
     let keeps_nulls = decoder.settings.take("fields.null.include").is_some_and(|given| {
-        work.taken(&given.option, "spec.processors[].drop_null_members");
-        given.is("true")
+        work.report_converted(&given.option, "spec.processors[].drop_null_members");
+        given.value_eq_ignore_case("true")
     });
-    others::report_rest(work, decoder);
+    others::report_leftover_options(work, decoder);
     keeps_nulls
 }
 
 /// Reports on error handling and on Debezium's context headers, which concern every connector.
 fn report_general_options(work: &mut ConversionState) {
-    let tolerance = work.take("errors.tolerance");
+    let tolerance = work.take_option("errors.tolerance");
     match tolerance {
-        Some(given) if given.is("all") => work.different(
+        Some(given) if given.value_eq_ignore_case("all") => work.report_difference(
             &given.option,
             "Debezium drops rows that fail, but tailpost halts the pipeline: name a topic for such rows in \
              `spec.dead_letter`, or set `errors: {invalid: skip, unroutable: skip}`",
         ),
-        Some(given) => work.taken(&given.option, "spec.errors, by default: halt"),
+        Some(given) => work.report_converted(&given.option, "spec.errors, by default: halt"),
         None => {}
     }
-    if let Some(given) = work.take("errors.deadletterqueue.topic.name") {
-        work.not_possible(
+    if let Some(given) = work.take_option("errors.deadletterqueue.topic.name") {
+        work.report_not_possible(
             &given.option,
             "this option has no effect in Kafka Connect, where source connectors have no dead letters; in tailpost, \
              set `spec.dead_letter`",

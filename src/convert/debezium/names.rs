@@ -18,19 +18,22 @@ const ANY: char = '\u{1}';
 const RUN: char = '\u{2}';
 
 /// Converts a regular expression into `schema.table` patterns. Returns `None` if no patterns can express it.
-pub(super) fn tables(expression: &str) -> Option<Vec<String>> {
-    let patterns: Option<Vec<_>> = expand_regex(expression)?.iter().map(|text| table(text)).collect();
+pub(super) fn regex_to_table_patterns(expression: &str) -> Option<Vec<String>> {
+    let patterns: Option<Vec<_>> = expand_regex(expression)?
+        .iter()
+        .map(|text| alternative_to_patterns(text))
+        .collect();
     Some(patterns?.concat())
 }
 
 /// Converts a regular expression into patterns for message prefixes.
-pub(super) fn prefixes(expression: &str) -> Option<Vec<String>> {
+pub(super) fn regex_to_prefix_patterns(expression: &str) -> Option<Vec<String>> {
     let pattern = |text: String| text.replace(ANY, "?").replace(RUN, "*");
     Some(expand_regex(expression)?.into_iter().map(pattern).collect())
 }
 
 /// Converts a regular expression for topics of the form `<prefix>.<schema>.<table>` into patterns for their tables.
-pub(super) fn tables_of_topics(expression: &str, prefix: &str) -> Option<Vec<String>> {
+pub(super) fn topic_regex_to_tables(expression: &str, prefix: &str) -> Option<Vec<String>> {
     let table_of = |topic: &String| {
         // A dot in the topic prefix may be written as an unescaped `.` in the expression.
         let head: String = topic.chars().take(prefix.chars().count() + 1).collect();
@@ -38,8 +41,8 @@ pub(super) fn tables_of_topics(expression: &str, prefix: &str) -> Option<Vec<Str
         match (is_prefix, topic.strip_prefix(RUN)) {
             // A topic without a schema part, such as the topic for log messages, belongs to no table.
             (true, _) if !topic[head.len()..].contains(['.', ANY, RUN]) => Some(Vec::new()),
-            (true, _) => table(&topic[head.len()..]),
-            (false, Some(_)) => table(topic),
+            (true, _) => alternative_to_patterns(&topic[head.len()..]),
+            (false, Some(_)) => alternative_to_patterns(topic),
             (false, None) => None,
         }
     };
@@ -48,7 +51,7 @@ pub(super) fn tables_of_topics(expression: &str, prefix: &str) -> Option<Vec<Str
 }
 
 /// Splits a comma-separated list of regular expressions. `\,` is a literal comma.
-pub(super) fn expressions(list: &str) -> Vec<String> {
+pub(super) fn split_regex_list(list: &str) -> Vec<String> {
     let mut parts = vec![String::new()];
     let mut characters = list.chars().peekable();
     while let Some(character) = characters.next() {
@@ -68,14 +71,14 @@ pub(super) fn expressions(list: &str) -> Vec<String> {
 
 /// Whether a Java regular expression matches the whole text. Returns `None` if the `regex` crate cannot compile the
 /// expression.
-pub(super) fn matches(expression: &str, text: &str) -> Option<bool> {
-    let regex = regex::Regex::new(&format!(r"\A(?:{})\z", java::translated(expression)?)).ok()?;
+pub(super) fn matches_whole_text(expression: &str, text: &str) -> Option<bool> {
+    let regex = regex::Regex::new(&format!(r"\A(?:{})\z", java::translate_regex(expression)?)).ok()?;
     Some(regex.is_match(text))
 }
 
 /// Whether a regular expression matches the whole name of a table, schema or prefix. Ignores case, as Debezium does.
 pub(super) fn matches_name(expression: &str, name: &str) -> Option<bool> {
-    matches(&format!("(?i:{expression})"), name)
+    matches_whole_text(&format!("(?i:{expression})"), name)
 }
 
 /// Whether a table pattern matches every table that `other` matches, judging only by the text of the patterns.
@@ -147,12 +150,12 @@ pub(super) fn part_intersection(one: &str, other: &str) -> Result<Option<String>
 fn expand_regex(expression: &str) -> Option<Vec<String>> {
     // Drop a leading `(?i)`, because Debezium ignores case anyway.
     let expression = expression.trim_start_matches("(?i)");
-    expand(&regex_syntax::parse(&java::translated(expression)?).ok()?)
+    expand_alternatives(&regex_syntax::parse(&java::translate_regex(expression)?).ok()?)
 }
 
 /// Expands a regular expression into all its alternatives, with the markers `ANY` and `RUN` for wildcards.
-fn expand(hir: &Hir) -> Option<Vec<String>> {
-    if is_any(hir) {
+fn expand_alternatives(hir: &Hir) -> Option<Vec<String>> {
+    if matches_any_character(hir) {
         return Some(vec![ANY.to_string()]);
     }
     let texts = match hir.kind() {
@@ -169,25 +172,27 @@ fn expand(hir: &Hir) -> Option<Vec<String>> {
             characters.take(MOST + 1).map(String::from).collect()
         }
         HirKind::Class(Class::Bytes(_)) => return None,
-        HirKind::Repetition(repetition) => match (repetition.min, repetition.max, is_any(&repetition.sub)) {
-            (0, None, true) => vec![RUN.to_string()],
-            (1, None, true) => vec![format!("{ANY}{RUN}")],
-            (0, Some(1), _) => {
-                let mut texts = expand(&repetition.sub)?;
-                texts.push(String::new());
-                texts
+        HirKind::Repetition(repetition) => {
+            match (repetition.min, repetition.max, matches_any_character(&repetition.sub)) {
+                (0, None, true) => vec![RUN.to_string()],
+                (1, None, true) => vec![format!("{ANY}{RUN}")],
+                (0, Some(1), _) => {
+                    let mut texts = expand_alternatives(&repetition.sub)?;
+                    texts.push(String::new());
+                    texts
+                }
+                _ => return None,
             }
-            _ => return None,
-        },
-        HirKind::Capture(capture) => expand(&capture.sub)?,
+        }
+        HirKind::Capture(capture) => expand_alternatives(&capture.sub)?,
         HirKind::Alternation(branches) => {
-            let branches: Option<Vec<_>> = branches.iter().map(expand).collect();
+            let branches: Option<Vec<_>> = branches.iter().map(expand_alternatives).collect();
             branches?.concat()
         }
         HirKind::Concat(parts) => {
             let mut texts = vec![String::new()];
             for part in parts {
-                let ends = expand(part)?;
+                let ends = expand_alternatives(part)?;
                 if texts.len() * ends.len() > MOST {
                     return None;
                 }
@@ -203,14 +208,14 @@ fn expand(hir: &Hir) -> Option<Vec<String>> {
     (texts.len() <= MOST).then_some(texts)
 }
 
-fn is_any(hir: &Hir) -> bool {
+fn matches_any_character(hir: &Hir) -> bool {
     [Dot::AnyCharExceptLF, Dot::AnyChar]
         .into_iter()
         .any(|dot| *hir == Hir::dot(dot))
 }
 
 /// Converts one expanded alternative of a regular expression into table patterns, each with exactly one dot.
-fn table(text: &str) -> Option<Vec<String>> {
+fn alternative_to_patterns(text: &str) -> Option<Vec<String>> {
     // Without an escaped dot, take the first unescaped `.` as the separator, as in `public.outbox`.
     let text = match text.contains('.') {
         true => text.to_owned(),
@@ -252,40 +257,46 @@ mod tests {
             (r"shop\.outbox_.", &["shop.outbox_?"]),
         ];
         for (expression, expected) in cases {
-            assert_eq!(tables(expression).unwrap(), expected, "{expression}");
+            assert_eq!(regex_to_table_patterns(expression).unwrap(), expected, "{expression}");
         }
     }
 
     #[test]
     fn an_untranslatable_expression_gives_no_pattern() {
         for expression in ["outbox", r"public\.(?!x).*", r"a\.b\.c", r"\w+\.outbox", "(", r"a\.*b"] {
-            assert_eq!(tables(expression), None, "{expression}");
+            assert_eq!(regex_to_table_patterns(expression), None, "{expression}");
         }
     }
 
     #[test]
     fn a_dot_in_a_prefix_regex_is_a_wildcard_and_not_a_separator() {
-        assert_eq!(prefixes("outbox").unwrap(), ["outbox"]);
-        assert_eq!(prefixes("outbox.*").unwrap(), ["outbox*"]);
-        assert_eq!(prefixes("my.outbox").unwrap(), ["my?outbox"]);
-        assert_eq!(prefixes(".*").unwrap(), ["*"]);
+        assert_eq!(regex_to_prefix_patterns("outbox").unwrap(), ["outbox"]);
+        assert_eq!(regex_to_prefix_patterns("outbox.*").unwrap(), ["outbox*"]);
+        assert_eq!(regex_to_prefix_patterns("my.outbox").unwrap(), ["my?outbox"]);
+        assert_eq!(regex_to_prefix_patterns(".*").unwrap(), ["*"]);
     }
 
     #[test]
     fn topic_regexes_become_table_patterns_without_the_topic_prefix() {
         assert_eq!(
-            tables_of_topics(r"my\.srv\.public\.outbox", "my.srv").unwrap(),
+            topic_regex_to_tables(r"my\.srv\.public\.outbox", "my.srv").unwrap(),
             ["public.outbox"]
         );
-        assert_eq!(tables_of_topics("srv.public.outbox", "srv").unwrap(), ["public.outbox"]);
         assert_eq!(
-            tables_of_topics("(.*)outbox(.*)", "srv").unwrap(),
+            topic_regex_to_tables("srv.public.outbox", "srv").unwrap(),
+            ["public.outbox"]
+        );
+        assert_eq!(
+            topic_regex_to_tables("(.*)outbox(.*)", "srv").unwrap(),
             ["*.*outbox*", "*outbox*.*"]
         );
-        assert_eq!(tables_of_topics(".*outbox", "srv").unwrap(), ["*.*outbox"]);
-        assert_eq!(tables_of_topics(r".*\.outbox", "srv").unwrap(), ["*.outbox"]);
-        assert_eq!(tables_of_topics("other.public.outbox", "srv"), None);
-        assert_eq!(tables_of_topics(r"srv\.message", "srv").unwrap(), Vec::<String>::new());
+        assert_eq!(topic_regex_to_tables(".*outbox", "srv").unwrap(), ["*.*outbox"]);
+        assert_eq!(topic_regex_to_tables(r".*\.outbox", "srv").unwrap(), ["*.outbox"]);
+        assert_eq!(topic_regex_to_tables("other.public.outbox", "srv"), None);
+        assert_eq!(
+            topic_regex_to_tables(r"srv\.message", "srv").unwrap(),
+            Vec::<String>::new()
+        );
     }
 
     #[test]
@@ -314,16 +325,19 @@ mod tests {
     #[test]
     fn lists_are_split_at_unescaped_commas() {
         assert_eq!(
-            expressions(r" public.a , public\.b,, c\,d"),
+            split_regex_list(r" public.a , public\.b,, c\,d"),
             ["public.a", r"public\.b", "c,d"]
         );
     }
 
     #[test]
     fn a_topic_matches_from_end_to_end() {
-        assert_eq!(matches("(.*)outbox(.*)", "srv.public.outbox"), Some(true));
-        assert_eq!(matches("outbox", "srv.public.outbox"), Some(false));
-        assert_eq!(matches(r"\Qsrv.public\E\..*", "srv.public.outbox"), Some(true));
-        assert_eq!(matches("(?=a)", "a"), None);
+        assert_eq!(matches_whole_text("(.*)outbox(.*)", "srv.public.outbox"), Some(true));
+        assert_eq!(matches_whole_text("outbox", "srv.public.outbox"), Some(false));
+        assert_eq!(
+            matches_whole_text(r"\Qsrv.public\E\..*", "srv.public.outbox"),
+            Some(true)
+        );
+        assert_eq!(matches_whole_text("(?=a)", "a"), None);
     }
 }

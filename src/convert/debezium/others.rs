@@ -1,6 +1,6 @@
 //! Converts the transforms other than the event router, and the option `skipped.operations`.
 
-use super::settings::{GivenOption, list};
+use super::settings::{GivenOption, split_comma_list};
 use super::transforms::Transform;
 use super::work::ConversionState;
 use crate::convert::report::OptionFate;
@@ -37,12 +37,12 @@ const KNOWN: [(&str, &str); 8] = [
 ];
 
 /// Reports a transform's predicate as converted, and its remaining options as unknown.
-pub(super) fn report_rest(work: &mut ConversionState, mut transform: Transform) {
+pub(super) fn report_leftover_options(work: &mut ConversionState, mut transform: Transform) {
     if let Some(predicate) = &transform.predicate {
-        work.taken(&predicate.option, "spec.processors[].tables");
+        work.report_converted(&predicate.option, "spec.processors[].tables");
     }
     for (_, given) in transform.settings.take_rest() {
-        work.unknown(&given.option);
+        work.report_unknown(&given.option);
     }
 }
 
@@ -82,42 +82,42 @@ pub(super) fn report_transform(work: &mut ConversionState, mut transform: Transf
 }
 
 /// Converts the tracing transform, and returns the column that holds a row's trace context.
-pub(super) fn take_tracer(work: &mut ConversionState, mut tracer: Transform) -> GivenOption {
-    work.taken(&tracer.option, "spec.processors[].columns.trace");
-    work.different(
+pub(super) fn convert_tracing_transform(work: &mut ConversionState, mut tracer: Transform) -> GivenOption {
+    work.report_converted(&tracer.option, "spec.processors[].columns.trace");
+    work.report_difference(
         &tracer.option,
         "tailpost creates no span for this transform: it passes the row's trace context on unchanged, in headers",
     );
     let column = tracer.settings.take("tracing.span.context.field");
-    for (_, given) in tracer.settings.take_under("tracing.") {
-        work.not_needed(&given.option, "tailpost creates no span for this transform");
+    for (_, given) in tracer.settings.take_with_prefix("tracing.") {
+        work.report_not_needed(&given.option, "tailpost creates no span for this transform");
     }
     if let Some(given) = &column {
-        work.taken(&given.option, "spec.processors[].columns.trace");
+        work.report_converted(&given.option, "spec.processors[].columns.trace");
     }
     let column = column.unwrap_or_else(|| GivenOption {
         option: tracer.option.clone(),
         value: TRACE_COLUMN.to_owned(),
     });
-    report_rest(work, tracer);
+    report_leftover_options(work, tracer);
     column
 }
 
 /// Converts `skipped.operations` into a filter processor for ordinary tables. Returns `None` if no filter is needed or
 /// possible.
-pub(super) fn take_skipped(work: &mut ConversionState, has_outbox_tables: bool) -> Option<YamlMapping> {
+pub(super) fn convert_skipped_operations(work: &mut ConversionState, has_outbox_tables: bool) -> Option<YamlMapping> {
     const OPERATIONS: [(&str, &str); 4] = [("c", "insert"), ("u", "update"), ("d", "delete"), ("t", "truncate")];
-    let given = work.take("skipped.operations");
+    let given = work.take_option("skipped.operations");
     let skipped = given
         .as_ref()
         .map_or("t", |given| given.value.as_str())
         .to_ascii_lowercase();
-    let skips = |operation: &str| list(&skipped).any(|skipped| skipped == operation);
+    let skips = |operation: &str| split_comma_list(&skipped).any(|skipped| skipped == operation);
     let option = given
         .as_ref()
         .map_or("skipped.operations, by default", |given| given.option.as_str());
     if has_outbox_tables && skips("c") {
-        work.not_possible(
+        work.report_not_possible(
             option,
             "the connector skips INSERTs, so it publishes no events from outbox tables: for the same result, leave \
              these tables out of the processor's `tables`",
@@ -125,7 +125,7 @@ pub(super) fn take_skipped(work: &mut ConversionState, has_outbox_tables: bool) 
     }
     if !work.has_ordinary {
         if let Some(given) = given.filter(|_| !skips("c")) {
-            work.not_needed(&given.option, "only INSERTs into an outbox table are events");
+            work.report_not_needed(&given.option, "only INSERTs into an outbox table are events");
         }
         return None;
     }
@@ -135,14 +135,14 @@ pub(super) fn take_skipped(work: &mut ConversionState, has_outbox_tables: bool) 
         .map(|(_, ours)| (*ours).to_owned())
         .collect();
     if kept.is_empty() {
-        work.not_possible(
+        work.report_not_possible(
             option,
             "this option skips every change of non-outbox tables: remove `tables` from the source",
         );
         return None;
     }
     if let Some(given) = &given {
-        work.taken(&given.option, "spec.processors[].ops of the filter");
+        work.report_converted(&given.option, "spec.processors[].ops of the filter");
     }
     if kept.len() == OPERATIONS.len() {
         return None;

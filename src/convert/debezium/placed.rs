@@ -1,8 +1,8 @@
 //! Converts the extra columns that an event router puts into headers, into the value, or uses as the partition number.
 
 use super::ConnectorDatabase;
-use super::router::{PROCESSOR, RouterOption, put, setting};
-use super::settings::list;
+use super::router::{PROCESSOR, RouterOption, set_from_router_option, take_router_option};
+use super::settings::split_comma_list;
 use super::transforms::Transform;
 use super::work::ConversionState;
 use crate::convert::yaml::{YamlMapping, YamlNode};
@@ -19,13 +19,13 @@ pub(super) struct Placements {
 }
 
 /// Parses the router's extra columns, written as `column:header`, `column:envelope:name` or `column:partition`.
-pub(super) fn placements(work: &mut ConversionState, router: &mut Transform) -> Placements {
+pub(super) fn take_column_placements(work: &mut ConversionState, router: &mut Transform) -> Placements {
     let mut placements = Placements::default();
     let Some(given) = router.settings.take("table.fields.additional.placement") else {
         return placements;
     };
     placements.option.clone_from(&given.option);
-    for placement in list(&given.value) {
+    for placement in split_comma_list(&given.value) {
         let parts: Vec<&str> = placement.split(':').map(str::trim).collect();
         let (column, place, name) = match parts[..] {
             [column, place] => (column, place, column),
@@ -54,20 +54,20 @@ pub(super) fn placements(work: &mut ConversionState, router: &mut Transform) -> 
             _ => Some("not a valid placement: add the field to the pipeline file by hand"),
         };
         match (refused, place.as_str()) {
-            (Some(why), _) => work.not_possible(&given.option, format!("`{placement}`: {why}")),
+            (Some(why), _) => work.report_not_possible(&given.option, format!("`{placement}`: {why}")),
             (None, "header") => placements.headers.push(named),
             (None, "envelope") => placements.members.push(named),
             (None, _) => placements.partition = Some((column.to_owned(), given.option.clone())),
         }
     }
-    work.taken(
+    work.report_converted(
         &given.option,
         &format!("{PROCESSOR}.additional_headers, .envelope_fields and .columns.partition"),
     );
     placements
 }
 
-pub(super) fn set_placed(
+pub(super) fn set_additional_columns(
     work: &mut ConversionState,
     processor: &mut YamlMapping,
     router: &mut Transform,
@@ -89,11 +89,16 @@ pub(super) fn set_placed(
     // Since 3.6, Debezium calls this setting `table.field.additional.missing`. Earlier versions have a boolean option.
     let missing = match router.settings.take("table.fields.additional.error.on.missing") {
         Some(given) => RouterOption {
-            value: if given.is("false") { "ignore" } else { "error" }.to_owned(),
+            value: if given.value_eq_ignore_case("false") {
+                "ignore"
+            } else {
+                "error"
+            }
+            .to_owned(),
             option: given.option,
             is_given: true,
         },
-        None => setting(router, "table.field.additional.missing", "error"),
+        None => take_router_option(router, "table.field.additional.missing", "error"),
     };
     let is_placed = !placements.headers.is_empty() || !placements.members.is_empty();
     if is_placed || placements.by_column {
@@ -102,7 +107,7 @@ pub(super) fn set_placed(
         } else {
             "reject"
         };
-        put(work, processor, PROCESSOR, "on_missing", YamlNode::text(word), &missing);
+        set_from_router_option(work, processor, PROCESSOR, "on_missing", YamlNode::text(word), &missing);
         if is_placed {
             processor.set(
                 "on_null",
@@ -111,12 +116,12 @@ pub(super) fn set_placed(
             );
         }
     } else if missing.is_given {
-        work.not_needed(&missing.option, "the event router has no additional fields");
+        work.report_not_needed(&missing.option, "the event router has no additional fields");
     }
 }
 
 /// Sets `json_as` to match Debezium, which writes an extra JSON column as a string, whatever the column holds.
-pub(super) fn set_json(
+pub(super) fn set_json_column_format(
     work: &mut ConversionState,
     processor: &mut YamlMapping,
     placements: &Placements,
@@ -137,7 +142,7 @@ pub(super) fn set_json(
         // MariaDB's JSON columns are already text, so no setting is needed.
         ConnectorDatabase::Mariadb => {}
     }
-    work.different(
+    work.report_difference(
         &placements.option,
         "tailpost writes dates, times, bytes and arrays, and exact numbers in the envelope, as the server prints \
          them, and ignores decimal.handling.mode and time.precision.mode: see \"Differences\" in \

@@ -4,7 +4,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::ConnectorDatabase;
 use super::settings::GivenOption;
-use super::sink::{PATH, set_tables};
+use super::sink::{PATH, set_topic_and_envelope};
 use super::work::ConversionState;
 use crate::convert::yaml::{YamlMapping, YamlNode};
 
@@ -17,8 +17,8 @@ struct QueueOptions<'a> {
     processors: &'a mut [YamlMapping],
 }
 
-/// Builds the sink; `None` if the configuration has no sink for a queue. `ordinary` is as for [`super::sink::sink`].
-pub(super) fn sink(
+/// Builds the sink; `None` if the configuration has no sink for a queue. `ordinary` is as for [`super::sink::build_kafka_sink`].
+pub(super) fn build_queue_sink(
     work: &mut ConversionState,
     processors: &mut [YamlMapping],
     ordinary: Option<(&GivenOption, ConnectorDatabase)>,
@@ -26,15 +26,15 @@ pub(super) fn sink(
     let given = work.settings.get("sink.type")?.clone();
     let theirs = given.value.to_lowercase();
     let (kind, topic_key, convert): (_, _, fn(&mut QueueOptions<'_>)) = match theirs.as_str() {
-        "nats-jetstream" => ("nats", "subject", nats),
-        "rabbitmq" => ("rabbitmq", "routing_key", rabbitmq),
-        "sqs" => ("sqs", "queue", sqs),
-        "sns" => ("sns", "topic", sns),
-        "redis" => ("redis", "stream", redis),
+        "nats-jetstream" => ("nats", "subject", convert_nats_options),
+        "rabbitmq" => ("rabbitmq", "routing_key", convert_rabbitmq_options),
+        "sqs" => ("sqs", "queue", convert_sqs_options),
+        "sns" => ("sns", "topic", convert_sns_options),
+        "redis" => ("redis", "stream", convert_redis_options),
         _ => return None,
     };
-    work.take("sink.type");
-    work.taken(&given.option, "spec.sinks[].type");
+    work.take_option("sink.type");
+    work.report_converted(&given.option, "spec.sinks[].type");
     let mut options = QueueOptions {
         work,
         prefix: format!("sink.{theirs}."),
@@ -49,20 +49,20 @@ pub(super) fn sink(
         mut config,
         ..
     } = options;
-    for (name, given) in work.settings.take_under(&prefix) {
+    for (name, given) in work.settings.take_with_prefix(&prefix) {
         match ["retr", "timeout", "async", "batch", "buffer", "memory", "heartbeat"]
             .iter()
             .any(|word| name.to_lowercase().contains(word))
         {
-            true => work.not_needed(
+            true => work.report_not_needed(
                 &given.option,
                 "tailpost batches by itself, and retries until the target takes the event",
             ),
-            false => work.unknown(&given.option),
+            false => work.report_unknown(&given.option),
         }
     }
     if let Some((prefix, database)) = ordinary {
-        set_tables(work, &mut config, topic_key, prefix, database);
+        set_topic_and_envelope(work, &mut config, topic_key, prefix, database);
     }
     let mut sink = YamlMapping::default();
     sink.set("type", YamlNode::text(kind), "");
@@ -71,49 +71,49 @@ pub(super) fn sink(
 }
 
 impl QueueOptions<'_> {
-    fn take(&mut self, name: &str) -> Option<GivenOption> {
-        self.work.take(&format!("{}{name}", self.prefix))
+    fn take_option(&mut self, name: &str) -> Option<GivenOption> {
+        self.work.take_option(&format!("{}{name}", self.prefix))
     }
 
     fn full_name(&self, name: &str) -> String {
         format!("debezium.{}{name}", self.prefix)
     }
 
-    fn place(&mut self, key: &str, node: YamlNode, option: &str) {
-        self.work.place(&mut self.config, PATH, key, node, option);
+    fn set_converted_key(&mut self, key: &str, node: YamlNode, option: &str) {
+        self.work.set_converted_key(&mut self.config, PATH, key, node, option);
     }
 
     /// Copies an option's value to a key.
-    fn copy(&mut self, name: &str, key: &str) {
-        if let Some(given) = self.take(name) {
-            let value = self.work.value(&given);
-            self.place(key, YamlNode::text(value), &given.option);
+    fn copy_option(&mut self, name: &str, key: &str) {
+        if let Some(given) = self.take_option(name) {
+            let value = self.work.convert_value(&given);
+            self.set_converted_key(key, YamlNode::text(value), &given.option);
         }
     }
 
-    fn copy_secret(&mut self, name: &str, key: &str) {
-        if let Some(given) = self.take(name) {
-            let placeholder = self.work.secret(&given);
+    fn set_secret_placeholder(&mut self, name: &str, key: &str) {
+        if let Some(given) = self.take_option(name) {
+            let placeholder = self.work.convert_secret(&given);
             self.config.set(key, YamlNode::text(placeholder), &given.option);
         }
     }
 
     /// Takes an option that becomes a part of `key`.
-    fn part(&mut self, name: &str, key: &str) -> Option<String> {
-        let given = self.take(name)?;
-        self.work.taken(&given.option, &format!("{PATH}.{key}"));
-        Some(self.work.value(&given))
+    fn take_value_for_key(&mut self, name: &str, key: &str) -> Option<String> {
+        let given = self.take_option(name)?;
+        self.work.report_converted(&given.option, &format!("{PATH}.{key}"));
+        Some(self.work.convert_value(&given))
     }
 
-    fn is_on(&mut self, name: &str, key: &str) -> bool {
-        self.part(name, key)
+    fn take_flag(&mut self, name: &str, key: &str) -> bool {
+        self.take_value_for_key(name, key)
             .is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
     /// Reports each of these options that is set.
-    fn report(&mut self, names: &[&str], report: impl Fn(&mut ConversionState, &str)) {
+    fn take_and_report(&mut self, names: &[&str], report: impl Fn(&mut ConversionState, &str)) {
         for name in names {
-            if let Some(given) = self.take(name) {
+            if let Some(given) = self.take_option(name) {
                 report(self.work, &given.option);
             }
         }
@@ -130,11 +130,13 @@ impl QueueOptions<'_> {
         let template = |route: &YamlNode| match route {
             YamlNode::Mapping(route)
                 if route
-                    .text_of("regex")
+                    .text_for_key("regex")
                     .is_none_or(|regex| regex == "(?<routedByValue>.*)") =>
             {
-                let field = format!("${{{}}}", route.text_of("by")?);
-                let replacement = route.text_of("replacement").unwrap_or("outbox.event.${routedByValue}");
+                let field = format!("${{{}}}", route.text_for_key("by")?);
+                let replacement = route
+                    .text_for_key("replacement")
+                    .unwrap_or("outbox.event.${routedByValue}");
                 Some(replacement.replace("${routedByValue}", &field))
             }
             _ => None,
@@ -147,10 +149,10 @@ impl QueueOptions<'_> {
     }
 
     /// Puts the event routers' topics into a key of the sink, after `before`.
-    fn topics_into(&mut self, key: &str, before: &str, topics: Option<String>, option: &str) {
+    fn set_topic_template(&mut self, key: &str, before: &str, topics: Option<String>, option: &str) {
         match topics {
-            Some(topics) => self.place(key, YamlNode::text(format!("{before}{topics}")), option),
-            None => self.work.not_possible(
+            Some(topics) => self.set_converted_key(key, YamlNode::text(format!("{before}{topics}")), option),
+            None => self.work.report_not_possible(
                 option,
                 format!("the topics come from a regular expression or from several routers: write them as a template into {PATH}.{key}"),
             ),
@@ -158,18 +160,18 @@ impl QueueOptions<'_> {
     }
 }
 
-fn nats(options: &mut QueueOptions<'_>) {
-    match options.take("url") {
+fn convert_nats_options(options: &mut QueueOptions<'_>) {
+    match options.take_option("url") {
         Some(given) if given.value.contains('@') => {
-            let url = options.work.secret(&given);
+            let url = options.work.convert_secret(&given);
             options.config.set("url", YamlNode::text(url), &given.option);
         }
         Some(given) => {
-            let url = options.work.value(&given);
-            options.place("url", YamlNode::text(url), &given.option);
+            let url = options.work.convert_value(&given);
+            options.set_converted_key("url", YamlNode::text(url), &given.option);
         }
         None => {
-            let url = options.work.ask(
+            let url = options.work.require_env_variable(
                 &options.full_name("url"),
                 "NATS_URL",
                 "the configuration names no server",
@@ -177,48 +179,48 @@ fn nats(options: &mut QueueOptions<'_>) {
             options.config.set("url", YamlNode::text(url), "");
         }
     }
-    options.copy("auth.user", "username");
-    options.copy_secret("auth.password", "password");
-    options.report(&["auth.jwt", "auth.seed"], |work, option| {
-        work.not_possible(
+    options.copy_option("auth.user", "username");
+    options.set_secret_placeholder("auth.password", "password");
+    options.take_and_report(&["auth.jwt", "auth.seed"], |work, option| {
+        work.report_not_possible(
             option,
             format!("put the JWT and the seed into a .creds file, and name it in {PATH}.credentials_file"),
         );
     });
-    options.report(
+    options.take_and_report(
         &["auth.tls.keystore", "auth.tls.keystore.password", "auth.tls.password"],
         |work, option| {
-            work.not_possible(
+            work.report_not_possible(
                 option,
                 format!("export the certificates as PEM files, and name them in {PATH}.tls"),
             );
         },
     );
-    options.report(
+    options.take_and_report(
         &["create-stream", "stream-name", "subjects", "storage"],
         |work, option| {
-            work.not_needed(
+            work.report_not_needed(
                 option,
                 "tailpost creates no stream, and sends to the stream that Debezium Server has created",
             );
         },
     );
-    options.work.different(
+    options.work.report_difference(
         "debezium.sink.type",
         "each message has the event's id in `Nats-Msg-Id`, so the stream drops an event that comes twice",
     );
 }
 
-fn rabbitmq(options: &mut QueueOptions<'_>) {
+fn convert_rabbitmq_options(options: &mut QueueOptions<'_>) {
     let host = options
-        .part("connection.host", "url")
+        .take_value_for_key("connection.host", "url")
         .unwrap_or_else(|| "localhost".to_owned());
-    let is_secure = options.is_on("connection.ssl.enabled", "url");
+    let is_secure = options.take_flag("connection.ssl.enabled", "url");
     let port = options
-        .part("connection.port", "url")
+        .take_value_for_key("connection.port", "url")
         .map(|port| format!(":{port}"))
         .unwrap_or_default();
-    let vhost = match options.part("connection.virtual.host", "url") {
+    let vhost = match options.take_value_for_key("connection.virtual.host", "url") {
         Some(vhost) if vhost.contains("${") => format!("/{vhost}"),
         Some(vhost) if vhost != "/" => format!("/{}", utf8_percent_encode(&vhost, NON_ALPHANUMERIC)),
         _ => String::new(),
@@ -227,24 +229,24 @@ fn rabbitmq(options: &mut QueueOptions<'_>) {
     options
         .config
         .set("url", YamlNode::text(url), options.full_name("connection.host"));
-    options.copy("connection.username", "username");
-    options.copy_secret("connection.password", "password");
-    rabbitmq_routing(options);
-    if options.part("deliveryMode", "persistent").as_deref() == Some("1") {
+    options.copy_option("connection.username", "username");
+    options.set_secret_placeholder("connection.password", "password");
+    convert_rabbitmq_routing(options);
+    if options.take_value_for_key("deliveryMode", "persistent").as_deref() == Some("1") {
         options
             .config
             .set("persistent", YamlNode::flag(false), options.full_name("deliveryMode"));
     }
-    options.report(&["autoCreateRoutingKey", "routingKeyDurable"], |work, option| {
-        work.different(
+    options.take_and_report(&["autoCreateRoutingKey", "routingKeyDurable"], |work, option| {
+        work.report_difference(
             option,
             "tailpost creates no queue: create the queue for a new routing key yourself",
         );
     });
-    options.report(&["null.value"], |work, option| {
-        work.different(option, "a null value becomes an empty body")
+    options.take_and_report(&["null.value"], |work, option| {
+        work.report_difference(option, "a null value becomes an empty body")
     });
-    options.work.different(
+    options.work.report_difference(
         "debezium.sink.type",
         "a message that no queue takes is retried, and is never dropped: bind a queue for each routing key, or set \
          `errors.rejected: skip`",
@@ -252,22 +254,23 @@ fn rabbitmq(options: &mut QueueOptions<'_>) {
 }
 
 /// Debezium Server uses the topic as the exchange unless one is set, and has a fixed routing key by default.
-fn rabbitmq_routing(options: &mut QueueOptions<'_>) {
+fn convert_rabbitmq_routing(options: &mut QueueOptions<'_>) {
     let source = options
-        .part("routingKey.source", "routing_key")
+        .take_value_for_key("routingKey.source", "routing_key")
         .map(|source| source.to_lowercase());
-    let is_topic = options.is_on("routingKeyFromTopicName", "routing_key") || source.as_deref() == Some("topic");
-    let (exchange, fixed_key) = (options.take("exchange"), options.take("routingKey"));
-    let template =
-        |work: &mut ConversionState, given: &GivenOption| work.template(given, |text| text.replace('$', "$$"));
+    let is_topic = options.take_flag("routingKeyFromTopicName", "routing_key") || source.as_deref() == Some("topic");
+    let (exchange, fixed_key) = (options.take_option("exchange"), options.take_option("routingKey"));
+    let template = |work: &mut ConversionState, given: &GivenOption| {
+        work.convert_to_template(given, |text| text.replace('$', "$$"))
+    };
     let keeps_routes = is_topic && exchange.is_some();
     let topics = if keeps_routes { None } else { options.take_routes() };
     match exchange {
         Some(given) => {
             let exchange = template(options.work, &given);
-            options.place("exchange", YamlNode::text(exchange), &given.option);
+            options.set_converted_key("exchange", YamlNode::text(exchange), &given.option);
         }
-        None => options.topics_into(
+        None => options.set_topic_template(
             "exchange",
             "",
             topics.clone(),
@@ -278,21 +281,23 @@ fn rabbitmq_routing(options: &mut QueueOptions<'_>) {
     match (is_topic, source.as_deref(), fixed_key) {
         (true, _, unused) => {
             if let Some(given) = unused {
-                options.work.not_needed(&given.option, "the topic is the routing key");
+                options
+                    .work
+                    .report_not_needed(&given.option, "the topic is the routing key");
             }
             if !keeps_routes {
-                options.topics_into("routing_key", "", topics, &by_source);
+                options.set_topic_template("routing_key", "", topics, &by_source);
             }
         }
         (false, Some("key"), _) => {
-            options.work.not_possible(
+            options.work.report_not_possible(
                 &by_source,
                 format!("write the key's column as a template into {PATH}.routing_key"),
             );
         }
         (false, _, Some(given)) => {
             let key = template(options.work, &given);
-            options.place("routing_key", YamlNode::text(key), &given.option);
+            options.set_converted_key("routing_key", YamlNode::text(key), &given.option);
         }
         (false, _, None) => options.config.set(
             "routing_key",
@@ -302,10 +307,10 @@ fn rabbitmq_routing(options: &mut QueueOptions<'_>) {
     }
 }
 
-fn aws(options: &mut QueueOptions<'_>) {
-    options.copy("region", "region");
-    options.copy("endpoint", "endpoint");
-    options.copy("credentials.profile", "profile");
+fn convert_aws_options(options: &mut QueueOptions<'_>) {
+    options.copy_option("region", "region");
+    options.copy_option("endpoint", "endpoint");
+    options.copy_option("credentials.profile", "profile");
     let groups = [
         "fifo.message.group.id",
         "fifo.message.dedup.id.header",
@@ -313,13 +318,13 @@ fn aws(options: &mut QueueOptions<'_>) {
         "message.group.id.default",
         "message.group.id.enabled",
     ];
-    options.report(&groups, |work, option| {
-        work.different(option, "with FIFO, the group is the record's key and the deduplication id is the event's id; `ordering: source` gives one group");
+    options.take_and_report(&groups, |work, option| {
+        work.report_difference(option, "with FIFO, the group is the record's key and the deduplication id is the event's id; `ordering: source` gives one group");
     });
 }
 
 /// Sets the account, and returns the name, which is the last part of a queue's URL or a topic's ARN.
-fn account_and_name(options: &mut QueueOptions<'_>, given: &GivenOption, separator: char) -> Option<String> {
+fn set_account_return_name(options: &mut QueueOptions<'_>, given: &GivenOption, separator: char) -> Option<String> {
     let mut parts = given.value.rsplit(separator);
     let (name, account) = (parts.next()?, parts.next()?);
     (account.len() == 12 && !name.contains('$')).then(|| {
@@ -328,47 +333,54 @@ fn account_and_name(options: &mut QueueOptions<'_>, given: &GivenOption, separat
     })
 }
 
-fn sqs(options: &mut QueueOptions<'_>) {
-    aws(options);
+fn convert_sqs_options(options: &mut QueueOptions<'_>) {
+    convert_aws_options(options);
     options.take_routes();
     let option = options.full_name("queue.url");
     let queue = match options
-        .take("queue.url")
-        .and_then(|given| account_and_name(options, &given, '/'))
+        .take_option("queue.url")
+        .and_then(|given| set_account_return_name(options, &given, '/'))
     {
-        Some(queue) => return options.place("queue", YamlNode::text(queue), &option),
+        Some(queue) => return options.set_converted_key("queue", YamlNode::text(queue), &option),
         None => options
             .work
-            .ask(&option, "SQS_QUEUE", "tailpost needs the queue's name"),
+            .require_env_variable(&option, "SQS_QUEUE", "tailpost needs the queue's name"),
     };
     options
         .config
         .set("queue", YamlNode::text(queue.replace("${", "${env:")), "");
 }
 
-fn sns(options: &mut QueueOptions<'_>) {
-    aws(options);
-    let (prefix, fixed) = (options.take("topic.arn.prefix"), options.take("topic.arn"));
+fn convert_sns_options(options: &mut QueueOptions<'_>) {
+    convert_aws_options(options);
+    let (prefix, fixed) = (
+        options.take_option("topic.arn.prefix"),
+        options.take_option("topic.arn"),
+    );
     if let (Some(_), Some(unused)) = (&prefix, &fixed) {
         options
             .work
-            .not_needed(&unused.option, "topic.arn.prefix overrides this option");
+            .report_not_needed(&unused.option, "topic.arn.prefix overrides this option");
     }
     let (is_prefix, given) = (prefix.is_some(), prefix.or(fixed));
-    let name = given.as_ref().and_then(|given| account_and_name(options, given, ':'));
+    let name = given
+        .as_ref()
+        .and_then(|given| set_account_return_name(options, given, ':'));
     let option = given.map_or_else(|| options.full_name("topic.arn"), |given| given.option);
     match name {
-        Some(name) if is_prefix && name.is_empty() => options.work.taken(&option, &format!("{PATH}.account")),
+        Some(name) if is_prefix && name.is_empty() => {
+            options.work.report_converted(&option, &format!("{PATH}.account"))
+        }
         Some(name) if is_prefix => {
             let topics = options.take_routes();
-            options.topics_into("topic", &name, topics, &option);
+            options.set_topic_template("topic", &name, topics, &option);
         }
         Some(name) => {
             options.take_routes();
-            options.place("topic", YamlNode::text(name), &option);
+            options.set_converted_key("topic", YamlNode::text(name), &option);
         }
         None => {
-            let account = options.work.ask(
+            let account = options.work.require_env_variable(
                 &option,
                 "AWS_ACCOUNT",
                 "tailpost needs the account, and topics' names instead of ARNs",
@@ -378,21 +390,21 @@ fn sns(options: &mut QueueOptions<'_>) {
     }
 }
 
-fn redis(options: &mut QueueOptions<'_>) {
-    let address = options.part("address", "url").unwrap_or_else(|| {
-        options.work.ask(
+fn convert_redis_options(options: &mut QueueOptions<'_>) {
+    let address = options.take_value_for_key("address", "url").unwrap_or_else(|| {
+        options.work.require_env_variable(
             &options.full_name("address"),
             "REDIS_ADDRESS",
             "the configuration names no server",
         )
     });
-    let scheme = if options.is_on("ssl.enabled", "url") {
+    let scheme = if options.take_flag("ssl.enabled", "url") {
         "rediss"
     } else {
         "redis"
     };
     let database = options
-        .part("db.index", "url")
+        .take_value_for_key("db.index", "url")
         .map(|index| format!("/{index}"))
         .unwrap_or_default();
     let urls: Vec<String> = address
@@ -402,39 +414,43 @@ fn redis(options: &mut QueueOptions<'_>) {
     options
         .config
         .set("url", YamlNode::text(urls.join(",")), options.full_name("address"));
-    options.copy("user", "username");
-    options.copy_secret("password", "password");
-    if options.is_on("cluster.enabled", "cluster") {
+    options.copy_option("user", "username");
+    options.set_secret_placeholder("password", "password");
+    if options.take_flag("cluster.enabled", "cluster") {
         options
             .config
             .set("cluster", YamlNode::flag(true), options.full_name("cluster.enabled"));
     }
-    if options.is_on("wait.enabled", "wait_for_replicas") {
+    if options.take_flag("wait.enabled", "wait_for_replicas") {
         options.config.set(
             "wait_for_replicas",
             YamlNode::number(1),
             options.full_name("wait.enabled"),
         );
     }
-    match options.take("message.format") {
-        Some(given) if given.is("extended") => options.work.different(
+    match options.take_option("message.format") {
+        Some(given) if given.value_eq_ignore_case("extended") => options.work.report_difference(
             &given.option,
             "an entry has the fields `key` and `value` too, but the names of its headers are not in capital letters",
         ),
-        Some(given) => options.place("entry", YamlNode::text("compact"), &given.option),
+        Some(given) => options.set_converted_key("entry", YamlNode::text("compact"), &given.option),
         None => options.config.set(
             "entry",
             YamlNode::text("compact"),
             format!("{}, by default", options.full_name("message.format")),
         ),
     }
-    options.report(&["null.key", "null.value"], |work, option| {
-        work.different(option, "a compact entry has `default` for a null key or value");
+    options.take_and_report(&["null.key", "null.value"], |work, option| {
+        work.report_difference(option, "a compact entry has `default` for a null key or value");
     });
-    for (_, given) in options.work.settings.take_under(&format!("{}ssl.", options.prefix)) {
+    for (_, given) in options
+        .work
+        .settings
+        .take_with_prefix(&format!("{}ssl.", options.prefix))
+    {
         let remedy = format!(
             "tailpost always verifies the server: name PEM files in {PATH}.tls if the system's certificates do not fit"
         );
-        options.work.different(&given.option, remedy);
+        options.work.report_difference(&given.option, remedy);
     }
 }

@@ -4,7 +4,7 @@ use super::ConnectorDatabase;
 use super::converters::{Formats, KeyFormat, PayloadFormat};
 use super::java;
 use super::others::TRACE_COLUMN;
-use super::placed::{Placements, placements, set_json, set_placed};
+use super::placed::{Placements, set_additional_columns, set_json_column_format, take_column_placements};
 use super::settings::GivenOption;
 use super::transforms::Transform;
 use super::work::ConversionState;
@@ -27,32 +27,36 @@ pub(super) struct Outboxes<'a> {
 }
 
 /// Builds the outbox processor that is equivalent to an event router.
-pub(super) fn processor(work: &mut ConversionState, router: &mut Transform, outboxes: &Outboxes<'_>) -> YamlMapping {
+pub(super) fn build_outbox_processor(
+    work: &mut ConversionState,
+    router: &mut Transform,
+    outboxes: &Outboxes<'_>,
+) -> YamlMapping {
     let mut processor = YamlMapping::default();
     processor.set("type", YamlNode::text("outbox"), &router.option);
-    work.taken(&router.option, &format!("{PROCESSOR}.type"));
+    work.report_converted(&router.option, &format!("{PROCESSOR}.type"));
     if let Some(chosen) = outboxes.chosen {
         let comment = router.predicate.as_ref().map_or("", |predicate| &predicate.option);
         processor.set("tables", YamlNode::Texts(chosen.to_vec()), comment);
     }
-    let route = route(work, router);
+    let route = build_route(work, router);
     processor.set("route", YamlNode::Mapping(route), "");
-    let mut placements = placements(work, router);
-    let columns = columns(work, router, outboxes, &mut placements);
-    placements.by_column = columns.has("partition") || columns.has("timestamp");
+    let mut placements = take_column_placements(work, router);
+    let columns = build_columns(work, router, outboxes, &mut placements);
+    placements.by_column = columns.contains_key("partition") || columns.contains_key("timestamp");
     processor.set("columns", YamlNode::Mapping(columns), "");
     processor.set(
         "header_names",
-        YamlNode::Mapping(header_names()),
+        YamlNode::Mapping(debezium_header_names()),
         "the same headers as Debezium's event router",
     );
-    set_placed(work, &mut processor, router, &placements);
-    set_json(work, &mut processor, &placements, outboxes.database);
+    set_additional_columns(work, &mut processor, router, &placements);
+    set_json_column_format(work, &mut processor, &placements, outboxes.database);
     set_formats(work, &mut processor, router, outboxes, !placements.members.is_empty());
     set_on_update(work, &mut processor, router, outboxes.are_messages);
     for (name, why) in NOT_NEEDED {
         if let Some(given) = router.settings.take(name) {
-            work.not_needed(&given.option, why);
+            work.report_not_needed(&given.option, why);
         }
     }
     processor
@@ -78,19 +82,19 @@ const NOT_NEEDED: [(&str, &str); 4] = [
 ];
 
 /// Builds the processor's `route`, which derives the topic with a regular expression, as Debezium's router does.
-fn route(work: &mut ConversionState, router: &mut Transform) -> YamlMapping {
+fn build_route(work: &mut ConversionState, router: &mut Transform) -> YamlMapping {
     let path = format!("{PROCESSOR}.route");
     let mut route = YamlMapping::default();
-    let by = setting(router, "route.by.field", "aggregatetype");
-    let column = work.value(&by.given());
-    put(work, &mut route, &path, "by", YamlNode::text(column), &by);
-    let regex = setting(router, "route.topic.regex", "(?<routedByValue>.*)");
-    let replacement = setting(router, "route.topic.replacement", "outbox.event.${routedByValue}");
-    let expression = java::translated(&regex.value);
+    let by = take_router_option(router, "route.by.field", "aggregatetype");
+    let column = work.convert_value(&by.to_given_option());
+    set_from_router_option(work, &mut route, &path, "by", YamlNode::text(column), &by);
+    let regex = take_router_option(router, "route.topic.regex", "(?<routedByValue>.*)");
+    let replacement = take_router_option(router, "route.topic.replacement", "outbox.event.${routedByValue}");
+    let expression = java::translate_regex(&regex.value);
     // Check the replacement without its variable placeholders, because their values are not known yet.
-    let groups = replacement_of(&without_placeholders(&replacement.value));
+    let groups = translate_java_replacement(&strip_provider_placeholders(&replacement.value));
     match Template::parse(&groups) {
-        Err(error) => work.not_possible(
+        Err(error) => work.report_not_possible(
             &replacement.option,
             format!(
                 "{error}: write the topic into {path}.replacement, and refer to the groups of the regular expression \
@@ -112,7 +116,7 @@ fn route(work: &mut ConversionState, router: &mut Transform) -> YamlMapping {
                 } else {
                     &replacement.option
                 };
-                work.not_possible(
+                work.report_not_possible(
                     option,
                     format!(
                         "{error}: set {path}.regex to a regular expression that has the groups of the replacement, \
@@ -122,13 +126,13 @@ fn route(work: &mut ConversionState, router: &mut Transform) -> YamlMapping {
             }
         }
     }
-    let ours = work.template(&replacement.given(), replacement_of);
+    let ours = work.convert_to_template(&replacement.to_given_option(), translate_java_replacement);
     // If the expression cannot be translated, leave out `regex`. The pipeline file is then invalid until the user adds
     // one.
     if let Some(expression) = expression {
-        put(work, &mut route, &path, "regex", YamlNode::text(expression), &regex);
+        set_from_router_option(work, &mut route, &path, "regex", YamlNode::text(expression), &regex);
     }
-    put(
+    set_from_router_option(
         work,
         &mut route,
         &path,
@@ -137,7 +141,7 @@ fn route(work: &mut ConversionState, router: &mut Transform) -> YamlMapping {
         &replacement,
     );
     if regex.is_given {
-        work.different(
+        work.report_difference(
             &regex.option,
             "if a value does not match, Debezium uses it as the topic name, but tailpost treats the event as \
              unroutable (`spec.errors.unroutable`)",
@@ -147,7 +151,7 @@ fn route(work: &mut ConversionState, router: &mut Transform) -> YamlMapping {
 }
 
 /// Converts a Java replacement string, with `$1`, `${name}` and `\$`, into a tailpost template.
-fn replacement_of(java: &str) -> String {
+fn translate_java_replacement(java: &str) -> String {
     let mut out = String::with_capacity(java.len() + 8);
     let mut characters = java.chars().peekable();
     while let Some(character) = characters.next() {
@@ -175,7 +179,7 @@ fn push_literal(out: &mut String, character: char) {
 }
 
 /// Removes config provider placeholders such as `${env:NAME}`, because they are not references to regex groups.
-fn without_placeholders(replacement: &str) -> String {
+fn strip_provider_placeholders(replacement: &str) -> String {
     let mut out = String::new();
     let mut rest = replacement;
     while let Some((before, after)) = rest.split_once("${") {
@@ -200,7 +204,7 @@ pub(super) struct RouterOption {
 }
 
 impl RouterOption {
-    fn given(&self) -> GivenOption {
+    fn to_given_option(&self) -> GivenOption {
         GivenOption {
             option: self.option.clone(),
             value: self.value.clone(),
@@ -208,7 +212,7 @@ impl RouterOption {
     }
 }
 
-pub(super) fn setting(router: &mut Transform, name: &str, default: &str) -> RouterOption {
+pub(super) fn take_router_option(router: &mut Transform, name: &str, default: &str) -> RouterOption {
     match router.settings.take(name).filter(|given| !given.value.is_empty()) {
         Some(given) => RouterOption {
             value: given.value,
@@ -224,7 +228,7 @@ pub(super) fn setting(router: &mut Transform, name: &str, default: &str) -> Rout
 }
 
 /// Writes a setting into the pipeline file. Also reports it as converted if the connector's file sets the option.
-pub(super) fn put(
+pub(super) fn set_from_router_option(
     work: &mut ConversionState,
     mapping: &mut YamlMapping,
     path: &str,
@@ -233,12 +237,12 @@ pub(super) fn put(
     choice: &RouterOption,
 ) {
     match choice.is_given {
-        true => work.place(mapping, path, key, node, &choice.option),
+        true => work.set_converted_key(mapping, path, key, node, &choice.option),
         false => mapping.set(key, node, format!("{}, by default", choice.option)),
     }
 }
 
-fn columns(
+fn build_columns(
     work: &mut ConversionState,
     router: &mut Transform,
     outboxes: &Outboxes<'_>,
@@ -252,42 +256,42 @@ fn columns(
         ("payload", "table.field.event.payload", "payload"),
     ];
     for (key, name, default) in fields {
-        let field = setting(router, name, default);
-        let column = work.value(&field.given());
-        put(work, &mut columns, &path, key, YamlNode::text(column), &field);
+        let field = take_router_option(router, name, default);
+        let column = work.convert_value(&field.to_given_option());
+        set_from_router_option(work, &mut columns, &path, key, YamlNode::text(column), &field);
     }
     match router.settings.take("table.field.event.timestamp") {
-        Some(given) if work.has_no_record_times() => {
-            work.not_needed(
+        Some(given) if work.omits_record_timestamps() => {
+            work.report_not_needed(
                 &given.option,
                 "Debezium Server does not set this record timestamp either; tailpost uses the commit time",
             );
         }
         Some(given) => {
-            let column = work.value(&given);
-            work.place(&mut columns, &path, "timestamp", YamlNode::text(column), &given.option);
+            let column = work.convert_value(&given);
+            work.set_converted_key(&mut columns, &path, "timestamp", YamlNode::text(column), &given.option);
         }
-        None => work.different(
+        None => work.report_difference(
             &format!("transforms.{}.table.field.event.timestamp", router.alias),
             "tailpost uses the commit time as the record timestamp; Debezium uses the time at which it read the event",
         ),
     }
     if let Some((column, option)) = placements.partition.take() {
-        match work.has_no_record_times() {
-            true => work.not_needed(
+        match work.omits_record_timestamps() {
+            true => work.report_not_needed(
                 &option,
                 "Debezium Server ignores a partition field too: the key determines the partition",
             ),
             false => columns.set("partition", YamlNode::text(column), option),
         }
     }
-    set_trace(work, router, outboxes, &path, &mut columns);
+    set_trace_column(work, router, outboxes, &path, &mut columns);
     columns
 }
 
 /// Sets the column for the trace context. Debezium's router reads that column on its own if the worker supports
 /// tracing, so any tracing option is taken as a sign of that.
-fn set_trace(
+fn set_trace_column(
     work: &mut ConversionState,
     router: &mut Transform,
     outboxes: &Outboxes<'_>,
@@ -299,8 +303,8 @@ fn set_trace(
     let is_meant = traces.iter().any(|name| router.settings.get(name).is_some());
     match (own, outboxes.trace) {
         (Some(given), _) => {
-            let column = work.value(&given);
-            work.place(columns, path, "trace", YamlNode::text(column), &given.option);
+            let column = work.convert_value(&given);
+            work.set_converted_key(columns, path, "trace", YamlNode::text(column), &given.option);
         }
         (None, Some(given)) => columns.set("trace", YamlNode::text(given.value.clone()), &given.option),
         (None, None) if is_meant => columns.set(
@@ -312,7 +316,7 @@ fn set_trace(
     }
 }
 
-fn header_names() -> YamlMapping {
+fn debezium_header_names() -> YamlMapping {
     let mut names = YamlMapping::default();
     names.set("event_id", YamlNode::text("id"), "");
     for ours in ["aggregate_type", "aggregate_id", "event_type"] {
@@ -346,19 +350,19 @@ fn set_formats(
         processor.set("headers_as", YamlNode::text("json"), &formats.header_option);
     }
     let expand = router.settings.take_flag("table.expand.json.payload");
-    let form = payload_form(work, outboxes, expand.as_ref(), has_members);
+    let form = choose_payload_format(work, outboxes, expand.as_ref(), has_members);
     if let Some((word, comment)) = &form {
         processor.set("payload_as", YamlNode::text(*word), comment);
     }
     if let Some((given, _)) = expand {
-        work.taken(&given.option, &format!("{PROCESSOR}.payload_as"));
+        work.report_converted(&given.option, &format!("{PROCESSOR}.payload_as"));
     }
     let is_expanded = form.is_some_and(|(word, _)| word == EXPANDED);
     let keeps_nulls = outboxes.are_messages && formats.messages_keep_nulls;
-    set_drops(work, processor, router, is_expanded, keeps_nulls);
+    set_dropped_json_members(work, processor, router, is_expanded, keeps_nulls);
     if let PayloadFormat::Json { schema: Some(schema) } = &formats.payload {
         match is_expanded || has_members {
-            true => work.not_possible(
+            true => work.report_not_possible(
                 &formats.payload_option,
                 "tailpost cannot write schemas for expanded payloads or additional fields: it sends values without a \
                  schema, as with `schemas.enable=false`",
@@ -367,7 +371,7 @@ fn set_formats(
         }
     }
     if let Some((given, flag)) = router.settings.take_flag("route.tombstone.on.empty.payload") {
-        work.place(
+        work.set_converted_key(
             processor,
             PROCESSOR,
             "tombstone_on_empty",
@@ -380,7 +384,7 @@ fn set_formats(
 const EXPANDED: &str = "expanded";
 
 /// Returns the value for `payload_as` and its YAML comment, or `None` if the payload is sent unchanged.
-fn payload_form(
+fn choose_payload_format(
     work: &mut ConversionState,
     outboxes: &Outboxes<'_>,
     expand: Option<&(GivenOption, bool)>,
@@ -391,14 +395,14 @@ fn payload_form(
     match &formats.payload {
         PayloadFormat::Text => {
             if let Some(option) = expand {
-                work.different(
+                work.report_difference(
                     option,
                     "with this converter, Debezium writes an expanded JSON payload as `Struct{…}`; tailpost sends \
                      the payload unchanged",
                 );
             }
             if has_members {
-                work.different(
+                work.report_difference(
                     &formats.payload_option,
                     "with this converter, Debezium writes a value with additional fields as `Struct{…}`; tailpost \
                      sends a JSON object",
@@ -420,13 +424,13 @@ fn payload_form(
             Some((EXPANDED, formats.payload_option.clone()))
         }
         PayloadFormat::Json { .. } => {
-            work.different(
+            work.report_difference(
                 &formats.payload_option,
                 "Debezium encodes a binary payload as Base64; in tailpost, a payload that is not text is `invalid` \
                  and halts the pipeline by default: to send raw bytes, remove `payload_as`",
             );
             if outboxes.database == ConnectorDatabase::Mysql {
-                work.different(
+                work.report_difference(
                     &formats.payload_option,
                     "if the payload is a JSON column, the string that tailpost sends has a space after each `,` and \
                      `:`, as MySQL prints it",
@@ -438,7 +442,7 @@ fn payload_form(
 }
 
 /// Sets whether an expanded JSON payload drops null members and empty arrays.
-fn set_drops(
+fn set_dropped_json_members(
     work: &mut ConversionState,
     processor: &mut YamlMapping,
     router: &mut Transform,
@@ -447,17 +451,22 @@ fn set_drops(
 ) {
     let nulls = router.settings.take("table.json.payload.null.behavior");
     let arrays = router.settings.take("table.json.payload.empty.array.behavior");
-    let keeps_nulls = nulls.as_ref().is_some_and(|given| given.is("optional_bytes")) || messages_keep_nulls;
-    let keeps_arrays = arrays.as_ref().is_some_and(|given| given.is("optional_string"));
+    let keeps_nulls = nulls
+        .as_ref()
+        .is_some_and(|given| given.value_eq_ignore_case("optional_bytes"))
+        || messages_keep_nulls;
+    let keeps_arrays = arrays
+        .as_ref()
+        .is_some_and(|given| given.value_eq_ignore_case("optional_string"));
     for (given, key, drops) in [
         (nulls, "drop_null_members", !keeps_nulls),
         (arrays, "drop_empty_arrays", !keeps_arrays),
     ] {
         let option = given.map(|given| given.option);
         match (is_expanded, option) {
-            (true, Some(option)) => work.place(processor, PROCESSOR, key, YamlNode::flag(drops), &option),
+            (true, Some(option)) => work.set_converted_key(processor, PROCESSOR, key, YamlNode::flag(drops), &option),
             (true, None) => processor.set(key, YamlNode::flag(drops), ""),
-            (false, Some(option)) => work.not_needed(
+            (false, Some(option)) => work.report_not_needed(
                 &option,
                 "this option applies only to expanded payloads, and this pipeline does not expand them",
             ),
@@ -471,7 +480,7 @@ fn set_on_update(work: &mut ConversionState, processor: &mut YamlMapping, router
         return;
     };
     if are_messages {
-        return work.not_needed(
+        return work.report_not_needed(
             &given.option,
             "the events are messages in the log, which cannot be updated",
         );
@@ -481,7 +490,7 @@ fn set_on_update(work: &mut ConversionState, processor: &mut YamlMapping, router
         "warn" | "error" => "warn",
         _ => "skip",
     };
-    work.place(processor, PROCESSOR, "on_update", YamlNode::text(word), &given.option);
+    work.set_converted_key(processor, PROCESSOR, "on_update", YamlNode::text(word), &given.option);
 }
 
 #[cfg(test)]
@@ -498,7 +507,7 @@ mod tests {
             ("cost$", "cost$$"),
         ];
         for (java, ours) in cases {
-            assert_eq!(replacement_of(java), ours, "{java}");
+            assert_eq!(translate_java_replacement(java), ours, "{java}");
         }
     }
 }

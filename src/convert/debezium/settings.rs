@@ -13,7 +13,7 @@ pub(super) struct GivenOption {
 }
 
 impl GivenOption {
-    pub(super) fn is(&self, value: &str) -> bool {
+    pub(super) fn value_eq_ignore_case(&self, value: &str) -> bool {
         self.value.eq_ignore_ascii_case(value)
     }
 }
@@ -38,12 +38,12 @@ impl ConnectorOptions {
     /// Removes an option, if it is set, and returns it with its value as a boolean.
     pub(super) fn take_flag(&mut self, name: &str) -> Option<(GivenOption, bool)> {
         let given = self.take(name)?;
-        let flag = given.is("true");
+        let flag = given.value_eq_ignore_case("true");
         Some((given, flag))
     }
 
     /// Removes and returns the first of these options that is set. The other options stay.
-    pub(super) fn take_any(&mut self, names: &[&str]) -> Option<GivenOption> {
+    pub(super) fn take_first_present(&mut self, names: &[&str]) -> Option<GivenOption> {
         names.iter().find_map(|name| self.take(name))
     }
 
@@ -53,7 +53,7 @@ impl ConnectorOptions {
     }
 
     /// Removes all options whose name starts with `prefix`, and returns each with the rest of its name.
-    pub(super) fn take_under(&mut self, prefix: &str) -> Vec<(String, GivenOption)> {
+    pub(super) fn take_with_prefix(&mut self, prefix: &str) -> Vec<(String, GivenOption)> {
         let is_under = |name: &String| name.starts_with(prefix) && name.len() > prefix.len();
         let names: Vec<String> = self.0.keys().filter(|name| is_under(name)).cloned().collect();
         let take = |name: String| Some((name[prefix.len()..].to_owned(), self.0.remove(&name)?));
@@ -62,7 +62,7 @@ impl ConnectorOptions {
 
     /// Takes the options that are empty, if an empty value means the same as no value.
     pub(super) fn take_empty(&mut self) -> Vec<GivenOption> {
-        let is_unset = |name: &str, given: &GivenOption| given.value.is_empty() && !is_empty_a_value(name);
+        let is_unset = |name: &str, given: &GivenOption| given.value.is_empty() && !is_empty_value_meaningful(name);
         let names: Vec<String> = self
             .0
             .iter()
@@ -84,7 +84,7 @@ impl ConnectorOptions {
 
 /// Whether an empty value of this option can mean something other than its default. Options of transforms and
 /// predicates are judged later, by their own code.
-fn is_empty_a_value(name: &str) -> bool {
+fn is_empty_value_meaningful(name: &str) -> bool {
     name.starts_with("transforms.")
         || name.starts_with("predicates.")
         || [
@@ -97,6 +97,6 @@ fn is_empty_a_value(name: &str) -> bool {
 }
 
 /// Splits a comma-separated list, trims each item, and skips empty items.
-pub(super) fn list(text: &str) -> impl Iterator<Item = &str> {
+pub(super) fn split_comma_list(text: &str) -> impl Iterator<Item = &str> {
     text.split(',').map(str::trim).filter(|part| !part.is_empty())
 }

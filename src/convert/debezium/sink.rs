@@ -67,16 +67,19 @@ const NOT_NEEDED: [(&[&str], &str); 5] = [
 
 /// Builds the Kafka sink. `ordinary` holds the topic prefix and the database if ordinary tables are published as well
 /// as outboxes.
-pub(super) fn sink(work: &mut ConversionState, ordinary: Option<(&GivenOption, ConnectorDatabase)>) -> YamlMapping {
+pub(super) fn build_kafka_sink(
+    work: &mut ConversionState,
+    ordinary: Option<(&GivenOption, ConnectorDatabase)>,
+) -> YamlMapping {
     let mut config = YamlMapping::default();
     config.set("id", YamlNode::text("kafka"), "");
     set_brokers(work, &mut config);
     if let Some((prefix, database)) = ordinary {
-        set_tables(work, &mut config, "topic", prefix, database);
+        set_topic_and_envelope(work, &mut config, "topic", prefix, database);
     }
     set_exactly_once(work, &mut config);
-    set_topics(work, &mut config);
-    let conf = client_conf(work);
+    set_topic_creation(work, &mut config);
+    let conf = build_client_conf(work);
     if !conf.is_empty() {
         config.set("client_conf", YamlNode::Mapping(conf), "");
     }
@@ -93,21 +96,21 @@ fn set_brokers(work: &mut ConversionState, config: &mut YamlMapping) {
         "schema.history.internal.kafka.bootstrap.servers",
         "database.history.kafka.bootstrap.servers",
     ];
-    let own = work.take_or_worker("producer.bootstrap.servers");
+    let own = work.take_with_worker_fallback("producer.bootstrap.servers");
     let worker = work
         .worker
         .as_ref()
         .and_then(|worker| worker.get("bootstrap.servers").cloned());
     match own
         .or(worker)
-        .or_else(|| HISTORY.iter().find_map(|name| work.take(name)))
+        .or_else(|| HISTORY.iter().find_map(|name| work.take_option(name)))
     {
         Some(given) => {
-            let brokers = work.value(&given);
-            work.place(config, PATH, "brokers", YamlNode::text(brokers), &given.option);
+            let brokers = work.convert_value(&given);
+            work.set_converted_key(config, PATH, "brokers", YamlNode::text(brokers), &given.option);
         }
         None => {
-            work.before_start(
+            work.report_step_before_start(
                 "bootstrap.servers",
                 "only the Connect worker's configuration names the brokers: set KAFKA_BROKERS in the environment, or \
                  convert with --worker",
@@ -123,7 +126,7 @@ fn set_brokers(work: &mut ConversionState, config: &mut YamlMapping) {
 
 /// Sets the topic and envelope for changes of ordinary tables, to match Debezium's format without schemas. `key`
 /// is the sink's key for the topic.
-pub(super) fn set_tables(
+pub(super) fn set_topic_and_envelope(
     work: &mut ConversionState,
     config: &mut YamlMapping,
     key: &str,
@@ -136,9 +139,9 @@ pub(super) fn set_tables(
     };
     let delimiter = work.settings.get("topic.delimiter");
     let delimiter = delimiter.map_or(".", |given| &given.value).replace('$', "$$");
-    let prefix = work.template(prefix, |text| text.replace('$', "$$"));
+    let prefix = work.convert_to_template(prefix, |text| text.replace('$', "$$"));
     // A queue's sink may already send everything to one place.
-    if !config.has(key) {
+    if !config.contains_key(key) {
         let topic = format!("{prefix}{delimiter}{schema}{delimiter}${{source.table}}");
         config.set(key, YamlNode::text(topic), "topics of non-outbox tables");
     }
@@ -146,7 +149,7 @@ pub(super) fn set_tables(
     envelope.set("type", YamlNode::text("debezium"), "");
     envelope.set("schema", YamlNode::text("omit"), "");
     config.set("envelope", YamlNode::Mapping(envelope), "");
-    work.different(
+    work.report_difference(
         "non-outbox tables",
         "tailpost sends their changes as JSON without schemas, with values as the server prints them, and without a \
          tombstone after a DELETE",
@@ -154,12 +157,12 @@ pub(super) fn set_tables(
 }
 
 fn set_exactly_once(work: &mut ConversionState, config: &mut YamlMapping) {
-    let Some(given) = work.take("exactly.once.support") else {
+    let Some(given) = work.take_option("exactly.once.support") else {
         return;
     };
-    match given.is("required") {
-        true => work.place(config, PATH, "exactly_once", YamlNode::flag(true), &given.option),
-        false => work.not_needed(
+    match given.value_eq_ignore_case("required") {
+        true => work.set_converted_key(config, PATH, "exactly_once", YamlNode::flag(true), &given.option),
+        false => work.report_not_needed(
             &given.option,
             "tailpost delivers at least once by default: see `exactly_once` of the sink",
         ),
@@ -167,26 +170,28 @@ fn set_exactly_once(work: &mut ConversionState, config: &mut YamlMapping) {
 }
 
 /// Converts the `topic.creation.default.` options, which control the topics that the connector creates.
-fn set_topics(work: &mut ConversionState, config: &mut YamlMapping) {
+fn set_topic_creation(work: &mut ConversionState, config: &mut YamlMapping) {
     let mut topics = YamlMapping::default();
     let path = format!("{PATH}.create_topics");
     for (name, key) in [
         ("partitions", "partitions"),
         ("replication.factor", "replication_factor"),
     ] {
-        let Some(given) = work.take(&format!("topic.creation.default.{name}")) else {
+        let Some(given) = work.take_option(&format!("topic.creation.default.{name}")) else {
             continue;
         };
         match given.value.parse::<i32>() {
-            Ok(number) if number > 0 => work.place(&mut topics, &path, key, YamlNode::number(number), &given.option),
-            _ => work.not_needed(
+            Ok(number) if number > 0 => {
+                work.set_converted_key(&mut topics, &path, key, YamlNode::number(number), &given.option)
+            }
+            _ => work.report_not_needed(
                 &given.option,
                 "tailpost uses the broker's default when this value is not set",
             ),
         }
     }
-    for (_, given) in work.settings.take_under("topic.creation.") {
-        work.not_possible(
+    for (_, given) in work.settings.take_with_prefix("topic.creation.") {
+        work.report_not_possible(
             &given.option,
             "tailpost sets only partitions and replicas when it creates a topic: create the topic by hand before the \
              first start",
@@ -197,26 +202,26 @@ fn set_topics(work: &mut ConversionState, config: &mut YamlMapping) {
     }
 }
 
-fn client_conf(work: &mut ConversionState) -> YamlMapping {
+fn build_client_conf(work: &mut ConversionState) -> YamlMapping {
     let mut conf = YamlMapping::default();
-    let mut producer = work.settings.take_under("producer.");
+    let mut producer = work.settings.take_with_prefix("producer.");
     if let Some(worker) = &mut work.worker {
         let own = producer.iter().map(|(name, _)| name.clone()).collect::<Vec<_>>();
-        let of_worker = worker.take_under("producer.").into_iter();
+        let of_worker = worker.take_with_prefix("producer.").into_iter();
         producer.extend(of_worker.filter(|(name, _)| !own.contains(name)));
     }
-    let truststore = store_type(&producer, "truststore");
-    let keystore = store_type(&producer, "keystore");
+    let truststore = ssl_store_type(&producer, "truststore");
+    let keystore = ssl_store_type(&producer, "keystore");
     for (name, given) in &producer {
         if let Some((_, theirs)) = SAME.iter().find(|(java, _)| java == name) {
             let value = match *theirs {
-                "sasl.password" => work.secret(given),
+                "sasl.password" => work.convert_secret(given),
                 "ssl.endpoint.identification.algorithm" if given.value.is_empty() => "none".to_owned(),
-                _ => work.value(given),
+                _ => work.convert_value(given),
             };
-            match refusal(theirs, &value) {
-                None => work.place(&mut conf, CONF, theirs, YamlNode::text(value), &given.option),
-                Some(reason) => work.not_possible(
+            match librdkafka_refusal_reason(theirs, &value) {
+                None => work.set_converted_key(&mut conf, CONF, theirs, YamlNode::text(value), &given.option),
+                Some(reason) => work.report_not_possible(
                     &given.option,
                     format!(
                         "librdkafka refuses this value ({reason}), so it was left out: if you need the property, set \
@@ -225,9 +230,9 @@ fn client_conf(work: &mut ConversionState) -> YamlMapping {
                 ),
             }
         } else if let Some((_, why)) = NOT_NEEDED.iter().find(|(names, _)| names.contains(&name.as_str())) {
-            work.not_needed(&given.option, why);
+            work.report_not_needed(&given.option, why);
         } else {
-            set_other(work, &mut conf, name, given, &truststore, &keystore);
+            convert_other_property(work, &mut conf, name, given, &truststore, &keystore);
         }
     }
     set_cloud_key(work, &mut conf);
@@ -236,7 +241,7 @@ fn client_conf(work: &mut ConversionState) -> YamlMapping {
 
 /// Returns the reason why librdkafka rejects a property's value, if it does. A value with a placeholder cannot be
 /// checked yet.
-fn refusal(property: &str, value: &str) -> Option<String> {
+fn librdkafka_refusal_reason(property: &str, value: &str) -> Option<String> {
     /// The SASL mechanisms that this build supports. librdkafka checks the name only when it creates a client.
     const MECHANISMS: [&str; 3] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"];
     if value.contains("${") {
@@ -253,13 +258,13 @@ fn refusal(property: &str, value: &str) -> Option<String> {
     }
 }
 
-fn store_type(producer: &[(String, GivenOption)], store: &str) -> String {
+fn ssl_store_type(producer: &[(String, GivenOption)], store: &str) -> String {
     let name = format!("ssl.{store}.type");
     let given = producer.iter().find(|(known, _)| *known == name);
     given.map_or("JKS".to_owned(), |(_, given)| given.value.to_ascii_uppercase())
 }
 
-fn set_other(
+fn convert_other_property(
     work: &mut ConversionState,
     conf: &mut YamlMapping,
     name: &str,
@@ -269,45 +274,45 @@ fn set_other(
 ) {
     let option = &given.option;
     match (name, truststore, keystore) {
-        ("sasl.jaas.config", ..) => set_jaas(work, conf, given),
+        ("sasl.jaas.config", ..) => set_jaas_credentials(work, conf, given),
         ("ssl.truststore.location", "PEM", _) => {
-            let file = work.value(given);
-            work.place(conf, CONF, "ssl.ca.location", YamlNode::text(file), option);
+            let file = work.convert_value(given);
+            work.set_converted_key(conf, CONF, "ssl.ca.location", YamlNode::text(file), option);
         }
         ("ssl.keystore.location", _, "PKCS12") => {
-            let file = work.value(given);
-            work.place(conf, CONF, "ssl.keystore.location", YamlNode::text(file), option);
+            let file = work.convert_value(given);
+            work.set_converted_key(conf, CONF, "ssl.keystore.location", YamlNode::text(file), option);
         }
         ("ssl.keystore.password", _, "PKCS12") => {
-            let secret = work.secret(given);
-            work.place(conf, CONF, "ssl.keystore.password", YamlNode::text(secret), option);
+            let secret = work.convert_secret(given);
+            work.set_converted_key(conf, CONF, "ssl.keystore.password", YamlNode::text(secret), option);
         }
         ("ssl.truststore.type", "PEM", _) | ("ssl.keystore.type", _, "PKCS12") => {
-            work.not_needed(option, "librdkafka needs no setting for this type of store file");
+            work.report_not_needed(option, "librdkafka needs no setting for this type of store file");
         }
-        (name, ..) if name.starts_with("ssl.truststore.") => work.not_possible(
+        (name, ..) if name.starts_with("ssl.truststore.") => work.report_not_possible(
             option,
             "tailpost cannot read a Java trust store: export it as PEM with `keytool -exportcert -rfc`, and set \
              `ssl.ca.location` in `client_conf`",
         ),
-        (name, ..) if name.starts_with("ssl.keystore.") || name == "ssl.key.password" => work.not_possible(
+        (name, ..) if name.starts_with("ssl.keystore.") || name == "ssl.key.password" => work.report_not_possible(
             option,
             "tailpost cannot read a Java key store: in `client_conf`, set `ssl.keystore.location` and \
              `ssl.keystore.password` for a PKCS#12 file, or `ssl.certificate.location` and `ssl.key.location` for \
              PEM files",
         ),
-        ("ssl.cipher.suites", ..) => work.not_possible(
+        ("ssl.cipher.suites", ..) => work.report_not_possible(
             option,
             "OpenSSL and Java name cipher suites differently: set the OpenSSL names in `client_conf`, or let the \
              client and broker choose",
         ),
-        ("partitioner.class", ..) => work.not_possible(
+        ("partitioner.class", ..) => work.report_not_possible(
             option,
             "tailpost partitions by key, like Java's default partitioner; to choose the partition yourself, store it \
              in a column and set `columns.partition`",
         ),
-        ("interceptor.classes", ..) => work.not_possible(option, "tailpost cannot run Java code"),
-        _ => work.not_possible(
+        ("interceptor.classes", ..) => work.report_not_possible(option, "tailpost cannot run Java code"),
+        _ => work.report_not_possible(
             option,
             "no equivalent librdkafka property is known: look for one in librdkafka's CONFIGURATION.md, and set it \
              in `client_conf`",
@@ -316,14 +321,14 @@ fn set_other(
 }
 
 /// Extracts the SASL user and password from a JAAS configuration such as `... required username="u" password="p";`.
-fn set_jaas(work: &mut ConversionState, conf: &mut YamlMapping, given: &GivenOption) {
+fn set_jaas_credentials(work: &mut ConversionState, conf: &mut YamlMapping, given: &GivenOption) {
     let quoted = |name: &str| {
         let (_, after) = given.value.split_once(&format!("{name}="))?;
         let (value, _) = after.strip_prefix(['"', '\''])?.split_once(['"', '\''])?;
         Some(value.to_owned())
     };
     let (Some(user), Some(password)) = (quoted("username"), quoted("password")) else {
-        return work.not_possible(
+        return work.report_not_possible(
             &given.option,
             "the JAAS configuration lacks a username or password: set librdkafka's properties for this SASL \
              mechanism in `client_conf`",
@@ -333,45 +338,45 @@ fn set_jaas(work: &mut ConversionState, conf: &mut YamlMapping, given: &GivenOpt
         option: format!("{}.{end}", given.option),
         value,
     };
-    let user = work.value(&part("username", user));
-    let password = work.secret(&part("password", password));
-    work.place(conf, CONF, "sasl.username", YamlNode::text(user), &given.option);
+    let user = work.convert_value(&part("username", user));
+    let password = work.convert_secret(&part("password", password));
+    work.set_converted_key(conf, CONF, "sasl.username", YamlNode::text(user), &given.option);
     conf.set("sasl.password", YamlNode::text(password), &given.option);
 }
 
 /// Converts `kafka.api.key` and `kafka.api.secret` of Confluent's managed connectors into SASL settings.
 fn set_cloud_key(work: &mut ConversionState, conf: &mut YamlMapping) {
-    let key = work.take("kafka.api.key");
-    let secret = work.take("kafka.api.secret");
+    let key = work.take_option("kafka.api.key");
+    let secret = work.take_option("kafka.api.secret");
     let (Some(key), Some(secret)) = (key, secret) else {
         return;
     };
     conf.set("security.protocol", YamlNode::text("SASL_SSL"), "");
     conf.set("sasl.mechanism", YamlNode::text("PLAIN"), "");
-    let user = work.value(&key);
-    work.place(conf, CONF, "sasl.username", YamlNode::text(user), &key.option);
-    let password = work.secret(&secret);
-    work.place(conf, CONF, "sasl.password", YamlNode::text(password), &secret.option);
+    let user = work.convert_value(&key);
+    work.set_converted_key(conf, CONF, "sasl.username", YamlNode::text(user), &key.option);
+    let password = work.convert_secret(&secret);
+    work.set_converted_key(conf, CONF, "sasl.password", YamlNode::text(password), &secret.option);
 }
 
 /// Checks Debezium Server's sink type, which is not that of a queue.
 fn take_sink_type(work: &mut ConversionState) {
-    if let Some(given) = work.take("sink.type") {
-        match given.is("kafka") {
-            true => work.taken(&given.option, "spec.sinks[].type"),
-            false => work.not_possible(
+    if let Some(given) = work.take_option("sink.type") {
+        match given.value_eq_ignore_case("kafka") {
+            true => work.report_converted(&given.option, "spec.sinks[].type"),
+            false => work.report_not_possible(
                 &given.option,
                 "only a sink of type `kafka`, `nats-jetstream`, `rabbitmq`, `sqs`, `sns` or `redis` can be converted",
             ),
         }
     } else if work.platform == Platform::Server {
-        work.not_possible(
+        work.report_not_possible(
             "debezium.sink.type",
             "the configuration names no sink type, so `kafka` is assumed",
         );
     }
-    for (_, given) in work.settings.take_under("sink.kafka.") {
-        work.not_needed(
+    for (_, given) in work.settings.take_with_prefix("sink.kafka.") {
+        work.report_not_needed(
             &given.option,
             "tailpost waits for the acknowledgement of every record, however long that takes",
         );
@@ -393,7 +398,8 @@ mod tests {
             ("client.dns.lookup", "default"),
         ];
         for (property, value) in refused {
-            let reason = refusal(property, value).unwrap_or_else(|| panic!("{property}={value} is taken"));
+            let reason =
+                librdkafka_refusal_reason(property, value).unwrap_or_else(|| panic!("{property}={value} is taken"));
             assert!(!reason.is_empty());
         }
         let taken = [
@@ -404,7 +410,7 @@ mod tests {
             ("retry.backoff.ms", "${BACKOFF}"),
         ];
         for (property, value) in taken {
-            assert_eq!(refusal(property, value), None, "{property}={value}");
+            assert_eq!(librdkafka_refusal_reason(property, value), None, "{property}={value}");
         }
     }
 }

@@ -17,7 +17,7 @@ pub(super) struct Chosen {
     pub(super) prefixes: Vec<String>,
 }
 
-pub(super) fn source(
+pub(super) fn build_source(
     work: &mut ConversionState,
     database: ConnectorDatabase,
     id: (String, String),
@@ -28,8 +28,8 @@ pub(super) fn source(
     config.set("id", YamlNode::text(id.0), id.1);
     set_dsn(work, &mut config, database);
     match database {
-        ConnectorDatabase::Postgres => set_postgres(work, &mut config),
-        ConnectorDatabase::Mysql | ConnectorDatabase::Mariadb => set_mysql(work, &mut config),
+        ConnectorDatabase::Postgres => convert_postgres_options(work, &mut config),
+        ConnectorDatabase::Mysql | ConnectorDatabase::Mariadb => convert_mysql_options(work, &mut config),
     }
     if !chosen.ordinary.is_empty() {
         let option = match captured.tables_option.is_empty() {
@@ -44,31 +44,31 @@ pub(super) fn source(
     }
     if !chosen.prefixes.is_empty() {
         outbox.set("prefixes", YamlNode::Texts(chosen.prefixes), &captured.prefixes_option);
-        work.taken(&captured.prefixes_option, &format!("{PATH}.outbox.prefixes"));
+        work.report_converted(&captured.prefixes_option, &format!("{PATH}.outbox.prefixes"));
     }
     config.set("outbox", YamlNode::Mapping(outbox), "");
-    set_start(work, database);
+    report_snapshot_and_resume(work, database);
     let mut source = YamlMapping::default();
     source.set("type", YamlNode::text(database.source_type()), "connector.class");
     source.set("config", YamlNode::Mapping(config), "");
     source
 }
 
-fn set_postgres(work: &mut ConversionState, config: &mut YamlMapping) {
-    let (slot, slot_option) = work.text_or("slot.name", DEFAULT_SLOT);
-    let plugin = work.take("plugin.name");
+fn convert_postgres_options(work: &mut ConversionState, config: &mut YamlMapping) {
+    let (slot, slot_option) = work.take_text_or_default("slot.name", DEFAULT_SLOT);
+    let plugin = work.take_option("plugin.name");
     match &plugin {
-        Some(given) if given.is("pgoutput") => {
-            work.not_needed(&given.option, "tailpost always uses pgoutput");
+        Some(given) if given.value_eq_ignore_case("pgoutput") => {
+            work.report_not_needed(&given.option, "tailpost always uses pgoutput");
             config.set("slot", YamlNode::text(slot), &slot_option);
-            work.taken(&slot_option, &format!("{PATH}.slot"));
+            work.report_converted(&slot_option, &format!("{PATH}.slot"));
         }
         plugin => {
             let (name, option) = match plugin {
                 Some(given) => (given.value.as_str(), given.option.as_str()),
                 None => ("decoderbufs", "plugin.name, by default"),
             };
-            work.not_possible(
+            work.report_not_possible(
                 option,
                 format!(
                     "slot `{slot}` was created with the plugin {name}, but tailpost needs pgoutput, so the pipeline \
@@ -79,13 +79,13 @@ fn set_postgres(work: &mut ConversionState, config: &mut YamlMapping) {
             config.set("slot", YamlNode::text(format!("{slot}_tailpost")), &slot_option);
         }
     }
-    let (publication, option) = work.text_or("publication.name", "dbz_publication");
+    let (publication, option) = work.take_text_or_default("publication.name", "dbz_publication");
     config.set("publication", YamlNode::text(publication), &option);
-    work.taken(&option, &format!("{PATH}.publication"));
-    if let Some(given) = work.take("publication.autocreate.mode") {
-        match given.is("disabled") {
-            true => work.place(config, PATH, "create", YamlNode::flag(false), &given.option),
-            false => work.not_needed(
+    work.report_converted(&option, &format!("{PATH}.publication"));
+    if let Some(given) = work.take_option("publication.autocreate.mode") {
+        match given.value_eq_ignore_case("disabled") {
+            true => work.set_converted_key(config, PATH, "create", YamlNode::flag(false), &given.option),
+            false => work.report_not_needed(
                 &given.option,
                 "tailpost uses an existing publication unchanged; if there is none, it creates one with only the \
                  tables that it reads",
@@ -93,29 +93,29 @@ fn set_postgres(work: &mut ConversionState, config: &mut YamlMapping) {
         }
     }
     if let Some((given, flag)) = work.settings.take_flag("slot.failover") {
-        work.place(config, PATH, "failover", YamlNode::flag(flag), &given.option);
+        work.set_converted_key(config, PATH, "failover", YamlNode::flag(flag), &given.option);
     }
     if let Some((given, flag)) = work.settings.take_flag("slot.drop.on.stop") {
         match flag {
-            true => work.different(
+            true => work.report_difference(
                 &given.option,
                 "tailpost never drops a slot: drop it by hand when you retire the pipeline",
             ),
-            false => work.not_needed(&given.option, "tailpost never drops a slot"),
+            false => work.report_not_needed(&given.option, "tailpost never drops a slot"),
         }
     }
 }
 
-fn set_mysql(work: &mut ConversionState, config: &mut YamlMapping) {
-    if let Some(given) = work.take("database.server.id") {
+fn convert_mysql_options(work: &mut ConversionState, config: &mut YamlMapping) {
+    if let Some(given) = work.take_option("database.server.id") {
         match given.value.parse::<u32>() {
-            Ok(id) if id > 0 => work.place(config, PATH, "server_id", YamlNode::number(id), &given.option),
-            _ => work.not_possible(
+            Ok(id) if id > 0 => work.set_converted_key(config, PATH, "server_id", YamlNode::number(id), &given.option),
+            _ => work.report_not_possible(
                 &given.option,
                 "not a valid server id: set `server_id` to a number that no other server or binlog reader uses",
             ),
         }
-        work.different(
+        work.report_difference(
             &given.option,
             "two binlog readers with the same server id disconnect each other: stop the connector before you start \
              tailpost",
@@ -124,8 +124,8 @@ fn set_mysql(work: &mut ConversionState, config: &mut YamlMapping) {
 }
 
 /// Reports on snapshots, and on how the pipeline resumes from the connector's saved offset.
-fn set_start(work: &mut ConversionState, database: ConnectorDatabase) {
-    let snapshot = work.take("snapshot.mode");
+fn report_snapshot_and_resume(work: &mut ConversionState, database: ConnectorDatabase) {
+    let snapshot = work.take_option("snapshot.mode");
     let (option, mode) = match &snapshot {
         Some(given) => (given.option.as_str(), given.value.as_str()),
         None => ("snapshot.mode, by default", "initial"),
@@ -134,15 +134,15 @@ fn set_start(work: &mut ConversionState, database: ConnectorDatabase) {
         .iter()
         .any(|known| mode.eq_ignore_ascii_case(known));
     match reads_rows {
-        true => work.different(
+        true => work.report_difference(
             option,
             "the pipeline takes no snapshot, because the connector has already sent the rows that it read. For a new \
              start without the connector's position, add `start: {backfill: true}`",
         ),
-        false => work.not_needed(option, "the pipeline takes no snapshot either"),
+        false => work.report_not_needed(option, "the pipeline takes no snapshot either"),
     }
     match database {
-        ConnectorDatabase::Postgres => work.not_needed(
+        ConnectorDatabase::Postgres => work.report_not_needed(
             "the saved offset",
             "the replication slot holds the position, and tailpost continues from there",
         ),
@@ -151,7 +151,7 @@ fn set_start(work: &mut ConversionState, database: ConnectorDatabase) {
                 Platform::Connect => "the value of the connector's record in the offsets topic",
                 Platform::Server => "the file named by offset.storage.file.filename, such as data/offsets.dat,",
             };
-            work.before_start(
+            work.report_step_before_start(
                 "the saved offset",
                 format!(
                     "pass {place} to `tailpost position import --debezium`; otherwise all events that are still in \

@@ -2,7 +2,7 @@
 
 use super::captured::EVERY_TABLE;
 use super::names;
-use super::settings::{ConnectorOptions, GivenOption, list};
+use super::settings::{ConnectorOptions, GivenOption, split_comma_list};
 use super::work::ConversionState;
 use crate::convert::report::OptionFate;
 
@@ -19,7 +19,7 @@ pub(super) struct Transform {
 
 impl Transform {
     /// Whether this event router adds extra columns to its records, beyond key and payload.
-    pub(super) fn places_columns(&self) -> bool {
+    pub(super) fn has_additional_columns(&self) -> bool {
         self.settings.get("table.fields.additional.placement").is_some()
     }
 }
@@ -47,18 +47,22 @@ const RECORD_IS_TOMBSTONE: &str = ".RecordIsTombstone";
 
 impl Predicate {
     /// Whether the predicate accepts the records of a topic. Returns `None` if that cannot be determined.
-    pub(super) fn takes(&self, topic: &str) -> Option<bool> {
+    pub(super) fn accepts_topic(&self, topic: &str) -> Option<bool> {
         match &self.condition {
-            TransformCondition::Topic(expression) => Some(names::matches(expression, topic)? != self.is_negated),
+            TransformCondition::Topic(expression) => {
+                Some(names::matches_whole_text(expression, topic)? != self.is_negated)
+            }
             TransformCondition::Tombstone => Some(self.is_negated),
             TransformCondition::Other(_) => None,
         }
     }
 
     /// Returns patterns for the tables whose topics the predicate accepts, given the connector's topic prefix.
-    pub(super) fn tables(&self, prefix: &str) -> Option<Vec<String>> {
+    pub(super) fn accepted_table_patterns(&self, prefix: &str) -> Option<Vec<String>> {
         match &self.condition {
-            TransformCondition::Topic(expression) if !self.is_negated => names::tables_of_topics(expression, prefix),
+            TransformCondition::Topic(expression) if !self.is_negated => {
+                names::topic_regex_to_tables(expression, prefix)
+            }
             TransformCondition::Tombstone if self.is_negated => Some(vec![EVERY_TABLE.to_owned()]),
             TransformCondition::Tombstone => Some(Vec::new()),
             TransformCondition::Topic(_) | TransformCondition::Other(_) => None,
@@ -66,7 +70,7 @@ impl Predicate {
     }
 
     /// Describes the predicate for the report.
-    pub(super) fn described(&self) -> String {
+    pub(super) fn describe_for_report(&self) -> String {
         let not = if self.is_negated { "not " } else { "" };
         match &self.condition {
             TransformCondition::Topic(expression) => format!("{not}topics that match `{expression}`"),
@@ -77,17 +81,17 @@ impl Predicate {
 }
 
 /// Consumes the `transforms` option, and all options of its transforms and their predicates.
-pub(super) fn take(work: &mut ConversionState) -> Vec<Transform> {
+pub(super) fn take_transforms(work: &mut ConversionState) -> Vec<Transform> {
     let mut transforms = Vec::new();
-    if let Some(chain) = work.take("transforms") {
-        for alias in list(&chain.value) {
+    if let Some(chain) = work.take_option("transforms") {
+        for alias in split_comma_list(&chain.value) {
             let prefix = format!("transforms.{alias}.");
             let mut settings = ConnectorOptions::default();
-            for (name, given) in work.settings.take_under(&prefix) {
+            for (name, given) in work.settings.take_with_prefix(&prefix) {
                 settings.insert(name, given.option, &given.value);
             }
             let Some(class) = settings.take("type") else {
-                work.not_possible(
+                work.report_not_possible(
                     &chain.option,
                     format!("the transform `{alias}` has no `{prefix}type`, so it does nothing"),
                 );
@@ -101,12 +105,12 @@ pub(super) fn take(work: &mut ConversionState) -> Vec<Transform> {
                 settings,
             });
         }
-        work.not_needed(
+        work.report_not_needed(
             &chain.option,
             "each event router becomes one processor; the transforms have their own entries in this report",
         );
     }
-    forget_unused(work);
+    discard_unused_options(work);
     transforms
 }
 
@@ -114,13 +118,15 @@ fn take_predicate(work: &mut ConversionState, settings: &mut ConnectorOptions) -
     let negate = settings.take("negate");
     let Some(name) = settings.take("predicate") else {
         if let Some(negate) = negate {
-            work.not_needed(&negate.option, "the transform has no predicate to negate");
+            work.report_not_needed(&negate.option, "the transform has no predicate to negate");
         }
         return None;
     };
-    let is_negated = negate.as_ref().is_some_and(|negate| negate.is("true"));
+    let is_negated = negate
+        .as_ref()
+        .is_some_and(|negate| negate.value_eq_ignore_case("true"));
     if let Some(negate) = negate {
-        work.not_needed(&negate.option, "this option is converted together with its predicate");
+        work.report_not_needed(&negate.option, "this option is converted together with its predicate");
     }
     // Do not consume the predicate's options yet, because other transforms may use the same predicate.
     let option = |end: &str| format!("predicates.{}.{end}", name.value);
@@ -140,18 +146,18 @@ fn take_predicate(work: &mut ConversionState, settings: &mut ConnectorOptions) -
 
 /// Consumes the remaining transform and predicate options. A transform outside the chain has no effect in Debezium
 /// either, and the predicates in use were already read.
-fn forget_unused(work: &mut ConversionState) {
-    let unused: Vec<(String, GivenOption)> = work.settings.take_under("transforms.");
+fn discard_unused_options(work: &mut ConversionState) {
+    let unused: Vec<(String, GivenOption)> = work.settings.take_with_prefix("transforms.");
     for (_, given) in unused {
-        work.not_needed(
+        work.report_not_needed(
             &given.option,
             "`transforms` does not list this transform, so it has no effect in Debezium either",
         );
     }
-    if let Some(given) = work.take("predicates") {
-        work.not_needed(&given.option, "the predicates have their own entries in this report");
+    if let Some(given) = work.take_option("predicates") {
+        work.report_not_needed(&given.option, "the predicates have their own entries in this report");
     }
-    for (_, given) in work.settings.take_under("predicates.") {
+    for (_, given) in work.settings.take_with_prefix("predicates.") {
         work.report.add(
             OptionFate::Taken,
             given.option,

@@ -22,16 +22,18 @@ impl Environment for Every {
 
 /// Reports each key that validation rejects, and withdraws the claim that its connector option was converted.
 pub(super) fn report_violations(report: &mut ConversionReport, pipeline: &str) {
-    let mut readings = VALUES.iter().map(|value| config::violations(pipeline, &Every(value)));
+    let mut readings = VALUES
+        .iter()
+        .map(|value| config::find_violations(pipeline, &Every(value)));
     let mut violations = readings.next().unwrap_or_default();
     for other in readings {
         violations.retain(|violation| other.iter().any(|other| other.path == violation.path));
     }
     for violation in violations {
-        let option = option_of(&violation, pipeline);
+        let option = option_for_violation(&violation, pipeline);
         if let Some(option) = &option {
-            report.take_back(option);
-            if report.is_open(option) {
+            report.retract_converted(option);
+            if report.needs_manual_work(option) {
                 continue;
             }
         }
@@ -44,7 +46,7 @@ pub(super) fn report_violations(report: &mut ConversionReport, pipeline: &str) {
 }
 
 /// Returns the connector option named in the comment on the violation's line, if the comment names exactly one option.
-fn option_of(violation: &Violation, pipeline: &str) -> Option<String> {
+fn option_for_violation(violation: &Violation, pipeline: &str) -> Option<String> {
     let line = pipeline.lines().nth(violation.place?.line.checked_sub(1)?)?;
     let (_, comment) = line.rsplit_once("  # ")?;
     let option = comment.strip_suffix(", by default").unwrap_or(comment);

@@ -18,38 +18,38 @@ pub(super) struct ConversionState {
 }
 
 impl ConversionState {
-    pub(super) fn take(&mut self, name: &str) -> Option<GivenOption> {
+    pub(super) fn take_option(&mut self, name: &str) -> Option<GivenOption> {
         self.settings.take(name)
     }
 
     /// Consumes an option of the connector, or falls back to the worker's option of the same name.
-    pub(super) fn take_or_worker(&mut self, name: &str) -> Option<GivenOption> {
+    pub(super) fn take_with_worker_fallback(&mut self, name: &str) -> Option<GivenOption> {
         self.settings
             .take(name)
             .or_else(|| self.worker.as_ref()?.get(name).cloned())
     }
 
-    pub(super) fn taken(&mut self, option: &str, place: &str) {
+    pub(super) fn report_converted(&mut self, option: &str, place: &str) {
         self.report.add(OptionFate::Taken, option, place);
     }
 
-    pub(super) fn not_needed(&mut self, option: &str, why: &str) {
+    pub(super) fn report_not_needed(&mut self, option: &str, why: &str) {
         self.report.add(OptionFate::NotNeeded, option, why);
     }
 
-    pub(super) fn different(&mut self, option: &str, how: impl Into<String>) {
+    pub(super) fn report_difference(&mut self, option: &str, how: impl Into<String>) {
         self.report.add(OptionFate::Different, option, how);
     }
 
-    pub(super) fn before_start(&mut self, option: &str, step: impl Into<String>) {
+    pub(super) fn report_step_before_start(&mut self, option: &str, step: impl Into<String>) {
         self.report.add(OptionFate::BeforeStart, option, step);
     }
 
-    pub(super) fn not_possible(&mut self, option: &str, remedy: impl Into<String>) {
+    pub(super) fn report_not_possible(&mut self, option: &str, remedy: impl Into<String>) {
         self.report.add(OptionFate::NotPossible, option, remedy);
     }
 
-    pub(super) fn unknown(&mut self, option: &str) {
+    pub(super) fn report_unknown(&mut self, option: &str) {
         self.report.add(
             OptionFate::Unknown,
             option,
@@ -59,34 +59,41 @@ impl ConversionState {
 
     /// Whether the connector runs in Debezium Server, which leaves record timestamps and partitions to the Kafka
     /// producer.
-    pub(super) fn has_no_record_times(&self) -> bool {
+    pub(super) fn omits_record_timestamps(&self) -> bool {
         self.platform == Platform::Server
     }
 
     /// Sets `key` in the mapping at `path` of the pipeline file, and reports the connector option as converted.
-    pub(super) fn place(&mut self, mapping: &mut YamlMapping, path: &str, key: &str, node: YamlNode, option: &str) {
+    pub(super) fn set_converted_key(
+        &mut self,
+        mapping: &mut YamlMapping,
+        path: &str,
+        key: &str,
+        node: YamlNode,
+        option: &str,
+    ) {
         mapping.set(key, node, option);
-        self.taken(option, &format!("{path}.{key}"));
+        self.report_converted(option, &format!("{path}.{key}"));
     }
 
     /// Consumes an option, and returns its value or Debezium's default, together with the option's name for the YAML
     /// comment.
-    pub(super) fn text_or(&mut self, name: &str, default: &str) -> (String, String) {
-        match self.take(name) {
-            Some(given) => (self.value(&given), given.option),
+    pub(super) fn take_text_or_default(&mut self, name: &str, default: &str) -> (String, String) {
+        match self.take_option(name) {
+            Some(given) => (self.convert_value(&given), given.option),
             None => (default.to_owned(), format!("{name}, by default")),
         }
     }
 
     /// Converts an option's value for a pipeline file: rewrites placeholders in tailpost's syntax, and doubles other
     /// dollar signs.
-    pub(super) fn value(&mut self, given: &GivenOption) -> String {
+    pub(super) fn convert_value(&mut self, given: &GivenOption) -> String {
         self.rewrite_placeholders(given, "", |_| true, |text| text.replace('$', "$$"))
     }
 
     /// Converts an option's value for use in a template. A placeholder without a config provider stays a template
     /// field.
-    pub(super) fn template(&mut self, given: &GivenOption, literal: fn(&str) -> String) -> String {
+    pub(super) fn convert_to_template(&mut self, given: &GivenOption, literal: fn(&str) -> String) -> String {
         self.rewrite_placeholders(given, "env:", |placeholder| placeholder.contains(':'), literal)
     }
 
@@ -108,7 +115,7 @@ impl ConversionState {
             match placeholder.filter(|inside| is_ours(inside)) {
                 Some(inside) => {
                     out.push_str(&literal(&rest[..at]));
-                    let variable = self.variable(inside, &given.option, &mut asked);
+                    let variable = self.convert_placeholder(inside, &given.option, &mut asked);
                     out.extend(["${", head, &variable, "}"]);
                     rest = &rest[at + 2 + inside.len() + 1..];
                     from = 0;
@@ -123,12 +130,12 @@ impl ConversionState {
     /// Returns the environment variable (`NAME` or `NAME:-default`) that replaces a placeholder. The placeholder can be
     /// `${env:NAME}`, or belong to another config provider or a deployment tool. `asked` lists the value's earlier
     /// placeholders of other providers, because each gets its own variable.
-    fn variable(&mut self, placeholder: &str, option: &str, asked: &mut Vec<String>) -> String {
+    fn convert_placeholder(&mut self, placeholder: &str, option: &str, asked: &mut Vec<String>) -> String {
         let is_name = |name: &str| name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
         match placeholder.split_once(':') {
             Some(("env", name)) => return name.to_owned(),
             None if is_name(placeholder) => {
-                self.different(
+                self.report_difference(
                     option,
                     format!(
                         "`${{{placeholder}}}` is a placeholder that your deployment fills in for the connector; \
@@ -145,10 +152,10 @@ impl ConversionState {
             asked.len() - 1
         });
         let variable = match place {
-            0 => variable_of(option),
-            place => format!("{}_{}", variable_of(option), place + 1),
+            0 => variable_name_for_option(option),
+            place => format!("{}_{}", variable_name_for_option(option), place + 1),
         };
-        self.different(
+        self.report_difference(
             option,
             format!(
                 "`${{{placeholder}}}` refers to a config provider of Kafka Connect: set {variable} in the \
@@ -160,25 +167,25 @@ impl ConversionState {
 
     /// Returns a placeholder for a secret option, so that the secret is never copied. A value that is already a
     /// placeholder is kept, but without its default, which is also a secret.
-    pub(super) fn secret(&mut self, given: &GivenOption) -> String {
+    pub(super) fn convert_secret(&mut self, given: &GivenOption) -> String {
         let placeholder = given.value.strip_prefix("${").and_then(|rest| rest.strip_suffix('}'));
         if let Some(placeholder) = placeholder.filter(|placeholder| !placeholder.contains(['{', '}'])) {
             let Some((name, _)) = placeholder.split_once(":-") else {
-                return self.value(given);
+                return self.convert_value(given);
             };
             let value = format!("${{{name}}}");
-            self.different(
+            self.report_difference(
                 &given.option,
                 "secrets are not copied, and neither is the default value of this secret: set its environment \
                  variable",
             );
-            return self.value(&GivenOption {
+            return self.convert_value(&GivenOption {
                 option: given.option.clone(),
                 value,
             });
         }
-        let variable = variable_of(&given.option);
-        self.different(
+        let variable = variable_name_for_option(&given.option);
+        self.report_difference(
             &given.option,
             format!("secrets are not copied: set {variable} in the environment, or write `${{file:/path}}`"),
         );
@@ -186,8 +193,8 @@ impl ConversionState {
     }
 
     /// Returns a placeholder for a value that the connector's file lacks, and tells the user to set that variable.
-    pub(super) fn ask(&mut self, option: &str, variable: &str, what: &str) -> String {
-        self.not_possible(
+    pub(super) fn require_env_variable(&mut self, option: &str, variable: &str, what: &str) -> String {
+        self.report_not_possible(
             option,
             format!(
                 "{what}: set {variable} in the environment, or replace the variable with its value in the pipeline \
@@ -199,7 +206,7 @@ impl ConversionState {
 }
 
 /// Derives a variable name from an option name: `database.password` becomes `DATABASE_PASSWORD`.
-fn variable_of(option: &str) -> String {
+fn variable_name_for_option(option: &str) -> String {
     let option = option
         .trim_start_matches("debezium.source.")
         .trim_start_matches("producer.override.");
@@ -240,11 +247,11 @@ mod tests {
             "${file:/a:host}.${file:/a:domain}.${file:/a:host}$",
         );
         let expected = "${DATABASE_HOSTNAME}.${DATABASE_HOSTNAME_2}.${DATABASE_HOSTNAME}$$";
-        assert_eq!(work.value(&host), expected);
-        assert_eq!(work.value(&given("x", "${env:A:-b}/${C}")), "${A:-b}/${C}");
+        assert_eq!(work.convert_value(&host), expected);
+        assert_eq!(work.convert_value(&given("x", "${env:A:-b}/${C}")), "${A:-b}/${C}");
         let literal = |text: &str| text.to_owned();
         assert_eq!(
-            work.template(&given("x", "${env:PRE}.${name}"), literal),
+            work.convert_to_template(&given("x", "${env:PRE}.${name}"), literal),
             "${env:PRE}.${name}"
         );
     }
@@ -260,7 +267,11 @@ mod tests {
             ("${file:/a:password}", "${DATABASE_PASSWORD}"),
         ];
         for (value, expected) in cases {
-            assert_eq!(work.secret(&given("database.password", value)), expected, "{value}");
+            assert_eq!(
+                work.convert_secret(&given("database.password", value)),
+                expected,
+                "{value}"
+            );
         }
         assert!(!work.report.to_string().contains("s3cret"), "{}", work.report);
     }

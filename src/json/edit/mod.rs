@@ -42,7 +42,7 @@ pub(crate) enum EditVerdict {
 ///
 /// # Errors
 /// The text is not valid JSON.
-pub(crate) fn edited<'a>(
+pub(crate) fn edit_at_paths<'a>(
     text: &'a str,
     paths: &[(&[PathStep], usize)],
     visit: impl FnMut(usize, JsonLookup<'a>, &mut Vec<u8>) -> EditVerdict,
@@ -63,7 +63,7 @@ pub(crate) fn edited<'a>(
         .filter(|(_, (steps, done))| *done < steps.len());
     editor.under_way.extend(all.map(|(path, (_, done))| (path, *done)));
     editor.scanner.skip_space();
-    editor.value(0).ok_or(NotJson)?;
+    editor.edit_value(0).ok_or(NotJson)?;
     editor.scanner.skip_space();
     if !editor.scanner.is_at_end() {
         return Err(NotJson);
@@ -92,9 +92,9 @@ struct Editor<'a, 'p, F> {
 impl<'a, F: FnMut(usize, JsonLookup<'a>, &mut Vec<u8>) -> EditVerdict> Editor<'a, '_, F> {
     /// Scans and edits the value at the current offset, and returns whether it must be removed. The paths that lead to
     /// this value start at index `from` in `under_way`.
-    fn value(&mut self, from: usize) -> Option<bool> {
+    fn edit_value(&mut self, from: usize) -> Option<bool> {
         if self.under_way.len() == from {
-            self.scanner.value()?;
+            self.scanner.scan_value()?;
             return Some(false);
         }
         let begin = self.scanner.position();
@@ -113,7 +113,7 @@ impl<'a, F: FnMut(usize, JsonLookup<'a>, &mut Vec<u8>) -> EditVerdict> Editor<'a
                 (Some(_), _) => false,
             };
             let mut behind = self.scanner.clone();
-            let value = behind.value()?;
+            let value = behind.scan_value()?;
             self.replacement.clear();
             if !is_end {
                 (self.visit)(path, JsonLookup::DeadEnd(value), &mut self.replacement);
@@ -139,25 +139,25 @@ impl<'a, F: FnMut(usize, JsonLookup<'a>, &mut Vec<u8>) -> EditVerdict> Editor<'a
             }
         }
         match opens {
-            Some(b'{') if goes_on => {
-                self.container(from, b'}', |scanner, _| Some(Inside::Named(Name(scanner.name()?))))
-            }
-            Some(b'[') if goes_on => self.container(from, b']', |_, index| Some(Inside::Item(index))),
-            _ => self.scanner.value().map(drop),
+            Some(b'{') if goes_on => self.edit_container(from, b'}', |scanner, _| {
+                Some(Inside::Named(Name(scanner.scan_member_name()?)))
+            }),
+            Some(b'[') if goes_on => self.edit_container(from, b']', |_, index| Some(Inside::Item(index))),
+            _ => self.scanner.scan_value().map(drop),
         }?;
         Some(false)
     }
 
     /// Scans and edits the members of an object or the items of an array.
-    fn container(
+    fn edit_container(
         &mut self,
         from: usize,
         closing: u8,
         inside: impl Fn(&mut JsonScanner<'a>, usize) -> Option<Inside<'a>>,
     ) -> Option<()> {
-        self.scanner.next()?;
+        self.scanner.next_byte()?;
         self.scanner.skip_space();
-        if self.scanner.takes(closing) {
+        if self.scanner.consume_if_next(closing) {
             return Some(());
         }
         let to = self.under_way.len();
@@ -169,32 +169,36 @@ impl<'a, F: FnMut(usize, JsonLookup<'a>, &mut Vec<u8>) -> EditVerdict> Editor<'a
         for index in 0.. {
             let begin = self.scanner.position();
             if let Some(first) = first.take() {
-                self.cut(first, begin);
+                self.drop_range(first, begin);
             }
             let inside = inside(&mut self.scanner, index)?;
             for at in from..to {
                 let (path, done) = self.under_way[at];
-                if self.paths[path].0.get(done).is_some_and(|step| inside.is(step)) {
+                if self.paths[path]
+                    .0
+                    .get(done)
+                    .is_some_and(|step| inside.matches_step(step))
+                {
                     self.under_way.push((path, done + 1));
                 }
             }
-            let is_removed = self.value(to)?;
+            let is_removed = self.edit_value(to)?;
             self.under_way.truncate(to);
             let end = self.scanner.position();
             match (is_removed, keeps_any) {
-                (true, true) => self.cut(comma, end),
+                (true, true) => self.drop_range(comma, end),
                 (true, false) => first = Some(begin),
                 (false, _) => keeps_any = true,
             }
             self.scanner.skip_space();
-            if self.scanner.takes(closing) {
+            if self.scanner.consume_if_next(closing) {
                 if let Some(first) = first {
-                    self.cut(first, end);
+                    self.drop_range(first, end);
                 }
                 break;
             }
             comma = self.scanner.position();
-            if !self.scanner.takes(b',') {
+            if !self.scanner.consume_if_next(b',') {
                 return None;
             }
             self.scanner.skip_space();
@@ -209,7 +213,7 @@ impl<'a, F: FnMut(usize, JsonLookup<'a>, &mut Vec<u8>) -> EditVerdict> Editor<'a
     }
 
     /// Drops a byte range of the input from the output.
-    fn cut(&mut self, from: usize, to: usize) {
+    fn drop_range(&mut self, from: usize, to: usize) {
         self.copy_up_to(from);
         self.copied = to;
     }
@@ -223,9 +227,9 @@ enum Inside<'a> {
 }
 
 impl Inside<'_> {
-    fn is(self, step: &PathStep) -> bool {
+    fn matches_step(self, step: &PathStep) -> bool {
         match (self, step) {
-            (Self::Named(name), PathStep::Member(member)) => name.is(member),
+            (Self::Named(name), PathStep::Member(member)) => name.equals_text(member),
             (Self::Item(index), PathStep::Item(item)) => index == *item,
             (Self::Item(_), PathStep::EveryItem) => true,
             _ => false,

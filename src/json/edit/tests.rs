@@ -16,7 +16,7 @@ enum Does {
 fn edit(text: &str, paths: &[(&str, Does)]) -> Result<String, NotJson> {
     let parsed: Vec<EventPath> = paths.iter().map(|(path, _)| EventPath::parse(path).unwrap()).collect();
     let steps: Vec<_> = parsed.iter().map(|path| (path.steps(), 0)).collect();
-    let edited = edited(text, &steps, |path, place, out| match (place, paths[path].1) {
+    let edited = edit_at_paths(text, &steps, |path, place, out| match (place, paths[path].1) {
         (JsonLookup::DeadEnd(_), _) | (_, Does::Leave) => EditVerdict::Left,
         (_, Does::Keep) => EditVerdict::Kept,
         (_, Does::Remove) => EditVerdict::Removed,
@@ -150,7 +150,7 @@ fn a_path_that_cannot_descend_reports_the_blocking_value() {
         ("[{\"a\":1}]", &["[{\"a\":1}]"]),
     ] {
         let mut ends = Vec::new();
-        let edited = edited(text, &[(path.steps(), 0)], |_, place, _| {
+        let edited = edit_at_paths(text, &[(path.steps(), 0)], |_, place, _| {
             match place {
                 JsonLookup::DeadEnd(value) => ends.push(value.to_owned()),
                 JsonLookup::Value(value) => panic!("{value}"),
@@ -270,7 +270,7 @@ proptest! {
         let parsed: Vec<EventPath> = paths.iter().map(|path| EventPath::parse(path).unwrap()).collect();
         let steps: Vec<_> = parsed.iter().map(|path| (path.steps(), 0)).collect();
         let mut taken = Vec::new();
-        let edited = edited(&document, &steps, |_, place, out| match place {
+        let edited = edit_at_paths(&document, &steps, |_, place, out| match place {
             JsonLookup::DeadEnd(_) => EditVerdict::Left,
             JsonLookup::Value(value) => {
                 taken.push(value.to_owned());

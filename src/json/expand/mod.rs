@@ -12,7 +12,7 @@ use std::collections::HashMap;
 use std::rc::Rc;
 
 use super::compact::compact;
-use super::double::java_text;
+use super::double::format_java_double;
 use super::rewrite_connect_string;
 use super::scan::JsonScanner;
 use crate::config::pipeline::LeftOut;
@@ -24,7 +24,7 @@ const FEW: usize = 16;
 
 /// Expands a JSON payload as Debezium does. Returns `None` if the text does not begin with `{` or `[`, or cannot be
 /// expanded.
-pub(crate) fn expanded(text: &str, left_out: LeftOut) -> Option<Vec<u8>> {
+pub(crate) fn expand_payload(text: &str, left_out: LeftOut) -> Option<Vec<u8>> {
     if text.starts_with('[') {
         return compact(text, left_out);
     }
@@ -51,7 +51,7 @@ pub(crate) fn write_number(out: &mut Vec<u8>, text: &str) {
         "-0" => out.push(b'0'),
         _ if is_integer(text) => out.extend_from_slice(text.as_bytes()),
         _ => match text.parse::<f64>() {
-            Ok(number) if number.is_finite() => out.extend_from_slice(java_text(number).as_bytes()),
+            Ok(number) if number.is_finite() => out.extend_from_slice(format_java_double(number).as_bytes()),
             _ if text.starts_with('-') => out.extend_from_slice(br#""-Infinity""#),
             _ => out.extend_from_slice(br#""Infinity""#),
         },
@@ -80,7 +80,7 @@ impl<T> Default for Members<T> {
 }
 
 impl<T> Members<T> {
-    fn place(&self, name: &[u8]) -> Option<usize> {
+    fn index_of_member(&self, name: &[u8]) -> Option<usize> {
         match self.list.len() {
             0..=FEW => self.list.iter().position(|(known, _)| **known == *name),
             _ => self.places.get(name).copied(),
@@ -88,7 +88,7 @@ impl<T> Members<T> {
     }
 
     fn get(&self, name: &[u8]) -> Option<&T> {
-        self.place(name)
+        self.index_of_member(name)
             .and_then(|place| self.list.get(place))
             .map(|(_, value)| value)
     }
@@ -136,12 +136,12 @@ impl<'a> JsonNode<'a> {
             b'{' => Self::read_object(scanner, depth).map(Self::Object),
             b'[' => Self::read_array(scanner, depth).map(Self::Array),
             first => {
-                let text = scanner.value()?;
+                let text = scanner.scan_value()?;
                 Some(match first {
                     b'n' => Self::Null,
                     b't' | b'f' => Self::Scalar(Scalar::Boolean, text),
                     b'"' => Self::Scalar(Scalar::Text, text),
-                    _ => Self::Scalar(Scalar::of_number(text), text),
+                    _ => Self::Scalar(Scalar::from_number_text(text), text),
                 })
             }
         }
@@ -149,30 +149,30 @@ impl<'a> JsonNode<'a> {
 
     fn read_object(scanner: &mut JsonScanner<'a>, depth: usize) -> Option<Members<Self>> {
         let mut members = Members::default();
-        scanner.takes(b'{');
+        scanner.consume_if_next(b'{');
         scanner.skip_space();
-        let mut ends = scanner.takes(b'}');
+        let mut ends = scanner.consume_if_next(b'}');
         while !ends {
             let mut name = Vec::new();
-            rewrite_connect_string(&mut name, scanner.name()?.quoted);
+            rewrite_connect_string(&mut name, scanner.scan_member_name()?.quoted);
             let value = Self::read(scanner, depth + 1)?;
-            match members.place(&name) {
+            match members.index_of_member(&name) {
                 Some(place) => members.list[place].1 = value,
                 None => members.push(Rc::from(name), value),
             }
-            ends = ends_here(scanner, b'}')?;
+            ends = consume_comma_or_end(scanner, b'}')?;
         }
         Some(members)
     }
 
     fn read_array(scanner: &mut JsonScanner<'a>, depth: usize) -> Option<Vec<Self>> {
         let mut items = Vec::new();
-        scanner.takes(b'[');
+        scanner.consume_if_next(b'[');
         scanner.skip_space();
-        let mut ends = scanner.takes(b']');
+        let mut ends = scanner.consume_if_next(b']');
         while !ends {
             items.push(Self::read(scanner, depth + 1)?);
-            ends = ends_here(scanner, b']')?;
+            ends = consume_comma_or_end(scanner, b']')?;
         }
         Some(items)
     }
@@ -206,12 +206,12 @@ impl<'a> JsonNode<'a> {
 }
 
 /// Consumes the comma or the closing bracket after an item. Returns true for the closing bracket.
-fn ends_here(scanner: &mut JsonScanner<'_>, end: u8) -> Option<bool> {
+fn consume_comma_or_end(scanner: &mut JsonScanner<'_>, end: u8) -> Option<bool> {
     scanner.skip_space();
-    if scanner.takes(end) {
+    if scanner.consume_if_next(end) {
         return Some(true);
     }
-    let goes_on = scanner.takes(b',');
+    let goes_on = scanner.consume_if_next(b',');
     scanner.skip_space();
     goes_on.then_some(false)
 }
@@ -233,7 +233,7 @@ fn write_name(out: &mut Vec<u8>, name: &[u8]) {
 }
 
 impl Scalar {
-    fn of_number(text: &str) -> Self {
+    fn from_number_text(text: &str) -> Self {
         match (is_integer(text), text.parse::<i64>()) {
             (true, Ok(number)) if i32::try_from(number).is_ok() => Self::Int32,
             (true, Ok(_)) => Self::Int64,
@@ -323,7 +323,7 @@ impl JsonShape {
             (Self::Object(members), Self::Object(others)) => {
                 let mut members = members;
                 for (name, shape) in others.list {
-                    match members.place(&name) {
+                    match members.index_of_member(&name) {
                         None => members.push(name, shape),
                         Some(place) => {
                             let known = &mut members.list[place].1;

@@ -13,7 +13,7 @@ const LEFT_OUT: LeftOut = LeftOut {
 };
 
 fn text_of(text: &str, left_out: LeftOut) -> Option<String> {
-    expanded(text, left_out).map(|bytes| String::from_utf8(bytes).unwrap())
+    expand_payload(text, left_out).map(|bytes| String::from_utf8(bytes).unwrap())
 }
 
 /// Checks the expansion with both settings. An empty string means that the text is not expanded.
@@ -207,7 +207,7 @@ proptest! {
     fn expanded_output_is_always_valid_json(text in "[\\[{]\\PC{0,40}", null_members: bool, empty_arrays: bool) {
         let left_out = LeftOut { null_members, empty_arrays };
         if let Some(expanded) = text_of(&text, left_out) {
-            prop_assert!(crate::json::is_value(&expanded));
+            prop_assert!(crate::json::is_valid_json(&expanded));
         }
     }
 

@@ -51,7 +51,7 @@ pub struct BackfillScope {
 }
 
 impl BackfillScope {
-    pub(crate) fn has(&self, case: NameCase, schema: &str, name: &str) -> bool {
+    pub(crate) fn includes_table(&self, case: NameCase, schema: &str, name: &str) -> bool {
         self.selected.has_table(case, schema, name) && !self.earlier.has_table(case, schema, name)
     }
 }
@@ -84,20 +84,20 @@ pub struct TiedRows {
 }
 
 impl TiedRows {
-    pub(crate) fn done(&self) -> &[[u8; 8]] {
+    pub(crate) fn done_identities(&self) -> &[[u8; 8]] {
         &self.group[..self.count]
     }
 }
 
 impl PartialEq for TiedRows {
     fn eq(&self, other: &Self) -> bool {
-        self.done() == other.done()
+        self.done_identities() == other.done_identities()
     }
 }
 
 impl From<TiedRows> for String {
     fn from(rows: TiedRows) -> Self {
-        STANDARD.encode(rows.done().as_flattened())
+        STANDARD.encode(rows.done_identities().as_flattened())
     }
 }
 
@@ -125,7 +125,7 @@ impl fmt::Display for BackfillPosition {
 pub struct RowIdentity(pub u128);
 
 impl RowIdentity {
-    pub(crate) fn short(self) -> [u8; 8] {
+    pub(crate) fn short_bytes(self) -> [u8; 8] {
         (self.0 as u64).to_be_bytes()
     }
 
@@ -151,8 +151,8 @@ pub enum DatabaseKind {
 }
 
 impl Position {
-    pub fn database(&self) -> DatabaseKind {
-        match self.in_log() {
+    pub fn database_kind(&self) -> DatabaseKind {
+        match self.log_position() {
             LogPosition::Postgres(_) => DatabaseKind::Postgres,
             LogPosition::Mysql(position) if matches!(position.base, MysqlBase::Mariadb(_)) => DatabaseKind::Mariadb,
             LogPosition::Mysql(_) => DatabaseKind::Mysql,
@@ -180,7 +180,7 @@ impl PartialEq for BackfilledRow {
 
 impl BackfillPosition {
     /// The position before the first row.
-    pub fn before(log: Position) -> Self {
+    pub fn before_first_row(log: Position) -> Self {
         Self {
             log,
             after: None,
@@ -193,7 +193,7 @@ impl BackfillPosition {
         }
     }
 
-    pub(super) fn after(&self, row: &BackfilledRow) -> Self {
+    pub(super) fn after_row(&self, row: &BackfilledRow) -> Self {
         Self {
             log: self.log.clone(),
             after: row.cursor.clone(),

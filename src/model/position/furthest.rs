@@ -24,15 +24,15 @@ impl Position {
 
     /// Advances this position to `other` if `other` is further. If the two positions belong to different logs, `other`
     /// replaces this one.
-    pub fn extend(&mut self, other: &Self) {
+    pub fn advance_to(&mut self, other: &Self) {
         match (self, other) {
-            (Self::Postgres(position), Self::Postgres(other)) => position.extend(other),
-            (Self::Mysql(position), Self::Mysql(other)) => position.extend(other),
+            (Self::Postgres(position), Self::Postgres(other)) => position.advance_to(other),
+            (Self::Mysql(position), Self::Mysql(other)) => position.advance_to(other),
             (Self::Backfill(backfill), Self::Backfill(other)) if backfill.rows > other.rows => {}
             (position @ (Self::Postgres(_) | Self::Mysql(_)), Self::Backfill(_))
                 if position.history() == other.history() => {}
             // Only whole rows count as reached.
-            (position, Self::InRow(inside)) => position.extend(&inside.before),
+            (position, Self::InRow(inside)) => position.advance_to(&inside.before),
             (position, other) => *position = other.clone(),
         }
     }
@@ -51,7 +51,7 @@ impl PostgresPosition {
             })
     }
 
-    fn extend(&mut self, other: &Self) {
+    fn advance_to(&mut self, other: &Self) {
         let is_same = (self.system_identifier, self.timeline) == (other.system_identifier, other.timeline);
         let place = |position: &Self| {
             let partial = position.partial.map(|partial| (partial.change, partial.index));
@@ -78,7 +78,7 @@ impl MysqlPosition {
             !matches!(self.base, MysqlBase::File(_)) || self.server.is_same(&event.transaction.before.server);
         let is_done = match self.compare_in_mariadb(&event.transaction.before) {
             Some(order) => order.is_gt(),
-            None => is_comparable && self.has_done(transaction),
+            None => is_comparable && self.covers_transaction(transaction),
         };
         is_done || rows().is_some_and(|rows| event.row <= *rows)
     }
@@ -92,7 +92,7 @@ impl MysqlPosition {
             match self.base == other.base {
                 // The offset also moves inside a transaction.
                 true => Ordering::Equal,
-                false => self.place.log_place().cmp(&other.place.log_place()),
+                false => self.place.log_coordinates().cmp(&other.place.log_coordinates()),
             }
         })
     }
@@ -108,7 +108,7 @@ impl MysqlPosition {
     }
 
     /// Whether the whole transaction is before this position.
-    fn has_done(&self, transaction: &TransactionId) -> bool {
+    fn covers_transaction(&self, transaction: &TransactionId) -> bool {
         match (&self.base, transaction) {
             (MysqlBase::Gtids(set), TransactionId::Gtid(gtid)) => set.contains(gtid),
             (MysqlBase::Mariadb(gtids), TransactionId::Mariadb(gtid)) => gtids
@@ -119,19 +119,19 @@ impl MysqlPosition {
                     file: file.clone(),
                     pos: *pos,
                 };
-                place.log_place() < self.place.log_place()
+                place.log_coordinates() < self.place.log_coordinates()
             }
             _ => false,
         }
     }
 
-    fn extend(&mut self, other: &Self) {
+    fn advance_to(&mut self, other: &Self) {
         if self.was_reset_before(other) {
             return self.clone_from(other);
         }
         match self.compare_in_mariadb(other) {
             Some(Ordering::Less) => return self.clone_from(other),
-            Some(Ordering::Equal) => return self.add_partial(&other.partial),
+            Some(Ordering::Equal) => return self.merge_partials(&other.partial),
             Some(Ordering::Greater) => return,
             None => {}
         }
@@ -145,29 +145,30 @@ impl MysqlPosition {
                 }
             }
             (MysqlBase::File(_), MysqlBase::File(_))
-                if self.server.is_same(&other.server) && other.place.log_place() <= self.place.log_place() => {}
+                if self.server.is_same(&other.server)
+                    && other.place.log_coordinates() <= self.place.log_coordinates() => {}
             _ => {
                 let partial = std::mem::take(&mut self.partial);
                 let is_same = self.base == other.base && self.server.is_same(&other.server);
                 *self = other.clone();
                 if is_same {
-                    self.add_partial(&partial);
+                    self.merge_partials(&partial);
                 }
-                return self.drop_done();
+                return self.drop_completed_partials();
             }
         }
-        if !self.server.is_same(&other.server) || self.place.log_place() < other.place.log_place() {
+        if !self.server.is_same(&other.server) || self.place.log_coordinates() < other.place.log_coordinates() {
             self.mark = other.mark.clone();
         }
         self.server = other.server.clone();
-        if self.place.log_place() < other.place.log_place() {
+        if self.place.log_coordinates() < other.place.log_coordinates() {
             self.place = other.place.clone();
         }
-        self.add_partial(&other.partial);
-        self.drop_done();
+        self.merge_partials(&other.partial);
+        self.drop_completed_partials();
     }
 
-    fn add_partial(&mut self, others: &[MysqlPartial]) {
+    fn merge_partials(&mut self, others: &[MysqlPartial]) {
         for other in others {
             let known = self
                 .partial
@@ -184,11 +185,11 @@ impl MysqlPosition {
         }
     }
 
-    fn drop_done(&mut self) {
+    fn drop_completed_partials(&mut self) {
         let partial = std::mem::take(&mut self.partial);
         self.partial = partial
             .into_iter()
-            .filter(|partial| !self.has_done(&partial.transaction))
+            .filter(|partial| !self.covers_transaction(&partial.transaction))
             .collect();
     }
 }
@@ -302,7 +303,9 @@ mod tests {
     fn stream(of: impl Fn(u64, u32) -> EventPosition, identity: &Position) -> Vec<(EventPosition, Position)> {
         let events = (1..8).flat_map(|transaction| (0..3).map(move |event| (transaction, event)));
         let events = events.map(|(transaction, event)| of(transaction, event));
-        events.map(|event| (event.clone(), identity.after(&event))).collect()
+        events
+            .map(|event| (event.clone(), identity.after_event(&event)))
+            .collect()
     }
 
     #[test]
@@ -311,7 +314,7 @@ mod tests {
         let text = r#"{"mysql": {"server": {"id": 1}, "mariadb_gtids": "0-1-14", "file": "binlog.000001", "pos": 4}}"#;
         serde_json::from_str::<Position>(text)
             .unwrap()
-            .after(&postgres_event(5, 2));
+            .after_event(&postgres_event(5, 2));
     }
 
     proptest! {
@@ -332,7 +335,7 @@ mod tests {
                 let begin = one.min(other).min(reached);
                 for (_, position) in &events[begin..=one.max(other)] {
                     match &mut furthest {
-                        Some(furthest) => furthest.extend(position),
+                        Some(furthest) => furthest.advance_to(position),
                         None => furthest = Some(position.clone()),
                     }
                 }
@@ -350,11 +353,11 @@ mod tests {
 
     #[test]
     fn another_log_is_not_covered() {
-        let mut furthest = postgres(1).after(&postgres_event(5, 2));
+        let mut furthest = postgres(1).after_event(&postgres_event(5, 2));
         assert!(furthest.covers(&postgres_event(3, 0)));
         assert!(!furthest.covers(&mysql_event(Kind::File, 1, 0)));
         // A promoted standby has different transactions after the switch point.
-        furthest.extend(&postgres(2).after(&postgres_event(2, 0)));
+        furthest.advance_to(&postgres(2).after_event(&postgres_event(2, 0)));
         assert!(!furthest.covers(&postgres_event(3, 0)));
         assert!(furthest.covers(&postgres_event(2, 0)));
     }

@@ -55,14 +55,14 @@ impl FirstRun {
     const IDLE_US: i64 = 30 * 24 * 3600 * 1_000_000;
 
     /// Whether an outbox without a history may have had rows.
-    pub(crate) fn is_full(&self) -> bool {
+    pub(crate) fn is_at_outbox_limit(&self) -> bool {
         self.outboxes.len() >= Self::MOST_OUTBOXES
     }
 
     /// The history of an outbox that has a row at `now_us`; `None` if there is no room for it.
     pub(crate) fn outbox_mut(&mut self, name: &str, now_us: i64) -> Option<&mut OutboxHistory> {
         if !self.outboxes.contains_key(name) {
-            if self.is_full() {
+            if self.is_at_outbox_limit() {
                 let is_idle = |outbox: &OutboxHistory| outbox.until_us < now_us.saturating_sub(Self::IDLE_US);
                 self.outboxes.extract_if(.., |_, outbox| is_idle(outbox)).next()?;
             }
@@ -95,17 +95,17 @@ pub struct KeptSpan {
 
 impl KeptSpan {
     /// The span of a pipeline that now runs with `keep`. A longer time brings no events back.
-    pub(crate) fn continued(earlier: Option<Self>, keep: Duration, now_us: i64) -> Self {
+    pub(crate) fn with_retention(earlier: Option<Self>, keep: Duration, now_us: i64) -> Self {
         let keep_seconds = keep.as_secs();
         let since_us = earlier.map_or(0, |earlier| match earlier.keep_seconds < keep_seconds {
-            true => earlier.begins_us(now_us),
+            true => earlier.kept_since_us(now_us),
             false => earlier.since_us,
         });
         Self { since_us, keep_seconds }
     }
 
     /// The time from which all events are kept.
-    pub(crate) fn begins_us(self, now_us: i64) -> i64 {
+    pub(crate) fn kept_since_us(self, now_us: i64) -> i64 {
         self.since_us
             .max(now_us.saturating_sub_unsigned(self.keep_seconds.saturating_mul(1_000_000)))
     }

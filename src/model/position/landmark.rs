@@ -44,14 +44,14 @@ impl Landmark {
     }
 
     /// A key in the order of the log. A commit record can begin where a message ends.
-    pub fn order(self) -> (Lsn, bool) {
+    pub fn sort_key(self) -> (Lsn, bool) {
         (self.lsn(), matches!(self, Self::Transaction { .. }))
     }
 
     pub fn is_same(self, other: Self) -> bool {
         match (self, other) {
             (Self::Message { checksum: 0, .. }, _) | (_, Self::Message { checksum: 0, .. }) => {
-                self.order() == other.order()
+                self.sort_key() == other.sort_key()
             }
             _ => self == other,
         }

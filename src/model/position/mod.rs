@@ -1,7 +1,7 @@
 //! Positions in a source's log: where a pipeline resumes after a restart, and where one event is.
 //!
 //! A checkpoint holds a [`Position`]. An [`EventPosition`] is the small part that differs from event to event.
-//! [`Position::after`] combines the two, so the full position after any event can be computed and need not be stored.
+//! [`Position::after_event`] combines the two, so the full position after any event can be computed and need not be stored.
 
 mod backfill;
 mod columns;
@@ -78,10 +78,10 @@ pub enum ShownPosition {
 
 impl ShownPosition {
     /// The file number and byte offset, which can be compared with the end of the log.
-    pub fn log_place(&self) -> LogCoordinates {
+    pub fn log_coordinates(&self) -> LogCoordinates {
         match self {
             Self::Lsn(lsn) => LogCoordinates { file: 0, offset: lsn.0 },
-            Self::Binlog(place) => place.log_place(),
+            Self::Binlog(place) => place.log_coordinates(),
         }
     }
 }
@@ -110,12 +110,12 @@ pub enum LogHistory {
 }
 
 impl Position {
-    pub fn in_log(&self) -> LogPosition<'_> {
+    pub fn log_position(&self) -> LogPosition<'_> {
         match self {
             Self::Postgres(position) => LogPosition::Postgres(position),
             Self::Mysql(position) => LogPosition::Mysql(position),
-            Self::Backfill(backfill) => backfill.log.in_log(),
-            Self::InRow(inside) => inside.before.in_log(),
+            Self::Backfill(backfill) => backfill.log.log_position(),
+            Self::InRow(inside) => inside.before.log_position(),
         }
     }
 
@@ -130,7 +130,7 @@ impl Position {
 
     /// The pipeline that read up to here; `None` if an earlier version of tailpost or an operator made the position.
     pub fn read_by(&self) -> Option<&Arc<ReadBy>> {
-        match self.in_log() {
+        match self.log_position() {
             LogPosition::Postgres(position) => position.read_by.as_ref(),
             LogPosition::Mysql(position) => position.read_by.as_ref(),
         }
@@ -146,7 +146,7 @@ impl Position {
     }
 
     pub fn history(&self) -> LogHistory {
-        match self.in_log() {
+        match self.log_position() {
             LogPosition::Postgres(position) => LogHistory::Postgres {
                 system_identifier: position.system_identifier,
                 timeline: position.timeline,
@@ -159,21 +159,21 @@ impl Position {
     }
 
     /// The LSN, or the binlog file and offset, of this position.
-    pub fn place(&self) -> ShownPosition {
-        match self.in_log() {
+    pub fn display_position(&self) -> ShownPosition {
+        match self.log_position() {
             LogPosition::Postgres(position) => ShownPosition::Lsn(position.base),
             LogPosition::Mysql(position) => ShownPosition::Binlog(position.place.clone()),
         }
     }
 
     /// The file number and byte offset, which can be compared with the end of the log.
-    pub fn log_place(&self) -> LogCoordinates {
-        match self.in_log() {
+    pub fn log_coordinates(&self) -> LogCoordinates {
+        match self.log_position() {
             LogPosition::Postgres(position) => LogCoordinates {
                 file: 0,
                 offset: position.base.0,
             },
-            LogPosition::Mysql(position) => position.place.log_place(),
+            LogPosition::Mysql(position) => position.place.log_coordinates(),
         }
     }
 
@@ -181,12 +181,12 @@ impl Position {
     ///
     /// # Panics
     /// If the event and the batch have different origins. A guessed position could skip events.
-    pub fn after(&self, event: &EventPosition) -> Self {
+    pub fn after_event(&self, event: &EventPosition) -> Self {
         match (self, event) {
-            (Self::Postgres(batch), EventPosition::Postgres(event)) => Self::Postgres(batch.after(event)),
-            (_, EventPosition::Mysql(event)) => Self::Mysql(Box::new(event.after())),
-            (Self::Backfill(batch), EventPosition::Backfill(row)) => Self::Backfill(Box::new(batch.after(row))),
-            (_, EventPosition::Part(part)) => Self::InRow(Box::new(part.after())),
+            (Self::Postgres(batch), EventPosition::Postgres(event)) => Self::Postgres(batch.after_event(event)),
+            (_, EventPosition::Mysql(event)) => Self::Mysql(Box::new(event.position_after())),
+            (Self::Backfill(batch), EventPosition::Backfill(row)) => Self::Backfill(Box::new(batch.after_row(row))),
+            (_, EventPosition::Part(part)) => Self::InRow(Box::new(part.position_after())),
             (_, EventPosition::Postgres(_) | EventPosition::Backfill(_)) => {
                 unreachable!("an event is not from the same origin as its batch")
             }
@@ -238,14 +238,14 @@ pub enum EventPosition {
 
 impl EventPosition {
     /// The position of the change that the event came from. It is never a part of a row.
-    pub fn whole(&self) -> &Self {
+    pub fn change_position(&self) -> &Self {
         match self {
             Self::Part(part) => &part.row,
             whole => whole,
         }
     }
 
-    pub fn database(&self) -> DatabaseKind {
+    pub fn database_kind(&self) -> DatabaseKind {
         match self {
             Self::Postgres(_) => DatabaseKind::Postgres,
             Self::Mysql(position) => match position.transaction.id {
@@ -253,12 +253,12 @@ impl EventPosition {
                 TransactionId::Gtid(_) | TransactionId::Place { .. } => DatabaseKind::Mysql,
             },
             Self::Backfill(row) => row.database,
-            Self::Part(part) => part.row.database(),
+            Self::Part(part) => part.row.database_kind(),
         }
     }
 
     pub fn is_backfilled(&self) -> bool {
-        matches!(self.whole(), Self::Backfill(_))
+        matches!(self.change_position(), Self::Backfill(_))
     }
 }
 

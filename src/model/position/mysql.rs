@@ -154,7 +154,7 @@ impl MysqlPosition {
     }
 
     /// The position from which the server is asked to send its binlog.
-    pub fn begin(&self) -> (&MysqlBase, &BinlogCoordinates) {
+    pub fn stream_start(&self) -> (&MysqlBase, &BinlogCoordinates) {
         match &self.reread {
             Some(from) => (&from.base, &from.place),
             None => (&self.base, &self.place),
@@ -196,7 +196,7 @@ impl BinlogCoordinates {
         file_number(&self.file).unwrap_or(0)
     }
 
-    pub fn log_place(&self) -> LogCoordinates {
+    pub fn log_coordinates(&self) -> LogCoordinates {
         LogCoordinates {
             file: self.file_number(),
             offset: self.pos,
@@ -339,7 +339,7 @@ impl MysqlEventPosition {
     }
 
     /// The position just behind the row.
-    pub(super) fn after(&self) -> MysqlPosition {
+    pub(super) fn position_after(&self) -> MysqlPosition {
         let mut position = self.transaction.before.clone();
         let mut rows = self.others.as_deref().cloned().unwrap_or_default();
         rows.0.insert(Arc::clone(&self.table), self.row);

@@ -41,7 +41,7 @@ impl PartialEq for RowPart {
 }
 
 impl RowPart {
-    pub(super) fn after(&self) -> InRowPosition {
+    pub(super) fn position_after(&self) -> InRowPosition {
         InRowPosition {
             before: self.before.clone(),
             row: self.row.to_string(),

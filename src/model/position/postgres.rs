@@ -86,7 +86,7 @@ pub struct PostgresPosition {
 
 impl PostgresPosition {
     /// A position between two transactions, before which nothing was read.
-    pub fn at(system_identifier: u64, timeline: u32, base: Lsn) -> Self {
+    pub fn at_lsn(system_identifier: u64, timeline: u32, base: Lsn) -> Self {
         Self {
             system_identifier,
             timeline,
@@ -98,7 +98,7 @@ impl PostgresPosition {
         }
     }
 
-    pub(super) fn after(&self, event: &PostgresEventPosition) -> Self {
+    pub(super) fn after_event(&self, event: &PostgresEventPosition) -> Self {
         Self {
             base: event.base,
             partial: event.partial,

@@ -58,12 +58,12 @@ pub struct ReadBy {
 
 impl ReadBy {
     /// The patterns of the last run. Every other table is new to the pipeline.
-    pub fn known(&self) -> &Scope {
+    pub fn last_run_scope(&self) -> &Scope {
         self.replaced.as_ref().unwrap_or(&self.selected)
     }
 
     /// Confirms these patterns for an operator. Their new tables stay new.
-    pub fn confirm(&mut self, scope: Scope) {
+    pub fn confirm_scope(&mut self, scope: Scope) {
         self.replaced
             .get_or_insert(std::mem::replace(&mut self.selected, scope));
     }

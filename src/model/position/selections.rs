@@ -23,7 +23,7 @@ impl SelectionHistory {
     }
 
     /// The history after a start.
-    pub(crate) fn continued(&self, scope: &Scope, since_us: i64) -> Self {
+    pub(crate) fn with_current_scope(&self, scope: &Scope, since_us: i64) -> Self {
         let mut periods = self.0.clone();
         if periods.last().is_none_or(|last| last.scope != *scope) {
             periods.push(SelectionPeriod {
@@ -35,20 +35,20 @@ impl SelectionHistory {
     }
 
     /// The patterns that the pipeline had at some time after `since_us`, and has no longer.
-    pub(crate) fn dropped_after(&self, since_us: i64) -> Scope {
+    pub(crate) fn patterns_dropped_after(&self, since_us: i64) -> Scope {
         let changes = self.0.iter().zip(self.0.iter().skip(1));
         let earlier = changes
             .filter(|(_, next)| next.since_us > since_us)
-            .fold(Scope::default(), |all, (period, _)| all.with(&period.scope));
+            .fold(Scope::default(), |all, (period, _)| all.union(&period.scope));
         self.0
             .last()
-            .map(|last| earlier.beyond(&last.scope))
+            .map(|last| earlier.difference(&last.scope))
             .unwrap_or_default()
     }
 
     /// The time of the first scope that passes the test, or `now_us` if the pipeline has never had one. `None` if it may
     /// always have had one.
-    pub(crate) fn added_us(&self, selects: impl Fn(&Scope) -> bool, now_us: i64) -> Option<i64> {
+    pub(crate) fn first_selected_us(&self, selects: impl Fn(&Scope) -> bool, now_us: i64) -> Option<i64> {
         match self.0.iter().position(|period| selects(&period.scope)) {
             Some(at) => (at > 0).then(|| self.0[at].since_us),
             None => (1..MOST_PERIODS).contains(&self.0.len()).then_some(now_us),
@@ -70,17 +70,17 @@ mod tests {
                     prefixes: prefixes.split(' ').map(str::to_owned).collect(),
                     ..Scope::default()
                 };
-                history.continued(&scope, since_us)
+                history.with_current_scope(&scope, since_us)
             })
     }
 
     #[test]
     fn a_pattern_that_was_put_back_is_neither_added_nor_dropped() {
         let history = history(&["a b c", "a b c", "a", "a b d"]);
-        let added = |name: &str| history.added_us(|scope| scope.prefixes.contains(name), 9);
+        let added = |name: &str| history.first_selected_us(|scope| scope.prefixes.contains(name), 9);
         assert_eq!(["a", "b", "d", "e"].map(added), [None, None, Some(3), Some(9)]);
-        assert_eq!(history.dropped_after(1).to_string(), "prefix `c`");
-        assert!(history.dropped_after(2).is_empty());
+        assert_eq!(history.patterns_dropped_after(1).to_string(), "prefix `c`");
+        assert!(history.patterns_dropped_after(2).is_empty());
     }
 
     #[test]

@@ -16,7 +16,7 @@ pub struct Diagnosis {
 
 impl Diagnosis {
     /// Reads what `Display` writes.
-    pub fn of(line: impl fmt::Display) -> Self {
+    pub fn from_message(line: impl fmt::Display) -> Self {
         let line = line.to_string();
         match line.split_once(MARK) {
             Some((cause, remedy)) => Self {
@@ -32,17 +32,17 @@ impl Diagnosis {
 
     /// Appends the cause of `more` to this cause, after `between`, and its remedy to this remedy.
     #[must_use]
-    pub fn and(self, between: &str, more: impl fmt::Display) -> Self {
-        let more = Self::of(more);
+    pub fn joined_with(self, between: &str, more: impl fmt::Display) -> Self {
+        let more = Self::from_message(more);
         Self {
             cause: format!("{}{between}{}", self.cause, more.cause),
             ..self
         }
-        .and_remedy(more.remedy)
+        .with_added_remedy(more.remedy)
     }
 
     #[must_use]
-    pub fn and_remedy(self, more: Option<String>) -> Self {
+    pub fn with_added_remedy(self, more: Option<String>) -> Self {
         let remedy = match (self.remedy, more) {
             (Some(first), Some(second)) if first != second => Some(format!("{first}; {second}")),
             (first, second) => first.or(second),
@@ -64,10 +64,11 @@ mod tests {
 
     #[test]
     fn a_further_cause_goes_before_the_remedy() {
-        let whole = Diagnosis::of("cannot save `a`. Remedy: make room: any will do").and(": ", "No space left");
+        let whole = Diagnosis::from_message("cannot save `a`. Remedy: make room: any will do")
+            .joined_with(": ", "No space left");
         assert_eq!(whole.cause, "cannot save `a`: No space left");
         assert_eq!(whole.remedy.as_deref(), Some("make room: any will do"));
-        assert_eq!(Diagnosis::of(&whole), whole);
+        assert_eq!(Diagnosis::from_message(&whole), whole);
     }
 
     #[test]
@@ -77,7 +78,7 @@ mod tests {
             "syntax error: ALTER TABLE t",
             "found a, expected b: check the manual",
         ] {
-            assert_eq!(Diagnosis::of(line).remedy, None);
+            assert_eq!(Diagnosis::from_message(line).remedy, None);
         }
     }
 }

@@ -6,13 +6,13 @@ use super::diagnosis::Diagnosis;
 
 /// Formats an error and its causes on one line, without repeating a cause. The remedy comes last.
 pub fn error_chain(error: &dyn Error) -> String {
-    let mut text = Diagnosis::of(error);
+    let mut text = Diagnosis::from_message(error);
     let mut cause = error.source();
     while let Some(error) = cause {
-        let next = Diagnosis::of(error);
+        let next = Diagnosis::from_message(error);
         // Some libraries' errors repeat their cause in their own text.
         if !text.cause.ends_with(&next.cause) {
-            text = text.and(": ", next);
+            text = text.joined_with(": ", next);
         }
         cause = error.source();
     }
@@ -24,7 +24,7 @@ pub fn error_chain(error: &dyn Error) -> String {
 const MAX_SHOWN: usize = 300;
 
 /// Shortens another program's answer and puts it on one line, for an error message.
-pub fn shown_text(bytes: &[u8]) -> String {
+pub fn one_line_excerpt(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(&bytes[..bytes.len().min(MAX_SHOWN)]);
     let text = text.trim().replace(|c: char| c.is_control(), " ");
     match bytes.len() > MAX_SHOWN {

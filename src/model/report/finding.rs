@@ -33,7 +33,7 @@ impl Finding {
         Self {
             verdict: Verdict::Good,
             subject: subject.into(),
-            diagnosis: Diagnosis::of(text.into()),
+            diagnosis: Diagnosis::from_message(text.into()),
         }
     }
 
@@ -41,7 +41,7 @@ impl Finding {
         Self {
             verdict: Verdict::Warning,
             subject: subject.into(),
-            diagnosis: Diagnosis::of(text.into()),
+            diagnosis: Diagnosis::from_message(text.into()),
         }
     }
 
@@ -49,7 +49,7 @@ impl Finding {
         Self {
             verdict: Verdict::Bad,
             subject: subject.into(),
-            diagnosis: Diagnosis::of(text.into()),
+            diagnosis: Diagnosis::from_message(text.into()),
         }
     }
 }

@@ -13,7 +13,7 @@ impl Repeats {
     const EVERY: Duration = Duration::from_secs(60);
 
     /// Returns the number of suppressed lines if a new line should be logged now, and `None` otherwise.
-    pub(crate) fn due(&mut self, subject: &str, now: Instant) -> Option<u64> {
+    pub(crate) fn throttle_line(&mut self, subject: &str, now: Instant) -> Option<u64> {
         let Some((last, suppressed)) = self.0.get_mut(subject) else {
             self.0.insert(subject.to_owned(), (now, 0));
             return Some(0);
@@ -46,7 +46,7 @@ mod tests {
             ("b", 121),
             ("a", 200),
         ];
-        let due = asked.map(|(table, seconds)| repeats.due(table, after(seconds)));
+        let due = asked.map(|(table, seconds)| repeats.throttle_line(table, after(seconds)));
         assert_eq!(due, [Some(0), None, Some(0), None, Some(2), None, Some(0), Some(1)]);
     }
 }

@@ -16,7 +16,7 @@ pub(crate) struct Date {
 
 impl Date {
     /// The day that lies this many days after 1970-01-01, or the last day of the year 9999.
-    pub(crate) fn of_unix_days(days: u64) -> Self {
+    pub(crate) fn from_unix_days(days: u64) -> Self {
         let date = date_time(days.saturating_mul(86_400)).date();
         Self {
             year: date.year().unsigned_abs().into(),
@@ -58,7 +58,7 @@ mod tests {
         let (mut year, mut month, mut day) = (1970, 1, 1);
         // More than 400 years: 2000 has a leap day, but 2100, 2200 and 2300 do not.
         for days in 0..150_000 {
-            assert_eq!(Date::of_unix_days(days), Date { year, month, day }, "day {days}");
+            assert_eq!(Date::from_unix_days(days), Date { year, month, day }, "day {days}");
             let leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
             let length = match month {
                 2 if leap => 29,

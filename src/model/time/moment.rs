@@ -56,18 +56,18 @@ impl TimeForm {
     ///
     /// Without a unit, the unit is chosen so that the time falls between 1973 and 5138. A count that is too small for this
     /// range is refused, because it could be a year.
-    pub(crate) fn millis(&self, text: &str) -> Option<i64> {
-        i64::try_from(self.nanos(text)?.div_euclid(1_000_000)).ok()
+    pub(crate) fn parse_millis(&self, text: &str) -> Option<i64> {
+        i64::try_from(self.parse_nanos(text)?.div_euclid(1_000_000)).ok()
     }
 
     /// Like [`Self::millis`], in microseconds.
-    pub(crate) fn micros(&self, text: &[u8]) -> Option<i64> {
-        i64::try_from(self.nanos(str::from_utf8(text).ok()?)?.div_euclid(1_000)).ok()
+    pub(crate) fn parse_micros(&self, text: &[u8]) -> Option<i64> {
+        i64::try_from(self.parse_nanos(str::from_utf8(text).ok()?)?.div_euclid(1_000)).ok()
     }
 
-    fn nanos(&self, text: &str) -> Option<i128> {
+    fn parse_nanos(&self, text: &str) -> Option<i128> {
         if let Some((whole, billionths)) = parse_decimal(text) {
-            let nanos = self.unit.or_else(|| unit_of(whole))?.nanos();
+            let nanos = self.unit.or_else(|| guess_time_unit(whole))?.nanos();
             return Some(i128::from(whole) * nanos + i128::from(billionths) * nanos / 1_000_000_000);
         }
         let without_offset = |_| self.zone_or_utc().to_timestamp(text.parse::<DateTime>()?);
@@ -96,9 +96,9 @@ impl EarliestTime {
         }
     }
 
-    pub(crate) fn see(&mut self, text: &[u8]) {
+    pub(crate) fn observe_time(&mut self, text: &[u8]) {
         if (self.micros.is_none() || *text < *self.text)
-            && let Some(micros) = self.form.micros(text)
+            && let Some(micros) = self.form.parse_micros(text)
         {
             text.clone_into(&mut self.text);
             self.micros = Some(micros.min(self.micros.unwrap_or(micros)));
@@ -140,8 +140,8 @@ fn parse_decimal(text: &str) -> Option<(i64, i64)> {
     // If the exponent moves the decimal point before the first digit, the fraction begins with zeros.
     let zeros = usize::try_from(-point).unwrap_or(0).min(BILLIONTHS);
     let point = usize::try_from(point).unwrap_or(0);
-    let whole = number_of(digits.by_ref().take(point))?;
-    let billionths = number_of(std::iter::repeat_n(b'0', zeros).chain(digits).take(BILLIONTHS))?;
+    let whole = digits_to_number(digits.by_ref().take(point))?;
+    let billionths = digits_to_number(std::iter::repeat_n(b'0', zeros).chain(digits).take(BILLIONTHS))?;
     Some(match is_negative {
         true => (-whole, -billionths),
         false => (whole, billionths),
@@ -149,14 +149,14 @@ fn parse_decimal(text: &str) -> Option<(i64, i64)> {
 }
 
 /// Converts decimal digits to a number; `None` on overflow.
-fn number_of(mut digits: impl Iterator<Item = u8>) -> Option<i64> {
+fn digits_to_number(mut digits: impl Iterator<Item = u8>) -> Option<i64> {
     digits.try_fold(0_i64, |number, digit| {
         number.checked_mul(10)?.checked_add(i64::from(digit - b'0'))
     })
 }
 
 /// Guesses the unit of a timestamp from its size; `None` if the number is too small.
-fn unit_of(count: i64) -> Option<TimeUnit> {
+fn guess_time_unit(count: i64) -> Option<TimeUnit> {
     let mut units = TimeUnit::GUESSED.into_iter();
     let found = units.rfind(|(_, counts)| counts.start <= count.saturating_abs());
     found.map(|(unit, _)| unit)
@@ -169,15 +169,15 @@ mod tests {
     use super::*;
 
     fn millis(text: &str, unit: Option<TimeUnit>) -> Option<i64> {
-        TimeForm { unit, zone: None }.millis(text)
+        TimeForm { unit, zone: None }.parse_millis(text)
     }
 
     #[test]
     fn the_zone_applies_only_to_a_time_without_an_offset() {
         let zone = TimeZone::get("Asia/Shanghai").ok();
         let form = TimeForm { unit: None, zone };
-        assert_eq!(form.millis("1970-01-01 08:00:01"), Some(1_000));
-        assert_eq!(form.millis("1970-01-01 00:00:01+00"), Some(1_000));
+        assert_eq!(form.parse_millis("1970-01-01 08:00:01"), Some(1_000));
+        assert_eq!(form.parse_millis("1970-01-01 00:00:01+00"), Some(1_000));
     }
 
     #[test]

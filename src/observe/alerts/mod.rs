@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::facts::{age, size};
+use super::facts::{format_age, format_size as format_rounded_size};
 use super::report::{PipelineReport, Report};
 use crate::config::alert_limits::{Limit, Overrides};
-use crate::config::syntax::quantity::{show_duration, show_size};
+use crate::config::syntax::quantity::{format_duration, format_size};
 use crate::model::skip::SkipReason;
 use crate::status::State;
 
@@ -43,7 +43,7 @@ impl Default for Thresholds {
 }
 
 impl Thresholds {
-    pub fn with(self, overrides: &Overrides) -> Self {
+    pub fn with_overrides(self, overrides: &Overrides) -> Self {
         Self {
             dead_letters: overrides.dead_letters.unwrap_or(self.dead_letters),
             skipped: overrides.skipped.unwrap_or(self.skipped),
@@ -141,14 +141,14 @@ pub struct Alert {
 
 impl Alert {
     /// Formats the alert as one line.
-    pub fn line(&self) -> String {
+    pub fn to_line(&self) -> String {
         let of = self.pipeline.as_deref().unwrap_or("tailpost");
         format!("{of}: {}: {}", self.alert.name(), self.text)
     }
 }
 
 /// Returns all alerts for a report, in the order of its pipelines. Alerts about the whole process come last.
-pub fn check(report: &Report, thresholds: &Thresholds) -> Vec<Alert> {
+pub fn find_alerts(report: &Report, thresholds: &Thresholds) -> Vec<Alert> {
     let group = report.group.as_ref().and_then(|group| group.not_ready_because.clone());
     let group = group.map(|text| Alert {
         alert: AlertKind::Group,
@@ -165,13 +165,13 @@ pub fn check(report: &Report, thresholds: &Thresholds) -> Vec<Alert> {
     });
     let pipelines = report.pipelines.iter();
     pipelines
-        .flat_map(|pipeline| check_pipeline(pipeline, report.now, thresholds))
+        .flat_map(|pipeline| find_pipeline_alerts(pipeline, report.now, thresholds))
         .chain(invalid)
         .chain(group)
         .collect()
 }
 
-fn check_pipeline(p: &PipelineReport, now: u64, thresholds: &Thresholds) -> Vec<Alert> {
+fn find_pipeline_alerts(p: &PipelineReport, now: u64, thresholds: &Thresholds) -> Vec<Alert> {
     let t = thresholds;
     let mut alerts = Vec::new();
     let mut alert = |alert, text| {
@@ -185,17 +185,21 @@ fn check_pipeline(p: &PipelineReport, now: u64, thresholds: &Thresholds) -> Vec<
     match &p.source {
         State::Failed { reason } => alert(AlertKind::Failed, reason.clone()),
         State::Starting | State::Waiting { .. } => {
-            if t.stalled.reached_by(Duration::from_secs(for_seconds)).is_some() {
+            if t.stalled.limit_if_reached(Duration::from_secs(for_seconds)).is_some() {
                 let reason = p.not_ready_because.as_deref().unwrap_or("the reason is not known");
                 alert(
                     AlertKind::Down,
-                    format!("not streaming for {}: {reason}", age(for_seconds)),
+                    format!("not streaming for {}: {reason}", format_age(for_seconds)),
                 );
             }
         }
         State::Streaming | State::Paused | State::StandBy { .. } | State::Draining | State::Stopped => {}
     }
-    for sink in p.sinks.iter().filter(|sink| sink.has_failed && !p.source.is_end()) {
+    for sink in p
+        .sinks
+        .iter()
+        .filter(|sink| sink.has_failed && !p.source.is_stopped_or_failed())
+    {
         let reason = sink.trouble.as_deref().unwrap_or_default();
         alert(
             AlertKind::Failed,
@@ -208,18 +212,18 @@ fn check_pipeline(p: &PipelineReport, now: u64, thresholds: &Thresholds) -> Vec<
     for line in &p.not_captured {
         alert(AlertKind::NotCaptured, line.clone());
     }
-    if let Some(text) = p.left_out_events() {
+    if let Some(text) = p.left_out_events_text() {
         alert(AlertKind::LeftOut, text);
     }
     if let Some(text) = p.kept_rows_text() {
         alert(AlertKind::KeptRows, text);
     }
     let counted = |count: u64, what: &str, limit: u64| format!("{count} {what}, limit {limit}");
-    if let Some(limit) = t.dead_letters.reached_by(p.states.dead) {
+    if let Some(limit) = t.dead_letters.limit_if_reached(p.states.dead) {
         let text = counted(p.states.dead, "dead letters since the process started", limit);
         alert(AlertKind::DeadLetters, text);
     }
-    if let Some(limit) = t.skipped.reached_by(p.skipped_by_policy()) {
+    if let Some(limit) = t.skipped.limit_if_reached(p.skipped_by_policy()) {
         let what = "events were skipped by an error policy since the process started";
         let text = counted(p.skipped_by_policy(), what, limit);
         alert(
@@ -227,7 +231,7 @@ fn check_pipeline(p: &PipelineReport, now: u64, thresholds: &Thresholds) -> Vec<
             format!("{text}. Remedy: {}", SkipReason::POLICY_REMEDY),
         );
     }
-    if let Some(limit) = t.restarts.reached_by(p.restarts) {
+    if let Some(limit) = t.restarts.limit_if_reached(p.restarts) {
         let text = counted(p.restarts, "restarts since the process started", limit);
         let last = p.last_error.as_ref().map(|error| format!("; last error: {error}"));
         alert(AlertKind::Restarts, text + &last.unwrap_or_default());
@@ -240,20 +244,20 @@ fn check_pipeline(p: &PipelineReport, now: u64, thresholds: &Thresholds) -> Vec<
         0
     };
     let waiting = p.states.pending.events_read + overdue;
-    if let Some(limit) = t.pending_events.reached_by(waiting) {
+    if let Some(limit) = t.pending_events.limit_if_reached(waiting) {
         let text = counted(waiting, "events were read and are waiting to be published", limit);
         alert(AlertKind::PendingEvents, text);
     }
     let aged = |seconds: f64| Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX);
     let oldest = aged(p.oldest_unpublished_seconds);
-    if let Some(limit) = t.oldest_unpublished.reached_by(oldest) {
-        let (age, limit) = (age(oldest.as_secs()), show_duration(limit));
+    if let Some(limit) = t.oldest_unpublished.limit_if_reached(oldest) {
+        let (age, limit) = (format_age(oldest.as_secs()), format_duration(limit));
         let text = format!("the oldest unpublished event is {age} old, limit {limit}");
         alert(AlertKind::OldestUnpublished, text);
     }
     let stalled = aged(p.stalled_seconds);
-    if let Some(limit) = t.stalled.reached_by(stalled) {
-        let (age, limit) = (age(stalled.as_secs()), show_duration(limit));
+    if let Some(limit) = t.stalled.limit_if_reached(stalled) {
+        let (age, limit) = (format_age(stalled.as_secs()), format_duration(limit));
         let because = p.not_ready_because.as_deref();
         let because = because.map(|because| format!(": {because}")).unwrap_or_default();
         let text = format!(
@@ -262,12 +266,12 @@ fn check_pipeline(p: &PipelineReport, now: u64, thresholds: &Thresholds) -> Vec<
         alert(AlertKind::Stalled, text);
     }
     if let Some(bytes) = p.lag_bytes
-        && let Some(limit) = t.lag.reached_by(bytes)
+        && let Some(limit) = t.lag.limit_if_reached(bytes)
     {
         let text = format!(
             "{} of the database's log are not acknowledged, limit {}",
-            size(bytes),
-            show_size(limit)
+            format_rounded_size(bytes),
+            format_size(limit)
         );
         alert(AlertKind::Lag, text);
     }

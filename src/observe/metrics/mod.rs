@@ -134,7 +134,7 @@ impl Collector for PipelineCollector {
             .collect();
         METRICS.iter().try_for_each(|metric| {
             let family = encoder.encode_descriptor(metric.name, metric.help, None, metric.metric_type())?;
-            write(metric, family, &readings)
+            write_metric(metric, family, &readings)
         })?;
         if let Some(group) = self.0.group_view() {
             write_group(&mut encoder, &group)?;
@@ -177,7 +177,11 @@ fn write_group(encoder: &mut DescriptorEncoder<'_>, group: &GroupView) -> fmt::R
     Ok(())
 }
 
-fn write(metric: &Metric, mut family: MetricEncoder<'_>, readings: &[(&PipelineStatus, Snapshot)]) -> fmt::Result {
+fn write_metric(
+    metric: &Metric,
+    mut family: MetricEncoder<'_>,
+    readings: &[(&PipelineStatus, Snapshot)],
+) -> fmt::Result {
     for (status, snapshot) in readings {
         let labels = |more: &[(&'static str, &str)]| -> Vec<(String, String)> {
             let own = std::iter::once(("pipeline", status.name.as_str()));
@@ -197,20 +201,20 @@ fn write(metric: &Metric, mut family: MetricEncoder<'_>, readings: &[(&PipelineS
                 ConstGauge::new(value).encode(family.encode_family(&labels(more))?)
             })?,
             MetricReading::Histogram(read) => read(snapshot).encode(family.encode_family(&labels(&[]))?)?,
-            MetricReading::Info => ConstGauge::new(1_u64).encode(family.encode_family(&info(status))?)?,
+            MetricReading::Info => ConstGauge::new(1_u64).encode(family.encode_family(&info_labels(status))?)?,
         }
     }
     Ok(())
 }
 
 /// The labels of the info metric: the pipeline's name, tenant, labels and annotations.
-fn info(status: &PipelineStatus) -> Vec<(String, String)> {
+fn info_labels(status: &PipelineStatus) -> Vec<(String, String)> {
     let mut labels = vec![("pipeline".to_owned(), status.name.clone())];
     labels.extend(status.tenant.iter().map(|tenant| ("tenant".to_owned(), tenant.clone())));
     for (prefix, given) in [("label", &status.labels), ("annotation", &status.annotations)] {
         for (name, value) in given {
             // Prometheus rejects the whole scrape if a sample has one label twice.
-            let plain = format!("{prefix}_{}", label_name(name));
+            let plain = format!("{prefix}_{}", sanitize_label_name(name));
             let numbered = (2..=labels.len() + 1).map(|number| format!("{plain}_{number}"));
             let mut names = std::iter::once(plain.clone()).chain(numbered);
             let free = names.find(|name| labels.iter().all(|(taken, _)| taken != name));
@@ -220,7 +224,7 @@ fn info(status: &PipelineStatus) -> Vec<(String, String)> {
     labels
 }
 
-fn label_name(name: &str) -> String {
+fn sanitize_label_name(name: &str) -> String {
     name.chars()
         .map(|c| if c.is_ascii_alphanumeric() { c } else { '_' })
         .collect()

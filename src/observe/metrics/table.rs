@@ -307,7 +307,10 @@ pub const METRICS: &[Metric] = &[
         help: "Events that were skipped because the pipeline file selects less than the checkpoint did; at least 1 if an \
                earlier run skipped some; 0 once an operator has confirmed that change",
         reading: MetricReading::Gauge(|s| {
-            let count = s.left_out.as_ref().map(|_| s.totals.skipped.of(SkipReason::LeftOut));
+            let count = s
+                .left_out
+                .as_ref()
+                .map(|_| s.totals.skipped.count_for(SkipReason::LeftOut));
             Some(count.unwrap_or(0).max(s.left_out_earlier.into()) as f64)
         }),
     },
@@ -316,7 +319,7 @@ pub const METRICS: &[Metric] = &[
         unit: "0 or 1",
         labels: &["sink"],
         help: "1 while the sink has no known problem that keeps it from accepting events",
-        reading: MetricReading::Gauges(|s, add| gauges_of_sinks(s, add, |sink| bool_as_gauge(sink.trouble.is_none()))),
+        reading: MetricReading::Gauges(|s, add| add_sink_gauges(s, add, |sink| bool_as_gauge(sink.trouble.is_none()))),
     },
     Metric {
         name: "sink_oldest_unpublished_seconds",
@@ -324,7 +327,7 @@ pub const METRICS: &[Metric] = &[
         labels: &["sink"],
         help: "Age of the oldest event that was sent to the sink and has no final result yet; 0 if there is no such \
              event",
-        reading: MetricReading::Gauges(|s, add| gauges_of_sinks(s, add, |sink| sink.oldest_unpublished_seconds)),
+        reading: MetricReading::Gauges(|s, add| add_sink_gauges(s, add, |sink| sink.oldest_unpublished_seconds)),
     },
     Metric {
         name: "paused",
@@ -427,7 +430,7 @@ pub const METRICS: &[Metric] = &[
         help: "Trace spans that were dropped because the OpenTelemetry collector (--otlp) did not accept them, or the \
              export queue was full",
         reading: MetricReading::Counter(|status, _, add| {
-            add(&[], status.tracer().map_or(0, |tracer| tracer.dropped()))
+            add(&[], status.tracer().map_or(0, |tracer| tracer.dropped_count()))
         }),
     },
     Metric {
@@ -437,7 +440,7 @@ pub const METRICS: &[Metric] = &[
         help: "Dispatch records that were dropped because the OpenTelemetry collector did not accept them, or the \
              export queue was full",
         reading: MetricReading::Counter(|status, _, add| {
-            add(&[], status.dispatch_queue().map_or(0, |queue| queue.dropped()))
+            add(&[], status.dispatch_queue().map_or(0, |queue| queue.dropped_count()))
         }),
     },
     Metric {
@@ -458,7 +461,7 @@ fn add_sink_counters(s: &Snapshot, add: &mut CountTo<'_>, count: fn(&SinkSnapsho
     sinks.try_for_each(|sink| add(&[("sink", sink.id.as_str())], count(sink)))
 }
 
-fn gauges_of_sinks(s: &Snapshot, add: &mut Add<'_>, value: fn(&SinkSnapshot) -> f64) -> fmt::Result {
+fn add_sink_gauges(s: &Snapshot, add: &mut Add<'_>, value: fn(&SinkSnapshot) -> f64) -> fmt::Result {
     let mut sinks = s.sinks.iter();
     sinks.try_for_each(|sink| add(&[("sink", sink.id.as_str())], value(sink)))
 }

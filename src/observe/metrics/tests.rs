@@ -17,12 +17,12 @@ fn render(pipelines: &[std::sync::Arc<PipelineStatus>], prefix: &MetricPrefix) -
 /// The name and label names of each sample, for a pipeline that has a value for every metric.
 pub(in crate::observe) fn rendered() -> BTreeMap<String, BTreeSet<String>> {
     let status = eventful();
-    let mut backfill = BackfillPosition::before(status.snapshot().saved.unwrap());
+    let mut backfill = BackfillPosition::before_first_row(status.snapshot().saved.unwrap());
     backfill.total = Some(5);
-    status.saved(&Position::Backfill(Box::new(backfill)));
-    status.keeps_rows(Some(crate::status::KeptRows { rows: 0, text: None }));
-    status.notes_take(0);
-    status.replay_keeps(Some(1 << 20));
+    status.record_checkpoint_saved(&Position::Backfill(Box::new(backfill)));
+    status.replace_kept_rows(Some(crate::status::KeptRows { rows: 0, text: None }));
+    status.set_delivery_notes_bytes(0);
+    status.set_replay_retained_bytes(Some(1 << 20));
     let roster = Roster {
         pipelines: vec![status],
         group: Some(tokio::sync::watch::channel(GroupView::default()).1),
@@ -46,14 +46,14 @@ pub(in crate::observe) fn rendered() -> BTreeMap<String, BTreeSet<String>> {
 
 #[test]
 fn rendered_event_counts_add_up_to_the_received_total() {
-    let status = PipelineStatus::named(
+    let status = PipelineStatus::with_single_sink(
         "p",
         "k",
         Some("acme".to_owned()),
         Default::default(),
         Default::default(),
     );
-    status.count(|totals| {
+    status.update_totals(|totals| {
         totals.received = 10;
         totals.published = 7;
         totals.skipped.add(SkipReason::ForeignPrefix, 2);
@@ -162,7 +162,7 @@ fn each_histogram_has_the_bucket_that_quantiles_need() {
 fn labels_that_differ_only_in_punctuation_get_distinct_names() {
     let labels =
         [("team-a", "x"), ("team.a", "y"), ("team.a.2", "z")].map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let status = PipelineStatus::named("p", "k", None, labels.into(), Default::default());
+    let status = PipelineStatus::with_single_sink("p", "k", None, labels.into(), Default::default());
     let text = render(&[status], &MetricPrefix::default());
     assert!(
         text.contains(r#"label_team_a="x",label_team_a_2="y",label_team_a_2_2="z""#),

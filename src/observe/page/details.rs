@@ -3,25 +3,25 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::figures::count;
-use super::html::{Escaped, message};
+use super::figures::format_count;
+use super::html::{Escaped, render_message};
 use super::{PipelineView, flow, graph, remedy};
 use crate::model::dead_letter::DeadLetterReason;
-use crate::observe::facts::{age, facts, headline};
+use crate::observe::facts::{format_age, headline, status_facts};
 use crate::observe::report::PipelineReport;
 
 /// `now` is in seconds since 1970.
 pub(super) fn render(view: &PipelineView<'_>, now: u64) -> String {
     let (pipeline, health) = (view.report, &view.health);
-    let (name, class, badge) = (Escaped(&pipeline.name), health.level.class(), health.badge());
+    let (name, class, badge) = (Escaped(&pipeline.name), health.level.css_class(), health.badge_html());
     let headline = headline(pipeline, now);
     let causes: String = health.causes.iter().map(|cause| remedy::render(cause)).collect();
     let alarm = match causes.is_empty() {
         true => causes,
         false => format!("<div class=\"alarm\">{causes}</div>\n"),
     };
-    let rows = facts(pipeline).into_iter().map(|fact| {
-        let (about, text) = (Escaped(fact.about), message(&fact.text));
+    let rows = status_facts(pipeline).into_iter().map(|fact| {
+        let (about, text) = (Escaped(fact.about), render_message(&fact.text));
         format!("<tr><th scope=\"row\">{about}</th><td>{text}</td></tr>\n")
     });
     format!(
@@ -29,18 +29,18 @@ pub(super) fn render(view: &PipelineView<'_>, now: u64) -> String {
          <header><h2>{name}</h2>{badge}{}<span class=\"dim since\">{}</span></header>\n\
          {alarm}{}<h3>Event flow</h3>\n{}<h3>History</h3>\n<div class=\"graphs\">\n{}{}{}</div>\n\
          <h3>Status details</h3>\n<table>\n{}</table>\n</section>\n",
-        labels(pipeline),
+        render_labels(pipeline),
         Escaped(&headline),
-        last_error(view, now).unwrap_or_default(),
+        render_last_error(view, now).unwrap_or_default(),
         flow::render(view),
         graph::render(view),
-        dead_letters(pipeline),
-        skips(pipeline).unwrap_or_default(),
+        render_dead_letters(pipeline),
+        render_skips(pipeline).unwrap_or_default(),
         rows.collect::<String>(),
     )
 }
 
-fn labels(pipeline: &PipelineReport) -> String {
+fn render_labels(pipeline: &PipelineReport) -> String {
     let tenant = pipeline.tenant.iter().map(|tenant| ("tenant", tenant));
     let labels = pipeline.labels.iter().map(|(name, value)| (name.as_str(), value));
     let label =
@@ -49,12 +49,12 @@ fn labels(pipeline: &PipelineReport) -> String {
 }
 
 /// `None` if there was no error, or if it is shown as a cause already.
-fn last_error(view: &PipelineView<'_>, now: u64) -> Option<String> {
+fn render_last_error(view: &PipelineView<'_>, now: u64) -> Option<String> {
     let error = view.report.last_error.as_ref()?;
     if view.health.causes.iter().any(|cause| cause.contains(error)) {
         return None;
     }
-    let ago = age(now.saturating_sub(view.report.last_error_at?));
+    let ago = format_age(now.saturating_sub(view.report.last_error_at?));
     let error = remedy::render(error);
     Some(format!(
         "<div class=\"alarm inactive\"><h4>Last error, {ago} ago</h4>{error}</div>\n"
@@ -62,20 +62,20 @@ fn last_error(view: &PipelineView<'_>, now: u64) -> Option<String> {
 }
 
 /// The dead letters by reason, and the remedy for the most frequent reason.
-fn dead_letters(pipeline: &PipelineReport) -> String {
+fn render_dead_letters(pipeline: &PipelineReport) -> String {
     let reasons = most_frequent_first(&pipeline.events.dead_lettered);
     let most = reasons.first().map(|(label, _)| *label);
     let most = DeadLetterReason::ALL
         .into_iter()
         .find(|reason| Some(reason.label()) == most);
     let note = most.map_or("none since the process started", DeadLetterReason::remedy);
-    bars("Dead letters by reason", &reasons, note)
+    render_bar_chart("Dead letters by reason", &reasons, note)
 }
 
 /// `None` if nothing was skipped.
-fn skips(pipeline: &PipelineReport) -> Option<String> {
+fn render_skips(pipeline: &PipelineReport) -> Option<String> {
     let reasons = most_frequent_first(&pipeline.events.skipped);
-    (!reasons.is_empty()).then(|| bars("Skipped by reason", &reasons, "since the process started"))
+    (!reasons.is_empty()).then(|| render_bar_chart("Skipped by reason", &reasons, "since the process started"))
 }
 
 fn most_frequent_first(counts: &BTreeMap<String, u64>) -> Vec<(&str, u64)> {
@@ -86,18 +86,18 @@ fn most_frequent_first(counts: &BTreeMap<String, u64>) -> Vec<(&str, u64)> {
 }
 
 /// A figure with a bar for each reason.
-fn bars(title: &str, reasons: &[(&str, u64)], note: &str) -> String {
+fn render_bar_chart(title: &str, reasons: &[(&str, u64)], note: &str) -> String {
     let total: u64 = reasons.iter().map(|(_, number)| number).sum();
     let bars = reasons.iter().map(|(reason, number)| {
         let (reason, percent) = (Escaped(reason), (100.0 * *number as f64 / total as f64).ceil());
-        let number = count(*number);
+        let number = format_count(*number);
         format!(r#"<li><code>{reason}</code><b>{number}</b><span style="width:{percent}%"></span></li>"#)
     });
     format!(
         "<figure><figcaption><h4>{title}</h4><b>{}</b></figcaption>\
          <ul class=\"reasons\">{}</ul><small>{}</small></figure>\n",
-        count(total),
+        format_count(total),
         bars.collect::<String>(),
-        message(note)
+        render_message(note)
     )
 }

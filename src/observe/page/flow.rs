@@ -1,7 +1,7 @@
 //! Draws the flow of a pipeline's events from the database's log to its sinks, and marks where they wait or are blocked.
 
 use super::PipelineView;
-use super::figures::{bytes, count, counted, duration};
+use super::figures::{format_bytes, format_count, format_count_with_noun, format_duration};
 use super::html::Escaped;
 use crate::observe::report::{PipelineReport, SinkReport};
 use crate::status::{PipelinePart, RetainedLog, State};
@@ -35,9 +35,9 @@ impl FlowBox {
 pub(super) fn render(view: &PipelineView<'_>) -> String {
     let pipeline = view.report;
     let fault = |part, words| view.health.faulty.contains(&part).then_some(words);
-    let log = log(pipeline, fault(PipelinePart::Source, "source problem"));
-    let window = window(pipeline, fault(PipelinePart::Registry, "schema registry"));
-    let sinks: String = pipeline.sinks.iter().map(|one| sink(one).render()).collect();
+    let log = source_log_box(pipeline, fault(PipelinePart::Source, "source problem"));
+    let window = in_flight_box(pipeline, fault(PipelinePart::Registry, "schema registry"));
+    let sinks: String = pipeline.sinks.iter().map(|one| sink_box(one).render()).collect();
     let streams = pipeline.source == State::Streaming;
     let arrow = |is_blocked: bool| match (is_blocked, streams) {
         (true, _) => r#"<div class="arrow blocked trouble" role="img" aria-label="blocked"><i>✕</i></div>"#,
@@ -47,7 +47,7 @@ pub(super) fn render(view: &PipelineView<'_>) -> String {
     let way = [
         &log.render(),
         arrow(log.fault.is_some()),
-        &queue(pipeline).render(),
+        &queue_box(pipeline).render(),
         arrow(false),
         &window.render(),
         arrow(view.health.faulty.contains(&PipelinePart::Sink)),
@@ -61,7 +61,7 @@ pub(super) fn render(view: &PipelineView<'_>) -> String {
     )
 }
 
-fn log(pipeline: &PipelineReport, fault: Option<&'static str>) -> FlowBox {
+fn source_log_box(pipeline: &PipelineReport, fault: Option<&'static str>) -> FlowBox {
     let kept = pipeline.server_keeps.as_ref();
     let title = match kept {
         Some(RetainedLog::Slot { .. }) => "PostgreSQL log",
@@ -69,7 +69,7 @@ fn log(pipeline: &PipelineReport, fault: Option<&'static str>) -> FlowBox {
         None => "Database log",
     };
     let (figure, unit) = match pipeline.states.pending.bytes {
-        Some(pending) => (bytes(pending as f64), "pending"),
+        Some(pending) => (format_bytes(pending as f64), "pending"),
         None => ("?".to_owned(), "not known yet"),
     };
     let kept = kept.and_then(RetainedLog::bytes);
@@ -77,48 +77,48 @@ fn log(pipeline: &PipelineReport, fault: Option<&'static str>) -> FlowBox {
         title: title.to_owned(),
         figure,
         unit,
-        notes: Vec::from_iter(kept.map(|kept| format!("the server keeps {}", bytes(kept as f64)))),
+        notes: Vec::from_iter(kept.map(|kept| format!("the server keeps {}", format_bytes(kept as f64)))),
         fault,
     }
 }
 
-fn queue(pipeline: &PipelineReport) -> FlowBox {
+fn queue_box(pipeline: &PipelineReport) -> FlowBox {
     let events = &pipeline.events;
-    let mut notes = vec![format!("{} received", count(events.received))];
+    let mut notes = vec![format!("{} received", format_count(events.received))];
     let skipped: u64 = events.skipped.values().sum();
-    notes.extend((skipped > 0).then(|| format!("{} skipped", count(skipped))));
+    notes.extend((skipped > 0).then(|| format!("{} skipped", format_count(skipped))));
     FlowBox {
         title: "Read".to_owned(),
-        figure: count(pipeline.states.pending.events_read),
+        figure: format_count(pipeline.states.pending.events_read),
         unit: "waiting to be sent",
         notes,
         fault: None,
     }
 }
 
-fn window(pipeline: &PipelineReport, fault: Option<&'static str>) -> FlowBox {
-    let mut notes = vec![bytes(pipeline.in_flight_bytes as f64)];
-    notes.extend((pipeline.lag_seconds > 0.0).then(|| format!("oldest {}", duration(pipeline.lag_seconds))));
+fn in_flight_box(pipeline: &PipelineReport, fault: Option<&'static str>) -> FlowBox {
+    let mut notes = vec![format_bytes(pipeline.in_flight_bytes as f64)];
+    notes.extend((pipeline.lag_seconds > 0.0).then(|| format!("oldest {}", format_duration(pipeline.lag_seconds))));
     FlowBox {
         title: "In flight".to_owned(),
-        figure: count(pipeline.states.claimed),
+        figure: format_count(pipeline.states.claimed),
         unit: "not finished yet",
         notes,
         fault,
     }
 }
 
-fn sink(sink: &SinkReport) -> FlowBox {
+fn sink_box(sink: &SinkReport) -> FlowBox {
     let notes = [
-        Some(format!("{} in flight", count(sink.in_flight_records))),
-        (sink.retry.as_ref()).map(|retry| format!("tried {}", counted(retry.attempt.into(), "time"))),
-        (sink.dead > 0).then(|| counted(sink.dead, "dead letter")),
-        (sink.lost > 0).then(|| format!("{} lost", count(sink.lost))),
+        Some(format!("{} in flight", format_count(sink.in_flight_records))),
+        (sink.retry.as_ref()).map(|retry| format!("tried {}", format_count_with_noun(retry.attempt.into(), "time"))),
+        (sink.dead > 0).then(|| format_count_with_noun(sink.dead, "dead letter")),
+        (sink.lost > 0).then(|| format!("{} lost", format_count(sink.lost))),
         (!sink.required).then(|| "not required".to_owned()),
     ];
     FlowBox {
         title: format!("Sink {}", sink.id),
-        figure: count(sink.published),
+        figure: format_count(sink.published),
         unit: "published",
         notes: notes.into_iter().flatten().collect(),
         fault: sink.trouble.as_ref().map(|_| "fails"),

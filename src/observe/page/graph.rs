@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use super::PipelineView;
-use super::figures::{bytes, count, duration, rate};
+use super::figures::{format_bytes, format_count, format_duration, format_rate};
 use crate::observe::history::{SPAN, STEP, TrendPoint};
 
 /// The size of a graph in its own coordinates.
@@ -47,7 +47,7 @@ enum Stroke {
     Bars,
 }
 
-const fn area(name: &'static str, value: fn(&TrendPoint) -> Option<f32>) -> Curve {
+const fn area_curve(name: &'static str, value: fn(&TrendPoint) -> Option<f32>) -> Curve {
     Curve {
         name,
         stroke: Stroke::Area,
@@ -58,33 +58,33 @@ const fn area(name: &'static str, value: fn(&TrendPoint) -> Option<f32>) -> Curv
 const GRAPHS: [TrendGraph; 5] = [
     TrendGraph {
         title: "Events per second",
-        curves: &[area("", |point| Some(point.published_per_second))],
-        show: rate,
+        curves: &[area_curve("", |point| Some(point.published_per_second))],
+        show: format_rate,
         top: |highest| round_up(highest.max(1.0)),
     },
     TrendGraph {
         title: "Latency",
         curves: &[
-            area("p50", |point| point.latency.map(|[p50, _]| p50)),
+            area_curve("p50", |point| point.latency.map(|[p50, _]| p50)),
             Curve {
                 name: "p99",
                 stroke: Stroke::Dashed,
                 value: |point| point.latency.map(|[_, p99]| p99),
             },
         ],
-        show: duration,
+        show: format_duration,
         top: |highest| round_up_seconds(highest.max(0.01)),
     },
     TrendGraph {
         title: "Lag in the log",
-        curves: &[area("", |point| point.lag_bytes)],
-        show: bytes,
+        curves: &[area_curve("", |point| point.lag_bytes)],
+        show: format_bytes,
         top: |highest| highest.max(1024.0).log2().ceil().exp2(),
     },
     TrendGraph {
         title: "Oldest unpublished event",
-        curves: &[area("", |point| Some(point.oldest_unpublished_seconds))],
-        show: duration,
+        curves: &[area_curve("", |point| Some(point.oldest_unpublished_seconds))],
+        show: format_duration,
         top: |highest| round_up_seconds(highest.max(1.0)),
     },
     TrendGraph {
@@ -94,7 +94,7 @@ const GRAPHS: [TrendGraph; 5] = [
             stroke: Stroke::Bars,
             value: |point| Some(point.dead_letters as f32),
         }],
-        show: |value| count(value as u64),
+        show: |value| format_count(value as u64),
         top: |highest| round_up(highest.max(1.0)),
     },
 ];
@@ -134,7 +134,7 @@ impl TrendGraph {
                 let y = HEIGHT * (1.0 - f64::from((curve.value)(point)?) / top);
                 Some((x.max(0.0).round() as u32, y.round() as u32))
             });
-            paths += &draw(curve.stroke, &places.collect::<Vec<_>>());
+            paths += &draw_curve(curve.stroke, &places.collect::<Vec<_>>());
             let last = points.back().and_then(curve.value);
             let last = last.map_or("–".to_owned(), |value| (self.show)(value.into()));
             legend += &match (curve.name, curve.stroke) {
@@ -143,7 +143,7 @@ impl TrendGraph {
                 (name, _) => format!(r#"<span class="key">{name} <b>{last}</b></span>"#),
             };
         }
-        let (title, span) = (self.title, duration(span.as_secs_f64()));
+        let (title, span) = (self.title, format_duration(span.as_secs_f64()));
         let (label, described) = match highest {
             Some(highest) => ((self.show)(top), format!("at most {}", (self.show)(highest))),
             None if points.is_empty() => (format!("first point after {} s", STEP.as_secs()), "no data".to_owned()),
@@ -159,7 +159,7 @@ impl TrendGraph {
 }
 
 /// The paths of one curve. A place that is `None` leaves a gap.
-fn draw(stroke: Stroke, places: &[Option<(u32, u32)>]) -> String {
+fn draw_curve(stroke: Stroke, places: &[Option<(u32, u32)>]) -> String {
     let (mut line, mut area) = (String::new(), String::new());
     // Writing to a string cannot fail.
     if stroke == Stroke::Bars {
@@ -229,11 +229,11 @@ mod tests {
     fn a_step_without_a_value_is_a_gap_in_the_line() {
         let places = [None, Some((1, 10)), Some((2, 100)), None, Some((4, 0))];
         assert_eq!(
-            draw(Stroke::Dashed, &places),
+            draw_curve(Stroke::Dashed, &places),
             r#"<path class="line dashed" d="M1 10 2 100h0M4 0h0"/>"#
         );
         assert_eq!(
-            draw(Stroke::Bars, &places),
+            draw_curve(Stroke::Bars, &places),
             r#"<path class="bars" d="M1 100V10M4 100V0"/>"#
         );
     }

@@ -1,7 +1,7 @@
 //! Judges a pipeline: how urgently a person should look at it, and why.
 
 use crate::model::skip::SkipReason;
-use crate::observe::facts::{Mood, mood};
+use crate::observe::facts::{Mood, status_severity};
 use crate::observe::history::Trend;
 use crate::observe::report::PipelineReport;
 use crate::status::{NotReady, PipelinePart, State};
@@ -23,7 +23,7 @@ pub(super) enum Urgency {
 
 impl Urgency {
     /// The CSS class, which gives the colour.
-    pub(super) fn class(self) -> &'static str {
+    pub(super) fn css_class(self) -> &'static str {
         match self {
             Self::Trouble => "trouble",
             Self::Warning => "warning",
@@ -33,7 +33,7 @@ impl Urgency {
     }
 
     /// A sign that tells the level without colour.
-    pub(super) fn sign(self) -> &'static str {
+    pub(super) fn icon_html(self) -> &'static str {
         match self {
             Self::Trouble => "<i>✕</i>",
             Self::Warning => "<i>!</i>",
@@ -55,13 +55,13 @@ pub(super) struct Health {
 }
 
 impl Health {
-    pub(super) fn of(pipeline: &PipelineReport, trend: &Trend) -> Self {
-        let faults = faults(pipeline);
+    pub(super) fn from_report(pipeline: &PipelineReport, trend: &Trend) -> Self {
+        let faults = readiness_faults(pipeline);
         let stops_events =
             |fault: &&NotReady| fault.part != PipelinePart::Pipeline && !pipeline.not_captured.contains(&fault.reason);
-        let (level, word) = match mood(pipeline) {
+        let (level, word) = match status_severity(pipeline) {
             Mood::Bad => (Urgency::Trouble, "failed"),
-            Mood::Good => return Self::of_ready(pipeline, trend),
+            Mood::Good => return Self::from_ready_report(pipeline, trend),
             Mood::Waits if faults.iter().any(stops_events) => (Urgency::Trouble, "stuck"),
             Mood::Waits if !faults.is_empty() => (Urgency::Trouble, "not ready"),
             Mood::Waits if matches!(pipeline.source, State::StandBy { .. }) => (Urgency::Inactive, "stand-by"),
@@ -70,19 +70,22 @@ impl Health {
         Self {
             level,
             word,
-            causes: faults.iter().map(|fault| without_state(&fault.reason)).collect(),
+            causes: faults.iter().map(|fault| strip_state_prefix(&fault.reason)).collect(),
             faulty: faults.iter().map(|fault| fault.part).collect(),
         }
     }
 
-    fn of_ready(pipeline: &PipelineReport, trend: &Trend) -> Self {
-        let mut warnings: Vec<_> = pipeline.suspect_targets().map(|line| ("sink fails", line)).collect();
+    fn from_ready_report(pipeline: &PipelineReport, trend: &Trend) -> Self {
+        let mut warnings: Vec<_> = pipeline
+            .suspect_target_lines()
+            .map(|line| ("sink fails", line))
+            .collect();
         for sink in &pipeline.sinks {
             let cause = sink.trouble.as_ref().map(|why| format!("sink `{}`: {why}", sink.id));
             warnings.extend(cause.map(|cause| ("sink fails", cause)));
         }
         // These causes contain no number, so that the overview can show each cause once for all pipelines.
-        if let Some(cause) = pipeline.left_out_events() {
+        if let Some(cause) = pipeline.left_out_events_text() {
             warnings.push(("left out", cause));
         }
         warnings.extend(pipeline.kept_rows_text().map(|cause| ("kept rows", cause)));
@@ -112,13 +115,13 @@ impl Health {
     }
 
     /// The sign and the word, as HTML.
-    pub(super) fn badge(&self) -> String {
-        format!(r#"<span class="badge">{}{}</span>"#, self.level.sign(), self.word)
+    pub(super) fn badge_html(&self) -> String {
+        format!(r#"<span class="badge">{}{}</span>"#, self.level.icon_html(), self.word)
     }
 }
 
 /// The reasons for not being ready, without those that only name a state in which nothing is wrong.
-fn faults(pipeline: &PipelineReport) -> Vec<&NotReady> {
+fn readiness_faults(pipeline: &PipelineReport) -> Vec<&NotReady> {
     let is_state = |reason: &str| State::NAMES.contains(&reason) || reason.starts_with("standing by: ");
     let reasons = pipeline.not_ready.iter();
     let mut faults: Vec<&NotReady> = reasons.filter(|found| !is_state(&found.reason)).collect();
@@ -128,7 +131,7 @@ fn faults(pipeline: &PipelineReport) -> Vec<&NotReady> {
 }
 
 /// Drops the state from the start of a reason: the badge shows it.
-fn without_state(reason: &str) -> String {
+fn strip_state_prefix(reason: &str) -> String {
     let rest = ["failed: ", "waiting: "]
         .iter()
         .find_map(|state| reason.strip_prefix(state));

@@ -19,7 +19,7 @@ impl fmt::Display for Escaped<'_> {
 }
 
 /// An escaped message, in which text between two backticks is shown as code.
-pub(super) fn message(text: &str) -> String {
+pub(super) fn render_message(text: &str) -> String {
     if !text.matches('`').count().is_multiple_of(2) {
         return Escaped(text).to_string();
     }
@@ -32,7 +32,7 @@ pub(super) fn message(text: &str) -> String {
 }
 
 /// Replaces each mark `{{name}}` of a template. The inserted HTML is not searched for marks: an error's text may have one.
-pub(super) fn fill(template: &str, parts: &[(&str, String)]) -> String {
+pub(super) fn fill_template(template: &str, parts: &[(&str, String)]) -> String {
     let mut pieces = template.split("{{");
     let mut page = pieces.next().unwrap_or_default().to_owned();
     for (mark, rest) in pieces.filter_map(|piece| piece.split_once("}}")) {

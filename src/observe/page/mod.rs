@@ -13,8 +13,8 @@ mod remedy;
 use tokio::time::Instant;
 
 use self::health::Health;
-use self::html::{Escaped, fill};
-use super::facts::clock;
+use self::html::{Escaped, fill_template};
+use super::facts::format_utc_time;
 use super::history::Trend;
 use super::report::{PipelineReport, Report};
 
@@ -40,7 +40,7 @@ pub(super) fn render(report: &Report, trends: &[Trend], query: PageQuery<'_>) ->
     let views = report.pipelines.iter().zip(trends).map(|(report, trend)| PipelineView {
         report,
         trend,
-        health: Health::of(report, trend),
+        health: Health::from_report(report, trend),
         now,
     });
     let mut views: Vec<PipelineView<'_>> = views.collect();
@@ -58,16 +58,16 @@ pub(super) fn render(report: &Report, trends: &[Trend], query: PageQuery<'_>) ->
         ("title", format!("tailpost: {ready} of {} ready", views.len())),
         ("refresh", refresh.to_owned()),
         ("home", query.link_to(None)),
-        ("summary", overview::summary(&views)),
+        ("summary", overview::render_summary(&views)),
         ("main", main(report, &views, query)),
         ("version", Escaped(&report.version).to_string()),
-        ("now", clock(report.now)),
+        ("now", format_utc_time(report.now)),
         (
             "switch",
             format!(r#"<a href="{}">{switch}</a>"#, switched.link_to(query.pipeline)),
         ),
     ];
-    fill(PAGE, &parts)
+    fill_template(PAGE, &parts)
 }
 
 /// The details of the pipeline that was asked for; else the overview, and the details of the first few pipelines.

@@ -1,6 +1,6 @@
 //! All pipelines at a glance: how many are healthy, the problems of the others, and a tile for each.
 
-use super::figures::{counted, duration, rate};
+use super::figures::{format_count_with_noun, format_duration, format_rate};
 use super::health::Urgency;
 use super::html::Escaped;
 use super::{PageQuery, PipelineView, graph, remedy};
@@ -10,7 +10,7 @@ use crate::status::PipelinePart;
 const MAX_LARGE_TILES: usize = 24;
 
 /// The counts in the page's header. `views` are sorted by level.
-pub(super) fn summary(views: &[PipelineView<'_>]) -> String {
+pub(super) fn render_summary(views: &[PipelineView<'_>]) -> String {
     let mut text = String::new();
     for group in views.chunk_by(|a, b| a.health.level == b.health.level) {
         let Some(first) = group.first() else { continue };
@@ -21,17 +21,20 @@ pub(super) fn summary(views: &[PipelineView<'_>]) -> String {
             Urgency::Inactive => "not streaming",
             Urgency::Fine => "fine",
         };
-        let (class, sign, count) = (level.class(), level.sign(), group.len());
+        let (class, sign, count) = (level.css_class(), level.icon_html(), group.len());
         text += &format!(r#"<span class="badge {class}">{sign}{count} {words}</span>"#);
     }
-    let per_second = rate(views.iter().map(|view| view.report.published_per_second).sum());
-    let pipelines = counted(views.len() as u64, "pipeline");
+    let per_second = format_rate(views.iter().map(|view| view.report.published_per_second).sum());
+    let pipelines = format_count_with_noun(views.len() as u64, "pipeline");
     text + &format!(r#"<span class="dim">{pipelines}, {per_second} published</span>"#)
 }
 
 pub(super) fn render(views: &[PipelineView<'_>], query: PageQuery<'_>) -> String {
-    let alarms: String = by_cause(views).iter().map(|group| alarm(group, query)).collect();
-    let tiles: String = views.iter().map(|view| tile(view, query)).collect();
+    let alarms: String = group_by_cause(views)
+        .iter()
+        .map(|group| render_alarm(group, query))
+        .collect();
+    let tiles: String = views.iter().map(|view| render_tile(view, query)).collect();
     let size = if views.len() > MAX_LARGE_TILES {
         "small"
     } else {
@@ -41,7 +44,7 @@ pub(super) fn render(views: &[PipelineView<'_>], query: PageQuery<'_>) -> String
 }
 
 /// Groups the pipelines that have the same causes: an unreachable broker is reported once, not a hundred times.
-fn by_cause<'a>(views: &'a [PipelineView<'a>]) -> Vec<Vec<&'a PipelineView<'a>>> {
+fn group_by_cause<'a>(views: &'a [PipelineView<'a>]) -> Vec<Vec<&'a PipelineView<'a>>> {
     let mut groups: Vec<Vec<&PipelineView<'_>>> = Vec::new();
     for view in views.iter().filter(|view| !view.health.causes.is_empty()) {
         match groups
@@ -55,7 +58,7 @@ fn by_cause<'a>(views: &'a [PipelineView<'a>]) -> Vec<Vec<&'a PipelineView<'a>>>
     groups
 }
 
-fn alarm(group: &[&PipelineView<'_>], query: PageQuery<'_>) -> String {
+fn render_alarm(group: &[&PipelineView<'_>], query: PageQuery<'_>) -> String {
     let Some(PipelineView { health, .. }) = group.first() else {
         return String::new();
     };
@@ -69,25 +72,25 @@ fn alarm(group: &[&PipelineView<'_>], query: PageQuery<'_>) -> String {
     let part = health.faulty.first().filter(|part| **part != PipelinePart::Pipeline);
     let notes = [
         part.map(|part| format!("problem in the {}", part.name())),
-        (age >= 1.0).then(|| format!("the oldest event has waited {}", duration(age))),
+        (age >= 1.0).then(|| format!("the oldest event has waited {}", format_duration(age))),
     ];
     let notes = Vec::from_iter(notes.into_iter().flatten()).join(" · ");
     let causes: String = health.causes.iter().map(|cause| remedy::render(cause)).collect();
-    let (class, badge) = (health.level.class(), health.badge());
+    let (class, badge) = (health.level.css_class(), health.badge_html());
     format!(
         "<article class=\"alarm {class}\"><header>{badge}<h2>{names}</h2><span class=\"dim\">{notes}</span></header>\
          {causes}</article>\n"
     )
 }
 
-fn tile(view: &PipelineView<'_>, query: PageQuery<'_>) -> String {
+fn render_tile(view: &PipelineView<'_>, query: PageQuery<'_>) -> String {
     let (level, word) = (view.health.level, view.health.word);
     let figure = match level {
-        Urgency::Fine => rate(view.report.published_per_second),
+        Urgency::Fine => format_rate(view.report.published_per_second),
         _ => word.to_owned(),
     };
     let (link, name) = (query.link_to(Some(&view.report.name)), Escaped(&view.report.name));
-    let (class, sign, sparkline) = (level.class(), level.sign(), graph::sparkline(view));
+    let (class, sign, sparkline) = (level.css_class(), level.icon_html(), graph::sparkline(view));
     format!(
         "<a class=\"tile {class}\" href=\"{link}\" title=\"{name}: {word}\">{sign}<b>{name}</b><span>{figure}</span>\
          {sparkline}</a>\n"

@@ -1,6 +1,6 @@
 use super::health::Urgency;
 use super::*;
-use crate::observe::facts::facts;
+use crate::observe::facts::status_facts;
 use crate::observe::history::{STEP, TrendPoint};
 use crate::observe::ready::ReadyBounds;
 use crate::observe::report::tests::eventful;
@@ -8,15 +8,17 @@ use crate::status::{PipelineStatus, RetainedLog, SourceView, State};
 
 /// The report of a pipeline that streams, after this change to its status.
 fn streaming(name: &str, change: impl FnOnce(&PipelineStatus)) -> PipelineReport {
-    let status = PipelineStatus::named(name, "k1", None, Default::default(), Default::default());
-    SourceView::new(status.clone()).streaming();
+    let status = PipelineStatus::with_single_sink(name, "k1", None, Default::default(), Default::default());
+    SourceView::new(status.clone()).record_stream_start();
     change(&status);
-    Report::of([&*status], &ReadyBounds::default()).pipelines.remove(0)
+    Report::from_pipelines([&*status], &ReadyBounds::default())
+        .pipelines
+        .remove(0)
 }
 
 fn stuck(name: &str, cause: &str) -> PipelineReport {
     streaming(name, |status| {
-        status.sink_trouble(Some(cause.to_owned()));
+        status.set_sink_trouble(Some(cause.to_owned()));
     })
 }
 
@@ -51,7 +53,9 @@ fn full_hour() -> Trend {
 #[test]
 fn each_text_from_outside_is_escaped() {
     const BAD: &str = "\"'><script>`<script>`&{{version}}";
-    let mut pipeline = Report::of([&*eventful()], &ReadyBounds::default()).pipelines.remove(0);
+    let mut pipeline = Report::from_pipelines([&*eventful()], &ReadyBounds::default())
+        .pipelines
+        .remove(0);
     pipeline.name = BAD.to_owned();
     pipeline.tenant = Some(BAD.to_owned());
     pipeline.labels = [(BAD.to_owned(), BAD.to_owned())].into();
@@ -76,13 +80,15 @@ fn each_text_from_outside_is_escaped() {
 
 #[test]
 fn the_details_have_each_fact_the_place_of_the_fault_and_the_dead_letters() {
-    let pipeline = Report::of([&*eventful()], &ReadyBounds::default()).pipelines.remove(0);
+    let pipeline = Report::from_pipelines([&*eventful()], &ReadyBounds::default())
+        .pipelines
+        .remove(0);
     let page = page(vec![pipeline.clone()], &full_hour(), "");
-    for fact in facts(&pipeline) {
+    for fact in status_facts(&pipeline) {
         let row = format!(
             "<th scope=\"row\">{}</th><td>{}</td>",
             fact.about,
-            html::message(&fact.text)
+            html::render_message(&fact.text)
         );
         assert!(page.contains(&row), "{fact:?}");
     }
@@ -104,18 +110,18 @@ fn the_details_have_each_fact_the_place_of_the_fault_and_the_dead_letters() {
 
 #[test]
 fn each_state_has_its_level_and_its_word() {
-    let entered = |state| streaming("p", |status| status.enter(state));
+    let entered = |state| streaming("p", |status| status.enter_state(state));
     let reason = || "why".to_owned();
     let changed = |change: fn(&mut PipelineReport)| {
         let mut pipeline = streaming("p", |_| {});
         change(&mut pipeline);
         pipeline
     };
-    let not_captured = streaming("p", |status| status.inner().not_captured = vec![reason()]);
-    let paused = streaming("p", |status| assert!(status.pause(true)));
+    let not_captured = streaming("p", |status| status.lock_fields().not_captured = vec![reason()]);
+    let paused = streaming("p", |status| assert!(status.set_paused(true)));
     let no_broker_at_start = streaming("p", |status| {
-        status.enter(State::Starting);
-        status.sink_trouble(Some(reason()));
+        status.enter_state(State::Starting);
+        status.set_sink_trouble(Some(reason()));
     });
     for (pipeline, level, word) in [
         (entered(State::Failed { reason: reason() }), Urgency::Trouble, "failed"),
@@ -145,7 +151,7 @@ fn each_state_has_its_level_and_its_word() {
         (paused, Urgency::Inactive, "paused"),
         (entered(State::Streaming), Urgency::Fine, "streaming"),
     ] {
-        let health = Health::of(&pipeline, &Trend::default());
+        let health = Health::from_report(&pipeline, &Trend::default());
         assert_eq!((health.level, health.word), (level, word));
         match level {
             Urgency::Trouble => assert_eq!(health.causes, ["why"], "{word}"),
@@ -159,7 +165,7 @@ fn dead_letters_and_skips_of_more_than_an_hour_ago_are_no_warning() {
     let (mut pipeline, mut trend) = (streaming("p", |_| {}), Trend::default());
     (pipeline.states.dead, trend.older_dead_letters) = (5, 5);
     (pipeline.sinks[0].skipped_by_policy, trend.older_skipped_by_policy) = (3, 3);
-    assert_eq!(Health::of(&pipeline, &trend).level, Urgency::Fine);
+    assert_eq!(Health::from_report(&pipeline, &trend).level, Urgency::Fine);
 }
 
 #[test]
@@ -167,7 +173,7 @@ fn an_event_that_the_file_leaves_out_is_a_warning_with_its_remedy() {
     let mut pipeline = streaming("p", |_| {});
     pipeline.events.skipped.insert("left_out".to_owned(), 1);
     pipeline.left_out = Some("the file leaves out prefix `a`. Remedy: select it again".to_owned());
-    let health = Health::of(&pipeline, &Trend::default());
+    let health = Health::from_report(&pipeline, &Trend::default());
     assert_eq!((health.level, health.word), (Urgency::Warning, "left out"));
     let page = page(vec![pipeline], &Trend::default(), "");
     assert!(page.contains("<b>What to do</b> select it again"), "{page}");

@@ -42,18 +42,18 @@ pub(crate) enum Damage {
 
 impl EventContext {
     /// `value` is the dead letter's.
-    pub(super) fn of(error: &ProcessError, value: &Bytes, masks: &AppliedMasks) -> Self {
+    pub(super) fn from_error(error: &ProcessError, value: &Bytes, masks: &AppliedMasks) -> Self {
         let event = &*error.change;
-        let masked = masks.before(error);
+        let masked = masks.rules_applied_before(error);
         Self {
             commit_time_us: event.commit_time_us,
-            place: PositionDetails::of(&event.position),
+            place: PositionDetails::from_position(&event.position),
             origin: event
                 .replicated_from
                 .as_ref()
                 .map(|origin| (origin.name.clone(), origin.lsn.0)),
-            row: match event.change.salvaged() {
-                Change::Row(row) => Some(RowShape::of(row, event.selection, value)),
+            row: match event.change.readable_part() {
+                Change::Row(row) => Some(RowShape::from_change(row, event.selection, value)),
                 Change::Message(_) | Change::Oversized(_) | Change::Unreadable(_) => None,
             },
             damage: match *error.problem {

@@ -41,7 +41,7 @@ struct MysqlDetails {
 }
 
 impl PositionDetails {
-    pub(super) fn of(position: &EventPosition) -> Self {
+    pub(super) fn from_position(position: &EventPosition) -> Self {
         match position {
             EventPosition::Postgres(position) => Self {
                 postgres: Some(PostgresDetails {
@@ -65,12 +65,12 @@ impl PositionDetails {
                 backfill: Some(row.database),
                 ..Self::default()
             },
-            EventPosition::Part(part) => Self::of(&part.row),
+            EventPosition::Part(part) => Self::from_position(&part.row),
         }
     }
 
     /// `None` if `text` is no position. The result names the event; a source cannot resume from it.
-    pub(super) fn position(self, text: &str) -> Option<EventPosition> {
+    pub(super) fn parse_position(self, text: &str) -> Option<EventPosition> {
         // Each message of a row has an id of its own, so the row's position is enough.
         let part = text
             .rsplit_once('#')
@@ -88,19 +88,19 @@ impl PositionDetails {
             None => self
                 .postgres
                 .unwrap_or_default()
-                .position(text)
+                .parse_position(text)
                 .map(EventPosition::Postgres),
             Some((transaction, row)) => self
                 .mysql
                 .unwrap_or_default()
-                .position(transaction, row)
+                .parse_position(transaction, row)
                 .map(EventPosition::Mysql),
         }
     }
 }
 
 impl PostgresDetails {
-    fn position(self, text: &str) -> Option<PostgresEventPosition> {
+    fn parse_position(self, text: &str) -> Option<PostgresEventPosition> {
         let lsn = |digits| u64::from_str_radix(digits, 16).ok().map(Lsn);
         let (base, partial) = match text.split('-').collect::<Vec<_>>()[..] {
             [base] => (lsn(base)?, None),
@@ -125,7 +125,7 @@ impl PostgresDetails {
 }
 
 impl MysqlDetails {
-    fn position(self, transaction: &str, table_and_row: &str) -> Option<MysqlEventPosition> {
+    fn parse_position(self, transaction: &str, table_and_row: &str) -> Option<MysqlEventPosition> {
         let (table, row) = table_and_row.rsplit_once('/')?;
         // Only a checkpoint reads this, and a replay saves none.
         let before = MysqlPosition {
@@ -175,10 +175,13 @@ mod tests {
             "backfill-00112233445566778899aabbccddeeff",
             "binlog.000007:157/shop.outbox/3",
         ] {
-            assert_eq!(PositionDetails::default().position(text).unwrap().to_string(), text);
+            assert_eq!(
+                PositionDetails::default().parse_position(text).unwrap().to_string(),
+                text
+            );
         }
         for text in ["", "1-2", "x-y-z", "0-1-15/shop.outbox", "nothing/shop.outbox/1"] {
-            assert_eq!(PositionDetails::default().position(text), None, "{text}");
+            assert_eq!(PositionDetails::default().parse_position(text), None, "{text}");
         }
     }
 }

@@ -26,11 +26,11 @@ impl AppliedMasks {
     }
 
     /// The rules that the event went through before it failed. `None` if a mask failed so that no replay can finish its work.
-    pub(super) fn before(&self, error: &ProcessError) -> Option<Vec<String>> {
+    pub(super) fn rules_applied_before(&self, error: &ProcessError) -> Option<Vec<String>> {
         let (event, progress) = (&*error.change, &*error.progress);
         let has_two_rows = matches!(&event.change, Change::Row(row) if row.before.is_some() && row.after.is_some());
         let mut applied = Vec::new();
-        for (at, mask) in self.0.iter().filter(|(_, mask)| applies(mask, event)) {
+        for (at, mask) in self.0.iter().filter(|(_, mask)| mask_applies_to(mask, event)) {
             if progress.processor.is_some_and(|failed| failed < *at) {
                 break;
             }
@@ -39,7 +39,7 @@ impl AppliedMasks {
                 let has_many_values = has_two_rows || rule.path.steps().contains(&PathStep::EveryItem);
                 match has_failed {
                     false => applied.push(rule_name(rule)),
-                    true if has_many_values && progress.mask.has_changed && !is_repeatable(rule) => return None,
+                    true if has_many_values && progress.mask.has_changed && !is_idempotent(rule) => return None,
                     true => {}
                 }
             }
@@ -49,7 +49,7 @@ impl AppliedMasks {
 
     /// All rules that apply to the event.
     pub(super) fn rules_for<'a>(&'a self, event: &'a ChangeEvent) -> impl Iterator<Item = &'a MaskRule> {
-        let masks = self.0.iter().filter(|(_, mask)| applies(mask, event));
+        let masks = self.0.iter().filter(|(_, mask)| mask_applies_to(mask, event));
         masks.flat_map(|(_, mask)| &mask.rules)
     }
 }
@@ -57,11 +57,11 @@ impl AppliedMasks {
 /// Takes the `applied` rules out of the processors.
 ///
 /// Filters and validations in front of such a rule go too: the event has passed them, and they are written for unmasked values.
-pub(super) fn leave_out(processors: &mut Vec<Processor>, event: &ChangeEvent, mut applied: Vec<String>) {
+pub(super) fn remove_applied_rules(processors: &mut Vec<Processor>, event: &ChangeEvent, mut applied: Vec<String>) {
     let mut passed = 0;
     for (at, processor) in processors.iter_mut().enumerate() {
         let Processor::Mask(mask) = processor else { continue };
-        if !applies(mask, event) {
+        if !mask_applies_to(mask, event) {
             continue;
         }
         mask.rules.retain(|rule| {
@@ -87,7 +87,7 @@ pub(super) fn leave_out(processors: &mut Vec<Processor>, event: &ChangeEvent, mu
 }
 
 /// Whether applying the rule twice gives the same as applying it once.
-pub(super) fn is_repeatable(rule: &MaskRule) -> bool {
+pub(super) fn is_idempotent(rule: &MaskRule) -> bool {
     match rule.action {
         MaskAction::Hash(_) => false,
         // The next item moves into the place of a removed one.
@@ -105,6 +105,6 @@ pub(super) fn rule_name(MaskRule { path, action }: &MaskRule) -> String {
     }
 }
 
-fn applies(mask: &Mask, event: &ChangeEvent) -> bool {
-    Subject::of(event).is_some_and(|subject| mask.tables.is_empty() || subject.is_of(&mask.tables))
+fn mask_applies_to(mask: &Mask, event: &ChangeEvent) -> bool {
+    Subject::from_event(event).is_some_and(|subject| mask.tables.is_empty() || subject.matches_any(&mask.tables))
 }

@@ -27,7 +27,7 @@ use super::ProcessError;
 use super::envelope::ChangeWriter;
 use crate::config::pipeline::HeadersAs;
 use crate::config::{OversizedDeadLetter, Pipeline, pipeline};
-use crate::json::{unescaped, write_hex};
+use crate::json::{decode_string, write_hex};
 use crate::model::dead_letter::{DeadLetter, DeadLetterReason, RawOrigin, Stub};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use crate::model::event::{Change, ChangeEvent, Origin, Selection};
@@ -101,11 +101,11 @@ impl DeadLetters {
     ///
     /// # Errors
     /// When the source discarded the event's bytes and stubs are not allowed.
-    pub fn of_event(&mut self, error: &ProcessError, now: SystemTime) -> Result<DeadLetter, DeadLetterError> {
+    pub fn build_for_event(&mut self, error: &ProcessError, now: SystemTime) -> Result<DeadLetter, DeadLetterError> {
         let event: &ChangeEvent = &error.change;
         let outline = &error.outline;
         let mut stub = None;
-        let (origin, value) = match event.change.salvaged() {
+        let (origin, value) = match event.change.readable_part() {
             Change::Unreadable(_) => (None, Bytes::new()),
             Change::Message(message) => (
                 Some(RawOrigin::Prefix(message.prefix.to_string())),
@@ -114,8 +114,8 @@ impl DeadLetters {
             Change::Row(row) => {
                 let table = format!("{}.{}", row.table.schema, row.table.name);
                 let value = match event.selection {
-                    Selection::Outbox => self.changes.any_row(event, row),
-                    Selection::Table => self.changes.any_change(event, row),
+                    Selection::Outbox => self.changes.row_to_json_lenient(event, row),
+                    Selection::Table => self.changes.change_to_json_lenient(event, row),
                 };
                 (Some(RawOrigin::Table(table)), value)
             }
@@ -135,7 +135,7 @@ impl DeadLetters {
             }
         };
         let has_bytes = !matches!(event.change, Change::Oversized(_));
-        let context = has_bytes.then(|| EventContext::of(error, &value, &self.masks));
+        let context = has_bytes.then(|| EventContext::from_error(error, &value, &self.masks));
         let record = Record {
             topic: Arc::clone(&self.topic),
             key: outline.key.clone(),
@@ -165,7 +165,7 @@ impl DeadLetters {
 
     /// Builds the dead letter for a record that the sink rejected for good. `attempts` is the number of delivery
     /// attempts.
-    pub fn of_record(
+    pub fn build_for_record(
         &self,
         record: Record,
         error: &DeliveryError,
@@ -182,7 +182,7 @@ impl DeadLetters {
             | DeliveryErrorKind::PartlyWritten => RecordFault::Refused,
         };
         let why = Why {
-            reason: DeadLetterReason::of_delivery(error),
+            reason: DeadLetterReason::from_delivery_error(error),
             detail: detail.label(),
             error: error.to_string(),
             target: Some(record.topic.to_string()),
@@ -201,7 +201,7 @@ impl DeadLetters {
     ///
     /// # Errors
     /// When stubs are not allowed, or the dead letter is a stub already.
-    pub fn stub(&self, mut dead_letter: DeadLetter) -> Result<DeadLetter, DeadLetterError> {
+    pub fn shrink_to_stub(&self, mut dead_letter: DeadLetter) -> Result<DeadLetter, DeadLetterError> {
         let (topic, bytes) = (Arc::clone(&self.topic), dead_letter.to_record().byte_len());
         if dead_letter.stub.is_some() {
             return Err(DeadLetterError::StubTooLarge { topic, bytes });
@@ -230,7 +230,7 @@ impl DeadLetters {
         });
         // A replay cannot use the context without the value.
         (dead_letter.context, dead_letter.can_restore) = (None, false);
-        dead_letter.event_id = cut(&dead_letter.event_id);
+        dead_letter.event_id = truncate_bytes(&dead_letter.event_id);
         let DeadLetter {
             pipeline,
             source,
@@ -248,7 +248,7 @@ impl DeadLetters {
             .chain(target)
             .chain(origin)
         {
-            *text = cut_text(mem::take(text));
+            *text = truncate_string(mem::take(text));
         }
         Ok(dead_letter)
     }
@@ -266,7 +266,7 @@ impl DeadLetters {
             record,
             reason: why.reason,
             detail: why.detail,
-            error: cut_text(why.error),
+            error: truncate_string(why.error),
             pipeline: self.pipeline.clone(),
             source: self.source.clone(),
             sink: self.sink.clone(),
@@ -294,7 +294,9 @@ fn id_header(processor: &pipeline::Processor) -> Option<(String, HeadersAs)> {
 fn id_text(value: &Bytes, form: HeadersAs) -> Bytes {
     let text = match form {
         HeadersAs::Text => None,
-        HeadersAs::Json => std::str::from_utf8(value).ok().and_then(|json| unescaped(json).ok()),
+        HeadersAs::Json => std::str::from_utf8(value)
+            .ok()
+            .and_then(|json| decode_string(json).ok()),
     };
     text.map_or_else(|| value.clone(), |text| Bytes::copy_from_slice(text.as_bytes()))
 }
@@ -309,12 +311,12 @@ struct Why {
     attempts: u32,
 }
 
-fn cut_text(text: String) -> String {
-    String::from_utf8_lossy(&cut(&text.into())).into_owned()
+fn truncate_string(text: String) -> String {
+    String::from_utf8_lossy(&truncate_bytes(&text.into())).into_owned()
 }
 
 /// Truncates a text to `MAX_TEXT` bytes, and marks the cut with an ellipsis.
-fn cut(text: &Bytes) -> Bytes {
+fn truncate_bytes(text: &Bytes) -> Bytes {
     const SIGN: &str = "…";
     if text.len() <= MAX_TEXT {
         return text.clone();

@@ -75,7 +75,7 @@ enum StoredCell {
 }
 
 impl StoredCell {
-    fn of(value: &Value) -> Self {
+    fn from_value(value: &Value) -> Self {
         match value {
             Value::Null => Self::Null,
             Value::Text(text) => Self::Text(STANDARD.encode(text)),
@@ -85,7 +85,7 @@ impl StoredCell {
         }
     }
 
-    fn value(&self) -> Option<Value> {
+    fn to_value(&self) -> Option<Value> {
         Some(match self {
             Self::Null => Value::Null,
             Self::Text(text) => Value::Text(STANDARD.decode(text).ok()?.into()),
@@ -98,7 +98,7 @@ impl StoredCell {
 
 impl RowShape {
     /// `value` is the JSON that the dead letter has for the change.
-    pub(super) fn of(change: &RowChange, selection: Selection, value: &[u8]) -> Self {
+    pub(super) fn from_change(change: &RowChange, selection: Selection, value: &[u8]) -> Self {
         let table = &change.table;
         let columns = table.columns.iter();
         let mut shape = Self {
@@ -117,9 +117,14 @@ impl RowShape {
             after: None,
         };
         let lost_cells = |member, row: &Option<Row>| {
-            let cells = row.as_ref()?.values.iter().zip(shape.cells(value, member)).enumerate();
+            let cells = row
+                .as_ref()?
+                .values
+                .iter()
+                .zip(shape.parse_cells(value, member))
+                .enumerate();
             let lost = cells.filter(|(_, (cell, read))| *cell != read);
-            Some(lost.map(|(at, (cell, _))| (at, StoredCell::of(cell))).collect())
+            Some(lost.map(|(at, (cell, _))| (at, StoredCell::from_value(cell))).collect())
         };
         (shape.before, shape.after) = (lost_cells("before", &change.before), lost_cells("after", &change.after));
         shape
@@ -128,8 +133,8 @@ impl RowShape {
     /// The shape of an outbox row whose dead letter has no context. Each kind is guessed from the cell's JSON.
     ///
     /// `None` if `value` is no JSON object.
-    pub(super) fn guessed(database: &str, schema: &str, table: &str, value: &[u8]) -> Option<Self> {
-        let members = members(std::str::from_utf8(value).ok()?)?.into_iter();
+    pub(super) fn guess_from_json(database: &str, schema: &str, table: &str, value: &[u8]) -> Option<Self> {
+        let members = parse_json_members(std::str::from_utf8(value).ok()?)?.into_iter();
         Some(Self {
             outbox: true,
             op: Operation::Insert,
@@ -148,12 +153,12 @@ impl RowShape {
     }
 
     /// `None` if the shape is damaged.
-    pub(super) fn change(&self, value: &[u8]) -> Option<(Selection, RowChange)> {
+    pub(super) fn rebuild_change(&self, value: &[u8]) -> Option<(Selection, RowChange)> {
         let row = |member, kept: &Option<Vec<(usize, StoredCell)>>| {
             let Some(kept) = kept else { return Some(None) };
-            let mut values = self.cells(value, member);
+            let mut values = self.parse_cells(value, member);
             for (at, cell) in kept {
-                *values.get_mut(*at)? = cell.value()?;
+                *values.get_mut(*at)? = cell.to_value()?;
             }
             Some(Some(Row { values }))
         };
@@ -191,12 +196,12 @@ impl RowShape {
     }
 
     /// One cell for each column, as far as the JSON gives it. `member` names the row in a change envelope.
-    fn cells(&self, value: &[u8], member: &str) -> Vec<Value> {
+    fn parse_cells(&self, value: &[u8], member: &str) -> Vec<Value> {
         let object = std::str::from_utf8(value).ok().and_then(|text| match self.outbox {
             true => Some(text),
-            false => json::member(text, member),
+            false => json::find_member(text, member),
         });
-        let written: HashMap<String, &str> = object.and_then(members).into_iter().flatten().collect();
+        let written: HashMap<String, &str> = object.and_then(parse_json_members).into_iter().flatten().collect();
         let cell = |StoredColumn(name, kind, _): &StoredColumn| read_cell(written.get(name)?, *kind);
         self.columns
             .iter()
@@ -206,13 +211,13 @@ impl RowShape {
 }
 
 /// The members of an object. Each value keeps the white space around it, which belongs to a JSON column's text.
-fn members(object: &str) -> Option<Vec<(String, &str)>> {
+fn parse_json_members(object: &str) -> Option<Vec<(String, &str)>> {
     let mut members = Vec::new();
     let found = json::for_each_member(object, |name, value| {
         let start = value.as_ptr().addr() - object.as_ptr().addr();
         let (before, after) = (&object[..start], &object[start + value.len()..]);
         let padded = &object[before.trim_ascii_end().len()..object.len() - after.trim_ascii_start().len()];
-        members.extend(name.text().map(|name| (name.into_owned(), padded)));
+        members.extend(name.decoded_text().map(|name| (name.into_owned(), padded)));
     });
     found.ok().map(|()| members)
 }
@@ -224,7 +229,7 @@ fn read_cell(written: &str, kind: ColumnKind) -> Option<Value> {
         (ColumnKind::Boolean, "true") => text("t"),
         (ColumnKind::Boolean, "false") => text("f"),
         (ColumnKind::Binary, _) => read_bytes(written).map(Value::Bytes),
-        (kind, _) if kind != ColumnKind::Json && written.starts_with('"') => text(&json::unescaped(written).ok()?),
+        (kind, _) if kind != ColumnKind::Json && written.starts_with('"') => text(&json::decode_string(written).ok()?),
         _ => text(written),
     }
 }

@@ -48,7 +48,7 @@ fn error(mut chain: Chain, event: ChangeEvent) -> ProcessError {
 fn dead_lettered(chain: Chain, event: ChangeEvent) -> Record {
     let error = error(chain, event);
     letters(OversizedDeadLetter::Halt)
-        .of_event(&error, now())
+        .build_for_event(&error, now())
         .unwrap()
         .to_record()
 }
@@ -91,7 +91,7 @@ fn of_record(record: Record) -> Record {
 
 fn rejected(record: Record) -> DeadLetter {
     let at = message("").position;
-    letters(OversizedDeadLetter::Stub).of_record(record, &too_large(), &at, 2, now())
+    letters(OversizedDeadLetter::Stub).build_for_record(record, &too_large(), &at, 2, now())
 }
 
 /// The headers that the dead letter adds, with their values.
@@ -325,10 +325,10 @@ fn oversized(origin: Origin) -> ProcessError {
 #[test]
 fn a_discarded_event_is_dead_lettered_as_a_stub() {
     let error = oversized(Origin::Prefix("outbox".to_owned()));
-    let halted = letters(OversizedDeadLetter::Halt).of_event(&error, now());
+    let halted = letters(OversizedDeadLetter::Halt).build_for_event(&error, now());
     assert_eq!(halted, Err(DeadLetterError::Discarded));
     let mut letters = letters(OversizedDeadLetter::Stub);
-    let letter = letters.of_event(&error, now()).unwrap().to_record();
+    let letter = letters.build_for_event(&error, now()).unwrap().to_record();
     assert_eq!((letter.value.as_deref(), &letter.key), (Some(&b""[..]), &None));
     let wanted = ["detail", "prefix", "stub", "size"].map(|name| format!("tailpost-dlq-{name}"));
     assert_eq!(
@@ -337,9 +337,9 @@ fn a_discarded_event_is_dead_lettered_as_a_stub() {
     );
     assert_eq!(header(&letter, "tailpost-dlq-sha256"), None);
     let error = oversized(Origin::Table("shop.outbox".to_owned()));
-    let letter = letters.of_event(&error, now()).unwrap();
+    let letter = letters.build_for_event(&error, now()).unwrap();
     assert_eq!(header(&letter.to_record(), "tailpost-dlq-table"), Some("shop.outbox"));
-    let refused = letters.stub(letter);
+    let refused = letters.shrink_to_stub(letter);
     assert!(
         matches!(refused, Err(DeadLetterError::StubTooLarge { .. })),
         "{refused:?}"
@@ -349,7 +349,9 @@ fn a_discarded_event_is_dead_lettered_as_a_stub() {
 #[test]
 fn a_stub_replaces_the_value_with_size_and_sha256_headers() {
     let letter = rejected(record());
-    let stub = letters(OversizedDeadLetter::Stub).stub(letter.clone()).unwrap();
+    let stub = letters(OversizedDeadLetter::Stub)
+        .shrink_to_stub(letter.clone())
+        .unwrap();
     let (letter, stub) = (letter.to_record(), stub.to_record());
     assert_eq!(stub.value.as_deref(), Some(&b""[..]));
     assert_eq!(
@@ -374,7 +376,9 @@ fn a_stub_replaces_the_value_with_size_and_sha256_headers() {
 #[test]
 fn a_stub_needs_the_stub_policy_and_is_never_stubbed_again() {
     let letter = rejected(record());
-    let halted = letters(OversizedDeadLetter::Halt).stub(letter.clone()).unwrap_err();
+    let halted = letters(OversizedDeadLetter::Halt)
+        .shrink_to_stub(letter.clone())
+        .unwrap_err();
     for word in [
         "`events.dead`",
         "max.message.bytes",
@@ -383,15 +387,18 @@ fn a_stub_needs_the_stub_policy_and_is_never_stubbed_again() {
         assert!(halted.to_string().contains(word), "{halted}");
     }
     let letters = letters(OversizedDeadLetter::Stub);
-    let stub = letters.stub(letter).unwrap();
-    assert!(matches!(letters.stub(stub), Err(DeadLetterError::StubTooLarge { .. })));
+    let stub = letters.shrink_to_stub(letter).unwrap();
+    assert!(matches!(
+        letters.shrink_to_stub(stub),
+        Err(DeadLetterError::StubTooLarge { .. })
+    ));
     // An application's header with the same name does not mark the record as a stub.
     let mut record = record();
     record.headers.push(Header {
         name: Arc::from(STUB),
         value: Some("true".into()),
     });
-    assert!(letters.stub(rejected(record)).is_ok());
+    assert!(letters.shrink_to_stub(rejected(record)).is_ok());
 }
 
 #[test]
@@ -400,7 +407,10 @@ fn a_stub_of_a_tombstone_has_a_size_and_no_hash() {
         value: None,
         ..record()
     });
-    let stub = letters(OversizedDeadLetter::Stub).stub(letter).unwrap().to_record();
+    let stub = letters(OversizedDeadLetter::Stub)
+        .shrink_to_stub(letter)
+        .unwrap()
+        .to_record();
     assert_eq!(header(&stub, "tailpost-dlq-size"), Some("0"));
     assert_eq!(header(&stub, "tailpost-dlq-sha256"), None);
     assert_eq!(stub.value.as_deref(), Some(&b""[..]));
@@ -411,7 +421,7 @@ fn a_stub_of_a_tombstone_has_a_size_and_no_hash() {
 fn a_dead_letter_reads_the_same_from_a_file_and_from_a_topic() {
     let mut letters = letters(OversizedDeadLetter::Stub);
     let invalid = letters
-        .of_event(
+        .build_for_event(
             &error(
                 only(pipeline::Outbox {
                     strict: true,
@@ -422,15 +432,15 @@ fn a_dead_letter_reads_the_same_from_a_file_and_from_a_topic() {
             now(),
         )
         .unwrap();
-    let discarded = letters.of_event(&oversized(Origin::Table("shop.outbox".to_owned())), now());
-    let stubs = [invalid.clone(), rejected(record())].map(|letter| letters.stub(letter).unwrap());
+    let discarded = letters.build_for_event(&oversized(Origin::Table("shop.outbox".to_owned())), now());
+    let stubs = [invalid.clone(), rejected(record())].map(|letter| letters.shrink_to_stub(letter).unwrap());
     for letter in [invalid, discarded.unwrap(), rejected(record())]
         .into_iter()
         .chain(stubs)
     {
         assert_eq!(
             StoredDeadLetter::from(&letter),
-            StoredDeadLetter::of_record(&letter.to_record())
+            StoredDeadLetter::from_record(&letter.to_record())
         );
     }
 }
@@ -451,7 +461,7 @@ proptest! {
             headers: named.map(|(name, value)| Header { name: Arc::from(name), value: Some(value.into()) }).collect(),
             ..record()
         };
-        let stub = letters(OversizedDeadLetter::Stub).stub(rejected(record.clone())).unwrap().to_record();
+        let stub = letters(OversizedDeadLetter::Stub).shrink_to_stub(rejected(record.clone())).unwrap().to_record();
         prop_assert!(stub.byte_len() < 8 << 10, "{}", stub.byte_len());
         prop_assert!(stub.key.is_none() || stub.key == record.key);
         let kept = stub.headers.iter().position(|header| &*header.name == REASON).unwrap();
@@ -464,7 +474,7 @@ proptest! {
 
     #[test]
     fn truncated_text_stays_valid(text in "\\PC{0,1200}") {
-        let kept = cut(&Bytes::from(text.clone()));
+        let kept = truncate_bytes(&Bytes::from(text.clone()));
         let kept = std::str::from_utf8(&kept).unwrap();
         prop_assert!(kept.len() <= MAX_TEXT);
         prop_assert!(kept == text || text.starts_with(kept.strip_suffix('…').unwrap()));

@@ -17,14 +17,14 @@ pub(super) trait CellWriter<E>: Fn(&mut Vec<u8>, &Value, &Column) -> Result<(), 
 
 impl<E, F: Fn(&mut Vec<u8>, &Value, &Column) -> Result<(), E> + Copy> CellWriter<E> for F {}
 
-pub(super) fn write_strictly(out: &mut Vec<u8>, value: &Value, column: &Column) -> Result<(), Problem> {
+pub(super) fn write_cell_or_fail(out: &mut Vec<u8>, value: &Value, column: &Column) -> Result<(), Problem> {
     write_cell(out, value, column.kind).map_err(|fault| Problem::NotText {
         field: column.name.clone(),
         fault,
     })
 }
 
-pub(super) fn write_legibly(out: &mut Vec<u8>, value: &Value, column: &Column) -> Result<(), Infallible> {
+pub(super) fn write_cell_or_hex(out: &mut Vec<u8>, value: &Value, column: &Column) -> Result<(), Infallible> {
     if let (Err(_), Value::Text(bytes)) = (write_cell(out, value, column.kind), value) {
         write_bytes(out, bytes);
     }
@@ -89,7 +89,7 @@ pub(in crate::processors) fn write_payload(out: &mut Vec<u8>, payload: Field<'_>
         }
         | Field::Binary(bytes) => {
             let text = std::str::from_utf8(bytes).map_err(|_| Problem::PayloadNotText)?;
-            if json::is_value(text) {
+            if json::is_valid_json(text) {
                 out.extend_from_slice(bytes);
             } else {
                 json::write_string(out, text);

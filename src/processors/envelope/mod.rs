@@ -61,19 +61,19 @@ impl EnvelopeWriter {
     }
 
     /// Builds the record's value for a change of an ordinary table. Any headers of the envelope are added to `headers`.
-    pub(super) fn of_row(
+    pub(super) fn encode_row_change(
         &mut self,
         event: &ChangeEvent,
         change: &RowChange,
         headers: &mut Vec<Header>,
     ) -> Result<Bytes, Problem> {
-        let mut out = Vec::with_capacity(change::room(change));
+        let mut out = Vec::with_capacity(change::estimate_json_size(change));
         match self {
             Self::Native(changes) => changes.write_row(&mut out, event, change)?,
             Self::Debezium { changes, is_wrapped } => {
-                open(&mut out, *is_wrapped);
+                open_schema_wrapper(&mut out, *is_wrapped);
                 changes.write_row(&mut out, event, change)?;
-                close(&mut out, *is_wrapped);
+                close_schema_wrapper(&mut out, *is_wrapped);
             }
             Self::CloudEvents(cloudevents) => cloudevents.write_row(&mut out, event, change, headers)?,
         }
@@ -82,7 +82,7 @@ impl EnvelopeWriter {
 
     /// Wraps an outbox event's payload in the envelope, and adds the envelope's headers. Returns `None` for a
     /// tombstone.
-    pub(super) fn of_outbox(
+    pub(super) fn encode_outbox_event(
         &mut self,
         event: &ChangeEvent,
         outbox: OutboxEvent<'_>,
@@ -93,11 +93,11 @@ impl EnvelopeWriter {
         match self {
             Self::Native(changes) => changes.write_outbox(&mut out, event, change, payload)?,
             Self::Debezium { changes, is_wrapped } => {
-                open(&mut out, *is_wrapped);
+                open_schema_wrapper(&mut out, *is_wrapped);
                 changes.write_outbox(&mut out, event, change, payload)?;
-                close(&mut out, *is_wrapped);
+                close_schema_wrapper(&mut out, *is_wrapped);
             }
-            Self::CloudEvents(cloudevents) => return cloudevents.of_outbox(event, outbox, headers),
+            Self::CloudEvents(cloudevents) => return cloudevents.encode_outbox_event(event, outbox, headers),
         }
         Ok(Some(Bytes::from(out)))
     }
@@ -105,7 +105,7 @@ impl EnvelopeWriter {
     /// Adds the envelope's headers for an outbox event whose payload is sent unwrapped. `outbox` is called only for
     /// CloudEvents.
     #[inline]
-    pub(super) fn beside_raw<'a>(
+    pub(super) fn push_raw_payload_headers<'a>(
         &mut self,
         event: &ChangeEvent,
         outbox: impl FnOnce() -> OutboxEvent<'a>,
@@ -114,27 +114,27 @@ impl EnvelopeWriter {
     ) -> Result<(), Problem> {
         match self {
             Self::Native(_) | Self::Debezium { .. } => Ok(()),
-            Self::CloudEvents(cloudevents) => cloudevents.beside_raw(event, outbox(), value, headers),
+            Self::CloudEvents(cloudevents) => cloudevents.push_raw_payload_headers(event, outbox(), value, headers),
         }
     }
 
     /// The row's key columns as a JSON object; `None` if the table or the change has no key.
-    pub(super) fn key(&mut self, event: &ChangeEvent, change: &RowChange) -> Result<Option<Bytes>, Problem> {
+    pub(super) fn key_json(&mut self, event: &ChangeEvent, change: &RowChange) -> Result<Option<Bytes>, Problem> {
         let changes = match self {
             Self::Native(changes) | Self::Debezium { changes, .. } => changes,
-            Self::CloudEvents(cloudevents) => cloudevents.changes(),
+            Self::CloudEvents(cloudevents) => cloudevents.change_writer_mut(),
         };
-        changes.key(event, change)
+        changes.key_json(event, change)
     }
 }
 
-fn open(out: &mut Vec<u8>, is_wrapped: bool) {
+fn open_schema_wrapper(out: &mut Vec<u8>, is_wrapped: bool) {
     if is_wrapped {
         out.extend_from_slice(br#"{"schema":null,"payload":"#);
     }
 }
 
-fn close(out: &mut Vec<u8>, is_wrapped: bool) {
+fn close_schema_wrapper(out: &mut Vec<u8>, is_wrapped: bool) {
     if is_wrapped {
         out.push(b'}');
     }

@@ -40,7 +40,7 @@ fn each_operation_is_written_with_or_without_the_schema_wrapper() {
         (Operation::Truncate, None, None, "null", "null"),
     ] {
         let event = || row(Selection::Table, operation, &table, before.clone(), after.clone());
-        let (letter, source) = (operation.letter(), source(ORDERS));
+        let (letter, source) = (operation.op_code(), source(ORDERS));
         let payload = format!(
             r#"{{"before":{before_json},"after":{after_json},{source},"op":"{letter}",{TIMES},"transaction":null}}"#
         );

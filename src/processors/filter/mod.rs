@@ -81,51 +81,55 @@ impl FilterProcessor {
 
     /// The processor's id, and the columns that were found missing from their tables since the last call.
     pub(super) fn take_unknown_columns(&mut self) -> (Arc<str>, Vec<UnknownColumn>) {
-        (Arc::clone(&self.id), self.unknown.take())
+        (Arc::clone(&self.id), self.unknown.take_unreported())
     }
 
     /// The names of the message members and columns that this filter reads.
-    pub(super) fn fields(&self) -> &[String] {
+    pub(super) fn field_names(&self) -> &[String] {
         self.names.all()
     }
 
-    pub(super) fn take_count(&mut self) -> (Arc<str>, u64) {
+    pub(super) fn take_dropped_count(&mut self) -> (Arc<str>, u64) {
         (Arc::clone(&self.id), std::mem::take(&mut self.taken))
     }
 
     /// The change that the filter must test; `None` if the filter does not apply to this event.
-    fn subject<'a>(&self, event: &'a ChangeEvent) -> Option<Subject<'a>> {
-        let subject = Subject::of(event)?;
+    fn change_to_test<'a>(&self, event: &'a ChangeEvent) -> Option<Subject<'a>> {
+        let subject = Subject::from_event(event)?;
         if event.selection == Selection::Outbox && !self.outboxes {
             return None;
         }
-        (self.tables.is_empty() || subject.is_of(&self.tables)).then_some(subject)
+        (self.tables.is_empty() || subject.matches_any(&self.tables)).then_some(subject)
     }
 
     pub(super) fn applies_to(&self, event: &ChangeEvent) -> bool {
-        self.subject(event).is_some()
+        self.change_to_test(event).is_some()
     }
 
-    pub(super) fn keeps(&mut self, event: &ChangeEvent) -> bool {
-        let Some(subject) = self.subject(event) else {
+    pub(super) fn keeps_event(&mut self, event: &ChangeEvent) -> bool {
+        let Some(subject) = self.change_to_test(event) else {
             return true;
         };
         let KeptTables { include, exclude } = &self.kept_tables;
-        let is_kept = (include.is_empty() || subject.is_of(include)) && !subject.is_of(exclude);
+        let is_kept = (include.is_empty() || subject.matches_any(include)) && !subject.matches_any(exclude);
         let operation = subject.operation();
         let is_asked_for = |operations: &Vec<Operation>| operations.contains(&operation);
         is_kept && self.operations.as_ref().is_none_or(is_asked_for) && self.meets_conditions(subject)
     }
 
     fn lacks_column(&self, event: &ChangeEvent) -> bool {
-        let Some((table, _)) = event.change.inserted().filter(|_| event.selection == Selection::Outbox) else {
+        let Some((table, _)) = event
+            .change
+            .inserted_row()
+            .filter(|_| event.selection == Selection::Outbox)
+        else {
             return false;
         };
         let needed = self.conditions.iter().filter(|it| !passes_without_value(&it.test));
-        self.names.is_of(table)
+        self.names.is_resolved_for(table)
             && needed
                 .filter_map(|it| it.place.column())
-                .any(|slot| self.names.column(slot).is_none())
+                .any(|slot| self.names.column_index(slot).is_none())
     }
 
     fn meets_conditions(&mut self, subject: Subject<'_>) -> bool {
@@ -134,24 +138,25 @@ impl FilterProcessor {
         }
         let places = match subject {
             Subject::Row(row) => {
-                if self.names.look_up(&row.table) {
+                if self.names.resolve_columns(&row.table) {
                     // A missing column deserves a warning if its condition would drop every row of the table. Otherwise
                     // it deserves a warning only if the filter names this table.
                     let is_of_table = !self.tables.is_empty();
-                    let asked = self.conditions.iter().filter(|it| !is_of_absence(&it.test));
+                    let asked = self.conditions.iter().filter(|it| !is_absence_test(&it.test));
                     let asked = asked.filter_map(|it| {
                         let is_meant = is_of_table || !passes_without_value(&it.test);
                         Some((it.place.column()?, it.name.as_str(), is_meant))
                     });
-                    self.unknown.note(&self.names, &row.table, asked);
+                    self.unknown.record_missing_columns(&self.names, &row.table, asked);
                 }
-                FieldLookup::of_row(&self.names, &self.source_id, row)
+                FieldLookup::for_row(&self.names, &self.source_id, row)
             }
-            Subject::Message(message) => FieldLookup::of_message(&self.names, &self.source_id, message),
+            Subject::Message(message) => FieldLookup::for_message(&self.names, &self.source_id, message),
         };
         let mut conditions = self.conditions.iter();
-        let holds =
-            |condition: &CompiledCondition| holds(&condition.test, places.find(&condition.place)) != Some(false);
+        let holds = |condition: &CompiledCondition| {
+            evaluate_test(&condition.test, places.find(&condition.place)) != Some(false)
+        };
         match self.demand {
             Demand::All => conditions.all(holds),
             Demand::Any => conditions.any(holds),
@@ -162,7 +167,7 @@ impl FilterProcessor {
 impl ProcessEvent for FilterProcessor {
     /// Drops the events that fail the filter, and passes all other events on.
     fn process(&mut self, event: ChangeEvent) -> Result<Step, ProcessError> {
-        if self.keeps(&event) {
+        if self.keeps_event(&event) {
             return Ok(Step::Pass(event));
         }
         self.taken += 1;
@@ -173,18 +178,18 @@ impl ProcessEvent for FilterProcessor {
 
 /// Whether the test passes for a missing field, so that a missing column causes no rows to be dropped.
 fn passes_without_value(test: &Test) -> bool {
-    holds(test, FoundField::Field(Field::Missing)) == Some(true)
+    evaluate_test(test, FoundField::Field(Field::Missing)) == Some(true)
 }
 
 /// Whether the test is `exists: false`. With this test, a table that lacks the column is not a mistake.
-fn is_of_absence(test: &Test) -> bool {
+fn is_absence_test(test: &Test) -> bool {
     matches!(test, Test::Exists(false))
 }
 
 /// Applies a test to a field. Returns `None` if the log lacks the value or the value cannot be converted to text.
-fn holds(test: &Test, found: FoundField<'_>) -> Option<bool> {
+fn evaluate_test(test: &Test, found: FoundField<'_>) -> Option<bool> {
     let field = match found {
-        FoundField::Constant(text) => return Some(text_holds(test, Some(Text::Plain(text)), true)),
+        FoundField::Constant(text) => return Some(text_passes_test(test, Some(Text::Plain(text)), true)),
         FoundField::NotLogged => return None,
         FoundField::Field(field) => field,
     };
@@ -192,16 +197,16 @@ fn holds(test: &Test, found: FoundField<'_>) -> Option<bool> {
     match test {
         // Test existence without the field's text: a JSON object exists but has no text.
         Test::Exists(wanted) => Some(exists == *wanted),
-        test => Some(text_holds(test, field.text().ok()?, exists)),
+        test => Some(text_passes_test(test, field.text().ok()?, exists)),
     }
 }
 
-fn text_holds(test: &Test, text: Option<Text<'_>>, exists: bool) -> bool {
+fn text_passes_test(test: &Test, text: Option<Text<'_>>, exists: bool) -> bool {
     let is_one_of = |literals: &[Literal]| {
         let text = text.as_ref().map(Text::as_str);
         literals
             .iter()
-            .any(|literal| text.is_some_and(|text| equals(text, literal)))
+            .any(|literal| text.is_some_and(|text| equals_literal(text, literal)))
     };
     match test {
         Test::OneOf(literals) => is_one_of(literals),
@@ -209,7 +214,7 @@ fn text_holds(test: &Test, text: Option<Text<'_>>, exists: bool) -> bool {
         Test::Exists(wanted) => exists == *wanted,
         Test::Matches(regex) => text.is_some_and(|text| regex.is_match(text.as_str())),
         Test::Compares(comparison, literal) => {
-            let order = text.and_then(|text| compare(text.as_str(), literal));
+            let order = text.and_then(|text| compare_with_literal(text.as_str(), literal));
             order.is_some_and(|order| match comparison {
                 Comparison::Less => order.is_lt(),
                 Comparison::LessOrEqual => order.is_le(),
@@ -220,7 +225,7 @@ fn text_holds(test: &Test, text: Option<Text<'_>>, exists: bool) -> bool {
     }
 }
 
-fn equals(text: &str, literal: &Literal) -> bool {
+fn equals_literal(text: &str, literal: &Literal) -> bool {
     match literal {
         Literal::Text(wanted) => text == wanted,
         Literal::Integer(number) => number::compare(text, *number) == Some(Ordering::Equal),
@@ -229,7 +234,7 @@ fn equals(text: &str, literal: &Literal) -> bool {
 }
 
 /// Compares a field's text with a value from the pipeline file; `None` if the two cannot be ordered.
-fn compare(text: &str, literal: &Literal) -> Option<Ordering> {
+fn compare_with_literal(text: &str, literal: &Literal) -> Option<Ordering> {
     match literal {
         Literal::Text(bound) => Some(text.cmp(bound)),
         Literal::Integer(bound) => number::compare(text, *bound),

@@ -235,18 +235,18 @@ fn a_change_is_kept_if_the_tested_value_is_not_logged() {
             ("status", change(Operation::Delete, None, None)),
         ] {
             let mut filter = FilterProcessor::new(&by(field, test.clone()), "pg1");
-            assert!(filter.keeps(&event), "{field} {test:?}");
+            assert!(filter.keeps_event(&event), "{field} {test:?}");
         }
     }
     // A cell that is not valid UTF-8 cannot be compared either.
     let not_text = || insert(Value::Text(Bytes::from_static(b"\xff")));
     for test in [equals("x"), differs("x"), whole("x"), Test::Exists(true)] {
         assert!(
-            FilterProcessor::new(&by("status", test.clone()), "pg1").keeps(&not_text()),
+            FilterProcessor::new(&by("status", test.clone()), "pg1").keeps_event(&not_text()),
             "{test:?}"
         );
     }
-    assert!(!FilterProcessor::new(&by("status", Test::Exists(false)), "pg1").keeps(&not_text()));
+    assert!(!FilterProcessor::new(&by("status", Test::Exists(false)), "pg1").keeps_event(&not_text()));
     // The value is known if the old row has it.
     let event = change(
         Operation::Update,
@@ -441,7 +441,10 @@ fn dropped_changes_are_counted_for_their_filter() {
     for status in ["paid", "placed", "placed"] {
         chain.process(insert(text(status))).unwrap();
     }
-    let counts: Vec<_> = chain.take_counts().map(|(id, count)| (id.to_string(), count)).collect();
+    let counts: Vec<_> = chain
+        .take_event_counts()
+        .map(|(id, count)| (id.to_string(), count))
+        .collect();
     assert_eq!(counts, [("paid".to_owned(), 2), ("outbox".to_owned(), 0)]);
 }
 

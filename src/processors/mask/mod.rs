@@ -121,7 +121,7 @@ impl CompiledAction {
         }
     }
 
-    fn masked(&self, field: Field<'_>) -> Result<Masked, ActionMismatch> {
+    fn apply_to_field(&self, field: Field<'_>) -> Result<Masked, ActionMismatch> {
         match self {
             // The log does not contain the value, so there is nothing to mask.
             _ if field == Field::Missing => Ok(Masked::Same),
@@ -141,7 +141,7 @@ impl CompiledAction {
                 _ => Err(ActionMismatch("text in UTF-8, a number or a boolean")),
             },
             Self::Round(digits) => {
-                let number = number(field).and_then(|number| round::rounded(number, *digits));
+                let number = numeric_text(field).and_then(|number| round::round_decimal(number, *digits));
                 match number.ok_or(ActionMismatch("a number"))? {
                     Rounded::Same => Ok(Masked::Same),
                     Rounded::Text(text) => Ok(Masked::Value(MaskValue::Number(text))),
@@ -152,14 +152,14 @@ impl CompiledAction {
 }
 
 /// The field's text if its type can hold a number: a numeric column, or JSON.
-fn number(field: Field<'_>) -> Option<&str> {
+fn numeric_text(field: Field<'_>) -> Option<&str> {
     match field {
         Field::Json { text, .. } => Some(text),
         Field::Cell { text, kind } => {
             let text = std::str::from_utf8(text).ok()?;
             match kind {
                 ColumnKind::Integer | ColumnKind::Float | ColumnKind::Numeric => Some(text),
-                ColumnKind::Json => Some(json::trim(text)),
+                ColumnKind::Json => Some(json::trim_whitespace(text)),
                 ColumnKind::Boolean | ColumnKind::Binary | ColumnKind::Uuid | ColumnKind::Text => None,
             }
         }
@@ -176,7 +176,7 @@ impl MaskProcessor {
                 // The path starts with an array index, so it cannot match a row's column.
                 continue;
             };
-            let slot = names.slot(name);
+            let slot = names.register_name(name);
             let at = columns
                 .iter()
                 .position(|column| column.slot == slot)
@@ -209,31 +209,31 @@ impl MaskProcessor {
         }
     }
 
-    pub(super) fn take_count(&mut self) -> (Arc<str>, u64) {
+    pub(super) fn take_masked_count(&mut self) -> (Arc<str>, u64) {
         (Arc::clone(&self.id), std::mem::take(&mut self.changed))
     }
 
     /// The processor's id, and the rules' columns that were found missing from their tables since the last call.
     pub(super) fn take_unknown_columns(&mut self) -> (Arc<str>, Vec<UnknownColumn>) {
-        (Arc::clone(&self.id), self.idle.take())
+        (Arc::clone(&self.id), self.idle.take_unreported())
     }
 
     /// Records the rules whose columns this table lacks. The table must be the one that was looked up last.
-    fn note_idle_rules(&mut self, table: &Table) {
+    fn record_unmatched_rules(&mut self, table: &Table) {
         let is_of_table = !self.tables.is_empty();
         let rules = self.columns.iter().flat_map(|column| {
             let of_column = column.whole.iter().chain(&column.inside);
             of_column.map(|rule| (column.slot, &self.rules[*rule].path))
         });
         let rules = rules.map(|(slot, path)| (slot, path, is_of_table));
-        self.idle.note(&self.names, table, rules);
+        self.idle.record_missing_columns(&self.names, table, rules);
     }
 
     /// Masks as much of the event as possible, even if a rule fails.
-    fn mask(&mut self, event: &mut ChangeEvent) -> MaskWork {
+    fn mask_event(&mut self, event: &mut ChangeEvent) -> MaskWork {
         let mut work = MaskWork::default();
-        let is_for = |subject: Subject<'_>| self.tables.is_empty() || subject.is_of(&self.tables);
-        if !Subject::of(event).is_some_and(is_for) {
+        let is_for = |subject: Subject<'_>| self.tables.is_empty() || subject.matches_any(&self.tables);
+        if !Subject::from_event(event).is_some_and(is_for) {
             return work;
         }
         match &mut event.change {
@@ -245,15 +245,15 @@ impl MaskProcessor {
                 }
             }
             Change::Row(row) => {
-                if self.names.look_up(&row.table) {
-                    self.note_idle_rules(&row.table);
+                if self.names.resolve_columns(&row.table) {
+                    self.record_unmatched_rules(&row.table);
                 }
                 let RowChange {
                     table, before, after, ..
                 } = row;
                 for image in before.iter_mut().chain(after) {
                     for column in &self.columns {
-                        let Some(at) = self.names.column(column.slot) else {
+                        let Some(at) = self.names.column_index(column.slot) else {
                             continue;
                         };
                         if let (Some(value), Some(known)) = (image.values.get_mut(at), table.columns.get(at)) {
@@ -270,15 +270,15 @@ impl MaskProcessor {
     /// Masks a row's cell, either as a whole or in the JSON that it contains.
     fn mask_cell(&self, value: &mut Value, kind: ColumnKind, column: &MaskedColumn, work: &mut MaskWork) {
         for rule in column.whole.iter().map(|rule| &self.rules[*rule]) {
-            let field = Field::of_cell(value, kind);
-            match rule.action.masked(field) {
+            let field = Field::from_cell(value, kind);
+            match rule.action.apply_to_field(field) {
                 Ok(Masked::Same) => return,
                 Ok(masked) => {
                     *value = masked.into_cell(kind);
                     work.has_changed = true;
                     return;
                 }
-                Err(mismatch) if self.rejects(rule, field, mismatch, work) => {
+                Err(mismatch) if self.reject_on_mismatch(rule, field, mismatch, work) => {
                     *value = Value::Null;
                     work.failure.has_removed_value = true;
                     return;
@@ -312,11 +312,11 @@ impl MaskProcessor {
         work: &mut MaskWork,
     ) -> Option<Bytes> {
         let text = std::str::from_utf8(bytes);
-        if text.is_ok_and(|text| json::trim(text).is_empty()) {
+        if text.is_ok_and(|text| json::trim_whitespace(text).is_empty()) {
             return None;
         }
         let edited = text.map(|text| {
-            json::edited(text, paths, |path, place, out| {
+            json::edit_at_paths(text, paths, |path, place, out| {
                 self.mask_json_value(rule(path), place, bytes, out, work)
             })
         });
@@ -345,21 +345,21 @@ impl MaskProcessor {
         work: &mut MaskWork,
     ) -> EditVerdict {
         let value = match place {
-            JsonLookup::Value(value) => Field::of_json(value, event),
+            JsonLookup::Value(value) => Field::from_json(value, event),
             JsonLookup::DeadEnd(value) => {
                 let mismatch = ActionMismatch("the rest of the path inside this value");
-                self.rejects(rule, Field::of_json(value, event), mismatch, work);
+                self.reject_on_mismatch(rule, Field::from_json(value, event), mismatch, work);
                 return EditVerdict::Left;
             }
         };
-        match rule.action.masked(value) {
+        match rule.action.apply_to_field(value) {
             Ok(Masked::Same) => EditVerdict::Kept,
             Ok(Masked::Removed) => EditVerdict::Removed,
             Ok(Masked::Value(value)) => {
                 write_json(out, &value);
                 EditVerdict::Replaced
             }
-            Err(mismatch) if self.rejects(rule, value, mismatch, work) => {
+            Err(mismatch) if self.reject_on_mismatch(rule, value, mismatch, work) => {
                 write_json(out, &MaskValue::Null);
                 work.failure.has_removed_value = true;
                 EditVerdict::Replaced
@@ -369,7 +369,13 @@ impl MaskProcessor {
     }
 
     /// Whether a value that the rule cannot handle rejects the event. If it does, the problem is recorded in `work`.
-    fn rejects(&self, rule: &CompiledRule, found: Field<'_>, mismatch: ActionMismatch, work: &mut MaskWork) -> bool {
+    fn reject_on_mismatch(
+        &self,
+        rule: &CompiledRule,
+        found: Field<'_>,
+        mismatch: ActionMismatch,
+        work: &mut MaskWork,
+    ) -> bool {
         if self.on_mismatch == OnMismatch::Ignore {
             return false;
         }
@@ -380,7 +386,7 @@ impl MaskProcessor {
         work.problem.get_or_insert_with(|| Problem::Unmaskable {
             path: rule.path.to_string(),
             expected,
-            found: kind_in_words(found),
+            found: describe_field_type(found),
         });
         true
     }
@@ -413,7 +419,7 @@ fn write_json(out: &mut Vec<u8>, value: &MaskValue) {
 }
 
 /// Describes a value's type for an error message, without revealing the value.
-fn kind_in_words(field: Field<'_>) -> &'static str {
+fn describe_field_type(field: Field<'_>) -> &'static str {
     let json = |text: &[u8]| match text.trim_ascii_start().first() {
         Some(b'{') => "an object",
         Some(b'[') => "a list",
@@ -442,7 +448,7 @@ impl ProcessEvent for MaskProcessor {
             has_changed,
             problem,
             failure,
-        } = self.mask(&mut event);
+        } = self.mask_event(&mut event);
         self.changed += u64::from(has_changed);
         match problem {
             None => Ok(Step::Pass(event)),

@@ -5,7 +5,7 @@ use crate::json;
 /// Rounds a JSON number to at most `digits` decimal places, with halves rounded away from zero. A number that needs no
 /// rounding stays as written; any other is written without an exponent. Returns `None` if the text is not a JSON
 /// number.
-pub(super) fn rounded(text: &str, digits: u32) -> Option<Rounded> {
+pub(super) fn round_decimal(text: &str, digits: u32) -> Option<Rounded> {
     if !json::is_number(text.as_bytes()) {
         return None;
     }
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     fn round(text: &str, digits: u32) -> Option<String> {
-        Some(match rounded(text, digits)? {
+        Some(match round_decimal(text, digits)? {
             Rounded::Same => text.to_owned(),
             Rounded::Text(text) => text,
         })
@@ -131,7 +131,7 @@ mod tests {
             "1,5",
             "1.5 ",
         ] {
-            assert_eq!(rounded(text, 1), None, "{text}");
+            assert_eq!(round_decimal(text, 1), None, "{text}");
         }
     }
 
@@ -160,7 +160,7 @@ mod tests {
         ) {
             let once = round(&text, digits).unwrap();
             prop_assert!(json::is_number(once.as_bytes()), "{}", once);
-            prop_assert_eq!(rounded(&once, digits), Some(Rounded::Same));
+            prop_assert_eq!(round_decimal(&once, digits), Some(Rounded::Same));
         }
     }
 }

@@ -29,17 +29,17 @@ impl Carried {
     /// lists and nulls are left out unless the settings keep them.
     pub(super) fn push_members(self, headers: &mut Vec<Header>, field: Field<'_>, name: &str) -> Result<(), Problem> {
         let no_headers = || Problem::NoHeaders { field: name.to_owned() };
-        let Some((text, event)) = field.written().map_err(|_| no_headers())? else {
+        let Some((text, event)) = field.raw_text().map_err(|_| no_headers())? else {
             return Ok(());
         };
         // Detect JSON `null` by the text and not by the column's type, because MariaDB stores JSON as LONGTEXT.
-        if json::trim(text) == "null" {
+        if json::trim_whitespace(text) == "null" {
             return Ok(());
         }
         let mut members: Vec<(Cow<'_, str>, Field<'_>)> = Vec::new();
         let is_object = json::for_each_member(text, |member, value| {
-            let Some(member) = member.text() else { return };
-            let value = Field::of_json(value, event);
+            let Some(member) = member.decoded_text() else { return };
+            let value = Field::from_json(value, event);
             match members.iter_mut().find(|(known, _)| *known == member) {
                 Some((_, known)) => *known = value,
                 None => members.push((member, value)),
@@ -47,8 +47,8 @@ impl Carried {
         });
         if is_object.is_ok() {
             for (member, value) in members {
-                if let Some(json) = connect::written_header(self.form, self.json_as, value) {
-                    Self::push(headers, &member, Some(json));
+                if let Some(json) = connect::encode_raw_json_header(self.form, self.json_as, value) {
+                    Self::push_header_if_absent(headers, &member, Some(json));
                     continue;
                 }
                 match (value, value.text()) {
@@ -60,7 +60,7 @@ impl Carried {
             }
             return Ok(());
         }
-        for (member, value) in hstore(text).ok_or_else(no_headers)? {
+        for (member, value) in parse_hstore(text).ok_or_else(no_headers)? {
             self.push_text(headers, &member, Field::Null, value.map(Text::Made));
         }
         Ok(())
@@ -68,11 +68,11 @@ impl Carried {
 
     fn push_text(self, headers: &mut Vec<Header>, name: &str, field: Field<'_>, text: Option<Text<'_>>) {
         if text.is_some() || self.keeps_null {
-            Self::push(headers, name, connect::header(self.form, field, text));
+            Self::push_header_if_absent(headers, name, connect::encode_header(self.form, field, text));
         }
     }
 
-    fn push(headers: &mut Vec<Header>, name: &str, value: Option<Bytes>) {
+    fn push_header_if_absent(headers: &mut Vec<Header>, name: &str, value: Option<Bytes>) {
         let is_there = headers.iter().any(|header| &*header.name == name);
         if !is_there && !name.is_empty() {
             headers.push(Header {
@@ -84,15 +84,15 @@ impl Carried {
 }
 
 /// Parses the pairs of an hstore in PostgreSQL's output format: `"a"=>"1", "b"=>NULL`.
-fn hstore(text: &str) -> Option<Vec<(String, Option<String>)>> {
+fn parse_hstore(text: &str) -> Option<Vec<(String, Option<String>)>> {
     let mut pairs = Vec::new();
     let mut rest = text.trim();
     while !rest.is_empty() {
-        let (key, after) = quoted(rest)?;
+        let (key, after) = parse_quoted_string(rest)?;
         let after = after.strip_prefix("=>")?;
         let (value, after) = match after.strip_prefix("NULL") {
             Some(after) => (None, after),
-            None => quoted(after).map(|(value, after)| (Some(value), after))?,
+            None => parse_quoted_string(after).map(|(value, after)| (Some(value), after))?,
         };
         pairs.push((key, value));
         rest = match after {
@@ -104,7 +104,7 @@ fn hstore(text: &str) -> Option<Vec<(String, Option<String>)>> {
 }
 
 /// Parses a quoted string in which `\` escapes quotes and backslashes. Returns the string and the remaining text.
-fn quoted(text: &str) -> Option<(String, &str)> {
+fn parse_quoted_string(text: &str) -> Option<(String, &str)> {
     let text = text.strip_prefix('"')?;
     let mut out = String::new();
     let mut characters = text.char_indices();
@@ -137,18 +137,18 @@ impl TraceColumn {
 
     /// Adds the trace headers. The text is a plain traceparent, or Java properties as in Debezium's
     /// `tracingspancontext`. Any other text is ignored, because a bad trace must not reject an event.
-    pub(super) fn push(&self, headers: &mut Vec<Header>, text: &Text<'_>, form: HeadersAs) {
+    pub(super) fn push_trace_headers(&self, headers: &mut Vec<Header>, text: &Text<'_>, form: HeadersAs) {
         let text = text.as_str().trim();
         let mut push = |name: &Arc<str>, value: &str| {
             headers.push(Header {
                 name: Arc::clone(name),
-                value: Some(connect::text_header(form, value)),
+                value: Some(connect::encode_text_header(form, value)),
             });
         };
         if is_traceparent(text) {
             return push(&self.traceparent, text);
         }
-        let [parent, state] = properties(text, [&self.traceparent, &self.tracestate]);
+        let [parent, state] = parse_java_properties(text, [&self.traceparent, &self.tracestate]);
         let Some(parent) = parent.filter(|value| is_traceparent(value)) else {
             return;
         };
@@ -178,7 +178,7 @@ fn is_traceparent(text: &str) -> bool {
 
 /// Reads two values from text in the `java.util.Properties` format. If a name occurs twice, the last value wins, as in
 /// Java. Malformed text gives no values.
-fn properties(text: &str, names: [&str; 2]) -> [Option<String>; 2] {
+fn parse_java_properties(text: &str, names: [&str; 2]) -> [Option<String>; 2] {
     let mut values = [None, None];
     let read = PropertiesIter::new_with_encoding(text.as_bytes(), encoding_rs::UTF_8).read_into(|name, value| {
         for (value_of, wanted) in values.iter_mut().zip(names) {
@@ -227,7 +227,7 @@ mod tests {
             name: Arc::from("id"),
             value: None,
         }];
-        carried.push_members(&mut headers, Field::of_cell(&value, ColumnKind::Text), "h")?;
+        carried.push_members(&mut headers, Field::from_cell(&value, ColumnKind::Text), "h")?;
         Ok(shown(headers.split_off(1)))
     }
 
@@ -322,7 +322,11 @@ mod tests {
 
     fn trace(text: &str) -> Pushed {
         let mut headers = Vec::new();
-        TraceColumn::new(Names::default().slot("t")).push(&mut headers, &Text::Plain(text), HeadersAs::Text);
+        TraceColumn::new(Names::default().register_name("t")).push_trace_headers(
+            &mut headers,
+            &Text::Plain(text),
+            HeadersAs::Text,
+        );
         shown(headers)
     }
 
@@ -380,7 +384,7 @@ mod tests {
             let text: Vec<String> = held.iter()
                 .map(|(key, value)| format!("{}=>{}", quote(key), value.as_deref().map_or("NULL".to_owned(), quote)))
                 .collect();
-            prop_assert_eq!(hstore(&text.join(", ")), Some(held.into_iter().collect::<Vec<_>>()));
+            prop_assert_eq!(parse_hstore(&text.join(", ")), Some(held.into_iter().collect::<Vec<_>>()));
         }
     }
 }

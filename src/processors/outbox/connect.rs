@@ -8,44 +8,44 @@ use crate::model::row::ColumnKind;
 use crate::processors::field::{Field, Text};
 
 /// Encodes text as a JSON string.
-pub(super) fn string(text: &str) -> Bytes {
+pub(super) fn encode_json_string(text: &str) -> Bytes {
     let mut out = Vec::with_capacity(text.len() + 2);
     json::write_connect_string(&mut out, text);
     Bytes::from(out)
 }
 
 /// Encodes a field's text as JSON. A number or a boolean stays unquoted.
-pub(super) fn value(field: Field<'_>, text: Text<'_>) -> Bytes {
+pub(super) fn encode_json_value(field: Field<'_>, text: Text<'_>) -> Bytes {
     match field.is_plain_json() {
         true => text.into_bytes(),
-        false => string(text.as_str()),
+        false => encode_json_string(text.as_str()),
     }
 }
 
 /// Encodes a field as a header's value. Returns `None` for a null header.
-pub(super) fn header(form: HeadersAs, field: Field<'_>, text: Option<Text<'_>>) -> Option<Bytes> {
+pub(super) fn encode_header(form: HeadersAs, field: Field<'_>, text: Option<Text<'_>>) -> Option<Bytes> {
     match (form, text) {
         (HeadersAs::Text, text) => text.map(Text::into_bytes),
-        (HeadersAs::Json, Some(text)) => Some(value(field, text)),
+        (HeadersAs::Json, Some(text)) => Some(encode_json_value(field, text)),
         (HeadersAs::Json, None) => Some(Bytes::from_static(b"null")),
     }
 }
 
 /// A header's value with a field's whole JSON text, as `json_as` specifies. Returns `None` if the caller must use the
 /// field's scalar value instead.
-pub(super) fn written_header(form: HeadersAs, json_as: JsonAs, field: Field<'_>) -> Option<Bytes> {
+pub(super) fn encode_raw_json_header(form: HeadersAs, json_as: JsonAs, field: Field<'_>) -> Option<Bytes> {
     match form {
         HeadersAs::Text => json_field_text(json_as, field),
-        HeadersAs::Json => written_value(json_as, field),
+        HeadersAs::Json => encode_raw_json_value(json_as, field),
     }
 }
 
 /// Encodes a field's whole JSON text as a JSON value. A JSON column becomes a string, as in a Connect schema, and a
 /// message's member stays JSON. Returns `None` if the caller must use the field's scalar value instead.
-pub(super) fn written_value(json_as: JsonAs, field: Field<'_>) -> Option<Bytes> {
+pub(super) fn encode_raw_json_value(json_as: JsonAs, field: Field<'_>) -> Option<Bytes> {
     let written = json_field_text(json_as, field)?;
     match field {
-        Field::Cell { .. } => std::str::from_utf8(&written).ok().map(string),
+        Field::Cell { .. } => std::str::from_utf8(&written).ok().map(encode_json_string),
         _ => Some(written),
     }
 }
@@ -62,17 +62,17 @@ fn json_field_text(json_as: JsonAs, field: Field<'_>) -> Option<Bytes> {
         (JsonAs::Value, _) | (_, false) => None,
         (JsonAs::Text, true) => field.bytes(),
         (JsonAs::Compact, true) => {
-            let (text, _) = field.written().ok()??;
+            let (text, _) = field.raw_text().ok()??;
             json::compact(text, LeftOut::default()).map(Bytes::from)
         }
     }
 }
 
 /// Encodes a header's value from text that is not a field of the event.
-pub(super) fn text_header(form: HeadersAs, text: &str) -> Bytes {
+pub(super) fn encode_text_header(form: HeadersAs, text: &str) -> Bytes {
     match form {
         HeadersAs::Text => Bytes::copy_from_slice(text.as_bytes()),
-        HeadersAs::Json => string(text),
+        HeadersAs::Json => encode_json_string(text),
     }
 }
 
@@ -93,7 +93,7 @@ impl SchemaEnvelope {
     }
 
     /// Wraps a JSON value as `{"schema":...,"payload":...}`.
-    pub(super) fn around(&self, value: &[u8]) -> Bytes {
+    pub(super) fn wrap_value(&self, value: &[u8]) -> Bytes {
         Bytes::from([&self.head, value, b"}"].concat())
     }
 }

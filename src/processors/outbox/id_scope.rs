@@ -25,14 +25,14 @@ pub(in crate::processors) struct IdScopes {
 impl IdScopes {
     pub(in crate::processors) fn new(source: &SourceConfig, of_checkpoint: Arc<OnceLock<BareIds>>) -> Self {
         Self {
-            of_file: source.bare_ids(),
+            of_file: source.outbox_with_bare_ids(),
             of_checkpoint,
             last: None,
         }
     }
 
     /// `None` if the id needs no scope.
-    pub(super) fn of(&mut self, change: OutboxChange<'_>, own_id: &str) -> Option<Arc<str>> {
+    pub(super) fn scope_for_id(&mut self, change: OutboxChange<'_>, own_id: &str) -> Option<Arc<str>> {
         let bare = self.of_checkpoint.get().unwrap_or(&self.of_file);
         let scope = match change {
             OutboxChange::Message(message) => {
@@ -40,7 +40,7 @@ impl IdScopes {
             }
             OutboxChange::Insert(row) => {
                 self.last.take_if(|(last, _)| !Arc::ptr_eq(last, &row.table));
-                let described = || (Arc::clone(&row.table), scope_of(&row.table, bare));
+                let described = || (Arc::clone(&row.table), table_id_scope(&row.table, bare));
                 self.last.get_or_insert_with(described).1.as_ref()
             }
         };
@@ -48,8 +48,8 @@ impl IdScopes {
     }
 }
 
-fn scope_of(table: &Table, bare: &BareIds) -> Option<Arc<str>> {
-    let is_table = |name: NamePattern| name.matches_in(table.name_case, &table.schema, &table.name);
+fn table_id_scope(table: &Table, bare: &BareIds) -> Option<Arc<str>> {
+    let is_table = |name: NamePattern| name.matches_with_case(table.name_case, &table.schema, &table.name);
     let is_bare = matches!(bare, BareIds::Table(name) if NamePattern::parse(name).is_ok_and(is_table));
     let name = format!("{}.{}", table.schema, table.name);
     (!is_bare).then(|| match table.name_case {

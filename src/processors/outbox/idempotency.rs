@@ -9,7 +9,7 @@ use crate::config::pipeline::{HeadersAs, Idempotency as Config, IdempotencyKey};
 use crate::json;
 use crate::model::record::Header;
 use crate::processors::error::Problem;
-use crate::processors::field::{FieldPath, Fields, Names, Slot, named_text};
+use crate::processors::field::{FieldPath, Fields, Names, Slot, field_text_or_error};
 use crate::processors::template::{Compiled, Rendering};
 
 /// The name of the idempotency header, and the source of its value.
@@ -31,11 +31,11 @@ enum KeySource {
 impl IdempotencyHeader {
     pub(super) fn new(config: &Config, names: &mut Names) -> Self {
         let key = match &config.key {
-            IdempotencyKey::Column(name) => KeySource::Field(names.field(name)),
+            IdempotencyKey::Column(name) => KeySource::Field(names.register_field(name)),
             IdempotencyKey::Sha256 { parts, separator } => KeySource::Digest {
                 parts: parts
                     .iter()
-                    .map(|part| Compiled::new(part, |path| names.path(path)))
+                    .map(|part| Compiled::new(part, |path| names.register_path(path)))
                     .collect(),
                 separator: separator.clone(),
             },
@@ -57,11 +57,11 @@ impl IdempotencyHeader {
         let value = match &self.key {
             KeySource::Field(slot) => {
                 let field = fields.field(*slot);
-                let text = named_text(field, names.name(*slot))?.filter(|text| !text.as_str().is_empty());
-                text.and_then(|text| connect::header(form, field, Some(text)))
+                let text = field_text_or_error(field, names.name(*slot))?.filter(|text| !text.as_str().is_empty());
+                text.and_then(|text| connect::encode_header(form, field, Some(text)))
             }
             KeySource::Digest { parts, separator } => {
-                digest(parts, separator, fields)?.map(|digits| connect::text_header(form, &digits))
+                hash_key_parts(parts, separator, fields)?.map(|digits| connect::encode_text_header(form, &digits))
             }
         };
         headers.extend(value.map(|value| Header {
@@ -73,13 +73,20 @@ impl IdempotencyHeader {
 }
 
 /// The SHA-256 of the joined parts, in hexadecimal; `None` if a field is missing or empty.
-fn digest(parts: &[Compiled<FieldPath>], separator: &str, fields: &Fields<'_>) -> Result<Option<String>, Problem> {
+fn hash_key_parts(
+    parts: &[Compiled<FieldPath>],
+    separator: &str,
+    fields: &Fields<'_>,
+) -> Result<Option<String>, Problem> {
     let mut joined = String::new();
     for (index, part) in parts.iter().enumerate() {
         if index > 0 {
             joined.push_str(separator);
         }
-        if part.render(&mut joined, |place, name| named_text(fields.at(place), name))? != Rendering::Whole {
+        if part.render(&mut joined, |place, name| {
+            field_text_or_error(fields.field_at_path(place), name)
+        })? != Rendering::Whole
+        {
             return Ok(None);
         }
     }

@@ -22,7 +22,12 @@ pub(super) struct MissingKeys {
 impl MissingKeys {
     /// Notes an event whose record has no key. A null aggregate id is not reported, because the application chose it.
     #[cold]
-    pub(super) fn note(&mut self, change: OutboxChange<'_>, layout: &RecordMapping, fields: &Fields<'_>) {
+    pub(super) fn record_keyless_event(
+        &mut self,
+        change: OutboxChange<'_>,
+        layout: &RecordMapping,
+        fields: &Fields<'_>,
+    ) {
         let outbox = match change {
             OutboxChange::Message(message) => &*message.prefix,
             OutboxChange::Insert(row) => &row.table.name,
@@ -44,7 +49,7 @@ impl MissingKeys {
         });
     }
 
-    pub(super) fn take(&mut self) -> Vec<UnknownColumn> {
+    pub(super) fn take_unreported(&mut self) -> Vec<UnknownColumn> {
         std::mem::take(&mut self.unreported)
     }
 }

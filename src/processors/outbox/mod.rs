@@ -49,7 +49,7 @@ use idempotency::IdempotencyHeader;
 use missing_key::MissingKeys;
 use own_retry::RetrySlots;
 use payload::PayloadForm;
-use record_parts::{ColumnSlots, HeaderMapping, RecordMapping, Texts, demanded};
+use record_parts::{ColumnSlots, HeaderMapping, RecordMapping, Texts, register_required_fields};
 use shared_ids::SharedIds;
 
 /// A processor of type `outbox`.
@@ -99,10 +99,10 @@ impl OutboxTarget {
             own,
             sink: SinkTopic::new(topic, sink.has_tables, names),
             sink_key: sink.naming.key,
-            column: config.topic_column().map(|name| names.field(name)),
+            column: config.topic_column().map(|name| names.register_field(name)),
             default_topic: config.default_topic.clone(),
             strict: config.strict,
-            names: TopicNames::of_sink(sink.naming),
+            names: TopicNames::for_sink(sink.naming),
         };
         match sink.naming.exchange {
             None => Self::Topic(cascade),
@@ -113,14 +113,19 @@ impl OutboxTarget {
         }
     }
 
-    fn find<'a>(&mut self, fields: &Fields<'a>, facts: ChangeFacts<'a>, names: &Names) -> Result<Arc<str>, Problem> {
+    fn resolve_destination<'a>(
+        &mut self,
+        fields: &Fields<'a>,
+        facts: ChangeFacts<'a>,
+        names: &Names,
+    ) -> Result<Arc<str>, Problem> {
         match self {
-            Self::Topic(cascade) => cascade.topic(fields, facts, names),
+            Self::Topic(cascade) => cascade.resolve_topic(fields, facts, names),
             Self::Exchange(cascade, exchange) => {
-                let routing_key = cascade.topic(fields, facts, names)?;
-                exchange.before(&routing_key, |place, name| place.text(fields, facts, name))
+                let routing_key = cascade.resolve_topic(fields, facts, names)?;
+                exchange.prepend_exchange(&routing_key, |place, name| place.text(fields, facts, name))
             }
-            Self::Url(template) => template.url(|place, name| place.text(fields, facts, name)),
+            Self::Url(template) => template.render_url(|place, name| place.text(fields, facts, name)),
         }
     }
 }
@@ -135,12 +140,12 @@ pub(super) enum OutboxChange<'a> {
 impl<'a> OutboxChange<'a> {
     fn facts(self, source_id: &'a str) -> ChangeFacts<'a> {
         match self {
-            Self::Message(message) => ChangeFacts::of_message(source_id, message),
-            Self::Insert(row) => ChangeFacts::of_row(source_id, row),
+            Self::Message(message) => ChangeFacts::from_message(source_id, message),
+            Self::Insert(row) => ChangeFacts::from_row(source_id, row),
         }
     }
 
-    pub(super) fn of(event: &'a ChangeEvent) -> Option<Self> {
+    pub(super) fn from_event(event: &'a ChangeEvent) -> Option<Self> {
         match &event.change {
             _ if event.selection != Selection::Outbox => None,
             Change::Message(message) => Some(Self::Message(message)),
@@ -151,29 +156,29 @@ impl<'a> OutboxChange<'a> {
 }
 
 /// Registers the fields that `columns` names. Retry fields apply only to a sink that retries single events.
-fn column_slots(config: &pipeline::Outbox, sink: &SinkWishes<'_>, names: &mut Names) -> ColumnSlots {
+fn register_columns(config: &pipeline::Outbox, sink: &SinkWishes<'_>, names: &mut Names) -> ColumnSlots {
     ColumnSlots {
-        payload: names.field(match sink.payload {
+        payload: names.register_field(match sink.payload {
             SinkPayload::Field(name) => name,
             SinkPayload::Usual | SinkPayload::Template(_) => &config.columns.payload,
         }),
-        aggregate_type: names.field(&config.columns.aggregate_type),
-        aggregate_id: names.field(&config.columns.aggregate_id),
-        event_type: names.field(&config.columns.event_type),
-        event_id: config.columns.event_id.name().map(|name| names.field(name)),
+        aggregate_type: names.register_field(&config.columns.aggregate_type),
+        aggregate_id: names.register_field(&config.columns.aggregate_id),
+        event_type: names.register_field(&config.columns.event_type),
+        event_id: config.columns.event_id.name().map(|name| names.register_field(name)),
         is_default_id: config.columns.event_id == EventIdField::Default,
         timestamp: config
             .columns
             .timestamp
             .as_ref()
-            .map(|column| (names.field(&column.name), config.time_form())),
-        partition: config.columns.partition.as_ref().map(|name| names.field(name)),
-        headers: config.columns.headers.as_ref().map(|name| names.field(name)),
+            .map(|column| (names.register_field(&column.name), config.time_form())),
+        partition: config.columns.partition.as_ref().map(|name| names.register_field(name)),
+        headers: config.columns.headers.as_ref().map(|name| names.register_field(name)),
         trace: config
             .columns
             .trace
             .as_ref()
-            .map(|name| TraceColumn::new(names.field(name))),
+            .map(|name| TraceColumn::new(names.register_field(name))),
         retry: match sink.retries {
             true => RetrySlots::new(&config.columns.retry, names),
             false => RetrySlots::new(&pipeline::RetryColumns::default(), names),
@@ -183,7 +188,7 @@ fn column_slots(config: &pipeline::Outbox, sink: &SinkWishes<'_>, names: &mut Na
 
 /// An id that is derived from a position needs no scope.
 fn id_scope(scopes: &mut Option<IdScopes>, change: OutboxChange<'_>, texts: &Texts<'_>) -> Option<Arc<str>> {
-    scopes.as_mut()?.of(change, texts.own_id()?)
+    scopes.as_mut()?.scope_for_id(change, texts.own_id()?)
 }
 
 /// `additional` pairs the name of each additional header with its field.
@@ -205,9 +210,10 @@ impl OutboxProcessor {
     /// Builds the processor from its configuration and from the sink's templates.
     pub(super) fn new(config: &pipeline::Outbox, sink: &SinkWishes<'_>, envelope: EnvelopeWriter) -> Self {
         let mut names = Names::default();
-        let columns = column_slots(config, sink, &mut names);
-        let mut compiled =
-            |template: Option<&Template>| template.map(|template| Compiled::new(template, |path| names.path(path)));
+        let columns = register_columns(config, sink, &mut names);
+        let mut compiled = |template: Option<&Template>| {
+            template.map(|template| Compiled::new(template, |path| names.register_path(path)))
+        };
         let template = compiled(config.topic.as_ref().and_then(TopicRule::template));
         let key = compiled(config.key.as_ref());
         let mut place = |path: &[String]| OutboxField::new(path, &mut names);
@@ -219,11 +225,11 @@ impl OutboxProcessor {
             .collect();
         let additional = config.additional_headers.iter();
         let additional = additional
-            .map(|(header, column)| (Arc::from(header.as_str()), names.field(column)))
+            .map(|(header, column)| (Arc::from(header.as_str()), names.register_field(column)))
             .collect();
         let own = match &config.topic {
             Some(TopicRule::Route(route)) => Some(OwnTopic::Route {
-                by: names.field(&route.by),
+                by: names.register_field(&route.by),
                 rewrite: route.rewrite().clone(),
             }),
             Some(TopicRule::Template(_)) | None => template.map(OwnTopic::Template),
@@ -241,7 +247,7 @@ impl OutboxProcessor {
         let payload_form = config.raw_payload.then(|| PayloadForm::new(config, &mut names));
         let demanded = match config.on_missing {
             OnMissing::Skip => Vec::new(),
-            OnMissing::Reject => demanded(config, &mut names),
+            OnMissing::Reject => register_required_fields(config, &mut names),
         };
         let layout = RecordMapping {
             names,
@@ -278,29 +284,32 @@ impl OutboxProcessor {
     }
 
     /// The names of the message members and columns that this processor reads.
-    pub(super) fn fields(&self) -> &[String] {
+    pub(super) fn field_names(&self) -> &[String] {
         self.layout.names.all()
     }
 
-    pub(super) fn take_count(&mut self) -> (Arc<str>, u64) {
+    pub(super) fn take_event_count(&mut self) -> (Arc<str>, u64) {
         (Arc::clone(&self.id), std::mem::take(&mut self.taken))
     }
 
     /// The processor's id, and the outboxes whose events lacked the key's field since the last call.
     pub(super) fn take_missing_keys(&mut self) -> (Arc<str>, Vec<UnknownColumn>) {
-        (Arc::clone(&self.id), self.missing_keys.take())
+        (Arc::clone(&self.id), self.missing_keys.take_unreported())
     }
 
     /// The processor's id, and the outboxes that gave one id to two events since the last call.
     pub(super) fn take_shared_ids(&mut self) -> (&str, Vec<String>) {
         (
             &self.id,
-            self.shared_ids.as_mut().map(SharedIds::take).unwrap_or_default(),
+            self.shared_ids
+                .as_mut()
+                .map(SharedIds::take_unreported)
+                .unwrap_or_default(),
         )
     }
 
     /// The event's id, if this processor made the record. The id is then the record's first header.
-    pub(super) fn id_in<'r>(&self, record: &'r Record) -> Option<&'r [u8]> {
+    pub(super) fn record_event_id<'r>(&self, record: &'r Record) -> Option<&'r [u8]> {
         let (names, header) = (&self.layout.headers, record.headers.first()?);
         let is_own = Arc::ptr_eq(names.event_id.as_ref()?, &header.name);
         let id = header.value.as_deref().filter(|_| is_own)?;
@@ -312,16 +321,18 @@ impl OutboxProcessor {
 
     /// The event's message or inserted row; `None` if the event does not belong to this processor's outboxes.
     fn matching_change<'a>(&self, event: &'a ChangeEvent) -> Option<OutboxChange<'a>> {
-        let change = OutboxChange::of(event)?;
+        let change = OutboxChange::from_event(event)?;
         let is_taken = match change {
-            OutboxChange::Message(message) => self.matches(|pattern| pattern.matches_prefix(&message.prefix)),
+            OutboxChange::Message(message) => {
+                self.matches_table_patterns(|pattern| pattern.matches_prefix(&message.prefix))
+            }
             OutboxChange::Insert(row) => self.matches_row_table(row),
         };
         is_taken.then_some(change)
     }
 
     /// Whether the event is an UPDATE of one of this processor's outbox tables.
-    fn is_updated(&self, event: &ChangeEvent) -> bool {
+    fn is_outbox_update(&self, event: &ChangeEvent) -> bool {
         match &event.change {
             Change::Row(row) if event.selection == Selection::Outbox && row.operation == Operation::Update => {
                 self.matches_row_table(row)
@@ -331,68 +342,72 @@ impl OutboxProcessor {
     }
 
     fn matches_row_table(&self, row: &RowChange) -> bool {
-        self.matches(|pattern| pattern.matches_table_in(row.table.name_case, &row.table.schema, &row.table.name))
+        self.matches_table_patterns(|pattern| {
+            pattern.matches_table_with_case(row.table.name_case, &row.table.schema, &row.table.name)
+        })
     }
 
-    fn matches(&self, matches: impl Fn(&OutboxPattern) -> bool) -> bool {
+    fn matches_table_patterns(&self, matches: impl Fn(&OutboxPattern) -> bool) -> bool {
         self.tables.is_empty() || self.tables.iter().any(matches)
     }
 
-    fn record(&mut self, event: &ChangeEvent, change: OutboxChange<'_>) -> Result<Record, Problem> {
+    fn build_record(&mut self, event: &ChangeEvent, change: OutboxChange<'_>) -> Result<Record, Problem> {
         if let OutboxChange::Insert(row) = change {
-            self.layout.names.look_up(&row.table);
+            self.layout.names.resolve_columns(&row.table);
         }
-        let (fields, payload) = self.layout.fields(change)?;
-        let text = |slot| self.layout.text(&fields, slot);
-        let texts = self.layout.texts(change, text)?;
+        let (fields, payload) = self.layout.fields_and_payload(change)?;
+        let text = |slot| self.layout.field_text(&fields, slot);
+        let texts = self.layout.read_standard_fields(change, text)?;
         if let Some(shared_ids) = &mut self.shared_ids {
-            shared_ids.note(change, texts.own_id());
+            shared_ids.sample_event_id(change, texts.own_id());
         }
         if self.layout.strict {
-            self.layout.demand(&texts)?;
+            self.layout.require_standard_fields(&texts)?;
         }
-        self.layout.demand_additional(&fields)?;
+        self.layout.require_additional_fields(&fields)?;
         let facts = change.facts(&self.source_id);
-        let topic = self.target.find(&fields, facts, &self.layout.names)?;
+        let topic = self.target.resolve_destination(&fields, facts, &self.layout.names)?;
         let about = self.about.as_ref();
         let about = about.map(|ordering| {
             let mut about = self
                 .layout
-                .about(event, (&fields, facts), &texts, ordering, &self.audited)?;
+                .build_metadata(event, (&fields, facts), &texts, ordering, &self.audited)?;
             about.id_scope = id_scope(&mut self.id_scopes, change, &texts);
             Ok::<_, Problem>(about)
         });
         let timestamp_ms = self.layout.timestamp_ms(&fields)?;
-        let outbox = || texts.event(change, payload, timestamp_ms);
+        let outbox = || texts.to_outbox_event(change, payload, timestamp_ms);
         let mut beside = Vec::new();
         let value = match (&self.payload_template, &self.payload_form) {
             (Some(template), _) => {
                 let value = Some(sink_payload::render(template, |place| place.find(&fields, facts))?);
-                self.envelope.beside_raw(event, outbox, value.as_ref(), &mut beside)?;
+                self.envelope
+                    .push_raw_payload_headers(event, outbox, value.as_ref(), &mut beside)?;
                 value
             }
             (None, Some(form)) => {
                 let field = self.layout.names.name(self.layout.columns.payload);
-                let value = form.value(payload, field, &fields)?;
-                self.envelope.beside_raw(event, outbox, value.as_ref(), &mut beside)?;
+                let value = form.build_record_value(payload, field, &fields)?;
+                self.envelope
+                    .push_raw_payload_headers(event, outbox, value.as_ref(), &mut beside)?;
                 value
             }
-            (None, None) => self.envelope.of_outbox(event, outbox(), &mut beside)?,
+            (None, None) => self.envelope.encode_outbox_event(event, outbox(), &mut beside)?,
         };
-        let (mut headers, aggregate_id) = self.layout.headers(event, &fields, texts, text)?;
+        let (mut headers, aggregate_id) = self.layout.build_headers(event, &fields, texts, text)?;
         if !beside.is_empty() {
             headers.append(&mut beside);
         }
-        self.layout.push_idempotency(&fields, &mut headers)?;
-        self.layout.carry(&fields, &mut headers)?;
-        let key = self.layout.key(&fields, facts, aggregate_id)?;
+        self.layout.push_idempotency_header(&fields, &mut headers)?;
+        self.layout.push_event_headers(&fields, &mut headers)?;
+        let key = self.layout.build_key(&fields, facts, aggregate_id)?;
         if key.is_none() {
-            self.missing_keys.note(change, &self.layout, &fields);
+            self.missing_keys.record_keyless_event(change, &self.layout, &fields);
         }
         let by_key = matches!(self.about, Some(CompiledOrdering::Key));
         let about = about.map(|about| {
             Ok::<_, Problem>(About {
-                retry: self.layout.own_retry(&fields)?,
+                retry: self.layout.read_retry_overrides(&fields)?,
                 ..about?
             })
         });
@@ -415,37 +430,37 @@ impl OutboxProcessor {
 
     /// The known parts of the record for an event that another processor rejected; `None` if this processor would not
     /// take the event.
-    pub(super) fn outline_of(&mut self, event: &ChangeEvent) -> Option<Outline> {
+    pub(super) fn outline_if_matching(&mut self, event: &ChangeEvent) -> Option<Outline> {
         let change = self.matching_change(event)?;
         if let OutboxChange::Insert(row) = change {
-            self.layout.names.look_up(&row.table);
+            self.layout.names.resolve_columns(&row.table);
         }
-        Some(self.outline(event, change))
+        Some(self.record_outline(event, change))
     }
 
     /// The known parts of a record that could not be built. Fields without usable text are left out.
-    fn outline(&mut self, event: &ChangeEvent, change: OutboxChange<'_>) -> Outline {
+    fn record_outline(&mut self, event: &ChangeEvent, change: OutboxChange<'_>) -> Outline {
         let fields = self.layout.all_fields(change).unwrap_or(Fields::None);
         let facts = change.facts(&self.source_id);
-        let text = |slot| Ok::<_, Infallible>(self.layout.text(&fields, slot).ok().flatten());
-        let Ok(texts) = self.layout.texts(change, text);
+        let text = |slot| Ok::<_, Infallible>(self.layout.field_text(&fields, slot).ok().flatten());
+        let Ok(texts) = self.layout.read_standard_fields(change, text);
         let about = self.about.as_ref();
         let about = about.and_then(|ordering| {
             let about = self
                 .layout
-                .about(event, (&fields, facts), &texts, ordering, &self.audited);
+                .build_metadata(event, (&fields, facts), &texts, ordering, &self.audited);
             Some(About {
                 id_scope: id_scope(&mut self.id_scopes, change, &texts),
                 ..about.ok()?
             })
         });
-        let Ok((mut headers, aggregate_id)) = self.layout.headers(event, &fields, texts, text);
+        let Ok((mut headers, aggregate_id)) = self.layout.build_headers(event, &fields, texts, text);
         // Ignore errors here: one of these headers may be the reason why the record failed.
-        let _ = self.layout.push_idempotency(&fields, &mut headers);
-        let _ = self.layout.carry(&fields, &mut headers);
+        let _ = self.layout.push_idempotency_header(&fields, &mut headers);
+        let _ = self.layout.push_event_headers(&fields, &mut headers);
         Outline {
-            topic: self.target.find(&fields, facts, &self.layout.names).ok(),
-            key: self.layout.key(&fields, facts, aggregate_id).ok().flatten(),
+            topic: self.target.resolve_destination(&fields, facts, &self.layout.names).ok(),
+            key: self.layout.build_key(&fields, facts, aggregate_id).ok().flatten(),
             headers,
             about: about.map(Box::new),
         }
@@ -456,7 +471,7 @@ impl ProcessEvent for OutboxProcessor {
     /// Takes the messages and inserted rows that match both the source's `outbox` and this processor's `tables`.
     /// Applies `on_update` to updated outbox rows, and passes all other events on.
     fn process(&mut self, event: ChangeEvent) -> Result<Step, ProcessError> {
-        if self.is_updated(&event) {
+        if self.is_outbox_update(&event) {
             return match self.on_update {
                 OnUpdate::Skip => Ok(Step::Done(Outcome::Skip(SkipReason::OutboxUpdate))),
                 on_update => {
@@ -470,17 +485,17 @@ impl ProcessEvent for OutboxProcessor {
         };
         self.taken += 1;
         let record = match self.library {
-            None => self.record(&event, change),
-            Some(library) => wrapper::wrapped(library, &event).and_then(|wrapped| {
+            None => self.build_record(&event, change),
+            Some(library) => wrapper::wrap_for_library(library, &event).and_then(|wrapped| {
                 let event = wrapped.as_ref().unwrap_or(&event);
                 let change = self.matching_change(event).unwrap_or(change);
-                self.record(event, change)
+                self.build_record(event, change)
             }),
         };
         match record {
             Ok(record) => Ok(Step::Done(Outcome::Publish(record))),
             Err(problem) => {
-                let outline = self.outline(&event, change);
+                let outline = self.record_outline(&event, change);
                 Err(ProcessError::new(event, problem, outline))
             }
         }

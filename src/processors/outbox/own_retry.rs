@@ -20,16 +20,16 @@ pub(super) struct RetrySlots([Option<Slot>; 4]);
 
 impl RetrySlots {
     pub(super) fn new(columns: &RetryColumns, names: &mut Names) -> Self {
-        Self(columns.names().map(|name| name.map(|name| names.field(name))))
+        Self(columns.names().map(|name| name.map(|name| names.register_field(name))))
     }
 }
 
 impl RecordMapping {
     /// Reads the event's retry settings. If a field is missing or null, the sink's setting applies.
-    pub(super) fn own_retry(&self, fields: &Fields<'_>) -> Result<OwnRetry, Problem> {
+    pub(super) fn read_retry_overrides(&self, fields: &Fields<'_>) -> Result<OwnRetry, Problem> {
         const DELAY: &str = "a whole number of milliseconds from 1 to 86400000";
         let read = |slot: Option<Slot>, parse: &dyn Fn(&str) -> Option<u32>, expected| match slot {
-            Some(slot) => self.read(fields, slot, parse, |field| Problem::NoRetrySetting { field, expected }),
+            Some(slot) => self.parse_field(fields, slot, parse, |field| Problem::NoRetrySetting { field, expected }),
             None => Ok(None),
         };
         let [attempts, base, max, multiplier] = self.columns.retry.0;
@@ -41,7 +41,7 @@ impl RecordMapping {
             )?,
             base_delay_ms: read(base, &|text| parse_integer_in(text, &DELAY_MS), DELAY)?,
             max_delay_ms: read(max, &|text| parse_integer_in(text, &DELAY_MS), DELAY)?,
-            multiplier_thousandths: read(multiplier, &thousandths, "a number from 1 to 100")?,
+            multiplier_thousandths: read(multiplier, &parse_multiplier_thousandths, "a number from 1 to 100")?,
         })
     }
 }
@@ -50,7 +50,7 @@ fn parse_integer_in(text: &str, bounds: &RangeInclusive<u32>) -> Option<u32> {
     text.parse().ok().filter(|number| bounds.contains(number))
 }
 
-fn thousandths(text: &str) -> Option<u32> {
+fn parse_multiplier_thousandths(text: &str) -> Option<u32> {
     let number: f64 = text.parse().ok().filter(|number| MULTIPLIER.contains(number))?;
     // The bounds keep the product within a u32.
     Some((number * 1000.0).round() as u32)
@@ -67,12 +67,12 @@ mod tests {
             [Some(1), Some(1_000_000)]
         );
         assert_eq!(
-            ["2", "1.50", "1e2"].map(thousandths),
+            ["2", "1.50", "1e2"].map(parse_multiplier_thousandths),
             [Some(2000), Some(1500), Some(100_000)]
         );
         for text in ["0", "-1", "", "NaN", "inf", "1000001", "many"] {
             assert_eq!(
-                (parse_integer_in(text, &ATTEMPTS), thousandths(text)),
+                (parse_integer_in(text, &ATTEMPTS), parse_multiplier_thousandths(text)),
                 (None, None),
                 "{text}"
             );

@@ -8,7 +8,7 @@ use crate::json;
 use crate::json::TextFault;
 use crate::processors::envelope::{write_member, write_payload};
 use crate::processors::error::Problem;
-use crate::processors::field::{Field, Fields, Names, Slot, Text, named_text};
+use crate::processors::field::{Field, Fields, Names, Slot, Text, field_text_or_error};
 
 #[derive(Debug)]
 pub(super) struct PayloadForm {
@@ -37,7 +37,7 @@ impl PayloadForm {
             name.push(b':');
             Member {
                 name,
-                slot: names.field(field),
+                slot: names.register_field(field),
                 field: field.clone(),
             }
         });
@@ -52,16 +52,21 @@ impl PayloadForm {
     }
 
     /// Builds the record's value; `None` for a tombstone. `name` is the name of the payload's field, for errors.
-    pub(super) fn value(&self, payload: Field<'_>, name: &str, fields: &Fields<'_>) -> Result<Option<Bytes>, Problem> {
+    pub(super) fn build_record_value(
+        &self,
+        payload: Field<'_>,
+        name: &str,
+        fields: &Fields<'_>,
+    ) -> Result<Option<Bytes>, Problem> {
         if self.tombstone_on_empty && self.is_empty(payload, name)? {
             return Ok(None);
         }
         let value = match self.members.is_empty() {
-            true => self.plain(payload, name)?,
-            false => Some(self.object(payload, name, fields)?),
+            true => self.encode_payload_only(payload, name)?,
+            false => Some(self.encode_with_extra_members(payload, name, fields)?),
         };
         Ok(match (&self.schema, value) {
-            (Some(schema), Some(value)) => Some(schema.around(&value)),
+            (Some(schema), Some(value)) => Some(schema.wrap_value(&value)),
             (_, value) => value,
         })
     }
@@ -75,45 +80,45 @@ impl PayloadForm {
             PayloadAs::JsonString | PayloadAs::Expanded if is_string_member(payload) => {
                 payload.text().ok().flatten().map(Text::into_bytes).or(payload.bytes())
             }
-            _ => self.text(payload, name)?,
+            _ => self.encode_as_text(payload, name)?,
         };
         Ok(bytes.is_none_or(|bytes| bytes.iter().all(|byte| *byte <= b' ')))
     }
 
     /// Encodes the payload alone, without extra members.
-    fn plain(&self, payload: Field<'_>, name: &str) -> Result<Option<Bytes>, Problem> {
+    fn encode_payload_only(&self, payload: Field<'_>, name: &str) -> Result<Option<Bytes>, Problem> {
         match self.form {
-            PayloadAs::Raw | PayloadAs::Text => self.text(payload, name),
-            PayloadAs::Compact => Ok(self.compact(payload).map(Bytes::from).or(payload.bytes())),
-            PayloadAs::JsonString => self.json_string(payload, name).map(Some),
-            PayloadAs::Expanded => self.expanded(payload, name).map(Some),
+            PayloadAs::Raw | PayloadAs::Text => self.encode_as_text(payload, name),
+            PayloadAs::Compact => Ok(self.compact_json(payload).map(Bytes::from).or(payload.bytes())),
+            PayloadAs::JsonString => self.encode_as_json_string(payload, name).map(Some),
+            PayloadAs::Expanded => self.encode_as_expanded_json(payload, name).map(Some),
         }
     }
 
     /// Builds a JSON object with the payload and the extra members.
-    fn object(&self, payload: Field<'_>, name: &str, fields: &Fields<'_>) -> Result<Bytes, Problem> {
+    fn encode_with_extra_members(&self, payload: Field<'_>, name: &str, fields: &Fields<'_>) -> Result<Bytes, Problem> {
         let mut out = br#"{"payload":"#.to_vec();
         let write_payload =
-            |out: &mut Vec<u8>| write_payload(out, payload).map_err(|_| not_text(name, TextFault::NotUtf8));
+            |out: &mut Vec<u8>| write_payload(out, payload).map_err(|_| not_text_error(name, TextFault::NotUtf8));
         match self.form {
             PayloadAs::Raw => write_payload(&mut out)?,
-            PayloadAs::Text => match self.text(payload, name)? {
+            PayloadAs::Text => match self.encode_as_text(payload, name)? {
                 None => out.extend_from_slice(b"null"),
-                Some(text) => out.extend_from_slice(&quoted(&text, name)?),
+                Some(text) => out.extend_from_slice(&quote_as_json_string(&text, name)?),
             },
-            PayloadAs::Compact => match self.compact(payload) {
+            PayloadAs::Compact => match self.compact_json(payload) {
                 Some(json) => out.extend_from_slice(&json),
                 None => write_payload(&mut out)?,
             },
-            PayloadAs::JsonString => out.extend_from_slice(&self.json_string(payload, name)?),
-            PayloadAs::Expanded => out.extend_from_slice(&self.expanded(payload, name)?),
+            PayloadAs::JsonString => out.extend_from_slice(&self.encode_as_json_string(payload, name)?),
+            PayloadAs::Expanded => out.extend_from_slice(&self.encode_as_expanded_json(payload, name)?),
         }
         for member in &self.members {
             let field = fields.field(member.slot);
             if field != Field::Missing {
                 out.push(b',');
                 out.extend_from_slice(&member.name);
-                match connect::written_value(self.json_as, field) {
+                match connect::encode_raw_json_value(self.json_as, field) {
                     Some(json) => out.extend_from_slice(&json),
                     None => write_member(&mut out, field, &member.field)?,
                 }
@@ -124,49 +129,51 @@ impl PayloadForm {
     }
 
     /// The payload's bytes; `None` for null. With `PayloadAs::Text`, a JSON string loses its quotes and escapes.
-    fn text(&self, payload: Field<'_>, name: &str) -> Result<Option<Bytes>, Problem> {
+    fn encode_as_text(&self, payload: Field<'_>, name: &str) -> Result<Option<Bytes>, Problem> {
         match self.form {
-            PayloadAs::Text if payload.is_json_string() => Ok(named_text(payload, name)?.map(Text::into_bytes)),
+            PayloadAs::Text if payload.is_json_string() => {
+                Ok(field_text_or_error(payload, name)?.map(Text::into_bytes))
+            }
             _ => Ok(payload.bytes()),
         }
     }
 
     /// Compacts a payload from a JSON column or a message's member. Returns `None` for other payloads: text that only
     /// looks like JSON must stay unchanged.
-    fn compact(&self, payload: Field<'_>) -> Option<Vec<u8>> {
+    fn compact_json(&self, payload: Field<'_>) -> Option<Vec<u8>> {
         if !payload.is_json() {
             return None;
         }
-        let (text, _) = payload.written().ok()??;
+        let (text, _) = payload.raw_text().ok()??;
         json::compact(text, self.left_out)
     }
 
-    fn json_string(&self, payload: Field<'_>, name: &str) -> Result<Bytes, Problem> {
+    fn encode_as_json_string(&self, payload: Field<'_>, name: &str) -> Result<Bytes, Problem> {
         match payload.bytes() {
             None => Ok(Bytes::from_static(b"null")),
             Some(bytes) if is_string_member(payload) => Ok(bytes),
-            Some(bytes) => quoted(&bytes, name),
+            Some(bytes) => quote_as_json_string(&bytes, name),
         }
     }
 
-    fn expanded(&self, payload: Field<'_>, name: &str) -> Result<Bytes, Problem> {
-        let Some((written, _)) = payload.written().map_err(|fault| not_text(name, fault))? else {
+    fn encode_as_expanded_json(&self, payload: Field<'_>, name: &str) -> Result<Bytes, Problem> {
+        let Some((written, _)) = payload.raw_text().map_err(|fault| not_text_error(name, fault))? else {
             return Ok(Bytes::from_static(b"null"));
         };
-        let expanded = |text: &str| json::expanded(text, self.left_out).map(Bytes::from);
+        let expanded = |text: &str| json::expand_payload(text, self.left_out).map(Bytes::from);
         let Field::Json { .. } = payload else {
-            return Ok(expanded(written).unwrap_or_else(|| connect::string(written)));
+            return Ok(expanded(written).unwrap_or_else(|| connect::encode_json_string(written)));
         };
         // The payload is a member of a JSON message, so its JSON type decides how it is written.
         let mut out = Vec::new();
         match written.as_bytes().first() {
             Some(b'"') => {
-                if let Some(json) = json::unescaped(written).ok().and_then(|text| expanded(&text)) {
+                if let Some(json) = json::decode_string(written).ok().and_then(|text| expanded(&text)) {
                     return Ok(json);
                 }
                 json::rewrite_connect_string(&mut out, written);
             }
-            Some(b'{' | b'[') => return Ok(expanded(written).unwrap_or_else(|| connect::string(written))),
+            Some(b'{' | b'[') => return Ok(expanded(written).unwrap_or_else(|| connect::encode_json_string(written))),
             Some(b't' | b'f') => out.extend_from_slice(written.as_bytes()),
             _ => json::write_number(&mut out, written),
         }
@@ -180,12 +187,12 @@ fn is_string_member(payload: Field<'_>) -> bool {
     matches!(payload, Field::Json { .. }) && payload.is_json_string()
 }
 
-fn quoted(bytes: &[u8], name: &str) -> Result<Bytes, Problem> {
-    let text = std::str::from_utf8(bytes).map_err(|_| not_text(name, TextFault::NotUtf8))?;
-    Ok(connect::string(text))
+fn quote_as_json_string(bytes: &[u8], name: &str) -> Result<Bytes, Problem> {
+    let text = std::str::from_utf8(bytes).map_err(|_| not_text_error(name, TextFault::NotUtf8))?;
+    Ok(connect::encode_json_string(text))
 }
 
-fn not_text(name: &str, fault: TextFault) -> Problem {
+fn not_text_error(name: &str, fault: TextFault) -> Problem {
     let field = name.to_owned();
     Problem::NotText { field, fault }
 }
@@ -215,7 +222,7 @@ mod tests {
     }
 
     fn value(form: &PayloadForm, payload: Field<'_>) -> Result<Option<String>, Problem> {
-        let value = form.value(payload, "payload", &Fields::None)?;
+        let value = form.build_record_value(payload, "payload", &Fields::None)?;
         Ok(value.map(|value| String::from_utf8(value.to_vec()).unwrap()))
     }
 
@@ -227,7 +234,7 @@ mod tests {
     #[track_caller]
     fn member(text: &'static str, expected: [&str; 5]) {
         let event = Bytes::from_static(text.as_bytes());
-        let field = Field::of_json(std::str::from_utf8(&event).unwrap(), &event);
+        let field = Field::from_json(std::str::from_utf8(&event).unwrap(), &event);
         for (form, expected) in FORMS.into_iter().zip(expected) {
             assert_eq!(written(form, false, field), Ok(Some(expected.to_owned())), "{form:?}");
         }
@@ -238,7 +245,7 @@ mod tests {
     fn cell(text: &'static str, kind: ColumnKind, expected: [&str; 5]) {
         let value = Value::Text(Bytes::from_static(text.as_bytes()));
         for (form, expected) in FORMS.into_iter().zip(expected) {
-            let written = written(form, false, Field::of_cell(&value, kind));
+            let written = written(form, false, Field::from_cell(&value, kind));
             assert_eq!(written, Ok(Some(expected.to_owned())), "{form:?}");
         }
     }
@@ -308,7 +315,7 @@ mod tests {
     #[test]
     fn null_members_and_empty_arrays_can_be_omitted() {
         let text = Value::Text(Bytes::from_static(br#"{"a": null, "e": [ ], "n": 1.50}"#));
-        let field = Field::of_cell(&text, ColumnKind::Json);
+        let field = Field::from_cell(&text, ColumnKind::Json);
         for (as_form, expected) in [
             (PayloadAs::Compact, r#"{"n":1.50}"#),
             (PayloadAs::Expanded, r#"{"n":1.5}"#),
@@ -335,7 +342,7 @@ mod tests {
             Ok(Some(value))
         };
         let text = Value::Text(Bytes::from_static(br#"{"b": 1}"#));
-        let cell = Field::of_cell(&text, ColumnKind::Json);
+        let cell = Field::from_cell(&text, ColumnKind::Json);
         assert_eq!(value(&with_schema(true), cell), around(r#""{\"b\": 1}""#));
         assert_eq!(value(&with_schema(false), Field::Null), around("null"));
         assert_eq!(value(&with_schema(true), Field::Null), Ok(None));
@@ -358,13 +365,13 @@ mod tests {
         for form in FORMS {
             for text in ["", " ", "\t\r\n", "\x0b\0"] {
                 let value = Value::Text(Bytes::from_static(text.as_bytes()));
-                let field = Field::of_cell(&value, ColumnKind::Text);
+                let field = Field::from_cell(&value, ColumnKind::Text);
                 assert_eq!(written(form, true, field), Ok(None), "{form:?} {text:?}");
                 assert!(written(form, false, field).unwrap().is_some(), "{form:?} {text:?}");
             }
         }
         let member = Bytes::from_static(b"\"\"");
-        let member = Field::of_json(std::str::from_utf8(&member).unwrap(), &member);
+        let member = Field::from_json(std::str::from_utf8(&member).unwrap(), &member);
         for form in [PayloadAs::Text, PayloadAs::JsonString, PayloadAs::Expanded] {
             assert_eq!(
                 written(form, true, member),
@@ -380,7 +387,7 @@ mod tests {
         for form in FORMS {
             for bytes in ["", " "] {
                 let value = Value::Bytes(Bytes::from_static(bytes.as_bytes()));
-                let field = Field::of_cell(&value, ColumnKind::Binary);
+                let field = Field::from_cell(&value, ColumnKind::Binary);
                 let as_it_is = written(form, false, field);
                 assert_eq!(written(form, true, field), as_it_is, "{form:?} {bytes:?}");
                 assert_ne!(as_it_is, Ok(None), "{form:?} {bytes:?}");
@@ -391,14 +398,14 @@ mod tests {
     #[test]
     fn invalid_unicode_is_refused_by_payload_formats_that_need_text() {
         let value = Value::Bytes(Bytes::from_static(b"\xff"));
-        let field = Field::of_cell(&value, ColumnKind::Binary);
+        let field = Field::from_cell(&value, ColumnKind::Binary);
         for form in [PayloadAs::JsonString, PayloadAs::Expanded] {
             assert!(written(form, false, field).is_err());
         }
-        let bytes = form(PayloadAs::Compact, false).value(field, "payload", &Fields::None);
+        let bytes = form(PayloadAs::Compact, false).build_record_value(field, "payload", &Fields::None);
         assert_eq!(bytes, Ok(Some(Bytes::from_static(b"\xff"))));
         let lone = Bytes::from_static(br#""\ud800""#);
-        let lone = Field::of_json(std::str::from_utf8(&lone).unwrap(), &lone);
+        let lone = Field::from_json(std::str::from_utf8(&lone).unwrap(), &lone);
         assert!(written(PayloadAs::Text, false, lone).is_err());
         for (form, expected) in [(PayloadAs::Raw, r#""\ud800""#), (PayloadAs::Expanded, r#""\uD800""#)] {
             assert_eq!(written(form, false, lone), Ok(Some(expected.to_owned())));

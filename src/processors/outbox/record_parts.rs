@@ -15,7 +15,7 @@ use crate::model::record::{About, Header, OrderingKey, OwnRetry};
 use crate::model::time::moment::TimeForm;
 use crate::processors::envelope::OutboxEvent;
 use crate::processors::error::Problem;
-use crate::processors::field::{Field, FieldPath, Fields, Names, Slot, Text, named_text};
+use crate::processors::field::{Field, FieldPath, Fields, Names, Slot, Text, field_text_or_error};
 use crate::processors::field_lookup::{ChangeFacts, OutboxField};
 use crate::processors::routing::ordering::CompiledOrdering;
 use crate::processors::template::{Compiled, Rendering};
@@ -85,7 +85,7 @@ impl Texts<'_> {
 
     /// Collects the parts of the event that an envelope uses. `timestamp_ms` is the event's own timestamp, if it has
     /// one.
-    pub(super) fn event<'e>(
+    pub(super) fn to_outbox_event<'e>(
         &'e self,
         change: OutboxChange<'e>,
         payload: Field<'e>,
@@ -104,7 +104,7 @@ impl Texts<'_> {
 
 /// The additional configured fields that `on_missing: reject` requires. The trace field is not required, because a
 /// missing trace must not reject an event.
-pub(super) fn demanded(config: &pipeline::Outbox, names: &mut Names) -> Vec<(String, Slot)> {
+pub(super) fn register_required_fields(config: &pipeline::Outbox, names: &mut Names) -> Vec<(String, Slot)> {
     let of_header = |header: &str| format!("the header `{header}`");
     let headers = config.additional_headers.iter();
     let headers = headers.map(|(header, field)| (of_header(header), field));
@@ -130,13 +130,16 @@ pub(super) fn demanded(config: &pipeline::Outbox, names: &mut Names) -> Vec<(Str
         .chain(members)
         .chain(columns)
         .chain(idempotency)
-        .map(|(place, field)| (place, names.field(field)))
+        .map(|(place, field)| (place, names.register_field(field)))
         .collect()
 }
 
 impl RecordMapping {
     /// Returns the event's fields and its payload. For a row, the table's columns must already have been looked up.
-    pub(super) fn fields<'a>(&'a self, change: OutboxChange<'a>) -> Result<(Fields<'a>, Field<'a>), Problem> {
+    pub(super) fn fields_and_payload<'a>(
+        &'a self,
+        change: OutboxChange<'a>,
+    ) -> Result<(Fields<'a>, Field<'a>), Problem> {
         let fields = match (self.all_fields(change), change) {
             (Some(fields), _) => fields,
             (None, OutboxChange::Message(message)) => return Ok((Fields::None, Field::Binary(&message.content))),
@@ -153,17 +156,17 @@ impl RecordMapping {
     /// The event's fields; `None` for a message that is not a JSON object, or for a change without a new row.
     pub(super) fn all_fields<'a>(&'a self, change: OutboxChange<'a>) -> Option<Fields<'a>> {
         match change {
-            OutboxChange::Message(message) => self.names.of_message(&message.content),
-            OutboxChange::Insert(row) => Some(self.names.of_row(&row.table, row.after.as_ref()?, None)),
+            OutboxChange::Message(message) => self.names.message_fields(&message.content),
+            OutboxChange::Insert(row) => Some(self.names.row_fields(&row.table, row.after.as_ref()?, None)),
         }
     }
 
-    pub(super) fn text<'a>(&self, fields: &Fields<'a>, slot: Slot) -> Result<Option<Text<'a>>, Problem> {
-        named_text(fields.field(slot), self.names.name(slot))
+    pub(super) fn field_text<'a>(&self, fields: &Fields<'a>, slot: Slot) -> Result<Option<Text<'a>>, Problem> {
+        field_text_or_error(fields.field(slot), self.names.name(slot))
     }
 
     /// Reads the four standard fields that become headers.
-    pub(super) fn texts<'a, E>(
+    pub(super) fn read_standard_fields<'a, E>(
         &self,
         change: OutboxChange<'_>,
         text: impl Fn(Slot) -> Result<Option<Text<'a>>, E>,
@@ -182,7 +185,7 @@ impl RecordMapping {
     }
 
     /// The check for `strict`: aggregate type, aggregate id and event type must not be missing or empty.
-    pub(super) fn demand(&self, texts: &Texts<'_>) -> Result<(), Problem> {
+    pub(super) fn require_standard_fields(&self, texts: &Texts<'_>) -> Result<(), Problem> {
         let wanted = [
             (&texts.aggregate_type, self.columns.aggregate_type),
             (&texts.aggregate_id, self.columns.aggregate_id),
@@ -203,7 +206,7 @@ impl RecordMapping {
     }
 
     /// The check for `on_missing: reject`: every additional configured field must exist, although it may be null.
-    pub(super) fn demand_additional(&self, fields: &Fields<'_>) -> Result<(), Problem> {
+    pub(super) fn require_additional_fields(&self, fields: &Fields<'_>) -> Result<(), Problem> {
         let missing = self
             .demanded
             .iter()
@@ -217,7 +220,7 @@ impl RecordMapping {
     }
 
     /// Builds the record's headers. Also returns the aggregate id, for use as the key.
-    pub(super) fn headers<'a, E>(
+    pub(super) fn build_headers<'a, E>(
         &self,
         event: &ChangeEvent,
         fields: &Fields<'_>,
@@ -225,7 +228,7 @@ impl RecordMapping {
         text: impl Fn(Slot) -> Result<Option<Text<'a>>, E>,
     ) -> Result<(Vec<Header>, Option<Bytes>), E> {
         let names = &self.headers;
-        let value = |slot, text| connect::header(names.form, fields.field(slot), text);
+        let value = |slot, text| connect::encode_header(names.form, fields.field(slot), text);
         let mut headers = Vec::with_capacity(4 + names.additional.len());
         let mut push = |name: &Arc<str>, value: Option<Bytes>| {
             headers.push(Header {
@@ -234,7 +237,7 @@ impl RecordMapping {
             })
         };
         if let Some(name) = &names.event_id {
-            let derived = || Some(connect::text_header(names.form, &event.position.to_string()));
+            let derived = || Some(connect::encode_text_header(names.form, &event.position.to_string()));
             let id = texts.event_id.map(|(slot, id)| value(slot, Some(id)));
             push(name, id.unwrap_or_else(derived));
         }
@@ -251,7 +254,7 @@ impl RecordMapping {
         }
         for (name, slot) in &names.additional {
             let field = fields.field(*slot);
-            if let Some(json) = connect::written_header(names.form, names.json_as, field) {
+            if let Some(json) = connect::encode_raw_json_header(names.form, names.json_as, field) {
                 push(name, Some(json));
                 continue;
             }
@@ -263,18 +266,22 @@ impl RecordMapping {
         Ok((headers, aggregate_id))
     }
 
-    pub(super) fn push_idempotency(&self, fields: &Fields<'_>, headers: &mut Vec<Header>) -> Result<(), Problem> {
+    pub(super) fn push_idempotency_header(
+        &self,
+        fields: &Fields<'_>,
+        headers: &mut Vec<Header>,
+    ) -> Result<(), Problem> {
         self.idempotency.as_ref().map_or(Ok(()), |idempotency| {
             idempotency.push(headers, fields, &self.names, self.headers.form)
         })
     }
 
     /// Adds the headers from the event's trace field and headers field.
-    pub(super) fn carry(&self, fields: &Fields<'_>, headers: &mut Vec<Header>) -> Result<(), Problem> {
+    pub(super) fn push_event_headers(&self, fields: &Fields<'_>, headers: &mut Vec<Header>) -> Result<(), Problem> {
         if let Some(trace) = &self.columns.trace
             && let Ok(Some(text)) = fields.field(trace.slot).text()
         {
-            trace.push(headers, &text, self.headers.form);
+            trace.push_trace_headers(headers, &text, self.headers.form);
         }
         self.columns.headers.map_or(Ok(()), |slot| {
             let keeps_null = self.headers.on_null == OnNull::Keep;
@@ -289,7 +296,7 @@ impl RecordMapping {
 
     /// Builds the record's metadata. If events are ordered by the record's key, the caller must fill in the ordering
     /// key.
-    pub(super) fn about<'a>(
+    pub(super) fn build_metadata<'a>(
         &self,
         event: &ChangeEvent,
         (fields, facts): (&Fields<'a>, ChangeFacts<'a>),
@@ -318,7 +325,7 @@ impl RecordMapping {
             ordering,
             audited: audited
                 .iter()
-                .map(|template| template.found(|place, name| place.text(fields, facts, name)))
+                .map(|template| template.render_if_complete(|place, name| place.text(fields, facts, name)))
                 .collect(),
             retry: OwnRetry::default(),
         })
@@ -330,8 +337,8 @@ impl RecordMapping {
             return Ok(None);
         };
         // Kafka has no timestamps before 1970, and librdkafka treats 0 as the current time.
-        let millis = |text: &str| form.millis(text).filter(|millis| *millis > 0);
-        self.read(fields, *slot, millis, |field| Problem::NoTimestamp { field })
+        let millis = |text: &str| form.parse_millis(text).filter(|millis| *millis > 0);
+        self.parse_field(fields, *slot, millis, |field| Problem::NoTimestamp { field })
     }
 
     pub(super) fn partition(&self, fields: &Fields<'_>) -> Result<Option<i32>, Problem> {
@@ -339,12 +346,12 @@ impl RecordMapping {
             return Ok(None);
         };
         let number = |text: &str| text.parse().ok().filter(|number: &i32| *number >= 0);
-        self.read(fields, slot, number, |field| Problem::NoPartition { field })
+        self.parse_field(fields, slot, number, |field| Problem::NoPartition { field })
     }
 
     /// Parses a field's text with `read`. Returns `None` if the field is missing or null. An object, a list or
     /// unparsable text is an error.
-    pub(super) fn read<T>(
+    pub(super) fn parse_field<T>(
         &self,
         fields: &Fields<'_>,
         slot: Slot,
@@ -355,11 +362,11 @@ impl RecordMapping {
         if field == Field::Missing || field.is_null() {
             return Ok(None);
         }
-        let said = self.text(fields, slot)?.and_then(|text| read(text.as_str()));
+        let said = self.field_text(fields, slot)?.and_then(|text| read(text.as_str()));
         said.map(Some).ok_or_else(|| problem(self.names.name(slot).to_owned()))
     }
 
-    pub(super) fn key<'a>(
+    pub(super) fn build_key<'a>(
         &self,
         fields: &Fields<'a>,
         facts: ChangeFacts<'a>,
@@ -371,7 +378,7 @@ impl RecordMapping {
             KeyAs::Json => {
                 let key = self.json_key(fields, text);
                 Ok(Some(match &self.key_schema {
-                    Some(schema) => schema.around(&key),
+                    Some(schema) => schema.wrap_value(&key),
                     None => key,
                 }))
             }
@@ -385,7 +392,7 @@ impl RecordMapping {
         if self.key.is_none() && fields.field(self.columns.aggregate_id).is_plain_json() {
             return text;
         }
-        connect::string(&String::from_utf8_lossy(&text))
+        connect::encode_json_string(&String::from_utf8_lossy(&text))
     }
 
     fn key_text<'a>(
@@ -397,7 +404,9 @@ impl RecordMapping {
         let mut key = String::new();
         let own = match &self.key {
             Some(template) => {
-                let rendering = template.render(&mut key, |place, name| named_text(fields.at(place), name))?;
+                let rendering = template.render(&mut key, |place, name| {
+                    field_text_or_error(fields.field_at_path(place), name)
+                })?;
                 key_if_complete(rendering, &mut key)
             }
             None => aggregate_id.filter(|id| self.keep_empty_key || !id.is_empty()),

@@ -30,7 +30,7 @@ pub(super) struct SharedIds {
 impl SharedIds {
     /// Notes an event's own id.
     #[inline]
-    pub(super) fn note(&mut self, change: OutboxChange<'_>, id: Option<&str>) {
+    pub(super) fn sample_event_id(&mut self, change: OutboxChange<'_>, id: Option<&str>) {
         if self.sampled < SAMPLE_OF_A_BATCH
             && let Some(id) = id
         {
@@ -59,7 +59,7 @@ impl SharedIds {
     }
 
     /// Ends a batch. Returns the outboxes that were found since the last call.
-    pub(super) fn take(&mut self) -> Vec<String> {
+    pub(super) fn take_unreported(&mut self) -> Vec<String> {
         self.sampled = 0;
         mem::take(&mut self.unreported)
     }

@@ -14,8 +14,8 @@ use crate::processors::Problem;
 ///
 /// # Errors
 /// The message is scheduled for later, or its payload is no text.
-pub(super) fn wrapped(layout: TableLayout, event: &ChangeEvent) -> Result<Option<ChangeEvent>, Problem> {
-    let Some((table, row)) = event.change.inserted() else {
+pub(super) fn wrap_for_library(layout: TableLayout, event: &ChangeEvent) -> Result<Option<ChangeEvent>, Problem> {
+    let Some((table, row)) = event.change.inserted_row() else {
         return Ok(None);
     };
     if table.column_index(TableLayout::SCHEDULED).is_some() {
@@ -31,7 +31,7 @@ pub(super) fn wrapped(layout: TableLayout, event: &ChangeEvent) -> Result<Option
     let headers: Map<String, Json> = serde_json::from_slice(cell(headers_at)).unwrap_or_default();
     let text = match layout {
         TableLayout::Eventuate => json!({"payload": payload, "headers": headers}).to_string(),
-        _ => masstransit(cell(envelope_at), payload, &headers).map_err(|_| Problem::PayloadNotText)?,
+        _ => build_masstransit_envelope(cell(envelope_at), payload, &headers).map_err(|_| Problem::PayloadNotText)?,
     };
     let mut wrapped = event.clone();
     if let Change::Row(RowChange { after: Some(row), .. }) = &mut wrapped.change {
@@ -44,7 +44,11 @@ pub(super) fn wrapped(layout: TableLayout, event: &ChangeEvent) -> Result<Option
 }
 
 /// `envelope` has only the names of its headers, ids and addresses. The message keeps its bytes.
-fn masstransit(envelope: &[u8], payload: &str, headers: &Map<String, Json>) -> serde_json::Result<String> {
+fn build_masstransit_envelope(
+    envelope: &[u8],
+    payload: &str,
+    headers: &Map<String, Json>,
+) -> serde_json::Result<String> {
     let mut members: BTreeMap<String, Box<RawValue>> = serde_json::from_slice(envelope).unwrap_or_default();
     let names: Option<Map<String, Json>> = members
         .get("headers")

@@ -25,12 +25,12 @@ impl<F> ExchangeTemplate<F> {
         }
     }
 
-    pub(crate) fn before<'a>(
+    pub(crate) fn prepend_exchange<'a>(
         &mut self,
         routing_key: &str,
         mut text: impl FnMut(&F, &str) -> Result<Option<Text<'a>>, Problem>,
     ) -> Result<Arc<str>, Problem> {
-        let draft = self.names.draft();
+        let draft = self.names.start_draft();
         // A slash in the exchange's name would move a part of that name into the routing key.
         let usable = |place, name| Ok(text(place, name)?.filter(|text| !text.as_str().contains('/')));
         if let Rendering::Lacks(field) = self.template.render(draft, usable)? {
@@ -40,6 +40,6 @@ impl<F> ExchangeTemplate<F> {
         }
         draft.push('/');
         draft.push_str(routing_key);
-        Ok(self.names.text())
+        Ok(self.names.finish_unchecked())
     }
 }

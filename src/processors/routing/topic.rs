@@ -11,8 +11,8 @@ use crate::config::syntax::route::Rewrite;
 use crate::config::syntax::template::Template;
 use crate::processors::TopicNaming;
 use crate::processors::error::{Problem, TopicFault, TopicRemedy};
-use crate::processors::field::{FieldPath, Fields, Names, Slot, named_text};
-use crate::processors::field_lookup::{ChangeFacts, OutboxField, is_fact};
+use crate::processors::field::{FieldPath, Fields, Names, Slot, field_text_or_error};
+use crate::processors::field_lookup::{ChangeFacts, OutboxField, is_change_metadata};
 use crate::processors::template::{Compiled, Rendering};
 
 /// The maximum length of a topic's name in Kafka.
@@ -49,7 +49,9 @@ impl SinkTopic {
     pub(crate) fn new(topic: Option<&Template>, has_tables: bool, names: &mut Names) -> Self {
         match topic {
             None => Self::None,
-            Some(topic) if has_tables && !topic.is_constant() && topic.fields().all(is_fact) => Self::OfTables,
+            Some(topic) if has_tables && !topic.is_constant() && topic.fields().all(is_change_metadata) => {
+                Self::OfTables
+            }
             Some(topic) => Self::Template(Compiled::new(topic, |path| OutboxField::new(path, names))),
         }
     }
@@ -65,7 +67,7 @@ pub(crate) enum OwnTopic {
 impl OwnTopic {
     /// Appends the topic to `draft`, or returns the reason why there is no topic. In that case the caller must not use
     /// `draft`.
-    fn append<'a>(
+    fn append_topic<'a>(
         &'a self,
         fields: &Fields<'_>,
         columns: &'a Names,
@@ -73,7 +75,9 @@ impl OwnTopic {
     ) -> Result<Option<Lack<'a>>, Problem> {
         match self {
             Self::Template(template) => {
-                let rendering = template.render(draft, |place, name| named_text(fields.at(place), name))?;
+                let rendering = template.render(draft, |place, name| {
+                    field_text_or_error(fields.field_at_path(place), name)
+                })?;
                 Ok(match rendering {
                     Rendering::Whole => None,
                     Rendering::Lacks(name) => Some(Lack::Template(name)),
@@ -82,9 +86,9 @@ impl OwnTopic {
             Self::Route { by, rewrite } => {
                 let name = columns.name(*by);
                 // Empty text is not treated as missing: the regular expression decides whether it matches.
-                Ok(match named_text(fields.field(*by), name)? {
+                Ok(match field_text_or_error(fields.field(*by), name)? {
                     None => Some(Lack::Route(name)),
-                    Some(text) if rewrite.append(text.as_str(), draft) => None,
+                    Some(text) if rewrite.append_replacement(text.as_str(), draft) => None,
                     Some(_) => Some(Lack::Match(name)),
                 })
             }
@@ -117,20 +121,20 @@ enum TopicStep {
 impl TopicCascade {
     /// Finds the event's topic. A name that Kafka does not allow is an error, because trying the next candidate would
     /// hide the mistake.
-    pub(crate) fn topic<'a>(
+    pub(crate) fn resolve_topic<'a>(
         &mut self,
         fields: &Fields<'a>,
         facts: ChangeFacts<'a>,
         columns: &Names,
     ) -> Result<Arc<str>, Problem> {
-        let step = self.draft(fields, facts, columns)?;
-        self.names.name().map_err(|fault| Problem::IllegalTopic {
-            origin: self.origin(step, columns),
+        let step = self.draft_topic(fields, facts, columns)?;
+        self.names.finish_checked().map_err(|fault| Problem::IllegalTopic {
+            origin: self.describe_origin(step, columns),
             fault,
         })
     }
 
-    fn draft<'a>(
+    fn draft_topic<'a>(
         &mut self,
         fields: &Fields<'a>,
         facts: ChangeFacts<'a>,
@@ -138,14 +142,14 @@ impl TopicCascade {
     ) -> Result<TopicStep, Problem> {
         let lack = match &self.own {
             None => Lack::Nothing,
-            Some(own) => match own.append(fields, columns, self.names.draft())? {
+            Some(own) => match own.append_topic(fields, columns, self.names.start_draft())? {
                 None => return Ok(TopicStep::Own),
                 Some(lack) => lack,
             },
         };
-        let draft = self.names.draft();
+        let draft = self.names.start_draft();
         if let Some(column) = self.column
-            && let Some(topic) = named_text(fields.field(column), columns.name(column))?
+            && let Some(topic) = field_text_or_error(fields.field(column), columns.name(column))?
         {
             draft.push_str(topic.as_str());
         }
@@ -210,16 +214,16 @@ impl TopicCascade {
         }
     }
 
-    fn origin(&self, step: TopicStep, columns: &Names) -> String {
+    fn describe_origin(&self, step: TopicStep, columns: &Names) -> String {
         match step {
             TopicStep::Own => match &self.own {
-                Some(OwnTopic::Template(template)) => format!("the processor's `topic: {}`", template.source()),
+                Some(OwnTopic::Template(template)) => format!("the processor's `topic: {}`", template.source_text()),
                 Some(OwnTopic::Route { .. }) | None => "the processor's `route`".to_owned(),
             },
             TopicStep::Column(column) => format!("the field `{}`", columns.name(column)),
             TopicStep::Default => "`default_topic`".to_owned(),
             TopicStep::Sink => match &self.sink {
-                SinkTopic::Template(template) => format!("the sink's `topic: {}`", template.source()),
+                SinkTopic::Template(template) => format!("the sink's `topic: {}`", template.source_text()),
                 SinkTopic::None | SinkTopic::OfTables => "the sink's `topic`".to_owned(),
             },
         }
@@ -255,7 +259,7 @@ impl fmt::Debug for TopicNames {
 }
 
 impl TopicNames {
-    pub(crate) fn of_sink(naming: TopicNaming<'_>) -> Self {
+    pub(crate) fn for_sink(naming: TopicNaming<'_>) -> Self {
         Self {
             allows_all: !naming.is_of_kafka,
             ..Self::default()
@@ -263,21 +267,21 @@ impl TopicNames {
     }
 
     /// Clears and returns the buffer in which the caller writes a topic name for [`Self::name`].
-    pub(crate) fn draft(&mut self) -> &mut String {
+    pub(crate) fn start_draft(&mut self) -> &mut String {
         self.draft.clear();
         &mut self.draft
     }
 
     /// Returns the drafted topic name if it is allowed.
-    pub(crate) fn name(&mut self) -> Result<Arc<str>, TopicFault> {
+    pub(crate) fn finish_checked(&mut self) -> Result<Arc<str>, TopicFault> {
         if self.last.as_ref().is_none_or(|last| **last != *self.draft) && !self.allows_all {
-            check(&self.draft)?;
+            validate_topic_name(&self.draft)?;
         }
-        Ok(self.text())
+        Ok(self.finish_unchecked())
     }
 
     /// Returns the drafted text without checking that it is a valid topic name.
-    pub(crate) fn text(&mut self) -> Arc<str> {
+    pub(crate) fn finish_unchecked(&mut self) -> Arc<str> {
         if let Some(last) = self.last.as_ref().filter(|last| ***last == *self.draft) {
             return Arc::clone(last);
         }
@@ -287,7 +291,7 @@ impl TopicNames {
     }
 }
 
-fn check(name: &str) -> Result<(), TopicFault> {
+fn validate_topic_name(name: &str) -> Result<(), TopicFault> {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
     match name {
         "" => Err(TopicFault::Empty),
@@ -306,8 +310,8 @@ mod tests {
 
     fn name(text: &str) -> Result<Arc<str>, TopicFault> {
         let mut names = TopicNames::default();
-        names.draft().push_str(text);
-        names.name()
+        names.start_draft().push_str(text);
+        names.finish_checked()
     }
 
     #[test]
@@ -328,8 +332,8 @@ mod tests {
     fn consecutive_equal_topic_names_share_one_allocation() {
         let mut names = TopicNames::default();
         let mut next = |text: &str| {
-            names.draft().push_str(text);
-            names.name()
+            names.start_draft().push_str(text);
+            names.finish_checked()
         };
         let (first, again) = (next("a").unwrap(), next("a").unwrap());
         assert!(Arc::ptr_eq(&first, &again));

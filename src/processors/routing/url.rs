@@ -27,26 +27,26 @@ impl<F> UrlTemplate<F> {
     }
 
     /// Renders the URL. `text` looks up the value of each field.
-    pub(crate) fn url<'a>(
+    pub(crate) fn render_url<'a>(
         &mut self,
         mut text: impl FnMut(&F, &str) -> Result<Option<Text<'a>>, Problem>,
     ) -> Result<Arc<str>, Problem> {
-        let draft = self.texts.draft();
+        let draft = self.texts.start_draft();
         let rendering = self.template.render(draft, |place, name| match text(place, name)? {
             // Refuse `.` and `..`: they would change the URL's path even if they were percent-encoded.
             Some(text) if matches!(text.as_str(), "." | "..") => Err(Problem::IllegalUrl { field: name.to_owned() }),
-            Some(text) => Ok(Some(Text::Made(encoded(text.as_str())))),
+            Some(text) => Ok(Some(Text::Made(percent_encode(text.as_str())))),
             None => Ok(None),
         })?;
         match rendering {
-            Rendering::Whole => Ok(self.texts.text()),
+            Rendering::Whole => Ok(self.texts.finish_unchecked()),
             Rendering::Lacks(name) => Err(Problem::NoUrl { field: name.to_owned() }),
         }
     }
 }
 
 /// Percent-encodes everything except the unreserved characters of RFC 3986, section 2.3.
-fn encoded(text: &str) -> String {
+fn percent_encode(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {
         match byte {
@@ -65,7 +65,7 @@ mod tests {
 
     fn url(template: &str, field: Option<&str>) -> Result<Arc<str>, Problem> {
         let mut template = UrlTemplate::new(&sample::template(template), |_| ());
-        template.url(|(), _| Ok(field.map(|text| Text::Made(text.to_owned()))))
+        template.render_url(|(), _| Ok(field.map(|text| Text::Made(text.to_owned()))))
     }
 
     #[test]

@@ -71,7 +71,7 @@ impl TableEvents {
             SinkTarget::Topic(topic) => TableTarget::Topic {
                 template: topic.map(|template| Compiled::new(template, &mut place)),
                 key: sink.naming.key,
-                names: TopicNames::of_sink(sink.naming),
+                names: TopicNames::for_sink(sink.naming),
                 exchange: sink
                     .naming
                     .exchange
@@ -108,32 +108,32 @@ impl TableEvents {
 
     /// The columns of the key templates that were found missing from their tables since the last call.
     pub(super) fn take_unknown_columns(&mut self) -> Vec<UnknownColumn> {
-        self.unknown.take()
+        self.unknown.take_unreported()
     }
 
-    fn look_up(&mut self, table: &Arc<Table>) {
-        if self.names.look_up(table) {
+    fn resolve_columns(&mut self, table: &Arc<Table>) {
+        if self.names.resolve_columns(table) {
             let ordering = match &self.about {
                 Some(CompiledOrdering::Template(template)) => Some(template),
                 _ => None,
             };
-            let asked = self.key.iter().chain(ordering).flat_map(Compiled::places);
+            let asked = self.key.iter().chain(ordering).flat_map(Compiled::placeholders);
             let asked = asked.filter_map(|(place, name)| Some((place.column()?, name, true)));
-            self.unknown.note(&self.names, table, asked);
+            self.unknown.record_missing_columns(&self.names, table, asked);
         }
     }
 
-    pub(super) fn record(&mut self, event: &ChangeEvent, change: &RowChange) -> Result<Record, Problem> {
+    pub(super) fn build_record(&mut self, event: &ChangeEvent, change: &RowChange) -> Result<Record, Problem> {
         if matches!(change.operation, Operation::Insert | Operation::Update) && change.after.is_none() {
             return Err(Problem::NoNewRow);
         }
         let mut headers = Vec::new();
-        let (topic, key) = (self.topic(event, change)?, self.key(event, change)?);
+        let (topic, key) = (self.resolve_topic(event, change)?, self.build_key(event, change)?);
         Ok(Record {
-            about: self.about(event, change, key.as_ref())?,
+            about: self.build_metadata(event, change, key.as_ref())?,
             topic,
             key,
-            value: self.value(event, change, &mut headers)?,
+            value: self.build_value(event, change, &mut headers)?,
             headers,
             partition: None,
             timestamp_ms: event.commit_time_us.div_euclid(1000),
@@ -141,15 +141,15 @@ impl TableEvents {
     }
 
     /// Builds the record's value, and adds the envelope's headers. The table's columns must already have been looked up.
-    fn value(
+    fn build_value(
         &mut self,
         event: &ChangeEvent,
         change: &RowChange,
         headers: &mut Vec<Header>,
     ) -> Result<Option<Bytes>, Problem> {
-        let places = FieldLookup::of_row(&self.names, &self.source_id, change);
+        let places = FieldLookup::for_row(&self.names, &self.source_id, change);
         match &self.value {
-            TableValue::Change => self.envelope.of_row(event, change, headers).map(Some),
+            TableValue::Change => self.envelope.encode_row_change(event, change, headers).map(Some),
             TableValue::Template(template) => sink_payload::render(template, |place| places.find(place)).map(Some),
             TableValue::Field(place, name) => match places.find(place) {
                 FoundField::NotLogged | FoundField::Field(Field::Missing) => Err(Problem::NoSinkPayload {
@@ -164,7 +164,7 @@ impl TableEvents {
 
     /// Builds the record's metadata. The event id is the change's position; a table's change has no event type or
     /// aggregate.
-    fn about(
+    fn build_metadata(
         &self,
         event: &ChangeEvent,
         change: &RowChange,
@@ -178,7 +178,7 @@ impl TableEvents {
             CompiledOrdering::Source => OrderingKey::Source,
             CompiledOrdering::Key => key.map_or(OrderingKey::Unordered, |key| OrderingKey::Key(key.clone())),
             CompiledOrdering::Template(template) => self
-                .rendered("ordering_key", template, event, change)?
+                .render_key_template("ordering_key", template, event, change)?
                 .map_or(OrderingKey::Unordered, OrderingKey::Key),
         };
         Ok(Some(Box::new(About {
@@ -190,8 +190,9 @@ impl TableEvents {
             ordering,
             retry: OwnRetry::default(),
             audited: {
-                let places = FieldLookup::of_row(&self.names, &self.source_id, change);
-                let found = |template: &Compiled<RowField>| template.found(|place, name| places.text(place, name));
+                let places = FieldLookup::for_row(&self.names, &self.source_id, change);
+                let found =
+                    |template: &Compiled<RowField>| template.render_if_complete(|place, name| places.text(place, name));
                 self.audited.iter().map(found).collect()
             },
         })))
@@ -199,20 +200,20 @@ impl TableEvents {
 
     /// Renders a key template; `None` if the result is empty or a field has no text. The table's columns must already
     /// have been looked up.
-    fn rendered(
+    fn render_key_template(
         &self,
         key: &'static str,
         template: &Compiled<RowField>,
         event: &ChangeEvent,
         change: &RowChange,
     ) -> Result<Option<Bytes>, Problem> {
-        let places = FieldLookup::of_row(&self.names, &self.source_id, change);
+        let places = FieldLookup::for_row(&self.names, &self.source_id, change);
         let mut text = String::new();
         let rendering = template.render(&mut text, |place, name| match places.find(place) {
             FoundField::NotLogged => Err(Problem::KeyNotLogged {
                 key,
                 field: name.to_owned(),
-                remedy: not_logged(event, ErrorKind::Invalid),
+                remedy: unlogged_value_remedy(event, ErrorKind::Invalid),
             }),
             found => found.text(name),
         })?;
@@ -220,25 +221,25 @@ impl TableEvents {
     }
 
     /// The known parts of a record that could not be built.
-    pub(super) fn outline(&mut self, event: &ChangeEvent, change: &RowChange) -> Outline {
+    pub(super) fn record_outline(&mut self, event: &ChangeEvent, change: &RowChange) -> Outline {
         Outline {
-            topic: self.topic(event, change).ok(),
-            key: self.key(event, change).ok().flatten(),
+            topic: self.resolve_topic(event, change).ok(),
+            key: self.build_key(event, change).ok().flatten(),
             headers: Vec::new(),
-            about: self.about(event, change, None).ok().flatten(),
+            about: self.build_metadata(event, change, None).ok().flatten(),
         }
     }
 
-    fn topic(&mut self, event: &ChangeEvent, change: &RowChange) -> Result<Arc<str>, Problem> {
-        self.look_up(&change.table);
-        let places = FieldLookup::of_row(&self.names, &self.source_id, change);
+    fn resolve_topic(&mut self, event: &ChangeEvent, change: &RowChange) -> Result<Arc<str>, Problem> {
+        self.resolve_columns(&change.table);
+        let places = FieldLookup::for_row(&self.names, &self.source_id, change);
         let mut remedy = match change.operation {
             Operation::Truncate => Remedy::NoRow,
             _ => Remedy::Text,
         };
         let text = |place: &RowField, name: &str| match places.find(place) {
             FoundField::NotLogged => {
-                remedy = not_logged(event, ErrorKind::Unroutable);
+                remedy = unlogged_value_remedy(event, ErrorKind::Unroutable);
                 Ok(None)
             }
             found => found.text(name),
@@ -251,7 +252,7 @@ impl TableEvents {
                 exchange,
             } => (template, *key, names, exchange),
             TableTarget::Url(url) => {
-                return url.url(text).map_err(|problem| match problem {
+                return url.render_url(text).map_err(|problem| match problem {
                     Problem::NoUrl { field } => Problem::NoTableUrl { field, remedy },
                     problem => problem,
                 });
@@ -261,34 +262,34 @@ impl TableEvents {
             tried: format!("the sink has no `{key}`"),
             remedy: Remedy::SetTopic(key),
         })?;
-        if let Rendering::Lacks(name) = template.render(names.draft(), text)? {
+        if let Rendering::Lacks(name) = template.render(names.start_draft(), text)? {
             return Err(Problem::NoTableTopic {
                 tried: format!("the sink's `{key}` finds no text in `{name}`"),
                 remedy,
             });
         }
-        let topic = names.name().map_err(|fault| Problem::IllegalTopic {
-            origin: format!("the sink's `topic: {}`", template.source()),
+        let topic = names.finish_checked().map_err(|fault| Problem::IllegalTopic {
+            origin: format!("the sink's `topic: {}`", template.source_text()),
             fault,
         })?;
         match exchange {
-            Some(exchange) => exchange.before(&topic, |place, name| places.text(place, name)),
+            Some(exchange) => exchange.prepend_exchange(&topic, |place, name| places.text(place, name)),
             None => Ok(topic),
         }
     }
 
     /// Builds the record's key. The table's columns must already have been looked up.
-    fn key(&mut self, event: &ChangeEvent, change: &RowChange) -> Result<Option<Bytes>, Problem> {
+    fn build_key(&mut self, event: &ChangeEvent, change: &RowChange) -> Result<Option<Bytes>, Problem> {
         let Some(template) = &self.key else {
-            return self.envelope.key(event, change);
+            return self.envelope.key_json(event, change);
         };
-        self.rendered("key", template, event, change)
+        self.render_key_template("key", template, event, change)
     }
 }
 
 /// The advice on how to make this database log a missing value. `kind` is the error kind that the advice mentions.
-fn not_logged(event: &ChangeEvent, kind: ErrorKind) -> Remedy {
-    match event.position.database() {
+fn unlogged_value_remedy(event: &ChangeEvent, kind: ErrorKind) -> Remedy {
+    match event.position.database_kind() {
         DatabaseKind::Postgres => Remedy::ReplicaIdentity(kind),
         DatabaseKind::Mysql | DatabaseKind::Mariadb => Remedy::RowImage(kind),
     }

@@ -97,7 +97,7 @@ pub(crate) fn chain(outboxes: Vec<pipeline::Outbox>, sink: &pipeline::Kafka) -> 
 /// A chain of these processors for this sink.
 pub(crate) fn chain_of(processors: &[pipeline::Processor], sink: &pipeline::Kafka) -> Chain {
     let sink = pipeline::SinkConfig::Kafka(sink.clone());
-    Chain::between(processors, &SinkWishes::new("pg1", &sink, None), sink.envelope())
+    Chain::from_processors(processors, &SinkWishes::new("pg1", &sink, None), sink.envelope())
 }
 
 /// A chain for a pipeline that also reads ordinary tables.
@@ -108,7 +108,7 @@ pub(crate) fn chain_beside_tables(outbox: pipeline::Outbox, sink: &pipeline::Kaf
         ..SinkWishes::new("pg1", &sink, None)
     };
     let processor = pipeline::Processor::Outbox(Box::new(outbox));
-    Chain::between(&[processor], &wishes, sink.envelope())
+    Chain::from_processors(&[processor], &wishes, sink.envelope())
 }
 
 /// A chain for a sink with a URL template.
@@ -125,7 +125,7 @@ pub(crate) fn chain_to_url(processors: &[pipeline::Processor], url: &Template) -
         about: None,
         audited: &[],
     };
-    Chain::between(processors, &wishes, &Envelope::Native)
+    Chain::from_processors(processors, &wishes, &Envelope::Native)
 }
 
 /// A chain of one outbox processor, for a sink without templates.

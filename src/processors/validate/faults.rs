@@ -9,11 +9,11 @@ const MAX_FAULTS: usize = 3;
 const MAX_CHARACTERS: usize = 120;
 
 /// Describes schema violations, each with its path in the payload and the path of the rule in the schema.
-pub(super) fn in_words(mut faults: ErrorIterator<'_>) -> String {
+pub(super) fn describe_violations(mut faults: ErrorIterator<'_>) -> String {
     let named: Vec<String> = faults
         .by_ref()
         .take(MAX_FAULTS)
-        .map(|fault| fault_in_words(&fault))
+        .map(|fault| describe_violation(&fault))
         .collect();
     let mut text = named.join("; ");
     if faults.next().is_some() {
@@ -22,16 +22,16 @@ pub(super) fn in_words(mut faults: ErrorIterator<'_>) -> String {
     text
 }
 
-fn fault_in_words(fault: &ValidationError<'_>) -> String {
+fn describe_violation(fault: &ValidationError<'_>) -> String {
     let place = match fault.instance_path().as_str() {
         "" => "it".to_owned(),
-        place => named(place),
+        place => quote_name(place),
     };
-    let rule = named(fault.schema_path().as_str());
+    let rule = quote_name(fault.schema_path().as_str());
     match fault.kind() {
         // The property's name is safe to show, because it comes from the schema and not from the payload.
         ValidationErrorKind::Required { property } => {
-            let property = property.as_str().map(named).unwrap_or_default();
+            let property = property.as_str().map(quote_name).unwrap_or_default();
             format!("{place} lacks {property}, which the schema rule {rule} requires")
         }
         _ => format!("{place} does not meet the schema rule {rule}"),
@@ -39,7 +39,7 @@ fn fault_in_words(fault: &ValidationError<'_>) -> String {
 }
 
 /// Describes where parsing of a payload failed, without quoting the payload.
-pub(super) fn of_reading(err: &serde_json::Error) -> String {
+pub(super) fn describe_parse_error(err: &serde_json::Error) -> String {
     let (line, column) = (err.line(), err.column());
     match err.classify() {
         serde_json::error::Category::Eof => format!("the JSON ends too early, at line {line}, column {column}"),
@@ -48,12 +48,12 @@ pub(super) fn of_reading(err: &serde_json::Error) -> String {
 }
 
 /// Shortens a name and puts it in backticks for a message.
-pub(super) fn named(name: &str) -> String {
-    format!("`{}`", cut(name))
+pub(super) fn quote_name(name: &str) -> String {
+    format!("`{}`", shorten_name(name))
 }
 
 /// Shortens a name to `MAX_CHARACTERS`, and replaces its control characters.
-pub(super) fn cut(name: &str) -> String {
+pub(super) fn shorten_name(name: &str) -> String {
     let visible = |c: char| if c.is_control() { '\u{fffd}' } else { c };
     let mut cut: String = name.chars().take(MAX_CHARACTERS).map(visible).collect();
     if name.chars().nth(MAX_CHARACTERS).is_some() {

@@ -97,7 +97,7 @@ impl EventSchema<'_> {
     fn name(&self, event_type: Option<&str>) -> String {
         match self {
             Self::OfFolder { version, .. } => format!("{}/{version}", event_type.unwrap_or_default()),
-            Self::OfRegistry { subject, fetched } => format!("{}/{}", faults::cut(subject), fetched.version),
+            Self::OfRegistry { subject, fetched } => format!("{}/{}", faults::shorten_name(subject), fetched.version),
         }
     }
 }
@@ -122,7 +122,7 @@ struct CompiledRequirement {
 }
 
 impl CompiledRequirement {
-    fn is_for(&self, event_type: Option<&str>) -> bool {
+    fn applies_to_event_type(&self, event_type: Option<&str>) -> bool {
         let is_one_of = |patterns: &Vec<PrefixPattern>| {
             event_type.is_some_and(|event_type| patterns.iter().any(|pattern| pattern.matches(event_type)))
         };
@@ -140,11 +140,11 @@ impl ValidateProcessor {
                     SchemaSource::Registry(Box::new(RegistrySchemas::new(registry, &mut names)))
                 }
             },
-            version: schemas.version.as_ref().map(|path| names.path(path)),
+            version: schemas.version.as_ref().map(|path| names.register_path(path)),
             default_version: schemas.default_version.clone(),
             on_missing: schemas.on_missing,
         });
-        let mut path = |path: &Vec<String>| names.path(path);
+        let mut path = |path: &Vec<String>| names.register_path(path);
         let fields = config.require_fields.iter();
         let require = config.require.iter().map(|requirement| CompiledRequirement {
             event_types: requirement.event_types.clone(),
@@ -173,21 +173,21 @@ impl ValidateProcessor {
     }
 
     /// The names of the message members and columns that this processor reads.
-    pub(super) fn fields(&self) -> &[String] {
+    pub(super) fn field_names(&self) -> &[String] {
         self.names.all()
     }
 
-    pub(super) fn take_count(&mut self) -> (Arc<str>, u64) {
+    pub(super) fn take_refused_count(&mut self) -> (Arc<str>, u64) {
         (Arc::clone(&self.id), std::mem::take(&mut self.refused))
     }
 
     /// The processor's id and its `sequence` rule, if it has one.
-    pub(super) fn sequence(&mut self) -> Option<(&Arc<str>, &mut SequenceRule)> {
+    pub(super) fn sequence_rule_mut(&mut self) -> Option<(&Arc<str>, &mut SequenceRule)> {
         Some((&self.id, self.sequence.as_mut()?))
     }
 
     /// The processor's id and its `unique` rule, if it has one.
-    pub(super) fn unique(&mut self) -> Option<(&Arc<str>, &mut UniqueRule)> {
+    pub(super) fn unique_rule_mut(&mut self) -> Option<(&Arc<str>, &mut UniqueRule)> {
         Some((&self.id, self.unique.as_mut()?))
     }
 
@@ -196,28 +196,28 @@ impl ValidateProcessor {
     }
 
     /// The schema request that an event is waiting for. After the answer, this processor must get the event again.
-    pub(super) fn question(&self) -> Option<&SchemaQuestion> {
-        self.demands.registry()?.question()
+    pub(super) fn pending_schema_request(&self) -> Option<&SchemaQuestion> {
+        self.demands.registry()?.pending_schema_request()
     }
 
-    pub(super) fn answer(&mut self, answer: RegistryAnswer) {
+    pub(super) fn accept_registry_answer(&mut self, answer: RegistryAnswer) {
         if let Some(registry) = self.demands.registry_mut() {
-            registry.answer(answer);
+            registry.accept_registry_answer(answer);
         }
     }
 
     /// Marks the cached registry answers that can change as old, so that they are fetched again.
-    pub(super) fn age_schemas(&mut self) {
+    pub(super) fn mark_schemas_stale(&mut self) {
         if let Some(registry) = self.demands.registry_mut() {
-            registry.age();
+            registry.mark_schemas_stale();
         }
     }
 
-    fn check(&mut self, event: &ChangeEvent) -> Result<(), NotPassed> {
-        let Some(subject) = Subject::of(event) else {
+    fn validate_event(&mut self, event: &ChangeEvent) -> Result<(), NotPassed> {
+        let Some(subject) = Subject::from_event(event) else {
             return Ok(());
         };
-        if !self.tables.is_empty() && !subject.is_of(&self.tables) {
+        if !self.tables.is_empty() && !subject.matches_any(&self.tables) {
             return Ok(());
         }
         match subject {
@@ -225,22 +225,24 @@ impl ValidateProcessor {
                 let (Operation::Insert | Operation::Update, Some(after)) = (row.operation, &row.after) else {
                     return Ok(());
                 };
-                self.names.look_up(&row.table);
-                let fields = self.names.of_row(&row.table, after, row.before.as_ref());
-                let payload = fields.at(&self.demands.payload);
-                let checked = self.demands.check(&fields, payload);
-                look_at(&mut self.sequence, checked, &fields, event)?;
+                self.names.resolve_columns(&row.table);
+                let fields = self.names.row_fields(&row.table, after, row.before.as_ref());
+                let payload = fields.field_at_path(&self.demands.payload);
+                let checked = self.demands.check_with_schema_refresh(&fields, payload);
+                check_sequence(&mut self.sequence, checked, &fields, event)?;
                 check_unique(&mut self.unique, &fields, payload, event)
             }
-            Subject::Message(message) => match self.names.of_message(&message.content) {
+            Subject::Message(message) => match self.names.message_fields(&message.content) {
                 Some(fields) => {
-                    let payload = fields.at(&self.demands.payload);
-                    let checked = self.demands.check(&fields, payload);
-                    look_at(&mut self.sequence, checked, &fields, event)?;
+                    let payload = fields.field_at_path(&self.demands.payload);
+                    let checked = self.demands.check_with_schema_refresh(&fields, payload);
+                    check_sequence(&mut self.sequence, checked, &fields, event)?;
                     check_unique(&mut self.unique, &fields, payload, event)
                 }
                 // A message that is not a JSON object is the payload as a whole, as in the outbox processor.
-                None => self.demands.check(&Fields::None, Field::Binary(&message.content)),
+                None => self
+                    .demands
+                    .check_with_schema_refresh(&Fields::None, Field::Binary(&message.content)),
             },
         }
     }
@@ -248,7 +250,7 @@ impl ValidateProcessor {
 
 /// Checks the event's sequence number, even if the event failed another check. An event that waits for a schema is
 /// checked later, so that its number counts only once.
-fn look_at(
+fn check_sequence(
     sequence: &mut Option<SequenceRule>,
     checked: Result<(), NotPassed>,
     fields: &Fields<'_>,
@@ -257,7 +259,7 @@ fn look_at(
     match (sequence, &checked) {
         (None, _) | (_, Err(NotPassed::Waits)) => checked,
         (Some(sequence), _) => {
-            let looked_at = sequence.look_at(fields, &event.position);
+            let looked_at = sequence.check_sequence_number(fields, &event.position);
             checked.and_then(|()| Ok(looked_at?))
         }
     }
@@ -273,7 +275,7 @@ fn check_unique(
 ) -> Result<(), NotPassed> {
     let compared = unique
         .as_mut()
-        .map(|unique| unique.look_at(fields, payload, &event.position));
+        .map(|unique| unique.check_key_conflict(fields, payload, &event.position));
     Ok(compared.unwrap_or(Ok(()))?)
 }
 
@@ -292,42 +294,49 @@ impl Demands {
         }
     }
 
-    fn check(&mut self, fields: &Fields<'_>, payload: Field<'_>) -> Result<(), NotPassed> {
-        let checked = self.check_all(fields, payload);
+    fn check_with_schema_refresh(&mut self, fields: &Fields<'_>, payload: Field<'_>) -> Result<(), NotPassed> {
+        let checked = self.check_fields_and_payload(fields, payload);
         let Some(registry) = self.registry_mut() else {
             return checked;
         };
         match checked {
-            Err(NotPassed::Refused(problem)) if problem.is_by_schema() && registry.doubt() => Err(NotPassed::Waits),
+            Err(NotPassed::Refused(problem))
+                if problem.is_schema_problem() && registry.request_again_if_changeable() =>
+            {
+                Err(NotPassed::Waits)
+            }
             Err(NotPassed::Waits) => Err(NotPassed::Waits),
             checked => {
-                registry.is_done();
+                registry.finish_event();
                 checked
             }
         }
     }
 
-    fn check_all(&mut self, fields: &Fields<'_>, payload: Field<'_>) -> Result<(), NotPassed> {
+    fn check_fields_and_payload(&mut self, fields: &Fields<'_>, payload: Field<'_>) -> Result<(), NotPassed> {
         self.check_fields(fields)?;
         if self.schemas.is_none() && self.require.is_empty() {
             return Ok(());
         }
-        if self.is_withheld(fields) {
+        if self.has_unlogged_input(fields) {
             return Ok(());
         }
         let event_type = field_text(fields, &self.event_type);
         let event_type = event_type.as_deref();
         let schema = match &mut self.schemas {
-            Some(schemas) => schemas.of_event(fields, event_type)?,
+            Some(schemas) => schemas.find_schema(fields, event_type)?,
             None => None,
         };
-        let require = self.require.iter().filter(|requirement| requirement.is_for(event_type));
+        let require = self
+            .require
+            .iter()
+            .filter(|requirement| requirement.applies_to_event_type(event_type));
         let required: Vec<&EventPath> = require.flat_map(|requirement| &requirement.paths).collect();
         if schema.is_none() && required.is_empty() {
             return Ok(());
         }
-        let value = value(payload, &self.payload_name)?;
-        let missing = required.iter().filter(|path| lacks(&value, path.steps()));
+        let value = parse_payload(payload, &self.payload_name)?;
+        let missing = required.iter().filter(|path| is_missing_or_null(&value, path.steps()));
         let missing: Vec<String> = missing.map(|path| format!("`{path}`")).collect();
         if !missing.is_empty() {
             let paths = missing.join(", ");
@@ -336,24 +345,24 @@ impl Demands {
         match schema {
             Some(schema) if !schema.validator().is_valid(&value) => Err(NotPassed::Refused(Problem::SchemaViolated {
                 schema: schema.name(event_type),
-                faults: faults::in_words(schema.validator().iter_errors(&value)),
+                faults: faults::describe_violations(schema.validator().iter_errors(&value)),
             })),
             _ => Ok(()),
         }
     }
 
     /// Whether the log lacks the payload, or a field that is needed to choose its schema.
-    fn is_withheld(&self, fields: &Fields<'_>) -> bool {
+    fn has_unlogged_input(&self, fields: &Fields<'_>) -> bool {
         let version = self.schemas.as_ref().and_then(|schemas| schemas.version.as_ref());
-        let of_subject = self.registry().map_or(&[][..], RegistrySchemas::fields);
+        let of_subject = self.registry().map_or(&[][..], RegistrySchemas::subject_fields);
         let needed = [&self.event_type, &self.payload].into_iter().chain(version);
-        needed.chain(of_subject).any(|path| fields.is_withheld(path))
+        needed.chain(of_subject).any(|path| fields.is_unlogged(path))
     }
 
     fn check_fields(&self, fields: &Fields<'_>) -> Result<(), Problem> {
         let is_missing = |path: &FieldPath| {
-            let field = fields.at(path);
-            (field == Field::Missing || field.is_null()) && !fields.is_withheld(path)
+            let field = fields.field_at_path(path);
+            (field == Field::Missing || field.is_null()) && !fields.is_unlogged(path)
         };
         let missing = self.fields.iter().filter(|(_, path)| is_missing(path));
         let missing: Vec<String> = missing.map(|(name, _)| format!("`{name}`")).collect();
@@ -368,7 +377,7 @@ impl Demands {
 
 impl SchemaFinder {
     /// Finds the schema for an event; `None` if the event may pass without a schema.
-    fn of_event<'s>(
+    fn find_schema<'s>(
         &'s mut self,
         fields: &Fields<'s>,
         event_type: Option<&str>,
@@ -379,7 +388,7 @@ impl SchemaFinder {
             OnMissingSchema::Allow => Ok(None),
             OnMissingSchema::Reject => Err(NotPassed::Refused(Problem::NoSchema {
                 event,
-                version: faults::cut(&version),
+                version: faults::shorten_name(&version),
             })),
         };
         let registry = match &mut self.place {
@@ -387,7 +396,9 @@ impl SchemaFinder {
                 let found = event_type.and_then(|event_type| known.find(event_type, &version));
                 return match found {
                     Some(validator) => Ok(Some(EventSchema::OfFolder { version, validator })),
-                    None => missing(event_type.map_or_else(|| "an event without a type".to_owned(), faults::named)),
+                    None => {
+                        missing(event_type.map_or_else(|| "an event without a type".to_owned(), faults::quote_name))
+                    }
                 };
             }
             SchemaSource::Registry(registry) => registry,
@@ -396,7 +407,7 @@ impl SchemaFinder {
             Ok(subject) => subject,
             Err(lack) => return missing(lack),
         };
-        let of_subject = |subject: &str| format!("subject {}", faults::named(subject));
+        let of_subject = |subject: &str| format!("subject {}", faults::quote_name(subject));
         let Some(number) = SchemaVersion::parse(&version) else {
             return missing(of_subject(&subject));
         };
@@ -404,19 +415,19 @@ impl SchemaFinder {
             subject: subject.clone(),
             version: number,
         };
-        match registry.find(id) {
+        match registry.find_or_request_schema(id) {
             None | Some(RegistryAnswer::Unchanged) => Err(NotPassed::Waits),
             Some(RegistryAnswer::Schema(fetched)) => Ok(Some(EventSchema::OfRegistry { subject, fetched })),
             Some(RegistryAnswer::Missing) => missing(of_subject(&subject)),
             Some(RegistryAnswer::Unusable(fault)) => Err(NotPassed::Refused(Problem::SchemaUnusable {
-                schema: format!("{}/{number}", faults::cut(&subject)),
+                schema: format!("{}/{number}", faults::shorten_name(&subject)),
                 fault,
             })),
         }
     }
 }
 
-fn value(payload: Field<'_>, name: &str) -> Result<Value, Problem> {
+fn parse_payload(payload: Field<'_>, name: &str) -> Result<Value, Problem> {
     let unreadable = |fault: String| Problem::PayloadUnreadable {
         field: name.to_owned(),
         fault,
@@ -424,14 +435,14 @@ fn value(payload: Field<'_>, name: &str) -> Result<Value, Problem> {
     if payload == Field::Missing {
         return Err(unreadable("there is no such field".to_owned()));
     }
-    let text = payload.written().map_err(|fault| unreadable(fault.to_string()))?;
+    let text = payload.raw_text().map_err(|fault| unreadable(fault.to_string()))?;
     let Some((text, _)) = text else { return Ok(Value::Null) };
-    serde_json::from_str(text).map_err(|err| unreadable(faults::of_reading(&err)))
+    serde_json::from_str(text).map_err(|err| unreadable(faults::describe_parse_error(&err)))
 }
 
 /// A field's text; `None` if the field is missing or cannot be converted to text.
 fn field_text<'a>(fields: &Fields<'a>, path: &FieldPath) -> Option<Cow<'a, str>> {
-    let text = fields.at(path).text().ok().flatten()?;
+    let text = fields.field_at_path(path).text().ok().flatten()?;
     Some(match text {
         Text::Slice { text, .. } | Text::Plain(text) => Cow::Borrowed(text),
         Text::Made(text) => Cow::Owned(text),
@@ -439,23 +450,23 @@ fn field_text<'a>(fields: &Fields<'a>, path: &FieldPath) -> Option<Cow<'a, str>>
 }
 
 /// Whether a value at this path is missing or null. A path through all items of an empty list finds nothing missing.
-fn lacks(value: &Value, steps: &[path::PathStep]) -> bool {
+fn is_missing_or_null(value: &Value, steps: &[path::PathStep]) -> bool {
     let Some((step, rest)) = steps.split_first() else {
         return value.is_null();
     };
     match step {
-        path::PathStep::Member(name) => value.get(name).is_none_or(|value| lacks(value, rest)),
-        path::PathStep::Item(index) => value.get(index).is_none_or(|value| lacks(value, rest)),
+        path::PathStep::Member(name) => value.get(name).is_none_or(|value| is_missing_or_null(value, rest)),
+        path::PathStep::Item(index) => value.get(index).is_none_or(|value| is_missing_or_null(value, rest)),
         path::PathStep::EveryItem => value
             .as_array()
-            .is_none_or(|items| items.iter().any(|value| lacks(value, rest))),
+            .is_none_or(|items| items.iter().any(|value| is_missing_or_null(value, rest))),
     }
 }
 
 impl ProcessEvent for ValidateProcessor {
     /// Passes a valid event on unchanged, and rejects an invalid event.
     fn process(&mut self, event: ChangeEvent) -> Result<Step, ProcessError> {
-        match self.check(&event) {
+        match self.validate_event(&event) {
             Ok(()) => Ok(Step::Pass(event)),
             Err(NotPassed::Waits) => Ok(Step::Wait(event)),
             Err(NotPassed::Refused(problem)) => {

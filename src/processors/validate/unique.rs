@@ -33,11 +33,11 @@ pub(crate) struct KeyConflicts {
 }
 
 impl UniqueRule {
-    /// The rule remembers keys in memory only, until [`Self::keep`] is called.
+    /// The rule remembers keys in memory only, until [`Self::use_stored_digests`] is called.
     pub(super) fn new(config: &pipeline::Unique, names: &mut Names) -> Self {
         let key_names: Vec<String> = config.key.iter().map(|path| format!("`{}`", path.join("."))).collect();
         Self {
-            key: config.key.iter().map(|path| names.path(path)).collect(),
+            key: config.key.iter().map(|path| names.register_path(path)).collect(),
             key_names: key_names.join(", "),
             on_conflict: config.on_conflict,
             max_keys: config.max_keys,
@@ -51,7 +51,7 @@ impl UniqueRule {
     }
 
     /// Makes the rule use these payload digests, which are kept across restarts.
-    pub(in crate::processors) fn keep(&mut self, digests: SharedNumbers) {
+    pub(in crate::processors) fn use_stored_digests(&mut self, digests: SharedNumbers) {
         self.digests = digests;
     }
 
@@ -63,7 +63,7 @@ impl UniqueRule {
     ///
     /// # Errors
     /// The payloads differ, and `on_conflict` refuses the event.
-    pub(super) fn look_at(
+    pub(super) fn check_key_conflict(
         &mut self,
         fields: &Fields<'_>,
         payload: Field<'_>,
@@ -73,12 +73,12 @@ impl UniqueRule {
         if payload == Field::Missing || self.key.iter().all(is_empty) {
             return Ok(());
         }
-        let Some(key) = remembered::name(&self.key, fields) else {
+        let Some(key) = remembered::composite_key(&self.key, fields) else {
             return Ok(());
         };
         let digest = digest(payload);
         let mut digests = self.digests.lock().unwrap_or_else(PoisonError::into_inner);
-        if digests.first_of(key, digest) == digest {
+        if digests.first_seen_or_insert(key, digest) == digest {
             return Ok(());
         }
         self.seen.count += 1;
@@ -120,7 +120,7 @@ mod tests {
         };
         let mut names = Names::default();
         let mut rule = UniqueRule::new(&config, &mut names);
-        let payload = names.path(&["p".to_owned()]);
+        let payload = names.register_path(&["p".to_owned()]);
         let at = EventPosition::Postgres(PostgresEventPosition {
             base: Lsn(1),
             partial: None,
@@ -130,8 +130,9 @@ mod tests {
         });
         let look = |message: &&'static str| {
             let message = Bytes::from_static(message.as_bytes());
-            let fields = names.of_message(&message).unwrap();
-            rule.look_at(&fields, fields.at(&payload), &at).is_ok()
+            let fields = names.message_fields(&message).unwrap();
+            rule.check_key_conflict(&fields, fields.field_at_path(&payload), &at)
+                .is_ok()
         };
         messages.iter().map(look).collect()
     }

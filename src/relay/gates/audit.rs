@@ -68,20 +68,22 @@ impl AuditGate {
         }
     }
 
-    pub(super) fn hear(&mut self, news: &News<'_>) {
+    pub(super) fn handle_news(&mut self, news: &News<'_>) {
         match news {
             News::Taken(batch) => self.end = Some(batch.end.clone()),
             News::Sent(sent) => self.on_sent(sent),
             News::GivenBack(seq) => self.on_given_back(*seq),
-            News::Skipped(skipped) => self.skipped(skipped),
-            News::Refused(refused) => self.refused(refused),
-            News::Failed(failures) => self.tried(failures.iter().filter_map(only_attempt).collect()),
+            News::Skipped(skipped) => self.on_skipped(skipped),
+            News::Refused(refused) => self.on_refused(refused),
+            News::Failed(failures) => {
+                self.record_failed_attempts(failures.iter().filter_map(as_single_attempt).collect())
+            }
             News::BatchHandled { .. } | News::Rejected | News::Reached(_) | News::Ended => {}
         }
     }
 
     fn on_sent(&mut self, sent: &SentRecord<'_>) {
-        let (Some(outcome), Some(at)) = (outcome(sent.outgoing.fate()), sent.at) else {
+        let (Some(outcome), Some(at)) = (audit_outcome(sent.outgoing.fate()), sent.at) else {
             return;
         };
         let (attempts, last_error) = match sent.outgoing {
@@ -92,8 +94,8 @@ impl AuditGate {
         let entry = AuditEntry {
             attempts,
             last_error,
-            context: self.context_of(record),
-            ..self.entry(at, record.about.as_deref(), sent.commit_time_us, outcome)
+            context: self.span_context(record),
+            ..self.build_entry(at, record.about.as_deref(), sent.commit_time_us, outcome)
         };
         self.drafts.push_back(Draft {
             seq: sent.seq.0,
@@ -113,13 +115,13 @@ impl AuditGate {
         }
     }
 
-    fn skipped(&mut self, skipped: &SkippedEvent<'_>) {
+    fn on_skipped(&mut self, skipped: &SkippedEvent<'_>) {
         let outcome = AuditOutcome::Skipped(skipped.reason);
         let entry = AuditEntry {
             attempts: skipped.attempts,
             last_error: Some(skipped.error.to_string()),
-            context: skipped.record.and_then(|record| self.context_of(record)),
-            ..self.entry(skipped.at, skipped.about, skipped.commit_time_us, outcome)
+            context: skipped.record.and_then(|record| self.span_context(record)),
+            ..self.build_entry(skipped.at, skipped.about, skipped.commit_time_us, outcome)
         };
         self.drafts.push_back(Draft {
             seq: skipped.next.0,
@@ -129,7 +131,7 @@ impl AuditGate {
         });
     }
 
-    fn entry(
+    fn build_entry(
         &self,
         at: &EventPosition,
         about: Option<&About>,
@@ -137,8 +139,8 @@ impl AuditGate {
         outcome: AuditOutcome,
     ) -> AuditEntry {
         AuditEntry {
-            about: about.map_or_else(|| About::of_position(at), About::clone),
-            repeated: self.port.is_repeated(at),
+            about: about.map_or_else(|| About::from_position(at), About::clone),
+            repeated: self.port.was_settled_earlier(at),
             position: at.to_string(),
             commit_time_us,
             outcome,
@@ -150,12 +152,12 @@ impl AuditGate {
     }
 
     /// The context of the span in which the application wrote the event; `None` unless the dispatch records need it.
-    fn context_of(&self, record: &Record) -> Option<SpanContext> {
-        let parent = self.port.takes_context().then(|| Parent::of(record));
+    fn span_context(&self, record: &Record) -> Option<SpanContext> {
+        let parent = self.port.wants_trace_context().then(|| Parent::from_record(record));
         parent.flatten().map(|parent| parent.context)
     }
 
-    fn draft(&mut self, seq: Seq) -> Option<&mut AuditEntry> {
+    fn draft_entry_mut(&mut self, seq: Seq) -> Option<&mut AuditEntry> {
         let index = self
             .drafts
             .partition_point(|draft| (draft.seq, draft.is_sent) < (seq.0, true));
@@ -164,8 +166,8 @@ impl AuditGate {
     }
 
     /// Updates the audit entry of a sent record that the target refused.
-    fn refused(&mut self, refused: &RefusedRecord<'_>) {
-        if let (Some(outcome), Some(entry)) = (outcome(refused.fate), self.draft(refused.seq)) {
+    fn on_refused(&mut self, refused: &RefusedRecord<'_>) {
+        if let (Some(outcome), Some(entry)) = (audit_outcome(refused.fate), self.draft_entry_mut(refused.seq)) {
             entry.outcome = outcome;
             entry.attempts = refused.attempts;
             entry.last_error = Some(refused.error.to_string());
@@ -173,10 +175,12 @@ impl AuditGate {
     }
 
     /// Records failed delivery attempts that the sink will retry.
-    pub(super) fn tried(&mut self, tried: Vec<Tried>) {
+    pub(super) fn record_failed_attempts(&mut self, tried: Vec<Tried>) {
         let mut failed = Vec::new();
         for Tried { seq, attempts, error } in tried {
-            let Some(entry) = self.draft(seq) else { continue };
+            let Some(entry) = self.draft_entry_mut(seq) else {
+                continue;
+            };
             entry.attempts = attempts + 1;
             entry.last_error = Some(error);
             failed.push(AuditEntry {
@@ -186,43 +190,43 @@ impl AuditGate {
                 ..entry.clone()
             });
         }
-        if self.port.takes_failures() && !failed.is_empty() {
+        if self.port.wants_failed_attempts() && !failed.is_empty() {
             self.given += failed.len() as u64;
-            self.port.give(failed, None);
+            self.port.submit_entries(failed, None);
         }
     }
 
     /// Whether the backlog of unwritten entries is small enough for the watermark to advance.
     pub(super) fn has_room(&self) -> bool {
-        self.unwritten() < MOST_UNWRITTEN
+        self.unwritten_count() < MOST_UNWRITTEN
     }
 
     /// Number of entries that were handed to the writer and are not written yet.
-    pub(super) fn unwritten(&self) -> u64 {
-        self.given.saturating_sub(self.port.written())
+    pub(super) fn unwritten_count(&self) -> u64 {
+        self.given.saturating_sub(self.port.written_entry_count())
     }
 
     /// Whether all progress has been released, so that none is waiting for the writer.
-    pub(super) fn is_settled(&self) -> bool {
+    pub(super) fn is_all_progress_released(&self) -> bool {
         self.waiting.is_empty()
     }
 
     /// Hands the entries of settled events to the writer, and holds `progress` back until they are written.
-    pub(super) fn settle(&mut self, low: Seq, progress: Progress) {
+    pub(super) fn submit_settled_entries(&mut self, low: Seq, progress: Progress) {
         let now = SystemTime::now();
         let (mut entries, mut last) = (Vec::new(), None);
         while self.drafts.front().is_some_and(|draft| draft.is_settled(low)) {
             let Some(mut draft) = self.drafts.pop_front() else {
                 break;
             };
-            stamp(&mut draft.entry, now);
+            set_time_once(&mut draft.entry, now);
             entries.push(draft.entry);
             last = Some(draft.at);
         }
         if let Some(last) = last {
-            let reached = self.end.as_ref().map(|end| end.after(&last));
+            let reached = self.end.as_ref().map(|end| end.after_event(&last));
             self.given += entries.len() as u64;
-            self.port.give(entries, reached.as_ref());
+            self.port.submit_entries(entries, reached.as_ref());
         }
         match self.waiting.back_mut() {
             Some((until, waiting)) if *until == self.given => waiting.merge(progress),
@@ -232,17 +236,17 @@ impl AuditGate {
     }
 
     /// Takes the progress whose audit entries have been written.
-    pub(super) fn take_written(&mut self) -> Progress {
-        self.take_until(self.port.written())
+    pub(super) fn take_written_progress(&mut self) -> Progress {
+        self.take_progress_until(self.port.written_entry_count())
     }
 
     /// Takes all held-back progress of a transactional sink. Committed events are not delivered again, and their audit
     /// lines are already stored in a file next to the audit log.
-    pub(super) fn take_committed(&mut self) -> Progress {
-        self.take_until(u64::MAX)
+    pub(super) fn take_committed_progress(&mut self) -> Progress {
+        self.take_progress_until(u64::MAX)
     }
 
-    fn take_until(&mut self, written: u64) -> Progress {
+    fn take_progress_until(&mut self, written: u64) -> Progress {
         let mut progress = Progress::default();
         while self.waiting.front().is_some_and(|(until, _)| *until <= written) {
             let Some((_, next)) = self.waiting.pop_front() else {
@@ -255,31 +259,31 @@ impl AuditGate {
 
     /// Before a commit at `position`, asks the writer to store the audit lines of all sent events in a file next to the
     /// audit log. Returns false if this step is not needed.
-    pub(super) fn prepare(&mut self, position: &Position) -> bool {
+    pub(super) fn prepare_commit(&mut self, position: &Position) -> bool {
         // A commit without audit lines needs this step too: the previous commit's lines must be on disk first, because
         // recovery can no longer find that commit's position afterwards.
-        if !self.port.prepares() || (self.drafts.is_empty() && !self.is_open) {
+        if !self.port.needs_prepared_lines() || (self.drafts.is_empty() && !self.is_open) {
             return false;
         }
         self.is_open = !self.drafts.is_empty();
         let now = SystemTime::now();
         let entries = self.drafts.iter_mut().map(|draft| {
-            stamp(&mut draft.entry, now);
+            set_time_once(&mut draft.entry, now);
             draft.entry.clone()
         });
-        self.port.prepare(entries.collect(), position);
+        self.port.prepare_commit(entries.collect(), position);
         self.prepared += 1;
         true
     }
 
     /// Whether the writer has stored the audit lines of all commits that it was asked to prepare.
-    pub(super) fn is_prepared(&self) -> bool {
-        self.port.prepared() >= self.prepared
+    pub(super) fn is_commit_prepared(&self) -> bool {
+        self.port.prepared_commit_count() >= self.prepared
     }
 }
 
 /// Describes a failed delivery as the one attempt of its record; `None` for a failure of the whole sink.
-fn only_attempt(failure: &Failure) -> Option<Tried> {
+fn as_single_attempt(failure: &Failure) -> Option<Tried> {
     failure.seq.map(|seq| Tried {
         seq,
         attempts: 1,
@@ -289,14 +293,14 @@ fn only_attempt(failure: &Failure) -> Option<Tried> {
 
 /// Sets the entry's time, once only. A committed event keeps the time at which its commit began, because a line that is
 /// recovered after a crash must be identical.
-fn stamp(entry: &mut AuditEntry, now: SystemTime) {
+fn set_time_once(entry: &mut AuditEntry, now: SystemTime) {
     if entry.time == UNIX_EPOCH {
         entry.time = now;
     }
 }
 
 /// The outcome to write to the audit log; `None` for a position record, which is not an event.
-fn outcome(fate: Fate) -> Option<AuditOutcome> {
+fn audit_outcome(fate: Fate) -> Option<AuditOutcome> {
     match fate {
         Fate::Published => Some(AuditOutcome::Published),
         Fate::DeadLettered(reason) => Some(AuditOutcome::DeadLettered(reason)),

@@ -40,7 +40,7 @@ impl Gates {
         window: &InFlightWindow,
     ) -> Self {
         if audit.is_some() {
-            window.keep_tried();
+            window.track_failed_attempts();
         }
         Self {
             audit: audit.map(AuditGate::new),
@@ -49,34 +49,34 @@ impl Gates {
         }
     }
 
-    pub(super) fn hear(&mut self, news: &News<'_>) {
+    pub(super) fn handle_news(&mut self, news: &News<'_>) {
         if let Some(audit) = &mut self.audit {
-            audit.hear(news);
+            audit.handle_news(news);
         }
         if let Some(receipts) = &mut self.receipts {
-            receipts.hear(news);
+            receipts.handle_news(news);
         }
     }
 
     /// Called before an event goes to the processors.
-    pub(super) fn arrive_at(&mut self, event: &mut ChangeEvent) {
+    pub(super) fn begin_event(&mut self, event: &mut ChangeEvent) {
         if let Some(receipts) = &mut self.receipts {
             receipts.current = event.receipt.take();
         }
     }
 
     /// Called when a processor drops the current event.
-    pub(super) fn filtered(&mut self) {
+    pub(super) fn note_filtered_event(&mut self) {
         if let Some(receipts) = &mut self.receipts {
-            receipts.skipped();
+            receipts.sign_skipped_receipt();
         }
     }
 
     /// Moves the window's watermark, and returns the progress that has passed the gates.
-    pub(super) fn advance(&mut self, window: &mut InFlightWindow) -> Progress {
+    pub(super) fn advance_watermark(&mut self, window: &mut InFlightWindow) -> Progress {
         let progress = self.advance_through_audit(window);
         if let Some(receipts) = &mut self.receipts {
-            receipts.settle(window.low());
+            receipts.sign_settled_receipts(window.first_unsettled_seq());
         }
         progress
     }
@@ -84,53 +84,53 @@ impl Gates {
     fn advance_through_audit(&mut self, window: &mut InFlightWindow) -> Progress {
         let mut progress = Progress::default();
         let Some(audit) = &mut self.audit else {
-            window.advance(&mut progress);
+            window.advance_watermark(&mut progress);
             return progress;
         };
         if audit.has_room() {
-            window.advance(&mut progress);
+            window.advance_watermark(&mut progress);
             // Take the failed attempts after advancing: a sink reports them before the acknowledgement, so none is
             // missed.
-            audit.tried(window.take_tried());
-            audit.settle(window.low(), progress);
+            audit.record_failed_attempts(window.take_failed_attempts());
+            audit.submit_settled_entries(window.first_unsettled_seq(), progress);
         }
-        audit.take_written()
+        audit.take_written_progress()
     }
 
     /// Takes all progress that the gates hold back. Only for a transactional sink, whose committed events are not
     /// delivered again.
-    pub(super) fn take_committed(&mut self) -> Option<Progress> {
-        self.audit.as_mut().map(AuditGate::take_committed)
+    pub(super) fn take_committed_progress(&mut self) -> Option<Progress> {
+        self.audit.as_mut().map(AuditGate::take_committed_progress)
     }
 
     /// Starts the writes that must be durable before `position` is committed. Returns true if the commit must wait for
-    /// [`Self::is_prepared`].
+    /// [`Self::is_commit_prepared`].
     pub(super) fn prepare_commit(&mut self, position: &Position) -> bool {
         if let Some(sequences) = &self.sequences {
-            sequences.write(position);
+            sequences.write_numbers(position);
             // The position can count as saved already, because the next commit starts only after this commit has
             // succeeded.
-            sequences.saved(position);
+            sequences.record_checkpoint_saved(position);
         }
         let has_notes = self
             .receipts
             .as_mut()
-            .is_some_and(|receipts| receipts.prepare(position));
-        self.audit.as_mut().is_some_and(|audit| audit.prepare(position)) || has_notes
+            .is_some_and(|receipts| receipts.prepare_commit(position));
+        self.audit.as_mut().is_some_and(|audit| audit.prepare_commit(position)) || has_notes
     }
 
-    pub(super) fn is_prepared(&self) -> bool {
-        self.audit.as_ref().is_none_or(AuditGate::is_prepared)
-            && self.receipts.as_ref().is_none_or(ReceiptGate::is_prepared)
+    pub(super) fn is_commit_prepared(&self) -> bool {
+        self.audit.as_ref().is_none_or(AuditGate::is_commit_prepared)
+            && self.receipts.as_ref().is_none_or(ReceiptGate::is_commit_prepared)
     }
 
     /// Number of entries that are not written yet.
-    pub(super) fn unwritten(&self) -> u64 {
-        self.audit.as_ref().map_or(0, AuditGate::unwritten)
+    pub(super) fn unwritten_count(&self) -> u64 {
+        self.audit.as_ref().map_or(0, AuditGate::unwritten_count)
     }
 
     /// Whether the gates hold no progress back.
     pub(super) fn is_empty(&self) -> bool {
-        self.audit.as_ref().is_none_or(AuditGate::is_settled)
+        self.audit.as_ref().is_none_or(AuditGate::is_all_progress_released)
     }
 }

@@ -34,7 +34,7 @@ impl ReceiptGate {
         }
     }
 
-    pub(super) fn hear(&mut self, news: &News<'_>) {
+    pub(super) fn handle_news(&mut self, news: &News<'_>) {
         match news {
             News::Sent(sent) => {
                 let is_whole = match sent.outgoing {
@@ -44,8 +44,8 @@ impl ReceiptGate {
                 let receipt = self.current.take().filter(|_| is_whole);
                 self.in_flight.extend(receipt.map(|receipt| (sent.seq, receipt)));
             }
-            News::GivenBack(seq) => self.current = self.withdraw(*seq),
-            News::Skipped(_) => self.skipped(),
+            News::GivenBack(seq) => self.current = self.withdraw_receipt(*seq),
+            News::Skipped(_) => self.sign_skipped_receipt(),
             // A refused record is skipped by the file's policy, or its dead letter has all of it.
             News::Refused(_) => {}
             News::Taken(_)
@@ -58,33 +58,33 @@ impl ReceiptGate {
     }
 
     /// The pipeline file's own filter or policy has skipped the current event.
-    pub(super) fn skipped(&mut self) {
-        self.notes.sign(self.current.take().into_iter());
+    pub(super) fn sign_skipped_receipt(&mut self) {
+        self.notes.sign_receipts(self.current.take().into_iter());
     }
 
-    fn withdraw(&mut self, seq: Seq) -> Option<Arc<Receipt>> {
+    fn withdraw_receipt(&mut self, seq: Seq) -> Option<Arc<Receipt>> {
         let at = self.in_flight.binary_search_by_key(&seq, |(seq, _)| *seq).ok()?;
         self.in_flight.remove(at).map(|(_, receipt)| receipt)
     }
 
     /// Signs the receipts of the records below `low`.
-    pub(super) fn settle(&mut self, low: Seq) {
+    pub(super) fn sign_settled_receipts(&mut self, low: Seq) {
         for seq in self.acks.take_dropped() {
-            self.withdraw(seq);
+            self.withdraw_receipt(seq);
         }
         let settled = self.in_flight.partition_point(|(seq, _)| *seq < low);
         self.notes
-            .sign(self.in_flight.drain(..settled).map(|(_, receipt)| receipt));
+            .sign_receipts(self.in_flight.drain(..settled).map(|(_, receipt)| receipt));
     }
 
-    /// Returns true if the commit of `position` must wait for [`Self::is_prepared`].
-    pub(super) fn prepare(&mut self, position: &Position) -> bool {
+    /// Returns true if the commit of `position` must wait for [`Self::is_commit_prepared`].
+    pub(super) fn prepare_commit(&mut self, position: &Position) -> bool {
         let receipts = self.in_flight.iter().map(|(_, receipt)| &**receipt);
-        self.prepared = self.notes.prepare(receipts, position, self.acks.clone());
+        self.prepared = self.notes.prepare_commit(receipts, position, self.acks.clone());
         self.prepared.is_some()
     }
 
-    pub(super) fn is_prepared(&self) -> bool {
+    pub(super) fn is_commit_prepared(&self) -> bool {
         self.prepared
             .as_ref()
             .is_none_or(|prepared| self.notes.is_prepared(prepared))

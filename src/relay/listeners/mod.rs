@@ -48,7 +48,7 @@ impl Listeners {
         Self(all)
     }
 
-    pub(super) fn hear(&mut self, news: &News<'_>) {
+    pub(super) fn broadcast_news(&mut self, news: &News<'_>) {
         for listener in &mut self.0 {
             listener.hear(news);
         }

@@ -28,9 +28,9 @@ impl PendingNotices {
         }
     }
 
-    fn note(&mut self, seq: Seq, dead_letter: &DeadLetter) {
+    fn add_dead_letter(&mut self, seq: Seq, dead_letter: &DeadLetter) {
         if self.pending.len() < notices::MOST {
-            self.pending.insert(seq, self.notices.describe(dead_letter));
+            self.pending.insert(seq, self.notices.build_notice(dead_letter));
         }
     }
 
@@ -49,13 +49,13 @@ impl Listener for PendingNotices {
         match news {
             News::Sent(sent) => {
                 if let Outgoing::DeadLetter(dead_letter) = sent.outgoing {
-                    self.note(sent.seq, dead_letter);
+                    self.add_dead_letter(sent.seq, dead_letter);
                 }
             }
             News::GivenBack(seq) => drop(self.pending.remove(seq)),
             News::Refused(refused) => {
                 if let Some(dead_letter) = refused.dead_letter {
-                    self.note(refused.seq, dead_letter);
+                    self.add_dead_letter(refused.seq, dead_letter);
                 }
             }
             News::Reached(reached) => self.report_settled(reached.progress),

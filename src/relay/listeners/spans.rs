@@ -48,12 +48,12 @@ impl Listener for Spans {
     fn hear(&mut self, news: &News<'_>) {
         match news {
             News::Taken(batch) => self.start_batch_span(batch),
-            News::BatchHandled { next } => self.batch_handled(*next),
-            News::Sent(sent) => self.sent(sent),
+            News::BatchHandled { next } => self.note_batch_handled(*next),
+            News::Sent(sent) => self.start_send_span(sent),
             News::GivenBack(seq) => self.drop_send_span(*seq),
             News::Refused(refused) => self.set_fate(refused.seq, refused.fate),
-            News::Reached(reached) => self.settle(reached.window),
-            News::Ended => self.abandon(),
+            News::Reached(reached) => self.end_settled_spans(reached.window),
+            News::Ended => self.fail_open_spans(),
             News::Skipped(_) | News::Rejected | News::Failed(_) => {}
         }
     }
@@ -75,12 +75,14 @@ impl Spans {
         if batch.events.is_empty() {
             return;
         }
-        let span = self.tracer.batch(batch.events.len(), || batch.end.to_string());
+        let span = self
+            .tracer
+            .start_batch_span(batch.events.len(), || batch.end.to_string());
         self.current = span.as_ref().map(|span| span.context);
         self.batches.extend(span.map(|span| OpenBatch { span, upto: None }));
     }
 
-    fn batch_handled(&mut self, next: Seq) {
+    fn note_batch_handled(&mut self, next: Seq) {
         if self.current.take().is_some()
             && let Some(batch) = self.batches.back_mut()
         {
@@ -89,9 +91,9 @@ impl Spans {
     }
 
     /// Starts the span for a record, if its event carries a sampled trace context.
-    fn sent(&mut self, sent: &SentRecord<'_>) {
+    fn start_send_span(&mut self, sent: &SentRecord<'_>) {
         let (seq, record, fate) = (sent.seq, sent.outgoing.record(), sent.outgoing.fate());
-        let span = Span::send(self.tracer.origin(), record, sent.commit_time_us, self.current);
+        let span = Span::start_send_span(self.tracer.origin(), record, sent.commit_time_us, self.current);
         self.sends.extend(span.map(|span| OpenSend { seq, fate, span }));
     }
 
@@ -112,47 +114,47 @@ impl Spans {
     }
 
     /// Ends the spans of settled records and batches.
-    fn settle(&mut self, window: &InFlightWindow) {
+    fn end_settled_spans(&mut self, window: &InFlightWindow) {
         while self.sends.front().is_some_and(|send| window.is_settled(send.seq)) {
             let Some(send) = self.sends.pop_front() else { break };
-            end(&self.tracer, send);
+            end_send_span(&self.tracer, send);
         }
         if self.in_any_order && !self.sends.is_empty() {
             let (settled, rest): (Vec<_>, Vec<_>) = mem::take(&mut self.sends)
                 .into_iter()
                 .partition(|send| window.is_settled(send.seq));
             self.sends = VecDeque::from(rest);
-            settled.into_iter().for_each(|send| end(&self.tracer, send));
+            settled.into_iter().for_each(|send| end_send_span(&self.tracer, send));
         }
-        let is_done = |batch: &OpenBatch| batch.upto.is_some_and(|upto| upto <= window.low());
+        let is_done = |batch: &OpenBatch| batch.upto.is_some_and(|upto| upto <= window.first_unsettled_seq());
         while self.batches.front().is_some_and(is_done) {
             let Some(OpenBatch { mut span, .. }) = self.batches.pop_front() else {
                 break;
             };
             span.end = SystemTime::now();
-            self.tracer.ended(span);
+            self.tracer.enqueue_span(span);
         }
     }
 
     /// Ends all open spans with an error, because the relay is ending.
-    fn abandon(&mut self) {
+    fn fail_open_spans(&mut self) {
         let batches = self.batches.drain(..).map(|batch| batch.span);
         for mut span in self.sends.drain(..).map(|send| send.span).chain(batches) {
             span.end = SystemTime::now();
             span.error = Some(ABANDONED);
-            self.tracer.ended(span);
+            self.tracer.enqueue_span(span);
         }
     }
 }
 
-fn end(tracer: &Tracer, OpenSend { fate, mut span, .. }: OpenSend) {
+fn end_send_span(tracer: &Tracer, OpenSend { fate, mut span, .. }: OpenSend) {
     span.end = SystemTime::now();
     span.error = match fate {
         Fate::Published | Fate::Position => None,
         Fate::DeadLettered(reason) => Some(reason.label()),
         Fate::Skipped(reason) => Some(reason.label()),
     };
-    tracer.ended(span);
+    tracer.enqueue_span(span);
 }
 
 #[cfg(test)]
@@ -210,21 +212,21 @@ mod tests {
             };
             for parent in 1..=3 {
                 let (seq, fate) = (fixture.window.next_seq(), Fate::Published);
-                fixture.spans.sent(&SentRecord {
+                fixture.spans.start_send_span(&SentRecord {
                     seq,
                     outgoing: &Outgoing::Record(record(parent)),
                     at: None,
                     commit_time_us: 0,
                 });
-                fixture.window.sent(0, 0, std::time::Instant::now(), fate);
+                fixture.window.add_sent_record(0, 0, std::time::Instant::now(), fate);
             }
             fixture
         }
 
         /// The parent and the error of each span that has ended since the last call.
         fn settle(&mut self) -> Vec<(u8, Option<&'static str>)> {
-            self.window.advance(&mut Progress::default());
-            self.spans.settle(&self.window);
+            self.window.advance_watermark(&mut Progress::default());
+            self.spans.end_settled_spans(&self.window);
             self.ended()
         }
 
@@ -242,10 +244,10 @@ mod tests {
     fn an_event_ends_when_it_is_acknowledged() {
         let mut fixture = Fixture::new(false, None);
         let acks = fixture.window.acks();
-        acks.acked(Seq(0));
+        acks.report_acked(Seq(0));
         assert_eq!(fixture.settle(), [(1, None)]);
-        acks.acked(Seq(2));
-        acks.acked(Seq(1));
+        acks.report_acked(Seq(2));
+        acks.report_acked(Seq(1));
         assert_eq!(fixture.settle(), [(2, None), (3, None)]);
     }
 
@@ -253,13 +255,13 @@ mod tests {
     fn spans_end_out_of_order_if_the_sink_refuses_records_individually() {
         let mut fixture = Fixture::new(true, None);
         let acks = fixture.window.acks();
-        acks.acked(Seq(2));
+        acks.report_acked(Seq(2));
         assert_eq!(fixture.settle(), [(3, None)]);
         let reason = DeadLetterReason::PoisonMessage;
         fixture.spans.set_fate(Seq(1), Fate::DeadLettered(reason));
-        acks.acked(Seq(1));
+        acks.report_acked(Seq(1));
         assert_eq!(fixture.settle(), [(2, Some(reason.label()))]);
-        fixture.spans.abandon();
+        fixture.spans.fail_open_spans();
         assert_eq!(fixture.ended(), [(1, Some(ABANDONED))]);
     }
 
@@ -267,9 +269,9 @@ mod tests {
     fn spans_of_a_transactional_sink_end_only_at_the_commit() {
         let mut fixture = Fixture::new(false, Some(10));
         let acks = fixture.window.acks();
-        (0..3).for_each(|seq| acks.acked(Seq(seq)));
+        (0..3).for_each(|seq| acks.report_acked(Seq(seq)));
         assert_eq!(fixture.settle(), []);
-        acks.committed_through(Seq(1));
+        acks.report_committed_through(Seq(1));
         assert_eq!(fixture.settle(), [(1, None), (2, None)]);
     }
 }

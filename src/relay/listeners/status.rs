@@ -18,7 +18,7 @@ pub(super) struct StatusUpdater {
 
 impl StatusUpdater {
     pub(super) fn new(status: &Arc<PipelineStatus>, settings: ListenerSettings) -> Self {
-        status.count(|totals| totals.early_in_session = 0);
+        status.update_totals(|totals| totals.early_in_session = 0);
         Self {
             status: Arc::clone(status),
             counted: settings.counted,
@@ -26,37 +26,37 @@ impl StatusUpdater {
         }
     }
 
-    fn taken(&mut self, batch: &LogBatch) {
+    fn count_received_batch(&mut self, batch: &LogBatch) {
         let received = batch.events.len() as u64;
         let again = received.min(self.counted);
         self.counted -= again;
-        self.status.count(|totals| totals.received += received - again);
-        self.status.taken(&batch.end);
+        self.status.update_totals(|totals| totals.received += received - again);
+        self.status.record_batch_taken(&batch.end);
     }
 
     fn report_progress(&self, reached: &ReachedPoint<'_>) {
         let ReachedPoint { progress, window, .. } = reached;
-        self.status.settled(progress);
+        self.status.record_settled(progress);
         if let (true, Some(position)) = (self.is_only_sink, &progress.position) {
-            self.status.acked(position);
+            self.status.record_acked(position);
         }
         let records = window.event_count() as u64 + reached.unwritten;
-        let oldest_us = window.oldest_us().or(reached.waiting_us);
-        self.status.in_flight(records, window.byte_count(), oldest_us);
+        let oldest_us = window.oldest_commit_time_us().or(reached.waiting_us);
+        self.status.set_in_flight(records, window.byte_count(), oldest_us);
     }
 }
 
 impl Listener for StatusUpdater {
     fn hear(&mut self, news: &News<'_>) {
         match news {
-            News::Taken(batch) => self.taken(batch),
-            News::Rejected => self.status.count(|totals| totals.failed += 1),
+            News::Taken(batch) => self.count_received_batch(batch),
+            News::Rejected => self.status.update_totals(|totals| totals.failed += 1),
             News::Failed(failures) => {
                 let deliveries = failures.iter().filter(|failure| failure.seq.is_some()).count();
-                self.status.count(|totals| totals.failed += deliveries as u64);
+                self.status.update_totals(|totals| totals.failed += deliveries as u64);
             }
             News::Reached(reached) => self.report_progress(reached),
-            News::Ended => self.status.rests(true),
+            News::Ended => self.status.set_sending_stopped(true),
             News::BatchHandled { .. } | News::Sent(_) | News::GivenBack(_) | News::Skipped(_) | News::Refused(_) => {}
         }
     }

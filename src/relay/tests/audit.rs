@@ -21,7 +21,7 @@ impl Audited {
         let folder = tempfile::tempdir().unwrap();
         prepare(folder.path());
         let pipeline = pipeline_with("invalid: skip", ", audit: {path: l.jsonl}");
-        let status = crate::supervisor::status_of(&pipeline);
+        let status = crate::supervisor::new_pipeline_status(&pipeline);
         let journal = Journal::start(&pipeline, folder.path(), &status);
         let bench = start_with(&pipeline, &journal, status, SearchState::default(), script, true);
         Self {
@@ -54,7 +54,7 @@ impl Audited {
         let text = fs::read_to_string(self.path("")).unwrap_or_default();
         let mut verifier = AuditVerifier::default();
         let lines = text.split_inclusive('\n').map(|line| {
-            verifier.line((), line.as_bytes());
+            verifier.feed_line((), line.as_bytes());
             let line: serde_json::Value = serde_json::from_str(line).unwrap();
             let member = |name: &str| line[name].as_str().unwrap().to_owned();
             let change = member("position")
@@ -110,7 +110,7 @@ async fn each_settled_event_gets_an_audit_line_in_log_order() {
     let mut audited = Audited::start(Script::default(), |_| {});
     audited.bench.give(batch(1..=4, Some(3))).await;
     audited.bench.sent(3).await;
-    (0..3).rev().for_each(|seq| audited.bench.acks.acked(Seq(seq)));
+    (0..3).rev().for_each(|seq| audited.bench.acks.report_acked(Seq(seq)));
     assert_eq!(audited.bench.acked_change().await, None);
     let mut expected = published([1, 2, 3, 4]);
     expected[2].1 = "skipped".to_owned();
@@ -125,9 +125,9 @@ async fn no_event_is_settled_while_the_audit_log_cannot_be_written() {
     let mut audited = Audited::start(Script::default(), full);
     audited.bench.give(batch(1..=2, None)).await;
     audited.bench.sent(2).await;
-    (0..2).for_each(|seq| audited.bench.acks.acked(Seq(seq)));
+    (0..2).for_each(|seq| audited.bench.acks.report_acked(Seq(seq)));
     let status = Arc::clone(&audited.bench.status);
-    status.enter(State::Streaming);
+    status.enter_state(State::Streaming);
     until(|| {
         status
             .snapshot()
@@ -150,10 +150,10 @@ async fn an_event_that_was_settled_before_is_marked() {
     let mut audited = Audited::start(Script::default(), |_| {});
     audited.bench.give(batch(1..=2, None)).await;
     audited.bench.sent(2).await;
-    audited.bench.acks.acked(Seq(0));
-    audited.bench.acks.acked(Seq(1));
+    audited.bench.acks.report_acked(Seq(0));
+    audited.bench.acks.report_acked(Seq(1));
     audited.bench.acked_change().await;
-    let status = crate::supervisor::status_of(&audited.pipeline);
+    let status = crate::supervisor::new_pipeline_status(&audited.pipeline);
     // Another process starts at a position before the end of the audit log.
     let Audited {
         bench,
@@ -174,8 +174,8 @@ async fn an_event_that_was_settled_before_is_marked() {
     );
     bench.give(batch(2..=3, None)).await;
     bench.sent(2).await;
-    bench.acks.acked(Seq(0));
-    bench.acks.acked(Seq(1));
+    bench.acks.report_acked(Seq(0));
+    bench.acks.report_acked(Seq(1));
     bench.acked_change().await;
     let text = fs::read_to_string(folder.path().join("l.jsonl")).unwrap();
     let repeated: Vec<bool> = text.lines().map(|line| line.contains("\"duplicate\":true")).collect();
@@ -208,7 +208,7 @@ async fn audit_lines_are_prepared_before_a_commit_and_recovered_after_a_crash() 
         bench: start_with(
             &pipeline,
             &journal,
-            crate::supervisor::status_of(&pipeline),
+            crate::supervisor::new_pipeline_status(&pipeline),
             SearchState::default(),
             Script::default(),
             true,
@@ -217,16 +217,16 @@ async fn audit_lines_are_prepared_before_a_commit_and_recovered_after_a_crash() 
         pipeline,
         journal,
     };
-    audited.journal.recover("k", Some(&position)).await;
+    audited.journal.recover_prepared_lines("k", Some(&position)).await;
     assert_eq!(audited.lines(), published([1, 2]));
     assert!(!audited.path(".prepared.k").exists());
 
     // Lines that are already in the audit log are not added again. Uncommitted lines are never added.
     fs::write(audited.path(".prepared.k"), &prepared).unwrap();
-    audited.journal.recover("k", Some(&position)).await;
+    audited.journal.recover_prepared_lines("k", Some(&position)).await;
     assert_eq!(audited.lines(), published([1, 2]));
     fs::write(audited.path(".prepared.k"), prepared.replace("\"seq\":0", "\"seq\":2")).unwrap();
-    audited.journal.recover("k", None).await;
+    audited.journal.recover_prepared_lines("k", None).await;
     assert_eq!(audited.lines(), published([1, 2]));
     assert!(!audited.path(".prepared.k").exists());
     audited.bench.batches.take();
@@ -238,14 +238,14 @@ async fn shutdown_keeps_the_prepared_file_only_if_the_commit_s_outcome_is_unknow
     for is_known in [true, false] {
         let audited = Audited::committing(|_| {}).await;
         if is_known {
-            (0..3).for_each(|seq| audited.bench.acks.acked(Seq(seq)));
-            audited.bench.acks.committed_through(Seq(2));
+            (0..3).for_each(|seq| audited.bench.acks.report_acked(Seq(seq)));
+            audited.bench.acks.report_committed_through(Seq(2));
             let status = Arc::clone(&audited.bench.status);
             until(|| status.snapshot().totals.published == 2).await;
         }
         let beside = audited.path(".prepared.k");
         assert!(beside.exists());
-        let ended = audited.journal.ended();
+        let ended = audited.journal.wait_for_writer_exit();
         let Audited {
             bench, folder, journal, ..
         } = audited;
@@ -264,13 +264,16 @@ async fn committed_events_count_if_the_sink_fails_before_their_audit_lines() {
     let full = |folder: &Path| std::os::unix::fs::symlink("/dev/full", folder.join("l.jsonl")).unwrap();
     let audited = Audited::committing(full).await;
     let script = Arc::clone(&audited.bench.sink.0);
-    (0..3).for_each(|seq| audited.bench.acks.acked(Seq(seq)));
-    audited.bench.acks.committed_through(Seq(2));
+    (0..3).for_each(|seq| audited.bench.acks.report_acked(Seq(seq)));
+    audited.bench.acks.report_committed_through(Seq(2));
     let status = Arc::clone(&audited.bench.status);
-    status.enter(State::Streaming);
+    status.enter_state(State::Streaming);
     until(|| status.snapshot().ready.is_err()).await;
     assert_eq!(status.snapshot().totals.published, 0);
-    audited.bench.acks.broken(refused(DeliveryErrorKind::Unavailable));
+    audited
+        .bench
+        .acks
+        .report_sink_broken(refused(DeliveryErrorKind::Unavailable));
     script.lock().unwrap().ready.push_back(Ok(()));
     assert!(matches!(
         audited.bench.relay.await.unwrap().end,
@@ -279,7 +282,7 @@ async fn committed_events_count_if_the_sink_fails_before_their_audit_lines() {
     assert_eq!(status.snapshot().totals.published, 2);
     let (_, position) = script.lock().unwrap().committing[0].clone();
     fs::remove_file(audited.folder.path().join("l.jsonl")).unwrap();
-    audited.journal.recover("k", Some(&position)).await;
+    audited.journal.recover_prepared_lines("k", Some(&position)).await;
     let text = fs::read_to_string(audited.folder.path().join("l.jsonl")).unwrap();
     assert_eq!(text.lines().count(), 2, "{text}");
 }

@@ -12,7 +12,7 @@ async fn a_dead_letter_takes_the_place_of_its_event_and_is_waited_for() {
     bench.give(batch(1..=5, Some(2))).await;
     assert_eq!(bench.sent(5).await, ["1", "letter 2", "3", "letter 4", "5"]);
     for seq in [0, 2, 3, 4] {
-        bench.acks.acked(Seq(seq));
+        bench.acks.report_acked(Seq(seq));
     }
     bench.batches.take();
     tokio::task::yield_now().await;
@@ -20,7 +20,7 @@ async fn a_dead_letter_takes_the_place_of_its_event_and_is_waited_for() {
         bench.acked.borrow().is_none(),
         "the dead letter of the second is not acked"
     );
-    bench.acks.acked(Seq(1));
+    bench.acks.report_acked(Seq(1));
     assert_eq!(bench.acked_change().await, None);
     let totals = bench.status.snapshot().totals;
     assert_eq!((totals.received, totals.published, totals.in_flight()), (5, 3, 0));
@@ -54,8 +54,8 @@ async fn sessions(
                     false => DeliveryErrorKind::Unavailable,
                 };
                 match fails {
-                    true => bench.acks.failed(*seq, refused(kind)),
-                    false => bench.acks.acked(*seq),
+                    true => bench.acks.report_failed(*seq, refused(kind)),
+                    false => bench.acks.report_acked(*seq),
                 }
             }
             answered = sent.len();
@@ -68,7 +68,7 @@ async fn sessions(
         }
         let Ended { end, search_state, .. } = bench.relay.await.unwrap();
         match end {
-            RelayEnd::SinkFailed(_) => session = search_state.from(bench.acked.borrow().as_ref()),
+            RelayEnd::SinkFailed(_) => session = search_state.resumed_at(bench.acked.borrow().as_ref()),
             end => return (sessions, end),
         }
     }
@@ -157,7 +157,7 @@ async fn a_permanently_refused_dead_letter_halts_the_relay_before_its_event() {
         let bench = start_with_dead_letters(DEAD_LETTERS, OversizedDeadLetter::Stub, SearchState::default(), script);
         bench.give(batch(1..=3, Some(2))).await;
         bench.sent(1).await;
-        bench.acks.acked(Seq(0));
+        bench.acks.report_acked(Seq(0));
         let Bench { relay, acked, sink, .. } = bench;
         let error = halted(relay.await.unwrap().end);
         assert!(error.contains(text), "{error}");

@@ -213,7 +213,7 @@ fn with_dead_letters(errors: ErrorPolicies, oversized: OversizedDeadLetter) -> P
 }
 
 fn start_pipeline(pipeline: &Pipeline, search_state: SearchState, script: Script) -> Bench {
-    let status = crate::supervisor::status_of(pipeline);
+    let status = crate::supervisor::new_pipeline_status(pipeline);
     start_with(pipeline, &Journal::default(), status, search_state, script, true)
 }
 
@@ -241,7 +241,7 @@ fn start_with(
         delivery: pipeline.delivery,
         status: Arc::clone(&status),
         notes: None,
-        port: journal.port(pipeline.sink.id(), acks.clone()),
+        port: journal.open_port(pipeline.sink.id(), acks.clone()),
         search_state,
         counted: 0,
         overtakable: false,
@@ -363,7 +363,7 @@ async fn a_fully_acked_batch_advances_the_position_and_leaves_nothing_in_flight(
     bench.give(batch(1..=3, None)).await;
     assert_eq!(bench.sent(3).await, ["1", "2", "3"]);
     for seq in [2, 0, 1] {
-        bench.acks.acked(Seq(seq));
+        bench.acks.report_acked(Seq(seq));
     }
     assert_eq!(bench.acked_change().await, None);
     bench.batches.take();
@@ -405,8 +405,8 @@ async fn halt_publishes_earlier_events_and_stops_the_position_before_the_invalid
     let bench = start("", 0, Script::default());
     bench.give(batch(1..=5, Some(3))).await;
     assert_eq!(bench.sent(2).await, ["1", "2"]);
-    bench.acks.acked(Seq(0));
-    bench.acks.acked(Seq(1));
+    bench.acks.report_acked(Seq(0));
+    bench.acks.report_acked(Seq(1));
     let Bench { relay, acked, sink, .. } = bench;
     let RelayEnd::Halted(error) = relay.await.unwrap().end else {
         panic!("it halts")
@@ -424,7 +424,7 @@ async fn skip_goes_on_and_counts() {
     let mut bench = start("invalid: skip", 0, Script::default());
     bench.give(batch(1..=5, Some(3))).await;
     assert_eq!(bench.sent(4).await, ["1", "2", "4", "5"]);
-    (0..4).for_each(|seq| bench.acks.acked(Seq(seq)));
+    (0..4).for_each(|seq| bench.acks.report_acked(Seq(seq)));
     assert_eq!(bench.acked_change().await, None);
     let totals = bench.status.snapshot().totals;
     assert_eq!((totals.received, totals.published, totals.skipped.total()), (5, 4, 1));
@@ -442,7 +442,7 @@ async fn a_change_that_the_source_skips_is_never_in_flight() {
         .await;
     bench.sent(2).await;
     assert_eq!(bench.status.snapshot().totals.in_flight(), 2);
-    (0..2).for_each(|seq| bench.acks.acked(Seq(seq)));
+    (0..2).for_each(|seq| bench.acks.report_acked(Seq(seq)));
     assert_eq!(bench.acked_change().await, None);
     let totals = bench.status.snapshot().totals;
     assert_eq!((totals.received, totals.skipped.total(), totals.in_flight()), (5, 3, 0));
@@ -453,7 +453,7 @@ async fn a_stop_waits_for_in_flight_records_only_until_the_drain_timeout() {
     let mut bench = start("", 0, Script::default());
     bench.give(batch(1..=2, None)).await;
     bench.sent(2).await;
-    bench.acks.acked(Seq(0));
+    bench.acks.report_acked(Seq(0));
     bench.stop.cancel();
     bench.batches.take();
     assert!(matches!(bench.relay.await.unwrap().end, RelayEnd::Drained));

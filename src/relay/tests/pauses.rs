@@ -14,10 +14,10 @@ async fn a_pause_settles_what_was_sent_of_a_batch_and_takes_nothing_more() {
     );
     bench.give(batch(1..=4, None)).await;
     assert_eq!(bench.sent(2).await, ["1", "2"]);
-    assert!(bench.status.pause(true));
+    assert!(bench.status.set_paused(true));
     bench.give(batch(5..=6, None)).await;
     for seq in [0, 1] {
-        bench.acks.acked(Seq(seq));
+        bench.acks.report_acked(Seq(seq));
     }
     assert_eq!(
         bench.acked_change().await,
@@ -28,14 +28,14 @@ async fn a_pause_settles_what_was_sent_of_a_batch_and_takes_nothing_more() {
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(bench.sent(2).await, ["1", "2"]);
     bench.sink.0.lock().unwrap().ready.push_back(Ok(()));
-    assert!(bench.status.pause(false));
+    assert!(bench.status.set_paused(false));
     assert_eq!(
         bench.sent(6).await,
         ["1", "2", "3", "4", "5", "6"],
         "nothing is lost or doubled"
     );
     for seq in 2..6 {
-        bench.acks.acked(Seq(seq));
+        bench.acks.report_acked(Seq(seq));
     }
     bench.batches.take();
     assert!(matches!(bench.relay.await.unwrap().end, RelayEnd::Drained));
@@ -46,19 +46,19 @@ async fn a_pause_settles_what_was_sent_of_a_batch_and_takes_nothing_more() {
 #[tokio::test(start_paused = true)]
 async fn a_stop_in_a_pause_ends_at_once_when_what_was_sent_is_settled() {
     let mut bench = start("", 0, Script::default());
-    bench.status.pause(true);
+    bench.status.set_paused(true);
     bench.give(batch(1..=3, None)).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(bench.sent(0).await, [""; 0]);
-    bench.status.pause(false);
+    bench.status.set_paused(false);
     bench.sent(3).await;
-    bench.status.pause(true);
+    bench.status.set_paused(true);
     bench.give(batch(4..=5, None)).await;
     bench.stop.cancel();
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert!(!bench.relay.is_finished(), "what was sent is waited for");
     for seq in 0..3 {
-        bench.acks.acked(Seq(seq));
+        bench.acks.report_acked(Seq(seq));
     }
     bench.acked.changed().await.unwrap();
     assert!(matches!(bench.relay.await.unwrap().end, RelayEnd::Drained));
@@ -72,7 +72,7 @@ async fn a_stop_in_a_pause_ends_at_once_when_what_was_sent_is_settled() {
 #[tokio::test(start_paused = true)]
 async fn an_empty_batch_advances_the_position_during_a_pause() {
     let mut bench = start("", 0, Script::default());
-    bench.status.pause(true);
+    bench.status.set_paused(true);
     let nothing = LogBatch {
         events: Vec::new(),
         ..batch(1..=1, None)

@@ -7,13 +7,17 @@ async fn a_refused_batch_is_sent_singly_from_the_last_boundary_on() {
     let bench = start("", 0, Script::default());
     bench.give(batch(1..=4, None)).await;
     bench.sent(4).await;
-    bench.acks.acked(Seq(0));
+    bench.acks.report_acked(Seq(0));
     // The report for the batch's other records says only that another record was refused.
-    bench.acks.failed(Seq(1), refused(DeliveryErrorKind::Unavailable));
     bench
         .acks
-        .failed(Seq(2), refused(DeliveryErrorKind::Record(RecordFault::Refused)));
-    bench.acks.failed(Seq(3), refused(DeliveryErrorKind::Unavailable));
+        .report_failed(Seq(1), refused(DeliveryErrorKind::Unavailable));
+    bench
+        .acks
+        .report_failed(Seq(2), refused(DeliveryErrorKind::Record(RecordFault::Refused)));
+    bench
+        .acks
+        .report_failed(Seq(3), refused(DeliveryErrorKind::Unavailable));
     assert_eq!(search_state_of(bench.relay).await, among(4));
     assert!(
         bench.acked.borrow().is_none(),
@@ -29,11 +33,11 @@ async fn a_search_among_many_events_sends_records_in_groups() {
     assert_eq!(bench.sent(9).await.len(), 9);
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert_eq!(bench.sent(9).await.len(), 9, "no more than a group is in flight");
-    (0..5).for_each(|seq| bench.acks.acked(Seq(seq)));
+    (0..5).for_each(|seq| bench.acks.report_acked(Seq(seq)));
     assert_eq!(bench.sent(14).await.len(), 14);
     for seq in 5..14 {
         let fault = DeliveryErrorKind::Record(RecordFault::Refused);
-        bench.acks.failed(Seq(seq), refused(fault));
+        bench.acks.report_failed(Seq(seq), refused(fault));
     }
     let Bench { relay, acked, .. } = bench;
     assert_eq!(
@@ -68,8 +72,10 @@ async fn the_relay_waits_for_the_refusal_if_the_sink_breaks_first() {
     }
     bench
         .acks
-        .failed(Seq(0), refused(DeliveryErrorKind::Record(RecordFault::Refused)));
-    bench.acks.failed(Seq(1), refused(DeliveryErrorKind::Unavailable));
+        .report_failed(Seq(0), refused(DeliveryErrorKind::Record(RecordFault::Refused)));
+    bench
+        .acks
+        .report_failed(Seq(1), refused(DeliveryErrorKind::Unavailable));
     assert_eq!(search_state_of(bench.relay).await, among(2));
 }
 
@@ -78,11 +84,11 @@ async fn an_isolated_refused_record_is_handed_to_the_next_session() {
     let bench = start("rejected: skip", 3, Script::default());
     bench.give(batch(1..=3, None)).await;
     assert_eq!(bench.sent(1).await, ["1"]);
-    bench.acks.acked(Seq(0));
+    bench.acks.report_acked(Seq(0));
     assert_eq!(bench.sent(2).await, ["1", "2"]);
     bench
         .acks
-        .failed(Seq(1), refused(DeliveryErrorKind::Record(RecordFault::Refused)));
+        .report_failed(Seq(1), refused(DeliveryErrorKind::Record(RecordFault::Refused)));
     let Bench { relay, acked, sink, .. } = bench;
     let SearchState { suspects, culprits, .. } = search_state_of(relay).await;
     assert_eq!(suspects, 2, "it and what follows it");
@@ -109,8 +115,8 @@ async fn a_culprit_from_an_earlier_session_follows_the_policy_in_log_order() {
     let mut bench = start_behind("rejected: skip", search_state, Script::default());
     bench.give(batch(1..=3, None)).await;
     assert_eq!(bench.sent(2).await, ["1", "3"]);
-    bench.acks.acked(Seq(0));
-    bench.acks.acked(Seq(1));
+    bench.acks.report_acked(Seq(0));
+    bench.acks.report_acked(Seq(1));
     assert_eq!(bench.acked_change().await, None);
     assert_eq!(
         bench.status.snapshot().totals.skipped,
@@ -125,7 +131,7 @@ async fn an_isolated_refused_record_halts_by_default() {
     bench.sent(1).await;
     bench
         .acks
-        .failed(Seq(0), refused(DeliveryErrorKind::Record(RecordFault::Refused)));
+        .report_failed(Seq(0), refused(DeliveryErrorKind::Record(RecordFault::Refused)));
     assert!(matches!(bench.relay.await.unwrap().end, RelayEnd::Halted(_)));
     assert!(bench.acked.borrow().is_none());
 }
@@ -143,8 +149,8 @@ async fn a_record_refused_before_sending_is_skipped_in_the_same_session() {
     let mut bench = start("rejected: skip", 0, script);
     bench.give(batch(1..=3, None)).await;
     assert_eq!(bench.sent(2).await, ["1", "3"]);
-    bench.acks.acked(Seq(0));
-    bench.acks.acked(Seq(1));
+    bench.acks.report_acked(Seq(0));
+    bench.acks.report_acked(Seq(1));
     assert_eq!(bench.acked_change().await, None);
 }
 
@@ -162,7 +168,9 @@ async fn a_known_refused_record_is_remembered_if_the_session_fails_before_it() {
     );
     bench.give(batch(1..=3, None)).await;
     bench.sent(1).await;
-    bench.acks.failed(Seq(0), refused(DeliveryErrorKind::Unavailable));
+    bench
+        .acks
+        .report_failed(Seq(0), refused(DeliveryErrorKind::Unavailable));
     assert_eq!(search_state_of(bench.relay).await.culprits, [known]);
 }
 

@@ -88,7 +88,7 @@ impl Run {
     /// Runs a session that begins after event `from`.
     async fn live(&self, from: u64, search_state: SearchState, mut cut: Option<usize>) -> Session {
         let pipeline = with_dead_letters(DEAD_LETTERS, OversizedDeadLetter::Halt);
-        let status = crate::supervisor::status_of(&pipeline);
+        let status = crate::supervisor::new_pipeline_status(&pipeline);
         let mut bench = start_with(
             &pipeline,
             &Journal::default(),
@@ -137,9 +137,9 @@ impl Run {
                 }
                 for (seq, label) in request {
                     match kind {
-                        Some(kind) => bench.acks.failed(*seq, refused(kind)),
+                        Some(kind) => bench.acks.report_failed(*seq, refused(kind)),
                         None => {
-                            bench.acks.acked(*seq);
+                            bench.acks.report_acked(*seq);
                             acked.push(label.clone());
                         }
                     }
@@ -184,7 +184,7 @@ impl Run {
                 true => had,
                 false => ends.into_iter().rev().nth(lag).unwrap_or(0).max(from),
             };
-            search_state = session.search_state.from(Some(&place(from)));
+            search_state = session.search_state.resumed_at(Some(&place(from)));
         }
         unreachable!()
     }

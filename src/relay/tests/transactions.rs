@@ -23,8 +23,8 @@ impl Bench {
 
     /// Completes the commit: all records up to `seq` are durable, and the sink is ready again.
     fn committed(&self, first: u64, seq: Seq) {
-        (first..=seq.0).for_each(|seq| self.acks.acked(Seq(seq)));
-        self.acks.committed_through(seq);
+        (first..=seq.0).for_each(|seq| self.acks.report_acked(Seq(seq)));
+        self.acks.report_committed_through(seq);
         self.sink.0.lock().unwrap().ready.push_back(Ok(()));
     }
 
@@ -89,7 +89,7 @@ async fn acknowledged_records_make_room_in_their_transaction() {
     let begun = Instant::now();
     bench.give(committed_at(i64::MAX, batch(1..=150, None))).await;
     assert_eq!(bench.sent(100).await.len(), 100, "so many may be in flight");
-    (0..100).for_each(|seq| bench.acks.acked(Seq(seq)));
+    (0..100).for_each(|seq| bench.acks.report_acked(Seq(seq)));
     assert_eq!(bench.sent(150).await.len(), 150);
     assert_eq!(bench.commit(0).await, (Seq(150), None));
     assert!(begun.elapsed() < bench.interval, "nothing but acks was waited for");
@@ -103,7 +103,7 @@ async fn a_full_window_is_committed_inside_a_batch_at_the_last_event_that_was_se
     bench.give(committed_at(i64::MAX, batch(1..=300, None))).await;
     for count in [100, 200, 250] {
         assert_eq!(bench.sent(count).await.len(), count);
-        (0..count).for_each(|seq| bench.acks.acked(Seq(seq as u64)));
+        (0..count).for_each(|seq| bench.acks.report_acked(Seq(seq as u64)));
     }
     assert_eq!(bench.commit(0).await, (Seq(250), Some(250)));
     assert!(begun.elapsed() < bench.interval, "it waited for the interval");
@@ -186,8 +186,10 @@ async fn a_fenced_sink_ends_the_session_with_a_fenced_error() {
     let bench = start("", 0, committing());
     bench.give(batch(1..=2, None)).await;
     bench.commit(0).await;
-    bench.acks.failed(Seq(0), refused(DeliveryErrorKind::Fenced));
-    bench.acks.failed(Seq(1), refused(DeliveryErrorKind::Unavailable));
+    bench.acks.report_failed(Seq(0), refused(DeliveryErrorKind::Fenced));
+    bench
+        .acks
+        .report_failed(Seq(1), refused(DeliveryErrorKind::Unavailable));
     let RelayEnd::SinkFailed(error) = bench.relay.await.unwrap().end else {
         panic!("the sink failed")
     };
@@ -204,7 +206,7 @@ async fn each_event_is_a_transaction_while_the_culprit_is_searched() {
     assert_eq!(bench.commit(1).await, (Seq(3), Some(2)));
     bench
         .acks
-        .failed(Seq(2), refused(DeliveryErrorKind::Record(RecordFault::Refused)));
+        .report_failed(Seq(2), refused(DeliveryErrorKind::Record(RecordFault::Refused)));
     let RelayEnd::Halted(halt) = bench.relay.await.unwrap().end else {
         panic!("the policy is halt")
     };
@@ -223,7 +225,7 @@ async fn each_group_is_a_transaction_while_the_culprit_is_searched_among_many() 
 #[tokio::test(start_paused = true)]
 async fn a_search_begins_at_the_last_commit_also_beside_other_sinks() {
     let pipeline = pipeline("");
-    let status = crate::supervisor::status_of(&pipeline);
+    let status = crate::supervisor::new_pipeline_status(&pipeline);
     let bench = start_with(&pipeline, &Journal::default(), status, among(81), committing(), false);
     bench.give(batch(1..=90, None)).await;
     bench.commit(0).await;
@@ -231,9 +233,11 @@ async fn a_search_begins_at_the_last_commit_also_beside_other_sinks() {
     bench.commit(1).await;
     for seq in 10..19 {
         let fault = DeliveryErrorKind::Record(RecordFault::Refused);
-        bench.acks.failed(Seq(seq), refused(fault));
+        bench.acks.report_failed(Seq(seq), refused(fault));
     }
-    bench.acks.failed(Seq(19), refused(DeliveryErrorKind::Unavailable));
+    bench
+        .acks
+        .report_failed(Seq(19), refused(DeliveryErrorKind::Unavailable));
     assert_eq!(
         search_state_of(bench.relay).await.suspects,
         10,
@@ -291,14 +295,14 @@ async fn a_pause_commits_the_sent_records_at_once_and_sends_no_more() {
     bench.give(batch(1..=150, None)).await;
     bench.sent(100).await;
     let begun = Instant::now();
-    bench.status.pause(true);
+    bench.status.set_paused(true);
     assert_eq!(bench.commit(0).await, (Seq(100), Some(100)));
     assert!(begun.elapsed() < bench.interval, "it did not wait for the interval");
     bench.committed(0, Seq(100));
     assert_eq!(bench.acked_change().await, Some(100));
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!((bench.sent(0).await.len(), bench.commit_count()), (100, 1));
-    bench.status.pause(false);
+    bench.status.set_paused(false);
     assert_eq!(bench.sent(150).await.last().map(String::as_str), Some("150"));
     let (seq, change) = bench.commit(1).await;
     assert_eq!((seq, change), (Seq(151), None));

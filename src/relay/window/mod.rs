@@ -83,7 +83,7 @@ const UNCOMMITTED: usize = 10;
 
 impl WindowLimits {
     /// Derives the limits from the delivery settings. `commits` says whether the sink is transactional.
-    pub fn of(delivery: &Delivery, commits: bool) -> Self {
+    pub fn from_delivery(delivery: &Delivery, commits: bool) -> Self {
         let events = delivery.max_in_flight_events;
         Self {
             events,
@@ -92,7 +92,7 @@ impl WindowLimits {
         }
     }
 
-    fn entries(&self) -> usize {
+    fn max_entries(&self) -> usize {
         self.uncommitted.unwrap_or(self.events)
     }
 }
@@ -113,7 +113,7 @@ struct WindowEntry {
 impl WindowEntry {
     /// Counts the latencies once. `window_us` has the base of `sent_us`, and `now_us` counts from 1970.
     #[inline]
-    fn time(&mut self, window_us: u64, now_us: i64, progress: &mut Progress) {
+    fn count_latencies_once(&mut self, window_us: u64, now_us: i64, progress: &mut Progress) {
         if mem::replace(&mut self.is_timed, true) || matches!(self.fate, Fate::Position | Fate::Skipped(_)) {
             return;
         }
@@ -135,7 +135,7 @@ struct Boundary {
 impl InFlightWindow {
     pub fn new(limits: WindowLimits) -> Self {
         // Reserve one extra bit for the checkpoint record that is committed with the events.
-        let shared = AckBoard::new(limits.entries().saturating_add(1), limits.uncommitted.is_some());
+        let shared = AckBoard::new(limits.max_entries().saturating_add(1), limits.uncommitted.is_some());
         Self {
             shared: Arc::new(shared),
             limits,
@@ -158,13 +158,13 @@ impl InFlightWindow {
     /// Whether the in-flight window has room for a record of this size.
     pub fn has_room(&self, bytes: u64) -> bool {
         let unacked = self.unacked_count();
-        self.entries.len() < self.limits.entries()
+        self.entries.len() < self.limits.max_entries()
             && (unacked == 0 || (unacked < self.limits.events && self.bytes.saturating_add(bytes) <= self.limits.bytes))
     }
 
     /// Whether only a commit can free room in the window, given that the next record does not fit.
     pub fn needs_commit(&self) -> bool {
-        self.unacked_count() == 0 || self.entries.len() >= self.limits.entries()
+        self.unacked_count() == 0 || self.entries.len() >= self.limits.max_entries()
     }
 
     /// The sequence number that the next record will get.
@@ -173,7 +173,7 @@ impl InFlightWindow {
     }
 
     /// Adds a record that the sink has taken to the window.
-    pub fn sent(&mut self, bytes: u64, commit_time_us: i64, now: Instant, fate: Fate) {
+    pub fn add_sent_record(&mut self, bytes: u64, commit_time_us: i64, now: Instant, fate: Fate) {
         let sent_us = now.saturating_duration_since(self.begun).as_micros();
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         self.entries.push_back(WindowEntry {
@@ -189,7 +189,7 @@ impl InFlightWindow {
 
     /// Marks a position to resume from. It is reached, and `skipped` is counted, once all records sent so far are
     /// settled.
-    pub fn boundary(&mut self, position: Position, skipped: SkipCounts) {
+    pub fn mark_boundary(&mut self, position: Position, skipped: SkipCounts) {
         match self.boundaries.back_mut() {
             // No record was sent since the previous boundary, so merge the two boundaries.
             Some(last) if last.upto == self.next => {
@@ -205,39 +205,39 @@ impl InFlightWindow {
     }
 
     /// Moves the watermark past the settled records.
-    pub fn advance(&mut self, progress: &mut Progress) {
+    pub fn advance_watermark(&mut self, progress: &mut Progress) {
         // Clear the wake-up flag before reading the bits, so that an acknowledgement in between wakes the relay again.
         // This must be a swap: the reads could be reordered before a plain store.
         self.shared.wake_pending.swap(false, Ordering::AcqRel);
         let committed = self.shared.committed.as_ref();
         let committed = committed.map(|committed| committed.load(Ordering::Acquire));
-        self.pass_acked();
+        self.advance_past_acked();
         let settled = committed.map_or(self.unacked, |committed| committed.min(self.unacked));
-        let now_us = unix_us();
+        let now_us = now_unix_us();
         let now = u64::try_from(self.begun.elapsed().as_micros()).unwrap_or(u64::MAX);
         // A sink lists a record before it sets its bit, so this list has each record that is about to leave the window.
         let arrived = mem::take(&mut *self.shared.arrived.lock().unwrap_or_else(PoisonError::into_inner));
         for seq in arrived {
             if let Some(entry) = self.entry_mut(seq) {
                 progress.arrived += u64::from(entry.fate == Fate::Published);
-                entry.time(now, now_us, progress);
+                entry.count_latencies_once(now, now_us, progress);
             }
         }
-        self.reach_boundaries(progress);
+        self.pop_reached_boundaries(progress);
         while self.low < settled {
             let Some(mut entry) = self.entries.pop_front() else {
                 break;
             };
             self.low += 1;
             self.uncounted.add(entry.fate);
-            entry.time(now, now_us, progress);
-            self.reach_boundaries(progress);
+            entry.count_latencies_once(now, now_us, progress);
+            self.pop_reached_boundaries(progress);
         }
     }
 
-    fn pass_acked(&mut self) {
+    fn advance_past_acked(&mut self) {
         while self.unacked < self.next {
-            let (word, bit) = self.shared.slot(Seq(self.unacked));
+            let (word, bit) = self.shared.word_and_bit(Seq(self.unacked));
             if word.load(Ordering::Acquire) & bit == 0 {
                 break;
             }
@@ -249,7 +249,7 @@ impl InFlightWindow {
         }
     }
 
-    fn reach_boundaries(&mut self, progress: &mut Progress) {
+    fn pop_reached_boundaries(&mut self, progress: &mut Progress) {
         while self
             .boundaries
             .front()
@@ -267,7 +267,7 @@ impl InFlightWindow {
     }
 
     /// The position and event counts of the commit in progress, which ends at the next boundary.
-    pub fn unsettled(&self) -> Option<Unsettled> {
+    pub fn unsettled_commit(&self) -> Option<Unsettled> {
         let boundary = self.boundaries.front()?;
         let mut settled = self.uncounted.clone();
         let before = usize::try_from(boundary.upto.saturating_sub(self.low)).unwrap_or(usize::MAX);
@@ -291,7 +291,7 @@ impl InFlightWindow {
     /// Whether this record's outcome is final, even if earlier records are still pending.
     pub fn is_settled(&self, seq: Seq) -> bool {
         let is_acked = || {
-            let (word, bit) = self.shared.slot(seq);
+            let (word, bit) = self.shared.word_and_bit(seq);
             seq.0 < self.unacked || word.load(Ordering::Acquire) & bit != 0
         };
         let committed = self.shared.committed.as_ref();
@@ -312,17 +312,17 @@ impl InFlightWindow {
     }
 
     /// The first sequence number that is not settled.
-    pub fn low(&self) -> Seq {
+    pub fn first_unsettled_seq(&self) -> Seq {
         Seq(self.low)
     }
 
     /// The first sequence number after the last boundary that the watermark reached.
-    pub fn reached(&self) -> Seq {
+    pub fn seq_after_reached_boundary(&self) -> Seq {
         Seq(self.reached)
     }
 
     /// Number of records sent since the last boundary that the watermark reached.
-    pub fn since_boundary(&self) -> u64 {
+    pub fn record_count_since_boundary(&self) -> u64 {
         self.next - self.reached
     }
 
@@ -332,31 +332,31 @@ impl InFlightWindow {
     }
 
     /// Takes the records that the target has refused since the last call, in no particular order.
-    pub fn take_refused(&self) -> Vec<Refused> {
+    pub fn take_refused_records(&self) -> Vec<Refused> {
         mem::take(&mut *self.shared.refused.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Starts collecting the failed attempts that the sink retries.
-    pub fn keep_tried(&self) {
+    pub fn track_failed_attempts(&self) {
         self.shared.keeps_tried.store(true, Ordering::Relaxed);
     }
 
     /// Takes the failed attempts that the sink has reported since the last call, oldest first.
-    pub fn take_tried(&self) -> Vec<Tried> {
+    pub fn take_failed_attempts(&self) -> Vec<Tried> {
         mem::take(&mut *self.shared.tried.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Waits for a report from the sink. With many records in flight it waits slightly longer, so that reports
     /// accumulate. Cancel safe.
-    pub async fn changed(&self) {
-        if self.gathers() {
+    pub async fn wait_for_report(&self) {
+        if self.should_gather_reports() {
             sleep(GATHER).await;
         }
         self.shared.changed.notified().await;
     }
 
     /// Whether enough records are in flight that the relay should let delivery reports accumulate.
-    pub fn gathers(&self) -> bool {
+    pub fn should_gather_reports(&self) -> bool {
         self.unacked_count() >= GATHERING
     }
 
@@ -381,13 +381,13 @@ impl InFlightWindow {
     }
 
     /// Database commit time of the oldest event in flight, in microseconds since 1970.
-    pub fn oldest_us(&self) -> Option<i64> {
+    pub fn oldest_commit_time_us(&self) -> Option<i64> {
         self.entries.front().map(|entry| entry.commit_time_us)
     }
 }
 
 /// The current time in microseconds since 1970.
-pub(super) fn unix_us() -> i64 {
+pub(super) fn now_unix_us() -> i64 {
     let now = std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)
         .unwrap_or_default();

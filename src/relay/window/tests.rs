@@ -37,7 +37,7 @@ fn committing(events: usize, bytes: u64, uncommitted: usize) -> InFlightWindow {
 
 fn advanced(window: &mut InFlightWindow) -> Progress {
     let mut progress = Progress::default();
-    window.advance(&mut progress);
+    window.advance_watermark(&mut progress);
     progress
 }
 
@@ -45,14 +45,14 @@ fn advanced(window: &mut InFlightWindow) -> Progress {
 fn a_boundary_is_reached_when_the_last_event_before_it_is_acked() {
     let mut window = window(10, 100);
     for _ in 0..3 {
-        window.sent(1, 0, Instant::now(), Fate::Published);
+        window.add_sent_record(1, 0, Instant::now(), Fate::Published);
     }
-    window.boundary(position(30), SkipCounts::default());
+    window.mark_boundary(position(30), SkipCounts::default());
     let acks = window.acks();
-    acks.acked(Seq(2));
-    acks.acked(Seq(0));
+    acks.report_acked(Seq(2));
+    acks.report_acked(Seq(0));
     assert_eq!(advanced(&mut window).position, None);
-    acks.acked(Seq(1));
+    acks.report_acked(Seq(1));
     let progress = advanced(&mut window);
     assert_eq!(progress.position, Some(position(30)));
     assert_eq!(progress.settled.published, 3);
@@ -62,8 +62,8 @@ fn a_boundary_is_reached_when_the_last_event_before_it_is_acked() {
 #[test]
 fn a_boundary_without_events_is_reached_at_once_and_counts_its_skips() {
     let mut window = window(10, 100);
-    window.boundary(position(1), SkipCounts::from([(SkipReason::ForeignPrefix, 2)]));
-    window.boundary(position(2), SkipCounts::from([(SkipReason::ForeignPrefix, 3)]));
+    window.mark_boundary(position(1), SkipCounts::from([(SkipReason::ForeignPrefix, 2)]));
+    window.mark_boundary(position(2), SkipCounts::from([(SkipReason::ForeignPrefix, 3)]));
     let progress = advanced(&mut window);
     assert_eq!(progress.position, Some(position(2)));
     assert_eq!(
@@ -76,15 +76,15 @@ fn a_boundary_without_events_is_reached_at_once_and_counts_its_skips() {
 fn the_watermark_stops_at_a_failure() {
     let mut window = window(10, 100);
     for base in 0..2 {
-        window.sent(1, 0, Instant::now(), Fate::Published);
-        window.boundary(position(base), SkipCounts::default());
+        window.add_sent_record(1, 0, Instant::now(), Fate::Published);
+        window.mark_boundary(position(base), SkipCounts::default());
     }
     let error = DeliveryError {
         kind: DeliveryErrorKind::Unavailable,
         text: "gone".to_owned(),
     };
-    window.acks().failed(Seq(0), error.clone());
-    window.acks().acked(Seq(1));
+    window.acks().report_failed(Seq(0), error.clone());
+    window.acks().report_acked(Seq(1));
     assert_eq!(advanced(&mut window).position, None);
     assert_eq!(
         window.take_failures(),
@@ -100,16 +100,16 @@ fn the_watermark_stops_at_a_failure() {
 fn a_full_window_still_has_room_for_the_checkpoint_record() {
     let mut window = committing(64, u64::MAX, 64);
     while window.has_room(1) {
-        window.sent(1, 0, Instant::now(), Fate::Published);
+        window.add_sent_record(1, 0, Instant::now(), Fate::Published);
     }
     let mark = window.next_seq();
-    window.sent(0, i64::MAX, Instant::now(), Fate::Position);
-    window.boundary(position(1), SkipCounts::default());
+    window.add_sent_record(0, i64::MAX, Instant::now(), Fate::Position);
+    window.mark_boundary(position(1), SkipCounts::default());
     let acks = window.acks();
-    acks.acked(mark);
-    acks.committed_through(mark);
+    acks.report_acked(mark);
+    acks.report_committed_through(mark);
     assert_eq!(advanced(&mut window).settled.published, 0, "only the position is acked");
-    (0..64).for_each(|seq| acks.acked(Seq(seq)));
+    (0..64).for_each(|seq| acks.report_acked(Seq(seq)));
     let progress = advanced(&mut window);
     assert_eq!(progress.settled.published, 64);
     assert_eq!(progress.position, Some(position(1)));
@@ -120,10 +120,10 @@ fn a_full_window_still_has_room_for_the_checkpoint_record() {
 fn an_acknowledged_record_makes_room_and_only_its_commit_settles_it() {
     let mut window = committing(2, 20, 3);
     let acks = window.acks();
-    let send = |window: &mut InFlightWindow| window.sent(10, 0, Instant::now(), Fate::Published);
+    let send = |window: &mut InFlightWindow| window.add_sent_record(10, 0, Instant::now(), Fate::Published);
     (0..2).for_each(|_| send(&mut window));
     assert!(!window.has_room(10) && !window.needs_commit(), "an ack will make room");
-    acks.acked(Seq(0));
+    acks.report_acked(Seq(0));
     assert_eq!(advanced(&mut window).settled, Settled::default());
     assert_eq!(
         (window.byte_count(), window.unacked_count(), window.event_count()),
@@ -131,17 +131,17 @@ fn an_acknowledged_record_makes_room_and_only_its_commit_settles_it() {
     );
     assert!(window.has_room(10) && !window.has_room(11));
     send(&mut window);
-    acks.acked(Seq(1));
+    acks.report_acked(Seq(1));
     advanced(&mut window);
     assert!(!window.has_room(1) && window.needs_commit(), "three are uncommitted");
-    window.boundary(position(1), SkipCounts::default());
-    acks.committed_through(Seq(2));
+    window.mark_boundary(position(1), SkipCounts::default());
+    acks.report_committed_through(Seq(2));
     assert_eq!(
         advanced(&mut window).settled,
         Settled::default(),
         "the third is not acked yet"
     );
-    acks.acked(Seq(2));
+    acks.report_acked(Seq(2));
     let progress = advanced(&mut window);
     assert_eq!((progress.settled.published, progress.position), (3, Some(position(1))));
     assert!(window.is_empty() && window.has_room(1000));
@@ -152,22 +152,22 @@ async fn an_ack_wakes_the_relay_at_once_unless_many_records_are_in_flight() {
     async fn is_heard(window: &InFlightWindow) -> bool {
         tokio::select! {
             biased; // a change that is already pending counts as immediate
-            () = window.changed() => true,
+            () = window.wait_for_report() => true,
             () = std::future::ready(()) => false,
         }
     }
     let mut window = window(2 * GATHERING, u64::MAX);
     let acks = window.acks();
-    window.sent(1, 0, Instant::now(), Fate::Published);
-    acks.acked(Seq(0));
+    window.add_sent_record(1, 0, Instant::now(), Fate::Published);
+    acks.report_acked(Seq(0));
     assert!(is_heard(&window).await);
     advanced(&mut window);
     for _ in 0..GATHERING {
-        window.sent(1, 0, Instant::now(), Fate::Published);
+        window.add_sent_record(1, 0, Instant::now(), Fate::Published);
     }
-    acks.acked(Seq(1));
+    acks.report_acked(Seq(1));
     assert!(!is_heard(&window).await);
-    window.changed().await;
+    window.wait_for_report().await;
     advanced(&mut window);
     assert_eq!(window.event_count(), GATHERING - 1);
 }
@@ -176,9 +176,9 @@ async fn an_ack_wakes_the_relay_at_once_unless_many_records_are_in_flight() {
 fn one_oversized_event_is_let_in_alone() {
     let mut window = window(10, 100);
     assert!(window.has_room(1000));
-    window.sent(1000, 0, Instant::now(), Fate::Published);
+    window.add_sent_record(1000, 0, Instant::now(), Fate::Published);
     assert!(!window.has_room(0));
-    window.acks().acked(Seq(0));
+    window.acks().report_acked(Seq(0));
     advanced(&mut window);
     assert!(window.has_room(1000));
 }
@@ -200,21 +200,21 @@ proptest! {
             match step {
                 0 if window.has_room(1) => {
                     waiting.push(window.next_seq());
-                    window.sent(1, 0, Instant::now(), Fate::Published);
+                    window.add_sent_record(1, 0, Instant::now(), Fate::Published);
                 }
                 1 => {
                     boundaries.push((window.next, number as u64));
-                    window.boundary(position(number as u64), SkipCounts::default());
+                    window.mark_boundary(position(number as u64), SkipCounts::default());
                 }
                 2 if !waiting.is_empty() => {
                     let seq = waiting.swap_remove(pick.index(waiting.len()));
                     acked.insert(seq.0);
-                    acks.acked(seq);
+                    acks.report_acked(seq);
                 }
                 3 if commits && window.next > 0 => {
                     let last = Seq(pick.index(window.next as usize) as u64);
                     committed = committed.max(last.0 + 1);
-                    acks.committed_through(last);
+                    acks.report_committed_through(last);
                 }
                 _ => {}
             }

@@ -15,14 +15,14 @@ use super::pause::TargetPause;
 use super::retried::{RetriedJob, RetriedJobs};
 use super::verdict::{AnswerVerdict, Failed, Verdicts};
 use super::{EngineSettings, TargetClient, schedule};
-use crate::clients::backoff::delay;
+use crate::clients::backoff::retry_delay;
 use crate::clients::tls;
 use crate::config::Retry;
-use crate::config::syntax::quantity::show_duration;
+use crate::config::syntax::quantity::format_duration;
 use crate::model::acks::{Acks, Refused, Seq};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use crate::model::report::diagnosis::Diagnosis;
-use crate::model::report::error_text::shown_text;
+use crate::model::report::error_text::one_line_excerpt;
 use crate::model::time::timer::until;
 use crate::status::{Access, PipelineStatus};
 
@@ -94,23 +94,26 @@ impl<C: TargetClient> Dispatcher<C> {
     /// Runs until the sink is dropped or the target denies access.
     pub(super) async fn run(mut self, mut given: mpsc::UnboundedReceiver<DispatchCommand>) {
         match timeout(self.retry.attempt_timeout, Box::pin(self.target.connect())).await {
-            Ok(Err(error)) if error.kind == DeliveryErrorKind::Refused && !self.status.waits_for(Access::SinkLogin) => {
-                return self.acks.broken(error);
+            Ok(Err(error))
+                if error.kind == DeliveryErrorKind::Refused
+                    && !self.status.would_wait_for_access(Access::SinkLogin) =>
+            {
+                return self.acks.report_sink_broken(error);
             }
             Ok(Err(error)) => tracing::warn!(%error, "the sink is not connected; it tries again with the first event"),
             // After a timeout, the first attempt tells what is wrong.
             Err(_) => {}
-            Ok(Ok(())) => self.status.access_works(Access::SinkLogin),
+            Ok(Ok(())) => self.status.record_access_success(Access::SinkLogin),
         }
-        while self.step(&mut given).await.is_ok() {}
+        while self.dispatch_once(&mut given).await.is_ok() {}
     }
 
-    async fn step(&mut self, given: &mut mpsc::UnboundedReceiver<DispatchCommand>) -> Result<(), DispatchEnd> {
+    async fn dispatch_once(&mut self, given: &mut mpsc::UnboundedReceiver<DispatchCommand>) -> Result<(), DispatchEnd> {
         // Take all queued messages before a request starts, so that the events that are ready can share it.
         while let Ok(next) = given.try_recv() {
-            self.take(next);
+            self.handle_command(next);
         }
-        let held_until = self.hold.end(Instant::now());
+        let held_until = self.hold.ends_at(Instant::now());
         match held_until {
             None => self.start_requests(),
             Some(end) => self.give_up_during_pause(end),
@@ -124,13 +127,13 @@ impl<C: TargetClient> Dispatcher<C> {
             _ => held_until.or(first),
         };
         tokio::select! {
-            first = given.recv() => self.take(first.ok_or(DispatchEnd)?),
+            first = given.recv() => self.handle_command(first.ok_or(DispatchEnd)?),
             Some(ended) = self.under_way.join_next() => match ended {
-                Ok((job, Verdicts::All(verdict))) => self.settle(job, verdict)?,
-                Ok((job, Verdicts::Each(verdicts))) => self.settle_each(job, verdicts)?,
+                Ok((job, Verdicts::All(verdict))) => self.settle_job(job, verdict)?,
+                Ok((job, Verdicts::Each(verdicts))) => self.settle_each_record(job, verdicts)?,
                 Err(error) => {
                     let (kind, text) = (DeliveryErrorKind::Unavailable, format!("the task of a delivery attempt failed: {error}"));
-                    self.acks.broken(DeliveryError { kind, text });
+                    self.acks.report_sink_broken(DeliveryError { kind, text });
                     return Err(DispatchEnd);
                 }
             },
@@ -139,13 +142,13 @@ impl<C: TargetClient> Dispatcher<C> {
         Ok(())
     }
 
-    fn take(&mut self, given: DispatchCommand) {
+    fn handle_command(&mut self, given: DispatchCommand) {
         let seq = match given {
             DispatchCommand::Item(mut item) => {
                 item.bytes = self.target.bytes_of(&item.record);
                 return self.queues.push(item);
             }
-            DispatchCommand::Withdrawn(seq) => return self.withdraw(seq),
+            DispatchCommand::Withdrawn(seq) => return self.withdraw_record(seq),
             DispatchCommand::Released(seq) => seq,
         };
         let Some(index) = self.refused.iter().position(|refused| refused.open.contains(&seq)) else {
@@ -154,11 +157,11 @@ impl<C: TargetClient> Dispatcher<C> {
         let open = &mut self.refused[index].open;
         open.retain(|other| *other != seq);
         if open.is_empty() {
-            self.queues.done(self.refused.swap_remove(index).job);
+            self.queues.finish_job(self.refused.swap_remove(index).job);
         }
     }
 
-    fn withdraw(&mut self, seq: Seq) {
+    fn withdraw_record(&mut self, seq: Seq) {
         self.withdrawn.insert(seq);
         let waits = self.waiting.iter().find(|(_, job)| self.is_withdrawn(job));
         if let Some(job) = waits.map(|(key, _)| *key).and_then(|key| self.waiting.remove(&key)) {
@@ -171,7 +174,7 @@ impl<C: TargetClient> Dispatcher<C> {
     }
 
     fn give_up_withdrawn(&mut self, job: Job) {
-        self.give_up(job, &DeliveryError::given_up().text, RecordFault::GivenUp);
+        self.give_up_job(job, &DeliveryError::given_up().text, RecordFault::GivenUp);
     }
 
     /// Starts requests up to the concurrency limit.
@@ -180,11 +183,15 @@ impl<C: TargetClient> Dispatcher<C> {
             let now = Instant::now();
             // After a pause, send a new job first. Otherwise an event that always gets a 503 could block all other
             // events.
-            let first = self.hold.take_ended(now).then(|| self.queues.take()).flatten();
+            let first = self
+                .hold
+                .clear_if_ended(now)
+                .then(|| self.queues.take_next_job())
+                .flatten();
             let due = self.waiting.first_entry().filter(|entry| entry.key().0 <= now);
             let job = first
                 .or_else(|| due.map(|entry| entry.remove()))
-                .or_else(|| self.queues.take());
+                .or_else(|| self.queues.take_next_job());
             let Some(mut job) = job else { return };
             if self.is_withdrawn(&job) {
                 self.give_up_withdrawn(job);
@@ -193,11 +200,11 @@ impl<C: TargetClient> Dispatcher<C> {
             // Only a job that has already failed can expire here, so a job that only waited in the queue gets one
             // attempt.
             if job.trouble.is_some() && self.is_expired(&job, now) {
-                self.expire(job);
+                self.give_up_expired(job);
                 continue;
             }
             job.attempts += 1;
-            let attempt = attempt(Arc::clone(&self.target), job, self.retry.attempt_timeout);
+            let attempt = attempt_with_timeout(Arc::clone(&self.target), job, self.retry.attempt_timeout);
             self.under_way.spawn(attempt);
         }
     }
@@ -211,87 +218,93 @@ impl<C: TargetClient> Dispatcher<C> {
         let now = Instant::now().min(pause_end - Duration::from_nanos(1));
         loop {
             let due = self.waiting.first_entry().filter(|entry| entry.key().0 <= now);
-            let Some(job) = due.map(|entry| entry.remove()).or_else(|| self.queues.take()) else {
+            let Some(job) = due.map(|entry| entry.remove()).or_else(|| self.queues.take_next_job()) else {
                 return;
             };
             if self.is_withdrawn(&job) {
                 self.give_up_withdrawn(job);
             } else if self.is_expired(&job, now) {
-                self.expire(job);
+                self.give_up_expired(job);
             } else {
-                self.wait_until(pause_end, job);
+                self.schedule_job(pause_end, job);
             }
         }
     }
 
     fn is_expired(&self, job: &Job, now: Instant) -> bool {
-        schedule::deadline(&self.retry, job).is_some_and(|deadline| deadline <= now)
+        schedule::give_up_deadline(&self.retry, job).is_some_and(|deadline| deadline <= now)
     }
 
-    fn expire(&mut self, job: Job) {
-        let limit = show_duration(self.retry.give_up_after.unwrap_or_default());
+    fn give_up_expired(&mut self, job: Job) {
+        let limit = format_duration(self.retry.give_up_after.unwrap_or_default());
         let why = format!("the target did not accept it within {limit} (`retry.give_up_after`)");
-        self.give_up(job, &why, RecordFault::Expired);
+        self.give_up_job(job, &why, RecordFault::Expired);
     }
 
     /// Refuses the job's event, and adds the last error to the reason. A batch is split into single events instead.
-    fn give_up(&mut self, mut job: Job, why: &str, fault: RecordFault) {
+    fn give_up_job(&mut self, mut job: Job, why: &str, fault: RecordFault) {
         let why = match &job.trouble {
             Some(trouble) => format!("{why}; last error: {}", trouble.why),
             None => why.to_owned(),
         };
         self.clear_retry_status(&mut job);
         match job.items.len() {
-            1 => self.refuse(job, why, String::new(), fault),
-            _ => self.queues.split(job),
+            1 => self.refuse_job(job, why, String::new(), fault),
+            _ => self.queues.requeue_singly(job),
         }
     }
 
     /// Schedules the job for `moment`, or for its deadline if that is earlier.
-    fn wait_until(&mut self, moment: Instant, job: Job) {
-        let moment = schedule::deadline(&self.retry, &job).map_or(moment, |deadline| deadline.min(moment));
+    fn schedule_job(&mut self, moment: Instant, job: Job) {
+        let moment = schedule::give_up_deadline(&self.retry, &job).map_or(moment, |deadline| deadline.min(moment));
         self.number += 1;
         self.waiting.insert((moment, self.number), job);
     }
 
     /// Settles a job whose records have verdicts of their own.
-    fn settle_each(&mut self, mut job: Job, verdicts: Vec<AnswerVerdict>) -> Result<(), DispatchEnd> {
+    fn settle_each_record(&mut self, mut job: Job, verdicts: Vec<AnswerVerdict>) -> Result<(), DispatchEnd> {
         assert_eq!(verdicts.len(), job.items.len(), "a verdict for each record");
         if let Some(first) = verdicts.first()
-            && (first.is_shared() || verdicts.len() == 1)
+            && (first.allows_shared_retry() || verdicts.len() == 1)
             && verdicts.iter().all(|verdict| verdict == first)
         {
-            return self.settle(job, first.clone());
+            return self.settle_job(job, first.clone());
         }
         // Keep the old failure in the status until the parts have added theirs, so that it is not logged again.
         let mut whole = Job {
             trouble: job.trouble.take(),
             ..Job::default()
         };
-        for (verdict, part) in self.queues.divide(job, verdicts, AnswerVerdict::is_shared) {
-            self.settle(part, verdict)?;
+        for (verdict, part) in self
+            .queues
+            .divide_job_by_label(job, verdicts, AnswerVerdict::allows_shared_retry)
+        {
+            self.settle_job(part, verdict)?;
         }
         self.clear_retry_status(&mut whole);
         Ok(())
     }
 
-    fn settle(&mut self, mut job: Job, verdict: AnswerVerdict) -> Result<(), DispatchEnd> {
+    fn settle_job(&mut self, mut job: Job, verdict: AnswerVerdict) -> Result<(), DispatchEnd> {
         if !matches!(verdict, AnswerVerdict::Accepted | AnswerVerdict::Repeat) {
-            self.status.count(|totals| totals.failed += job.items.len() as u64);
+            self.status
+                .update_totals(|totals| totals.failed += job.items.len() as u64);
         }
         let verdict = match verdict {
-            AnswerVerdict::Forbidden { why, access } if self.status.waits_for(access) => {
-                AnswerVerdict::later(Failed::Denied, why)
+            AnswerVerdict::Forbidden { why, access } if self.status.would_wait_for_access(access) => {
+                AnswerVerdict::retry_later(Failed::Denied, why)
             }
             AnswerVerdict::Later {
                 why,
                 how: Failed::Unreached | Failed::Cut,
                 ..
-            } if tls::quotes_refusal(&why) => AnswerVerdict::later(Failed::Certificate, Diagnosis::of(why).cause),
+            } if tls::mentions_certificate_refusal(&why) => {
+                AnswerVerdict::retry_later(Failed::Certificate, Diagnosis::from_message(why).cause)
+            }
             verdict => verdict,
         };
         if let AnswerVerdict::Later { why, said, after, how } = verdict {
-            self.later(job, why, said, after, how);
+            self.retry_or_give_up(job, why, said, after, how);
             return Ok(());
         }
         self.clear_retry_status(&mut job);
@@ -299,25 +312,26 @@ impl<C: TargetClient> Dispatcher<C> {
             AnswerVerdict::Later { .. } => {}
             AnswerVerdict::Accepted | AnswerVerdict::Repeat => {
                 if verdict == AnswerVerdict::Repeat {
-                    self.dropped.note(&job, &self.status, &self.acks);
+                    self.dropped.report_dropped_job(&job, &self.status, &self.acks);
                 }
-                self.hold.accepted();
-                self.status.access_works(Access::SinkWrite);
+                self.hold.reset_backoff();
+                self.status.record_access_success(Access::SinkWrite);
                 for item in &job.items {
                     self.withdrawn.remove(&item.seq);
                 }
-                self.acks.acked_in_any_order(job.items.iter().map(|item| item.seq));
-                self.queues.done(job);
+                self.acks
+                    .report_acked_in_any_order(job.items.iter().map(|item| item.seq));
+                self.queues.finish_job(job);
             }
-            AnswerVerdict::Refused { .. } if job.items.len() > 1 => self.queues.split(job),
-            AnswerVerdict::Refused { why, said, fault } => self.refuse(job, why, said, fault),
-            AnswerVerdict::Suspect => self.queues.split(job),
+            AnswerVerdict::Refused { .. } if job.items.len() > 1 => self.queues.requeue_singly(job),
+            AnswerVerdict::Refused { why, said, fault } => self.refuse_job(job, why, said, fault),
+            AnswerVerdict::Suspect => self.queues.requeue_singly(job),
             AnswerVerdict::Fatal { why } => {
-                self.acks.broken(DeliveryError::fatal(why));
+                self.acks.report_sink_broken(DeliveryError::fatal(why));
                 return Err(DispatchEnd);
             }
             AnswerVerdict::Forbidden { why, .. } => {
-                self.acks.broken(DeliveryError::refused(why));
+                self.acks.report_sink_broken(DeliveryError::refused(why));
                 return Err(DispatchEnd);
             }
         }
@@ -328,24 +342,27 @@ impl<C: TargetClient> Dispatcher<C> {
     fn clear_retry_status(&mut self, job: &mut Job) {
         let Some(trouble) = job.trouble.take() else { return };
         self.troubled.remove(&trouble);
-        self.status.sink_retried(self.troubled.shown());
-        self.status.earliest_retried(self.troubled.earliest());
+        self.status.set_sink_retry(self.troubled.status_summary());
+        self.status
+            .set_earliest_failed_attempts(self.troubled.earliest_job_attempts());
     }
 
-    fn later(&mut self, mut job: Job, why: String, said: String, after: Option<Duration>, how: Failed) {
-        self.status.count(|totals| {
+    fn retry_or_give_up(&mut self, mut job: Job, why: String, said: String, after: Option<Duration>, how: Failed) {
+        self.status.update_totals(|totals| {
             totals.network_errors += u64::from(matches!(how, Failed::Unreached | Failed::Cut | Failed::Certificate));
             totals.timeouts += u64::from(how == Failed::TimedOut);
         });
         if matches!(how, Failed::Overloaded | Failed::Denied) {
             self.hold.begin(Instant::now(), after.unwrap_or_default(), |count| {
-                delay(&self.retry.delays, count)
+                retry_delay(&self.retry.delays, count)
             });
         }
-        let retry = schedule::settings(&self.retry, &job);
+        let retry = schedule::job_retry_settings(&self.retry, &job);
         let (attempts, most) = (job.attempts, retry.max_attempts);
         let is_batch = job.items.len() > 1;
-        job.reached += u32::from(how.counts(C::CAN_FAIL_ON_AN_EVENT) || (is_batch && how.counts_for_a_batch()));
+        job.reached += u32::from(
+            how.counts_toward_max_attempts(C::CAN_FAIL_ON_AN_EVENT) || (is_batch && how.counts_for_a_batch()),
+        );
         // Limit a batch's attempts even if retries are unlimited, so that one bad event cannot block the others for
         // ever.
         let is_enough = most
@@ -353,21 +370,21 @@ impl<C: TargetClient> Dispatcher<C> {
             .is_some_and(|most| job.reached >= most);
         if is_enough {
             self.clear_retry_status(&mut job);
-            let why = Diagnosis::of(why).and("; ", format!("it was tried {attempts} times"));
+            let why = Diagnosis::from_message(why).joined_with("; ", format!("it was tried {attempts} times"));
             return match is_batch {
-                true => self.queues.split(job),
-                false => self.refuse(job, why.to_string(), said, how.fault()),
+                true => self.queues.requeue_singly(job),
+                false => self.refuse_job(job, why.to_string(), said, how.fault()),
             };
         }
         job.items
             .iter()
-            .for_each(|item| self.acks.tried(item.seq, attempts, &why));
-        let wait = delay(&retry.delays, attempts).max(after.unwrap_or_default());
-        self.status.delivery_delayed(wait);
+            .for_each(|item| self.acks.report_failed_attempt(item.seq, attempts, &why));
+        let wait = retry_delay(&retry.delays, attempts).max(after.unwrap_or_default());
+        self.status.record_retry_delay(wait);
         let (events, wait_ms) = (job.items.len(), wait.as_millis());
         self.number += 1;
         let why: Arc<str> = match C::remedy(how) {
-            Some(remedy) => Arc::from(Diagnosis::of(why).and("; ", remedy).to_string()),
+            Some(remedy) => Arc::from(Diagnosis::from_message(why).joined_with("; ", remedy).to_string()),
             None => Arc::from(why),
         };
         let first = job.items.iter().min_by_key(|item| item.seq);
@@ -380,15 +397,16 @@ impl<C: TargetClient> Dispatcher<C> {
             is_reached: how != Failed::Unreached,
             why: Arc::clone(&why),
             first: first.map_or(Seq(0), |item| item.seq),
-            key: first.and_then(|item| item.record.key.as_deref()).map(shown_text),
+            key: first.and_then(|item| item.record.key.as_deref()).map(one_line_excerpt),
         };
-        let is_news = !self.troubled.is_known(&why);
+        let is_news = !self.troubled.has_job_with_error(&why);
         if let Some(before) = job.trouble.replace(trouble.clone()) {
             self.troubled.remove(&before);
         }
         self.troubled.add(trouble);
-        self.status.sink_retry(self.troubled.shown(), &why);
-        self.status.earliest_retried(self.troubled.earliest());
+        self.status.record_failed_delivery(self.troubled.status_summary(), &why);
+        self.status
+            .set_earliest_failed_attempts(self.troubled.earliest_job_attempts());
         // The level of a log line must be a constant.
         let (error, message) = (&*why, "the delivery failed and will be retried");
         match is_news {
@@ -397,15 +415,15 @@ impl<C: TargetClient> Dispatcher<C> {
         }
         match self.is_withdrawn(&job) {
             true => self.give_up_withdrawn(job),
-            false => self.wait_until(Instant::now() + wait, job),
+            false => self.schedule_job(Instant::now() + wait, job),
         }
     }
 
-    fn refuse(&mut self, mut job: Job, why: String, said: String, fault: RecordFault) {
+    fn refuse_job(&mut self, mut job: Job, why: String, said: String, fault: RecordFault) {
         let open = job.items.iter().map(|item| item.seq).collect();
         for item in std::mem::take(&mut job.items) {
             self.withdrawn.remove(&item.seq);
-            self.acks.refused(Refused {
+            self.acks.report_refused(Refused {
                 seq: item.seq,
                 record: item.record,
                 error: DeliveryError {
@@ -421,27 +439,27 @@ impl<C: TargetClient> Dispatcher<C> {
 }
 
 /// Makes one attempt, and gives it up after `limit`.
-async fn attempt(client: Arc<impl TargetClient>, job: Job, limit: Duration) -> (Job, Verdicts) {
+async fn attempt_with_timeout(client: Arc<impl TargetClient>, job: Job, limit: Duration) -> (Job, Verdicts) {
     let verdicts = timeout(limit, client.attempt(&job)).await.unwrap_or_else(|_| {
         let why = format!(
             "{} did not answer within {limit:?} (`retry.attempt_timeout`); it may have processed the request anyway",
             client.name(&job)
         );
-        Verdicts::All(AnswerVerdict::later(Failed::TimedOut, why))
+        Verdicts::All(AnswerVerdict::retry_later(Failed::TimedOut, why))
     });
     (job, verdicts)
 }
 
 impl<C> Drop for Dispatcher<C> {
     fn drop(&mut self) {
-        self.status.sink_retried(None);
-        self.status.earliest_retried(None);
+        self.status.set_sink_retry(None);
+        self.status.set_earliest_failed_attempts(None);
         if std::thread::panicking() {
             let (kind, text) = (
                 DeliveryErrorKind::Unavailable,
                 "the sink's task failed; this is a bug in tailpost".to_owned(),
             );
-            self.acks.broken(DeliveryError { kind, text });
+            self.acks.report_sink_broken(DeliveryError { kind, text });
         }
     }
 }
@@ -466,7 +484,7 @@ mod tests {
         dispatcher.waiting.insert((Instant::now(), 0), Job::default());
         #[expect(clippy::disallowed_methods, reason = "nothing is sent")]
         let (_sender, mut given) = mpsc::unbounded_channel();
-        let step = timeout(Duration::from_secs(60), dispatcher.step(&mut given)).await;
+        let step = timeout(Duration::from_secs(60), dispatcher.dispatch_once(&mut given)).await;
         assert!(step.is_err(), "it came by for nothing");
     }
 }

@@ -5,7 +5,7 @@ use tokio::time::Instant;
 use super::Job;
 use crate::model::acks::Acks;
 use crate::model::record::{REPLAYED_AT, Record};
-use crate::model::report::error_text::shown_text;
+use crate::model::report::error_text::one_line_excerpt;
 use crate::model::report::repeats::Repeats;
 use crate::status::PipelineStatus;
 
@@ -16,8 +16,8 @@ pub(super) struct DroppedRepeats {
 
 impl DroppedRepeats {
     /// Notes that the target dropped all records of this job.
-    pub(super) fn note(&mut self, job: &Job, status: &PipelineStatus, acks: &Acks) {
-        status.count(|totals| totals.dropped_repeats += job.items.len() as u64);
+    pub(super) fn report_dropped_job(&mut self, job: &Job, status: &PipelineStatus, acks: &Acks) {
+        status.update_totals(|totals| totals.dropped_repeats += job.items.len() as u64);
         // A counter can give two events one id, so such a row must stay even if it may have been sent before.
         let is_counted = |record: &Record| {
             record
@@ -28,7 +28,7 @@ impl DroppedRepeats {
         job.items
             .iter()
             .filter(|item| is_counted(&item.record))
-            .for_each(|item| acks.dropped(item.seq));
+            .for_each(|item| acks.report_dropped(item.seq));
         // An earlier attempt may have reached the target although it failed.
         if job.attempts > 1 {
             return;
@@ -37,7 +37,7 @@ impl DroppedRepeats {
         for item in job.items.iter().filter(|item| !is_replay(&item.record)) {
             let record = &item.record;
             if !status.is_first_delivery(record.timestamp_ms) {
-                if !status.knows_last_run() && self.warnings.due("maybe sent", Instant::now()).is_some() {
+                if !status.knows_last_run() && self.warnings.throttle_line("maybe sent", Instant::now()).is_some() {
                     tracing::warn!(
                         "the target drops events whose ids it has seen. That is harmless if the last run was killed, \
                          which this state folder does not show; otherwise different events have the same id. Remedy: \
@@ -46,13 +46,16 @@ impl DroppedRepeats {
                 }
                 continue;
             }
-            acks.dropped(item.seq);
-            let Some(spared) = self.warnings.due("dropped", Instant::now()) else {
+            acks.report_dropped(item.seq);
+            let Some(spared) = self.warnings.throttle_line("dropped", Instant::now()) else {
                 continue;
             };
             tracing::warn!(
-                topic = shown_text(record.topic.as_bytes()),
-                event_id = record.about.as_ref().map(|about| shown_text(about.event_id.as_bytes())),
+                topic = one_line_excerpt(record.topic.as_bytes()),
+                event_id = record
+                    .about
+                    .as_ref()
+                    .map(|about| one_line_excerpt(about.event_id.as_bytes())),
                 spared = (spared > 0).then_some(spared),
                 "the target dropped an event as a repeat at its first sending, because another message has its id. \
                  Remedy: if another pipeline uses the same ids, or a restore or TRUNCATE has set their counter back, \

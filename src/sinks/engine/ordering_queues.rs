@@ -41,7 +41,7 @@ impl QueuedRecord {
         }
     }
 
-    pub(super) fn own_retry(&self) -> OwnRetry {
+    pub(super) fn retry_overrides(&self) -> OwnRetry {
         self.record
             .about
             .as_deref()
@@ -49,7 +49,7 @@ impl QueuedRecord {
             .unwrap_or_default()
     }
 
-    fn ordering(&self) -> OrderingKey {
+    fn ordering_key(&self) -> OrderingKey {
         let about = self.record.about.as_deref();
         about.map_or(OrderingKey::Unordered, |about| about.ordering.clone())
     }
@@ -80,7 +80,7 @@ impl Job {
 
     /// Number of ordering keys that this job blocks. Each event without a key counts as one.
     pub(super) fn key_count(&self) -> usize {
-        let unordered = |item: &&QueuedRecord| item.ordering() == OrderingKey::Unordered;
+        let unordered = |item: &&QueuedRecord| item.ordering_key() == OrderingKey::Unordered;
         self.queues.len() + self.items.iter().filter(unordered).count()
     }
 }
@@ -138,7 +138,7 @@ impl OrderingQueues {
     }
 
     pub(super) fn push(&mut self, item: QueuedRecord) {
-        let key = item.ordering();
+        let key = item.ordering_key();
         if key == OrderingKey::Unordered {
             return self.ready.push_back(Ready::Unordered(item));
         }
@@ -150,7 +150,7 @@ impl OrderingQueues {
     }
 
     /// Takes the events for the next request; `None` if no event is ready to be sent.
-    pub(super) fn take(&mut self) -> Option<Job> {
+    pub(super) fn take_next_job(&mut self) -> Option<Job> {
         let mut job = Job::default();
         let (mut bytes, mut passed_over) = (0, Vec::new());
         while let Some(ready) = self.ready.front() {
@@ -158,7 +158,7 @@ impl OrderingQueues {
                 Ready::Unordered(item) => Some(item),
                 Ready::Queue(key) => self.queues.get(key).and_then(|queue| queue.items.front()),
             };
-            if head.is_some_and(|head| !fits(self.limits, &job.items, bytes, head)) {
+            if head.is_some_and(|head| !fits_in_batch(self.limits, &job.items, bytes, head)) {
                 let has_room = job.items.len() < self.limits.events && job.items.iter().all(|item| !item.alone);
                 match self.limits.topics {
                     BatchTopics::One { look_ahead } if has_room && passed_over.len() < look_ahead => {
@@ -179,7 +179,7 @@ impl OrderingQueues {
                     };
                     queue.jobs = 1;
                     while let Some(item) = queue.items.front()
-                        && fits(self.limits, &job.items, bytes, item)
+                        && fits_in_batch(self.limits, &job.items, bytes, item)
                     {
                         bytes += item.bytes;
                         job.items.extend(queue.items.pop_front());
@@ -200,7 +200,7 @@ impl OrderingQueues {
     }
 
     /// Unblocks the job's ordering queues after its events are settled.
-    pub(super) fn done(&mut self, job: Job) {
+    pub(super) fn finish_job(&mut self, job: Job) {
         for key in job.queues {
             let Some(queue) = self.queues.get_mut(&key) else {
                 continue;
@@ -219,7 +219,7 @@ impl OrderingQueues {
 
     /// Divides a job by the label of each event. Events with equal labels stay together if `may_share` allows it. Each
     /// part blocks the ordering queues of its own events.
-    pub(super) fn divide<L: PartialEq>(
+    pub(super) fn divide_job_by_label<L: PartialEq>(
         &mut self,
         mut job: Job,
         labels: Vec<L>,
@@ -228,7 +228,7 @@ impl OrderingQueues {
         let (mut shared, mut single) = (Vec::<(L, Job)>::new(), Vec::new());
         for (item, label) in mem::take(&mut job.items).into_iter().zip(labels) {
             if let Some((_, part)) = shared.iter_mut().find(|(known, _)| *known == label) {
-                self.add_to(part, item);
+                self.add_record_to_job(part, item);
                 continue;
             }
             let mut part = Job {
@@ -236,19 +236,19 @@ impl OrderingQueues {
                 reached: job.reached,
                 ..Job::default()
             };
-            self.add_to(&mut part, item);
+            self.add_record_to_job(&mut part, item);
             match may_share(&label) {
                 true => shared.push((label, part)),
                 false => single.push((label, part)),
             }
         }
-        self.done(job);
+        self.finish_job(job);
         shared.append(&mut single);
         shared
     }
 
-    fn add_to(&mut self, part: &mut Job, item: QueuedRecord) {
-        let key = item.ordering();
+    fn add_record_to_job(&mut self, part: &mut Job, item: QueuedRecord) {
+        let key = item.ordering_key();
         // The events of one key follow each other in a job.
         if part.queues.last() != Some(&key)
             && let Some(queue) = self.queues.get_mut(&key)
@@ -260,25 +260,25 @@ impl OrderingQueues {
     }
 
     /// Puts the job's events back at the front of their queues, to be sent one by one.
-    pub(super) fn split(&mut self, mut job: Job) {
+    pub(super) fn requeue_singly(&mut self, mut job: Job) {
         for mut item in mem::take(&mut job.items).into_iter().rev() {
             item.alone = true;
             item.attempts = job.attempts;
-            match item.ordering() {
+            match item.ordering_key() {
                 OrderingKey::Unordered => self.ready.push_front(Ready::Unordered(item)),
                 key => self.queues.entry(key).or_default().items.push_front(item),
             }
         }
-        self.done(job);
+        self.finish_job(job);
     }
 }
 
-fn fits(limits: BatchLimits, items: &[QueuedRecord], bytes: u64, next: &QueuedRecord) -> bool {
+fn fits_in_batch(limits: BatchLimits, items: &[QueuedRecord], bytes: u64, next: &QueuedRecord) -> bool {
     let Some(first) = items.first() else { return true };
     items.len() < limits.events
         && bytes.saturating_add(next.bytes) <= limits.bytes
         && (limits.topics == BatchTopics::Any || first.record.topic == next.record.topic)
-        && first.own_retry() == next.own_retry()
+        && first.retry_overrides() == next.retry_overrides()
         && !first.alone
         && !next.alone
 }
@@ -343,14 +343,14 @@ mod tests {
         for (seq, key) in [(0, Some(1)), (1, Some(1)), (2, Some(2)), (3, None), (4, None)] {
             queues.push(item(seq, key, 0));
         }
-        let first = queues.take().unwrap();
+        let first = queues.take_next_job().unwrap();
         assert_eq!(seqs(&first), [0]);
         for seq in [2, 3, 4] {
-            assert_eq!(seqs(&queues.take().unwrap()), [seq]);
+            assert_eq!(seqs(&queues.take_next_job().unwrap()), [seq]);
         }
-        assert!(queues.take().is_none());
-        queues.done(first);
-        assert_eq!(seqs(&queues.take().unwrap()), [1]);
+        assert!(queues.take_next_job().is_none());
+        queues.finish_job(first);
+        assert_eq!(seqs(&queues.take_next_job().unwrap()), [1]);
     }
 
     #[test]
@@ -365,18 +365,18 @@ mod tests {
         ] {
             batches.push(item(seq, key, url));
         }
-        let batch = batches.take().unwrap();
+        let batch = batches.take_next_job().unwrap();
         assert_eq!((seqs(&batch), batch.key_count()), (vec![0, 1, 2], 2));
-        assert_eq!(seqs(&batches.take().unwrap()), [3]);
-        let unordered = batches.take().unwrap();
+        assert_eq!(seqs(&batches.take_next_job().unwrap()), [3]);
+        let unordered = batches.take_next_job().unwrap();
         assert_eq!((seqs(&unordered), unordered.key_count()), (vec![4], 1));
         let mut small = queues(10, 9);
         (0..3).for_each(|seq| small.push(item(seq, None, 0)));
-        assert_eq!(seqs(&small.take().unwrap()), [0]);
+        assert_eq!(seqs(&small.take_next_job().unwrap()), [0]);
         // A record that is larger than a batch is sent alone.
         let mut smaller = queues(10, 1);
         smaller.push(item(0, None, 0));
-        assert_eq!(seqs(&smaller.take().unwrap()), [0]);
+        assert_eq!(seqs(&smaller.take_next_job().unwrap()), [0]);
     }
 
     #[test]
@@ -385,18 +385,18 @@ mod tests {
         for (seq, key) in [(0, Some(1)), (1, Some(2)), (2, Some(1))] {
             queues.push(item(seq, key, 0));
         }
-        let job = queues.take().unwrap();
+        let job = queues.take_next_job().unwrap();
         assert_eq!(seqs(&job), [0, 2, 1]);
         queues.push(item(3, Some(1), 0));
-        queues.split(job);
-        let (one, two) = (queues.take().unwrap(), queues.take().unwrap());
+        queues.requeue_singly(job);
+        let (one, two) = (queues.take_next_job().unwrap(), queues.take_next_job().unwrap());
         assert_eq!((seqs(&one), seqs(&two)), (vec![0], vec![1]));
-        assert!(queues.take().is_none());
-        queues.done(one);
-        let one = queues.take().unwrap();
+        assert!(queues.take_next_job().is_none());
+        queues.finish_job(one);
+        let one = queues.take_next_job().unwrap();
         assert_eq!(seqs(&one), [2]);
-        queues.done(one);
-        assert_eq!(seqs(&queues.take().unwrap()), [3]);
+        queues.finish_job(one);
+        assert_eq!(seqs(&queues.take_next_job().unwrap()), [3]);
     }
 
     #[test]
@@ -410,11 +410,14 @@ mod tests {
         for (seq, key, url) in [(0, 1, 0), (1, 1, 0), (2, 2, 9), (3, 3, 0), (4, 4, 9)] {
             queues.push(item(seq, Some(key), url));
         }
-        let first = queues.take().unwrap();
-        assert_eq!((seqs(&first), seqs(&queues.take().unwrap())), (vec![0, 3], vec![2, 4]));
-        assert!(queues.take().is_none());
-        queues.done(first);
-        assert_eq!(seqs(&queues.take().unwrap()), [1]);
+        let first = queues.take_next_job().unwrap();
+        assert_eq!(
+            (seqs(&first), seqs(&queues.take_next_job().unwrap())),
+            (vec![0, 3], vec![2, 4])
+        );
+        assert!(queues.take_next_job().is_none());
+        queues.finish_job(first);
+        assert_eq!(seqs(&queues.take_next_job().unwrap()), [1]);
     }
 
     #[test]
@@ -423,17 +426,19 @@ mod tests {
         for (seq, key) in [(0, 1), (1, 1), (2, 2)] {
             queues.push(item(seq, Some(key), 0));
         }
-        let job = queues.take().unwrap();
+        let job = queues.take_next_job().unwrap();
         queues.push(item(3, Some(1), 0));
         queues.push(item(4, Some(2), 0));
-        let mut parts = queues.divide(job, vec!['a', 'b', 'a'], |_| true).into_iter();
+        let mut parts = queues
+            .divide_job_by_label(job, vec!['a', 'b', 'a'], |_| true)
+            .into_iter();
         let (first, second) = (parts.next().unwrap().1, parts.next().unwrap().1);
         assert_eq!((seqs(&first), seqs(&second)), (vec![0, 2], vec![1]));
-        assert!(queues.take().is_none());
-        queues.done(first);
-        assert_eq!(seqs(&queues.take().unwrap()), [4]);
-        queues.done(second);
-        assert_eq!(seqs(&queues.take().unwrap()), [3]);
+        assert!(queues.take_next_job().is_none());
+        queues.finish_job(first);
+        assert_eq!(seqs(&queues.take_next_job().unwrap()), [4]);
+        queues.finish_job(second);
+        assert_eq!(seqs(&queues.take_next_job().unwrap()), [3]);
     }
 
     proptest! {
@@ -455,7 +460,7 @@ mod tests {
                         if step == 9 {
                             items.by_ref().for_each(|item| queues.push(item));
                         }
-                        under_way.extend(queues.take());
+                        under_way.extend(queues.take_next_job());
                         if step == 9 && under_way.is_empty() {
                             break;
                         }
@@ -465,10 +470,10 @@ mod tests {
                 if step >= 2 && !under_way.is_empty() {
                     let job = under_way.swap_remove(index % under_way.len());
                     if step == 2 && job.items.len() > 1 {
-                        queues.split(job);
+                        queues.requeue_singly(job);
                     } else {
                         settled.extend(seqs(&job));
-                        queues.done(job);
+                        queues.finish_job(job);
                     }
                 }
             }

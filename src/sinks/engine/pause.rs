@@ -15,7 +15,7 @@ impl TargetPause {
     /// Begins a pause of at least `asked`. `delay` gives the length of the nth pause in a row.
     pub(super) fn begin(&mut self, now: Instant, asked: Duration, delay: impl FnOnce(u32) -> Duration) {
         // Concurrent requests fail together, so failures during a pause do not count as a new pause.
-        let end = self.end(now).unwrap_or_else(|| {
+        let end = self.ends_at(now).unwrap_or_else(|| {
             self.in_a_row = self.in_a_row.saturating_add(1);
             now + delay(self.in_a_row)
         });
@@ -23,16 +23,16 @@ impl TargetPause {
     }
 
     /// The end of the current pause; `None` if requests may be sent.
-    pub(super) fn end(&self, now: Instant) -> Option<Instant> {
+    pub(super) fn ends_at(&self, now: Instant) -> Option<Instant> {
         self.until.filter(|until| *until > now)
     }
 
     /// Returns true once after each pause.
-    pub(super) fn take_ended(&mut self, now: Instant) -> bool {
+    pub(super) fn clear_if_ended(&mut self, now: Instant) -> bool {
         self.until.take_if(|until| *until <= now).is_some()
     }
 
-    pub(super) fn accepted(&mut self) {
+    pub(super) fn reset_backoff(&mut self) {
         self.in_a_row = 0;
     }
 }
@@ -47,14 +47,14 @@ mod tests {
         let end = |hold: &mut TargetPause, at: u32, asked: u32| {
             let now = start + second * at;
             hold.begin(now, second * asked, |count| second * 10 * count);
-            (hold.end(now).unwrap() - start).as_secs()
+            (hold.ends_at(now).unwrap() - start).as_secs()
         };
         let mut hold = TargetPause::default();
         assert_eq!(
             [(0, 0), (1, 0), (2, 13), (15, 0)].map(|(at, asked)| end(&mut hold, at, asked)),
             [10, 10, 15, 35]
         );
-        hold.accepted();
+        hold.reset_backoff();
         assert_eq!(end(&mut hold, 40, 0), 50);
     }
 }

@@ -56,7 +56,7 @@ impl RetriedJobs {
     }
 
     /// Whether a job is already being retried with this error text.
-    pub(super) fn is_known(&self, why: &str) -> bool {
+    pub(super) fn has_job_with_error(&self, why: &str) -> bool {
         self.causes.contains_key(why)
     }
 
@@ -75,13 +75,13 @@ impl RetriedJobs {
     }
 
     /// The failed attempts of the job that contains the earliest event.
-    pub(super) fn earliest(&self) -> Option<FailedAttempts> {
+    pub(super) fn earliest_job_attempts(&self) -> Option<FailedAttempts> {
         self.by_seq.values().next().cloned()
     }
 
     /// A summary of all retries for the status, with the error of the job that has the most attempts; `None` if there
     /// are no retries.
-    pub(super) fn shown(&self) -> Option<(SinkRetry, &str)> {
+    pub(super) fn status_summary(&self) -> Option<(SinkRetry, &str)> {
         let most = self.jobs.first()?;
         let retry = SinkRetry {
             attempts: most.attempts.0,
@@ -117,14 +117,14 @@ mod tests {
     #[test]
     fn the_status_shows_the_most_retried_job_and_the_total_key_count() {
         let mut troubled = RetriedJobs::default();
-        assert_eq!(troubled.shown(), None);
+        assert_eq!(troubled.status_summary(), None);
         let (young, old, away) = (trouble(1, 5, 1, true), trouble(7, 9, 2, true), trouble(7, 8, 3, false));
         for one in [&young, &old, &away] {
             troubled.add(one.clone());
         }
-        assert!(troubled.is_known("1 in vain") && troubled.is_known("7 in vain"));
+        assert!(troubled.has_job_with_error("1 in vain") && troubled.has_job_with_error("7 in vain"));
         let shown = |troubled: &RetriedJobs| {
-            let (retry, why) = troubled.shown()?;
+            let (retry, why) = troubled.status_summary()?;
             assert_eq!(why, format!("{} in vain", retry.attempts), "its own cause");
             Some((retry.attempts, retry.at, retry.keys, retry.is_reached))
         };
@@ -133,15 +133,15 @@ mod tests {
             Some((7, away.at, 6, false)),
             "the one that is due first"
         );
-        assert_eq!(troubled.earliest().map(|failed| failed.count), Some(1));
+        assert_eq!(troubled.earliest_job_attempts().map(|failed| failed.count), Some(1));
         troubled.remove(&away);
         assert_eq!(shown(&troubled), Some((7, old.at, 3, true)));
         troubled.remove(&old);
         // Removing the same delivery a second time changes nothing.
         troubled.remove(&old);
         assert_eq!(shown(&troubled), Some((1, young.at, 1, true)));
-        assert!(troubled.is_known("1 in vain") && !troubled.is_known("7 in vain"));
+        assert!(troubled.has_job_with_error("1 in vain") && !troubled.has_job_with_error("7 in vain"));
         troubled.remove(&young);
-        assert_eq!(troubled.shown(), None);
+        assert_eq!(troubled.status_summary(), None);
     }
 }

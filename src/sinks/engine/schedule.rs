@@ -9,17 +9,20 @@ use crate::config::{Restart, Retry};
 use crate::model::record::OwnRetry;
 
 /// The retry settings for this job. All events of a batch have the same overrides, so the first event decides.
-pub(super) fn settings(sink: &Retry, job: &Job) -> Retry {
-    merged(sink, job.items.first().map(QueuedRecord::own_retry).unwrap_or_default())
+pub(super) fn job_retry_settings(sink: &Retry, job: &Job) -> Retry {
+    merge_retry_overrides(
+        sink,
+        job.items.first().map(QueuedRecord::retry_overrides).unwrap_or_default(),
+    )
 }
 
 /// The moment at which the job's oldest event is given up. `None` if there is no limit.
-pub(super) fn deadline(sink: &Retry, job: &Job) -> Option<Instant> {
+pub(super) fn give_up_deadline(sink: &Retry, job: &Job) -> Option<Instant> {
     let limit = sink.give_up_after?;
     Some(job.items.iter().map(|item| item.received).min()? + limit)
 }
 
-fn merged(sink: &Retry, own: OwnRetry) -> Retry {
+fn merge_retry_overrides(sink: &Retry, own: OwnRetry) -> Retry {
     let millis = |millis: u32| Duration::from_millis(millis.into());
     let base_delay = own.base_delay_ms.map_or(sink.delays.base_delay, millis);
     let multiplier = own.multiplier_thousandths.map(|count| f64::from(count) / 1000.0);
@@ -39,25 +42,25 @@ fn merged(sink: &Retry, own: OwnRetry) -> Retry {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clients::backoff::delay;
+    use crate::clients::backoff::retry_delay;
 
     fn delays_ms(own: OwnRetry) -> [u128; 4] {
         let mut sink = Retry::default();
         sink.delays.jitter = (1.0, 1.0);
-        [1, 2, 3, 4].map(|attempts| delay(&merged(&sink, own).delays, attempts).as_millis())
+        [1, 2, 3, 4].map(|attempts| retry_delay(&merge_retry_overrides(&sink, own).delays, attempts).as_millis())
     }
 
     #[test]
     fn each_setting_of_an_event_replaces_that_of_the_sink() {
         let none = OwnRetry::default();
-        assert_eq!(merged(&Retry::default(), none), Retry::default());
+        assert_eq!(merge_retry_overrides(&Retry::default(), none), Retry::default());
         let all = OwnRetry {
             max_attempts: Some(9),
             base_delay_ms: Some(500),
             max_delay_ms: Some(5000),
             multiplier_thousandths: Some(3000),
         };
-        assert_eq!(merged(&Retry::default(), all).max_attempts, Some(9));
+        assert_eq!(merge_retry_overrides(&Retry::default(), all).max_attempts, Some(9));
         assert_eq!(delays_ms(all), [500, 1500, 4500, 5000]);
         let slow = OwnRetry {
             base_delay_ms: Some(90_000),

@@ -65,8 +65,8 @@ pub(super) fn window_and_status() -> (InFlightWindow, Arc<PipelineStatus>) {
     let path = folder.path().join("p.yaml");
     std::fs::write(&path, text).unwrap();
     let pipeline = config::load(&path, &HashMap::new()).unwrap().pipeline;
-    let window = InFlightWindow::new(WindowLimits::of(&pipeline.delivery, false));
-    (window, crate::supervisor::status_of(&pipeline))
+    let window = InFlightWindow::new(WindowLimits::from_delivery(&pipeline.delivery, false));
+    (window, crate::supervisor::new_pipeline_status(&pipeline))
 }
 
 /// Gives the engine one record for each name, lets an hour pass, and returns the accepted names and the refusals. A
@@ -99,7 +99,7 @@ async fn outcome(client: Scripted, names: &[&str]) -> (Vec<String>, Vec<(u64, De
     }
     // The clock is paused, so this only lets every retry run.
     tokio::time::sleep(Duration::from_secs(3600)).await;
-    let refused = window.take_refused().into_iter();
+    let refused = window.take_refused_records().into_iter();
     let refused = refused.map(|refused| (refused.seq.0, refused.error.kind, refused.attempts));
     let accepted = accepted.lock().unwrap().clone();
     (accepted, refused.collect())
@@ -109,7 +109,7 @@ async fn outcome(client: Scripted, names: &[&str]) -> (Vec<String>, Vec<(u64, De
 async fn a_failed_record_of_a_batch_holds_back_its_own_key_and_the_others_are_sent_once() {
     for how in [Failed::Busy, Failed::Cut, Failed::TimedOut] {
         let client = Scripted::new(move |name| match name {
-            "a1" => AnswerVerdict::later(how, "not now".to_owned()),
+            "a1" => AnswerVerdict::retry_later(how, "not now".to_owned()),
             _ => AnswerVerdict::Accepted,
         });
         let (accepted, refused) = outcome(client, &["a1", "b1", "a2", "b2"]).await;
@@ -122,7 +122,7 @@ async fn a_failed_record_of_a_batch_holds_back_its_own_key_and_the_others_are_se
 async fn each_record_of_a_batch_has_its_own_fault_and_attempts() {
     let client = Scripted::new(|name| match name {
         "a1" => AnswerVerdict::refused(RecordFault::TooLarge, "too large".to_owned()),
-        "b1" | "c1" => AnswerVerdict::later(Failed::Missing, "no queue".to_owned()),
+        "b1" | "c1" => AnswerVerdict::retry_later(Failed::Missing, "no queue".to_owned()),
         _ => AnswerVerdict::Accepted,
     });
     let (accepted, mut refused) = outcome(client, &["a1", "b1", "c1", "d1", "a2"]).await;

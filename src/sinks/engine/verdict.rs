@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
-use crate::model::report::error_text::shown_text;
+use crate::model::report::error_text::one_line_excerpt;
 use crate::status::Access;
 
 /// The result of one attempt.
@@ -47,7 +47,7 @@ pub(in crate::sinks) enum AnswerVerdict {
 }
 
 impl AnswerVerdict {
-    pub(in crate::sinks) fn later(how: Failed, why: String) -> Self {
+    pub(in crate::sinks) fn retry_later(how: Failed, why: String) -> Self {
         Self::Later {
             why,
             said: String::new(),
@@ -65,9 +65,9 @@ impl AnswerVerdict {
     }
 
     /// The connection to `target` broke during the attempt.
-    pub(in crate::sinks) fn cut(target: &str, error: &dyn Display) -> Self {
+    pub(in crate::sinks) fn connection_broken(target: &str, error: &dyn Display) -> Self {
         let why = format!("the connection to {target} broke ({error}); tailpost connects again");
-        Self::later(Failed::Cut, why)
+        Self::retry_later(Failed::Cut, why)
     }
 
     pub(in crate::sinks) fn refused(fault: RecordFault, why: String) -> Self {
@@ -79,7 +79,7 @@ impl AnswerVerdict {
     }
 
     /// The reason; empty for a verdict that has none.
-    pub(in crate::sinks) fn why(&self) -> &str {
+    pub(in crate::sinks) fn reason(&self) -> &str {
         match self {
             Self::Later { why, .. } | Self::Refused { why, .. } | Self::Forbidden { why, .. } | Self::Fatal { why } => {
                 why
@@ -89,15 +89,15 @@ impl AnswerVerdict {
     }
 
     /// Adds the target's own words, which only the dead letter shows.
-    pub(in crate::sinks) fn with_words(mut self, words: &str) -> Self {
+    pub(in crate::sinks) fn with_target_message(mut self, words: &str) -> Self {
         if let Self::Later { said, .. } | Self::Refused { said, .. } = &mut self {
-            *said = shown_text(words.as_bytes());
+            *said = one_line_excerpt(words.as_bytes());
         }
         self
     }
 
     /// Whether records with this verdict may be retried together, because none of them is at fault.
-    pub(super) fn is_shared(&self) -> bool {
+    pub(super) fn allows_shared_retry(&self) -> bool {
         match self {
             Self::Accepted | Self::Repeat | Self::Suspect | Self::Forbidden { .. } | Self::Fatal { .. } => true,
             Self::Later { how, .. } => !matches!(how, Failed::Answered | Failed::Missing),
@@ -116,7 +116,9 @@ impl From<DeliveryError> for AnswerVerdict {
             },
             DeliveryErrorKind::Fatal | DeliveryErrorKind::PartlyWritten => Self::Fatal { why: error.text },
             DeliveryErrorKind::Record(fault) => Self::refused(fault, error.text),
-            DeliveryErrorKind::Unavailable | DeliveryErrorKind::Fenced => Self::later(Failed::Unreached, error.text),
+            DeliveryErrorKind::Unavailable | DeliveryErrorKind::Fenced => {
+                Self::retry_later(Failed::Unreached, error.text)
+            }
         }
     }
 }
@@ -148,7 +150,7 @@ pub(in crate::sinks) enum Failed {
 
 impl Failed {
     /// Whether the event may have caused the failure. Only such attempts count towards `retry.max_attempts`.
-    pub(super) fn counts(self, can_fail_on_an_event: bool) -> bool {
+    pub(super) fn counts_toward_max_attempts(self, can_fail_on_an_event: bool) -> bool {
         match self {
             Self::Answered | Self::Missing => true,
             Self::TimedOut | Self::Cut => can_fail_on_an_event,
@@ -158,7 +160,7 @@ impl Failed {
 
     /// Whether the attempt counts against a batch. Its size may be the cause, and splitting it loses no event.
     pub(super) fn counts_for_a_batch(self) -> bool {
-        self.counts(true) || self == Self::Away
+        self.counts_toward_max_attempts(true) || self == Self::Away
     }
 
     /// The fault of a record whose last attempt failed in this way.

@@ -7,12 +7,12 @@ use reqwest::header::{HeaderMap, LOCATION};
 use crate::clients::http::retry_after;
 use crate::config;
 use crate::model::delivery::RecordFault;
-use crate::model::report::error_text::shown_text;
+use crate::model::report::error_text::one_line_excerpt;
 use crate::sinks::engine::{AnswerVerdict, Failed};
 
 /// Turns the refusal for a 409 response into a retry, because an earlier request for the same event may still be
 /// running.
-pub(super) fn of_possible_repeat(
+pub(super) fn conflict_refusal_to_retry(
     verdict: AnswerVerdict,
     host: &str,
     headers: &HeaderMap,
@@ -48,7 +48,7 @@ impl Rules {
 
     /// Classifies a complete response. `host` names the target in messages, and `body` is the part of the body that was
     /// read.
-    pub(super) fn verdict(
+    pub(super) fn classify_response(
         &self,
         host: &str,
         status: u16,
@@ -59,7 +59,7 @@ impl Rules {
         if self.success.contains(status) {
             return AnswerVerdict::Accepted;
         }
-        let said = shown_text(body);
+        let said = one_line_excerpt(body);
         let answer = format!("{host} answers {status}");
         if self.retry_on.contains(status) {
             return AnswerVerdict::Later {
@@ -86,7 +86,7 @@ impl Rules {
             };
         }
         if let (300..=399, Some(location)) = (status, headers.get(LOCATION)) {
-            let said = format!("location: {}", shown_text(location.as_bytes()));
+            let said = format!("location: {}", one_line_excerpt(location.as_bytes()));
             let why = format!(
                 "{answer}: redirects are not followed. Remedy: set `url` to the address that the redirect points to"
             );
@@ -128,7 +128,7 @@ mod tests {
             .iter()
             .map(|(name, value)| (name.clone(), HeaderValue::from_static(value)));
         let now = UNIX_EPOCH + Duration::from_secs(784_111_777);
-        rules().verdict("http://h", status, &headers.collect(), body, now)
+        rules().classify_response("http://h", status, &headers.collect(), body, now)
     }
 
     #[test]

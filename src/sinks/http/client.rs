@@ -22,17 +22,17 @@ pub(super) struct RenewedClient {
 impl RenewedClient {
     pub(super) fn new(config: &config::Http) -> Result<Self, HttpClientError> {
         Ok(Self {
-            current: Mutex::new((CertificateFiles::of(&config.tls), client(config)?)),
+            current: Mutex::new((CertificateFiles::from_ssl(&config.tls), build_client(config)?)),
             config: config.clone(),
         })
     }
 
     /// The last usable client stays while only some of its files are renewed.
-    pub(super) fn current(&self) -> Client {
+    pub(super) fn renew_if_changed(&self) -> Client {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         if current.0.have_changed() {
-            current.0 = CertificateFiles::of(&self.config.tls);
-            match client(&self.config) {
+            current.0 = CertificateFiles::from_ssl(&self.config.tls);
+            match build_client(&self.config) {
                 Ok(client) => current.1 = client,
                 Err(error) => tracing::warn!(error = error_chain(&error), "the sink keeps its earlier certificates"),
             }
@@ -41,8 +41,8 @@ impl RenewedClient {
     }
 }
 
-fn client(config: &config::Http) -> Result<Client, HttpClientError> {
-    let client = http::builder_with(&config.tls)?
+fn build_client(config: &config::Http) -> Result<Client, HttpClientError> {
+    let client = http::builder_with_tls(&config.tls)?
         .retry(reqwest::retry::never())
         .connect_timeout(config.connect_timeout)
         .pool_idle_timeout(IDLE)

@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use reqwest::Url;
 
-use super::answer::{Rules, of_possible_repeat};
+use super::answer::{Rules, conflict_refusal_to_retry};
 use super::client::RenewedClient;
 use super::request::{NotBatchable, RequestMaker};
 use crate::clients::http::read_body;
@@ -30,7 +30,7 @@ pub(super) struct HttpTarget {
     pub(super) rules: Rules,
 }
 
-fn refused(why: String) -> AnswerVerdict {
+fn refused_verdict(why: String) -> AnswerVerdict {
     AnswerVerdict::refused(RecordFault::Refused, why)
 }
 
@@ -38,7 +38,7 @@ impl TargetClient for HttpTarget {
     const CAN_FAIL_ON_AN_EVENT: bool = true;
 
     async fn attempt(&self, job: &Job) -> Verdicts {
-        Verdicts::All(self.request(job).await)
+        Verdicts::All(self.deliver_job(job).await)
     }
 
     fn name(&self, job: &Job) -> String {
@@ -68,20 +68,20 @@ impl TargetClient for HttpTarget {
 }
 
 impl HttpTarget {
-    async fn request(&self, job: &Job) -> AnswerVerdict {
+    async fn deliver_job(&self, job: &Job) -> AnswerVerdict {
         let Some(url) = job.items.first().map(|item| &item.record.topic) else {
             return AnswerVerdict::Accepted;
         };
         let url = match Url::parse(url) {
             Ok(url) => url,
-            Err(error) => return refused(format!("the URL for this event is invalid: {error}")),
+            Err(error) => return refused_verdict(format!("the URL for this event is invalid: {error}")),
         };
         let host = url.origin().ascii_serialization();
-        let body = match self.requests.body(&job.items) {
+        let body = match self.requests.build_body(&job.items) {
             Ok(body) => body,
             Err(NotBatchable { .. }) => {
                 let why = "the event's value is not JSON, which `batch` requires. Remedy: remove `batch`, or set `body: envelope`";
-                return refused(why.to_owned());
+                return refused_verdict(why.to_owned());
             }
         };
         if let Some(count) = job
@@ -90,30 +90,36 @@ impl HttpTarget {
             .map(|item| item.record.headers.len())
             .find(|count| *count > MAX_HEADERS)
         {
-            return refused(format!(
+            return refused_verdict(format!(
                 "the record has {count} headers, expected at most {MAX_HEADERS} for one request"
             ));
         }
-        match self.send(job, url, &host, body).await {
+        match self.send_request(job, url, &host, body).await {
             Ok(verdict) => verdict,
             // The request could not be built, for example because its URL is too long.
-            Err(error) if error.is_builder() => refused(error_chain(&error.without_url())),
+            Err(error) if error.is_builder() => refused_verdict(error_chain(&error.without_url())),
             Err(error) => {
                 let how = match (error.is_connect(), error.is_timeout()) {
-                    _ if tls::is_refusal(&error) => Failed::Certificate,
+                    _ if tls::is_caused_by_tls_refusal(&error) => Failed::Certificate,
                     (true, _) => Failed::Unreached,
                     (false, true) => Failed::TimedOut,
                     (false, false) => Failed::Cut,
                 };
-                AnswerVerdict::later(how, format!("{host}: {}", error_chain(&error.without_url())))
+                AnswerVerdict::retry_later(how, format!("{host}: {}", error_chain(&error.without_url())))
             }
         }
     }
 
-    async fn send(&self, job: &Job, url: Url, host: &str, body: Bytes) -> Result<AnswerVerdict, reqwest::Error> {
+    async fn send_request(
+        &self,
+        job: &Job,
+        url: Url,
+        host: &str,
+        body: Bytes,
+    ) -> Result<AnswerVerdict, reqwest::Error> {
         let now = SystemTime::now();
         let seconds = now.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
-        let headers = self.requests.headers(&job.items, &body, seconds);
+        let headers = self.requests.build_headers(&job.items, &body, seconds);
         // The Idempotency-Key draft specifies a 409 while an earlier request is running. That request may date from
         // before a restart.
         let may_still_run = job.is_retry() || headers.contains_key("idempotency-key");
@@ -124,7 +130,7 @@ impl HttpTarget {
         };
         let mut answer = self
             .client
-            .current()
+            .renew_if_changed()
             .request(method, url)
             .headers(headers)
             .body(body)
@@ -134,9 +140,9 @@ impl HttpTarget {
         // processing.
         let said = read_body(&mut answer, MAX_ANSWER).await?.bytes;
         let (status, headers) = (answer.status().as_u16(), answer.headers());
-        let verdict = self.rules.verdict(host, status, headers, &said, now);
+        let verdict = self.rules.classify_response(host, status, headers, &said, now);
         Ok(match (status, may_still_run) {
-            (409, true) => of_possible_repeat(verdict, host, headers, now),
+            (409, true) => conflict_refusal_to_retry(verdict, host, headers, now),
             _ => verdict,
         })
     }

@@ -42,7 +42,9 @@ impl Queue {
     /// # Errors
     /// The queue is full.
     pub fn send(&self, record: &Record) -> Result<(), KafkaError> {
-        self.0.send(super::message(record, 0)).map_err(|(error, _)| error)
+        self.0
+            .send(super::to_kafka_message(record, 0))
+            .map_err(|(error, _)| error)
     }
 
     /// Drops all queued records.

@@ -14,11 +14,11 @@ use secrecy::ExposeSecret;
 use super::diagnosis::Destinations;
 use super::diagnosis::pulse::{POSITION, Pulse, SEQ};
 use super::diagnosis::statistics::{self, ProducerStatistics};
-use super::error::{delivery_error, no_key, no_partition, position_error};
+use super::error::{checkpoint_delivery_error, delivery_error, missing_key_error, unknown_partition_error};
 use crate::clients::kafka::asking::Asking;
 use crate::clients::kafka::connection::{Trouble, client_config};
-use crate::clients::kafka::metadata::unavailable;
-use crate::clients::kafka::obstacle::{KafkaWait, Obstacle, throttled};
+use crate::clients::kafka::metadata::unavailable_error;
+use crate::clients::kafka::obstacle::{KafkaWait, Obstacle, throttled_message};
 use crate::config;
 use crate::model::acks::{Acks, Seq};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
@@ -151,68 +151,68 @@ impl SinkContext {
     /// Converts librdkafka's error for a record that was not delivered.
     pub(super) fn delivery_error(&self, error: &KafkaError, topic: &str) -> DeliveryError {
         match error.rdkafka_error_code() {
-            Some(RDKafkaErrorCode::UnknownPartition) if self.names_partitions => no_partition(topic),
+            Some(RDKafkaErrorCode::UnknownPartition) if self.names_partitions => unknown_partition_error(topic),
             _ => delivery_error(error, topic, self.asking.service()),
         }
     }
 
     /// Remembers a topic that records or checkpoints are sent to, for the diagnosis of stalls.
     pub(super) fn note_topic(&self, topic: &Arc<str>) {
-        self.status.access_works(Access::SinkLogin);
-        self.destinations().topics.insert(Arc::clone(topic));
+        self.status.record_access_success(Access::SinkLogin);
+        self.lock_destinations().topics.insert(Arc::clone(topic));
     }
 
     /// Remembers the request limit that a topic's records are checked against; `None` means no limit.
     pub(super) fn note_request_limit(&self, limit: Option<u64>) {
-        let mut destinations = self.destinations();
+        let mut destinations = self.lock_destinations();
         destinations.request_limit = destinations.request_limit.max(limit.unwrap_or(u64::MAX));
     }
 
-    pub(super) fn destinations(&self) -> MutexGuard<'_, Destinations> {
+    pub(super) fn lock_destinations(&self) -> MutexGuard<'_, Destinations> {
         self.destinations.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Copies the state of the producer that is being replaced. The old producer has nothing in flight, so its cause
     /// for waiting is cleared.
-    pub(super) fn succeed(&self, old: &Self) {
-        *self.destinations() = old.destinations().clone();
+    pub(super) fn inherit_state_from(&self, old: &Self) {
+        *self.lock_destinations() = old.lock_destinations().clone();
         self.asking.set_service(old.asking.service());
-        old.explain(None);
+        old.set_wait_cause(None);
     }
 
     /// Ends the sink, so that a new one reads the cluster's limits and the certificate files again.
-    pub(super) fn start_over(&self, reason: String) {
-        self.fail_sink(unavailable(reason));
+    pub(super) fn request_sink_restart(&self, reason: String) {
+        self.fail_sink(unavailable_error(reason));
     }
 
     /// Ends the sink, also while it waits in a transaction call.
     fn fail_sink(&self, error: DeliveryError) {
         *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) = Some(error.clone());
-        self.acks.broken(error);
+        self.acks.report_sink_broken(error);
     }
 
     pub(super) fn obstacle(&self) -> Option<Obstacle> {
-        self.waiting().obstacle.clone()
+        self.lock_wait_state().obstacle.clone()
     }
 
-    pub(super) fn has_cause(&self) -> bool {
-        self.waiting().cause.is_some()
+    pub(super) fn has_wait_cause(&self) -> bool {
+        self.lock_wait_state().cause.is_some()
     }
 
     /// Sets the obstacle that the sink waits for; `None` if the sink can continue.
-    pub(super) fn report(&self, obstacle: Option<Obstacle>) {
-        self.update(|waiting| waiting.obstacle = obstacle);
+    pub(super) fn set_obstacle(&self, obstacle: Option<Obstacle>) {
+        self.update_wait_state(|waiting| waiting.obstacle = obstacle);
     }
 
     /// Sets the diagnosed cause of the wait, which the status shows in place of the obstacle; `None` if no cause is
     /// known.
-    pub(super) fn explain(&self, cause: Option<String>) {
-        self.update(|waiting| waiting.cause = cause);
+    pub(super) fn set_wait_cause(&self, cause: Option<String>) {
+        self.update_wait_state(|waiting| waiting.cause = cause);
     }
 
     /// Replaces a known cause by "no Kafka broker answers".
-    pub(super) fn withdraw_cause(&self) {
-        self.update(|waiting| {
+    pub(super) fn withdraw_wait_cause(&self) {
+        self.update_wait_state(|waiting| {
             if waiting.cause.take().is_some() {
                 waiting.obstacle = Some(Obstacle::NoAnswer);
                 // The probe clears this obstacle once a broker answers.
@@ -221,15 +221,15 @@ impl SinkContext {
         });
     }
 
-    fn waiting(&self) -> MutexGuard<'_, KafkaWait> {
+    fn lock_wait_state(&self) -> MutexGuard<'_, KafkaWait> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Changes the reason for waiting. If its text changes, logs the text and updates the status.
-    fn update(&self, change: impl FnOnce(&mut KafkaWait)) {
-        let mut waiting = self.waiting();
+    fn update_wait_state(&self, change: impl FnOnce(&mut KafkaWait)) {
+        let mut waiting = self.lock_wait_state();
         change(&mut waiting);
-        let text = waiting.text(self.asking.brokers());
+        let text = waiting.status_message(self.asking.brokers());
         if text == waiting.shown {
             return;
         }
@@ -239,7 +239,7 @@ impl SinkContext {
             Some(text) => tracing::warn!(pipeline, sink, error = %text, "waiting for Kafka"),
             None => tracing::info!(pipeline, sink, "Kafka answers again"),
         }
-        self.status.sink_trouble(text);
+        self.status.set_sink_trouble(text);
     }
 }
 
@@ -265,17 +265,20 @@ impl ClientContext for SinkContext {
             Instant::now(),
         );
         if statistics.is_logged_in() && self.refusal().is_none() {
-            self.status.access_works(Access::SinkLogin);
+            self.status.record_access_success(Access::SinkLogin);
         }
-        self.update(|waiting| match statistics.throttle() {
+        self.update_wait_state(|waiting| match statistics.longest_throttle_time() {
             Some(delay) => {
                 if waiting
                     .throttled_until
                     .replace(now + delay + 2 * statistics::INTERVAL)
                     .is_none()
                 {
-                    let (pipeline, sink, error) =
-                        (&self.status.name, &self.status.sink, throttled(self.asking.brokers()));
+                    let (pipeline, sink, error) = (
+                        &self.status.name,
+                        &self.status.sink,
+                        throttled_message(self.asking.brokers()),
+                    );
                     tracing::warn!(
                         pipeline,
                         sink,
@@ -292,24 +295,24 @@ impl ClientContext for SinkContext {
     fn error(&self, error: KafkaError, reason: &str) {
         match error.rdkafka_error_code() {
             Some(RDKafkaErrorCode::BrokerTransportFailure | RDKafkaErrorCode::Resolve) => {
-                self.status.count(|totals| totals.network_errors += 1);
+                self.status.update_totals(|totals| totals.network_errors += 1);
             }
-            Some(RDKafkaErrorCode::OperationTimedOut) => self.status.count(|totals| totals.timeouts += 1),
+            Some(RDKafkaErrorCode::OperationTimedOut) => self.status.update_totals(|totals| totals.timeouts += 1),
             _ => {}
         }
-        match Trouble::of(&error, reason, self.asking.brokers()) {
+        match Trouble::from_error(&error, reason, self.asking.brokers()) {
             Some(Trouble::Unreachable) => {
                 self.pulse.unreachable.store(true, Ordering::Relaxed);
-                self.report(Some(Obstacle::NoAnswer));
+                self.set_obstacle(Some(Obstacle::NoAnswer));
             }
             Some(Trouble::Refused(text)) => {
-                self.status.access_denied(Access::SinkLogin, &text);
+                self.status.record_access_denial(Access::SinkLogin, &text);
                 self.fail_sink(DeliveryError::refused(text));
             }
             // With TLS 1.3, a refused client certificate looks like a broken connection.
             None if reason.contains("alert")
                 && reason.contains("certificate")
-                && self.status.waits_for(Access::SinkLogin) =>
+                && self.status.would_wait_for_access(Access::SinkLogin) =>
             {
                 let (brokers, reason) = (
                     self.asking.brokers(),
@@ -322,7 +325,7 @@ impl ClientContext for SinkContext {
                     "Kafka at {brokers} refuses the client's certificate ({reason}). Remedy: renew the files that \
                      client_conf names"
                 );
-                self.status.access_denied(Access::SinkLogin, &text);
+                self.status.record_access_denial(Access::SinkLogin, &text);
                 self.fail_sink(DeliveryError::refused(text));
             }
             None => tracing::debug!(error = %error, reason, "librdkafka reported an error"),
@@ -336,34 +339,38 @@ impl ProducerContext for SinkContext {
     /// Handles one delivery report. Calls are in order within a partition, and never concurrent.
     fn delivery(&self, result: &DeliveryResult<'_>, opaque: usize) {
         self.pulse.reports.fetch_add(1, Ordering::Relaxed);
-        self.pulse.ended(opaque);
+        self.pulse.untrack_record(opaque);
         let seq = Seq((opaque & SEQ) as u64);
         match result {
             // Without an offset, librdkafka only assumes that the record was written: see `without_offset`.
             Ok(message) if message.offset() < 0 => {
                 self.unwritten.store(true, Ordering::Release);
-                self.acks.failed(seq, without_offset(message.topic()));
+                self.acks.report_failed(seq, missing_offset_error(message.topic()));
             }
             Ok(_) => {
-                self.acks.acked(seq);
+                self.acks.report_acked(seq);
                 let unreachable = &self.pulse.unreachable;
                 if unreachable.load(Ordering::Relaxed) && unreachable.swap(false, Ordering::Relaxed) {
-                    self.report(None);
+                    self.set_obstacle(None);
                 }
             }
             // The record failed because its transaction failed. The next commit reports the real cause.
             Err((error, _)) if self.transactional && is_caused_by_other_failure(error) => {}
             Err((error, message)) if opaque & POSITION != 0 => {
-                self.acks
-                    .failed(seq, position_error(error, message.topic(), self.asking.service()));
+                self.acks.report_failed(
+                    seq,
+                    checkpoint_delivery_error(error, message.topic(), self.asking.service()),
+                );
             }
             // The user may not read this topic's settings, so the sink could not know that it is compacted.
             Err((KafkaError::MessageProduction(RDKafkaErrorCode::InvalidRecord), message))
                 if message.key().is_none() =>
             {
-                self.acks.failed(seq, no_key(message.topic()))
+                self.acks.report_failed(seq, missing_key_error(message.topic()))
             }
-            Err((error, message)) => self.acks.failed(seq, self.delivery_error(error, message.topic())),
+            Err((error, message)) => self
+                .acks
+                .report_failed(seq, self.delivery_error(error, message.topic())),
         }
     }
 }
@@ -375,7 +382,7 @@ impl ProducerContext for SinkContext {
 /// in a new or recreated partition the broker has no sequence number to compare with. It can refuse the first batch and
 /// accept the second, and the first is lost. The two cases look alike, so the record is sent again: a duplicate is
 /// better than a loss. (librdkafka 2.12, `rd_kafka_dr_implicit_ack`.)
-fn without_offset(topic: &str) -> DeliveryError {
+fn missing_offset_error(topic: &str) -> DeliveryError {
     DeliveryError {
         kind: DeliveryErrorKind::Unavailable,
         text: format!(

@@ -26,7 +26,7 @@ pub(super) enum Codec {
 
 impl Codec {
     /// The codec that the producer uses; `None` if it does not compress.
-    pub(super) fn of(kafka: &config::Kafka) -> Option<Self> {
+    pub(super) fn from_config(kafka: &config::Kafka) -> Option<Self> {
         let level = client_setting(kafka, &["compression.level"]).and_then(|level| level.parse().ok());
         let name = client_setting(kafka, &["compression.type", "compression.codec"])?;
         match name.to_ascii_lowercase().as_str() {
@@ -43,7 +43,7 @@ impl Codec {
     ///
     /// librdkafka has other implementations of the codecs, so a tenth is added. It sends a batch uncompressed if that
     /// is smaller.
-    pub(super) fn batch_len(self, record: &Record) -> u64 {
+    pub(super) fn estimate_batch_len(self, record: &Record) -> u64 {
         let plain = batch_len(record);
         let headers = record.headers.iter().flat_map(|header| {
             let name = Bytes::copy_from_slice(header.name.as_bytes());

@@ -2,7 +2,7 @@
 
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 
-use crate::clients::kafka::remedies::{client_reason, refusal_remedy};
+use crate::clients::kafka::remedies::{explain_client_error, refusal_remedy};
 use crate::config;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 
@@ -53,7 +53,7 @@ impl KafkaSinkError {
 /// The error for a producer that cannot be created. It omits the values of settings, which can be secrets.
 pub(super) fn client_error(error: &KafkaError, kafka: &config::Kafka) -> KafkaSinkError {
     KafkaSinkError::Client {
-        reason: client_reason(error, kafka),
+        reason: explain_client_error(error, kafka),
     }
 }
 
@@ -83,7 +83,7 @@ pub(super) fn delivery_error(error: &KafkaError, topic: &str, service: KafkaServ
             "if this repeats, look for another instance, or raise transaction.timeout.ms",
         ),
         Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => {
-            (DeliveryErrorKind::Refused, service.write_right_remedy())
+            (DeliveryErrorKind::Refused, service.write_permission_remedy())
         }
         Code::UnknownTopic | Code::UnknownTopicOrPartition | Code::UnknownPartition => {
             (DeliveryErrorKind::Unavailable, "create the topic, or set create_topics")
@@ -105,7 +105,7 @@ pub(super) fn delivery_error(error: &KafkaError, topic: &str, service: KafkaServ
 }
 
 /// The error for a record that names a partition which its topic does not have.
-pub(super) fn no_partition(topic: &str) -> DeliveryError {
+pub(super) fn unknown_partition_error(topic: &str) -> DeliveryError {
     DeliveryError {
         kind: DeliveryErrorKind::Record(RecordFault::Refused),
         text: format!(
@@ -116,7 +116,7 @@ pub(super) fn no_partition(topic: &str) -> DeliveryError {
 }
 
 /// The error for a record without a key whose topic is compacted.
-pub(super) fn no_key(topic: &str) -> DeliveryError {
+pub(super) fn missing_key_error(topic: &str) -> DeliveryError {
     DeliveryError {
         kind: DeliveryErrorKind::Record(RecordFault::Refused),
         text: format!(
@@ -127,7 +127,7 @@ pub(super) fn no_key(topic: &str) -> DeliveryError {
 }
 
 /// The error for a checkpoint record that was not delivered. It never blames the other records of the transaction.
-pub(super) fn position_error(error: &KafkaError, topic: &str, service: KafkaService) -> DeliveryError {
+pub(super) fn checkpoint_delivery_error(error: &KafkaError, topic: &str, service: KafkaService) -> DeliveryError {
     let DeliveryError { kind, text } = delivery_error(error, topic, service);
     DeliveryError {
         kind: match kind {
@@ -175,7 +175,7 @@ mod tests {
     #[test]
     fn a_policy_of_the_cluster_is_no_fault_of_a_record() {
         let error = KafkaError::MessageProduction(RDKafkaErrorCode::PolicyViolation);
-        let error = delivery_error(&error, "orders", KafkaService::of_addresses(""));
+        let error = delivery_error(&error, "orders", KafkaService::from_addresses(""));
         assert_eq!(error.kind, DeliveryErrorKind::Unavailable);
     }
 }

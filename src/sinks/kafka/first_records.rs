@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::clients::kafka::native::calls::partition_of;
+use crate::clients::kafka::native::calls::partition_for_key;
 use crate::model::record::Record;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub(super) struct FirstRecords {
 }
 
 impl FirstRecords {
-    pub(super) fn learn(&mut self, topic: &Arc<str>, partitions: usize) {
+    pub(super) fn set_partition_count(&mut self, topic: &Arc<str>, partitions: usize) {
         if self.counts.insert(Arc::clone(topic), partitions) != Some(partitions) {
             self.topics
                 .insert(Arc::clone(topic), vec![PartitionUse::Unused; partitions]);
@@ -36,24 +36,24 @@ impl FirstRecords {
     /// Starts again, for a new producer.
     pub(super) fn reset(&mut self) {
         for (topic, partitions) in std::mem::take(&mut self.counts) {
-            self.learn(&topic, partitions);
+            self.set_partition_count(&topic, partitions);
         }
     }
 
     /// Whether the first record of this record's partition may still be in flight.
-    pub(super) fn holds_back(&mut self, record: &Record) -> bool {
-        self.partition(record)
+    pub(super) fn must_hold_back(&mut self, record: &Record) -> bool {
+        self.partition_use_mut(record)
             .is_some_and(|used| *used == PartitionUse::FirstInFlight)
     }
 
-    pub(super) fn sent(&mut self, record: &Record) {
-        if let Some(used @ PartitionUse::Unused) = self.partition(record) {
+    pub(super) fn note_record_sent(&mut self, record: &Record) {
+        if let Some(used @ PartitionUse::Unused) = self.partition_use_mut(record) {
             *used = PartitionUse::FirstInFlight;
         }
     }
 
     /// Called when no record is in flight. A record that failed ends the session, so all others are written.
-    pub(super) fn all_reported(&mut self) {
+    pub(super) fn note_all_reported(&mut self) {
         self.topics.retain(|_, partitions| {
             for used in partitions
                 .iter_mut()
@@ -66,12 +66,12 @@ impl FirstRecords {
     }
 
     /// `None` if the whole topic is written, or the record goes to a random partition.
-    fn partition(&mut self, record: &Record) -> Option<&mut PartitionUse> {
+    fn partition_use_mut(&mut self, record: &Record) -> Option<&mut PartitionUse> {
         let partitions = self.topics.get_mut(&record.topic)?;
         let index = match record.partition {
             Some(named) => usize::try_from(named).ok()?,
             None if partitions.len() == 1 => 0,
-            None => partition_of(record.key.as_ref()?, partitions.len())?,
+            None => partition_for_key(record.key.as_ref()?, partitions.len())?,
         };
         partitions.get_mut(index)
     }

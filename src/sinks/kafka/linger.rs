@@ -27,7 +27,7 @@ pub(super) struct Hurry(Arc<AtomicU8>);
 
 impl Hurry {
     /// Starts a flush, so that all queued records leave now. Must be called within a runtime.
-    pub(super) fn now(&self, producer: &SharedProducer) {
+    pub(super) fn start_flush(&self, producer: &SharedProducer) {
         if self.0.swap(AGAIN, Ordering::AcqRel) != NOTHING {
             return;
         }

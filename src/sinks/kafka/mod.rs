@@ -60,7 +60,7 @@ use producer::{ProducerSettings, SharedProducer};
 use reports::Reports;
 use size::{Measurement, SizeVerdict};
 pub use topics::UnknownTopics;
-use topics::{Topic, prepare};
+use topics::{Topic, prepare_topic};
 
 /// Pause between two checks whether the brokers are back or a missing topic exists.
 const RETRY: Duration = Duration::from_secs(1);
@@ -140,7 +140,7 @@ impl KafkaSink {
             batch_limit,
         } = parts;
         // Clear the problem that the previous session reported. If it persists, the new producer reports it again.
-        status.sink_trouble(None);
+        status.set_sink_trouble(None);
         let transactions = positions.map(|positions| Transactions::new(positions, &config));
         let settings = ProducerSettings {
             max_events,
@@ -152,9 +152,9 @@ impl KafkaSink {
         };
         let batch_size = wanted_batch_size(&config).min(batch_limit.load(Ordering::Relaxed));
         let has_fixed_linger = transactions.is_some() || client::is_linger_given(&config);
-        let (producer, reports) = settings.make(batch_size)?;
+        let (producer, reports) = settings.create_producer(batch_size)?;
         let admin = AdminOnDemand::new(&config);
-        let probe = settings.probe(&producer, &admin);
+        let probe = settings.spawn_broker_probe(&producer, &admin);
         Ok(Self {
             settings,
             producer,
@@ -172,7 +172,7 @@ impl KafkaSink {
             refused: None,
             hurry: (!has_fixed_linger).then(Hurry::default),
             lingers: false,
-            codec: Codec::of(&config),
+            codec: Codec::from_config(&config),
             measurement: None,
             batch_size,
             next_batch_size: None,
@@ -193,21 +193,23 @@ impl KafkaSink {
         let topic = self.topics.get_mut(&record.topic);
         let Some(topic) = topic.filter(|topic| !topic.timestamps.is_stale_for(record, now_ms)) else {
             if self.preparing.is_none() {
-                self.start_preparing(Arc::clone(&record.topic), Duration::ZERO);
+                self.start_preparing_topic(Arc::clone(&record.topic), Duration::ZERO);
             }
             return Err(self.defer_record());
         };
-        topic.timestamps.apply(record, now_ms, &self.timestamp_field);
+        topic
+            .timestamps
+            .replace_if_out_of_range(record, now_ms, &self.timestamp_field);
         let topic = *topic;
         if topic.needs_key && record.key.is_none() {
-            return Err(self.reject_after_lookup(record, error::no_key(&record.topic)));
+            return Err(self.reject_after_lookup(record, error::missing_key_error(&record.topic)));
         }
         let size = match self.judge_size(record, topic) {
             SizeVerdict::Fits(size) => size,
             SizeVerdict::Later => return Err(self.defer_record()),
             SizeVerdict::TooLarge(error) => return Err(NotTaken::Rejected(error)),
         };
-        if self.first_records.holds_back(record) {
+        if self.first_records.must_hold_back(record) {
             self.awaits_first = true;
             self.flush();
             return Err(NotTaken::NoRoom);
@@ -215,19 +217,19 @@ impl KafkaSink {
         // The sequence number travels in librdkafka's pointer-sized opaque value. On a 32-bit machine only 30 bits of
         // it fit.
         let context = self.producer.context();
-        let opaque = context.pulse.sending(seq.0 as usize);
+        let opaque = context.pulse.track_record(seq.0 as usize);
         if size > DEFAULT_BATCH_SIZE {
-            context.pulse.note_large(opaque, size);
+            context.pulse.note_large_record(opaque, size);
         }
-        let Err((error, _)) = self.producer.send(message(record, opaque)) else {
+        let Err((error, _)) = self.producer.send(to_kafka_message(record, opaque)) else {
             if let Some(transactions) = &mut self.transactions {
-                transactions.taken(size);
+                transactions.note_record_taken(size);
             }
-            self.first_records.sent(record);
+            self.first_records.note_record_sent(record);
             (self.lingers, self.is_rechecked) = (true, false);
             return Ok(());
         };
-        context.pulse.ended(opaque);
+        context.pulse.untrack_record(opaque);
         if error == KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull) {
             self.queue_full = true;
             return Err(NotTaken::NoRoom);
@@ -240,7 +242,7 @@ impl KafkaSink {
                 // Look the topic up again.
                 let name = Arc::clone(&record.topic);
                 self.topics.remove(&name);
-                self.start_preparing(name, Duration::ZERO);
+                self.start_preparing_topic(name, Duration::ZERO);
                 Err(self.defer_record())
             }
             DeliveryErrorKind::Refused | DeliveryErrorKind::Fatal | DeliveryErrorKind::PartlyWritten => {
@@ -256,7 +258,7 @@ impl KafkaSink {
         if !self.is_rechecked {
             return NotTaken::Rejected(error);
         }
-        self.start_preparing(Arc::clone(&record.topic), Duration::ZERO);
+        self.start_preparing_topic(Arc::clone(&record.topic), Duration::ZERO);
         self.defer_record()
     }
 
@@ -268,21 +270,21 @@ impl KafkaSink {
         }
     }
 
-    fn start_preparing(&mut self, name: Arc<str>, wait: Duration) {
+    fn start_preparing_topic(&mut self, name: Arc<str>, wait: Duration) {
         let (producer, admin) = (Arc::clone(&self.producer), self.admin.clone());
         let (config, unknown) = (Arc::clone(&self.settings.config), Arc::clone(&self.unknown_topics));
         let topic = Arc::clone(&name);
         let task = tokio::task::spawn_blocking(move || {
             std::thread::sleep(wait);
-            prepare(&producer, &*admin.get()?, &config, &unknown, &topic)
+            prepare_topic(&producer, &*admin.reuse_or_create()?, &config, &unknown, &topic)
         });
         self.preparing = Some(Preparing { name, task });
     }
 
     /// Stores the result of a topic lookup, so that records can be sent to the topic.
-    fn learn(&mut self, name: Arc<str>, topic: Topic) {
+    fn store_topic_lookup(&mut self, name: Arc<str>, topic: Topic) {
         let context = self.producer.context();
-        context.report(None);
+        context.set_obstacle(None);
         context.note_topic(&name);
         context.note_request_limit(topic.request_limit);
         let largest_batch = topic.limit.min(topic.request_room);
@@ -291,19 +293,19 @@ impl KafkaSink {
         }
         // In a transaction, a refused record aborts the records behind it too.
         if self.transactions.is_none() {
-            self.first_records.learn(&name, topic.partitions);
+            self.first_records.set_partition_count(&name, topic.partitions);
         }
         self.topics.insert(name, topic);
     }
 
     /// Waits until fewer than `count` records are in flight. Cancel safe.
-    async fn fewer_outstanding_than(&self, count: usize) {
+    async fn wait_for_outstanding_below(&self, count: usize) {
         loop {
-            self.reports.take();
-            if self.producer.context().pulse.outstanding() < count {
+            self.reports.handle_pending();
+            if self.producer.context().pulse.outstanding_count() < count {
                 return;
             }
-            self.reports.arrived().await;
+            self.reports.wait_for_signal().await;
         }
     }
 
@@ -326,21 +328,21 @@ impl KafkaSink {
     /// When the sink uses transactions. A new transactional producer fences other instances, and would duplicate the
     /// records that one of them sent meanwhile. Only the start of a session may fence, because it reads the checkpoint
     /// afterwards.
-    async fn renew(&mut self, batch_size: u64) -> Result<(), KafkaSinkError> {
+    async fn replace_producer(&mut self, batch_size: u64) -> Result<(), KafkaSinkError> {
         self.batch_limit.fetch_min(batch_size, Ordering::Relaxed);
         if self.transactions.is_some() {
             return Err(KafkaSinkError::SmallerBatches { batch_size });
         }
         // A new producer starts new sequence numbers, so it could overtake the records that the old producer has in
         // flight.
-        self.fewer_outstanding_than(1).await;
-        let (producer, reports) = self.settings.make(batch_size)?;
+        self.wait_for_outstanding_below(1).await;
+        let (producer, reports) = self.settings.create_producer(batch_size)?;
         self.reports = reports;
         self.first_records.reset();
         let old = std::mem::replace(&mut self.producer, producer);
-        self.producer.context().succeed(old.context());
+        self.producer.context().inherit_state_from(old.context());
         self.probe.abort();
-        self.probe = self.settings.probe(&self.producer, &self.admin);
+        self.probe = self.settings.spawn_broker_probe(&self.producer, &self.admin);
         self.batch_size = batch_size;
         self.next_batch_size = None;
         // Dropping a producer blocks until its threads have ended.
@@ -352,7 +354,7 @@ impl KafkaSink {
 }
 
 /// Converts a record to librdkafka's message type. librdkafka copies the bytes when the message is sent.
-fn message(record: &Record, opaque: usize) -> BaseRecord<'_, [u8], [u8], usize> {
+fn to_kafka_message(record: &Record, opaque: usize) -> BaseRecord<'_, [u8], [u8], usize> {
     let mut message = BaseRecord::with_opaque_to(&record.topic, opaque).timestamp(record.timestamp_ms);
     if let Some(partition) = record.partition {
         message = message.partition(partition);
@@ -388,20 +390,20 @@ impl Sink for KafkaSink {
         if let Some(hurry) = &self.hurry
             && std::mem::take(&mut self.lingers)
         {
-            hurry.now(&self.producer);
+            hurry.start_flush(&self.producer);
         }
     }
 
     async fn report(&mut self) {
-        self.reports.take();
-        self.reports.arrived().await;
+        self.reports.handle_pending();
+        self.reports.wait_for_signal().await;
     }
 
     async fn ready(&mut self) -> Result<(), SinkError> {
         loop {
             if let Some(transactions) = &mut self.transactions {
-                let settled = transactions.settled(&self.producer, &self.settings.acks);
-                self.reports.during(settled).await?;
+                let settled = transactions.wait_for_call(&self.producer, &self.settings.acks);
+                self.reports.handle_while_awaiting(settled).await?;
             }
             if let Some(error) = self.fatal_error() {
                 return Err(error.into());
@@ -409,16 +411,16 @@ impl Sink for KafkaSink {
             if let Some(error) = self.refused.take() {
                 return Err(error.into());
             }
-            self.measured().await;
+            self.wait_for_measurement().await;
             if let Some(Preparing { name, task }) = &mut self.preparing {
                 let name = Arc::clone(name);
-                let result = self.reports.during(task).await;
+                let result = self.reports.handle_while_awaiting(task).await;
                 self.preparing = None;
                 match result {
-                    Ok(Ok(topic)) => self.learn(name, topic),
+                    Ok(Ok(topic)) => self.store_topic_lookup(name, topic),
                     Ok(Err(error)) => {
-                        self.producer.context().report(Some(error.into_obstacle()?));
-                        self.start_preparing(name, RETRY);
+                        self.producer.context().set_obstacle(Some(error.into_obstacle()?));
+                        self.start_preparing_topic(name, RETRY);
                     }
                     Err(panic) => {
                         return Err(KafkaSinkError::Fatal {
@@ -430,18 +432,18 @@ impl Sink for KafkaSink {
                 continue;
             }
             if let Some(batch_size) = self.next_batch_size {
-                self.renew(batch_size).await?;
+                self.replace_producer(batch_size).await?;
                 continue;
             }
             if self.awaits_first {
-                self.fewer_outstanding_than(1).await;
-                self.first_records.all_reported();
+                self.wait_for_outstanding_below(1).await;
+                self.first_records.note_all_reported();
                 self.awaits_first = false;
                 continue;
             }
             if self.queue_full {
-                let half = self.producer.context().pulse.outstanding().div_ceil(2).max(1);
-                self.fewer_outstanding_than(half).await;
+                let half = self.producer.context().pulse.outstanding_count().div_ceil(2).max(1);
+                self.wait_for_outstanding_below(half).await;
                 self.queue_full = false;
                 continue;
             }
@@ -451,16 +453,18 @@ impl Sink for KafkaSink {
 
     async fn close(mut self, deadline: Instant) -> Result<(), SinkError> {
         let waited = match &mut self.transactions {
-            None => tokio::time::timeout_at(deadline, self.fewer_outstanding_than(1))
+            None => tokio::time::timeout_at(deadline, self.wait_for_outstanding_below(1))
                 .await
                 .is_ok(),
             Some(transactions) => {
-                self.reports.during(transactions.end(&self.producer, deadline)).await;
+                self.reports
+                    .handle_while_awaiting(transactions.abort_open_transaction(&self.producer, deadline))
+                    .await;
                 !transactions.is_open()
             }
         };
         let commits = self.transactions.is_some();
-        let count = self.producer.context().pulse.outstanding();
+        let count = self.producer.context().pulse.outstanding_count();
         // Purge the queue: other threads may hold the producer for a while, and it would go on sending.
         self.producer.purge(PurgeConfig::default().queue().inflight());
         self.probe.abort();

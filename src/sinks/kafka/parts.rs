@@ -18,21 +18,21 @@ pub(crate) fn kafka_parts(pipeline: &Pipeline, kafka: &config::Kafka) -> KafkaSi
         positions: match &pipeline.checkpoint {
             Checkpoint::Kafka(topic) if kafka.exactly_once => Some(PositionTarget {
                 topic: topic.clone(),
-                heading: Heading::of(pipeline),
+                heading: Heading::from_pipeline(pipeline),
                 budget: TransactionBudget::new(transaction_timeout(kafka)),
             }),
             Checkpoint::Kafka(_) | Checkpoint::File | Checkpoint::Shared(_) => None,
         },
-        unknown_topics: unknown_topics(pipeline),
-        names_partitions: pipeline.processors.iter().any(names_partitions),
-        timestamp_field: timestamp_field(pipeline),
+        unknown_topics: unknown_topic_policy(pipeline),
+        names_partitions: pipeline.processors.iter().any(has_partition_column),
+        timestamp_field: describe_timestamp_origin(pipeline),
         batch_limit: Arc::new(AtomicU64::new(u64::MAX)),
     }
 }
 
 /// Decides what to do with a record whose topic does not exist. Such a record is both unroutable and rejected, so it is
 /// refused only if both policies make dead letters. Otherwise the sink waits for the topic, to avoid a loss or a halt.
-pub(crate) fn unknown_topics(pipeline: &Pipeline) -> UnknownTopics {
+pub(crate) fn unknown_topic_policy(pipeline: &Pipeline) -> UnknownTopics {
     let policies = [pipeline.errors.unroutable, pipeline.errors.rejected];
     match &pipeline.dead_letter {
         Some(dead_letter) if policies == [ErrorPolicy::DeadLetter; 2] => UnknownTopics::Reject {
@@ -42,11 +42,11 @@ pub(crate) fn unknown_topics(pipeline: &Pipeline) -> UnknownTopics {
     }
 }
 
-pub(crate) fn timestamp_field(pipeline: &Pipeline) -> String {
+pub(crate) fn describe_timestamp_origin(pipeline: &Pipeline) -> String {
     let columns = pipeline
         .processors
         .iter()
-        .filter_map(|processor| processor.outbox()?.columns.timestamp.as_ref());
+        .filter_map(|processor| processor.as_outbox()?.columns.timestamp.as_ref());
     let mut origins: Vec<String> = columns
         .map(|column| format!("`{}` (columns.timestamp)", column.name))
         .collect();
@@ -54,8 +54,8 @@ pub(crate) fn timestamp_field(pipeline: &Pipeline) -> String {
     origins.join(", or ")
 }
 
-pub(crate) fn names_partitions(processor: &Processor) -> bool {
+pub(crate) fn has_partition_column(processor: &Processor) -> bool {
     processor
-        .outbox()
+        .as_outbox()
         .is_some_and(|outbox| outbox.columns.partition.is_some())
 }

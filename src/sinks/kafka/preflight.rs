@@ -11,11 +11,11 @@ use super::error::client_error;
 use super::request_limit;
 use super::topics;
 use crate::clients::kafka::admin::Admin;
-use crate::clients::kafka::metadata::{REQUEST, first_broker};
+use crate::clients::kafka::metadata::{REQUEST, first_broker_id};
 use crate::clients::kafka::native::creation::Creation;
 use crate::clients::kafka::remedies::refusal_remedy;
 use crate::clients::kafka::replicas::Shortage;
-use crate::clients::kafka::settings::{SettingsOf, describe};
+use crate::clients::kafka::settings::{SettingsOf, fetch_settings};
 use crate::clients::kafka::{checkpoint_topic, replicas};
 use crate::config;
 use crate::model::report::finding::Finding;
@@ -46,11 +46,11 @@ fn check_cluster(kafka: &config::Kafka, pipeline: &config::Pipeline, leads: bool
         .set_log_level(RDKafkaLogLevel::Emerg)
         .create::<BaseProducer>()
         .map_err(unusable)?;
-    reachability::metadata(kafka, REQUEST).map_err(|error| error.to_string())?;
+    reachability::fetch_cluster_metadata(kafka, REQUEST).map_err(|error| error.to_string())?;
     let admin = Admin::new(kafka).map_err(unusable)?;
     // The admin client can only query brokers that it knows from its own metadata request.
-    let metadata = admin.cluster(None).map_err(|error| error.to_string())?;
-    let broker = first_broker(&metadata, admin.brokers()).map_err(|error| error.text)?;
+    let metadata = admin.fetch_metadata(None).map_err(|error| error.to_string())?;
+    let broker = first_broker_id(&metadata, admin.brokers()).map_err(|error| error.text)?;
     let service = admin.service().name().map(|name| format!(" ({name})"));
     let mut findings = vec![Finding::good(
         format!("Kafka {}", kafka.brokers),
@@ -61,37 +61,37 @@ fn check_cluster(kafka: &config::Kafka, pipeline: &config::Pipeline, leads: bool
         ),
     )];
     if leads && let config::Checkpoint::Kafka(topic) = &pipeline.checkpoint {
-        if let Err(error) = checkpoint_topic::check(&admin, topic) {
+        if let Err(error) = checkpoint_topic::validate_checkpoint_topic(&admin, topic) {
             findings.push(Finding::bad("checkpoint", error.text));
         }
-        findings.extend(replica_finding(&admin, &metadata, &topic.name));
+        findings.extend(check_topic_replicas(&admin, &metadata, &topic.name));
     }
     if transactional {
-        findings.extend(transaction_limit(&admin, kafka, broker));
+        findings.extend(check_transaction_timeout(&admin, kafka, broker));
     }
-    let request_limit = request_limit::read(&admin, kafka, broker);
+    let request_limit = request_limit::read_request_limit(&admin, kafka, broker);
     let named = named_topics(pipeline);
     for name in &named {
         let Some(topic) = metadata.topics().iter().find(|topic| topic.name() == name) else {
-            findings.push(missing_topic(&admin, kafka, name));
+            findings.push(check_missing_topic(&admin, kafka, name));
             continue;
         };
-        let settings = describe(&admin, SettingsOf::Topic(name), broker).unwrap_or_default();
-        let room = request_limit.map_or(u64::MAX, |limit| request_limit::batch_room(limit, kafka, name));
-        let limit = settings.number::<u64>("max.message.bytes");
+        let settings = fetch_settings(&admin, SettingsOf::Topic(name), broker).unwrap_or_default();
+        let room = request_limit.map_or(u64::MAX, |limit| request_limit::max_batch_bytes(limit, kafka, name));
+        let limit = settings.numeric_value::<u64>("max.message.bytes");
         let limit = limit.map(|bytes| format!(", records up to {} bytes", bytes.min(room)));
         let text = format!("{} partitions{}", topic.partitions().len(), limit.unwrap_or_default());
         findings.push(Finding::good(format!("topic {name}"), text));
-        findings.extend(super::risks::of(topic, &settings));
-        findings.extend(replica_finding(&admin, &metadata, name));
+        findings.extend(super::risks::topic_risk_findings(topic, &settings));
+        findings.extend(check_topic_replicas(&admin, &metadata, name));
     }
     if routes_by_event(kafka, pipeline) {
-        findings.extend(other_shortage(&admin, &metadata, &named));
+        findings.extend(check_other_topic_replicas(&admin, &metadata, &named));
     }
     Ok(findings)
 }
 
-fn missing_topic(admin: &Admin, kafka: &config::Kafka, name: &str) -> Finding {
+fn check_missing_topic(admin: &Admin, kafka: &config::Kafka, name: &str) -> Finding {
     let subject = format!("topic {name}");
     let Some(wanted) = kafka.create_topics else {
         return Finding::warning(
@@ -99,14 +99,14 @@ fn missing_topic(admin: &Admin, kafka: &config::Kafka, name: &str) -> Finding {
             format!("does not exist. Remedy: {}", admin.service().missing_topic_remedy()),
         );
     };
-    match topics::create(admin, name, wanted, Creation::Trial) {
+    match topics::create_event_topic(admin, name, wanted, Creation::Trial) {
         Ok(()) => Finding::good(subject, "does not exist; it is created when the first event comes"),
         Err(error) => Finding::bad(subject, topics::creation_failure(name, &error).text),
     }
 }
 
-fn replica_finding(admin: &Admin, metadata: &Metadata, topic: &str) -> Option<Finding> {
-    let Shortage { text, is_certain } = replicas::first_shortage(admin, metadata, |name| name == topic)?;
+fn check_topic_replicas(admin: &Admin, metadata: &Metadata, topic: &str) -> Option<Finding> {
+    let Shortage { text, is_certain } = replicas::find_replica_shortage(admin, metadata, |name| name == topic)?;
     Some(match is_certain {
         true => Finding::bad("replicas", text),
         false => Finding::warning("replicas", text),
@@ -114,12 +114,12 @@ fn replica_finding(admin: &Admin, metadata: &Metadata, topic: &str) -> Option<Fi
 }
 
 /// Looks for a lack of in-sync replicas in topics that the pipeline file does not name, but that an event may choose.
-fn other_shortage(admin: &Admin, metadata: &Metadata, named: &[String]) -> Option<Finding> {
+fn check_other_topic_replicas(admin: &Admin, metadata: &Metadata, named: &[String]) -> Option<Finding> {
     let degraded = metadata.topics().iter().filter(|topic| replicas::is_degraded(topic));
     let others = degraded.map(|topic| topic.name());
     let others = others.filter(|name| !name.starts_with("__") && !named.iter().any(|named| named == name));
     let others: Vec<&str> = others.take(MOST_OTHER_TOPICS).collect();
-    let shortage = replicas::first_shortage(admin, metadata, |name| others.contains(&name))?;
+    let shortage = replicas::find_replica_shortage(admin, metadata, |name| others.contains(&name))?;
     Some(Finding::warning(
         "replicas",
         format!("events may be routed to this topic: {}", shortage.text),
@@ -128,7 +128,7 @@ fn other_shortage(admin: &Admin, metadata: &Metadata, named: &[String]) -> Optio
 
 /// Whether events can choose topics that the file does not name.
 fn routes_by_event(kafka: &config::Kafka, pipeline: &config::Pipeline) -> bool {
-    let mut outboxes = pipeline.processors.iter().filter_map(config::Processor::outbox);
+    let mut outboxes = pipeline.processors.iter().filter_map(config::Processor::as_outbox);
     kafka.topic.as_ref().is_some_and(|topic| !topic.is_constant())
         || outboxes.any(|outbox| {
             let template = outbox.topic.as_ref().and_then(config::TopicRule::template);
@@ -137,10 +137,10 @@ fn routes_by_event(kafka: &config::Kafka, pipeline: &config::Pipeline) -> bool {
 }
 
 /// Compares the transaction timeout with the broker's maximum. A trial transaction would fence a running instance.
-fn transaction_limit(admin: &Admin, kafka: &config::Kafka, broker: i32) -> Option<Finding> {
-    let limit: u128 = describe(admin, SettingsOf::Broker, broker)
+fn check_transaction_timeout(admin: &Admin, kafka: &config::Kafka, broker: i32) -> Option<Finding> {
+    let limit: u128 = fetch_settings(admin, SettingsOf::Broker, broker)
         .ok()?
-        .number("transaction.max.timeout.ms")?;
+        .numeric_value("transaction.max.timeout.ms")?;
     let wanted = transaction_timeout(kafka).as_millis();
     let remedy = refusal_remedy(
         RDKafkaErrorCode::InvalidTransactionTimeout,
@@ -158,7 +158,7 @@ fn transaction_limit(admin: &Admin, kafka: &config::Kafka, broker: i32) -> Optio
 /// The topics that the pipeline file names literally, for events or for dead letters.
 fn named_topics(pipeline: &config::Pipeline) -> Vec<String> {
     let dead_letter = pipeline.dead_letter.as_ref();
-    let mut names = pipeline.named_topics();
+    let mut names = pipeline.literal_topics();
     names.extend(dead_letter.and_then(|dead_letter| dead_letter.topic().map(str::to_owned)));
     names.into_iter().collect()
 }

@@ -47,7 +47,7 @@ impl ProducerSettings {
     ///
     /// # Errors
     /// When librdkafka rejects `client_conf`.
-    pub(super) fn make(&self, batch_size: u64) -> Result<(SharedProducer, Reports), KafkaSinkError> {
+    pub(super) fn create_producer(&self, batch_size: u64) -> Result<(SharedProducer, Reports), KafkaSinkError> {
         let context = SinkContext::new(
             self.acks.clone(),
             Arc::clone(&self.status),
@@ -59,7 +59,7 @@ impl ProducerSettings {
             .create_with_context(context)
             .map_err(|error| client_error(&error, &self.config))?;
         let producer: SharedProducer = Arc::new(TokenClient::new(producer, &self.config));
-        let reports = Reports::of(&producer).map_err(|error| KafkaSinkError::Client {
+        let reports = Reports::attach_to_producer(&producer).map_err(|error| KafkaSinkError::Client {
             reason: error.to_string(),
         })?;
         Ok((producer, reports))
@@ -67,9 +67,9 @@ impl ProducerSettings {
 
     /// Spawns a task that probes the brokers and diagnoses stalls until the producer is dropped. Must be called within
     /// a runtime.
-    pub(super) fn probe(&self, producer: &SharedProducer, admin: &AdminOnDemand) -> JoinHandle<()> {
-        let probe = probe(Arc::downgrade(producer), Arc::clone(&producer.context().pulse));
-        let diagnosis = diagnosis::watch(Arc::downgrade(producer), Arc::clone(&self.config), admin.clone());
+    pub(super) fn spawn_broker_probe(&self, producer: &SharedProducer, admin: &AdminOnDemand) -> JoinHandle<()> {
+        let probe = probe_brokers(Arc::downgrade(producer), Arc::clone(&producer.context().pulse));
+        let diagnosis = diagnosis::watch_for_stalls(Arc::downgrade(producer), Arc::clone(&self.config), admin.clone());
         tokio::spawn(async move {
             tokio::join!(probe, diagnosis);
         })
@@ -78,12 +78,12 @@ impl ProducerSettings {
 
 /// Sends metadata requests while the brokers seem unreachable or no reports arrive. librdkafka does not report that
 /// brokers are back, and does not always notice that they are gone.
-async fn probe(producer: Weak<Producer>, pulse: Arc<Pulse>) {
+async fn probe_brokers(producer: Weak<Producer>, pulse: Arc<Pulse>) {
     let mut silence = Silence::default();
     loop {
         sleep(RETRY).await;
         let doubted = pulse.doubted.swap(false, Ordering::Relaxed);
-        let is_silent = silence.is_long(&pulse, Instant::now());
+        let is_silent = silence.take_elapsed_period(&pulse, Instant::now());
         // Clear the flag before the request, so that a failure during the request is not lost.
         let unreachable = pulse.unreachable.swap(false, Ordering::Relaxed);
         if !unreachable && !doubted && !is_silent {
@@ -93,12 +93,12 @@ async fn probe(producer: Weak<Producer>, pulse: Arc<Pulse>) {
         let asked = tokio::task::spawn_blocking(move || {
             let context = producer.context();
             let asking = &context.asking;
-            let answered = asking.metadata(producer.client(), None, PROBE).is_ok();
+            let answered = asking.fetch_metadata(producer.client(), None, PROBE).is_ok();
             match answered {
-                true if unreachable => context.report(None),
+                true if unreachable => context.set_obstacle(None),
                 // Leave the status as it is: it may show another problem.
                 true => {}
-                false => context.report(Some(Obstacle::NoAnswer)),
+                false => context.set_obstacle(Some(Obstacle::NoAnswer)),
             }
             answered
         });
@@ -117,9 +117,9 @@ struct Silence {
 
 impl Silence {
     /// Returns true once for each period of [`SILENCE`] without a delivery report.
-    fn is_long(&mut self, pulse: &Pulse, now: Instant) -> bool {
+    fn take_elapsed_period(&mut self, pulse: &Pulse, now: Instant) -> bool {
         let reports = pulse.reports.load(Ordering::Relaxed);
-        if reports != self.reports || pulse.outstanding() == 0 {
+        if reports != self.reports || pulse.outstanding_count() == 0 {
             *self = Self { reports, since: None };
             return false;
         }

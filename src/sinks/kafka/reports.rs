@@ -27,7 +27,7 @@ impl Reports {
     ///
     /// # Errors
     /// When the pipe cannot be created, for example for lack of file descriptors.
-    pub(super) fn of(producer: &SharedProducer) -> io::Result<Self> {
+    pub(super) fn attach_to_producer(producer: &SharedProducer) -> io::Result<Self> {
         let (wakes, arrived) = pipe::pipe()?;
         let reports = Self {
             signalling: SignallingQueue::new(Queue::main(producer.client()), wakes),
@@ -35,12 +35,12 @@ impl Reports {
             arrived,
         };
         // librdkafka signals only a report that enters an empty queue, so empty the queue now.
-        reports.take();
+        reports.handle_pending();
         Ok(reports)
     }
 
     /// Handles all waiting reports. librdkafka signals no new report until the queue has been emptied.
-    pub(super) fn take(&self) {
+    pub(super) fn handle_pending(&self) {
         // Each poll handles one report, which covers a batch of records.
         while !self.signalling.queue.is_empty() {
             self.producer.poll(Duration::ZERO);
@@ -48,7 +48,7 @@ impl Reports {
     }
 
     /// Waits until librdkafka signals new reports. Cancel safe.
-    pub(super) async fn arrived(&self) {
+    pub(super) async fn wait_for_signal(&self) {
         // The signal may be for reports that were handled already. Such a wake-up is harmless: the next report is
         // signalled again.
         if self.arrived.readable().await.is_ok() {
@@ -58,13 +58,13 @@ impl Reports {
     }
 
     /// Handles reports while it awaits `other`, which may depend on them. Cancel safe if `other` is.
-    pub(super) async fn during<T>(&self, other: impl Future<Output = T>) -> T {
+    pub(super) async fn handle_while_awaiting<T>(&self, other: impl Future<Output = T>) -> T {
         tokio::pin!(other);
         loop {
-            self.take();
+            self.handle_pending();
             tokio::select! {
                 done = &mut other => return done,
-                () = self.arrived() => {}
+                () = self.wait_for_signal() => {}
             }
         }
     }
@@ -108,7 +108,7 @@ mod tests {
              sinks: [{type: kafka, config: {id: k, brokers: '127.0.0.1:1'}}]}}";
         std::fs::write(&path, text).unwrap();
         let pipeline = config::load(&path, &HashMap::new()).unwrap().pipeline;
-        let status = crate::supervisor::status_of(&pipeline);
+        let status = crate::supervisor::new_pipeline_status(&pipeline);
         let config::SinkConfig::Kafka(kafka) = pipeline.sink else {
             panic!("a sink of type kafka")
         };
@@ -125,7 +125,7 @@ mod tests {
     #[tokio::test]
     async fn each_delivery_report_wakes_the_waiter_and_reaches_the_window() {
         let window = window();
-        let (producer, reports) = settings(&window).make(1_000_000).unwrap();
+        let (producer, reports) = settings(&window).create_producer(1_000_000).unwrap();
         // The first notifications are about the unreachable brokers. Later ones are about the records of each purge.
         for round in 0..3_usize {
             drop_one(&producer, round);
@@ -134,8 +134,8 @@ mod tests {
                 if failed.iter().any(|failure| failure.seq == Some(Seq(round as u64))) {
                     break failed;
                 }
-                reports.arrived().await;
-                reports.take();
+                reports.wait_for_signal().await;
+                reports.handle_pending();
             };
             assert_eq!(failed.len(), 1);
         }
@@ -144,9 +144,9 @@ mod tests {
     #[tokio::test]
     async fn reports_are_polled_during_a_wait() {
         let window = window();
-        let (producer, reports) = settings(&window).make(1_000_000).unwrap();
+        let (producer, reports) = settings(&window).create_producer(1_000_000).unwrap();
         drop_one(&producer, 0);
-        reports.during(window.changed()).await;
+        reports.handle_while_awaiting(window.wait_for_report()).await;
         assert_eq!(window.take_failures().len(), 1);
     }
 }

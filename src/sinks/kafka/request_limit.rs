@@ -8,7 +8,7 @@ use crate::config;
 use super::client::client_setting;
 use crate::clients::kafka::admin::Admin;
 use crate::clients::kafka::service::KafkaService;
-use crate::clients::kafka::settings::{SettingsOf, describe};
+use crate::clients::kafka::settings::{SettingsOf, fetch_settings};
 
 /// The request limit in bytes that Azure Event Hubs documents. Its broker settings cannot be queried.
 const EVENT_HUBS: u64 = 1_046_528;
@@ -16,11 +16,11 @@ const EVENT_HUBS: u64 = 1_046_528;
 const FRAME: u64 = 64;
 
 /// Reads the brokers' request limit in bytes; `None` if the broker does not tell. This call blocks.
-pub(super) fn read(admin: &Admin, kafka: &config::Kafka, broker: i32) -> Option<u64> {
+pub(super) fn read_request_limit(admin: &Admin, kafka: &config::Kafka, broker: i32) -> Option<u64> {
     documented_limit(admin.service(), client_setting(kafka, &["message.max.bytes"])).or_else(|| {
-        let settings = describe(admin, SettingsOf::Broker, broker);
+        let settings = fetch_settings(admin, SettingsOf::Broker, broker);
         let settings = settings.inspect_err(|code| tracing::debug!(%code, "cannot read the broker's request limit"));
-        settings.ok()?.number("socket.request.max.bytes")
+        settings.ok()?.numeric_value("socket.request.max.bytes")
     })
 }
 
@@ -31,7 +31,7 @@ fn documented_limit(service: KafkaService, stated: Option<&str>) -> Option<u64> 
 }
 
 /// The largest batch for this topic that fits into a request of `limit` bytes.
-pub(super) fn batch_room(limit: u64, kafka: &config::Kafka, topic: &str) -> u64 {
+pub(super) fn max_batch_bytes(limit: u64, kafka: &config::Kafka, topic: &str) -> u64 {
     let client_id = client_setting(kafka, &["client.id"]).unwrap_or_default();
     let names = topic.len() + client_id.len() + kafka.transactional_id.len();
     limit.saturating_sub(FRAME + names as u64).max(1)

@@ -7,13 +7,13 @@ use crate::model::report::finding::Finding;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
-pub(super) fn of(topic: &MetadataTopic, settings: &KafkaSettings) -> Vec<Finding> {
+pub(super) fn topic_risk_findings(topic: &MetadataTopic, settings: &KafkaSettings) -> Vec<Finding> {
     let is_replicated = topic
         .partitions()
         .iter()
         .any(|partition| partition.replicas().len() > 1);
     // Without a limit, these settings are -1.
-    let limit = |name| settings.number::<u64>(name);
+    let limit = |name| settings.numeric_value::<u64>(name);
     let forgets_soon = limit("retention.bytes").is_some() || limit("retention.ms").is_some_and(|ms| ms < DAY_MS);
     let risks = [
         (
@@ -21,22 +21,22 @@ pub(super) fn of(topic: &MetadataTopic, settings: &KafkaSettings) -> Vec<Finding
             "segment.bytes lowers the limit of max.message.bytes. Remedy: raise segment.bytes",
         ),
         (
-            forgets_soon && settings.has_policy("delete") == Some(true),
+            forgets_soon && settings.has_cleanup_policy("delete") == Some(true),
             "records are deleted by size or within a day, read or not. Remedy: keep retention.bytes and retention.ms \
              above any backlog of a consumer",
         ),
         (
-            settings.text("unclean.leader.election.enable") == Some("true"),
+            settings.text_value("unclean.leader.election.enable") == Some("true"),
             "a replica that lacks acknowledged records may become the leader. Remedy: set \
              unclean.leader.election.enable=false",
         ),
         (
-            is_replicated && settings.number("min.insync.replicas") == Some(1),
+            is_replicated && settings.numeric_value("min.insync.replicas") == Some(1),
             "one replica may acknowledge a record alone, and lose it. Remedy: set min.insync.replicas=2, with three \
              replicas",
         ),
         (
-            settings.has_policy("compact") == Some(true),
+            settings.has_cleanup_policy("compact") == Some(true),
             "compaction deletes all but the last event of each key, read or not. Remedy: set cleanup.policy=delete, \
              unless each event has the whole state",
         ),

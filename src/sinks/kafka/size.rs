@@ -41,7 +41,7 @@ impl KafkaSink {
                 service.topic_limit_remedy()
             )
         } else if let Some(limit) = topic.request_limit.filter(|_| plain > topic.request_room) {
-            let size = match (self.codec, self.sent_size(record, plain)) {
+            let size = match (self.codec, self.measure_wire_size(record, plain)) {
                 (_, None) => return SizeVerdict::Later,
                 (_, Some(size)) if size <= topic.request_room => return SizeVerdict::Fits(plain),
                 (None, Some(_)) => format!("{plain} bytes"),
@@ -60,7 +60,7 @@ impl KafkaSink {
         }
         if !topic.fresh {
             // An operator may have raised the limit since the last record that was over it.
-            self.start_preparing(Arc::clone(&record.topic), Duration::ZERO);
+            self.start_preparing_topic(Arc::clone(&record.topic), Duration::ZERO);
             return SizeVerdict::Later;
         }
         SizeVerdict::TooLarge(DeliveryError {
@@ -70,13 +70,13 @@ impl KafkaSink {
     }
 
     /// The size of the record's batch on the wire; `None` until it is measured.
-    fn sent_size(&mut self, record: &Record, plain: u64) -> Option<u64> {
+    fn measure_wire_size(&mut self, record: &Record, plain: u64) -> Option<u64> {
         let Some(codec) = self.codec else { return Some(plain) };
         match self.measurement.take() {
             Some(Measurement::Done { plain: of, compressed }) if of == plain => Some(compressed),
             _ => {
                 let record = record.clone();
-                let task = tokio::task::spawn_blocking(move || codec.batch_len(&record));
+                let task = tokio::task::spawn_blocking(move || codec.estimate_batch_len(&record));
                 self.measurement = Some(Measurement::Running { plain, task });
                 None
             }
@@ -84,10 +84,10 @@ impl KafkaSink {
     }
 
     /// Waits until a running measurement is done. Cancel safe.
-    pub(super) async fn measured(&mut self) {
+    pub(super) async fn wait_for_measurement(&mut self) {
         if let Some(Measurement::Running { plain, task }) = &mut self.measurement {
             let plain = *plain;
-            let compressed = self.reports.during(task).await.unwrap_or(plain);
+            let compressed = self.reports.handle_while_awaiting(task).await.unwrap_or(plain);
             self.measurement = Some(Measurement::Done { plain, compressed });
         }
     }

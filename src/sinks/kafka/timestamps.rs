@@ -39,19 +39,19 @@ impl TimestampRange {
         // A negative value means no limit.
         let limit = |name| {
             settings
-                .number::<i64>(name)
+                .numeric_value::<i64>(name)
                 .map(|ms| if ms < 0 { i64::MAX } else { ms })
         };
         // Brokers before 3.6 have one limit for both directions.
         let either = limit("message.timestamp.difference.max.ms");
         let lower = |name| limit(name).into_iter().chain(either).min();
-        let retention = match settings.has_policy("delete") {
+        let retention = match settings.has_cleanup_policy("delete") {
             Some(false) => i64::MAX,
             Some(true) | None => limit("retention.ms").unwrap_or(DEFAULT_RETENTION_MS),
         };
         let before = lower("message.timestamp.before.max.ms").unwrap_or(i64::MAX);
         let ahead = lower("message.timestamp.after.max.ms").unwrap_or(DEFAULT_AHEAD_MS);
-        let (max_age_ms, max_ahead_ms) = match settings.text("message.timestamp.type") {
+        let (max_age_ms, max_ahead_ms) = match settings.text_value("message.timestamp.type") {
             // The broker replaces every timestamp itself.
             Some("LogAppendTime") => (i64::MAX, i64::MAX),
             _ => (retention.min(before) / 2, ahead - CLOCK_SKEW_MS.min(ahead / 2)),
@@ -71,7 +71,7 @@ impl TimestampRange {
     }
 
     /// Gives the record the time of sending if its own is out of range. `field` names the origin of timestamps for the log.
-    pub(super) fn apply(&mut self, record: &mut Record, now_ms: i64, field: &str) {
+    pub(super) fn replace_if_out_of_range(&mut self, record: &mut Record, now_ms: i64, field: &str) {
         let age_ms = now_ms.saturating_sub(record.timestamp_ms);
         let (warned, reason) = if age_ms > self.max_age_ms {
             (
@@ -155,7 +155,7 @@ mod tests {
             (&[("message.timestamp.after.max.ms", "9223372036854775807")], -DAY, true),
         ] {
             let mut sent = record(age_ms);
-            range(settings).apply(&mut sent, NOW, "");
+            range(settings).replace_if_out_of_range(&mut sent, NOW, "");
             assert_eq!(sent == record(age_ms), stays, "{settings:?} {age_ms}");
         }
     }
@@ -163,8 +163,8 @@ mod tests {
     #[test]
     fn a_second_replacement_keeps_the_original_time() {
         let mut sent = record(5 * DAY);
-        range(&[]).apply(&mut sent, NOW, "");
-        range(&[]).apply(&mut sent, NOW + 5 * DAY, "");
+        range(&[]).replace_if_out_of_range(&mut sent, NOW, "");
+        range(&[]).replace_if_out_of_range(&mut sent, NOW + 5 * DAY, "");
         assert_eq!(sent.timestamp_ms, NOW + 5 * DAY);
         let values: Vec<_> = sent.headers.into_iter().filter_map(|header| header.value).collect();
         assert_eq!(values, [(NOW - 5 * DAY).to_string()]);

@@ -11,10 +11,10 @@ use super::producer::Producer;
 use super::request_limit;
 use super::timestamps::{TimestampRange, now_ms};
 use crate::clients::kafka::admin::Admin;
-use crate::clients::kafka::metadata::{REQUEST, first_broker, lists, unavailable};
+use crate::clients::kafka::metadata::{REQUEST, contains_topic, first_broker_id, unavailable_error};
 use crate::clients::kafka::native::creation::{Creation, CreationError, WantedTopic, create_topic};
 use crate::clients::kafka::obstacle::LookupError;
-use crate::clients::kafka::settings::{KafkaSettings, SettingsOf, describe};
+use crate::clients::kafka::settings::{KafkaSettings, SettingsOf, fetch_settings};
 use crate::config;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use crate::model::record::Record;
@@ -73,7 +73,7 @@ pub(super) struct Topic {
 /// # Errors
 /// `Unavailable` if a retry can succeed, and `Refused` if a person must act. A missing topic is a fault of the record
 /// if `unknown` says so.
-pub(super) fn prepare(
+pub(super) fn prepare_topic(
     producer: &Producer,
     admin: &Admin,
     kafka: &config::Kafka,
@@ -92,8 +92,9 @@ pub(super) fn prepare(
             Some(code) => match &kafka.create_topics {
                 Some(wanted) if !created => {
                     // Load the metadata into the admin client too, so that it knows which broker to ask.
-                    first_broker(&admin.cluster(None)?, admin.brokers())?;
-                    create(admin, name, *wanted, Creation::Real).map_err(|error| creation_failure(name, &error))?;
+                    first_broker_id(&admin.fetch_metadata(None)?, admin.brokers())?;
+                    create_event_topic(admin, name, *wanted, Creation::Real)
+                        .map_err(|error| creation_failure(name, &error))?;
                     created = true;
                 }
                 _ => {
@@ -122,32 +123,34 @@ pub(super) fn prepare(
             },
         }
     }
-    let metadata = admin.cluster(Some(name))?;
-    let broker = first_broker(&metadata, admin.brokers())?;
-    let settings = settings_or_defaults(admin, name, broker)?;
-    let request_limit = request_limit::read(admin, kafka, broker);
+    let metadata = admin.fetch_metadata(Some(name))?;
+    let broker = first_broker_id(&metadata, admin.brokers())?;
+    let settings = read_settings_or_defaults(admin, name, broker)?;
+    let request_limit = request_limit::read_request_limit(admin, kafka, broker);
     let partitions = metadata.topics().iter().find(|topic| topic.name() == name);
-    if let Some(topic) = partitions.filter(|_| !producer.context().destinations().topics.contains(name)) {
-        super::risks::of(topic, &settings).iter().for_each(Finding::log);
+    if let Some(topic) = partitions.filter(|_| !producer.context().lock_destinations().topics.contains(name)) {
+        super::risks::topic_risk_findings(topic, &settings)
+            .iter()
+            .for_each(Finding::log);
     }
     let partitions = partitions.map_or(0, |topic| topic.partitions().len());
-    wait_online(admin, name, partitions);
+    wait_for_partitions_online(admin, name, partitions);
     Ok(Topic {
         partitions,
-        limit: largest_batch(&settings).unwrap_or(DEFAULT_LIMIT),
-        is_limit_assumed: settings.text("max.message.bytes").is_none(),
+        limit: topic_max_batch_bytes(&settings).unwrap_or(DEFAULT_LIMIT),
+        is_limit_assumed: settings.text_value("max.message.bytes").is_none(),
         request_limit,
-        request_room: request_limit.map_or(u64::MAX, |limit| request_limit::batch_room(limit, kafka, name)),
+        request_room: request_limit.map_or(u64::MAX, |limit| request_limit::max_batch_bytes(limit, kafka, name)),
         fresh: true,
-        needs_key: settings.has_policy("compact") == Some(true),
+        needs_key: settings.has_cleanup_policy("compact") == Some(true),
         timestamps: TimestampRange::new(&settings, now_ms()),
     })
 }
 
 /// A batch must also fit into one segment.
-fn largest_batch(settings: &KafkaSettings) -> Option<u64> {
-    let segment = settings.number("segment.bytes").unwrap_or(u64::MAX);
-    Some(segment.min(settings.number("max.message.bytes")?))
+fn topic_max_batch_bytes(settings: &KafkaSettings) -> Option<u64> {
+    let segment = settings.numeric_value("segment.bytes").unwrap_or(u64::MAX);
+    Some(segment.min(settings.numeric_value("max.message.bytes")?))
 }
 
 /// Waits for a limited time until each partition accepts writes.
@@ -155,11 +158,11 @@ fn largest_batch(settings: &KafkaSettings) -> Option<u64> {
 /// Kafka names a leader before the leader has opened its partition. The leader could then refuse one batch and accept
 /// the next, which ends the session: see `without_offset`. The wait is limited so that an offline partition does not
 /// block the others.
-fn wait_online(admin: &Admin, topic: &str, partitions: usize) {
+fn wait_for_partitions_online(admin: &Admin, topic: &str, partitions: usize) {
     let mut patience = Patience::new(Instant::now());
     for partition in 0..i32::try_from(partitions).unwrap_or(i32::MAX) {
         loop {
-            let left = patience.left(Instant::now());
+            let left = patience.time_left(Instant::now());
             if left.is_zero() {
                 return;
             }
@@ -169,7 +172,7 @@ fn wait_online(admin: &Admin, topic: &str, partitions: usize) {
                 Err(error) => {
                     tracing::debug!(topic, partition, error = %error, "the partition is not ready for writes yet");
                     let code = error.rdkafka_error_code();
-                    patience.answered(Instant::now(), code.is_some_and(is_being_made));
+                    patience.extend_if_being_created(Instant::now(), code.is_some_and(is_partition_being_created));
                 }
             }
             std::thread::sleep(ONLINE_WAIT);
@@ -178,7 +181,7 @@ fn wait_online(admin: &Admin, topic: &str, partitions: usize) {
 }
 
 /// Whether the error code means that the leader has not opened the partition yet.
-fn is_being_made(code: RDKafkaErrorCode) -> bool {
+fn is_partition_being_created(code: RDKafkaErrorCode) -> bool {
     matches!(
         code,
         RDKafkaErrorCode::NotLeaderForPartition | RDKafkaErrorCode::UnknownTopicOrPartition
@@ -200,11 +203,11 @@ impl Patience {
         }
     }
 
-    fn left(&self, now: Instant) -> Duration {
+    fn time_left(&self, now: Instant) -> Duration {
         self.until.saturating_duration_since(now)
     }
 
-    fn answered(&mut self, now: Instant, is_being_made: bool) {
+    fn extend_if_being_created(&mut self, now: Instant, is_being_made: bool) {
         if is_being_made {
             self.until = (now + ONLINE).min(self.at_most);
         }
@@ -216,9 +219,9 @@ impl Patience {
 fn look_up_without_creating(producer: &Producer, name: &str) -> Result<Option<RDKafkaErrorCode>, LookupError> {
     let asking = &producer.context().asking;
     let metadata = asking
-        .metadata(producer.client(), None, REQUEST)
+        .fetch_metadata(producer.client(), None, REQUEST)
         .map_err(|_| LookupError::no_answer(asking.brokers()))?;
-    Ok((!lists(&metadata, name)).then_some(RDKafkaErrorCode::UnknownTopicOrPartition))
+    Ok((!contains_topic(&metadata, name)).then_some(RDKafkaErrorCode::UnknownTopicOrPartition))
 }
 
 /// Returns `None` if the topic exists, or else an error code. The request creates the topic if the broker creates
@@ -226,7 +229,7 @@ fn look_up_without_creating(producer: &Producer, name: &str) -> Result<Option<RD
 fn look_up_or_auto_create(producer: &Producer, name: &str) -> Result<Option<RDKafkaErrorCode>, LookupError> {
     let asking = &producer.context().asking;
     let metadata = asking
-        .metadata(producer.client(), Some(name), REQUEST)
+        .fetch_metadata(producer.client(), Some(name), REQUEST)
         .map_err(|error| {
             let code = error.rdkafka_error_code();
             match code {
@@ -235,12 +238,12 @@ fn look_up_or_auto_create(producer: &Producer, name: &str) -> Result<Option<RDKa
                     | RDKafkaErrorCode::BrokerTransportFailure
                     | RDKafkaErrorCode::AllBrokersDown,
                 ) => LookupError::no_answer(asking.brokers()),
-                _ => unavailable(format!("cannot read the metadata of topic `{name}`: {error}")).into(),
+                _ => unavailable_error(format!("cannot read the metadata of topic `{name}`: {error}")).into(),
             }
         })?;
     // An answer without brokers may lack topics too. Do not trust it, because a missing topic can get the record
     // rejected.
-    first_broker(&metadata, asking.brokers())?;
+    first_broker_id(&metadata, asking.brokers())?;
     let topic = metadata.topics().iter().find(|topic| topic.name() == name);
     let code = match topic {
         None => Some(RDKafkaErrorCode::UnknownTopicOrPartition),
@@ -264,7 +267,7 @@ fn look_up_or_auto_create(producer: &Producer, name: &str) -> Result<Option<RDKa
 }
 
 /// Creates a topic for events, unless it exists already.
-pub(super) fn create(
+pub(super) fn create_event_topic(
     admin: &Admin,
     name: &str,
     wanted: config::CreateTopics,
@@ -296,16 +299,16 @@ pub(super) fn creation_failure(name: &str, error: &CreationError) -> DeliveryErr
                 "the broker does not accept `{name}` as a new topic's name: it must differ from all others in more than `.` and `_`"
             ),
         },
-        code if error.is_by_rule() || code == Code::InvalidReplicationFactor => {
-            unavailable(format!("{text}. Remedy: change create_topics, or create it by hand"))
+        code if error.is_policy_or_config_error() || code == Code::InvalidReplicationFactor => {
+            unavailable_error(format!("{text}. Remedy: change create_topics, or create it by hand"))
         }
-        _ => unavailable(text),
+        _ => unavailable_error(text),
     }
 }
 
-fn settings_or_defaults(admin: &Admin, name: &str, broker: i32) -> Result<KafkaSettings, DeliveryError> {
+fn read_settings_or_defaults(admin: &Admin, name: &str, broker: i32) -> Result<KafkaSettings, DeliveryError> {
     use RDKafkaErrorCode as Code;
-    let reason = match describe(admin, SettingsOf::Topic(name), broker) {
+    let reason = match fetch_settings(admin, SettingsOf::Topic(name), broker) {
         Ok(settings) => return Ok(settings),
         Err(code) => code,
     };
@@ -323,7 +326,7 @@ fn settings_or_defaults(admin: &Admin, name: &str, broker: i32) -> Result<KafkaS
             );
             Ok(KafkaSettings::default())
         }
-        reason => Err(unavailable(format!(
+        reason => Err(unavailable_error(format!(
             "cannot read max.message.bytes of topic `{name}`: {reason}"
         ))),
     }
@@ -398,8 +401,8 @@ mod tests {
         let gives_up_after = |is_being_made: bool| {
             let mut patience = Patience::new(begun);
             (1..).find(|seconds| {
-                patience.answered(after(*seconds), is_being_made);
-                patience.left(after(*seconds)).is_zero()
+                patience.extend_if_being_created(after(*seconds), is_being_made);
+                patience.time_left(after(*seconds)).is_zero()
             })
         };
         assert_eq!(gives_up_after(false), Some(10));

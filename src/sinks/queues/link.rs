@@ -38,7 +38,7 @@ impl<C> SharedConnection<C> {
     }
 }
 
-/// One attempt's use of the connection. Unless [`Lease::keep`] is called, the next attempt gets a new connection. So an
+/// One attempt's use of the connection. Unless [`Lease::keep_connection`] is called, the next attempt gets a new connection. So an
 /// attempt that times out also gives up its connection.
 #[derive(Debug)]
 pub(super) struct Lease<'a, C> {
@@ -48,7 +48,7 @@ pub(super) struct Lease<'a, C> {
 }
 
 impl<C> Lease<'_, C> {
-    pub(super) fn keep(mut self) {
+    pub(super) fn keep_connection(mut self) {
         self.is_sound = true;
     }
 }

@@ -14,7 +14,7 @@ pub(super) fn event_id(record: &Record) -> &str {
 }
 
 /// The id itself if it has 1 to `longest` printable ASCII characters, and else its SHA-256 in hexadecimal digits.
-pub(super) fn plain_id(id: &[u8], longest: usize) -> String {
+pub(super) fn printable_or_hashed_id(id: &[u8], longest: usize) -> String {
     match (1..=longest).contains(&id.len()) && id.iter().all(u8::is_ascii_graphic) {
         true => String::from_utf8_lossy(id).into_owned(),
         false => reqsign_core::hash::hex_sha256(id),
@@ -22,12 +22,12 @@ pub(super) fn plain_id(id: &[u8], longest: usize) -> String {
 }
 
 /// The id by which a target recognises a repeat of the record.
-pub(super) fn repeat_id(prefix: &str, record: &Record, longest: usize) -> String {
+pub(super) fn dedup_id(prefix: &str, record: &Record, longest: usize) -> String {
     let id = match record.about.as_ref().and_then(|about| about.id_scope.as_deref()) {
         Some(scope) => [prefix, scope, ":", event_id(record)].concat(),
         None => [prefix, event_id(record)].concat(),
     };
-    plain_id(id.as_bytes(), longest)
+    printable_or_hashed_id(id.as_bytes(), longest)
 }
 
 /// A header's value as one line of text. It is percent-encoded if it is not UTF-8 or has a control character.
@@ -45,9 +45,9 @@ mod tests {
 
     #[test]
     fn an_id_that_a_target_would_refuse_is_hashed() {
-        assert_eq!(plain_id(b"order-1", 7), "order-1");
+        assert_eq!(printable_or_hashed_id(b"order-1", 7), "order-1");
         for id in [&b"order-12"[..], b"a b", b"", b"\xff"] {
-            assert_eq!(plain_id(id, 7).len(), 64, "{id:?}");
+            assert_eq!(printable_or_hashed_id(id, 7).len(), 64, "{id:?}");
         }
     }
 

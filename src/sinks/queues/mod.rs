@@ -71,7 +71,7 @@ pub(super) fn start(config: &QueueConfig, aged: &AgedStreams, acks: Acks, status
 
 /// Logs in to the target, and looks at the topics that the pipeline file names. Sends no message.
 pub(super) async fn preflight(config: &QueueConfig, pipeline: &Pipeline) -> Vec<Finding> {
-    let topics = pipeline.named_topics();
+    let topics = pipeline.literal_topics();
     let looking = async {
         match &config.target {
             QueueTarget::Nats(nats) => nats::preflight(nats, pipeline).await,
@@ -89,9 +89,9 @@ pub(super) async fn preflight(config: &QueueConfig, pipeline: &Pipeline) -> Vec<
 }
 
 /// The warnings of [`preflight`]. A failure needs no warning, because the sink itself reports it.
-pub(super) async fn risks(config: &QueueConfig, pipeline: &Pipeline) -> Vec<Finding> {
+pub(super) async fn check_risks(config: &QueueConfig, pipeline: &Pipeline) -> Vec<Finding> {
     let mut findings = match &config.target {
-        QueueTarget::Rabbitmq(rabbitmq) => Vec::from_iter(rabbitmq::risk(rabbitmq)),
+        QueueTarget::Rabbitmq(rabbitmq) => Vec::from_iter(rabbitmq::non_persistent_warning(rabbitmq)),
         // SQS stores every message that it acknowledges.
         QueueTarget::Aws(aws) if aws.service == AwsService::Sqs => Vec::new(),
         _ => preflight(config, pipeline).await,

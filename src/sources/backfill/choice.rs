@@ -31,14 +31,14 @@ impl OldRows {
         let resumed = checkpoint.and_then(Position::backfill).cloned();
         let earlier = match (checkpoint, &resumed) {
             (None, _) => (!is_past_backfill).then(Scope::default),
-            (_, Some(resumed)) => resumed.scope.as_ref().map(|scope| scope.selected.with(&scope.earlier)),
-            (Some(checkpoint), None) => checkpoint.read_by().map(|read_by| read_by.known().clone()),
+            (_, Some(resumed)) => resumed.scope.as_ref().map(|scope| scope.selected.union(&scope.earlier)),
+            (Some(checkpoint), None) => checkpoint.read_by().map(|read_by| read_by.last_run_scope().clone()),
         };
         let selected = plan.source.scope();
         let earlier = earlier.filter(|earlier| selected.has_tables_beyond(earlier));
         Self {
-            is_backfill_due: match plan.existing_rows() {
-                _ if plan.backfill().is_none() => false,
+            is_backfill_due: match plan.existing_rows_setting() {
+                _ if plan.backfill_settings().is_none() => false,
                 Some(ExistingRows::Publish) => true,
                 Some(ExistingRows::Skip) => checkpoint.is_none(),
                 None => checkpoint.is_none() || resumed.is_some(),
@@ -54,19 +54,21 @@ impl OldRows {
         self.new_tables.as_ref().filter(|_| self.is_backfill_due)
     }
 
-    pub(super) fn is_new(&self, case: NameCase, schema: &str, name: &str) -> bool {
-        self.new_tables.as_ref().is_some_and(|new| new.has(case, schema, name))
+    pub(super) fn is_new_table(&self, case: NameCase, schema: &str, name: &str) -> bool {
+        self.new_tables
+            .as_ref()
+            .is_some_and(|new| new.includes_table(case, schema, name))
     }
 
     /// Whether the pipeline file decides about this table's rows, so that PostgreSQL's source must not copy them.
     pub(in crate::sources) fn needs_no_copy(&self, schema: &str, name: &str) -> bool {
-        let is_decided = self.is_backfill_due || self.plan.existing_rows() == Some(ExistingRows::Skip);
-        is_decided && self.is_new(NameCase::Sensitive, schema, name)
+        let is_decided = self.is_backfill_due || self.plan.existing_rows_setting() == Some(ExistingRows::Skip);
+        is_decided && self.is_new_table(NameCase::Sensitive, schema, name)
     }
 }
 
 impl BackfillPlan {
-    fn existing_rows(&self) -> Option<ExistingRows> {
+    fn existing_rows_setting(&self) -> Option<ExistingRows> {
         match &self.purpose {
             BackfillPurpose::Pipeline(pipeline) => pipeline.existing_rows,
             BackfillPurpose::None | BackfillPurpose::Replay(_) => None,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
-use super::inserted::identity;
+use super::inserted::row_identity;
 use super::keys::RowKey;
 use super::plan::PlannedTable;
 use crate::model::event::{Change, Flaw, Operation, Origin, Oversized, RowChange};
@@ -45,7 +45,7 @@ impl<'a> Chunks<'a> {
     }
 
     /// Takes at least one of the keys, from the front, and returns their rows in that order.
-    pub(super) async fn next(
+    pub(super) async fn fetch_next_chunk(
         &mut self,
         connection: &mut TableConnection,
         keys: &mut VecDeque<RowKey>,
@@ -55,8 +55,8 @@ impl<'a> Chunks<'a> {
         let places: HashMap<_, usize> = asked.clone().map(|key| key.identity).zip(0..).collect();
         let statement = format!(
             "{} WHERE {}",
-            table.select(&all, &[]),
-            table.among(&table.key, asked.map(|key| &key.key))
+            table.select_sql(&all, &[]),
+            table.key_in_condition(&table.key, asked.map(|key| &key.key))
         );
         let (mut kept, mut bytes, mut filled) = (BTreeMap::new(), 0, Ok(()));
         let size = |row: &Row| row.values.len() * CELL_BYTES + row.byte_len();
@@ -65,9 +65,9 @@ impl<'a> Chunks<'a> {
                 values: vec![Value::Absent; all.len()],
             };
             if filled.is_ok() {
-                filled = table.fill(&mut row.values, &all, cells);
+                filled = table.fill_row(&mut row.values, &all, cells);
             }
-            let place = places.get(&identity(table, table.key.iter().map(|at| &row.values[*at])));
+            let place = places.get(&row_identity(table, table.key.iter().map(|at| &row.values[*at])));
             if let Some(place) = place.filter(|place| **place < count) {
                 bytes += size(&row);
                 kept.insert(*place, row);
@@ -80,11 +80,13 @@ impl<'a> Chunks<'a> {
                 (count, bytes) = (place, bytes - size(&row));
             }
         };
-        connection.each_row(&statement, &mut take).await?;
-        connection.release(table).await?;
+        connection.for_each_row(&statement, &mut take).await?;
+        connection.release_table_locks(table).await?;
         filled?;
         if kept.len() < count {
-            return Err(table.unexpected("a row for each key that the snapshot has").into());
+            return Err(table
+                .unexpected_result_error("a row for each key that the snapshot has")
+                .into());
         }
         self.limit = (count * CHUNK_BYTES / bytes.max(1))
             .min(self.limit * 4)
@@ -94,20 +96,24 @@ impl<'a> Chunks<'a> {
             .zip(kept.into_values())
             .map(|(key, row)| SnapshotRow {
                 key,
-                time_us: self.planned.time.as_ref().and_then(|time| time.micros(&row.values)),
-                change: self.change(row),
+                time_us: self
+                    .planned
+                    .time
+                    .as_ref()
+                    .and_then(|time| time.row_time_us(&row.values)),
+                change: self.row_to_change(row),
             });
         Ok(rows.collect())
     }
 
-    fn change(&self, mut row: Row) -> Change {
+    fn row_to_change(&self, mut row: Row) -> Change {
         let (table, bytes) = (&self.planned.table, row.byte_len() as u64);
         if bytes > self.max_row_bytes {
             return Change::Oversized(Oversized {
                 origin: Origin::Table(table.name.to_string()),
                 bytes,
                 limit: self.max_row_bytes,
-                outline: Some(Oversized::outline(&table.table, row.values)),
+                outline: Some(Oversized::partial_insert(&table.table, row.values)),
             });
         }
         let mut flaws = Vec::new();

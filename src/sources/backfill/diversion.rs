@@ -47,12 +47,17 @@ impl Diversion {
     }
 
     /// Replaces `log` by a channel to the backfill, if one is due. The stream starts at `start`.
-    pub(in crate::sources) fn apply(self, log: &mut LogChannel, start: &Position, word: OperatorWord) -> bool {
+    pub(in crate::sources) fn divert_if_backfill_due(
+        self,
+        log: &mut LogChannel,
+        start: &Position,
+        word: OperatorWord,
+    ) -> bool {
         let is_past_backfill = start.read_by().is_some_and(|read_by| read_by.is_past_backfill);
-        if is_past_backfill && log.batches.last().is_none() {
+        if is_past_backfill && log.batches.last_sent_position().is_none() {
             tracing::info!("an earlier run was past the backfill; to backfill again, start once with --from-slot");
         }
-        let old_rows = OldRows::new(&self.plan, log.batches.last(), word, is_past_backfill);
+        let old_rows = OldRows::new(&self.plan, log.batches.last_sent_position(), word, is_past_backfill);
         let mut next = old_rows.next_backfill().cloned().map(Arc::new);
         let position = match old_rows.resumed {
             // The start may differ from the saved position after a fail-over or an accepted gap.
@@ -63,7 +68,7 @@ impl Diversion {
             None if next.is_none() => return false,
             None => BackfillPosition {
                 scope: next.take(),
-                ..BackfillPosition::before(start.clone())
+                ..BackfillPosition::before_first_row(start.clone())
             },
         };
         let (sender, batches) = mpsc::channel(1);
@@ -114,7 +119,7 @@ impl LogChannel {
 
 impl DivertedStream {
     /// The next batch; `None` if the source's connection has ended. Cancel safe.
-    pub(super) async fn next(&mut self) -> Option<LogBatch> {
+    pub(super) async fn next_batch(&mut self) -> Option<LogBatch> {
         self.batches.recv().await
     }
 
@@ -125,7 +130,7 @@ impl DivertedStream {
 
     /// Awaits `work`, and discards the stream's batches meanwhile. Returns `None` if the source's connection ends first,
     /// because the pipeline's lock is then lost.
-    pub(super) async fn beside<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
+    pub(super) async fn discard_batches_during<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         let discard = async { while self.batches.recv().await.is_some() {} };
         tokio::select! {
             biased; // nothing is handed over without the lock

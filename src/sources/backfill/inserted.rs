@@ -8,7 +8,7 @@ use crate::model::batch::LogBatch;
 use crate::model::event::Change;
 use crate::model::position::RowIdentity;
 use crate::model::row::Value;
-use crate::sources::table_access::{TableDescription, TableError, temporary_database};
+use crate::sources::table_access::{TableDescription, TableError, open_temporary_database};
 
 #[derive(Debug)]
 pub(super) struct InsertedRows {
@@ -19,16 +19,16 @@ pub(super) struct InsertedRows {
 impl InsertedRows {
     pub(super) fn new() -> Result<Self, TableError> {
         Ok(Self {
-            database: temporary_database("(identity BLOB PRIMARY KEY)")?,
+            database: open_temporary_database("(identity BLOB PRIMARY KEY)")?,
             count: 0,
         })
     }
 
     /// Notes the rows that a batch inserts into these tables.
-    pub(super) fn note(&mut self, batch: &LogBatch, tables: &[&TableDescription]) -> Result<(), TableError> {
+    pub(super) fn add_from_batch(&mut self, batch: &LogBatch, tables: &[&TableDescription]) -> Result<(), TableError> {
         let mut insert = self.database.prepare_cached("INSERT OR IGNORE INTO rows VALUES (?1)")?;
         for event in &batch.events {
-            if let Some(identity) = inserted_identity(&event.change, tables) {
+            if let Some(identity) = inserted_row_identity(&event.change, tables) {
                 insert.execute([identity.0.to_be_bytes()])?;
                 self.count += 1;
             }
@@ -36,7 +36,7 @@ impl InsertedRows {
         Ok(())
     }
 
-    pub(super) fn has(&self, identity: RowIdentity) -> Result<bool, TableError> {
+    pub(super) fn contains(&self, identity: RowIdentity) -> Result<bool, TableError> {
         if self.count == 0 {
             return Ok(false);
         }
@@ -46,19 +46,19 @@ impl InsertedRows {
 }
 
 /// `None` unless the change inserts a row into one of the tables, and the log has the row's key.
-fn inserted_identity(change: &Change, tables: &[&TableDescription]) -> Option<RowIdentity> {
-    let (in_log, row) = change.inserted()?;
+fn inserted_row_identity(change: &Change, tables: &[&TableDescription]) -> Option<RowIdentity> {
+    let (in_log, row) = change.inserted_row()?;
     let logged = format!("{}.{}", in_log.schema, in_log.name);
     let table = tables.iter().find(|table| table.is_logged_as(&logged))?;
     let key = table.key.iter().map(|at| {
         let logged_at = in_log.column_index(&table.table.columns[*at].name)?;
         row.values.get(logged_at)
     });
-    Some(identity(table, key.collect::<Option<Vec<_>>>()?))
+    Some(row_identity(table, key.collect::<Option<Vec<_>>>()?))
 }
 
 /// The identity of the row with this primary key. Event ids are derived from it, so it must never change.
-pub(super) fn identity<'a>(table: &TableDescription, key: impl IntoIterator<Item = &'a Value>) -> RowIdentity {
+pub(super) fn row_identity<'a>(table: &TableDescription, key: impl IntoIterator<Item = &'a Value>) -> RowIdentity {
     let mut hash = Sha256::new_with_prefix(table.name.as_bytes());
     for value in key {
         if let Value::Text(bytes) | Value::Bytes(bytes) = value {

@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use super::inserted::identity;
+use super::inserted::row_identity;
 use super::plan::PlannedTable;
 use crate::model::position::{RowIdentity, TableCursor, TiedRows};
 use crate::model::row::Value;
@@ -55,7 +55,12 @@ pub(super) struct KeyPages<'a> {
 
 impl<'a> KeyPages<'a> {
     pub(super) fn new(planned: &'a PlannedTable) -> Self {
-        let done = planned.tied.iter().flat_map(TiedRows::done).copied().collect();
+        let done = planned
+            .tied
+            .iter()
+            .flat_map(TiedRows::done_identities)
+            .copied()
+            .collect();
         Self {
             planned,
             after: planned.after.clone(),
@@ -66,7 +71,10 @@ impl<'a> KeyPages<'a> {
     }
 
     /// `None` at the end of the table.
-    pub(super) async fn next(&mut self, connection: &mut TableConnection) -> Result<Option<Vec<RowKey>>, SourceError> {
+    pub(super) async fn fetch_next_page(
+        &mut self,
+        connection: &mut TableConnection,
+    ) -> Result<Option<Vec<RowKey>>, SourceError> {
         if self.is_at_end {
             return Ok(None);
         }
@@ -74,15 +82,17 @@ impl<'a> KeyPages<'a> {
         let telling = order.telling.filter(|_| table.dialect == Dialect::Postgres);
         let statement = format!(
             "{} WHERE {} ORDER BY {} LIMIT {PAGE_ROWS}",
-            table.select(&order.columns, if telling.is_some() { &WRITTEN } else { &[] }),
-            self.planned.remaining(&self.after),
-            table.order_by(&order.columns),
+            table.select_sql(&order.columns, if telling.is_some() { &WRITTEN } else { &[] }),
+            self.planned.remaining_rows_condition(&self.after),
+            table.order_by_sql(&order.columns),
         );
         let (mut rows, mut values) = (Vec::new(), vec![Value::Absent; table.columns.len()]);
         connection
-            .each_row(&statement, &mut |cells| rows.push(self.row(cells, &mut values)))
+            .for_each_row(&statement, &mut |cells| {
+                rows.push(self.parse_sorted_row(cells, &mut values))
+            })
             .await?;
-        connection.release(table).await?;
+        connection.release_table_locks(table).await?;
         let mut rows: Vec<SortedRow> = rows.into_iter().collect::<Result<_, _>>()?;
         self.is_at_end = rows.len() < PAGE_ROWS;
         let is_tie = |one: &SortedRow, other: &SortedRow| {
@@ -108,18 +118,18 @@ impl<'a> KeyPages<'a> {
         Ok(Some(keys))
     }
 
-    fn row(&self, mut cells: Cells, values: &mut [Value]) -> Result<SortedRow, TableError> {
+    fn parse_sorted_row(&self, mut cells: Cells, values: &mut [Value]) -> Result<SortedRow, TableError> {
         let PlannedTable { table, order, .. } = self.planned;
         let mut written = [0; 3];
         for (number, cell) in written
             .iter_mut()
             .zip(cells.drain(order.columns.len().min(cells.len())..))
         {
-            *number = table.number(cell)?;
+            *number = table.parse_number(cell)?;
         }
-        table.fill(values, &order.columns, cells)?;
+        table.fill_row(values, &order.columns, cells)?;
         Ok(SortedRow {
-            identity: identity(table, table.key.iter().map(|at| &values[*at])),
+            identity: row_identity(table, table.key.iter().map(|at| &values[*at])),
             key: table.key_texts(&table.key, values)?,
             values: table.key_texts(&order.columns, values)?,
             written,
@@ -143,19 +153,19 @@ impl<'a> KeyPages<'a> {
                 ((!is_one_transaction).then_some(Reverse(age)), statement, place)
             });
         }
-        let is_new = |row: &SortedRow| !self.done.contains(&row.identity.short());
+        let is_new = |row: &SortedRow| !self.done.contains(&row.identity.short_bytes());
         group.sort_by_key(is_new);
-        let listed: Arc<[_]> = group.iter().map(|row| row.identity.short()).collect();
+        let listed: Arc<[_]> = group.iter().map(|row| row.identity.short_bytes()).collect();
         for (row, count) in group.iter_mut().zip(1..).filter(|(row, _)| is_new(row)) {
             let cursor = match count < listed.len() {
-                true => self.planned.cursor(
+                true => self.planned.build_cursor(
                     &before,
                     Some(TiedRows {
                         group: Arc::clone(&listed),
                         count,
                     }),
                 ),
-                false => self.planned.cursor(&self.after, None),
+                false => self.planned.build_cursor(&self.after, None),
             };
             keys.push(RowKey {
                 identity: row.identity,

@@ -34,7 +34,7 @@ pub(super) use choice::OldRows;
 pub use diversion::Diversion;
 use diversion::Diverted;
 pub(crate) use plan::{BackfillPlan, BackfillPurpose};
-pub(crate) use preflight::findings;
+pub(crate) use preflight::check_new_tables;
 pub(crate) use replay::RowReplay;
 
 /// A backfill that waits for one connection of the source to start streaming.
@@ -54,7 +54,7 @@ pub(crate) struct BackfillEnd {
 
 impl Backfill {
     /// Makes the source's next connection divert its batches if a backfill is due.
-    pub(crate) fn prepare(plan: &Arc<BackfillPlan>, options: SourceOptions, log: &mut LogChannel) -> Self {
+    pub(crate) fn install_diversion(plan: &Arc<BackfillPlan>, options: SourceOptions, log: &mut LogChannel) -> Self {
         let (diversion, diverted) = Diversion::new(Arc::clone(plan));
         log.diversion = Some(diversion);
         Self {
@@ -73,7 +73,7 @@ impl Backfill {
             };
         };
         let stop = diverted.log.stop.clone();
-        let reading = Box::pin(read(&self.plan, &mut diverted, self.stall_timeout));
+        let reading = Box::pin(send_rows_and_position(&self.plan, &mut diverted, self.stall_timeout));
         let result = stop.run_until_cancelled(reading).await;
         if result.is_none() {
             // As at any stop, the stream keeps the lock until the last checkpoint is saved.
@@ -91,7 +91,11 @@ impl Backfill {
 impl BackfillEnd {
     /// Gives the pipeline's channel back. Returns true if the backfill is complete, so that the log must be read now.
     /// `streamed` is the result of the source's connection.
-    pub(crate) fn restore(self, log: &mut LogChannel, streamed: Result<(), SourceError>) -> Result<bool, SourceError> {
+    pub(crate) fn restore_log_channel(
+        self,
+        log: &mut LogChannel,
+        streamed: Result<(), SourceError>,
+    ) -> Result<bool, SourceError> {
         if let Some(own) = self.log {
             *log = own;
         }
@@ -100,12 +104,16 @@ impl BackfillEnd {
 }
 
 /// Hands over the remaining rows, and then the log's position. Returns false if the source's stream ended first.
-async fn read(plan: &BackfillPlan, diverted: &mut Diverted, stall_timeout: Duration) -> Result<bool, SourceError> {
-    let is_abandoned = plan.backfill().is_none() && plan.replay().is_none();
+async fn send_rows_and_position(
+    plan: &BackfillPlan,
+    diverted: &mut Diverted,
+    stall_timeout: Duration,
+) -> Result<bool, SourceError> {
+    let is_abandoned = plan.backfill_settings().is_none() && plan.row_replay().is_none();
     if let Some(unread) = diverted.position.unread.take() {
-        diverted.accept(TableError::Unread { rows: unread })?;
+        diverted.require_gap_accepted(TableError::Unread { rows: unread })?;
     }
-    if let Some(choice) = plan.choice()
+    if let Some(choice) = plan.selection_checksum()
         && diverted
             .position
             .choice
@@ -113,34 +121,34 @@ async fn read(plan: &BackfillPlan, diverted: &mut Diverted, stall_timeout: Durat
             .is_some_and(|before| before != choice)
     {
         if diverted.position.after.is_some() {
-            diverted.accept(TableError::OtherChoice)?;
+            diverted.require_gap_accepted(TableError::OtherChoice)?;
         }
         diverted.position.total = None;
     }
     if is_abandoned {
-        diverted.accept(TableError::Abandoned)?;
-    } else if !reading::rows(plan, diverted, stall_timeout).await? {
+        diverted.require_gap_accepted(TableError::Abandoned)?;
+    } else if !reading::send_remaining_rows(plan, diverted, stall_timeout).await? {
         return Ok(false);
     }
     let (log, rows) = (diverted.position.log.clone(), diverted.position.rows);
     let mut end = Some(empty_batch(match diverted.next.take() {
         None => log,
-        scope => position_of(&BackfillPosition {
+        scope => wrap_backfill_position(&BackfillPosition {
             rows,
             scope,
-            ..BackfillPosition::before(log)
+            ..BackfillPosition::before_first_row(log)
         }),
     }));
     Ok(diverted
         .stream
-        .beside(diverted.log.batches.hand_over(&mut end))
+        .discard_batches_during(diverted.log.batches.send_batch(&mut end))
         .await
         .is_some())
 }
 
 impl Diverted {
     /// Returns the error, unless the operator has accepted that rows are missing.
-    fn accept(&self, gap: TableError) -> Result<(), TableError> {
+    fn require_gap_accepted(&self, gap: TableError) -> Result<(), TableError> {
         if self.word != OperatorWord::AcceptGap {
             return Err(gap);
         }
@@ -149,7 +157,7 @@ impl Diverted {
             %gap,
             "a gap was accepted by the operator; some rows of the backfill are not published"
         );
-        self.log.view.gap_accepted();
+        self.log.view.record_accepted_gap();
         Ok(())
     }
 }
@@ -163,6 +171,6 @@ fn empty_batch(end: Position) -> LogBatch {
     }
 }
 
-fn position_of(backfill: &BackfillPosition) -> Position {
+fn wrap_backfill_position(backfill: &BackfillPosition) -> Position {
     Position::Backfill(Box::new(backfill.clone()))
 }

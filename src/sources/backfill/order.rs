@@ -23,8 +23,8 @@ pub(super) struct RowOrder {
 
 impl RowOrder {
     /// The order of these columns, and then of the primary key.
-    pub(super) fn by(table: &TableDescription, mut columns: Vec<usize>) -> Result<Self, TableError> {
-        let has_counter = columns.iter().any(|at| is_counter(table, *at));
+    pub(super) fn from_columns(table: &TableDescription, mut columns: Vec<usize>) -> Result<Self, TableError> {
+        let has_counter = columns.iter().any(|at| is_counter_column(table, *at));
         let (telling, rest) = (
             columns.len(),
             table
@@ -36,9 +36,9 @@ impl RowOrder {
         );
         let has_ties = table.selection == Selection::Outbox && !has_counter && !rest.is_empty();
         columns.extend(rest);
-        table.demand_order(&columns)?;
+        table.require_sortable_columns(&columns)?;
         Ok(Self {
-            names: table.names(&columns).into(),
+            names: table.column_names(&columns).into(),
             columns,
             telling: has_ties.then_some(telling),
         })
@@ -51,7 +51,7 @@ impl RowOrder {
         time: Option<usize>,
         wanted: &str,
     ) -> Result<Self, SourceError> {
-        let counter = (0..table.columns.len()).find(|at| is_counter(table, *at));
+        let counter = (0..table.columns.len()).find(|at| is_counter_column(table, *at));
         let mut best = counter.or(time).filter(|_| table.selection == Selection::Outbox);
         if let Some(at) = best.filter(|at| !table.key.contains(at) && (counter.is_some() || table.has_integer_key())) {
             let with_null = format!("{wanted} AND {} IS NULL", table.columns[at].quoted);
@@ -59,11 +59,11 @@ impl RowOrder {
                 best = time.filter(|_| !table.has_integer_key());
             }
         }
-        Ok(Self::by(table, Vec::from_iter(best))?)
+        Ok(Self::from_columns(table, Vec::from_iter(best))?)
     }
 
     /// Says for how many aggregates the order of writing cannot be known; `None` if there are none.
-    pub(super) async fn doubt(
+    pub(super) async fn check_order_ambiguity(
         &self,
         connection: &mut TableConnection,
         table: &TableDescription,
@@ -92,7 +92,7 @@ impl RowOrder {
         let tie = if telling.is_empty() {
             "0".to_owned()
         } else {
-            format!("concat_ws(',', {})", table.list(telling))
+            format!("concat_ws(',', {})", table.column_list_sql(telling))
         };
         // PostgreSQL knows the order inside one transaction. After an UPDATE, it knows only the order of the updates.
         // The rows of one statement may fill gaps in earlier pages, so their order is known only within a page.
@@ -114,7 +114,7 @@ impl RowOrder {
              GROUP BY a, t) ties WHERE n > 1 AND is_unknown",
             table.quoted
         );
-        let count = connection.number(table, &statement).await?;
+        let count = connection.query_number(table, &statement).await?;
         Ok((count > 0).then(|| {
             format!(
                 "`{}` is read in the order of {}; for at least {count} {what}, that may not be the order in which the \
@@ -127,6 +127,6 @@ impl RowOrder {
     }
 }
 
-fn is_counter(table: &TableDescription, column: usize) -> bool {
+fn is_counter_column(table: &TableDescription, column: usize) -> bool {
     table.columns[column].usable_as == ColumnUse::Counter { is_in_blocks: false }
 }

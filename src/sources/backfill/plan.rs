@@ -7,7 +7,7 @@ use crate::config::{Backfill, NamePattern, Pipeline, SourceConfig};
 use crate::model::event::Selection;
 use crate::model::position::{BackfillScope, TableCursor, TiedRows};
 use crate::sources::SourceError;
-use crate::sources::table_access::{TableConnection, TableDescription, TableError, TimeColumn, all_of};
+use crate::sources::table_access::{TableConnection, TableDescription, TableError, TimeColumn, join_with_and};
 
 const NAME_THE_TIME: &str = "name the column with the event's time in `columns.timestamp` of the outbox processor, or \
                              with --time-column";
@@ -45,18 +45,18 @@ pub(super) struct PlannedTable {
 
 impl PlannedTable {
     /// The SQL condition for the wanted rows after the row with these values.
-    pub(super) fn remaining(&self, after: &[String]) -> String {
-        let after = (!after.is_empty()).then(|| self.table.after(&self.order.columns, after));
-        all_of([Some(self.wanted.clone()), after])
+    pub(super) fn remaining_rows_condition(&self, after: &[String]) -> String {
+        let after = (!after.is_empty()).then(|| self.table.after_key_condition(&self.order.columns, after));
+        join_with_and([Some(self.wanted.clone()), after])
     }
 
-    pub(super) fn cursor(&self, values: &[String], tied: Option<TiedRows>) -> Result<TableCursor, TableError> {
+    pub(super) fn build_cursor(&self, values: &[String], tied: Option<TiedRows>) -> Result<TableCursor, TableError> {
         let seal = self.seal.as_ref().filter(|_| self.is_masked);
         Ok(TableCursor {
             table: self.table.name.clone(),
             columns: self.order.names.clone(),
             values: match seal {
-                Some(seal) => vec![seal.close(values).ok_or(TableError::Sealed)?],
+                Some(seal) => vec![seal.encrypt(values).ok_or(TableError::Sealed)?],
                 None => values.to_vec(),
             },
             is_sealed: seal.is_some(),
@@ -65,12 +65,12 @@ impl PlannedTable {
     }
 
     /// Continues after the cursor, and in its order. `is_named` says whether the pipeline file names an order.
-    fn resume(&mut self, cursor: &TableCursor, is_named: bool) -> Result<(), TableError> {
+    fn resume_after_cursor(&mut self, cursor: &TableCursor, is_named: bool) -> Result<(), TableError> {
         if cursor.columns != self.order.names {
             let columns = cursor.columns.iter().map(|name| self.table.table.column_index(name));
             let earlier = columns
                 .collect::<Option<_>>()
-                .and_then(|columns| RowOrder::by(&self.table, columns).ok());
+                .and_then(|columns| RowOrder::from_columns(&self.table, columns).ok());
             self.order = earlier
                 .filter(|earlier| !is_named && earlier.names == cursor.columns)
                 .ok_or_else(|| TableError::OtherOrder {
@@ -84,7 +84,7 @@ impl PlannedTable {
             true => self
                 .seal
                 .as_ref()
-                .and_then(|seal| seal.open(cursor.values.first()?))
+                .and_then(|seal| seal.decrypt(cursor.values.first()?))
                 .ok_or(TableError::Sealed)?,
             false => cursor.values.clone(),
         };
@@ -92,13 +92,13 @@ impl PlannedTable {
     }
 }
 
-pub(super) fn matches(pattern: &NamePattern, stored: &TableDescription) -> bool {
-    pattern.matches_in(stored.table.name_case, &stored.table.schema, &stored.table.name)
+pub(super) fn pattern_matches_table(pattern: &NamePattern, stored: &TableDescription) -> bool {
+    pattern.matches_with_case(stored.table.name_case, &stored.table.schema, &stored.table.name)
 }
 
 impl BackfillPlan {
     /// The pipeline file's settings; `None` if it asks for no backfill.
-    pub(super) fn backfill(&self) -> Option<&Backfill> {
+    pub(super) fn backfill_settings(&self) -> Option<&Backfill> {
         match &self.purpose {
             BackfillPurpose::Pipeline(pipeline) => pipeline.backfill.as_ref(),
             BackfillPurpose::None | BackfillPurpose::Replay(_) => None,
@@ -106,8 +106,8 @@ impl BackfillPlan {
     }
 
     /// A checksum of the settings that choose the rows.
-    pub(super) fn choice(&self) -> Option<u32> {
-        let Backfill { tables, condition, .. } = self.backfill()?;
+    pub(super) fn selection_checksum(&self) -> Option<u32> {
+        let Backfill { tables, condition, .. } = self.backfill_settings()?;
         let texts: Vec<&str> = tables
             .iter()
             .map(NamePattern::as_str)
@@ -116,7 +116,7 @@ impl BackfillPlan {
         Some(crc32fast::hash(texts.join("\n").as_bytes()))
     }
 
-    pub(crate) fn replay(&self) -> Option<&RowReplay> {
+    pub(crate) fn row_replay(&self) -> Option<&RowReplay> {
         match &self.purpose {
             BackfillPurpose::Replay(replay) => Some(replay),
             BackfillPurpose::None | BackfillPurpose::Pipeline(_) => None,
@@ -124,28 +124,28 @@ impl BackfillPlan {
     }
 
     /// The patterns that limit a backfill of this scope; empty if there is no limit.
-    pub(super) fn only(&self, scope: Option<&BackfillScope>) -> &[NamePattern] {
+    pub(super) fn table_patterns(&self, scope: Option<&BackfillScope>) -> &[NamePattern] {
         let is_first = scope.is_none_or(|scope| scope.earlier.is_empty());
-        self.backfill()
+        self.backfill_settings()
             .filter(|_| is_first)
             .map_or(&[], |backfill| &backfill.tables)
     }
 
     /// Chooses among the selected tables, and leaves out what is before the cursor.
-    pub(super) async fn tables(
+    pub(super) async fn plan_tables(
         &self,
         connection: &mut TableConnection,
         mut tables: Vec<TableDescription>,
         scope: Option<&BackfillScope>,
         cursor: Option<&TableCursor>,
     ) -> Result<Vec<PlannedTable>, SourceError> {
-        if let Some(replay) = self.replay() {
-            replay.miss_tables(&tables);
+        if let Some(replay) = self.row_replay() {
+            replay.note_missing_tables(&tables);
         }
-        let only = self.only(scope);
+        let only = self.table_patterns(scope);
         if let Some(pattern) = only
             .iter()
-            .find(|pattern| !tables.iter().any(|table| matches(pattern, table)))
+            .find(|pattern| !tables.iter().any(|table| pattern_matches_table(pattern, table)))
         {
             return Err(TableError::NoTable {
                 pattern: pattern.as_str().to_owned(),
@@ -153,50 +153,54 @@ impl BackfillPlan {
             .into());
         }
         tables.retain(|stored| {
-            (only.is_empty() || only.iter().any(|pattern| matches(pattern, stored)))
-                && scope.is_none_or(|scope| scope.has(stored.table.name_case, &stored.table.schema, &stored.table.name))
+            (only.is_empty() || only.iter().any(|pattern| pattern_matches_table(pattern, stored)))
+                && scope.is_none_or(|scope| {
+                    scope.includes_table(stored.table.name_case, &stored.table.schema, &stored.table.name)
+                })
                 && cursor.is_none_or(|cursor| stored.name >= cursor.table)
-                && (self.replay().is_none() || stored.selection == Selection::Outbox)
+                && (self.row_replay().is_none() || stored.selection == Selection::Outbox)
         });
         let mut planned = Vec::new();
         for table in tables {
-            planned.push(self.table(connection, table, cursor).await?);
+            planned.push(self.plan_table(connection, table, cursor).await?);
         }
         Ok(planned)
     }
 
-    async fn table(
+    async fn plan_table(
         &self,
         connection: &mut TableConnection,
         table: TableDescription,
         cursor: Option<&TableCursor>,
     ) -> Result<PlannedTable, SourceError> {
-        table.demand_fit()?;
-        let fields = self.source.outbox_fields().of_table(&table.table);
-        let named_time = self.replay().and_then(|replay| replay.time_column.as_deref());
+        table.require_readable_in_order()?;
+        let fields = self.source.outbox_fields().fields_for_table(&table.table);
+        let named_time = self.row_replay().and_then(|replay| replay.time_column.as_deref());
         let time = table.time_column(
             named_time.unwrap_or(fields.time_column),
             fields.time_form.clone(),
             NAME_THE_TIME,
         );
-        let (time, wanted, order_by) = match (self.replay(), self.backfill()) {
+        let (time, wanted, order_by) = match (self.row_replay(), self.backfill_settings()) {
             // All kept rows are wanted. They need neither a time nor the id of an earlier delivery.
             (Some(replay), _) if replay.times.since.is_none() => (time.ok(), None, &replay.order_by[..]),
             (Some(replay), _) => {
                 let time = time?;
-                let wanted = replay.rows_of(connection, &table, &fields, &time).await?;
+                let wanted = replay
+                    .build_wanted_rows_condition(connection, &table, &fields, &time)
+                    .await?;
                 (Some(time), Some(wanted), &replay.order_by[..])
             }
             (None, Some(backfill)) => (time.ok(), backfill.condition.clone(), &backfill.order_by[..]),
             (None, None) => (None, None, &[][..]),
         };
-        let wanted = all_of([wanted, table.published.clone()]);
+        let wanted = join_with_and([wanted, table.published.clone()]);
         let named = order_by
             .iter()
-            .map(|name| table.column(name, "correct `start.backfill.order_by` or --order-by"));
+            .map(|name| table.column_index(name, "correct `start.backfill.order_by` or --order-by"));
         let order = match order_by {
             [] => RowOrder::choose(connection, &table, time.as_ref().map(|time| time.at), &wanted).await?,
-            _ => RowOrder::by(&table, named.collect::<Result<_, _>>()?)?,
+            _ => RowOrder::from_columns(&table, named.collect::<Result<_, _>>()?)?,
         };
         let processors = match &self.purpose {
             BackfillPurpose::Pipeline(pipeline) => &pipeline.processors[..],
@@ -205,7 +209,7 @@ impl BackfillPlan {
         let mut planned = PlannedTable {
             is_masked: seal::is_masked(processors, &table.table, &order.names),
             seal: CursorSeal::new(processors),
-            time: time.filter(|_| self.replay().is_some()),
+            time: time.filter(|_| self.row_replay().is_some()),
             after: Vec::new(),
             tied: None,
             wanted,
@@ -213,21 +217,21 @@ impl BackfillPlan {
             table,
         };
         if let Some(cursor) = cursor.filter(|cursor| cursor.table == planned.table.name) {
-            planned.resume(cursor, !order_by.is_empty())?;
+            planned.resume_after_cursor(cursor, !order_by.is_empty())?;
         }
         Ok(planned)
     }
 
     /// Says for how many of the table's aggregates the order of writing cannot be known; `None` if there are none.
-    pub(super) async fn doubt(
+    pub(super) async fn check_order_ambiguity(
         &self,
         connection: &mut TableConnection,
         planned: &PlannedTable,
     ) -> Result<Option<String>, SourceError> {
-        let fields = self.source.outbox_fields().of_table(&planned.table.table);
+        let fields = self.source.outbox_fields().fields_for_table(&planned.table.table);
         planned
             .order
-            .doubt(connection, &planned.table, &fields, &planned.wanted)
+            .check_order_ambiguity(connection, &planned.table, &fields, &planned.wanted)
             .await
     }
 }

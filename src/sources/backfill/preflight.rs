@@ -17,7 +17,7 @@ const EXISTING: &str = "existing rows";
 const MOST_COUNTED: u64 = 10_000_000;
 
 /// Says what the next start does with the old rows of each table that is new to the pipeline.
-pub(crate) async fn findings(pipeline: &Pipeline, checkpoint: Option<&Position>) -> Vec<Finding> {
+pub(crate) async fn check_new_tables(pipeline: &Pipeline, checkpoint: Option<&Position>) -> Vec<Finding> {
     let (source, mut findings) = (pipeline.source.clone(), Vec::new());
     if !source.selects_tables() && !source.selects_outbox_tables() {
         return findings;
@@ -27,26 +27,26 @@ pub(crate) async fn findings(pipeline: &Pipeline, checkpoint: Option<&Position>)
         purpose: BackfillPurpose::Pipeline(Box::new(pipeline.clone())),
     });
     let old_rows = OldRows::new(&plan, checkpoint, OperatorWord::Nothing, false);
-    let resumed = old_rows.resumed.iter().filter(|_| plan.backfill().is_some());
+    let resumed = old_rows.resumed.iter().filter(|_| plan.backfill_settings().is_some());
     let resumed = resumed.map(|position| (position.scope.as_deref(), position.after.as_ref()));
     let backfills: Vec<_> = resumed
         .chain(old_rows.next_backfill().map(|scope| (Some(scope), None)))
         .collect();
     let checked = async {
         let mut connection = TableConnection::connect(&plan.source).await?;
-        let tables = connection.tables().await?;
+        let tables = connection.list_tables().await?;
         let mut others: Vec<_> = tables.iter().collect();
         for &(scope, cursor) in &backfills {
-            connection.demand_snapshots()?;
-            plan.hidden_table(&mut connection, &tables, scope)
+            connection.require_snapshot_support()?;
+            plan.check_for_hidden_table(&mut connection, &tables, scope)
                 .await?
                 .map_or(Ok(()), Err)?;
-            for planned in plan.tables(&mut connection, tables.clone(), scope, cursor).await? {
+            for planned in plan.plan_tables(&mut connection, tables.clone(), scope, cursor).await? {
                 findings.extend(check_backfill(&plan, &mut connection, &planned).await?);
                 others.retain(|table| table.name != planned.table.name);
             }
         }
-        let copied = connection.copied_tables().await?;
+        let copied = connection.list_tables_awaiting_copy().await?;
         for table in others {
             let is_copied = copied.iter().any(|name| **name == *table.name);
             findings.extend(check_existing_rows(&mut connection, table, &old_rows, is_copied).await);
@@ -66,9 +66,9 @@ async fn check_backfill(
     connection: &mut TableConnection,
     planned: &PlannedTable,
 ) -> Result<Vec<Finding>, SourceError> {
-    let (table, remaining) = (&planned.table, planned.remaining(&planned.after));
-    let select = table.select(&Vec::from_iter(0..table.columns.len()), &[]);
-    connection.each_row(&format!("{select} LIMIT 0"), &mut drop).await?;
+    let (table, remaining) = (&planned.table, planned.remaining_rows_condition(&planned.after));
+    let select = table.select_sql(&Vec::from_iter(0..table.columns.len()), &[]);
+    connection.for_each_row(&format!("{select} LIMIT 0"), &mut drop).await?;
     let rows = row_count_text(connection.count_up_to(table, &remaining, MOST_COUNTED).await?);
     let order = format!(
         "`{}` is read in the order of {}",
@@ -77,7 +77,7 @@ async fn check_backfill(
     );
     let mut findings = vec![
         Finding::good(EXISTING, format!("the backfill publishes {rows} of `{}`", table.name)),
-        plan.doubt(connection, planned)
+        plan.check_order_ambiguity(connection, planned)
             .await?
             .map_or(Finding::good(BACKFILL, order), |doubt| {
                 Finding::warning(BACKFILL, doubt)
@@ -103,7 +103,7 @@ async fn check_existing_rows(
     is_copied: bool,
 ) -> Option<Finding> {
     let (table, name) = (&stored.table, &stored.name);
-    let is_new = old_rows.is_new(table.name_case, &table.schema, &table.name);
+    let is_new = old_rows.is_new_table(table.name_case, &table.schema, &table.name);
     let is_copied = is_copied && !old_rows.needs_no_copy(&table.schema, &table.name);
     if !is_new && !is_copied {
         return None;

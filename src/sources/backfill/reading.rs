@@ -13,7 +13,7 @@ use super::inserted::InsertedRows;
 use super::keys::KeyPages;
 use super::plan::{BackfillPlan, PlannedTable};
 use super::snapshot::Snapshot;
-use super::{empty_batch, position_of};
+use super::{empty_batch, wrap_backfill_position};
 use crate::model::batch::LogBatch;
 use crate::model::event::ChangeEvent;
 use crate::model::position::{BackfillPosition, BackfilledRow, EventPosition, Position};
@@ -25,7 +25,7 @@ const BATCH_EVENTS: usize = 1024;
 const REPORT: Duration = Duration::from_secs(30);
 
 /// Hands over the rows after the diverted position. Returns false if the source's stream ended first.
-pub(super) async fn rows(
+pub(super) async fn send_remaining_rows(
     plan: &BackfillPlan,
     diverted: &mut Diverted,
     stall_timeout: Duration,
@@ -34,9 +34,9 @@ pub(super) async fn rows(
         log, stream, position, ..
     } = diverted;
     // The log's position is saved before anything else, as at every first start.
-    let mut start = Some(empty_batch(position_of(position)));
+    let mut start = Some(empty_batch(wrap_backfill_position(position)));
     // The stream's batches must wait meanwhile: they have the first rows that the backfill must leave out.
-    log.batches.hand_over_if(&mut start, || !stream.has_ended()).await;
+    log.batches.send_batch_if(&mut start, || !stream.has_ended()).await;
     if start.is_some() {
         return Ok(false);
     }
@@ -44,7 +44,7 @@ pub(super) async fn rows(
     let Diverted {
         log, stream, position, ..
     } = diverted;
-    let Some(inserted) = snapshot.inserted_rows(stream, position).await? else {
+    let Some(inserted) = snapshot.read_inserted_rows(stream, position).await? else {
         return Ok(false);
     };
     let sender = RowSender {
@@ -56,14 +56,14 @@ pub(super) async fn rows(
         reported: Instant::now(),
     };
     if stream
-        .beside(Box::pin(sender.send_all(snapshot)))
+        .discard_batches_during(Box::pin(sender.send_all(snapshot)))
         .await
         .transpose()?
         .is_none()
     {
         return Ok(false);
     }
-    if plan.replay().is_some() {
+    if plan.row_replay().is_some() {
         return Ok(true);
     }
     // The log's position is handed over only afterwards, so that it proves a complete backfill.
@@ -75,7 +75,7 @@ pub(super) async fn rows(
             .is_some_and(|saved| saved.rows >= rows)
     };
     if stream
-        .beside(async { log.confirmed.wait_for(has_all).await.is_ok() })
+        .discard_batches_during(async { log.confirmed.wait_for(has_all).await.is_ok() })
         .await
         != Some(true)
     {
@@ -105,14 +105,14 @@ struct RowSender<'a> {
 impl RowSender<'_> {
     async fn send_all(mut self, mut snapshot: Snapshot) -> Result<(), SourceError> {
         let tables: Vec<_> = snapshot.tables.iter().map(|planned| &planned.table).collect();
-        let mut watch = snapshot.connection.lock_watch(&tables).await?;
+        let mut watch = snapshot.connection.open_lock_watch(&tables).await?;
         let mut unsent = None;
         let sending = self.send_tables(&mut snapshot, &mut unsent);
         let sent = match &mut watch {
             None => sending.await,
             Some(watch) => tokio::select! {
                 biased; // writers go first; a batch that was not handed over stays in `unsent`
-                error = watch.until_in_the_way() => Err(error.into()),
+                error = watch.wait_until_blocking_others() => Err(error.into()),
                 sent = sending => sent,
             },
         };
@@ -122,21 +122,21 @@ impl RowSender<'_> {
         }
         // The last batch waits without a snapshot, which would keep the server from removing old row versions.
         if unsent.is_some() {
-            self.batches.hand_over(&mut unsent).await;
+            self.batches.send_batch(&mut unsent).await;
         }
         sent
     }
 
     async fn send_tables(&mut self, snapshot: &mut Snapshot, unsent: &mut Option<LogBatch>) -> Result<(), SourceError> {
-        let counts = snapshot.counts().await?;
+        let counts = snapshot.count_remaining_rows().await?;
         if self.position.total.is_none() {
             let total = self.position.rows + counts.iter().sum::<u64>();
             (self.position.total, self.position.least) = (Some(total), Some(total.saturating_sub(self.inserted.count)));
             // The count is saved even if the target takes no row.
-            *unsent = Some(empty_batch(position_of(self.position)));
-            self.hand_over(unsent).await?;
+            *unsent = Some(empty_batch(wrap_backfill_position(self.position)));
+            self.send_batch(unsent).await?;
         }
-        self.report("backfill started");
+        self.log_progress("backfill started");
         let first = self.position.rows;
         for (planned, counted) in snapshot.tables.iter().zip(counts) {
             let read = match self.send_table(&mut snapshot.connection, planned, unsent).await {
@@ -150,12 +150,12 @@ impl RowSender<'_> {
                 // The cursor has passed the missing rows, so a restart must not simply go on.
                 let rows = counted.abs_diff(read);
                 self.position.unread = Some(rows);
-                *unsent = Some(empty_batch(position_of(self.position)));
+                *unsent = Some(empty_batch(wrap_backfill_position(self.position)));
                 return Err(TableError::Unread { rows }.into());
             }
         }
         // This tells the sink that it need not wait to fill a batch.
-        *unsent = Some(empty_batch(position_of(self.position)));
+        *unsent = Some(empty_batch(wrap_backfill_position(self.position)));
         Ok(())
     }
 
@@ -170,41 +170,41 @@ impl RowSender<'_> {
             KeyPages::new(planned),
             Chunks::new(planned, self.plan.source.max_message_bytes()),
         );
-        while let Some(page) = pages.next(connection).await? {
+        while let Some(page) = pages.fetch_next_page(connection).await? {
             let mut keys = VecDeque::new();
             for key in page {
-                if !self.inserted.has(key.identity)? {
+                if !self.inserted.contains(key.identity)? {
                     keys.push_back(key);
-                } else if let Some(replay) = self.plan.replay() {
-                    replay.tally.findings().unpublished += 1;
+                } else if let Some(replay) = self.plan.row_replay() {
+                    replay.tally.lock_findings().unpublished += 1;
                 }
             }
             while !keys.is_empty() {
-                let mut rows = chunks.next(connection, &mut keys).await?.into_iter();
+                let mut rows = chunks.fetch_next_chunk(connection, &mut keys).await?.into_iter();
                 while rows.len() > 0 {
-                    *unsent = Some(self.batch(planned, &mut rows));
-                    self.hand_over(unsent).await?;
+                    *unsent = Some(self.build_batch(planned, &mut rows));
+                    self.send_batch(unsent).await?;
                 }
                 if self.reported.elapsed() >= REPORT {
-                    self.report("backfill continues");
+                    self.log_progress("backfill continues");
                 }
             }
         }
         Ok(pages.count)
     }
 
-    async fn hand_over(&mut self, unsent: &mut Option<LogBatch>) -> Result<(), TableError> {
+    async fn send_batch(&mut self, unsent: &mut Option<LogBatch>) -> Result<(), TableError> {
         let stalled = self.stall_timeout;
-        timeout(stalled, self.batches.hand_over(unsent))
+        timeout(stalled, self.batches.send_batch(unsent))
             .await
             .map_err(|_| TableError::Stalled { stalled })
     }
 
     /// Makes a batch of the next rows.
-    fn batch(&mut self, planned: &PlannedTable, rows: &mut impl Iterator<Item = SnapshotRow>) -> LogBatch {
+    fn build_batch(&mut self, planned: &PlannedTable, rows: &mut impl Iterator<Item = SnapshotRow>) -> LogBatch {
         let (mut events, mut bytes) = (Vec::new(), 0);
-        let (now, database) = (Timestamp::now().as_microsecond(), self.position.log.database());
-        while events.len() < BATCH_EVENTS && bytes < self.batches.backlog_bytes() {
+        let (now, database) = (Timestamp::now().as_microsecond(), self.position.log.database_kind());
+        while events.len() < BATCH_EVENTS && bytes < self.batches.backlog_batch_bytes() {
             let Some(row) = rows.next() else { break };
             bytes += row.change.byte_len();
             self.position.rows += 1;
@@ -228,12 +228,12 @@ impl RowSender<'_> {
         LogBatch {
             events,
             more_follows: true,
-            ..empty_batch(position_of(self.position))
+            ..empty_batch(wrap_backfill_position(self.position))
         }
     }
 
-    fn report(&mut self, what: &str) {
-        if self.plan.replay().is_none() {
+    fn log_progress(&mut self, what: &str) {
+        if self.plan.row_replay().is_none() {
             tracing::info!(rows = self.position.rows, total = self.position.total, "{what}");
         }
         self.reported = Instant::now();

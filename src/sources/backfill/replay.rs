@@ -2,14 +2,16 @@
 
 use jiff::{SignedDuration, Timestamp};
 
-use super::plan::matches;
+use super::plan::pattern_matches_table;
 use crate::config::{Backfill, TableFields};
 use crate::model::position::OutboxHistory;
 use crate::model::row::ColumnKind;
 use crate::model::time::moment::TimeForm;
-use crate::sources::chronicle::integer_key;
-use crate::sources::replay::{PipelinePast, ReplayTally, ReplayedTable, whole_second};
-use crate::sources::table_access::{TableConnection, TableDescription, TableError, TimeColumn, TimeRange, all_of};
+use crate::sources::chronicle::integer_key_column;
+use crate::sources::replay::{PipelinePast, ReplayTally, ReplayedTable, truncate_to_second};
+use crate::sources::table_access::{
+    TableConnection, TableDescription, TableError, TimeColumn, TimeRange, join_with_and,
+};
 use crate::sources::{SourceError, layouts};
 
 /// Clocks may differ by this much. No zone is this near to UTC.
@@ -53,7 +55,7 @@ fn before_time_condition(table: &TableDescription, time: &TimeColumn, micros: i6
 
 impl RowReplay {
     /// Notes the outboxes that had wanted rows, and are not among these tables.
-    pub(super) fn miss_tables(&self, tables: &[TableDescription]) {
+    pub(super) fn note_missing_tables(&self, tables: &[TableDescription]) {
         let wanted = self
             .past
             .run
@@ -61,7 +63,7 @@ impl RowReplay {
             .iter()
             .filter(|(_, history)| self.wants_rows_of(history));
         let lost = wanted.filter(|(name, _)| !tables.iter().any(|table| table.is_logged_as(name)));
-        self.tally.findings().lost_tables = lost.map(|(name, _)| name.clone()).collect();
+        self.tally.lock_findings().lost_tables = lost.map(|(name, _)| name.clone()).collect();
     }
 
     /// Whether the range overlaps the time of an outbox's rows. False for all kept rows, which have no range.
@@ -73,7 +75,7 @@ impl RowReplay {
     }
 
     /// The history of the table, or of its oldest partition; empty if it has none.
-    fn history(&self, table: &TableDescription) -> OutboxHistory {
+    fn table_history(&self, table: &TableDescription) -> OutboxHistory {
         let own = self
             .past
             .run
@@ -86,7 +88,7 @@ impl RowReplay {
     }
 
     /// The SQL condition for the table's wanted rows. Counts the rows that it leaves out.
-    pub(super) async fn rows_of(
+    pub(super) async fn build_wanted_rows_condition(
         &self,
         connection: &mut TableConnection,
         table: &TableDescription,
@@ -100,31 +102,36 @@ impl RowReplay {
                 table: table.name.to_string(),
             })?;
             // A name with a dot is a path into a JSON column.
-            table.column(id.split_once('.').map_or(id, |(column, _)| column), remedy)?;
+            table.column_index(id.split_once('.').map_or(id, |(column, _)| column), remedy)?;
         }
         let (in_range, now) = (table.time_condition(time, self.times), Timestamp::now());
-        let (history, earlier) = (self.history(table), self.before_start(table, fields, time));
+        let (history, earlier) = (
+            self.table_history(table),
+            self.before_start_condition(table, fields, time),
+        );
         let future = TimeRange {
             since: Some(self.times.until.max(now + CLOCK_SKEW)),
             until: now + EASTMOST,
         };
         let column = &table.columns[time.at].quoted;
         // Languages write 0, the year 1 or the start of 1970 for a time that was never set.
-        let least = if table.kind(time.at) == ColumnKind::Integer {
+        let least = if table.column_kind(time.at) == ColumnKind::Integer {
             "1"
         } else {
             "TIMESTAMP '1970-01-02 00:00:00'"
         };
         let is_unset = format!("({column} >= {least} OR {in_range}) IS NOT TRUE");
         let wanted = format!("({in_range}) AND ({earlier}) IS NOT TRUE");
-        let spent = fields.layout.and_then(|layout| layouts::spent_rows(layout, table));
+        let spent = fields
+            .layout
+            .and_then(|layout| layouts::sent_rows_condition(layout, table));
         let conditions = [
             format!("({in_range}) AND ({earlier})"),
             is_unset,
             table.time_condition(time, future),
             spent.map_or("FALSE".to_owned(), |spent| format!("{wanted} AND {spent}")),
         ];
-        let [before_start, timeless, future, spent] = connection.count_each(table, conditions).await?;
+        let [before_start, timeless, future, spent] = connection.count_per_condition(table, conditions).await?;
         let mut found = ReplayedTable {
             before_start,
             timeless,
@@ -136,7 +143,7 @@ impl RowReplay {
             lacks_zone: table.lacks_zone(time),
             is_behind_commits: !self.past.wants_earlier && is_behind_commits(&history),
         };
-        let mut findings = self.tally.findings();
+        let mut findings = self.tally.lock_findings();
         if before_start > 0 && history.backfilled.is_none() && self.past.table_added_us(&table.table).is_some() {
             findings
                 .before_selection
@@ -154,16 +161,21 @@ impl RowReplay {
         time: &TimeColumn,
     ) -> Result<bool, SourceError> {
         let condition = self.backfill.as_ref().and_then(|backfill| backfill.condition.clone());
-        let (Some(_), Some((first, last)), Some(ended_us)) =
-            (&condition, self.history(table).backfilled, self.past.run.backfilled_us)
-        else {
+        let (Some(_), Some((first, last)), Some(ended_us)) = (
+            &condition,
+            self.table_history(table).backfilled,
+            self.past.run.backfilled_us,
+        ) else {
             return Ok(false);
         };
         let is_old = format!(
             "({}) IS NOT FALSE",
             before_time_condition(table, time, ended_us + 1_000_000)
         );
-        Ok(connection.count(table, &all_of([condition, Some(is_old)])).await? <= last.saturating_sub(first))
+        Ok(connection
+            .count_rows(table, &join_with_and([condition, Some(is_old)]))
+            .await?
+            <= last.saturating_sub(first))
     }
 
     /// Looks for a published row that is not younger than the wanted range. A purge takes the oldest rows first.
@@ -174,7 +186,7 @@ impl RowReplay {
         fields: &TableFields<'_>,
         unpublished: &str,
     ) -> Result<bool, SourceError> {
-        let history = Some(self.history(table)).filter(|history| !self.is_cleaned && self.wants_rows_of(history));
+        let history = Some(self.table_history(table)).filter(|history| !self.is_cleaned && self.wants_rows_of(history));
         let oldest = history.and_then(|history| Timestamp::from_microsecond(history.oldest_row_us?).ok());
         let (Some(oldest), Ok(time)) = (
             oldest,
@@ -202,10 +214,10 @@ impl RowReplay {
     }
 
     /// The SQL condition for the rows from before the table's selection that the pipeline did not publish.
-    fn before_start(&self, table: &TableDescription, fields: &TableFields<'_>, time: &TimeColumn) -> String {
+    fn before_start_condition(&self, table: &TableDescription, fields: &TableFields<'_>, time: &TimeColumn) -> String {
         let (run, history, added_us) = (
             &self.past.run,
-            self.history(table),
+            self.table_history(table),
             self.past.table_added_us(&table.table),
         );
         let started_us = added_us.unwrap_or(run.started_us);
@@ -213,7 +225,7 @@ impl RowReplay {
             return "FALSE".to_owned();
         }
         // A table that was there from the start may have been renamed since, so the oldest row of all tables counts.
-        let (oldest_us, first_us) = match added_us.is_some() && !run.is_full() {
+        let (oldest_us, first_us) = match added_us.is_some() && !run.is_at_outbox_limit() {
             true => (history.oldest_row_us, history.first_us),
             false => (run.oldest_row_us, Some(run.log_since_us())),
         };
@@ -232,25 +244,26 @@ impl RowReplay {
         );
         if let Some((lowest, at)) = history
             .lowest_key
-            .filter(|_| !run.is_full())
-            .zip(integer_key(&table.table))
+            .filter(|_| !run.is_at_outbox_limit())
+            .zip(integer_key_column(&table.table))
         {
             signs.push(format!("{} < {lowest}", table.columns[at].quoted));
         }
         if let Some(Backfill { tables, condition, .. }) = backfill {
-            let is_listed =
-                added_us.is_some() || tables.is_empty() || tables.iter().any(|pattern| matches(pattern, table));
+            let is_listed = added_us.is_some()
+                || tables.is_empty()
+                || tables.iter().any(|pattern| pattern_matches_table(pattern, table));
             let wanted = if is_listed {
-                all_of([condition.clone()])
+                join_with_and([condition.clone()])
             } else {
                 "FALSE".to_owned()
             };
             signs.push(format!(
                 "({}) AND ({wanted}) IS NOT TRUE",
-                before_time_condition(table, time, whole_second(or_start(first_us)))
+                before_time_condition(table, time, truncate_to_second(or_start(first_us)))
             ));
         }
-        all_of([
+        join_with_and([
             Some(before_time_condition(table, time, started_us)),
             Some(signs.join(" OR ")),
         ])

@@ -29,7 +29,7 @@ pub(super) fn is_masked(processors: &[Processor], table: &Table, columns: &[Stri
     let applies = |mask: &&Mask| {
         let mut patterns = mask.tables.iter();
         mask.tables.is_empty()
-            || patterns.any(|pattern| pattern.matches_table_in(table.name_case, &table.schema, &table.name))
+            || patterns.any(|pattern| pattern.matches_table_with_case(table.name_case, &table.schema, &table.name))
     };
     let mut rules = masks(processors).filter(applies).flat_map(|mask| &mask.rules);
     rules.any(|rule| matches!(rule.path.steps(), [PathStep::Member(name), ..] if columns.iter().any(|column| **column == **name)))
@@ -52,7 +52,7 @@ impl CursorSeal {
     }
 
     /// The same values give the same text, so positions can be compared.
-    pub(super) fn close(&self, values: &[String]) -> Option<String> {
+    pub(super) fn encrypt(&self, values: &[String]) -> Option<String> {
         let (plain, mut tag) = (serde_json::to_vec(values).ok()?, [0; TAG_BYTES]);
         let nonce = &Sha256::new_with_prefix(self.0).chain_update(&plain).finalize()[..NONCE_BYTES];
         let hidden = encrypt_aead(Cipher::aes_256_gcm(), &self.0, Some(nonce), &[], &plain, &mut tag).ok()?;
@@ -60,7 +60,7 @@ impl CursorSeal {
     }
 
     /// `None` if the text was made with another key.
-    pub(super) fn open(&self, text: &str) -> Option<Vec<String>> {
+    pub(super) fn decrypt(&self, text: &str) -> Option<Vec<String>> {
         let bytes = STANDARD.decode(text).ok()?;
         let (nonce, rest) = bytes.split_at_checked(NONCE_BYTES)?;
         let (tag, hidden) = rest.split_at_checked(TAG_BYTES)?;
@@ -76,9 +76,9 @@ mod tests {
     #[test]
     fn only_the_same_key_opens_a_cursor() {
         let values = vec!["person@example.org".to_owned()];
-        let text = CursorSeal([1; 32]).close(&values).unwrap();
+        let text = CursorSeal([1; 32]).encrypt(&values).unwrap();
         assert_eq!(
-            [1, 2].map(|byte| CursorSeal([byte; 32]).open(&text)),
+            [1, 2].map(|byte| CursorSeal([byte; 32]).decrypt(&text)),
             [Some(values), None]
         );
     }

@@ -18,17 +18,19 @@ pub(super) struct Snapshot {
 
 impl BackfillPlan {
     /// The error for a table that the backfill should read, and that the DSN's user cannot see.
-    pub(super) async fn hidden_table(
+    pub(super) async fn check_for_hidden_table(
         &self,
         connection: &mut TableConnection,
         seen: &[TableDescription],
         scope: Option<&BackfillScope>,
     ) -> Result<Option<TableError>, SourceError> {
         let is_wanted = |table: &String| {
-            let name = table.split_once('.').filter(|_| self.only(scope).is_empty());
-            name.is_some_and(|(schema, name)| scope.is_none_or(|scope| scope.has(NameCase::Sensitive, schema, name)))
+            let name = table.split_once('.').filter(|_| self.table_patterns(scope).is_empty());
+            name.is_some_and(|(schema, name)| {
+                scope.is_none_or(|scope| scope.includes_table(NameCase::Sensitive, schema, name))
+            })
         };
-        let hidden = connection.hidden_tables(seen).await?.into_iter().find(is_wanted);
+        let hidden = connection.list_hidden_tables(seen).await?.into_iter().find(is_wanted);
         Ok(hidden.map(|table| TableError::Hidden { table }))
     }
 }
@@ -38,11 +40,11 @@ impl Snapshot {
         let position = &diverted.position;
         let (scope, cursor) = (position.scope.as_deref(), position.after.as_ref());
         let mut connection = TableConnection::connect(&plan.source).await?;
-        let is_first = cursor.is_none() && plan.replay().is_none();
+        let is_first = cursor.is_none() && plan.row_replay().is_none();
         if is_first {
             connection.wait_for_open_transactions().await?;
         }
-        let seen = connection.tables().await?;
+        let seen = connection.list_tables().await?;
         let is_gone = |name: &str| {
             let is_selected = |(schema, name)| plan.source.scope().has_table(NameCase::Insensitive, schema, name);
             name.split_once('.').is_some_and(is_selected) && !seen.iter().any(|table| *table.name == *name)
@@ -50,15 +52,15 @@ impl Snapshot {
         let gone = cursor
             .map(|cursor| cursor.table.to_string())
             .filter(|table| is_gone(table));
-        let hidden = plan.hidden_table(&mut connection, &seen, scope).await?;
+        let hidden = plan.check_for_hidden_table(&mut connection, &seen, scope).await?;
         if let Some(gap) = hidden.or(gone.map(|table| TableError::Gone { table })) {
-            diverted.accept(gap)?;
+            diverted.require_gap_accepted(gap)?;
         }
-        let copied = connection.copied_tables().await?;
-        let mut tables = plan.tables(&mut connection, seen, scope, cursor).await?;
+        let copied = connection.list_tables_awaiting_copy().await?;
+        let mut tables = plan.plan_tables(&mut connection, seen, scope, cursor).await?;
         tables.retain(|planned| !copied.iter().any(|name| **name == *planned.table.name));
         for planned in tables.iter().filter(|_| position.total.is_none()) {
-            if let Some(doubt) = plan.doubt(&mut connection, planned).await? {
+            if let Some(doubt) = plan.check_order_ambiguity(&mut connection, planned).await? {
                 tracing::warn!("{doubt}");
             }
         }
@@ -66,7 +68,7 @@ impl Snapshot {
         connection
             .begin_snapshot(&stored, is_first.then_some(&position.log))
             .await?;
-        let end = connection.log_end().await?;
+        let end = connection.query_log_end().await?;
         Ok(Self {
             connection,
             tables,
@@ -75,7 +77,7 @@ impl Snapshot {
     }
 
     /// Reads the log from the backfill's position to the snapshot's end. Returns `None` if the stream ended first.
-    pub(super) async fn inserted_rows(
+    pub(super) async fn read_inserted_rows(
         &mut self,
         stream: &mut DivertedStream,
         position: &BackfillPosition,
@@ -84,17 +86,17 @@ impl Snapshot {
         let tables: Vec<_> = self.tables.iter().map(|planned| &planned.table).collect();
         let mut is_reached = self.end.is_reached_at(&position.log);
         while !tables.is_empty() && !is_reached.ok_or(TableError::OtherLog)? {
-            let Some(batch) = stream.next().await else {
+            let Some(batch) = stream.next_batch().await else {
                 return Ok(None);
             };
-            inserted.note(&batch, &tables)?;
+            inserted.add_from_batch(&batch, &tables)?;
             is_reached = self.end.is_reached_at(&batch.end);
         }
         Ok(Some(inserted))
     }
 
     /// Counts the remaining rows of each table. Fails if a row has no place in the order, because a later chunk would miss it.
-    pub(super) async fn counts(&mut self) -> Result<Vec<u64>, SourceError> {
+    pub(super) async fn count_remaining_rows(&mut self) -> Result<Vec<u64>, SourceError> {
         let mut counts = Vec::new();
         for planned in &self.tables {
             let PlannedTable { table, order, .. } = planned;
@@ -106,16 +108,18 @@ impl Snapshot {
                 "SELECT count(*), count(CASE WHEN {} THEN 1 END) FROM {} WHERE {}",
                 nulls.collect::<Vec<_>>().join(" OR "),
                 table.quoted,
-                planned.remaining(&planned.after)
+                planned.remaining_rows_condition(&planned.after)
             );
             let mut cells = Vec::new();
-            self.connection.each_row(&statement, &mut |found| cells = found).await?;
-            self.connection.release(table).await?;
-            if let rows @ 1.. = table.number(cells.pop().flatten())? {
+            self.connection
+                .for_each_row(&statement, &mut |found| cells = found)
+                .await?;
+            self.connection.release_table_locks(table).await?;
+            if let rows @ 1.. = table.parse_number(cells.pop().flatten())? {
                 let (table, columns) = (table.name.to_string(), order.names.join(", "));
                 return Err(TableError::NullInOrder { table, columns, rows }.into());
             }
-            counts.push(table.number(cells.pop().flatten())?);
+            counts.push(table.parse_number(cells.pop().flatten())?);
         }
         Ok(counts)
     }

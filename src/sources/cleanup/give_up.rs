@@ -51,7 +51,7 @@ impl GiveUp {
         (Self { start, done }, work)
     }
 
-    pub(in crate::sources) async fn apply(self, word: OperatorWord) {
+    pub(in crate::sources) async fn start_and_wait(self, word: OperatorWord) {
         if self.start.send(word).is_ok() {
             let _ = timeout(PATIENCE, self.done).await;
         }
@@ -62,18 +62,18 @@ impl GiveUp {
 async fn note_all_rows(context: &CleanupContext) -> Result<usize, SourceError> {
     let mut connection = TableConnection::connect(&context.source).await?;
     let (now_us, mut count) = (Timestamp::now().as_microsecond(), 0);
-    for table in CleanedTable::all(&mut connection, &context.source, &context.cleanup)
+    for table in CleanedTable::load_all(&mut connection, &context.source, &context.cleanup)
         .await?
         .into_iter()
         .flatten()
     {
         let mut scan = Scan::default();
-        while !context.is_crowded()
-            && let Some(rows) = table.next_page(&mut connection, &table.ours, &mut scan).await?
+        while !context.are_notes_nearly_full()
+            && let Some(rows) = table.fetch_next_page(&mut connection, &table.ours, &mut scan).await?
         {
             count += rows.len();
             for row in rows {
-                context.notes.give_up(&Receipt {
+                context.notes.record_given_up_row(&Receipt {
                     table: Arc::clone(&table.prints.named),
                     print: row.print,
                     times: RowTimes {

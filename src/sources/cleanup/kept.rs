@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::table::CleanedTable;
 use super::unnoted::UnnotedRows;
-use super::{Cleaner, CleanupContext, ago, index_of};
+use super::{Cleaner, CleanupContext, table_index, timestamp_ago};
 use crate::model::batch::LogBatch;
 use crate::model::position::{Position, ReadBy};
 use crate::model::receipt::Receipt;
@@ -25,22 +25,22 @@ impl Cleaner {
         tables: &[CleanedTable],
     ) -> Result<(), SourceError> {
         let (mut unnoted, mut old_rows) = (UnnotedRows::new(tables.to_vec())?, Vec::new());
-        let until = ago(self.context.cleanup.after);
+        let until = timestamp_ago(self.context.cleanup.after);
         for (at, cleaned) in tables.iter().enumerate() {
-            let condition = cleaned.old_rows(until);
-            let count = connection.count(&cleaned.table, &condition).await?;
+            let condition = cleaned.old_rows_condition(until);
+            let count = connection.count_rows(&cleaned.table, &condition).await?;
             if count > 0 {
                 let clauses = format!("{condition} LIMIT {MOST_COMPARED}");
-                unnoted.add(at, &cleaned.select(connection, &cleaned.prints, &clauses).await?.0)?;
+                unnoted.add_rows(at, &cleaned.select_rows(connection, &cleaned.prints, &clauses).await?.0)?;
             }
             old_rows.push(count);
         }
         if old_rows.iter().any(|count| *count > 0) {
-            if !connection.copied_tables().await?.is_empty() || !self.has_caught_up(connection).await? {
+            if !connection.list_tables_awaiting_copy().await?.is_empty() || !self.has_caught_up(connection).await? {
                 return Ok(());
             }
             unnoted.latest_us = unnoted.latest_us.max(until.as_microsecond());
-            unnoted.subtract(&self.context.notes).await?;
+            unnoted.remove_noted_rows(&self.context.notes).await?;
         }
         let counts = old_rows.iter().enumerate().map(|(at, old)| match *old > MOST_COMPARED {
             true => unnoted.counts[at].max(old.saturating_sub(unnoted.noted[at])),
@@ -64,7 +64,7 @@ impl Cleaner {
                 tables.collect::<Vec<_>>().join(", ")
             )
         });
-        let before = self.context.status.keeps_rows(Some(KeptRows {
+        let before = self.context.status.replace_kept_rows(Some(KeptRows {
             rows,
             text: text.clone(),
         }));
@@ -91,15 +91,19 @@ pub(crate) struct Sweep {
 
 impl Sweep {
     /// Reads the old rows of the tables that `is_wanted` accepts by their names.
-    pub(crate) async fn scan(context: CleanupContext, is_wanted: impl Fn(&str) -> bool) -> Result<Self, SourceError> {
+    pub(crate) async fn scan_old_rows(
+        context: CleanupContext,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<Self, SourceError> {
         let mut connection = TableConnection::connect(&context.source).await?;
-        let tables = CleanedTable::all(&mut connection, &context.source, &context.cleanup).await?;
+        let tables = CleanedTable::load_all(&mut connection, &context.source, &context.cleanup).await?;
         let mut tables: Vec<CleanedTable> = tables.into_iter().collect::<Result<_, _>>()?;
         tables.retain(|cleaned| is_wanted(&cleaned.table.name));
-        let awaiting_copy = connection.copied_tables().await?;
-        let (mut rows, until) = (UnnotedRows::new(tables)?, ago(context.cleanup.after));
+        let awaiting_copy = connection.list_tables_awaiting_copy().await?;
+        let (mut rows, until) = (UnnotedRows::new(tables)?, timestamp_ago(context.cleanup.after));
         for at in 0..rows.tables.len() {
-            rows.scan(&mut connection, at, &rows.tables[at].old_rows(until)).await?;
+            rows.scan_table(&mut connection, at, &rows.tables[at].old_rows_condition(until))
+                .await?;
         }
         Ok(Self {
             context,
@@ -110,13 +114,17 @@ impl Sweep {
     }
 
     pub(crate) fn has_table(&self, name: &str) -> bool {
-        index_of(&self.rows.tables, name).is_some()
+        table_index(&self.rows.tables, name).is_some()
     }
 
     /// A table whose old rows the pipeline may still publish, although the log does not have them.
-    pub(crate) fn new_table(&self, checkpoint: &Position) -> Option<&str> {
+    pub(crate) fn table_that_may_backfill(&self, checkpoint: &Position) -> Option<&str> {
         let is_new = |TableDescription { table, name, .. }: &&TableDescription| {
-            let is_unknown = |read_by: &ReadBy| !read_by.known().has_table(table.name_case, &table.schema, &table.name);
+            let is_unknown = |read_by: &ReadBy| {
+                !read_by
+                    .last_run_scope()
+                    .has_table(table.name_case, &table.schema, &table.name)
+            };
             checkpoint.read_by().map(AsRef::as_ref).is_some_and(is_unknown)
                 || self.awaiting_copy.iter().any(|copied| **copied == **name)
         };
@@ -125,9 +133,9 @@ impl Sweep {
     }
 
     /// Leaves the rows of a batch alone, because the pipeline will deliver them.
-    pub(crate) fn spare(&mut self, batch: &LogBatch) -> Result<(), SourceError> {
+    pub(crate) fn exclude_batch_rows(&mut self, batch: &LogBatch) -> Result<(), SourceError> {
         for receipt in batch.events.iter().filter_map(|event| event.receipt.as_ref()) {
-            if let Some(at) = index_of(&self.rows.tables, &receipt.table.name) {
+            if let Some(at) = table_index(&self.rows.tables, &receipt.table.name) {
                 self.rows.remove(at, &receipt.print)?;
             }
         }
@@ -135,8 +143,8 @@ impl Sweep {
     }
 
     /// Each table that has rows without a note, with their number.
-    pub(crate) async fn count(&mut self) -> Result<Vec<(Arc<str>, u64)>, SourceError> {
-        self.rows.subtract(&self.context.notes).await?;
+    pub(crate) async fn count_unnoted_rows(&mut self) -> Result<Vec<(Arc<str>, u64)>, SourceError> {
+        self.rows.remove_noted_rows(&self.context.notes).await?;
         Ok(nonzero_counts_by_table(
             &self.rows.tables,
             self.rows.counts.iter().copied(),
@@ -144,16 +152,16 @@ impl Sweep {
     }
 
     /// Deletes the counted rows, except those that were locked or changed since. Returns their number.
-    pub(crate) async fn delete(&mut self) -> Result<u64, SourceError> {
+    pub(crate) async fn delete_counted_rows(&mut self) -> Result<u64, SourceError> {
         let mut deleted = 0;
         for at in 0..self.rows.tables.len() {
             while self.rows.counts[at] > 0 {
                 let (rows, table) = (
-                    self.rows.take(at, self.context.rows_in_statement())?,
+                    self.rows.take_rows(at, self.context.max_rows_per_statement())?,
                     &self.rows.tables[at],
                 );
                 let batch = table
-                    .delete(&mut self.connection, &table.prints, &rows, self.context.rows_per_second)
+                    .delete_unchanged_rows(&mut self.connection, &table.prints, &rows, self.context.rows_per_second)
                     .await?;
                 if let Some(error) = &batch.obstacle {
                     tracing::warn!(error = error_chain(error), "some rows cannot be deleted");
@@ -179,15 +187,16 @@ impl KeptRowSet {
         (context.cleanup.after, context.cleanup.drop_partitions) = (std::time::Duration::ZERO, false);
         // Nothing is deleted here.
         (context.cleanup.cascade, context.cleanup.on_replica) = (true, true);
-        let mut sweep = Sweep::scan(context, |_| true).await?;
-        sweep.count().await?;
+        let mut sweep = Sweep::scan_old_rows(context, |_| true).await?;
+        sweep.count_unnoted_rows().await?;
         sweep.connection.close().await;
         Ok(Self(Mutex::new(sweep.rows)))
     }
 
     /// In doubt, a row is sent once more.
-    pub(in crate::sources) fn has(&self, receipt: &Receipt) -> bool {
+    pub(in crate::sources) fn contains(&self, receipt: &Receipt) -> bool {
         let rows = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        index_of(&rows.tables, &receipt.table.name).is_some_and(|at| rows.has_key(at, &receipt.print).unwrap_or(true))
+        table_index(&rows.tables, &receipt.table.name)
+            .is_some_and(|at| rows.has_key(at, &receipt.print).unwrap_or(true))
     }
 }

@@ -33,7 +33,7 @@ use table::CleanedTable;
 
 pub(crate) use give_up::GiveUp;
 pub(crate) use kept::{KeptRowSet, Sweep};
-pub(crate) use preflight::findings;
+pub(crate) use preflight::check_cleanup;
 pub(super) use receipts::ReceiptMaker;
 
 const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
@@ -83,12 +83,12 @@ impl CleanupContext {
         Arc::clone(&self.notes)
     }
 
-    fn rows_in_statement(&self) -> usize {
+    fn max_rows_per_statement(&self) -> usize {
         self.cleanup.batch_size.min(self.rows_per_second) as usize
     }
 
     /// Whether the notes take three quarters of their space.
-    fn is_crowded(&self) -> bool {
+    fn are_notes_nearly_full(&self) -> bool {
         self.status.snapshot().notes_bytes >= Some(self.cleanup.max_notes_bytes / 4 * 3)
     }
 }
@@ -121,12 +121,12 @@ pub(crate) struct Cleaner {
     warned: Option<(String, Instant)>,
 }
 
-fn ago(age: Duration) -> Timestamp {
+fn timestamp_ago(age: Duration) -> Timestamp {
     Timestamp::now().saturating_sub(age).unwrap_or(Timestamp::UNIX_EPOCH)
 }
 
 /// The index of the table whose rows the log has under this name.
-fn index_of(tables: &[CleanedTable], name: &str) -> Option<usize> {
+fn table_index(tables: &[CleanedTable], name: &str) -> Option<usize> {
     tables.iter().position(|cleaned| cleaned.table.is_logged_as(name))
 }
 
@@ -153,15 +153,17 @@ impl Cleaner {
     /// Cleans up from time to time, while the pipeline is ready. A failure never affects the delivery. Never returns.
     pub(crate) async fn run(mut self) {
         loop {
-            if self.delivered().is_none() {
+            if self.delivered_position().is_none() {
                 if matches!(self.context.status.state(), State::StandBy { .. }) {
-                    self.context.status.keeps_rows(None);
+                    self.context.status.replace_kept_rows(None);
                 }
                 sleep(SHORTEST_PAUSE).await;
                 continue;
             }
-            self.follow_rate();
-            let has_more = Box::pin(self.round()).await.inspect_err(|error| self.fail(error));
+            self.adjust_delete_rate();
+            let has_more = Box::pin(self.run_round())
+                .await
+                .inspect_err(|error| self.remember_failure(error));
             self.report_failure();
             if !matches!(has_more, Ok(true)) {
                 sleep(self.pause).await;
@@ -170,7 +172,7 @@ impl Cleaner {
     }
 
     /// Deletes twice as fast as events come, because a round also reads and waits.
-    fn follow_rate(&mut self) {
+    fn adjust_delete_rate(&mut self) {
         let received = self.context.status.snapshot().totals.received;
         let (before, since) = std::mem::replace(&mut self.received, (received, Instant::now()));
         let rate = 2.0 * received.saturating_sub(before) as f64 / since.elapsed().as_secs_f64();
@@ -179,15 +181,20 @@ impl Cleaner {
     }
 
     /// Returns true if more notes are due.
-    async fn round(&mut self) -> Result<bool, SourceError> {
+    async fn run_round(&mut self) -> Result<bool, SourceError> {
         let (now, cleanup) = (Instant::now(), &self.context.cleanup);
         let old_us = if cleanup.after.is_zero() {
             i64::MAX
         } else {
-            ago(cleanup.after).as_microsecond()
+            timestamp_ago(cleanup.after).as_microsecond()
         };
         self.postponed.retain(|_, until| *until > now);
-        let mut due = self.context.notes.list().await.map_err(TableError::Notes)?;
+        let mut due = self
+            .context
+            .notes
+            .flush_and_list_ids()
+            .await
+            .map_err(TableError::Notes)?;
         due.retain(|id| id.earliest_us() <= old_us && !self.postponed.contains_key(id));
         if due.is_empty() && now < self.next_count && !cleanup.drop_partitions {
             return Ok(false);
@@ -199,25 +206,25 @@ impl Cleaner {
     }
 
     async fn clean_tables(&mut self, connection: &mut TableConnection, due: Vec<NoteId>) -> Result<bool, SourceError> {
-        let tables = CleanedTable::all(connection, &self.context.source, &self.context.cleanup).await?;
+        let tables = CleanedTable::load_all(connection, &self.context.source, &self.context.cleanup).await?;
         let tables: Vec<_> = tables
             .into_iter()
-            .flat_map(|table| table.inspect_err(|error| self.fail(error)))
+            .flat_map(|table| table.inspect_err(|error| self.remember_failure(error)))
             .collect();
         if self.context.cleanup.drop_partitions && self.next_partitions <= Instant::now() {
             let begun = self.begin_scan();
             for table in &tables {
                 if let Err(error) = self.drop_partitions(connection, table).await {
-                    self.fail(&error);
+                    self.remember_failure(&error);
                 }
             }
-            self.next_partitions = self.rest_after(begun);
+            self.next_partitions = self.next_scan_at(begun);
         }
-        let has_more = self.delete_round(connection, &tables, due).await?;
+        let has_more = self.delete_due_rows(connection, &tables, due).await?;
         if self.next_count <= Instant::now() {
             let begun = self.begin_scan();
             let counted = self.count_kept_rows(connection, &tables).await;
-            self.next_count = self.rest_after(begun).max(Instant::now() + 5 * self.pause);
+            self.next_count = self.next_scan_at(begun).max(Instant::now() + 5 * self.pause);
             counted?;
         }
         Ok(has_more)
@@ -229,25 +236,28 @@ impl Cleaner {
     }
 
     /// The time for the next scan. A quarter of a second is free, so that a small table needs no rest.
-    fn rest_after(&self, begun: Instant) -> Instant {
+    fn next_scan_at(&self, begun: Instant) -> Instant {
         let worked = begun.elapsed().saturating_sub(self.waited + Duration::from_millis(250));
         Instant::now() + (worked * REST_FACTOR).min(LONGEST_REST)
     }
 
     /// The position before which all events are delivered; `None` unless the pipeline is ready, and past its backfill.
-    fn delivered(&self) -> Option<Position> {
+    fn delivered_position(&self) -> Option<Position> {
         let status = &self.context.status;
         status
-            .delivered()
+            .delivered_position()
             .filter(|position| position.backfill().is_none() && status.snapshot().ready.is_ok())
     }
 
     /// Waits until the checkpoint has passed the present end of the log. Returns false if the pipeline is no longer ready,
     /// or reads another log.
     async fn has_caught_up(&mut self, connection: &mut TableConnection) -> Result<bool, SourceError> {
-        let (end, begun) = (connection.log_end().await?, Instant::now());
+        let (end, begun) = (connection.query_log_end().await?, Instant::now());
         loop {
-            match self.delivered().and_then(|position| end.is_reached_at(&position)) {
+            match self
+                .delivered_position()
+                .and_then(|position| end.is_reached_at(&position))
+            {
                 Some(false) => sleep(CHECKPOINT_POLL).await,
                 found => {
                     self.waited += begun.elapsed();
@@ -258,17 +268,17 @@ impl Cleaner {
     }
 
     /// Remembers a failure. The round goes on with the other tables.
-    fn fail(&mut self, error: &(dyn std::error::Error + 'static)) {
-        if error.downcast_ref().is_some_and(SourceError::is_denial) {
+    fn remember_failure(&mut self, error: &(dyn std::error::Error + 'static)) {
+        if error.downcast_ref().is_some_and(SourceError::is_access_denied) {
             self.denial = Some(format!("the clean-up fails: {}", error_chain(error)));
         }
         self.failure.get_or_insert_with(|| error_chain(error));
     }
 
     fn report_failure(&mut self) {
-        self.context.status.show_denial(Access::Cleanup, self.denial.take());
+        self.context.status.set_denial(Access::Cleanup, self.denial.take());
         let Some(error) = self.failure.take() else { return };
-        self.context.status.count(|totals| totals.cleanup_failures += 1);
+        self.context.status.update_totals(|totals| totals.cleanup_failures += 1);
         if self
             .warned
             .as_ref()

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::table::CleanedTable;
 use super::unnoted::UnnotedRows;
-use super::{Cleaner, ago};
+use super::{Cleaner, timestamp_ago};
 use crate::sources::SourceError;
 use crate::sources::postgres::{Attachment, OldPartition};
 use crate::sources::table_access::{TableConnection, TableError};
@@ -18,20 +18,20 @@ impl Cleaner {
         connection: &mut TableConnection,
         cleaned: &CleanedTable,
     ) -> Result<(), SourceError> {
-        let (table, until) = (&cleaned.table, ago(self.context.cleanup.after));
-        let Some(postgres) = connection.postgres() else {
+        let (table, until) = (&cleaned.table, timestamp_ago(self.context.cleanup.after));
+        let Some(postgres) = connection.as_postgres() else {
             return Ok(());
         };
-        let partitions = match postgres.old_partitions(table, cleaned.time.as_ref(), until).await {
+        let partitions = match postgres.list_old_partitions(table, cleaned.time.as_ref(), until).await {
             Ok(Some(partitions)) => partitions,
             without @ (Ok(None) | Err(SourceError::Table(_))) => {
-                self.delete_rows_of(cleaned);
+                self.switch_to_row_deletes(cleaned);
                 return without.map(drop);
             }
             Err(error) => return Err(error),
         };
         let mut has_detached = false;
-        let open = postgres.hidden_transactions().await?;
+        let open = postgres.list_hidden_transactions().await?;
         for mut partition in partitions {
             let awaited = self.awaited.entry(partition.name()).or_insert_with(|| open.clone());
             if partition.attachment == Attachment::Attached && awaited.iter().any(|id| open.contains(id)) {
@@ -44,19 +44,19 @@ impl Cleaner {
                     continue;
                 }
                 Ok(false) => {}
-                Err(error) => self.fail(&error),
+                Err(error) => self.remember_failure(&error),
             }
             has_detached |= partition.attachment != Attachment::Attached;
         }
         // A partition may have more rows than the notes can hold.
-        match self.context.is_crowded() {
-            true => self.delete_rows_of(cleaned),
+        match self.context.are_notes_nearly_full() {
+            true => self.switch_to_row_deletes(cleaned),
             false => drop(self.by_partition.insert(Arc::clone(&table.name), has_detached)),
         }
         Ok(())
     }
 
-    fn delete_rows_of(&mut self, cleaned: &CleanedTable) {
+    fn switch_to_row_deletes(&mut self, cleaned: &CleanedTable) {
         if self.by_partition.remove(&cleaned.table.name).is_some() {
             self.postponed.clear();
         }
@@ -71,28 +71,31 @@ impl Cleaner {
     ) -> Result<bool, SourceError> {
         let name = partition.name();
         if partition.attachment == Attachment::Attached {
-            let old_us = ago(self.context.cleanup.after).as_microsecond();
-            let rows = self.unnoted_rows(connection, cleaned, partition).await?;
+            let old_us = timestamp_ago(self.context.cleanup.after).as_microsecond();
+            let rows = self.find_unnoted_rows(connection, cleaned, partition).await?;
             if rows.is_none_or(|rows| rows.counts != [0] || rows.last_commit_us > old_us) {
                 return Ok(false);
             }
         }
         if let Some(postgres) = connection
-            .postgres()
+            .as_postgres()
             .filter(|_| partition.attachment != Attachment::Detached)
         {
-            let (begun, detached) = (Instant::now(), postgres.detach(&cleaned.table, partition).await);
+            let (begun, detached) = (
+                Instant::now(),
+                postgres.detach_partition(&cleaned.table, partition).await,
+            );
             self.waited += begun.elapsed();
             detached?;
             tracing::info!(partition = name, "old partition detached");
         }
-        let Some(postgres) = connection.postgres() else {
+        let Some(postgres) = connection.as_postgres() else {
             return Ok(false);
         };
-        let digest = postgres.digest(partition).await?;
+        let digest = postgres.query_partition_digest(partition).await?;
         // A row with an old time may have come just before the detach.
-        let rows = self.unnoted_rows(connection, cleaned, partition).await?;
-        let (Some(rows), Some(postgres)) = (rows.map(|rows| rows.counts[0]), connection.postgres()) else {
+        let rows = self.find_unnoted_rows(connection, cleaned, partition).await?;
+        let (Some(rows), Some(postgres)) = (rows.map(|rows| rows.counts[0]), connection.as_postgres()) else {
             return Ok(false);
         };
         if rows > 0 {
@@ -107,13 +110,15 @@ impl Cleaner {
             .into());
         }
         postgres.drop_detached(partition, &digest).await?;
-        self.context.status.count(|totals| totals.dropped_partitions += 1);
+        self.context
+            .status
+            .update_totals(|totals| totals.dropped_partitions += 1);
         tracing::info!(partition = name, "old partition dropped");
         Ok(true)
     }
 
     /// `None` if the pipeline is no longer ready.
-    async fn unnoted_rows(
+    async fn find_unnoted_rows(
         &mut self,
         connection: &mut TableConnection,
         cleaned: &CleanedTable,
@@ -122,11 +127,11 @@ impl Cleaner {
         let mut alone = cleaned.clone();
         alone.table.quoted = partition.quoted();
         let mut rows = UnnotedRows::new(vec![alone])?;
-        rows.scan(connection, 0, "TRUE").await?;
+        rows.scan_table(connection, 0, "TRUE").await?;
         if !self.has_caught_up(connection).await? {
             return Ok(None);
         }
-        rows.subtract(&self.context.notes).await?;
+        rows.remove_noted_rows(&self.context.notes).await?;
         Ok(Some(rows))
     }
 }

@@ -1,7 +1,7 @@
 //! Checks that the clean-up can find and delete old rows, without deleting any.
 
-use super::ago;
 use super::table::CleanedTable;
+use super::timestamp_ago;
 use crate::config::{Checkpoint, Cleanup, CommitPolicy, DeadLetterStorage, Pipeline};
 use crate::model::report::error_text::error_chain;
 use crate::model::report::finding::Finding;
@@ -11,17 +11,22 @@ use crate::sources::{SourceError, layouts};
 const SUBJECT: &str = "clean-up";
 
 /// The lines of `tailpost check` about the clean-up.
-pub(crate) async fn findings(pipeline: &Pipeline) -> Vec<Finding> {
+pub(crate) async fn check_cleanup(pipeline: &Pipeline) -> Vec<Finding> {
     let Some(cleanup) = &pipeline.cleanup else {
         return Vec::new();
     };
     let checked = async {
         let mut connection = TableConnection::connect(&pipeline.source).await?;
-        let mut findings = Vec::from_iter(unawaited_sinks(pipeline).map(|text| Finding::warning(SUBJECT, text)));
-        findings.extend(local_dead_letters(pipeline));
-        for cleaned in CleanedTable::all(&mut connection, &pipeline.source, cleanup).await? {
+        let mut findings =
+            Vec::from_iter(unawaited_sinks_warning(pipeline).map(|text| Finding::warning(SUBJECT, text)));
+        findings.extend(local_dead_letters_finding(pipeline));
+        for cleaned in CleanedTable::load_all(&mut connection, &pipeline.source, cleanup).await? {
             let cleaned = cleaned?;
-            let layout = pipeline.source.outbox_fields().of_table(&cleaned.table.table).layout;
+            let layout = pipeline
+                .source
+                .outbox_fields()
+                .fields_for_table(&cleaned.table.table)
+                .layout;
             if layout.is_none_or(layouts::may_delete_rows) {
                 check_table(&mut connection, &cleaned, cleanup, &mut findings).await?;
             } else {
@@ -40,7 +45,7 @@ pub(crate) async fn findings(pipeline: &Pipeline) -> Vec<Finding> {
 }
 
 /// A checkpoint on a server suggests a machine whose files do not last.
-fn local_dead_letters(pipeline: &Pipeline) -> Option<Finding> {
+fn local_dead_letters_finding(pipeline: &Pipeline) -> Option<Finding> {
     let is_in_file = matches!(pipeline.dead_letter.as_ref()?.place, DeadLetterStorage::File(_));
     let text = "the row of a dead letter is deleted, and the SQLite file then has the only copy. Remedy: keep that file on storage \
                 that lasts, or keep the dead letters on a server too";
@@ -48,7 +53,7 @@ fn local_dead_letters(pipeline: &Pipeline) -> Option<Finding> {
 }
 
 /// Says which sinks may lack a deleted row; `None` if all have it.
-fn unawaited_sinks(pipeline: &Pipeline) -> Option<String> {
+fn unawaited_sinks_warning(pipeline: &Pipeline) -> Option<String> {
     const LIMIT: &str = "`tailpost replay --sink` can send a missed row only until `cleanup.after` is over";
     if let CommitPolicy::Quorum(size) = pipeline.commit_policy {
         return Some(format!("a row is deleted when {size} of the sinks have it: {LIMIT}"));
@@ -69,7 +74,7 @@ async fn check_table(
     cleanup: &Cleanup,
     findings: &mut Vec<Finding>,
 ) -> Result<(), SourceError> {
-    let (table, until) = (&cleaned.table, ago(cleanup.after));
+    let (table, until) = (&cleaned.table, timestamp_ago(cleanup.after));
     let mut by = match &cleaned.time {
         Some(time) => format!(" by `{}`", table.table.columns[time.at].name),
         None if cleanup.after.is_zero() => String::new(),
@@ -79,8 +84,8 @@ async fn check_table(
         by.push_str(", read as UTC without `time_zone`");
     }
     let mut text = format!("delivered rows of `{}` are deleted{by}", table.name);
-    if let Some(postgres) = connection.postgres().filter(|_| cleanup.drop_partitions) {
-        match postgres.old_partitions(table, cleaned.time.as_ref(), until).await {
+    if let Some(postgres) = connection.as_postgres().filter(|_| cleanup.drop_partitions) {
+        match postgres.list_old_partitions(table, cleaned.time.as_ref(), until).await {
             Ok(Some(old)) => {
                 text = format!(
                     "partitions of `{}` are dropped{by}; {} are old now",
@@ -96,10 +101,10 @@ async fn check_table(
         }
     }
     // The server checks the privileges for EXPLAIN as it does for the statement itself.
-    let deleting = format!("EXPLAIN {}", table.delete(&cleaned.old_rows(until)));
+    let deleting = format!("EXPLAIN {}", table.delete_sql(&cleaned.old_rows_condition(until)));
     let tried = async {
-        cleaned.select(connection, &cleaned.prints, "FALSE").await?;
-        connection.each_row(&deleting, &mut drop).await
+        cleaned.select_rows(connection, &cleaned.prints, "FALSE").await?;
+        connection.for_each_row(&deleting, &mut drop).await
     };
     findings.push(match tried.await {
         Ok(()) => Finding::good(SUBJECT, text),

@@ -25,7 +25,11 @@ pub(super) struct PrintColumns {
 
 impl PrintColumns {
     /// The columns for new prints. `is_known` says which cells a row has.
-    pub(super) fn choose(table: &Table, fields: &OutboxFields, is_known: impl Fn(usize) -> bool) -> Self {
+    pub(super) fn choose_for_new_prints(
+        table: &Table,
+        fields: &OutboxFields,
+        is_known: impl Fn(usize) -> bool,
+    ) -> Self {
         let (mut key, mut content) = (Vec::new(), Vec::new());
         for (at, column) in table
             .columns
@@ -35,7 +39,7 @@ impl PrintColumns {
         {
             if column.key {
                 key.push(at);
-            } else if is_known(at) && fields.is_of_event(table, &column.name) {
+            } else if is_known(at) && fields.is_event_column(table, &column.name) {
                 content.push(at);
             }
         }
@@ -53,7 +57,7 @@ impl PrintColumns {
     }
 
     /// The columns of earlier prints; `None` if the table has lost one of them.
-    pub(super) fn find(table: &Table, named: &Arc<PrintedTable>) -> Option<Self> {
+    pub(super) fn find_for_stored_prints(table: &Table, named: &Arc<PrintedTable>) -> Option<Self> {
         let indexes = |names: &[String]| names.iter().map(|name| table.column_index(name)).collect::<Option<_>>();
         Some(Self {
             key: indexes(&named.key)?,
@@ -62,7 +66,7 @@ impl PrintColumns {
         })
     }
 
-    pub(super) fn print(&self, values: &[Value]) -> Option<RowPrint> {
+    pub(super) fn row_print(&self, values: &[Value]) -> Option<RowPrint> {
         RowPrint::new(values, &self.key, &self.content)
     }
 }
@@ -98,28 +102,28 @@ impl ReceiptMaker {
         }
     }
 
-    pub(in crate::sources) fn issue(&mut self, batch: &mut LogBatch) {
+    pub(in crate::sources) fn attach_receipts(&mut self, batch: &mut LogBatch) {
         self.batches += 1;
         if self.tables.len() > Self::MOST_TABLES {
             self.tables.clear();
         }
         for event in &mut batch.events {
-            event.receipt = self.receipt(event).map(Arc::new);
+            event.receipt = self.make_receipt(event).map(Arc::new);
         }
     }
 
-    fn receipt(&mut self, event: &ChangeEvent) -> Option<Receipt> {
+    fn make_receipt(&mut self, event: &ChangeEvent) -> Option<Receipt> {
         let (table, row) = event
             .change
-            .inserted()
+            .inserted_row()
             .filter(|_| event.selection == Selection::Outbox)?;
         let known = self.tables.entry(Arc::as_ptr(table).addr()).or_insert_with(|| {
-            let own = self.fields.of_table(table);
+            let own = self.fields.fields_for_table(table);
             let is_cleaned =
                 table.keyed && !self.fields.lacks_payload(table) && own.layout.is_none_or(layouts::may_delete_rows);
             ReceiptTable {
                 _description: Arc::clone(table),
-                columns: is_cleaned.then(|| PrintColumns::choose(table, &self.fields, |_| true)),
+                columns: is_cleaned.then(|| PrintColumns::choose_for_new_prints(table, &self.fields, |_| true)),
                 time_column: find_column(table, own.time_column),
                 earliest: EarliestTime::new(own.time_form),
                 batch: 0,
@@ -130,18 +134,18 @@ impl ReceiptMaker {
         });
         let fewer;
         if !columns.content.iter().copied().all(is_known) {
-            fewer = PrintColumns::choose(table, &self.fields, is_known);
+            fewer = PrintColumns::choose_for_new_prints(table, &self.fields, is_known);
             columns = &fewer;
         }
         if std::mem::replace(&mut known.batch, self.batches) != self.batches {
             known.earliest.reset();
         }
         if let Some(text) = known.time_column.and_then(|at| row.values.get(at)?.bytes()) {
-            known.earliest.see(text);
+            known.earliest.observe_time(text);
         }
         Some(Receipt {
             table: Arc::clone(&columns.named),
-            print: columns.print(&row.values)?,
+            print: columns.row_print(&row.values)?,
             times: RowTimes {
                 earliest_us: known.earliest.micros().unwrap_or(i64::MAX).min(event.commit_time_us),
                 committed_us: event.commit_time_us,

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::receipts::PrintColumns;
 use super::table::{CleanedTable, DeletedBatch, FoundRow};
-use super::{Cleaner, ago, index_of};
+use super::{Cleaner, table_index, timestamp_ago};
 use crate::model::receipt::{RowPrint, RowTimes};
 use crate::model::row::NameCase;
 use crate::sources::SourceError;
@@ -47,9 +47,9 @@ struct OldRows<'a> {
 }
 
 impl NoteVisit<'_> {
-    fn keep(&mut self, section: &NoteSection, prints: impl Iterator<Item = RowPrint>, wait: Duration) {
+    fn keep_prints(&mut self, section: &NoteSection, prints: impl Iterator<Item = RowPrint>, wait: Duration) {
         for print in prints {
-            self.rest.add(&section.table, section.times, &print);
+            self.rest.add_row(&section.table, section.times, &print);
             self.wait = self.wait.min(wait);
         }
     }
@@ -57,7 +57,7 @@ impl NoteVisit<'_> {
 
 impl Cleaner {
     /// Returns true if more notes are due.
-    pub(super) async fn delete_round(
+    pub(super) async fn delete_due_rows(
         &mut self,
         connection: &mut TableConnection,
         tables: &[CleanedTable],
@@ -68,10 +68,10 @@ impl Cleaner {
         while rows < limit
             && let Some(id) = due.next()
         {
-            let visit = match self.visit(connection, tables, id).await {
+            let visit = match self.read_and_classify_note(connection, tables, id).await {
                 Ok(visit) => visit,
                 Err(error) => {
-                    self.set_aside(id, &error);
+                    self.postpone_failed_note(id, &error);
                     // The store may be away, so the further notes wait for the next round.
                     due = Vec::new().into_iter();
                     break;
@@ -85,13 +85,13 @@ impl Cleaner {
             return Ok(false);
         }
         for mut visit in visits {
-            self.delete(connection, &mut visit).await;
-            if visit.rows > 0 && visit.rest.sections.iter().flat_map(NoteSection::prints).count() == visit.rows {
+            self.delete_old_rows(connection, &mut visit).await;
+            if visit.rows > 0 && visit.rest.sections.iter().flat_map(NoteSection::row_prints).count() == visit.rows {
                 self.postponed.insert(visit.id, Instant::now() + visit.wait);
             } else {
                 self.postponed.insert(visit.id, Instant::now() + self.pause);
                 if let Err(error) = self.context.notes.replace(visit.id, visit.rest).await {
-                    self.set_aside(visit.id, &TableError::Notes(error));
+                    self.postpone_failed_note(visit.id, &TableError::Notes(error));
                 }
             }
         }
@@ -99,12 +99,12 @@ impl Cleaner {
     }
 
     /// Keeps a note that cannot be read or removed from holding up the later notes.
-    fn set_aside(&mut self, id: NoteId, error: &TableError) {
-        self.fail(error);
+    fn postpone_failed_note(&mut self, id: NoteId, error: &TableError) {
+        self.remember_failure(error);
         self.postponed.insert(id, Instant::now() + 30 * self.pause);
     }
 
-    async fn visit<'a>(
+    async fn read_and_classify_note<'a>(
         &mut self,
         connection: &mut TableConnection,
         tables: &'a [CleanedTable],
@@ -119,21 +119,27 @@ impl Cleaner {
             wait: PARTITION_PAUSE,
         };
         for section in &note.sections {
-            visit.rows += section.prints().count();
-            let table = index_of(tables, &section.table.name).map(|at| &tables[at]);
-            if table.is_none() && connection.postgres().is_none() {
+            visit.rows += section.row_prints().count();
+            let table = table_index(tables, &section.table.name).map(|at| &tables[at]);
+            if table.is_none() && connection.as_postgres().is_none() {
                 self.note_missing_table(section);
             }
-            let columns = table.and_then(|table| PrintColumns::find(&table.table.table, &section.table));
+            let columns =
+                table.and_then(|table| PrintColumns::find_for_stored_prints(&table.table.table, &section.table));
             if let Some((table, columns)) = table.zip(columns) {
-                match self.sort_rows(connection, table, columns, section, &mut visit).await {
+                match self
+                    .classify_rows(connection, table, columns, section, &mut visit)
+                    .await
+                {
                     Ok(()) => continue,
-                    Err(error) => self.fail(&error),
+                    Err(error) => self.remember_failure(&error),
                 }
-            } else if section.times.committed_us < ago(self.context.cleanup.after + WITHOUT_TABLE).as_microsecond() {
+            } else if section.times.committed_us
+                < timestamp_ago(self.context.cleanup.after + WITHOUT_TABLE).as_microsecond()
+            {
                 continue;
             }
-            visit.keep(section, section.prints(), 5 * self.pause);
+            visit.keep_prints(section, section.row_prints(), 5 * self.pause);
         }
         Ok(visit)
     }
@@ -147,14 +153,15 @@ impl Cleaner {
                 .scope()
                 .has_table(NameCase::Insensitive, schema, name)
         };
-        let is_recent = section.times.committed_us > ago(self.context.cleanup.after + super::REMINDER).as_microsecond();
+        let is_recent =
+            section.times.committed_us > timestamp_ago(self.context.cleanup.after + super::REMINDER).as_microsecond();
         if is_recent && table.split_once('.').is_some_and(is_selected) {
-            self.fail(&TableError::Unseen { table });
+            self.remember_failure(&TableError::Unseen { table });
         }
     }
 
     /// Sorts the section's rows into old ones, ones that keep their note, and ones that are gone.
-    async fn sort_rows<'a>(
+    async fn classify_rows<'a>(
         &self,
         connection: &mut TableConnection,
         table: &'a CleanedTable,
@@ -162,17 +169,17 @@ impl Cleaner {
         section: &NoteSection,
         visit: &mut NoteVisit<'a>,
     ) -> Result<(), SourceError> {
-        let (prints, mut found): (Vec<RowPrint>, _) = (section.prints().collect(), Vec::new());
+        let (prints, mut found): (Vec<RowPrint>, _) = (section.row_prints().collect(), Vec::new());
         let has_detached = self.by_partition.get(&table.table.name);
         for keys in prints.chunks(KEYS_IN_QUERY) {
-            found.extend(table.find(connection, &columns, keys).await?);
+            found.extend(table.find_rows_by_key(connection, &columns, keys).await?);
             if has_detached.is_some_and(|has_detached| *has_detached || !found.is_empty()) {
-                visit.keep(section, section.prints(), PARTITION_PAUSE);
+                visit.keep_prints(section, section.row_prints(), PARTITION_PAUSE);
                 return Ok(());
             }
         }
         let (after, times) = (self.context.cleanup.after, section.times);
-        let (now_us, old_us) = (Timestamp::now().as_microsecond(), ago(after).as_microsecond());
+        let (now_us, old_us) = (Timestamp::now().as_microsecond(), timestamp_ago(after).as_microsecond());
         let (mut unseen, mut rows) = (HashSet::<RowPrint>::from_iter(prints), Vec::new());
         for row in found.into_iter().filter(|row| unseen.remove(&row.print)) {
             let time_us = row.time_us.unwrap_or(times.committed_us);
@@ -183,12 +190,12 @@ impl Cleaner {
                 let earliest_us = time_us.min(now_us);
                 visit
                     .rest
-                    .add(&section.table, RowTimes { earliest_us, ..times }, &row.print);
+                    .add_row(&section.table, RowTimes { earliest_us, ..times }, &row.print);
                 visit.wait = visit.wait.min(Duration::from_micros(earliest_us.abs_diff(old_us)));
             }
         }
-        if times.committed_us > ago(UNSEEN).as_microsecond() {
-            visit.keep(section, unseen.into_iter(), UNSEEN / 2);
+        if times.committed_us > timestamp_ago(UNSEEN).as_microsecond() {
+            visit.keep_prints(section, unseen.into_iter(), UNSEEN / 2);
         }
         if !rows.is_empty() {
             visit.old.push(OldRows {
@@ -202,8 +209,10 @@ impl Cleaner {
     }
 
     /// Reports the result of a batch. Returns the time after which its remaining rows are tried again.
-    fn count_batch(&mut self, cleaned: &CleanedTable, deleted: &DeletedBatch) -> Duration {
-        self.context.status.count(|totals| totals.cleaned_rows += deleted.rows);
+    fn report_deleted_batch(&mut self, cleaned: &CleanedTable, deleted: &DeletedBatch) -> Duration {
+        self.context
+            .status
+            .update_totals(|totals| totals.cleaned_rows += deleted.rows);
         let in_a_row = self.without_effect.entry(cleaned.table.name.clone()).or_default();
         *in_a_row = if deleted.is_without_effect {
             in_a_row.saturating_add(1)
@@ -211,8 +220,8 @@ impl Cleaner {
             0
         };
         match &deleted.obstacle {
-            Some(error) => self.fail(error),
-            None if *in_a_row > MOST_WITHOUT_EFFECT => self.fail(&TableError::Undeletable {
+            Some(error) => self.remember_failure(error),
+            None if *in_a_row > MOST_WITHOUT_EFFECT => self.remember_failure(&TableError::Undeletable {
                 table: cleaned.table.name.to_string(),
             }),
             None => return self.pause,
@@ -221,7 +230,7 @@ impl Cleaner {
     }
 
     /// The rows of a statement that did not delete all of them keep their note.
-    async fn delete(&mut self, connection: &mut TableConnection, visit: &mut NoteVisit<'_>) {
+    async fn delete_old_rows(&mut self, connection: &mut TableConnection, visit: &mut NoteVisit<'_>) {
         for OldRows {
             table,
             columns,
@@ -230,22 +239,24 @@ impl Cleaner {
         } in &visit.old
         {
             let mut has_failed = false;
-            for batch in rows.chunks(self.context.rows_in_statement()) {
+            for batch in rows.chunks(self.context.max_rows_per_statement()) {
                 let deleted = match has_failed {
                     true => Ok(DeletedBatch::default()),
                     false => {
                         table
-                            .delete(connection, columns, batch, self.context.rows_per_second)
+                            .delete_unchanged_rows(connection, columns, batch, self.context.rows_per_second)
                             .await
                     }
                 };
                 has_failed |= deleted.is_err();
-                let deleted = deleted.inspect_err(|error| self.fail(error)).unwrap_or_default();
-                let wait = self.count_batch(table, &deleted);
+                let deleted = deleted
+                    .inspect_err(|error| self.remember_failure(error))
+                    .unwrap_or_default();
+                let wait = self.report_deleted_batch(table, &deleted);
                 if deleted.rows < batch.len() as u64 {
                     batch
                         .iter()
-                        .for_each(|row| visit.rest.add(&columns.named, *times, &row.print));
+                        .for_each(|row| visit.rest.add_row(&columns.named, *times, &row.print));
                     visit.wait = visit.wait.min(wait);
                 }
             }

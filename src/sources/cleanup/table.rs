@@ -11,7 +11,7 @@ use crate::model::event::Selection;
 use crate::model::receipt::RowPrint;
 use crate::model::row::Value;
 use crate::sources::table_access::{
-    Cells, Deletion, TableConnection, TableDescription, TableError, TimeColumn, TimeRange, all_of,
+    Cells, Deletion, TableConnection, TableDescription, TableError, TimeColumn, TimeRange, join_with_and,
 };
 use crate::sources::{SourceError, layouts};
 
@@ -62,15 +62,15 @@ pub(super) enum Scan {
 
 impl CleanedTable {
     /// Each outbox table, or the reason why it cannot be cleaned up.
-    pub(super) async fn all(
+    pub(super) async fn load_all(
         connection: &mut TableConnection,
         source: &SourceConfig,
         cleanup: &Cleanup,
     ) -> Result<Vec<Result<Self, TableError>>, SourceError> {
-        let mut tables = connection.tables().await?;
+        let mut tables = connection.list_tables().await?;
         tables.retain(|table| table.selection == Selection::Outbox);
-        connection.demand_primary()?;
-        if !cleanup.on_replica && connection.replicates(&tables).await? {
+        connection.require_primary()?;
+        if !cleanup.on_replica && connection.may_receive_replicated_rows(&tables).await? {
             return Err(TableError::Replica.into());
         }
         let mut cleaned = Vec::new();
@@ -78,7 +78,7 @@ impl CleanedTable {
             let key = if cleanup.cascade {
                 None
             } else {
-                connection.cascading_key(&table).await?
+                connection.find_cascading_key(&table).await?
             };
             cleaned.push(match key {
                 Some(key) => Err(TableError::Cascades {
@@ -92,8 +92,8 @@ impl CleanedTable {
     }
 
     fn new(table: TableDescription, fields: &OutboxFields, cleanup: &Cleanup) -> Result<Self, TableError> {
-        table.demand_fit()?;
-        let own = fields.of_table(&table.table);
+        table.require_readable_in_order()?;
+        let own = fields.fields_for_table(&table.table);
         let time = match table.time_column(own.time_column, own.time_form, "correct `cleanup.column`, or remove it") {
             _ if cleanup.after.is_zero() && !cleanup.drop_partitions => None,
             Err(error) if cleanup.column.is_some() => return Err(error),
@@ -101,37 +101,37 @@ impl CleanedTable {
         };
         let of_layout = own
             .layout
-            .map(|layout| layouts::deletable_rows(layout, &own.layout_options, &table));
+            .map(|layout| layouts::deletable_rows_condition(layout, &own.layout_options, &table));
         Ok(Self {
-            prints: PrintColumns::choose(&table.table, fields, |_| true),
+            prints: PrintColumns::choose_for_new_prints(&table.table, fields, |_| true),
             time,
-            ours: all_of([of_layout.transpose()?.flatten(), table.published.clone()]),
+            ours: join_with_and([of_layout.transpose()?.flatten(), table.published.clone()]),
             table,
         })
     }
 
     /// The SQL condition for this pipeline's rows that are older than `until`, or have no time.
-    pub(super) fn old_rows(&self, until: Timestamp) -> String {
+    pub(super) fn old_rows_condition(&self, until: Timestamp) -> String {
         let is_old = self.time.as_ref().map(|time| {
             let older = self.table.time_condition(time, TimeRange { since: None, until });
             format!("{older} OR {} IS NULL", self.table.columns[time.at].quoted)
         });
-        all_of([Some(self.ours.clone()), is_old])
+        join_with_and([Some(self.ours.clone()), is_old])
     }
 
     /// The rows that have the keys of these prints. Their own prints may differ.
-    pub(super) async fn find(
+    pub(super) async fn find_rows_by_key(
         &self,
         connection: &mut TableConnection,
         columns: &PrintColumns,
         prints: &[RowPrint],
     ) -> Result<Vec<FoundRow>, SourceError> {
-        let among = self.among(columns, prints.iter())?;
-        Ok(self.select(connection, columns, &among).await?.0)
+        let among = self.keys_condition(columns, prints.iter())?;
+        Ok(self.select_rows(connection, columns, &among).await?.0)
     }
 
     /// The next rows that meet the condition; `None` at the end. No lock is held between two pages.
-    pub(super) async fn next_page(
+    pub(super) async fn fetch_next_page(
         &self,
         connection: &mut TableConnection,
         condition: &str,
@@ -139,15 +139,15 @@ impl CleanedTable {
     ) -> Result<Option<Vec<FoundRow>>, SourceError> {
         let after = match scan {
             Scan::AtStart => None,
-            Scan::After(key) => Some(self.table.after(&self.table.key, key)),
+            Scan::After(key) => Some(self.table.after_key_condition(&self.table.key, key)),
             Scan::Ended => return Ok(None),
         };
         let (wanted, order) = (
-            all_of([Some(condition.to_owned()), after]),
-            self.table.order_by(&self.table.key),
+            join_with_and([Some(condition.to_owned()), after]),
+            self.table.order_by_sql(&self.table.key),
         );
         let clauses = format!("{wanted} ORDER BY {order} LIMIT {PAGE_ROWS}");
-        let (rows, last) = self.select(connection, &self.prints, &clauses).await?;
+        let (rows, last) = self.select_rows(connection, &self.prints, &clauses).await?;
         *scan = match rows.len() {
             PAGE_ROWS => Scan::After(self.table.key_texts(&self.table.key, &last)?),
             _ => Scan::Ended,
@@ -156,7 +156,7 @@ impl CleanedTable {
     }
 
     /// Runs a query whose text after WHERE is `clauses`. Also returns the values of the last row.
-    pub(super) async fn select(
+    pub(super) async fn select_rows(
         &self,
         connection: &mut TableConnection,
         columns: &PrintColumns,
@@ -167,28 +167,31 @@ impl CleanedTable {
         read.extend(self.time.as_ref().map(|time| time.at));
         read.sort_unstable();
         read.dedup();
-        let statement = format!("{} WHERE {clauses}", table.select(&read, &[&self.version(columns)]));
+        let statement = format!(
+            "{} WHERE {clauses}",
+            table.select_sql(&read, &[&self.row_version_sql(columns)])
+        );
         let (mut rows, mut values) = (Vec::new(), vec![Value::Absent; table.columns.len()]);
         let mut found = |mut cells: Cells| {
-            let version = table.number(cells.pop().flatten())?;
-            table.fill(&mut values, &read, cells)?;
+            let version = table.parse_number(cells.pop().flatten())?;
+            table.fill_row(&mut values, &read, cells)?;
             Ok::<_, TableError>(FoundRow {
                 print: columns
-                    .print(&values)
-                    .ok_or_else(|| table.unexpected("a key without NULL"))?,
+                    .row_print(&values)
+                    .ok_or_else(|| table.unexpected_result_error("a key without NULL"))?,
                 version,
-                time_us: self.time.as_ref().and_then(|time| time.micros(&values)),
+                time_us: self.time.as_ref().and_then(|time| time.row_time_us(&values)),
             })
         };
         connection
-            .each_row(&statement, &mut |cells| rows.push(found(cells)))
+            .for_each_row(&statement, &mut |cells| rows.push(found(cells)))
             .await?;
         Ok((rows.into_iter().collect::<Result<_, _>>()?, values))
     }
 
     /// Deletes the rows that are still as they were found, or none if the application has locked one of them. Then waits as
     /// long as `rows_per_second` demands.
-    pub(super) async fn delete(
+    pub(super) async fn delete_unchanged_rows(
         &self,
         connection: &mut TableConnection,
         columns: &PrintColumns,
@@ -201,14 +204,14 @@ impl CleanedTable {
             let Some(part) = parts.pop() else { break };
             let mut versions: Vec<String> = part.iter().map(|row| row.version.to_string()).collect();
             versions.dedup();
-            let is_unchanged = format!("{} IN ({})", self.version(columns), versions.join(", "));
-            let keys = self.among(columns, part.iter().map(|row| &row.print))?;
+            let is_unchanged = format!("{} IN ({})", self.row_version_sql(columns), versions.join(", "));
+            let keys = self.keys_condition(columns, part.iter().map(|row| &row.print))?;
             match connection
-                .delete(&self.table, &format!("({keys}) AND {is_unchanged}"))
+                .delete_rows(&self.table, &format!("({keys}) AND {is_unchanged}"))
                 .await?
             {
                 Deletion::Rows(0) => {
-                    deleted.is_without_effect = connection.count(&self.table, &keys).await? == part.len() as u64
+                    deleted.is_without_effect = connection.count_rows(&self.table, &keys).await? == part.len() as u64
                 }
                 Deletion::Rows(count) => deleted.rows += count,
                 Deletion::GaveWay => {}
@@ -225,20 +228,21 @@ impl CleanedTable {
         Ok(deleted)
     }
 
-    fn version(&self, columns: &PrintColumns) -> String {
-        self.table.version(&[&columns.key[..], &columns.content].concat())
+    fn row_version_sql(&self, columns: &PrintColumns) -> String {
+        self.table
+            .row_version_sql(&[&columns.key[..], &columns.content].concat())
     }
 
-    fn among<'p>(
+    fn keys_condition<'p>(
         &self,
         columns: &PrintColumns,
         prints: impl Iterator<Item = &'p RowPrint>,
     ) -> Result<String, TableError> {
         let texts = |print: &RowPrint| {
-            let cells = columns.key.iter().zip(print.key());
+            let cells = columns.key.iter().zip(print.key_cells());
             cells.map(|(at, bytes)| self.table.key_text(*at, bytes)).collect()
         };
         let keys: Vec<Vec<String>> = prints.map(texts).collect::<Result<_, _>>()?;
-        Ok(self.table.among(&columns.key, keys.iter()))
+        Ok(self.table.key_in_condition(&columns.key, keys.iter()))
     }
 }

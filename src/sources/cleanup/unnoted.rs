@@ -5,11 +5,11 @@
 
 use rusqlite::{Connection, params};
 
-use super::index_of;
 use super::table::{CleanedTable, FoundRow, Scan};
+use super::table_index;
 use crate::model::receipt::RowPrint;
 use crate::sources::SourceError;
-use crate::sources::table_access::{TableConnection, TableError, temporary_database};
+use crate::sources::table_access::{TableConnection, TableError, open_temporary_database};
 use crate::stores::delivered::DeliveryNotes;
 
 #[derive(Debug)]
@@ -31,7 +31,7 @@ impl UnnotedRows {
         // The key comes before the checksum, so that the rows are near the order of their table.
         let columns = "(outbox INT, key BLOB, checksum BLOB, version INT, PRIMARY KEY (outbox, key, checksum))";
         Ok(Self {
-            database: temporary_database(columns)?,
+            database: open_temporary_database(columns)?,
             counts: vec![0; tables.len()],
             noted: vec![0; tables.len()],
             tables,
@@ -41,25 +41,28 @@ impl UnnotedRows {
     }
 
     /// Adds all rows that meet the condition, from the table with this index.
-    pub(super) async fn scan(
+    pub(super) async fn scan_table(
         &mut self,
         connection: &mut TableConnection,
         at: usize,
         condition: &str,
     ) -> Result<(), SourceError> {
         let mut scan = Scan::default();
-        while let Some(rows) = self.tables[at].next_page(connection, condition, &mut scan).await? {
-            self.add(at, &rows)?;
+        while let Some(rows) = self.tables[at]
+            .fetch_next_page(connection, condition, &mut scan)
+            .await?
+        {
+            self.add_rows(at, &rows)?;
         }
         Ok(())
     }
 
-    pub(super) fn add(&mut self, at: usize, rows: &[FoundRow]) -> Result<(), TableError> {
+    pub(super) fn add_rows(&mut self, at: usize, rows: &[FoundRow]) -> Result<(), TableError> {
         let mut insert = self
             .database
             .prepare_cached("INSERT OR IGNORE INTO rows VALUES (?1, ?2, ?3, ?4)")?;
         for row in rows {
-            let (checksum, key) = row.print.parts();
+            let (checksum, key) = row.print.checksum_and_key();
             self.counts[at] += insert.execute(params![at as i64, key, checksum, row.version])? as u64;
             self.latest_us = self.latest_us.max(row.time_us.unwrap_or(i64::MAX));
         }
@@ -70,7 +73,7 @@ impl UnnotedRows {
         let mut find = self
             .database
             .prepare_cached("SELECT 1 FROM rows WHERE outbox = ?1 AND key = ?2")?;
-        Ok(find.exists(params![at as i64, print.parts().1])?)
+        Ok(find.exists(params![at as i64, print.checksum_and_key().1])?)
     }
 
     /// Returns true if the row was there.
@@ -79,7 +82,7 @@ impl UnnotedRows {
             return Ok(false);
         }
         let statement = "DELETE FROM rows WHERE outbox = ?1 AND key = ?2 AND checksum = ?3";
-        let (checksum, key) = print.parts();
+        let (checksum, key) = print.checksum_and_key();
         let removed = self
             .database
             .prepare_cached(statement)?
@@ -88,14 +91,17 @@ impl UnnotedRows {
         Ok(removed > 0)
     }
 
-    pub(super) async fn subtract(&mut self, notes: &DeliveryNotes) -> Result<(), TableError> {
-        let (ids, latest_us) = (notes.list().await.map_err(TableError::Notes)?, self.latest_us);
+    pub(super) async fn remove_noted_rows(&mut self, notes: &DeliveryNotes) -> Result<(), TableError> {
+        let (ids, latest_us) = (
+            notes.flush_and_list_ids().await.map_err(TableError::Notes)?,
+            self.latest_us,
+        );
         for id in ids.into_iter().take_while(|id| id.earliest_us() <= latest_us) {
             for section in notes.read(id).await.map_err(TableError::Notes)?.sections {
-                let Some(at) = index_of(&self.tables, &section.table.name) else {
+                let Some(at) = table_index(&self.tables, &section.table.name) else {
                     continue;
                 };
-                for print in section.prints() {
+                for print in section.row_prints() {
                     self.noted[at] += 1;
                     if self.remove(at, &print)? {
                         self.last_commit_us = self.last_commit_us.max(section.times.committed_us);
@@ -107,7 +113,7 @@ impl UnnotedRows {
     }
 
     /// Takes up to `most` rows of the table with this index.
-    pub(super) fn take(&mut self, at: usize, most: usize) -> Result<Vec<FoundRow>, TableError> {
+    pub(super) fn take_rows(&mut self, at: usize, most: usize) -> Result<Vec<FoundRow>, TableError> {
         let found = |row: &rusqlite::Row<'_>| {
             let print = RowPrint([row.get::<_, Vec<u8>>(0)?, row.get(1)?].concat().into());
             Ok(FoundRow {

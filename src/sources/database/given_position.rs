@@ -33,7 +33,10 @@ pub(crate) enum GivenPositionError {
 }
 
 /// Completes the position. This needs the database server, because only it knows the identity of its log.
-pub(crate) async fn position_at(source: &SourceConfig, given: GivenPosition) -> Result<Position, GivenPositionError> {
+pub(crate) async fn resolve_given_position(
+    source: &SourceConfig,
+    given: GivenPosition,
+) -> Result<Position, GivenPositionError> {
     let other = |found, database, expected| {
         Err(GivenPositionError::OtherLog {
             found,
@@ -43,7 +46,7 @@ pub(crate) async fn position_at(source: &SourceConfig, given: GivenPosition) -> 
     };
     match (source, given) {
         (SourceConfig::Postgres(config), GivenPosition::Wal(lsn)) => {
-            let end = postgres::log_end(config).await.map_err(SourceError::from)?;
+            let end = postgres::query_log_end(config).await.map_err(SourceError::from)?;
             if lsn > end.base {
                 return Err(GivenPositionError::BeyondLog { lsn, end: end.base });
             }
@@ -58,7 +61,9 @@ pub(crate) async fn position_at(source: &SourceConfig, given: GivenPosition) -> 
         (SourceConfig::Postgres(_), GivenPosition::Binlog(_)) => other("--file", POSTGRES, "--lsn"),
         (SourceConfig::Mysql(_), GivenPosition::Wal(_)) => other("--lsn", MYSQL, "--gtid, or --file and --pos"),
         (SourceConfig::Mysql(config), GivenPosition::Binlog(start)) => {
-            let position = mysql::position_at(config, start).await.map_err(SourceError::from)?;
+            let position = mysql::resolve_start_position(config, start)
+                .await
+                .map_err(SourceError::from)?;
             Ok(Position::Mysql(Box::new(position)))
         }
     }
@@ -66,7 +71,7 @@ pub(crate) async fn position_at(source: &SourceConfig, given: GivenPosition) -> 
 
 /// Refuses a position from another kind of database.
 pub(crate) fn require_same_database(source: &SourceConfig, position: &Position) -> Result<(), GivenPositionError> {
-    let found = match position.in_log() {
+    let found = match position.log_position() {
         LogPosition::Postgres(_) => POSTGRES,
         LogPosition::Mysql(_) => MYSQL,
     };
@@ -86,7 +91,7 @@ pub(crate) fn keep_last_event(position: Position, saved: Option<&Position>) -> P
         return position;
     };
     if let Some(saved) = saved
-        && let LogPosition::Postgres(saved) = saved.in_log()
+        && let LogPosition::Postgres(saved) = saved.log_position()
         && (saved.system_identifier, saved.timeline) == (position.system_identifier, position.timeline)
     {
         position.last_event_end = position.last_event_end.min(saved.last_event_end);

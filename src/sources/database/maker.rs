@@ -45,38 +45,41 @@ impl SourceMaker {
 
     /// Runs the source until its connection ends.
     pub(crate) async fn run(&self, options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {
-        log.batches.read_outboxes_by(self.backfill.source.outbox_fields());
-        let result = match Box::pin(self.read(options, None, log)).await {
+        log.batches.set_outbox_fields(self.backfill.source.outbox_fields());
+        let result = match Box::pin(self.backfill_then_stream(options, None, log)).await {
             // Another log shows only in the stream. With `--accept-gap`, try once more.
             Err(SourceError::Postgres(refused @ PostgresError::OtherLog { .. }))
                 if options.word == OperatorWord::AcceptGap =>
             {
-                Box::pin(self.read(options, Some(refused.to_string()), log)).await
+                Box::pin(self.backfill_then_stream(options, Some(refused.to_string()), log)).await
             }
             result => result,
         };
-        result.map_err(|error| self.identity.explain_ignored_flag(self.identity.explain_rows(error)))
+        result.map_err(|error| {
+            self.identity
+                .explain_ignored_flag(self.identity.explain_flag_effect_on_rows(error))
+        })
     }
 
     /// Runs the backfill if one is due, and then the stream. `refused` says why PostgreSQL's log was not recognised.
-    async fn read(
+    async fn backfill_then_stream(
         &self,
         mut options: SourceOptions,
         refused: Option<String>,
         log: &mut LogChannel,
     ) -> Result<(), SourceError> {
         loop {
-            let backfill = Backfill::prepare(&self.backfill, options, log);
+            let backfill = Backfill::install_diversion(&self.backfill, options, log);
             let streaming = async {
-                let streamed = self.stream(options, refused.clone(), log).await;
+                let streamed = self.stream_log(options, refused.clone(), log).await;
                 log.end_connection();
                 streamed
             };
             let (streamed, backfilled) = tokio::join!(streaming, Box::pin(backfill.run()));
-            if !backfilled.restore(log, streamed)? {
+            if !backfilled.restore_log_channel(log, streamed)? {
                 return Ok(());
             }
-            if self.backfill.replay().is_some() {
+            if self.backfill.row_replay().is_some() {
                 log.batches.close();
                 return Ok(());
             }
@@ -84,7 +87,7 @@ impl SourceMaker {
         }
     }
 
-    async fn stream(
+    async fn stream_log(
         &self,
         options: SourceOptions,
         refused: Option<String>,
@@ -94,7 +97,7 @@ impl SourceMaker {
         match &self.database {
             SourceDatabase::Postgres(config) => {
                 let source = PostgresSource::new(Arc::clone(config), identity, options, report);
-                source.after_refusal(refused).run(log).await
+                source.with_earlier_refusal(refused).run(log).await
             }
             SourceDatabase::Mysql(config, accepted) => {
                 let source = MysqlSource::new(Arc::clone(config), identity, options, accepted.clone(), report);

@@ -12,7 +12,7 @@ use jiff::Timestamp;
 
 use super::{Beginning, PipelineIdentity, SourceError, mysql, postgres};
 use crate::config::SourceConfig;
-use crate::config::syntax::quantity::show_duration;
+use crate::config::syntax::quantity::format_duration;
 use crate::model::position::{FirstRun, KeptSpan, Position};
 use crate::model::report::finding::Finding;
 use crate::status::{OutboxSize, PipelineStatus};
@@ -20,11 +20,11 @@ use crate::status::{OutboxSize, PipelineStatus};
 pub(crate) use super::mysql::FirstStart;
 pub(crate) use super::postgres::ReplaySlot;
 pub(crate) use given_position::{
-    GivenPosition, GivenPositionError, keep_last_event, position_at, require_same_database,
+    GivenPosition, GivenPositionError, keep_last_event, require_same_database, resolve_given_position,
 };
 pub(crate) use maker::SourceMaker;
 pub(crate) use shown_position::position_facts;
-pub(crate) use visit::{VisitStart, position_to_visit, visiting};
+pub(crate) use visit::{VisitStart, config_for_visit, position_to_visit};
 
 /// The findings of `tailpost check` about the database. `first_start` is `None` if the pipeline has a checkpoint.
 pub(crate) async fn preflight(
@@ -39,15 +39,15 @@ pub(crate) async fn preflight(
     }
 }
 
-pub(crate) async fn outbox_sizes(source: &SourceConfig) -> Result<Vec<OutboxSize>, SourceError> {
+pub(crate) async fn fetch_outbox_sizes(source: &SourceConfig) -> Result<Vec<OutboxSize>, SourceError> {
     Ok(match source {
-        SourceConfig::Postgres(config) => Box::pin(postgres::outbox_sizes(config)).await?,
-        SourceConfig::Mysql(config) => Box::pin(mysql::outbox_sizes(config)).await?,
+        SourceConfig::Postgres(config) => Box::pin(postgres::fetch_outbox_sizes(config)).await?,
+        SourceConfig::Mysql(config) => Box::pin(mysql::fetch_outbox_sizes(config)).await?,
     })
 }
 
 /// Whether the pipeline selects events that are only in the log, and in no table.
-pub(crate) fn selects_messages(source: &SourceConfig) -> bool {
+pub(crate) fn selects_log_messages(source: &SourceConfig) -> bool {
     match source {
         SourceConfig::Postgres(config) => !config.outbox.prefixes.is_empty(),
         SourceConfig::Mysql(_) => false,
@@ -55,7 +55,7 @@ pub(crate) fn selects_messages(source: &SourceConfig) -> bool {
 }
 
 /// Whether the server keeps log from before the checkpoint.
-pub(crate) fn keeps_log(source: &SourceConfig) -> bool {
+pub(crate) fn keeps_log_before_checkpoint(source: &SourceConfig) -> bool {
     match source {
         SourceConfig::Postgres(config) => config.replay_keep.is_some(),
         SourceConfig::Mysql(_) => true,
@@ -84,7 +84,7 @@ pub(crate) struct KeptLog {
 }
 
 /// Finds the log from the time `since` on, or as much of it as the server has kept.
-pub(crate) async fn kept_log(
+pub(crate) async fn find_kept_log(
     source: &SourceConfig,
     since: SystemTime,
     checkpoint: &Position,
@@ -96,18 +96,19 @@ pub(crate) async fn kept_log(
                 config.replay_keep.unwrap_or_default(),
                 Timestamp::now().as_microsecond(),
             );
-            let span = KeptSpan::continued(checkpoint.read_by().and_then(|read_by| read_by.kept_log), keep, now_us);
+            let span =
+                KeptSpan::with_retention(checkpoint.read_by().and_then(|read_by| read_by.kept_log), keep, now_us);
             Ok(KeptLog {
                 start: VisitStart::ReplaySlot,
-                begins_us: span.begins_us(now_us).max(run.log_since_us()),
+                begins_us: span.kept_since_us(now_us).max(run.log_since_us()),
                 cause: format!(
                     "the slot for replays has no older log (`replay.keep` is {})",
-                    show_duration(keep)
+                    format_duration(keep)
                 ),
             })
         }
         SourceConfig::Mysql(config) => {
-            let (file, created) = mysql::file_at(config, since).await?;
+            let (file, created) = mysql::find_binlog_file_at(config, since).await?;
             Ok(KeptLog {
                 start: VisitStart::LogFile(file),
                 begins_us: created.as_microsecond(),

@@ -4,13 +4,13 @@ use crate::model::position::{LogPosition, MysqlBase, MysqlPosition, Position, Po
 
 /// Each fact about the position's place in the log, with its label.
 pub(crate) fn position_facts(position: &Position) -> Vec<(&'static str, String)> {
-    match position.in_log() {
-        LogPosition::Postgres(position) => of_postgres(position),
-        LogPosition::Mysql(position) => of_mysql(position),
+    match position.log_position() {
+        LogPosition::Postgres(position) => postgres_position_facts(position),
+        LogPosition::Mysql(position) => mysql_position_facts(position),
     }
 }
 
-fn of_postgres(position: &PostgresPosition) -> Vec<(&'static str, String)> {
+fn postgres_position_facts(position: &PostgresPosition) -> Vec<(&'static str, String)> {
     let mut lines = vec![("done up to", position.base.to_string())];
     if let Some(partial) = &position.partial {
         let (change, index, commit) = (partial.change, partial.index, partial.commit);
@@ -29,7 +29,7 @@ fn of_postgres(position: &PostgresPosition) -> Vec<(&'static str, String)> {
     lines
 }
 
-fn of_mysql(position: &MysqlPosition) -> Vec<(&'static str, String)> {
+fn mysql_position_facts(position: &MysqlPosition) -> Vec<(&'static str, String)> {
     let (nothing, place) = ("nothing".to_owned(), position.place.to_string());
     let mut lines = match &position.base {
         MysqlBase::Gtids(set) if set.is_empty() => vec![("done", nothing), ("location", place)],
@@ -84,7 +84,7 @@ mod tests {
             read_by: None,
         };
         assert_eq!(
-            text(of_postgres(&position)),
+            text(postgres_position_facts(&position)),
             "done up to: 1/10\n\
              in progress: up to the change at 1/50, number 3, of the transaction that commits at 1/100\n\
              last event: in the transaction that ends at 1/8\n\
@@ -109,13 +109,15 @@ mod tests {
         };
         let gtids = "0-1-100,1-2-5".parse().unwrap();
         assert_eq!(
-            text(of_mysql(&position(MysqlBase::Mariadb(gtids)))),
+            text(mysql_position_facts(&position(MysqlBase::Mariadb(gtids)))),
             "done: up to 0-1-100,1-2-5\nlocation: binlog.000002:157\nserver: server_id 5"
         );
         assert_eq!(
-            text(of_mysql(&position(MysqlBase::File(ByFile)))),
+            text(mysql_position_facts(&position(MysqlBase::File(ByFile)))),
             "done up to: binlog.000002:157\nserver: server_id 5"
         );
-        assert!(text(of_mysql(&position(MysqlBase::Gtids("".parse().unwrap())))).starts_with("done: nothing\n"));
+        assert!(
+            text(mysql_position_facts(&position(MysqlBase::Gtids("".parse().unwrap())))).starts_with("done: nothing\n")
+        );
     }
 }

@@ -18,12 +18,12 @@ pub(crate) enum VisitStart {
 }
 
 /// The settings for a visit. `command` becomes a part of the temporary slot's name.
-pub(crate) fn visiting(mut source: SourceConfig, command: &str, start: &VisitStart) -> SourceConfig {
+pub(crate) fn config_for_visit(mut source: SourceConfig, command: &str, start: &VisitStart) -> SourceConfig {
     match &mut source {
         SourceConfig::Postgres(config) => {
             (config.slot_kind, config.start) = match start {
                 VisitStart::LogEnd => (SlotKind::Temporary, Start::Latest),
-                VisitStart::ReplaySlot => (SlotKind::CopyOf(config.replay_slot()), Start::Earliest),
+                VisitStart::ReplaySlot => (SlotKind::CopyOf(config.replay_slot_name()), Start::Earliest),
                 VisitStart::Checkpoint | VisitStart::LogFile(_) => {
                     (SlotKind::CopyOf(config.slot.clone()), Start::Earliest)
                 }

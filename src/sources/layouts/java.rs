@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::message::{LayoutError, LibraryHeaders, LibraryMessage, LibraryRow, header, topic_of_type};
+use super::message::{LayoutError, LibraryHeaders, LibraryMessage, LibraryRow, header_text, type_name_to_topic};
 
 /// The header from which Spring for Apache Kafka takes the class of a JSON value.
 const TYPE_HEADER: &str = "__TypeId__";
@@ -10,16 +10,16 @@ const TYPE_HEADER: &str = "__TypeId__";
 const NAMASTACK_TOPIC: &str = "outbox-events";
 
 /// A row of `message`. `None` for a row that is already published.
-pub(super) fn eventuate(row: LibraryRow<'_>) -> Result<Option<LibraryMessage>, LayoutError> {
-    if row.optional("published") == Some("1") {
+pub(super) fn unpack_eventuate_row(row: LibraryRow<'_>) -> Result<Option<LibraryMessage>, LayoutError> {
+    if row.optional_text("published") == Some("1") {
         return Ok(None);
     }
-    let (id, headers) = (row.text("id")?, row.headers("headers")?);
+    let (id, headers) = (row.required_text("id")?, row.headers("headers")?);
     Ok(Some(LibraryMessage {
         id: id.to_owned(),
-        topic: row.text("destination")?.to_owned(),
-        key: Some(header(&headers, "PARTITION_ID").unwrap_or_else(|| id.to_owned())),
-        event_type: header(&headers, "event-type"),
+        topic: row.required_text("destination")?.to_owned(),
+        key: Some(header_text(&headers, "PARTITION_ID").unwrap_or_else(|| id.to_owned())),
+        event_type: header_text(&headers, "event-type"),
         payload: row.bytes("payload").cloned().unwrap_or_default(),
         headers,
         // The wrapper has only the payload and the headers.
@@ -34,36 +34,36 @@ fn is_for_tailpost(listener: &str) -> bool {
 }
 
 /// A row of `event_publication`. `None` for the row of another listener.
-pub(super) fn spring_modulith(row: LibraryRow<'_>) -> Result<Option<LibraryMessage>, LayoutError> {
-    if !is_for_tailpost(row.text("listener_id")?) {
+pub(super) fn unpack_spring_modulith_row(row: LibraryRow<'_>) -> Result<Option<LibraryMessage>, LayoutError> {
+    if !is_for_tailpost(row.required_text("listener_id")?) {
         return Ok(None);
     }
-    let class = row.text("event_type")?;
+    let class = row.required_text("event_type")?;
     Ok(Some(LibraryMessage {
-        id: row.text("id")?.to_owned(),
-        topic: topic_of_type(class),
+        id: row.required_text("id")?.to_owned(),
+        topic: type_name_to_topic(class),
         key: None,
         event_type: Some(class.to_owned()),
-        payload: Bytes::copy_from_slice(row.text("serialized_event")?.as_bytes()),
+        payload: Bytes::copy_from_slice(row.required_text("serialized_event")?.as_bytes()),
         headers: LibraryHeaders::from_iter([(TYPE_HEADER.to_owned(), class.into())]),
         ..LibraryMessage::default()
     }))
 }
 
 /// A row of `outbox_record`. `None` for the row of another handler.
-pub(super) fn namastack(row: LibraryRow<'_>) -> Result<Option<LibraryMessage>, LayoutError> {
-    if !is_for_tailpost(row.text("handler_id")?) {
+pub(super) fn unpack_namastack_row(row: LibraryRow<'_>) -> Result<Option<LibraryMessage>, LayoutError> {
+    if !is_for_tailpost(row.required_text("handler_id")?) {
         return Ok(None);
     }
-    let class = row.text("record_type")?;
+    let class = row.required_text("record_type")?;
     let mut headers = row.headers("context")?;
     headers.insert(TYPE_HEADER.to_owned(), class.into());
     Ok(Some(LibraryMessage {
-        id: row.text("id")?.to_owned(),
+        id: row.required_text("id")?.to_owned(),
         topic: NAMASTACK_TOPIC.to_owned(),
-        key: row.optional("record_key").map(str::to_owned),
+        key: row.optional_text("record_key").map(str::to_owned),
         event_type: Some(class.to_owned()),
-        payload: Bytes::copy_from_slice(row.text("payload")?.as_bytes()),
+        payload: Bytes::copy_from_slice(row.required_text("payload")?.as_bytes()),
         headers,
         ..LibraryMessage::default()
     }))

@@ -38,22 +38,23 @@ impl<'a> LibraryRow<'a> {
     }
 
     /// `None` if the column is missing, NULL or empty.
-    pub(super) fn optional(self, name: &str) -> Option<&'a str> {
+    pub(super) fn optional_text(self, name: &str) -> Option<&'a str> {
         str::from_utf8(self.bytes(name)?).ok().filter(|text| !text.is_empty())
     }
 
-    pub(super) fn text(self, name: &'static str) -> Result<&'a str, LayoutError> {
-        self.optional(name).ok_or(LayoutError::Missing(name))
+    pub(super) fn required_text(self, name: &'static str) -> Result<&'a str, LayoutError> {
+        self.optional_text(name).ok_or(LayoutError::Missing(name))
     }
 
     /// The headers in a column with a JSON object; none if the column is NULL.
     pub(super) fn headers(self, name: &'static str) -> Result<LibraryHeaders, LayoutError> {
-        self.optional(name).map_or(Ok(Map::new()), |text| headers(text, name))
+        self.optional_text(name)
+            .map_or(Ok(Map::new()), |text| parse_headers(text, name))
     }
 }
 
 /// Parses a JSON object of headers. A null is left out, and any other value becomes its text.
-pub(super) fn headers(object: &str, name: &'static str) -> Result<LibraryHeaders, LayoutError> {
+pub(super) fn parse_headers(object: &str, name: &'static str) -> Result<LibraryHeaders, LayoutError> {
     let members: Option<LibraryHeaders> = serde_json::from_str(object).map_err(|_| LayoutError::Malformed(name))?;
     let texts = members.into_iter().flatten().filter_map(|(name, value)| match value {
         Json::Null => None,
@@ -64,16 +65,19 @@ pub(super) fn headers(object: &str, name: &'static str) -> Result<LibraryHeaders
 }
 
 /// A header's text; `None` if the header is missing or empty.
-pub(super) fn header(headers: &LibraryHeaders, name: &str) -> Option<String> {
+pub(super) fn header_text(headers: &LibraryHeaders, name: &str) -> Option<String> {
     let text = headers.get(name)?.as_str()?;
     (!text.is_empty()).then(|| text.to_owned())
 }
 
 /// The JSON text of an object's member, as it is written. The application's settings decide the case of the name.
-pub(super) fn member<'a>(object: &'a str, name: &str) -> Option<&'a str> {
+pub(super) fn raw_json_member<'a>(object: &'a str, name: &str) -> Option<&'a str> {
     let mut found = None;
     let look = |written: json::Name<'a>, value| {
-        if written.text().is_some_and(|written| written.eq_ignore_ascii_case(name)) {
+        if written
+            .decoded_text()
+            .is_some_and(|written| written.eq_ignore_ascii_case(name))
+        {
             found = Some(value);
         }
     };
@@ -81,12 +85,12 @@ pub(super) fn member<'a>(object: &'a str, name: &str) -> Option<&'a str> {
 }
 
 /// The string in an object's member.
-pub(super) fn text_member(object: &str, name: &str) -> Option<String> {
-    serde_json::from_str(member(object, name)?).ok()
+pub(super) fn json_string_member(object: &str, name: &str) -> Option<String> {
+    serde_json::from_str(raw_json_member(object, name)?).ok()
 }
 
 /// Makes a topic of a type's name: each character that Kafka refuses becomes a dot.
-pub(super) fn topic_of_type(name: &str) -> String {
+pub(super) fn type_name_to_topic(name: &str) -> String {
     name.replace(
         |found: char| !found.is_ascii_alphanumeric() && !"._-".contains(found),
         ".",
@@ -110,7 +114,7 @@ pub(super) struct LibraryMessage {
 }
 
 /// The names of the fields that only this layout's events have.
-pub(super) fn own_fields(layout: TableLayout, options: &LayoutOptions) -> &'static [&'static str] {
+pub(super) fn layout_specific_fields(layout: TableLayout, options: &LayoutOptions) -> &'static [&'static str] {
     match layout {
         TableLayout::MassTransit if options.keep_envelope => &[TableLayout::ENVELOPE, "exchange"],
         TableLayout::Eventuate => &[TableLayout::ENVELOPE],

@@ -16,7 +16,7 @@ use crate::model::event::{Change, ChangeEvent, Flaw, Operation, RowChange, Selec
 use crate::model::position::{EventPosition, InRowPosition, Position, RowPart};
 use crate::model::row::{Table, Value};
 use crate::model::skip::SkipReason;
-use message::{LayoutError, LibraryMessage, LibraryRow, own_fields, unpacked_table};
+use message::{LayoutError, LibraryMessage, LibraryRow, layout_specific_fields, unpacked_table};
 
 /// A table's layout, and the tables of its unpacked events.
 #[derive(Debug)]
@@ -54,7 +54,7 @@ impl Unpacker {
     }
 
     /// Notes where a stream starts. `from` is the position that it was asked to resume at.
-    pub(super) fn start_at(&mut self, start: &Position, from: Option<&Position>) {
+    pub(super) fn set_start_position(&mut self, start: &Position, from: Option<&Position>) {
         self.begin = Some(start.clone());
         self.resumed = match from {
             Some(Position::InRow(inside)) => Some(InRowPosition::clone(inside)),
@@ -69,11 +69,11 @@ impl Unpacker {
         for event in std::mem::take(&mut batch.events) {
             let at = event.position.clone();
             let before = || match &previous {
-                Some(previous) => Some(batch.end.after(previous)),
+                Some(previous) => Some(batch.end.after_event(previous)),
                 None => begin.clone(),
             };
             let resumed = self.resumed.take().filter(|resumed| resumed.row == at.to_string());
-            match self.events_of(event, before) {
+            match self.unpack_row(event, before) {
                 events if events.is_empty() => {
                     batch.skipped.add(SkipReason::Filtered, 1);
                     skipped_from.clone_from(&self.known);
@@ -92,7 +92,7 @@ impl Unpacker {
                 table = table.name,
                 "rows are skipped, and no row has been for tailpost so far: `layout: {}` publishes only {}",
                 known.layout.name(),
-                wanted_rows(known.layout)
+                describe_wanted_rows(known.layout)
             );
         }
         // Until the row comes, the checkpoint must remember which of its messages are done.
@@ -103,10 +103,10 @@ impl Unpacker {
     }
 
     /// The events of one row; empty if the row is not meant for tailpost. `before` gives the position before the row.
-    fn events_of(&mut self, mut event: ChangeEvent, before: impl FnOnce() -> Option<Position>) -> Vec<ChangeEvent> {
-        let (known, messages) = match event.change.salvaged() {
+    fn unpack_row(&mut self, mut event: ChangeEvent, before: impl FnOnce() -> Option<Position>) -> Vec<ChangeEvent> {
+        let (known, messages) = match event.change.readable_part() {
             Change::Row(change) if event.selection == Selection::Outbox && change.operation == Operation::Insert => {
-                let (Some(known), Some(row)) = (self.layout_of(&change.table), &change.after) else {
+                let (Some(known), Some(row)) = (self.resolve_layout(&change.table), &change.after) else {
                     return vec![event];
                 };
                 let row = LibraryRow {
@@ -115,7 +115,7 @@ impl Unpacker {
                 };
                 let messages = match event.change {
                     Change::Unreadable(_) => Err(LayoutError::Unreadable),
-                    _ => messages_of(known.layout, &known.options, row),
+                    _ => unpack_messages(known.layout, &known.options, row),
                 };
                 (known, messages)
             }
@@ -163,12 +163,12 @@ impl Unpacker {
         events.collect()
     }
 
-    fn layout_of(&mut self, table: &Arc<Table>) -> Option<Arc<KnownLayout>> {
+    fn resolve_layout(&mut self, table: &Arc<Table>) -> Option<Arc<KnownLayout>> {
         let known = self.known.take().filter(|(known, _)| Arc::ptr_eq(known, table));
         let (_, layout) = self.known.insert(known.unwrap_or_else(|| {
-            let fields = self.fields.of_table(table);
+            let fields = self.fields.fields_for_table(table);
             let known = fields.layout.map(|layout| {
-                let own = own_fields(layout, &fields.layout_options);
+                let own = layout_specific_fields(layout, &fields.layout_options);
                 Arc::new(KnownLayout {
                     layout,
                     options: fields.layout_options,
@@ -202,16 +202,20 @@ fn keep_only_key(change: &mut Change) {
 
 /// Prepares the event of a dead letter for its replay. A scheduled message is due now, because somebody asks for it.
 /// `is_packed` says that the dead letter has the library's own row. `None` unless that row has exactly one message.
-pub(crate) fn for_replay(fields: &OutboxFields, mut event: ChangeEvent, is_packed: bool) -> Option<ChangeEvent> {
+pub(crate) fn prepare_event_for_replay(
+    fields: &OutboxFields,
+    mut event: ChangeEvent,
+    is_packed: bool,
+) -> Option<ChangeEvent> {
     if let Some(mut unpacker) = Unpacker::new(fields).filter(|_| is_packed) {
-        [event] = unpacker.events_of(event, || None).try_into().ok()?;
+        [event] = unpacker.unpack_row(event, || None).try_into().ok()?;
     }
     if let Change::Row(RowChange {
         table,
         after: Some(row),
         ..
     }) = &mut event.change
-        && fields.of_table(table).layout.is_some()
+        && fields.fields_for_table(table).layout.is_some()
         && table
             .columns
             .last()
@@ -223,19 +227,19 @@ pub(crate) fn for_replay(fields: &OutboxFields, mut event: ChangeEvent, is_packe
     Some(event)
 }
 
-fn messages_of(
+fn unpack_messages(
     layout: TableLayout,
     options: &LayoutOptions,
     row: LibraryRow<'_>,
 ) -> Result<Vec<LibraryMessage>, LayoutError> {
     let message = match layout {
-        TableLayout::NServiceBus => return dotnet::nservicebus(row),
-        TableLayout::MassTransit => dotnet::masstransit(row, options.keep_envelope)?,
-        TableLayout::Cap => Some(dotnet::cap(row)?),
-        TableLayout::Wolverine => wolverine::message(row, &options.named_brokers)?,
-        TableLayout::Eventuate => java::eventuate(row)?,
-        TableLayout::SpringModulith => java::spring_modulith(row)?,
-        TableLayout::Namastack => java::namastack(row)?,
+        TableLayout::NServiceBus => return dotnet::unpack_nservicebus_row(row),
+        TableLayout::MassTransit => dotnet::unpack_masstransit_row(row, options.keep_envelope)?,
+        TableLayout::Cap => Some(dotnet::unpack_cap_row(row)?),
+        TableLayout::Wolverine => wolverine::unpack_row(row, &options.named_brokers)?,
+        TableLayout::Eventuate => java::unpack_eventuate_row(row)?,
+        TableLayout::SpringModulith => java::unpack_spring_modulith_row(row)?,
+        TableLayout::Namastack => java::unpack_namastack_row(row)?,
     };
     Ok(Vec::from_iter(message))
 }
@@ -247,13 +251,13 @@ pub(super) fn may_delete_rows(layout: TableLayout) -> bool {
 }
 
 /// The SQL condition for the rows that the library no longer needs; `None` if that is true of all rows.
-pub(super) fn deletable_rows(
+pub(super) fn deletable_rows_condition(
     layout: TableLayout,
     options: &LayoutOptions,
     table: &TableDescription,
 ) -> Result<Option<String>, TableError> {
     let column = |name| {
-        let found = table.column(name, "correct the layout or the table's name");
+        let found = table.column_index(name, "correct the layout or the table's name");
         found.map(|at| &table.columns[at].quoted)
     };
     Ok(Some(match layout {
@@ -263,7 +267,7 @@ pub(super) fn deletable_rows(
         TableLayout::Wolverine => {
             let destination = column("destination")?;
             let begins = |scheme: String| format!("{destination} LIKE '{}%'", scheme.replace(['\'', '\\', '%'], ""));
-            wolverine::schemes(&options.named_brokers)
+            wolverine::kafka_destination_prefixes(&options.named_brokers)
                 .map(begins)
                 .collect::<Vec<_>>()
                 .join(" OR ")
@@ -274,17 +278,20 @@ pub(super) fn deletable_rows(
 }
 
 /// The SQL condition for the rows that give no message because the library has marked them as sent; `None` if no row does.
-pub(super) fn spent_rows(layout: TableLayout, table: &TableDescription) -> Option<String> {
+pub(super) fn sent_rows_condition(layout: TableLayout, table: &TableDescription) -> Option<String> {
     let (name, test) = match layout {
         TableLayout::NServiceBus => ("Dispatched", "IS TRUE"),
         TableLayout::Eventuate => ("published", "= 1"),
         _ => return None,
     };
-    Some(format!("{} {test}", table.columns[table.column(name, "").ok()?].quoted))
+    Some(format!(
+        "{} {test}",
+        table.columns[table.column_index(name, "").ok()?].quoted
+    ))
 }
 
-/// Describes the rows for which [`messages_of`] returns a message.
-fn wanted_rows(layout: TableLayout) -> &'static str {
+/// Describes the rows for which [`unpack_messages`] returns a message.
+fn describe_wanted_rows(layout: TableLayout) -> &'static str {
     match layout {
         TableLayout::MassTransit => "rows of the bus outbox, which have an `OutboxId`",
         TableLayout::NServiceBus => "events, and no commands, replies or time-outs",

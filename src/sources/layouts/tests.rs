@@ -29,7 +29,7 @@ fn unpacked(layout: TableLayout, cells: &Cells<'_>) -> Result<Vec<LibraryMessage
     let row = Row {
         values: values.collect(),
     };
-    messages_of(
+    unpack_messages(
         layout,
         &Default::default(),
         LibraryRow {
@@ -86,7 +86,7 @@ fn a_cap_payload_keeps_its_exact_bytes_when_the_json_keys_are_lower_case() {
 #[test]
 fn an_envelope_gives_its_time_as_a_header() {
     let without_headers = b"\xb9\x99\x4c\xac\x6d\x63\xdf\x48\0\0\0\0\0\0\0\0";
-    let (headers, _) = wolverine::envelope(Bytes::from_static(without_headers)).unwrap();
+    let (headers, _) = wolverine::decode_envelope(Bytes::from_static(without_headers)).unwrap();
     assert_eq!(headers["sent-at"], "2026-12-26 16:31:20:318610 Z");
 }
 
@@ -104,9 +104,9 @@ proptest! {
         body.put_u32_le(data.len() as u32);
         body.put_slice(&data);
         let body = Bytes::from(body);
-        let (headers, payload) = wolverine::envelope(body.clone()).unwrap();
+        let (headers, payload) = wolverine::decode_envelope(body.clone()).unwrap();
         prop_assert_eq!((headers["k"].as_str(), &payload[..]), (Some(value.as_str()), &data[..]));
-        prop_assert_eq!(wolverine::envelope(body.slice(..cut.index(body.len()))), None);
+        prop_assert_eq!(wolverine::decode_envelope(body.slice(..cut.index(body.len()))), None);
     }
 
     #[test]
@@ -115,7 +115,7 @@ proptest! {
             for cell in [&bytes[..], text.as_bytes()] {
                 let fixed: [(&str, &[u8]); 3] =
                     [("destination", b"kafka://topic/t"), ("listener_id", b"tailpost"), ("handler_id", b"tailpost")];
-                let others = layout.columns().iter().map(|name| (*name, cell));
+                let others = layout.required_columns().iter().map(|name| (*name, cell));
                 let cells: Vec<_> = fixed.into_iter().chain(others).collect();
                 prop_assert!(unpacked(layout, &cells).map_or(true, |messages| messages.len() <= 1));
             }

@@ -51,15 +51,15 @@ pub fn read(
         max_prepared_bytes: MAX_PREPARED_BYTES,
         batch_events: BATCH_EVENTS,
     };
-    let mut assembler = BinlogAssembler::new(Selector::of_mysql(config), start, options);
+    let mut assembler = BinlogAssembler::new(Selector::for_mysql(config), start, options);
     for event in events {
-        assembler.apply(event)?;
+        assembler.apply_raw_event(event)?;
         // There is no server to ask, and the benchmark's application writes its own ids.
         if let Some(UnknownTable::Counter { name }) = assembler.unknown_table() {
-            assembler.describe_counter(name.clone(), false)?;
+            assembler.apply_counter_answer(name.clone(), false)?;
         }
-        while assembler.advance()? {}
-        while let Some(batch) = assembler.is_full().then(|| assembler.take_batch(false)).flatten() {
+        while assembler.process_next_part()? {}
+        while let Some(batch) = assembler.is_batch_full().then(|| assembler.take_batch(false)).flatten() {
             hand_over(batch);
         }
     }

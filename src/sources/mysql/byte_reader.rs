@@ -1,7 +1,7 @@
 //! Reads the bytes of a binlog event without allocating, and checks every length before it is used. Numbers are
 //! little-endian.
 
-use crate::clients::mysql::packet::length_width;
+use crate::clients::mysql::packet::length_encoded_int_width;
 
 /// A cursor over the bytes of a binlog event. Each read takes the field's name for error messages.
 #[derive(Debug, Clone, Copy, Default)]
@@ -44,7 +44,7 @@ impl<'b> ByteReader<'b> {
         Ok(*first)
     }
 
-    pub(super) fn array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], ReadError> {
+    pub(super) fn read_array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], ReadError> {
         let (head, rest) = self
             .rest
             .split_first_chunk()
@@ -53,7 +53,7 @@ impl<'b> ByteReader<'b> {
         Ok(*head)
     }
 
-    pub(super) fn take(&mut self, field: &'static str, length: usize) -> Result<&'b [u8], ReadError> {
+    pub(super) fn take_slice(&mut self, field: &'static str, length: usize) -> Result<&'b [u8], ReadError> {
         let (head, rest) = self
             .rest
             .split_at_checked(length)
@@ -64,14 +64,14 @@ impl<'b> ByteReader<'b> {
 
     /// Reads a little-endian unsigned integer of `width` bytes, at most eight.
     pub(super) fn uint(&mut self, field: &'static str, width: usize) -> Result<u64, ReadError> {
-        self.take(field, width).map(uint_le)
+        self.take_slice(field, width).map(uint_le)
     }
 
     /// Reads MySQL's `Protocol::LengthEncodedInteger`, whose first byte is either the value or says how many bytes
     /// follow.
-    pub(super) fn lenenc(&mut self, field: &'static str) -> Result<u64, ReadError> {
+    pub(super) fn read_length_encoded(&mut self, field: &'static str) -> Result<u64, ReadError> {
         let first = self.u8(field)?;
-        match length_width(first) {
+        match length_encoded_int_width(first) {
             Some(0) => Ok(u64::from(first)),
             Some(width) => self.uint(field, width),
             None => Err(ReadError::NotALength { field, found: first }),
@@ -79,15 +79,15 @@ impl<'b> ByteReader<'b> {
     }
 
     /// Reads a byte string that is prefixed with its length as a length-encoded integer.
-    pub(super) fn lenenc_bytes(&mut self, field: &'static str) -> Result<&'b [u8], ReadError> {
-        let length = self.lenenc(field)?;
-        self.take(field, to_usize(length))
+    pub(super) fn read_length_encoded_bytes(&mut self, field: &'static str) -> Result<&'b [u8], ReadError> {
+        let length = self.read_length_encoded(field)?;
+        self.take_slice(field, to_usize(length))
     }
 
     /// Reads a byte string that is prefixed with a length field of `width` bytes.
-    pub(super) fn counted(&mut self, field: &'static str, width: usize) -> Result<&'b [u8], ReadError> {
+    pub(super) fn read_length_prefixed(&mut self, field: &'static str, width: usize) -> Result<&'b [u8], ReadError> {
         let length = self.uint(field, width)?;
-        self.take(field, to_usize(length))
+        self.take_slice(field, to_usize(length))
     }
 
     fn too_short_error(&self, field: &'static str, expected: usize) -> ReadError {
@@ -113,7 +113,7 @@ pub(super) fn uint_be(bytes: &[u8]) -> u64 {
 }
 
 /// Returns one bit of a bitmap that starts with the least significant bit. Bits past the end count as unset.
-pub(super) fn bit(bitmap: &[u8], index: usize) -> bool {
+pub(super) fn is_bit_set(bitmap: &[u8], index: usize) -> bool {
     bitmap.get(index / 8).is_some_and(|byte| byte >> (index % 8) & 1 == 1)
 }
 
@@ -137,20 +137,23 @@ mod tests {
         ];
         for (bytes, expected) in cases {
             let mut reader = ByteReader::new(bytes);
-            assert_eq!(reader.lenenc("length"), Ok(expected));
+            assert_eq!(reader.read_length_encoded("length"), Ok(expected));
             assert!(reader.is_empty());
         }
     }
 
     #[test]
     fn a_bad_length_prefix_is_an_error_that_names_the_field_and_the_bytes_found() {
-        let error = ByteReader::new(b"\xFE\xFF\xFF\xFF\xFF\xFF\xFF\xFF\x7Fab").lenenc_bytes("column name");
+        let error = ByteReader::new(b"\xFE\xFF\xFF\xFF\xFF\xFF\xFF\xFF\x7Fab").read_length_encoded_bytes("column name");
         let found = error.unwrap_err().to_string();
         assert_eq!(
             found,
             "the field `column name` of a binlog event is truncated: found 2 bytes, expected 9223372036854775807"
         );
-        let error = ByteReader::new(b"\xFB").lenenc("column name").unwrap_err().to_string();
+        let error = ByteReader::new(b"\xFB")
+            .read_length_encoded("column name")
+            .unwrap_err()
+            .to_string();
         assert_eq!(
             error,
             "the field `column name` of a binlog event starts with the byte 0xfb, expected a length-encoded integer"

@@ -20,7 +20,7 @@ pub enum MysqlError {
     Client(#[from] MysqlClientError),
     #[error("the server is read-only (read_only or innodb_read_only is on), like a replica that has not been promoted")]
     ReadOnly,
-    #[error("none of the DSN's servers is a writable primary: {}", list(tried))]
+    #[error("none of the DSN's servers is a writable primary: {}", format_tried_servers(tried))]
     NoServer { tried: Vec<TriedServer> },
     #[error(
         "the server's binlog grows, but only heartbeats arrived for {} s, and no event after {place}: tailpost \
@@ -50,25 +50,25 @@ pub enum MysqlError {
          REPLICATION SLAVE ON *.* to the DSN's user{OR_BY_ROLE}"
     )]
     MayNotReplicate { code: u16, message: String },
-    #[error("log_bin is off, so the server writes no binlog. Remedy: {}", managed::switch_binlog_on(*hosting))]
+    #[error("log_bin is off, so the server writes no binlog. Remedy: {}", managed::enable_binlog_remedy(*hosting))]
     BinlogOff { hosting: Hosting },
     #[error(
         "binlog_storage_engine is `{found}`, and tailpost cannot read a binlog inside a storage engine; expected a \
          binlog in plain files. Remedy: {}, or read a replica that has a plain binlog",
-        managed::change_and_restart(*hosting, "unset binlog_storage_engine")
+        managed::change_and_restart_remedy(*hosting, "unset binlog_storage_engine")
     )]
     BinlogInEngine { found: String, hosting: Hosting },
     #[error(
         "binlog_format is `{found}`, expected `ROW`. Remedy: {}; the change applies only to new connections of the \
          application",
-        managed::set_global(*hosting, "binlog_format", "'ROW'")
+        managed::set_global_remedy(*hosting, "binlog_format", "'ROW'")
     )]
     BinlogFormat { found: String, hosting: Hosting },
     #[error(
         "binlog_row_image is `{found}`, expected `FULL`: the binlog omits columns that an INSERT leaves at their \
          default, so an outbox event could lack columns. Remedy: {}; the change applies only to new connections of the \
          application",
-        managed::set_global(*hosting, "binlog_row_image", "'FULL'")
+        managed::set_global_remedy(*hosting, "binlog_row_image", "'FULL'")
     )]
     RowImage { found: String, hosting: Hosting },
 
@@ -103,7 +103,7 @@ pub enum MysqlError {
          these transactions. Otherwise start once with --accept-gap to continue from the oldest position; the events \
          in between are lost, but `tailpost replay` can send the rows that an outbox table still has. For the \
          future, {}",
-        managed::keep_binlog_longer(*hosting)
+        managed::longer_retention_remedy(*hosting)
     )]
     Purged {
         hosting: Hosting,
@@ -317,8 +317,8 @@ pub enum MysqlError {
 }
 
 impl MysqlError {
-    pub(super) fn server(action: &'static str, source: MysqlServerError) -> Self {
-        MysqlClientError::server(action, source).into()
+    pub(super) fn from_server_error(action: &'static str, source: MysqlServerError) -> Self {
+        MysqlClientError::from_server_error(action, source).into()
     }
 
     /// Returns how to recover from the error. An error that is not known to be temporary halts the pipeline until a
@@ -342,18 +342,18 @@ impl MysqlError {
     }
 
     /// Whether a login, a right or a certificate has failed.
-    pub(in crate::sources) fn is_denial(&self) -> bool {
+    pub(in crate::sources) fn is_access_denied(&self) -> bool {
         match self {
             Self::Client(error) => error.is_denial(),
-            Self::NoServer { tried } => tried.iter().any(|tried| tried.error.is_denial()),
+            Self::NoServer { tried } => tried.iter().any(|tried| tried.error.is_access_denied()),
             _ => matches!(self, Self::MayNotReplicate { .. } | Self::ColumnsHidden { .. }),
         }
     }
 
     /// Whether the cause is a server, a right or a setting.
-    pub(in crate::sources) fn is_of_setup(&self) -> bool {
+    pub(in crate::sources) fn is_setup_error(&self) -> bool {
         match self {
-            Self::NoServer { tried } => tried.iter().all(|tried| tried.error.is_of_setup()),
+            Self::NoServer { tried } => tried.iter().all(|tried| tried.error.is_setup_error()),
             Self::Client(_)
             | Self::Answer { .. }
             | Self::Version { .. }
@@ -372,12 +372,12 @@ impl MysqlError {
 
     /// Whether another instance may have taken over the pipeline. See
     /// [`SourceError::may_be_overtaken`](crate::sources::SourceError::may_be_overtaken).
-    pub(in crate::sources) fn may_be_overtaken(&self) -> bool {
+    pub(in crate::sources) fn may_indicate_takeover(&self) -> bool {
         matches!(self, Self::InUse { .. } | Self::LockBusy { .. } | Self::LockLost { .. })
     }
 }
 
-fn list(tried: &[TriedServer]) -> String {
+fn format_tried_servers(tried: &[TriedServer]) -> String {
     let texts: Vec<String> = tried.iter().map(TriedServer::to_string).collect();
     texts.join("; ")
 }

@@ -27,7 +27,7 @@ use crate::model::position::{BinlogCoordinates, Position};
 use crate::model::scope::Scope;
 use crate::sources::select::Selector;
 use crate::sources::{
-    CaptureReport, LogChannel, OperatorWord, PipelineIdentity, Source, SourceError, SourceOptions, own_position,
+    CaptureReport, LogChannel, OperatorWord, PipelineIdentity, Source, SourceError, SourceOptions, to_source_position,
 };
 use assemble::{AssemblerOptions, BinlogAssembler};
 use connection::server::Flavor;
@@ -49,10 +49,10 @@ pub use rows::{
     ReadError, RowError, TableMapError, TemporalError, TypeError,
 };
 
-pub(super) use crate::clients::mysql::quote_escaped;
-pub(crate) use monitor::outbox_size::outbox_sizes;
+pub(super) use crate::clients::mysql::quote_string_literal;
+pub(crate) use monitor::outbox_size::fetch_outbox_sizes;
 pub(super) use rows::write_float;
-pub(crate) use start::given_position::{file_at, position_at};
+pub(crate) use start::given_position::{find_binlog_file_at, resolve_start_position};
 pub(super) use table_access::MysqlTables;
 pub(super) use table_access::lock_watch::LockWatch;
 
@@ -88,12 +88,12 @@ impl MysqlSource {
         }
     }
 
-    async fn stream(&self, refused: Option<&MysqlError>, log: &mut LogChannel) -> Result<(), SourceError> {
+    async fn stream_binlog(&self, refused: Option<&MysqlError>, log: &mut LogChannel) -> Result<(), SourceError> {
         let stop = log.stop.clone();
         let (session, word, left_out) = tokio::select! {
             biased; // a stop may cancel the connection attempt: no event was read yet
             () = stop.cancelled() => return Ok(()),
-            session = Box::pin(self.open(refused, log)) => session?,
+            session = Box::pin(self.lock_and_open_stream(refused, log)) => session?,
         };
         let MysqlConnection {
             held,
@@ -107,9 +107,9 @@ impl MysqlSource {
             seeds,
             gtid_switch,
         } = session;
-        self.report.update(&log.view, comparison);
+        self.report.update_comparison(&log.view, comparison);
         let start = Position::Mysql(Box::new(position.clone().without_unconfirmed_offset()));
-        let is_diverted = log.opened(&start, word);
+        let is_diverted = log.begin_stream(&start, word);
         if word == OperatorWord::AcceptGap {
             self.accepted.0.get_or_init(|| log_end.clone());
         }
@@ -117,14 +117,14 @@ impl MysqlSource {
             config: Arc::clone(&self.config),
             flavor: facts.flavor,
             hosting: facts.variables.hosting(),
-            selector: Selector::of_mysql(&self.config).with_name_case(facts.variables.name_case()),
+            selector: Selector::for_mysql(&self.config).with_name_case(facts.variables.name_case()),
             report: self.report.clone(),
             ddl_seen: Arc::default(),
             stall_timeout: self.options.stall_timeout,
             progress_timeout: self.options.progress_timeout,
             until: (self.options.once && !is_diverted).then_some(log_end),
             from: position.clone(),
-            oldest: facts.oldest(),
+            oldest: facts.binlog_start(),
             gap,
             server: format!(
                 "{} ({} {})",
@@ -143,19 +143,23 @@ impl MysqlSource {
             batch_events: assemble::BATCH_EVENTS,
         };
         let mut assembler = BinlogAssembler::new(
-            options.selector.clone().leaving_out(&left_out),
+            options.selector.clone().with_earlier_scope(&left_out),
             position,
             assembler_options,
         );
-        let awaits_gtids = assembler.is_by_file() && facts.flavor == Flavor::Mysql && gtid_switch.is_none();
+        let awaits_gtids = assembler.uses_file_position() && facts.flavor == Flavor::Mysql && gtid_switch.is_none();
         assembler.plan_gtid_switch(gtid_switch);
         if let Some(seeds) = seeds {
             assembler.expect_nameless_maps(seeds);
         }
-        let (monitor, watched) =
-            MysqlMonitor::new(held, log.view.clone(), WaitPoint::of(&facts.variables), awaits_gtids);
+        let (monitor, watched) = MysqlMonitor::new(
+            held,
+            log.view.clone(),
+            WaitPoint::from_variables(&facts.variables),
+            awaits_gtids,
+        );
         let stop_monitor = CancellationToken::new();
-        let watching = self.watch(monitor, &options, log, stop_monitor.clone());
+        let watching = self.spawn_monitor(monitor, &options, log, stop_monitor.clone());
         let stream = BinlogStream::new(started, assembler, &options);
         let result = Box::pin(stream.run(log, watched, &options)).await;
         stop_monitor.cancel();
@@ -169,21 +173,23 @@ impl MysqlSource {
         };
         match result {
             Ok(_) => Ok(()),
-            Err(error) => Err(Box::pin(start::identity::explain(error, &options.endpoint, saved))
-                .await
-                .into()),
+            Err(error) => Err(
+                Box::pin(start::identity::explain_binlog_reset(error, &options.endpoint, saved))
+                    .await
+                    .into(),
+            ),
         }
     }
 
     /// Spawns a task that watches the pipeline's lock and the selected tables until `stop` is cancelled.
-    fn watch(
+    fn spawn_monitor(
         &self,
         monitor: MysqlMonitor,
         options: &BinlogStreamOptions,
         log: &LogChannel,
         stop: CancellationToken,
     ) -> JoinHandle<()> {
-        let comparing = Box::pin(monitor::coverage::watch(
+        let comparing = Box::pin(monitor::coverage::watch_selected_tables(
             options.endpoint.clone(),
             Arc::clone(&self.config),
             Arc::clone(&options.ddl_seen),
@@ -204,32 +210,33 @@ impl MysqlSource {
     /// can fence off the instance that holds the lock.
     ///
     /// Also returns the operator's flag if it has taken effect, and the earlier patterns that the pipeline file lacks.
-    async fn open(
+    async fn lock_and_open_stream(
         &self,
         refused: Option<&MysqlError>,
         log: &mut LogChannel,
     ) -> Result<(MysqlConnection, OperatorWord, Scope), SourceError> {
         let (identity, word) = (self.identity.as_ref(), self.options.word);
-        let mut locked = Box::pin(start::session::lock(&self.config, identity, word, log)).await?;
-        if !log.is_claimed() {
-            log.view.starting();
+        let mut locked = Box::pin(start::session::connect_and_lock(&self.config, identity, word, log)).await?;
+        if !log.is_start_position_known() {
+            log.view.set_starting();
         }
         let claimant = BinlogClaimant {
             identity,
             endpoint: &locked.endpoint,
         };
         let admitting = async {
-            let beginning = identity.begin(log).await?;
+            let beginning = identity.load_start_position(log).await?;
             let admission = claimant
-                .admit(beginning.from.as_ref(), beginning.marks.found, word)
+                .admit_pipeline(beginning.from.as_ref(), beginning.marks.found, word)
                 .await?;
             Ok::<_, SourceError>((beginning.from, admission))
         };
         // The start position arrives only when a broker is reachable, so keep the lock alive while waiting.
-        let (mut from, BinlogAdmission { terms, earlier }) = match locked.held.keep_during(Box::pin(admitting)).await {
-            Ok(admitted) => admitted?,
-            Err(lost) => return Err(SourceError::TakenOver(Box::new(lost.into()))),
-        };
+        let (mut from, BinlogAdmission { terms, earlier }) =
+            match locked.held.keep_alive_during(Box::pin(admitting)).await {
+                Ok(admitted) => admitted?,
+                Err(lost) => return Err(SourceError::TakenOver(Box::new(lost.into()))),
+            };
         let (word, mut skipped) = (terms.word, None);
         match earlier {
             EarlierRun::None => {}
@@ -244,13 +251,13 @@ impl MysqlSource {
                 log.batches.last.clone_from(&from);
             }
         }
-        let from = own_position(from, word)?;
+        let from = to_source_position(from, word)?;
         if from.is_none() {
             self.report.note_first_start();
         }
         let options = SourceOptions { word, ..self.options };
         let refused = refused.filter(|_| word == OperatorWord::AcceptGap);
-        let mut connection = Box::pin(start::session::open(
+        let mut connection = Box::pin(start::session::open_binlog_stream(
             &self.config,
             locked,
             from.as_ref(),
@@ -262,28 +269,28 @@ impl MysqlSource {
         if from.is_none() && connection.gap.is_none() && !identity.is_visitor() {
             let notice =
                 start::ownership::first_start_notice(&connection.endpoint, &self.config.start, &connection.position);
-            let notice = connection.held.keep_during(Box::pin(notice)).await?;
+            let notice = connection.held.keep_alive_during(Box::pin(notice)).await?;
             tracing::warn!("{notice}");
         }
         connection
             .held
-            .keep_during(Box::pin(identity.give_up_rows(&terms)))
+            .keep_alive_during(Box::pin(identity.apply_delete_unpublished(&terms)))
             .await?;
         let left_out;
-        (connection.position.read_by, left_out) = terms.conclude(connection.gap.is_some(), &log.view);
+        (connection.position.read_by, left_out) = terms.report_and_finish(connection.gap.is_some(), &log.view);
         Ok((connection, word, left_out))
     }
 }
 
 impl Source for MysqlSource {
     async fn run(self, log: &mut LogChannel) -> Result<(), SourceError> {
-        log.batches.filter_echoes(!self.config.state_tables.is_empty());
-        let result = match self.stream(None, log).await {
+        log.batches.reset_echo_filter(!self.config.state_tables.is_empty());
+        let result = match self.stream_binlog(None, log).await {
             // Some gaps in the binlog show only when the server refuses to stream. With `--accept-gap`, try once more.
             Err(SourceError::Mysql(refused @ (MysqlError::Purged { .. } | MysqlError::Ahead { .. })))
                 if self.options.word == OperatorWord::AcceptGap =>
             {
-                self.stream(Some(&refused), log).await
+                self.stream_binlog(Some(&refused), log).await
             }
             result => result,
         };

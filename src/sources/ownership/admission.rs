@@ -11,7 +11,7 @@ use crate::model::position::{BareIds, FirstRun, KeptSpan, Position, PublicationR
 use crate::model::report::finding::Finding;
 use crate::model::scope::Scope;
 use crate::sources::OperatorWord;
-use crate::sources::replay::whole_second;
+use crate::sources::replay::truncate_to_second;
 use crate::status::SourceView;
 use crate::stores::marks::Mark;
 
@@ -35,7 +35,7 @@ impl<'a> Evidence<'a> {
         }
     }
 
-    fn place(self) -> String {
+    fn location_text(self) -> String {
         match self {
             Self::Checkpoint(_) => "the checkpoint".to_owned(),
             Self::Mark(mark) => format!("the pipeline has no checkpoint, and its last one in {}", mark.place),
@@ -67,7 +67,7 @@ impl PipelineIdentity {
     ///
     /// # Errors
     /// The earlier reader had another database or slot, or selected none of this pipeline's events.
-    pub(in crate::sources) fn admit(
+    pub(in crate::sources) fn admit_pipeline(
         &self,
         slot: Option<&SlotIdentity>,
         checkpoint: Option<&Position>,
@@ -93,10 +93,10 @@ impl PipelineIdentity {
             in_checkpoint: saved.or(before_rename).map(|saved| saved.flags).unwrap_or_default(),
             ..home.flags
         };
-        home.note_missing_flag(history);
-        let (applies, flags) = history.judge(home.flag);
+        home.record_flag_removal(history);
+        let (applies, flags) = history.evaluate_flag(home.flag);
         let word = self.ignore_used_flag(word, applies, history);
-        let to_confirm = format!("run `{} --selection --accept-gap`", home.command("position set"));
+        let to_confirm = format!("run `{} --selection --accept-gap`", home.command_line("position set"));
         let own = ReadBy {
             slot: slot.cloned(),
             ..self.facts.clone()
@@ -105,25 +105,32 @@ impl PipelineIdentity {
             .zip(saved)
             .filter(|(_, saved)| word != OperatorWord::FromSlot && !saved.is_set_by_hand)
         {
-            refuse_foreign(&own, earlier, saved, &to_confirm)?;
+            refuse_foreign_evidence(&own, earlier, saved, &to_confirm)?;
         }
         // `--from-slot` sets the position aside, but it does not confirm a narrower file.
         let continued = saved.or(before_rename.filter(|_| word == OperatorWord::FromSlot));
         let continued = continued.filter(|earlier| earlier.shares_events(&own)).unwrap_or(&own);
-        let (left_out, is_redirected) = (continued.selected.beyond(self.scope()), !own.reaches_all_of(continued));
+        let (left_out, is_redirected) = (
+            continued.selected.difference(self.scope()),
+            !own.reaches_all_of(continued),
+        );
         let is_told = self.has_told_destination.swap(is_redirected, Ordering::Relaxed);
         if is_redirected && !is_told && !home.only_checks {
             tracing::warn!("{OTHER_DESTINATION}");
         }
         let is_past_backfill = match checkpoint {
-            _ if home.marks.pipeline.backfill.is_none() || self.scope().has_tables_beyond(continued.known()) => false,
+            _ if home.marks.pipeline.backfill.is_none()
+                || self.scope().has_tables_beyond(continued.last_run_scope()) =>
+            {
+                false
+            }
             Some(checkpoint) => word != OperatorWord::FromSlot && checkpoint.backfill().is_none(),
             None => word == OperatorWord::Nothing && continued.is_past_backfill,
         };
         let started_us = Timestamp::now().as_microsecond();
         let is_first = earlier.is_none() && word == OperatorWord::Nothing;
         let cleanup = home.marks.pipeline.cleanup.as_ref();
-        let keep = home.marks.pipeline.source.replay_keep();
+        let keep = home.marks.pipeline.source.replay_retention();
         let read_by = ReadBy {
             first_run: Some(match is_first {
                 true => FirstRun {
@@ -132,9 +139,9 @@ impl PipelineIdentity {
                 },
                 false => continued.first_run.clone().unwrap_or_default(),
             }),
-            selections: continued.selections.continued(self.scope(), started_us),
-            kept_log: keep.map(|keep| KeptSpan::continued(continued.kept_log, keep, started_us)),
-            uncleaned: cleanup.map(|cleanup| KeptSpan::continued(continued.uncleaned, cleanup.after, started_us)),
+            selections: continued.selections.with_current_scope(self.scope(), started_us),
+            kept_log: keep.map(|keep| KeptSpan::with_retention(continued.kept_log, keep, started_us)),
+            uncleaned: cleanup.map(|cleanup| KeptSpan::with_retention(continued.uncleaned, cleanup.after, started_us)),
             is_past_backfill,
             has_left_out: continued.has_left_out,
             bare_ids: continued.bare_ids.clone(),
@@ -162,7 +169,7 @@ impl PipelineIdentity {
         }
         let mut next_use = self.next_use.lock().unwrap_or_else(PoisonError::into_inner);
         let given = self.home.as_ref().and_then(|home| home.flag);
-        let number = history.count().saturating_add(1);
+        let number = history.use_count().saturating_add(1);
         if let (Some(given), None) = (given, next_use.replace(number)) {
             tracing::warn!(
                 "{flag} is ignored, because it holds for one start and an earlier start has used it. Remedy: remove \
@@ -174,13 +181,13 @@ impl PipelineIdentity {
     }
 }
 
-fn refuse_foreign(
+fn refuse_foreign_evidence(
     own: &ReadBy,
     earlier: Evidence<'_>,
     saved: &ReadBy,
     to_confirm: &str,
 ) -> Result<(), Box<OwnershipError>> {
-    let place = earlier.place();
+    let place = earlier.location_text();
     if let Some((saved, own)) = saved.differing_databases(own) {
         let (saved, own) = (saved.to_owned(), own.to_owned());
         return Err(Box::new(OwnershipError::OtherDsnDatabase { place, saved, own }));
@@ -220,26 +227,31 @@ impl Admission {
     /// Reports what the pipeline file leaves out. Returns the facts for the connection's positions, and the patterns whose
     /// events must be counted as left out. `has_gap` says whether `--accept-gap` was needed for a gap in the log; the flag
     /// then does not also confirm the file.
-    pub(in crate::sources) fn conclude(mut self, has_gap: bool, view: &SourceView) -> (Option<Arc<ReadBy>>, Scope) {
+    pub(in crate::sources) fn report_and_finish(
+        mut self,
+        has_gap: bool,
+        view: &SourceView,
+    ) -> (Option<Arc<ReadBy>>, Scope) {
         if self.word == OperatorWord::AcceptGap && !has_gap && !self.left_out.is_empty() {
             tracing::warn!(
                 left_out = %std::mem::take(&mut self.left_out),
                 "a gap was accepted by the operator; the events that the pipeline file no longer selects are not published"
             );
-            view.gap_accepted();
+            view.record_accepted_gap();
         }
         // The gap may hold the first rows, and a column with whole seconds can date those before the start.
         let first_run = self.read_by.as_mut().and_then(|read_by| read_by.first_run.as_mut());
         if let Some(run) = first_run.filter(|run| has_gap && run.first_event.is_none()) {
-            run.started_us = whole_second(run.started_us);
+            run.started_us = truncate_to_second(run.started_us);
         }
-        let warning = self.warning();
-        let has_left_out = self.leaves_out() && self.read_by.as_ref().is_some_and(|read_by| read_by.has_left_out);
-        if let (true, Some(warning)) = (view.left_out(warning.clone(), has_left_out), warning) {
+        let warning = self.narrowed_selection_warning();
+        let has_left_out =
+            self.has_narrowed_selection() && self.read_by.as_ref().is_some_and(|read_by| read_by.has_left_out);
+        if let (true, Some(warning)) = (view.set_left_out_warning(warning.clone(), has_left_out), warning) {
             tracing::warn!("{warning}");
         }
         let read_by = self.read_by.map(|read_by| ReadBy {
-            selected: read_by.selected.with(&self.left_out),
+            selected: read_by.selected.union(&self.left_out),
             has_left_out,
             bare_ids: self.bare_ids.get_or_init(|| read_by.bare_ids).clone(),
             ..read_by
@@ -249,7 +261,9 @@ impl Admission {
 
     /// The lines of `tailpost check` about the ways in which the pipeline file has changed.
     pub(in crate::sources) fn findings(&self) -> impl Iterator<Item = Finding> {
-        let selection = self.warning().map(|text| Finding::warning("selection", text));
+        let selection = self
+            .narrowed_selection_warning()
+            .map(|text| Finding::warning("selection", text));
         let destination = self
             .is_redirected
             .then(|| Finding::warning("destination", OTHER_DESTINATION));
@@ -261,12 +275,12 @@ impl Admission {
     }
 
     /// Whether the pipeline file selects less than before.
-    pub(in crate::sources) fn leaves_out(&self) -> bool {
+    pub(in crate::sources) fn has_narrowed_selection(&self) -> bool {
         !self.left_out.is_empty()
     }
 
-    fn warning(&self) -> Option<String> {
-        self.leaves_out().then(|| {
+    fn narrowed_selection_warning(&self) -> Option<String> {
+        self.has_narrowed_selection().then(|| {
             format!(
                 "the pipeline file selects less than before: it leaves out {}, whose events are skipped. Remedy: select \
                  them again; `tailpost replay` can send the skipped events while a table or a kept log has them. To give \

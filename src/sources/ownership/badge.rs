@@ -116,21 +116,21 @@ impl Badge {
     }
 
     /// The locks that this pipeline's reader holds.
-    pub(in crate::sources) fn shown(&self) -> impl Iterator<Item = i64> {
+    pub(in crate::sources) fn locks_to_hold(&self) -> impl Iterator<Item = i64> {
         [self.product, self.name]
             .into_iter()
             .chain(self.patterns.iter().chain(self.details.iter().flatten()).copied())
     }
 
-    /// The locks that [`Self::holder`] must know of.
-    pub(in crate::sources) fn sought(&self) -> impl Iterator<Item = i64> {
+    /// The locks that [`Self::identify_holder`] must know of.
+    pub(in crate::sources) fn locks_to_query(&self) -> impl Iterator<Item = i64> {
         [self.product, self.name]
             .into_iter()
             .chain(self.fitting.iter().chain(self.details.iter().flatten()).copied())
     }
 
     /// Identifies the reader that holds these locks.
-    pub(in crate::sources) fn holder(&self, held: &BTreeSet<i64>) -> Holder {
+    pub(in crate::sources) fn identify_holder(&self, held: &BTreeSet<i64>) -> Holder {
         match (held.contains(&self.product), held.contains(&self.name)) {
             (false, _) => Holder::Unknown,
             (true, false) => Holder::OtherName,
@@ -162,8 +162,8 @@ mod tests {
     }
 
     fn seen(reader: &Badge, by: &Badge) -> Holder {
-        let shown: BTreeSet<i64> = reader.shown().collect();
-        by.holder(&by.sought().filter(|number| shown.contains(number)).collect())
+        let shown: BTreeSet<i64> = reader.locks_to_hold().collect();
+        by.identify_holder(&by.locks_to_query().filter(|number| shown.contains(number)).collect())
     }
 
     #[test]
@@ -184,7 +184,7 @@ mod tests {
         assert_eq!(holder("orders", "staging.outbox"), Holder::OtherScope);
         assert_eq!(holder("orders", "staging.*"), Holder::OtherScope);
         assert_eq!(holder("orders", "payments"), Holder::OtherScope);
-        assert_eq!(production.holder(&BTreeSet::new()), Holder::Unknown);
+        assert_eq!(production.identify_holder(&BTreeSet::new()), Holder::Unknown);
     }
 
     #[test]
@@ -197,7 +197,7 @@ mod tests {
         let patterns: Vec<String> = (0..500)
             .map(|number| format!("tenant{number}.outbox{number}"))
             .collect();
-        assert!(Badge::new("orders", &tables(&patterns)).shown().count() <= 2 + 4 * MOST_PATTERNS);
+        assert!(Badge::new("orders", &tables(&patterns)).locks_to_hold().count() <= 2 + 4 * MOST_PATTERNS);
     }
 
     proptest! {

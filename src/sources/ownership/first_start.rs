@@ -26,7 +26,7 @@ impl EarlierRuns {
 impl PipelineIdentity {
     /// Keeps the marks that concern this pipeline, which would read `slot`. The caller must still drop the marks that are
     /// from another log, unless [`Self::is_in_own_folder`].
-    pub(in crate::sources) fn sort(&self, mut marks: Vec<Mark>, slot: Option<&SlotIdentity>) -> EarlierRuns {
+    pub(in crate::sources) fn classify_marks(&self, mut marks: Vec<Mark>, slot: Option<&SlotIdentity>) -> EarlierRuns {
         let mut runs = EarlierRuns::default();
         let Some(home) = &self.home else { return runs };
         let (own, source) = (&self.facts, home.marks.pipeline.source.id());
@@ -41,7 +41,7 @@ impl PipelineIdentity {
                 && read_by.shares_events(own)
                 && read_by.shares_destination(own)
         };
-        marks.sort_by_key(|mark| Reverse(mark.position().map(Position::log_place)));
+        marks.sort_by_key(|mark| Reverse(mark.position().map(Position::log_coordinates)));
         for mark in marks {
             let read_by = mark.read_by.as_deref();
             // An older checkpoint tells only the id of its source.
@@ -49,7 +49,7 @@ impl PipelineIdentity {
             if self.is_in_own_folder(&mark) || mark.pipeline == self.name && read_by.is_none_or(fits) {
                 runs.own.push(mark);
             } else if read_by.is_some_and(|read_by| has_slot(read_by, SlotIdentity::is_same) == Some(true))
-                || read_by.map_or(has_source, is_alike) && !home.marks.is_neighbour(&mark.pipeline)
+                || read_by.map_or(has_source, is_alike) && !home.marks.is_sibling_pipeline(&mark.pipeline)
             {
                 runs.alike.push(mark);
             }
@@ -63,28 +63,28 @@ impl PipelineIdentity {
     }
 
     /// Leaves a note for later starts, unless this is only a check or a visit.
-    pub(in crate::sources) fn remember(&self, kind: NoteKind, line: &str) {
+    pub(in crate::sources) fn write_note(&self, kind: NoteKind, line: &str) {
         if let Some(home) = self.home.as_ref().filter(|home| !home.only_checks) {
-            home.marks.note(kind).write(line);
+            home.marks.state_note(kind).write(line);
         }
     }
 
     /// The error for a slot that an earlier start has seen another pipeline read; `None` if no start has.
-    pub(in crate::sources) fn slot_seen_in_use(&self, slot: &str) -> Option<Box<OwnershipError>> {
-        let note = self.home.as_ref()?.marks.note(NoteKind::ForeignSlot);
+    pub(in crate::sources) fn slot_seen_in_use_error(&self, slot: &str) -> Option<Box<OwnershipError>> {
+        let note = self.home.as_ref()?.marks.state_note(NoteKind::ForeignSlot);
         let slot = note.read().filter(|seen| seen == slot)?;
         let place = MarkOrigin::File(note.path).to_string();
         Some(Box::new(OwnershipError::SlotSeenInUse { slot, place }))
     }
 
     /// The error for a mark of this pipeline from which it cannot continue by itself.
-    pub(in crate::sources) fn checkpoint_gone(&self, mark: &Mark) -> Box<OwnershipError> {
+    pub(in crate::sources) fn checkpoint_gone_error(&self, mark: &Mark) -> Box<OwnershipError> {
         Box::new(OwnershipError::CheckpointGone {
             place: mark.place.to_string(),
             to_continue: match mark.checkpoint {
                 Some(_) => format!(
                     "restore the checkpoint, or {}, which may send the latest events again",
-                    self.how_to_import(mark)
+                    self.import_instructions(mark)
                 ),
                 None => "restore the checkpoint, or set `start` to a position up to which all events were delivered \
                          and start once with --from-slot"
@@ -94,20 +94,20 @@ impl PipelineIdentity {
     }
 
     /// The error for a mark of a pipeline that this one may have been.
-    pub(in crate::sources) fn renamed(&self, mark: &Mark) -> Box<OwnershipError> {
+    pub(in crate::sources) fn renamed_pipeline_error(&self, mark: &Mark) -> Box<OwnershipError> {
         let slot = mark.read_by.as_ref().and_then(|read_by| read_by.slot.as_ref());
         Box::new(OwnershipError::Renamed {
             other: mark.pipeline.clone(),
             place: mark.place.to_string(),
             to_continue: match slot {
                 Some(slot) => format!("set `slot` to `{}` and start once with --from-slot", slot.name),
-                None => self.how_to_import(mark),
+                None => self.import_instructions(mark),
             },
         })
     }
 
-    fn how_to_import(&self, mark: &Mark) -> String {
-        let import = self.home.as_ref().map(|home| home.command("position import"));
+    fn import_instructions(&self, mark: &Mark) -> String {
+        let import = self.home.as_ref().map(|home| home.command_line("position import"));
         let import = import.unwrap_or_default();
         match &mark.place {
             MarkOrigin::File(path) => format!("run `{import} --as-this < {}`", path.display()),
@@ -118,14 +118,16 @@ impl PipelineIdentity {
     }
 
     /// The line of `tailpost check` for a pipeline that would skip events if it lost its checkpoint and its state folder.
-    pub(in crate::sources) fn lasting_finding(&self, has_checkpoint: bool) -> Option<Finding> {
+    pub(in crate::sources) fn checkpoint_loss_finding(&self, has_checkpoint: bool) -> Option<Finding> {
         let marks = &self.home.as_ref()?.marks;
-        let has_no_copy = marks.pipeline.checkpoint != Checkpoint::File && !marks.has_copy();
-        let why = marks.why_folder_is_fleeting().or(match (has_no_copy, has_checkpoint) {
-            (true, true) => Some("has no copy of the checkpoint"),
-            (true, false) if !marks.state_dir.exists() => Some("does not exist yet"),
-            _ => None,
-        })?;
+        let has_no_copy = marks.pipeline.checkpoint != Checkpoint::File && !marks.has_checkpoint_copy();
+        let why = marks
+            .ephemeral_folder_reason()
+            .or(match (has_no_copy, has_checkpoint) {
+                (true, true) => Some("has no copy of the checkpoint"),
+                (true, false) if !marks.state_dir.exists() => Some("does not exist yet"),
+                _ => None,
+            })?;
         Some(Finding::warning(
             "start",
             format!(

@@ -24,7 +24,7 @@ pub(super) struct FlagHistory {
 }
 
 impl FlagHistory {
-    pub(super) fn count(self) -> u32 {
+    pub(super) fn use_count(self) -> u32 {
         self.in_checkpoint.count.max(self.here.count)
     }
 
@@ -36,13 +36,13 @@ impl FlagHistory {
     }
 
     /// Whether a start without a flag changes what later starts may do.
-    pub(super) fn has_flag_left(self) -> bool {
+    pub(super) fn is_any_flag_still_set(self) -> bool {
         self.is_still_set(RecoveryFlag::AcceptGap) || self.is_still_set(RecoveryFlag::FromSlot)
     }
 
     /// Returns whether the flag takes effect, and the record of the flags after this start.
-    pub(super) fn judge(self, given: Option<GivenFlag>) -> (bool, FlagUse) {
-        let (count, next) = (self.count(), self.count().saturating_add(1));
+    pub(super) fn evaluate_flag(self, given: Option<GivenFlag>) -> (bool, FlagUse) {
+        let (count, next) = (self.use_count(), self.use_count().saturating_add(1));
         let applies = given.is_some_and(|given| match given.number {
             Some(number) => number == next,
             None => !self.is_still_set(given.flag),
@@ -72,39 +72,39 @@ mod tests {
     #[test]
     fn a_flag_repeated_on_the_next_start_does_not_apply_again() {
         for given in [accept_gap(None), accept_gap(Some(1))] {
-            let (applies, first) = FlagHistory::default().judge(given);
+            let (applies, first) = FlagHistory::default().evaluate_flag(given);
             assert!(applies);
-            assert_eq!(after(first).judge(given), (false, first));
-            assert!(after(first).judge(accept_gap(Some(2))).0);
+            assert_eq!(after(first).evaluate_flag(given), (false, first));
+            assert!(after(first).evaluate_flag(accept_gap(Some(2))).0);
         }
     }
 
     #[test]
     fn a_flag_applies_again_after_a_start_without_it() {
-        let (_, used) = FlagHistory::default().judge(accept_gap(None));
-        let (_, without) = after(used).judge(None);
-        assert!(after(without).judge(accept_gap(None)).0);
+        let (_, used) = FlagHistory::default().evaluate_flag(accept_gap(None));
+        let (_, without) = after(used).evaluate_flag(None);
+        assert!(after(without).evaluate_flag(accept_gap(None)).0);
         let halted = FlagHistory {
             removed: 1,
             ..after(used)
         };
-        let (applies, again) = halted.judge(accept_gap(None));
+        let (applies, again) = halted.evaluate_flag(accept_gap(None));
         assert!(applies);
         let later = FlagHistory {
             in_checkpoint: again,
             ..halted
         };
-        assert!(!later.judge(accept_gap(None)).0);
+        assert!(!later.evaluate_flag(accept_gap(None)).0);
     }
 
     #[test]
     fn a_start_without_the_flag_on_another_machine_does_not_rearm_it_here() {
-        let (_, here) = FlagHistory::default().judge(accept_gap(None));
-        let (_, elsewhere) = after(here).judge(None);
+        let (_, here) = FlagHistory::default().evaluate_flag(accept_gap(None));
+        let (_, elsewhere) = after(here).evaluate_flag(None);
         let history = FlagHistory {
             here,
             ..after(elsewhere)
         };
-        assert!(!history.judge(accept_gap(None)).0);
+        assert!(!history.evaluate_flag(accept_gap(None)).0);
     }
 }

@@ -75,17 +75,17 @@ pub(crate) struct Beginning {
 
 impl PipelineIdentity {
     /// The identity of a pipeline that runs from this file.
-    pub(crate) fn running(marks: MarkSearch, file: PathBuf, flag: Option<GivenFlag>) -> Self {
+    pub(crate) fn for_run(marks: MarkSearch, file: PathBuf, flag: Option<GivenFlag>) -> Self {
         let flags = FlagHistory {
             here: marks.flags_used_here(),
             removed: marks
-                .note(removal_note())
+                .state_note(flag_removal_note_kind())
                 .read()
                 .and_then(|count| count.parse().ok())
                 .unwrap_or(0),
             ..FlagHistory::default()
         };
-        let identity = Self::visiting(marks.pipeline.name.clone(), &marks.pipeline);
+        let identity = Self::for_visitor(marks.pipeline.name.clone(), &marks.pipeline);
         let home = Home {
             marks,
             file,
@@ -93,7 +93,7 @@ impl PipelineIdentity {
             flags,
             only_checks: false,
         };
-        home.note_missing_flag(flags);
+        home.record_flag_removal(flags);
         Self {
             home: Some(home),
             ..identity
@@ -101,8 +101,8 @@ impl PipelineIdentity {
     }
 
     /// The identity with which `tailpost check` predicts a start.
-    pub(crate) fn checking(marks: MarkSearch, file: PathBuf) -> Self {
-        let identity = Self::visiting(marks.pipeline.name.clone(), &marks.pipeline);
+    pub(crate) fn for_check(marks: MarkSearch, file: PathBuf) -> Self {
+        let identity = Self::for_visitor(marks.pipeline.name.clone(), &marks.pipeline);
         let home = Home {
             marks,
             file,
@@ -117,7 +117,7 @@ impl PipelineIdentity {
     }
 
     /// The identity of a reader beside the pipeline. `name` must be unique, because it names a lock.
-    pub fn visiting(name: String, pipeline: &Pipeline) -> Self {
+    pub fn for_visitor(name: String, pipeline: &Pipeline) -> Self {
         Self {
             name,
             facts: ReadBy {
@@ -125,7 +125,7 @@ impl PipelineIdentity {
                 database: pipeline.source.mysql_database(),
                 destinations: pipeline.destination_hashes(),
                 servers: pipeline.server_hashes(),
-                bare_ids: pipeline.source.bare_ids(),
+                bare_ids: pipeline.source.outbox_with_bare_ids(),
                 has_given_up_rows: pipeline
                     .cleanup
                     .as_ref()
@@ -141,7 +141,7 @@ impl PipelineIdentity {
         }
     }
 
-    pub(crate) fn giving_up_by(self, give_up: Option<GiveUp>) -> Self {
+    pub(crate) fn with_give_up(self, give_up: Option<GiveUp>) -> Self {
         Self {
             give_up: Mutex::new(give_up),
             ..self
@@ -149,10 +149,10 @@ impl PipelineIdentity {
     }
 
     /// Applies `cleanup.delete_unpublished`, if this is the first start with that key.
-    pub(super) async fn give_up_rows(&self, terms: &Admission) {
+    pub(super) async fn apply_delete_unpublished(&self, terms: &Admission) {
         let give_up = self.give_up.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(give_up) = give_up.filter(|_| terms.gives_up_rows) {
-            give_up.apply(terms.word).await;
+            give_up.start_and_wait(terms.word).await;
         }
     }
 
@@ -179,15 +179,19 @@ impl PipelineIdentity {
 
     /// Looks at a shared checkpoint before it is claimed, once in a run. A claim shuts out the pipeline that saves the
     /// checkpoint, and that may be another pipeline with the same name. `compare` fails if the position is foreign.
-    pub(super) async fn glance<E, F>(&self, log: &LogChannel, compare: impl FnOnce(Position) -> F) -> Result<(), E>
+    pub(super) async fn precheck_shared_checkpoint<E, F>(
+        &self,
+        log: &LogChannel,
+        compare: impl FnOnce(Position) -> F,
+    ) -> Result<(), E>
     where
         F: Future<Output = Result<(), E>>,
     {
-        let is_due = !log.is_claimed() && self.glanced.get().is_none();
+        let is_due = !log.is_start_position_known() && self.glanced.get().is_none();
         let Some(home) = self.home.as_ref().filter(|_| is_due) else {
             return Ok(());
         };
-        let saved = match timeout(GLANCE, Box::pin(home.marks.glance())).await {
+        let saved = match timeout(GLANCE, Box::pin(home.marks.peek_position())).await {
             Ok(Ok(saved)) => saved,
             // The claim waits for the store, and reports what is wrong with it.
             Ok(Err(_)) | Err(_) => None,
@@ -207,12 +211,12 @@ impl PipelineIdentity {
 
     /// Whether the pipeline is known to have a checkpoint.
     pub(super) fn has_checkpoint(&self, log: &LogChannel) -> bool {
-        log.batches.last().is_some() || self.shares_checkpoint()
+        log.batches.last_sent_position().is_some() || self.shares_checkpoint()
     }
 
-    /// Gets the start position as [`LogChannel::begin`] does. Without one, searches for marks of earlier runs.
-    pub(super) async fn begin(&self, log: &mut LogChannel) -> Result<Beginning, SourceError> {
-        let beginning = self.beginning(log.begin().await?).await;
+    /// Gets the start position as [`LogChannel::resolve_start_position`] does. Without one, searches for marks of earlier runs.
+    pub(super) async fn load_start_position(&self, log: &mut LogChannel) -> Result<Beginning, SourceError> {
+        let beginning = self.find_beginning(log.resolve_start_position().await?).await;
         for place in &beginning.marks.unread {
             tracing::warn!(
                 place,
@@ -222,16 +226,16 @@ impl PipelineIdentity {
         Ok(beginning)
     }
 
-    pub(crate) async fn beginning(&self, from: Option<Position>) -> Beginning {
+    pub(crate) async fn find_beginning(&self, from: Option<Position>) -> Beginning {
         let marks = match (&from, &self.home) {
-            (None, Some(home)) => Box::pin(home.marks.find()).await,
+            (None, Some(home)) => Box::pin(home.marks.find_marks()).await,
             _ => Marks::default(),
         };
         Beginning { from, marks }
     }
 
     /// Adds to a halt what the flags in its remedy mean for this pipeline's rows.
-    pub(crate) fn explain_rows(&self, error: SourceError) -> SourceError {
+    pub(crate) fn explain_flag_effect_on_rows(&self, error: SourceError) -> SourceError {
         let is_halt = error.recovery() == Recovery::Halt && !matches!(error, SourceError::Table(_));
         let Some(home) = self.home.as_ref().filter(|_| is_halt) else {
             return error;
@@ -249,7 +253,7 @@ impl PipelineIdentity {
             };
             text += &format!(
                 ". Afterwards, `{} {option}` sends the rows of a gap ({rows})",
-                home.command("replay")
+                home.command_line("replay")
             );
         }
         if text.len() > length {
@@ -277,16 +281,16 @@ impl PipelineIdentity {
 }
 
 impl Home {
-    fn note_missing_flag(&self, history: FlagHistory) {
-        if self.flag.is_none() && !self.only_checks && history.has_flag_left() {
-            for kind in [NoteKind::FlagsRemoved, removal_note()] {
-                self.marks.note(kind).write(&history.count().to_string());
+    fn record_flag_removal(&self, history: FlagHistory) {
+        if self.flag.is_none() && !self.only_checks && history.is_any_flag_still_set() {
+            for kind in [NoteKind::FlagsRemoved, flag_removal_note_kind()] {
+                self.marks.state_note(kind).write(&history.use_count().to_string());
             }
         }
     }
 
     /// A command line for this pipeline, such as `tailpost position import orders.yaml --state-dir ./data`.
-    fn command(&self, words: &str) -> String {
+    fn command_line(&self, words: &str) -> String {
         let (file, state_dir) = (self.file.display(), self.marks.state_dir.display());
         format!("tailpost {words} {file} --state-dir {state_dir}")
     }
@@ -294,7 +298,7 @@ impl Home {
 
 /// The note by which this start knows that a used flag was removed. An operator who tries a start by hand has not removed
 /// the flag from the unit or the container, so those have a note of their own.
-fn removal_note() -> NoteKind {
+fn flag_removal_note_kind() -> NoteKind {
     let is_service = std::process::id() == 1
         || std::env::var_os("NOTIFY_SOCKET").is_some()
         || std::env::var_os("INVOCATION_ID").is_some() && !std::io::stdin().is_terminal();

@@ -22,8 +22,8 @@ pub fn read(
     config: &config::Postgres,
     mut hand_over: impl FnMut(LogBatch),
 ) -> Result<(), PostgresError> {
-    let start = PostgresPosition::at(1, 1, Lsn::ZERO);
-    let mut assembler = PgoutputAssembler::new("shop", Selector::of_postgres(config), start);
+    let start = PostgresPosition::at_lsn(1, 1, Lsn::ZERO);
+    let mut assembler = PgoutputAssembler::new("shop", Selector::for_postgres(config), start);
     while let Some((_, total)) = frame_header(&stream)? {
         let length = usize::try_from(total).unwrap_or(usize::MAX).min(stream.len());
         let mut frame = stream.split_to(length).freeze();
@@ -34,8 +34,8 @@ pub fn read(
                 clock_us,
                 payload,
                 ..
-            } => assembler.apply(start, clock_us, &payload)?,
-            ReplicationMessage::KeepAlive { end, .. } => assembler.keep_alive(end)?,
+            } => assembler.apply_message(start, clock_us, &payload)?,
+            ReplicationMessage::KeepAlive { end, .. } => assembler.apply_keep_alive(end)?,
         }
         if assembler.event_count() >= BATCH_EVENTS {
             assembler.take_batch().map(&mut hand_over);

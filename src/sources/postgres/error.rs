@@ -10,7 +10,7 @@ use super::pgoutput::relation::UnknownRelation;
 use super::pgoutput::tuple::TupleError;
 use super::pgoutput::wire::WireError;
 use crate::clients::postgres::{PostgresClientError, PostgresServerError};
-use crate::clients::tls::{TlsSetupError, is_tls_verdict};
+use crate::clients::tls::{TlsSetupError, is_tls_protocol_error};
 use crate::model::position::{Lsn, PostgresPosition};
 use crate::sources::{Hosting, OwnershipError, REUSED_IDS, Recovery};
 
@@ -56,7 +56,7 @@ pub enum PostgresError {
     SlotEndangered { slot: String, status: String },
     #[error("PostgreSQL {found} is too old: tailpost needs version 14 or later")]
     Version { found: String },
-    #[error("wal_level is `{found}`, expected `logical`. Remedy: {}", managed::switch_logical_decoding_on(*hosting))]
+    #[error("wal_level is `{found}`, expected `logical`. Remedy: {}", managed::logical_decoding_remedy(*hosting))]
     WalLevel { found: String, hosting: Hosting },
     #[error("no server in the DSN matches target_session_attrs: found {found}, but the DSN asks for {expected}")]
     SessionAttributes { found: String, expected: &'static str },
@@ -302,12 +302,12 @@ impl From<TlsSetupError> for PostgresError {
 }
 
 impl PostgresError {
-    pub(super) fn server(action: impl Into<String>, source: PostgresServerError) -> Self {
-        PostgresClientError::server(action, source).into()
+    pub(super) fn from_server_error(action: impl Into<String>, source: PostgresServerError) -> Self {
+        PostgresClientError::from_server_error(action, source).into()
     }
 
     /// The server's own error, if this is one.
-    pub(super) fn answer(&self) -> Option<&PostgresServerError> {
+    pub(super) fn as_server_error(&self) -> Option<&PostgresServerError> {
         match self {
             Self::Client(PostgresClientError::Server { source, .. }) => Some(source),
             _ => None,
@@ -315,9 +315,9 @@ impl PostgresError {
     }
 
     /// Converts a `tokio-postgres` error, and extracts the server's own error if there is one.
-    pub(super) fn control(action: impl Into<String>, error: tokio_postgres::Error) -> Self {
+    pub(super) fn from_control_error(action: impl Into<String>, error: tokio_postgres::Error) -> Self {
         match error.as_db_error() {
-            Some(db) => Self::server(action, PostgresServerError::from_db(db)),
+            Some(db) => Self::from_server_error(action, PostgresServerError::from_db_error(db)),
             None => Self::Control {
                 action: action.into(),
                 source: Box::new(error),
@@ -353,7 +353,7 @@ impl PostgresError {
     }
 
     /// Whether the cause is a server, a right or a setting.
-    pub(in crate::sources) fn is_of_setup(&self) -> bool {
+    pub(in crate::sources) fn is_setup_error(&self) -> bool {
         matches!(
             self,
             Self::Client(_)
@@ -375,12 +375,12 @@ impl PostgresError {
 
     /// Whether the server has refused a stream because another process reads the slot.
     pub(super) fn is_slot_in_use(&self) -> bool {
-        self.answer().is_some_and(|answer| answer.code == "55006")
+        self.as_server_error().is_some_and(|answer| answer.code == "55006")
     }
 
     /// Makes a standby's error retryable if the primary may not have that error. A virtual address or a DNS name can
     /// briefly point to a standby.
-    pub(super) fn on_standby(self, address: String) -> Self {
+    pub(super) fn into_standby_error(self, address: String) -> Self {
         let primary_may_do = match &self {
             Self::SlotLost { .. }
             | Self::SlotAndCheckpointLost { .. }
@@ -392,7 +392,7 @@ impl PostgresError {
             | Self::WalLevel { .. } => true,
             // A standby is read-only, and cannot decode before PostgreSQL 16.
             _ => self
-                .answer()
+                .as_server_error()
                 .is_some_and(|answer| matches!(&*answer.code, "25006" | "0A000")),
         };
         match primary_may_do {
@@ -410,7 +410,7 @@ impl PostgresError {
     }
 
     /// See [`SourceError::may_be_overtaken`](crate::sources::SourceError::may_be_overtaken).
-    pub(in crate::sources) fn may_be_overtaken(&self) -> bool {
+    pub(in crate::sources) fn may_indicate_takeover(&self) -> bool {
         match self {
             // Only another instance should use, advance or create this slot.
             Self::SlotActive { .. }
@@ -436,7 +436,7 @@ fn caused_by_io(error: &tokio_postgres::Error) -> bool {
     let mut cause = error.source();
     while let Some(error) = cause {
         if let Some(io) = error.downcast_ref::<io::Error>() {
-            return !is_tls_verdict(io);
+            return !is_tls_protocol_error(io);
         }
         cause = error.source();
     }

@@ -39,10 +39,10 @@ pub use pgoutput::wire::{MessageTag, WireError};
 pub(crate) use preflight::preflight;
 
 pub(super) use connection::control::quote_literal;
-pub(crate) use monitor::outbox_size::outbox_sizes;
+pub(crate) use monitor::outbox_size::fetch_outbox_sizes;
 pub(crate) use monitor::replay_slot::ReplaySlot;
 pub(super) use pgoutput::bytea::parse as parse_bytea;
-pub(crate) use start::log_end::log_end;
+pub(crate) use start::log_end::query_log_end;
 pub(super) use table_access::{Attachment, OldPartition, PostgresTables};
 
 /// The oldest supported version, as `server_version_num`. pgoutput sends logical messages since PostgreSQL 14.
@@ -76,12 +76,12 @@ impl PostgresSource {
     }
 
     /// Lets `--accept-gap` accept the log that an earlier stream has refused for this reason.
-    pub(crate) fn after_refusal(self, refused: Option<String>) -> Self {
+    pub(crate) fn with_earlier_refusal(self, refused: Option<String>) -> Self {
         Self { refused, ..self }
     }
 
-    async fn stream(&self, log: &mut LogChannel) -> Result<(), SourceError> {
-        let selector = Selector::of_postgres(&self.config);
+    async fn stream_wal(&self, log: &mut LogChannel) -> Result<(), SourceError> {
+        let selector = Selector::for_postgres(&self.config);
         let stop = log.stop.clone();
         let session = tokio::select! {
             biased; // a stop ends a connection attempt, which has handed over nothing yet
@@ -117,10 +117,10 @@ impl PostgresSource {
                 position = %position,
                 "a gap was accepted by the operator; events before this position may be missing"
             );
-            log.view.gap_accepted();
+            log.view.record_accepted_gap();
         }
-        log.view.starting();
-        let is_diverted = log.opened(&Position::Postgres(position.clone()), word);
+        log.view.set_starting();
+        let is_diverted = log.begin_stream(&Position::Postgres(position.clone()), word);
         let (observed_sender, observed) = watch::channel(PostgresObservation::default());
         let (lookups, requests) = monitor::lookup::channel();
         let (state, stream) = watch::channel(StreamState {
@@ -153,9 +153,10 @@ impl PostgresSource {
             report: self.report.clone(),
             starter: (!self.config.slot_kind.is_temporary()).then_some(starter),
         };
-        let assembler = PgoutputAssembler::new(&database, selector.leaving_out(&left_out), position).with_facts(facts);
+        let assembler =
+            PgoutputAssembler::new(&database, selector.with_earlier_scope(&left_out), position).with_facts(facts);
         let stream = WalStream::new(link, assembler, lookups, state, self.config.max_message_bytes);
-        let stream = stream.against_start_until(is_against_start.then_some(log_end));
+        let stream = stream.with_old_event_warning(is_against_start.then_some(log_end));
         let result = stream.run(log, observed, &options).await;
         stop_monitor.cancel();
         if let Err(error) = watching.await {
@@ -167,7 +168,7 @@ impl PostgresSource {
 
 impl Source for PostgresSource {
     async fn run(self, log: &mut LogChannel) -> Result<(), SourceError> {
-        log.batches.filter_echoes(!self.config.state_tables.is_empty());
-        self.stream(log).await
+        log.batches.reset_echo_filter(!self.config.state_tables.is_empty());
+        self.stream_wal(log).await
     }
 }

@@ -10,7 +10,7 @@ use proptest::prelude::*;
 
 use super::pgoutput::relation::Relations;
 use super::pgoutput::tuple::{OldTuple, Tuple, TupleCell, TupleError};
-use super::pgoutput::wire::{ReplicationMessage, postgres_us};
+use super::pgoutput::wire::{ReplicationMessage, unix_to_postgres_us};
 use super::pgoutput::{DecodeError, LogicalMessage, RelationMessage, ReplicaIdentity, decode};
 use crate::model::position::Lsn;
 use crate::model::row::{ColumnKind, Row, Value};
@@ -126,7 +126,7 @@ fn xlog_data_frames_parse_to_their_lsns_clock_and_payload() {
             panic!("not XLogData");
         };
         assert_eq!(
-            (found_start, found_end, postgres_us(clock_us), &found),
+            (found_start, found_end, unix_to_postgres_us(clock_us), &found),
             (*start, *end, 5, payload)
         );
         assert_eq!(decode(&found), decode(payload));
@@ -185,15 +185,15 @@ fn rows(relations: &mut Relations, payload: &Bytes) -> Vec<Result<Row, TupleErro
     let table = |relation| relations.table(relation).unwrap();
     match decode(payload).unwrap() {
         LogicalMessage::Relation(message) => {
-            relations.describe(&message);
+            relations.register_relation(&message);
         }
-        LogicalMessage::Type { id, schema, name } => relations.name_type(id, schema, name),
-        LogicalMessage::Insert { relation, new } => return vec![new.row(table(relation))],
+        LogicalMessage::Type { id, schema, name } => relations.register_type(id, schema, name),
+        LogicalMessage::Insert { relation, new } => return vec![new.to_row(table(relation))],
         LogicalMessage::Update { relation, old, new } => {
-            let old = old.map(|old| old.row(table(relation)));
-            return old.into_iter().chain([new.row(table(relation))]).collect();
+            let old = old.map(|old| old.to_row(table(relation)));
+            return old.into_iter().chain([new.to_row(table(relation))]).collect();
         }
-        LogicalMessage::Delete { relation, old } => return vec![old.row(table(relation))],
+        LogicalMessage::Delete { relation, old } => return vec![old.to_row(table(relation))],
         _ => {}
     }
     Vec::new()
@@ -261,9 +261,9 @@ fn each_type_has_its_kind_and_bytea_its_bytes() {
         let mut kinds = BTreeMap::new();
         for line in &stream.lines {
             match decode(&line.payload).unwrap() {
-                LogicalMessage::Type { id, schema, name } => relations.name_type(id, schema, name),
+                LogicalMessage::Type { id, schema, name } => relations.register_type(id, schema, name),
                 LogicalMessage::Relation(message) => {
-                    let columns = &relations.describe(&message).columns;
+                    let columns = &relations.register_relation(&message).columns;
                     kinds.extend(columns.iter().map(|column| (column.name.clone(), column.kind)));
                 }
                 _ => {}
@@ -313,7 +313,7 @@ proptest! {
         match decode(&payload) {
             Ok(LogicalMessage::Relation(message)) => {
                 prop_assert!(message.columns.capacity() <= payload.len());
-                relations.describe(&message);
+                relations.register_relation(&message);
             }
             Ok(LogicalMessage::Truncate { relations, .. }) => prop_assert!(relations.capacity() <= payload.len()),
             Ok(LogicalMessage::Insert { new, .. } | LogicalMessage::Update { new, .. }) => {
@@ -334,7 +334,7 @@ fn render(message: &LogicalMessage<'_>) -> String {
         } => {
             format!(
                 "Begin final_lsn={final_lsn} time={} xid={xid}",
-                postgres_us(*commit_time_us)
+                unix_to_postgres_us(*commit_time_us)
             )
         }
         LogicalMessage::Commit {
@@ -343,7 +343,7 @@ fn render(message: &LogicalMessage<'_>) -> String {
             end_lsn,
             commit_time_us,
         } => {
-            let time = postgres_us(*commit_time_us);
+            let time = unix_to_postgres_us(*commit_time_us);
             format!("Commit flags={flags} lsn={commit_lsn} end_lsn={end_lsn} time={time}")
         }
         LogicalMessage::Origin { lsn, name } => format!("Origin commit_lsn={lsn} name={}", render_text(name)),

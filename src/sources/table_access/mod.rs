@@ -17,7 +17,7 @@ use crate::model::position::{LogCoordinates, Lsn, Position, ServerIdentity};
 
 pub use error::TableError;
 pub(crate) use sql::TimeRange;
-pub(super) use sql::{Dialect, all_of};
+pub(super) use sql::{Dialect, join_with_and};
 pub(super) use table::{ColumnUse, StoredColumn, TableDescription, TimeColumn};
 
 /// How long the wait for open transactions may take before a warning is logged.
@@ -27,7 +27,7 @@ const COMMIT_PATIENCE: Duration = Duration::from_secs(5);
 pub(super) type Cells = Vec<Option<Bytes>>;
 
 /// A database in a temporary file, with the one table `rows`. SQLite writes the file only when its cache is full.
-pub(super) fn temporary_database(columns: &str) -> Result<rusqlite::Connection, TableError> {
+pub(super) fn open_temporary_database(columns: &str) -> Result<rusqlite::Connection, TableError> {
     let database = rusqlite::Connection::open("")?;
     // Nothing has to survive, so one transaction stays open and has no journal.
     database.execute_batch(&format!(
@@ -68,9 +68,9 @@ pub(crate) enum LogEnd {
 
 impl LogEnd {
     /// The present end of the source's log.
-    pub(crate) async fn now(source: &SourceConfig) -> Result<Self, SourceError> {
+    pub(crate) async fn query_current(source: &SourceConfig) -> Result<Self, SourceError> {
         let mut connection = TableConnection::connect(source).await?;
-        let end = connection.log_end().await;
+        let end = connection.query_log_end().await;
         connection.close().await;
         end
     }
@@ -84,7 +84,7 @@ impl LogEnd {
                 ((*system, *timeline) == (position.system_identifier, position.timeline)).then(|| position.base >= *lsn)
             }
             (Self::Binlog { server, place }, Position::Mysql(position)) => {
-                (server.is_same(&position.server)).then(|| position.place.log_place() >= *place)
+                (server.is_same(&position.server)).then(|| position.place.log_coordinates() >= *place)
             }
             _ => None,
         }
@@ -102,27 +102,27 @@ impl TableConnection {
     }
 
     /// The selected tables that store rows, in the order of their names.
-    pub(super) async fn tables(&mut self) -> Result<Vec<TableDescription>, SourceError> {
+    pub(super) async fn list_tables(&mut self) -> Result<Vec<TableDescription>, SourceError> {
         let mut tables = match self {
-            Self::Postgres(connection) => connection.tables().await?,
-            Self::Mysql(connection) => connection.tables().await?,
+            Self::Postgres(connection) => connection.list_tables().await?,
+            Self::Mysql(connection) => connection.describe_selected_tables().await?,
         };
         tables.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(tables)
     }
 
     /// The tables that the pipeline file names in full, and that the DSN's user cannot see.
-    pub(super) async fn hidden_tables(&self, seen: &[TableDescription]) -> Result<Vec<String>, SourceError> {
+    pub(super) async fn list_hidden_tables(&self, seen: &[TableDescription]) -> Result<Vec<String>, SourceError> {
         match self {
             Self::Postgres(_) => Ok(Vec::new()),
-            Self::Mysql(connection) => Ok(connection.hidden_tables(seen).await?),
+            Self::Mysql(connection) => Ok(connection.find_hidden_tables(seen).await?),
         }
     }
 
     /// The tables whose rows PostgreSQL's source is about to copy into the log.
-    pub(super) async fn copied_tables(&self) -> Result<Vec<String>, SourceError> {
+    pub(super) async fn list_tables_awaiting_copy(&self) -> Result<Vec<String>, SourceError> {
         match self {
-            Self::Postgres(connection) => Ok(connection.copied_tables().await?),
+            Self::Postgres(connection) => Ok(connection.list_tables_awaiting_copy().await?),
             Self::Mysql(_) => Ok(Vec::new()),
         }
     }
@@ -164,50 +164,50 @@ impl TableConnection {
     ///
     /// # Errors
     /// The table was rewritten or replaced since the snapshot began, so the rows that were just read are incomplete.
-    pub(super) async fn release(&mut self, table: &TableDescription) -> Result<(), SourceError> {
+    pub(super) async fn release_table_locks(&mut self, table: &TableDescription) -> Result<(), SourceError> {
         match self {
-            Self::Postgres(connection) => connection.release(table).await,
-            Self::Mysql(connection) => connection.release(table).await,
+            Self::Postgres(connection) => connection.release_table_locks(table).await,
+            Self::Mysql(connection) => connection.release_table(table).await,
         }
     }
 
-    /// A watch for a migration of these tables. `None` if the server needs none, because [`Self::release`] works there.
-    pub(super) async fn lock_watch(&self, tables: &[&TableDescription]) -> Result<Option<LockWatch>, SourceError> {
+    /// A watch for a migration of these tables. `None` if the server needs none, because [`Self::release_table_locks`] works there.
+    pub(super) async fn open_lock_watch(&self, tables: &[&TableDescription]) -> Result<Option<LockWatch>, SourceError> {
         match self {
             Self::Postgres(_) => Ok(None),
-            Self::Mysql(connection) => Ok(connection.lock_watch(tables).await?),
+            Self::Mysql(connection) => Ok(connection.connect_lock_watch(tables).await?),
         }
     }
 
-    pub(super) async fn log_end(&mut self) -> Result<LogEnd, SourceError> {
+    pub(super) async fn query_log_end(&mut self) -> Result<LogEnd, SourceError> {
         Ok(match self {
-            Self::Postgres(connection) => connection.log_end().await?,
-            Self::Mysql(connection) => connection.log_end().await?,
+            Self::Postgres(connection) => connection.query_log_end().await?,
+            Self::Mysql(connection) => connection.query_log_end().await?,
         })
     }
 
     /// Runs a query without a time limit, and passes on each row as it arrives.
-    pub(super) async fn each_row(
+    pub(super) async fn for_each_row(
         &mut self,
         statement: &str,
         take: &mut (dyn FnMut(Cells) + Send),
     ) -> Result<(), SourceError> {
         match self {
-            Self::Postgres(connection) => Ok(connection.each_row(statement, take).await?),
-            Self::Mysql(connection) => Ok(connection.each_row(statement, take).await?),
+            Self::Postgres(connection) => Ok(connection.for_each_row(statement, take).await?),
+            Self::Mysql(connection) => Ok(connection.for_each_row(statement, take).await?),
         }
     }
 
     /// Runs a query about `table` that returns one number.
-    pub(super) async fn number(&mut self, table: &TableDescription, statement: &str) -> Result<u64, SourceError> {
+    pub(super) async fn query_number(&mut self, table: &TableDescription, statement: &str) -> Result<u64, SourceError> {
         let mut cell = None;
-        self.each_row(statement, &mut |mut cells| cell = cells.pop().flatten())
+        self.for_each_row(statement, &mut |mut cells| cell = cells.pop().flatten())
             .await?;
-        Ok(table.number(cell)?)
+        Ok(table.parse_number(cell)?)
     }
 
-    pub(super) async fn count(&mut self, table: &TableDescription, condition: &str) -> Result<u64, SourceError> {
-        self.number(
+    pub(super) async fn count_rows(&mut self, table: &TableDescription, condition: &str) -> Result<u64, SourceError> {
+        self.query_number(
             table,
             &format!("SELECT count(*) FROM {} WHERE {condition}", table.quoted),
         )
@@ -215,7 +215,7 @@ impl TableConnection {
     }
 
     /// Counts the rows of each condition in one scan.
-    pub(super) async fn count_each<const N: usize>(
+    pub(super) async fn count_per_condition<const N: usize>(
         &mut self,
         table: &TableDescription,
         conditions: [String; N],
@@ -230,17 +230,17 @@ impl TableConnection {
             conditions.join(") OR (")
         );
         let mut row = Cells::new();
-        self.each_row(&statement, &mut |cells| row = cells).await?;
+        self.for_each_row(&statement, &mut |cells| row = cells).await?;
         let counts: Vec<u64> = row
             .into_iter()
-            .map(|cell| table.number(cell))
+            .map(|cell| table.parse_number(cell))
             .collect::<Result<_, _>>()?;
         Ok(counts
             .try_into()
-            .map_err(|_| table.unexpected("one number for each condition"))?)
+            .map_err(|_| table.unexpected_result_error("one number for each condition"))?)
     }
 
-    /// Like [`Self::count`], but stops at `most`.
+    /// Like [`Self::count_rows`], but stops at `most`.
     pub(super) async fn count_up_to(
         &mut self,
         table: &TableDescription,
@@ -248,11 +248,11 @@ impl TableConnection {
         most: u64,
     ) -> Result<u64, SourceError> {
         let rows = format!("SELECT 1 FROM {} WHERE {condition} LIMIT {most}", table.quoted);
-        self.number(table, &format!("SELECT count(*) FROM ({rows}) counted"))
+        self.query_number(table, &format!("SELECT count(*) FROM ({rows}) counted"))
             .await
     }
 
-    pub(super) fn postgres(&self) -> Option<&PostgresTables> {
+    pub(super) fn as_postgres(&self) -> Option<&PostgresTables> {
         match self {
             Self::Postgres(connection) => Some(connection),
             Self::Mysql(_) => None,
@@ -260,7 +260,10 @@ impl TableConnection {
     }
 
     /// Whether the server may get rows of these tables from another server.
-    pub(super) async fn replicates(&mut self, tables: &[TableDescription]) -> Result<bool, SourceError> {
+    pub(super) async fn may_receive_replicated_rows(
+        &mut self,
+        tables: &[TableDescription],
+    ) -> Result<bool, SourceError> {
         Ok(match self {
             Self::Postgres(connection) => connection.is_subscriber(tables).await?,
             Self::Mysql(connection) => connection.has_replication_channel().await?,
@@ -268,23 +271,27 @@ impl TableConnection {
     }
 
     /// A foreign key that passes a DELETE of the table's rows on, as `table.key`; `None` if the DSN's user sees none.
-    pub(super) async fn cascading_key(&mut self, table: &TableDescription) -> Result<Option<String>, SourceError> {
+    pub(super) async fn find_cascading_key(&mut self, table: &TableDescription) -> Result<Option<String>, SourceError> {
         Ok(match self {
-            Self::Postgres(connection) => connection.cascading_key(table).await?,
-            Self::Mysql(connection) => connection.cascading_key(table).await?,
+            Self::Postgres(connection) => connection.find_cascading_key(table).await?,
+            Self::Mysql(connection) => connection.find_cascading_foreign_key(table).await?,
         })
     }
 
     /// Deletes the rows that meet the condition, in a transaction of its own.
-    pub(super) async fn delete(&mut self, table: &TableDescription, condition: &str) -> Result<Deletion, SourceError> {
+    pub(super) async fn delete_rows(
+        &mut self,
+        table: &TableDescription,
+        condition: &str,
+    ) -> Result<Deletion, SourceError> {
         Ok(match self {
-            Self::Postgres(connection) => connection.delete(&table.delete(condition)).await?,
-            Self::Mysql(connection) => connection.delete(table, condition).await?,
+            Self::Postgres(connection) => connection.delete_rows(&table.delete_sql(condition)).await?,
+            Self::Mysql(connection) => connection.delete_rows(table, condition).await?,
         })
     }
 
     /// Fails if a snapshot cannot be placed in the server's log.
-    pub(super) fn demand_snapshots(&self) -> Result<(), TableError> {
+    pub(super) fn require_snapshot_support(&self) -> Result<(), TableError> {
         match self {
             Self::Mysql(connection) if !connection.has_gtids() => Err(TableError::NoGtids),
             Self::Mysql(_) | Self::Postgres(_) => Ok(()),
@@ -292,7 +299,7 @@ impl TableConnection {
     }
 
     /// Fails unless the server accepts writes.
-    pub(super) fn demand_primary(&self) -> Result<(), TableError> {
+    pub(super) fn require_primary(&self) -> Result<(), TableError> {
         let is_primary = match self {
             Self::Postgres(connection) => connection.is_primary(),
             Self::Mysql(connection) => connection.is_primary(),

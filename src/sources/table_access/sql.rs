@@ -30,7 +30,7 @@ impl TimeRange {
     }
 
     /// The local times that cover this range. They cover more if the clocks were put back near one of its ends.
-    fn local(&self, zone: &TimeZone) -> (Option<DateTime>, DateTime) {
+    fn local_bounds(&self, zone: &TimeZone) -> (Option<DateTime>, DateTime) {
         let last = zone.to_datetime(self.until);
         let Some(since) = self.since else { return (None, last) };
         let first_change = zone
@@ -58,14 +58,14 @@ impl TimeRange {
     }
 
     /// The SQL condition for a value in this range. The session's time zone must be UTC.
-    pub(in crate::sources) fn condition(&self, value: &str, kind: ColumnKind, form: &TimeForm) -> String {
+    pub(in crate::sources) fn sql_condition(&self, value: &str, kind: ColumnKind, form: &TimeForm) -> String {
         if kind != ColumnKind::Integer {
             // Without the type, PostgreSQL would cut the bound to a day for a column of dates.
             let bound = |sign, local: DateTime| {
                 format!("{value} {sign} TIMESTAMP '{}'", local.strftime("%Y-%m-%d %H:%M:%S%.6f"))
             };
-            let (since, until) = self.local(&form.zone_or_utc());
-            return all_of([since.map(|since| bound(">=", since)), Some(bound("<", until))]);
+            let (since, until) = self.local_bounds(&form.zone_or_utc());
+            return join_with_and([since.map(|since| bound(">=", since)), Some(bound("<", until))]);
         }
         let units = form
             .unit
@@ -83,7 +83,7 @@ impl TimeRange {
 }
 
 /// Joins conditions with AND. The line break ends a comment in a user's condition.
-pub(in crate::sources) fn all_of(conditions: impl IntoIterator<Item = Option<String>>) -> String {
+pub(in crate::sources) fn join_with_and(conditions: impl IntoIterator<Item = Option<String>>) -> String {
     let conditions = conditions.into_iter().flatten();
     let conditions: Vec<String> = conditions.map(|condition| format!("({condition}\n)")).collect();
     match conditions.is_empty() {
@@ -94,14 +94,14 @@ pub(in crate::sources) fn all_of(conditions: impl IntoIterator<Item = Option<Str
 
 impl TableDescription {
     /// The quoted names of these columns, joined by commas.
-    pub(in crate::sources) fn list(&self, columns: &[usize]) -> String {
+    pub(in crate::sources) fn column_list_sql(&self, columns: &[usize]) -> String {
         let names: Vec<&str> = columns.iter().map(|at| self.columns[*at].quoted.as_str()).collect();
         names.join(", ")
     }
 
-    /// The list for ORDER BY. On PostgreSQL, `<` is the operator that [`Self::after`] compares with. The type's own order
+    /// The list for ORDER BY. On PostgreSQL, `<` is the operator that [`Self::after_key_condition`] compares with. The type's own order
     /// differs from that if the role cannot see the type's operators.
-    pub(in crate::sources) fn order_by(&self, columns: &[usize]) -> String {
+    pub(in crate::sources) fn order_by_sql(&self, columns: &[usize]) -> String {
         let how = if self.dialect == Dialect::Postgres {
             " USING <"
         } else {
@@ -112,14 +112,14 @@ impl TableDescription {
     }
 
     /// The start of a query for these columns, and then for the expressions in `more`.
-    pub(in crate::sources) fn select(&self, columns: &[usize], more: &[&str]) -> String {
+    pub(in crate::sources) fn select_sql(&self, columns: &[usize], more: &[&str]) -> String {
         let values = columns.iter().map(|at| self.columns[*at].selected.as_str());
         let values: Vec<&str> = values.chain(more.iter().copied()).collect();
         format!("SELECT {} FROM {}", values.join(", "), self.quoted)
     }
 
     /// A DELETE of the rows that a condition on their keys selects.
-    pub(in crate::sources) fn delete(&self, condition: &str) -> String {
+    pub(in crate::sources) fn delete_sql(&self, condition: &str) -> String {
         let table = &self.quoted;
         match &self.key_index {
             // InnoDB would read all of a small table, and wait for each row that the application is inserting.
@@ -129,7 +129,7 @@ impl TableDescription {
     }
 
     /// An expression for a 32-bit number that changes if a row is replaced by one with other values in these columns.
-    pub(in crate::sources) fn version(&self, columns: &[usize]) -> String {
+    pub(in crate::sources) fn row_version_sql(&self, columns: &[usize]) -> String {
         let checksums = columns.iter().map(|at| format!("CRC32({})", self.columns[*at].quoted));
         match self.dialect {
             Dialect::Postgres => "xmin::text::int8".to_owned(),
@@ -147,18 +147,22 @@ impl TableDescription {
             };
             range.since = range.since.map(start_of_day);
         }
-        range.condition(&self.columns[time.at].quoted, self.kind(time.at), &time.form)
+        range.sql_condition(&self.columns[time.at].quoted, self.column_kind(time.at), &time.form)
     }
 
     /// The condition for the rows that sort after a row with these values.
-    pub(in crate::sources) fn after(&self, order: &[usize], values: &[String]) -> String {
+    pub(in crate::sources) fn after_key_condition(&self, order: &[usize], values: &[String]) -> String {
         if self.dialect == Dialect::Postgres {
-            return format!("({}) > ({})", self.list(order), self.literals(order, values));
+            return format!(
+                "({}) > ({})",
+                self.column_list_sql(order),
+                self.sql_literal_list(order, values)
+            );
         }
         // MySQL and MariaDB use no index range for a comparison of whole rows.
         let pairs = order.iter().zip(values).rev();
         pairs.fold(String::new(), |later, (at, value)| {
-            let (name, value) = (&self.columns[*at].quoted, self.literal(*at, value));
+            let (name, value) = (&self.columns[*at].quoted, self.sql_literal(*at, value));
             match later.is_empty() {
                 true => format!("{name} > {value}"),
                 false => format!("{name} > {value} OR {name} = {value} AND ({later})"),
@@ -167,29 +171,32 @@ impl TableDescription {
     }
 
     /// The condition for the rows with these values in the columns of a key.
-    pub(in crate::sources) fn among<'k>(
+    pub(in crate::sources) fn key_in_condition<'k>(
         &self,
         columns: &[usize],
         keys: impl Iterator<Item = &'k Vec<String>>,
     ) -> String {
         if columns.len() == 1 {
-            let values: Vec<String> = keys.map(|key| self.literals(columns, key)).collect();
-            return format!("{} IN ({})", self.list(columns), values.join(", "));
+            let values: Vec<String> = keys.map(|key| self.sql_literal_list(columns, key)).collect();
+            return format!("{} IN ({})", self.column_list_sql(columns), values.join(", "));
         }
         // In a comparison of whole rows, MariaDB does not convert a text to the column's character set.
         let equals =
-            |(at, text): (&usize, &String)| format!("{} = {}", self.columns[*at].quoted, self.literal(*at, text));
+            |(at, text): (&usize, &String)| format!("{} = {}", self.columns[*at].quoted, self.sql_literal(*at, text));
         let rows = keys.map(|key| columns.iter().zip(key).map(equals).collect::<Vec<_>>().join(" AND "));
         rows.collect::<Vec<_>>().join(" OR ")
     }
 
-    fn literals(&self, columns: &[usize], values: &[String]) -> String {
-        let literals = columns.iter().zip(values).map(|(at, value)| self.literal(*at, value));
+    fn sql_literal_list(&self, columns: &[usize], values: &[String]) -> String {
+        let literals = columns
+            .iter()
+            .zip(values)
+            .map(|(at, value)| self.sql_literal(*at, value));
         literals.collect::<Vec<_>>().join(", ")
     }
 
-    fn literal(&self, column: usize, text: &str) -> String {
-        match (self.dialect, self.kind(column)) {
+    fn sql_literal(&self, column: usize, text: &str) -> String {
+        match (self.dialect, self.column_kind(column)) {
             (Dialect::Postgres, ColumnKind::Binary) => postgres::quote_literal(&format!("\\x{text}")),
             (Dialect::Postgres, _) => postgres::quote_literal(text),
             // MySQL would compare a quoted number as a float.
@@ -198,22 +205,22 @@ impl TableDescription {
             }
             (Dialect::Mysql, ColumnKind::Binary) => format!("X'{}'", text.replace('\'', "")),
             // The connection's SQL mode lets a backslash escape.
-            (Dialect::Mysql, _) => mysql::quote_escaped(text),
+            (Dialect::Mysql, _) => mysql::quote_string_literal(text),
         }
     }
 
     /// Converts a cell of a query's result to the value that the log would have.
-    pub(in crate::sources) fn value(&self, column: usize, cell: Option<Bytes>) -> Result<Value, TableError> {
-        match (cell, self.kind(column), self.dialect) {
+    pub(in crate::sources) fn decode_cell(&self, column: usize, cell: Option<Bytes>) -> Result<Value, TableError> {
+        match (cell, self.column_kind(column), self.dialect) {
             (None, ..) => Ok(Value::Null),
             (Some(bytes), ColumnKind::Binary, Dialect::Mysql) => Ok(Value::Bytes(bytes)),
             (Some(text), ColumnKind::Binary, Dialect::Postgres) => {
                 let bytes = postgres::parse_bytea(text).map(Value::Bytes);
-                bytes.map_err(|_| self.unexpected("a bytea in hexadecimal digits"))
+                bytes.map_err(|_| self.unexpected_result_error("a bytea in hexadecimal digits"))
             }
             (cell, ..) if self.columns[column].is_widened => {
                 let mut text = Vec::new();
-                mysql::write_float(self.number(cell)?, &mut text);
+                mysql::write_float(self.parse_number(cell)?, &mut text);
                 Ok(Value::Text(text.into()))
             }
             // No UTF-8 text has this byte. It marks a text that is not valid in its column's character set.
@@ -223,34 +230,34 @@ impl TableDescription {
     }
 
     /// Puts the cells of a query for these columns into their places in a row.
-    pub(in crate::sources) fn fill(
+    pub(in crate::sources) fn fill_row(
         &self,
         row: &mut [Value],
         columns: &[usize],
         cells: Cells,
     ) -> Result<(), TableError> {
         if cells.len() != columns.len() {
-            return Err(self.unexpected("one cell for each column"));
+            return Err(self.unexpected_result_error("one cell for each column"));
         }
         for (at, cell) in columns.iter().zip(cells) {
-            row[*at] = self.value(*at, cell)?;
+            row[*at] = self.decode_cell(*at, cell)?;
         }
         Ok(())
     }
 
-    pub(in crate::sources) fn number<N: std::str::FromStr>(&self, cell: Option<Bytes>) -> Result<N, TableError> {
+    pub(in crate::sources) fn parse_number<N: std::str::FromStr>(&self, cell: Option<Bytes>) -> Result<N, TableError> {
         let number = cell.and_then(|cell| str::from_utf8(&cell).ok()?.parse().ok());
-        number.ok_or_else(|| self.unexpected("a number"))
+        number.ok_or_else(|| self.unexpected_result_error("a number"))
     }
 
-    /// The text of a value for [`Self::after`] and [`Self::among`].
+    /// The text of a value for [`Self::after_key_condition`] and [`Self::key_in_condition`].
     pub(in crate::sources) fn key_text(&self, column: usize, value: &[u8]) -> Result<String, TableError> {
         let mut text = Vec::new();
-        match self.kind(column) {
+        match self.column_kind(column) {
             ColumnKind::Binary => json::write_hex(&mut text, value),
             _ => text.extend_from_slice(value),
         }
-        String::from_utf8(text).map_err(|_| self.unexpected("a key in UTF-8"))
+        String::from_utf8(text).map_err(|_| self.unexpected_result_error("a key in UTF-8"))
     }
 
     /// Like [`Self::key_text`], for these columns of a row.
@@ -258,13 +265,15 @@ impl TableDescription {
         let text = |at: &usize| {
             self.key_text(
                 *at,
-                row[*at].bytes().ok_or_else(|| self.unexpected("a key without NULL"))?,
+                row[*at]
+                    .bytes()
+                    .ok_or_else(|| self.unexpected_result_error("a key without NULL"))?,
             )
         };
         columns.iter().map(text).collect()
     }
 
-    pub(in crate::sources) fn unexpected(&self, expected: &'static str) -> TableError {
+    pub(in crate::sources) fn unexpected_result_error(&self, expected: &'static str) -> TableError {
         let table = self.name.to_string();
         TableError::Answer { table, expected }
     }
@@ -285,7 +294,7 @@ mod tests {
     fn a_range_of_times_includes_its_start_but_not_its_end() {
         let range = range(Some("2026-01-15T09:00:00Z"));
         assert_eq!(
-            range.condition("t", ColumnKind::Text, &TimeForm::default()),
+            range.sql_condition("t", ColumnKind::Text, &TimeForm::default()),
             "(t >= TIMESTAMP '2026-01-15 09:00:00.000000'\n) AND (t < TIMESTAMP '2026-01-15 10:00:00.500000'\n)"
         );
         let (since, until) = (1_768_467_600_000_000, 1_768_471_200_500_000);
@@ -296,7 +305,7 @@ mod tests {
     #[test]
     fn an_integer_is_compared_in_the_unit_that_its_size_suggests() {
         assert_eq!(
-            range(None).condition("t", ColumnKind::Integer, &TimeForm::default()),
+            range(None).sql_condition("t", ColumnKind::Integer, &TimeForm::default()),
             "t >= 100000000 AND t < 1768471201 OR t >= 100000000000 AND t < 1768471200500 OR t >= 100000000000000 AND \
              t < 1768471200500000 OR t >= 100000000000000000 AND t < 1768471200500000000"
         );

@@ -74,8 +74,8 @@ pub(in crate::sources) struct TimeColumn {
 
 impl TimeColumn {
     /// A row's time in microseconds since 1970; `None` if it has none.
-    pub(in crate::sources) fn micros(&self, row: &[Value]) -> Option<i64> {
-        self.form.micros(row.get(self.at)?.bytes()?)
+    pub(in crate::sources) fn row_time_us(&self, row: &[Value]) -> Option<i64> {
+        self.form.parse_micros(row.get(self.at)?.bytes()?)
     }
 }
 
@@ -94,7 +94,7 @@ impl TableDescription {
     }
 
     /// Fails if the rows cannot be told apart and read in order.
-    pub(in crate::sources) fn demand_fit(&self) -> Result<(), TableError> {
+    pub(in crate::sources) fn require_readable_in_order(&self) -> Result<(), TableError> {
         let table = self.name.to_string();
         match &self.obstacle {
             Some(reason) => Err(TableError::Unfit {
@@ -104,11 +104,11 @@ impl TableDescription {
             None if self.hides_rows => Err(TableError::RowSecurity { table }),
             None if self.hides_columns => Err(TableError::HiddenColumns { table }),
             None if self.key.is_empty() => Err(TableError::NoKey { table }),
-            None => self.demand_order(&self.key),
+            None => self.require_sortable_columns(&self.key),
         }
     }
 
-    pub(in crate::sources) fn demand_order(&self, order: &[usize]) -> Result<(), TableError> {
+    pub(in crate::sources) fn require_sortable_columns(&self, order: &[usize]) -> Result<(), TableError> {
         let unordered = order
             .iter()
             .find(|at| self.columns[**at].usable_as == ColumnUse::Nothing);
@@ -121,7 +121,7 @@ impl TableDescription {
     }
 
     /// The index of the column with this name. `remedy` goes into the error.
-    pub(in crate::sources) fn column(&self, name: &str, remedy: &'static str) -> Result<usize, TableError> {
+    pub(in crate::sources) fn column_index(&self, name: &str, remedy: &'static str) -> Result<usize, TableError> {
         find_column(&self.table, name).ok_or_else(|| TableError::NoColumn {
             table: self.name.to_string(),
             column: name.to_owned(),
@@ -129,15 +129,15 @@ impl TableDescription {
         })
     }
 
-    /// Like [`Self::column`], for a column that must hold a time.
+    /// Like [`Self::column_index`], for a column that must hold a time.
     pub(in crate::sources) fn time_column(
         &self,
         name: &str,
         form: TimeForm,
         remedy: &'static str,
     ) -> Result<TimeColumn, TableError> {
-        let at = self.column(name, remedy)?;
-        match (self.columns[at].usable_as, self.kind(at)) {
+        let at = self.column_index(name, remedy)?;
+        match (self.columns[at].usable_as, self.column_kind(at)) {
             (ColumnUse::Time, _) => Ok(TimeColumn {
                 at,
                 form: TimeForm::default(),
@@ -153,16 +153,16 @@ impl TableDescription {
         }
     }
 
-    pub(in crate::sources) fn kind(&self, column: usize) -> ColumnKind {
+    pub(in crate::sources) fn column_kind(&self, column: usize) -> ColumnKind {
         self.table.columns[column].kind
     }
 
     /// Whether the primary key consists of integers, which usually count the rows as they are written.
     pub(in crate::sources) fn has_integer_key(&self) -> bool {
-        self.key.iter().all(|at| self.kind(*at) == ColumnKind::Integer)
+        self.key.iter().all(|at| self.column_kind(*at) == ColumnKind::Integer)
     }
 
-    pub(in crate::sources) fn names(&self, columns: &[usize]) -> Vec<String> {
+    pub(in crate::sources) fn column_names(&self, columns: &[usize]) -> Vec<String> {
         let names = columns.iter().map(|at| self.table.columns[*at].name.clone());
         names.collect()
     }

@@ -63,14 +63,14 @@ impl DispatchOrigin {
         })
     }
 
-    fn unlogged(&self) -> MutexGuard<'_, UnloggedLoss> {
+    fn lock_unlogged_loss(&self) -> MutexGuard<'_, UnloggedLoss> {
         self.unlogged.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Counts dropped records. Returns the number to log if a log line is due.
-    fn add(&self, count: u64, why: &str, now: Instant) -> Option<u64> {
+    fn add_dropped(&self, count: u64, why: &str, now: Instant) -> Option<u64> {
         self.dropped.fetch_add(count, Ordering::Relaxed);
-        let mut unlogged = self.unlogged();
+        let mut unlogged = self.lock_unlogged_loss();
         unlogged.count += count;
         why.clone_into(&mut unlogged.why);
         let is_due = unlogged
@@ -83,21 +83,21 @@ impl DispatchOrigin {
     }
 
     /// Counts dropped records, and logs them at most once a minute.
-    pub(crate) fn dropped(&self, count: u64, why: &str) {
-        if let Some(records) = self.add(count, why, Instant::now()) {
-            self.log(records, why);
+    pub(crate) fn report_dropped(&self, count: u64, why: &str) {
+        if let Some(records) = self.add_dropped(count, why, Instant::now()) {
+            self.log_loss(records, why);
         }
     }
 
     /// Logs the dropped records that have not been logged yet. Called at shutdown.
-    pub(crate) fn log_rest(&self) {
-        let UnloggedLoss { count, why, .. } = mem::take(&mut *self.unlogged());
+    pub(crate) fn log_remaining_loss(&self) {
+        let UnloggedLoss { count, why, .. } = mem::take(&mut *self.lock_unlogged_loss());
         if count > 0 {
-            self.log(count, &why);
+            self.log_loss(count, &why);
         }
     }
 
-    fn log(&self, records: u64, why: &str) {
+    fn log_loss(&self, records: u64, why: &str) {
         tracing::warn!(pipeline = %self.pipeline, records, why, "dispatch records are lost; the delivery of events is not affected");
     }
 }
@@ -119,10 +119,10 @@ impl DispatchQueue {
     }
 
     /// Queues records for export. Records that do not fit are dropped and counted.
-    pub fn give(&self, records: impl Iterator<Item = Dispatch>) {
+    pub fn enqueue_records(&self, records: impl Iterator<Item = Dispatch>) {
         let without_room = records.filter_map(|record| self.queue.try_send(record).err()).count();
         if without_room > 0 {
-            self.origin.dropped(
+            self.origin.report_dropped(
                 without_room as u64,
                 "the export queue is full, because the collector accepts records too slowly",
             );
@@ -130,7 +130,7 @@ impl DispatchQueue {
     }
 
     /// Number of the pipeline's dispatch records that were dropped.
-    pub fn dropped(&self) -> u64 {
+    pub fn dropped_count(&self) -> u64 {
         self.origin.dropped.load(Ordering::Relaxed)
     }
 }
@@ -143,13 +143,13 @@ mod tests {
     fn lost_records_are_reported_once_a_minute() {
         let origin = DispatchOrigin::new("orders");
         let start = Instant::now();
-        let add = |count, seconds| origin.add(count, "full", start + Duration::from_secs(seconds));
+        let add = |count, seconds| origin.add_dropped(count, "full", start + Duration::from_secs(seconds));
         assert_eq!(add(2, 0), Some(2));
         assert_eq!(add(3, 1), None);
         assert_eq!(add(4, 59), None);
         assert_eq!(add(5, 60), Some(12));
         assert_eq!(add(1, 61), None);
         assert_eq!(origin.dropped.load(Ordering::Relaxed), 15);
-        assert_eq!(origin.unlogged().count, 1, "which the end tells");
+        assert_eq!(origin.lock_unlogged_loss().count, 1, "which the end tells");
     }
 }

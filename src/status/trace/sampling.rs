@@ -12,7 +12,7 @@ const ALL: u64 = 1 << 63;
 impl Sampling {
     /// Parses the values of `OTEL_TRACES_SAMPLER` and `OTEL_TRACES_SAMPLER_ARG`. A batch span has no parent, so
     /// parent-based samplers use their root rule. An unknown sampler records everything.
-    pub fn of(sampler: Option<&str>, argument: Option<&str>) -> Self {
+    pub fn from_env_values(sampler: Option<&str>, argument: Option<&str>) -> Self {
         let sampler = sampler.unwrap_or_default().trim();
         match sampler.strip_prefix("parentbased_").unwrap_or(sampler) {
             "always_off" => Self(0),
@@ -25,7 +25,7 @@ impl Sampling {
         }
     }
 
-    pub fn records(self, context: &SpanContext) -> bool {
+    pub fn should_sample(self, context: &SpanContext) -> bool {
         let [.., a, b, c, d, e, f, g, h] = context.trace_id;
         u64::from_be_bytes([a, b, c, d, e, f, g, h]) >> 1 < self.0
     }
@@ -44,8 +44,9 @@ mod tests {
 
     #[test]
     fn the_sampler_variables_decide_which_traces_are_recorded() {
-        let records = |sampler, argument, low| Sampling::of(Some(sampler), argument).records(&context(low));
-        assert!(Sampling::of(None, None).records(&context(u64::MAX)));
+        let records =
+            |sampler, argument, low| Sampling::from_env_values(Some(sampler), argument).should_sample(&context(low));
+        assert!(Sampling::from_env_values(None, None).should_sample(&context(u64::MAX)));
         for sampler in ["always_on", "parentbased_always_on", "jaeger_remote", ""] {
             assert!(records(sampler, None, u64::MAX), "{sampler}");
         }

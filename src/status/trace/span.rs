@@ -21,7 +21,7 @@ pub struct SpanOrigin {
 
 impl SpanOrigin {
     /// Counts spans of this pipeline that were dropped instead of exported.
-    pub fn dropped(&self, count: u64) {
+    pub fn add_dropped(&self, count: u64) {
         self.dropped.fetch_add(count, Ordering::Relaxed);
     }
 }
@@ -58,7 +58,7 @@ pub struct Parent {
 impl Parent {
     /// Reads the record's `traceparent` and `tracestate` headers (W3C Trace Context). Returns `None` if there is no
     /// valid `traceparent`, or if the application does not sample the trace.
-    pub fn of(record: &Record) -> Option<Self> {
+    pub fn from_record(record: &Record) -> Option<Self> {
         let text = |name: &str| {
             let header = record
                 .headers
@@ -71,40 +71,43 @@ impl Parent {
                 false => Some(Cow::Borrowed(text)),
             }
         };
-        let context = sampled(text("traceparent")?.trim())?;
+        let context = parse_sampled_traceparent(text("traceparent")?.trim())?;
         let tracestate = text("tracestate").map(Cow::into_owned);
         Some(Self { context, tracestate })
     }
 }
 
 /// Parses a `traceparent` header; `None` if it is invalid or its sampled flag is not set.
-fn sampled(traceparent: &str) -> Option<SpanContext> {
+fn parse_sampled_traceparent(traceparent: &str) -> Option<SpanContext> {
     let mut parts = traceparent.split('-');
     let (version, trace_id, span_id, flags) = (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
     // Version 00 has exactly four fields; later versions may have more.
-    if byte(version)? == 0xff || (version == "00" && parts.next().is_some()) || byte(flags)? & 1 == 0 {
+    if parse_hex_byte(version)? == 0xff
+        || (version == "00" && parts.next().is_some())
+        || parse_hex_byte(flags)? & 1 == 0
+    {
         return None;
     }
     let context = SpanContext {
-        trace_id: bytes(trace_id)?,
-        span_id: bytes(span_id)?,
+        trace_id: parse_hex_bytes(trace_id)?,
+        span_id: parse_hex_bytes(span_id)?,
     };
     (context.trace_id != [0; 16] && context.span_id != [0; 8]).then_some(context)
 }
 
-fn bytes<const N: usize>(hex: &str) -> Option<[u8; N]> {
+fn parse_hex_bytes<const N: usize>(hex: &str) -> Option<[u8; N]> {
     let mut bytes = [0; N];
     if hex.len() != 2 * N || !hex.is_ascii() {
         return None;
     }
     for (at, byte_at) in bytes.iter_mut().enumerate() {
-        *byte_at = byte(hex.get(2 * at..2 * at + 2)?)?;
+        *byte_at = parse_hex_byte(hex.get(2 * at..2 * at + 2)?)?;
     }
     Some(bytes)
 }
 
 /// Parses two hex digits. W3C Trace Context allows only lower case.
-fn byte(hex: &str) -> Option<u8> {
+fn parse_hex_byte(hex: &str) -> Option<u8> {
     let is_digit = |c: u8| c.is_ascii_digit() || (b'a'..=b'f').contains(&c);
     (hex.len() == 2 && hex.bytes().all(is_digit))
         .then(|| u8::from_str_radix(hex, 16).ok())
@@ -147,18 +150,18 @@ pub enum SpanKind {
 
 impl Span {
     /// Starts the span for a batch.
-    pub fn batch(origin: &Arc<SpanOrigin>, context: SpanContext, events: usize, position: String) -> Self {
+    pub fn start_batch_span(origin: &Arc<SpanOrigin>, context: SpanContext, events: usize, position: String) -> Self {
         Self::begin(origin, context, SpanKind::Batch { events, position })
     }
 
     /// Starts the span for a record that is given to the sink; `None` if its event carries no sampled trace context.
-    pub fn send(
+    pub fn start_send_span(
         origin: &Arc<SpanOrigin>,
         record: &Record,
         commit_time_us: i64,
         batch: Option<SpanContext>,
     ) -> Option<Self> {
-        let parent = Parent::of(record)?;
+        let parent = Parent::from_record(record)?;
         let context = SpanContext {
             trace_id: parent.context.trace_id,
             span_id: new_span_id(),
@@ -220,7 +223,7 @@ mod tests {
 
     #[test]
     fn an_event_s_context_is_its_parent() {
-        let parent = Parent::of(&record(&[("Traceparent", PARENT), ("tracestate", "a=1")])).unwrap();
+        let parent = Parent::from_record(&record(&[("Traceparent", PARENT), ("tracestate", "a=1")])).unwrap();
         let hex: String = parent
             .context
             .trace_id
@@ -231,13 +234,13 @@ mod tests {
         assert_eq!(parent.context.span_id, 0x00f0_67aa_0ba9_02b7_u64.to_be_bytes());
         assert_eq!(parent.tracestate.as_deref(), Some("a=1"));
         let later = format!("01{}-more", &PARENT[2..]);
-        assert!(Parent::of(&record(&[("traceparent", &later)])).is_some());
+        assert!(Parent::from_record(&record(&[("traceparent", &later)])).is_some());
         let quoted = [
             ("traceparent", &*format!("\"{PARENT}\"")),
             ("tracestate", r#""a=\"1\"""#),
         ];
         assert_eq!(
-            Parent::of(&record(&quoted)).unwrap().tracestate.as_deref(),
+            Parent::from_record(&record(&quoted)).unwrap().tracestate.as_deref(),
             Some("a=\"1\"")
         );
     }
@@ -254,9 +257,9 @@ mod tests {
             "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01-more",
             "ff-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01",
         ] {
-            assert_eq!(Parent::of(&record(&[("traceparent", text)])), None, "{text}");
+            assert_eq!(Parent::from_record(&record(&[("traceparent", text)])), None, "{text}");
         }
-        assert_eq!(Parent::of(&record(&[("df-event-id", "1")])), None);
+        assert_eq!(Parent::from_record(&record(&[("df-event-id", "1")])), None);
     }
 
     #[test]
@@ -271,7 +274,7 @@ mod tests {
     proptest! {
         #[test]
         fn any_header_is_read_without_a_panic(text in "\\PC{0,80}") {
-            let _ = Parent::of(&record(&[("traceparent", &text)]));
+            let _ = Parent::from_record(&record(&[("traceparent", &text)]));
         }
     }
 }

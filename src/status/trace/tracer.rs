@@ -29,21 +29,21 @@ impl Tracer {
     }
 
     /// Starts the span for a batch; `None` if the batch is not sampled.
-    pub fn batch(&self, events: usize, position: impl FnOnce() -> String) -> Option<Span> {
+    pub fn start_batch_span(&self, events: usize, position: impl FnOnce() -> String) -> Option<Span> {
         let context = SpanContext::new_trace();
-        let is_recorded = self.sampling.records(&context);
-        is_recorded.then(|| Span::batch(&self.origin, context, events, position()))
+        let is_recorded = self.sampling.should_sample(&context);
+        is_recorded.then(|| Span::start_batch_span(&self.origin, context, events, position()))
     }
 
     /// Queues a finished span for export. If the queue is full, the span is dropped and counted.
-    pub fn ended(&self, span: Span) {
+    pub fn enqueue_span(&self, span: Span) {
         if self.queue.try_send(span).is_err() {
-            self.origin.dropped(1);
+            self.origin.add_dropped(1);
         }
     }
 
     /// Number of the pipeline's spans that were dropped.
-    pub fn dropped(&self) -> u64 {
+    pub fn dropped_count(&self) -> u64 {
         self.origin.dropped.load(std::sync::atomic::Ordering::Relaxed)
     }
 }

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use crate::config::{AuditNames, Pipeline};
 use crate::model::position::Position;
 
-use super::chain::without_end;
+use super::chain::strip_chain_fields;
 use super::entry::AuditEntry;
 use super::log_file::{AuditLog, AuditLogError, AuditLogSettings};
 use super::prepared::{PreparedFile, PreparedLines};
@@ -39,7 +39,7 @@ impl Book {
         })
     }
 
-    pub(super) fn audit_log(&self) -> MutexGuard<'_, AuditLog> {
+    pub(super) fn lock_audit_log(&self) -> MutexGuard<'_, AuditLog> {
         self.audit_log.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -52,10 +52,15 @@ impl Book {
     ///
     /// # Errors
     /// A write or sync failed. The sink must not commit `position` yet.
-    pub(super) fn prepare(&self, sink: &str, entries: &[AuditEntry], position: &Position) -> Result<(), AuditLogError> {
+    pub(super) fn store_prepared_lines(
+        &self,
+        sink: &str,
+        entries: &[AuditEntry],
+        position: &Position,
+    ) -> Result<(), AuditLogError> {
         let file = PreparedFile::new(&self.path, sink);
-        let mut audit_log = self.audit_log();
-        let seq = audit_log.head()?.seq;
+        let mut audit_log = self.lock_audit_log();
+        let seq = audit_log.read_chain_head()?.seq;
         // Sync the previous commit's lines in the audit log first, because their copy in the prepared file is about to
         // be overwritten.
         audit_log.sync()?;
@@ -86,7 +91,11 @@ impl Book {
     ///
     /// # Errors
     /// A file cannot be read or written. The caller should retry.
-    pub(super) fn recover(&self, sink: &str, committed: Option<&Position>) -> Result<bool, AuditLogError> {
+    pub(super) fn recover_prepared_lines(
+        &self,
+        sink: &str,
+        committed: Option<&Position>,
+    ) -> Result<bool, AuditLogError> {
         let file = PreparedFile::new(&self.path, sink);
         let failed = |source| AuditLogError::Open {
             path: file.path().to_owned(),
@@ -97,9 +106,9 @@ impl Book {
         };
         let went_through = committed == Some(&prepared.position);
         if went_through {
-            let mut audit_log = self.audit_log();
-            let written = audit_log.lines_after(prepared.seq)?;
-            let written: HashSet<&[u8]> = written.iter().map(|line| without_end(line)).collect();
+            let mut audit_log = self.lock_audit_log();
+            let written = audit_log.read_lines_after(prepared.seq)?;
+            let written: HashSet<&[u8]> = written.iter().map(|line| strip_chain_fields(line)).collect();
             let is_missing = |line: &&String| !written.contains(line.as_bytes());
             let missing: Vec<&String> = prepared.lines.iter().filter(is_missing).collect();
             let mut count = 0;

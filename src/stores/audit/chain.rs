@@ -28,7 +28,7 @@ impl Hash {
     /// The all-zero hash, which the first line of the audit log has as its `prev`.
     pub const NONE: Self = Self([0; 32]);
 
-    fn of(bytes: &[u8]) -> Self {
+    fn compute_sha256(bytes: &[u8]) -> Self {
         Self(Sha256::digest(bytes).into())
     }
 }
@@ -83,14 +83,14 @@ impl Head {
 
     /// Appends `seq`, `prev`, `hash` and a line break to the line that begins at `start` in `out`, and advances the
     /// head. The line must be a JSON object with at least one field and no closing brace.
-    pub(super) fn seal(&mut self, out: &mut Vec<u8>, start: usize) {
+    pub(super) fn seal_line(&mut self, out: &mut Vec<u8>, start: usize) {
         let seq = self.seq + 1;
         out.extend_from_slice(SEQ_MEMBER);
         out.extend_from_slice(seq.to_string().as_bytes());
         out.extend_from_slice(PREV_MEMBER);
         out.extend_from_slice(self.hash.to_string().as_bytes());
         out.push(b'"');
-        let hash = Hash::of(out.get(start..).unwrap_or_default());
+        let hash = Hash::compute_sha256(out.get(start..).unwrap_or_default());
         out.extend_from_slice(HASH_MEMBER);
         out.extend_from_slice(hash.to_string().as_bytes());
         out.extend_from_slice(b"\"}\n");
@@ -109,7 +109,7 @@ pub(super) struct ChainLink {
 
 impl ChainLink {
     /// Parses a line that has no line break. Returns `None` if it is not a line of an audit log.
-    pub(super) fn read(line: &[u8]) -> Option<Self> {
+    pub(super) fn parse(line: &[u8]) -> Option<Self> {
         let (sealed, hash) = take_hash(line.strip_suffix(b"\"}")?, HASH_MEMBER)?;
         let (before, prev) = take_hash(sealed.strip_suffix(b"\"")?, PREV_MEMBER)?;
         let digits = before.iter().rev().take_while(|byte| byte.is_ascii_digit()).count();
@@ -122,13 +122,13 @@ impl ChainLink {
         Some(Self {
             head: Head { seq, hash },
             prev,
-            computed: Hash::of(sealed),
+            computed: Hash::compute_sha256(sealed),
         })
     }
 }
 
 /// Strips the hash chain fields (`seq`, `prev`, `hash`) from the end of an audit log line.
-pub(super) fn without_end(line: &[u8]) -> &[u8] {
+pub(super) fn strip_chain_fields(line: &[u8]) -> &[u8] {
     // Search from the end: only the chain's own fields can follow the real `seq` field.
     let end = memchr::memmem::rfind(line, SEQ_MEMBER);
     line.get(..end.unwrap_or(line.len())).unwrap_or_default()
@@ -154,22 +154,22 @@ mod tests {
     fn a_line_s_hash_covers_its_body_sequence_number_and_previous_hash() {
         let mut lines = b"{\"a\":1".to_vec();
         let mut head = Head::NONE;
-        head.seal(&mut lines, 0);
+        head.seal_line(&mut lines, 0);
         let text = String::from_utf8(lines.clone()).unwrap();
         let zeros = "0".repeat(64);
         let hashed = format!("{{\"a\":1,\"seq\":1,\"prev\":\"{zeros}\"");
-        let hash = Hash::of(hashed.as_bytes());
+        let hash = Hash::compute_sha256(hashed.as_bytes());
         assert_eq!(text, format!("{hashed},\"hash\":\"{hash}\"}}\n"));
         assert_eq!(head, Head { seq: 1, hash });
-        assert_eq!(without_end(text.trim_end().as_bytes()), b"{\"a\":1");
-        let link = ChainLink::read(text.trim_end().as_bytes()).unwrap();
+        assert_eq!(strip_chain_fields(text.trim_end().as_bytes()), b"{\"a\":1");
+        let link = ChainLink::parse(text.trim_end().as_bytes()).unwrap();
         assert_eq!((link.head, link.prev, link.computed), (head, Hash::NONE, hash));
     }
 
     proptest! {
         #[test]
         fn parsing_arbitrary_bytes_never_panics(line: Vec<u8>) {
-            let _ = ChainLink::read(&line);
+            let _ = ChainLink::parse(&line);
         }
 
         #[test]

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::entry::AuditEntry;
-use super::files::{folder_of, is_at};
+use super::files::{is_file_at_path, parent_folder};
 use crate::clients::otlp::{DispatchExporter, OtlpError};
 use crate::config;
 use crate::status::trace::dispatch::DispatchQueue;
@@ -46,7 +46,7 @@ impl DispatchOutput {
     }
 
     /// Whether the dispatch records carry the trace context in which the application wrote the event.
-    pub(super) fn have_context(&self) -> bool {
+    pub(super) fn carries_trace_context(&self) -> bool {
         matches!(self, Self::Otlp(_))
     }
 }
@@ -68,9 +68,9 @@ pub(super) struct Otlp {
 impl DispatchTarget for Otlp {
     fn write(&mut self, _pipeline: &str, sink: &str, entries: &[AuditEntry]) -> io::Result<()> {
         let sink = Arc::from(sink);
-        let dispatches = entries.iter().filter(|entry| entry.outcome.is_dispatch());
+        let dispatches = entries.iter().filter(|entry| entry.outcome.needs_dispatch_record());
         self.queue
-            .give(dispatches.map(|entry| entry.dispatch(self.queue.origin(), &sink)));
+            .enqueue_records(dispatches.map(|entry| entry.to_dispatch(self.queue.origin(), &sink)));
         Ok(())
     }
 }
@@ -89,7 +89,7 @@ enum LineOutput {
 impl DispatchTarget for DispatchLines {
     fn write(&mut self, pipeline: &str, sink: &str, entries: &[AuditEntry]) -> io::Result<()> {
         self.lines.clear();
-        for entry in entries.iter().filter(|entry| entry.outcome.is_dispatch()) {
+        for entry in entries.iter().filter(|entry| entry.outcome.needs_dispatch_record()) {
             entry.write_dispatch(&mut self.lines, pipeline, sink);
         }
         if self.lines.is_empty() {
@@ -103,11 +103,11 @@ impl DispatchTarget for DispatchLines {
             }
             LineOutput::File { path, file } => {
                 // If the file was moved away, for example by log rotation, open a new file at the configured path.
-                let here = file.take().filter(|file| is_at(file, path));
+                let here = file.take().filter(|file| is_file_at_path(file, path));
                 let here = match here {
                     Some(file) => file,
                     None => {
-                        fs::create_dir_all(folder_of(path))?;
+                        fs::create_dir_all(parent_folder(path))?;
                         open_for_lines(OpenOptions::new().read(true).append(true).create(true).open(&*path)?)?
                     }
                 };
@@ -156,7 +156,7 @@ impl DispatchLog {
         state_dir: &Path,
         otlp: Option<&str>,
     ) -> Result<Option<Self>, OtlpError> {
-        let (exporter, queue) = DispatchExporter::of(pipeline, otlp)?.unzip();
+        let (exporter, queue) = DispatchExporter::start_for_pipeline(pipeline, otlp)?.unzip();
         let place = pipeline.dispatches.as_ref();
         let dispatches = place.and_then(|place| DispatchOutput::new(place, state_dir, queue));
         Ok(dispatches.map(|dispatches| Self {
@@ -185,7 +185,7 @@ impl DispatchLog {
         }
         match &self.dispatches {
             DispatchOutput::Lines(_) => 0,
-            DispatchOutput::Otlp(otlp) => otlp.queue.dropped(),
+            DispatchOutput::Otlp(otlp) => otlp.queue.dropped_count(),
         }
     }
 }

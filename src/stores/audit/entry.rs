@@ -69,7 +69,7 @@ impl AuditOutcome {
     }
 
     /// Whether this outcome gets a dispatch record. Skipped events get none, because they never reach the sink.
-    pub fn is_dispatch(self) -> bool {
+    pub fn needs_dispatch_record(self) -> bool {
         !matches!(self, Self::Skipped(_))
     }
 }
@@ -80,42 +80,42 @@ impl AuditEntry {
     pub(super) fn write_line(&self, out: &mut Vec<u8>, names: &AuditNames, mapped: &[String], sink: &str) {
         out.push(b'{');
         let mut object = Object { out, first: true };
-        object.text(&names.outbox_id, Some(&self.about.event_id));
-        object.text(&names.event_name, self.about.event_type.as_deref());
+        object.write_text_field(&names.outbox_id, Some(&self.about.event_id));
+        object.write_text_field(&names.event_name, self.about.event_type.as_deref());
         let mut values = self.about.audited.iter();
         for name in mapped {
-            object.text(name, values.next().and_then(Option::as_deref));
+            object.write_text_field(name, values.next().and_then(Option::as_deref));
         }
-        object.text(&names.sink, Some(sink));
-        object.text(&names.status, Some(self.outcome.label()));
-        object.text(&names.reason, self.outcome.reason());
-        object.raw(&names.attempt, self.attempts);
-        object.text(&names.last_error, self.last_error.as_deref());
-        object.text(&names.position, Some(&self.position));
-        object.raw(&names.duplicate, self.repeated);
-        object.text(&names.time, Some(&rfc3339(self.time)));
+        object.write_text_field(&names.sink, Some(sink));
+        object.write_text_field(&names.status, Some(self.outcome.label()));
+        object.write_text_field(&names.reason, self.outcome.reason());
+        object.write_raw_field(&names.attempt, self.attempts);
+        object.write_text_field(&names.last_error, self.last_error.as_deref());
+        object.write_text_field(&names.position, Some(&self.position));
+        object.write_raw_field(&names.duplicate, self.repeated);
+        object.write_text_field(&names.time, Some(&rfc3339(self.time)));
     }
 
     /// Appends the entry's dispatch record as one line of JSON.
     pub(super) fn write_dispatch(&self, out: &mut Vec<u8>, pipeline: &str, sink: &str) {
         out.push(b'{');
         let mut object = Object { out, first: true };
-        object.text("outbox_id", Some(&self.about.event_id));
-        object.text("pipeline_id", Some(pipeline));
-        object.text("event_name", self.about.event_type.as_deref());
-        object.text("sink", Some(sink));
-        object.text("dispatch_status", Some(self.outcome.label()));
-        object.text("reason", self.outcome.reason());
-        object.raw("attempt", self.attempts);
-        object.raw("latency_ms", self.latency_ms());
-        object.raw("duplicate_detected", self.repeated);
-        object.text("last_error", self.last_error.as_deref());
-        object.text("time", Some(&rfc3339(self.time)));
+        object.write_text_field("outbox_id", Some(&self.about.event_id));
+        object.write_text_field("pipeline_id", Some(pipeline));
+        object.write_text_field("event_name", self.about.event_type.as_deref());
+        object.write_text_field("sink", Some(sink));
+        object.write_text_field("dispatch_status", Some(self.outcome.label()));
+        object.write_text_field("reason", self.outcome.reason());
+        object.write_raw_field("attempt", self.attempts);
+        object.write_raw_field("latency_ms", self.latency_ms());
+        object.write_raw_field("duplicate_detected", self.repeated);
+        object.write_text_field("last_error", self.last_error.as_deref());
+        object.write_text_field("time", Some(&rfc3339(self.time)));
         out.extend_from_slice(b"}\n");
     }
 
     /// Builds the entry's dispatch record for an OTLP collector.
-    pub(super) fn dispatch(&self, origin: &Arc<DispatchOrigin>, sink: &Arc<str>) -> Dispatch {
+    pub(super) fn to_dispatch(&self, origin: &Arc<DispatchOrigin>, sink: &Arc<str>) -> Dispatch {
         Dispatch {
             origin: Arc::clone(origin),
             sink: Arc::clone(sink),
@@ -153,30 +153,30 @@ struct Object<'a> {
 }
 
 impl Object<'_> {
-    fn name(&mut self, name: &str) {
+    fn write_field_name(&mut self, name: &str) {
         if !std::mem::take(&mut self.first) {
             self.out.push(b',');
         }
-        write_text(self.out, name);
+        write_json_string(self.out, name);
         self.out.push(b':');
     }
 
-    fn text(&mut self, name: &str, value: Option<&str>) {
-        self.name(name);
+    fn write_text_field(&mut self, name: &str, value: Option<&str>) {
+        self.write_field_name(name);
         match value {
-            Some(value) => write_text(self.out, value),
+            Some(value) => write_json_string(self.out, value),
             None => self.out.extend_from_slice(b"null"),
         }
     }
 
-    fn raw(&mut self, name: &str, value: impl std::fmt::Display) {
-        self.name(name);
+    fn write_raw_field(&mut self, name: &str, value: impl std::fmt::Display) {
+        self.write_field_name(name);
         // Writing to a vector cannot fail.
         let _ = write!(self.out, "{value}");
     }
 }
 
-pub(super) fn write_text(out: &mut Vec<u8>, text: &str) {
+pub(super) fn write_json_string(out: &mut Vec<u8>, text: &str) {
     // Neither serializing a string nor writing to a vector can fail.
     let _ = serde_json::to_writer(out, text);
 }

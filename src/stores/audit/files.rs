@@ -17,11 +17,11 @@ pub(super) fn read_line(file: &mut File, begin: u64, end: u64) -> io::Result<Vec
 ///
 /// # Errors
 /// The folder cannot be read.
-pub fn full_files(path: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
+pub fn list_rotated_files(path: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     let mut files = Vec::new();
-    for entry in fs::read_dir(folder_of(path))? {
+    for entry in fs::read_dir(parent_folder(path))? {
         let found = entry?.path();
-        if let Some(number) = number_of(path, &found) {
+        if let Some(number) = rotation_number(path, &found) {
             files.push((number, found));
         }
     }
@@ -30,7 +30,7 @@ pub fn full_files(path: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
 }
 
 /// Returns the number in the name of `file`, if that is a rotated file of the audit log at `path`.
-pub fn number_of(path: &Path, file: &Path) -> Option<u64> {
+pub fn rotation_number(path: &Path, file: &Path) -> Option<u64> {
     let name = file.file_name()?.as_encoded_bytes();
     let digits = name
         .strip_prefix(path.file_name()?.as_encoded_bytes())?
@@ -45,19 +45,19 @@ pub fn number_of(path: &Path, file: &Path) -> Option<u64> {
 const NUMBER_DIGITS: usize = 6;
 
 /// The path of the rotated audit log file with this number, such as `PATH.000001`.
-pub(super) fn numbered(path: &Path, number: u64) -> PathBuf {
-    beside(path, &format!("{number:06}"))
+pub(super) fn rotated_file_path(path: &Path, number: u64) -> PathBuf {
+    path_with_suffix(path, &format!("{number:06}"))
 }
 
 /// Appends a dot and a suffix to a path: `PATH.SUFFIX`.
-pub(super) fn beside(path: &Path, suffix: &str) -> PathBuf {
+pub(super) fn path_with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".");
     name.push(suffix);
     name.into()
 }
 
-pub(super) fn folder_of(path: &Path) -> &Path {
+pub(super) fn parent_folder(path: &Path) -> &Path {
     match path.parent() {
         Some(folder) if folder != Path::new("") => folder,
         _ => Path::new("."),
@@ -70,11 +70,12 @@ pub(super) fn sync_folder(folder: &Path) -> io::Result<()> {
 
 /// Whether a process has the audit log open for writing.
 pub fn is_in_use(path: &Path) -> bool {
-    File::open(beside(path, "lock")).is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
+    File::open(path_with_suffix(path, "lock"))
+        .is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 
 /// Whether `path` still refers to this open file, which means that the file was not moved or deleted.
-pub(super) fn is_at(file: &File, path: &Path) -> bool {
+pub(super) fn is_file_at_path(file: &File, path: &Path) -> bool {
     use std::os::unix::fs::MetadataExt;
     let place = |metadata: io::Result<fs::Metadata>| metadata.map(|metadata| (metadata.dev(), metadata.ino())).ok();
     let here = place(file.metadata());

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use crate::model::position::Position;
 
-use super::files::beside;
+use super::files::path_with_suffix;
 
 /// The file that holds the furthest position up to which one sink's events were settled.
 #[derive(Debug)]
@@ -21,7 +21,7 @@ pub(super) struct FurthestFile {
 impl FurthestFile {
     /// Names the file `<pipeline>.<sink>.settled` in the state directory.
     pub(super) fn new(state_dir: &Path, pipeline: &str, sink: &str) -> Self {
-        let name = format!("{pipeline}.{}.settled", file_name(sink));
+        let name = format!("{pipeline}.{}.settled", encode_for_file_name(sink));
         Self {
             path: state_dir.join(name),
         }
@@ -42,14 +42,14 @@ impl FurthestFile {
     }
 
     pub(super) fn write(&self, position: &Position) -> io::Result<()> {
-        let temporary = beside(&self.path, "new");
+        let temporary = path_with_suffix(&self.path, "new");
         fs::write(&temporary, serde_json::to_vec(position)?)?;
         fs::rename(&temporary, &self.path)
     }
 }
 
 /// Percent-encodes a sink's id for use in a file name, so that the id cannot point to another folder.
-pub(super) fn file_name(sink: &str) -> String {
+pub(super) fn encode_for_file_name(sink: &str) -> String {
     let mut name = String::with_capacity(sink.len());
     for byte in sink.bytes() {
         match byte {

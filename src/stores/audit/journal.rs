@@ -55,22 +55,22 @@ pub(super) struct SinkState {
 }
 
 impl SinkState {
-    fn furthest(&self) -> MutexGuard<'_, Option<Position>> {
+    fn lock_furthest_position(&self) -> MutexGuard<'_, Option<Position>> {
         self.furthest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records that the sink's events are settled up to this position.
-    pub(super) fn extend(&self, position: &Position) {
-        let mut furthest = self.furthest();
+    pub(super) fn advance_furthest_position(&self, position: &Position) {
+        let mut furthest = self.lock_furthest_position();
         match &mut *furthest {
-            Some(furthest) => furthest.extend(position),
+            Some(furthest) => furthest.advance_to(position),
             None => *furthest = Some(position.clone()),
         }
     }
 
     /// Writes the sink's furthest settled position to its file. A failure is only logged.
-    pub(super) fn keep(&self) {
-        let furthest = self.furthest().clone();
+    pub(super) fn save_furthest_position(&self) {
+        let furthest = self.lock_furthest_position().clone();
         if let Some(furthest) = furthest
             && let Err(error) = self.file.write(&furthest)
         {
@@ -90,14 +90,14 @@ pub(super) struct PortState {
 }
 
 impl PortState {
-    pub(super) fn wrote(&self, count: usize) {
+    pub(super) fn record_entries_written(&self, count: usize) {
         self.written.fetch_add(count as u64, Ordering::AcqRel);
-        self.acks.wake();
+        self.acks.wake_relay();
     }
 
-    pub(super) fn has_prepared(&self) {
+    pub(super) fn record_commit_prepared(&self) {
         self.prepared.fetch_add(1, Ordering::AcqRel);
-        self.acks.wake();
+        self.acks.wake_relay();
     }
 }
 
@@ -117,7 +117,7 @@ impl Journal {
         let (queue, jobs) = channel();
         let stop = Arc::new(AtomicBool::new(false));
         let has_dispatches = dispatches.is_some();
-        let has_context = dispatches.as_ref().is_some_and(DispatchOutput::have_context);
+        let has_context = dispatches.as_ref().is_some_and(DispatchOutput::carries_trace_context);
         let writer = AuditWriter::new(
             book.clone(),
             dispatches,
@@ -147,7 +147,7 @@ impl Journal {
 
     /// Waits at most `LONGEST_END` for the audit writer thread to end. The thread ends when the last clone of the
     /// journal is dropped, and cleans up so that the next start has nothing to recover. Only the first caller waits.
-    pub(crate) fn ended(&self) -> impl Future<Output = ()> + use<> {
+    pub(crate) fn wait_for_writer_exit(&self) -> impl Future<Output = ()> + use<> {
         let ended = self.0.as_ref().and_then(|inner| {
             let mut ended = inner.ended.lock().unwrap_or_else(PoisonError::into_inner);
             ended.take()
@@ -162,10 +162,10 @@ impl Journal {
     }
 
     /// Creates the handle through which one sink's relay submits audit entries during one session.
-    pub(crate) fn port(&self, sink: &str, acks: Acks) -> Option<AuditPort> {
+    pub(crate) fn open_port(&self, sink: &str, acks: Acks) -> Option<AuditPort> {
         let inner = self.0.as_ref()?;
-        let sink = inner.sink(sink);
-        let known = sink.furthest().clone();
+        let sink = inner.ensure_sink_state(sink);
+        let known = sink.lock_furthest_position().clone();
         // The send fails only if the writer thread has failed, and then nothing can be written anyway.
         let _ = inner.queue.send(AuditJob::Open);
         Some(AuditPort {
@@ -193,7 +193,7 @@ impl Journal {
             return Ok(());
         };
         let path = Arc::clone(&book.path);
-        let synced = tokio::task::spawn_blocking(move || book.audit_log().sync()).await;
+        let synced = tokio::task::spawn_blocking(move || book.lock_audit_log().sync()).await;
         synced.unwrap_or_else(|panic| {
             Err(AuditLogError::Sync {
                 path: path.to_path_buf(),
@@ -205,13 +205,13 @@ impl Journal {
     /// Adds the audit lines that an earlier session or process left unwritten after a commit of the sink. `committed`
     /// is the position that the sink committed last. Call this before the sink commits again. Cancel safe: the writer
     /// thread finishes the recovery anyway.
-    pub(crate) async fn recover(&self, sink: &str, committed: Option<&Position>) {
+    pub(crate) async fn recover_prepared_lines(&self, sink: &str, committed: Option<&Position>) {
         let Some(inner) = self.0.as_ref().filter(|inner| inner.book.is_some()) else {
             return;
         };
         let (done, recovered) = oneshot::channel();
         let job = AuditJob::Recover {
-            sink: inner.sink(sink),
+            sink: inner.ensure_sink_state(sink),
             committed: committed.cloned().map(Box::new),
             done,
         };
@@ -224,7 +224,7 @@ impl Journal {
 }
 
 impl JournalThread {
-    fn sink(&self, name: &str) -> Arc<SinkState> {
+    fn ensure_sink_state(&self, name: &str) -> Arc<SinkState> {
         let mut sinks = self.sinks.lock().unwrap_or_else(PoisonError::into_inner);
         let sink = sinks.entry(name.to_owned()).or_insert_with(|| {
             let file = FurthestFile::new(&self.state_dir, &self.pipeline, name);
@@ -259,42 +259,42 @@ pub struct AuditPort {
 
 impl AuditPort {
     /// Whether the event is known to have been settled before this session, which makes it a duplicate.
-    pub(crate) fn is_repeated(&self, at: &EventPosition) -> bool {
+    pub(crate) fn was_settled_earlier(&self, at: &EventPosition) -> bool {
         self.known.as_ref().is_some_and(|known| known.covers(at))
     }
 
     /// Whether the relay should also submit entries for failed attempts. Only dispatch records show them.
-    pub(crate) fn takes_failures(&self) -> bool {
+    pub(crate) fn wants_failed_attempts(&self) -> bool {
         self.has_dispatches
     }
 
     /// Whether audit entries should carry the trace context in which the application wrote the event.
-    pub(crate) fn takes_context(&self) -> bool {
+    pub(crate) fn wants_trace_context(&self) -> bool {
         self.has_context
     }
 
     /// Whether audit lines must be stored in advance before the sink commits. This is the case if there is an audit
     /// log.
-    pub(crate) fn prepares(&self) -> bool {
+    pub(crate) fn needs_prepared_lines(&self) -> bool {
         self.has_audit_log
     }
 
     /// Queues entries for the audit writer thread. `reached` is the position after the last settled event among them.
-    pub(crate) fn give(&self, entries: Vec<AuditEntry>, reached: Option<&Position>) {
+    pub(crate) fn submit_entries(&self, entries: Vec<AuditEntry>, reached: Option<&Position>) {
         if let Some(reached) = reached {
-            self.state.sink.extend(reached);
+            self.state.sink.advance_furthest_position(reached);
         }
         let port = Arc::clone(&self.state);
         let _ = self.queue.send(AuditJob::Write { port, entries });
     }
 
     /// The number of entries submitted through this port that the audit writer thread has written.
-    pub(crate) fn written(&self) -> u64 {
+    pub(crate) fn written_entry_count(&self) -> u64 {
         self.state.written.load(Ordering::Acquire)
     }
 
     /// Asks the audit writer thread to store these entries in advance, before the sink commits them with `position`.
-    pub(crate) fn prepare(&self, entries: Vec<AuditEntry>, position: &Position) {
+    pub(crate) fn prepare_commit(&self, entries: Vec<AuditEntry>, position: &Position) {
         let _ = self.queue.send(AuditJob::Prepare {
             port: Arc::clone(&self.state),
             entries,
@@ -303,7 +303,7 @@ impl AuditPort {
     }
 
     /// The number of sink commits whose audit lines have been stored in advance through this port.
-    pub(crate) fn prepared(&self) -> u64 {
+    pub(crate) fn prepared_commit_count(&self) -> u64 {
         self.state.prepared.load(Ordering::Acquire)
     }
 }

@@ -33,7 +33,7 @@ mod writer;
 pub use chain::{Hash, Head};
 pub(crate) use dispatches::DispatchLog;
 pub use entry::{AuditEntry, AuditOutcome};
-pub use files::{full_files, is_in_use, number_of};
+pub use files::{is_in_use, list_rotated_files, rotation_number};
 pub use journal::{AuditPort, Journal};
 pub use log_file::AuditLogError;
 pub(crate) use preflight::preflight;

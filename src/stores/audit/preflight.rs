@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::files::beside;
+use super::files::path_with_suffix;
 use crate::config::{Dispatches, Pipeline};
 use crate::model::report::finding::Finding;
 use crate::stores::disk::{Needs, WrittenPath};
@@ -12,7 +12,7 @@ pub(crate) fn preflight(pipeline: &Pipeline, state_dir: &Path) -> Vec<Finding> {
     let audit_log = pipeline.audit.as_ref().map(|audit| WrittenPath {
         what: "audit log",
         path: state_dir.join(&audit.path),
-        opened_with: vec![beside(&state_dir.join(&audit.path), "lock")],
+        opened_with: vec![path_with_suffix(&state_dir.join(&audit.path), "lock")],
         key: "`path` of spec.audit",
         // The audit log's folder must also take a lock file and the rotated files.
         needs: Needs::FilesBeside,
@@ -27,5 +27,9 @@ pub(crate) fn preflight(pipeline: &Pipeline, state_dir: &Path) -> Vec<Finding> {
         }),
         Some(Dispatches::Stdout | Dispatches::Otlp { .. }) | None => None,
     };
-    audit_log.iter().chain(&dispatches).map(WrittenPath::look).collect()
+    audit_log
+        .iter()
+        .chain(&dispatches)
+        .map(WrittenPath::check_access_and_space)
+        .collect()
 }

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::position::Position;
 
-use super::files::{beside, folder_of, sync_folder};
-use super::furthest::file_name;
+use super::files::{parent_folder, path_with_suffix, sync_folder};
+use super::furthest::encode_for_file_name;
 
 /// The position and the audit lines of a commit that a sink is about to make.
 #[derive(Debug, Serialize, Deserialize)]
@@ -33,18 +33,18 @@ pub(super) struct PreparedFile {
 impl PreparedFile {
     pub(super) fn new(audit_log: &Path, sink: &str) -> Self {
         Self {
-            path: beside(audit_log, &format!("prepared.{}", file_name(sink))),
+            path: path_with_suffix(audit_log, &format!("prepared.{}", encode_for_file_name(sink))),
         }
     }
 
     /// Replaces the file atomically. The new content is durable when this returns.
     pub(super) fn write(&self, prepared: &PreparedLines) -> io::Result<()> {
-        let temporary = beside(&self.path, "new");
+        let temporary = path_with_suffix(&self.path, "new");
         let mut file = File::create(&temporary)?;
         file.write_all(&serde_json::to_vec(prepared)?)?;
         file.sync_all()?;
         fs::rename(&temporary, &self.path)?;
-        sync_folder(folder_of(&self.path))
+        sync_folder(parent_folder(&self.path))
     }
 
     pub(super) fn read(&self) -> io::Result<Option<PreparedLines>> {

@@ -58,7 +58,7 @@ impl<P> Default for AuditVerifier<P> {
 impl<P> AuditVerifier<P> {
     /// Verifies the next line, which must include its line break if it has one. `place` is the line's location,
     /// reported with a fault.
-    pub fn line(&mut self, place: P, line: &[u8]) {
+    pub fn feed_line(&mut self, place: P, line: &[u8]) {
         match &mut self.fault {
             None => match self.verify_line(line) {
                 Ok(()) => self.lines += 1,
@@ -69,7 +69,7 @@ impl<P> AuditVerifier<P> {
                 let LineFault::Missing { found, expected } = *fault else {
                     return;
                 };
-                let link = line.strip_suffix(b"\n").and_then(ChainLink::read);
+                let link = line.strip_suffix(b"\n").and_then(ChainLink::parse);
                 if link.is_some_and(|link| link.head.seq == expected) {
                     *fault = LineFault::Reordered { found, expected };
                 }
@@ -82,7 +82,7 @@ impl<P> AuditVerifier<P> {
         let Some(whole) = line.strip_suffix(b"\n") else {
             return Err(LineFault::Torn { bytes: line.len() });
         };
-        let ChainLink { head, prev, computed } = ChainLink::read(whole).ok_or(LineFault::NoLink)?;
+        let ChainLink { head, prev, computed } = ChainLink::parse(whole).ok_or(LineFault::NoLink)?;
         if head.hash != computed {
             return Err(LineFault::Changed {
                 found: head.hash,
@@ -113,12 +113,12 @@ impl<P> AuditVerifier<P> {
     }
 
     /// The sequence number of the first verified line, and the hash of the line before it.
-    pub fn first(&self) -> Option<Head> {
+    pub fn chain_start(&self) -> Option<Head> {
         self.first
     }
 
     /// The sequence number and hash of the last valid line.
-    pub fn last(&self) -> Head {
+    pub fn last_valid_head(&self) -> Head {
         self.last
     }
 
@@ -143,7 +143,7 @@ mod tests {
         let mut head = Head::NONE;
         let line = |body: &String| {
             let mut line = format!("{{\"a\":{body:?}").into_bytes();
-            head.seal(&mut line, 0);
+            head.seal_line(&mut line, 0);
             line
         };
         bodies.iter().map(line).collect()
@@ -152,7 +152,7 @@ mod tests {
     fn verified(lines: &[Vec<u8>]) -> AuditVerifier<usize> {
         let mut verifier = AuditVerifier::default();
         for (index, line) in lines.iter().enumerate() {
-            verifier.line(index, line);
+            verifier.feed_line(index, line);
         }
         verifier
     }
@@ -172,7 +172,7 @@ mod tests {
             let verifier = verified(&lines);
             prop_assert_eq!(verifier.fault(), None);
             prop_assert_eq!(verifier.line_count(), lines.len() as u64);
-            prop_assert_eq!(verifier.last().seq, lines.len() as u64);
+            prop_assert_eq!(verifier.last_valid_head().seq, lines.len() as u64);
         }
 
         /// This also holds for the last line, although no later line refers to its hash.
@@ -222,7 +222,7 @@ mod tests {
         let mut lines = chain(&words);
         let mut head = Head::NONE;
         lines[0] = b"{\"a\":\"x\"".to_vec();
-        head.seal(&mut lines[0], 0);
+        head.seal_line(&mut lines[0], 0);
         assert_eq!(fault(&lines), Some((1, "unlinked")));
     }
 
@@ -239,14 +239,14 @@ mod tests {
     #[test]
     fn a_log_may_start_mid_chain_only_with_a_continuation_line() {
         let mut lines = chain(&["a", "b"].map(str::to_owned));
-        let mut head = verified(&lines).last();
+        let mut head = verified(&lines).last_valid_head();
         let mut opening = [CONTINUES, br#""l.1""#].concat();
-        head.seal(&mut opening, 0);
+        head.seal_line(&mut opening, 0);
         lines.push(opening);
         assert_eq!(fault(&lines), None);
         let verifier = verified(&lines[2..]);
         assert_eq!((verifier.fault(), verifier.line_count()), (None, 1));
-        assert_eq!(verifier.first().unwrap().seq, 3);
+        assert_eq!(verifier.chain_start().unwrap().seq, 3);
         assert_eq!(fault(&lines[1..]), Some((0, "missing")));
     }
 }

@@ -86,20 +86,20 @@ impl AuditWriter {
         let mut committing: BTreeMap<String, usize> = BTreeMap::new();
         while let Ok(job) = jobs.recv() {
             let goes_on = match job {
-                AuditJob::Open => self.persist(|book| book.audit_log().open()),
+                AuditJob::Open => self.retry_until_done(|book| book.lock_audit_log().open()),
                 AuditJob::Write { port, entries } => {
                     if let Some(lines) = committing.get_mut(&port.sink.name) {
                         *lines = lines.saturating_sub(final_entries(&entries).count());
                     }
-                    self.write(&port, &entries)
+                    self.write_entries(&port, &entries)
                 }
                 AuditJob::Recover { sink, committed, done } => {
                     let committed = committed.as_deref();
-                    let recovered = self.persist(|book| {
-                        if book.recover(&sink.name, committed)?
+                    let recovered = self.retry_until_done(|book| {
+                        if book.recover_prepared_lines(&sink.name, committed)?
                             && let Some(committed) = committed
                         {
-                            sink.extend(committed);
+                            sink.advance_furthest_position(committed);
                         }
                         Ok(())
                     });
@@ -112,9 +112,9 @@ impl AuditWriter {
                     position,
                 } => {
                     let sink = &port.sink.name;
-                    let prepared = self.persist(|book| book.prepare(sink, &entries, &position));
+                    let prepared = self.retry_until_done(|book| book.store_prepared_lines(sink, &entries, &position));
                     if prepared {
-                        port.has_prepared();
+                        port.record_commit_prepared();
                     }
                     committing.insert(sink.clone(), final_entries(&entries).count());
                     prepared
@@ -127,7 +127,7 @@ impl AuditWriter {
         // On a clean stop, remove the prepared files whose lines are all in the audit log. The next start recovers from
         // any that remain.
         if let Some(book) = &self.book
-            && book.audit_log().sync().is_ok()
+            && book.lock_audit_log().sync().is_ok()
         {
             for name in committing
                 .iter()
@@ -138,14 +138,14 @@ impl AuditWriter {
         }
     }
 
-    fn write(&mut self, port: &PortState, entries: &[AuditEntry]) -> bool {
+    fn write_entries(&mut self, port: &PortState, entries: &[AuditEntry]) -> bool {
         let lines: Vec<&AuditEntry> = final_entries(entries).collect();
         let (sink, mut done) = (&port.sink, 0);
         // Store the settled position before the lines. The sink already has these events, so any that is delivered
         // again must be marked as a duplicate.
-        sink.keep();
-        let written = self.persist(|book| {
-            let mut audit_log = book.audit_log();
+        sink.save_furthest_position();
+        let written = self.retry_until_done(|book| {
+            let mut audit_log = book.lock_audit_log();
             audit_log.append(&lines, &mut done, |out, entry| book.write_line(out, entry, &sink.name))
         });
         if !written {
@@ -159,31 +159,31 @@ impl AuditWriter {
             tracing::error!(error = %error, records = entries.len(), "cannot write dispatch records; they are lost until writing succeeds again");
         }
         self.has_lost = dispatched.is_err();
-        port.wrote(entries.len());
+        port.record_entries_written(entries.len());
         true
     }
 
     /// Retries an operation on the audit log until it succeeds. Returns `false` if the pipeline stopped first.
-    fn persist(&mut self, mut attempt: impl FnMut(&Book) -> Result<(), AuditLogError>) -> bool {
+    fn retry_until_done(&mut self, mut attempt: impl FnMut(&Book) -> Result<(), AuditLogError>) -> bool {
         let Some(book) = &self.book else { return true };
         let mut backoff = Backoff::doubling(RETRY, LONGEST_RETRY);
         loop {
             let Err(error) = attempt(book) else {
                 if std::mem::take(&mut self.has_trouble) {
                     tracing::info!("the audit log is writable again");
-                    self.status.audit_trouble(None);
+                    self.status.set_audit_trouble(None);
                 }
                 return true;
             };
             let text = error_chain(&error);
             self.has_trouble = true;
-            if self.status.audit_trouble(Some(text.clone())) {
+            if self.status.set_audit_trouble(Some(text.clone())) {
                 tracing::error!(error = %text, "cannot write the audit log; no event counts as published until its line can be written");
             }
             if self.stop.load(Ordering::Acquire) {
                 return false;
             }
-            thread::park_timeout(backoff.wait());
+            thread::park_timeout(backoff.next_delay());
         }
     }
 }
@@ -197,7 +197,7 @@ impl Drop for AuditWriter {
     fn drop(&mut self) {
         if thread::panicking() {
             let text = "audit log not writable: its writer thread panicked; this is a bug in tailpost";
-            self.status.audit_trouble(Some(text.to_owned()));
+            self.status.set_audit_trouble(Some(text.to_owned()));
         }
     }
 }

@@ -62,7 +62,7 @@ impl Document {
     ///
     /// # Errors
     /// The document is damaged, or has an unknown version.
-    pub fn read(text: &[u8]) -> Result<Self, DocumentError> {
+    pub fn parse(text: &[u8]) -> Result<Self, DocumentError> {
         let VersionOnly { version } = serde_json::from_slice(text)?;
         if version != VERSION {
             return Err(DocumentError::Version(version));
@@ -71,7 +71,7 @@ impl Document {
     }
 
     /// Formats the checkpoint as JSON on one line.
-    pub(crate) fn to_line(&self) -> String {
+    pub(crate) fn to_json_line(&self) -> String {
         serde_json::to_string(self).expect("every position can be written as JSON")
     }
 
@@ -79,7 +79,7 @@ impl Document {
     ///
     /// # Errors
     /// No error is expected: every position can be serialized.
-    pub fn to_text(&self) -> Result<Vec<u8>, serde_json::Error> {
+    pub fn to_pretty_json(&self) -> Result<Vec<u8>, serde_json::Error> {
         let mut text = serde_json::to_vec_pretty(self)?;
         text.push(b'\n');
         Ok(text)

@@ -58,7 +58,7 @@ impl FileStoreError {
         matches!(self, Self::Save { .. })
     }
 
-    pub(super) fn is_of_content(&self) -> bool {
+    pub(super) fn is_content_error(&self) -> bool {
         matches!(self, Self::Damaged { .. } | Self::Version { .. } | Self::Foreign { .. })
     }
 }
@@ -109,7 +109,7 @@ impl FileStore {
         }
         Ok(Self {
             folder: folder.to_owned(),
-            path: Self::path_in(folder, pipeline),
+            path: Self::checkpoint_path(folder, pipeline),
             heading,
             gap: AcceptedGap::default(),
             _lock: lock,
@@ -121,8 +121,8 @@ impl FileStore {
     ///
     /// # Errors
     /// [`FileStoreError::Leftover`] if the file exists.
-    pub fn refuse_leftover(folder: &Path, pipeline: &str) -> Result<(), FileStoreError> {
-        let path = Self::path_in(folder, pipeline);
+    pub fn check_no_leftover_file(folder: &Path, pipeline: &str) -> Result<(), FileStoreError> {
+        let path = Self::checkpoint_path(folder, pipeline);
         match path.exists() {
             true => Err(FileStoreError::Leftover { path }),
             false => Ok(()),
@@ -130,7 +130,7 @@ impl FileStore {
     }
 
     /// The path of a pipeline's checkpoint file in the state folder.
-    pub fn path_in(folder: &Path, pipeline: &str) -> PathBuf {
+    pub fn checkpoint_path(folder: &Path, pipeline: &str) -> PathBuf {
         folder.join(format!("{pipeline}.json"))
     }
 
@@ -151,17 +151,18 @@ impl FileStore {
         }
     }
 
-    /// Saves a position that an operator set by hand. See [`Store::set`].
+    /// Saves a position that an operator set by hand. See [`Store::save_manual_position`].
     ///
     /// # Errors
     /// The checkpoint file cannot be written.
-    pub async fn set(&mut self, position: &Position) -> Result<(), FileStoreError> {
-        self.save_document(self.heading.document_by_hand(position)).await
+    pub async fn save_manual_position(&mut self, position: &Position) -> Result<(), FileStoreError> {
+        self.save_document(self.heading.build_manual_document(position)).await
     }
 
     async fn save_document(&self, document: Document) -> Result<(), FileStoreError> {
         let (folder, path) = (self.folder.clone(), self.path.clone());
-        let written = tokio::task::spawn_blocking(move || write(&folder, &path, &document.to_text()?));
+        let written =
+            tokio::task::spawn_blocking(move || write_atomically(&folder, &path, &document.to_pretty_json()?));
         let written = written.await.unwrap_or_else(|panic| Err(io::Error::other(panic)));
         written.map_err(|source| FileStoreError::Save {
             path: self.path.clone(),
@@ -173,12 +174,19 @@ impl FileStore {
     ///
     /// # Errors
     /// The checkpoint file is unreadable, damaged, of another version, or belongs to another pipeline or source.
-    pub fn peek(folder: &Path, pipeline: &str, source: &str) -> Result<Option<Position>, FileStoreError> {
-        Ok(read(&Self::path_in(folder, pipeline), pipeline, source)?.map(|document| document.position))
+    pub fn peek_position(folder: &Path, pipeline: &str, source: &str) -> Result<Option<Position>, FileStoreError> {
+        Ok(
+            read_checkpoint_file(&Self::checkpoint_path(folder, pipeline), pipeline, source)?
+                .map(|document| document.position),
+        )
     }
 }
 
-pub(super) fn read(path: &Path, pipeline: &str, source: &str) -> Result<Option<Document>, FileStoreError> {
+pub(super) fn read_checkpoint_file(
+    path: &Path,
+    pipeline: &str,
+    source: &str,
+) -> Result<Option<Document>, FileStoreError> {
     let text = match fs::read(path) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -189,7 +197,7 @@ pub(super) fn read(path: &Path, pipeline: &str, source: &str) -> Result<Option<D
             });
         }
     };
-    let document = Document::read(&text).map_err(|error| match error {
+    let document = Document::parse(&text).map_err(|error| match error {
         DocumentError::Damaged(reason) => FileStoreError::Damaged {
             path: path.to_owned(),
             reason,
@@ -209,7 +217,7 @@ pub(super) fn read(path: &Path, pipeline: &str, source: &str) -> Result<Option<D
     Ok(Some(document))
 }
 
-pub(in crate::stores) fn write(folder: &Path, path: &Path, text: &[u8]) -> io::Result<()> {
+pub(in crate::stores) fn write_atomically(folder: &Path, path: &Path, text: &[u8]) -> io::Result<()> {
     let temporary = path.with_added_extension("new");
     let mut file = File::create(&temporary)?;
     file.write_all(text)?;
@@ -221,12 +229,12 @@ pub(in crate::stores) fn write(folder: &Path, path: &Path, text: &[u8]) -> io::R
 
 impl CheckpointStore for FileStore {
     async fn load(&mut self) -> Result<Option<Position>, CheckpointError> {
-        let document = read(&self.path, &self.heading.pipeline, &self.heading.source)?;
-        Ok(self.gap.loaded(document))
+        let document = read_checkpoint_file(&self.path, &self.heading.pipeline, &self.heading.source)?;
+        Ok(self.gap.observe_loaded_checkpoint(document))
     }
 
     async fn save(&mut self, position: &Position) -> Result<(), CheckpointError> {
-        Ok(self.save_document(self.heading.document(position)).await?)
+        Ok(self.save_document(self.heading.build_document(position)).await?)
     }
 
     fn gap_accepted(&mut self) -> bool {
@@ -259,11 +267,14 @@ mod tests {
     async fn a_saved_position_is_loaded_again() {
         let folder = tempfile::tempdir().unwrap();
         let state = folder.path().join("state");
-        assert_eq!(FileStore::peek(&state, "orders", "pg1").unwrap(), None);
+        assert_eq!(FileStore::peek_position(&state, "orders", "pg1").unwrap(), None);
         let mut store = FileStore::open(&state, Heading::new("orders", "pg1")).unwrap();
         assert_eq!(store.load().await.unwrap(), None);
         store.save(&position()).await.unwrap();
-        assert_eq!(FileStore::peek(&state, "orders", "pg1").unwrap(), Some(position()));
+        assert_eq!(
+            FileStore::peek_position(&state, "orders", "pg1").unwrap(),
+            Some(position())
+        );
         drop(store);
         let mut store = FileStore::open(&state, Heading::new("orders", "pg1")).unwrap();
         assert_eq!(store.load().await.unwrap(), Some(position()));

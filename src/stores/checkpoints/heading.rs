@@ -19,17 +19,17 @@ impl Heading {
         }
     }
 
-    pub(crate) fn of(pipeline: &Pipeline) -> Self {
+    pub(crate) fn from_pipeline(pipeline: &Pipeline) -> Self {
         Self::new(&pipeline.name, pipeline.source.id())
     }
 
-    pub(crate) fn document(&self, position: &Position) -> Document {
+    pub(crate) fn build_document(&self, position: &Position) -> Document {
         Document::new(&self.pipeline, &self.source, position)
     }
 
     /// The document for a position that an operator set by hand, accepting that earlier events may be missing.
-    pub(super) fn document_by_hand(&self, position: &Position) -> Document {
-        let mut document = self.document(position);
+    pub(super) fn build_manual_document(&self, position: &Position) -> Document {
+        let mut document = self.build_document(position);
         document.gap_accepted = true;
         document
     }

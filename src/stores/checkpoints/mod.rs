@@ -66,7 +66,7 @@ pub(crate) fn preflight(pipeline: &Pipeline, state_dir: &Path) -> Option<Finding
     };
     let is_needed =
         pipeline.checkpoint == Checkpoint::File || pipeline.audit.is_some() || pipeline.dispatches.is_some();
-    is_needed.then(|| place.look())
+    is_needed.then(|| place.check_access_and_space())
 }
 
 /// Reads the pipeline's checkpoint without shutting out an instance, and without waiting for Kafka's open transactions.
@@ -74,17 +74,22 @@ pub(crate) fn preflight(pipeline: &Pipeline, state_dir: &Path) -> Option<Finding
 ///
 /// # Errors
 /// The store cannot be read, or a start would refuse the checkpoint.
-pub(crate) async fn glance(pipeline: &Pipeline, state_dir: &Path) -> Result<Option<Document>, CheckpointError> {
-    let (name, heading) = (&pipeline.name, Heading::of(pipeline));
-    let document = match (&pipeline.checkpoint, pipeline.sink.kafka()) {
-        (Checkpoint::Kafka(topic), Some(cluster)) => kafka::glance(cluster, topic, &heading).await?,
-        (Checkpoint::Shared(place), _) => SharedStore::new(place, heading.clone()).read().await?,
+pub(crate) async fn peek_checkpoint(
+    pipeline: &Pipeline,
+    state_dir: &Path,
+) -> Result<Option<Document>, CheckpointError> {
+    let (name, heading) = (&pipeline.name, Heading::from_pipeline(pipeline));
+    let document = match (&pipeline.checkpoint, pipeline.sink.as_kafka()) {
+        (Checkpoint::Kafka(topic), Some(cluster)) => {
+            kafka::read_uncommitted_checkpoint(cluster, topic, &heading).await?
+        }
+        (Checkpoint::Shared(place), _) => SharedStore::new(place, heading.clone()).read_document().await?,
         (Checkpoint::File | Checkpoint::Kafka(_), _) => {
-            file::read(&FileStore::path_in(state_dir, name), name, pipeline.source.id())?
+            file::read_checkpoint_file(&FileStore::checkpoint_path(state_dir, name), name, pipeline.source.id())?
         }
     };
     if pipeline.checkpoint != Checkpoint::File {
-        FileStore::refuse_leftover(state_dir, name)?;
+        FileStore::check_no_leftover_file(state_dir, name)?;
     }
     Ok(document)
 }
@@ -99,7 +104,7 @@ struct AcceptedGap {
 
 impl AcceptedGap {
     /// Notes whether an operator accepted a gap in the loaded checkpoint, and returns the checkpoint's position.
-    fn loaded(&mut self, document: Option<Document>) -> Option<Position> {
+    fn observe_loaded_checkpoint(&mut self, document: Option<Document>) -> Option<Position> {
         let document = document?;
         self.loaded = document.gap_accepted.then(|| document.position.clone());
         Some(document.position)
@@ -154,24 +159,24 @@ impl CheckpointError {
     }
 
     /// Whether the store could not be read at all, which says nothing about the checkpoint.
-    pub(crate) fn is_of_access(&self) -> bool {
+    pub(crate) fn is_access_error(&self) -> bool {
         let is_refused_start = matches!(self, Self::File(FileStoreError::Leftover { .. }));
-        !is_refused_start && !self.is_of_content()
+        !is_refused_start && !self.is_content_error()
     }
 
     /// Whether the cause is a server, a right or a setting.
-    pub(crate) fn is_of_setup(&self) -> bool {
+    pub(crate) fn is_setup_error(&self) -> bool {
         let has_vanished = matches!(
             self,
             Self::Shared(SharedStoreError::Vanished { .. }) | Self::Kafka(KafkaStoreError::Vanished { .. })
         );
-        self.is_of_access() && !self.is_fenced() && !has_vanished
+        self.is_access_error() && !self.is_fenced() && !has_vanished
     }
 
     /// Whether the store is reachable but holds an unusable checkpoint. A new position can then be saved over it.
-    pub fn is_of_content(&self) -> bool {
+    pub fn is_content_error(&self) -> bool {
         match self {
-            Self::File(error) => error.is_of_content(),
+            Self::File(error) => error.is_content_error(),
             Self::Kafka(error) => matches!(error, KafkaStoreError::Damaged { .. } | KafkaStoreError::Version { .. }),
             Self::Shared(error) => matches!(
                 error,
@@ -206,8 +211,8 @@ impl Store {
     /// # Errors
     /// The checkpoint file cannot be locked, or it exists although the checkpoint is kept elsewhere.
     pub fn open(pipeline: &Pipeline, state_dir: &Path) -> Result<Self, CheckpointError> {
-        let (heading, by_sink) = (Heading::of(pipeline), pipeline.sink.is_exactly_once());
-        let store = match (&pipeline.checkpoint, pipeline.sink.kafka()) {
+        let (heading, by_sink) = (Heading::from_pipeline(pipeline), pipeline.sink.is_exactly_once());
+        let store = match (&pipeline.checkpoint, pipeline.sink.as_kafka()) {
             (Checkpoint::Kafka(topic), Some(cluster)) => {
                 let writer = if by_sink { WrittenBy::Sink } else { WrittenBy::Own };
                 Self::Kafka(KafkaStore::new(
@@ -218,7 +223,7 @@ impl Store {
                 ))
             }
             (Checkpoint::Shared(place), _) if by_sink => {
-                Self::Shared(SharedStore::new(place, heading).written_by_sink())
+                Self::Shared(SharedStore::new(place, heading).with_sink_as_writer())
             }
             (Checkpoint::Shared(place), _) => Self::Shared(SharedStore::new(place, heading)),
             (Checkpoint::File | Checkpoint::Kafka(_), _) => {
@@ -226,7 +231,7 @@ impl Store {
             }
         };
         // Ignoring a leftover file would silently restart the stream without its position.
-        FileStore::refuse_leftover(state_dir, &pipeline.name)?;
+        FileStore::check_no_leftover_file(state_dir, &pipeline.name)?;
         Ok(store)
     }
 
@@ -235,11 +240,11 @@ impl Store {
     ///
     /// # Errors
     /// The checkpoint cannot be saved.
-    pub async fn set(&mut self, position: &Position) -> Result<(), CheckpointError> {
+    pub async fn save_manual_position(&mut self, position: &Position) -> Result<(), CheckpointError> {
         match self {
-            Self::File(store) => Ok(store.set(position).await?),
-            Self::Kafka(store) => Ok(store.set(position).await?),
-            Self::Shared(store) => Ok(store.set(position).await?),
+            Self::File(store) => Ok(store.save_manual_position(position).await?),
+            Self::Kafka(store) => Ok(store.save_manual_position(position).await?),
+            Self::Shared(store) => Ok(store.save_manual_position(position).await?),
         }
     }
 }

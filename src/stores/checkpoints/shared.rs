@@ -6,7 +6,7 @@ use super::{AcceptedGap, CheckpointError, CheckpointStore, Document, DocumentErr
 use crate::config::SharedStorage;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::position::Position;
-use crate::stores::shared::{SharedState, new_owner};
+use crate::stores::shared::{SharedState, new_owner_id};
 
 /// Why a checkpoint could not be read from a shared store or saved there.
 #[derive(Debug, thiserror::Error)]
@@ -70,7 +70,7 @@ impl SharedStore {
     }
 
     /// Makes the store only read, because the sink saves the checkpoint together with its records.
-    pub fn written_by_sink(self) -> Self {
+    pub fn with_sink_as_writer(self) -> Self {
         Self { owner: None, ..self }
     }
 
@@ -78,51 +78,53 @@ impl SharedStore {
     ///
     /// # Errors
     /// The server does not answer, or the checkpoint cannot be read.
-    pub async fn peek(&mut self) -> Result<Option<Position>, SharedStoreError> {
-        Ok(self.read().await?.map(|document| document.position))
+    pub async fn peek_position(&mut self) -> Result<Option<Position>, SharedStoreError> {
+        Ok(self.read_document().await?.map(|document| document.position))
     }
 
-    pub(super) async fn read(&mut self) -> Result<Option<Document>, SharedStoreError> {
+    pub(super) async fn read_document(&mut self) -> Result<Option<Document>, SharedStoreError> {
         let text = self.state.read().await?;
-        self.document(text)
+        self.parse_document(text)
     }
 
-    /// Saves a position that an operator names: see [`Store::set`](super::Store::set).
-    pub(super) async fn set(&mut self, position: &Position) -> Result<(), SharedStoreError> {
-        self.save_document(self.heading.document_by_hand(position)).await
+    /// Saves a position that an operator names: see [`Store::save_manual_position`](super::Store::set).
+    pub(super) async fn save_manual_position(&mut self, position: &Position) -> Result<(), SharedStoreError> {
+        self.save_document(self.heading.build_manual_document(position)).await
     }
 
     async fn save_document(&mut self, document: Document) -> Result<(), SharedStoreError> {
         if let Some(owner) = &self.owner
-            && !self.state.save(owner, &document.to_line()).await?
+            && !self.state.save(owner, &document.to_json_line()).await?
         {
-            return Err(SharedStoreError::Fenced { place: self.place() });
+            return Err(SharedStoreError::Fenced {
+                place: self.storage_name(),
+            });
         }
         self.is_saved = true;
         Ok(())
     }
 
-    async fn claim(&mut self) -> Result<Option<Document>, SharedStoreError> {
+    async fn claim_checkpoint(&mut self) -> Result<Option<Document>, SharedStoreError> {
         // Each session has its own name, so that a late save of the previous session fails.
         let text = match &mut self.owner {
             Some(owner) => {
-                *owner = new_owner();
+                *owner = new_owner_id();
                 self.state.claim(owner).await?
             }
             None => self.state.read().await?,
         };
-        let document = self.document(text)?;
+        let document = self.parse_document(text)?;
         if self.is_saved && document.is_none() {
-            let (place, pipeline) = (self.place(), self.heading.pipeline.clone());
+            let (place, pipeline) = (self.storage_name(), self.heading.pipeline.clone());
             return Err(SharedStoreError::Vanished { place, pipeline });
         }
         self.is_saved |= document.is_some();
         Ok(document)
     }
 
-    fn document(&self, text: Option<String>) -> Result<Option<Document>, SharedStoreError> {
-        let place = self.place();
-        match text.map(|text| Document::read(text.as_bytes())).transpose() {
+    fn parse_document(&self, text: Option<String>) -> Result<Option<Document>, SharedStoreError> {
+        let place = self.storage_name();
+        match text.map(|text| Document::parse(text.as_bytes())).transpose() {
             Err(reason) => Err(SharedStoreError::Unreadable { place, reason }),
             Ok(Some(document)) if document.source != self.heading.source => Err(SharedStoreError::Foreign {
                 place,
@@ -133,8 +135,8 @@ impl SharedStore {
         }
     }
 
-    fn place(&self) -> String {
-        self.state.place().to_string()
+    fn storage_name(&self) -> String {
+        self.state.storage_config().to_string()
     }
 }
 
@@ -144,12 +146,12 @@ impl CheckpointStore for SharedStore {
     }
 
     async fn load(&mut self) -> Result<Option<Position>, CheckpointError> {
-        let document = self.claim().await?;
-        Ok(self.gap.loaded(document))
+        let document = self.claim_checkpoint().await?;
+        Ok(self.gap.observe_loaded_checkpoint(document))
     }
 
     async fn save(&mut self, position: &Position) -> Result<(), CheckpointError> {
-        Ok(self.save_document(self.heading.document(position)).await?)
+        Ok(self.save_document(self.heading.build_document(position)).await?)
     }
 
     fn gap_accepted(&mut self) -> bool {

@@ -53,10 +53,10 @@ impl DeadLetterCensus {
     /// Returns `None` if the pipeline has no store for dead letters.
     pub(crate) fn new(pipeline: &Pipeline, state_dir: &Path) -> Option<Self> {
         let place = match &pipeline.dead_letter.as_ref()?.place {
-            DeadLetterStorage::File(file) => CountedStore::File(file.in_folder(state_dir).path),
+            DeadLetterStorage::File(file) => CountedStore::File(file.resolve_against_folder(state_dir).path),
             DeadLetterStorage::Shared(place) => CountedStore::Shared(Arc::clone(place)),
             DeadLetterStorage::Topic(name) => CountedStore::Topic(Box::new(CountedTopic {
-                kafka: pipeline.sink.kafka()?.clone(),
+                kafka: pipeline.sink.as_kafka()?.clone(),
                 name: name.clone(),
                 next: BTreeMap::new(),
                 letters: BTreeMap::new(),
@@ -75,7 +75,7 @@ impl DeadLetterCensus {
     pub(crate) fn count(&mut self) -> Result<DeadLetterCounts, CensusError> {
         match &mut self.place {
             CountedStore::File(path) => Ok(DeadLetterStore::count(path, &self.pipeline)?),
-            CountedStore::Shared(place) => Ok(shared::blocking(async {
+            CountedStore::Shared(place) => Ok(shared::block_on_own_runtime(async {
                 SharedDeadLetters::new(place, &self.pipeline).count().await
             })?),
             CountedStore::Topic(topic) => Ok(topic.count(&self.pipeline)?),
@@ -97,7 +97,7 @@ impl CountedTopic {
             }
             Meaning::DeadLetter(_) | Meaning::Foreign => {}
         };
-        let kept = match topic::scan(&self.kafka, &self.name, &FieldNames::default(), &self.next, take) {
+        let kept = match topic::scan_records(&self.kafka, &self.name, &FieldNames::default(), &self.next, take) {
             Err(DeadLetterTopicError::Missing { .. }) => BTreeMap::new(),
             kept => kept?,
         };

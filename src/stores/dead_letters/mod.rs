@@ -23,7 +23,9 @@ use crate::stores::disk::WrittenPath;
 pub(crate) use census::DeadLetterCensus;
 pub(crate) use shared::SharedDeadLetters;
 pub use store::{DeadLetterRow, DeadLetterStore, DeadLetterStoreError};
-pub(crate) use topic::{DeadLetterTopicError, FieldNames, TopicContents, marker, read as read_topic};
+pub(crate) use topic::{
+    DeadLetterTopicError, FieldNames, TopicContents, read_dead_letters as read_topic, replay_marker_record,
+};
 
 /// Checks that the pipeline's dead-letter file can be written, without creating it. Returns `None` if the pipeline has
 /// no such file.
@@ -31,8 +33,8 @@ pub(crate) fn preflight(pipeline: &Pipeline, state_dir: &Path) -> Option<Finding
     let DeadLetterStorage::File(file) = &pipeline.dead_letter.as_ref()?.place else {
         return None;
     };
-    let path = file.in_folder(state_dir).path;
-    Some(WrittenPath::of_sqlite("dead letters", path, "`path` of spec.dead_letter").look())
+    let path = file.resolve_against_folder(state_dir).path;
+    Some(WrittenPath::for_sqlite("dead letters", path, "`path` of spec.dead_letter").check_access_and_space())
 }
 
 /// The replay outcome of a dead letter that its target has acknowledged.
@@ -154,7 +156,7 @@ impl From<&DeadLetter> for StoredDeadLetter {
         let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
         let (record, about) = (&new.record, new.record.about.as_deref());
         let notes = new
-            .notes()
+            .optional_headers()
             .into_iter()
             .map(|(name, value)| (name.to_owned(), text(&value)));
         Self {
@@ -190,7 +192,7 @@ impl StoredDeadLetter {
     }
 
     /// Parses a dead letter from the record that a topic stores.
-    pub fn of_record(record: &Record) -> Self {
+    pub fn from_record(record: &Record) -> Self {
         let own = record.headers.iter().rposition(|header| &*header.name == names::REASON);
         let (headers, own) = record.headers.split_at(own.unwrap_or(record.headers.len()));
         let text = |name: &str| {
@@ -228,7 +230,7 @@ impl StoredDeadLetter {
     }
 
     /// Rebuilds the original record from the dead letter, for a replay.
-    pub fn record(&self, target: Arc<str>) -> Record {
+    pub fn to_original_record(&self, target: Arc<str>) -> Record {
         Record {
             topic: target,
             partition: None,
@@ -236,15 +238,15 @@ impl StoredDeadLetter {
             value: self.value.clone(),
             headers: self.headers.clone(),
             timestamp_ms: self.record_timestamp_ms,
-            about: Some(Box::new(self.about())),
+            about: Some(Box::new(self.event_identity())),
         }
     }
 
     /// The id, type and aggregate of the dead letter's event.
-    pub(crate) fn about(&self) -> About {
+    pub(crate) fn event_identity(&self) -> About {
         About {
             event_id: self.event_id.clone(),
-            id_scope: self.note(names::ID_SCOPE).map(Arc::from),
+            id_scope: self.annotation_text(names::ID_SCOPE).map(Arc::from),
             event_type: self.event_type.clone(),
             aggregate_type: self.aggregate_type.clone(),
             aggregate_id: self.aggregate_id.clone(),
@@ -255,19 +257,22 @@ impl StoredDeadLetter {
     }
 
     /// Whether the dead letter was stored without its payload.
-    pub fn is_stub(&self) -> bool {
-        self.has_note(names::STUB)
+    pub fn is_payload_omitted(&self) -> bool {
+        self.has_annotation(names::STUB)
     }
 
     /// Whether the dead letter holds the raw event from the source, because the event could not be turned into a
     /// record.
-    pub fn is_of_event(&self) -> bool {
-        self.has_note(names::PREFIX) || self.has_note(names::TABLE)
+    pub fn is_unprocessed_event(&self) -> bool {
+        self.has_annotation(names::PREFIX) || self.has_annotation(names::TABLE)
     }
 
     /// The event, if no record could be made of it and its bytes were kept.
     pub(crate) fn stored_event(&self) -> Option<StoredEvent<'_>> {
-        let value = self.value.as_ref().filter(|_| self.is_of_event() && !self.is_stub())?;
+        let value = self
+            .value
+            .as_ref()
+            .filter(|_| self.is_unprocessed_event() && !self.is_payload_omitted())?;
         Some(StoredEvent {
             value,
             notes: &self.notes,
@@ -277,11 +282,11 @@ impl StoredDeadLetter {
         })
     }
 
-    fn has_note(&self, name: &str) -> bool {
-        self.note(name).is_some()
+    fn has_annotation(&self, name: &str) -> bool {
+        self.annotation_text(name).is_some()
     }
 
-    fn note(&self, name: &str) -> Option<&str> {
+    fn annotation_text(&self, name: &str) -> Option<&str> {
         let (_, text) = self.notes.iter().find(|(found, _)| found == name)?;
         Some(text)
     }

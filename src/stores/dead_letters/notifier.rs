@@ -54,7 +54,7 @@ impl Notifier {
         let webhook = Webhook {
             client,
             url,
-            headers: headers(notify),
+            headers: webhook_headers(notify),
             interval: notify.interval,
             notices: Arc::clone(notices),
             status: Arc::clone(status),
@@ -78,18 +78,18 @@ impl Notifier {
 }
 
 /// Returns `None` if the pipeline has no webhook for dead letters.
-pub(crate) fn notices_of(pipeline: &Pipeline) -> Option<Notices> {
+pub(crate) fn create_notices(pipeline: &Pipeline) -> Option<Notices> {
     pipeline.dead_letter.as_ref()?.notify.as_ref()?;
-    let fields = FieldNames::of(pipeline);
-    Some(Notices::new(move |dead_letter| notice(dead_letter, &fields)))
+    let fields = FieldNames::from_pipeline(pipeline);
+    Some(Notices::new(move |dead_letter| build_notice(dead_letter, &fields)))
 }
 
-fn notice(dead_letter: &DeadLetter, fields: &FieldNames) -> Notice {
+fn build_notice(dead_letter: &DeadLetter, fields: &FieldNames) -> Notice {
     let letter = StoredDeadLetter::from(dead_letter);
     // A record for Kafka describes its event only in its headers.
     let about = match &dead_letter.record.about {
         Some(about) => about.as_ref().clone(),
-        None => fields.about(&letter.headers),
+        None => fields.parse_event_identity(&letter.headers),
     };
     Notice {
         event_id: letter.event_id,
@@ -104,7 +104,7 @@ fn notice(dead_letter: &DeadLetter, fields: &FieldNames) -> Notice {
     }
 }
 
-fn headers(notify: &Notify) -> HeaderMap {
+fn webhook_headers(notify: &Notify) -> HeaderMap {
     let headers = notify.headers.iter().filter_map(|(name, value)| {
         let name = HeaderName::try_from(name.as_str()).ok()?;
         let mut value = HeaderValue::from_str(value.expose_secret()).ok()?;
@@ -139,7 +139,7 @@ impl Webhook {
         let mut next = Instant::now();
         loop {
             let due = async {
-                self.notices.any().await;
+                self.notices.wait_for_unreported().await;
                 sleep_until(next).await;
             };
             tokio::select! {
@@ -154,9 +154,11 @@ impl Webhook {
     }
 
     async fn send_notification(&mut self) {
-        let Some(unreported) = self.notices.take() else { return };
+        let Some(unreported) = self.notices.take_unreported() else {
+            return;
+        };
         let result = self.post(&unreported).await;
-        self.status.count(|totals| match result {
+        self.status.update_totals(|totals| match result {
             Ok(()) => totals.notices_taken += 1,
             Err(_) => totals.notices_failed += 1,
         });
@@ -184,7 +186,7 @@ impl Webhook {
 
     async fn post(&self, unreported: &UnreportedDeadLetters) -> Result<(), WebhookError> {
         let total: u64 = self.status.snapshot().sinks.iter().map(|sink| sink.dead_lettered).sum();
-        let body = body(&self.status.name, unreported, total);
+        let body = webhook_body(&self.status.name, unreported, total);
         let request = self.client.post(self.url.clone()).headers(self.headers.clone());
         let sent = request.json(&body).send().await;
         let answer = sent.map_err(|error| WebhookError::Send(error.without_url()))?;
@@ -196,7 +198,7 @@ impl Webhook {
 }
 
 /// Builds the JSON body of a webhook request. `total` is the number of dead letters since the process started.
-fn body(pipeline: &str, unreported: &UnreportedDeadLetters, total: u64) -> serde_json::Value {
+fn webhook_body(pipeline: &str, unreported: &UnreportedDeadLetters, total: u64) -> serde_json::Value {
     let count = unreported.count();
     let letters = if count == 1 { "dead letter" } else { "dead letters" };
     let reasons = unreported
@@ -226,7 +228,7 @@ mod tests {
             letters: Vec::new(),
             reasons: [("permanent_failure", 1), ("poison_message", 2)].into(),
         };
-        let body = body("orders", &unreported, 12);
+        let body = webhook_body("orders", &unreported, 12);
         assert_eq!(
             body["text"],
             "orders: 3 dead letters (1 permanent_failure, 2 poison_message), 12 since the process started"

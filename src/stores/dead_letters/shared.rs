@@ -61,8 +61,8 @@ impl SharedDeadLetters {
         Self(SharedState::new(place, pipeline))
     }
 
-    pub(crate) fn place(&self) -> String {
-        self.0.place().to_string()
+    pub(crate) fn storage_name(&self) -> String {
+        self.0.storage_config().to_string()
     }
 
     /// Stores dead letters. An event that comes again after a restart replaces its earlier dead letter.
@@ -72,8 +72,8 @@ impl SharedDeadLetters {
         let mut documents = BTreeMap::new();
         for (letter, order) in letters.into_iter().zip(orders) {
             documents.insert(
-                self.id_for(&letter).await?,
-                json(&DeadLetterDocument::new(letter, order)),
+                self.find_usable_id(&letter).await?,
+                to_json_string(&DeadLetterDocument::new(letter, order)),
             );
         }
         let documents = Vec::from_iter(documents);
@@ -84,12 +84,12 @@ impl SharedDeadLetters {
     }
 
     /// The dead letter's own id, or the next one that no other event has. A damaged document may be replaced.
-    async fn id_for(&mut self, letter: &StoredDeadLetter) -> Result<i64, DeliveryError> {
+    async fn find_usable_id(&mut self, letter: &StoredDeadLetter) -> Result<i64, DeliveryError> {
         let is_of_other = |text: String| {
             serde_json::from_str::<DeadLetterDocument>(&text)
                 .is_ok_and(|earlier| letter.is_other_event(&earlier.into()))
         };
-        let mut id = id_of(letter);
+        let mut id = stable_id(letter);
         while self.0.document(Shelf::DeadLetters, id).await?.is_some_and(is_of_other) {
             id = id.wrapping_add(1) & i64::MAX;
         }
@@ -116,18 +116,18 @@ impl SharedDeadLetters {
         let mut listed = BTreeMap::new();
         for id in self.0.ids(Shelf::DeadLetters).await? {
             // A purge may have removed it meanwhile.
-            let Some(document) = self.read::<DeadLetterDocument>(Shelf::DeadLetters, id).await? else {
+            let Some(document) = self.read_document::<DeadLetterDocument>(Shelf::DeadLetters, id).await? else {
                 continue;
             };
             if document.version != VERSION {
-                return Err(self.unreadable(id, &format!("it has version {}", document.version)));
+                return Err(self.unreadable_error(id, &format!("it has version {}", document.version)));
             }
             let (order, letter) = (document.order, StoredDeadLetter::from(document));
             if !wanted(DeadLetterId::Row(id), &letter) {
                 continue;
             }
             let replay = match replays.get(&id) {
-                Some(shelf) => self.read(*shelf, id).await?,
+                Some(shelf) => self.read_document(*shelf, id).await?,
                 None => None,
             };
             let replay = replay.map(|ReplayDocument { at, outcome }| Replay { at, outcome });
@@ -144,14 +144,14 @@ impl SharedDeadLetters {
     }
 
     /// Records the time and outcome of a dead letter's replay.
-    pub(crate) async fn mark(&mut self, id: i64, now: SystemTime, outcome: &str) -> Result<(), DeliveryError> {
+    pub(crate) async fn record_replay(&mut self, id: i64, now: SystemTime, outcome: &str) -> Result<(), DeliveryError> {
         let (shelf, other) = match outcome {
             PUBLISHED => (Shelf::Replayed, Shelf::FailedReplays),
             _ => (Shelf::FailedReplays, Shelf::Replayed),
         };
         let (at, outcome) = (rfc3339(now), outcome.to_owned());
         self.0
-            .put(shelf, &[(id, json(&ReplayDocument { at, outcome }))])
+            .put(shelf, &[(id, to_json_string(&ReplayDocument { at, outcome }))])
             .await?;
         self.0.remove(other, &[id]).await
     }
@@ -165,25 +165,25 @@ impl SharedDeadLetters {
         Ok(())
     }
 
-    async fn read<T: DeserializeOwned>(&mut self, shelf: Shelf, id: i64) -> Result<Option<T>, DeliveryError> {
+    async fn read_document<T: DeserializeOwned>(&mut self, shelf: Shelf, id: i64) -> Result<Option<T>, DeliveryError> {
         let text = self.0.document(shelf, id).await?;
         // The parser's message can quote the payload.
         let parsed = text.map(|text| serde_json::from_str(&text)).transpose();
-        parsed.map_err(|_| self.unreadable(id, "it has another format"))
+        parsed.map_err(|_| self.unreadable_error(id, "it has another format"))
     }
 
-    fn unreadable(&self, id: i64, why: &str) -> DeliveryError {
+    fn unreadable_error(&self, id: i64, why: &str) -> DeliveryError {
         DeliveryError::refused(format!(
             "dead letter {id} in {} cannot be read ({why}), expected version {VERSION}. Remedy: use the tailpost that \
              stored it",
-            self.place()
+            self.storage_name()
         ))
     }
 }
 
 /// A positive number that is the same whenever this event becomes this sink's dead letter.
-fn id_of(letter: &StoredDeadLetter) -> i64 {
-    let hash = Sha256::digest(json(&[
+fn stable_id(letter: &StoredDeadLetter) -> i64 {
+    let hash = Sha256::digest(to_json_string(&[
         &letter.source,
         &letter.sink,
         &letter.position,
@@ -192,7 +192,7 @@ fn id_of(letter: &StoredDeadLetter) -> i64 {
     i64::from_be_bytes(*hash.first_chunk().expect("a hash has 32 bytes")) & i64::MAX
 }
 
-fn json(document: &impl Serialize) -> String {
+fn to_json_string(document: &impl Serialize) -> String {
     serde_json::to_string(document).expect("texts and numbers can be written as JSON")
 }
 
@@ -262,7 +262,7 @@ mod tests {
         let letter = StoredDeadLetter::from(serde_json::from_str::<DeadLetterDocument>(STORED).unwrap());
         assert_eq!(letter.key.as_deref(), Some(&b"42"[..]));
         assert_eq!(letter.value.as_deref(), Some(&b"\xff"[..]));
-        assert_eq!(id_of(&letter), 716_016_615_288_763_907);
-        assert_eq!(json(&DeadLetterDocument::new(letter, 7)), STORED);
+        assert_eq!(stable_id(&letter), 716_016_615_288_763_907);
+        assert_eq!(to_json_string(&DeadLetterDocument::new(letter, 7)), STORED);
     }
 }

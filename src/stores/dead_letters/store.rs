@@ -137,7 +137,7 @@ impl DeadLetterStore {
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         let mut store = Self::connect(&file.path, flags)?;
         store.retention = file.retention.map(|retention| (pipeline.to_owned(), retention));
-        store.prepare()?;
+        store.initialise_database()?;
         Ok(store)
     }
 
@@ -151,7 +151,7 @@ impl DeadLetterStore {
         }
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         let mut store = Self::connect(path, flags)?;
-        store.prepare()?;
+        store.initialise_database()?;
         Ok(store)
     }
 
@@ -173,11 +173,11 @@ impl DeadLetterStore {
                 replayed: count(1)?,
             })
         });
-        counted.map_err(failure("read the file", path))
+        counted.map_err(sqlite_error_mapper("read the file", path))
     }
 
     fn connect(path: &Path, flags: OpenFlags) -> Result<Self, DeadLetterStoreError> {
-        let failed = failure("open the file", path);
+        let failed = sqlite_error_mapper("open the file", path);
         let connection = Connection::open_with_flags(path, flags).map_err(failed)?;
         connection.busy_timeout(BUSY).map_err(failed)?;
         Ok(Self {
@@ -189,9 +189,9 @@ impl DeadLetterStore {
     }
 
     /// Sets the durability options, creates the table if the SQLite file is empty, and checks the schema version.
-    fn prepare(&mut self) -> Result<(), DeadLetterStoreError> {
+    fn initialise_database(&mut self) -> Result<(), DeadLetterStoreError> {
         let path = self.path.clone();
-        let failed = failure("prepare the file", &path);
+        let failed = sqlite_error_mapper("prepare the file", &path);
         self.connection
             .pragma_update(None, "journal_mode", "WAL")
             .map_err(failed)?;
@@ -226,8 +226,8 @@ impl DeadLetterStore {
     /// # Errors
     /// The write failed. Either all of the dead letters are stored, or none.
     pub fn insert(&mut self, letters: &[StoredDeadLetter]) -> Result<(), DeadLetterStoreError> {
-        self.purge_now_and_then()?;
-        let failed = failure("write to the file", &self.path);
+        self.purge_expired_if_due()?;
+        let failed = sqlite_error_mapper("write to the file", &self.path);
         let transaction = self.connection.transaction().map_err(failed)?;
         {
             let mut insert = transaction
@@ -261,8 +261,8 @@ impl DeadLetterStore {
                     letter.record_timestamp_ms,
                     letter.key.as_deref(),
                     letter.value.as_deref(),
-                    headers_text(&letter.headers),
-                    notes_text(&letter.notes),
+                    headers_to_json(&letter.headers),
+                    annotations_to_json(&letter.notes),
                 ];
                 insert.execute(parameters).map_err(failed)?;
             }
@@ -271,7 +271,7 @@ impl DeadLetterStore {
     }
 
     /// Deletes the dead letters that are past their retention, at most once in each `PURGE_EVERY`.
-    fn purge_now_and_then(&mut self) -> Result<(), DeadLetterStoreError> {
+    fn purge_expired_if_due(&mut self) -> Result<(), DeadLetterStoreError> {
         let Some((pipeline, retention)) = &self.retention else {
             return Ok(());
         };
@@ -299,11 +299,11 @@ impl DeadLetterStore {
     ///
     /// # Errors
     /// The file cannot be read.
-    pub fn each(&self, mut take: impl FnMut(DeadLetterRow)) -> Result<(), DeadLetterStoreError> {
-        let failed = failure("read the file", &self.path);
+    pub fn for_each_dead_letter(&self, mut take: impl FnMut(DeadLetterRow)) -> Result<(), DeadLetterStoreError> {
+        let failed = sqlite_error_mapper("read the file", &self.path);
         let sql = format!("SELECT {COLUMNS} FROM letters ORDER BY id");
         let mut statement = self.connection.prepare_cached(&sql).map_err(failed)?;
-        for kept in statement.query_map([], kept).map_err(failed)? {
+        for kept in statement.query_map([], decode_row).map_err(failed)? {
             take(kept.map_err(failed)?);
         }
         Ok(())
@@ -313,8 +313,8 @@ impl DeadLetterStore {
     ///
     /// # Errors
     /// The file cannot be written.
-    pub fn mark(&self, id: i64, now: SystemTime, outcome: &str) -> Result<(), DeadLetterStoreError> {
-        self.change(
+    pub fn record_replay(&self, id: i64, now: SystemTime, outcome: &str) -> Result<(), DeadLetterStoreError> {
+        self.execute_write(
             "UPDATE letters SET replayed_at = ?2, replay_outcome = ?3 WHERE id = ?1",
             params![id, rfc3339(now), outcome],
         )
@@ -325,7 +325,7 @@ impl DeadLetterStore {
     /// # Errors
     /// The file cannot be written.
     pub fn remove(&mut self, ids: &[i64]) -> Result<(), DeadLetterStoreError> {
-        let failed = failure("write to the file", &self.path);
+        let failed = sqlite_error_mapper("write to the file", &self.path);
         // Use one transaction for all deletions, because each commit syncs to disk.
         let transaction = self.connection.transaction().map_err(failed)?;
         {
@@ -339,7 +339,7 @@ impl DeadLetterStore {
         transaction.commit().map_err(failed)
     }
 
-    fn change(&self, sql: &str, parameters: impl rusqlite::Params) -> Result<(), DeadLetterStoreError> {
+    fn execute_write(&self, sql: &str, parameters: impl rusqlite::Params) -> Result<(), DeadLetterStoreError> {
         let changed = self.connection.execute(sql, parameters);
         changed.map(|_| ()).map_err(|source| DeadLetterStoreError::Sqlite {
             what: "write to the file",
@@ -362,7 +362,7 @@ fn avoid_key_collision(connection: &Connection, letter: &StoredDeadLetter) -> ru
         &letter.position,
         &letter.event_id,
     ];
-    let earlier = connection.prepare_cached(&sql)?.query_row(key, kept).optional()?;
+    let earlier = connection.prepare_cached(&sql)?.query_row(key, decode_row).optional()?;
     if let Some(earlier) = earlier.filter(|earlier| letter.is_other_event(&earlier.letter)) {
         connection.execute(
             "UPDATE letters SET source = source || char(10) || id WHERE id = ?1",
@@ -373,7 +373,7 @@ fn avoid_key_collision(connection: &Connection, letter: &StoredDeadLetter) -> ru
 }
 
 /// Returns a function that wraps an SQLite error with the attempted action and the file's path.
-fn failure(what: &'static str, path: &Path) -> impl Fn(rusqlite::Error) -> DeadLetterStoreError + Copy {
+fn sqlite_error_mapper(what: &'static str, path: &Path) -> impl Fn(rusqlite::Error) -> DeadLetterStoreError + Copy {
     move |source| DeadLetterStoreError::Sqlite {
         what,
         path: path.to_owned(),
@@ -381,7 +381,7 @@ fn failure(what: &'static str, path: &Path) -> impl Fn(rusqlite::Error) -> DeadL
     }
 }
 
-fn kept(row: &Row<'_>) -> rusqlite::Result<DeadLetterRow> {
+fn decode_row(row: &Row<'_>) -> rusqlite::Result<DeadLetterRow> {
     let bytes = |index| Ok::<_, rusqlite::Error>(row.get::<_, Option<Vec<u8>>>(index)?.map(Bytes::from));
     let (replayed_at, outcome): (Option<String>, Option<String>) = (row.get(20)?, row.get(21)?);
     Ok(DeadLetterRow {
@@ -404,7 +404,7 @@ fn kept(row: &Row<'_>) -> rusqlite::Result<DeadLetterRow> {
             record_timestamp_ms: row.get(15)?,
             key: bytes(16)?,
             value: bytes(17)?,
-            headers: headers_of(&row.get::<_, String>(18)?),
+            headers: headers_from_json(&row.get::<_, String>(18)?),
             notes: serde_json::from_str(&row.get::<_, String>(19)?).unwrap_or_default(),
         },
         replayed: replayed_at.zip(outcome),
@@ -461,18 +461,18 @@ impl From<StoredHeader> for Header {
     }
 }
 
-fn headers_text(headers: &[Header]) -> String {
+fn headers_to_json(headers: &[Header]) -> String {
     let stored: Vec<_> = headers.iter().map(StoredHeader::from).collect();
     // Serializing plain strings to JSON cannot fail.
     serde_json::to_string(&stored).unwrap_or_default()
 }
 
-fn headers_of(text: &str) -> Vec<Header> {
+fn headers_from_json(text: &str) -> Vec<Header> {
     let stored: Vec<StoredHeader> = serde_json::from_str(text).unwrap_or_default();
     stored.into_iter().map(Header::from).collect()
 }
 
-fn notes_text(notes: &[(String, String)]) -> String {
+fn annotations_to_json(notes: &[(String, String)]) -> String {
     serde_json::to_string(notes).unwrap_or_default()
 }
 
@@ -526,7 +526,7 @@ mod tests {
 
     fn all(store: &DeadLetterStore) -> Vec<DeadLetterRow> {
         let mut all = Vec::new();
-        store.each(|kept| all.push(kept)).unwrap();
+        store.for_each_dead_letter(|kept| all.push(kept)).unwrap();
         all
     }
 
@@ -537,7 +537,7 @@ mod tests {
         let (one, mut two) = (letter("0/1"), letter("0/2"));
         store.insert(&[one.clone(), two.clone()]).unwrap();
         two.error = "still no".to_owned();
-        store.mark(1, SystemTime::UNIX_EPOCH, "published").unwrap();
+        store.record_replay(1, SystemTime::UNIX_EPOCH, "published").unwrap();
         store.insert(std::slice::from_ref(&two)).unwrap();
         drop(store);
 

@@ -18,9 +18,9 @@ use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
 use super::{DeadLetterId, ListedDeadLetter, Replay, StoredDeadLetter};
 use crate::clients::kafka::brokers::Brokers;
-use crate::clients::kafka::connection::{client_config, no_answer};
+use crate::clients::kafka::connection::{client_config, no_answer_message};
 use crate::clients::kafka::login::TokenClient;
-use crate::clients::kafka::remedies::client_reason;
+use crate::clients::kafka::remedies::explain_client_error;
 use crate::config::pipeline::{HeaderNames, HeadersAs, Processor};
 use crate::config::{self, Pipeline};
 use crate::model::dead_letter::dead_letter_headers as names;
@@ -60,7 +60,7 @@ pub(crate) struct FieldNames {
 }
 
 impl FieldNames {
-    pub(crate) fn of(pipeline: &Pipeline) -> Self {
+    pub(crate) fn from_pipeline(pipeline: &Pipeline) -> Self {
         let named = pipeline.processors.iter().find_map(|processor| match processor {
             Processor::Outbox(outbox) => Some(Self {
                 names: outbox.header_names.clone(),
@@ -71,7 +71,7 @@ impl FieldNames {
         named.unwrap_or_default()
     }
 
-    pub(super) fn about(&self, headers: &[Header]) -> About {
+    pub(super) fn parse_event_identity(&self, headers: &[Header]) -> About {
         let field = |name: &Option<String>| {
             let name = name.as_deref()?;
             let header = headers.iter().find(|header| &*header.name == name)?;
@@ -121,7 +121,7 @@ pub(super) enum Meaning {
 ///
 /// # Errors
 /// The topic does not exist, or no broker serves it.
-pub(crate) fn read(
+pub(crate) fn read_dead_letters(
     kafka: &config::Kafka,
     topic: &str,
     fields: &FieldNames,
@@ -129,7 +129,7 @@ pub(crate) fn read(
 ) -> Result<TopicContents, DeadLetterTopicError> {
     let mut held = TopicContents::default();
     let mut replays = HashMap::new();
-    scan(kafka, topic, fields, &BTreeMap::new(), |id, meaning| {
+    scan_records(kafka, topic, fields, &BTreeMap::new(), |id, meaning| {
         if let DeadLetterId::Record { partition, offset } = id {
             held.ends.insert(partition, offset + 1);
         }
@@ -150,21 +150,21 @@ pub(crate) fn read(
     for letter in &mut held.letters {
         letter.replay = replays.remove(&letter.id);
     }
-    held.letters.sort_by(by_dead_letter_time);
+    held.letters.sort_by(compare_dead_letter_times);
     Ok(held)
 }
 
 /// Passes each committed record of the topic to `take`, starting at the offsets in `from` or else at the beginning.
 /// Returns each partition's offset range, from its oldest retained record to where reading stopped. Blocks.
-pub(super) fn scan(
+pub(super) fn scan_records(
     kafka: &config::Kafka,
     topic: &str,
     fields: &FieldNames,
     from: &BTreeMap<i32, i64>,
     mut take: impl FnMut(DeadLetterId, Meaning),
 ) -> Result<BTreeMap<i32, Range<i64>>, DeadLetterTopicError> {
-    let consumer = consumer(kafka)?;
-    let failed = |error: &KafkaError| failed(kafka, topic, error);
+    let consumer = create_consumer(kafka)?;
+    let failed = |error: &KafkaError| to_topic_error(kafka, topic, error);
     // Fetch the metadata of all topics: asking for one topic by name may create it.
     let metadata = consumer.fetch_metadata(None, REQUEST).map_err(|error| failed(&error))?;
     let Some(found) = metadata.topics().iter().find(|found| found.name() == topic) else {
@@ -219,7 +219,7 @@ pub(super) fn scan(
         }
         take(
             DeadLetterId::Record { partition, offset },
-            classify_record(record(&message), fields),
+            classify_record(record_from_message(&message), fields),
         );
     }
     // Closing the consumer takes about 100 ms, so do it in a background thread. If no thread can be started, it is
@@ -228,13 +228,13 @@ pub(super) fn scan(
     Ok(kept)
 }
 
-fn by_dead_letter_time(one: &ListedDeadLetter, other: &ListedDeadLetter) -> Ordering {
+fn compare_dead_letter_times(one: &ListedDeadLetter, other: &ListedDeadLetter) -> Ordering {
     let at = one.letter.parked_at.cmp(&other.letter.parked_at);
     at.then_with(|| one.id.cmp(&other.id))
 }
 
 /// Builds the marker record that notes the time and outcome of a dead letter's replay.
-pub(crate) fn marker(topic: &str, partition: i32, offset: i64, now: SystemTime, outcome: &str) -> Record {
+pub(crate) fn replay_marker_record(topic: &str, partition: i32, offset: i64, now: SystemTime, outcome: &str) -> Record {
     let header = |name: &str, value: String| Header {
         name: Arc::from(name),
         value: Some(Bytes::from(value)),
@@ -264,8 +264,8 @@ fn classify_record(mut record: Record, fields: &FieldNames) -> Meaning {
             .map(|value| String::from_utf8_lossy(value).into_owned())
     };
     if text(names::REASON).is_some() {
-        record.about = Some(Box::new(fields.about(&record.headers)));
-        return Meaning::DeadLetter(Box::new(StoredDeadLetter::of_record(&record)));
+        record.about = Some(Box::new(fields.parse_event_identity(&record.headers)));
+        return Meaning::DeadLetter(Box::new(StoredDeadLetter::from_record(&record)));
     }
     let key = record.key.as_deref().and_then(|key| std::str::from_utf8(key).ok());
     let of = key.and_then(|key| key.strip_prefix(MARKER)?.parse().ok());
@@ -278,7 +278,7 @@ fn classify_record(mut record: Record, fields: &FieldNames) -> Meaning {
     }
 }
 
-fn record(message: &impl Message) -> Record {
+fn record_from_message(message: &impl Message) -> Record {
     let headers = message.headers().map_or_else(Vec::new, |headers| {
         let header = |header: rdkafka::message::Header<'_, &[u8]>| Header {
             name: Arc::from(header.key),
@@ -308,7 +308,9 @@ impl ClientContext for QuietTopicContext {
 
 impl ConsumerContext for QuietTopicContext {}
 
-fn consumer(kafka: &config::Kafka) -> Result<TokenClient<BaseConsumer<QuietTopicContext>>, DeadLetterTopicError> {
+fn create_consumer(
+    kafka: &config::Kafka,
+) -> Result<TokenClient<BaseConsumer<QuietTopicContext>>, DeadLetterTopicError> {
     let mut settings = client_config(kafka);
     settings
         // librdkafka needs a group id to assign partitions. Nothing joins this group or commits offsets to it.
@@ -320,7 +322,7 @@ fn consumer(kafka: &config::Kafka) -> Result<TokenClient<BaseConsumer<QuietTopic
     let made = settings.create_with_context(QuietTopicContext);
     let made = made.map(|consumer| TokenClient::new(consumer, kafka));
     made.map_err(|error| DeadLetterTopicError::Client {
-        reason: client_reason(&error, kafka),
+        reason: explain_client_error(&error, kafka),
     })
 }
 
@@ -340,12 +342,12 @@ fn is_transient(error: &KafkaError) -> bool {
     )
 }
 
-fn failed(kafka: &config::Kafka, topic: &str, error: &KafkaError) -> DeadLetterTopicError {
+fn to_topic_error(kafka: &config::Kafka, topic: &str, error: &KafkaError) -> DeadLetterTopicError {
     use RDKafkaErrorCode as Code;
     match error.rdkafka_error_code().unwrap_or(Code::Unknown) {
         Code::BrokerTransportFailure | Code::AllBrokersDown | Code::OperationTimedOut => {
             DeadLetterTopicError::Unavailable {
-                reason: no_answer(&Brokers::of(kafka)),
+                reason: no_answer_message(&Brokers::from_config(kafka)),
             }
         }
         code => DeadLetterTopicError::Refused {
@@ -377,7 +379,7 @@ mod tests {
 
     #[test]
     fn a_replay_marker_decodes_to_its_dead_letter_id_and_outcome() {
-        let made = marker("dead", 2, 17, UNIX_EPOCH, "published");
+        let made = replay_marker_record("dead", 2, 17, UNIX_EPOCH, "published");
         let expected = Meaning::Marker {
             of: DeadLetterId::Record {
                 partition: 2,

@@ -45,11 +45,11 @@ struct UsedStorage {
 }
 
 impl UsedStorage {
-    async fn free_bytes(&mut self) -> Option<u64> {
+    async fn query_free_bytes(&mut self) -> Option<u64> {
         if self.unlimited_until > Instant::now() {
             return None;
         }
-        let free = self.place.free_bytes().await;
+        let free = self.place.query_free_bytes().await;
         if free.is_none() {
             self.unlimited_until = Instant::now() + UNLIMITED;
         }
@@ -65,7 +65,7 @@ struct OpenNote {
 
 impl NoteBook {
     pub(super) fn new(pipeline: &Pipeline, cleanup: &Cleanup, state_dir: &Path) -> Self {
-        let places = NoteStorage::all(pipeline, state_dir).into_iter();
+        let places = NoteStorage::all_for_pipeline(pipeline, state_dir).into_iter();
         let used = |place| UsedStorage {
             place,
             is_listed: false,
@@ -86,7 +86,7 @@ impl NoteBook {
     }
 
     /// Starts a session. Another instance may have changed the notes since the last one.
-    pub(super) fn begin(&mut self, at: Option<String>) {
+    pub(super) fn begin_session(&mut self, at: Option<String>) {
         (self.began_at, self.has_begun, self.open) = (at, true, None);
         for used in &mut self.places {
             (used.is_listed, used.rests_until) = (false, Instant::now());
@@ -94,18 +94,18 @@ impl NoteBook {
     }
 
     /// Lists each place that this session has not listed.
-    pub(super) async fn list(&mut self) {
+    pub(super) async fn load_note_ids(&mut self) {
         for at in 0..self.places.len() {
             if !self.places[at].is_listed && self.places[at].rests_until <= Instant::now() {
-                let listed = self.list_place(at).await;
+                let listed = self.load_ids_from_storage(at).await;
                 self.places[at].is_listed = self.track_result(at, listed);
             }
         }
     }
 
-    async fn list_place(&mut self, at: usize) -> Result<(), DeliveryError> {
+    async fn load_ids_from_storage(&mut self, at: usize) -> Result<(), DeliveryError> {
         let place = &mut self.places[at].place;
-        let (waiting, mut ids): (Vec<_>, Vec<_>) = place.ids().await?.into_iter().partition(|id| id.0 < 0);
+        let (waiting, mut ids): (Vec<_>, Vec<_>) = place.list_ids().await?.into_iter().partition(|id| id.0 < 0);
         for id in waiting.into_iter().filter(|_| self.has_begun) {
             let note = place.read(id).await?.and_then(|text| DeliveryNote::parse(&text));
             // The checkpoint proves that the commit has succeeded.
@@ -120,7 +120,7 @@ impl NoteBook {
         }
         self.notes.retain(|_, place| *place != at);
         self.notes.extend(ids.into_iter().map(|id| (id, at)));
-        self.bytes = self.notes.keys().map(|id| id.bytes()).sum();
+        self.bytes = self.notes.keys().map(|id| id.size_bytes()).sum();
         Ok(())
     }
 
@@ -137,7 +137,7 @@ impl NoteBook {
     }
 
     /// Stores the rows of a note. Returns false if no place takes them.
-    pub(super) async fn add(&mut self, note: &DeliveryNote) -> bool {
+    pub(super) async fn store_rows(&mut self, note: &DeliveryNote) -> bool {
         if let Some(mut open) = self.open.take()
             && open.since.elapsed() < self.open_for
             && open.id.earliest_us() <= note.earliest_us()
@@ -146,7 +146,7 @@ impl NoteBook {
         {
             open.note.merge(note);
             let text = open.note.to_text();
-            if text.len() <= BLOCK_BYTES && self.put_in(at, open.id, &text).await {
+            if text.len() <= BLOCK_BYTES && self.put_in_storage(at, open.id, &text).await {
                 self.open = Some(open);
                 return true;
             }
@@ -156,7 +156,9 @@ impl NoteBook {
             self.failure = Some(DeliveryError::refused(text.to_owned()));
             return false;
         }
-        let Some(id) = self.put(note).await else { return false };
+        let Some(id) = self.store_new_note(note).await else {
+            return false;
+        };
         self.open = (note.bytes < BLOCK_BYTES).then(|| OpenNote {
             id,
             note: note.clone(),
@@ -166,42 +168,42 @@ impl NoteBook {
     }
 
     /// Stores notes that count only if a session begins at `position`. They replace those of the last commit.
-    pub(super) async fn prepare(&mut self, notes: Vec<DeliveryNote>, position: &str) {
+    pub(super) async fn store_prepared_notes(&mut self, notes: Vec<DeliveryNote>, position: &str) {
         for (mut note, number) in notes.into_iter().zip(1..) {
             note.awaits = Some(position.to_owned());
-            self.put_anywhere(NoteId(-number), &note.to_text()).await;
+            self.put_in_any_storage(NoteId(-number), &note.to_text()).await;
         }
     }
 
-    async fn put(&mut self, note: &DeliveryNote) -> Option<NoteId> {
+    async fn store_new_note(&mut self, note: &DeliveryNote) -> Option<NoteId> {
         let text = note.to_text();
         let mut ids = std::iter::repeat_with(|| NoteId::new(note.earliest_us(), text.len()));
         let id = ids.find(|id| !self.notes.contains_key(id))?;
-        let at = self.put_anywhere(id, &text).await?;
+        let at = self.put_in_any_storage(id, &text).await?;
         self.notes.insert(id, at);
-        self.bytes += id.bytes();
+        self.bytes += id.size_bytes();
         Some(id)
     }
 
     /// Returns the index of the place that took the note.
-    async fn put_anywhere(&mut self, id: NoteId, text: &str) -> Option<usize> {
+    async fn put_in_any_storage(&mut self, id: NoteId, text: &str) -> Option<usize> {
         for at in 0..self.places.len() {
-            if self.put_in(at, id, text).await {
+            if self.put_in_storage(at, id, text).await {
                 return Some(at);
             }
         }
         None
     }
 
-    async fn put_in(&mut self, at: usize, id: NoteId, text: &str) -> bool {
+    async fn put_in_storage(&mut self, at: usize, id: NoteId, text: &str) -> bool {
         let used = &mut self.places[at];
         if !used.is_listed || used.rests_until > Instant::now() {
             return false;
         }
         let own = self.notes.iter().filter(|(_, place)| **place == at);
-        let written = match used.free_bytes().await {
+        let written = match used.query_free_bytes().await {
             // A full server takes no events, and without events no round would free a note.
-            Some(free) if own.map(|(id, _)| id.bytes()).sum::<u64>() + 2 * text.len() as u64 > free => {
+            Some(free) if own.map(|(id, _)| id.size_bytes()).sum::<u64>() + 2 * text.len() as u64 > free => {
                 Err(DeliveryError::refused(NO_ROOM.to_owned()))
             }
             _ => used.place.put(id, text.to_owned()).await,
@@ -233,11 +235,11 @@ impl NoteBook {
     /// Replaces a note by some of its rows. If those cannot be stored, the whole note stays.
     pub(super) async fn replace(&mut self, id: NoteId, rest: &DeliveryNote) -> Result<(), DeliveryError> {
         if let Some(&at) = self.notes.get(&id)
-            && (rest.sections.is_empty() || self.put(rest).await.is_some())
+            && (rest.sections.is_empty() || self.store_new_note(rest).await.is_some())
         {
             self.places[at].place.remove(id).await?;
             self.notes.remove(&id);
-            self.bytes -= id.bytes();
+            self.bytes -= id.size_bytes();
         }
         Ok(())
     }

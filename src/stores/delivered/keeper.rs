@@ -46,21 +46,21 @@ impl NoteKeeper {
     pub(super) async fn run(mut self, mut requests: mpsc::Receiver<NoteRequest>) {
         while let Some(request) = requests.recv().await {
             let begun = Instant::now();
-            let session = self.shared.unwritten().take_session();
+            let session = self.shared.lock_unwritten().take_new_session();
             if let Some(at) = session {
-                self.book.begin(at);
+                self.book.begin_session(at);
             }
-            Box::pin(self.book.list()).await;
-            self.shared.unwritten().is_beginning = false;
-            Box::pin(self.answer(request)).await;
+            Box::pin(self.book.load_note_ids()).await;
+            self.shared.lock_unwritten().is_beginning = false;
+            Box::pin(self.answer_request(request)).await;
             self.shared
                 .is_slow
                 .store(begun.elapsed() >= super::PATIENCE, Ordering::Relaxed);
-            self.report();
+            self.report_status();
         }
     }
 
-    async fn answer(&mut self, request: NoteRequest) {
+    async fn answer_request(&mut self, request: NoteRequest) {
         // Nobody may be waiting for an answer any more.
         match request {
             NoteRequest::Flush(done) => {
@@ -76,10 +76,10 @@ impl NoteKeeper {
                 self.flush().await;
                 // A commit that no longer waits may belong to an earlier session.
                 if !done.is_closed() {
-                    self.book.prepare(notes, &position).await;
+                    self.book.store_prepared_notes(notes, &position).await;
                 }
                 let _ = done.send(());
-                relay.wake();
+                relay.wake_relay();
             }
             NoteRequest::List(answer) => {
                 self.flush().await;
@@ -92,23 +92,23 @@ impl NoteKeeper {
 
     async fn flush(&mut self) {
         let mut notes = {
-            let mut unwritten = self.shared.unwritten();
+            let mut unwritten = self.shared.lock_unwritten();
             unwritten.being_written = unwritten.notes.len();
             std::mem::take(&mut unwritten.notes).into_iter().peekable()
         };
         while let Some(note) = notes.peek()
-            && self.book.add(note).await
+            && self.book.store_rows(note).await
         {
             notes.next();
         }
-        let mut unwritten = self.shared.unwritten();
+        let mut unwritten = self.shared.lock_unwritten();
         unwritten.notes.splice(..0, notes);
         unwritten.being_written = 0;
     }
 
-    fn report(&mut self) {
-        self.status.notes_take(self.book.bytes);
-        let has_overflown = std::mem::take(&mut self.shared.unwritten().has_overflown);
+    fn report_status(&mut self) {
+        self.status.set_delivery_notes_bytes(self.book.bytes);
+        let has_overflown = std::mem::take(&mut self.shared.lock_unwritten().has_overflown);
         let too_slow = || has_overflown.then(|| "the memory for unwritten notes is full".to_owned());
         let Some(error) = self.book.failure.take().map(|error| error.text).or_else(too_slow) else {
             return;
@@ -119,7 +119,7 @@ impl NoteKeeper {
                 "some notes cannot be read, so delivered rows may count as kept rows"
             );
         }
-        self.status.count(|totals| totals.cleanup_failures += 1);
+        self.status.update_totals(|totals| totals.cleanup_failures += 1);
         let is_due =
             |(last, at): &(String, Instant)| at.elapsed() >= if *last == error { REMINDER } else { REMINDER / 10 };
         if self.warned.as_ref().is_none_or(is_due) {

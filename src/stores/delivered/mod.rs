@@ -65,18 +65,18 @@ impl Unwritten {
 
     /// Whether the checkpoint may move. The notes of the last session's last commit count only while the checkpoint
     /// is still that commit's position.
-    fn is_done(&self) -> bool {
+    fn allows_checkpoint(&self) -> bool {
         self.count() == 0 && self.new_session.is_none() && !self.is_beginning
     }
 
-    fn take_session(&mut self) -> Option<Option<String>> {
+    fn take_new_session(&mut self) -> Option<Option<String>> {
         self.is_beginning = self.new_session.is_some();
         self.new_session.take()
     }
 
     fn add(&mut self, receipt: &Receipt) {
         match self.count() < MOST_UNWRITTEN {
-            true => note::append(&mut self.notes, receipt),
+            true => note::append_receipt(&mut self.notes, receipt),
             false => self.has_overflown = true,
         }
     }
@@ -116,33 +116,33 @@ impl DeliveryNotes {
         (notes, keeper.run(received))
     }
 
-    fn unwritten(&self) -> MutexGuard<'_, Unwritten> {
+    fn lock_unwritten(&self) -> MutexGuard<'_, Unwritten> {
         self.unwritten.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Called when a session starts, with its checkpoint.
-    pub(crate) fn begin(&self, from: Option<&Position>) {
-        self.unwritten().new_session = Some(from.map(Position::to_string));
+    pub(crate) fn begin_session(&self, from: Option<&Position>) {
+        self.lock_unwritten().new_session = Some(from.map(Position::to_string));
         // Any request makes the keeper begin, so a full queue does no harm.
         let _ = self.requests.try_send(NoteRequest::Flush(oneshot::channel().0));
     }
 
     /// Signs the receipts for one sink, and notes each row that now has all its signatures.
-    pub(crate) fn sign(&self, receipts: impl Iterator<Item = Arc<Receipt>>) {
-        let mut unwritten = self.unwritten();
-        let complete = receipts.filter(|receipt| receipt.sign() == self.signatures);
+    pub(crate) fn sign_receipts(&self, receipts: impl Iterator<Item = Arc<Receipt>>) {
+        let mut unwritten = self.lock_unwritten();
+        let complete = receipts.filter(|receipt| receipt.add_signature() == self.signatures);
         complete.for_each(|receipt| unwritten.add(&receipt));
     }
 
     /// Notes a row that the operator has given up.
-    pub(crate) fn give_up(&self, receipt: &Receipt) {
-        self.unwritten().add(receipt);
+    pub(crate) fn record_given_up_row(&self, receipt: &Receipt) {
+        self.lock_unwritten().add(receipt);
     }
 
     /// Waits a short time for the notes so far to be stored.
     pub(crate) async fn flush(&self) {
         let (done, flushed) = oneshot::channel();
-        if !self.unwritten().is_done()
+        if !self.lock_unwritten().allows_checkpoint()
             && self.requests.try_send(NoteRequest::Flush(done)).is_ok()
             && !self.is_slow.load(Ordering::Relaxed)
             && timeout(PATIENCE, flushed).await.is_err()
@@ -153,15 +153,15 @@ impl DeliveryNotes {
 
     /// Starts to store the rows that the commit of `position` delivers. They count only if a session begins at that
     /// position, because the process may end before it hears of the commit. `None` if the commit need not wait.
-    pub(crate) fn prepare<'r>(
+    pub(crate) fn prepare_commit<'r>(
         &self,
         receipts: impl Iterator<Item = &'r Receipt>,
         position: &Position,
         relay: Acks,
     ) -> Option<PreparedNotes> {
         let mut notes = Vec::new();
-        receipts.for_each(|receipt| note::append(&mut notes, receipt));
-        if self.is_slow.load(Ordering::Relaxed) || notes.is_empty() && self.unwritten().is_done() {
+        receipts.for_each(|receipt| note::append_receipt(&mut notes, receipt));
+        if self.is_slow.load(Ordering::Relaxed) || notes.is_empty() && self.lock_unwritten().allows_checkpoint() {
             return None;
         }
         let ((done, prepared), position) = (oneshot::channel(), position.to_string());
@@ -189,20 +189,24 @@ impl DeliveryNotes {
     }
 
     /// Stores the notes so far, and lists all notes, the earliest first.
-    pub(crate) async fn list(&self) -> Result<Vec<NoteId>, DeliveryError> {
-        self.ask(NoteRequest::List).await
+    pub(crate) async fn flush_and_list_ids(&self) -> Result<Vec<NoteId>, DeliveryError> {
+        self.request_from_keeper(NoteRequest::List).await
     }
 
     pub(crate) async fn read(&self, id: NoteId) -> Result<DeliveryNote, DeliveryError> {
-        self.ask(|answer| NoteRequest::Read(id, answer)).await?
+        self.request_from_keeper(|answer| NoteRequest::Read(id, answer)).await?
     }
 
     /// Replaces a note that was read by those of its rows that still need it.
     pub(crate) async fn replace(&self, id: NoteId, rest: DeliveryNote) -> Result<(), DeliveryError> {
-        self.ask(|answer| NoteRequest::Replace(id, rest, answer)).await?
+        self.request_from_keeper(|answer| NoteRequest::Replace(id, rest, answer))
+            .await?
     }
 
-    async fn ask<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> NoteRequest) -> Result<T, DeliveryError> {
+    async fn request_from_keeper<T>(
+        &self,
+        request: impl FnOnce(oneshot::Sender<T>) -> NoteRequest,
+    ) -> Result<T, DeliveryError> {
         let (answer, answered) = oneshot::channel();
         // A failure to send drops `answer`.
         let _ = self.requests.send(request(answer)).await;
@@ -230,7 +234,7 @@ pub(crate) async fn preflight(pipeline: &Pipeline) -> Option<Finding> {
             format!("the notes of delivered rows cannot be listed or removed: {error}"),
         ));
     }
-    let error = topic::NoteTopic::of(pipeline)?.check().await.err()?;
+    let error = topic::NoteTopic::from_pipeline(pipeline)?.check_usable().await.err()?;
     let text =
         format!("the notes of delivered rows go to the state folder, where no other machine finds them: {error}");
     Some(Finding::warning("clean-up", text))
@@ -253,9 +257,9 @@ mod tests {
         };
         let must_wait = || notes.flush().now_or_never().is_none();
         assert!(!must_wait());
-        notes.begin(None);
+        notes.begin_session(None);
         assert!(must_wait());
-        notes.unwritten().take_session();
+        notes.lock_unwritten().take_new_session();
         assert!(must_wait());
     }
 }

@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
-use crate::model::receipt::{PrintedTable, Receipt, RowPrint, RowTimes, counted_parts, push_counted};
+use crate::model::receipt::{PrintedTable, Receipt, RowPrint, RowTimes, length_prefixed_parts, push_length_prefixed};
 
 const VERSION: u32 = 1;
 /// A note takes no more rows from this size on, so that it fits a Kafka record.
@@ -35,7 +35,7 @@ impl NoteId {
         (self.0 >> 29) * 1_000_000
     }
 
-    pub(super) fn bytes(self) -> u64 {
+    pub(super) fn size_bytes(self) -> u64 {
         (self.0 >> 22 & 127).unsigned_abs() * BLOCK_BYTES as u64
     }
 }
@@ -49,8 +49,8 @@ pub(crate) struct NoteSection {
 }
 
 impl NoteSection {
-    pub(crate) fn prints(&self) -> impl Iterator<Item = RowPrint> {
-        counted_parts(&self.prints).map(|bytes| RowPrint(bytes.into()))
+    pub(crate) fn row_prints(&self) -> impl Iterator<Item = RowPrint> {
+        length_prefixed_parts(&self.prints).map(|bytes| RowPrint(bytes.into()))
     }
 }
 
@@ -81,21 +81,21 @@ struct StoredSection {
 }
 
 impl DeliveryNote {
-    pub(crate) fn add(&mut self, table: &Arc<PrintedTable>, times: RowTimes, print: &RowPrint) {
+    pub(crate) fn add_row(&mut self, table: &Arc<PrintedTable>, times: RowTimes, print: &RowPrint) {
         self.bytes += print.0.len() + size_of::<u16>();
         // A row whose print is too long gets no note, and stays.
-        let _ = push_counted(&mut self.section(table, times).prints, &print.0);
+        let _ = push_length_prefixed(&mut self.ensure_section(table, times).prints, &print.0);
     }
 
     pub(super) fn merge(&mut self, other: &Self) {
         for NoteSection { table, times, prints } in &other.sections {
             self.bytes += prints.len();
-            self.section(table, *times).prints.extend_from_slice(prints);
+            self.ensure_section(table, *times).prints.extend_from_slice(prints);
         }
     }
 
     /// The table's section, widened to these times.
-    fn section(&mut self, table: &Arc<PrintedTable>, times: RowTimes) -> &mut NoteSection {
+    fn ensure_section(&mut self, table: &Arc<PrintedTable>, times: RowTimes) -> &mut NoteSection {
         let at = match self.sections.last() {
             Some(last) if Arc::ptr_eq(&last.table, table) => self.sections.len() - 1,
             _ => *self.places.entry(Arc::clone(table)).or_insert(self.sections.len()),
@@ -146,19 +146,19 @@ impl DeliveryNote {
             let room = (2 * FULL_BYTES).checked_sub(note.bytes)?;
             let prints = zstd::bulk::decompress(&STANDARD.decode(prints).ok()?, room).ok()?;
             note.bytes += prints.len();
-            note.section(&table, times).prints.extend_from_slice(&prints);
+            note.ensure_section(&table, times).prints.extend_from_slice(&prints);
         }
         Some(note)
     }
 }
 
 /// Adds the row to the last note, or to a new one if that is full.
-pub(crate) fn append(notes: &mut Vec<DeliveryNote>, receipt: &Receipt) {
+pub(crate) fn append_receipt(notes: &mut Vec<DeliveryNote>, receipt: &Receipt) {
     if notes.last().is_none_or(|last| last.bytes >= FULL_BYTES) {
         notes.push(DeliveryNote::default());
     }
     if let Some(last) = notes.last_mut() {
-        last.add(&receipt.table, receipt.times, &receipt.print);
+        last.add_row(&receipt.table, receipt.times, &receipt.print);
     }
 }
 
@@ -178,8 +178,8 @@ mod tests {
                 content: Vec::new(),
             });
             let print = RowPrint::new(&[Value::Bytes(key.clone().into())], &[0], &[0]).unwrap();
-            assert_eq!(print.key().collect::<Vec<_>>(), [key]);
-            note.add(
+            assert_eq!(print.key_cells().collect::<Vec<_>>(), [key]);
+            note.add_row(
                 &table,
                 RowTimes {
                     earliest_us: *time,
@@ -196,7 +196,7 @@ mod tests {
         fn a_stored_note_has_the_same_rows(rows in any::<Vec<(bool, Vec<u8>, i64)>>()) {
             let note = note_of(&rows);
             let read = DeliveryNote::parse(&note.to_text()).unwrap();
-            prop_assert_eq!(read.sections.iter().flat_map(NoteSection::prints).count(), rows.len());
+            prop_assert_eq!(read.sections.iter().flat_map(NoteSection::row_prints).count(), rows.len());
             prop_assert_eq!(read.sections, note.sections);
         }
 
@@ -211,7 +211,7 @@ mod tests {
         #[test]
         fn a_note_id_never_overstates_the_time_or_understates_the_size(time in 0..i64::MAX, bytes in 1..1_000_000_usize) {
             let id = NoteId::new(time, bytes);
-            prop_assert!(id.0 > 0 && id.earliest_us() <= time && id.bytes() >= bytes as u64);
+            prop_assert!(id.0 > 0 && id.earliest_us() <= time && id.size_bytes() >= bytes as u64);
         }
     }
 }

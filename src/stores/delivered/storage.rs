@@ -19,28 +19,28 @@ pub(super) enum NoteStorage {
 
 impl NoteStorage {
     /// The pipeline's places, the best one first.
-    pub(super) fn all(pipeline: &Pipeline, state_dir: &Path) -> Vec<Self> {
+    pub(super) fn all_for_pipeline(pipeline: &Pipeline, state_dir: &Path) -> Vec<Self> {
         let on_server = match &pipeline.checkpoint {
             Checkpoint::Shared(place) => Some(Self::Shared(SharedState::new(place, &pipeline.name))),
-            Checkpoint::Kafka(_) | Checkpoint::File => NoteTopic::of(pipeline).map(Self::Topic),
+            Checkpoint::Kafka(_) | Checkpoint::File => NoteTopic::from_pipeline(pipeline).map(Self::Topic),
         };
         let folder = Self::Folder(state_dir.join(format!("{}.cleanup", pipeline.name)));
         on_server.into_iter().chain([folder]).collect()
     }
 
-    pub(super) async fn ids(&mut self) -> Result<Vec<NoteId>, DeliveryError> {
+    pub(super) async fn list_ids(&mut self) -> Result<Vec<NoteId>, DeliveryError> {
         let ids = match self {
             Self::Folder(folder) => {
                 let list = |folder: &Path| {
-                    let entries = unless_missing(fs::read_dir(folder))?.into_iter().flatten().flatten();
+                    let entries = none_if_not_found(fs::read_dir(folder))?.into_iter().flatten().flatten();
                     Ok(entries
                         .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
                         .collect())
                 };
-                in_folder(folder, list).await?
+                run_in_folder(folder, list).await?
             }
             Self::Shared(state) => state.ids(Shelf::DeliveredRows).await?,
-            Self::Topic(topic) => topic.ids().await?,
+            Self::Topic(topic) => topic.list_ids().await?,
         };
         Ok(ids.into_iter().map(NoteId).collect())
     }
@@ -48,8 +48,8 @@ impl NoteStorage {
     pub(super) async fn read(&mut self, NoteId(id): NoteId) -> Result<Option<String>, DeliveryError> {
         match self {
             Self::Folder(folder) => {
-                let read = in_folder(folder, move |folder| {
-                    unless_missing(fs::read(folder.join(id.to_string())))
+                let read = run_in_folder(folder, move |folder| {
+                    none_if_not_found(fs::read(folder.join(id.to_string())))
                 });
                 Ok(read.await?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
             }
@@ -59,7 +59,7 @@ impl NoteStorage {
     }
 
     /// The room that is left on a server that the events may need too; `None` if that is not known.
-    pub(super) async fn free_bytes(&mut self) -> Option<u64> {
+    pub(super) async fn query_free_bytes(&mut self) -> Option<u64> {
         match self {
             Self::Shared(state) => state.free_bytes(Shelf::DeliveredRows).await.ok()?,
             Self::Folder(_) | Self::Topic(_) => None,
@@ -74,44 +74,44 @@ impl NoteStorage {
                     fs::create_dir_all(folder)?;
                     let path = folder.join(id.to_string());
                     // A full disk must not fill up further with the halves of notes.
-                    file::write(folder, &path, text.as_bytes())
+                    file::write_atomically(folder, &path, text.as_bytes())
                         .inspect_err(|_| drop(fs::remove_file(path.with_extension("new"))))
                 };
-                in_folder(folder, write).await
+                run_in_folder(folder, write).await
             }
             Self::Shared(state) => state.put(Shelf::DeliveredRows, &[(id, text)]).await,
-            Self::Topic(topic) => topic.write(id, Some(text)).await,
+            Self::Topic(topic) => topic.write_or_remove(id, Some(text)).await,
         }
     }
 
     pub(super) async fn remove(&mut self, NoteId(id): NoteId) -> Result<(), DeliveryError> {
         match self {
             Self::Folder(folder) => {
-                let remove = move |folder: &Path| unless_missing(fs::remove_file(folder.join(id.to_string())));
-                in_folder(folder, remove).await.map(drop)
+                let remove = move |folder: &Path| none_if_not_found(fs::remove_file(folder.join(id.to_string())));
+                run_in_folder(folder, remove).await.map(drop)
             }
             Self::Shared(state) => state.remove(Shelf::DeliveredRows, &[id]).await,
-            Self::Topic(topic) => topic.write(id, None).await,
+            Self::Topic(topic) => topic.write_or_remove(id, None).await,
         }
     }
 }
 
-fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+fn none_if_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         result => result.map(Some),
     }
 }
 
-async fn in_folder<T: Send + 'static>(
+async fn run_in_folder<T: Send + 'static>(
     folder: &Path,
     work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
 ) -> Result<T, DeliveryError> {
     let folder = folder.to_owned();
-    blocking(move || work(&folder).map_err(|error| format!("cannot use `{}`: {error}", folder.display()))).await
+    run_blocking(move || work(&folder).map_err(|error| format!("cannot use `{}`: {error}", folder.display()))).await
 }
 
-pub(super) async fn blocking<T: Send + 'static>(
+pub(super) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, String> + Send + 'static,
 ) -> Result<T, DeliveryError> {
     let done = tokio::task::spawn_blocking(work).await;

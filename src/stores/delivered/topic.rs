@@ -8,15 +8,15 @@ use rdkafka::producer::{BaseRecord, DeliveryResult, ProducerContext, ThreadedPro
 use rdkafka::{ClientContext, Message};
 use tokio::sync::oneshot;
 
-use super::storage::blocking;
+use super::storage::run_blocking;
 use crate::clients::kafka::admin::Admin;
-use crate::clients::kafka::checkpoint_topic::{check, ensure_checkpoint_topic};
+use crate::clients::kafka::checkpoint_topic::{ensure_checkpoint_topic, validate_checkpoint_topic};
 use crate::clients::kafka::connection::client_config;
 use crate::clients::kafka::login::TokenClient;
-use crate::clients::kafka::remedies::client_reason;
+use crate::clients::kafka::remedies::explain_client_error;
 use crate::config::{self, Checkpoint, CheckpointTopic, Pipeline};
 use crate::model::delivery::DeliveryError;
-use crate::stores::checkpoints::kafka::each_record;
+use crate::stores::checkpoints::kafka::for_each_record;
 
 /// The number of records that one read fetches. Notes are mostly read in the order in which they were written.
 const READ_AHEAD: i64 = 32;
@@ -41,18 +41,19 @@ struct TopicAddress {
 }
 
 impl TopicAddress {
-    fn admin(&self) -> Result<Admin, String> {
-        Admin::new(&self.kafka).map_err(|error| client_reason(&error, &self.kafka))
+    fn create_admin_client(&self) -> Result<Admin, String> {
+        Admin::new(&self.kafka).map_err(|error| explain_client_error(&error, &self.kafka))
     }
 
     /// The note's name; `None` for a record of another pipeline.
-    fn id_in(&self, key: Option<Vec<u8>>) -> Option<i64> {
+    fn note_id_from_key(&self, key: Option<Vec<u8>>) -> Option<i64> {
         str::from_utf8(&key?).ok()?.strip_prefix(&self.key_prefix)?.parse().ok()
     }
 
     /// Creates the topic if it is missing. This call blocks.
-    fn producer(&self) -> Result<NoteProducer, String> {
-        ensure_checkpoint_topic(&self.admin()?, &self.topic).map_err(|error| DeliveryError::from(error).text)?;
+    fn create_topic_and_producer(&self) -> Result<NoteProducer, String> {
+        ensure_checkpoint_topic(&self.create_admin_client()?, &self.topic)
+            .map_err(|error| DeliveryError::from(error).text)?;
         let producer = client_config(&self.kafka)
             .set("acks", "all")
             // A broker would create a deleted topic without compaction.
@@ -60,7 +61,7 @@ impl TopicAddress {
             .set("linger.ms", "0")
             .set("message.timeout.ms", "10000")
             .create_with_context(NoteReports)
-            .map_err(|error| client_reason(&error, &self.kafka))?;
+            .map_err(|error| explain_client_error(&error, &self.kafka))?;
         Ok(TokenClient::new(producer, &self.kafka))
     }
 }
@@ -84,8 +85,8 @@ impl ProducerContext for NoteReports {
 
 impl NoteTopic {
     /// `None` unless the pipeline's checkpoint is in Kafka.
-    pub(super) fn of(pipeline: &Pipeline) -> Option<Self> {
-        let (Checkpoint::Kafka(topic), Some(kafka)) = (&pipeline.checkpoint, pipeline.sink.kafka()) else {
+    pub(super) fn from_pipeline(pipeline: &Pipeline) -> Option<Self> {
+        let (Checkpoint::Kafka(topic), Some(kafka)) = (&pipeline.checkpoint, pipeline.sink.as_kafka()) else {
             return None;
         };
         let address = TopicAddress {
@@ -106,15 +107,19 @@ impl NoteTopic {
     }
 
     /// Checks that the topic exists or can be created.
-    pub(super) async fn check(self) -> Result<(), DeliveryError> {
-        blocking(move || check(&self.address.admin()?, &self.address.topic).map_err(|error| error.text)).await
+    pub(super) async fn check_usable(self) -> Result<(), DeliveryError> {
+        run_blocking(move || {
+            validate_checkpoint_topic(&self.address.create_admin_client()?, &self.address.topic)
+                .map_err(|error| error.text)
+        })
+        .await
     }
 
-    pub(super) async fn ids(&mut self) -> Result<Vec<i64>, DeliveryError> {
+    pub(super) async fn list_ids(&mut self) -> Result<Vec<i64>, DeliveryError> {
         let (address, mut offsets, unread) = (Arc::clone(&self.address), self.offsets.clone(), self.unread);
         let read = move || {
-            let end = each_record(&address.kafka, &address.topic.name, unread..i64::MAX, |record| {
-                match (address.id_in(record.key), record.value) {
+            let end = for_each_record(&address.kafka, &address.topic.name, unread..i64::MAX, |record| {
+                match (address.note_id_from_key(record.key), record.value) {
                     (Some(id), Some(_)) => offsets.insert(id, record.offset),
                     (Some(id), None) => offsets.remove(&id),
                     (None, _) => None,
@@ -122,7 +127,7 @@ impl NoteTopic {
             });
             Ok((end.map_err(|error| error.to_string())?, offsets))
         };
-        (self.unread, self.offsets) = blocking(read).await?;
+        (self.unread, self.offsets) = run_blocking(read).await?;
         Ok(self.offsets.keys().copied().collect())
     }
 
@@ -134,30 +139,30 @@ impl NoteTopic {
             let address = Arc::clone(&self.address);
             let fetch = move || {
                 let mut values = BTreeMap::new();
-                let read = each_record(
+                let read = for_each_record(
                     &address.kafka,
                     &address.topic.name,
                     offset..offset + READ_AHEAD,
                     |record| {
-                        if let Some((_, value)) = address.id_in(record.key).zip(record.value) {
+                        if let Some((_, value)) = address.note_id_from_key(record.key).zip(record.value) {
                             values.insert(record.offset, String::from_utf8_lossy(&value).into_owned());
                         }
                     },
                 );
                 read.map(|_| values).map_err(|error| error.to_string())
             };
-            self.fetched = blocking(fetch).await?;
+            self.fetched = run_blocking(fetch).await?;
         }
         Ok(self.fetched.get(&offset).cloned())
     }
 
     /// Without a text, removes the note.
-    pub(super) async fn write(&mut self, id: i64, text: Option<String>) -> Result<(), DeliveryError> {
+    pub(super) async fn write_or_remove(&mut self, id: i64, text: Option<String>) -> Result<(), DeliveryError> {
         let address = Arc::clone(&self.address);
         // A failed producer is not put back, so the next write checks the topic again.
         let producer = match self.producer.take() {
             Some(producer) => producer,
-            None => blocking(move || address.producer()).await?,
+            None => run_blocking(move || address.create_topic_and_producer()).await?,
         };
         let (name, key) = (&self.address.topic.name, format!("{}{id}", self.address.key_prefix));
         let (report, reported) = oneshot::channel();

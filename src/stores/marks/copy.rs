@@ -34,12 +34,12 @@ impl<S> WithCopy<S> {
         Self {
             store,
             folder: state_dir.to_owned(),
-            path: super::copy_path(state_dir, &pipeline.name),
-            heading: Heading::of(pipeline),
+            path: super::checkpoint_copy_path(state_dir, &pipeline.name),
+            heading: Heading::from_pipeline(pipeline),
             written: None,
             latest: None,
             has_failed: false,
-            is_needed: !pipeline.source.keeps_position(),
+            is_needed: !pipeline.source.server_keeps_position(),
         }
     }
 
@@ -52,11 +52,15 @@ impl<S> WithCopy<S> {
     }
 
     async fn write(&mut self, position: Position, is_final: bool) {
-        let (folder, path, mut document) = (self.folder.clone(), self.path.clone(), self.heading.document(&position));
+        let (folder, path, mut document) = (
+            self.folder.clone(),
+            self.path.clone(),
+            self.heading.build_document(&position),
+        );
         document.is_final = is_final;
         let writing = tokio::task::spawn_blocking(move || {
             std::fs::create_dir_all(&folder)?;
-            file::write(&folder, &path, &document.to_text()?)
+            file::write_atomically(&folder, &path, &document.to_pretty_json()?)
         });
         let result = writing.await.unwrap_or_else(|panic| Err(std::io::Error::other(panic)));
         if let (Err(error), false, true) = (&result, self.has_failed, self.is_needed) {

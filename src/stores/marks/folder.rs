@@ -12,7 +12,7 @@ const CHECKPOINT_ENDINGS: [&str; 3] = ["json", "json.copy", "json.moved"];
 /// A larger file is something else than a checkpoint.
 const MOST_BYTES: u64 = 16 << 20;
 
-pub(super) fn find(search: &MarkSearch, marks: &mut Marks) {
+pub(super) fn find_marks(search: &MarkSearch, marks: &mut Marks) {
     let (pipeline, folder) = (&search.pipeline, &search.state_dir);
     let entries = match fs::read_dir(folder) {
         Ok(entries) => entries,
@@ -27,14 +27,14 @@ pub(super) fn find(search: &MarkSearch, marks: &mut Marks) {
         let Some((name, ending)) = file_name.and_then(|name| name.split_once('.')) else {
             continue;
         };
-        let is_checkpoint = CHECKPOINT_ENDINGS.contains(&ending) && !search.is_neighbour(name);
+        let is_checkpoint = CHECKPOINT_ENDINGS.contains(&ending) && !search.is_sibling_pipeline(name);
         let place = MarkOrigin::File(path.clone());
-        let shows_run = is_checkpoint || ending.ends_with(".settled") || ending == NoteKind::StoodBy.ending();
-        match is_checkpoint.then(|| document(&path)).flatten() {
-            Some(document) => marks.found.push(Mark::of_checkpoint(document, place, pipeline)),
+        let shows_run = is_checkpoint || ending.ends_with(".settled") || ending == NoteKind::StoodBy.file_suffix();
+        match is_checkpoint.then(|| try_read_checkpoint(&path)).flatten() {
+            Some(document) => marks.found.push(Mark::from_checkpoint(document, place, pipeline)),
             // A damaged copy still shows a run. The audit log writes `settled` only after an event.
             None if name == pipeline.name && shows_run => {
-                marks.found.push(Mark::of_run(pipeline, place));
+                marks.found.push(Mark::without_checkpoint(pipeline, place));
             }
             None => {}
         }
@@ -42,8 +42,8 @@ pub(super) fn find(search: &MarkSearch, marks: &mut Marks) {
 }
 
 /// `None` if the file is missing or holds no checkpoint.
-pub(super) fn document(path: &Path) -> Option<Document> {
+pub(super) fn try_read_checkpoint(path: &Path) -> Option<Document> {
     let facts = fs::metadata(path).ok()?;
     let text = (facts.is_file() && facts.len() <= MOST_BYTES).then(|| fs::read(path))?;
-    Document::read(&text.ok()?).ok()
+    Document::parse(&text.ok()?).ok()
 }

@@ -56,7 +56,7 @@ impl fmt::Display for MarkOrigin {
 }
 
 impl Mark {
-    fn of_checkpoint(document: Document, place: MarkOrigin, finder: &Pipeline) -> Self {
+    fn from_checkpoint(document: Document, place: MarkOrigin, finder: &Pipeline) -> Self {
         let can_resume = !finder.sink.is_exactly_once();
         Self {
             pipeline: document.pipeline,
@@ -71,7 +71,7 @@ impl Mark {
         }
     }
 
-    fn of_run(pipeline: &Pipeline, place: MarkOrigin) -> Self {
+    fn without_checkpoint(pipeline: &Pipeline, place: MarkOrigin) -> Self {
         Self {
             pipeline: pipeline.name.clone(),
             place,
@@ -105,48 +105,48 @@ pub(crate) struct MarkSearch {
 impl MarkSearch {
     /// Finds the marks of all pipelines in the state folder, and in the stores that the pipeline file can reach. Changes
     /// nothing.
-    pub(crate) async fn find(&self) -> Marks {
-        let mut marks = servers::find(&self.pipeline, &self.state_dir).await;
-        folder::find(self, &mut marks);
+    pub(crate) async fn find_marks(&self) -> Marks {
+        let mut marks = servers::find_marks(&self.pipeline, &self.state_dir).await;
+        folder::find_marks(self, &mut marks);
         marks
     }
 
     /// Whether this is the name of another pipeline that the command was given.
-    pub(crate) fn is_neighbour(&self, name: &str) -> bool {
+    pub(crate) fn is_sibling_pipeline(&self, name: &str) -> bool {
         name != self.pipeline.name && self.neighbours.iter().any(|neighbour| neighbour == name)
     }
 
     /// Reads the checkpoint without shutting out the instance that saves it.
-    pub(crate) async fn glance(&self) -> Result<Option<Position>, CheckpointError> {
-        let document = checkpoints::glance(&self.pipeline, &self.state_dir).await?;
+    pub(crate) async fn peek_position(&self) -> Result<Option<Position>, CheckpointError> {
+        let document = checkpoints::peek_checkpoint(&self.pipeline, &self.state_dir).await?;
         Ok(document.map(|document| document.position))
     }
 
     /// The recovery flags of the last run with this state folder.
     pub(crate) fn flags_used_here(&self) -> FlagUse {
-        let document = folder::document(&self.copy_path());
+        let document = folder::try_read_checkpoint(&self.checkpoint_copy_path());
         let read_by = document.as_ref().and_then(|document| document.position.read_by());
         read_by.map(|read_by| read_by.flags).unwrap_or_default()
     }
 
-    pub(crate) fn note(&self, kind: NoteKind) -> StateNote {
+    pub(crate) fn state_note(&self, kind: NoteKind) -> StateNote {
         StateNote::new(&self.state_dir, &self.pipeline.name, kind)
     }
 
     /// Why the state folder may not outlast this machine or container; `None` if nothing suggests that.
-    pub(crate) fn why_folder_is_fleeting(&self) -> Option<&'static str> {
-        lasting::why_fleeting(&self.state_dir)
+    pub(crate) fn ephemeral_folder_reason(&self) -> Option<&'static str> {
+        lasting::ephemeral_reason(&self.state_dir)
     }
 
-    pub(crate) fn has_copy(&self) -> bool {
-        self.copy_path().exists()
+    pub(crate) fn has_checkpoint_copy(&self) -> bool {
+        self.checkpoint_copy_path().exists()
     }
 
-    fn copy_path(&self) -> PathBuf {
-        copy_path(&self.state_dir, &self.pipeline.name)
+    fn checkpoint_copy_path(&self) -> PathBuf {
+        checkpoint_copy_path(&self.state_dir, &self.pipeline.name)
     }
 }
 
-fn copy_path(state_dir: &Path, pipeline: &str) -> PathBuf {
+fn checkpoint_copy_path(state_dir: &Path, pipeline: &str) -> PathBuf {
     state_dir.join(format!("{pipeline}.json.copy"))
 }

@@ -19,7 +19,7 @@ pub(crate) enum NoteKind {
 }
 
 impl NoteKind {
-    pub(super) fn ending(self) -> &'static str {
+    pub(super) fn file_suffix(self) -> &'static str {
         match self {
             Self::FlagsRemoved => "flags",
             Self::FlagsRemovedInService => "service-flags",
@@ -38,7 +38,7 @@ pub(crate) struct StateNote {
 
 impl StateNote {
     pub(crate) fn new(state_dir: &Path, pipeline: &str, kind: NoteKind) -> Self {
-        let path = state_dir.join(format!("{pipeline}.{}", kind.ending()));
+        let path = state_dir.join(format!("{pipeline}.{}", kind.file_suffix()));
         Self { path }
     }
 

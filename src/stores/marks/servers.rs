@@ -30,10 +30,10 @@ enum SearchedStore {
     DeadLetters,
 }
 
-pub(super) async fn find(pipeline: &Pipeline, state_dir: &Path) -> Marks {
-    let stores = stores(pipeline);
+pub(super) async fn find_marks(pipeline: &Pipeline, state_dir: &Path) -> Marks {
+    let stores = stores_to_search(pipeline);
     let searches = stores.iter().map(|store| {
-        let search = Box::pin(store.marks(pipeline, state_dir));
+        let search = Box::pin(store.read_marks(pipeline, state_dir));
         timeout(PATIENCE, search)
     });
     let mut marks = Marks::default();
@@ -46,21 +46,21 @@ pub(super) async fn find(pipeline: &Pipeline, state_dir: &Path) -> Marks {
             (Err(_), SearchedStore::SourceTable(_)) => {}
             (Err(reason), _) => marks
                 .unread
-                .push(format!("{}: {reason}", store.place(pipeline, state_dir))),
+                .push(format!("{}: {reason}", store.mark_origin(pipeline, state_dir))),
         }
     }
     marks
 }
 
 /// Each store that `spec.checkpoint` could name with the file's servers and the default names.
-fn stores(pipeline: &Pipeline) -> Vec<SearchedStore> {
+fn stores_to_search(pipeline: &Pipeline) -> Vec<SearchedStore> {
     let mut topics = vec![CheckpointTopic::default().name];
     let (mut stores, mut shared) = (Vec::new(), Vec::new());
     if let Checkpoint::Kafka(topic) = &pipeline.checkpoint {
         topics.push(topic.name.clone());
         topics.dedup();
     }
-    for kafka in pipeline.sinks().filter_map(SinkConfig::kafka) {
+    for kafka in pipeline.sinks().filter_map(SinkConfig::as_kafka) {
         let in_cluster = |topic: &String| SearchedStore::Topic(Arc::new(kafka.clone()), topic.clone());
         stores.extend(topics.iter().map(in_cluster));
     }
@@ -92,42 +92,46 @@ fn stores(pipeline: &Pipeline) -> Vec<SearchedStore> {
 }
 
 impl SearchedStore {
-    fn place(&self, pipeline: &Pipeline, state_dir: &Path) -> MarkOrigin {
+    fn mark_origin(&self, pipeline: &Pipeline, state_dir: &Path) -> MarkOrigin {
         MarkOrigin::Server(match self {
             Self::Topic(_, topic) => format!("Kafka topic `{topic}`"),
             Self::Shared(place) | Self::SourceTable(place) | Self::Own(place) => place.to_string(),
             Self::DeadLetters => match pipeline.dead_letter.as_ref().map(|config| &config.place) {
-                Some(DeadLetterStorage::File(file)) => return MarkOrigin::File(file.in_folder(state_dir).path),
+                Some(DeadLetterStorage::File(file)) => {
+                    return MarkOrigin::File(file.resolve_against_folder(state_dir).path);
+                }
                 _ => "the store of dead letters".to_owned(),
             },
         })
     }
 
-    async fn marks(&self, pipeline: &Pipeline, state_dir: &Path) -> Result<Vec<Mark>, String> {
-        let place = self.place(pipeline, state_dir);
+    async fn read_marks(&self, pipeline: &Pipeline, state_dir: &Path) -> Result<Vec<Mark>, String> {
+        let place = self.mark_origin(pipeline, state_dir);
         let documents = match self {
             Self::Topic(cluster, topic) => {
-                let documents = kafka::all_documents(Arc::clone(cluster), topic.clone()).await;
+                let documents = kafka::read_all_documents(Arc::clone(cluster), topic.clone()).await;
                 documents.map_err(|error| error_chain(&error))?
             }
             Self::Shared(store) | Self::SourceTable(store) => {
                 let text = SharedState::new(store, &pipeline.name).read().await;
                 let document = text
                     .map_err(|error| error.text)?
-                    .map(|text| Document::read(text.as_bytes()));
+                    .map(|text| Document::parse(text.as_bytes()));
                 Vec::from_iter(document.transpose().map_err(|error| error.to_string())?)
             }
             Self::Own(store) => {
                 let texts = SharedState::new(store, &pipeline.name).read_others().await;
                 let texts = texts.map_err(|error| error.text)?.into_iter();
-                texts.filter_map(|text| Document::read(text.as_bytes()).ok()).collect()
+                texts.filter_map(|text| Document::parse(text.as_bytes()).ok()).collect()
             }
             Self::DeadLetters => {
                 let has_some = has_dead_letters(pipeline, state_dir).await?;
-                return Ok(Vec::from_iter(has_some.then(|| Mark::of_run(pipeline, place))));
+                return Ok(Vec::from_iter(
+                    has_some.then(|| Mark::without_checkpoint(pipeline, place)),
+                ));
             }
         };
-        let mark = |document| Mark::of_checkpoint(document, place.clone(), pipeline);
+        let mark = |document| Mark::from_checkpoint(document, place.clone(), pipeline);
         Ok(documents.into_iter().map(mark).collect())
     }
 }

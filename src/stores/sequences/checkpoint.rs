@@ -32,10 +32,10 @@ impl<S: CheckpointStore> CheckpointStore for WithSequences<S> {
         };
         let (writing, behind) = (Arc::clone(sequences), position.clone());
         // A failed write of the sequence numbers is already logged, and must not prevent saving the checkpoint.
-        let _ = tokio::task::spawn_blocking(move || writing.write(&behind)).await;
+        let _ = tokio::task::spawn_blocking(move || writing.write_numbers(&behind)).await;
         failpoint::hit("after_numbers");
         self.store.save(position).await?;
-        sequences.saved(position);
+        sequences.record_checkpoint_saved(position);
         Ok(())
     }
 

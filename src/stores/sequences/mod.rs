@@ -47,14 +47,14 @@ struct SequenceState {
 }
 
 impl SequenceState {
-    fn store(&mut self, path: &Path) -> Result<&mut SequenceStore, SequenceStoreError> {
+    fn ensure_store_open(&mut self, path: &Path) -> Result<&mut SequenceStore, SequenceStoreError> {
         match &mut self.store {
             Some(store) => Ok(store),
             none => Ok(none.insert(SequenceStore::open(path)?)),
         }
     }
 
-    fn fails(&mut self, error: &SequenceStoreError) {
+    fn close_after_failure(&mut self, error: &SequenceStoreError) {
         // Close the file, so that the next access opens it again.
         self.store = None;
         if !std::mem::replace(&mut self.failing, true) {
@@ -67,27 +67,29 @@ impl SequenceState {
     }
 }
 
-fn path_in(state_dir: &Path, pipeline: &str) -> PathBuf {
+fn sequences_file_path(state_dir: &Path, pipeline: &str) -> PathBuf {
     state_dir.join(format!("{pipeline}.sequences.sqlite"))
 }
 
 /// Checks that the file for sequence numbers can be written, if a processor needs it. The check creates nothing.
 pub(crate) fn preflight(pipeline: &Pipeline, state_dir: &Path) -> Option<Finding> {
-    let path = path_in(state_dir, &pipeline.name);
-    let place = WrittenPath::of_sqlite("sequence numbers", path, "--state-dir");
-    pipeline.keeps_sequences().then(|| place.look())
+    let path = sequences_file_path(state_dir, &pipeline.name);
+    let place = WrittenPath::for_sqlite("sequence numbers", path, "--state-dir");
+    pipeline
+        .keeps_validation_state()
+        .then(|| place.check_access_and_space())
 }
 
 impl Sequences {
     pub(crate) fn new(state_dir: &Path, pipeline: &str) -> Self {
         Self {
-            path: path_in(state_dir, pipeline),
+            path: sequences_file_path(state_dir, pipeline),
             kept: Mutex::default(),
         }
     }
 
     /// Starts a new session for all sinks, at the checkpoint `from`.
-    pub(crate) fn begin(&self, from: Option<&Position>) {
+    pub(crate) fn begin_session(&self, from: Option<&Position>) {
         let mut kept = self.lock_state();
         kept.rules.clear();
         kept.saved = from.cloned();
@@ -95,7 +97,7 @@ impl Sequences {
 
     /// Returns a rule's numbers. The first call in a session reads them from the file, as of the session's checkpoint.
     /// A sink that is recreated within the session gets the same numbers again.
-    pub(crate) fn numbers(&self, sink: &str, processor: &str, max_aggregates: usize) -> SharedNumbers {
+    pub(crate) fn load_rule_numbers(&self, sink: &str, processor: &str, max_aggregates: usize) -> SharedNumbers {
         let mut kept = self.lock_state();
         let rule = RuleName {
             sink: sink.to_owned(),
@@ -104,24 +106,26 @@ impl Sequences {
         if let Some((_, numbers)) = kept.rules.iter().find(|(known, _)| *known == rule) {
             return Arc::clone(numbers);
         }
-        let numbers = self.read(&mut kept, &rule, max_aggregates).unwrap_or_else(|error| {
-            kept.fails(&error);
-            Numbers::new(max_aggregates)
-        });
+        let numbers = self
+            .read_numbers(&mut kept, &rule, max_aggregates)
+            .unwrap_or_else(|error| {
+                kept.close_after_failure(&error);
+                Numbers::new(max_aggregates)
+            });
         let numbers = Arc::new(Mutex::new(numbers));
         kept.rules.push((rule, Arc::clone(&numbers)));
         numbers
     }
 
-    fn read(
+    fn read_numbers(
         &self,
         kept: &mut SequenceState,
         rule: &RuleName,
         max_aggregates: usize,
     ) -> Result<Numbers, SequenceStoreError> {
-        let from = kept.saved.as_ref().map(text);
-        let store = kept.store(&self.path)?;
-        let Some(mark) = store.mark(rule)? else {
+        let from = kept.saved.as_ref().map(position_to_json);
+        let store = kept.ensure_store_open(&self.path)?;
+        let Some(mark) = store.read_mark(rule)? else {
             return Ok(Numbers::new(max_aggregates));
         };
         let is_at = |position: Option<&String>| position.is_some() && position == from.as_ref();
@@ -135,26 +139,31 @@ impl Sequences {
                     "sequence numbers are learned again from new events: the saved numbers belong to another \
                      position in the log"
                 );
-                store.forget(rule)?;
+                store.delete_rule_numbers(rule)?;
                 return Ok(Numbers::new(max_aggregates));
             }
         };
-        Ok(Numbers::of(max_aggregates, store.numbers(rule)?, through, mark.refused))
+        Ok(Numbers::from_stored(
+            max_aggregates,
+            store.read_numbers(rule)?,
+            through,
+            mark.refused,
+        ))
     }
 
     /// Writes the current numbers to the file. Call this before `position` is saved as the checkpoint; the numbers must
     /// include all events up to it. Blocks for a short write.
-    pub(crate) fn write(&self, position: &Position) {
+    pub(crate) fn write_numbers(&self, position: &Position) {
         let mut kept = self.lock_state();
         if kept.rules.is_empty() {
             return;
         }
-        let (position_text, saved) = (text(position), kept.saved.clone());
-        let before = saved.as_ref().map(text);
+        let (position_text, saved) = (position_to_json(position), kept.saved.clone());
+        let before = saved.as_ref().map(position_to_json);
         let taken = kept.rules.iter().map(|(rule, numbers)| {
-            let mut numbers = lock(numbers);
+            let mut numbers = lock_numbers(numbers);
             let mut changes = numbers.take_changes(|at| saved.as_ref().is_some_and(|saved| saved.covers(at)));
-            let (last, is_done) = match (numbers.comes_again_up_to(), &changes.through) {
+            let (last, is_done) = match (numbers.reread_end_position(), &changes.through) {
                 (Some(last), _) => (Some(last.to_owned()), false),
                 (None, Some(at)) => (Some(at.to_string()), position.covers(at)),
                 (None, None) => (None, true),
@@ -169,20 +178,22 @@ impl Sequences {
             (rule.clone(), changes, mark)
         });
         let all: Vec<_> = taken.collect();
-        let written = kept.store(&self.path).and_then(|store| store.write(&all));
+        let written = kept
+            .ensure_store_open(&self.path)
+            .and_then(|store| store.write_changes(&all));
         match written {
             Ok(()) => kept.failing = false,
             Err(error) => {
-                kept.fails(&error);
+                kept.close_after_failure(&error);
                 for ((_, numbers), (_, changes, _)) in kept.rules.iter().zip(all) {
-                    lock(numbers).put_back(changes);
+                    lock_numbers(numbers).put_back(changes);
                 }
             }
         }
     }
 
     /// Records that this position was saved as the checkpoint.
-    pub(crate) fn saved(&self, position: &Position) {
+    pub(crate) fn record_checkpoint_saved(&self, position: &Position) {
         self.lock_state().saved = Some(position.clone());
     }
 
@@ -191,12 +202,12 @@ impl Sequences {
     }
 }
 
-fn lock(numbers: &SharedNumbers) -> MutexGuard<'_, Numbers> {
+fn lock_numbers(numbers: &SharedNumbers) -> MutexGuard<'_, Numbers> {
     numbers.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Serializes all fields of a position, so that it can be compared exactly with a stored position.
-fn text(position: &Position) -> String {
+fn position_to_json(position: &Position) -> String {
     // Serializing a position cannot fail.
     serde_json::to_string(position).unwrap_or_default()
 }

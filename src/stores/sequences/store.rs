@@ -112,14 +112,14 @@ impl SequenceStore {
         })
     }
 
-    fn failed(&self, source: rusqlite::Error) -> SequenceStoreError {
+    fn sqlite_error(&self, source: rusqlite::Error) -> SequenceStoreError {
         SequenceStoreError::Sqlite {
             path: self.path.clone(),
             source,
         }
     }
 
-    pub(super) fn mark(&self, rule: &RuleName) -> Result<Option<Mark>, SequenceStoreError> {
+    pub(super) fn read_mark(&self, rule: &RuleName) -> Result<Option<Mark>, SequenceStoreError> {
         let sql =
             "SELECT last, through, position, position_before, refused FROM marks WHERE sink = ?1 AND processor = ?2";
         let mark = self
@@ -134,21 +134,21 @@ impl SequenceStore {
                     refused: serde_json::from_str(&row.get::<_, String>(4)?).unwrap_or_default(),
                 })
             });
-        mark.optional().map_err(|error| self.failed(error))
+        mark.optional().map_err(|error| self.sqlite_error(error))
     }
 
-    pub(super) fn numbers(&self, rule: &RuleName) -> Result<Vec<(String, i64)>, SequenceStoreError> {
+    pub(super) fn read_numbers(&self, rule: &RuleName) -> Result<Vec<(String, i64)>, SequenceStoreError> {
         let read = || -> rusqlite::Result<Vec<_>> {
             let sql = "SELECT aggregate, number FROM numbers WHERE sink = ?1 AND processor = ?2";
             let mut statement = self.connection.prepare(sql)?;
             let rows = statement.query_map(params![rule.sink, rule.processor], |row| Ok((row.get(0)?, row.get(1)?)))?;
             rows.collect()
         };
-        read().map_err(|error| self.failed(error))
+        read().map_err(|error| self.sqlite_error(error))
     }
 
     /// Deletes all stored numbers of a rule.
-    pub(super) fn forget(&mut self, rule: &RuleName) -> Result<(), SequenceStoreError> {
+    pub(super) fn delete_rule_numbers(&mut self, rule: &RuleName) -> Result<(), SequenceStoreError> {
         let mut forget = || {
             let transaction = self.connection.transaction()?;
             for table in ["numbers", "marks"] {
@@ -164,11 +164,11 @@ impl SequenceStore {
     }
 
     /// Writes the changes of several rules in one transaction.
-    pub(super) fn write(&mut self, all: &[(RuleName, Changes, Mark)]) -> Result<(), SequenceStoreError> {
+    pub(super) fn write_changes(&mut self, all: &[(RuleName, Changes, Mark)]) -> Result<(), SequenceStoreError> {
         let mut write = || {
             let transaction = self.connection.transaction()?;
             for (rule, changes, mark) in all {
-                write_one(&transaction, rule, changes, mark)?;
+                write_rule_changes(&transaction, rule, changes, mark)?;
             }
             transaction.commit()
         };
@@ -179,7 +179,12 @@ impl SequenceStore {
     }
 }
 
-fn write_one(transaction: &Transaction<'_>, rule: &RuleName, changes: &Changes, mark: &Mark) -> rusqlite::Result<()> {
+fn write_rule_changes(
+    transaction: &Transaction<'_>,
+    rule: &RuleName,
+    changes: &Changes,
+    mark: &Mark,
+) -> rusqlite::Result<()> {
     let mut set = transaction.prepare_cached("INSERT OR REPLACE INTO numbers VALUES (?1, ?2, ?3, ?4)")?;
     let mut take_away =
         transaction.prepare_cached("DELETE FROM numbers WHERE sink = ?1 AND processor = ?2 AND aggregate = ?3")?;

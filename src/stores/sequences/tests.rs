@@ -31,15 +31,15 @@ fn at(transaction: u64) -> EventPosition {
 }
 
 fn numbers(sequences: &Sequences, from: Option<&Position>) -> SharedNumbers {
-    sequences.begin(from);
-    sequences.numbers("k1", "validate", 10)
+    sequences.begin_session(from);
+    sequences.load_rule_numbers("k1", "validate", 10)
 }
 
 fn look_at(numbers: &SharedNumbers, transactions: std::ops::RangeInclusive<u64>) -> usize {
-    let mut numbers = lock(numbers);
+    let mut numbers = lock_numbers(numbers);
     let looked_at = transactions.map(|number| {
         let number_of_event = number as i64;
-        numbers.look_at("a", number_of_event, &at(number), |_| Consequence::Passes)
+        numbers.check_and_record("a", number_of_event, &at(number), |_| Consequence::Passes)
     });
     looked_at.filter(Result::is_err).count()
 }
@@ -50,11 +50,11 @@ fn repeats_after_either_checkpoint_are_not_judged_again() {
     let first = Sequences::new(folder.path(), "orders");
     let kept = numbers(&first, None);
     assert_eq!(look_at(&kept, 1..=3), 0);
-    first.write(&position(2));
-    first.saved(&position(2));
+    first.write_numbers(&position(2));
+    first.record_checkpoint_saved(&position(2));
     assert_eq!(look_at(&kept, 4..=6), 0);
     // The process is killed before or after this position is saved.
-    first.write(&position(5));
+    first.write_numbers(&position(5));
     for done in [2, 5] {
         let next = Sequences::new(folder.path(), "orders");
         let kept = numbers(&next, Some(&position(done)));
@@ -68,10 +68,10 @@ fn a_repeat_is_a_fault_if_the_checkpoint_covers_all_stored_numbers() {
     let folder = tempfile::tempdir().unwrap();
     let first = Sequences::new(folder.path(), "orders");
     assert_eq!(look_at(&numbers(&first, None), 1..=3), 0);
-    first.write(&position(3));
+    first.write_numbers(&position(3));
     let next = Sequences::new(folder.path(), "orders");
     let kept = numbers(&next, Some(&position(3)));
-    let repeat = lock(&kept).look_at("a", 3, &at(4), |_| Consequence::Passes);
+    let repeat = lock_numbers(&kept).check_and_record("a", 3, &at(4), |_| Consequence::Passes);
     assert!(repeat.is_err());
 }
 
@@ -80,12 +80,12 @@ fn stored_numbers_of_another_position_sink_or_processor_are_ignored() {
     let folder = tempfile::tempdir().unwrap();
     let first = Sequences::new(folder.path(), "orders");
     assert_eq!(look_at(&numbers(&first, None), 1..=3), 0);
-    first.write(&position(3));
-    first.saved(&position(3));
+    first.write_numbers(&position(3));
+    first.record_checkpoint_saved(&position(3));
     let next = Sequences::new(folder.path(), "orders");
-    next.begin(Some(&position(3)));
-    assert_eq!(look_at(&next.numbers("k2", "validate", 10), 9..=9), 0);
-    assert_eq!(look_at(&next.numbers("k1", "other", 10), 9..=9), 0);
+    next.begin_session(Some(&position(3)));
+    assert_eq!(look_at(&next.load_rule_numbers("k2", "validate", 10), 9..=9), 0);
+    assert_eq!(look_at(&next.load_rule_numbers("k1", "other", 10), 9..=9), 0);
     assert_eq!(look_at(&numbers(&next, Some(&position(8))), 9..=9), 0, "learned again");
     // The old numbers are no longer in the file either.
     assert_eq!(look_at(&numbers(&next, Some(&position(3))), 9..=9), 0);
@@ -98,6 +98,6 @@ fn sequence_checks_continue_in_memory_if_the_file_is_unusable() {
     let sequences = Sequences::new(folder.path(), "orders");
     let kept = numbers(&sequences, None);
     assert_eq!(look_at(&kept, 1..=3), 0);
-    sequences.write(&position(3));
+    sequences.write_numbers(&position(3));
     assert_eq!(look_at(&kept, 3..=3), 1, "it still knows them itself");
 }

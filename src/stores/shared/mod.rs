@@ -71,7 +71,7 @@ impl StoreContent {
 }
 
 /// A name for one session's ownership of a checkpoint.
-pub(crate) fn new_owner() -> String {
+pub(crate) fn new_owner_id() -> String {
     format!("{:032x}", rand::random::<u128>())
 }
 
@@ -179,7 +179,7 @@ impl SharedState {
         }
     }
 
-    pub(crate) fn place(&self) -> &SharedStorage {
+    pub(crate) fn storage_config(&self) -> &SharedStorage {
         &self.place
     }
 
@@ -205,14 +205,16 @@ impl SharedState {
 }
 
 /// Runs work with a shared store on a thread that may block. Connections that the work opens end with it.
-pub(crate) fn blocking<T>(work: impl Future<Output = Result<T, DeliveryError>>) -> Result<T, DeliveryError> {
+pub(crate) fn block_on_own_runtime<T>(
+    work: impl Future<Output = Result<T, DeliveryError>>,
+) -> Result<T, DeliveryError> {
     // The pipeline's own runtime may shut down while this thread still waits.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| DeliveryError::unavailable(format!("cannot start a runtime: {error}")))?;
     runtime.block_on(work)
 }
 
-fn stores_of(pipeline: &Pipeline) -> Vec<(StoreContent, SharedState)> {
+fn configured_shared_stores(pipeline: &Pipeline) -> Vec<(StoreContent, SharedState)> {
     let mut stores = Vec::new();
     if let Checkpoint::Shared(place) = &pipeline.checkpoint {
         stores.push((StoreContent::Checkpoint, SharedState::new(place, &pipeline.name)));
@@ -226,7 +228,7 @@ fn stores_of(pipeline: &Pipeline) -> Vec<(StoreContent, SharedState)> {
 /// Checks that the pipeline's shared stores can be read and written, without changing or creating anything.
 pub(crate) async fn preflight(pipeline: &Pipeline) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for (content, mut state) in stores_of(pipeline) {
+    for (content, mut state) in configured_shared_stores(pipeline) {
         let checking = async {
             // Nobody is the owner under this name, so the save changes nothing.
             state.save("check", "").await?;
@@ -249,7 +251,7 @@ pub(crate) async fn preflight(pipeline: &Pipeline) -> Vec<Finding> {
 
 /// Logs the settings under which a store forgets. Only NATS has such settings of its own.
 pub(crate) async fn warn_of_risks(pipeline: Pipeline) {
-    for (content, mut state) in stores_of(&pipeline) {
+    for (content, mut state) in configured_shared_stores(&pipeline) {
         if matches!(*state.place, SharedStorage::Nats { .. }) {
             state.risks(content).await.iter().flatten().for_each(Finding::log);
         }

@@ -6,7 +6,7 @@ use rustls::ClientConfig;
 
 use super::{NO_DELETE, NO_PRIMARY, OTHER_TABLE, Shelf, StateServer, StoreContent};
 use crate::clients::mysql::client::MysqlClient;
-use crate::clients::mysql::{MysqlClientError, quote_escaped, takes_writes};
+use crate::clients::mysql::{MysqlClientError, accepts_writes, quote_string_literal};
 use crate::clients::tls;
 use crate::config::{MysqlDsn, MysqlHost, StateTable};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
@@ -19,7 +19,7 @@ const COLUMNS: &str = "(pipeline varchar(63) NOT NULL, kind varchar(32) NOT NULL
 const NO_SUCH_TABLE: u16 = 1146;
 const ACTION: &str = "run a statement";
 const CHECKPOINT: &str = "checkpoint";
-/// This SQL mode lets a backslash escape, as [`quote_escaped`] needs it.
+/// This SQL mode lets a backslash escape, as [`quote_string_literal`] needs it.
 const SETTINGS: [&str; 3] = [
     "SET NAMES utf8mb4",
     "SET autocommit = 1",
@@ -46,8 +46,8 @@ impl MysqlState {
                 Ok(Some(client)) => {
                     return Ok(Self {
                         client,
-                        table: table.quoted('`'),
-                        pipeline: quote_escaped(pipeline),
+                        table: table.quoted_name('`'),
+                        pipeline: quote_string_literal(pipeline),
                     });
                 }
                 Ok(None) => {}
@@ -63,13 +63,15 @@ impl MysqlState {
         match self.client.query(ACTION, &sql).await {
             Ok(rows) => Ok(Some(rows.into_iter().flatten().flatten().collect())),
             Err(MysqlClientError::Server { source, .. }) if source.code == NO_SUCH_TABLE => Ok(None),
-            Err(error) => Err(failure(&error)),
+            Err(error) => Err(to_delivery_error(&error)),
         }
     }
 
     /// `read_only` does not stop an administrator, whose writes would stay on a demoted server.
     async fn require_primary(&mut self) -> Result<(), DeliveryError> {
-        let is_primary = is_primary(&mut self.client).await.map_err(|error| failure(&error))?;
+        let is_primary = is_primary(&mut self.client)
+            .await
+            .map_err(|error| to_delivery_error(&error))?;
         is_primary
             .then_some(())
             .ok_or_else(|| DeliveryError::unavailable(NO_PRIMARY.to_owned()))
@@ -79,8 +81,8 @@ impl MysqlState {
         format!("CREATE TABLE IF NOT EXISTS {} {COLUMNS}", self.table)
     }
 
-    fn insertion(&self, kind: &str, id: i64, column: &str, value: &str) -> String {
-        let (table, pipeline, value) = (&self.table, &self.pipeline, quote_escaped(value));
+    fn upsert_sql(&self, kind: &str, id: i64, column: &str, value: &str) -> String {
+        let (table, pipeline, value) = (&self.table, &self.pipeline, quote_string_literal(value));
         format!(
             "INSERT INTO {table} (pipeline, kind, id, {column}) VALUES ({pipeline}, '{kind}', {id}, {value}) \
              ON DUPLICATE KEY UPDATE {column} = VALUES({column})"
@@ -88,12 +90,12 @@ impl MysqlState {
     }
 
     /// Sets one column of a row. Creates the row and the table if they are missing.
-    async fn write(&mut self, kind: &str, id: i64, column: &str, value: &str) -> Result<(), DeliveryError> {
-        if self.query(self.insertion(kind, id, column, value)).await?.is_some() {
+    async fn upsert_column(&mut self, kind: &str, id: i64, column: &str, value: &str) -> Result<(), DeliveryError> {
+        if self.query(self.upsert_sql(kind, id, column, value)).await?.is_some() {
             return Ok(());
         }
         self.query(self.create_table_sql()).await?;
-        let rows = self.query(self.insertion(kind, id, column, value)).await?;
+        let rows = self.query(self.upsert_sql(kind, id, column, value)).await?;
         rows.map(drop)
             .ok_or_else(|| DeliveryError::unavailable("the table was dropped".to_owned()))
     }
@@ -103,7 +105,7 @@ impl MysqlState {
         format!("pipeline = {} AND kind = '{kind}'", self.pipeline)
     }
 
-    async fn select(&mut self, column: &str, condition: String) -> Result<Vec<String>, DeliveryError> {
+    async fn select_column(&mut self, column: &str, condition: String) -> Result<Vec<String>, DeliveryError> {
         let sql = format!("SELECT {column} FROM {} WHERE {condition}", self.table);
         Ok(self.query(sql).await?.unwrap_or_default())
     }
@@ -124,7 +126,7 @@ impl StateServer for MysqlState {
 
     async fn check_rights(&mut self) -> Result<(), DeliveryError> {
         if self
-            .query(dry_run_sql(self.insertion(CHECKPOINT, 0, "owner", "")))
+            .query(dry_run_sql(self.upsert_sql(CHECKPOINT, 0, "owner", "")))
             .await?
             .is_none()
         {
@@ -135,19 +137,19 @@ impl StateServer for MysqlState {
 
     async fn claim(&mut self, owner: &str) -> Result<Option<String>, DeliveryError> {
         self.require_primary().await?;
-        self.write(CHECKPOINT, 0, "owner", owner).await?;
+        self.upsert_column(CHECKPOINT, 0, "owner", owner).await?;
         self.read().await
     }
 
     async fn read(&mut self) -> Result<Option<String>, DeliveryError> {
         Ok(self
-            .select("document", self.own_rows_condition(CHECKPOINT))
+            .select_column("document", self.own_rows_condition(CHECKPOINT))
             .await?
             .pop())
     }
 
     async fn read_others(&mut self) -> Result<Vec<String>, DeliveryError> {
-        self.select(
+        self.select_column(
             "document",
             format!("pipeline <> {} AND kind = '{CHECKPOINT}'", self.pipeline),
         )
@@ -159,33 +161,33 @@ impl StateServer for MysqlState {
         let owned = format!(
             "{} AND id = 0 AND owner = {}",
             self.own_rows_condition(CHECKPOINT),
-            quote_escaped(owner)
+            quote_string_literal(owner)
         );
         self.query(format!(
             "UPDATE {} SET document = {} WHERE {owned}",
             self.table,
-            quote_escaped(document)
+            quote_string_literal(document)
         ))
         .await?;
         // No name becomes the owner twice, so an owner after the UPDATE was the owner during it.
-        Ok(!self.select("id", owned + " FOR UPDATE").await?.is_empty())
+        Ok(!self.select_column("id", owned + " FOR UPDATE").await?.is_empty())
     }
 
     async fn put(&mut self, shelf: Shelf, documents: &[(i64, String)]) -> Result<(), DeliveryError> {
         self.require_primary().await?;
         for (id, document) in documents {
-            self.write(shelf.name(), *id, "document", document).await?;
+            self.upsert_column(shelf.name(), *id, "document", document).await?;
         }
         Ok(())
     }
 
     async fn document(&mut self, shelf: Shelf, id: i64) -> Result<Option<String>, DeliveryError> {
         let condition = format!("{} AND id = {id}", self.own_rows_condition(shelf.name()));
-        Ok(self.select("document", condition).await?.pop())
+        Ok(self.select_column("document", condition).await?.pop())
     }
 
     async fn ids(&mut self, shelf: Shelf) -> Result<Vec<i64>, DeliveryError> {
-        let ids = self.select("id", self.own_rows_condition(shelf.name())).await?;
+        let ids = self.select_column("id", self.own_rows_condition(shelf.name())).await?;
         let number = |id: &String| id.parse().map_err(|_| DeliveryError::refused(OTHER_TABLE.to_owned()));
         ids.iter().map(number).collect()
     }
@@ -204,7 +206,7 @@ impl StateServer for MysqlState {
 
 /// Makes the server check the rights for a statement, without running it.
 fn dry_run_sql(sql: String) -> String {
-    format!("PREPARE trial FROM {}", quote_escaped(&sql))
+    format!("PREPARE trial FROM {}", quote_string_literal(&sql))
 }
 
 /// Connects to one server. Returns `None` if it is read-only.
@@ -222,11 +224,11 @@ async fn connect_if_writable(
 
 async fn is_primary(client: &mut MysqlClient) -> Result<bool, MysqlClientError> {
     let sql = "SELECT @@read_only AS `read_only`, @@innodb_read_only AS `innodb_read_only`";
-    let variables = client.query_named(ACTION, sql).await?.pop().unwrap_or_default();
-    Ok(takes_writes(|name| variables.get(name).map(String::as_str)))
+    let variables = client.query_as_maps(ACTION, sql).await?.pop().unwrap_or_default();
+    Ok(accepts_writes(|name| variables.get(name).map(String::as_str)))
 }
 
-fn failure(error: &MysqlClientError) -> DeliveryError {
+fn to_delivery_error(error: &MysqlClientError) -> DeliveryError {
     let MysqlClientError::Server { source, .. } = error else {
         return DeliveryError::unavailable(error_chain(error));
     };

@@ -43,7 +43,7 @@ struct OwnedCheckpoint {
     document: Option<String>,
 }
 
-fn failure(error: impl Display) -> DeliveryError {
+fn to_delivery_error(error: impl Display) -> DeliveryError {
     DeliveryError::unavailable(error.to_string())
 }
 
@@ -63,10 +63,13 @@ impl NatsState {
     }
 
     /// Ends the work when the connection fails. The library would only time out.
-    async fn watched<T>(&self, work: impl Future<Output = Result<T, DeliveryError>>) -> Result<T, DeliveryError> {
+    async fn run_while_connected<T>(
+        &self,
+        work: impl Future<Output = Result<T, DeliveryError>>,
+    ) -> Result<T, DeliveryError> {
         tokio::select! {
             biased; // nothing is begun on a failed connection
-            error = self.connection.failed() => Err(error),
+            error = self.connection.wait_for_failure() => Err(error),
             result = Box::pin(work) => result,
         }
     }
@@ -77,13 +80,13 @@ impl NatsState {
             Ok(_) => Ok(true),
             Err(error) => match error.kind() {
                 GetStreamErrorKind::JetStream(error) if error.error_code() == ErrorCode::STREAM_NOT_FOUND => Ok(false),
-                _ => Err(failure(error)),
+                _ => Err(to_delivery_error(error)),
             },
         }
     }
 
     /// The size limit for a new bucket: none, unless the account demands one. It takes at most a quarter of the free room.
-    async fn size_limit(&self, most: i64) -> i64 {
+    async fn query_bucket_size_limit(&self, most: i64) -> i64 {
         let Ok(account) = self.jetstream.query_account().await else {
             return 0;
         };
@@ -105,20 +108,20 @@ impl NatsState {
         }
     }
 
-    async fn keys(&self, creates: bool) -> Result<Option<kv::Store>, DeliveryError> {
+    async fn open_kv_store(&self, creates: bool) -> Result<Option<kv::Store>, DeliveryError> {
         if self.has_stream("KV").await? {
             return self
                 .jetstream
                 .get_key_value(&self.bucket.name)
                 .await
                 .map(Some)
-                .map_err(failure);
+                .map_err(to_delivery_error);
         }
         let config = kv::Config {
             bucket: self.bucket.name.clone(),
             history: 1,
             max_bytes: if creates {
-                self.size_limit(CHECKPOINT_BYTES).await
+                self.query_bucket_size_limit(CHECKPOINT_BYTES).await
             } else {
                 0
             },
@@ -126,24 +129,33 @@ impl NatsState {
             ..kv::Config::default()
         };
         match creates {
-            true => self.jetstream.create_key_value(config).await.map(Some).map_err(failure),
+            true => self
+                .jetstream
+                .create_key_value(config)
+                .await
+                .map(Some)
+                .map_err(to_delivery_error),
             false => Ok(None),
         }
     }
 
-    async fn objects(&self, creates: bool) -> Result<Option<ObjectStore>, DeliveryError> {
+    async fn open_object_store(&self, creates: bool) -> Result<Option<ObjectStore>, DeliveryError> {
         if self.has_stream("OBJ").await? {
             return self
                 .jetstream
                 .get_object_store(&self.bucket.name)
                 .await
                 .map(Some)
-                .map_err(failure);
+                .map_err(to_delivery_error);
         }
         let config = object_store::Config {
             bucket: self.bucket.name.clone(),
             num_replicas: self.bucket.replicas,
-            max_bytes: if creates { self.size_limit(SHELF_BYTES).await } else { 0 },
+            max_bytes: if creates {
+                self.query_bucket_size_limit(SHELF_BYTES).await
+            } else {
+                0
+            },
             ..object_store::Config::default()
         };
         match creates {
@@ -152,28 +164,28 @@ impl NatsState {
                 .create_object_store(config)
                 .await
                 .map(Some)
-                .map_err(failure),
+                .map_err(to_delivery_error),
             false => Ok(None),
         }
     }
 
-    async fn object_stream(&self) -> Result<Stream<()>, DeliveryError> {
+    async fn open_object_stream(&self) -> Result<Stream<()>, DeliveryError> {
         let name = format!("OBJ_{}", self.bucket.name);
-        self.jetstream.get_stream_no_info(name).await.map_err(failure)
+        self.jetstream.get_stream_no_info(name).await.map_err(to_delivery_error)
     }
 
-    async fn purge(&self, subject: String) -> Result<(), DeliveryError> {
-        self.object_stream()
+    async fn purge_subject(&self, subject: String) -> Result<(), DeliveryError> {
+        self.open_object_stream()
             .await?
             .purge()
             .filter(subject)
             .await
             .map(drop)
-            .map_err(failure)
+            .map_err(to_delivery_error)
     }
 
     /// Adds or replaces one object, and removes the chunks that no object uses afterwards.
-    async fn replace(&self, objects: &ObjectStore, name: &str, document: &str) -> Result<(), DeliveryError> {
+    async fn put_object(&self, objects: &ObjectStore, name: &str, document: &str) -> Result<(), DeliveryError> {
         let (bucket, earlier) = (&self.bucket.name, objects.info(name).await.ok());
         let object = NewObject {
             bucket,
@@ -184,19 +196,19 @@ impl NatsState {
         if let Err(FailedWrite { error, stray_chunks }) = object.write(&self.jetstream).await {
             if let Some(subject) = stray_chunks {
                 // The operator needs the first error.
-                let _ = self.purge(subject).await;
+                let _ = self.purge_subject(subject).await;
             }
-            return Err(failure(error));
+            return Err(to_delivery_error(error));
         }
         match earlier {
-            Some(earlier) => self.purge(chunk_subject(bucket, &earlier.nuid)).await,
+            Some(earlier) => self.purge_subject(chunk_subject(bucket, &earlier.nuid)).await,
             None => Ok(()),
         }
     }
 
     /// The checkpoint and its revision, which is 0 for a key that never existed.
-    async fn entry(keys: &kv::Store, key: &str) -> Result<(OwnedCheckpoint, u64), DeliveryError> {
-        Ok(match keys.entry(key).await.map_err(failure)? {
+    async fn read_checkpoint(keys: &kv::Store, key: &str) -> Result<(OwnedCheckpoint, u64), DeliveryError> {
+        Ok(match keys.entry(key).await.map_err(to_delivery_error)? {
             None => (OwnedCheckpoint::default(), 0),
             Some(entry) if entry.operation != Operation::Put => (OwnedCheckpoint::default(), entry.revision),
             Some(entry) => {
@@ -215,28 +227,28 @@ impl NatsState {
 
     /// Replaces the checkpoint by what `change` makes of it, unless somebody else changes it in between. Returns the new
     /// checkpoint; `None` if `change` declines.
-    async fn update(
+    async fn update_checkpoint(
         &self,
         creates: bool,
         change: impl Fn(OwnedCheckpoint) -> Option<OwnedCheckpoint>,
     ) -> Result<Option<OwnedCheckpoint>, DeliveryError> {
-        let Some(keys) = self.keys(creates).await? else {
+        let Some(keys) = self.open_kv_store(creates).await? else {
             return Ok(None);
         };
         for _ in 0..TRIES {
-            let (old, revision) = Self::entry(&keys, &self.key).await?;
+            let (old, revision) = Self::read_checkpoint(&keys, &self.key).await?;
             let Some(new) = change(old) else { return Ok(None) };
-            let value = serde_json::to_vec(&new).map_err(failure)?;
+            let value = serde_json::to_vec(&new).map_err(to_delivery_error)?;
             match keys.update(&self.key, value.into(), revision).await {
                 Ok(_) => return Ok(Some(new)),
                 Err(error) if error.kind() == UpdateErrorKind::WrongLastRevision => {}
-                Err(error) => return Err(failure(error)),
+                Err(error) => return Err(to_delivery_error(error)),
             }
         }
-        Err(failure("another instance keeps changing the checkpoint"))
+        Err(to_delivery_error("another instance keeps changing the checkpoint"))
     }
 
-    fn folder(&self, shelf: Shelf) -> String {
+    fn object_name_prefix(&self, shelf: Shelf) -> String {
         format!("{}/{}/", self.key, shelf.name())
     }
 }
@@ -252,7 +264,7 @@ impl StateServer for NatsState {
             content.name(),
         );
         let (name, mut findings) = (&self.bucket.name, Vec::new());
-        let bucket = self.connection.stream(&format!("{kind}_{name}")).await?;
+        let bucket = self.connection.fetch_stream_settings(&format!("{kind}_{name}")).await?;
         let bucket = bucket.unwrap_or_else(|| StreamSettings {
             num_replicas: self.bucket.replicas,
             ..StreamSettings::default()
@@ -281,34 +293,34 @@ impl StateServer for NatsState {
             Some(OwnedCheckpoint { owner, ..old })
         };
         Ok(self
-            .watched(self.update(true, change))
+            .run_while_connected(self.update_checkpoint(true, change))
             .await?
             .and_then(|new| new.document))
     }
 
     async fn read(&mut self) -> Result<Option<String>, DeliveryError> {
-        self.watched(async {
-            let Some(keys) = self.keys(false).await? else {
+        self.run_while_connected(async {
+            let Some(keys) = self.open_kv_store(false).await? else {
                 return Ok(None);
             };
-            Ok(Self::entry(&keys, &self.key).await?.0.document)
+            Ok(Self::read_checkpoint(&keys, &self.key).await?.0.document)
         })
         .await
     }
 
     async fn read_others(&mut self) -> Result<Vec<String>, DeliveryError> {
-        self.watched(async {
+        self.run_while_connected(async {
             let mut documents = Vec::new();
-            if let Some(keys) = self.keys(false).await? {
+            if let Some(keys) = self.open_kv_store(false).await? {
                 let names: Vec<String> = keys
                     .keys()
                     .await
-                    .map_err(failure)?
+                    .map_err(to_delivery_error)?
                     .try_collect()
                     .await
-                    .map_err(failure)?;
+                    .map_err(to_delivery_error)?;
                 for name in names.iter().filter(|name| **name != self.key) {
-                    documents.extend(Self::entry(&keys, name).await?.0.document);
+                    documents.extend(Self::read_checkpoint(&keys, name).await?.0.document);
                 }
             }
             Ok(documents)
@@ -321,17 +333,20 @@ impl StateServer for NatsState {
             let document = Some(document.to_owned());
             (old.owner == owner).then_some(OwnedCheckpoint { document, ..old })
         };
-        Ok(self.watched(self.update(false, change)).await?.is_some())
+        Ok(self
+            .run_while_connected(self.update_checkpoint(false, change))
+            .await?
+            .is_some())
     }
 
     async fn put(&mut self, shelf: Shelf, documents: &[(i64, String)]) -> Result<(), DeliveryError> {
-        self.watched(async {
+        self.run_while_connected(async {
             let objects = self
-                .objects(true)
+                .open_object_store(true)
                 .await?
-                .ok_or_else(|| failure("the object store is missing"))?;
+                .ok_or_else(|| to_delivery_error("the object store is missing"))?;
             for (id, document) in documents {
-                self.replace(&objects, &format!("{}{id}", self.folder(shelf)), document)
+                self.put_object(&objects, &format!("{}{id}", self.object_name_prefix(shelf)), document)
                     .await?;
             }
             Ok(())
@@ -340,18 +355,18 @@ impl StateServer for NatsState {
     }
 
     async fn document(&mut self, shelf: Shelf, id: i64) -> Result<Option<String>, DeliveryError> {
-        self.watched(async {
-            let Some(objects) = self.objects(false).await? else {
+        self.run_while_connected(async {
+            let Some(objects) = self.open_object_store(false).await? else {
                 return Ok(None);
             };
-            let object = match objects.info(format!("{}{id}", self.folder(shelf))).await {
+            let object = match objects.info(format!("{}{id}", self.object_name_prefix(shelf))).await {
                 Err(error) if error.kind() == InfoErrorKind::NotFound => return Ok(None),
                 Ok(object) if object.deleted => return Ok(None),
-                object => object.map_err(failure)?,
+                object => object.map_err(to_delivery_error)?,
             };
             // The library would make a consumer for each object, and an account may allow only a few.
             let (stream, subject) = (
-                self.object_stream().await?,
+                self.open_object_stream().await?,
                 chunk_subject(&self.bucket.name, &object.nuid),
             );
             let (mut document, mut next) = (Vec::new(), 1);
@@ -359,7 +374,7 @@ impl StateServer for NatsState {
                 let chunk = match stream.get_first_raw_message_by_subject(&subject, next).await {
                     // The caller reports a document without its end as damaged.
                     Err(error) if error.kind() == RawMessageErrorKind::NoMessageFound => break,
-                    chunk => chunk.map_err(failure)?,
+                    chunk => chunk.map_err(to_delivery_error)?,
                 };
                 document.extend_from_slice(&chunk.payload);
                 next = chunk.sequence + 1;
@@ -371,7 +386,7 @@ impl StateServer for NatsState {
 
     async fn free_bytes(&mut self, _: Shelf) -> Result<Option<u64>, DeliveryError> {
         let account = self
-            .watched(async { self.jetstream.query_account().await.map_err(failure) })
+            .run_while_connected(async { self.jetstream.query_account().await.map_err(to_delivery_error) })
             .await?;
         // An account can have other limits for each number of replicas.
         let (limit, used) = match account.tiers.get(&format!("R{}", self.bucket.replicas)) {
@@ -384,13 +399,16 @@ impl StateServer for NatsState {
     }
 
     async fn ids(&mut self, shelf: Shelf) -> Result<Vec<i64>, DeliveryError> {
-        self.watched(async {
-            let Some(objects) = self.objects(false).await? else {
+        self.run_while_connected(async {
+            let Some(objects) = self.open_object_store(false).await? else {
                 return Ok(Vec::new());
             };
-            let (mut list, folder) = (objects.list().await.map_err(failure)?, self.folder(shelf));
+            let (mut list, folder) = (
+                objects.list().await.map_err(to_delivery_error)?,
+                self.object_name_prefix(shelf),
+            );
             let mut ids = Vec::new();
-            while let Some(object) = list.try_next().await.map_err(failure)? {
+            while let Some(object) = list.try_next().await.map_err(to_delivery_error)? {
                 ids.extend(object.name.strip_prefix(&folder).and_then(|id| id.parse::<i64>().ok()));
             }
             Ok(ids)
@@ -399,19 +417,21 @@ impl StateServer for NatsState {
     }
 
     async fn remove(&mut self, shelf: Shelf, ids: &[i64]) -> Result<(), DeliveryError> {
-        self.watched(async {
-            let Some(objects) = self.objects(false).await? else {
+        self.run_while_connected(async {
+            let Some(objects) = self.open_object_store(false).await? else {
                 return Ok(());
             };
             for id in ids {
-                let name = format!("{}{id}", self.folder(shelf));
+                let name = format!("{}{id}", self.object_name_prefix(shelf));
                 let object = match objects.info(&name).await {
                     Err(error) if error.kind() == InfoErrorKind::NotFound => continue,
-                    object => object.map_err(failure)?,
+                    object => object.map_err(to_delivery_error)?,
                 };
                 // The library's delete writes a marker. A full server refuses that, and others keep it for ever.
-                self.purge(description_subject(&self.bucket.name, &name)).await?;
-                self.purge(chunk_subject(&self.bucket.name, &object.nuid)).await?;
+                self.purge_subject(description_subject(&self.bucket.name, &name))
+                    .await?;
+                self.purge_subject(chunk_subject(&self.bucket.name, &object.nuid))
+                    .await?;
             }
             Ok(())
         })

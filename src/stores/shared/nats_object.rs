@@ -56,7 +56,10 @@ impl NewObject<'_> {
         // This header removes the object's earlier description.
         let mut headers = HeaderMap::new();
         headers.insert("Nats-Rollup", "sub");
-        let (subject, description) = (description_subject(self.bucket, self.name), self.description(&write_id));
+        let (subject, description) = (
+            description_subject(self.bucket, self.name),
+            self.description_json(&write_id),
+        );
         let stored = async {
             jetstream
                 .publish_with_headers(subject, headers, description)
@@ -72,7 +75,7 @@ impl NewObject<'_> {
         })
     }
 
-    fn description(&self, write_id: &str) -> Bytes {
+    fn description_json(&self, write_id: &str) -> Bytes {
         let description = json!({
             "name": self.name,
             "bucket": self.bucket,

@@ -11,7 +11,7 @@ use super::{NO_DELETE, NO_PRIMARY, OTHER_TABLE, Shelf, StateServer, StoreContent
 use crate::clients::postgres::PostgresClientError;
 use crate::clients::postgres::backend::Backend;
 use crate::clients::postgres::endpoint::PostgresEndpoint;
-use crate::clients::postgres::handover::hand_over;
+use crate::clients::postgres::handover::into_tokio_postgres;
 use crate::clients::postgres::login::{self, ConnectionKind};
 use crate::clients::tls;
 use crate::config::{PostgresDsn, StateTable};
@@ -44,9 +44,9 @@ type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
 
 impl PostgresState {
     pub(super) async fn connect(dsn: &PostgresDsn, table: &StateTable, pipeline: &str) -> Result<Self, DeliveryError> {
-        let (client, connection) = hand_over(Box::pin(connect_to_primary(dsn)).await?)
+        let (client, connection) = into_tokio_postgres(Box::pin(connect_to_primary(dsn)).await?)
             .await
-            .map_err(failure)?;
+            .map_err(to_delivery_error)?;
         let connection = AbortOnDropHandle::new(tokio::spawn(connection));
         let is_utf8 = client
             .query_typed("SELECT current_setting('server_encoding') = 'UTF8'", &[])
@@ -54,15 +54,15 @@ impl PostgresState {
         Ok(Self {
             client,
             _connection: connection,
-            table: table.quoted('"'),
+            table: table.quoted_name('"'),
             pipeline: pipeline.to_owned(),
             schema: table.schema.clone(),
-            is_utf8: column::<bool>(Some(is_utf8.map_err(failure)?))? == [true],
+            is_utf8: first_column_values::<bool>(Some(is_utf8.map_err(to_delivery_error)?))? == [true],
         })
     }
 
     /// The JSON document in characters that the database has.
-    fn storable(&self, document: &str) -> String {
+    fn escape_unless_utf8(&self, document: &str) -> String {
         if self.is_utf8 {
             return document.to_owned();
         }
@@ -82,25 +82,30 @@ impl PostgresState {
         let sql = sql.replace("<durable>", DURABLE).replace("<table>", &self.table);
         match self.client.query_typed(&sql, &[&own[..], more].concat()).await {
             Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => Ok(None),
-            rows => rows.map(Some).map_err(failure),
+            rows => rows.map(Some).map_err(to_delivery_error),
         }
     }
 
     /// Like [`Self::query`], but creates a missing table.
-    async fn write(&self, sql: &str, kind: &str, more: &[Parameter<'_>]) -> Result<Option<Vec<Row>>, DeliveryError> {
+    async fn query_creating_table(
+        &self,
+        sql: &str,
+        kind: &str,
+        more: &[Parameter<'_>],
+    ) -> Result<Option<Vec<Row>>, DeliveryError> {
         if let Some(rows) = self.query(sql, kind, more).await? {
             return Ok(Some(rows));
         }
         let create = format!("CREATE TABLE IF NOT EXISTS {} {COLUMNS}", self.table);
-        self.client.batch_execute(&create).await.map_err(failure)?;
+        self.client.batch_execute(&create).await.map_err(to_delivery_error)?;
         let rows = self.query(sql, kind, more).await?;
         rows.map(Some)
             .ok_or_else(|| DeliveryError::unavailable("the table was dropped".to_owned()))
     }
 
-    async fn select(&self, kind: &str, id: i64) -> Result<Option<String>, DeliveryError> {
+    async fn select_document(&self, kind: &str, id: i64) -> Result<Option<String>, DeliveryError> {
         let sql = "SELECT document FROM <table> WHERE pipeline = $1 AND kind = $2 AND id = $3";
-        Ok(column(self.query(sql, kind, &[(&id, Type::INT8)]).await?)?
+        Ok(first_column_values(self.query(sql, kind, &[(&id, Type::INT8)]).await?)?
             .pop()
             .flatten())
     }
@@ -113,7 +118,7 @@ impl StateServer for PostgresState {
             .client
             .query_typed(sql, &[(&self.table, Type::TEXT)])
             .await
-            .map_err(failure)?;
+            .map_err(to_delivery_error)?;
         Ok(rows
             .iter()
             .map(|_| Finding::warning(content.name(), NO_DELETE))
@@ -127,7 +132,7 @@ impl StateServer for PostgresState {
             .client
             .query_typed(sql, &[(&self.table, Type::TEXT), (&self.schema, Type::TEXT)])
             .await;
-        match column::<bool>(Some(rows.map_err(failure)?))? == [true] {
+        match first_column_values::<bool>(Some(rows.map_err(to_delivery_error)?))? == [true] {
             true => Ok(()),
             false => Err(DeliveryError::refused(format!(
                 "the user may not create the table, or not insert into it. Remedy: {GRANT}"
@@ -138,18 +143,21 @@ impl StateServer for PostgresState {
     async fn claim(&mut self, owner: &str) -> Result<Option<String>, DeliveryError> {
         let sql = "INSERT INTO <table> (pipeline, kind, id, owner) VALUES ($1, $2, 0, $3) \
                    ON CONFLICT (pipeline, kind, id) DO UPDATE SET owner = $3 RETURNING document, <durable>";
-        Ok(column(self.write(sql, "checkpoint", &[(&owner, Type::TEXT)]).await?)?
-            .pop()
-            .flatten())
+        Ok(first_column_values(
+            self.query_creating_table(sql, "checkpoint", &[(&owner, Type::TEXT)])
+                .await?,
+        )?
+        .pop()
+        .flatten())
     }
 
     async fn read(&mut self) -> Result<Option<String>, DeliveryError> {
-        self.select("checkpoint", 0).await
+        self.select_document("checkpoint", 0).await
     }
 
     async fn read_others(&mut self) -> Result<Vec<String>, DeliveryError> {
         let sql = "SELECT document FROM <table> WHERE pipeline <> $1 AND kind = $2 AND document IS NOT NULL";
-        column(self.query(sql, "checkpoint", &[]).await?)
+        first_column_values(self.query(sql, "checkpoint", &[]).await?)
     }
 
     async fn save(&mut self, owner: &str, document: &str) -> Result<bool, DeliveryError> {
@@ -159,7 +167,7 @@ impl StateServer for PostgresState {
             .query(
                 sql,
                 "checkpoint",
-                &[(&owner, Type::TEXT), (&self.storable(document), Type::TEXT)],
+                &[(&owner, Type::TEXT), (&self.escape_unless_utf8(document), Type::TEXT)],
             )
             .await?;
         Ok(rows.is_some_and(|rows| !rows.is_empty()))
@@ -168,9 +176,11 @@ impl StateServer for PostgresState {
     async fn put(&mut self, shelf: Shelf, documents: &[(i64, String)]) -> Result<(), DeliveryError> {
         let sql = "INSERT INTO <table> (pipeline, kind, id, document) SELECT $1, $2, * FROM unnest($3, $4) \
                    ON CONFLICT (pipeline, kind, id) DO UPDATE SET document = excluded.document RETURNING <durable>";
-        let (ids, texts): (Vec<i64>, Vec<String>) =
-            documents.iter().map(|(id, text)| (*id, self.storable(text))).unzip();
-        self.write(
+        let (ids, texts): (Vec<i64>, Vec<String>) = documents
+            .iter()
+            .map(|(id, text)| (*id, self.escape_unless_utf8(text)))
+            .unzip();
+        self.query_creating_table(
             sql,
             shelf.name(),
             &[(&ids, Type::INT8_ARRAY), (&texts, Type::TEXT_ARRAY)],
@@ -180,12 +190,12 @@ impl StateServer for PostgresState {
     }
 
     async fn document(&mut self, shelf: Shelf, id: i64) -> Result<Option<String>, DeliveryError> {
-        self.select(shelf.name(), id).await
+        self.select_document(shelf.name(), id).await
     }
 
     async fn ids(&mut self, shelf: Shelf) -> Result<Vec<i64>, DeliveryError> {
         let sql = "SELECT id FROM <table> WHERE pipeline = $1 AND kind = $2";
-        column(self.query(sql, shelf.name(), &[]).await?)
+        first_column_values(self.query(sql, shelf.name(), &[]).await?)
     }
 
     async fn remove(&mut self, shelf: Shelf, ids: &[i64]) -> Result<(), DeliveryError> {
@@ -200,7 +210,7 @@ impl StateServer for PostgresState {
 async fn connect_to_primary(dsn: &PostgresDsn) -> Result<Backend, DeliveryError> {
     let tls = tls::client_config(&dsn.ssl, tls::LIBPQ).map_err(|error| DeliveryError::refused(error_chain(&error)))?;
     let mut last = NO_PRIMARY.to_owned();
-    for endpoint in PostgresEndpoint::all(dsn) {
+    for endpoint in PostgresEndpoint::list_from_dsn(dsn) {
         let writable = async {
             let mut backend = login::connect(dsn, &endpoint, &tls, ConnectionKind::Ordinary).await?;
             let rows = backend
@@ -219,14 +229,14 @@ async fn connect_to_primary(dsn: &PostgresDsn) -> Result<Backend, DeliveryError>
 }
 
 /// The first value of each row.
-fn column<T: FromSqlOwned>(rows: Option<Vec<Row>>) -> Result<Vec<T>, DeliveryError> {
+fn first_column_values<T: FromSqlOwned>(rows: Option<Vec<Row>>) -> Result<Vec<T>, DeliveryError> {
     let values = rows.into_iter().flatten().map(|row| row.try_get(0));
     values
         .collect::<Result<_, _>>()
         .map_err(|_| DeliveryError::refused(OTHER_TABLE.to_owned()))
 }
 
-fn failure(error: tokio_postgres::Error) -> DeliveryError {
+fn to_delivery_error(error: tokio_postgres::Error) -> DeliveryError {
     // Leave out the error's detail, which can quote a row.
     let Some(error) = error.as_db_error() else {
         return DeliveryError::unavailable(error_chain(&error));

@@ -3,7 +3,7 @@
 use redis::{Pipeline, Value};
 
 use super::{Shelf, StateServer};
-use crate::clients::redis::{RedisConnection, RedisNodes, text_of};
+use crate::clients::redis::{RedisConnection, RedisNodes, reply_text};
 use crate::config::{RedisConfig, RedisWait};
 use crate::model::delivery::DeliveryError;
 
@@ -12,14 +12,14 @@ use crate::model::delivery::DeliveryError;
 const PIECE_BYTES: usize = 512 << 10;
 
 /// The hash field for a piece of a document.
-fn field_of(id: i64, piece: usize) -> String {
+fn hash_field_name(id: i64, piece: usize) -> String {
     match piece {
         0 => id.to_string(),
         _ => format!("{id}.{piece}"),
     }
 }
 
-fn key_of(config: &RedisConfig, pipeline: &str, kind: &str) -> String {
+fn state_hash_key(config: &RedisConfig, pipeline: &str, kind: &str) -> String {
     format!("{}tailpost:{pipeline}:{kind}", config.prefix)
 }
 
@@ -39,7 +39,7 @@ pub(crate) struct WatchedCheckpoint {
 impl RedisCheckpoint {
     pub(crate) fn new(config: &RedisConfig, pipeline: &str) -> Self {
         Self {
-            key: key_of(config, pipeline, "checkpoint"),
+            key: state_hash_key(config, pipeline, "checkpoint"),
             wait: config.wait,
         }
     }
@@ -58,12 +58,12 @@ impl RedisCheckpoint {
             commands.cmd("HSET").arg(&self.key).arg("owner").arg(owner);
             commands.cmd("HGET").arg(&self.key).arg("document");
         };
-        let answers = connection.transaction(commands).await?.unwrap_or_default();
-        if let Some(failure) = answers.iter().find_map(|answer| connection.failure_in(answer)) {
+        let answers = connection.run_transaction(commands).await?.unwrap_or_default();
+        if let Some(failure) = answers.iter().find_map(|answer| connection.failure_from_reply(answer)) {
             return Err(DeliveryError::refused(failure.error.text));
         }
-        connection.wait(self.wait).await?;
-        Ok(answers.last().and_then(text_of))
+        connection.wait_for_durability(self.wait).await?;
+        Ok(answers.last().and_then(reply_text))
     }
 
     /// Watches the checkpoint. Returns `None` if `owner` is not its owner.
@@ -76,19 +76,19 @@ impl RedisCheckpoint {
         commands.cmd("WATCH").arg(&self.key);
         commands.cmd("HGET").arg(&self.key).arg("document");
         commands.cmd("HGET").arg(&self.key).arg("owner");
-        let mut answers = connection.run(&commands).await?;
-        let mut last = || answers.pop().as_ref().and_then(text_of);
+        let mut answers = connection.run_commands(&commands).await?;
+        let mut last = || answers.pop().as_ref().and_then(reply_text);
         let (found, document) = (last(), last());
         if found.as_deref() != Some(owner) {
             // An empty transaction ends the watch.
-            connection.transaction(|_| {}).await?;
+            connection.run_transaction(|_| {}).await?;
             return Ok(None);
         }
         Ok(Some(WatchedCheckpoint { document }))
     }
 
     /// Adds the command that sets or removes the checkpoint.
-    pub(crate) fn write(&self, commands: &mut Pipeline, document: Option<&str>) {
+    pub(crate) fn add_write_command(&self, commands: &mut Pipeline, document: Option<&str>) {
         let name = if document.is_some() { "HSET" } else { "HDEL" };
         commands.cmd(name).arg(&self.key).arg("document").arg(document);
     }
@@ -104,7 +104,7 @@ pub(super) struct RedisState {
 }
 
 /// The connection to the primary of this key.
-async fn connection_for<'a>(
+async fn ensure_connection<'a>(
     connections: &'a mut Vec<(String, RedisConnection)>,
     nodes: &RedisNodes,
     key: &str,
@@ -130,17 +130,19 @@ impl RedisState {
     }
 
     /// Runs one command on the hash of this kind. A write also waits for the replicas.
-    async fn run(
+    async fn run_hash_command(
         &mut self,
         name: &str,
         kind: &str,
         arguments: impl redis::ToRedisArgs,
     ) -> Result<Value, DeliveryError> {
-        let key = key_of(&self.nodes.config, &self.pipeline, kind);
-        let connection = connection_for(&mut self.connections, &self.nodes, &key).await?;
-        let answer = connection.ask(redis::cmd(name).arg(&key).arg(arguments)).await?;
+        let key = state_hash_key(&self.nodes.config, &self.pipeline, kind);
+        let connection = ensure_connection(&mut self.connections, &self.nodes, &key).await?;
+        let answer = connection
+            .run_command(redis::cmd(name).arg(&key).arg(arguments))
+            .await?;
         if matches!(name, "HSET" | "HDEL") {
-            connection.wait(self.nodes.config.wait).await?;
+            connection.wait_for_durability(self.nodes.config.wait).await?;
         }
         Ok(answer)
     }
@@ -148,27 +150,33 @@ impl RedisState {
 
 impl StateServer for RedisState {
     async fn claim(&mut self, owner: &str) -> Result<Option<String>, DeliveryError> {
-        let connection = connection_for(&mut self.connections, &self.nodes, &self.checkpoint.key).await?;
+        let connection = ensure_connection(&mut self.connections, &self.nodes, &self.checkpoint.key).await?;
         self.checkpoint.claim(connection, owner).await
     }
 
     async fn read(&mut self) -> Result<Option<String>, DeliveryError> {
-        Ok(text_of(&self.run("HGET", "checkpoint", "document").await?))
+        Ok(reply_text(
+            &self.run_hash_command("HGET", "checkpoint", "document").await?,
+        ))
     }
 
     /// In a cluster, this scans only the node of the pipeline's own key.
     async fn read_others(&mut self) -> Result<Vec<String>, DeliveryError> {
         let own = &self.checkpoint.key;
-        let connection = connection_for(&mut self.connections, &self.nodes, own).await?;
+        let connection = ensure_connection(&mut self.connections, &self.nodes, own).await?;
         let (mut cursor, mut documents) = ("0".to_owned(), Vec::new());
         loop {
             let options = ["MATCH", "*tailpost:*:checkpoint", "COUNT", "1000"];
-            let answer = connection.ask(redis::cmd("SCAN").arg(&cursor).arg(&options)).await?;
+            let answer = connection
+                .run_command(redis::cmd("SCAN").arg(&cursor).arg(&options))
+                .await?;
             let (next, keys): (String, Vec<String>) = redis::from_redis_value(answer)
                 .map_err(|_| DeliveryError::unavailable("the answer to SCAN is no list of keys".to_owned()))?;
             for key in keys.iter().filter(|key| *key != own) {
-                documents.extend(text_of(
-                    &connection.ask(redis::cmd("HGET").arg(key).arg("document")).await?,
+                documents.extend(reply_text(
+                    &connection
+                        .run_command(redis::cmd("HGET").arg(key).arg("document"))
+                        .await?,
                 ));
             }
             if next == "0" {
@@ -180,20 +188,20 @@ impl StateServer for RedisState {
 
     async fn save(&mut self, owner: &str, document: &str) -> Result<bool, DeliveryError> {
         let checkpoint = &self.checkpoint;
-        let connection = connection_for(&mut self.connections, &self.nodes, &checkpoint.key).await?;
+        let connection = ensure_connection(&mut self.connections, &self.nodes, &checkpoint.key).await?;
         if checkpoint.watch(connection, owner).await?.is_none() {
             return Ok(false);
         }
         let Some(answers) = connection
-            .transaction(|commands| checkpoint.write(commands, Some(document)))
+            .run_transaction(|commands| checkpoint.add_write_command(commands, Some(document)))
             .await?
         else {
             return Ok(false);
         };
-        if let Some(failure) = answers.iter().find_map(|answer| connection.failure_in(answer)) {
+        if let Some(failure) = answers.iter().find_map(|answer| connection.failure_from_reply(answer)) {
             return Err(failure.error);
         }
-        connection.wait(checkpoint.wait).await?;
+        connection.wait_for_durability(checkpoint.wait).await?;
         Ok(true)
     }
 
@@ -202,16 +210,16 @@ impl StateServer for RedisState {
         for (id, document) in documents {
             let pieces = document.as_bytes().chunks(PIECE_BYTES).chain([&[][..]]);
             let pieces = pieces.take(document.len() / PIECE_BYTES + 1).enumerate();
-            fields.extend(pieces.map(|(number, piece)| (field_of(*id, number), piece)));
+            fields.extend(pieces.map(|(number, piece)| (hash_field_name(*id, number), piece)));
         }
-        self.run("HSET", shelf.name(), fields).await.map(drop)
+        self.run_hash_command("HSET", shelf.name(), fields).await.map(drop)
     }
 
     async fn document(&mut self, shelf: Shelf, id: i64) -> Result<Option<String>, DeliveryError> {
         let mut document = Vec::new();
         loop {
-            let field = field_of(id, document.len() / PIECE_BYTES);
-            let Value::BulkString(piece) = self.run("HGET", shelf.name(), field).await? else {
+            let field = hash_field_name(id, document.len() / PIECE_BYTES);
+            let Value::BulkString(piece) = self.run_hash_command("HGET", shelf.name(), field).await? else {
                 return Ok(None);
             };
             document.extend_from_slice(&piece);
@@ -222,9 +230,9 @@ impl StateServer for RedisState {
     }
 
     async fn free_bytes(&mut self, shelf: Shelf) -> Result<Option<u64>, DeliveryError> {
-        let key = key_of(&self.nodes.config, &self.pipeline, shelf.name());
-        let connection = connection_for(&mut self.connections, &self.nodes, &key).await?;
-        let info = connection.info("memory").await?;
+        let key = state_hash_key(&self.nodes.config, &self.pipeline, shelf.name());
+        let connection = ensure_connection(&mut self.connections, &self.nodes, &key).await?;
+        let info = connection.fetch_info("memory").await?;
         let number = |name: &str| {
             info.lines()
                 .find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok())
@@ -236,15 +244,18 @@ impl StateServer for RedisState {
     }
 
     async fn ids(&mut self, shelf: Shelf) -> Result<Vec<i64>, DeliveryError> {
-        let fields = self.run("HKEYS", shelf.name(), None::<&str>).await?;
+        let fields = self.run_hash_command("HKEYS", shelf.name(), None::<&str>).await?;
         let fields = fields.as_sequence().unwrap_or_default().iter();
-        Ok(fields.filter_map(|field| text_of(field)?.parse().ok()).collect())
+        Ok(fields.filter_map(|field| reply_text(field)?.parse().ok()).collect())
     }
 
     async fn remove(&mut self, shelf: Shelf, ids: &[i64]) -> Result<(), DeliveryError> {
         for piece in 0.. {
-            let fields: Vec<String> = ids.iter().map(|id| field_of(*id, piece)).collect();
-            if !matches!(self.run("HDEL", shelf.name(), fields).await?, Value::Int(1..)) {
+            let fields: Vec<String> = ids.iter().map(|id| hash_field_name(*id, piece)).collect();
+            if !matches!(
+                self.run_hash_command("HDEL", shelf.name(), fields).await?,
+                Value::Int(1..)
+            ) {
                 break;
             }
         }

@@ -14,7 +14,7 @@ use tracing::Instrument;
 use super::PipelineError;
 use super::parts::Parts;
 use super::sink_progress::SinkIndex;
-use super::tail::{Nowhere, for_visit, run_without_checkpoint, visitor};
+use super::tail::{Nowhere, run_without_checkpoint, strip_side_effects, unique_reader_identity};
 use crate::config::pipeline::OnFault;
 use crate::config::{ErrorPolicy, Pipeline, Processor};
 use crate::model::acks::Acks;
@@ -75,8 +75,8 @@ pub(crate) async fn replay(
 ) -> Result<Totals, PipelineError> {
     let span = tracing::info_span!("replay", name = pipeline.name);
     let is_cleaned = pipeline.cleanup.is_some();
-    let pipeline = for_replay(pipeline, &request);
-    let status = crate::supervisor::status_of(&pipeline);
+    let pipeline = pipeline_for_replay(pipeline, &request);
+    let status = crate::supervisor::new_pipeline_status(&pipeline);
     let ReplayRequest {
         times,
         published,
@@ -92,7 +92,9 @@ pub(crate) async fn replay(
             order_by,
             kept,
         } => {
-            let from = Position::Backfill(Box::new(BackfillPosition::before(published.in_log().into())));
+            let from = Position::Backfill(Box::new(BackfillPosition::before_first_row(
+                published.log_position().into(),
+            )));
             let rows = RowReplay {
                 times,
                 time_column,
@@ -114,7 +116,7 @@ pub(crate) async fn replay(
         }
     };
     let parts = ReplayParts {
-        source: SourceMaker::new(visitor(&pipeline, "replay"), &pipeline.source, purpose),
+        source: SourceMaker::new(unique_reader_identity(&pipeline, "replay"), &pipeline.source, purpose),
         from,
         bare_ids: Arc::new(bare_ids.map(OnceLock::from).unwrap_or_default()),
         filter,
@@ -143,12 +145,12 @@ pub(crate) async fn replay(
 }
 
 /// Changes the pipeline so that it reads the wanted events, and stores nothing.
-fn for_replay(pipeline: Pipeline, request: &ReplayRequest) -> Pipeline {
+fn pipeline_for_replay(pipeline: Pipeline, request: &ReplayRequest) -> Pipeline {
     let start = match &request.origin {
         ReplayOrigin::Log(start) => start,
         ReplayOrigin::Rows { .. } => &VisitStart::Checkpoint,
     };
-    let mut pipeline = for_visit(pipeline, "replay", start);
+    let mut pipeline = strip_side_effects(pipeline, "replay", start);
     // A replay stores nothing. It counts the events that fail.
     pipeline.dead_letter = None;
     let errors = &mut pipeline.errors;
@@ -158,7 +160,7 @@ fn for_replay(pipeline: Pipeline, request: &ReplayRequest) -> Pipeline {
         }
     }
     if request.to.is_some() {
-        pipeline.route_everything();
+        pipeline.set_fallback_targets();
     }
     let has_holes = matches!(request.origin, ReplayOrigin::Rows { kept: Some(_), .. });
     for processor in &mut pipeline.processors {
@@ -205,7 +207,7 @@ impl Parts for ReplayParts {
     }
 
     fn chain(&self, pipeline: &Pipeline) -> Chain {
-        Chain::with_bare_ids(pipeline, Arc::clone(&self.bare_ids)).sift(
+        Chain::with_bare_ids(pipeline, Arc::clone(&self.bare_ids)).with_replay_filter(
             pipeline,
             &self.conditions,
             Arc::clone(&self.refused),
@@ -214,13 +216,13 @@ impl Parts for ReplayParts {
 
     fn sink(&self, _sink_index: SinkIndex, acks: Acks) -> Result<ReplaySink, SinkError> {
         Ok(match &self.sink {
-            Some(sink) => ReplaySink::Sending(Box::new(sink.make(acks, &self.status)?), self.mark.clone()),
+            Some(sink) => ReplaySink::Sending(Box::new(sink.create_sink(acks, &self.status)?), self.mark.clone()),
             None => ReplaySink::Counting(acks),
         })
     }
 
     async fn source(&self, options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {
-        log.batches.keep_only(self.filter.as_ref());
+        log.batches.init_replay_filter(self.filter.as_ref());
         self.source.run(options, log).await
     }
 }

@@ -65,7 +65,7 @@ impl Sink for ReplaySink {
                 sink.send(seq, outgoing)
             }
             Self::Counting(acks) => {
-                acks.acked(seq);
+                acks.report_acked(seq);
                 Ok(())
             }
         }

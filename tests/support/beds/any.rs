@@ -196,7 +196,7 @@ impl Bed {
                 file: 0,
                 offset: confirmed.0,
             }),
-            Self::Mysql(_) => relay.position().map(|saved| saved.log_place()),
+            Self::Mysql(_) => relay.position().map(|saved| saved.log_coordinates()),
         }
     }
 

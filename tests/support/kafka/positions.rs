@@ -60,7 +60,7 @@ impl<'a> Positions<'a> {
 
     /// The pipeline's last saved position. Reading it fences no instance.
     pub fn saved(&self, pipeline: &str) -> Result<Option<Position>, CheckpointError> {
-        runtime().block_on(self.store(pipeline, WrittenBy::Sink).peek())
+        runtime().block_on(self.store(pipeline, WrittenBy::Sink).peek_position())
     }
 
     /// Writes a record to the topic and commits it.

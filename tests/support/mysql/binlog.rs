@@ -115,7 +115,7 @@ pub fn wait_saved_to_the_end(bed: &MysqlBed, relay: &Relay) {
     eventually(DEADLINE, &format!("saved up to {end}"), || {
         relay
             .saved_mysql()
-            .is_some_and(|saved| saved.place.log_place() >= end.log_place())
+            .is_some_and(|saved| saved.place.log_coordinates() >= end.log_coordinates())
     });
 }
 

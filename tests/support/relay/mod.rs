@@ -134,7 +134,9 @@ impl Relay {
     pub fn letters(&self, file: &str) -> Vec<DeadLetterRow> {
         let store = DeadLetterStore::open_existing(&self.state_dir().join(file)).expect("a file of dead letters");
         let mut all = Vec::new();
-        store.each(|kept| all.push(kept)).expect("read the dead letters");
+        store
+            .for_each_dead_letter(|kept| all.push(kept))
+            .expect("read the dead letters");
         all
     }
 

@@ -41,7 +41,7 @@ pub(super) enum DemoDatabase {
 
 impl DemoDatabase {
     pub(super) fn name(self) -> &'static str {
-        self.wanted().name
+        self.wanted_programs().name
     }
 
     pub(super) fn script(self) -> &'static Script {
@@ -52,7 +52,7 @@ impl DemoDatabase {
         }
     }
 
-    fn wanted(self) -> &'static WantedPrograms {
+    fn wanted_programs(self) -> &'static WantedPrograms {
         match self {
             Self::Postgres => &postgres::WANTED,
             Self::Mysql => &mysql::WANTED,
@@ -75,10 +75,10 @@ pub(super) struct DemoServer {
 impl DemoServer {
     /// Finds the executables, starts an empty database server, and waits until it accepts connections.
     pub(super) async fn start(database: DemoDatabase, folder: &Folder) -> Result<Self, DemoError> {
-        let programs = database.wanted().find()?;
+        let programs = database.wanted_programs().find()?;
         let (process, socket) = match database {
-            DemoDatabase::Postgres => postgres::start(&programs, folder).await?,
-            DemoDatabase::Mysql | DemoDatabase::Mariadb => mysql::start(database, &programs, folder).await?,
+            DemoDatabase::Postgres => postgres::start_server(&programs, folder).await?,
+            DemoDatabase::Mysql | DemoDatabase::Mariadb => mysql::start_server(database, &programs, folder).await?,
         };
         let mut server = Self {
             database,
@@ -86,19 +86,19 @@ impl DemoServer {
             process,
             socket,
         };
-        let ready = wait::until("the database server to accept connections", START, async || {
+        let ready = wait::poll_until_some("the database server to accept connections", START, async || {
             server.process.expect_alive()?;
-            Ok(server.administrator().await.ok())
+            Ok(server.connect_as_admin().await.ok())
         })
         .await;
         match ready {
             Ok(_) => Ok(server),
-            Err(error) => Err(server.process.explained(error)),
+            Err(error) => Err(server.process.add_log_to_timeout(error)),
         }
     }
 
     /// The database server's name and version, for display.
-    pub(super) fn title(&self) -> String {
+    pub(super) fn name_and_version(&self) -> String {
         format!("{} {}", self.database.name(), self.version)
     }
 
@@ -111,8 +111,8 @@ impl DemoServer {
     }
 
     /// Creates the demo application's database, and returns a connection to it with all privileges.
-    pub(super) async fn application(&self) -> Result<DemoConnection, DemoError> {
-        let mut administrator = self.administrator().await?;
+    pub(super) async fn create_application_database(&self) -> Result<DemoConnection, DemoError> {
+        let mut administrator = self.connect_as_admin().await?;
         administrator
             .execute("create the database `shop`", "CREATE DATABASE shop")
             .await?;
@@ -129,7 +129,7 @@ impl DemoServer {
         }
     }
 
-    async fn administrator(&self) -> Result<DemoConnection, DemoError> {
+    async fn connect_as_admin(&self) -> Result<DemoConnection, DemoError> {
         Ok(match self.database {
             DemoDatabase::Postgres => DemoConnection::Postgres(postgres::connect(&self.socket, "postgres").await?),
             DemoDatabase::Mysql | DemoDatabase::Mariadb => DemoConnection::Mysql(mysql::connect(&self.socket).await?),
@@ -154,25 +154,25 @@ impl DemoConnection {
     }
 
     /// Whether the relay is connected and reading the database's log.
-    pub(super) async fn is_streaming(&mut self) -> Result<bool, DemoError> {
+    pub(super) async fn is_relay_streaming(&mut self) -> Result<bool, DemoError> {
         match self {
-            Self::Postgres(client) => postgres::is_streaming(client).await,
-            Self::Mysql(client) => mysql::is_streaming(client).await,
+            Self::Postgres(client) => postgres::is_relay_streaming(client).await,
+            Self::Mysql(client) => mysql::is_relay_streaming(client).await,
         }
     }
 
     /// Returns the current end of the database's log.
-    pub(super) async fn log_end(&mut self) -> Result<LogCoordinates, DemoError> {
+    pub(super) async fn fetch_log_end(&mut self) -> Result<LogCoordinates, DemoError> {
         match self {
-            Self::Postgres(client) => postgres::log_end(client).await,
-            Self::Mysql(client) => mysql::log_end(client).await,
+            Self::Postgres(client) => postgres::fetch_log_end(client).await,
+            Self::Mysql(client) => mysql::fetch_log_end(client).await,
         }
     }
 
     /// Returns a sentence for the demo's output once the log is confirmed up to `place`, and `None` until then.
-    pub(super) async fn confirmed(&mut self, place: LogCoordinates) -> Result<Option<String>, DemoError> {
+    pub(super) async fn check_confirmation(&mut self, place: LogCoordinates) -> Result<Option<String>, DemoError> {
         match self {
-            Self::Postgres(client) => postgres::confirmed(client, place).await,
+            Self::Postgres(client) => postgres::check_confirmation(client, place).await,
             Self::Mysql(_) => Ok(Some(mysql::CONFIRMED.to_owned())),
         }
     }
@@ -180,7 +180,7 @@ impl DemoConnection {
 
 /// Builds a command that runs a server executable as the server's user. It removes the environment variables that start
 /// with a prefix in `settings`, so that the caller's configuration has no effect.
-fn command(program: &Path, folder: &Folder, settings: &[&str]) -> Command {
+fn server_command(program: &Path, folder: &Folder, settings: &[&str]) -> Command {
     let mut command = Command::new(program);
     for (name, _) in env::vars_os() {
         let name_begins = |with: &&str| name.as_encoded_bytes().starts_with(with.as_bytes());

@@ -13,8 +13,8 @@ use crate::cli::demo::process::{Farewell, Process};
 use crate::config::{MysqlDsn, MysqlHost, Ssl, SslMode};
 use crate::model::position::{BinlogCoordinates, LogCoordinates};
 
-use super::programs::{Programs, WantedPrograms, installed, path_folders, said_by};
-use super::{DemoDatabase, START, USER, command};
+use super::programs::{Programs, WantedPrograms, capture_stdout, find_versioned_bin_folders, path_folders};
+use super::{DemoDatabase, START, USER, server_command};
 
 /// How the demo finds MySQL's executables.
 pub(super) static WANTED: WantedPrograms = WantedPrograms {
@@ -24,7 +24,7 @@ pub(super) static WANTED: WantedPrograms = WantedPrograms {
     install: "install the package (Ubuntu: apt-get install mysql-server-core-8.0; Fedora: dnf install mysql-server; \
               macOS: brew install mysql); on Debian, run `tools/servers.sh bin mysql` instead",
     oldest: (8, 0),
-    candidates,
+    candidates: candidate_folders,
     at: |folder| find_programs_near(folder, "mysqld", |said| !said.contains("MariaDB")),
 };
 
@@ -36,10 +36,10 @@ pub(super) static WANTED_MARIADB: WantedPrograms = WantedPrograms {
     install: "install the package (Debian, Ubuntu: apt-get install mariadb-server; Fedora: dnf install mariadb-server; \
               macOS: brew install mariadb)",
     oldest: (10, 6),
-    candidates,
+    candidates: candidate_folders,
     at: |folder| {
         find_programs_near(folder, "mariadbd", |said| said.contains("MariaDB"))
-            .filter(|programs| install_db(&programs.home()).is_some())
+            .filter(|programs| find_install_db_script(&programs.base_dir()).is_some())
     },
 };
 
@@ -47,7 +47,7 @@ pub(super) static WANTED_MARIADB: WantedPrograms = WantedPrograms {
 pub(super) const CONFIRMED: &str =
     "The server needs no confirmation: its own settings decide how long it keeps the binlog.";
 
-fn candidates() -> Vec<PathBuf> {
+fn candidate_folders() -> Vec<PathBuf> {
     // Also search the usual server folders, because most of them are not in an ordinary user's `PATH`.
     let usual = [
         "/usr/sbin",
@@ -69,7 +69,7 @@ fn candidates() -> Vec<PathBuf> {
     path_folders()
         .into_iter()
         .chain(usual)
-        .chain(installed(&by_version))
+        .chain(find_versioned_bin_folders(&by_version))
         .collect()
 }
 
@@ -81,8 +81,8 @@ fn find_programs_near(folder: &Path, name: &str, is_it: impl Fn(&str) -> bool) -
     folders.into_iter().find_map(|folder| {
         // Resolve symbolic links, because the server's other files are located relative to the real executable.
         let program = folder.join(name).canonicalize().ok()?;
-        let said = said_by(Command::new(&program).arg("--no-defaults").arg("--version"))?;
-        let version = version_of(&said).filter(|_| is_it(&said))?.to_owned();
+        let said = capture_stdout(Command::new(&program).arg("--no-defaults").arg("--version"))?;
+        let version = parse_version_output(&said).filter(|_| is_it(&said))?.to_owned();
         let folder = program.parent()?.to_owned();
         Some(Programs { folder, version })
     })
@@ -90,26 +90,26 @@ fn find_programs_near(folder: &Path, name: &str, is_it: impl Fn(&str) -> bool) -
 
 /// Extracts the version from output such as `mysqld  Ver 9.7.4-2 for Linux` or `mariadbd  Ver
 /// 10.11.18-MariaDB-0+deb12u1 for debian-linux-gnu`.
-fn version_of(said: &str) -> Option<&str> {
+fn parse_version_output(said: &str) -> Option<&str> {
     let version = said.split_whitespace().skip_while(|word| *word != "Ver").nth(1)?;
     version.split("-MariaDB").next()
 }
 
 impl Programs {
     /// The server's installation folder, which is passed as `--basedir`.
-    fn home(&self) -> PathBuf {
+    fn base_dir(&self) -> PathBuf {
         self.folder.parent().unwrap_or(&self.folder).to_owned()
     }
 }
 
 /// Finds `mariadb-install-db`, the script that creates MariaDB's system tables.
-fn install_db(home: &Path) -> Option<PathBuf> {
+fn find_install_db_script(home: &Path) -> Option<PathBuf> {
     let places = ["bin", "scripts"].map(|folder| home.join(folder).join("mariadb-install-db"));
     places.into_iter().find(|program| program.is_file())
 }
 
 /// Initializes an empty data directory and starts the server. Returns its process and the path of its socket.
-pub(super) async fn start(
+pub(super) async fn start_server(
     database: DemoDatabase,
     programs: &Programs,
     folder: &Folder,
@@ -117,9 +117,9 @@ pub(super) async fn start(
     let name = database.name();
     let log = folder.path().join("mysql.log");
     let data = folder.path().join("data");
-    let home = programs.home();
+    let home = programs.base_dir();
     let prepared = |program: &Path| {
-        let mut command = command(program, folder, &["MYSQL", "MARIADB"]);
+        let mut command = server_command(program, folder, &["MYSQL", "MARIADB"]);
         command.arg("--no-defaults");
         for (option, path) in [("--basedir=", &home), ("--datadir=", &data)] {
             let mut argument = std::ffi::OsString::from(option);
@@ -131,7 +131,7 @@ pub(super) async fn start(
     let daemon = |program| prepared(&programs.folder.join(program));
     let (mut install, mut server) = match database {
         DemoDatabase::Mariadb => {
-            let installer = install_db(&home).ok_or(DemoError::NoPrograms {
+            let installer = find_install_db_script(&home).ok_or(DemoError::NoPrograms {
                 wanted: &WANTED_MARIADB,
             })?;
             let mut install = prepared(&installer);
@@ -161,7 +161,9 @@ pub(super) async fn start(
         log.clone(),
         Farewell::Wait,
     )?;
-    install.finish("the system tables to be created", START).await?;
+    install
+        .wait_for_success("the system tables to be created", START)
+        .await?;
 
     let socket = folder.path().join("mysql.sock");
     server.arg(format!("--socket={}", socket.display()));
@@ -206,26 +208,26 @@ pub(super) async fn connect(socket: &Path) -> Result<Conn, DemoError> {
     let options = OptsBuilder::default()
         .socket(Some(socket.to_string_lossy()))
         .user(Some("root"));
-    Conn::new(options).await.map_err(failed("connect"))
+    Conn::new(options).await.map_err(error_mapper("connect"))
 }
 
 pub(super) async fn execute(client: &mut Conn, action: &'static str, sql: &str) -> Result<(), DemoError> {
-    client.query_drop(sql).await.map_err(failed(action))
+    client.query_drop(sql).await.map_err(error_mapper(action))
 }
 
 /// Whether the relay has a connection that reads the binlog. A killed relay stays in the process list until the next
 /// commit, which the server then fails to send to it.
-pub(super) async fn is_streaming(client: &mut Conn) -> Result<bool, DemoError> {
+pub(super) async fn is_relay_streaming(client: &mut Conn) -> Result<bool, DemoError> {
     let statement =
         format!("SELECT 1 FROM information_schema.PROCESSLIST WHERE USER = '{USER}' AND COMMAND LIKE 'Binlog Dump%'");
     let row = client.query_first::<Row, _>(statement).await;
-    Ok(row.map_err(failed("look for the relay's connection"))?.is_some())
+    Ok(row.map_err(error_mapper("look for the relay's connection"))?.is_some())
 }
 
 /// Returns the current end of the binlog: the name and size of its last file.
-pub(super) async fn log_end(client: &mut Conn) -> Result<LogCoordinates, DemoError> {
+pub(super) async fn fetch_log_end(client: &mut Conn) -> Result<LogCoordinates, DemoError> {
     let files = client.query::<Row, _>("SHOW BINARY LOGS").await;
-    let last = files.map_err(failed("list the binlog files"))?.pop();
+    let last = files.map_err(error_mapper("list the binlog files"))?.pop();
     let place = last.as_ref().and_then(|row| {
         let file: String = row.get_opt(0)?.ok()?;
         Some(BinlogCoordinates {
@@ -237,10 +239,10 @@ pub(super) async fn log_end(client: &mut Conn) -> Result<LogCoordinates, DemoErr
         expected: "a binlog file and its size",
         found: last.map_or_else(String::new, |row| format!("{row:?}")),
     })?;
-    Ok(place.log_place())
+    Ok(place.log_coordinates())
 }
 
-fn failed(action: &'static str) -> impl Fn(mysql_async::Error) -> DemoError {
+fn error_mapper(action: &'static str) -> impl Fn(mysql_async::Error) -> DemoError {
     move |error| DemoError::Mysql {
         action,
         source: match error {
@@ -272,7 +274,7 @@ mod tests {
             ),
             ("some other mysqld 1", None),
         ] {
-            assert_eq!(version_of(said), version, "{said}");
+            assert_eq!(parse_version_output(said), version, "{said}");
         }
     }
 

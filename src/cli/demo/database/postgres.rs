@@ -10,8 +10,8 @@ use crate::cli::demo::folder::Folder;
 use crate::cli::demo::process::{Farewell, Process};
 use crate::model::position::{LogCoordinates, Lsn};
 
-use super::programs::{Programs, WantedPrograms, installed, path_folders, said_by};
-use super::{DATABASE, START, USER, command};
+use super::programs::{Programs, WantedPrograms, capture_stdout, find_versioned_bin_folders, path_folders};
+use super::{DATABASE, START, USER, server_command};
 
 /// The port number is only part of the Unix socket's file name. The server opens no TCP port.
 const PORT: u16 = 5432;
@@ -26,12 +26,12 @@ pub(super) static WANTED: WantedPrograms = WantedPrograms {
     install: "install the package (Debian, Ubuntu: apt-get install postgresql; macOS: brew install postgresql@17)",
     // PostgreSQL 14 added logical messages to `pgoutput`.
     oldest: (14, 0),
-    candidates,
-    at,
+    candidates: candidate_folders,
+    at: find_programs_in,
 };
 
-fn candidates() -> Vec<PathBuf> {
-    let told = said_by(Command::new("pg_config").arg("--bindir")).map(PathBuf::from);
+fn candidate_folders() -> Vec<PathBuf> {
+    let told = capture_stdout(Command::new("pg_config").arg("--bindir")).map(PathBuf::from);
     let by_packages = [
         ("/usr/lib/postgresql", ""),
         ("/usr", "pgsql-"),
@@ -40,31 +40,31 @@ fn candidates() -> Vec<PathBuf> {
     ];
     told.into_iter()
         .chain(path_folders())
-        .chain(installed(&by_packages))
+        .chain(find_versioned_bin_folders(&by_packages))
         .collect()
 }
 
-fn at(folder: &Path) -> Option<Programs> {
+fn find_programs_in(folder: &Path) -> Option<Programs> {
     // Make the path absolute, because the executables run in another working directory.
     let folder = folder.canonicalize().ok()?;
     if !["initdb", "postgres"].iter().all(|name| folder.join(name).is_file()) {
         return None;
     }
-    let said = said_by(Command::new(folder.join("postgres")).arg("--version"))?;
-    let version = version_of(&said)?.to_owned();
+    let said = capture_stdout(Command::new(folder.join("postgres")).arg("--version"))?;
+    let version = parse_version_output(&said)?.to_owned();
     Some(Programs { folder, version })
 }
 
 /// Extracts the version, here `17.5`, from output such as `postgres (PostgreSQL) 17.5 (Debian 17.5-1)`.
-fn version_of(said: &str) -> Option<&str> {
+fn parse_version_output(said: &str) -> Option<&str> {
     said.split_once("(PostgreSQL)")?.1.split_whitespace().next()
 }
 
 /// Creates a database cluster and starts its server. Returns the process and the folder of its Unix socket.
-pub(super) async fn start(programs: &Programs, folder: &Folder) -> Result<(Process, PathBuf), DemoError> {
+pub(super) async fn start_server(programs: &Programs, folder: &Folder) -> Result<(Process, PathBuf), DemoError> {
     let data = folder.path().join("data");
     let log = folder.path().join("postgres.log");
-    let mut initdb = command(&programs.folder.join("initdb"), folder, &["PG"]);
+    let mut initdb = server_command(&programs.folder.join("initdb"), folder, &["PG"]);
     initdb.args([
         "--username=postgres",
         "--auth=trust",
@@ -75,9 +75,11 @@ pub(super) async fn start(programs: &Programs, folder: &Folder) -> Result<(Proce
     ]);
     initdb.arg(&data);
     let mut initdb = Process::start("initdb", &mut initdb, log.clone(), Farewell::Wait)?;
-    initdb.finish("initdb to create a database cluster", START).await?;
+    initdb
+        .wait_for_success("initdb to create a database cluster", START)
+        .await?;
 
-    let mut postgres = command(&programs.folder.join("postgres"), folder, &["PG"]);
+    let mut postgres = server_command(&programs.folder.join("postgres"), folder, &["PG"]);
     postgres.arg("-D").arg(&data);
     let sockets = format!("unix_socket_directories=\"{}\"", folder.path().display());
     for setting in [
@@ -112,48 +114,48 @@ pub(super) fn dsn(socket: &Path) -> String {
 pub(super) async fn connect(socket: &Path, database: &str) -> Result<Client, DemoError> {
     let mut config = Config::new();
     config.host_path(socket).port(PORT).user("postgres").dbname(database);
-    let (client, connection) = config.connect(NoTls).await.map_err(failed("connect"))?;
+    let (client, connection) = config.connect(NoTls).await.map_err(error_mapper("connect"))?;
     // The connection task ends when the client is dropped. Its errors surface in the client's calls.
     tokio::spawn(connection);
     Ok(client)
 }
 
 pub(super) async fn execute(client: &Client, action: &'static str, sql: &str) -> Result<(), DemoError> {
-    client.batch_execute(sql).await.map_err(failed(action))
+    client.batch_execute(sql).await.map_err(error_mapper(action))
 }
 
 /// Whether a connection is reading the demo's replication slot.
-pub(super) async fn is_streaming(client: &Client) -> Result<bool, DemoError> {
+pub(super) async fn is_relay_streaming(client: &Client) -> Result<bool, DemoError> {
     let active = "SELECT 1 FROM pg_replication_slots WHERE slot_name = $1 AND active";
     let row = client.query_opt(active, &[&SLOT]).await;
-    Ok(row.map_err(failed(LOOK))?.is_some())
+    Ok(row.map_err(error_mapper(LOOK))?.is_some())
 }
 
-pub(super) async fn log_end(client: &Client) -> Result<LogCoordinates, DemoError> {
+pub(super) async fn fetch_log_end(client: &Client) -> Result<LogCoordinates, DemoError> {
     let row = client.query_one("SELECT pg_current_wal_insert_lsn()::text", &[]).await;
-    let Lsn(offset) = lsn(&row.map_err(failed("read the current WAL position"))?)?;
+    let Lsn(offset) = parse_lsn(&row.map_err(error_mapper("read the current WAL position"))?)?;
     Ok(LogCoordinates { file: 0, offset })
 }
 
 /// Returns a sentence about the slot's confirmed position once that has reached `place`, and `None` until then.
-pub(super) async fn confirmed(client: &Client, place: LogCoordinates) -> Result<Option<String>, DemoError> {
+pub(super) async fn check_confirmation(client: &Client, place: LogCoordinates) -> Result<Option<String>, DemoError> {
     let confirmed = "SELECT confirmed_flush_lsn::text FROM pg_replication_slots WHERE slot_name = $1";
     let row = client.query_one(confirmed, &[&SLOT]).await;
-    let lsn = lsn(&row.map_err(failed(LOOK))?)?;
+    let lsn = parse_lsn(&row.map_err(error_mapper(LOOK))?)?;
     Ok((lsn.0 >= place.offset).then(|| format!("Then tailpost confirmed position {lsn} to the replication slot.")))
 }
 
 const LOOK: &str = "read the state of the replication slot";
 
-fn lsn(row: &Row) -> Result<Lsn, DemoError> {
-    let text: String = row.try_get(0).map_err(failed(LOOK))?;
+fn parse_lsn(row: &Row) -> Result<Lsn, DemoError> {
+    let text: String = row.try_get(0).map_err(error_mapper(LOOK))?;
     text.parse().map_err(|_| DemoError::Answer {
         expected: "an LSN",
         found: text,
     })
 }
 
-fn failed(action: &'static str) -> impl Fn(tokio_postgres::Error) -> DemoError {
+fn error_mapper(action: &'static str) -> impl Fn(tokio_postgres::Error) -> DemoError {
     move |source| DemoError::Postgres { action, source }
 }
 
@@ -169,7 +171,7 @@ mod tests {
             ("postgres (PostgreSQL) 18beta1", Some("18beta1")),
             ("some other postgres 1", None),
         ] {
-            assert_eq!(version_of(said), version, "{said}");
+            assert_eq!(parse_version_output(said), version, "{said}");
         }
     }
 }

@@ -43,11 +43,11 @@ impl WantedPrograms {
         if let Some(folder) = env::var_os(self.variable).filter(|folder| !folder.is_empty()) {
             let path = PathBuf::from(folder);
             let found = (self.at)(&path).ok_or(DemoError::NotItsPrograms { wanted: self, path })?;
-            return self.new_enough(found);
+            return self.require_minimum_version(found);
         }
         let mut old = None;
         for folder in (self.candidates)() {
-            match (self.at)(&folder).map(|found| self.new_enough(found)) {
+            match (self.at)(&folder).map(|found| self.require_minimum_version(found)) {
                 Some(Ok(programs)) => return Ok(programs),
                 Some(Err(error)) => old = old.or(Some(error)),
                 None => {}
@@ -56,8 +56,8 @@ impl WantedPrograms {
         Err(old.unwrap_or(DemoError::NoPrograms { wanted: self }))
     }
 
-    fn new_enough(&'static self, found: Programs) -> Result<Programs, DemoError> {
-        if numbers_of(&found.version) >= self.oldest {
+    fn require_minimum_version(&'static self, found: Programs) -> Result<Programs, DemoError> {
+        if parse_major_minor(&found.version) >= self.oldest {
             Ok(found)
         } else {
             Err(DemoError::OldPrograms {
@@ -76,10 +76,11 @@ pub(super) fn path_folders() -> Vec<PathBuf> {
 
 /// Lists the `bin` folders of installations that have a version in their name, newest first. For each `(parent,
 /// prefix)`, it looks for `<parent>/<prefix><version>/bin`.
-pub(super) fn installed(places: &[(&str, &str)]) -> Vec<PathBuf> {
+pub(super) fn find_versioned_bin_folders(places: &[(&str, &str)]) -> Vec<PathBuf> {
     let mut found: Vec<((u32, u32), PathBuf)> = Vec::new();
     for (parent, prefix) in places {
-        let version = |name: &OsStr| Some(numbers_of(name.to_str()?.strip_prefix(prefix)?)).filter(|it| it.0 > 0);
+        let version =
+            |name: &OsStr| Some(parse_major_minor(name.to_str()?.strip_prefix(prefix)?)).filter(|it| it.0 > 0);
         let entries = fs::read_dir(parent).into_iter().flatten().flatten();
         found.extend(entries.filter_map(|entry| Some((version(&entry.file_name())?, entry.path().join("bin")))));
     }
@@ -88,7 +89,7 @@ pub(super) fn installed(places: &[(&str, &str)]) -> Vec<PathBuf> {
 }
 
 /// Runs a program and returns its trimmed standard output, or `None` if it fails.
-pub(super) fn said_by(command: &mut Command) -> Option<String> {
+pub(super) fn capture_stdout(command: &mut Command) -> Option<String> {
     let output = command.stdin(Stdio::null()).stderr(Stdio::null()).output().ok()?;
     let text = String::from_utf8(output.stdout).ok()?;
     output.status.success().then(|| text.trim().to_owned())
@@ -96,7 +97,7 @@ pub(super) fn said_by(command: &mut Command) -> Option<String> {
 
 /// Parses the major and minor number from a version such as `17.5`, `18beta1`, `19devel` or `9.7.4-2`. A missing number
 /// is 0.
-pub(super) fn numbers_of(version: &str) -> (u32, u32) {
+pub(super) fn parse_major_minor(version: &str) -> (u32, u32) {
     let mut numbers = version
         .split(|c: char| !c.is_ascii_digit())
         .map(|digits| digits.parse().unwrap_or(0));
@@ -118,7 +119,7 @@ mod tests {
             ("10.11.18", (10, 11)),
             ("", (0, 0)),
         ] {
-            assert_eq!(numbers_of(version), numbers, "{version}");
+            assert_eq!(parse_major_minor(version), numbers, "{version}");
         }
     }
 
@@ -133,7 +134,7 @@ mod tests {
                 folder: PathBuf::from("/opt/old/bin"),
                 version: version.to_owned(),
             };
-            let error = wanted.new_enough(old).expect_err("too old").to_string();
+            let error = wanted.require_minimum_version(old).expect_err("too old").to_string();
             for part in [wanted.name, version, "/opt/old/bin", wanted.variable] {
                 assert!(error.contains(part), "{part}: {error}");
             }

@@ -10,22 +10,22 @@ use crate::status::group_view::{FileDifference, FileVersion};
 pub(super) type FileContent = (u32, Option<Scope>);
 
 /// Whether `wide` selects all that `narrow` selects, and more.
-pub(super) fn selects_more(wide: &Scope, narrow: &Scope) -> bool {
+pub(super) fn is_strict_superset(wide: &Scope, narrow: &Scope) -> bool {
     scope_difference(narrow, wide).is_empty() && !scope_difference(wide, narrow).is_empty()
 }
 
-/// Like [`Scope::beyond`], but quick for long lists that are nearly equal.
+/// Like [`Scope::difference`], but quick for long lists that are nearly equal.
 fn scope_difference(scope: &Scope, other: &Scope) -> Scope {
     let unshared = Scope {
         prefixes: &scope.prefixes - &other.prefixes,
         outboxes: &scope.outboxes - &other.outboxes,
         tables: &scope.tables - &other.tables,
     };
-    unshared.beyond(other)
+    unshared.difference(other)
 }
 
 /// The different scopes in these announcements, without the announcement of `except`.
-pub(super) fn scopes(announcements: &Announcements, except: MachineId) -> Vec<Scope> {
+pub(super) fn distinct_scopes_except(announcements: &Announcements, except: MachineId) -> Vec<Scope> {
     let mut scopes = Vec::new();
     for (_, announcement) in announcements.iter().filter(|(id, _)| **id != except) {
         scopes.extend(
@@ -41,20 +41,27 @@ pub(super) fn scopes(announcements: &Announcements, except: MachineId) -> Vec<Sc
 
 /// The machine that runs the pipeline instead of the `assignee` that Kafka chose. `None` if no file selects more than
 /// the assignee's file. All machines that know the same announcements get the same answer.
-pub(super) fn substitute(pipeline: &str, assignee: MachineId, announcements: &Announcements) -> Option<MachineId> {
+pub(super) fn choose_substitute(
+    pipeline: &str,
+    assignee: MachineId,
+    announcements: &Announcements,
+) -> Option<MachineId> {
     let narrow = announcements.get(&assignee)?.scope.as_ref()?;
-    let all = scopes(announcements, assignee);
-    let is_widest = |scope: &&Scope| selects_more(scope, narrow) && !all.iter().any(|other| selects_more(other, scope));
+    let all = distinct_scopes_except(announcements, assignee);
+    let is_widest =
+        |scope: &&Scope| is_strict_superset(scope, narrow) && !all.iter().any(|other| is_strict_superset(other, scope));
     let widest: Vec<&Scope> = all.iter().filter(is_widest).collect();
     let candidates = announcements
         .iter()
         .filter(|(_, file)| file.scope.as_ref().is_some_and(|scope| widest.contains(&scope)));
-    candidates.map(|(id, _)| *id).max_by_key(|id| rank(pipeline, *id))
+    candidates
+        .map(|(id, _)| *id)
+        .max_by_key(|id| substitute_rank(pipeline, *id))
 }
 
 /// Spreads pipelines over their substitutes, and keeps a substitute when other machines leave. Machines of different
 /// versions must compute the same rank.
-fn rank(pipeline: &str, machine: MachineId) -> [u8; 32] {
+fn substitute_rank(pipeline: &str, machine: MachineId) -> [u8; 32] {
     use sha2::{Digest, Sha256};
     let hash = Sha256::new().chain_update(machine.0.to_be_bytes());
     hash.chain_update(pipeline).finalize().into()
@@ -66,7 +73,7 @@ pub(super) struct FileVersions(Vec<(FileContent, Vec<String>)>);
 
 impl FileVersions {
     /// Leaves out each announcement whose machine is not in `names`.
-    pub(super) fn of(announcements: &Announcements, names: &BTreeMap<MachineId, &str>) -> Self {
+    pub(super) fn from_announcements(announcements: &Announcements, names: &BTreeMap<MachineId, &str>) -> Self {
         let mut versions = Self::default();
         for (id, file) in announcements {
             if let Some(name) = names.get(id) {
@@ -92,22 +99,22 @@ impl FileVersions {
     }
 
     /// Whether both have the same contents, on whichever machines.
-    pub(super) fn has_contents_of(&self, other: &Self) -> bool {
+    pub(super) fn has_same_contents(&self, other: &Self) -> bool {
         let is_in_other = |(content, _): &(FileContent, _)| other.0.iter().any(|(known, _)| known == content);
         self.0.len() == other.0.len() && self.0.iter().all(is_in_other)
     }
 
-    pub(super) fn differ(&self) -> bool {
+    pub(super) fn has_multiple_versions(&self) -> bool {
         self.0.len() > 1
     }
 
     /// `None` if all files are equal.
     pub(super) fn difference(&self, pipeline: &str) -> Option<FileDifference> {
-        if !self.differ() {
+        if !self.has_multiple_versions() {
             return None;
         }
         let scopes = self.0.iter().filter_map(|((_, scope), _)| scope.as_ref());
-        let all = scopes.fold(Scope::default(), |all, scope| all.with(scope));
+        let all = scopes.fold(Scope::default(), |all, scope| all.union(scope));
         let version = |((_, scope), machines): &(FileContent, Vec<String>)| FileVersion {
             members: machines.clone(),
             lacks: scope.as_ref().map(|scope| scope_difference(&all, scope)),
@@ -150,19 +157,22 @@ pub(super) mod tests {
 
     #[test]
     fn only_the_machine_with_the_widest_scope_replaces_the_assignee() {
-        let chosen = |files: &[&str]| substitute("p", MachineId(0), &announcements(files)).map(|id| id.0);
+        let chosen = |files: &[&str]| choose_substitute("p", MachineId(0), &announcements(files)).map(|id| id.0);
         assert_eq!(chosen(&["a", "a b", "a b c", "d"]), Some(2));
         assert_eq!(chosen(&["ab", "a*"]), Some(1));
         for files in [["a", "a"], ["a b", "a"], ["a b", "b c"], ["a*", "a* ab"]] {
             assert_eq!(chosen(&files), None, "{files:?}");
         }
-        assert_eq!(substitute("p", MachineId(9), &announcements(&["a", "a b"])), None);
+        assert_eq!(
+            choose_substitute("p", MachineId(9), &announcements(&["a", "a b"])),
+            None
+        );
     }
 
     #[test]
     fn pipelines_are_spread_over_equal_substitutes() {
         let files = announcements(&["a", "a b", "a b"]);
-        let chosen = (0..100).map(|number| substitute(&format!("p{number}"), MachineId(0), &files));
+        let chosen = (0..100).map(|number| choose_substitute(&format!("p{number}"), MachineId(0), &files));
         assert!((30..70).contains(&chosen.filter(|id| *id == Some(MachineId(1))).count()));
     }
 
@@ -196,9 +206,9 @@ pub(super) mod tests {
             let all = announcements(&files);
             let gives_way = |id: MachineId| {
                 let own = all[&id].scope.as_ref().unwrap();
-                scopes(&all, id).iter().any(|other| selects_more(other, own))
+                distinct_scopes_except(&all, id).iter().any(|other| is_strict_superset(other, own))
             };
-            let substitute = substitute("p", MachineId(0), &all);
+            let substitute = choose_substitute("p", MachineId(0), &all);
             prop_assert_eq!(substitute.is_some(), gives_way(MachineId(0)));
             prop_assert!(!gives_way(substitute.unwrap_or(MachineId(0))));
         }

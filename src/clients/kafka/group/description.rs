@@ -11,7 +11,7 @@ use rdkafka::groups::GroupMemberInfo;
 use super::announcement::MachineId;
 use super::{GroupCluster, GroupName};
 use crate::clients::kafka::admin::Admin;
-use crate::clients::kafka::connection::no_answer;
+use crate::clients::kafka::connection::no_answer_message;
 use crate::clients::kafka::metadata::REQUEST;
 use crate::status::group_view::{GroupMember, PipelineNames};
 
@@ -34,7 +34,10 @@ pub(super) struct DescribedMember {
 }
 
 /// The names of the members that have an id and a file of this pipeline.
-pub(super) fn names_with_file<'a>(members: &'a [DescribedMember], pipeline: &str) -> BTreeMap<MachineId, &'a str> {
+pub(super) fn machine_names_for_pipeline<'a>(
+    members: &'a [DescribedMember],
+    pipeline: &str,
+) -> BTreeMap<MachineId, &'a str> {
     let with_file = members.iter().filter(|member| member.files.contains(pipeline));
     with_file
         .filter_map(|member| Some((member.id?, member.shown.name.as_str())))
@@ -45,13 +48,13 @@ pub(super) fn names_with_file<'a>(members: &'a [DescribedMember], pipeline: &str
 ///
 /// # Errors
 /// The reason why there is no description, with the remedy.
-pub(super) fn describe(admin: &Admin, place: &GroupCluster) -> Result<GroupDescription, String> {
-    let id = place.name.id();
+pub(super) fn fetch_group_description(admin: &Admin, place: &GroupCluster) -> Result<GroupDescription, String> {
+    let id = place.name.consumer_group_id();
     let list = admin.client.inner().fetch_group_list(Some(&id), REQUEST);
     // A failed request for metadata also makes the client learn its brokers again.
-    let list = list.map_err(|error| match admin.cluster(None) {
+    let list = list.map_err(|error| match admin.fetch_metadata(None) {
         Ok(_) => format!("a broker does not list its groups ({error}). Remedy: check the brokers"),
-        Err(_) => no_answer(admin.brokers()),
+        Err(_) => no_answer_message(admin.brokers()),
     })?;
     let Some(group) = list.groups().first() else {
         return Ok(GroupDescription::default());
@@ -59,7 +62,7 @@ pub(super) fn describe(admin: &Admin, place: &GroupCluster) -> Result<GroupDescr
     let mut members: Vec<DescribedMember> = group
         .members()
         .iter()
-        .map(|member| member_of(member, &place.name))
+        .map(|member| parse_member(member, &place.name))
         .collect();
     members.sort();
     Ok(GroupDescription {
@@ -68,44 +71,47 @@ pub(super) fn describe(admin: &Admin, place: &GroupCluster) -> Result<GroupDescr
     })
 }
 
-fn member_of(member: &GroupMemberInfo, group: &GroupName) -> DescribedMember {
+fn parse_member(member: &GroupMemberInfo, group: &GroupName) -> DescribedMember {
     let pipelines = |topics: Vec<&str>| {
         topics
             .into_iter()
-            .filter_map(|topic| group.pipeline_of(topic))
+            .filter_map(|topic| group.pipeline_for_topic(topic))
             .collect()
     };
-    let (subscribed, rack) = member.metadata().and_then(subscription).unwrap_or_default();
+    let (subscribed, rack) = member.metadata().and_then(parse_subscription).unwrap_or_default();
     DescribedMember {
         shown: GroupMember {
             name: member.client_id().to_owned(),
             // Kafka writes an address with a slash in front.
             host: member.client_host().trim_start_matches('/').to_owned(),
-            pipelines: pipelines(member.assignment().and_then(assigned_topics).unwrap_or_default()),
+            pipelines: pipelines(member.assignment().and_then(parse_assigned_topics).unwrap_or_default()),
         },
-        id: rack.and_then(MachineId::of_rack),
+        id: rack.and_then(MachineId::from_rack),
         files: pipelines(subscribed),
     }
 }
 
 /// Reads a consumer's assignment: a version, and a list of topics, each with a list of partitions. Returns `None` if
 /// the bytes are something else. They are empty during a rebalance.
-fn assigned_topics(mut bytes: &[u8]) -> Option<Vec<&str>> {
+fn parse_assigned_topics(mut bytes: &[u8]) -> Option<Vec<&str>> {
     bytes.try_get_i16().ok()?;
     take_topics_with_partitions(&mut bytes)
 }
 
 /// Reads the topics and the rack in a consumer's subscription. Returns `None` if the bytes are something else.
-fn subscription(mut bytes: &[u8]) -> Option<(Vec<&str>, Option<&str>)> {
+fn parse_subscription(mut bytes: &[u8]) -> Option<(Vec<&str>, Option<&str>)> {
     const FIRST_WITH_RACK: i16 = 3;
     let version = bytes.try_get_i16().ok()?;
     let topics = (0..bytes.try_get_u32().ok()?).map(|_| take_text(&mut bytes));
     let topics = topics.collect::<Option<_>>()?;
-    Some((topics, (version >= FIRST_WITH_RACK).then(|| rack(bytes)).flatten()))
+    Some((
+        topics,
+        (version >= FIRST_WITH_RACK).then(|| parse_rack(bytes)).flatten(),
+    ))
 }
 
 /// Reads the rest of a subscription: the assignor's data, the owned partitions, the generation, and the rack.
-fn rack(mut bytes: &[u8]) -> Option<&str> {
+fn parse_rack(mut bytes: &[u8]) -> Option<&str> {
     // The length -1 stands for no data.
     let length = usize::try_from(bytes.try_get_i32().ok()?).unwrap_or(0);
     bytes.split_off(..length)?;
@@ -140,11 +146,11 @@ mod tests {
     #[test]
     fn an_assignment_names_the_topics_that_have_a_partition() {
         let bytes = b"\0\0\0\0\0\x03\0\x01a\0\0\0\x01\0\0\0\0\0\x01b\0\0\0\0\0\x02cd\0\0\0\x01\0\0\0\0";
-        assert_eq!(assigned_topics(bytes).unwrap(), ["a", "cd"]);
+        assert_eq!(parse_assigned_topics(bytes).unwrap(), ["a", "cd"]);
         for end in 0..bytes.len() {
-            assert_eq!(assigned_topics(&bytes[..end]), None, "{end}");
+            assert_eq!(parse_assigned_topics(&bytes[..end]), None, "{end}");
         }
-        assert_eq!(assigned_topics(b"\0\0\xff\xff\xff\xff\0\0\xff\xff\xff\xff"), None);
+        assert_eq!(parse_assigned_topics(b"\0\0\xff\xff\xff\xff\0\0\xff\xff\xff\xff"), None);
     }
 
     fn text(text: Option<&str>) -> Vec<u8> {
@@ -169,15 +175,15 @@ mod tests {
             parts.extend([count(1), text(Some("owned")), count(1), count(0), count(7), text(rack.as_deref())]);
             let bytes = parts.concat();
             let topics = topics.iter().map(String::as_str).collect();
-            prop_assert_eq!(subscription(&bytes), Some((topics, rack.as_deref())));
+            prop_assert_eq!(parse_subscription(&bytes), Some((topics, rack.as_deref())));
             for end in 0..bytes.len() {
-                prop_assert_eq!(subscription(&bytes[..end]).and_then(|(_, rack)| rack), None);
+                prop_assert_eq!(parse_subscription(&bytes[..end]).and_then(|(_, rack)| rack), None);
             }
         }
 
         #[test]
         fn the_number_of_decoded_topics_is_bounded_by_the_input_length(bytes in vec(prop_oneof![Just(0), 0..4_u8, any::<u8>()], 0..48)) {
-            let topics = [subscription(&bytes).map(|(topics, _)| topics), assigned_topics(&bytes)];
+            let topics = [parse_subscription(&bytes).map(|(topics, _)| topics), parse_assigned_topics(&bytes)];
             prop_assert!(topics.iter().flatten().all(|topics| 2 * topics.len() <= bytes.len()));
         }
     }

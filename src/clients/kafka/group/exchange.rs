@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::announcement::MachineId;
 use super::comparison::FileVersions;
-use super::description::{DescribedMember, describe};
+use super::description::{DescribedMember, fetch_group_description};
 use super::files::KnownFiles;
 use super::member::MemberContext;
 use super::monitor::MemberState;
@@ -96,7 +96,7 @@ impl FileExchange {
                 () = sleep(pause) => LONGEST_PAUSE.min(2 * pause),
             };
             let round = spawn_blocking(move || {
-                self.round();
+                self.run_round();
                 self
             });
             let Ok(exchange) = round.await else { return };
@@ -105,36 +105,38 @@ impl FileExchange {
     }
 
     /// Without an answer from Kafka, the last results stay. This call blocks.
-    fn round(&mut self) {
+    fn run_round(&mut self) {
         let offered = self.link.offered.borrow().clone();
         // A machine without files has left the group.
         if offered.is_empty() {
             self.files.clear();
             self.link
                 .context
-                .change_share(|share| share.compare(BTreeMap::new(), Instant::now()));
+                .change_share(|share| share.update_standings(BTreeMap::new(), Instant::now()));
             return self.report_differences(&[]);
         }
-        let Some((members, asked_at)) = self.members() else {
+        let Some((members, asked_at)) = self.fetch_stable_members() else {
             return;
         };
         self.update_known_files(&offered, &members);
         // Kafka has dropped this machine, or does not show the subscriptions. No announcement would count.
         if members.iter().all(|member| member.id != Some(self.machine)) {
-            self.link.context.change_share(|share| share.stop_waiting(asked_at));
-        } else if self.exchange(&members).is_some() {
+            self.link
+                .context
+                .change_share(|share| share.stop_awaiting_comparison(asked_at));
+        } else if self.sync_announcements(&members).is_some() {
             let standing = |(name, files): (&String, &KnownFiles)| (name.clone(), files.standing(Instant::now()));
             let standings: BTreeMap<String, Option<Standing>> = self.files.iter().map(standing).collect();
             self.link
                 .context
-                .change_share(|share| share.compare(standings, asked_at));
+                .change_share(|share| share.update_standings(standings, asked_at));
             self.report_differences(&members);
         }
         self.described = Some((members, asked_at));
     }
 
     /// `None` unless this machine has joined and the group is stable.
-    fn members(&mut self) -> Option<(Vec<DescribedMember>, Instant)> {
+    fn fetch_stable_members(&mut self) -> Option<(Vec<DescribedMember>, Instant)> {
         if !self.link.state.borrow().is_member {
             return None;
         }
@@ -142,7 +144,7 @@ impl FileExchange {
         known.filter(|(_, at)| at.elapsed() < DESCRIPTION_KEPT).or_else(|| {
             let asked_at = Instant::now();
             // The monitor reports a failure.
-            let description = describe(&self.admin, &self.place).ok()?;
+            let description = fetch_group_description(&self.admin, &self.place).ok()?;
             let is_stable = !description.is_rebalancing && !description.members.is_empty();
             is_stable.then_some((description.members, asked_at))
         })
@@ -158,25 +160,26 @@ impl FileExchange {
             let own = offered.get(&name);
             let files = self.files.entry(name);
             let files = files.or_insert_with_key(|name| KnownFiles::new(name, self.machine));
-            files.set_own(own, self.rounds);
+            files.set_own_file(own, self.rounds);
         }
     }
 
     /// Reads the announcements, and writes this machine's missing ones. Returns `None` if the round must be repeated.
-    fn exchange(&mut self, members: &[DescribedMember]) -> Option<()> {
-        let mut refusal = self.read(members)?;
-        let texts = self.due_texts(&mut refusal);
+    fn sync_announcements(&mut self, members: &[DescribedMember]) -> Option<()> {
+        let mut refusal = self.read_announcements(members)?;
+        let texts = self.encode_due_announcements(&mut refusal);
         if !texts.is_empty() {
-            let written = self.with_consumer(|consumer| offsets::write(consumer, &self.place.name, &texts))?;
-            if let Some(reason) = written.err().and_then(|error| self.refusal(&error)) {
+            let written =
+                self.with_consumer(|consumer| offsets::write_announcements(consumer, &self.place.name, &texts))?;
+            if let Some(reason) = written.err().and_then(|error| self.log_and_explain_refusal(&error)) {
                 refusal = Some(reason);
                 let refused = self.files.iter_mut().filter(|(name, _)| texts.contains_key(*name));
-                refused.for_each(|(_, files)| files.refuse());
+                refused.for_each(|(_, files)| files.mark_announcement_refused());
             }
             // Only a read shows which texts Kafka has taken.
-            self.read(members)?;
+            self.read_announcements(members)?;
         }
-        if !self.files.values().any(KnownFiles::is_refused) {
+        if !self.files.values().any(KnownFiles::is_announcement_refused) {
             if self.logged_refusal.take().is_some() {
                 tracing::info!("this machine announces its files to the group again");
             }
@@ -191,42 +194,42 @@ impl FileExchange {
     }
 
     /// Returns Kafka's refusal, if any; or `None` if the answer is missing or outdated.
-    fn read(&mut self, members: &[DescribedMember]) -> Option<Option<String>> {
+    fn read_announcements(&mut self, members: &[DescribedMember]) -> Option<Option<String>> {
         let names = self.files.keys().cloned().collect();
-        let answer = self.with_consumer(|consumer| offsets::read(consumer, &self.place.name, &names))?;
+        let answer = self.with_consumer(|consumer| offsets::read_announcements(consumer, &self.place.name, &names))?;
         // A rebalance holds the answer back, and then the members are others.
         if self.link.state.has_changed().unwrap_or(true) {
             return None;
         }
         let (mut stored, refusal) = match answer {
             Ok(stored) => (stored, None),
-            Err(error) => (BTreeMap::new(), Some(self.refusal(&error)?)),
+            Err(error) => (BTreeMap::new(), Some(self.log_and_explain_refusal(&error)?)),
         };
         for (name, files) in &mut self.files {
-            files.hear(stored.remove(name).unwrap_or_default(), members, Instant::now());
+            files.merge_announcements(stored.remove(name).unwrap_or_default(), members, Instant::now());
             if refusal.is_some() {
-                files.refuse();
+                files.mark_announcement_refused();
             }
         }
         Some(refusal)
     }
 
     /// The texts to write now. Sets `refusal` if a text is too long.
-    fn due_texts(&mut self, refusal: &mut Option<String>) -> BTreeMap<String, String> {
+    fn encode_due_announcements(&mut self, refusal: &mut Option<String>) -> BTreeMap<String, String> {
         let retries = self.retry_at <= Instant::now();
         if retries {
             self.retry_at = Instant::now() + RETRY;
         }
-        let is_due = |files: &KnownFiles| files.is_due() || (retries && files.is_refused());
+        let is_due = |files: &KnownFiles| files.is_announcement_due() || (retries && files.is_announcement_refused());
         let mut texts = BTreeMap::new();
         for (name, files) in self.files.iter_mut().filter(|(_, files)| is_due(files)) {
-            let was_shortened = files.is_shortened();
-            let Some(text) = files.text() else {
-                files.refuse();
+            let was_shortened = files.announces_without_patterns();
+            let Some(text) = files.encode_announcements() else {
+                files.mark_announcement_refused();
                 *refusal = Some("the announcements of all machines are too long. Remedy: split the group".to_owned());
                 continue;
             };
-            if files.is_shortened() && !was_shortened {
+            if files.announces_without_patterns() && !was_shortened {
                 tracing::warn!(
                     name,
                     "the pipeline file has too many patterns for the group to compare, so a file that selects less may \
@@ -243,9 +246,9 @@ impl FileExchange {
         self.link.consumer.upgrade().map(|consumer| call(&consumer))
     }
 
-    fn refusal(&self, error: &KafkaError) -> Option<String> {
+    fn log_and_explain_refusal(&self, error: &KafkaError) -> Option<String> {
         tracing::debug!(%error, "cannot read or write the group's offsets");
-        offsets::refusal(error, &self.place.name)
+        offsets::explain_refusal(error, &self.place.name)
     }
 
     /// Logs each changed difference, and passes the results on to the status.
@@ -256,14 +259,14 @@ impl FileExchange {
             let (versions, before) = (files.versions(members), logged.remove(name));
             compared
                 .substitutes
-                .extend(files.substitute().map(|id| (name.clone(), id)));
+                .extend(files.substitute_machine().map(|id| (name.clone(), id)));
             let Some(difference) = versions.difference(name) else {
                 if before.is_some() {
                     tracing::info!(name, "the machines' files of a pipeline no longer differ");
                 }
                 continue;
             };
-            if before.is_none_or(|before| !before.has_contents_of(&versions)) {
+            if before.is_none_or(|before| !before.has_same_contents(&versions)) {
                 tracing::warn!(name, "{difference}. {}", FileDifference::REMEDY);
             }
             compared.differences.push(difference);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use super::announcement::{Announcement, Announcements, MachineId, encode};
-use super::comparison::{FileVersions, scopes, substitute};
+use super::comparison::{FileVersions, choose_substitute, distinct_scopes_except};
 use super::description::DescribedMember;
 use super::share::Standing;
 use crate::status::group_view::FileSummary;
@@ -54,7 +54,7 @@ impl KnownFiles {
     }
 
     /// `revision` must be greater than in all earlier calls.
-    pub(super) fn set_own(&mut self, file: Option<&FileSummary>, revision: u64) {
+    pub(super) fn set_own_file(&mut self, file: Option<&FileSummary>, revision: u64) {
         if self.own.as_ref().map(|own| &own.summary) == file {
             return;
         }
@@ -70,8 +70,8 @@ impl KnownFiles {
     }
 
     /// Takes in the announcements that Kafka has now. Only those of members with a file of the pipeline count.
-    pub(super) fn hear(&mut self, stored: Announcements, members: &[DescribedMember], now: Instant) {
-        let names = self.names(members);
+    pub(super) fn merge_announcements(&mut self, stored: Announcements, members: &[DescribedMember], now: Instant) {
+        let names = self.machine_names(members);
         if let Some(own) = &mut self.own {
             own.state = match own.state {
                 _ if !names.contains_key(&self.machine) => Announcing::Unsubscribed,
@@ -99,21 +99,23 @@ impl KnownFiles {
             .iter()
             .find(|member| member.shown.pipelines.contains(&self.pipeline))
         {
-            self.substitute = assignee.id.and_then(|id| substitute(&self.pipeline, id, &self.heard));
+            self.substitute = assignee
+                .id
+                .and_then(|id| choose_substitute(&self.pipeline, id, &self.heard));
         }
     }
 
     /// Whether Kafka lacks this machine's announcement.
-    pub(super) fn is_due(&self) -> bool {
+    pub(super) fn is_announcement_due(&self) -> bool {
         self.is_in_state(Announcing::Due)
     }
 
-    pub(super) fn is_refused(&self) -> bool {
+    pub(super) fn is_announcement_refused(&self) -> bool {
         self.is_in_state(Announcing::Refused)
     }
 
     /// Whether this machine announces its file without the patterns.
-    pub(super) fn is_shortened(&self) -> bool {
+    pub(super) fn announces_without_patterns(&self) -> bool {
         self.own.as_ref().is_some_and(|own| own.announcement.scope.is_none())
     }
 
@@ -121,13 +123,13 @@ impl KnownFiles {
         self.own.as_ref().is_some_and(|own| own.state == state)
     }
 
-    pub(super) fn refuse(&mut self) {
+    pub(super) fn mark_announcement_refused(&mut self) {
         self.own.iter_mut().for_each(|own| own.state = Announcing::Refused);
     }
 
     /// The text for Kafka: this machine's announcement, and all that it has heard. Leaves this machine's patterns out if
     /// they do not fit. Returns `None` if even the rest does not fit.
-    pub(super) fn text(&mut self) -> Option<String> {
+    pub(super) fn encode_announcements(&mut self) -> Option<String> {
         let own = &mut self.own.as_mut()?.announcement;
         let mut all = self.heard.clone();
         let mut text_with = |own: &Announcement| {
@@ -143,7 +145,7 @@ impl KnownFiles {
     /// `None` while an announcement that could change the standing is awaited.
     pub(super) fn standing(&self, now: Instant) -> Option<Standing> {
         // The others cannot know that this machine's file is narrower. If it gave way, nobody would run the pipeline.
-        if self.is_refused() || self.is_shortened() {
+        if self.is_announcement_refused() || self.announces_without_patterns() {
             return Some(Standing {
                 rivals: Vec::new(),
                 is_substitute: self.substitute == Some(self.machine),
@@ -151,28 +153,28 @@ impl KnownFiles {
         }
         let is_complete = self.awaited.values().all(|since| *since + AWAITED <= now);
         is_complete.then(|| Standing {
-            rivals: scopes(&self.heard, self.machine),
+            rivals: distinct_scopes_except(&self.heard, self.machine),
             is_substitute: self.substitute == Some(self.machine),
         })
     }
 
-    pub(super) fn substitute(&self) -> Option<MachineId> {
+    pub(super) fn substitute_machine(&self) -> Option<MachineId> {
         self.substitute
     }
 
     /// Has this machine's present file, whether it is announced or not.
     pub(super) fn versions(&self, members: &[DescribedMember]) -> FileVersions {
-        let mut names = self.names(members);
+        let mut names = self.machine_names(members);
         let name = names.remove(&self.machine);
-        let mut versions = FileVersions::of(&self.heard, &names);
+        let mut versions = FileVersions::from_announcements(&self.heard, &names);
         if let (Some(name), Some(OwnFile { announcement, .. })) = (name, &self.own) {
             versions.add((announcement.digest, announcement.scope.clone()), name);
         }
         versions
     }
 
-    fn names<'a>(&self, members: &'a [DescribedMember]) -> BTreeMap<MachineId, &'a str> {
-        super::description::names_with_file(members, &self.pipeline)
+    fn machine_names<'a>(&self, members: &'a [DescribedMember]) -> BTreeMap<MachineId, &'a str> {
+        super::description::machine_names_for_pipeline(members, &self.pipeline)
     }
 }
 
@@ -205,12 +207,12 @@ mod tests {
 
     fn machine(id: u64, prefixes: &str) -> KnownFiles {
         let mut files = KnownFiles::new("p", MachineId(id));
-        files.set_own(Some(&summary(prefixes)), 1);
+        files.set_own_file(Some(&summary(prefixes)), 1);
         files
     }
 
     fn written(files: &mut KnownFiles) -> Announcements {
-        decode(&files.text().unwrap()).unwrap()
+        decode(&files.encode_announcements().unwrap()).unwrap()
     }
 
     #[test]
@@ -218,15 +220,15 @@ mod tests {
         let (mut narrow, mut wide) = (machine(1, "a"), machine(2, "a b"));
         let (both, now) = (members(&[1, 2]), Instant::now());
         let overwritten = written(&mut narrow);
-        narrow.hear(overwritten.clone(), &both, now);
-        wide.hear(overwritten, &both, now);
-        assert!(!narrow.is_due() && wide.is_due());
+        narrow.merge_announcements(overwritten.clone(), &both, now);
+        wide.merge_announcements(overwritten, &both, now);
+        assert!(!narrow.is_announcement_due() && wide.is_announcement_due());
         assert_eq!(narrow.standing(now), None);
 
         let stored = written(&mut wide);
-        narrow.hear(stored.clone(), &both, now);
-        wide.hear(stored, &both, now);
-        assert!(!narrow.is_due() && !wide.is_due());
+        narrow.merge_announcements(stored.clone(), &both, now);
+        wide.merge_announcements(stored, &both, now);
+        assert!(!narrow.is_announcement_due() && !wide.is_announcement_due());
         assert_eq!(narrow.standing(now).unwrap().rivals, [scope("a b")]);
         assert!(wide.standing(now).unwrap().is_substitute);
     }
@@ -236,12 +238,12 @@ mod tests {
         let (mut own, mut other) = (machine(1, "a"), machine(2, "a"));
         let (both, now) = (members(&[1, 2]), Instant::now());
         let older = written(&mut other);
-        other.set_own(Some(&summary("a b")), 2);
+        other.set_own_file(Some(&summary("a b")), 2);
         for stored in [written(&mut other), older, Announcements::new()] {
-            own.hear(stored, &both, now);
+            own.merge_announcements(stored, &both, now);
             assert_eq!(own.standing(now).unwrap().rivals, [scope("a b")]);
         }
-        own.hear(written(&mut other), &members(&[1]), now);
+        own.merge_announcements(written(&mut other), &members(&[1]), now);
         assert_eq!(own.standing(now), Some(Standing::default()));
         assert_eq!(written(&mut own).len(), 1);
     }
@@ -249,10 +251,10 @@ mod tests {
     #[test]
     fn a_silent_member_is_awaited_once_and_an_older_version_is_never_awaited() {
         let (mut own, start) = (machine(1, "a"), Instant::now());
-        own.hear(Announcements::new(), &members(&[1, 0]), start);
+        own.merge_announcements(Announcements::new(), &members(&[1, 0]), start);
         assert!(own.standing(start).is_some());
         for (now, is_decided) in [(start, false), (start + AWAITED, true)] {
-            own.hear(Announcements::new(), &members(&[1, 0, 2]), now);
+            own.merge_announcements(Announcements::new(), &members(&[1, 0, 2]), now);
             assert_eq!(own.standing(now).is_some(), is_decided);
         }
     }
@@ -261,10 +263,10 @@ mod tests {
     fn a_machine_that_cannot_announce_its_patterns_does_not_give_way() {
         let many: Vec<String> = (0..1000).map(|_| format!("{:x}", rand::random::<u64>())).collect();
         let (mut refused, mut shortened) = (machine(1, "a"), machine(1, &many.join(" ")));
-        refused.refuse();
+        refused.mark_announcement_refused();
         assert_eq!(written(&mut shortened)[&MachineId(1)].scope, None);
         for mut own in [refused, shortened] {
-            own.hear(written(&mut machine(2, "*")), &members(&[1, 2, 3]), Instant::now());
+            own.merge_announcements(written(&mut machine(2, "*")), &members(&[1, 2, 3]), Instant::now());
             assert_eq!(own.standing(Instant::now()), Some(Standing::default()));
         }
     }

@@ -26,7 +26,7 @@ use crate::clients::kafka::asking::Asking;
 use crate::clients::kafka::connection::{Trouble, client_config};
 use crate::clients::kafka::login::TokenClient;
 use crate::clients::kafka::metadata::REQUEST;
-use crate::clients::kafka::remedies::client_reason;
+use crate::clients::kafka::remedies::explain_client_error;
 use crate::status::group_view::{FileSummaries, GroupView, PipelineNames};
 
 /// Kafka gives the pipelines of a silent machine to the others after this time. The databases free a silent client's
@@ -74,13 +74,13 @@ impl MemberTasks {
             state: state.clone(),
             runtime: Handle::current(),
         };
-        let rejected = |error| client_reason(&error, &place.kafka);
+        let rejected = |error| explain_client_error(&error, &place.kafka);
         let machine = MachineId::random();
         let mut settings = client_config(&place.kafka);
         settings
             .set("client.id", member)
-            .set("client.rack", machine.rack())
-            .set("group.id", place.name.id())
+            .set("client.rack", machine.to_rack())
+            .set("group.id", place.name.consumer_group_id())
             .set("group.protocol", "classic")
             .set("partition.assignment.strategy", "cooperative-sticky")
             .set("session.timeout.ms", SESSION_MS)
@@ -114,7 +114,7 @@ impl MemberTasks {
             stop: stop.clone(),
             consumer: spawn_blocking(move || {
                 poll_until_stopped(&consumer, wanted, &stop);
-                leave(consumer);
+                leave_and_drop_consumer(consumer);
             }),
             _monitor: AbortOnDropHandle::new(tokio::spawn(monitor.run())),
             _exchange: AbortOnDropHandle::new(tokio::spawn(exchange.run())),
@@ -122,7 +122,7 @@ impl MemberTasks {
     }
 
     /// Leaves the group. This can take long while Kafka does not answer.
-    pub(super) async fn leave(self) {
+    pub(super) async fn leave_group(self) {
         self.stop.cancel();
         let _ = self.consumer.await;
     }
@@ -137,19 +137,19 @@ fn poll_until_stopped(
     let (context, mut outside_since) = (consumer.context(), Instant::now());
     while !stop.is_cancelled() {
         if wanted.has_changed().unwrap_or(false) {
-            let topic_of = |name: &String| context.group.topic_of(name);
+            let topic_of = |name: &String| context.group.control_topic(name);
             let topics: Vec<String> = wanted.borrow_and_update().iter().map(topic_of).collect();
             if topics.is_empty() {
                 consumer.unsubscribe();
             } else if let Err(error) = consumer.subscribe(&topics.iter().map(String::as_str).collect::<Vec<_>>()) {
-                context.refused(format!("cannot subscribe to the control topics: {error}"));
+                context.record_refusal(format!("cannot subscribe to the control topics: {error}"));
             }
         }
         // The context has already seen any error that this call returns.
         let _ = consumer.poll(POLL);
         // A client can forget all its brokers in an outage, and would then never join again.
         if context.state.borrow().is_member {
-            context.asking.count_success();
+            context.asking.reset_failure_count();
             outside_since = Instant::now();
         } else if outside_since.elapsed() >= REQUEST {
             context.asking.count_failure(consumer.client());
@@ -161,12 +161,12 @@ fn poll_until_stopped(
 }
 
 /// Drops the consumer, which revokes its pipelines and leaves the group.
-fn leave(mut consumer: Arc<MemberConsumer>) {
+fn leave_and_drop_consumer(mut consumer: Arc<MemberConsumer>) {
     // Kafka revokes only the pipelines that it has assigned.
-    let substituted = consumer.context().share().substituted();
+    let substituted = consumer.context().lock_share().substituted_pipelines();
     consumer.context().wait_until_ended(&substituted);
     // A consumer without an assignment closes without telling Kafka, so the others would wait for its session to end.
-    if !consumer.context().share().has_assignment() {
+    if !consumer.context().lock_share().has_assignment() {
         consumer.unsubscribe();
     }
     // The exchange holds the consumer during each of its requests.
@@ -187,16 +187,16 @@ pub(super) struct MemberContext {
 }
 
 impl MemberContext {
-    fn share(&self) -> MutexGuard<'_, MachineShare> {
+    fn lock_share(&self) -> MutexGuard<'_, MachineShare> {
         self.share.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Changes the share, and passes it on to the pipelines.
     pub(super) fn change_share(&self, change: impl FnOnce(&mut MachineShare)) {
         // Two threads call this. The lock is held to the end, so that an older share cannot overtake a newer one.
-        let mut share = self.share();
+        let mut share = self.lock_share();
         change(&mut share);
-        let proposals = share.proposals(Instant::now());
+        let proposals = share.refresh_proposals(Instant::now());
         if *self.told.borrow() != proposals {
             self.told.send_replace(proposals);
         }
@@ -210,7 +210,7 @@ impl MemberContext {
         self.runtime.block_on(waiting);
     }
 
-    fn refused(&self, text: String) {
+    fn record_refusal(&self, text: String) {
         let changes = |state: &mut MemberState| state.refusal.replace(text.clone()).as_ref() != Some(&text);
         self.state.send_if_modified(changes);
     }
@@ -224,10 +224,10 @@ impl ClientContext for MemberContext {
 
     fn error(&self, error: KafkaError, reason: &str) {
         tracing::debug!(%error, reason, "the group's Kafka client reports an error");
-        if let Some(Trouble::Refused(text)) = Trouble::of(&error, reason, self.asking.brokers()) {
-            return self.refused(text);
+        if let Some(Trouble::Refused(text)) = Trouble::from_error(&error, reason, self.asking.brokers()) {
+            return self.record_refusal(text);
         }
-        let id = self.group.id();
+        let id = self.group.consumer_group_id();
         let remedy = match error.rdkafka_error_code() {
             Some(RDKafkaErrorCode::GroupAuthorizationFailed) => {
                 format!("allow the user to read the group `{id}` (ACL READ)")
@@ -240,7 +240,7 @@ impl ClientContext for MemberContext {
             }
             _ => return,
         };
-        self.refused(format!(
+        self.record_refusal(format!(
             "Kafka does not admit this machine ({reason}). Remedy: {remedy}"
         ));
     }
@@ -249,7 +249,7 @@ impl ClientContext for MemberContext {
 impl ConsumerContext for MemberContext {
     fn rebalance(&self, consumer: &BaseConsumer<Self>, event: RDKafkaRespErr, partitions: &mut TopicPartitionList) {
         let elements = partitions.elements();
-        let pipeline_of = |topic| self.group.pipeline_of(topic);
+        let pipeline_of = |topic| self.group.pipeline_for_topic(topic);
         let pipelines: PipelineNames = elements
             .iter()
             .filter_map(|element| pipeline_of(element.topic()))
@@ -257,7 +257,7 @@ impl ConsumerContext for MemberContext {
         // librdkafka waits for this answer. It keeps the group's assignment apart from the partitions that it reads.
         let nothing = TopicPartitionList::new();
         let answered = if event == RDKafkaRespErr::RD_KAFKA_RESP_ERR__ASSIGN_PARTITIONS {
-            self.share().assign(pipelines, Instant::now());
+            self.lock_share().assign(pipelines, Instant::now());
             self.state.send_replace(MemberState {
                 is_member: true,
                 refusal: None,
@@ -268,7 +268,7 @@ impl ConsumerContext for MemberContext {
                 pipelines = pipelines.len(),
                 "this machine has lost its place in the group; it keeps its pipelines until it has joined again"
             );
-            self.share().lose(pipelines);
+            self.lock_share().mark_assignment_lost(pipelines);
             self.state.send_modify(|state| state.is_member = false);
             consumer.incremental_unassign(&nothing)
         } else {

@@ -61,7 +61,7 @@ impl GroupMembership {
     }
 
     /// Waits until the machine has left the group. Without Kafka's answer, its membership ends by the session timeout.
-    pub(crate) async fn left(self) {
+    pub(crate) async fn wait_until_left(self) {
         let _ = timeout(LEAVING, self.0).await;
     }
 }
@@ -73,7 +73,7 @@ async fn maintain_membership(
     channels: MemberChannels,
     stop: CancellationToken,
 ) {
-    let mut certificates = CertificateFiles::of_kafka(&place.kafka);
+    let mut certificates = CertificateFiles::from_kafka_config(&place.kafka);
     while stop.run_until_cancelled(sleep(LOOK)).await.is_some() {
         let is_outdated = settings.has_changed().unwrap_or(false) || certificates.have_changed();
         // A new consumer makes the pipelines move, so a consumer that works is kept.
@@ -81,14 +81,14 @@ async fn maintain_membership(
             continue;
         }
         place.kafka = Arc::clone(&settings.borrow_and_update());
-        certificates = CertificateFiles::of_kafka(&place.kafka);
+        certificates = CertificateFiles::from_kafka_config(&place.kafka);
         match MemberTasks::start(place.clone(), channels.clone()) {
             Ok(new) => {
                 tracing::info!("joining the group again, with the changed login or certificate");
-                let _ = timeout(LEAVING, std::mem::replace(&mut tasks, new).leave()).await;
+                let _ = timeout(LEAVING, std::mem::replace(&mut tasks, new).leave_group()).await;
             }
             Err(error) => tracing::warn!(error, "cannot create the Kafka client for the group"),
         }
     }
-    tasks.leave().await;
+    tasks.leave_group().await;
 }

@@ -57,17 +57,22 @@ impl GroupName {
     }
 
     /// The id of the consumer group in Kafka.
-    fn id(&self) -> String {
+    fn consumer_group_id(&self) -> String {
         format!("tailpost-group.{}", self.0)
     }
 
-    fn topic_of(&self, pipeline: &str) -> String {
-        format!("{}.{pipeline}", self.id())
+    fn control_topic(&self, pipeline: &str) -> String {
+        format!("{}.{pipeline}", self.consumer_group_id())
     }
 
     /// `None` if the topic is not a control topic of this group.
-    fn pipeline_of(&self, topic: &str) -> Option<String> {
-        Some(topic.strip_prefix(&self.id())?.strip_prefix('.')?.to_owned())
+    fn pipeline_for_topic(&self, topic: &str) -> Option<String> {
+        Some(
+            topic
+                .strip_prefix(&self.consumer_group_id())?
+                .strip_prefix('.')?
+                .to_owned(),
+        )
     }
 }
 
@@ -83,7 +88,7 @@ pub(crate) struct GroupCluster {
 pub(crate) struct GroupLink {
     /// The files that this machine has.
     pub(crate) offered: watch::Sender<FileSummaries>,
-    /// Changes when the group changes an answer of [`Self::is_own`].
+    /// Changes when the group changes an answer of [`Self::should_run_here`].
     pub(crate) share: watch::Receiver<Proposals>,
     /// The pipelines that have started and not ended yet.
     pub(crate) running: watch::Sender<PipelineNames>,
@@ -95,12 +100,14 @@ pub(crate) struct GroupLink {
 impl GroupLink {
     /// Whether this machine must run the pipeline. The answer is for the file that is offered now, so a file that has
     /// become narrower does not run while the group has yet to hear of it.
-    pub(crate) fn is_own(&self, pipeline: &str) -> bool {
+    pub(crate) fn should_run_here(&self, pipeline: &str) -> bool {
         let (share, offered) = (self.share.borrow(), self.offered.borrow());
         let (Some(rivals), Some(own)) = (share.get(pipeline), offered.get(pipeline)) else {
             return false;
         };
-        !rivals.iter().any(|rival| comparison::selects_more(rival, &own.scope))
+        !rivals
+            .iter()
+            .any(|rival| comparison::is_strict_superset(rival, &own.scope))
     }
 }
 
@@ -111,9 +118,12 @@ mod tests {
     #[test]
     fn a_control_topic_belongs_to_one_group_and_one_pipeline() {
         let [shop, shops] = ["shop", "shops"].map(|name| name.parse::<GroupName>().unwrap());
-        assert_eq!(shop.topic_of("eu.orders"), "tailpost-group.shop.eu.orders");
-        assert_eq!(shop.pipeline_of(&shop.topic_of("eu.orders")).unwrap(), "eu.orders");
-        assert_eq!(shop.pipeline_of(&shops.topic_of("orders")), None);
+        assert_eq!(shop.control_topic("eu.orders"), "tailpost-group.shop.eu.orders");
+        assert_eq!(
+            shop.pipeline_for_topic(&shop.control_topic("eu.orders")).unwrap(),
+            "eu.orders"
+        );
+        assert_eq!(shop.pipeline_for_topic(&shops.control_topic("orders")), None);
         for name in ["", "shop.eu", "Shop", &"a".repeat(64)] {
             assert!(name.parse::<GroupName>().is_err(), "{name}");
         }

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
-use super::description::{DescribedMember, GroupDescription, describe};
+use super::description::{DescribedMember, GroupDescription, fetch_group_description};
 use super::exchange::Compared;
 use super::{GroupCluster, topics};
 use crate::clients::kafka::admin::Admin;
@@ -70,8 +70,8 @@ impl GroupMonitor {
         loop {
             let offered = self.offered.borrow_and_update().keys().cloned().collect();
             self.state.mark_unchanged();
-            let missing_topic = self.provide_topics(&offered).await;
-            let described = self.with_admin(describe).await;
+            let missing_topic = self.ensure_control_topics(&offered).await;
+            let described = self.with_admin(fetch_group_description).await;
             self.update_view(&offered, missing_topic, described);
             let is_calm = self.unassigned.is_empty() && self.view.borrow().not_ready_because.is_none();
             tokio::select! {
@@ -84,13 +84,14 @@ impl GroupMonitor {
     }
 
     /// Creates the topics that may be missing, and lets the consumer subscribe. Returns the reason if one is missing.
-    async fn provide_topics(&mut self, offered: &PipelineNames) -> Option<String> {
+    async fn ensure_control_topics(&mut self, offered: &PipelineNames) -> Option<String> {
         // The list of all topics can be long, so fetch it only for a new file or for a pipeline without a machine.
         if *self.subscribed.borrow() == *offered && self.unassigned.is_empty() {
             return None;
         }
         let names = offered.clone();
-        let created = self.with_admin(move |admin, place| topics::create_missing(admin, place, &names, Creation::Real));
+        let created =
+            self.with_admin(move |admin, place| topics::create_missing_topics(admin, place, &names, Creation::Real));
         let failure = created.await.err();
         if *self.subscribed.borrow() != *offered {
             self.subscribed.send_replace(offered.clone());
@@ -119,7 +120,7 @@ impl GroupMonitor {
             Err(reason) => (GroupDescription::default(), Some(reason)),
         };
         let compared = self.compared.borrow_and_update().clone();
-        let members = with_substitutes(&description, &compared);
+        let members = members_after_substitution(&description, &compared);
         let has_machine = |name: &String| members.iter().any(|member| member.pipelines.contains(name));
         let since = |name: &String| {
             (
@@ -136,7 +137,7 @@ impl GroupMonitor {
             format!(
                 "Kafka has given pipeline `{name}` to no machine for {LONGEST_MOVE:?}. Remedy: look for a machine \
                  that joins again and again, and allow each machine's user to describe the topic `{}`",
-                self.place.name.topic_of(name)
+                self.place.name.control_topic(name)
             )
         });
         // A refusal that has not ended the membership may be long over.
@@ -162,7 +163,7 @@ impl GroupMonitor {
 }
 
 /// The members, each with the pipelines that it runs.
-fn with_substitutes(description: &GroupDescription, compared: &Compared) -> Vec<GroupMember> {
+fn members_after_substitution(description: &GroupDescription, compared: &Compared) -> Vec<GroupMember> {
     let shown = |member: &DescribedMember| {
         let mut shown = member.shown.clone();
         for (pipeline, substitute) in &compared.substitutes {

@@ -15,7 +15,7 @@ use crate::clients::kafka::metadata::REQUEST;
 use crate::status::group_view::PipelineNames;
 
 /// The announcements for each pipeline that has any. This call blocks.
-pub(super) fn read<C: ConsumerContext>(
+pub(super) fn read_announcements<C: ConsumerContext>(
     consumer: &BaseConsumer<C>,
     group: &GroupName,
     pipelines: &PipelineNames,
@@ -25,23 +25,24 @@ pub(super) fn read<C: ConsumerContext>(
     }
     let mut partitions = TopicPartitionList::new();
     for name in pipelines {
-        partitions.add_partition(&group.topic_of(name), 0);
+        partitions.add_partition(&group.control_topic(name), 0);
     }
     let offsets = consumer.committed_offsets(partitions, REQUEST)?;
     let stored = offsets.elements().into_iter();
-    let stored = stored.filter_map(|offset| Some((group.pipeline_of(offset.topic())?, decode(offset.metadata())?)));
+    let stored =
+        stored.filter_map(|offset| Some((group.pipeline_for_topic(offset.topic())?, decode(offset.metadata())?)));
     Ok(stored.collect())
 }
 
 /// Replaces the text of each of these pipelines. After an error, some texts may be written. This call blocks.
-pub(super) fn write<C: ConsumerContext>(
+pub(super) fn write_announcements<C: ConsumerContext>(
     consumer: &BaseConsumer<C>,
     group: &GroupName,
     texts: &BTreeMap<String, String>,
 ) -> KafkaResult<()> {
     let mut offsets = TopicPartitionList::new();
     for (name, text) in texts {
-        let mut offset = offsets.add_partition(&group.topic_of(name), 0);
+        let mut offset = offsets.add_partition(&group.control_topic(name), 0);
         offset.set_offset(Offset::Offset(0))?;
         offset.set_metadata(text);
     }
@@ -49,7 +50,7 @@ pub(super) fn write<C: ConsumerContext>(
 }
 
 /// Why Kafka refuses to read or write, with the remedy. `None` for the errors of a rebalance or an outage.
-pub(super) fn refusal(error: &KafkaError, group: &GroupName) -> Option<String> {
+pub(super) fn explain_refusal(error: &KafkaError, group: &GroupName) -> Option<String> {
     use RDKafkaErrorCode as Code;
     let code = error.rdkafka_error_code()?;
     let remedy = match code {
@@ -75,9 +76,12 @@ pub(super) fn refusal(error: &KafkaError, group: &GroupName) -> Option<String> {
         ),
         Code::TopicAuthorizationFailed => format!(
             "allow the user to read the topics that begin with `{}` (ACL READ)",
-            group.topic_of("")
+            group.control_topic("")
         ),
-        _ => format!("check that the user can commit offsets in the group `{}`", group.id()),
+        _ => format!(
+            "check that the user can commit offsets in the group `{}`",
+            group.consumer_group_id()
+        ),
     };
     Some(format!("Kafka refuses the group's offsets ({code}). Remedy: {remedy}"))
 }

@@ -7,14 +7,14 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::{Offset, TopicPartitionList};
 
 use super::comparison::FileVersions;
-use super::description::{DescribedMember, GroupDescription, describe, names_with_file};
-use super::topics::create_missing;
+use super::description::{DescribedMember, GroupDescription, fetch_group_description, machine_names_for_pipeline};
+use super::topics::create_missing_topics;
 use super::{GroupCluster, offsets};
 use crate::clients::kafka::admin::Admin;
 use crate::clients::kafka::connection::client_config;
 use crate::clients::kafka::login::TokenClient;
 use crate::clients::kafka::native::creation::Creation;
-use crate::clients::kafka::remedies::client_reason;
+use crate::clients::kafka::remedies::explain_client_error;
 use crate::model::report::finding::Finding;
 use crate::status::group_view::{FileDifference, FileSummaries};
 
@@ -30,7 +30,7 @@ pub(crate) fn preflight(place: &GroupCluster, files: &FileSummaries) -> Vec<Find
     };
     let warnings = match description.is_rebalancing {
         true => Err("Kafka is assigning the pipelines anew. Remedy: run the check again".to_owned()),
-        false => compare(place, files, &description.members),
+        false => compare_pipeline_files(place, files, &description.members),
     };
     let warnings = warnings.unwrap_or_else(|reason| vec![format!("cannot compare the machines' files: {reason}")]);
     let warnings = warnings.into_iter().map(|text| Finding::warning("files", text));
@@ -38,9 +38,9 @@ pub(crate) fn preflight(place: &GroupCluster, files: &FileSummaries) -> Vec<Find
 }
 
 fn check_cluster(place: &GroupCluster, files: &FileSummaries) -> Result<(Finding, GroupDescription), String> {
-    let admin = Admin::new(&place.kafka).map_err(|error| client_reason(&error, &place.kafka))?;
-    let missing = create_missing(&admin, place, &files.keys().cloned().collect(), Creation::Trial)?;
-    let description = describe(&admin, place)?;
+    let admin = Admin::new(&place.kafka).map_err(|error| explain_client_error(&error, &place.kafka))?;
+    let missing = create_missing_topics(&admin, place, &files.keys().cloned().collect(), Creation::Trial)?;
+    let description = fetch_group_description(&admin, place)?;
     check_right_to_join(place)?;
     let (machines, brokers) = (description.members.len(), admin.brokers());
     let text = format!("at {brokers}; machines in the group: {machines}; control topics to create: {missing}");
@@ -50,39 +50,45 @@ fn check_cluster(place: &GroupCluster, files: &FileSummaries) -> Result<(Finding
 fn non_member_consumer(place: &GroupCluster) -> Result<TokenClient<BaseConsumer>, String> {
     // This consumer subscribes to nothing, so it does not join the group.
     let consumer: BaseConsumer = client_config(&place.kafka)
-        .set("group.id", place.name.id())
+        .set("group.id", place.name.consumer_group_id())
         .set("enable.auto.commit", "false")
         .create()
-        .map_err(|error| client_reason(&error, &place.kafka))?;
+        .map_err(|error| explain_client_error(&error, &place.kafka))?;
     Ok(TokenClient::new(consumer, &place.kafka))
 }
 
 /// Joining would move pipelines. A commit needs the same right, and stores nothing for a topic that does not exist.
 fn check_right_to_join(place: &GroupCluster) -> Result<(), String> {
     let (consumer, mut offsets) = (non_member_consumer(place)?, TopicPartitionList::new());
-    let added = offsets.add_partition_offset(&place.name.topic_of(""), 0, Offset::Offset(0));
+    let added = offsets.add_partition_offset(&place.name.control_topic(""), 0, Offset::Offset(0));
     match added.and_then(|()| consumer.commit(&offsets, CommitMode::Sync)) {
         Err(KafkaError::ConsumerCommit(RDKafkaErrorCode::GroupAuthorizationFailed)) => Err(format!(
             "the user may not join the group `{}`. Remedy: allow it to read that group (ACL READ; with IAM, the \
              actions kafka-cluster:AlterGroup and kafka-cluster:DescribeGroup)",
-            place.name.id()
+            place.name.consumer_group_id()
         )),
         _ => Ok(()),
     }
 }
 
 /// Returns a warning for each pipeline whose files differ, and one for the machines that announce nothing.
-fn compare(place: &GroupCluster, files: &FileSummaries, members: &[DescribedMember]) -> Result<Vec<String>, String> {
+fn compare_pipeline_files(
+    place: &GroupCluster,
+    files: &FileSummaries,
+    members: &[DescribedMember],
+) -> Result<Vec<String>, String> {
     if members.is_empty() {
         return Ok(Vec::new());
     }
     let consumer = non_member_consumer(place)?;
     let pipelines = members.iter().flat_map(|member| member.files.clone()).collect();
-    let mut stored = offsets::read(&consumer, &place.name, &pipelines).map_err(|error| error.to_string())?;
+    let mut stored =
+        offsets::read_announcements(&consumer, &place.name, &pipelines).map_err(|error| error.to_string())?;
     let (mut warnings, mut silent) = (Vec::new(), BTreeSet::new());
     for pipeline in &pipelines {
         let announcements = stored.remove(pipeline).unwrap_or_default();
-        let mut versions = FileVersions::of(&announcements, &names_with_file(members, pipeline));
+        let mut versions =
+            FileVersions::from_announcements(&announcements, &machine_names_for_pipeline(members, pipeline));
         if let Some(file) = files.get(pipeline) {
             versions.add((file.digest, Some(file.scope.clone())), CHECKED);
         }
@@ -103,7 +109,7 @@ fn compare(place: &GroupCluster, files: &FileSummaries, members: &[DescribedMemb
             "cannot compare the files on {}. Remedy: upgrade tailpost there, and allow its user to read the topics \
              that begin with `{}` (ACL READ)",
             Vec::from_iter(silent).join(", "),
-            place.name.topic_of("")
+            place.name.control_topic("")
         ));
     }
     Ok(warnings)

@@ -6,7 +6,7 @@ use rdkafka::types::RDKafkaRespErr;
 
 use super::GroupCluster;
 use crate::clients::kafka::admin::Admin;
-use crate::clients::kafka::metadata::{first_broker, lists};
+use crate::clients::kafka::metadata::{contains_topic, first_broker_id};
 use crate::clients::kafka::native::creation::{Creation, WantedTopic, create_topic};
 use crate::model::delivery::DeliveryError;
 use crate::status::group_view::PipelineNames;
@@ -15,16 +15,18 @@ use crate::status::group_view::PipelineNames;
 ///
 /// # Errors
 /// The reason why the first topic is still missing. A refusal does not keep the other topics from being created.
-pub(super) fn create_missing(
+pub(super) fn create_missing_topics(
     admin: &Admin,
     place: &GroupCluster,
     pipelines: &PipelineNames,
     creation: Creation,
 ) -> Result<usize, String> {
-    let metadata = admin.cluster(None).map_err(|error| DeliveryError::from(error).text)?;
-    first_broker(&metadata, admin.brokers()).map_err(|error| error.text)?;
-    let topics = pipelines.iter().map(|name| place.name.topic_of(name));
-    let missing: Vec<String> = topics.filter(|topic| !lists(&metadata, topic)).collect();
+    let metadata = admin
+        .fetch_metadata(None)
+        .map_err(|error| DeliveryError::from(error).text)?;
+    first_broker_id(&metadata, admin.brokers()).map_err(|error| error.text)?;
+    let topics = pipelines.iter().map(|name| place.name.control_topic(name));
+    let missing: Vec<String> = topics.filter(|topic| !contains_topic(&metadata, topic)).collect();
     let mut first_failure = None;
     for name in &missing {
         let wanted = WantedTopic {
@@ -36,14 +38,18 @@ pub(super) fn create_missing(
         let error = match create_topic(admin, wanted, creation) {
             Ok(()) => continue,
             // Another machine was quicker.
-            Err(error) if error.code == RDKafkaErrorCode::TopicAlreadyExists && !is_hidden(admin, name) => continue,
+            Err(error)
+                if error.code == RDKafkaErrorCode::TopicAlreadyExists && !is_topic_access_denied(admin, name) =>
+            {
+                continue;
+            }
             Err(error) => error,
         };
         first_failure.get_or_insert_with(|| {
             format!(
                 "cannot see or create the control topic `{name}`: {error}. Remedy: create it with one partition, or \
                  allow the user to create and describe the topics that begin with `{}` (ACL CREATE and DESCRIBE)",
-                place.name.topic_of("")
+                place.name.control_topic("")
             )
         });
         if error.code == RDKafkaErrorCode::OperationTimedOut {
@@ -54,9 +60,9 @@ pub(super) fn create_missing(
 }
 
 /// Whether the user may not see this existing topic.
-fn is_hidden(admin: &Admin, name: &str) -> bool {
+fn is_topic_access_denied(admin: &Admin, name: &str) -> bool {
     let is_refused =
         |topic: &MetadataTopic| topic.error() == Some(RDKafkaRespErr::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED);
-    let metadata = admin.cluster(Some(name));
+    let metadata = admin.fetch_metadata(Some(name));
     metadata.is_ok_and(|metadata| metadata.topics().iter().any(is_refused))
 }

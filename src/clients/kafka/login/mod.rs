@@ -42,15 +42,16 @@ pub(crate) struct TokenClient<T> {
 
 impl<T: HasNativeClient> TokenClient<T> {
     pub(crate) fn new(client: T, kafka: &config::Kafka) -> Self {
-        let feed = kafka
-            .auth
-            .as_ref()
-            .map(|login| kafka.memory.shared(|feeds| TokenFeed::of(feeds, &kafka.brokers, login)));
-        let client = match feed.as_deref().map(TokenFeed::state) {
+        let feed = kafka.auth.as_ref().map(|login| {
+            kafka
+                .memory
+                .with_shared_fact(|feeds| TokenFeed::find_or_start(feeds, &kafka.brokers, login))
+        });
+        let client = match feed.as_deref().map(TokenFeed::lock_state) {
             Some(state) => {
                 let client = state.clients.add(client);
-                if let Some(token) = state.offer() {
-                    client.supply(token);
+                if let Some(token) = state.token_or_refusal() {
+                    client.set_token_or_failure(token);
                 }
                 client
             }
@@ -58,7 +59,7 @@ impl<T: HasNativeClient> TokenClient<T> {
         };
         Self {
             client,
-            certificates: CertificateFiles::of_kafka(kafka),
+            certificates: CertificateFiles::from_kafka_config(kafka),
             _feed: feed,
         }
     }
@@ -73,35 +74,37 @@ impl<T> Deref for TokenClient<T> {
 }
 
 /// Why the clients of these brokers have no valid token, if a failure to fetch one is the cause.
-pub(crate) fn failure(brokers: &Brokers) -> Option<DeliveryError> {
-    feeds_of(brokers).iter().find_map(|feed| {
-        let state = feed.state();
+pub(crate) fn token_fetch_error(brokers: &Brokers) -> Option<DeliveryError> {
+    token_feeds_for(brokers).iter().find_map(|feed| {
+        let state = feed.lock_state();
         state.failure.clone().filter(|_| state.valid_token().is_none())
     })
 }
 
 /// Whether a broker's refusal may be about a token that has expired, which the next token mends.
-pub(crate) fn may_have_expired(brokers: &Brokers) -> bool {
-    feeds_of(brokers).iter().any(|feed| feed.state().may_have_expired())
+pub(crate) fn token_may_have_expired(brokers: &Brokers) -> bool {
+    token_feeds_for(brokers)
+        .iter()
+        .any(|feed| feed.lock_state().token_may_have_expired())
 }
 
 /// Asks for new tokens, because these brokers have refused a login.
-pub(crate) fn refused(brokers: &Brokers) {
-    for feed in feeds_of(brokers) {
-        feed.state().is_refused = true;
+pub(crate) fn request_new_tokens(brokers: &Brokers) {
+    for feed in token_feeds_for(brokers) {
+        feed.lock_state().is_refused = true;
         if let KafkaLogin::AwsIam(identity) = &feed.login {
-            aws::doubt(identity);
+            aws::force_credential_renewal(identity);
         }
     }
 }
 
 /// Whether a client logs in to these brokers with tokens.
-pub(crate) fn is_used_for(brokers: &Brokers) -> bool {
-    !feeds_of(brokers).is_empty()
+pub(crate) fn uses_token_login(brokers: &Brokers) -> bool {
+    !token_feeds_for(brokers).is_empty()
 }
 
-fn feeds_of(brokers: &Brokers) -> Vec<Arc<TokenFeed>> {
-    let feeds = brokers.memory.shared(|TokenFeeds(feeds)| feeds.clone());
+fn token_feeds_for(brokers: &Brokers) -> Vec<Arc<TokenFeed>> {
+    let feeds = brokers.memory.with_shared_fact(|TokenFeeds(feeds)| feeds.clone());
     let alive = feeds.iter().filter_map(Weak::upgrade);
     alive.filter(|feed| feed.brokers == **brokers).collect()
 }
@@ -133,13 +136,13 @@ impl FeedState {
 
     /// A token that could not be renewed counts too. In its last seconds, a client logs in again and again, and the
     /// broker refuses that.
-    fn may_have_expired(&self) -> bool {
+    fn token_may_have_expired(&self) -> bool {
         let was_late = self.replaced_late.is_some_and(|at| at.elapsed() < LATE_REFUSAL);
         self.valid_token().is_none() || self.failure.is_some() || was_late
     }
 
     /// The token for the clients. Without a valid token, a final refusal becomes their error.
-    fn offer(&self) -> Option<Result<&KafkaToken, &str>> {
+    fn token_or_refusal(&self) -> Option<Result<&KafkaToken, &str>> {
         let refusal = self
             .failure
             .as_ref()
@@ -147,7 +150,7 @@ impl FeedState {
         self.valid_token().map(Ok).or(refusal.map(|error| Err(&*error.text)))
     }
 
-    fn take(&mut self, fetched: Result<KafkaToken, DeliveryError>) {
+    fn store_fetch_result(&mut self, fetched: Result<KafkaToken, DeliveryError>) {
         match fetched {
             Ok(token) => {
                 // The provider counts whole seconds, so its token can end a second before ours.
@@ -168,14 +171,14 @@ impl FeedState {
                 self.failure = Some(DeliveryError { text, ..error });
             }
         }
-        if let Some(token) = self.offer() {
-            self.clients.supply(token);
+        if let Some(token) = self.token_or_refusal() {
+            self.clients.set_token_or_failure(token);
         }
     }
 }
 
 impl TokenFeed {
-    fn of(TokenFeeds(feeds): &mut TokenFeeds, brokers: &str, login: &KafkaLogin) -> Arc<Self> {
+    fn find_or_start(TokenFeeds(feeds): &mut TokenFeeds, brokers: &str, login: &KafkaLogin) -> Arc<Self> {
         feeds.retain(|feed| feed.strong_count() > 0);
         let mut alive = feeds.iter().filter_map(Weak::upgrade);
         if let Some(feed) = alive.find(|feed| feed.brokers == brokers && feed.login == *login) {
@@ -190,44 +193,47 @@ impl TokenFeed {
         });
         feeds.push(Arc::downgrade(&feed));
         // Clients are also made and used where no runtime is, or where it is blocked.
-        let renewing = stop.run_until_cancelled_owned(renew(Arc::downgrade(&feed), login.clone()));
+        let renewing = stop.run_until_cancelled_owned(keep_token_renewed(Arc::downgrade(&feed), login.clone()));
         let thread = std::thread::Builder::new().name("kafka-tokens".to_owned());
         let known = Arc::downgrade(&feed);
         let started = thread.spawn(move || match Builder::new_current_thread().enable_all().build() {
             Ok(runtime) => runtime.block_on(renewing).unwrap_or_default(),
-            Err(error) => known.upgrade().into_iter().for_each(|feed| feed.cannot_start(&error)),
+            Err(error) => known
+                .upgrade()
+                .into_iter()
+                .for_each(|feed| feed.record_start_failure(&error)),
         });
         if let Err(error) = started {
-            feed.cannot_start(&error);
+            feed.record_start_failure(&error);
         }
         feed
     }
 
-    fn cannot_start(&self, error: &std::io::Error) {
+    fn record_start_failure(&self, error: &std::io::Error) {
         let text = format!("cannot start the thread that fetches tokens: {error}");
-        self.state().take(Err(DeliveryError::refused(text)));
+        self.lock_state().store_fetch_result(Err(DeliveryError::refused(text)));
     }
 
-    fn state(&self) -> MutexGuard<'_, FeedState> {
+    fn lock_state(&self) -> MutexGuard<'_, FeedState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Fetches a new token whenever half of the last one's life is over, or a broker has refused it.
-async fn renew(feed: Weak<TokenFeed>, login: KafkaLogin) {
+async fn keep_token_renewed(feed: Weak<TokenFeed>, login: KafkaLogin) {
     let (mut backoff, mut encodes) = (Backoff::doubling(FIRST_WAIT, LONGEST_WAIT), false);
     loop {
         let asked = SystemTime::now();
         let (fetched, extensions) = match &login {
             KafkaLogin::Oauth(client) => (
-                Box::pin(oauth::token(client, &mut encodes)).await,
+                Box::pin(oauth::fetch_token(client, &mut encodes)).await,
                 client.extensions.clone(),
             ),
-            KafkaLogin::AwsIam(identity) => (Box::pin(aws::tokens::for_msk(identity)).await, Vec::new()),
+            KafkaLogin::AwsIam(identity) => (Box::pin(aws::tokens::create_msk_token(identity)).await, Vec::new()),
         };
         let next = match &fetched {
             Ok((_, life)) => asked + *life / 2,
-            Err(_) => SystemTime::now() + backoff.wait(),
+            Err(_) => SystemTime::now() + backoff.next_delay(),
         };
         if fetched.is_ok() {
             backoff.reset();
@@ -238,7 +244,7 @@ async fn renew(feed: Weak<TokenFeed>, login: KafkaLogin) {
             extensions,
         });
         match feed.upgrade() {
-            Some(feed) => feed.state().take(token),
+            Some(feed) => feed.lock_state().store_fetch_result(token),
             None => return,
         }
         // Tokens end by the wall clock, which also moves while the machine is suspended.
@@ -246,7 +252,7 @@ async fn renew(feed: Weak<TokenFeed>, login: KafkaLogin) {
             sleep(rest.min(LOOK)).await;
             if feed
                 .upgrade()
-                .is_some_and(|feed| std::mem::take(&mut feed.state().is_refused))
+                .is_some_and(|feed| std::mem::take(&mut feed.lock_state().is_refused))
             {
                 break;
             }
@@ -266,12 +272,12 @@ mod tests {
             extensions: Vec::new(),
         };
         let mut state = FeedState::default();
-        state.take(Ok(token()));
-        state.take(Ok(token()));
-        assert!(!state.may_have_expired());
-        state.take(Err(DeliveryError::unavailable("away".to_owned())));
-        assert!(state.may_have_expired());
-        state.take(Ok(token()));
-        assert!(state.may_have_expired());
+        state.store_fetch_result(Ok(token()));
+        state.store_fetch_result(Ok(token()));
+        assert!(!state.token_may_have_expired());
+        state.store_fetch_result(Err(DeliveryError::unavailable("away".to_owned())));
+        assert!(state.token_may_have_expired());
+        state.store_fetch_result(Ok(token()));
+        assert!(state.token_may_have_expired());
     }
 }

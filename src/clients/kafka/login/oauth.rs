@@ -14,7 +14,7 @@ use crate::clients::http::{self as http_client, RESERVED};
 use crate::config::OauthClient;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::report::error_text::error_chain;
-use crate::model::report::error_text::shown_text;
+use crate::model::report::error_text::one_line_excerpt;
 
 const REQUEST: Duration = Duration::from_secs(10);
 /// The life of a token whose provider does not name one.
@@ -25,10 +25,13 @@ const LONGEST_LIFE: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 ///
 /// RFC 6749 wants the id and the secret form-encoded, but some providers do not decode them. So a refused client tries
 /// the other form too, and `encodes` remembers the form that has worked.
-pub(super) async fn token(client: &OauthClient, encodes: &mut bool) -> Result<(String, Duration), DeliveryError> {
-    match request(client, *encodes).await {
-        Err(error) if error.kind == DeliveryErrorKind::Refused && login(client, true) != login(client, false) => {
-            let token = request(client, !*encodes).await?;
+pub(super) async fn fetch_token(client: &OauthClient, encodes: &mut bool) -> Result<(String, Duration), DeliveryError> {
+    match request_token(client, *encodes).await {
+        Err(error)
+            if error.kind == DeliveryErrorKind::Refused
+                && client_id_and_secret(client, true) != client_id_and_secret(client, false) =>
+        {
+            let token = request_token(client, !*encodes).await?;
             *encodes = !*encodes;
             Ok(token)
         }
@@ -36,7 +39,7 @@ pub(super) async fn token(client: &OauthClient, encodes: &mut bool) -> Result<(S
     }
 }
 
-fn login(client: &OauthClient, encodes: bool) -> [String; 2] {
+fn client_id_and_secret(client: &OauthClient, encodes: bool) -> [String; 2] {
     [&client.client_id, client.client_secret.expose_secret()].map(|text| match encodes {
         true => utf8_percent_encode(text, RESERVED).to_string(),
         false => text.to_owned(),
@@ -44,7 +47,7 @@ fn login(client: &OauthClient, encodes: bool) -> [String; 2] {
 }
 
 /// The seconds until the end of a JWT; `None` for another kind of token.
-fn seconds_left(token: &str) -> Option<u64> {
+fn jwt_seconds_left(token: &str) -> Option<u64> {
     let claims = URL_SAFE_NO_PAD
         .decode(token.split('.').nth(1)?.trim_end_matches('='))
         .ok()?;
@@ -54,10 +57,10 @@ fn seconds_left(token: &str) -> Option<u64> {
         .filter(|seconds| *seconds > 0)
 }
 
-async fn request(client: &OauthClient, encodes: bool) -> Result<(String, Duration), DeliveryError> {
-    let [id, secret] = login(client, encodes);
+async fn request_token(client: &OauthClient, encodes: bool) -> Result<(String, Duration), DeliveryError> {
+    let [id, secret] = client_id_and_secret(client, encodes);
     let unusable = |error: http_client::HttpClientError| DeliveryError::refused(error_chain(&error));
-    let http = http_client::builder_with(&client.tls).map_err(unusable)?;
+    let http = http_client::builder_with_tls(&client.tls).map_err(unusable)?;
     let http = http.timeout(REQUEST).build().map_err(|error| unusable(error.into()))?;
     let own = [
         ("grant_type", Some("client_credentials")),
@@ -83,10 +86,10 @@ async fn request(client: &OauthClient, encodes: bool) -> Result<(String, Duratio
             error_chain(&error.without_url())
         ))
     })?;
-    read_answer(client.token_url.as_str(), status, &body)
+    parse_token_response(client.token_url.as_str(), status, &body)
 }
 
-fn read_answer(url: &str, status: StatusCode, body: &[u8]) -> Result<(String, Duration), DeliveryError> {
+fn parse_token_response(url: &str, status: StatusCode, body: &[u8]) -> Result<(String, Duration), DeliveryError> {
     let answer: Value = serde_json::from_slice(body).unwrap_or_default();
     // These are the characters that RFC 7628 allows.
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~+/=".contains(&byte);
@@ -96,13 +99,13 @@ fn read_answer(url: &str, status: StatusCode, body: &[u8]) -> Result<(String, Du
         // Some providers write the number as text.
         let life = &answer["expires_in"];
         let life = life.as_u64().or_else(|| life.as_str()?.parse().ok());
-        let lives = life.filter(|life| *life > 0).into_iter().chain(seconds_left(token));
+        let lives = life.filter(|life| *life > 0).into_iter().chain(jwt_seconds_left(token));
         let life = lives.min().map_or(USUAL_LIFE, Duration::from_secs);
         return Ok((token.to_owned(), life.min(LONGEST_LIFE)));
     }
     let words = ["error", "error_description"].map(|name| answer[name].as_str());
     let words = words.into_iter().flatten().collect::<Vec<_>>().join(": ");
-    let words = shown_text(words.as_bytes());
+    let words = one_line_excerpt(words.as_bytes());
     let said = match words.as_str() {
         "" => format!("{url} answers {} without a usable `access_token`", status.as_u16()),
         words => format!("{url} answers {} (`{words}`)", status.as_u16()),
@@ -126,14 +129,14 @@ mod tests {
         let end = UNIX_EPOCH.elapsed().unwrap().as_secs() + 100;
         let claims = URL_SAFE_NO_PAD.encode(format!(r#"{{"exp":{end}}}"#));
         let body = format!(r#"{{"access_token":"e30.{claims}.c2ln"}}"#);
-        let (_, life) = read_answer("url", StatusCode::OK, body.as_bytes()).unwrap();
+        let (_, life) = parse_token_response("url", StatusCode::OK, body.as_bytes()).unwrap();
         assert!(life <= Duration::from_secs(100), "{life:?}");
     }
 
     use crate::model::delivery::DeliveryErrorKind::{Refused, Unavailable};
 
     fn read(status: u16, body: &str) -> Result<(String, Duration), DeliveryError> {
-        read_answer("url", StatusCode::from_u16(status).unwrap(), body.as_bytes())
+        parse_token_response("url", StatusCode::from_u16(status).unwrap(), body.as_bytes())
     }
 
     #[test]

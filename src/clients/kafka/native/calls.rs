@@ -39,7 +39,7 @@ fn timeout_ms(timeout: Duration) -> i32 {
 /// Waits until all records of the transaction are delivered, and commits it.
 ///
 /// Calls librdkafka directly, because the commit of the `rdkafka` crate starts with a flush of 100 ms: see [`flush`].
-pub(crate) fn commit<C: ProducerContext>(
+pub(crate) fn commit_transaction<C: ProducerContext>(
     producer: &impl Producer<C>,
     timeout: Duration,
 ) -> Result<(), TransactionError> {
@@ -65,7 +65,7 @@ pub(crate) fn commit<C: ProducerContext>(
         .to_string_lossy()
         .into_owned();
     Err(TransactionError {
-        kind: TransactionErrorKind::of(code, is_fatal, is_retriable, requires_abort),
+        kind: TransactionErrorKind::from_code_and_flags(code, is_fatal, is_retriable, requires_abort),
         code,
         reason,
     })
@@ -89,7 +89,7 @@ pub(crate) fn add_brokers<C: ClientContext>(client: &Client<C>, brokers: &str) -
 }
 
 /// The partition that the partitioner `murmur2_random` chooses for a key; `None` if there are no partitions.
-pub(crate) fn partition_of(key: &[u8], partitions: usize) -> Option<usize> {
+pub(crate) fn partition_for_key(key: &[u8], partitions: usize) -> Option<usize> {
     let count = i32::try_from(partitions).ok().filter(|count| *count > 0)?;
     let (no_topic, no_opaque) = (std::ptr::null(), std::ptr::null_mut());
     // SAFETY: this partitioner reads only the key's bytes, and divides by a count that is not 0.

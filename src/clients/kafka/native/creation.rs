@@ -38,14 +38,14 @@ pub(crate) struct CreationError {
 
 impl CreationError {
     /// Whether the cluster's rules forbid the topic in this form.
-    pub(crate) fn is_by_rule(&self) -> bool {
+    pub(crate) fn is_policy_or_config_error(&self) -> bool {
         matches!(
             self.code,
             RDKafkaErrorCode::PolicyViolation | RDKafkaErrorCode::InvalidConfig
         )
     }
 
-    fn invalid(sentence: &str) -> Self {
+    fn invalid_argument(sentence: &str) -> Self {
         Self {
             code: RDKafkaErrorCode::InvalidArgument,
             sentence: sentence.to_owned(),
@@ -90,7 +90,7 @@ impl<T> Drop for Native<T> {
 /// When the broker refuses or does not answer. A topic that exists already is an error too.
 pub(crate) fn create_topic(admin: &Admin, wanted: WantedTopic<'_>, creation: Creation) -> Result<(), CreationError> {
     let client = admin.client.inner();
-    let (topic, options) = (new_topic(wanted)?, options(admin, creation)?);
+    let (topic, options) = (new_topic(wanted)?, create_admin_options(admin, creation)?);
     let queue = Queue::new(client);
     // SAFETY: all four objects outlive the calls, and librdkafka copies the topic and the options. We own the returned
     // event.
@@ -102,7 +102,7 @@ pub(crate) fn create_topic(admin: &Admin, wanted: WantedTopic<'_>, creation: Cre
             options.as_ptr(),
             queue.as_ptr(),
         );
-        bindings::rd_kafka_queue_poll(queue.as_ptr(), milliseconds(3))
+        bindings::rd_kafka_queue_poll(queue.as_ptr(), timeout_ms_for_requests(3))
     };
     let event = Native::new(event, bindings::rd_kafka_event_destroy).ok_or(CreationError {
         code: RDKafkaErrorCode::OperationTimedOut,
@@ -112,7 +112,7 @@ pub(crate) fn create_topic(admin: &Admin, wanted: WantedTopic<'_>, creation: Cre
     // the event is the result of the call above. The list has `count` entries.
     unsafe {
         let event = event.as_ptr();
-        outcome(
+        result_from_code(
             bindings::rd_kafka_event_error(event),
             bindings::rd_kafka_event_error_string(event),
         )?;
@@ -121,7 +121,7 @@ pub(crate) fn create_topic(admin: &Admin, wanted: WantedTopic<'_>, creation: Cre
         let topics = bindings::rd_kafka_CreateTopics_result_topics(result, &mut count);
         match count {
             0 => Ok(()),
-            _ => outcome(
+            _ => result_from_code(
                 bindings::rd_kafka_topic_result_error(*topics),
                 bindings::rd_kafka_topic_result_error_string(*topics),
             ),
@@ -131,7 +131,7 @@ pub(crate) fn create_topic(admin: &Admin, wanted: WantedTopic<'_>, creation: Cre
 
 /// # Safety
 /// `sentence` is null or a C string that lives over the call.
-unsafe fn outcome(code: bindings::rd_kafka_resp_err_t, sentence: *const c_char) -> Result<(), CreationError> {
+unsafe fn result_from_code(code: bindings::rd_kafka_resp_err_t, sentence: *const c_char) -> Result<(), CreationError> {
     let code = RDKafkaErrorCode::from(code);
     if code == RDKafkaErrorCode::NoError {
         return Ok(());
@@ -146,8 +146,9 @@ unsafe fn outcome(code: bindings::rd_kafka_resp_err_t, sentence: *const c_char) 
 
 fn new_topic(wanted: WantedTopic<'_>) -> Result<Native<bindings::rd_kafka_NewTopic_t>, CreationError> {
     let c_text = |text: &str| {
-        CString::new(text)
-            .map_err(|_| CreationError::invalid("the topic's name or one of its settings contains a zero byte"))
+        CString::new(text).map_err(|_| {
+            CreationError::invalid_argument("the topic's name or one of its settings contains a zero byte")
+        })
     };
     let name = c_text(wanted.name)?;
     let mut reason = [0_u8; 256];
@@ -162,7 +163,7 @@ fn new_topic(wanted: WantedTopic<'_>) -> Result<Native<bindings::rd_kafka_NewTop
         )
     };
     let topic = Native::new(topic, bindings::rd_kafka_NewTopic_destroy).ok_or_else(|| {
-        CreationError::invalid(
+        CreationError::invalid_argument(
             &CStr::from_bytes_until_nul(&reason)
                 .unwrap_or_default()
                 .to_string_lossy(),
@@ -173,33 +174,36 @@ fn new_topic(wanted: WantedTopic<'_>) -> Result<Native<bindings::rd_kafka_NewTop
         // SAFETY: the topic lives, and librdkafka copies both texts.
         unsafe {
             let code = bindings::rd_kafka_NewTopic_set_config(topic.as_ptr(), name.as_ptr(), value.as_ptr());
-            outcome(code, std::ptr::null())?;
+            result_from_code(code, std::ptr::null())?;
         }
     }
     Ok(topic)
 }
 
-fn options(admin: &Admin, creation: Creation) -> Result<Native<bindings::rd_kafka_AdminOptions_t>, CreationError> {
+fn create_admin_options(
+    admin: &Admin,
+    creation: Creation,
+) -> Result<Native<bindings::rd_kafka_AdminOptions_t>, CreationError> {
     let operation = bindings::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_CREATETOPICS;
     // SAFETY: the client lives over the call.
     let options = unsafe { bindings::rd_kafka_AdminOptions_new(admin.client.inner().native_ptr(), operation) };
     let options = Native::new(options, bindings::rd_kafka_AdminOptions_destroy)
-        .ok_or_else(|| CreationError::invalid("the Kafka client cannot create topics"))?;
+        .ok_or_else(|| CreationError::invalid_argument("the Kafka client cannot create topics"))?;
     let setters = [
         bindings::rd_kafka_AdminOptions_set_operation_timeout,
         bindings::rd_kafka_AdminOptions_set_request_timeout,
         bindings::rd_kafka_AdminOptions_set_validate_only,
     ];
     let values = [
-        milliseconds(1),
-        milliseconds(2),
+        timeout_ms_for_requests(1),
+        timeout_ms_for_requests(2),
         c_int::from(creation == Creation::Trial),
     ];
     for (set, value) in setters.into_iter().zip(values) {
         let mut reason: [c_char; 256] = [0; 256];
         // SAFETY: the options live, and librdkafka writes a C string of no more than the given length into `reason`.
         unsafe {
-            outcome(
+            result_from_code(
                 set(options.as_ptr(), value, reason.as_mut_ptr(), reason.len()),
                 reason.as_ptr(),
             )?
@@ -210,6 +214,6 @@ fn options(admin: &Admin, creation: Creation) -> Result<Native<bindings::rd_kafk
 
 /// A timeout of `requests` times [`REQUEST`], in milliseconds. The client waits one [`REQUEST`] longer than the broker,
 /// and this module one longer than the client.
-fn milliseconds(requests: u32) -> c_int {
+fn timeout_ms_for_requests(requests: u32) -> c_int {
     c_int::try_from((REQUEST * requests).as_millis()).unwrap_or(c_int::MAX)
 }

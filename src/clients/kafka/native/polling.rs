@@ -43,7 +43,7 @@ pub(crate) struct PolledConsumer<C: ConsumerContext + 'static> {
 impl<C: ConsumerContext + 'static> PolledConsumer<C> {
     /// Returns `None` if the consumer has no group, without which it cannot be assigned partitions.
     pub(crate) fn new(consumer: TokenClient<BaseConsumer<C>>) -> Option<Self> {
-        let queue = Queue::of_consumer(consumer.client())?;
+        let queue = Queue::from_consumer(consumer.client())?;
         Some(Self { queue, consumer })
     }
 
@@ -62,8 +62,8 @@ impl<C: ConsumerContext + 'static> PolledConsumer<C> {
         };
         // SAFETY: the event is valid, and the call only reads its type.
         match unsafe { bindings::rd_kafka_event_type(event.0.as_ptr()) } {
-            bindings::RD_KAFKA_EVENT_FETCH => event.record().map_or(Polled::Nothing, Polled::Record),
-            bindings::RD_KAFKA_EVENT_ERROR => event.failure(),
+            bindings::RD_KAFKA_EVENT_FETCH => event.copy_record().map_or(Polled::Nothing, Polled::Record),
+            bindings::RD_KAFKA_EVENT_ERROR => event.classify_error(),
             // Ignore log events, and events of the consumer group, which is not used.
             _ => Polled::Nothing,
         }
@@ -75,7 +75,7 @@ struct ClientEvent(NonNull<bindings::rd_kafka_event_t>);
 
 impl ClientEvent {
     /// Copies the record out of a fetch event. Each fetch event of a consumer holds one record.
-    fn record(&self) -> Option<PolledRecord> {
+    fn copy_record(&self) -> Option<PolledRecord> {
         // SAFETY: the event is valid, and is a fetch event.
         let message = unsafe { bindings::rd_kafka_event_message_next(self.0.as_ptr()) };
         // SAFETY: the message lives as long as its event.
@@ -93,7 +93,7 @@ impl ClientEvent {
     }
 
     /// Interprets an error event. librdkafka reports the end of a partition as an error too.
-    fn failure(&self) -> Polled {
+    fn classify_error(&self) -> Polled {
         // SAFETY: the event lives, and is an error.
         let code = RDKafkaErrorCode::from(unsafe { bindings::rd_kafka_event_error(self.0.as_ptr()) });
         if code != RDKafkaErrorCode::PartitionEOF {

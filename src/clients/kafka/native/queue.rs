@@ -31,7 +31,7 @@ impl Queue {
     }
 
     /// The queue that carries a consumer's records; `None` if the client has no consumer group.
-    pub(crate) fn of_consumer<C: ClientContext>(client: &Client<C>) -> Option<Self> {
+    pub(crate) fn from_consumer<C: ClientContext>(client: &Client<C>) -> Option<Self> {
         // SAFETY: the handle is valid for as long as the client lives, over this call at least.
         let queue = unsafe { bindings::rd_kafka_queue_get_consumer(client.native_ptr()) };
         NonNull::new(queue).map(Self)

@@ -28,14 +28,14 @@ pub(crate) struct KafkaToken {
     pub(crate) extensions: Vec<(String, String)>,
 }
 
-fn c_text(text: &str) -> CString {
+fn to_c_string(text: &str) -> CString {
     CString::new(text.replace('\0', " ")).unwrap_or_default()
 }
 
 impl NativeClient {
     /// # Safety
     /// The client must be alive.
-    unsafe fn supply(self, token: Result<&KafkaToken, &str>) {
+    unsafe fn set_token_or_failure(self, token: Result<&KafkaToken, &str>) {
         // SAFETY: the caller guarantees that the client is alive.
         unsafe {
             match token {
@@ -49,10 +49,10 @@ impl NativeClient {
     /// The client must be alive.
     unsafe fn set_token(self, token: &KafkaToken) {
         let texts = token.extensions.iter().flat_map(|(name, value)| [name, value]);
-        let texts: Vec<CString> = texts.map(|text| c_text(text)).collect();
+        let texts: Vec<CString> = texts.map(|text| to_c_string(text)).collect();
         let mut extensions: Vec<*const c_char> = texts.iter().map(|text| text.as_ptr()).collect();
         let end = token.end.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-        let (value, mut error) = (c_text(&token.value), [0_u8; 512]);
+        let (value, mut error) = (to_c_string(&token.value), [0_u8; 512]);
         // SAFETY: all texts end with a zero and outlive the call, which copies them. The lengths are those of the arrays.
         let code = unsafe {
             bindings::rd_kafka_oauthbearer_set_token(
@@ -77,7 +77,7 @@ impl NativeClient {
     /// # Safety
     /// The client must be alive.
     unsafe fn set_failure(self, why: &str) {
-        let why = c_text(why);
+        let why = to_c_string(why);
         // SAFETY: the text ends with a zero and outlives the call, which copies it.
         unsafe { bindings::rd_kafka_oauthbearer_set_token_failure(self.0, why.as_ptr()) };
     }
@@ -139,10 +139,10 @@ impl ClientList {
     }
 
     /// Gives each client a token, or the reason why there is none.
-    pub(crate) fn supply(&self, token: Result<&KafkaToken, &str>) {
+    pub(crate) fn set_token_or_failure(&self, token: Result<&KafkaToken, &str>) {
         for client in self.lock().iter() {
             // SAFETY: a client leaves the list before it is destroyed, and that needs the lock which this loop holds.
-            unsafe { client.supply(token) }
+            unsafe { client.set_token_or_failure(token) }
         }
     }
 }
@@ -152,9 +152,9 @@ impl<T> Listed<T> {
         &self.client
     }
 
-    pub(crate) fn supply(&self, token: Result<&KafkaToken, &str>) {
+    pub(crate) fn set_token_or_failure(&self, token: Result<&KafkaToken, &str>) {
         // SAFETY: this value owns the client.
-        unsafe { self.native.supply(token) }
+        unsafe { self.native.set_token_or_failure(token) }
     }
 }
 

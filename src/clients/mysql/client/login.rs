@@ -21,11 +21,11 @@ use x509_cert::der::Decode;
 use x509_cert::der::asn1::{AnyRef, UintRef};
 use x509_cert::spki::SubjectPublicKeyInfoRef;
 
-use super::{MAX_PACKET, MysqlClient, malformed, server_error};
+use super::{MAX_PACKET, MysqlClient, malformed_error, server_error};
 use crate::clients::mysql::error::MysqlClientError;
 use crate::clients::mysql::packet::MysqlServerError;
-use crate::clients::mysql::plain_version;
-use crate::clients::tls::is_tls_verdict;
+use crate::clients::mysql::strip_mariadb_prefix;
+use crate::clients::tls::is_tls_protocol_error;
 use crate::clients::transport::Transport;
 use crate::config::{MysqlDsn, MysqlHost, SslMode};
 
@@ -39,22 +39,22 @@ impl MysqlClient {
         host: &MysqlHost,
         tls: &Arc<ClientConfig>,
     ) -> Result<Self, MysqlClientError> {
-        let greeting = self.packet("log in to the server").await?;
+        let greeting = self.read_packet("log in to the server").await?;
         if let Some(error) = MysqlServerError::parse(&greeting) {
-            return Err(MysqlClientError::server("connect to the server", error));
+            return Err(MysqlClientError::from_server_error("connect to the server", error));
         }
         // The greeting's first byte must be protocol version 10. Older versions are not supported, and the parser does
         // not check the length.
         if greeting.first() != Some(&10) {
-            return Err(malformed("a greeting of protocol version 10"));
+            return Err(malformed_error("a greeting of protocol version 10"));
         }
-        if has_absurd_nonce(&greeting) {
-            return Err(malformed("a greeting with a valid nonce length"));
+        if has_invalid_nonce_length(&greeting) {
+            return Err(malformed_error("a greeting with a valid nonce length"));
         }
         let greeting = HandshakePacket::deserialize((), &mut ParseBuf(&greeting))
-            .map_err(|_| malformed("the server's greeting"))?
+            .map_err(|_| malformed_error("the server's greeting"))?
             .into_owned();
-        self.version = plain_version(&greeting.server_version_str()).to_owned();
+        self.version = strip_mariadb_prefix(&greeting.server_version_str()).to_owned();
         self.connection_id = greeting.connection_id();
         let mut capabilities = CapabilityFlags::CLIENT_PROTOCOL_41
             | CapabilityFlags::CLIENT_SECURE_CONNECTION
@@ -79,7 +79,7 @@ impl MysqlClient {
                     address: host.to_string(),
                     source,
                 };
-                self = self.encrypt(name, tls, capabilities, failed).await?;
+                self = self.upgrade_to_tls(name, tls, capabilities, failed).await?;
             }
             (Some(_), false) if dsn.ssl.mode != SslMode::Prefer => {
                 return Err(MysqlClientError::TlsRefused {
@@ -93,7 +93,7 @@ impl MysqlClient {
             Ok(()) => Ok(self),
             // In TLS 1.3, the server rejects a client certificate only after the handshake, so the error shows on the
             // first read.
-            Err(MysqlClientError::Io { source, .. }) if is_tls_verdict(&source) => Err(MysqlClientError::Tls {
+            Err(MysqlClientError::Io { source, .. }) if is_tls_protocol_error(&source) => Err(MysqlClientError::Tls {
                 address: host.to_string(),
                 source,
             }),
@@ -102,7 +102,7 @@ impl MysqlClient {
     }
 
     /// Requests TLS from the server and performs the TLS handshake.
-    async fn encrypt(
+    async fn upgrade_to_tls(
         mut self,
         name: &str,
         tls: &Arc<ClientConfig>,
@@ -112,7 +112,7 @@ impl MysqlClient {
         let mut request = Vec::new();
         // The TLS request has only one byte for the collation id.
         SslRequest::new(capabilities, MAX_PACKET, CollationId::UTF8MB4_GENERAL_CI as u8).serialize(&mut request);
-        self.send(&request).await?;
+        self.send_payload(&request).await?;
         // A server that has waited longer than its `connect_timeout` sends an error packet in plain text, and closes.
         if let [_, _, _, _, 0xFF, ..] = self.buffer[..] {
             return Err(MysqlClientError::Closed);
@@ -120,17 +120,17 @@ impl MysqlClient {
         // Reject plaintext that follows the greeting. An attacker could have injected it, and it would be read as if it
         // came over TLS.
         if !self.buffer.is_empty() {
-            return Err(malformed("no data between the greeting and the TLS handshake"));
+            return Err(malformed_error("no data between the greeting and the TLS handshake"));
         }
         let Transport::Tcp(stream) = self.transport else {
-            return Err(malformed("TLS over TCP"));
+            return Err(malformed_error("TLS over TCP"));
         };
         let name = ServerName::try_from(name.to_owned()).map_err(|error| failed(io::Error::other(error)))?;
         let shaking = TlsConnector::from(Arc::clone(tls)).connect(name, stream);
         let transport = match shaking.await {
             Ok(stream) => Transport::Tls(Box::new(stream)),
             // The same error packet has come a moment later.
-            Err(error) if is_plain_text(&error) => return Err(MysqlClientError::Closed),
+            Err(error) if is_non_tls_response(&error) => return Err(MysqlClientError::Closed),
             Err(error) => return Err(failed(error)),
         };
         Ok(Self { transport, ..self })
@@ -157,11 +157,11 @@ impl MysqlClient {
             .into_owned();
         // The greeting may name an authentication method that the user does not have. The server then asks to switch
         // methods, so any first method will do.
-        let (mut method, first) = match login.begin(&plugin) {
+        let (mut method, first) = match login.start_auth_plugin(&plugin) {
             Ok(begun) => begun,
             Err(_) => {
                 plugin = AuthPlugin::MysqlNativePassword;
-                login.begin(&plugin)?
+                login.start_auth_plugin(&plugin)?
             }
         };
         let attributes = [
@@ -183,24 +183,29 @@ impl MysqlClient {
         );
         let mut out = Vec::new();
         response.serialize(&mut out);
-        self.send(&out).await?;
+        self.send_payload(&out).await?;
         loop {
-            let mut packet = self.packet("log in to the server").await?;
+            let mut packet = self.read_packet("log in to the server").await?;
             match packet.first() {
                 Some(0x00) => return Ok(()),
-                Some(0xFF) => return Err(MysqlClientError::server("log in to the server", server_error(&packet))),
+                Some(0xFF) => {
+                    return Err(MysqlClientError::from_server_error(
+                        "log in to the server",
+                        server_error(&packet),
+                    ));
+                }
                 Some(0xFE) => {
                     let request = AuthSwitchRequest::deserialize((), &mut ParseBuf(&packet))
-                        .map_err(|_| malformed("a request for an authentication method"))?;
+                        .map_err(|_| malformed_error("a request for an authentication method"))?;
                     login.nonce = request.plugin_data().to_vec();
-                    let (next, response) = login.begin(&request.auth_plugin())?;
+                    let (next, response) = login.start_auth_plugin(&request.auth_plugin())?;
                     method = next;
-                    self.send(response.data().unwrap_or_default()).await?;
+                    self.send_payload(response.data().unwrap_or_default()).await?;
                 }
                 Some(0x01) => {
                     packet.advance(1);
                     if packet.starts_with(PEM) && !is_rsa_key(&packet) {
-                        return Err(malformed("an RSA public key for encrypting the password"));
+                        return Err(malformed_error("an RSA public key for encrypting the password"));
                     }
                     let response = method
                         .run(&login, &packet)
@@ -208,10 +213,10 @@ impl MysqlClient {
                             reason: error.to_string(),
                         })?;
                     if let Some(data) = response.data() {
-                        self.send(data).await?;
+                        self.send_payload(data).await?;
                     }
                 }
-                _ => return Err(malformed("a response to the login request")),
+                _ => return Err(malformed_error("a response to the login request")),
             }
         }
     }
@@ -231,7 +236,7 @@ struct Login<'a> {
 
 impl Login<'_> {
     /// Initializes an authentication method and returns its first response.
-    fn begin(&self, plugin: &AuthPlugin<'_>) -> Result<(AuthProc, Response), MysqlClientError> {
+    fn start_auth_plugin(&self, plugin: &AuthPlugin<'_>) -> Result<(AuthProc, Response), MysqlClientError> {
         let name = || String::from_utf8_lossy(plugin.as_bytes()).into_owned();
         match plugin {
             // Any server could ask for the password in clear text. Send it only to a verified or local server.
@@ -293,7 +298,7 @@ fn is_rsa_key(pem: &[u8]) -> bool {
 
 /// Whether the nonce length in the server's greeting is negative as a signed byte. No real server sends that, and the
 /// parser does not handle it.
-fn has_absurd_nonce(greeting: &[u8]) -> bool {
+fn has_invalid_nonce_length(greeting: &[u8]) -> bool {
     // Between the zero-terminated version and the nonce length lie 20 bytes: connection id, 8 bytes of nonce, filler,
     // capabilities, collation, status, capabilities.
     let version_end = memchr::memchr(0, greeting).unwrap_or(greeting.len());
@@ -301,7 +306,7 @@ fn has_absurd_nonce(greeting: &[u8]) -> bool {
 }
 
 /// Whether a TLS handshake failed because the answer was no TLS record.
-fn is_plain_text(error: &io::Error) -> bool {
+fn is_non_tls_response(error: &io::Error) -> bool {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
     matches!(
         cause,
@@ -325,7 +330,7 @@ mod tests {
                 verified,
                 local,
             };
-            let begun = login.begin(&AuthPlugin::MysqlClearPassword);
+            let begun = login.start_auth_plugin(&AuthPlugin::MysqlClearPassword);
             begun.map(drop).map_err(|error| error.to_string())
         };
         assert_eq!([sent(true, false), sent(false, true)], [Ok(()), Ok(())]);

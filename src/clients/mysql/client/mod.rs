@@ -19,8 +19,8 @@ use tokio::time::timeout;
 
 use super::error::MysqlClientError;
 use super::packet::{
-    HEADER_BYTES, MAX_PAYLOAD, MysqlServerError, MysqlTextRow, column_name, frame, length_encoded, payload_len,
-    raw_row, text_row,
+    HEADER_BYTES, MAX_PAYLOAD, MysqlServerError, MysqlTextRow, encode_packets, parse_column_name, parse_raw_row,
+    parse_text_row, payload_len, read_length_encoded_int,
 };
 use crate::clients::password::{self, MYSQL_ACCESS_DENIED, PasswordError};
 use crate::clients::transport::Transport;
@@ -69,13 +69,13 @@ impl MysqlClient {
     ) -> Result<Self, MysqlClientError> {
         let given = dsn.connect_timeout.filter(|limit| !limit.is_zero());
         let limit = given.unwrap_or(DEFAULT_CONNECT_TIMEOUT);
-        let dsn = password::for_mysql(dsn, host).await?;
+        let dsn = password::resolve_mysql_password(dsn, host).await?;
         match (
-            timeout(limit, Self::connect_unbounded(&dsn, host, tls)).await,
+            timeout(limit, Self::connect_without_timeout(&dsn, host, tls)).await,
             &dsn.auth,
         ) {
             (Ok(Err(MysqlClientError::Server { source, .. })), Some(auth)) if source.code == MYSQL_ACCESS_DENIED => {
-                Err(PasswordError::refused(auth, &source.message).into())
+                Err(PasswordError::handle_refusal(auth, &source.message).into())
             }
             (Ok(result), _) => result,
             (Err(_), _) => Err(MysqlClientError::ConnectTimeout {
@@ -85,7 +85,7 @@ impl MysqlClient {
         }
     }
 
-    async fn connect_unbounded(
+    async fn connect_without_timeout(
         dsn: &MysqlDsn,
         host: &MysqlHost,
         tls: &Arc<ClientConfig>,
@@ -95,10 +95,12 @@ impl MysqlClient {
             source,
         };
         let transport = match host {
-            MysqlHost::Socket(socket) => Transport::unix(socket).await.map_err(connecting)?,
-            MysqlHost::Tcp { name, port } => {
-                Transport::Tcp(Transport::tcp(name, *port, KEEPALIVE_IDLE).await.map_err(connecting)?)
-            }
+            MysqlHost::Socket(socket) => Transport::connect_unix(socket).await.map_err(connecting)?,
+            MysqlHost::Tcp { name, port } => Transport::Tcp(
+                Transport::connect_tcp(name, *port, KEEPALIVE_IDLE)
+                    .await
+                    .map_err(connecting)?,
+            ),
         };
         let client = Self {
             transport,
@@ -133,7 +135,7 @@ impl MysqlClient {
 
     /// Like [`Self::query`], but returns each row as a map from lower-case column name to value. NULL values are left
     /// out.
-    pub(crate) async fn query_named(
+    pub(crate) async fn query_as_maps(
         &mut self,
         action: &'static str,
         statement: &str,
@@ -152,7 +154,7 @@ impl MysqlClient {
     /// Sends COM_QUIT, so that the server does not log an aborted connection.
     pub(crate) async fn close(mut self) {
         // Ignore a failure to send: the connection closes either way.
-        let _ = self.command(&[COM_QUIT]).await;
+        let _ = self.send_command(&[COM_QUIT]).await;
     }
 
     /// Runs a statement with a timeout and returns its column names and rows.
@@ -161,33 +163,33 @@ impl MysqlClient {
         action: &'static str,
         statement: &str,
     ) -> Result<(Vec<String>, Vec<MysqlTextRow>), MysqlClientError> {
-        timeout(QUERY_TIMEOUT, self.query_unbounded(action, statement))
+        timeout(QUERY_TIMEOUT, self.query_without_timeout(action, statement))
             .await
             .unwrap_or(Err(MysqlClientError::Silent { silence: QUERY_TIMEOUT }))
     }
 
-    async fn query_unbounded(
+    async fn query_without_timeout(
         &mut self,
         action: &'static str,
         statement: &str,
     ) -> Result<(Vec<String>, Vec<MysqlTextRow>), MysqlClientError> {
         let (names, mut rows) = (self.begin_query(action, statement).await?, Vec::new());
-        while let Some(packet) = self.row_packet(action, &names).await? {
-            rows.push(text_row(&packet, names.len() as u64).ok_or_else(|| malformed("a result row"))?);
+        while let Some(packet) = self.read_row_packet(action, &names).await? {
+            rows.push(parse_text_row(&packet, names.len() as u64).ok_or_else(|| malformed_error("a result row"))?);
         }
         Ok((names, rows))
     }
 
     /// Runs a query without a time limit, and passes on each row as it arrives.
-    pub(crate) async fn each_row(
+    pub(crate) async fn for_each_row(
         &mut self,
         action: &'static str,
         statement: &str,
         take: &mut (dyn FnMut(Vec<Option<Bytes>>) + Send),
     ) -> Result<(), MysqlClientError> {
         let names = self.begin_query(action, statement).await?;
-        while let Some(packet) = self.row_packet(action, &names).await? {
-            take(raw_row(&packet, names.len() as u64).ok_or_else(|| malformed("a result row"))?);
+        while let Some(packet) = self.read_row_packet(action, &names).await? {
+            take(parse_raw_row(&packet, names.len() as u64).ok_or_else(|| malformed_error("a result row"))?);
         }
         Ok(())
     }
@@ -196,30 +198,37 @@ impl MysqlClient {
     async fn begin_query(&mut self, action: &'static str, statement: &str) -> Result<Vec<String>, MysqlClientError> {
         let mut command = vec![COM_QUERY];
         command.extend_from_slice(statement.as_bytes());
-        self.command(&command).await?;
-        let first = self.packet(action).await?;
+        self.send_command(&command).await?;
+        let first = self.read_packet(action).await?;
         let columns = match first.first() {
-            Some(0xFF) => return Err(MysqlClientError::server(action, server_error(&first))),
+            Some(0xFF) => return Err(MysqlClientError::from_server_error(action, server_error(&first))),
             Some(0x00) => return Ok(Vec::new()),
-            _ => length_encoded(&mut first.as_ref()).ok_or_else(|| malformed("a query result"))?,
+            _ => read_length_encoded_int(&mut first.as_ref()).ok_or_else(|| malformed_error("a query result"))?,
         };
         let mut names = Vec::new();
         for _ in 0..columns {
-            names.push(column_name(&self.packet(action).await?).ok_or_else(|| malformed("a column definition"))?);
+            names.push(
+                parse_column_name(&self.read_packet(action).await?)
+                    .ok_or_else(|| malformed_error("a column definition"))?,
+            );
         }
         // Skip the packet that ends the column descriptions.
-        self.packet(action).await?;
+        self.read_packet(action).await?;
         Ok(names)
     }
 
     /// Reads the next row of a result with these columns; `None` at its end. A row may continue over several packets.
-    async fn row_packet(&mut self, action: &'static str, names: &[String]) -> Result<Option<Bytes>, MysqlClientError> {
+    async fn read_row_packet(
+        &mut self,
+        action: &'static str,
+        names: &[String],
+    ) -> Result<Option<Bytes>, MysqlClientError> {
         if names.is_empty() {
             return Ok(None);
         }
-        let mut packet = self.read_one_packet(action, MAX_PAYLOAD).await?;
+        let mut packet = self.read_packet_with_limit(action, MAX_PAYLOAD).await?;
         match packet.first() {
-            Some(0xFF) => return Err(MysqlClientError::server(action, server_error(&packet))),
+            Some(0xFF) => return Err(MysqlClientError::from_server_error(action, server_error(&packet))),
             Some(0xFE) if packet.len() < 9 => return Ok(None),
             _ if packet.len() < MAX_PAYLOAD => return Ok(Some(packet)),
             _ => {}
@@ -227,27 +236,27 @@ impl MysqlClient {
         let mut row = BytesMut::from(&packet[..]);
         while packet.len() == MAX_PAYLOAD {
             if row.len() > MAX_PACKET as usize {
-                return Err(malformed("a row under 1 GiB"));
+                return Err(malformed_error("a row under 1 GiB"));
             }
-            packet = self.read_one_packet(action, MAX_PAYLOAD).await?;
+            packet = self.read_packet_with_limit(action, MAX_PAYLOAD).await?;
             row.extend_from_slice(&packet);
         }
         Ok(Some(row.freeze()))
     }
 
     /// Runs a command to which the server answers with OK or an error.
-    pub(crate) async fn simple_command(
+    pub(crate) async fn run_simple_command(
         &mut self,
         action: &'static str,
         command: &[u8],
     ) -> Result<(), MysqlClientError> {
         let answered = async {
-            self.command(command).await?;
-            let packet = self.packet(action).await?;
+            self.send_command(command).await?;
+            let packet = self.read_packet(action).await?;
             match packet.first() {
                 Some(0x00) => Ok(()),
-                Some(0xFF) => Err(MysqlClientError::server(action, server_error(&packet))),
-                _ => Err(malformed("an OK packet or an error packet")),
+                Some(0xFF) => Err(MysqlClientError::from_server_error(action, server_error(&packet))),
+                _ => Err(malformed_error("an OK packet or an error packet")),
             }
         };
         timeout(QUERY_TIMEOUT, answered)
@@ -257,18 +266,20 @@ impl MysqlClient {
 
     /// Waits until the idle connection ends and returns the cause. Between statements, a server sends only its reason
     /// for disconnecting. Cancel safe.
-    pub(crate) async fn ended(&mut self) -> MysqlClientError {
+    pub(crate) async fn wait_for_disconnect(&mut self) -> MysqlClientError {
         let action = "keep the connection to the server open";
-        match self.packet(action).await {
-            Ok(packet) if packet.first() == Some(&0xFF) => MysqlClientError::server(action, server_error(&packet)),
-            Ok(_) => malformed("no data between two statements"),
+        match self.read_packet(action).await {
+            Ok(packet) if packet.first() == Some(&0xFF) => {
+                MysqlClientError::from_server_error(action, server_error(&packet))
+            }
+            Ok(_) => malformed_error("no data between two statements"),
             Err(error) => error,
         }
     }
 
     /// Sends a command that starts a stream of packets, and returns the socket to the caller.
-    pub(crate) async fn start(mut self, command: &[u8]) -> Result<StartedDump, MysqlClientError> {
-        self.command(command).await?;
+    pub(crate) async fn start_binlog_dump(mut self, command: &[u8]) -> Result<StartedDump, MysqlClientError> {
+        self.send_command(command).await?;
         Ok(StartedDump {
             transport: self.transport,
             buffer: self.buffer,
@@ -276,29 +287,29 @@ impl MysqlClient {
         })
     }
 
-    async fn command(&mut self, payload: &[u8]) -> Result<(), MysqlClientError> {
+    async fn send_command(&mut self, payload: &[u8]) -> Result<(), MysqlClientError> {
         self.sequence = 0;
-        self.send(payload).await
+        self.send_payload(payload).await
     }
 
-    async fn send(&mut self, payload: &[u8]) -> Result<(), MysqlClientError> {
+    async fn send_payload(&mut self, payload: &[u8]) -> Result<(), MysqlClientError> {
         let mut out = Vec::with_capacity(payload.len() + HEADER_BYTES);
-        self.sequence = frame(payload, self.sequence, &mut out);
-        self.transport.write_all(&out).await.map_err(writing)?;
-        self.transport.flush().await.map_err(writing)
+        self.sequence = encode_packets(payload, self.sequence, &mut out);
+        self.transport.write_all(&out).await.map_err(write_failed_error)?;
+        self.transport.flush().await.map_err(write_failed_error)
     }
 
     /// Reads the next packet's payload. Only a row may continue in another packet.
-    async fn packet(&mut self, action: &'static str) -> Result<Bytes, MysqlClientError> {
-        self.read_one_packet(action, MAX_PAYLOAD - 1).await
+    async fn read_packet(&mut self, action: &'static str) -> Result<Bytes, MysqlClientError> {
+        self.read_packet_with_limit(action, MAX_PAYLOAD - 1).await
     }
 
     /// Reads the payload of one packet with at most `limit` bytes.
-    async fn read_one_packet(&mut self, action: &'static str, limit: usize) -> Result<Bytes, MysqlClientError> {
+    async fn read_packet_with_limit(&mut self, action: &'static str, limit: usize) -> Result<Bytes, MysqlClientError> {
         loop {
             if let Some(length) = payload_len(&self.buffer) {
                 if length > limit {
-                    return Err(malformed("a packet under 16 MiB"));
+                    return Err(malformed_error("a packet under 16 MiB"));
                 }
                 if self.buffer.len() >= HEADER_BYTES + length {
                     self.sequence = self.buffer.get(3).map_or(0, |number| number.wrapping_add(1));
@@ -323,11 +334,11 @@ fn server_error(packet: &Bytes) -> MysqlServerError {
     })
 }
 
-fn malformed(expected: &'static str) -> MysqlClientError {
+fn malformed_error(expected: &'static str) -> MysqlClientError {
     MysqlClientError::Malformed { expected }
 }
 
-fn writing(source: io::Error) -> MysqlClientError {
+fn write_failed_error(source: io::Error) -> MysqlClientError {
     MysqlClientError::Io {
         action: "send data to the server",
         source,

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use secrecy::SecretString;
 
-use super::syntax::{Setting, bracketed, percent_encode, url_settings};
-use super::{DsnError, filled, readable, word};
+use super::syntax::{Setting, format_url_host, parse_url_settings, percent_encode};
+use super::{DsnError, parse_keyword, require_non_empty, require_readable_file};
 use crate::config::pipeline::{Ssl, SslMode};
-use crate::config::suggest::nearest;
+use crate::config::suggest::closest_match;
 
 const SHAPE: &str = "a URL (`mysql://user:password@host:3306/database`)";
 const DEFAULT_PORT: u16 = 3306;
@@ -162,8 +162,8 @@ impl MysqlDsn {
                 false => vec![DsnError::Shape { expected: SHAPE }],
             })?;
         let mut builder = MysqlDsnBuilder::default();
-        for setting in url_settings(rest, SHAPE).map_err(|err| vec![err])? {
-            if let Err(error) = builder.apply(setting) {
+        for setting in parse_url_settings(rest, SHAPE).map_err(|err| vec![err])? {
+            if let Err(error) = builder.apply_setting(setting) {
                 builder.errors.push(error);
             }
         }
@@ -183,7 +183,7 @@ impl fmt::Display for MysqlDsn {
             f.write_str(if index > 0 { "," } else { "" })?;
             match host {
                 MysqlHost::Socket(path) => f.write_str(&percent_encode(&path.to_string_lossy()))?,
-                MysqlHost::Tcp { name, port } => write!(f, "{}:{port}", bracketed(name))?,
+                MysqlHost::Tcp { name, port } => write!(f, "{}:{port}", format_url_host(name))?,
             }
         }
         match &self.database {
@@ -220,11 +220,11 @@ struct MysqlDsnBuilder {
 }
 
 impl MysqlDsnBuilder {
-    fn apply(&mut self, setting: Setting) -> Result<(), DsnError> {
+    fn apply_setting(&mut self, setting: Setting) -> Result<(), DsnError> {
         let option = if setting.number == 0 {
             option_for_url_part(&setting.name)
         } else {
-            option(&setting)
+            look_up_query_option(&setting)
         }?;
         if self.given.contains(&option) {
             return Err(DsnError::Repeated { option });
@@ -238,10 +238,10 @@ impl MysqlDsnBuilder {
             expected: "UTF-8 text",
             suggestion: None,
         })?;
-        self.set(option, value)
+        self.set_option(option, value)
     }
 
-    fn set(&mut self, option: &'static str, value: String) -> Result<(), DsnError> {
+    fn set_option(&mut self, option: &'static str, value: String) -> Result<(), DsnError> {
         let wrong = |expected| DsnError::Value {
             option,
             expected,
@@ -277,10 +277,10 @@ impl MysqlDsnBuilder {
             "socket" if !value.starts_with('/') => return Err(wrong("a path that begins with `/`")),
             "socket" if self.socket.is_some() => return Err(DsnError::HostAndSocket),
             "socket" => self.socket = Some(value.into()),
-            "ssl-mode" => self.mode = Some(ssl_mode(option, &value)?),
-            "ssl-ca" => self.root_cert = Some(readable(option, filled(option, &value)?)?),
-            "ssl-cert" => self.client_cert = Some(readable(option, filled(option, &value)?)?),
-            "ssl-key" => self.client_key = Some(readable(option, filled(option, &value)?)?),
+            "ssl-mode" => self.mode = Some(parse_ssl_mode(option, &value)?),
+            "ssl-ca" => self.root_cert = Some(require_readable_file(option, require_non_empty(option, &value)?)?),
+            "ssl-cert" => self.client_cert = Some(require_readable_file(option, require_non_empty(option, &value)?)?),
+            "ssl-key" => self.client_key = Some(require_readable_file(option, require_non_empty(option, &value)?)?),
             _ => return Err(DsnError::Unsupported { option }),
         }
         Ok(())
@@ -311,14 +311,15 @@ impl MysqlDsnBuilder {
         };
         // An invalid `ssl-mode` is already an error, so do not report conflicts with it.
         if self.mode.is_some() || !given("ssl-mode") {
-            self.errors.extend(contradiction(mode, self.socket.is_some(), given));
+            self.errors
+                .extend(find_tls_conflict(mode, self.socket.is_some(), given));
         }
         match self.user {
             Some(user) if self.errors.is_empty() => Ok(MysqlDsn {
                 user,
                 password: self.password,
                 auth: None,
-                hosts: hosts(self.hosts, self.ports, self.socket),
+                hosts: build_hosts(self.hosts, self.ports, self.socket),
                 database: self.database,
                 connect_timeout: self.connect_timeout,
                 ssl: Ssl {
@@ -334,7 +335,7 @@ impl MysqlDsnBuilder {
 }
 
 /// Pairs host names with ports. A URL has either one port per host or no ports.
-fn hosts(names: Vec<String>, ports: Vec<u16>, socket: Option<PathBuf>) -> Vec<MysqlHost> {
+fn build_hosts(names: Vec<String>, ports: Vec<u16>, socket: Option<PathBuf>) -> Vec<MysqlHost> {
     if let Some(path) = socket {
         return vec![MysqlHost::Socket(path)];
     }
@@ -344,7 +345,7 @@ fn hosts(names: Vec<String>, ports: Vec<u16>, socket: Option<PathBuf>) -> Vec<My
 }
 
 /// Finds a setting that cannot work with this TLS mode, or that would look more secure than it is.
-fn contradiction(mode: SslMode, over_socket: bool, given: impl Fn(&str) -> bool) -> Option<DsnError> {
+fn find_tls_conflict(mode: SslMode, over_socket: bool, given: impl Fn(&str) -> bool) -> Option<DsnError> {
     let word = mode.as_mysql_str();
     let verifies = matches!(mode, SslMode::VerifyCa | SslMode::VerifyFull);
     if over_socket && (verifies || mode == SslMode::Require) {
@@ -384,7 +385,7 @@ fn option_for_url_part(name: &str) -> Result<&'static str, DsnError> {
 }
 
 /// Looks up an option from the URL's query string.
-fn option(setting: &Setting) -> Result<&'static str, DsnError> {
+fn look_up_query_option(setting: &Setting) -> Result<&'static str, DsnError> {
     let name = setting.name.replace('_', "-");
     if let Some(option) = OPTIONS.into_iter().find(|option| *option == name) {
         return Ok(option);
@@ -399,12 +400,12 @@ fn option(setting: &Setting) -> Result<&'static str, DsnError> {
         Some(option) => DsnError::Unsupported { option },
         None => DsnError::UnknownOption {
             number: setting.number,
-            suggestion: nearest(&name, OPTIONS),
+            suggestion: closest_match(&name, OPTIONS),
         },
     })
 }
 
-fn ssl_mode(option: &'static str, value: &str) -> Result<SslMode, DsnError> {
+fn parse_ssl_mode(option: &'static str, value: &str) -> Result<SslMode, DsnError> {
     const EXPECTED: &str = "disabled, preferred, required, verify-ca or verify-identity";
     let modes = [
         SslMode::Disable,
@@ -425,7 +426,7 @@ fn ssl_mode(option: &'static str, value: &str) -> Result<SslMode, DsnError> {
             suggestion: Some(mode.as_mysql_str()),
         });
     }
-    word(option, &value, &modes.map(|mode| (mode.as_mysql_str(), mode)), EXPECTED)
+    parse_keyword(option, &value, &modes.map(|mode| (mode.as_mysql_str(), mode)), EXPECTED)
 }
 
 #[cfg(test)]

@@ -7,10 +7,10 @@ use std::time::Duration;
 use tokio_postgres::Config;
 use tokio_postgres::config::{ChannelBinding, Host, LoadBalanceHosts, TargetSessionAttrs};
 
-use super::syntax::{Setting, bracketed, pair_settings, percent_encode, url_settings};
-use super::{DsnError, filled, readable, word};
+use super::syntax::{Setting, format_url_host, parse_pair_settings, parse_url_settings, percent_encode};
+use super::{DsnError, parse_keyword, require_non_empty, require_readable_file};
 use crate::config::pipeline::{Ssl, SslMode};
-use crate::config::suggest::nearest;
+use crate::config::suggest::closest_match;
 use crate::model::client_memory::ClientMemory;
 
 const SHAPE: &str = "a URL (`postgres://user@host:5432/database`) or key=value pairs (`host=... user=...`)";
@@ -88,10 +88,10 @@ impl PostgresDsn {
     /// # Errors
     /// Returns all mistakes in the DSN, not only the first.
     pub fn parse(text: &str) -> Result<Self, Vec<DsnError>> {
-        let settings = settings(text).map_err(|err| vec![err])?;
+        let settings = parse_settings(text).map_err(|err| vec![err])?;
         let mut builder = PostgresDsnBuilder::default();
         for setting in settings {
-            builder.apply(setting);
+            builder.apply_setting(setting);
         }
         builder.build()
     }
@@ -102,7 +102,7 @@ impl PostgresDsn {
     }
 
     /// Each server as `host:port`.
-    pub(crate) fn servers(&self) -> Vec<String> {
+    pub(crate) fn server_addresses(&self) -> Vec<String> {
         let ports = self.config.get_ports();
         let port_of = |index: usize| ports.get(index).or(ports.first()).copied().unwrap_or(5432);
         let names: Vec<String> = match self.config.get_hosts() {
@@ -110,7 +110,7 @@ impl PostgresDsn {
                 .config
                 .get_hostaddrs()
                 .iter()
-                .map(|address| bracketed(&address.to_string()))
+                .map(|address| format_url_host(&address.to_string()))
                 .collect(),
             hosts => hosts.iter().map(host_text).collect(),
         };
@@ -125,7 +125,7 @@ impl fmt::Display for PostgresDsn {
         if let Some(user) = self.config.get_user() {
             write!(f, "{}@", percent_encode(user))?;
         }
-        f.write_str(&self.servers().join(","))?;
+        f.write_str(&self.server_addresses().join(","))?;
         match self.config.get_dbname() {
             Some(database) => write!(f, "/{}", percent_encode(database)),
             None => Ok(()),
@@ -135,7 +135,7 @@ impl fmt::Display for PostgresDsn {
 
 fn host_text(host: &Host) -> String {
     match host {
-        Host::Tcp(name) => bracketed(name),
+        Host::Tcp(name) => format_url_host(name),
         #[cfg(unix)]
         Host::Unix(folder) => percent_encode(&folder.to_string_lossy()),
     }
@@ -167,14 +167,14 @@ struct PostgresDsnBuilder {
 }
 
 impl PostgresDsnBuilder {
-    fn apply(&mut self, setting: Setting) {
+    fn apply_setting(&mut self, setting: Setting) {
         let name = setting.name.as_str();
         let Some(option) = OPTIONS.into_iter().find(|option| *option == name) else {
             let error = match UNSUPPORTED.into_iter().find(|option| *option == name) {
                 Some(option) => DsnError::Unsupported { option },
                 None => DsnError::UnknownOption {
                     number: setting.number,
-                    suggestion: nearest(name, OPTIONS),
+                    suggestion: closest_match(name, OPTIONS),
                 },
             };
             return self.errors.push(error);
@@ -197,13 +197,13 @@ impl PostgresDsnBuilder {
                 suggestion: None,
             });
         };
-        if let Err(error) = self.set(option, &value) {
+        if let Err(error) = self.set_option(option, &value) {
             self.errors.push(error);
         }
     }
 
     /// Sets an option that selects the server or the session, and passes any other option on.
-    fn set(&mut self, option: &'static str, value: &str) -> Result<(), DsnError> {
+    fn set_option(&mut self, option: &'static str, value: &str) -> Result<(), DsnError> {
         let wrong = |expected| DsnError::Value {
             option,
             expected,
@@ -211,10 +211,10 @@ impl PostgresDsnBuilder {
         };
         match option {
             "user" => {
-                self.config.user(filled(option, value)?);
+                self.config.user(require_non_empty(option, value)?);
             }
             "dbname" => {
-                self.config.dbname(filled(option, value)?);
+                self.config.dbname(require_non_empty(option, value)?);
             }
             "options" => {
                 self.config.options(value);
@@ -225,7 +225,7 @@ impl PostgresDsnBuilder {
             "host" => {
                 for host in value.split(',') {
                     self.hosts += 1;
-                    self.config.host(filled(option, host)?);
+                    self.config.host(require_non_empty(option, host)?);
                 }
             }
             "hostaddr" => {
@@ -259,7 +259,7 @@ impl PostgresDsnBuilder {
                     ("prefer-standby", TargetSessionAttrs::Any),
                 ];
                 self.prefers_standby = value == "prefer-standby";
-                self.config.target_session_attrs(word(
+                self.config.target_session_attrs(parse_keyword(
                     option,
                     value,
                     &words,
@@ -272,15 +272,15 @@ impl PostgresDsnBuilder {
                     ("random", LoadBalanceHosts::Random),
                 ];
                 self.config
-                    .load_balance_hosts(word(option, value, &words, "disable or random")?);
+                    .load_balance_hosts(parse_keyword(option, value, &words, "disable or random")?);
             }
-            _ => return self.set_tcp(option, value),
+            _ => return self.set_tcp_option(option, value),
         }
         Ok(())
     }
 
     /// Sets a timeout or keepalive option, and passes any other option on.
-    fn set_tcp(&mut self, option: &'static str, value: &str) -> Result<(), DsnError> {
+    fn set_tcp_option(&mut self, option: &'static str, value: &str) -> Result<(), DsnError> {
         let wrong = |expected| DsnError::Value {
             option,
             expected,
@@ -289,7 +289,7 @@ impl PostgresDsnBuilder {
         match option {
             "connect_timeout" => {
                 // As in libpq, zero or a negative number sets no timeout here.
-                if let Some(limit) = seconds(value).ok_or_else(|| wrong("whole seconds"))? {
+                if let Some(limit) = parse_seconds(value).ok_or_else(|| wrong("whole seconds"))? {
                     self.config.connect_timeout(limit);
                 }
             }
@@ -301,15 +301,15 @@ impl PostgresDsnBuilder {
             },
             "keepalives" => {
                 self.config
-                    .keepalives(word(option, value, &[("1", true), ("0", false)], "0 or 1")?);
+                    .keepalives(parse_keyword(option, value, &[("1", true), ("0", false)], "0 or 1")?);
             }
             "keepalives_idle" => {
-                if let Some(idle) = seconds(value).ok_or_else(|| wrong("whole seconds"))? {
+                if let Some(idle) = parse_seconds(value).ok_or_else(|| wrong("whole seconds"))? {
                     self.config.keepalives_idle(idle);
                 }
             }
             "keepalives_interval" => {
-                if let Some(interval) = seconds(value).ok_or_else(|| wrong("whole seconds"))? {
+                if let Some(interval) = parse_seconds(value).ok_or_else(|| wrong("whole seconds"))? {
                     self.config.keepalives_interval(interval);
                 }
             }
@@ -319,13 +319,13 @@ impl PostgresDsnBuilder {
                     self.config.keepalives_retries(count);
                 }
             }
-            _ => return self.set_encryption(option, value),
+            _ => return self.set_encryption_option(option, value),
         }
         Ok(())
     }
 
     /// Sets an option for TLS or GSSAPI.
-    fn set_encryption(&mut self, option: &'static str, value: &str) -> Result<(), DsnError> {
+    fn set_encryption_option(&mut self, option: &'static str, value: &str) -> Result<(), DsnError> {
         match option {
             "channel_binding" => {
                 let words = [
@@ -334,7 +334,7 @@ impl PostgresDsnBuilder {
                     ("require", ChannelBinding::Require),
                 ];
                 self.config
-                    .channel_binding(word(option, value, &words, "disable, prefer or require")?);
+                    .channel_binding(parse_keyword(option, value, &words, "disable, prefer or require")?);
             }
             "sslmode" => {
                 let words = [
@@ -352,27 +352,27 @@ impl PostgresDsnBuilder {
                         suggestion: Some("prefer"),
                     });
                 }
-                self.mode = Some(word(option, value, &words, EXPECTED)?);
+                self.mode = Some(parse_keyword(option, value, &words, EXPECTED)?);
             }
             // `ssl=true` is JDBC's spelling. If `sslmode` is given too, `sslmode` wins.
             "ssl" => {
-                self.mode.get_or_insert(word(
+                self.mode.get_or_insert(parse_keyword(
                     option,
                     value,
                     &[("true", SslMode::Require)],
                     "true; for other modes, use `sslmode`",
                 )?);
             }
-            "gssencmode" => word(
+            "gssencmode" => parse_keyword(
                 option,
                 value,
                 &[("disable", ()), ("prefer", ())],
                 "disable or prefer: tailpost does not support GSSAPI",
             )?,
             "sslrootcert" if value == "system" => self.system_roots = true,
-            "sslrootcert" => self.root_cert = Some(readable(option, value)?),
-            "sslcert" => self.client_cert = Some(readable(option, value)?),
-            "sslkey" => self.client_key = Some(readable(option, value)?),
+            "sslrootcert" => self.root_cert = Some(require_readable_file(option, value)?),
+            "sslcert" => self.client_cert = Some(require_readable_file(option, value)?),
+            "sslkey" => self.client_key = Some(require_readable_file(option, value)?),
             _ => return Err(DsnError::Unsupported { option }),
         }
         Ok(())
@@ -443,22 +443,22 @@ impl PostgresDsnBuilder {
 }
 
 /// Splits a DSN, either a URL or key=value pairs, into its settings.
-fn settings(text: &str) -> Result<Vec<Setting>, DsnError> {
+fn parse_settings(text: &str) -> Result<Vec<Setting>, DsnError> {
     match text
         .strip_prefix("postgres://")
         .or_else(|| text.strip_prefix("postgresql://"))
     {
-        Some(rest) => url_settings(rest, SHAPE),
+        Some(rest) => parse_url_settings(rest, SHAPE),
         // The text is a URL with another scheme, since the key of a pair never contains a colon.
         None if text.find("://").is_some_and(|at| !text[..at].contains(['=', ' '])) => Err(DsnError::Scheme {
             expected: "`postgres://` or `postgresql://`",
         }),
-        None => pair_settings(text, SHAPE),
+        None => parse_pair_settings(text, SHAPE),
     }
 }
 
 /// Parses a number of seconds. Returns `None` if the text is not a number, and `Some(None)` for zero or less.
-fn seconds(value: &str) -> Option<Option<Duration>> {
+fn parse_seconds(value: &str) -> Option<Option<Duration>> {
     let seconds: i32 = value.parse().ok()?;
     Some(
         u64::try_from(seconds)

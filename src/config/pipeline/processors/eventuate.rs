@@ -7,8 +7,8 @@ const MEMBERS: [&str; 2] = ["payload", TableLayout::HEADERS];
 
 /// Changes the filters and validations only if every outbox is Eventuate's. Masks get a second rule, because the event
 /// itself may have such a member.
-pub(in crate::config) fn follow_wrapper_paths(processors: &mut [Processor]) {
-    let outboxes = processors.iter().filter_map(Processor::outbox);
+pub(in crate::config) fn adapt_wrapper_paths(processors: &mut [Processor]) {
+    let outboxes = processors.iter().filter_map(Processor::as_outbox);
     let are_eventuate: Vec<bool> = outboxes
         .map(|outbox| outbox.layout == Some(TableLayout::Eventuate))
         .collect();
@@ -19,7 +19,7 @@ pub(in crate::config) fn follow_wrapper_paths(processors: &mut [Processor]) {
             Processor::Filter(filter) => filter
                 .conditions
                 .iter_mut()
-                .for_each(|condition| unwrap(&mut condition.field)),
+                .for_each(|condition| strip_wrapper_prefix(&mut condition.field)),
             Processor::Validate(validate) => {
                 let of_sequence = validate
                     .sequence
@@ -33,14 +33,14 @@ pub(in crate::config) fn follow_wrapper_paths(processors: &mut [Processor]) {
                     .chain(own)
                     .chain(of_sequence)
                     .chain(of_unique)
-                    .for_each(unwrap);
+                    .for_each(strip_wrapper_prefix);
             }
             Processor::Outbox(_) => {}
         }
     }
 }
 
-fn unwrap(path: &mut Vec<String>) {
+fn strip_wrapper_prefix(path: &mut Vec<String>) {
     if matches!(&path[..], [first, second, ..] if first == "payload" && MEMBERS.contains(&second.as_str())) {
         path.remove(0);
     }

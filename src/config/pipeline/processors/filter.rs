@@ -5,15 +5,15 @@
 
 use regex::Regex;
 
-use super::{check_id, id};
+use super::{check_id, processor_id_key};
 use crate::config::document::NodeValue;
 use crate::config::error::FileProblem;
 use crate::config::key::{
     Section, Takes, ValueType, as_written, boolean, entries, filled, keys, list, mapping, patterns, scalar, words,
 };
-use crate::config::pipeline::template::note_unknown_fact;
+use crate::config::pipeline::template::note_unknown_source_field;
 use crate::config::reader::{FileField, FileReader, Read};
-use crate::config::shown::describe;
+use crate::config::shown::describe_value;
 use crate::config::syntax::pattern::OutboxPattern;
 use crate::config::syntax::route;
 use crate::model::event::Operation;
@@ -86,13 +86,13 @@ pub enum Literal {
 
 keys! {
     struct FilterKeys {
-        id: String = id("filter"),
+        id: String = processor_id_key("filter"),
         /// The tables that the filter applies to, each as `table` or `schema.table`. Changes of other tables pass.
         tables: Vec<OutboxPattern> = patterns(OutboxPattern::parse).or_empty().default_text("all").only_tailpost(),
         /// The operations to keep: `insert`, `update`, `delete` or `truncate`.
-        ops: Option<Vec<Operation>> = operations().optional().default_text("all").only_tailpost(),
+        ops: Option<Vec<Operation>> = operations_value().optional().default_text("all").only_tailpost(),
         /// The [tests](#filters) that a change must pass.
-        conditions: Vec<Vec<Condition>> = conditions().or_empty().named("where").only_tailpost(),
+        conditions: Vec<Vec<Condition>> = conditions_value().or_empty().named("where").only_tailpost(),
         /// With `true`, the filter also applies to outbox events, if it comes before the outbox processor that takes
         /// them. `tables` may then also name message prefixes.
         outboxes: bool = boolean().default(false).only_tailpost(),
@@ -101,7 +101,7 @@ keys! {
             mapping(KeptTableKeys::section().build()).or_empty().named("tables").only_deltaforge(),
         /// The operations that a filter keeps.
         deltaforge_ops: Option<Vec<Operation>> =
-            deltaforge_operations().or_empty().named("ops").default_text("all").only_deltaforge(),
+            deltaforge_operations_value().or_empty().named("ops").default_text("all").only_deltaforge(),
         /// The tests that a change must pass, like `where`.
         fields: Vec<Condition> =
             list("list of tests", mapping(PredicateKeys::section().then(build_predicate))).or_empty().only_deltaforge(),
@@ -114,25 +114,25 @@ keys! {
 keys! {
     struct TestKeys {
         /// Passes if the field equals the value.
-        eq: Option<Test> = literal().map(|value| Test::OneOf(vec![value])).optional(),
+        eq: Option<Test> = literal_value().map(|value| Test::OneOf(vec![value])).optional(),
         /// Passes if the field differs from the value, or is missing or null.
-        ne: Option<Test> = literal().map(|value| none_of(vec![value])).optional(),
+        ne: Option<Test> = literal_value().map(|value| none_of_test(vec![value])).optional(),
         /// Passes if the field equals one of the values.
-        one_of: Option<Test> = literals().map(Test::OneOf).optional().named("in"),
+        one_of: Option<Test> = literal_list_value().map(Test::OneOf).optional().named("in"),
         /// Passes if the field equals none of the values, or is missing or null.
-        not_in: Option<Test> = literals().map(none_of).optional(),
+        not_in: Option<Test> = literal_list_value().map(none_of_test).optional(),
         /// Passes if the field is greater than the value.
-        gt: Option<Test> = comparison(Comparison::Greater).optional(),
+        gt: Option<Test> = comparison_test_value(Comparison::Greater).optional(),
         /// Passes if the field is greater than or equal to the value.
-        gte: Option<Test> = comparison(Comparison::GreaterOrEqual).optional(),
+        gte: Option<Test> = comparison_test_value(Comparison::GreaterOrEqual).optional(),
         /// Passes if the field is less than the value.
-        lt: Option<Test> = comparison(Comparison::Less).optional(),
+        lt: Option<Test> = comparison_test_value(Comparison::Less).optional(),
         /// Passes if the field is less than or equal to the value.
-        lte: Option<Test> = comparison(Comparison::LessOrEqual).optional(),
+        lte: Option<Test> = comparison_test_value(Comparison::LessOrEqual).optional(),
         /// With `true`, passes if the field has a value. With `false`, passes if the field is missing or null.
         exists: Option<Test> = boolean().map(Test::Exists).optional(),
         /// Passes if the regular expression matches the field's whole text.
-        regex: Option<Test> = regex(route::whole).optional(),
+        regex: Option<Test> = regex_test_value(route::compile_anchored).optional(),
     }
 }
 
@@ -150,27 +150,27 @@ keys! {
 keys! {
     struct PredicateKeys {
         /// The field of the new row to test.
-        path: Vec<String> = new_row_field().required().only_deltaforge(),
+        path: Vec<String> = after_field_path_value().required().only_deltaforge(),
         /// The test. `contains` and `changed` are refused.
         op: FilterPredicate = words(PREDICATES).expecting("`eq` or another test").required().only_deltaforge(),
         // Its type depends on `op`, so `build_predicate` reads it.
         /// The value that the field is compared with.
-        value: () = ValueType::new(Takes::Either(vec![literal().takes, literals().takes]), |_, _| Ok(()))
+        value: () = ValueType::new(Takes::Either(vec![literal_value().takes, literal_list_value().takes]), |_, _| Ok(()))
             .or_empty()
             .only_deltaforge(),
     }
 }
 
-pub(crate) fn section() -> Section<Filter> {
-    FilterKeys::section().then(build)
+pub(crate) fn filter_section() -> Section<Filter> {
+    FilterKeys::section().then(build_filter)
 }
 
-fn build(reader: &mut FileReader<'_>, whole: &FileField<'_>, mut keys: FilterKeys) -> Read<Filter> {
+fn build_filter(reader: &mut FileReader<'_>, whole: &FileField<'_>, mut keys: FilterKeys) -> Read<Filter> {
     check_id(reader, &mut keys.id);
     let is_deltaforge = reader.is_deltaforge();
     if !is_deltaforge && !keys.ops.is_set() && keys.conditions.value.as_ref().is_ok_and(Vec::is_empty) {
         let message = "the filter has no condition and would keep every event: expected `ops`, `where` or both";
-        return Err(reader.refuse(whole, message));
+        return Err(reader.refuse_value(whole, message));
     }
     // The keys of the other format have their defaults here.
     Ok(Filter {
@@ -184,7 +184,7 @@ fn build(reader: &mut FileReader<'_>, whole: &FileField<'_>, mut keys: FilterKey
     })
 }
 
-fn operations() -> ValueType<Vec<Operation>> {
+fn operations_value() -> ValueType<Vec<Operation>> {
     let operation = words([
         ("insert", Operation::Insert),
         ("update", Operation::Update),
@@ -195,16 +195,20 @@ fn operations() -> ValueType<Vec<Operation>> {
 }
 
 /// The `where` mapping, which lists the tests that each field must pass. Gives one list for each field.
-fn conditions() -> ValueType<Vec<Vec<Condition>>> {
-    entries("`{field: {test: value}}`", tests(), |reader, field, name, tests| {
-        let (path, tests) = (read_path(reader, field, name), tests.read(reader, field));
-        let path = path?;
-        let condition = move |test| Condition {
-            field: path.clone(),
-            test,
-        };
-        Ok(tests?.into_iter().map(condition).collect())
-    })
+fn conditions_value() -> ValueType<Vec<Vec<Condition>>> {
+    entries(
+        "`{field: {test: value}}`",
+        field_tests_value(),
+        |reader, field, name, tests| {
+            let (path, tests) = (read_path(reader, field, name), tests.read(reader, field));
+            let path = path?;
+            let condition = move |test| Condition {
+                field: path.clone(),
+                test,
+            };
+            Ok(tests?.into_iter().map(condition).collect())
+        },
+    )
 }
 
 /// Parses a dotted field name, such as `before.customer.id`, into a path.
@@ -212,7 +216,7 @@ fn read_path(reader: &mut FileReader<'_>, field: &FileField<'_>, name: &str) -> 
     let path: Vec<String> = name.split('.').map(str::to_owned).collect();
     match path.iter().any(|name| name.is_empty() || name.trim() != name) {
         false => {
-            note_unknown_fact(reader, field, &path);
+            note_unknown_source_field(reader, field, &path);
             Ok(path)
         }
         true => Err(reader.refuse_key(
@@ -222,15 +226,15 @@ fn read_path(reader: &mut FileReader<'_>, field: &FileField<'_>, name: &str) -> 
     }
 }
 
-fn tests() -> ValueType<Vec<Test>> {
+fn field_tests_value() -> ValueType<Vec<Test>> {
     const TESTS: &str = "a test such as {eq: placed} (one of eq, ne, in, not_in, exists, regex, gt, gte, lt, lte)";
     mapping(TestKeys::section()).wrap(|reader, field, tests| {
         let keys = match &field.node.value {
             NodeValue::Mapping(pairs) if pairs.is_empty() => {
-                Err(reader.unexpected(field, TESTS, "an empty mapping".to_owned()))
+                Err(reader.report_unexpected(field, TESTS, "an empty mapping".to_owned()))
             }
             NodeValue::Mapping(_) => tests.read(reader, field),
-            value => Err(reader.unexpected(field, TESTS, describe(value))),
+            value => Err(reader.report_unexpected(field, TESTS, describe_value(value))),
         }?;
         let TestKeys {
             lt,
@@ -249,33 +253,33 @@ fn tests() -> ValueType<Vec<Test>> {
     })
 }
 
-fn none_of(of: Vec<Literal>) -> Test {
+fn none_of_test(of: Vec<Literal>) -> Test {
     Test::NoneOf { of, or_missing: true }
 }
 
-fn comparison(order: Comparison) -> ValueType<Test> {
-    literal().map(move |value| Test::Compares(order, value))
+fn comparison_test_value(order: Comparison) -> ValueType<Test> {
+    literal_value().map(move |value| Test::Compares(order, value))
 }
 
-fn regex(compile: fn(&str) -> Result<regex::Regex, route::RewriteError>) -> ValueType<Test> {
+fn regex_test_value(compile: fn(&str) -> Result<regex::Regex, route::RewriteError>) -> ValueType<Test> {
     as_written().then(move |reader, field, source| {
         compile(&source)
             .map(Test::Matches)
-            .map_err(|err| reader.refuse(field, err.to_string()))
+            .map_err(|err| reader.refuse_value(field, err.to_string()))
     })
 }
 
-fn literals() -> ValueType<Vec<Literal>> {
-    list("list of values", literal()).not_empty("at least one value")
+fn literal_list_value() -> ValueType<Vec<Literal>> {
+    list("list of values", literal_value()).not_empty("at least one value")
 }
 
-fn literal() -> ValueType<Literal> {
+fn literal_value() -> ValueType<Literal> {
     ValueType::new(scalar(), read_literal)
 }
 
 fn read_literal(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Literal> {
     let remedy = match &field.node.value {
-        NodeValue::Text(_) => return Ok(Literal::Text(reader.text(field)?.value)),
+        NodeValue::Text(_) => return Ok(Literal::Text(reader.read_text(field)?.value)),
         NodeValue::Integer(number) => return Ok(Literal::Integer(*number)),
         NodeValue::Bool(flag) => return Ok(Literal::Boolean(*flag)),
         NodeValue::Null => Some("write `exists: false` for fields that are null".to_owned()),
@@ -284,7 +288,7 @@ fn read_literal(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Lite
     };
     let (expected, found) = (
         "text, a whole number, true or false".to_owned(),
-        describe(&field.node.value),
+        describe_value(&field.node.value),
     );
     Err(reader.report(
         field,
@@ -298,7 +302,7 @@ fn read_literal(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Lite
 
 /// The `ops` of a DeltaForge filter. An empty list gives `None`, which means all operations. `read` matches nothing,
 /// because a backfilled row counts as an insert.
-fn deltaforge_operations() -> ValueType<Option<Vec<Operation>>> {
+fn deltaforge_operations_value() -> ValueType<Option<Vec<Operation>>> {
     let operation = words([
         ("create", Some(Operation::Insert)),
         ("update", Some(Operation::Update)),
@@ -338,7 +342,7 @@ const PREDICATES: [(&str, FilterPredicate); 13] = [
     ("changed", FilterPredicate::NotHere("changed")),
 ];
 
-fn new_row_field() -> ValueType<Vec<String>> {
+fn after_field_path_value() -> ValueType<Vec<String>> {
     filled()
         .expecting("a field of the new row")
         .then(|reader, field, name| read_path(reader, field, &format!("after.{name}")))
@@ -349,25 +353,25 @@ fn build_predicate(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: Pre
     keys.value.value?;
     let mut read = |test: ValueType<Test>| match whole.child("value") {
         Some(value) => test.read(reader, &value),
-        None => Err(reader.missing(whole, "value", "the value to compare the field with")),
+        None => Err(reader.report_missing_key(whole, "value", "the value to compare the field with")),
     };
     let test = match keys.op.value? {
         // DeltaForge ignores `value` for the existence tests.
         FilterPredicate::Exists(wanted) => Test::Exists(wanted),
-        FilterPredicate::Equal => read(literal().map(|value| Test::OneOf(vec![value])))?,
-        FilterPredicate::NotEqual => read(literal().map(|value| Test::NoneOf {
+        FilterPredicate::Equal => read(literal_value().map(|value| Test::OneOf(vec![value])))?,
+        FilterPredicate::NotEqual => read(literal_value().map(|value| Test::NoneOf {
             of: vec![value],
             or_missing: false,
         }))?,
-        FilterPredicate::In => read(literals().map(Test::OneOf))?,
-        FilterPredicate::NotIn => read(literals().map(none_of))?,
-        FilterPredicate::Compares(order) => read(comparison(order))?,
+        FilterPredicate::In => read(literal_list_value().map(Test::OneOf))?,
+        FilterPredicate::NotIn => read(literal_list_value().map(none_of_test))?,
+        FilterPredicate::Compares(order) => read(comparison_test_value(order))?,
         // In DeltaForge, the regular expression may match anywhere in the text.
-        FilterPredicate::Matches => read(regex(route::anywhere))?,
+        FilterPredicate::Matches => read(regex_test_value(route::compile_unanchored))?,
         FilterPredicate::NotHere(word) => {
             let what = format!("the test `{word}`");
             return Err(reader.report(
-                keys.op.at().unwrap_or(whole),
+                keys.op.location().unwrap_or(whole),
                 FileProblem::NotSupported { what, remedy: None },
             ));
         }

@@ -50,7 +50,7 @@ impl TableLayout {
     }
 
     /// The columns without which a row cannot be read.
-    pub fn columns(self) -> &'static [&'static str] {
+    pub fn required_columns(self) -> &'static [&'static str] {
         match self {
             Self::MassTransit => &["MessageId", "Body", "OutboxId"],
             Self::NServiceBus => &["Operations"],
@@ -88,9 +88,9 @@ pub fn find_column(table: &Table, name: &str) -> Option<usize> {
 
 /// Whether two names mean the same column of a library's table. Naming conventions change the case and add underscores.
 pub fn is_same_column(one: &str, other: &str) -> bool {
-    fn letters(name: &str) -> impl Iterator<Item = u8> {
+    fn normalized_bytes(name: &str) -> impl Iterator<Item = u8> {
         let letters = name.bytes().filter(|byte| *byte != b'_');
         letters.map(|byte| byte.to_ascii_lowercase())
     }
-    letters(one).eq(letters(other))
+    normalized_bytes(one).eq(normalized_bytes(other))
 }

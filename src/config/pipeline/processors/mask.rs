@@ -2,14 +2,14 @@
 
 use secrecy::SecretString;
 
-use super::{check_id, id};
+use super::{check_id, processor_id_key};
 use crate::config::document::NodeValue;
 use crate::config::error::FileProblem;
 use crate::config::key::{
     KeyValue, Section, Takes, ValueType, integer, keys, like, list, mapping, patterns, secret, text, words,
 };
 use crate::config::reader::{FileField, FileReader, Read};
-use crate::config::shown::describe;
+use crate::config::shown::describe_value;
 use crate::config::syntax::path::EventPath;
 use crate::config::syntax::pattern::OutboxPattern;
 
@@ -17,7 +17,7 @@ keys! {
     /// A processor that removes or changes sensitive values in an event before later steps see them.
     #[derive(Debug, Clone)]
     pub struct Mask from MaskKeys {
-        id: String = id("mask"),
+        id: String = processor_id_key("mask"),
         /// The outboxes (message prefixes or tables) and ordinary tables whose events are masked. Other events pass
         /// unchanged.
         tables: Vec<OutboxPattern> = patterns(OutboxPattern::parse).or_empty().default_text("all"),
@@ -55,7 +55,7 @@ pub enum MaskAction {
 
 impl MaskAction {
     /// Whether the action can be applied to a value of any type.
-    pub fn is_for_all(&self) -> bool {
+    pub fn applies_to_any_type(&self) -> bool {
         matches!(self, Self::Remove | Self::Replace(_))
     }
 }
@@ -83,7 +83,7 @@ pub enum OnMismatch {
 keys! {
     struct MaskRuleKeys {
         /// The path of the value. It starts at a member of a message or at a column of a row.
-        path: EventPath = event_path().required(),
+        path: EventPath = event_path_value().required(),
         /// How the value is masked. `remove` deletes a member, or sets a column to null. `replace` needs `value`,
         /// `hash` needs `key`, and `round` needs `digits`.
         action: ActionKind = words([
@@ -94,9 +94,9 @@ keys! {
         ])
         .required(),
         /// The replacement value, for `action: replace`.
-        value: Option<MaskAction> = replacement().map(MaskAction::Replace).optional(),
+        value: Option<MaskAction> = replacement_value().map(MaskAction::Replace).optional(),
         /// The secret key of the HMAC-SHA-256, such as `${MASK_KEY}`, for `action: hash`.
-        key: Option<MaskAction> = hash_key().map(MaskAction::Hash).optional(),
+        key: Option<MaskAction> = hash_key_value().map(MaskAction::Hash).optional(),
         /// The number of digits to keep after the decimal point, for `action: round`.
         digits: Option<MaskAction> = integer(0..=30).map(MaskAction::Round).optional(),
     }
@@ -115,7 +115,7 @@ enum ActionKind {
 /// for the masked values.
 const LEAST_KEY_BYTES: usize = 16;
 
-pub(crate) fn section() -> Section<Mask> {
+pub(crate) fn mask_section() -> Section<Mask> {
     MaskKeys::section()
         .check(|reader, _, keys| check_id(reader, &mut keys.id))
         .build()
@@ -123,19 +123,19 @@ pub(crate) fn section() -> Section<Mask> {
 
 /// Rejects rules that can never be applied, because another rule always comes first.
 fn check_overlaps(reader: &mut FileReader<'_>, field: &FileField<'_>, rules: Vec<MaskRule>) -> Read<Vec<MaskRule>> {
-    let items = reader.list(field)?;
+    let items = reader.read_list(field)?;
     let mut result = Ok(());
     for (index, (item, rule)) in items.iter().zip(&rules).enumerate() {
         let takes_it = rules.iter().enumerate().find(|(other, outer)| {
             // If two rules select the same value, the earlier rule wins. A rule for an enclosing value wins over both.
             let comes_first = outer.path.steps().len() < rule.path.steps().len() || *other < index;
             let is_same = outer.path == rule.path;
-            let is_around = outer.action.is_for_all() && outer.path.covers(&rule.path);
+            let is_around = outer.action.applies_to_any_type() && outer.path.covers(&rule.path);
             comes_first && (is_same || is_around)
         });
         if let Some((other, outer)) = takes_it {
             let message = format!("has no effect: rules[{other}] already masks `{}`", outer.path);
-            result = Err(reader.refuse(item, message));
+            result = Err(reader.refuse_value(item, message));
         }
     }
     result.map(|()| rules)
@@ -145,7 +145,7 @@ fn check_overlaps(reader: &mut FileReader<'_>, field: &FileField<'_>, rules: Vec
 fn build_rule(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: MaskRuleKeys) -> Read<MaskRule> {
     let kind = keys.action.value?;
     let mut parameter = |mut key: KeyValue<Option<MaskAction>>, needed_by: ActionKind, word: &str| {
-        key.allow_if(
+        key.refuse_unless(
             kind == needed_by,
             reader,
             &format!("has no effect without `action: {word}`"),
@@ -157,26 +157,29 @@ fn build_rule(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: MaskRule
     let digits = parameter(keys.digits, ActionKind::Round, "round");
     let action = match kind {
         ActionKind::Remove => MaskAction::Remove,
-        ActionKind::Replace => value?.ok_or_else(|| reader.missing(whole, "value", "the replacement value"))?,
-        ActionKind::Hash => {
-            key?.ok_or_else(|| reader.missing(whole, "key", "the secret key, such as `${MASK_KEY}`"))?
+        ActionKind::Replace => {
+            value?.ok_or_else(|| reader.report_missing_key(whole, "value", "the replacement value"))?
         }
-        ActionKind::Round => digits?
-            .ok_or_else(|| reader.missing(whole, "digits", "the number of digits to keep after the decimal point"))?,
+        ActionKind::Hash => {
+            key?.ok_or_else(|| reader.report_missing_key(whole, "key", "the secret key, such as `${MASK_KEY}`"))?
+        }
+        ActionKind::Round => digits?.ok_or_else(|| {
+            reader.report_missing_key(whole, "digits", "the number of digits to keep after the decimal point")
+        })?,
     };
     let path = keys.path.value?;
     Ok(MaskRule { path, action })
 }
 
 /// A path to a value inside an event or its payload.
-pub(crate) fn event_path() -> ValueType<EventPath> {
+pub(crate) fn event_path_value() -> ValueType<EventPath> {
     const PATH: &str = "a path such as `payload.customer.email` or `payload.items[*].price`";
     let path = ValueType::new(like("path", "."), |reader, field| {
-        let text = reader.text(field)?;
+        let text = reader.read_text(field)?;
         EventPath::parse(&text.value).map_err(|err| {
             let problem = FileProblem::Unexpected {
                 expected: PATH.to_owned(),
-                found: text.found(),
+                found: text.describe_for_error(),
                 remedy: Some(format!("{err}")),
             };
             reader.report(field, problem)
@@ -185,7 +188,7 @@ pub(crate) fn event_path() -> ValueType<EventPath> {
     path.expecting(PATH)
 }
 
-fn replacement() -> ValueType<MaskValue> {
+fn replacement_value() -> ValueType<MaskValue> {
     let takes = vec![
         text().takes,
         Takes::Number(f64::MIN..=f64::MAX),
@@ -197,8 +200,8 @@ fn replacement() -> ValueType<MaskValue> {
 
 fn read_value(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<MaskValue> {
     let number = match &field.node.value {
-        NodeValue::Text(_) => return Ok(MaskValue::Text(reader.text(field)?.value)),
-        NodeValue::Bool(_) => return reader.boolean(field).map(MaskValue::Boolean),
+        NodeValue::Text(_) => return Ok(MaskValue::Text(reader.read_text(field)?.value)),
+        NodeValue::Bool(_) => return reader.read_boolean(field).map(MaskValue::Boolean),
         NodeValue::Null => return Ok(MaskValue::Null),
         NodeValue::Integer(number) => Some(number.to_string()),
         // Going through a float is acceptable here: the number is a constant from the pipeline file, not event data.
@@ -206,23 +209,23 @@ fn read_value(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<MaskVa
         NodeValue::List(_) | NodeValue::Mapping(_) | NodeValue::Tagged => None,
     };
     number.map(MaskValue::Number).ok_or_else(|| {
-        let found = describe(&field.node.value);
-        reader.unexpected(field, "text, a number, true, false or null", found)
+        let found = describe_value(&field.node.value);
+        reader.report_unexpected(field, "text, a number, true, false or null", found)
     })
 }
 
-fn hash_key() -> ValueType<SecretString> {
+fn hash_key_value() -> ValueType<SecretString> {
     const EXPECTED: &str = "a secret key, such as `${MASK_KEY}`";
     secret(EXPECTED).then(|reader, field, key| {
         if key.is_empty() {
-            return Err(reader.unexpected(field, EXPECTED, "empty text".to_owned()));
+            return Err(reader.report_unexpected(field, EXPECTED, "empty text".to_owned()));
         }
         if key.len() < LEAST_KEY_BYTES {
             let message = format!(
                 "the key is shorter than {LEAST_KEY_BYTES} bytes: an attacker can find it by brute force, and then \
                  guess the masked values"
             );
-            reader.note(field, message);
+            reader.add_note(field, message);
         }
         Ok(SecretString::from(key))
     })

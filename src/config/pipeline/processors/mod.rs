@@ -35,7 +35,7 @@ pub enum Processor {
 
 impl Processor {
     /// Returns the settings of an outbox processor, or `None` for any other processor type.
-    pub fn outbox(&self) -> Option<&Outbox> {
+    pub fn as_outbox(&self) -> Option<&Outbox> {
         match self {
             Self::Outbox(outbox) => Some(outbox),
             Self::Filter(_) | Self::Mask(_) | Self::Validate(_) => None,
@@ -43,28 +43,36 @@ impl Processor {
     }
 }
 
-pub(super) fn processors() -> ValueType<Vec<Processor>> {
+pub(super) fn processors_value() -> ValueType<Vec<Processor>> {
     let types = TypeKey {
         what: "processor type",
         meaning: "`outbox` turns outbox events into records. `filter` drops events. `mask` hides sensitive values. \
                   `validate` checks events.",
         choices: vec![
-            Choice::new(&["outbox"], outbox::section().map(Box::new).map(Processor::Outbox)),
-            Choice::new(&["filter"], filter::section().map(Box::new).map(Processor::Filter)),
-            Choice::new(&["mask"], mask::section().map(Box::new).map(Processor::Mask)),
+            Choice::new(
+                &["outbox"],
+                outbox::outbox_section().map(Box::new).map(Processor::Outbox),
+            ),
+            Choice::new(
+                &["filter"],
+                filter::filter_section().map(Box::new).map(Processor::Filter),
+            ),
+            Choice::new(&["mask"], mask::mask_section().map(Box::new).map(Processor::Mask)),
             Choice::new(
                 &["validate"],
-                validate::section().map(Box::new).map(Processor::Validate),
+                validate::validate_processor_section()
+                    .map(Box::new)
+                    .map(Processor::Validate),
             ),
         ],
         unsupported: &["javascript", "flatten"],
         guess: |_| Some("outbox"),
     };
-    list("list of mappings", types.mapping()).then(record_order)
+    list("list of mappings", types.into_mapping_value()).then(record_processor_order)
 }
 
 /// The key `id` of a processor.
-pub(super) fn id(default: &str) -> Key<String> {
+pub(super) fn processor_id_key(default: &str) -> Key<String> {
     filled()
         .default(default)
         .meaning("The processor's name in metrics. Two processors must not set the same id.")
@@ -74,7 +82,7 @@ pub(super) fn id(default: &str) -> Key<String> {
 pub(super) fn check_id(reader: &mut FileReader<'_>, id: &mut KeyValue<String>) {
     if let (Ok(name), true) = (&id.value, id.is_set()) {
         let is_new = reader.facts.processor_ids.insert(name.clone());
-        id.allow_if(
+        id.refuse_unless(
             is_new,
             reader,
             "another processor has this id: choose another id, or remove the key",
@@ -84,21 +92,21 @@ pub(super) fn check_id(reader: &mut FileReader<'_>, id: &mut KeyValue<String>) {
 
 /// Notes outbox processors that no event can reach, and records which outbox processors precede each `mask` and
 /// `validate` processor.
-fn record_order(
+fn record_processor_order(
     reader: &mut FileReader<'_>,
     field: &FileField<'_>,
     processors: Vec<Processor>,
 ) -> Read<Vec<Processor>> {
     let mut takes_all: Option<usize> = None;
     let mut outboxes: Vec<(usize, Vec<OutboxPattern>)> = Vec::new();
-    for (index, (item, processor)) in reader.list(field)?.into_iter().zip(&processors).enumerate() {
+    for (index, (item, processor)) in reader.read_list(field)?.into_iter().zip(&processors).enumerate() {
         let (kind, tables) = match processor {
             Processor::Mask(mask) => ("mask", &mask.tables),
             Processor::Validate(validate) => ("validate", &validate.tables),
             Processor::Filter(_) => continue,
             Processor::Outbox(outbox) => {
                 if let Some(earlier) = takes_all {
-                    reader.note(
+                    reader.add_note(
                         &item,
                         format!(
                             "no event reaches this processor: processors[{earlier}] takes the events of every outbox"

@@ -23,15 +23,22 @@ struct Selected {
 
 /// Rejects a `mask` or `validate` processor if earlier outbox processors consume all outboxes that it applies to. Adds
 /// a note if they consume only some.
-pub(in crate::config) fn check(reader: &mut FileReader<'_>, source: &SourceConfig, inspectors: &[Inspector]) {
-    let outboxes = selected(source);
+pub(in crate::config) fn check_processor_order(
+    reader: &mut FileReader<'_>,
+    source: &SourceConfig,
+    inspectors: &[Inspector],
+) {
+    let outboxes = selected_outboxes(source);
     for inspector in inspectors {
         let is_for = |outbox: &&Selected| {
-            inspector.tables.is_empty() || inspector.tables.iter().any(|pattern| overlap(pattern, outbox))
+            inspector.tables.is_empty() || inspector.tables.iter().any(|pattern| patterns_overlap(pattern, outbox))
         };
         let wanted: Vec<&Selected> = outboxes.iter().filter(is_for).collect();
         let taken = wanted.iter().filter_map(|outbox| {
-            let earlier = inspector.earlier.iter().find(|(_, tables)| take_all_of(tables, outbox));
+            let earlier = inspector
+                .earlier
+                .iter()
+                .find(|(_, tables)| covers_whole_outbox(tables, outbox));
             earlier.map(|(index, _)| (*index, outbox.pattern.as_str()))
         });
         let taken: Vec<(usize, &str)> = taken.collect();
@@ -44,39 +51,39 @@ pub(in crate::config) fn check(reader: &mut FileReader<'_>, source: &SourceConfi
                 "{taken_first}: put processors of type `{kind}` before those of type `outbox`, or name only \
                  ordinary tables in `tables`"
             );
-            reader.refuse(&inspector.at, message);
+            reader.refuse_value(&inspector.at, message);
         } else {
-            reader.note(&inspector.at, taken_first);
+            reader.add_note(&inspector.at, taken_first);
         }
     }
 }
 
 /// Adds a note for each processor's `tables` pattern that certainly matches no outbox of the source.
-pub(in crate::config) fn check_names(
+pub(in crate::config) fn note_unmatched_patterns(
     reader: &mut FileReader<'_>,
     source: &SourceConfig,
     named: &[(KeyLocation, OutboxPattern)],
 ) {
-    let outboxes = selected(source);
+    let outboxes = selected_outboxes(source);
     let known: Vec<String> = outboxes
         .iter()
         .map(|outbox| format!("`{}`", outbox.pattern.as_str()))
         .collect();
     for (field, pattern) in named {
-        let is_other = |outbox: &Selected| can_tell(pattern, outbox) && !overlap(pattern, outbox);
+        let is_other = |outbox: &Selected| is_overlap_certain(pattern, outbox) && !patterns_overlap(pattern, outbox);
         if !outboxes.is_empty() && outboxes.iter().all(is_other) {
             let message = format!(
                 "matches no outbox of the source, which has {}: events that no processor takes are unroutable",
                 known.join(", ")
             );
-            reader.note(field, message);
+            reader.add_note(field, message);
         }
     }
 }
 
-/// Whether the result of [`overlap`] is certain. It is certain for two plain names, and for a name and a wildcard
+/// Whether the result of [`patterns_overlap`] is certain. It is certain for two plain names, and for a name and a wildcard
 /// pattern that both have or both lack a schema.
-fn can_tell(pattern: &OutboxPattern, outbox: &Selected) -> bool {
+fn is_overlap_certain(pattern: &OutboxPattern, outbox: &Selected) -> bool {
     let has_dot = |pattern: &OutboxPattern| pattern.as_str().contains('.');
     match (pattern.is_literal(), outbox.pattern.is_literal()) {
         (true, true) => true,
@@ -85,7 +92,7 @@ fn can_tell(pattern: &OutboxPattern, outbox: &Selected) -> bool {
     }
 }
 
-fn selected(source: &SourceConfig) -> Vec<Selected> {
+fn selected_outboxes(source: &SourceConfig) -> Vec<Selected> {
     let pattern = |text: &str, is_prefix| {
         // Every prefix pattern and every table pattern is also a valid outbox pattern.
         let pattern = OutboxPattern::parse(text).ok()?;
@@ -102,23 +109,23 @@ fn selected(source: &SourceConfig) -> Vec<Selected> {
 }
 
 /// Estimates whether two patterns select a common outbox, by testing whether either pattern matches the other's text.
-fn overlap(pattern: &OutboxPattern, outbox: &Selected) -> bool {
-    matches(pattern, outbox.pattern.as_str(), outbox.is_prefix)
-        || matches(&outbox.pattern, pattern.as_str(), outbox.is_prefix)
+fn patterns_overlap(pattern: &OutboxPattern, outbox: &Selected) -> bool {
+    matches_outbox_name(pattern, outbox.pattern.as_str(), outbox.is_prefix)
+        || matches_outbox_name(&outbox.pattern, pattern.as_str(), outbox.is_prefix)
 }
 
 /// Whether an outbox processor with these `tables` consumes every event that the source's outbox pattern selects.
-fn take_all_of(tables: &[OutboxPattern], outbox: &Selected) -> bool {
+fn covers_whole_outbox(tables: &[OutboxPattern], outbox: &Selected) -> bool {
     let covers = |pattern: &OutboxPattern| {
         // A `?` would match the character `*` in the other pattern, but not all the names that the `*` stands for.
         let can_tell = outbox.pattern.is_literal() || !pattern.as_str().contains('?');
         pattern.as_str() == outbox.pattern.as_str()
-            || can_tell && matches(pattern, outbox.pattern.as_str(), outbox.is_prefix)
+            || can_tell && matches_outbox_name(pattern, outbox.pattern.as_str(), outbox.is_prefix)
     };
     tables.is_empty() || tables.iter().any(covers)
 }
 
-fn matches(pattern: &OutboxPattern, name: &str, is_prefix: bool) -> bool {
+fn matches_outbox_name(pattern: &OutboxPattern, name: &str, is_prefix: bool) -> bool {
     match name.split_once('.') {
         _ if is_prefix => pattern.matches_prefix(name),
         Some((schema, table)) => pattern.matches_table(schema, table),

@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use reqwest::Url;
 
-use super::mask::event_path;
-use super::{check_id, id};
+use super::mask::event_path_value;
+use super::{check_id, processor_id_key};
 use crate::config::key::{Key, Section, ValueType, filled, integer, keys, list, mapping, patterns, words};
 use crate::config::payload_schemas::PayloadSchemas;
-use crate::config::pipeline::http_client::{USE_AUTH, auth, base_url};
-use crate::config::pipeline::template::template;
-use crate::config::pipeline::tls::tls;
+use crate::config::pipeline::http_client::{USE_AUTH, base_url_value, http_auth_key};
+use crate::config::pipeline::template::template_value;
+use crate::config::pipeline::tls::tls_key;
 use crate::config::pipeline::{HttpAuth, Ssl};
 use crate::config::reader::{FileField, FileReader, Read};
-use crate::config::shown::quoted;
+use crate::config::shown::quote_or_redact;
 use crate::config::syntax::path::EventPath;
 use crate::config::syntax::pattern::{OutboxPattern, PrefixPattern};
 use crate::config::syntax::schema_version::SchemaVersion;
@@ -82,21 +82,21 @@ pub enum OnMissingSchema {
 
 keys! {
     struct ValidateKeys {
-        id: String = id("validate"),
+        id: String = processor_id_key("validate"),
         /// The outboxes (message prefixes or tables) and ordinary tables whose events are checked. Other events pass
         /// unchecked.
         tables: Vec<OutboxPattern> = patterns(OutboxPattern::parse).or_empty().default_text("all"),
         /// Where to find the JSON Schemas that payloads must [match](#validation).
-        schemas: Option<SchemaStorage> = mapping(SchemaStorageKeys::section().then(choose_place)).optional(),
+        schemas: Option<SchemaStorage> = mapping(SchemaStorageKeys::section().then(choose_schema_storage)).optional(),
         /// The field with the event type. Needs `schemas` or `require`.
-        event_type: Vec<String> = field().default("event_type"),
+        event_type: Vec<String> = field_path_value().default("event_type"),
         /// The field with the version of the payload's schema. Needs `schemas`.
-        version: Option<Vec<String>> = field().optional(),
+        version: Option<Vec<String>> = field_path_value().optional(),
         /// The schema version to use if `version` is not set, or if its field is missing or null. Needs `schemas`.
         default_version: Option<String> =
             filled().optional().default_text(format!("`{FOLDER_VERSION}` for a folder, `latest` for a registry")),
         /// The field with the payload. Needs `schemas`, `require` or `unique`.
-        payload: Vec<String> = field().default("payload"),
+        payload: Vec<String> = field_path_value().default("payload"),
         /// This key applies when no schema exists for an event's type and version. `reject` makes the event `invalid`,
         /// and `allow` lets it pass. Needs `schemas`.
         on_missing_schema: OnMissingSchema =
@@ -105,7 +105,7 @@ keys! {
         require: Vec<Requirement> =
             list("list of requirements", mapping(RequirementKeys::section().build())).not_empty(ITEMS).or_empty(),
         /// Members or columns of the event itself, outside the payload, that must exist and must not be null.
-        require_fields: Vec<Vec<String>> = fields().or_empty(),
+        require_fields: Vec<Vec<String>> = field_paths_value().or_empty(),
         /// Checks that [sequence numbers](#sequence-numbers) increase by one within each aggregate.
         sequence: Option<Sequence> = mapping(SequenceKeys::section().build()).optional(),
         /// Checks that events with the same idempotency key have [the same payload](#unique-idempotency-keys).
@@ -128,11 +128,11 @@ keys! {
     #[derive(Debug)]
     pub struct SchemaRegistry from RegistryKeys {
         /// The registry's `http` or `https` URL.
-        url: Url = base_url("an http or https URL", USE_AUTH).required(),
+        url: Url = base_url_value("an http or https URL", USE_AUTH).required(),
         /// The subject of an event's schema, such as `${event_type}-value`.
-        subject: Option<Template> = template().optional().default_text("the event type"),
-        auth: Option<HttpAuth> = auth(),
-        tls: Ssl = tls(),
+        subject: Option<Template> = template_value().optional().default_text("the event type"),
+        auth: Option<HttpAuth> = http_auth_key(),
+        tls: Ssl = tls_key(),
     }
 }
 
@@ -148,7 +148,7 @@ keys! {
         /// The [paths](#masking) of the values in the payload that must exist and must not be null. With `[*]`, each
         /// item must have the value.
         paths: Vec<EventPath> =
-            list("list of paths", event_path()).not_empty(ITEMS).expecting("a list of paths in the payload").required(),
+            list("list of paths", event_path_value()).not_empty(ITEMS).expecting("a list of paths in the payload").required(),
     }
 }
 
@@ -157,17 +157,17 @@ keys! {
     #[derive(Debug, Clone, PartialEq, Eq)]
     pub struct Sequence from SequenceKeys {
         /// The field with the event's sequence number.
-        field: Vec<String> = field().expecting("the name of the field with the sequence number").required(),
+        field: Vec<String> = field_path_value().expecting("the name of the field with the sequence number").required(),
         /// The fields that identify an aggregate. Each aggregate has its own sequence.
-        per: Vec<Vec<String>> = fields().default(["aggregate_id"]),
+        per: Vec<Vec<String>> = field_paths_value().default(["aggregate_id"]),
         /// tailpost takes this action when an event repeats the highest sequence number so far.
-        on_repeat: OnFault = action(),
+        on_repeat: OnFault = fault_action_key(),
         /// tailpost takes this action when an event skips a sequence number.
-        on_gap: OnFault = action(),
+        on_gap: OnFault = fault_action_key(),
         /// tailpost takes this action when an event's sequence number is below the highest so far.
-        on_backwards: OnFault = action(),
+        on_backwards: OnFault = fault_action_key(),
         /// The number of aggregates that are remembered. The aggregate that was seen longest ago is forgotten first.
-        max_aggregates: usize = capacity(),
+        max_aggregates: usize = capacity_key(),
     }
 }
 
@@ -176,11 +176,11 @@ keys! {
     #[derive(Debug, Clone, PartialEq, Eq)]
     pub struct Unique from UniqueKeys {
         /// The fields that make up the idempotency key.
-        key: Vec<Vec<String>> = fields().expecting("a list of the fields that make up the idempotency key").required(),
+        key: Vec<Vec<String>> = field_paths_value().expecting("a list of the fields that make up the idempotency key").required(),
         /// tailpost takes this action when a known idempotency key arrives with a different payload.
-        on_conflict: OnFault = action(),
+        on_conflict: OnFault = fault_action_key(),
         /// The number of keys that are remembered. The key that was seen longest ago is forgotten first.
-        max_keys: usize = capacity(),
+        max_keys: usize = capacity_key(),
     }
 }
 
@@ -188,41 +188,45 @@ keys! {
 const FOLDER_VERSION: &str = "1.0.0";
 const ITEMS: &str = "at least one item";
 
-pub(crate) fn section() -> Section<Validate> {
-    ValidateKeys::section().check(check_combinations).then(build)
+pub(crate) fn validate_processor_section() -> Section<Validate> {
+    ValidateKeys::section()
+        .check(check_key_combinations)
+        .then(build_validate_processor)
 }
 
 /// Rejects keys that have no effect without another key.
-fn check_combinations(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut ValidateKeys) {
+fn check_key_combinations(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut ValidateKeys) {
     let needs = |other: &str| format!("has no effect without {other}");
     check_id(reader, &mut keys.id);
     if let (Ok(Some(SchemaStorage::Registry(_))), Ok(Some(version)), Some(at)) = (
         &keys.schemas.value,
         &keys.default_version.value,
-        keys.default_version.at(),
+        keys.default_version.location(),
     ) && SchemaVersion::parse(version).is_none()
     {
-        keys.default_version.value = Err(reader.unexpected(at, SchemaVersion::EXPECTED, quoted(version)));
+        keys.default_version.value =
+            Err(reader.report_unexpected(at, SchemaVersion::EXPECTED, quote_or_redact(version)));
     }
     let has_schemas = keys.schemas.is_set();
     let uses_type = has_schemas || keys.require.is_set();
     let uses_payload = uses_type || keys.unique.is_set();
     keys.event_type
-        .allow_if(uses_type, reader, &needs("`schemas` or `require`"));
+        .refuse_unless(uses_type, reader, &needs("`schemas` or `require`"));
     keys.payload
-        .allow_if(uses_payload, reader, &needs("`schemas`, `require` or `unique`"));
-    keys.version.allow_if(has_schemas, reader, &needs("`schemas`"));
-    keys.default_version.allow_if(has_schemas, reader, &needs("`schemas`"));
+        .refuse_unless(uses_payload, reader, &needs("`schemas`, `require` or `unique`"));
+    keys.version.refuse_unless(has_schemas, reader, &needs("`schemas`"));
+    keys.default_version
+        .refuse_unless(has_schemas, reader, &needs("`schemas`"));
     keys.on_missing_schema
-        .allow_if(has_schemas, reader, &needs("`schemas`"));
+        .refuse_unless(has_schemas, reader, &needs("`schemas`"));
 }
 
-fn build(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: ValidateKeys) -> Read<Validate> {
+fn build_validate_processor(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: ValidateKeys) -> Read<Validate> {
     let checks_payload = keys.schemas.is_set() || keys.require.is_set() || keys.unique.is_set();
     if !checks_payload && !keys.require_fields.is_set() && !keys.sequence.is_set() {
         let message = "the processor has no rule and would accept every event: expected `schemas`, `require`, \
                        `require_fields`, `sequence` or `unique`";
-        return Err(reader.refuse(whole, message));
+        return Err(reader.refuse_value(whole, message));
     }
     let (version, default_version) = (keys.version.value?, keys.default_version.value?);
     let on_missing = keys.on_missing_schema.value?;
@@ -249,14 +253,18 @@ fn build(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: ValidateKeys)
 }
 
 /// `schemas` must have exactly one of `folder` and `registry`.
-fn choose_place(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: SchemaStorageKeys) -> Read<SchemaStorage> {
-    if let Some(at) = keys.registry.at().filter(|_| keys.folder.is_set()) {
-        return Err(reader.refuse(at, "clashes with `folder`: set only one of `folder` and `registry`"));
+fn choose_schema_storage(
+    reader: &mut FileReader<'_>,
+    whole: &FileField<'_>,
+    keys: SchemaStorageKeys,
+) -> Read<SchemaStorage> {
+    if let Some(at) = keys.registry.location().filter(|_| keys.folder.is_set()) {
+        return Err(reader.refuse_value(at, "clashes with `folder`: set only one of `folder` and `registry`"));
     }
     match (keys.folder.value?, keys.registry.value?) {
         (Some(folder), _) => Ok(SchemaStorage::Folder(folder)),
         (None, Some(registry)) => Ok(SchemaStorage::Registry(Arc::new(registry))),
-        (None, None) => Err(reader.refuse(
+        (None, None) => Err(reader.refuse_value(
             whole,
             "the location of the schemas is missing: expected `folder` or `registry`",
         )),
@@ -270,14 +278,14 @@ fn load_folder(reader: &mut FileReader<'_>, field: &FileField<'_>, folder: Strin
     PayloadSchemas::read(&folder).map_err(|faults| {
         let mut reported = None;
         for fault in faults {
-            reported = Some(reader.refuse(field, fault.to_string()));
+            reported = Some(reader.refuse_value(field, fault.to_string()));
         }
-        reported.unwrap_or_else(|| reader.refuse(field, "the folder contains no schemas"))
+        reported.unwrap_or_else(|| reader.refuse_value(field, "the folder contains no schemas"))
     })
 }
 
 /// The action for an event that breaks the rule `sequence` or `unique`.
-fn action() -> Key<OnFault> {
+fn fault_action_key() -> Key<OnFault> {
     let action = words([
         ("ignore", OnFault::Ignore),
         ("warn", OnFault::Warn),
@@ -294,21 +302,21 @@ fn action() -> Key<OnFault> {
 }
 
 /// The number of aggregates or keys that a `sequence` or `unique` rule remembers.
-fn capacity() -> Key<usize> {
+fn capacity_key() -> Key<usize> {
     integer(1..=10_000_000).default(100_000)
 }
 
-fn fields() -> ValueType<Vec<Vec<String>>> {
-    list("list of fields", field()).not_empty(ITEMS)
+fn field_paths_value() -> ValueType<Vec<Vec<String>>> {
+    list("list of fields", field_path_value()).not_empty(ITEMS)
 }
 
 /// The dotted path of an event field: a member or column, or a member nested inside one.
-fn field() -> ValueType<Vec<String>> {
+fn field_path_value() -> ValueType<Vec<String>> {
     filled().then(|reader, field, text| {
         let path: Vec<String> = text.split('.').map(str::to_owned).collect();
         match path.iter().any(|name| name.is_empty() || name.trim() != name) {
             false => Ok(path),
-            true => Err(reader.refuse(
+            true => Err(reader.refuse_value(
                 field,
                 "invalid field name: expected a name such as `event_type` or `meta.version`",
             )),

@@ -27,7 +27,7 @@ impl SinkConfig {
         }
     }
 
-    pub fn kafka(&self) -> Option<&Kafka> {
+    pub fn as_kafka(&self) -> Option<&Kafka> {
         match self {
             Self::Kafka(kafka) => Some(kafka),
             Self::Http(_) | Self::Queue(_) | Self::File(_) | Self::Stdout(_) => None,
@@ -41,7 +41,7 @@ impl SinkConfig {
         }
     }
 
-    pub fn redis(&self) -> Option<&RedisConfig> {
+    pub fn as_redis(&self) -> Option<&RedisConfig> {
         match self.queue_target()? {
             QueueTarget::Redis(redis) => Some(redis),
             QueueTarget::Nats(_) | QueueTarget::Rabbitmq(_) | QueueTarget::Aws(_) => None,
@@ -50,7 +50,8 @@ impl SinkConfig {
 
     /// Whether the sink commits records and the position together, in one transaction.
     pub fn is_exactly_once(&self) -> bool {
-        self.kafka().is_some_and(|kafka| kafka.exactly_once) || self.redis().is_some_and(|redis| redis.exactly_once)
+        self.as_kafka().is_some_and(|kafka| kafka.exactly_once)
+            || self.as_redis().is_some_and(|redis| redis.exactly_once)
     }
 
     /// Switches `exactly_once` off, for a command that must not shut out the running pipeline.

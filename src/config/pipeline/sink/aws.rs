@@ -5,10 +5,10 @@ use std::time::Duration;
 use reqwest::Url;
 
 use super::queue::{self, RequestSizes};
-use crate::config::key::{Key, Section, ValueType, checked, fixed, keys, like, size};
-use crate::config::pipeline::http_client::base_url;
-use crate::config::pipeline::login::aws_identity;
-use crate::config::pipeline::tls::tls;
+use crate::config::key::{Key, Section, ValueType, checked, constant_section, keys, like, size};
+use crate::config::pipeline::http_client::base_url_value;
+use crate::config::pipeline::login::aws_identity_section;
+use crate::config::pipeline::tls::tls_key;
 use crate::config::pipeline::{AwsIdentity, QueueTarget, SinkConfig, Ssl};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,21 +26,21 @@ const SIZES: RequestSizes = RequestSizes {
 keys! {
     #[derive(Debug, Clone)]
     pub struct AwsConfig from AwsKeys(service: AwsService, account: Section<Option<String>>, largest: &'static str) {
-        service: AwsService = fixed(service),
+        service: AwsService = constant_section(service),
         // The 12-digit account that owns the queues or topics. Always set for SNS.
         account: Option<String> = account,
-        identity: AwsIdentity = aws_identity(),
+        identity: AwsIdentity = aws_identity_section(),
         /// The service's URL, for a VPC endpoint or a compatible server.
-        endpoint: Option<Url> = base_url("an http or https URL", "the URL contains credentials: remove them")
+        endpoint: Option<Url> = base_url_value("an http or https URL", "the URL contains credentials: remove them")
             .optional()
             .default_text("`AWS_ENDPOINT_URL`, or the region's endpoint"),
-        tls: Ssl = tls().meaning("Certificate files in PEM format, used for an `https` endpoint."),
-        connect_timeout: Duration = super::sending::connect_timeout(),
+        tls: Ssl = tls_key().meaning("Certificate files in PEM format, used for an `https` endpoint."),
+        connect_timeout: Duration = super::sending::connect_timeout_key(),
         /// The size limit for a message with its attributes, and for a batch. A larger event is
         /// [`rejected`](#specerrors).
         max_message_bytes: u64 = size(1024..=1 << 20).default(largest),
         // The text before the event's id in a deduplication id.
-        id_prefix: String = queue::id_prefix(),
+        id_prefix: String = queue::id_prefix_key(),
     }
 }
 
@@ -48,7 +48,7 @@ impl AwsConfig {
     pub(crate) const NAME: &str = "a name of characters from a-z A-Z 0-9 _ -, with `.fifo` at the end for FIFO";
 
     /// Whether a queue or topic can have this name.
-    pub(crate) fn is_name(name: &str) -> bool {
+    pub(crate) fn is_valid_target_name(name: &str) -> bool {
         let stem = name.strip_suffix(".fifo").unwrap_or(name);
         !stem.is_empty()
             && name.len() <= 256
@@ -58,26 +58,26 @@ impl AwsConfig {
     }
 }
 
-pub(super) fn sqs() -> Section<SinkConfig> {
-    let account = account()
+pub(super) fn sqs_section() -> Section<SinkConfig> {
+    let account = account_id_value()
         .optional()
         .default_text("the account of the credentials")
         .named("account")
         .meaning("The account that owns the queues. With it, tailpost needs no permission for `sqs:GetQueueUrl`.");
-    let sqs = AwsKeys::section(AwsService::Sqs, Section::of(account), "1MiB");
-    queue::section(sqs.build().map(QueueTarget::Aws), "queue", SIZES)
+    let sqs = AwsKeys::section(AwsService::Sqs, Section::from_key(account), "1MiB");
+    queue::queue_sink_section(sqs.build().map(QueueTarget::Aws), "queue", SIZES)
 }
 
-pub(super) fn sns() -> Section<SinkConfig> {
-    let account: Key<String> = account()
+pub(super) fn sns_section() -> Section<SinkConfig> {
+    let account: Key<String> = account_id_value()
         .required()
         .named("account")
         .meaning("The account that owns the topics.");
-    let sns = AwsKeys::section(AwsService::Sns, Section::of(account).map(Some), "256KiB");
-    queue::section(sns.build().map(QueueTarget::Aws), "topic", SIZES)
+    let sns = AwsKeys::section(AwsService::Sns, Section::from_key(account).map(Some), "256KiB");
+    queue::queue_sink_section(sns.build().map(QueueTarget::Aws), "topic", SIZES)
 }
 
-fn account() -> ValueType<String> {
+fn account_id_value() -> ValueType<String> {
     checked(
         like("text", "^[0-9]{12}$"),
         "an account id of 12 digits, in quotes",

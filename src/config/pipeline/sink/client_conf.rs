@@ -67,7 +67,7 @@ const TRANSACTION_TIMEOUT_RANGE: RangeInclusive<i64> = 1000..=2_147_483_647;
 const TRANSACTION_TIMEOUT: &str = "transaction.timeout.ms";
 
 /// The properties in the order of the file. Two of them have their own row in the reference.
-pub(super) fn client_conf() -> ValueType<Vec<(String, SecretString)>> {
+pub(super) fn client_conf_value() -> ValueType<Vec<(String, SecretString)>> {
     let linger = ValueType::new(scalar(), read_property)
         .optional()
         .named("linger.ms")
@@ -75,7 +75,7 @@ pub(super) fn client_conf() -> ValueType<Vec<(String, SecretString)>> {
         .meaning(
             "How long a record may wait to be batched with other records. If you set it, the value always applies.",
         );
-    let timeout = transaction_timeout()
+    let timeout = transaction_timeout_value()
         .default(TRANSACTION_TIMEOUT_MS)
         .named(TRANSACTION_TIMEOUT)
         .meaning(
@@ -86,7 +86,7 @@ pub(super) fn client_conf() -> ValueType<Vec<(String, SecretString)>> {
     ValueType::new(open("`{property: value}`", scalar(), known), read_properties)
 }
 
-fn transaction_timeout() -> ValueType<String> {
+fn transaction_timeout_value() -> ValueType<String> {
     let takes = Takes::Either(vec![
         Takes::Integer(TRANSACTION_TIMEOUT_RANGE),
         like("text", "^[0-9]+$"),
@@ -100,7 +100,7 @@ fn transaction_timeout() -> ValueType<String> {
 }
 
 fn read_properties(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Vec<(String, SecretString)>> {
-    let mut mapping = reader.mapping(field)?;
+    let mut mapping = reader.read_mapping(field)?;
     let mut mechanism_field = None;
     let properties: Vec<_> = mapping
         .take_all()
@@ -114,7 +114,7 @@ fn read_properties(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<V
                 "max.in.flight" | "max.in.flight.requests.per.connection" => {
                     read_count(reader, &field, 1..=MOST_IN_FLIGHT)?.to_string()
                 }
-                TRANSACTION_TIMEOUT => transaction_timeout().read(reader, &field)?,
+                TRANSACTION_TIMEOUT => transaction_timeout_value().read(reader, &field)?,
                 "sasl.mechanism" | "sasl.mechanisms" => {
                     mechanism_field = Some(field.clone());
                     read_property(reader, &field)?
@@ -124,14 +124,14 @@ fn read_properties(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<V
             Ok((name.to_owned(), SecretString::from(value)))
         })
         .collect();
-    match missing_mechanism(&properties).zip(mechanism_field) {
-        Some((message, field)) => Err(reader.refuse(&field, message)),
+    match sasl_mechanism_error(&properties).zip(mechanism_field) {
+        Some((message, field)) => Err(reader.refuse_value(&field, message)),
         None => properties.into_iter().collect(),
     }
 }
 
 /// Returns the message for a SASL mechanism that `client_conf` cannot set up.
-fn missing_mechanism(properties: &[Read<(String, SecretString)>]) -> Option<&'static str> {
+fn sasl_mechanism_error(properties: &[Read<(String, SecretString)>]) -> Option<&'static str> {
     let value = |wanted: &str| {
         let (_, value) = properties.iter().flatten().find(|(name, _)| name == wanted)?;
         Some(value.expose_secret().to_ascii_uppercase())
@@ -157,8 +157,8 @@ fn read_property(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Str
     match &field.node.value {
         NodeValue::Integer(number) => Ok(number.to_string()),
         NodeValue::Bool(flag) => Ok(flag.to_string()),
-        NodeValue::Float(_) => Err(reader.refuse(field, "a decimal number could lose digits: quote it")),
-        _ => reader.secret(field, "text, a whole number, true or false"),
+        NodeValue::Float(_) => Err(reader.refuse_value(field, "a decimal number could lose digits: quote it")),
+        _ => reader.read_secret(field, "text, a whole number, true or false"),
     }
 }
 
@@ -170,6 +170,6 @@ fn read_count(reader: &mut FileReader<'_>, field: &FileField<'_>, range: RangeIn
     };
     match quoted {
         Some(count) if range.contains(&count) => Ok(count),
-        _ => reader.integer(field, range),
+        _ => reader.read_integer(field, range),
     }
 }

@@ -9,33 +9,33 @@ use serde_json::{Value, json};
 
 use crate::config::document::NodeValue;
 use crate::config::key::{Key, Section, ValueType, integer, keys, like, list, mapping, parsed, secret, size, words};
-use crate::config::pipeline::http_client::{USE_AUTH, auth, headers};
-use crate::config::pipeline::template::change_template;
-use crate::config::pipeline::tls::tls;
+use crate::config::pipeline::http_client::{USE_AUTH, headers_value, http_auth_key};
+use crate::config::pipeline::template::metadata_template_value;
+use crate::config::pipeline::tls::tls_key;
 use crate::config::pipeline::{Envelope, HttpAuth, Ordering, Retry, SinkConfig, SinkPayload, Ssl};
 use crate::config::reader::{FileField, FileReader, Read};
-use crate::config::shown::describe;
+use crate::config::shown::describe_value;
 use crate::config::syntax::template::{Part, Template};
 
 keys! {
     /// A sink of type `http`, which sends one request per event or per batch of events.
     #[derive(Debug, Clone)]
     pub struct Http from HttpKeys {
-        id: String = super::id(),
+        id: String = super::sink_id_key(),
         /// The `http` or `https` URL that each event is sent to. Event fields may appear only after the host, and their
         /// values are percent-encoded.
-        url: Template = change_template().expecting(URL).then(check_url).required(),
-        key: Option<Template> = super::record_key(),
-        envelope: Envelope = super::envelope(),
-        payload: SinkPayload = super::payload(),
+        url: Template = metadata_template_value().expecting(URL).then(check_url).required(),
+        key: Option<Template> = super::key_template_key(),
+        envelope: Envelope = super::envelope_key(),
+        payload: SinkPayload = super::payload_section(),
         /// The HTTP method of each request.
         method: Method =
             words([("POST", Method::Post), ("PUT", Method::Put), ("PATCH", Method::Patch)]).default("POST"),
         /// Headers to send with each request. They replace an event's headers of the same name.
-        headers: Vec<(String, SecretString)> = headers().or_empty(),
-        auth: Option<HttpAuth> = auth(),
+        headers: Vec<(String, SecretString)> = headers_value().or_empty(),
+        auth: Option<HttpAuth> = http_auth_key(),
         // The TLS settings: how to verify the server, and the client certificate.
-        tls: Ssl = tls(),
+        tls: Ssl = tls_key(),
         /// With `payload`, the body is the record's value, and the record's headers become request headers. With
         /// `envelope`, the body is a JSON object with `key`, `timestamp_ms`, `headers` and `value`.
         body: Body = words([("payload", Body::Payload), ("envelope", Body::Envelope)]).default("payload"),
@@ -43,20 +43,20 @@ keys! {
         batch: Option<HttpBatch> = mapping(BatchKeys::section().build()).optional(),
         /// The maximum number of concurrent requests. Requests with the same ordering key never run concurrently.
         concurrency: usize = integer(1..=1000).default(8),
-        connect_timeout: Duration = super::sending::connect_timeout(),
+        connect_timeout: Duration = super::sending::connect_timeout_key(),
         /// The statuses that acknowledge an event.
-        success: StatusSet = statuses().default(["2xx"]),
+        success: StatusSet = status_set_value().default(["2xx"]),
         /// The statuses that cause a retry.
-        retry_on: StatusSet = statuses_or(json!([408, 425, 429, "5xx"])),
+        retry_on: StatusSet = status_set_key(json!([408, 425, 429, "5xx"])),
         /// The statuses that stop the pipeline. For 401, 403 and 407 it [waits](logins.md#when-access-is-denied) instead, if the
         /// target has accepted an event before. A status that is in none of the three lists rejects the event.
-        halt_on: StatusSet = statuses_or(json!([401, 403, 407])),
+        halt_on: StatusSet = status_set_key(json!([401, 403, 407])),
         /// Signs each request with the headers of [Standard Webhooks](https://www.standardwebhooks.com). Cannot be
         /// combined with `batch`.
         signature: Vec<SecretString> =
             mapping(SignatureKeys::section().then(|_, _, keys| keys.secrets.value)).or_empty(),
-        ordering: Ordering = super::sending::ordering(),
-        retry: Retry = super::sending::retry(),
+        ordering: Ordering = super::sending::ordering_section(),
+        retry: Retry = super::sending::retry_key(),
     }
 }
 
@@ -99,7 +99,7 @@ impl StatusSet {
     }
 
     /// Returns the lowest status code that is in both sets, if any.
-    pub fn common(&self, other: &Self) -> Option<u16> {
+    pub fn lowest_shared_status(&self, other: &Self) -> Option<u16> {
         (100..600).find(|&status| self.contains(status) && other.contains(status))
     }
 }
@@ -122,14 +122,14 @@ keys! {
     struct SignatureKeys {
         /// The signing secrets. Each is `whsec_` followed by base64, or another text of at least 16 bytes. Each secret
         /// adds a signature, so list the old and the new secret during a rotation.
-        secrets: Vec<SecretString> = list("list of texts", signing_secret())
+        secrets: Vec<SecretString> = list("list of texts", signing_secret_value())
             .not_empty("at least one secret")
             .expecting("a list of secrets")
             .required(),
     }
 }
 
-pub(super) fn section() -> Section<SinkConfig> {
+pub(super) fn http_section() -> Section<SinkConfig> {
     HttpKeys::section()
         .check(check_signature)
         .check(check_statuses)
@@ -138,10 +138,10 @@ pub(super) fn section() -> Section<SinkConfig> {
 }
 
 fn check_signature(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut HttpKeys) {
-    if let (Ok(Some(_)), Some(at)) = (&keys.batch.value, keys.signature.at()) {
+    if let (Ok(Some(_)), Some(at)) = (&keys.batch.value, keys.signature.location()) {
         let message =
             "clashes with `batch`: a signature covers only one event and its id; remove `signature` or `batch`";
-        keys.signature.value = Err(reader.refuse(at, message));
+        keys.signature.value = Err(reader.refuse_value(at, message));
     }
 }
 
@@ -153,9 +153,13 @@ fn check_statuses(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut Htt
         ("retry_on", &keys.retry_on, &keys.halt_on),
     ];
     let reported = pairs.into_iter().find_map(|(name, first, second)| {
-        let status = first.value.as_ref().ok()?.common(second.value.as_ref().ok()?)?;
-        Some(reader.refuse(
-            second.at()?,
+        let status = first
+            .value
+            .as_ref()
+            .ok()?
+            .lowest_shared_status(second.value.as_ref().ok()?)?;
+        Some(reader.refuse_value(
+            second.location()?,
             format!("status {status} is also in `{name}`: put each status in only one list"),
         ))
     });
@@ -188,16 +192,16 @@ fn check_url(reader: &mut FileReader<'_>, field: &FileField<'_>, template: Templ
             .as_ref()
             .is_some_and(|url| matches!(url.scheme(), "http" | "https") && url.has_host() && url.fragment().is_none());
     if !is_sound {
-        return Err(reader.unexpected(field, URL, describe(&field.node.value)));
+        return Err(reader.report_unexpected(field, URL, describe_value(&field.node.value)));
     }
     if parsed.is_some_and(|url| !url.username().is_empty() || url.password().is_some()) {
-        return Err(reader.refuse(field, USE_AUTH));
+        return Err(reader.refuse_value(field, USE_AUTH));
     }
     Ok(template)
 }
 
 /// A list of HTTP statuses and status classes, such as `[200, 2xx]`.
-fn statuses() -> ValueType<StatusSet> {
+fn status_set_value() -> ValueType<StatusSet> {
     const STATUS: &str = "a status from 100 to 599, or a status class such as 2xx";
     let text = parsed(like("text", "^([1-5]xx|[1-5][0-9][0-9])$"), STATUS, |text| {
         let hundred = text.strip_suffix("xx").and_then(|digit| digit.parse::<u16>().ok());
@@ -213,23 +217,23 @@ fn statuses() -> ValueType<StatusSet> {
 }
 
 /// A list of statuses whose default is shown as it is written in YAML, without quotes.
-fn statuses_or(default: Value) -> Key<StatusSet> {
+fn status_set_key(default: Value) -> Key<StatusSet> {
     let shown = format!("`{default}`").replace('"', "").replace(',', ", ");
-    statuses().default(default).default_text(shown)
+    status_set_value().default(default).default_text(shown)
 }
 
 /// Standard Webhooks writes a secret as `whsec_` followed by base64. Any other text is used as raw bytes.
-fn signing_secret() -> ValueType<SecretString> {
+fn signing_secret_value() -> ValueType<SecretString> {
     secret("a secret such as whsec_...").then(|reader, field, secret| {
         let bytes = match secret.strip_prefix("whsec_") {
             Some(encoded) => match STANDARD.decode(encoded) {
                 Ok(bytes) => bytes.len(),
-                Err(_) => return Err(reader.refuse(field, "the text after `whsec_` is not valid base64")),
+                Err(_) => return Err(reader.refuse_value(field, "the text after `whsec_` is not valid base64")),
             },
             None => secret.len(),
         };
         if bytes < 16 {
-            return Err(reader.refuse(
+            return Err(reader.refuse_value(
                 field,
                 "the secret is too short: expected at least 16 bytes; 24 to 64 are recommended",
             ));

@@ -2,12 +2,12 @@
 
 use secrecy::{ExposeSecret, SecretString};
 
-use super::client_conf::client_conf;
+use super::client_conf::client_conf_value;
 use crate::config::error::FileProblem;
 use crate::config::key::{Key, Section, ValueType, boolean, checked, integer, keys, like, mapping, parsed, words};
-use crate::config::pipeline::login::{client_memory, kafka_login};
-use crate::config::pipeline::template::{change_topic, record_topic};
-use crate::config::pipeline::{Envelope, KafkaLogin, SinkConfig, SinkPayload, ignored};
+use crate::config::pipeline::login::{client_memory_section, kafka_login_key};
+use crate::config::pipeline::template::{metadata_topic_value, register_constant_topic};
+use crate::config::pipeline::{Envelope, KafkaLogin, SinkConfig, SinkPayload, ignored_deltaforge_key};
 use crate::config::reader::{FileField, FileReader, Read};
 use crate::config::syntax::template::Template;
 use crate::model::client_memory::ClientMemory;
@@ -16,50 +16,50 @@ keys! {
     /// A sink of type `kafka`.
     #[derive(Debug, Clone)]
     pub struct Kafka from KafkaKeys {
-        id: String = super::id(),
+        id: String = super::sink_id_key(),
         /// The Kafka brokers, as a comma-separated list of `host:port`.
-        brokers: String = brokers().required(),
+        brokers: String = brokers_value().required(),
         // The topic template for events that have no topic of their own.
-        topic: Option<Template> = change_topic().then(record_topic).optional().meaning(super::TOPIC),
-        key: Option<Template> = super::record_key(),
-        envelope: Envelope = super::envelope(),
-        payload: SinkPayload = super::payload(),
+        topic: Option<Template> = metadata_topic_value().then(register_constant_topic).optional().meaning(super::TOPIC),
+        key: Option<Template> = super::key_template_key(),
+        envelope: Envelope = super::envelope_key(),
+        payload: SinkPayload = super::payload_section(),
         /// If set, tailpost creates missing topics with these settings. Otherwise the broker's own settings decide
         /// whether a topic is created.
         create_topics: Option<CreateTopics> = mapping(CreateTopicsKeys::section().build()).optional(),
         // The login with tokens. Any other login is in `client_conf`.
-        auth: Option<KafkaLogin> = kafka_login(),
+        auth: Option<KafkaLogin> = kafka_login_key(),
         /// Additional librdkafka properties, such as `security.protocol`. A property that conflicts with a setting of
         /// tailpost is refused, and the error names both.
-        client_conf: Vec<(String, SecretString)> = client_conf().or_empty(),
+        client_conf: Vec<(String, SecretString)> = client_conf_value().or_empty(),
         /// With `true`, the records and the checkpoint are written in one Kafka transaction. Consumers must set
         /// `isolation.level=read_committed`. See [exactly once](delivery.md#exactly-once).
         exactly_once: bool = boolean().default(false),
         /// The id with which Kafka fences older instances of the pipeline; at most 200 characters. It must be the same
         /// for all instances of a pipeline, and differ between pipelines. Needs `exactly_once` or a checkpoint in
         /// Kafka, as do `on_fenced` and `transaction.timeout.ms`.
-        transactional_id: String = transactional_id()
+        transactional_id: String = transactional_id_value()
             .or_else(|reader| format!("tailpost-{}", reader.facts.pipeline_name))
             .default_text("`tailpost-` followed by the pipeline's name"),
         /// This key applies when another instance fences this instance twice in a row. `stand_by` waits and retries at
         /// long intervals. `stop` stops the pipeline.
         on_fenced: OnFenced = words([("stand_by", OnFenced::StandBy), ("stop", OnFenced::Stop)]).default("stand_by"),
-        memory: ClientMemory = client_memory(),
+        memory: ClientMemory = client_memory_section(),
     }
 }
 
 impl Kafka {
     /// Whether both sinks have the same brokers, login and client properties.
-    pub fn connects_like(&self, other: &Self) -> bool {
-        fn exposed((name, value): &(String, SecretString)) -> (&str, &str) {
+    pub fn has_same_connection(&self, other: &Self) -> bool {
+        fn expose_property((name, value): &(String, SecretString)) -> (&str, &str) {
             (name, value.expose_secret())
         }
         (&self.brokers, &self.auth) == (&other.brokers, &other.auth)
             && self
                 .client_conf
                 .iter()
-                .map(exposed)
-                .eq(other.client_conf.iter().map(exposed))
+                .map(expose_property)
+                .eq(other.client_conf.iter().map(expose_property))
     }
 }
 
@@ -79,11 +79,11 @@ keys! {
         /// The number of partitions of each topic that tailpost creates.
         partitions: i32 = integer(1..=100_000).required(),
         // The replication factor of a new topic: at least 1, or -1 for the broker's default.
-        replication_factor: i32 = replication_factor(),
+        replication_factor: i32 = replication_factor_key(),
     }
 }
 
-pub(super) fn section() -> Section<SinkConfig> {
+pub(super) fn kafka_section() -> Section<SinkConfig> {
     let encoding = ValueType::new(like("`json`", "^json$"), read_encoding)
         .or_empty()
         .named("encoding")
@@ -93,30 +93,30 @@ pub(super) fn section() -> Section<SinkConfig> {
         .check(|reader, _, keys| {
             let facts = &mut reader.facts.sink;
             facts.exactly_once = keys.exactly_once.value;
-            facts.transaction_keys.extend(keys.transactional_id.at().cloned());
-            facts.transaction_keys.extend(keys.on_fenced.at().cloned());
+            facts.transaction_keys.extend(keys.transactional_id.location().cloned());
+            facts.transaction_keys.extend(keys.on_fenced.location().cloned());
         })
-        .check(check_one_login)
+        .check(check_login_conflicts)
         .build()
-        .also([encoding, ignored("send_timeout_secs")])
+        .with_checked_keys([encoding, ignored_deltaforge_key("send_timeout_secs")])
         .map(SinkConfig::Kafka)
 }
 
 /// Rejects `auth` if `client_conf` asks for another login, or for none.
-fn check_one_login(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut KafkaKeys) {
+fn check_login_conflicts(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut KafkaKeys) {
     let clashes = |(name, value): &&(String, SecretString)| match name.as_str() {
         "security.protocol" => !value.expose_secret().to_ascii_uppercase().starts_with("SASL"),
         name => name.contains("sasl."),
     };
     if let Some((name, _)) = keys.client_conf.value.iter().flatten().find(clashes) {
         let message = format!("clashes with `{name}` in `client_conf`: remove that property");
-        keys.auth.allow_if(false, reader, &message);
+        keys.auth.refuse_unless(false, reader, &message);
     }
 }
 
 /// Kafka accepts any text as a transactional id, but our limits leave room for a suffix and keep the broker's log lines
 /// readable.
-fn transactional_id() -> ValueType<String> {
+fn transactional_id_value() -> ValueType<String> {
     const EXPECTED: &str = "a transactional id of 1 to 200 characters, none of them a control character";
     checked(like("text", r"^[^\x00-\x1f\x7f]{1,200}$"), EXPECTED, |id| {
         (1..=200).contains(&id.chars().count()) && !id.contains(char::is_control)
@@ -124,18 +124,18 @@ fn transactional_id() -> ValueType<String> {
 }
 
 /// The list of brokers. The spaces around commas are removed, to get librdkafka's format.
-fn brokers() -> ValueType<String> {
+fn brokers_value() -> ValueType<String> {
     let takes = like("text", r"^\s*\S+:[0-9]+\s*(,\s*\S+:[0-9]+\s*)*$");
     parsed(takes, "`host:port`, comma separated", |text| {
         let brokers: Vec<&str> = text.split(',').map(str::trim).collect();
         brokers
             .iter()
-            .all(|broker| is_broker(broker))
+            .all(|broker| is_broker_address(broker))
             .then(|| brokers.join(","))
     })
 }
 
-fn is_broker(broker: &str) -> bool {
+fn is_broker_address(broker: &str) -> bool {
     let Some((host, port)) = broker.rsplit_once(':') else {
         return false;
     };
@@ -150,11 +150,11 @@ fn is_broker(broker: &str) -> bool {
 }
 
 fn read_encoding(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<()> {
-    let text = reader.text(field)?;
+    let text = reader.read_text(field)?;
     match text.value.as_str() {
         "json" => Ok(()),
         "avro" | "protobuf" => {
-            let what = format!("encoding {}", text.found());
+            let what = format!("encoding {}", text.describe_for_error());
             Err(reader.report(
                 field,
                 FileProblem::NotSupported {
@@ -163,14 +163,14 @@ fn read_encoding(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<()>
                 },
             ))
         }
-        _ => Err(reader.unknown_word(field, &text, ["json"].into_iter())),
+        _ => Err(reader.report_unknown_keyword(field, &text, ["json"].into_iter())),
     }
 }
 
 /// The key `replication_factor`, for topics that tailpost creates.
-pub(in crate::config::pipeline) fn replication_factor() -> Key<i32> {
+pub(in crate::config::pipeline) fn replication_factor_key() -> Key<i32> {
     let factor = integer(-1..=1000).then(|reader, field, factor| match factor {
-        0 => Err(reader.unexpected(field, "1 or more, or -1 for the broker's default", "0".to_owned())),
+        0 => Err(reader.report_unexpected(field, "1 or more, or -1 for the broker's default", "0".to_owned())),
         factor => Ok(factor),
     });
     factor.default(-1).meaning(

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use crate::config::key::{Section, file_path, keys};
-use crate::config::pipeline::template::change_topic;
+use crate::config::pipeline::template::metadata_topic_value;
 use crate::config::pipeline::{Envelope, SinkConfig, SinkPayload};
 use crate::config::syntax::template::Template;
 
@@ -11,12 +11,12 @@ keys! {
     /// A sink of type `stdout`, which writes one line of JSON per event to standard output.
     #[derive(Debug, Clone)]
     pub struct Stdout from LinesKeys {
-        id: String = super::id(),
+        id: String = super::sink_id_key(),
         // The topic template for events that have no topic of their own.
-        topic: Template = change_topic().default("events").meaning(super::TOPIC),
-        key: Option<Template> = super::record_key(),
-        envelope: Envelope = super::envelope(),
-        payload: SinkPayload = super::payload(),
+        topic: Template = metadata_topic_value().default("events").meaning(super::TOPIC),
+        key: Option<Template> = super::key_template_key(),
+        envelope: Envelope = super::envelope_key(),
+        payload: SinkPayload = super::payload_section(),
     }
 }
 
@@ -31,10 +31,10 @@ keys! {
     }
 }
 
-pub(super) fn stdout() -> Section<SinkConfig> {
+pub(super) fn stdout_section() -> Section<SinkConfig> {
     LinesKeys::section().build().map(SinkConfig::Stdout)
 }
 
-pub(super) fn file() -> Section<SinkConfig> {
+pub(super) fn file_section() -> Section<SinkConfig> {
     FileSinkKeys::section().build().map(SinkConfig::File)
 }

@@ -12,9 +12,9 @@ mod rabbitmq;
 mod redis;
 mod sending;
 
-use super::config;
 use super::facts::SinkFacts;
-use super::template::change_template;
+use super::required_config_section;
+use super::template::metadata_template_value;
 use crate::config::key::{Choice, Key, KeyValue, Section, TypeKey, ValueType, boolean, filled, keys};
 use crate::config::pipeline::Envelope;
 use crate::config::reader::{KeyLocation, Read};
@@ -23,7 +23,7 @@ use crate::config::syntax::template::Template;
 pub use any::SinkConfig;
 pub use aws::{AwsConfig, AwsService};
 pub use http::{BatchForm, Body, Http, HttpBatch, Method, StatusSet};
-pub(super) use kafka::replication_factor;
+pub(super) use kafka::replication_factor_key;
 pub use kafka::{CreateTopics, Kafka, OnFenced};
 pub use lines::{File, Stdout};
 pub use nats::{NatsConfig, NatsLogin};
@@ -47,15 +47,15 @@ pub enum SinkPayload {
 /// Lists all sink types: the value of `type`, the sink's capabilities, and the keys of its `config`.
 fn sink_types() -> Vec<Choice<SinkReading>> {
     vec![
-        sink_type(&["kafka"], SinkKind::Kafka, kafka::section()),
-        sink_type(&["http"], SinkKind::Http, http::section()),
-        sink_type(&["nats"], SinkKind::Queue, nats::section()),
-        sink_type(&["rabbitmq"], SinkKind::Queue, rabbitmq::section()),
-        sink_type(&["sqs"], SinkKind::Queue, aws::sqs()),
-        sink_type(&["sns"], SinkKind::Queue, aws::sns()),
-        sink_type(&["redis"], SinkKind::Queue, redis::section()),
-        sink_type(&["file"], SinkKind::Lines, lines::file()),
-        sink_type(&["stdout"], SinkKind::Lines, lines::stdout()),
+        sink_type(&["kafka"], SinkKind::Kafka, kafka::kafka_section()),
+        sink_type(&["http"], SinkKind::Http, http::http_section()),
+        sink_type(&["nats"], SinkKind::Queue, nats::nats_section()),
+        sink_type(&["rabbitmq"], SinkKind::Queue, rabbitmq::rabbitmq_section()),
+        sink_type(&["sqs"], SinkKind::Queue, aws::sqs_section()),
+        sink_type(&["sns"], SinkKind::Queue, aws::sns_section()),
+        sink_type(&["redis"], SinkKind::Queue, redis::redis_section()),
+        sink_type(&["file"], SinkKind::Lines, lines::file_section()),
+        sink_type(&["stdout"], SinkKind::Lines, lines::stdout_section()),
     ]
 }
 
@@ -82,7 +82,7 @@ keys! {
 }
 
 /// The key `id`, which each sink type must declare.
-fn id() -> Key<String> {
+fn sink_id_key() -> Key<String> {
     filled()
         .expecting("a name for the sink")
         .required()
@@ -90,16 +90,16 @@ fn id() -> Key<String> {
 }
 
 /// The key `key`, which each sink type must declare.
-fn record_key() -> Key<Option<Template>> {
-    change_template()
+fn key_template_key() -> Key<Option<Template>> {
+    metadata_template_value()
         .optional()
         .meaning("The key for records that have no key of their own.")
 }
 
 /// The key `envelope`, which each sink type must declare.
-fn envelope() -> Key<Envelope> {
+fn envelope_key() -> Key<Envelope> {
     let meaning = "The format that wraps changes of ordinary tables, and outbox payloads without `raw_payload: true`.";
-    super::envelope::envelope().default("native").meaning(meaning)
+    super::envelope::envelope_value().default("native").meaning(meaning)
 }
 
 keys! {
@@ -108,16 +108,16 @@ keys! {
         payload_field: Option<String> = filled().optional(),
         /// A template for [this sink's record values](#a-payload-for-each-sink). It replaces the payload and the
         /// envelope.
-        payload_template: Option<Template> = change_template().optional(),
+        payload_template: Option<Template> = metadata_template_value().optional(),
     }
 }
 
 /// The keys `payload_field` and `payload_template`, which each sink type must declare.
-fn payload() -> Section<SinkPayload> {
+fn payload_section() -> Section<SinkPayload> {
     PayloadKeys::section().then(|reader, _, mut keys| {
         let message = "clashes with `payload_field`: set only one of the two";
         keys.payload_template
-            .allow_if(!keys.payload_field.is_set(), reader, message);
+            .refuse_unless(!keys.payload_field.is_set(), reader, message);
         let (field, template) = (keys.payload_field.value?, keys.payload_template.value?);
         let payload = field.map(SinkPayload::Field).or(template.map(SinkPayload::Template));
         Ok(payload.unwrap_or_default())
@@ -144,7 +144,7 @@ impl SinkReading {
     }
 }
 
-pub(super) fn sink() -> ValueType<SinkReading> {
+pub(super) fn sink_value() -> ValueType<SinkReading> {
     let types = TypeKey {
         what: "sink type",
         meaning: "The kind of target that records are sent to.",
@@ -152,12 +152,12 @@ pub(super) fn sink() -> ValueType<SinkReading> {
         unsupported: &["s3", "clickhouse", "elasticsearch"],
         guess: |_| Some("kafka"),
     };
-    types.mapping()
+    types.into_mapping_value()
 }
 
 fn sink_type(words: &'static [&'static str], kind: SinkKind, own_keys: Section<SinkConfig>) -> Choice<SinkReading> {
-    let entry =
-        config(SinkKeys::section(own_keys), "a mapping with the sink's keys").then(move |reader, entry, keys| {
+    let entry = required_config_section(SinkKeys::section(own_keys), "a mapping with the sink's keys").then(
+        move |reader, entry, keys| {
             let sink = keys.sink.value;
             if kind == SinkKind::Queue {
                 reader.facts.queue_sinks.push((words[0], sink.clone()));
@@ -169,10 +169,11 @@ fn sink_type(words: &'static [&'static str], kind: SinkKind, own_keys: Section<S
                 at: entry.at.clone(),
                 required: keys.required,
             })
-        });
+        },
+    );
     let choice = Choice::new(words, entry);
     match kind {
-        SinkKind::Queue => choice.not_for_deltaforge(
+        SinkKind::Queue => choice.refuse_in_deltaforge(
             "tailpost's keys and messages differ from DeltaForge's: change the file to `apiVersion: tailpost/v1`",
         ),
         _ => choice,

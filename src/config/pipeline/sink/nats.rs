@@ -35,16 +35,16 @@ const SIZES: RequestSizes = RequestSizes {
 keys! {
     #[derive(Debug, Clone)]
     pub struct NatsConfig from NatsKeys {
-        servers: QueueServers = queue::servers(URLS),
+        servers: QueueServers = queue::servers_section(URLS),
         // A way to log in other than user name and password.
-        login: Option<NatsLogin> = LoginKeys::section().then(one_login),
+        login: Option<NatsLogin> = LoginKeys::section().then(choose_login),
         /// With `false`, tailpost publishes to core NATS, which acknowledges nothing. A message is then
         /// [lost](queues.md#guarantees) if no subscriber is connected.
         jetstream: bool = boolean().default(true),
         /// The stream that must store the messages. If another stream has the subject, the server refuses the message.
-        stream: Option<String> = checked(like("text", r"^[^\s.*>/\\]+$"), STREAM, is_stream).optional(),
+        stream: Option<String> = checked(like("text", r"^[^\s.*>/\\]+$"), STREAM, is_valid_stream_name).optional(),
         // The text before the event's id in `Nats-Msg-Id`.
-        id_prefix: String = queue::id_prefix(),
+        id_prefix: String = queue::id_prefix_key(),
     }
 }
 
@@ -63,27 +63,27 @@ const STREAM: &str = "a stream's name, without spaces, `.`, `*`, `>` or slashes"
 const ONE_LOGIN: &str = "is a second way to log in: set only one of a user name, `token`, `nkey_seed` and \
                          `credentials_file`";
 
-fn is_stream(name: &str) -> bool {
+fn is_valid_stream_name(name: &str) -> bool {
     !name.is_empty() && !name.contains(|c: char| c.is_whitespace() || c.is_control() || ".*>/\\".contains(c))
 }
 
-pub(super) fn section() -> Section<SinkConfig> {
+pub(super) fn nats_section() -> Section<SinkConfig> {
     let nats = NatsKeys::section().check(|reader, _, keys| {
         let has_user = matches!(&keys.servers.value, Ok(servers) if servers.username.is_some());
-        keys.login.allow_if(!has_user, reader, ONE_LOGIN);
+        keys.login.refuse_unless(!has_user, reader, ONE_LOGIN);
         let (jetstream, unused) = (
             keys.jetstream.value.unwrap_or(true),
             "has no effect with `jetstream: false`",
         );
-        keys.stream.allow_if(jetstream, reader, unused);
+        keys.stream.refuse_unless(jetstream, reader, unused);
     });
-    queue::section(nats.build().map(QueueTarget::Nats), "subject", SIZES)
+    queue::queue_sink_section(nats.build().map(QueueTarget::Nats), "subject", SIZES)
 }
 
-fn one_login(reader: &mut FileReader<'_>, _: &FileField<'_>, mut keys: LoginKeys) -> Read<Option<NatsLogin>> {
+fn choose_login(reader: &mut FileReader<'_>, _: &FileField<'_>, mut keys: LoginKeys) -> Read<Option<NatsLogin>> {
     let is_first = !keys.token.is_set() && !keys.nkey_seed.is_set();
-    keys.nkey_seed.allow_if(!keys.token.is_set(), reader, ONE_LOGIN);
-    keys.credentials_file.allow_if(is_first, reader, ONE_LOGIN);
+    keys.nkey_seed.refuse_unless(!keys.token.is_set(), reader, ONE_LOGIN);
+    keys.credentials_file.refuse_unless(is_first, reader, ONE_LOGIN);
     let logins = [
         keys.token.value?.map(NatsLogin::Token),
         keys.nkey_seed.value?.map(NatsLogin::Nkey),

@@ -9,8 +9,8 @@ use secrecy::SecretString;
 
 use super::sending;
 use crate::config::key::{Key, Section, ValueType, checked, filled, integer, keys, like, secret};
-use crate::config::pipeline::template::change_template;
-use crate::config::pipeline::tls::tls;
+use crate::config::pipeline::template::metadata_template_value;
+use crate::config::pipeline::tls::tls_key;
 use crate::config::pipeline::{
     AwsConfig, AwsService, Envelope, NatsConfig, Ordering, RabbitmqConfig, RedisConfig, Retry, SinkConfig, SinkPayload,
     Ssl,
@@ -23,14 +23,14 @@ keys! {
     /// A sink of type `nats`, `rabbitmq`, `sqs`, `sns` or `redis`.
     #[derive(Debug, Clone)]
     pub struct QueueConfig from QueueKeys(target: Section<QueueTarget>, topic: Key<Option<Template>>, sizes: RequestSizes) {
-        id: String = super::id(),
+        id: String = super::sink_id_key(),
         target: QueueTarget = target,
         // The template for events that have no topic of their own. The target calls its topics subjects, routing keys,
         // queues or streams.
         topic: Option<Template> = topic,
-        key: Option<Template> = super::record_key(),
-        envelope: Envelope = super::envelope(),
-        payload: SinkPayload = super::payload(),
+        key: Option<Template> = super::key_template_key(),
+        envelope: Envelope = super::envelope_key(),
+        payload: SinkPayload = super::payload_section(),
         sending: QueueSending = SendingKeys::section(sizes).build(),
     }
 }
@@ -45,7 +45,7 @@ pub enum QueueTarget {
 
 impl QueueTarget {
     /// The sink's key for [`QueueConfig::topic`] in the pipeline file.
-    pub fn topic_key(&self) -> &'static str {
+    pub fn topic_key_name(&self) -> &'static str {
         match self {
             Self::Nats(_) => "subject",
             Self::Rabbitmq(_) => "routing_key",
@@ -103,8 +103,8 @@ keys! {
         batch_size: usize = integer(1..=sizes.largest_batch).default(sizes.batch),
         /// The maximum number of batches that wait for an answer at the same time.
         concurrency: usize = integer(1..=1000).default(sizes.concurrency),
-        ordering: Ordering = sending::ordering(),
-        retry: Retry = sending::retry(),
+        ordering: Ordering = sending::ordering_section(),
+        retry: Retry = sending::retry_key(),
     }
 }
 
@@ -117,8 +117,12 @@ pub(super) struct RequestSizes {
 }
 
 /// The keys of a sink for a queue. `topic` is the target's own word for a topic.
-pub(super) fn section(target: Section<QueueTarget>, topic: &'static str, sizes: RequestSizes) -> Section<SinkConfig> {
-    let topic = change_template().optional().named(topic).meaning(
+pub(super) fn queue_sink_section(
+    target: Section<QueueTarget>,
+    topic: &'static str,
+    sizes: RequestSizes,
+) -> Section<SinkConfig> {
+    let topic = metadata_template_value().optional().named(topic).meaning(
         "The [destination](queues.md#topics) for changes of ordinary tables, and for outbox events that have no topic \
          of their own.",
     );
@@ -132,13 +136,13 @@ pub(super) fn section(target: Section<QueueTarget>, topic: &'static str, sizes: 
 /// Rejects a queue or topic to which no event could be sent.
 fn check_aws_name(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut QueueKeys) {
     if let (Ok(QueueTarget::Aws(_)), Ok(Some(topic))) = (&keys.target.value, &keys.topic.value) {
-        let is_name = AwsConfig::is_name(&topic.with_fields_as("a"));
+        let is_name = AwsConfig::is_valid_target_name(&topic.render_with_field_value("a"));
         let message = format!(
             "is not valid in AWS: expected {}. Of a URL or an ARN, write only the last part, and set `region` and \
              `account`",
             AwsConfig::NAME
         );
-        keys.topic.allow_if(is_name, reader, &message);
+        keys.topic.refuse_unless(is_name, reader, &message);
     }
 }
 
@@ -155,7 +159,7 @@ fn check_exactly_once(reader: &mut FileReader<'_>, whole: &FileField<'_>, _: &mu
 }
 
 /// The key `id_prefix`, for targets that drop a message whose id they have seen.
-pub(super) fn id_prefix() -> Key<String> {
+pub(super) fn id_prefix_key() -> Key<String> {
     const EXPECTED: &str = "at most 32 printable ASCII characters, without spaces";
     let is_prefix = |text: &str| text.len() <= 32 && text.bytes().all(|byte| byte.is_ascii_graphic());
     checked(like("text", "^[!-~]{0,32}$"), EXPECTED, is_prefix)
@@ -180,13 +184,13 @@ pub(super) struct UrlForm {
 
 keys! {
     struct ServerKeys(form: UrlForm) {
-        url: ServerUrls = urls(form).required().meaning(form.meaning),
+        url: ServerUrls = server_urls_value(form).required().meaning(form.meaning),
         /// The user name, if `url` has none.
         username: Option<String> = filled().optional(),
         /// The password, if `url` has none. Take it from the environment or a file.
         password: Option<SecretString> = secret("text").map(SecretString::from).optional(),
-        tls: Ssl = tls().meaning("Certificate files in PEM format. Needs a `url` with the scheme for TLS."),
-        connect_timeout: Duration = sending::connect_timeout(),
+        tls: Ssl = tls_key().meaning("Certificate files in PEM format. Needs a `url` with the scheme for TLS."),
+        connect_timeout: Duration = sending::connect_timeout_key(),
     }
 }
 
@@ -199,14 +203,14 @@ struct ServerUrls {
     path: String,
 }
 
-pub(super) fn servers(form: UrlForm) -> Section<QueueServers> {
+pub(super) fn servers_section(form: UrlForm) -> Section<QueueServers> {
     ServerKeys::section(form).then(move |reader, _, mut keys| {
         let url = keys.url.value?;
         let twice = "is also given in `url`: remove one of the two";
-        keys.username.allow_if(url.username.is_none(), reader, twice);
-        keys.password.allow_if(url.password.is_none(), reader, twice);
+        keys.username.refuse_unless(url.username.is_none(), reader, twice);
+        keys.password.refuse_unless(url.password.is_none(), reader, twice);
         let unused = format!("has no effect without TLS: begin `url` with `{}://`", form.secure.0);
-        keys.tls.allow_if(url.is_secure, reader, &unused);
+        keys.tls.refuse_unless(url.is_secure, reader, &unused);
         Ok(QueueServers {
             addresses: url.addresses,
             memory: reader.environment.client_memory(),
@@ -219,41 +223,41 @@ pub(super) fn servers(form: UrlForm) -> Section<QueueServers> {
     })
 }
 
-fn urls(form: UrlForm) -> ValueType<ServerUrls> {
+fn server_urls_value(form: UrlForm) -> ValueType<ServerUrls> {
     // No message shows the text, because it can contain a password.
     secret(form.expected).then(move |reader, field, text| -> Read<ServerUrls> {
         let mut all: Option<ServerUrls> = None;
         for text in text.split(',') {
-            let Some(next) = one_url(text.trim(), form) else {
+            let Some(next) = parse_server_url(text.trim(), form) else {
                 let message = format!(
                     "the URL is invalid: expected {}; percent-encode special characters in a password",
                     form.expected
                 );
-                return Err(reader.refuse(field, message));
+                return Err(reader.refuse_value(field, message));
             };
             match &mut all {
                 None => all = Some(next),
-                Some(first) if agrees(first, &next) => first.addresses.extend(next.addresses),
+                Some(first) if url_settings_agree(first, &next) => first.addresses.extend(next.addresses),
                 Some(_) => {
                     let message = "the URLs differ in more than host and port: give them the same scheme, and put the \
                                    user and the path into the first URL";
-                    return Err(reader.refuse(field, message));
+                    return Err(reader.refuse_value(field, message));
                 }
             }
         }
-        all.ok_or_else(|| reader.refuse(field, format!("expected {}", form.expected)))
+        all.ok_or_else(|| reader.refuse_value(field, format!("expected {}", form.expected)))
     })
 }
 
 /// Whether a further URL repeats the first URL's settings or leaves them out.
-fn agrees(first: &ServerUrls, next: &ServerUrls) -> bool {
+fn url_settings_agree(first: &ServerUrls, next: &ServerUrls) -> bool {
     first.is_secure == next.is_secure
         && (next.username.is_none() || next.username == first.username)
         && (next.password.is_none() || next.password == first.password)
         && (next.path.is_empty() || next.path == first.path)
 }
 
-fn one_url(text: &str, form: UrlForm) -> Option<ServerUrls> {
+fn parse_server_url(text: &str, form: UrlForm) -> Option<ServerUrls> {
     let url = Url::parse(text).ok()?;
     let schemes = [form.plain, form.secure];
     let (scheme, port) = schemes.into_iter().find(|(scheme, _)| *scheme == url.scheme())?;

@@ -2,7 +2,7 @@
 
 use super::queue::{self, RequestSizes, UrlForm};
 use crate::config::key::{Section, ValueType, boolean, checked, keys, like};
-use crate::config::pipeline::template::change_template;
+use crate::config::pipeline::template::metadata_template_value;
 use crate::config::pipeline::{QueueServers, QueueTarget, SinkConfig};
 use crate::config::syntax::template::{Part, Template};
 
@@ -24,11 +24,11 @@ const SIZES: RequestSizes = RequestSizes {
 keys! {
     #[derive(Debug, Clone)]
     pub struct RabbitmqConfig from RabbitmqKeys {
-        servers: QueueServers = queue::servers(URLS),
+        servers: QueueServers = queue::servers_section(URLS),
         // The template for the exchange, whose name has no slash.
         /// The exchange, which must exist. The default exchange delivers a message to the queue that its routing key
         /// names.
-        exchange: Template = exchange().or_else(|_| Template::empty()).default_text("the default exchange"),
+        exchange: Template = exchange_value().or_else(|_| Template::empty()).default_text("the default exchange"),
         /// The content type of a message whose record has no header `content-type`.
         content_type: String = checked(like("text", "^.{1,255}$"), "a content type of 1 to 255 bytes", |text| {
             (1..=255).contains(&text.len())
@@ -39,16 +39,16 @@ keys! {
     }
 }
 
-pub(super) fn section() -> Section<SinkConfig> {
+pub(super) fn rabbitmq_section() -> Section<SinkConfig> {
     let rabbitmq = RabbitmqKeys::section().build().map(QueueTarget::Rabbitmq);
-    queue::section(rabbitmq, "routing_key", SIZES)
+    queue::queue_sink_section(rabbitmq, "routing_key", SIZES)
 }
 
-fn exchange() -> ValueType<Template> {
-    change_template().then(|reader, field, template| {
+fn exchange_value() -> ValueType<Template> {
+    metadata_template_value().then(|reader, field, template| {
         let has_slash = |part: &Part| matches!(part, Part::Literal(text) if text.contains('/'));
         match template.parts().iter().any(has_slash) {
-            true => Err(reader.refuse(field, "the exchange's name has a slash: expected a name without `/`")),
+            true => Err(reader.refuse_value(field, "the exchange's name has a slash: expected a name without `/`")),
             false => Ok(template),
         }
     })

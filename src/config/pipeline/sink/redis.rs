@@ -62,14 +62,14 @@ const SIZES: RequestSizes = RequestSizes {
 keys! {
     #[derive(Debug, Clone)]
     pub struct RedisConfig from RedisKeys {
-        servers: QueueServers = queue::servers(URLS),
-        topology: RedisTopology = topology(),
+        servers: QueueServers = queue::servers_section(URLS),
+        topology: RedisTopology = topology_section(),
         /// A text before the name of each stream, and of tailpost's own keys.
         prefix: String = text().or_empty(),
         /// With `fields`, an entry has the fields `key` and `value`, and one field for each header. With `compact`, it
         /// has one field, whose name is the record's key, as with Debezium Server.
         entry: RedisEntry = words([("fields", RedisEntry::Fields), ("compact", RedisEntry::Compact)]).default("fields"),
-        trim: Option<RedisTrim> = trim(),
+        trim: Option<RedisTrim> = trim_section(),
         wait: RedisWait = WaitKeys::section().build(),
         /// With `true`, the records and the checkpoint are written in one `MULTI`. See [exactly
         /// once](queues.md#exactly-once-with-redis).
@@ -119,16 +119,16 @@ keys! {
     }
 }
 
-pub(super) fn section() -> Section<SinkConfig> {
+pub(super) fn redis_section() -> Section<SinkConfig> {
     let redis = RedisKeys::section().check(check_servers).check(check_exactly_once);
-    queue::section(redis.build().map(QueueTarget::Redis), "stream", SIZES)
+    queue::queue_sink_section(redis.build().map(QueueTarget::Redis), "stream", SIZES)
 }
 
-fn topology() -> Section<RedisTopology> {
+fn topology_section() -> Section<RedisTopology> {
     TopologyKeys::section().then(|reader, _, mut keys| {
         let is_cluster = keys.cluster.value?;
         let message = "clashes with `cluster: true`: a cluster has no sentinels";
-        keys.sentinel.allow_if(!is_cluster, reader, message);
+        keys.sentinel.refuse_unless(!is_cluster, reader, message);
         Ok(match (keys.sentinel.value?, is_cluster) {
             (Some(sentinel), _) => RedisTopology::Sentinel(sentinel),
             (None, true) => RedisTopology::Cluster,
@@ -137,10 +137,10 @@ fn topology() -> Section<RedisTopology> {
     })
 }
 
-fn trim() -> Section<Option<RedisTrim>> {
+fn trim_section() -> Section<Option<RedisTrim>> {
     TrimKeys::section().then(|reader, _, mut keys| {
         let message = "clashes with `max_length`: Redis trims by only one of the two";
-        keys.max_age.allow_if(!keys.max_length.is_set(), reader, message);
+        keys.max_age.refuse_unless(!keys.max_length.is_set(), reader, message);
         let (length, age) = (keys.max_length.value?, keys.max_age.value?);
         Ok(length.map(RedisTrim::MaxLength).or(age.map(RedisTrim::MaxAge)))
     })
@@ -159,13 +159,13 @@ fn check_servers(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: &mut 
         }
         _ => return,
     };
-    keys.servers.value = Err(reader.refuse(&url, message));
+    keys.servers.value = Err(reader.refuse_value(&url, message));
 }
 
 /// Rejects `exactly_once` where the promise cannot be kept.
 fn check_exactly_once(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: &mut RedisKeys) {
     reader.facts.sink.exactly_once = keys.exactly_once.value;
-    let (Ok(true), Some(at)) = (keys.exactly_once.value, keys.exactly_once.at()) else {
+    let (Ok(true), Some(at)) = (keys.exactly_once.value, keys.exactly_once.location()) else {
         return;
     };
     let (Ok(topology), Ok(prefix), Ok(wait)) = (&keys.topology.value, &keys.prefix.value, keys.wait.value) else {
@@ -185,5 +185,5 @@ fn check_exactly_once(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: 
         }
         _ => return,
     };
-    keys.prefix.value = Err(reader.refuse(at, message));
+    keys.prefix.value = Err(reader.refuse_value(at, message));
 }

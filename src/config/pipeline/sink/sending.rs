@@ -7,10 +7,10 @@ use crate::config::key::{
     DAY, HOUR, Key, MILLISECOND, SECOND, Section, ValueType, duration, integer, keys, mapping, words,
 };
 use crate::config::pipeline::Restart;
-use crate::config::pipeline::delivery::backoff;
-use crate::config::pipeline::template::change_template;
+use crate::config::pipeline::delivery::backoff_section;
+use crate::config::pipeline::template::metadata_template_value;
 use crate::config::reader::{FileField, FileReader, Read};
-use crate::config::shown::describe;
+use crate::config::shown::describe_value;
 use crate::config::syntax::template::Template;
 
 /// Defines which events the delivery engine delivers in commit order.
@@ -34,7 +34,7 @@ keys! {
         ordering: Ordering =
             words([("key", Ordering::Key), ("source", Ordering::Source), ("none", Ordering::Unordered)]).default("key"),
         /// Orders events by this text instead of the record's key. Needs `ordering: key`.
-        ordering_key: Option<Template> = change_template().optional(),
+        ordering_key: Option<Template> = metadata_template_value().optional(),
     }
 }
 
@@ -43,7 +43,7 @@ keys! {
     #[derive(Debug, Clone, Copy, PartialEq)]
     pub struct Retry from RetryKeys {
         /// The number of attempts after which an event is [`rejected`](#specerrors).
-        max_attempts: Option<u32> = attempts()
+        max_attempts: Option<u32> = max_attempts_value()
             .default(MAX_ATTEMPTS)
             .default_text(format!("`{MAX_ATTEMPTS}`, or `unlimited` if `errors.rejected` is `halt`")),
         /// An attempt that takes longer than this is abandoned, and the event is sent again.
@@ -51,29 +51,29 @@ keys! {
         /// An event that the target has not accepted within this time is [`rejected`](#specerrors), even if the target
         /// is only unavailable.
         give_up_after: Option<Duration> = duration(SECOND..=30 * DAY).optional().default_text("no limit"),
-        delays: Restart = backoff("1s", "1m", [0.75, 1.25]),
+        delays: Restart = backoff_section("1s", "1m", [0.75, 1.25]),
     }
 }
 
 const MAX_ATTEMPTS: u32 = 5;
 
-pub(super) fn connect_timeout() -> Key<Duration> {
+pub(super) fn connect_timeout_key() -> Key<Duration> {
     let timeout = duration(MILLISECOND..=HOUR).default("10s");
     timeout.meaning("How long it may take to connect to the target.")
 }
 
-pub(super) fn ordering() -> Section<Ordering> {
+pub(super) fn ordering_section() -> Section<Ordering> {
     OrderingKeys::section().then(resolve_ordering)
 }
 
-pub(super) fn retry() -> Key<Retry> {
-    let retry = mapping(retry_keys()).or_defaults();
+pub(super) fn retry_key() -> Key<Retry> {
+    let retry = mapping(retry_section()).or_defaults();
     retry.meaning("[How often and when](#http) a failed delivery is retried.")
 }
 
 fn resolve_ordering(reader: &mut FileReader<'_>, _: &FileField<'_>, mut keys: OrderingKeys) -> Read<Ordering> {
     let ordering = keys.ordering.value?;
-    keys.ordering_key.allow_if(
+    keys.ordering_key.refuse_unless(
         ordering == Ordering::Key,
         reader,
         "has no effect without `ordering: key`",
@@ -81,18 +81,18 @@ fn resolve_ordering(reader: &mut FileReader<'_>, _: &FileField<'_>, mut keys: Or
     Ok(keys.ordering_key.value?.map_or(ordering, Ordering::Template))
 }
 
-fn retry_keys() -> Section<Retry> {
+fn retry_section() -> Section<Retry> {
     RetryKeys::section()
         .check(|reader, _, keys| reader.facts.sink.sets_max_attempts = keys.max_attempts.is_set())
         .build()
 }
 
 /// A number of attempts, or `None` for `unlimited`.
-fn attempts() -> ValueType<Option<u32>> {
+fn max_attempts_value() -> ValueType<Option<u32>> {
     const ATTEMPTS: &str = "a whole number, 1 or more, or `unlimited`";
     let unlimited = words([("unlimited", None)]).wrap(|reader, field, word| match &field.node.value {
         NodeValue::Text(text) if text == "unlimited" => word.read(reader, field),
-        value => Err(reader.unexpected(field, ATTEMPTS, describe(value))),
+        value => Err(reader.report_unexpected(field, ATTEMPTS, describe_value(value))),
     });
     // A placeholder can only stand for a number.
     let is_word = |value: &NodeValue| matches!(value, NodeValue::Text(text) if !text.contains('$'));
@@ -101,6 +101,6 @@ fn attempts() -> ValueType<Option<u32>> {
 
 impl Default for Retry {
     fn default() -> Self {
-        retry_keys().defaults()
+        retry_section().into_default_settings()
     }
 }

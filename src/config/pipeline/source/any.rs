@@ -18,7 +18,7 @@ pub enum SourceConfig {
 
 impl SourceConfig {
     /// How long PostgreSQL's second slot keeps published events; `None` if there is no such slot.
-    pub fn replay_keep(&self) -> Option<Duration> {
+    pub fn replay_retention(&self) -> Option<Duration> {
         match self {
             Self::Postgres(postgres) => postgres.replay_keep,
             Self::Mysql(_) => None,
@@ -76,7 +76,7 @@ impl SourceConfig {
     }
 
     /// The database that has this schema.
-    pub(crate) fn database_of<'a>(&'a self, schema: &'a str) -> Option<&'a str> {
+    pub(crate) fn database_for_schema<'a>(&'a self, schema: &'a str) -> Option<&'a str> {
         match self {
             Self::Postgres(source) => source.dsn.config.get_dbname().or(source.dsn.config.get_user()),
             Self::Mysql(_) => Some(schema),
@@ -84,7 +84,7 @@ impl SourceConfig {
     }
 
     /// Whether the server keeps the pipeline's position too, as a slot does.
-    pub(crate) fn keeps_position(&self) -> bool {
+    pub(crate) fn server_keeps_position(&self) -> bool {
         match self {
             Self::Postgres(_) => true,
             Self::Mysql(_) => false,
@@ -92,13 +92,13 @@ impl SourceConfig {
     }
 
     /// The outbox whose ids a new pipeline sends bare: the first prefix, or else the first table, unless it has a wildcard.
-    pub fn bare_ids(&self) -> BareIds {
+    pub fn outbox_with_bare_ids(&self) -> BareIds {
         let (prefix, default_schema) = match self {
             Self::Postgres(postgres) => (postgres.outbox.prefixes.first(), Some("public")),
             Self::Mysql(mysql) => (None, mysql.dsn.database.as_deref()),
         };
         // A name without a schema matches in every schema, and only one of those tables can be the first.
-        let table = self.outbox_tables().first().filter(|table| table.names_one());
+        let table = self.outbox_tables().first().filter(|table| table.is_literal());
         let table = table.and_then(|table| match table.as_str().contains('.') {
             true => Some(table.to_string()),
             false => Some(format!("{}.{table}", default_schema?)),
@@ -144,7 +144,7 @@ impl SourceConfig {
     }
 
     /// Tells the source about a shared store, which may be a table in the source's own database.
-    pub(in crate::config) fn add_shared_place(&mut self, place: &SharedStorage) {
+    pub(in crate::config) fn register_state_table(&mut self, place: &SharedStorage) {
         match (self, place) {
             (Self::Postgres(source), SharedStorage::Postgres { table, .. }) => source.state_tables.push(table.clone()),
             (Self::Mysql(source), SharedStorage::Mysql { table, .. }) => source.state_tables.push(table.clone()),

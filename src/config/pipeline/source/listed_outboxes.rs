@@ -5,10 +5,10 @@ use crate::config::syntax::pattern::NamePattern;
 
 /// Narrows each outbox pattern to the tables that `tables` lists. Returns the replaced patterns, as they were written.
 /// A pattern that marks no listed table stays, because the file can only mean that its tables are read.
-pub(super) fn narrow(outboxes: &mut Vec<NamePattern>, tables: &[NamePattern]) -> Vec<NamePattern> {
+pub(super) fn narrow_to_listed_tables(outboxes: &mut Vec<NamePattern>, tables: &[NamePattern]) -> Vec<NamePattern> {
     let mut replaced = Vec::new();
     for outbox in std::mem::take(outboxes) {
-        let mut listed: Vec<NamePattern> = tables.iter().filter_map(|table| outbox.within(table)).collect();
+        let mut listed: Vec<NamePattern> = tables.iter().filter_map(|table| outbox.narrowed_to(table)).collect();
         if listed.is_empty() || listed.iter().any(|table| table.covers(&outbox)) {
             outboxes.push(outbox);
         } else {
@@ -20,7 +20,7 @@ pub(super) fn narrow(outboxes: &mut Vec<NamePattern>, tables: &[NamePattern]) ->
 }
 
 /// Adds a note for each outbox pattern that selects more than `tables` lists.
-pub(super) fn note_wider(
+pub(super) fn note_wider_patterns(
     reader: &mut FileReader<'_>,
     at: &KeyLocation,
     outboxes: &[NamePattern],
@@ -29,6 +29,6 @@ pub(super) fn note_wider(
     let is_wider = |outbox: &&NamePattern| !tables.is_empty() && !tables.iter().any(|table| table.covers(outbox));
     for outbox in outboxes.iter().filter(is_wider) {
         let note = format!("tailpost reads all tables that `{outbox}` matches, but DeltaForge reads only `tables`");
-        reader.note(at, note);
+        reader.add_note(at, note);
     }
 }

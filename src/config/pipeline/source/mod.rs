@@ -5,7 +5,7 @@ mod listed_outboxes;
 mod mysql;
 mod postgres;
 
-use super::{IGNORED, config};
+use super::{IGNORED, required_config_section};
 use crate::config::document::NodeValue;
 use crate::config::dsn::DsnError;
 use crate::config::error::FileProblem;
@@ -16,25 +16,31 @@ use crate::config::reader::{FileField, FileReader, Read, Reported};
 use crate::config::syntax::pattern::NamePattern;
 
 pub use any::SourceConfig;
-pub(super) use mysql::dsn as mysql_dsn;
+pub(super) use mysql::dsn_section as mysql_dsn;
 pub use mysql::{GtidStart, Mysql, MysqlStart, ParseGtidStartError};
-pub(super) use postgres::dsn as postgres_dsn;
+pub(super) use postgres::dsn_section as postgres_dsn;
 pub use postgres::{OutboxSelection, Postgres, SlotKind, Start};
 
-pub(super) fn source() -> ValueType<SourceConfig> {
+pub(super) fn source_value() -> ValueType<SourceConfig> {
     const CONFIG: &str = "a mapping with id, dsn, and outbox or tables";
     let types = TypeKey {
         what: "source type",
         meaning: "The kind of database. `mysql` and `mariadb` mean the same, because tailpost asks the server which \
                   of the two it is.",
         choices: vec![
-            Choice::new(&["postgres"], config(postgres::section(), CONFIG)),
-            Choice::new(&["mysql", "mariadb"], config(mysql::section(), CONFIG)),
+            Choice::new(
+                &["postgres"],
+                required_config_section(postgres::postgres_section(), CONFIG),
+            ),
+            Choice::new(
+                &["mysql", "mariadb"],
+                required_config_section(mysql::mysql_section(), CONFIG),
+            ),
         ],
         unsupported: &["turso"],
         guess: guess_database,
     };
-    let source = types.mapping().then(|reader, field, source| {
+    let source = types.into_mapping_value().then(|reader, field, source| {
         let written = field.child("type").map(|kind| &kind.node.value);
         reader.facts.is_mariadb = matches!(written, Some(NodeValue::Text(word)) if word == "mariadb");
         Ok(source)
@@ -55,19 +61,19 @@ fn guess_database(source: &FileField<'_>) -> Option<&'static str> {
     })
 }
 
-fn id() -> Key<String> {
+fn source_id_key() -> Key<String> {
     let meaning = "The source's name in the checkpoint, and in `source.name` of an envelope.";
     filled().expecting("a name for the source").required().meaning(meaning)
 }
 
-fn dsn<D: 'static>(expected: &'static str, parse: fn(&str) -> Result<D, Vec<DsnError>>) -> Key<D> {
+fn dsn_key<D: 'static>(expected: &'static str, parse: fn(&str) -> Result<D, Vec<DsnError>>) -> Key<D> {
     let dsn = secret(expected).then(move |reader, field, text| {
         parse(&text).map_err(|errors| {
             let mut reported = None;
             for err in errors {
-                reported = Some(reader.refuse(field, err.to_string()));
+                reported = Some(reader.refuse_value(field, err.to_string()));
             }
-            reported.unwrap_or_else(|| reader.refuse(field, format!("expected {expected}")))
+            reported.unwrap_or_else(|| reader.refuse_value(field, format!("expected {expected}")))
         })
     });
     dsn.required().meaning(
@@ -77,23 +83,23 @@ fn dsn<D: 'static>(expected: &'static str, parse: fn(&str) -> Result<D, Vec<DsnE
 }
 
 /// The key `outbox.tables`.
-fn outbox_tables() -> Key<Vec<NamePattern>> {
+fn outbox_tables_key() -> Key<Vec<NamePattern>> {
     patterns(NamePattern::parse).or_empty().named("tables").meaning(
         "The outbox tables. Each INSERT into them is an event. The application may delete the row at once, and in \
          MySQL the table need not store rows at all (`ENGINE = BLACKHOLE`).",
     )
 }
 
-fn tables() -> Key<Vec<NamePattern>> {
+fn tables_key() -> Key<Vec<NamePattern>> {
     let tables = patterns(NamePattern::parse).then(|reader, field, tables| {
         if tables.is_empty() && reader.is_deltaforge() {
-            reader.note(
+            reader.add_note(
                 field,
                 "an empty list means all tables in deltaforge/v1; write [\"*\"] to make that explicit",
             );
             return NamePattern::parse("*")
                 .map(|all| vec![all])
-                .map_err(|err| reader.refuse(field, err.to_string()));
+                .map_err(|err| reader.refuse_value(field, err.to_string()));
         }
         Ok(tables)
     });
@@ -103,7 +109,7 @@ fn tables() -> Key<Vec<NamePattern>> {
     )
 }
 
-fn max_message_bytes() -> Key<u64> {
+fn max_message_bytes_key() -> Key<u64> {
     // Neither PostgreSQL nor MySQL allows a message or field above 1 GiB.
     size(1024..=1 << 30).default("64MiB").meaning(
         "The maximum size of a message or row. tailpost discards the content of a larger event, and the event is \
@@ -112,7 +118,7 @@ fn max_message_bytes() -> Key<u64> {
 }
 
 /// The key `start`, and its DeltaForge equivalent `start_position`.
-fn start<T: 'static>(value: fn() -> ValueType<T>) -> Section<T> {
+fn start_section<T: 'static>(value: fn() -> ValueType<T>) -> Section<T> {
     let start = value().default("earliest").named("start").meaning(
         "Where to begin at the [first start](no-silent-gap.md#a-start-without-a-checkpoint), or with `--from-slot`. \
          `earliest` is the oldest change that the slot or the binlog still has. `latest` is the current end of the log, \
@@ -128,7 +134,7 @@ fn start<T: 'static>(value: fn() -> ValueType<T>) -> Section<T> {
         [start.descriptions(), synonym.descriptions()].concat(),
         move |reader, mapping| {
             let (start, synonym) = (start.read(reader, mapping), synonym.read(reader, mapping));
-            if let Some(at) = synonym.at().filter(|_| start.is_set()) {
+            if let Some(at) = synonym.location().filter(|_| start.is_set()) {
                 return Err(reader.refuse_key(
                     at,
                     "`start_position` is DeltaForge's name for `start`: set only one of the two",
@@ -140,8 +146,8 @@ fn start<T: 'static>(value: fn() -> ValueType<T>) -> Section<T> {
 }
 
 /// The key `start.backfill`.
-fn backfill() -> Key<Option<()>> {
-    super::past::backfill().optional().meaning(
+fn backfill_key() -> Key<Option<()>> {
+    super::past::backfill_value().optional().meaning(
         "[Publish the rows](backfill.md) that the tables have at the first start, and then the log. Write `true`, or a \
          mapping. Cannot be combined with a position.",
     )
@@ -154,18 +160,18 @@ fn word_or_position<T: 'static>(word: ValueType<T>, position: ValueType<T>, expe
     word.or(position, is_mapping).wrap(move |reader, field, either| {
         match is_text(&field.node.value) || is_mapping(&field.node.value) {
             true => either.read(reader, field),
-            false => Err(reader.wrong_kind(field, expected)),
+            false => Err(reader.report_wrong_type(field, expected)),
         }
     })
 }
 
 /// Reports a source that selects nothing. `keys` lists the keys that could select something.
-fn nothing_to_publish(reader: &mut FileReader<'_>, config: &FileField<'_>, keys: &str) -> Reported {
-    reader.refuse(config, format!("nothing to publish: add at least one entry to {keys}"))
+fn report_nothing_to_publish(reader: &mut FileReader<'_>, config: &FileField<'_>, keys: &str) -> Reported {
+    reader.refuse_value(config, format!("nothing to publish: add at least one entry to {keys}"))
 }
 
 /// Rejects a key that only the sources of another database have. `what` names the key in the error message.
-fn belongs_to(database: &'static str, name: &'static str, what: String) -> Section<()> {
+fn refuse_other_database_key(database: &'static str, name: &'static str, what: String) -> Section<()> {
     Section::new(Vec::new(), move |reader, mapping| match mapping.take(name) {
         None => Ok(()),
         Some(field) => {
@@ -189,8 +195,8 @@ fn deltaforge_keys() -> [Key<()>; 2] {
 }
 
 fn read_on_schema_drift(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<()> {
-    if reader.word(field, &[("adapt", true), ("halt", false)])? {
-        reader.note(field, IGNORED);
+    if reader.read_keyword(field, &[("adapt", true), ("halt", false)])? {
+        reader.add_note(field, IGNORED);
         return Ok(());
     }
     let what = "`on_schema_drift: halt`".to_owned();
@@ -202,16 +208,16 @@ fn read_on_schema_drift(reader: &mut FileReader<'_>, field: &FileField<'_>) -> R
 /// tune a snapshot.
 fn read_snapshot(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<()> {
     let mode = match &field.node.value {
-        NodeValue::Mapping(_) => reader.mapping(field)?.take("mode"),
+        NodeValue::Mapping(_) => reader.read_mapping(field)?.take("mode"),
         _ => Some(field.clone()),
     };
     let modes = [("never", true), ("initial", false), ("always", false)];
     let never = match &mode {
-        Some(mode) => reader.word(mode, &modes)?,
+        Some(mode) => reader.read_keyword(mode, &modes)?,
         None => true,
     };
     if never {
-        reader.note(field, IGNORED);
+        reader.add_note(field, IGNORED);
         return Ok(());
     }
     let what = "a snapshot of the tables' rows".to_owned();

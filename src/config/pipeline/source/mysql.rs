@@ -4,11 +4,15 @@ use std::str::FromStr;
 
 use sha2::{Digest, Sha256};
 
-use super::{BACKFILL_ALONE, belongs_to, deltaforge_keys, listed_outboxes, nothing_to_publish, word_or_position};
+use super::{
+    BACKFILL_ALONE, deltaforge_keys, listed_outboxes, refuse_other_database_key, report_nothing_to_publish,
+    word_or_position,
+};
 use crate::config::OutboxFields;
 use crate::config::dsn::MysqlDsn;
 use crate::config::key::{
-    Section, ValueType, checked, filled, fixed, integer, keys, like, mapping, one_mapping_of, parsed, words,
+    Section, ValueType, checked, constant_section, filled, integer, keys, like, mapping, mapping_of_alternatives,
+    parsed, words,
 };
 use crate::config::pipeline::{OnUpdate, SourceConfig, StateTable};
 use crate::config::reader::{FileField, FileReader, Read};
@@ -19,15 +23,15 @@ keys! {
     /// `spec.source` of type `mysql` or `mariadb`.
     #[derive(Debug, Clone)]
     pub struct Mysql from MysqlKeys {
-        id: String = super::id(),
-        dsn: MysqlDsn = dsn(),
+        id: String = super::source_id_key(),
+        dsn: MysqlDsn = dsn_section(),
         // Tables whose INSERTs are outbox messages.
-        outbox: Vec<NamePattern> = outbox().or_defaults(),
+        outbox: Vec<NamePattern> = outbox_value().or_defaults(),
         // Ordinary tables whose changes are published.
-        tables: Vec<NamePattern> = super::tables(),
-        start: MysqlStart = super::start(start),
+        tables: Vec<NamePattern> = super::tables_key(),
+        start: MysqlStart = super::start_section(start_value),
         // Size limit for a row. Larger rows are discarded while they are received, and reported as `rejected`.
-        max_message_bytes: u64 = super::max_message_bytes(),
+        max_message_bytes: u64 = super::max_message_bytes_key(),
         // It must be unique in the replication topology, and is never 0.
         // With id 0, a server returns an error or closes the stream at the end of the binlog.
         /// The server id that tailpost uses as a replica. It must differ from the ids of all other servers and binlog
@@ -40,12 +44,12 @@ keys! {
         galera_node: Option<String> = filled().optional(),
         // The patterns of a DeltaForge file's `outbox.tables` that are wider than `tables`. They select nothing;
         // `outbox` has their parts that `tables` lists.
-        narrowed_outbox: Vec<NamePattern> = fixed(Vec::new()),
+        narrowed_outbox: Vec<NamePattern> = constant_section(Vec::new()),
         // The next two fields come from the outbox processors. This is the strictest `on_update` among them.
-        on_update: OnUpdate = fixed(OnUpdate::default()),
-        outbox_fields: OutboxFields = fixed(OutboxFields::default()),
+        on_update: OnUpdate = constant_section(OnUpdate::default()),
+        outbox_fields: OutboxFields = constant_section(OutboxFields::default()),
         // The tables in which this pipeline keeps its checkpoint or dead letters. They are never selected.
-        state_tables: Vec<StateTable> = fixed(Vec::new()),
+        state_tables: Vec<StateTable> = constant_section(Vec::new()),
     }
 }
 
@@ -108,19 +112,19 @@ keys! {
         // COM_BINLOG_DUMP has four bytes for the offset.
         /// The offset in `file` at which a binlog event begins. The default is the file's first event.
         pos: u64 = integer(4..=u32::MAX.into()).default(4),
-        backfill: Option<()> = super::backfill(),
+        backfill: Option<()> = super::backfill_key(),
     }
 }
 
-pub(in crate::config::pipeline) fn dsn() -> Section<MysqlDsn> {
-    crate::config::pipeline::login::with_mysql_auth(super::dsn(DSN, MysqlDsn::parse))
+pub(in crate::config::pipeline) fn dsn_section() -> Section<MysqlDsn> {
+    crate::config::pipeline::login::with_mysql_auth(super::dsn_key(DSN, MysqlDsn::parse))
 }
 
 const DSN: &str = "a URL (`mysql://user:password@host:3306/database`)";
 
 const START: &str = "earliest, latest, {gtid: ...}, {file: ..., pos: ...} or {backfill: ...}";
 
-pub(super) fn section() -> Section<SourceConfig> {
+pub(super) fn mysql_section() -> Section<SourceConfig> {
     let postgres_keys = ["slot", "publication", "create", "failover"];
     MysqlKeys::section()
         .check(|reader, whole, keys| {
@@ -128,17 +132,17 @@ pub(super) fn section() -> Section<SourceConfig> {
                 && tables.is_empty()
                 && outbox.is_empty()
             {
-                keys.tables.value = Err(nothing_to_publish(reader, whole, "`outbox.tables` or `tables`"));
+                keys.tables.value = Err(report_nothing_to_publish(reader, whole, "`outbox.tables` or `tables`"));
             }
-            let at = keys.outbox.at().filter(|_| reader.is_deltaforge()).cloned();
+            let at = keys.outbox.location().filter(|_| reader.is_deltaforge()).cloned();
             if let (Some(at), Ok(outbox), Ok(tables)) = (at, &mut keys.outbox.value, &keys.tables.value) {
-                keys.narrowed_outbox.value = Ok(listed_outboxes::narrow(outbox, tables));
-                listed_outboxes::note_wider(reader, &at, outbox, tables);
+                keys.narrowed_outbox.value = Ok(listed_outboxes::narrow_to_listed_tables(outbox, tables));
+                listed_outboxes::note_wider_patterns(reader, &at, outbox, tables);
             }
         })
         .build()
-        .also(deltaforge_keys())
-        .also(postgres_keys.map(|name| belongs_to("PostgreSQL", name, format!("`{name}`"))))
+        .with_checked_keys(deltaforge_keys())
+        .with_checked_keys(postgres_keys.map(|name| refuse_other_database_key("PostgreSQL", name, format!("`{name}`"))))
         .map(|mysql| SourceConfig::Mysql(Box::new(mysql)))
 }
 
@@ -150,24 +154,28 @@ fn derived_server_id(pipeline: &str) -> u32 {
     LOWEST | (u32::from_be_bytes([a, b, c, d]) & (LOWEST - 1))
 }
 
-fn outbox() -> ValueType<Vec<NamePattern>> {
-    let prefixes = belongs_to("PostgreSQL", "prefixes", "`outbox.prefixes`".to_owned());
-    mapping(Section::of(super::outbox_tables()).also([prefixes]))
+fn outbox_value() -> ValueType<Vec<NamePattern>> {
+    let prefixes = refuse_other_database_key("PostgreSQL", "prefixes", "`outbox.prefixes`".to_owned());
+    mapping(Section::from_key(super::outbox_tables_key()).with_checked_keys([prefixes]))
 }
 
-fn start() -> ValueType<MysqlStart> {
+fn start_value() -> ValueType<MysqlStart> {
     let position = BinlogPositionKeys::section()
-        .also([belongs_to("PostgreSQL", "lsn", "`start.lsn`".to_owned())])
+        .with_checked_keys([refuse_other_database_key("PostgreSQL", "lsn", "`start.lsn`".to_owned())])
         .then(choose_position);
     let word = words([("earliest", MysqlStart::Earliest), ("latest", MysqlStart::Latest)]);
-    word_or_position(word, one_mapping_of(&["gtid", "file", "backfill"], position), START)
+    word_or_position(
+        word,
+        mapping_of_alternatives(&["gtid", "file", "backfill"], position),
+        START,
+    )
 }
 
 /// A start position is either a GTID set, or a binlog file with an offset.
 fn choose_position(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: BinlogPositionKeys) -> Read<MysqlStart> {
     if keys.backfill.value?.is_some() {
         return match keys.gtid.is_set() || keys.file.is_set() || keys.pos.is_set() {
-            true => Err(reader.refuse(whole, BACKFILL_ALONE)),
+            true => Err(reader.refuse_value(whole, BACKFILL_ALONE)),
             false => Ok(MysqlStart::Latest),
         };
     }
@@ -185,7 +193,7 @@ fn choose_position(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: Bin
         (None, None, true) => format!("`pos` without `file`: expected {BINLOG_FILE}"),
         (None, None, false) => format!("expected {START}, found neither `gtid` nor `file`"),
     };
-    Err(reader.refuse(whole, message))
+    Err(reader.refuse_value(whole, message))
 }
 
 const BINLOG_FILE: &str = "a binlog file name such as binlog.000123";

@@ -2,11 +2,15 @@
 
 use std::time::Duration;
 
-use super::{BACKFILL_ALONE, belongs_to, deltaforge_keys, listed_outboxes, nothing_to_publish, word_or_position};
+use super::{
+    BACKFILL_ALONE, deltaforge_keys, listed_outboxes, refuse_other_database_key, report_nothing_to_publish,
+    word_or_position,
+};
 use crate::config::OutboxFields;
 use crate::config::dsn::PostgresDsn;
 use crate::config::key::{
-    Section, ValueType, boolean, checked, fixed, keys, like, mapping, one_mapping_of, parsed, patterns, words,
+    Section, ValueType, boolean, checked, constant_section, keys, like, mapping, mapping_of_alternatives, parsed,
+    patterns, words,
 };
 use crate::config::pipeline::{OnUpdate, SourceConfig, StateTable};
 use crate::config::syntax::pattern::{NamePattern, PrefixPattern};
@@ -16,37 +20,37 @@ keys! {
     /// `spec.source` of type `postgres`.
     #[derive(Debug, Clone)]
     pub struct Postgres from PostgresKeys {
-        id: String = super::id(),
-        dsn: PostgresDsn = dsn(),
+        id: String = super::source_id_key(),
+        dsn: PostgresDsn = dsn_section(),
         outbox: OutboxSelection = mapping(OutboxSelectionKeys::section().build()).or_defaults(),
         // Ordinary tables whose changes are published.
-        tables: Vec<NamePattern> = super::tables(),
-        start: Start = super::start(start),
+        tables: Vec<NamePattern> = super::tables_key(),
+        start: Start = super::start_section(start_value),
         // Size limit for a message or row. Larger ones are discarded while they are received, and reported as
         // `rejected`.
-        max_message_bytes: u64 = super::max_message_bytes(),
+        max_message_bytes: u64 = super::max_message_bytes_key(),
         /// The replication slot. Each pipeline needs its own slot. tailpost creates it at the first start. If it is
         /// missing at a later start, it counts as lost.
-        slot: String = slot().required(),
+        slot: String = slot_name_value().required(),
         /// The publication. If it is missing, tailpost creates it at the first start. It has no tables if the source
         /// selects only messages. If all its tables are outboxes, it publishes only INSERT, and UPDATE with
         /// `on_update`.
-        publication: String = publication().required(),
+        publication: String = publication_name_value().required(),
         /// Whether tailpost may create the slot and the publication. With `false`, both must exist.
         create: bool = boolean().default(true),
         /// Whether tailpost creates the slot as a failover slot. PostgreSQL 17 and later synchronize such a slot to
         /// their standbys, so that it survives a [promotion](delivery.md#when-a-standby-is-promoted-postgresql). Has no
         /// effect before version 17.
         failover: bool = boolean().default(true),
-        slot_kind: SlotKind = fixed(SlotKind::Lasting),
+        slot_kind: SlotKind = constant_section(SlotKind::Lasting),
         // How far a second slot stays behind for replays; `None` if there is no such slot.
         // `spec.replay` sets this field.
-        replay_keep: Option<Duration> = fixed(None),
+        replay_keep: Option<Duration> = constant_section(None),
         // The next two fields come from the outbox processors. This is the strictest `on_update` among them.
-        on_update: OnUpdate = fixed(OnUpdate::default()),
-        outbox_fields: OutboxFields = fixed(OutboxFields::default()),
+        on_update: OnUpdate = constant_section(OnUpdate::default()),
+        outbox_fields: OutboxFields = constant_section(OutboxFields::default()),
         // The tables in which this pipeline keeps its checkpoint or dead letters. They are never selected.
-        state_tables: Vec<StateTable> = fixed(Vec::new()),
+        state_tables: Vec<StateTable> = constant_section(Vec::new()),
     }
 }
 
@@ -55,7 +59,7 @@ impl Postgres {
     pub const LONGEST_SLOT: usize = 63;
 
     /// The name of the slot that keeps the log for replays.
-    pub fn replay_slot(&self) -> String {
+    pub fn replay_slot_name(&self) -> String {
         format!("{}_replay", self.slot)
     }
 }
@@ -91,7 +95,7 @@ keys! {
     #[derive(Debug, Clone, Default)]
     pub struct OutboxSelection from OutboxSelectionKeys {
         // Tables whose INSERTs are outbox messages.
-        tables: Vec<NamePattern> = super::outbox_tables(),
+        tables: Vec<NamePattern> = super::outbox_tables_key(),
         /// The prefixes of `pg_logical_emit_message` whose messages are outbox events.
         prefixes: Vec<PrefixPattern> = patterns(PrefixPattern::parse).or_empty(),
     }
@@ -100,20 +104,20 @@ keys! {
 keys! {
     struct LsnKeys {
         /// Start after this position in the WAL, such as `16/B374D848`.
-        lsn: Option<Lsn> = lsn().optional(),
-        backfill: Option<()> = super::backfill(),
+        lsn: Option<Lsn> = lsn_value().optional(),
+        backfill: Option<()> = super::backfill_key(),
     }
 }
 
-pub(in crate::config::pipeline) fn dsn() -> Section<PostgresDsn> {
-    crate::config::pipeline::login::with_postgres_auth(super::dsn(DSN, PostgresDsn::parse))
+pub(in crate::config::pipeline) fn dsn_section() -> Section<PostgresDsn> {
+    crate::config::pipeline::login::with_postgres_auth(super::dsn_key(DSN, PostgresDsn::parse))
 }
 
 const DSN: &str = "a URL (`postgres://user@host:5432/database`) or key=value pairs (`host=... user=...`)";
 
 const START: &str = "earliest, latest, {lsn: ...} or {backfill: ...}";
 
-pub(super) fn section() -> Section<SourceConfig> {
+pub(super) fn postgres_section() -> Section<SourceConfig> {
     PostgresKeys::section()
         .check(|reader, whole, keys| {
             if let (Ok(tables), Ok(outbox)) = (&keys.tables.value, &keys.outbox.value)
@@ -122,21 +126,23 @@ pub(super) fn section() -> Section<SourceConfig> {
                 && outbox.tables.is_empty()
             {
                 let selecting = "`outbox.prefixes`, `outbox.tables` or `tables`";
-                keys.tables.value = Err(nothing_to_publish(reader, whole, selecting));
+                keys.tables.value = Err(report_nothing_to_publish(reader, whole, selecting));
             }
             // DeltaForge has no outbox tables on PostgreSQL, so nothing is narrowed to match it.
-            let at = keys.outbox.at().filter(|_| reader.is_deltaforge());
+            let at = keys.outbox.location().filter(|_| reader.is_deltaforge());
             if let (Some(at), Ok(outbox), Ok(tables)) = (at, &keys.outbox.value, &keys.tables.value) {
-                listed_outboxes::note_wider(reader, at, &outbox.tables, tables);
+                listed_outboxes::note_wider_patterns(reader, at, &outbox.tables, tables);
             }
         })
         .build()
-        .also(deltaforge_keys())
-        .also(["server_id", "galera_node"].map(|name| belongs_to("MySQL", name, format!("`{name}`"))))
+        .with_checked_keys(deltaforge_keys())
+        .with_checked_keys(
+            ["server_id", "galera_node"].map(|name| refuse_other_database_key("MySQL", name, format!("`{name}`"))),
+        )
         .map(|postgres| SourceConfig::Postgres(Box::new(postgres)))
 }
 
-fn slot() -> ValueType<String> {
+fn slot_name_value() -> ValueType<String> {
     const SLOT: &str = "a slot name of a-z, 0-9 and `_`, 1 to 63 characters";
     checked(like("name", "^[a-z0-9_]{1,63}$"), SLOT, |name| {
         let legal = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
@@ -144,31 +150,33 @@ fn slot() -> ValueType<String> {
     })
 }
 
-fn publication() -> ValueType<String> {
+fn publication_name_value() -> ValueType<String> {
     const PUBLICATION: &str = "a publication name of 1 to 63 bytes";
     checked(like("name", r"^[\s\S]{1,63}$"), PUBLICATION, |name| {
         (1..=63).contains(&name.len()) && !name.contains('\0')
     })
 }
 
-fn start() -> ValueType<Start> {
+fn start_value() -> ValueType<Start> {
     // `lsn` is reported as missing only if the mapping has no MySQL position either.
     let position = LsnKeys::section()
-        .also(["gtid", "file", "pos"].map(|name| belongs_to("MySQL", name, format!("`start.{name}`"))))
+        .with_checked_keys(
+            ["gtid", "file", "pos"].map(|name| refuse_other_database_key("MySQL", name, format!("`start.{name}`"))),
+        )
         .then(|reader, whole, keys| match (keys.lsn.value?, keys.backfill.value?) {
             (Some(lsn), None) => Ok(Start::Lsn(lsn)),
             // An existing slot may hold changes whose rows are gone, so the log is read from the slot's position.
             (None, Some(())) => Ok(Start::Earliest),
-            (Some(_), Some(())) => Err(reader.refuse(whole, BACKFILL_ALONE)),
-            (None, None) => Err(reader.missing(whole, "lsn", LSN)),
+            (Some(_), Some(())) => Err(reader.refuse_value(whole, BACKFILL_ALONE)),
+            (None, None) => Err(reader.report_missing_key(whole, "lsn", LSN)),
         });
     let word = words([("earliest", Start::Earliest), ("latest", Start::Latest)]);
-    word_or_position(word, one_mapping_of(&["lsn", "backfill"], position), START)
+    word_or_position(word, mapping_of_alternatives(&["lsn", "backfill"], position), START)
 }
 
 const LSN: &str = "an LSN such as 16/B374D848, other than 0/0";
 
-fn lsn() -> ValueType<Lsn> {
+fn lsn_value() -> ValueType<Lsn> {
     parsed(like("LSN", "^[0-9A-Fa-f]{1,8}/[0-9A-Fa-f]{1,8}$"), LSN, |text| {
         text.parse().ok().filter(|lsn| *lsn != Lsn::default())
     })

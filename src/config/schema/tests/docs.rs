@@ -27,7 +27,7 @@ impl Row {
     fn new(path: &str, key: &KeyDescription, of: &str) -> Self {
         Self {
             path: format!("`{path}`"),
-            takes: key.takes.words(),
+            takes: key.takes.describe_in_markdown(),
             default: match &key.absent {
                 Absent::Refused => "required".to_owned(),
                 Absent::Nothing => String::new(),
@@ -42,14 +42,14 @@ impl Row {
 
 /// The tables' names and texts: of the file, of each mapping in it, of each part of `spec`, and of DeltaForge's keys.
 fn sections() -> Vec<(String, String)> {
-    let file = pipeline::descriptions();
+    let file = pipeline::key_descriptions();
     let mut sections = vec![("the file".to_owned(), table(&own_rows("", &file, "")))];
     for key in &file {
         let Takes::Mapping(keys) = &key.takes else { continue };
         sections.push((key.name.to_owned(), table(&own_rows("", keys, ""))));
         let parts = keys
             .iter()
-            .filter(|part| key.name == "spec" && !part.is_of_deltaforge() && !matches!(part.takes, Takes::Word(_)));
+            .filter(|part| key.name == "spec" && !part.is_deltaforge_only() && !matches!(part.takes, Takes::Word(_)));
         sections.extend(parts.map(|part| (format!("spec.{}", part.name), section(&part.takes))));
     }
     sections.push(("deltaforge/v1".to_owned(), deltaforge()));
@@ -76,7 +76,7 @@ fn section(takes: &Takes) -> String {
             for (variant, rows) in tagged.variants.iter().zip(&variants) {
                 let own: Vec<Row> = rows.iter().filter(|row| !is_common(row)).cloned().collect();
                 if !own.is_empty() {
-                    let words = Takes::Word(variant.words.clone()).words();
+                    let words = Takes::Word(variant.words.clone()).describe_in_markdown();
                     let _ = write!(text, "\nOnly for type {words}:\n\n{}", table(&own));
                 }
             }
@@ -89,7 +89,7 @@ fn section(takes: &Takes) -> String {
 fn own_rows(prefix: &str, keys: &[KeyDescription], of: &str) -> Vec<Row> {
     let shown = keys
         .iter()
-        .filter(|key| !key.is_of_deltaforge() && !key.meaning.is_empty());
+        .filter(|key| !key.is_deltaforge_only() && !key.meaning.is_empty());
     shown
         .map(|key| Row::new(&format!("{prefix}{}", key.name), key, of))
         .collect()
@@ -114,19 +114,22 @@ fn rows_below(path: &str, takes: &Takes, of: &str) -> Vec<Row> {
         Takes::Tagged(tagged) => {
             let mut rows = all_rows(&prefix, &[tagged.type_key()], of);
             for variant in &tagged.variants {
-                let of = format!("{of} Only for type {}.", Takes::Word(variant.words.clone()).words());
+                let of = format!(
+                    "{of} Only for type {}.",
+                    Takes::Word(variant.words.clone()).describe_in_markdown()
+                );
                 rows.extend(all_rows(&prefix, &variant.keys, &of));
             }
             rows
         }
         _ => Vec::new(),
     };
-    takes.kinds().into_iter().flat_map(of_kind).collect()
+    takes.alternatives().into_iter().flat_map(of_kind).collect()
 }
 
 fn deltaforge() -> String {
     let mut rows: Vec<Row> = Vec::new();
-    for Entry { at, key, .. } in walk::all().into_iter().filter(|entry| entry.key.is_of_deltaforge()) {
+    for Entry { at, key, .. } in walk::all().into_iter().filter(|entry| entry.key.is_deltaforge_only()) {
         let mut row = Row::new(&at.path, &key, "");
         if row.meaning.is_empty() {
             row.meaning = WITHOUT_EFFECT.to_owned();
@@ -188,7 +191,7 @@ fn the_documentation_tables_match_the_key_declarations() {
 fn every_declared_key_has_documentation_text() {
     for Entry { at, key, .. } in walk::all() {
         // That a mapping is called `config` says it all.
-        let says_enough = matches!(key.takes, Takes::Mapping(_)) || key.is_of_deltaforge() || key.name == "[]";
+        let says_enough = matches!(key.takes, Takes::Mapping(_)) || key.is_deltaforge_only() || key.name == "[]";
         assert!(says_enough || !key.meaning.is_empty(), "{}", at.typed);
     }
 }

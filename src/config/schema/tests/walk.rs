@@ -81,7 +81,7 @@ pub(super) fn all() -> Vec<Entry> {
         not_in: None,
         entries: Vec::new(),
     };
-    walk.kinds(&At::default(), &Takes::Mapping(pipeline::descriptions()), Part::All);
+    walk.kinds(&At::default(), &Takes::Mapping(pipeline::key_descriptions()), Part::All);
     walk.entries
 }
 
@@ -97,7 +97,7 @@ pub(super) fn of(document: &Value) -> Vec<Entry> {
     };
     walk.kinds(
         &At::default(),
-        &Takes::Mapping(pipeline::descriptions()),
+        &Takes::Mapping(pipeline::key_descriptions()),
         Part::Of(document),
     );
     walk.entries
@@ -119,7 +119,7 @@ struct Walk {
 
 impl Walk {
     fn kinds(&mut self, at: &At, takes: &Takes, part: Part<'_>) {
-        for kind in takes.kinds() {
+        for kind in takes.alternatives() {
             match kind {
                 Takes::Mapping(keys) => self.mapping(at, keys, part),
                 Takes::Tagged(tagged) => {
@@ -156,7 +156,7 @@ impl Walk {
                 Part::Of(_) => values.get(key.name).map(Part::Of),
             };
             let mut below = at.below(key.name);
-            if key.is_of_deltaforge() {
+            if key.is_deltaforge_only() {
                 below.typed.push_str("(deltaforge)");
             }
             self.entries.push(Entry {

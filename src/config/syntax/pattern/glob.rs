@@ -9,7 +9,7 @@ use globset::{GlobBuilder, GlobMatcher};
 
 use super::PatternError;
 use crate::model::row::NameCase;
-use crate::model::scope::includes;
+use crate::model::scope::pattern_includes;
 
 /// `globset` panics if a pattern outgrows the size limit of its regular expression.
 const LONGEST_COMPILED: usize = 1024;
@@ -47,24 +47,25 @@ impl Glob {
 
     /// Whether the pattern certainly matches every text that `other` matches.
     pub(super) fn covers(&self, other: &Self) -> bool {
-        includes(&self.text, &other.text)
+        pattern_includes(&self.text, &other.text)
     }
 
     /// A pattern for the texts that both patterns match; `None` if there is no such text. If no pattern can say that
     /// exactly, or the answer depends on how a server treats case, the result is `self`.
-    pub(super) fn within<'a>(&'a self, other: &'a Self) -> Option<&'a Self> {
+    pub(super) fn narrowed_to<'a>(&'a self, other: &'a Self) -> Option<&'a Self> {
         if self.covers(other) {
             return Some(other);
         }
-        let excludes = |one: &Self, name: &Self| name.literal && !one.matches_in(NameCase::Insensitive, &name.text);
+        let excludes =
+            |one: &Self, name: &Self| name.literal && !one.matches_with_case(NameCase::Insensitive, &name.text);
         (!excludes(self, other) && !excludes(other, self)).then_some(self)
     }
 
     pub(super) fn matches(&self, text: &str) -> bool {
-        self.matches_in(NameCase::Sensitive, text)
+        self.matches_with_case(NameCase::Sensitive, text)
     }
 
-    pub(super) fn matches_in(&self, case: NameCase, text: &str) -> bool {
+    pub(super) fn matches_with_case(&self, case: NameCase, text: &str) -> bool {
         match (&self.compiled, case) {
             (_, NameCase::Sensitive) if self.literal => self.text == text,
             (Some(compiled), NameCase::Sensitive) if text.is_ascii() || !self.text.contains('?') => {
@@ -142,9 +143,9 @@ mod tests {
         fn a_narrowed_glob_keeps_all_common_matches_and_adds_no_new_match(one in "[aA*?]{1,3}", other in "[aA*?]{1,3}", text in "[aAb]{0,4}") {
             let (one, other) = (Glob::parse(&one).unwrap(), Glob::parse(&other).unwrap());
             for case in [NameCase::Sensitive, NameCase::Insensitive] {
-                let is_kept = one.within(&other).is_some_and(|both| both.matches_in(case, &text));
-                prop_assert!(is_kept || !(one.matches_in(case, &text) && other.matches_in(case, &text)));
-                prop_assert!(!is_kept || one.matches_in(case, &text));
+                let is_kept = one.narrowed_to(&other).is_some_and(|both| both.matches_with_case(case, &text));
+                prop_assert!(is_kept || !(one.matches_with_case(case, &text) && other.matches_with_case(case, &text)));
+                prop_assert!(!is_kept || one.matches_with_case(case, &text));
             }
         }
 

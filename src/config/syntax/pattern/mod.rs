@@ -7,7 +7,7 @@ use std::fmt;
 
 use thiserror::Error;
 
-use crate::config::suggest::nearest;
+use crate::config::suggest::closest_match;
 use crate::model::row::NameCase;
 use glob::Glob;
 
@@ -45,7 +45,7 @@ impl PrefixPattern {
     /// Whether a prefix that the pattern does not match was probably meant to match. Such a prefix differs by case,
     /// punctuation or a typing mistake, or has a further word after a pattern without wildcards.
     pub fn nearly_matches(&self, prefix: &str) -> bool {
-        let is_near = |text: &str, wanted: &str| !wanted.is_empty() && nearest(text, [wanted]).is_some();
+        let is_near = |text: &str, wanted: &str| !wanted.is_empty() && closest_match(text, [wanted]).is_some();
         let text = self.as_str();
         match text.split_once(['*', '%', '?']) {
             None => {
@@ -54,7 +54,7 @@ impl PrefixPattern {
             }
             Some((head, _)) => {
                 let start: String = prefix.chars().take(head.chars().count()).collect();
-                self.glob.matches_in(NameCase::Insensitive, prefix.trim()) || is_near(&start, head)
+                self.glob.matches_with_case(NameCase::Insensitive, prefix.trim()) || is_near(&start, head)
             }
         }
     }
@@ -103,12 +103,12 @@ impl NamePattern {
 
     /// Whether the pattern matches this schema and table, compared case-sensitively.
     pub fn matches(&self, schema: &str, table: &str) -> bool {
-        self.matches_in(NameCase::Sensitive, schema, table)
+        self.matches_with_case(NameCase::Sensitive, schema, table)
     }
 
     /// Whether the pattern matches this schema and table. `case` says how the server compares names.
-    pub fn matches_in(&self, case: NameCase, schema: &str, table: &str) -> bool {
-        self.table.matches_in(case, table) && self.is_in(case, schema)
+    pub fn matches_with_case(&self, case: NameCase, schema: &str, table: &str) -> bool {
+        self.table.matches_with_case(case, table) && self.matches_schema(case, schema)
     }
 
     /// Whether the pattern certainly matches every table that `other` matches.
@@ -123,12 +123,12 @@ impl NamePattern {
 
     /// Narrows the pattern to the tables that `other` matches too, as far as a pattern can say that. `None` if no table
     /// matches both.
-    pub fn within(&self, other: &Self) -> Option<Self> {
+    pub fn narrowed_to(&self, other: &Self) -> Option<Self> {
         let schema = match (&self.schema, &other.schema) {
-            (Some(own), Some(others)) => Some(own.within(others)?),
+            (Some(own), Some(others)) => Some(own.narrowed_to(others)?),
             (own, others) => own.as_ref().or(others.as_ref()),
         };
-        let table = self.table.within(&other.table)?;
+        let table = self.table.narrowed_to(&other.table)?;
         Some(Self {
             text: schema.map_or_else(
                 || table.text.clone(),
@@ -140,7 +140,7 @@ impl NamePattern {
     }
 
     /// Returns SQL LIKE patterns for the schema and the table. They may match more names than this pattern does.
-    pub fn like(&self) -> (String, String) {
+    pub fn to_sql_like_patterns(&self) -> (String, String) {
         let like = |glob: &Glob| glob.text.replace('*', "%").replace(['?', '\\'], "_");
         (
             self.schema.as_ref().map_or_else(|| "%".to_owned(), like),
@@ -149,14 +149,14 @@ impl NamePattern {
     }
 
     /// Whether the pattern can match tables in this schema.
-    pub fn is_in(&self, case: NameCase, schema: &str) -> bool {
+    pub fn matches_schema(&self, case: NameCase, schema: &str) -> bool {
         self.schema
             .as_ref()
-            .is_none_or(|pattern| pattern.matches_in(case, schema))
+            .is_none_or(|pattern| pattern.matches_with_case(case, schema))
     }
 
     /// Whether the pattern has no wildcards. Without a schema, it can still match a table of that name in any schema.
-    pub fn names_one(&self) -> bool {
+    pub fn is_literal(&self) -> bool {
         self.table.literal && self.schema.as_ref().is_none_or(|pattern| pattern.literal)
     }
 
@@ -193,14 +193,14 @@ impl OutboxPattern {
 
     /// Whether the pattern matches this outbox table, compared case-sensitively.
     pub fn matches_table(&self, schema: &str, table: &str) -> bool {
-        self.matches_table_in(NameCase::Sensitive, schema, table)
+        self.matches_table_with_case(NameCase::Sensitive, schema, table)
     }
 
     /// Whether the pattern matches this outbox table. `case` says how the server compares names.
-    pub fn matches_table_in(&self, case: NameCase, schema: &str, table: &str) -> bool {
+    pub fn matches_table_with_case(&self, case: NameCase, schema: &str, table: &str) -> bool {
         self.table
             .as_ref()
-            .is_some_and(|pattern| pattern.matches_in(case, schema, table))
+            .is_some_and(|pattern| pattern.matches_with_case(case, schema, table))
     }
 
     /// Whether the pattern has no wildcard (`*`, `%` or `?`).
@@ -292,11 +292,11 @@ mod tests {
     fn a_name_without_a_dot_is_a_table_in_any_schema() {
         let pattern = NamePattern::parse("orders").unwrap();
         assert!(pattern.matches("public", "orders") && pattern.matches("shop", "orders"));
-        assert!(!pattern.matches("orders", "lines") && pattern.names_one());
+        assert!(!pattern.matches("orders", "lines") && pattern.is_literal());
         let pattern = NamePattern::parse("shop.*_outbox").unwrap();
         assert!(pattern.matches("shop", "orders_outbox"));
         assert!(!pattern.matches("shop2", "orders_outbox") && !pattern.matches("Shop", "orders_outbox"));
-        assert!(NamePattern::parse("public.orders").unwrap().names_one());
+        assert!(NamePattern::parse("public.orders").unwrap().is_literal());
         assert!(NamePattern::parse("*").unwrap().matches("a", "b"));
         for text in [".a", "a.", ".", "a.b.c", "a..b"] {
             assert_eq!(NamePattern::parse(text), Err(PatternError::Dots), "{text}");

@@ -25,7 +25,7 @@ fn routed(route: &str, text: &str) -> Option<String> {
         panic!("a route")
     };
     let mut topic = String::new();
-    route.rewrite().append(text, &mut topic).then_some(topic)
+    route.rewrite().append_replacement(text, &mut topic).then_some(topic)
 }
 
 #[test]
@@ -37,7 +37,7 @@ fn a_route_takes_its_expression_as_it_is_written() {
         panic!("a route")
     };
     let mut topic = String::new();
-    assert!(route.rewrite().append("order.v1", &mut topic));
+    assert!(route.rewrite().append_replacement("order.v1", &mut topic));
     assert_eq!((route.by.as_str(), topic.as_str()), ("type", "events.order.eu"));
     assert_eq!(
         routed("{by: a, regex: '(.*)', replacement: 'x.${1}'}", "y").as_deref(),

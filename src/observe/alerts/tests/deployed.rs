@@ -185,5 +185,5 @@ fn there_is_a_rule_for_each_alert_of_the_command_with_its_limit() {
         panic!("off")
     };
     let down_for = rules[&name(AlertKind::Down)].1.clone();
-    assert_eq!(down_for, Some(show_duration(stalled)));
+    assert_eq!(down_for, Some(format_duration(stalled)));
 }

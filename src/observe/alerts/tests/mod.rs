@@ -19,7 +19,7 @@ fn found(pipeline: PipelineReport, now: u64) -> Vec<(AlertKind, String)> {
         pipelines: vec![pipeline],
         ..Report::default()
     };
-    let alerts = check(&report, &Thresholds::default());
+    let alerts = find_alerts(&report, &Thresholds::default());
     alerts.into_iter().map(|alert| (alert.alert, alert.text)).collect()
 }
 
@@ -183,13 +183,16 @@ fn a_limit_that_is_off_raises_no_alert() {
         }],
         ..Report::default()
     };
-    assert_eq!(check(&report, &Thresholds::default().with(&overrides)), []);
-    let [alert] = &check(&report, &Thresholds::default())[..] else {
+    assert_eq!(
+        find_alerts(&report, &Thresholds::default().with_overrides(&overrides)),
+        []
+    );
+    let [alert] = &find_alerts(&report, &Thresholds::default())[..] else {
         panic!("one alert")
     };
     assert!(
         alert
-            .line()
+            .to_line()
             .starts_with("orders: dead_letters: 18446744073709551615 dead letters since")
     );
 }
@@ -207,7 +210,7 @@ fn events_in_flight_are_pending_once_they_are_overdue() {
         let mut pipeline = streaming();
         pipeline.states.claimed = 5000;
         pipeline.oldest_unpublished_seconds = seconds;
-        let alerts = check_pipeline(&pipeline, pipeline.since, &Thresholds::default());
+        let alerts = find_pipeline_alerts(&pipeline, pipeline.since, &Thresholds::default());
         assert_eq!(alerts.iter().map(|alert| alert.alert).collect::<Vec<_>>(), expected);
     }
 }

@@ -42,35 +42,39 @@ pub(crate) enum RevivalError {
 
 impl StoredEvent<'_> {
     /// `is_masked` is the operator's word on a dead letter without a context: whether it has been through the file's masks.
-    pub(crate) fn revive(&self, pipeline: &Pipeline, is_masked: Option<bool>) -> Result<Revived, RevivalError> {
-        let (event, applied) = match self.note(CONTEXT) {
-            Some(context) => self.event(serde_json::from_str(context).map_err(|_| RevivalError::Malformed)?)?,
+    pub(crate) fn restore_for_replay(
+        &self,
+        pipeline: &Pipeline,
+        is_masked: Option<bool>,
+    ) -> Result<Revived, RevivalError> {
+        let (event, applied) = match self.header_text(CONTEXT) {
+            Some(context) => self.rebuild_event(serde_json::from_str(context).map_err(|_| RevivalError::Malformed)?)?,
             None => {
-                let (event, _) = self.event(self.guessed_context(&pipeline.source)?)?;
-                let applied = assumed_rules(&pipeline.processors, &event, is_masked)?;
+                let (event, _) = self.rebuild_event(self.guessed_context(&pipeline.source)?)?;
+                let applied = assumed_applied_rules(&pipeline.processors, &event, is_masked)?;
                 (event, applied)
             }
         };
         let mut processors = pipeline.processors.clone();
-        masks::leave_out(&mut processors, &event, applied);
+        masks::remove_applied_rules(&mut processors, &event, applied);
         Ok(Revived { event, processors })
     }
 
     /// Whether the dead letter has a library's own row, which the source has read whole and could not unpack.
-    pub(crate) fn is_packed(&self) -> bool {
+    pub(crate) fn has_packed_library_row(&self) -> bool {
         self.error.contains(TableLayout::MISFIT) && !self.error.contains("cannot be read")
     }
 
     /// The event, and the mask rules that it has been through.
-    fn event(&self, mut context: EventContext) -> Result<(ChangeEvent, Vec<String>), RevivalError> {
-        if self.is_packed() {
+    fn rebuild_event(&self, mut context: EventContext) -> Result<(ChangeEvent, Vec<String>), RevivalError> {
+        if self.has_packed_library_row() {
             // No mask has reached into the row.
             (context.damage, context.masked) = (None, Vec::new());
         }
         if let Some(damage) = context.damage {
             return Err(RevivalError::Damaged(damage));
         }
-        let (selection, change) = match (self.note(PREFIX), &context.row) {
+        let (selection, change) = match (self.header_text(PREFIX), &context.row) {
             (Some(prefix), None) => {
                 let message = LogMessage {
                     prefix: Arc::from(prefix),
@@ -79,13 +83,16 @@ impl StoredEvent<'_> {
                 (Selection::Outbox, Change::Message(message))
             }
             (None, Some(shape)) => {
-                let (selection, row) = shape.change(self.value).ok_or(RevivalError::Malformed)?;
+                let (selection, row) = shape.rebuild_change(self.value).ok_or(RevivalError::Malformed)?;
                 (selection, Change::Row(row))
             }
             _ => return Err(RevivalError::Malformed),
         };
         let event = ChangeEvent {
-            position: context.place.position(self.position).ok_or(RevivalError::Malformed)?,
+            position: context
+                .place
+                .parse_position(self.position)
+                .ok_or(RevivalError::Malformed)?,
             commit_time_us: context.commit_time_us,
             selection,
             change,
@@ -106,9 +113,9 @@ impl StoredEvent<'_> {
         if self.error.contains("` cannot be masked: ") {
             return Err(RevivalError::OldMaskFailure);
         }
-        let row = self.note(TABLE).map(|name| {
+        let row = self.header_text(TABLE).map(|name| {
             let (schema, table) = name.split_once('.')?;
-            RowShape::guessed(source.database_of(schema)?, schema, table, self.value)
+            RowShape::guess_from_json(source.database_for_schema(schema)?, schema, table, self.value)
         });
         Ok(EventContext {
             commit_time_us: self.timestamp_ms.saturating_mul(1000),
@@ -120,7 +127,7 @@ impl StoredEvent<'_> {
         })
     }
 
-    fn note(&self, name: &str) -> Option<&str> {
+    fn header_text(&self, name: &str) -> Option<&str> {
         let (_, text) = self.notes.iter().find(|(found, _)| found == name)?;
         Some(text)
     }
@@ -128,7 +135,7 @@ impl StoredEvent<'_> {
 
 /// The rules that a dead letter without a context counts as having been through. Without the operator's word none does, provided
 /// that a second application would do no harm.
-fn assumed_rules(
+fn assumed_applied_rules(
     processors: &[Processor],
     event: &ChangeEvent,
     is_masked: Option<bool>,
@@ -138,7 +145,7 @@ fn assumed_rules(
     match is_masked {
         Some(true) => Ok(rules.map(masks::rule_name).collect()),
         Some(false) => Ok(Vec::new()),
-        None => match rules.find(|rule| !masks::is_repeatable(rule)).map(masks::rule_name) {
+        None => match rules.find(|rule| !masks::is_idempotent(rule)).map(masks::rule_name) {
             Some(rule) => Err(RevivalError::UnknownMasking { rule }),
             None => Ok(Vec::new()),
         },

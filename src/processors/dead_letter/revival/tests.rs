@@ -42,7 +42,7 @@ fn dead_letter(processors: &[&str], event: ChangeEvent) -> StoredDeadLetter {
     let pipeline = pipeline(processors);
     let error = Chain::new(&pipeline).process(event).unwrap_err();
     let mut letters = DeadLetters::new(&pipeline).unwrap();
-    StoredDeadLetter::from(&letters.of_event(&error, SystemTime::now()).unwrap())
+    StoredDeadLetter::from(&letters.build_for_event(&error, SystemTime::now()).unwrap())
 }
 
 fn without_context(mut letter: StoredDeadLetter) -> StoredDeadLetter {
@@ -52,7 +52,10 @@ fn without_context(mut letter: StoredDeadLetter) -> StoredDeadLetter {
 
 fn replay(letter: &StoredDeadLetter, processors: &[&str], is_masked: Option<bool>) -> Result<Record, RevivalError> {
     let pipeline = pipeline(processors);
-    let Revived { event, processors } = letter.stored_event().unwrap().revive(&pipeline, is_masked)?;
+    let Revived { event, processors } = letter
+        .stored_event()
+        .unwrap()
+        .restore_for_replay(&pipeline, is_masked)?;
     Ok(published(
         Chain::new(&Pipeline { processors, ..pipeline }).process(event),
     ))
@@ -93,7 +96,11 @@ fn each_mask_rule_is_applied_once_wherever_the_event_failed() {
 fn an_event_with_a_mask_path_mismatch_fails_again_on_replay() {
     let processors = [&mask(&[&HASH.replace("email", "card.n")]), LENIENT];
     let (letter, pipeline) = (dead_letter(&processors, message(CONTENT)), pipeline(&processors));
-    let Revived { event, processors } = letter.stored_event().unwrap().revive(&pipeline, None).unwrap();
+    let Revived { event, processors } = letter
+        .stored_event()
+        .unwrap()
+        .restore_for_replay(&pipeline, None)
+        .unwrap();
     let error = Chain::new(&Pipeline { processors, ..pipeline })
         .process(event)
         .unwrap_err();
@@ -191,9 +198,9 @@ proptest! {
         };
         let Change::Row(change) = &event.change else { unreachable!() };
         let mut writer = ChangeWriter::native("s");
-        let value = if is_outbox { writer.any_row(&event, change) } else { writer.any_change(&event, change) };
-        let stored = serde_json::to_string(&RowShape::of(change, event.selection, &value)).unwrap();
-        let (selection, read) = serde_json::from_str::<RowShape>(&stored).unwrap().change(&value).unwrap();
+        let value = if is_outbox { writer.row_to_json_lenient(&event, change) } else { writer.change_to_json_lenient(&event, change) };
+        let stored = serde_json::to_string(&RowShape::from_change(change, event.selection, &value)).unwrap();
+        let (selection, read) = serde_json::from_str::<RowShape>(&stored).unwrap().rebuild_change(&value).unwrap();
         prop_assert_eq!(
             (selection, read.operation, &read.table, &read.before, &read.after),
             (event.selection, change.operation, &change.table, &change.before, &change.after)

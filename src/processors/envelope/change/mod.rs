@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::cell::{CellWriter, write_legibly, write_payload, write_strictly};
+use super::cell::{CellWriter, write_cell_or_fail, write_cell_or_hex, write_payload};
 use crate::json;
 use crate::model::event::{ChangeEvent, Operation, ReplicationOrigin, RowChange};
 use crate::model::position::{
@@ -24,7 +24,7 @@ use crate::model::position::{
 };
 use crate::model::row::{Column, Row, Table, Value};
 use crate::processors::error::Problem;
-use crate::processors::field::{Field, cell};
+use crate::processors::field::{Field, cell_or_old_value};
 use crate::processors::outbox::OutboxChange;
 
 /// The placeholder that Debezium's connectors write for an unchanged value that the log does not contain.
@@ -94,28 +94,28 @@ impl ChangeWriter {
         event: &ChangeEvent,
         change: &RowChange,
     ) -> Result<(), Problem> {
-        self.write_row_by(out, event, change, write_strictly)
+        self.write_row_with(out, event, change, write_cell_or_fail)
     }
 
     /// Builds the JSON object for a table's change. It cannot fail: text that is not UTF-8 is written as hexadecimal
     /// bytes.
-    pub(in crate::processors) fn any_change(&mut self, event: &ChangeEvent, change: &RowChange) -> Bytes {
-        let mut out = Vec::with_capacity(room(change));
-        let Ok(()) = self.write_row_by(&mut out, event, change, write_legibly);
+    pub(in crate::processors) fn change_to_json_lenient(&mut self, event: &ChangeEvent, change: &RowChange) -> Bytes {
+        let mut out = Vec::with_capacity(estimate_json_size(change));
+        let Ok(()) = self.write_row_with(&mut out, event, change, write_cell_or_hex);
         Bytes::from(out)
     }
 
     /// Builds a JSON object of the change's new row, or of the old row if there is no new row. Text that is not UTF-8
     /// is written as hexadecimal bytes.
-    pub(in crate::processors) fn any_row(&mut self, event: &ChangeEvent, change: &RowChange) -> Bytes {
+    pub(in crate::processors) fn row_to_json_lenient(&mut self, event: &ChangeEvent, change: &RowChange) -> Bytes {
         let text = self.table_text(event, &change.table);
         let (before, after) = (change.before.as_ref(), change.after.as_ref());
-        let mut out = Vec::with_capacity(row_room(after.or(before)));
-        let Ok(()) = text.write_row(&mut out, after.or(before), before, Unlogged::LeftOut, write_legibly);
+        let mut out = Vec::with_capacity(estimate_row_json_size(after.or(before)));
+        let Ok(()) = text.write_row(&mut out, after.or(before), before, Unlogged::LeftOut, write_cell_or_hex);
         Bytes::from(out)
     }
 
-    fn write_row_by<E>(
+    fn write_row_with<E>(
         &mut self,
         out: &mut Vec<u8>,
         event: &ChangeEvent,
@@ -179,14 +179,14 @@ impl ChangeWriter {
     }
 
     /// The row's key columns as a JSON object; `None` if the table or the change has no key.
-    pub(super) fn key(&mut self, event: &ChangeEvent, change: &RowChange) -> Result<Option<Bytes>, Problem> {
+    pub(super) fn key_json(&mut self, event: &ChangeEvent, change: &RowChange) -> Result<Option<Bytes>, Problem> {
         let (Some(row), true) = (change.after.as_ref().or(change.before.as_ref()), change.table.keyed) else {
             return Ok(None);
         };
         let text = self.table_text(event, &change.table);
         let mut out = Vec::with_capacity(64);
         let (old, is_key) = (change.before.as_ref(), |column: &Column| column.key);
-        text.write_members(&mut out, row, old, is_key, Unlogged::LeftOut, write_strictly)?;
+        text.write_members(&mut out, row, old, is_key, Unlogged::LeftOut, write_cell_or_fail)?;
         Ok((out != b"{}").then(|| Bytes::from(out)))
     }
 
@@ -201,7 +201,7 @@ impl TableText {
     fn new(shape: ChangeShape, name: &[u8], position: &EventPosition, table: &Arc<Table>) -> Self {
         let mut source = Vec::new();
         write_source_head(&mut source, shape, name, position);
-        let schema = match position.database() {
+        let schema = match position.database_kind() {
             DatabaseKind::Postgres => Some(("schema", &table.schema)),
             // In MySQL a schema is the same as a database, so `source` has no `schema` member.
             DatabaseKind::Mysql | DatabaseKind::Mariadb => None,
@@ -260,7 +260,7 @@ impl TableText {
             if !wanted(column) {
                 continue;
             }
-            let value = match (cell(row, old, at), &mut unlogged) {
+            let value = match (cell_or_old_value(row, old, at), &mut unlogged) {
                 (None, _) | (Some(Value::Absent | Value::Unchanged), Unlogged::LeftOut) => continue,
                 (Some(Value::Absent | Value::Unchanged), Unlogged::Null) => Some(&Value::Null),
                 (Some(Value::Absent), _) => continue,
@@ -287,12 +287,12 @@ impl TableText {
 }
 
 /// Estimates the size of a change as JSON, in bytes.
-pub(super) fn room(change: &RowChange) -> usize {
-    row_room(change.before.as_ref()) + row_room(change.after.as_ref()) + 512
+pub(super) fn estimate_json_size(change: &RowChange) -> usize {
+    estimate_row_json_size(change.before.as_ref()) + estimate_row_json_size(change.after.as_ref()) + 512
 }
 
 /// Estimates the size of a row as JSON, in bytes.
-fn row_room(row: Option<&Row>) -> usize {
+fn estimate_row_json_size(row: Option<&Row>) -> usize {
     let cells = row.iter().flat_map(|row| &row.values).map(|value| match value {
         Value::Text(bytes) => bytes.len() + 24,
         Value::Bytes(bytes) => bytes.len() * 2 + 24,
@@ -306,7 +306,7 @@ fn write_source_head(out: &mut Vec<u8>, shape: ChangeShape, name: &[u8], positio
     out.extend_from_slice(b"{\"version\":");
     json::write_string(out, env!("CARGO_PKG_VERSION"));
     out.extend_from_slice(b",\"connector\":");
-    json::write_string(out, connector(position));
+    json::write_string(out, debezium_connector_name(position));
     out.extend_from_slice(b",\"name\":");
     out.extend_from_slice(name);
     match (shape, position.is_backfilled()) {
@@ -321,14 +321,14 @@ const READ: &str = "r";
 
 /// Writes the rest of `source` after the table's name, and then the members that follow `source`.
 fn write_tail(out: &mut Vec<u8>, shape: ChangeShape, event: &ChangeEvent, operation: Operation) {
-    match event.position.whole() {
+    match event.position.change_position() {
         EventPosition::Postgres(position) => {
             write_lsn(out, shape, position);
             if shape == ChangeShape::Debezium {
                 write_origin(out, event.replicated_from.as_deref());
             }
         }
-        EventPosition::Mysql(position) => write_binlog_place(out, shape, position),
+        EventPosition::Mysql(position) => write_binlog_position(out, shape, position),
         // A backfilled row has no place in the log.
         EventPosition::Backfill(_) | EventPosition::Part(_) => {}
     }
@@ -339,7 +339,7 @@ fn write_tail(out: &mut Vec<u8>, shape: ChangeShape, event: &ChangeEvent, operat
     let letter = if event.position.is_backfilled() {
         READ
     } else {
-        operation.letter()
+        operation.op_code()
     };
     out.extend_from_slice(letter.as_bytes());
     out.push(b'"');
@@ -404,7 +404,7 @@ fn write_sequence(out: &mut Vec<u8>, Lsn(before): Lsn, Lsn(lsn): Lsn) {
     out.extend_from_slice(b"\\\"]\"");
 }
 
-fn write_binlog_place(out: &mut Vec<u8>, shape: ChangeShape, position: &MysqlEventPosition) {
+fn write_binlog_position(out: &mut Vec<u8>, shape: ChangeShape, position: &MysqlEventPosition) {
     let transaction = &position.transaction;
     let mut digits = itoa::Buffer::new();
     out.extend_from_slice(b",\"server_id\":");
@@ -430,8 +430,8 @@ fn write_binlog_place(out: &mut Vec<u8>, shape: ChangeShape, position: &MysqlEve
 }
 
 /// The name of Debezium's connector for this kind of database.
-fn connector(position: &EventPosition) -> &'static str {
-    match position.database() {
+fn debezium_connector_name(position: &EventPosition) -> &'static str {
+    match position.database_kind() {
         DatabaseKind::Postgres => "postgresql",
         DatabaseKind::Mariadb => "mariadb",
         DatabaseKind::Mysql => "mysql",

@@ -215,7 +215,7 @@ proptest! {
         let new = cells.iter().map(|(_, _, _, new)| new.clone()).collect();
         let event = row(Selection::Table, operation, &table("orders", &columns), Some(old), Some(new));
         let json: Json = serde_json::from_str(&envelope(event)).unwrap();
-        prop_assert_eq!(&json["op"], operation.letter());
+        prop_assert_eq!(&json["op"], operation.op_code());
     }
 
     #[test]

@@ -95,7 +95,7 @@ impl AttributeHeaders {
         }
     }
 
-    fn of(&self, attribute: Attribute) -> &Arc<str> {
+    fn header_name(&self, attribute: Attribute) -> &Arc<str> {
         match attribute {
             Attribute::Id => &self.id,
             Attribute::Source => &self.source,
@@ -109,7 +109,7 @@ impl AttributeHeaders {
 
 /// Encodes a CloudEvents attribute: as a JSON member with a leading comma in structured mode, or as a header's value in
 /// binary mode.
-fn encoded(mode: CloudEventsMode, attribute: Attribute, text: &str) -> Bytes {
+fn encode_attribute(mode: CloudEventsMode, attribute: Attribute, text: &str) -> Bytes {
     match mode {
         CloudEventsMode::Structured => {
             let mut out = Vec::new();
@@ -165,31 +165,37 @@ enum OriginOf {
 }
 
 impl OriginCache {
-    fn of_table(&mut self, table: &Arc<Table>) -> &OriginAttributes {
+    fn table_attributes(&mut self, table: &Arc<Table>) -> &OriginAttributes {
         let is_last = |last: &OriginAttributes| matches!(&last.of, OriginOf::Table(known) if Arc::ptr_eq(known, table));
         let origin = self.last.take().filter(is_last).unwrap_or_else(|| {
             let name = format!("{}.{}", table.schema, table.name);
-            self.origin(OriginOf::Table(Arc::clone(table)), &name)
+            self.build_attributes(OriginOf::Table(Arc::clone(table)), &name)
         });
         self.last.insert(origin)
     }
 
-    fn of_prefix(&mut self, prefix: &Arc<str>) -> &OriginAttributes {
+    fn prefix_attributes(&mut self, prefix: &Arc<str>) -> &OriginAttributes {
         let is_last = |last: &OriginAttributes| matches!(&last.of, OriginOf::Prefix(known) if known == prefix);
         let origin = self.last.take().filter(is_last);
-        let origin = origin.unwrap_or_else(|| self.origin(OriginOf::Prefix(Arc::clone(prefix)), prefix));
+        let origin = origin.unwrap_or_else(|| self.build_attributes(OriginOf::Prefix(Arc::clone(prefix)), prefix));
         self.last.insert(origin)
     }
 
-    fn of(&mut self, change: OutboxChange<'_>) -> &OriginAttributes {
+    fn outbox_attributes(&mut self, change: OutboxChange<'_>) -> &OriginAttributes {
         match change {
-            OutboxChange::Insert(row) => self.of_table(&row.table),
-            OutboxChange::Message(message) => self.of_prefix(&message.prefix),
+            OutboxChange::Insert(row) => self.table_attributes(&row.table),
+            OutboxChange::Message(message) => self.prefix_attributes(&message.prefix),
         }
     }
 
-    fn origin(&self, of: OriginOf, name: &str) -> OriginAttributes {
-        let own_source = || format!("/tailpost/{}/{}", segment(&self.source_id), segment(name));
+    fn build_attributes(&self, of: OriginOf, name: &str) -> OriginAttributes {
+        let own_source = || {
+            format!(
+                "/tailpost/{}/{}",
+                encode_path_segment(&self.source_id),
+                encode_path_segment(name)
+            )
+        };
         let source = self.source.clone().unwrap_or_else(own_source);
         let name = encode_illegal_characters(name);
         let prefix = self.type_prefix.as_deref().unwrap_or(DEFAULT_TYPE_PREFIX);
@@ -198,12 +204,12 @@ impl OriginCache {
                 ChangeTypes::TableAndOperation => format!("{prefix}.{name}.{word}"),
                 ChangeTypes::Operation => format!("{prefix}.{word}"),
             };
-            encoded(self.mode, Attribute::Type, &text)
+            encode_attribute(self.mode, Attribute::Type, &text)
         };
         OriginAttributes {
             of,
-            source: encoded(self.mode, Attribute::Source, &source),
-            subject: encoded(self.mode, Attribute::Subject, &name),
+            source: encode_attribute(self.mode, Attribute::Source, &source),
+            subject: encode_attribute(self.mode, Attribute::Subject, &name),
             created: kind("created"),
             updated: kind("updated"),
             deleted: kind("deleted"),
@@ -212,14 +218,14 @@ impl OriginCache {
     }
 
     /// The application's event type with the configured `type_prefix` before it; `None` if no prefix is configured.
-    fn prefixed(&self, event_type: &str) -> Option<String> {
+    fn prefixed_event_type(&self, event_type: &str) -> Option<String> {
         let prefix = self.type_prefix.as_ref()?;
         Some(format!("{prefix}.{event_type}"))
     }
 }
 
 impl OriginAttributes {
-    fn kind(&self, operation: Operation) -> &Bytes {
+    fn event_type(&self, operation: Operation) -> &Bytes {
         match operation {
             Operation::Insert => &self.created,
             Operation::Update => &self.updated,
@@ -253,7 +259,7 @@ enum AttributeOutput<'p> {
 }
 
 impl CloudEventAttributes<'_> {
-    fn put(&self, names: &AttributeHeaders, mut place: AttributeOutput<'_>) -> Result<(), Problem> {
+    fn write_to(&self, names: &AttributeHeaders, mut place: AttributeOutput<'_>) -> Result<(), Problem> {
         match &mut place {
             AttributeOutput::Members(out) => {
                 out.extend_from_slice(b"{\"specversion\":");
@@ -279,7 +285,7 @@ impl CloudEventAttributes<'_> {
         for (attribute, text) in all {
             let Some(text) = text else { continue };
             if let AttributeText::Plain(text) = text
-                && !is_legal(text)
+                && !is_legal_attribute_text(text)
             {
                 return Err(Problem::IllegalAttribute {
                     attribute: attribute.name(),
@@ -289,7 +295,7 @@ impl CloudEventAttributes<'_> {
                 (AttributeOutput::Members(out), AttributeText::Encoded(member)) => out.extend_from_slice(member),
                 (AttributeOutput::Members(out), AttributeText::Plain(text)) => write_member(out, attribute, text),
                 (AttributeOutput::Headers(headers), text) => headers.push(Header {
-                    name: Arc::clone(names.of(attribute)),
+                    name: Arc::clone(names.header_name(attribute)),
                     value: Some(match text {
                         AttributeText::Encoded(value) => value.clone(),
                         AttributeText::Plain(text) => Bytes::copy_from_slice(text.as_bytes()),
@@ -303,7 +309,7 @@ impl CloudEventAttributes<'_> {
 
 impl CloudEventWriter {
     pub(super) fn new(config: &pipeline::CloudEvents, source_id: &str) -> Self {
-        let content_type = |text| encoded(config.mode, Attribute::DataContentType, text);
+        let content_type = |text| encode_attribute(config.mode, Attribute::DataContentType, text);
         Self {
             mode: config.mode,
             changes: ChangeWriter::native(source_id),
@@ -323,7 +329,7 @@ impl CloudEventWriter {
         }
     }
 
-    pub(super) fn changes(&mut self) -> &mut ChangeWriter {
+    pub(super) fn change_writer_mut(&mut self) -> &mut ChangeWriter {
         &mut self.changes
     }
 
@@ -335,26 +341,26 @@ impl CloudEventWriter {
         change: &RowChange,
         headers: &mut Vec<Header>,
     ) -> Result<(), Problem> {
-        let origin = self.origins.of_table(&change.table);
+        let origin = self.origins.table_attributes(&change.table);
         let id = event.position.to_string();
         let attributes = CloudEventAttributes {
             id: &id,
             source: &origin.source,
-            kind: AttributeText::Encoded(origin.kind(change.operation)),
+            kind: AttributeText::Encoded(origin.event_type(change.operation)),
             subject: Some(AttributeText::Encoded(&origin.subject)),
             time_us: event.commit_time_us,
             content_type: Some(&self.content_types.json),
         };
         match self.mode {
             CloudEventsMode::Structured => {
-                attributes.put(&self.names, AttributeOutput::Members(out))?;
+                attributes.write_to(&self.names, AttributeOutput::Members(out))?;
                 out.extend_from_slice(b",\"data\":");
                 self.changes.write_row(out, event, change)?;
                 out.push(b'}');
-                self.push_structured(headers);
+                self.push_structured_content_type(headers);
             }
             CloudEventsMode::Binary => {
-                attributes.put(&self.names, AttributeOutput::Headers(headers))?;
+                attributes.write_to(&self.names, AttributeOutput::Headers(headers))?;
                 self.changes.write_row(out, event, change)?;
             }
         }
@@ -362,7 +368,7 @@ impl CloudEventWriter {
     }
 
     /// Builds the record's value for an outbox event, and adds the CloudEvents headers. Returns `None` for a tombstone.
-    pub(super) fn of_outbox(
+    pub(super) fn encode_outbox_event(
         &mut self,
         event: &ChangeEvent,
         outbox: OutboxEvent<'_>,
@@ -371,17 +377,17 @@ impl CloudEventWriter {
         match self.mode {
             CloudEventsMode::Structured => {
                 let mut out = Vec::with_capacity(512);
-                let data = Data::of(outbox.payload);
-                self.put_outbox(event, outbox, Some(data.is_json()), AttributeOutput::Members(&mut out))?;
+                let data = Data::from_payload(outbox.payload);
+                self.write_outbox_attributes(event, outbox, Some(data.is_json()), AttributeOutput::Members(&mut out))?;
                 data.write(&mut out)?;
                 out.push(b'}');
-                self.push_structured(headers);
+                self.push_structured_content_type(headers);
                 Ok(Some(Bytes::from(out)))
             }
             CloudEventsMode::Binary => {
                 let value = outbox.payload.bytes();
                 let is_json = value.as_ref().map(|value| outbox.payload.is_json() || is_json(value));
-                self.put_outbox(event, outbox, is_json, AttributeOutput::Headers(headers))?;
+                self.write_outbox_attributes(event, outbox, is_json, AttributeOutput::Headers(headers))?;
                 Ok(value)
             }
         }
@@ -389,7 +395,7 @@ impl CloudEventWriter {
 
     /// Adds the CloudEvents headers for a payload that is sent unwrapped. Structured mode adds nothing, because it
     /// needs the envelope in the value.
-    pub(super) fn beside_raw(
+    pub(super) fn push_raw_payload_headers(
         &mut self,
         event: &ChangeEvent,
         outbox: OutboxEvent<'_>,
@@ -400,14 +406,14 @@ impl CloudEventWriter {
             CloudEventsMode::Structured => Ok(()),
             CloudEventsMode::Binary => {
                 let is_json = value.map(|value| is_json(value));
-                self.put_outbox(event, outbox, is_json, AttributeOutput::Headers(headers))
+                self.write_outbox_attributes(event, outbox, is_json, AttributeOutput::Headers(headers))
             }
         }
     }
 
     /// Writes the attributes of an outbox event. `is_json` says whether the data is JSON, and is `None` if there is no
     /// data.
-    fn put_outbox(
+    fn write_outbox_attributes(
         &mut self,
         event: &ChangeEvent,
         outbox: OutboxEvent<'_>,
@@ -415,8 +421,8 @@ impl CloudEventWriter {
         place: AttributeOutput<'_>,
     ) -> Result<(), Problem> {
         let event_type = outbox.event_type.filter(|text| !text.is_empty());
-        let prefixed = event_type.and_then(|text| self.origins.prefixed(text));
-        let origin = self.origins.of(outbox.change);
+        let prefixed = event_type.and_then(|text| self.origins.prefixed_event_type(text));
+        let origin = self.origins.outbox_attributes(outbox.change);
         let derived = outbox.id.is_none().then(|| event.position.to_string());
         let attributes = CloudEventAttributes {
             id: outbox.id.or(derived.as_deref()).unwrap_or_default(),
@@ -439,10 +445,10 @@ impl CloudEventWriter {
                 false => &self.content_types.bytes,
             }),
         };
-        attributes.put(&self.names, place)
+        attributes.write_to(&self.names, place)
     }
 
-    fn push_structured(&self, headers: &mut Vec<Header>) {
+    fn push_structured_content_type(&self, headers: &mut Vec<Header>) {
         headers.push(Header {
             name: Arc::clone(&self.names.content_type),
             value: Some(Bytes::from_static(STRUCTURED.as_bytes())),
@@ -458,7 +464,7 @@ enum Data<'a> {
 }
 
 impl<'a> Data<'a> {
-    fn of(payload: Field<'a>) -> Self {
+    fn from_payload(payload: Field<'a>) -> Self {
         let unclear = match payload {
             Field::Cell {
                 text,
@@ -495,12 +501,12 @@ impl<'a> Data<'a> {
 }
 
 fn is_json(bytes: &[u8]) -> bool {
-    std::str::from_utf8(bytes).is_ok_and(json::is_value)
+    std::str::from_utf8(bytes).is_ok_and(json::is_valid_json)
 }
 
 /// Whether the text is allowed in a CloudEvents attribute. The specification forbids control characters and Unicode
 /// noncharacters.
-pub(in crate::processors) fn is_legal(text: &str) -> bool {
+pub(in crate::processors) fn is_legal_attribute_text(text: &str) -> bool {
     text.chars().all(is_legal_character)
 }
 
@@ -523,7 +529,7 @@ fn encode_illegal_characters(name: &str) -> String {
 }
 
 /// Percent-encodes the characters that RFC 3986 does not allow in a segment of a URI's path.
-fn segment(text: &str) -> String {
+fn encode_path_segment(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for character in text.chars() {
         match character.is_ascii_alphanumeric() || "-._~!$&'()*+,;=:@".contains(character) {
@@ -542,7 +548,7 @@ fn percent_encode(out: &mut String, character: char) {
 
 /// The time of an outbox row, if it has an offset. Unlike the commit's time, a backfill and a replay from rows have it too.
 fn created_us(event: &ChangeEvent) -> Option<i64> {
-    let (table, row) = event.change.inserted()?;
+    let (table, row) = event.change.inserted_row()?;
     let text = row.values.get(table.column_index(Table::CREATED_AT)?)?.bytes()?;
     Some(
         str::from_utf8(text)

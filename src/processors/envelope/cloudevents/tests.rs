@@ -425,7 +425,7 @@ proptest! {
             let json: Json = serde_json::from_slice(record.value.as_ref().unwrap()).unwrap();
             prop_assert!(json.get("data").is_some() != json.get("data_base64").is_some());
             for required in ["id", "source", "type", "specversion"] {
-                prop_assert!(is_legal(json[required].as_str().unwrap()) && json[required] != "");
+                prop_assert!(is_legal_attribute_text(json[required].as_str().unwrap()) && json[required] != "");
             }
         }
     }

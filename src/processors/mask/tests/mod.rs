@@ -512,8 +512,8 @@ fn events_that_were_changed_are_counted() {
     for text in [r#"{"a":1}"#, r#"{"b":1}"#, r#"{"a":2}"#] {
         mask.process(message(text)).unwrap();
     }
-    assert_eq!(mask.take_count(), (Arc::from("mask"), 2));
-    assert_eq!(mask.take_count(), (Arc::from("mask"), 0));
+    assert_eq!(mask.take_masked_count(), (Arc::from("mask"), 2));
+    assert_eq!(mask.take_masked_count(), (Arc::from("mask"), 0));
 }
 
 #[test]

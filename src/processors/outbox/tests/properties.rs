@@ -60,7 +60,7 @@ proptest! {
             prop_assert!((1..=249).contains(&record.topic.len()) && record.topic.bytes().all(legal));
             prop_assert!(!matches!(&*record.topic, "." | ".."));
             if !raw {
-                prop_assert!(json::is_value(std::str::from_utf8(&record.value.unwrap()).unwrap()));
+                prop_assert!(json::is_valid_json(std::str::from_utf8(&record.value.unwrap()).unwrap()));
             }
         }
     }
@@ -86,7 +86,7 @@ proptest! {
             let config = Config { payload_as, left_out, ..outbox() };
             if let Some(value) = process(config, &format!("{{\"payload\":{payload}}}")).value {
                 let value = std::str::from_utf8(&value).unwrap();
-                prop_assert!(json::is_value(value), "{:?}: {}", payload_as, value);
+                prop_assert!(json::is_valid_json(value), "{:?}: {}", payload_as, value);
                 if payload_as == PayloadAs::Compact && left_out == LeftOut::default() {
                     let mut is_text = false;
                     let mut is_escaped = false;

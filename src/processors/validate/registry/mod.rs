@@ -54,8 +54,8 @@ impl RegistrySchemas {
         let subject = registry.subject.as_ref().map(|template| {
             let mut fields = Vec::new();
             let template = Compiled::new(template, |path| {
-                fields.push(names.path(path));
-                names.path(path)
+                fields.push(names.register_path(path));
+                names.register_path(path)
             });
             SubjectTemplate { template, fields }
         });
@@ -74,7 +74,7 @@ impl RegistrySchemas {
     }
 
     /// The event's fields that the subject template uses.
-    pub(super) fn fields(&self) -> &[FieldPath] {
+    pub(super) fn subject_fields(&self) -> &[FieldPath] {
         self.subject.as_ref().map_or(&[], |subject| &subject.fields)
     }
 
@@ -102,7 +102,7 @@ impl RegistrySchemas {
     }
 
     /// The cached answer for this schema; `None` if the event must wait until the schema is fetched.
-    pub(super) fn find(&mut self, id: SchemaId) -> Option<RegistryAnswer> {
+    pub(super) fn find_or_request_schema(&mut self, id: SchemaId) -> Option<RegistryAnswer> {
         // An empty subject, `.` or `..` would change the path of the request's URL.
         let is_legal = !matches!(id.subject.as_str(), "" | "." | "..") && id.subject.len() <= LONGEST_SUBJECT;
         if !is_legal {
@@ -118,39 +118,39 @@ impl RegistrySchemas {
             Some(_) => Known::Old,
             None => Known::Nothing,
         };
-        self.ask(id, known);
+        self.request_schema(id, known);
         None
     }
 
     /// Called before an event is rejected. If the cached answer that was used may have changed, requests it again and
     /// returns true: the event must then wait.
-    pub(super) fn doubt(&mut self) -> bool {
+    pub(super) fn request_again_if_changeable(&mut self) -> bool {
         let Some(id) = self.last.take().filter(|_| !self.is_answered) else {
             return false;
         };
         let can_change = self.known.get(&id).is_some_and(|kept| kept.can_change(&id));
         if can_change {
-            self.ask(id, Known::Doubted);
+            self.request_schema(id, Known::Doubted);
         }
         can_change
     }
 
-    fn ask(&mut self, id: SchemaId, known: Known) {
+    fn request_schema(&mut self, id: SchemaId, known: Known) {
         let registry = Arc::clone(&self.registry);
         self.question = Some(SchemaQuestion { registry, id, known });
     }
 
     /// Records that the current event is finished, so the next event may ask the registry again.
-    pub(super) fn is_done(&mut self) {
+    pub(super) fn finish_event(&mut self) {
         self.is_answered = false;
         self.last = None;
     }
 
-    pub(super) fn question(&self) -> Option<&SchemaQuestion> {
+    pub(super) fn pending_schema_request(&self) -> Option<&SchemaQuestion> {
         self.question.as_ref()
     }
 
-    pub(super) fn answer(&mut self, answer: RegistryAnswer) {
+    pub(super) fn accept_registry_answer(&mut self, answer: RegistryAnswer) {
         let Some(SchemaQuestion { id, .. }) = self.question.take() else {
             return;
         };
@@ -167,7 +167,7 @@ impl RegistrySchemas {
     }
 
     /// Marks the cached answers that can change as old, so that they are fetched again.
-    pub(super) fn age(&mut self) {
+    pub(super) fn mark_schemas_stale(&mut self) {
         for (id, kept) in self.known.iter_mut() {
             kept.is_old = kept.can_change(id);
         }

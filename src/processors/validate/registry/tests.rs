@@ -61,10 +61,10 @@ fn process(
         match validate.process(event) {
             Ok(Step::Wait(waiting)) => {
                 let (id, known, answer) = answers.next().expect("no more questions");
-                let question = validate.question().expect("a question");
+                let question = validate.pending_schema_request().expect("a question");
                 let found = format!("{}/{}", question.id.subject, question.id.version);
                 assert_eq!((found.as_str(), question.known), (id, known));
-                validate.answer(answer);
+                validate.accept_registry_answer(answer);
                 event = waiting;
             }
             end => {
@@ -84,7 +84,7 @@ fn a_numbered_schema_version_is_fetched_only_once() {
     let mut validate = validate(None, OnMissingSchema::Reject);
     let first = vec![("paid/2", Known::Nothing, only(2, 7))];
     assert_eq!(process(&mut validate, "2", 7, first), Ok(()));
-    validate.age_schemas();
+    validate.mark_schemas_stale();
     let refused = process(&mut validate, "\"2\"", 8, Vec::new()).unwrap_err();
     assert!(
         refused.starts_with("the payload does not match its schema `paid/2`: "),
@@ -100,14 +100,14 @@ fn the_latest_schema_is_refetched_when_stale_or_before_refusing_a_payload() {
     assert_eq!(process(&mut validate, "null", 7, Vec::new()), Ok(()));
     let newer = vec![("paid/latest", Known::Doubted, only(2, 8))];
     assert_eq!(process(&mut validate, "null", 8, newer), Ok(()));
-    validate.age_schemas();
+    validate.mark_schemas_stale();
     let old = vec![("paid/latest", Known::Old, RegistryAnswer::Unchanged)];
     assert_eq!(process(&mut validate, "null", 8, old), Ok(()));
     let same = vec![("paid/latest", Known::Doubted, RegistryAnswer::Unchanged)];
     let refused = process(&mut validate, "null", 7, same).unwrap_err();
     assert!(refused.contains("its schema `paid/2`"), "{refused}");
     // A schema that was just fetched is not fetched again when the payload fails.
-    validate.age_schemas();
+    validate.mark_schemas_stale();
     let other = vec![("paid/latest", Known::Old, only(3, 9))];
     assert!(
         process(&mut validate, "null", 8, other)
@@ -128,7 +128,7 @@ fn a_missing_schema_follows_its_policy_and_can_be_registered_later() {
     let mut allow = validate(None, OnMissingSchema::Allow);
     assert_eq!(process(&mut allow, "1", 7, vec![missing(Known::Nothing)]), Ok(()));
     assert_eq!(process(&mut allow, "1", 8, Vec::new()), Ok(()));
-    allow.age_schemas();
+    allow.mark_schemas_stale();
     let come = vec![("paid/1", Known::Old, only(1, 7))];
     assert!(process(&mut allow, "1", 8, come).is_err());
 }

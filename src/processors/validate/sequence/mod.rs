@@ -37,9 +37,9 @@ impl SequenceRule {
     /// Creates the rule. It keeps its numbers only in memory, until `keep` is called.
     pub(super) fn new(config: &pipeline::Sequence, names: &mut Names) -> Self {
         Self {
-            field: names.path(&config.field),
+            field: names.register_path(&config.field),
             name: config.field.join("."),
-            per: config.per.iter().map(|path| names.path(path)).collect(),
+            per: config.per.iter().map(|path| names.register_path(path)).collect(),
             on_repeat: config.on_repeat,
             on_gap: config.on_gap,
             on_backwards: config.on_backwards,
@@ -54,7 +54,7 @@ impl SequenceRule {
     }
 
     /// Makes the rule use these numbers, which are kept across restarts.
-    pub(in crate::processors) fn keep(&mut self, numbers: SharedNumbers) {
+    pub(in crate::processors) fn use_stored_numbers(&mut self, numbers: SharedNumbers) {
         self.numbers = numbers;
     }
 
@@ -66,8 +66,8 @@ impl SequenceRule {
     ///
     /// # Errors
     /// The field is not an integer, or the number is out of sequence and the configured action rejects the event.
-    pub(super) fn look_at(&mut self, fields: &Fields<'_>, at: &EventPosition) -> Result<(), Problem> {
-        let field = fields.at(&self.field);
+    pub(super) fn check_sequence_number(&mut self, fields: &Fields<'_>, at: &EventPosition) -> Result<(), Problem> {
+        let field = fields.field_at_path(&self.field);
         if field == Field::Missing || field.is_null() {
             return Ok(());
         }
@@ -76,11 +76,11 @@ impl SequenceRule {
             let field = self.name.clone();
             return Err(Problem::NoSequenceNumber { field });
         };
-        let Some(aggregate) = remembered::name(&self.per, fields) else {
+        let Some(aggregate) = remembered::composite_key(&self.per, fields) else {
             return Ok(());
         };
         let mut numbers = self.numbers.lock().unwrap_or_else(PoisonError::into_inner);
-        let looked_at = numbers.look_at(&aggregate, number, at, |fault| match self.action(fault) {
+        let looked_at = numbers.check_and_record(&aggregate, number, at, |fault| match self.fault_policy(fault) {
             OnFault::Ignore | OnFault::Warn => Consequence::Passes,
             OnFault::DeadLetter => Consequence::Refused,
             OnFault::Halt => Consequence::Halts,
@@ -90,7 +90,7 @@ impl SequenceRule {
             return Ok(());
         };
         *self.seen.counts.entry(fault).or_default() += 1;
-        let action = self.action(fault);
+        let action = self.fault_policy(fault);
         let problem = Problem::OutOfSequence {
             field: self.name.clone(),
             number,
@@ -108,7 +108,7 @@ impl SequenceRule {
         }
     }
 
-    fn action(&self, fault: SequenceFault) -> OnFault {
+    fn fault_policy(&self, fault: SequenceFault) -> OnFault {
         match fault {
             SequenceFault::Repeat => self.on_repeat,
             SequenceFault::Gap => self.on_gap,

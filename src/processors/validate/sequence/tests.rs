@@ -40,7 +40,7 @@ fn refusal(validate: &mut ValidateProcessor, event: &str) -> Option<String> {
 }
 
 fn counts(validate: &mut ValidateProcessor) -> Vec<(&'static str, u64)> {
-    let (_, rule) = validate.sequence().expect("a rule");
+    let (_, rule) = validate.sequence_rule_mut().expect("a rule");
     let faults = rule.take_faults();
     faults
         .counts

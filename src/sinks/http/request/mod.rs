@@ -41,8 +41,10 @@ impl RequestMaker {
         let mut headers = HeaderMap::new();
         for (name, value) in &config.headers {
             // Loading the pipeline file has already checked that these headers are valid in HTTP.
-            if let (Ok(name), Some(value)) = (HeaderName::try_from(name.as_str()), secret_value(value.expose_secret()))
-            {
+            if let (Ok(name), Some(value)) = (
+                HeaderName::try_from(name.as_str()),
+                sensitive_header_value(value.expose_secret()),
+            ) {
                 headers.append(name, value);
             }
         }
@@ -53,7 +55,7 @@ impl RequestMaker {
             }
             HttpAuth::Bearer { token } => format!("Bearer {}", token.expose_secret()),
         });
-        if let Some(value) = authorization.as_deref().and_then(secret_value) {
+        if let Some(value) = authorization.as_deref().and_then(sensitive_header_value) {
             headers.insert(AUTHORIZATION, value);
         }
         Self {
@@ -68,14 +70,14 @@ impl RequestMaker {
     ///
     /// # Errors
     /// An event in a batch has a value that is not JSON, which would make the whole body invalid.
-    pub(super) fn body(&self, items: &[QueuedRecord]) -> Result<Bytes, NotBatchable> {
+    pub(super) fn build_body(&self, items: &[QueuedRecord]) -> Result<Bytes, NotBatchable> {
         let mut out = Vec::new();
         let Some(form) = self.batch else {
             return Ok(match (items.first(), self.body) {
                 (None, _) => Bytes::new(),
                 (Some(item), Body::Payload) => item.record.value.clone().unwrap_or_default(),
                 (Some(item), Body::Envelope) => {
-                    json_line::write(&mut out, &item.record, false);
+                    json_line::write_record(&mut out, &item.record, false);
                     Bytes::from(out)
                 }
             });
@@ -88,7 +90,7 @@ impl RequestMaker {
                 out.push(b',');
             }
             match (self.body, &item.record.value) {
-                (Body::Envelope, _) => json_line::write(&mut out, &item.record, false),
+                (Body::Envelope, _) => json_line::write_record(&mut out, &item.record, false),
                 (Body::Payload, None) => out.extend_from_slice(b"null"),
                 (Body::Payload, Some(value)) if json_line::is_json(value) => match form {
                     BatchForm::Array => out.extend_from_slice(value),
@@ -107,7 +109,7 @@ impl RequestMaker {
     }
 
     /// Builds the headers for a request with this body. `now` is the time of this attempt, in seconds since 1970.
-    pub(super) fn headers(&self, items: &[QueuedRecord], body: &[u8], now: u64) -> HeaderMap {
+    pub(super) fn build_headers(&self, items: &[QueuedRecord], body: &[u8], now: u64) -> HeaderMap {
         let mut headers = HeaderMap::new();
         let default = match self.batch {
             Some(BatchForm::Lines) => "application/x-ndjson",
@@ -123,7 +125,7 @@ impl RequestMaker {
             if self.body == Body::Payload {
                 add_record_headers(&mut headers, &item.record);
             }
-            self.sign(&mut headers, &item.record, body, now);
+            self.add_signature_headers(&mut headers, &item.record, body, now);
         }
         for name in self.headers.keys() {
             headers.remove(name);
@@ -134,12 +136,12 @@ impl RequestMaker {
 
     /// Signs a single event according to Standard Webhooks: https://github.com/standard-webhooks/standard-webhooks
     /// (spec, "Signature scheme").
-    fn sign(&self, headers: &mut HeaderMap, record: &Record, body: &[u8], now: u64) {
+    fn add_signature_headers(&self, headers: &mut HeaderMap, record: &Record, body: &[u8], now: u64) {
         if self.secrets.is_empty() {
             return;
         }
         let id = record.about.as_ref().map_or("", |about| about.event_id.as_str());
-        let id = encoded(id.as_bytes(), |_| false);
+        let id = percent_encode_header(id.as_bytes(), |_| false);
         let keys = self
             .secrets
             .iter()
@@ -182,7 +184,7 @@ fn signing_keys(secret: &str) -> impl Iterator<Item = Vec<u8>> {
 }
 
 /// Creates a header value that is marked as sensitive, so that it stays out of logs.
-fn secret_value(text: &str) -> Option<HeaderValue> {
+fn sensitive_header_value(text: &str) -> Option<HeaderValue> {
     let mut value = HeaderValue::from_str(text).ok()?;
     value.set_sensitive(true);
     Some(value)
@@ -204,8 +206,8 @@ fn add_record_headers(headers: &mut HeaderMap, record: &Record) {
             continue;
         }
         let text = match is_attribute {
-            true => encoded(value, |byte| b" \"".contains(&byte)),
-            false => encoded(value, |_| false),
+            true => percent_encode_header(value, |byte| b" \"".contains(&byte)),
+            false => percent_encode_header(value, |_| false),
         };
         let Ok(value) = HeaderValue::from_str(&text) else {
             continue;
@@ -223,7 +225,7 @@ fn add_record_headers(headers: &mut HeaderMap, record: &Record) {
 /// Percent-encodes a header value. Printable ASCII stays unchanged, except for `%`, a leading or trailing space (which
 /// HTTP would drop), and the bytes that `more` selects. CloudEvents also requires spaces and double quotes in
 /// attributes to be encoded (HTTP binding 1.0.2, 3.1.3.2).
-fn encoded(value: &[u8], more: impl Fn(u8) -> bool) -> String {
+fn percent_encode_header(value: &[u8], more: impl Fn(u8) -> bool) -> String {
     let last = value.len().saturating_sub(1);
     let mut out = String::with_capacity(value.len());
     for (index, &byte) in value.iter().enumerate() {

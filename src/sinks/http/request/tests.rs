@@ -45,7 +45,7 @@ fn item(value: Option<&'static [u8]>, headers: &[(&str, Option<&'static [u8]>)])
 
 fn body(requests: &RequestMaker, values: &[&'static [u8]]) -> Result<String, NotBatchable> {
     let items: Vec<QueuedRecord> = values.iter().map(|value| item(Some(value), &[])).collect();
-    let body = requests.body(&items)?;
+    let body = requests.build_body(&items)?;
     Ok(String::from_utf8(body.to_vec()).unwrap())
 }
 
@@ -53,10 +53,10 @@ fn body(requests: &RequestMaker, values: &[&'static [u8]]) -> Result<String, Not
 fn the_body_of_a_single_event_is_its_unchanged_value() {
     let requests = requests(Body::Payload, None);
     assert_eq!(
-        requests.body(&[item(Some(b"\xff{ "), &[])]).unwrap(),
+        requests.build_body(&[item(Some(b"\xff{ "), &[])]).unwrap(),
         Bytes::from_static(b"\xff{ ")
     );
-    assert_eq!(requests.body(&[item(None, &[])]).unwrap(), Bytes::new());
+    assert_eq!(requests.build_body(&[item(None, &[])]).unwrap(), Bytes::new());
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn event_headers_become_request_headers_where_http_allows() {
             ("ce_type", Some(b"a \"b\"")),
         ],
     );
-    let headers = requests.headers(std::slice::from_ref(&item), b"{}", 0);
+    let headers = requests.build_headers(std::slice::from_ref(&item), b"{}", 0);
     let all = |name: &str| {
         headers
             .get_all(name)
@@ -113,7 +113,7 @@ fn event_headers_become_request_headers_where_http_allows() {
     assert_eq!(all("x-odd"), ["%2050%25 %C3%A9%0A%20"]);
     assert_eq!(all("ce-type"), ["a%20%22b%22"]);
     assert_eq!(headers.len(), 7);
-    let none = super::tests::requests(Body::Envelope, None).headers(&[item], b"{}", 0);
+    let none = super::tests::requests(Body::Envelope, None).build_headers(&[item], b"{}", 0);
     assert_eq!(none.len(), 1, "they are in the body: {none:?}");
 }
 
@@ -127,8 +127,8 @@ fn a_signature_is_the_one_of_the_specifications_example() {
     };
     let mut item = item(Some(b"{\"test\": 2432232314}"), &[]);
     item.record.about.as_mut().unwrap().event_id = "msg_p5jXN8AQM9LWM0D4loKWxJek".to_owned();
-    let body = requests.body(std::slice::from_ref(&item)).unwrap();
-    let headers = requests.headers(&[item], &body, 1_614_265_330);
+    let body = requests.build_body(std::slice::from_ref(&item)).unwrap();
+    let headers = requests.build_headers(&[item], &body, 1_614_265_330);
     let text = |name| headers[name].to_str().unwrap();
     assert_eq!(
         (text("webhook-id"), text("webhook-timestamp")),
@@ -162,7 +162,7 @@ fn authentication_is_kept_out_of_logs() {
         ("{type: bearer, token: t0ken}", "Bearer t0ken"),
     ] {
         let requests = RequestMaker::new(&config(auth));
-        let headers = requests.headers(&[item(None, &[])], b"", 0);
+        let headers = requests.build_headers(&[item(None, &[])], b"", 0);
         assert_eq!(headers[AUTHORIZATION].to_str().unwrap(), expected);
         assert!(!format!("{headers:?}{requests:?}").contains("t0ken"), "{headers:?}");
     }
@@ -176,7 +176,7 @@ fn a_base64_secret_without_its_prefix_signs_both_ways() {
             secrets: vec![secret.into()],
             ..requests(Body::Payload, None)
         };
-        requests.headers(&[item(None, &[])], b"1", 1)["webhook-signature"]
+        requests.build_headers(&[item(None, &[])], b"1", 1)["webhook-signature"]
             .to_str()
             .unwrap()
             .to_owned()
@@ -194,7 +194,7 @@ fn an_array_of_cloud_events_has_the_content_type_of_a_batch() {
         )
     };
     let content_type = |items: &[QueuedRecord]| {
-        requests(Body::Payload, Some(BatchForm::Array)).headers(items, b"", 0)[CONTENT_TYPE].clone()
+        requests(Body::Payload, Some(BatchForm::Array)).build_headers(items, b"", 0)[CONTENT_TYPE].clone()
     };
     assert_eq!(content_type(&[event(), event()]), "application/cloudevents-batch+json");
     assert_eq!(content_type(&[event(), item(Some(b"{}"), &[])]), "application/json");

@@ -49,7 +49,7 @@ enum ClusterFinding {
 }
 
 /// Keeps the cause of the producer's wait up to date, until the producer is gone.
-pub(super) async fn watch(producer: Weak<Producer>, config: Arc<config::Kafka>, admin: AdminOnDemand) {
+pub(super) async fn watch_for_stalls(producer: Weak<Producer>, config: Arc<config::Kafka>, admin: AdminOnDemand) {
     let mut looks = 0_u32;
     loop {
         sleep(LOOK).await;
@@ -62,34 +62,35 @@ pub(super) async fn watch(producer: Weak<Producer>, config: Arc<config::Kafka>, 
             };
             let obstacle = context.obstacle();
             let is_stalled = looks > 0 || matches!(obstacle, Some(Obstacle::SlowCall(_)));
-            if !is_stalled && obstacle != Some(Obstacle::NoAnswer) && !context.has_cause() {
+            if !is_stalled && obstacle != Some(Obstacle::NoAnswer) && !context.has_wait_cause() {
                 continue;
             }
             if producer.certificates.have_changed() {
-                return context.start_over(RENEWED.to_owned());
+                return context.request_sink_restart(RENEWED.to_owned());
             }
             is_stalled.then(|| Stall {
-                destinations: context.destinations().clone(),
-                suspect: Some(context.pulse.largest_old()).filter(|bytes| *bytes > 0 && looks >= SUSPECT_AFTER),
+                destinations: context.lock_destinations().clone(),
+                suspect: Some(context.pulse.largest_old_record_bytes())
+                    .filter(|bytes| *bytes > 0 && looks >= SUSPECT_AFTER),
             })
         };
         let (config, admin) = (Arc::clone(&config), admin.clone());
-        let found = tokio::task::spawn_blocking(move || diagnose(&config, &admin, stall.as_ref())).await;
+        let found = tokio::task::spawn_blocking(move || diagnose_wait_cause(&config, &admin, stall.as_ref())).await;
         let Some(producer) = producer.upgrade() else { return };
         match found {
-            Ok(ClusterFinding::Answers(cause)) => producer.context().explain(cause),
-            Ok(ClusterFinding::LowerLimit(bytes)) => producer.context().start_over(format!(
+            Ok(ClusterFinding::Answers(cause)) => producer.context().set_wait_cause(cause),
+            Ok(ClusterFinding::LowerLimit(bytes)) => producer.context().request_sink_restart(format!(
                 "the brokers turned out to accept requests of at most {bytes} bytes; the records in flight are sent \
                  again"
             )),
-            Ok(ClusterFinding::NoAnswer) | Err(_) => producer.context().withdraw_cause(),
+            Ok(ClusterFinding::NoAnswer) | Err(_) => producer.context().withdraw_wait_cause(),
         }
     }
 }
 
 /// Queries the cluster for the reason why the producer waits. This call blocks.
-fn diagnose(kafka: &config::Kafka, admin: &AdminOnDemand, stall: Option<&Stall>) -> ClusterFinding {
-    let metadata = match reachability::metadata(kafka, LOOK * 2) {
+fn diagnose_wait_cause(kafka: &config::Kafka, admin: &AdminOnDemand, stall: Option<&Stall>) -> ClusterFinding {
+    let metadata = match reachability::fetch_cluster_metadata(kafka, LOOK * 2) {
         Ok(metadata) => metadata,
         Err(reachability::Unreached::NoAnswer(_)) => return ClusterFinding::NoAnswer,
         Err(reachability::Unreached::Advertised(fault)) => return ClusterFinding::Answers(Some(fault)),
@@ -98,11 +99,15 @@ fn diagnose(kafka: &config::Kafka, admin: &AdminOnDemand, stall: Option<&Stall>)
         return ClusterFinding::Answers(None);
     };
     // The admin client can only query brokers that it knows from its own metadata request.
-    let Some(admin) = admin.get().ok().filter(|admin| admin.cluster(None).is_ok()) else {
+    let Some(admin) = admin
+        .reuse_or_create()
+        .ok()
+        .filter(|admin| admin.fetch_metadata(None).is_ok())
+    else {
         return ClusterFinding::NoAnswer;
     };
-    let limit = request_limit::read(&admin, kafka, broker.id());
-    let shortage = replicas::first_shortage(&admin, &metadata, |name| destinations.topics.contains(name));
+    let limit = request_limit::read_request_limit(&admin, kafka, broker.id());
+    let shortage = replicas::find_replica_shortage(&admin, &metadata, |name| destinations.topics.contains(name));
     // The limit is lower than assumed if a broker was restarted with a lower limit, or did not tell its limit before.
     match (limit.filter(|limit| *limit < destinations.request_limit), shortage) {
         (Some(limit), _) => ClusterFinding::LowerLimit(limit),

@@ -28,13 +28,13 @@ pub(crate) struct Pulse {
 #[derive(Debug, Default)]
 struct Generation {
     outstanding: AtomicUsize,
-    /// Size in bytes of the largest record that was passed to `note_large`.
+    /// Size in bytes of the largest record that was passed to `note_large_record`.
     largest: AtomicU64,
 }
 
 impl Pulse {
     /// Counts a record that is about to be sent. Returns the opaque value to send it with.
-    pub(crate) fn sending(&self, opaque: usize) -> usize {
+    pub(crate) fn track_record(&self, opaque: usize) -> usize {
         let opaque = match self.is_second_young.load(Ordering::Relaxed) {
             true => opaque | SECOND,
             false => opaque,
@@ -44,17 +44,17 @@ impl Pulse {
     }
 
     /// Notes the size of a record that is so large that it may be the cause of a stall.
-    pub(crate) fn note_large(&self, opaque: usize, bytes: u64) {
+    pub(crate) fn note_large_record(&self, opaque: usize, bytes: u64) {
         self.generation(opaque).largest.fetch_max(bytes, Ordering::Relaxed);
     }
 
     /// Stops counting a record, because its report arrived or the producer did not accept it.
-    pub(crate) fn ended(&self, opaque: usize) {
+    pub(crate) fn untrack_record(&self, opaque: usize) {
         self.generation(opaque).outstanding.fetch_sub(1, Ordering::AcqRel);
     }
 
     /// Records that were sent and not reported yet.
-    pub(crate) fn outstanding(&self) -> usize {
+    pub(crate) fn outstanding_count(&self) -> usize {
         let counts = self.generations.iter();
         counts
             .map(|generation| generation.outstanding.load(Ordering::Acquire))
@@ -63,7 +63,7 @@ impl Pulse {
 
     /// Whether a record from before the last swap still waits. If none does, the generations swap.
     pub(crate) fn has_old_records(&self) -> bool {
-        let old = self.old();
+        let old = self.old_generation();
         if old.outstanding.load(Ordering::Acquire) > 0 {
             return true;
         }
@@ -73,11 +73,11 @@ impl Pulse {
     }
 
     /// Bytes of the largest noted record in the old generation; 0 if there is none.
-    pub(crate) fn largest_old(&self) -> u64 {
-        self.old().largest.load(Ordering::Relaxed)
+    pub(crate) fn largest_old_record_bytes(&self) -> u64 {
+        self.old_generation().largest.load(Ordering::Relaxed)
     }
 
-    fn old(&self) -> &Generation {
+    fn old_generation(&self) -> &Generation {
         &self.generations[usize::from(!self.is_second_young.load(Ordering::Relaxed))]
     }
 
@@ -93,29 +93,29 @@ mod tests {
     #[test]
     fn one_waiting_record_is_noticed_while_others_go_on() {
         let pulse = Pulse::default();
-        let stuck = pulse.sending(0);
-        pulse.note_large(stuck, 2_000_000);
+        let stuck = pulse.track_record(0);
+        pulse.note_large_record(stuck, 2_000_000);
         assert!(!pulse.has_old_records());
         for seq in 1..5 {
-            let opaque = pulse.sending(seq);
-            assert_eq!((opaque & SEQ, pulse.outstanding()), (seq, 2));
-            pulse.ended(opaque);
+            let opaque = pulse.track_record(seq);
+            assert_eq!((opaque & SEQ, pulse.outstanding_count()), (seq, 2));
+            pulse.untrack_record(opaque);
             assert!(pulse.has_old_records());
         }
-        assert_eq!(pulse.largest_old(), 2_000_000);
-        pulse.ended(stuck);
+        assert_eq!(pulse.largest_old_record_bytes(), 2_000_000);
+        pulse.untrack_record(stuck);
         assert!(!pulse.has_old_records() && !pulse.has_old_records());
-        assert_eq!((pulse.outstanding(), pulse.largest_old()), (0, 0));
+        assert_eq!((pulse.outstanding_count(), pulse.largest_old_record_bytes()), (0, 0));
     }
 
     #[test]
     fn a_steady_stream_has_no_old_records() {
         let pulse = Pulse::default();
-        let mut before = pulse.sending(0);
+        let mut before = pulse.track_record(0);
         for seq in 1..5 {
             assert!(!pulse.has_old_records());
-            let next = pulse.sending(seq);
-            pulse.ended(std::mem::replace(&mut before, next));
+            let next = pulse.track_record(seq);
+            pulse.untrack_record(std::mem::replace(&mut before, next));
         }
     }
 }

@@ -12,7 +12,7 @@ use rdkafka::producer::{BaseProducer, DeliveryResult, Producer as _, ProducerCon
 use rdkafka::{ClientContext, Statistics};
 
 use crate::clients::kafka::brokers::Brokers;
-use crate::clients::kafka::connection::{Trouble, client_config, no_answer};
+use crate::clients::kafka::connection::{Trouble, client_config, no_answer_message};
 use crate::clients::kafka::login::TokenClient;
 use crate::clients::kafka::native::queue::Queue;
 use crate::clients::kafka::service::KafkaService;
@@ -51,7 +51,7 @@ impl ClientContext for ReportWatch {
     }
 
     fn error(&self, error: KafkaError, reason: &str) {
-        if let Some(Trouble::Refused(text)) = Trouble::of(&error, reason, &self.brokers) {
+        if let Some(Trouble::Refused(text)) = Trouble::from_error(&error, reason, &self.brokers) {
             self.refusal.get_or_init(|| text);
         }
     }
@@ -70,9 +70,9 @@ impl ProducerContext for ReportWatch {
 }
 
 /// Asks the configured brokers for the cluster's metadata, and tries the advertised addresses. This call blocks.
-pub(crate) fn metadata(kafka: &config::Kafka, patience: Duration) -> Result<Metadata, Unreached> {
+pub(crate) fn fetch_cluster_metadata(kafka: &config::Kafka, patience: Duration) -> Result<Metadata, Unreached> {
     let watch = ReportWatch {
-        brokers: Brokers::of(kafka),
+        brokers: Brokers::from_config(kafka),
         refusal: OnceLock::new(),
         learned: Mutex::default(),
     };
@@ -87,7 +87,7 @@ pub(crate) fn metadata(kafka: &config::Kafka, patience: Duration) -> Result<Meta
         if let Ok(metadata) = client.client().fetch_metadata(None, limit) {
             let advertised = metadata.brokers().iter();
             let advertised = advertised.map(|broker| format!("{}:{}", broker.host(), broker.port()));
-            return try_advertised(advertised.collect(), &kafka.brokers).map(|()| metadata);
+            return check_advertised_addresses(advertised.collect(), &kafka.brokers).map(|()| metadata);
         }
         while !reports.is_empty() {
             client.poll(Duration::ZERO);
@@ -98,14 +98,14 @@ pub(crate) fn metadata(kafka: &config::Kafka, patience: Duration) -> Result<Meta
         // librdkafka asks for the brokers by itself. After that answer it closes the connection to the configured
         // address, and our request is lost if its answer has not arrived yet.
         let learned = watch.learned.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        try_advertised(learned, &kafka.brokers)?;
+        check_advertised_addresses(learned, &kafka.brokers)?;
         limit = deadline.saturating_duration_since(Instant::now());
     }
-    Err(Unreached::NoAnswer(no_answer(&Brokers::of(kafka))))
+    Err(Unreached::NoAnswer(no_answer_message(&Brokers::from_config(kafka))))
 }
 
 /// Fails if there are advertised addresses, and none accepts a connection.
-fn try_advertised(mut advertised: Vec<String>, brokers: &str) -> Result<(), Unreached> {
+fn check_advertised_addresses(mut advertised: Vec<String>, brokers: &str) -> Result<(), Unreached> {
     if advertised.is_empty() || advertised.iter().any(|address| takes_connections(address)) {
         return Ok(());
     }
@@ -114,7 +114,7 @@ fn try_advertised(mut advertised: Vec<String>, brokers: &str) -> Result<(), Unre
     Err(Unreached::Advertised(format!(
         "Kafka at {brokers} answers, but sends its clients to {advertised}, which cannot be reached from here. \
          Remedy: {}",
-        KafkaService::of_addresses(&advertised).advertised_remedy()
+        KafkaService::from_addresses(&advertised).advertised_address_remedy()
     )))
 }
 

@@ -30,7 +30,7 @@ impl ProducerStatistics {
     }
 
     /// The longest wait that a broker has imposed because of a quota; `None` if there was none.
-    pub(crate) fn throttle(&self) -> Option<Duration> {
+    pub(crate) fn longest_throttle_time(&self) -> Option<Duration> {
         let longest = self.brokers.values().map(|broker| broker.throttle.max).max()?;
         (longest > 0).then(|| Duration::from_millis(longest.unsigned_abs()))
     }

@@ -30,21 +30,21 @@ impl TransactionBudget {
     }
 
     /// The budget grows slowly, because a broker makes the next request wait for the bytes of this one.
-    pub(crate) fn committed(&self, bytes: u64, took: Duration) {
+    pub(crate) fn adjust_after_commit(&self, bytes: u64, took: Duration) {
         if took > self.timeout / 4 {
-            self.set(bytes / 2);
+            self.set_bytes(bytes / 2);
         } else if self.is_spent_by(bytes) {
-            self.set(bytes + bytes / 4);
+            self.set_bytes(bytes + bytes / 4);
         }
     }
 
-    pub(crate) fn failed(&self, bytes: u64, took: Duration) {
+    pub(crate) fn adjust_after_failure(&self, bytes: u64, took: Duration) {
         if took > self.timeout / 2 {
-            self.set((bytes / 4).min(self.first));
+            self.set_bytes((bytes / 4).min(self.first));
         }
     }
 
-    fn set(&self, bytes: u64) {
+    fn set_bytes(&self, bytes: u64) {
         self.bytes.store(bytes.max(SLOWEST_RATE), Ordering::Relaxed);
     }
 }
@@ -58,13 +58,13 @@ mod tests {
         let timeout = Duration::from_secs(60);
         let budget = TransactionBudget::new(timeout);
         let bytes = || budget.bytes.load(Ordering::Relaxed);
-        (0..20).for_each(|_| budget.committed(bytes(), Duration::from_millis(100)));
+        (0..20).for_each(|_| budget.adjust_after_commit(bytes(), Duration::from_millis(100)));
         assert!(bytes() > 50 << 20);
-        budget.failed(bytes(), timeout);
+        budget.adjust_after_failure(bytes(), timeout);
         for _ in 0..100 {
             let took = Duration::from_secs(bytes() / 100_000);
             assert!(took < timeout / 2);
-            budget.committed(bytes(), took);
+            budget.adjust_after_commit(bytes(), took);
         }
     }
 }

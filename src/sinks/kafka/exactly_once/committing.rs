@@ -74,14 +74,14 @@ enum Call {
 
 impl Call {
     /// Names the call in error messages.
-    fn action(self) -> &'static str {
+    fn action_text(self) -> &'static str {
         match self {
             Self::Init => "begin Kafka transactions",
             Self::Commit { .. } => "commit the Kafka transaction",
         }
     }
 
-    fn trouble(self, transactional_id: &str, code: RDKafkaErrorCode) -> String {
+    fn still_waiting_text(self, transactional_id: &str, code: RDKafkaErrorCode) -> String {
         match self {
             Self::Init => format!("still waiting for Kafka to begin transactions for `{transactional_id}`: {code}"),
             Self::Commit { .. } => {
@@ -90,7 +90,7 @@ impl Call {
         }
     }
 
-    fn make(self, producer: &Producer, timeout: Duration) -> Result<(), TransactionError> {
+    fn execute(self, producer: &Producer, timeout: Duration) -> Result<(), TransactionError> {
         match self {
             Self::Init => transaction::init(&**producer, timeout),
             Self::Commit { .. } => {
@@ -98,7 +98,7 @@ impl Call {
                 // delivered.
                 transaction::flush(&**producer, timeout)?;
                 match producer.context().unwritten.load(Ordering::Acquire) {
-                    false => transaction::commit(&**producer, timeout),
+                    false => transaction::commit_transaction(&**producer, timeout),
                     true => Err(TransactionError {
                         kind: TransactionErrorKind::Abortable,
                         code: RDKafkaErrorCode::Inconsistent,
@@ -125,7 +125,7 @@ impl Transactions {
     }
 
     /// Notes that the producer accepted a record, so the transaction needs a commit.
-    pub(crate) fn taken(&mut self, bytes: u64) {
+    pub(crate) fn note_record_taken(&mut self, bytes: u64) {
         self.open = true;
         self.filled.get_or_insert_with(|| (0, Instant::now())).0 += bytes;
     }
@@ -141,31 +141,37 @@ impl Transactions {
     }
 
     /// Starts to initialise transactions, which fences older producers with the same transactional id.
-    pub(crate) fn init(&mut self, producer: &SharedProducer) {
+    pub(crate) fn start_init(&mut self, producer: &SharedProducer) {
         // No time limit: the instance waits for its brokers however long they are down.
-        self.call(Call::Init, producer, None);
+        self.spawn_call(Call::Init, producer, None);
     }
 
     /// Adds the checkpoint to the transaction and starts the commit.
-    pub(crate) fn commit(&mut self, producer: &SharedProducer, seq: Seq, position: &Position) {
-        if let Err(error) = self.produce(producer, seq, position) {
+    pub(crate) fn start_commit(&mut self, producer: &SharedProducer, seq: Seq, position: &Position) {
+        if let Err(error) = self.produce_checkpoint(producer, seq, position) {
             self.failed = Some(error);
             return;
         }
         self.open = true;
         // Give up after the transaction timeout: by then the brokers have aborted the transaction, or never knew of it.
-        self.call(Call::Commit { last: seq }, producer, Some(self.timeout));
+        self.spawn_call(Call::Commit { last: seq }, producer, Some(self.timeout));
     }
 
-    fn produce(&self, producer: &SharedProducer, seq: Seq, position: &Position) -> Result<(), KafkaSinkError> {
+    fn produce_checkpoint(
+        &self,
+        producer: &SharedProducer,
+        seq: Seq,
+        position: &Position,
+    ) -> Result<(), KafkaSinkError> {
         const ACTION: &str = "save the checkpoint";
         let PositionTarget { topic, heading, .. } = &self.positions;
-        let record = PositionRecord::new(&heading.document(position)).map_err(|error| KafkaSinkError::Transaction {
-            action: ACTION,
-            reason: error.to_string(),
-        })?;
+        let record =
+            PositionRecord::new(&heading.build_document(position)).map_err(|error| KafkaSinkError::Transaction {
+                action: ACTION,
+                reason: error.to_string(),
+            })?;
         let context = producer.context();
-        let opaque = context.pulse.sending(seq.0 as usize | POSITION);
+        let opaque = context.pulse.track_record(seq.0 as usize | POSITION);
         let message = BaseRecord::with_opaque_to(&topic.name, opaque)
             .partition(PARTITION)
             .key(&record.key)
@@ -173,7 +179,7 @@ impl Transactions {
         let Err((error, _)) = producer.send(message) else {
             return Ok(());
         };
-        context.pulse.ended(opaque);
+        context.pulse.untrack_record(opaque);
         let code = error.rdkafka_error_code();
         let cause = match code {
             // A failed transaction accepts no more records. Trying to begin a new transaction returns the cause of the
@@ -192,17 +198,17 @@ impl Transactions {
 
     /// Retries a call on a blocking thread until its outcome is known. If the call succeeds, begins the next
     /// transaction.
-    fn call(&mut self, call: Call, producer: &SharedProducer, patience: Option<Duration>) {
+    fn spawn_call(&mut self, call: Call, producer: &SharedProducer, patience: Option<Duration>) {
         let (producer, is_over) = (Arc::clone(producer), Arc::clone(&self.is_over));
         let id = self.transactional_id.clone();
         let task = tokio::task::spawn_blocking(move || {
             let context = producer.context();
             let mut is_reported = false;
-            let known = transaction::until_known(
+            let known = transaction::retry_until_outcome_known(
                 &is_over,
                 patience,
                 |timeout| match context.refusal() {
-                    None => call.make(&producer, timeout),
+                    None => call.execute(&producer, timeout),
                     Some(refusal) => Err(TransactionError {
                         kind: TransactionErrorKind::Fatal,
                         code: RDKafkaErrorCode::Authentication,
@@ -216,13 +222,13 @@ impl Transactions {
                     // If no broker answers at all, the status keeps showing that problem.
                     if !context.pulse.unreachable.load(Ordering::Relaxed) {
                         is_reported = true;
-                        context.report(Some(Obstacle::SlowCall(call.trouble(&id, error.code))));
+                        context.set_obstacle(Some(Obstacle::SlowCall(call.still_waiting_text(&id, error.code))));
                     }
                     context.pulse.doubted.store(true, Ordering::Relaxed);
                 },
             );
             if known.is_ok() && is_reported {
-                context.report(None);
+                context.set_obstacle(None);
             }
             known.and_then(|()| transaction::begin(&**producer))
         });
@@ -234,7 +240,7 @@ impl Transactions {
     /// # Errors
     /// When the call failed or its outcome is unknown. The records then count as uncommitted, and the next `init`
     /// settles the transaction.
-    pub(crate) async fn settled(&mut self, producer: &SharedProducer, acks: &Acks) -> Result<(), KafkaSinkError> {
+    pub(crate) async fn wait_for_call(&mut self, producer: &SharedProducer, acks: &Acks) -> Result<(), KafkaSinkError> {
         if let Some(error) = self.failed.take() {
             return Err(error);
         }
@@ -249,10 +255,10 @@ impl Transactions {
             (Ok(Ok(())), Call::Commit { last }) => {
                 self.open = false;
                 if let Some((bytes, begun)) = self.filled.take() {
-                    self.positions.budget.committed(bytes, begun.elapsed());
+                    self.positions.budget.adjust_after_commit(bytes, begun.elapsed());
                 }
                 failpoint::hit("after_commit");
-                acks.committed_through(last);
+                acks.report_committed_through(last);
                 Ok(())
             }
             (Ok(Err(error)), call) => match producer.context().refusal() {
@@ -262,7 +268,7 @@ impl Transactions {
                 Some(refusal) => Err(KafkaSinkError::Refused { text: refusal.text }),
                 None => Err(transaction_error(
                     error,
-                    call.action(),
+                    call.action_text(),
                     &self.transactional_id,
                     producer.context().asking.service(),
                 )),
@@ -274,7 +280,7 @@ impl Transactions {
     }
 
     /// Aborts the open transaction, so that readers need not wait for its timeout. A running commit is not interrupted.
-    pub(crate) async fn end(&mut self, producer: &SharedProducer, deadline: Instant) {
+    pub(crate) async fn abort_open_transaction(&mut self, producer: &SharedProducer, deadline: Instant) {
         self.is_over.store(true, Ordering::Relaxed);
         let deadline = deadline.max(Instant::now() + ABORT);
         if let Some(UnderWay { call, task }) = &mut self.under_way {
@@ -307,7 +313,7 @@ impl Transactions {
 impl Drop for Transactions {
     fn drop(&mut self) {
         if let Some((bytes, begun)) = self.filled {
-            self.positions.budget.failed(bytes, begun.elapsed());
+            self.positions.budget.adjust_after_failure(bytes, begun.elapsed());
         }
         self.is_over.store(true, Ordering::Relaxed);
     }

@@ -31,7 +31,7 @@ impl ExactlyOnce for KafkaSink {
 
     fn commit(&mut self, seq: Seq, position: &Position) {
         if let Some(transactions) = &mut self.transactions {
-            transactions.commit(&self.producer, seq, position);
+            transactions.start_commit(&self.producer, seq, position);
         }
     }
 }
@@ -42,50 +42,50 @@ impl KafkaSink {
             return Ok(());
         };
         // Check the checkpoint topic before fencing: an instance without access must not stop an instance that works.
-        let ready = self.checkpoint_topic(&transactions.positions.topic);
-        self.reports.during(ready).await?;
+        let ready = self.wait_for_checkpoint_topic(&transactions.positions.topic);
+        self.reports.handle_while_awaiting(ready).await?;
         let (producer, topic) = (Arc::clone(&self.producer), transactions.positions.topic.name.clone());
         let connected = tokio::task::spawn_blocking(move || {
             leave_configured_address(|limit| {
                 producer
                     .context()
                     .asking
-                    .metadata(producer.client(), Some(&topic), limit)
+                    .fetch_metadata(producer.client(), Some(&topic), limit)
             });
         });
         // This step only saves time, so its failure does not matter.
-        let _ = self.reports.during(connected).await;
+        let _ = self.reports.handle_while_awaiting(connected).await;
         if let Some(transactions) = &mut self.transactions {
-            transactions.init(&self.producer);
-            let settled = transactions.settled(&self.producer, &self.settings.acks);
-            self.reports.during(settled).await?;
+            transactions.start_init(&self.producer);
+            let settled = transactions.wait_for_call(&self.producer, &self.settings.acks);
+            self.reports.handle_while_awaiting(settled).await?;
         }
         Ok(())
     }
 
     /// Waits until the checkpoint topic exists.
-    async fn checkpoint_topic(&self, topic: &CheckpointTopic) -> Result<(), DeliveryError> {
+    async fn wait_for_checkpoint_topic(&self, topic: &CheckpointTopic) -> Result<(), DeliveryError> {
         let context = self.producer.context();
         loop {
             let (admin, wanted) = (self.admin.clone(), topic.clone());
             let looked = tokio::task::spawn_blocking(move || {
-                let admin = admin.get()?;
+                let admin = admin.reuse_or_create()?;
                 ensure_checkpoint_topic(&admin, &wanted).map(|()| admin.service())
             });
             let error = match looked.await {
                 Ok(Ok(service)) => {
                     context.asking.set_service(service);
                     context.note_topic(&Arc::from(topic.name.as_str()));
-                    context.report(None);
+                    context.set_obstacle(None);
                     return Ok(());
                 }
                 Ok(Err(error)) => error,
-                Err(panic) => crate::clients::kafka::metadata::unavailable(panic.to_string()).into(),
+                Err(panic) => crate::clients::kafka::metadata::unavailable_error(panic.to_string()).into(),
             };
             if let Some(refusal) = context.refusal() {
                 return Err(refusal);
             }
-            context.report(Some(error.into_obstacle()?));
+            context.set_obstacle(Some(error.into_obstacle()?));
             sleep(RETRY).await;
         }
     }

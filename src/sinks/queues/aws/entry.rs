@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 
 use crate::config::AwsConfig;
 use crate::model::record::{OrderingKey, Record};
-use crate::sinks::queues::message::{event_id, header_text, plain_id, repeat_id};
+use crate::sinks::queues::message::{dedup_id, event_id, header_text, printable_or_hashed_id};
 
 /// The attribute that says how the body was made of the record's value, if it is not the value itself.
 const ENCODING: &str = "tailpost-encoding";
@@ -38,44 +38,44 @@ pub(super) fn is_fifo(topic: &str) -> bool {
 
 impl<'a> AwsEntry<'a> {
     pub(super) fn new(record: &'a Record, config: &AwsConfig) -> Self {
-        let (body, encoding) = body(record.value.as_deref().unwrap_or_default());
+        let (body, encoding) = encode_body(record.value.as_deref().unwrap_or_default());
         let fifo = is_fifo(&record.topic).then(|| FifoIds {
             group: group_id(record),
-            deduplication: repeat_id(&config.id_prefix, record, LONGEST_ID),
+            deduplication: dedup_id(&config.id_prefix, record, LONGEST_ID),
         });
         Self {
             body,
-            attributes: attributes(record, encoding),
+            attributes: build_attributes(record, encoding),
             fifo,
         }
     }
 
     /// The size by which AWS judges the message.
-    pub(super) fn bytes(&self) -> u64 {
+    pub(super) fn byte_len(&self) -> u64 {
         let attribute = |(name, value): &(&str, Cow<'_, str>)| name.len() + "String".len() + value.len();
         (self.body.len() + self.attributes.iter().map(attribute).sum::<usize>()) as u64
     }
 }
 
-/// An upper bound for [`AwsEntry::bytes`] that is cheap to find.
-pub(super) fn most_bytes(record: &Record) -> u64 {
+/// An upper bound for [`AwsEntry::byte_len`] that is cheap to find.
+pub(super) fn max_entry_bytes(record: &Record) -> u64 {
     let value = record.value.as_deref().unwrap_or_default();
-    let body = as_text(value).map_or(value.len().div_ceil(3) * 4, str::len);
+    let body = as_xml_safe_text(value).map_or(value.len().div_ceil(3) * 4, str::len);
     // No byte of a header takes more than a JSON escape.
     let headers: usize = record.headers.iter().map(|header| 6 * header.byte_len() + 16).sum();
     (body + headers + 64) as u64
 }
 
 /// The value as text, if it has only the characters that XML allows.
-fn as_text(value: &[u8]) -> Option<&str> {
+fn as_xml_safe_text(value: &[u8]) -> Option<&str> {
     let is_allowed = |c: char| matches!(c, '\t' | '\n' | '\r' | ' '..='\u{FFFD}' | '\u{10000}'..);
     std::str::from_utf8(value)
         .ok()
         .filter(|text| text.chars().all(is_allowed))
 }
 
-fn body(value: &[u8]) -> (Cow<'_, str>, Option<&'static str>) {
-    match as_text(value) {
+fn encode_body(value: &[u8]) -> (Cow<'_, str>, Option<&'static str>) {
+    match as_xml_safe_text(value) {
         // AWS refuses an empty body.
         Some("") => (Cow::Borrowed("null"), Some("empty")),
         Some(text) => (Cow::Borrowed(text), None),
@@ -90,10 +90,10 @@ fn group_id(record: &Record) -> String {
         Some(OrderingKey::Source) => &b"tailpost"[..],
         Some(OrderingKey::Unordered) | None => event_id(record).as_bytes(),
     };
-    plain_id(group, LONGEST_ID)
+    printable_or_hashed_id(group, LONGEST_ID)
 }
 
-fn attributes<'a>(record: &'a Record, encoding: Option<&'static str>) -> Vec<(&'a str, Cow<'a, str>)> {
+fn build_attributes<'a>(record: &'a Record, encoding: Option<&'static str>) -> Vec<(&'a str, Cow<'a, str>)> {
     let mut own: Vec<(&str, Cow<'_, str>)> = encoding
         .map(|encoding| (ENCODING, encoding.into()))
         .into_iter()
@@ -155,9 +155,9 @@ mod tests {
                 timestamp_ms: 0,
                 about: None,
             };
-            let (body, encoding) = body(&value);
-            let entry = AwsEntry { body, attributes: attributes(&record, encoding), fifo: None };
-            prop_assert!(entry.bytes() <= most_bytes(&record));
+            let (body, encoding) = encode_body(&value);
+            let entry = AwsEntry { body, attributes: build_attributes(&record, encoding), fifo: None };
+            prop_assert!(entry.byte_len() <= max_entry_bytes(&record));
             prop_assert!(entry.attributes.len() <= MOST_ATTRIBUTES && !entry.body.is_empty());
             let read = match encoding {
                 None => entry.body.as_bytes().to_vec(),

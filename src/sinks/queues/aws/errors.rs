@@ -4,7 +4,7 @@
 
 use crate::clients::aws::AwsFailure;
 use crate::model::delivery::RecordFault;
-use crate::model::report::error_text::shown_text;
+use crate::model::report::error_text::one_line_excerpt;
 use crate::sinks::engine::{AnswerVerdict, Failed};
 
 /// Why a request failed as a whole.
@@ -22,7 +22,7 @@ impl From<AwsFailure> for CallError {
 
 impl CallError {
     /// For an answer that is not in the service's format, such as a proxy's error page.
-    pub(super) fn unreadable(status: u16) -> Self {
+    pub(super) fn unreadable_response(status: u16) -> Self {
         Self::Service(AwsError {
             code: format!("status {status} in an unknown format"),
             message: String::new(),
@@ -41,7 +41,7 @@ impl CallError {
     pub(super) fn verdict(&self, subject: &str) -> AnswerVerdict {
         match self {
             Self::Transport(AwsFailure::Unsent(error)) => error.clone().into(),
-            Self::Transport(AwsFailure::Cut(why)) => AnswerVerdict::later(Failed::Cut, why.clone()),
+            Self::Transport(AwsFailure::Cut(why)) => AnswerVerdict::retry_later(Failed::Cut, why.clone()),
             Self::Service(error) => error.verdict(subject),
         }
     }
@@ -144,24 +144,26 @@ impl AwsError {
             || (cause == AwsCause::Unknown && self.status.is_none());
         let sentence = self.message.lines().next().filter(|_| !may_quote_event);
         let quoted = sentence
-            .map(|sentence| format!(" (`{}`)", shown_text(sentence.as_bytes())))
+            .map(|sentence| format!(" (`{}`)", one_line_excerpt(sentence.as_bytes())))
             .unwrap_or_default();
         let why = format!(
             "{subject} answers {}{quoted}{}",
-            shown_text(self.code.as_bytes()),
+            one_line_excerpt(self.code.as_bytes()),
             cause.advice()
         );
         let verdict = match cause {
             AwsCause::TooLarge => AnswerVerdict::refused(RecordFault::TooLarge, why),
             AwsCause::BadMessage => AnswerVerdict::refused(RecordFault::Refused, why),
-            AwsCause::Missing => AnswerVerdict::later(Failed::Missing, why),
+            AwsCause::Missing => AnswerVerdict::retry_later(Failed::Missing, why),
             AwsCause::NoPermission | AwsCause::NoKeyPermission | AwsCause::BadCredentials => {
                 AnswerVerdict::forbidden(why)
             }
-            AwsCause::Throttled => AnswerVerdict::later(Failed::Overloaded, why),
-            AwsCause::Expired | AwsCause::UnusableKey | AwsCause::Unknown => AnswerVerdict::later(Failed::Busy, why),
+            AwsCause::Throttled => AnswerVerdict::retry_later(Failed::Overloaded, why),
+            AwsCause::Expired | AwsCause::UnusableKey | AwsCause::Unknown => {
+                AnswerVerdict::retry_later(Failed::Busy, why)
+            }
         };
-        verdict.with_words(if may_quote_event { &self.message } else { "" })
+        verdict.with_target_message(if may_quote_event { &self.message } else { "" })
     }
 }
 

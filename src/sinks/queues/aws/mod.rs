@@ -39,7 +39,10 @@ struct BatchAnswer {
 
 impl TargetClient for AwsSender {
     async fn connect(&self) -> Result<(), DeliveryError> {
-        self.client.lease(|_| true, connect(&self.config)).await?.keep();
+        self.client
+            .lease(|_| true, connect(&self.config))
+            .await?
+            .keep_connection();
         Ok(())
     }
 
@@ -55,24 +58,24 @@ impl TargetClient for AwsSender {
             .records()
             .map(|record| AwsEntry::new(record, &self.config))
             .collect();
-        let (subject, count) = (self.subject(topic), entries.len());
-        let sent = match self.refusal(topic, &entries) {
+        let (subject, count) = (self.describe_destination(topic), entries.len());
+        let sent = match self.check_name_and_size(topic, &entries) {
             Some(verdict) => {
-                client.keep();
+                client.keep_connection();
                 return Verdicts::All(verdict);
             }
-            None => self.send(&client, topic, &entries).await,
+            None => self.send_batch(&client, topic, &entries).await,
         };
         match sent.as_ref().map_err(CallError::cause) {
             Err(Some(AwsCause::Expired | AwsCause::BadCredentials | AwsCause::NoPermission)) => {
-                aws::doubt(&self.config.identity)
+                aws::force_credential_renewal(&self.config.identity)
             }
             // A new client reads the certificate files again.
             Err(None) => {}
-            _ => client.keep(),
+            _ => client.keep_connection(),
         }
         match sent {
-            Ok(answer) => Verdicts::Each((0..count).map(|id| answer.verdict(id, &subject)).collect()),
+            Ok(answer) => Verdicts::Each((0..count).map(|id| answer.entry_verdict(id, &subject)).collect()),
             Err(error) => match error.verdict(&subject) {
                 missing @ AnswerVerdict::Later {
                     how: Failed::Missing, ..
@@ -83,11 +86,11 @@ impl TargetClient for AwsSender {
     }
 
     fn name(&self, job: &Job) -> String {
-        self.subject(job.records().next().map_or("", |record| &record.topic))
+        self.describe_destination(job.records().next().map_or("", |record| &record.topic))
     }
 
     fn bytes_of(&self, record: &Record) -> u64 {
-        entry::most_bytes(record)
+        entry::max_entry_bytes(record)
     }
 }
 
@@ -101,7 +104,7 @@ impl AwsSender {
     }
 
     /// Names a queue or topic for messages.
-    fn subject(&self, topic: &str) -> String {
+    fn describe_destination(&self, topic: &str) -> String {
         match self.config.service {
             AwsService::Sqs => format!("SQS queue `{topic}`"),
             AwsService::Sns => format!("SNS topic `{topic}`"),
@@ -109,15 +112,18 @@ impl AwsSender {
     }
 
     /// Refuses a name or a size that the service would refuse. A record that is too large is alone in its batch.
-    fn refusal(&self, topic: &str, entries: &[AwsEntry<'_>]) -> Option<AnswerVerdict> {
-        if !AwsConfig::is_name(topic) {
+    fn check_name_and_size(&self, topic: &str, entries: &[AwsEntry<'_>]) -> Option<AnswerVerdict> {
+        if !AwsConfig::is_valid_target_name(topic) {
             let why = format!(
                 "the name of the event's queue or topic is not valid in AWS: expected {}",
                 AwsConfig::NAME
             );
             return Some(AnswerVerdict::refused(RecordFault::UnknownTopic, why));
         }
-        let (bytes, limit): (u64, _) = (entries.iter().map(AwsEntry::bytes).sum(), self.config.max_message_bytes);
+        let (bytes, limit): (u64, _) = (
+            entries.iter().map(AwsEntry::byte_len).sum(),
+            self.config.max_message_bytes,
+        );
         (bytes > limit).then(|| {
             let why = format!(
                 "the message has {bytes} bytes with its attributes, expected at most {limit} (`max_message_bytes`)"
@@ -126,7 +132,7 @@ impl AwsSender {
         })
     }
 
-    async fn send(
+    async fn send_batch(
         &self,
         client: &AwsClient,
         topic: &Arc<str>,
@@ -134,15 +140,20 @@ impl AwsSender {
     ) -> Result<BatchAnswer, CallError> {
         let url = match (self.config.service, self.config.account.as_deref()) {
             (AwsService::Sns, account) => {
-                return sns::publish(client, &sns::arn(client, account.unwrap_or_default(), topic), entries).await;
+                return sns::publish_batch(
+                    client,
+                    &sns::topic_arn(client, account.unwrap_or_default(), topic),
+                    entries,
+                )
+                .await;
             }
-            (AwsService::Sqs, Some(account)) => sqs::url_in(client, account, topic),
-            (AwsService::Sqs, None) => self.queue_url(client, topic).await?,
+            (AwsService::Sqs, Some(account)) => sqs::queue_url_in_account(client, account, topic),
+            (AwsService::Sqs, None) => self.resolve_queue_url(client, topic).await?,
         };
-        sqs::send(client, &url, entries).await
+        sqs::send_batch(client, &url, entries).await
     }
 
-    async fn queue_url(&self, client: &AwsClient, queue: &Arc<str>) -> Result<String, CallError> {
+    async fn resolve_queue_url(&self, client: &AwsClient, queue: &Arc<str>) -> Result<String, CallError> {
         let known = self
             .queue_urls
             .lock()
@@ -152,7 +163,7 @@ impl AwsSender {
         if let Some(url) = known {
             return Ok(url);
         }
-        let found = sqs::look_up(client, queue, None).await;
+        let found = sqs::look_up_queue_url(client, queue, None).await;
         let mut urls = self.queue_urls.lock().unwrap_or_else(PoisonError::into_inner);
         let url = match (found, urls.values().next().and_then(|url| url.rsplit_once('/'))) {
             // Without a permission, the look-up says that the queue is missing. Sending tells the two cases apart.
@@ -171,12 +182,12 @@ impl AwsSender {
 
 impl BatchAnswer {
     /// An entry that the answer does not name is not acknowledged.
-    fn verdict(&self, id: usize, subject: &str) -> AnswerVerdict {
+    fn entry_verdict(&self, id: usize, subject: &str) -> AnswerVerdict {
         let id = id.to_string();
         match self.failed.iter().find(|(failed, _)| *failed == id) {
             Some((_, error)) => error.verdict(subject),
             None if self.accepted.contains(&id) => AnswerVerdict::Accepted,
-            None => AnswerVerdict::later(
+            None => AnswerVerdict::retry_later(
                 Failed::Busy,
                 format!(
                     "{subject} does not answer for a message of the batch, expected a result. Remedy: check \

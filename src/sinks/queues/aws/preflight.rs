@@ -11,33 +11,39 @@ pub(in crate::sinks::queues) async fn preflight(
     config: &AwsConfig,
     pipeline: &Pipeline,
 ) -> Result<Vec<Finding>, DeliveryError> {
-    let (client, sender, topics) = (connect(config).await?, AwsSender::new(config), pipeline.named_topics());
+    let (client, sender, topics) = (
+        connect(config).await?,
+        AwsSender::new(config),
+        pipeline.literal_topics(),
+    );
     let mut findings = Vec::new();
     for name in pipeline
         .topic_patterns("FIELD")
         .union(&topics)
-        .filter(|name| !AwsConfig::is_name(name))
+        .filter(|name| !AwsConfig::is_valid_target_name(name))
     {
         let text = format!("is not valid in AWS. Remedy: give the processor {}", AwsConfig::NAME);
-        findings.push(Finding::bad(sender.subject(name).replace('`', ""), text));
+        findings.push(Finding::bad(sender.describe_destination(name).replace('`', ""), text));
     }
     if topics.is_empty() {
         let endpoint = format!("AWS {}", client.endpoint.origin().ascii_serialization());
         // The answer that a queue or topic is missing proves the endpoint and the credentials.
-        findings.push(match keeps_messages(&client, config, "tailpost-check").await {
-            Err(error) if error.cause() != Some(AwsCause::Missing) => {
-                lookup_failure_finding(config, endpoint, "the service", &error)
-            }
-            _ => Finding::good(endpoint, format!("accepts the credentials in region {}", client.region)),
-        });
+        findings.push(
+            match has_queue_or_subscribers(&client, config, "tailpost-check").await {
+                Err(error) if error.cause() != Some(AwsCause::Missing) => {
+                    lookup_failure_finding(config, endpoint, "the service", &error)
+                }
+                _ => Finding::good(endpoint, format!("accepts the credentials in region {}", client.region)),
+            },
+        );
     }
     for topic in &topics {
-        if !AwsConfig::is_name(topic) {
+        if !AwsConfig::is_valid_target_name(topic) {
             continue;
         }
-        let subject = sender.subject(topic);
+        let subject = sender.describe_destination(topic);
         let about = subject.replace('`', "");
-        let found = keeps_messages(&client, config, topic).await;
+        let found = has_queue_or_subscribers(&client, config, topic).await;
         if let Ok(false) = found {
             let text =
                 "has no confirmed subscription, so it acknowledges and drops each message. Remedy: subscribe first";
@@ -55,11 +61,13 @@ pub(in crate::sinks::queues) async fn preflight(
     Ok(findings)
 }
 
-async fn keeps_messages(client: &AwsClient, config: &AwsConfig, topic: &str) -> Result<bool, CallError> {
+async fn has_queue_or_subscribers(client: &AwsClient, config: &AwsConfig, topic: &str) -> Result<bool, CallError> {
     let account = config.account.as_deref();
     match config.service {
-        AwsService::Sqs => sqs::look_up(client, topic, account).await.map(|_| true),
-        AwsService::Sns => sns::has_subscribers(client, &sns::arn(client, account.unwrap_or_default(), topic)).await,
+        AwsService::Sqs => sqs::look_up_queue_url(client, topic, account).await.map(|_| true),
+        AwsService::Sns => {
+            sns::has_subscribers(client, &sns::topic_arn(client, account.unwrap_or_default(), topic)).await
+        }
     }
 }
 
@@ -72,6 +80,6 @@ fn lookup_failure_finding(config: &AwsConfig, about: String, subject: &str, erro
             "does not exist, or the role lacks `sqs:GetQueueUrl`, which sending does not need. Remedy: make sure that \
              the queue exists",
         ),
-        _ => Finding::bad(about, error.verdict(subject).why()),
+        _ => Finding::bad(about, error.verdict(subject).reason()),
     }
 }

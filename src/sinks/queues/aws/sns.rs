@@ -74,34 +74,39 @@ struct SnsForm(String);
 impl SnsForm {
     fn new(action: &str, arn: &str) -> Self {
         let mut form = Self(format!("Action={action}&Version=2010-03-31"));
-        form.add("TopicArn", arn);
+        form.add_field("TopicArn", arn);
         form
     }
 
-    fn add(&mut self, name: &str, value: &str) {
+    fn add_field(&mut self, name: &str, value: &str) {
         self.0.extend(["&", name, "="]);
         self.0.extend(utf8_percent_encode(value, RESERVED));
     }
 }
 
-pub(super) fn arn(client: &AwsClient, account: &str, topic: &str) -> String {
-    format!("arn:{}:sns:{}:{account}:{topic}", client.partition(), client.region)
+pub(super) fn topic_arn(client: &AwsClient, account: &str, topic: &str) -> String {
+    format!("arn:{}:sns:{}:{account}:{topic}", client.arn_partition(), client.region)
 }
 
 /// Returns false if the topic says that it has no subscription.
 pub(super) async fn has_subscribers(client: &AwsClient, arn: &str) -> Result<bool, CallError> {
-    let answer: AttributesResponse = call(client, SnsForm::new("GetTopicAttributes", arn)).await?;
+    let answer: AttributesResponse = call_api(client, SnsForm::new("GetTopicAttributes", arn)).await?;
     let attributes = answer.get_topic_attributes_result.attributes.entry;
     Ok(!attributes
         .iter()
         .any(|entry| entry.key == "SubscriptionsConfirmed" && entry.value == "0"))
 }
 
-pub(super) async fn publish(client: &AwsClient, arn: &str, entries: &[AwsEntry<'_>]) -> Result<BatchAnswer, CallError> {
+pub(super) async fn publish_batch(
+    client: &AwsClient,
+    arn: &str,
+    entries: &[AwsEntry<'_>],
+) -> Result<BatchAnswer, CallError> {
     let mut form = SnsForm::new("PublishBatch", arn);
     for (id, entry) in entries.iter().enumerate() {
-        let mut add =
-            |name: &str, value: &str| form.add(&format!("PublishBatchRequestEntries.member.{}.{name}", id + 1), value);
+        let mut add = |name: &str, value: &str| {
+            form.add_field(&format!("PublishBatchRequestEntries.member.{}.{name}", id + 1), value)
+        };
         add("Id", &id.to_string());
         add("Message", &entry.body);
         if let Some(ids) = &entry.fifo {
@@ -114,7 +119,9 @@ pub(super) async fn publish(client: &AwsClient, arn: &str, entries: &[AwsEntry<'
             add(&format!("MessageAttributes.entry.{number}.Value.StringValue"), value);
         }
     }
-    let results = call::<PublishBatchResponse>(client, form).await?.publish_batch_result;
+    let results = call_api::<PublishBatchResponse>(client, form)
+        .await?
+        .publish_batch_result;
     let failed = results.failed.member.into_iter().map(|result| {
         let error = AwsError {
             code: result.code,
@@ -129,13 +136,14 @@ pub(super) async fn publish(client: &AwsClient, arn: &str, entries: &[AwsEntry<'
     })
 }
 
-async fn call<T: DeserializeOwned>(client: &AwsClient, form: SnsForm) -> Result<T, CallError> {
+async fn call_api<T: DeserializeOwned>(client: &AwsClient, form: SnsForm) -> Result<T, CallError> {
     let headers = [("content-type", "application/x-www-form-urlencoded; charset=utf-8")];
     let (status, body) = client.post(&headers, form.0.into_bytes()).await?;
     if status == 200 {
-        return quick_xml::de::from_reader(&body[..]).map_err(|_| CallError::unreadable(status));
+        return quick_xml::de::from_reader(&body[..]).map_err(|_| CallError::unreadable_response(status));
     }
-    let ErrorResponse { error } = quick_xml::de::from_reader(&body[..]).map_err(|_| CallError::unreadable(status))?;
+    let ErrorResponse { error } =
+        quick_xml::de::from_reader(&body[..]).map_err(|_| CallError::unreadable_response(status))?;
     Err(CallError::Service(AwsError {
         code: error.code,
         message: error.message,

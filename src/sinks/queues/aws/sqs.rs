@@ -75,16 +75,20 @@ struct SqsError {
     message: String,
 }
 
-pub(super) fn url_in(client: &AwsClient, account: &str, queue: &str) -> String {
+pub(super) fn queue_url_in_account(client: &AwsClient, account: &str, queue: &str) -> String {
     format!("{}/{account}/{queue}", client.endpoint.as_str().trim_end_matches('/'))
 }
 
-pub(super) async fn look_up(client: &AwsClient, queue_name: &str, account: Option<&str>) -> Result<String, CallError> {
-    let found: FoundQueue = call(client, "AmazonSQS.GetQueueUrl", &GetQueueUrl { queue_name, account }).await?;
+pub(super) async fn look_up_queue_url(
+    client: &AwsClient,
+    queue_name: &str,
+    account: Option<&str>,
+) -> Result<String, CallError> {
+    let found: FoundQueue = call_api(client, "AmazonSQS.GetQueueUrl", &GetQueueUrl { queue_name, account }).await?;
     Ok(found.queue_url)
 }
 
-pub(super) async fn send(
+pub(super) async fn send_batch(
     client: &AwsClient,
     queue_url: &str,
     entries: &[AwsEntry<'_>],
@@ -109,7 +113,7 @@ pub(super) async fn send(
         }
     });
     let entries = entries.collect();
-    let results: SqsResults = call(
+    let results: SqsResults = call_api(
         client,
         "AmazonSQS.SendMessageBatch",
         &SendMessageBatch { queue_url, entries },
@@ -134,16 +138,20 @@ pub(super) async fn send(
     })
 }
 
-async fn call<T: DeserializeOwned>(client: &AwsClient, action: &str, request: &impl Serialize) -> Result<T, CallError> {
+async fn call_api<T: DeserializeOwned>(
+    client: &AwsClient,
+    action: &str,
+    request: &impl Serialize,
+) -> Result<T, CallError> {
     let headers = [("content-type", "application/x-amz-json-1.0"), ("x-amz-target", action)];
     // Texts can always be written as JSON.
     let (status, body) = client
         .post(&headers, serde_json::to_vec(request).unwrap_or_default())
         .await?;
     if status == 200 {
-        return serde_json::from_slice(&body).map_err(|_| CallError::unreadable(status));
+        return serde_json::from_slice(&body).map_err(|_| CallError::unreadable_response(status));
     }
-    let error: SqsError = serde_json::from_slice(&body).map_err(|_| CallError::unreadable(status))?;
+    let error: SqsError = serde_json::from_slice(&body).map_err(|_| CallError::unreadable_response(status))?;
     Err(CallError::Service(AwsError {
         code: error.kind.rsplit('#').next().unwrap_or_default().to_owned(),
         message: error.message,

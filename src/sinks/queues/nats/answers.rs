@@ -31,7 +31,7 @@ pub(super) enum StreamAnswer {
     NoStream,
 }
 
-pub(super) fn read(name: &str, subject: &str, answer: &[u8]) -> StreamAnswer {
+pub(super) fn parse_publish_answer(name: &str, subject: &str, answer: &[u8]) -> StreamAnswer {
     let (error, stream) = match serde_json::from_slice(answer) {
         Ok(PublishAnswer {
             error: Some(error),
@@ -51,7 +51,7 @@ pub(super) fn read(name: &str, subject: &str, answer: &[u8]) -> StreamAnswer {
                  does so after a stream was full. Remedy: wait for the stream's `duplicate_window`, or upgrade the \
                  servers"
             );
-            return StreamAnswer::Clear(AnswerVerdict::later(Failed::Busy, why));
+            return StreamAnswer::Clear(AnswerVerdict::retry_later(Failed::Busy, why));
         }
         _ => return StreamAnswer::NoStream,
     };
@@ -61,7 +61,7 @@ pub(super) fn read(name: &str, subject: &str, answer: &[u8]) -> StreamAnswer {
             error.description
         )
     };
-    let later = |how, remedy| AnswerVerdict::later(how, why(remedy));
+    let later = |how, remedy| AnswerVerdict::retry_later(how, why(remedy));
     let too_large = |remedy| AnswerVerdict::refused(RecordFault::TooLarge, why(remedy));
     StreamAnswer::Clear(match (error.code, error.err_code) {
         // These answers are about the event.
@@ -93,8 +93,11 @@ mod tests {
 
     #[test]
     fn only_a_stream_s_name_with_a_number_is_an_acknowledgement() {
-        assert_eq!(read("NATS", "a", br#"{"seq":1}"#), StreamAnswer::NoStream);
-        let unstored = read("NATS", "a", br#"{"stream":"A","seq":0,"duplicate":true}"#);
+        assert_eq!(
+            parse_publish_answer("NATS", "a", br#"{"seq":1}"#),
+            StreamAnswer::NoStream
+        );
+        let unstored = parse_publish_answer("NATS", "a", br#"{"stream":"A","seq":0,"duplicate":true}"#);
         assert!(matches!(unstored, StreamAnswer::Clear(AnswerVerdict::Later { .. })));
     }
 
@@ -102,7 +105,8 @@ mod tests {
     fn an_unknown_error_code_is_retried_as_busy() {
         for code in [10002, 10109, 19999] {
             let answer = format!(r#"{{"error":{{"code":400,"err_code":{code},"description":"own words"}}}}"#);
-            let StreamAnswer::Clear(AnswerVerdict::Later { how, why, .. }) = read("NATS", "a", answer.as_bytes())
+            let StreamAnswer::Clear(AnswerVerdict::Later { how, why, .. }) =
+                parse_publish_answer("NATS", "a", answer.as_bytes())
             else {
                 panic!("{code}")
             };

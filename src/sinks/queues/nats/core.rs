@@ -2,8 +2,8 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use super::{headers, refusal_of_subject, too_large};
-use crate::clients::nats::{CorePublisher, violation};
+use super::{build_headers, refuse_invalid_subject, too_large_verdict};
+use crate::clients::nats::{CorePublisher, permission_error};
 use crate::config::NatsConfig;
 use crate::model::delivery::DeliveryError;
 use crate::model::record::Record;
@@ -27,10 +27,13 @@ impl TargetClient for CoreClient {
             Ok(publisher) => publisher,
             Err(error) => return Verdicts::All(error.into()),
         };
-        let mut verdicts: Vec<_> = job.records().map(|record| self.add(&mut publisher, record)).collect();
-        let mut violations = match publisher.send(&self.config).await {
+        let mut verdicts: Vec<_> = job
+            .records()
+            .map(|record| self.add_record(&mut publisher, record))
+            .collect();
+        let mut violations = match publisher.flush_messages(&self.config).await {
             Ok(violations) => violations,
-            Err(error) => return Verdicts::All(AnswerVerdict::cut(&self.name, &error)),
+            Err(error) => return Verdicts::All(AnswerVerdict::connection_broken(&self.name, &error)),
         };
         if violations.is_empty() {
             self.return_publisher(publisher);
@@ -45,7 +48,7 @@ impl TargetClient for CoreClient {
                 .zip(&verdicts)
                 .filter(|(_, verdict)| **verdict == AnswerVerdict::Accepted);
             let is_explained = sent.filter(|(record, _)| is_named(record)).count() == same.len();
-            let why = violation(&self.name, error).map_or_else(|| error.clone(), |error| error.text);
+            let why = permission_error(&self.name, error).map_or_else(|| error.clone(), |error| error.text);
             for (record, verdict) in job.records().zip(&mut verdicts) {
                 if *verdict == AnswerVerdict::Accepted && (!is_explained || is_named(record)) {
                     *verdict = AnswerVerdict::forbidden(why.clone());
@@ -69,17 +72,17 @@ impl CoreClient {
         }
     }
 
-    fn add(&self, publisher: &mut CorePublisher, record: &Record) -> AnswerVerdict {
-        if let Some(verdict) = refusal_of_subject(&record.topic) {
+    fn add_record(&self, publisher: &mut CorePublisher, record: &Record) -> AnswerVerdict {
+        if let Some(verdict) = refuse_invalid_subject(&record.topic) {
             return verdict;
         }
-        match publisher.add(
+        match publisher.buffer_message(
             &record.topic,
-            &headers(&self.config, record),
+            &build_headers(&self.config, record),
             record.value.as_deref().unwrap_or_default(),
         ) {
             true => AnswerVerdict::Accepted,
-            false => too_large(&self.name, record, publisher.max_payload()),
+            false => too_large_verdict(&self.name, record, publisher.max_payload()),
         }
     }
 

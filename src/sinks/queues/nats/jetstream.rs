@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::answers::{self, StreamAnswer};
 use super::sight::StreamSight;
-use super::{headers, no_stream, refusal_of_subject, too_large};
+use super::{build_headers, no_stream_text, refuse_invalid_subject, too_large_verdict};
 use crate::clients::nats::{NatsConnection, header_bytes};
 use crate::config::NatsConfig;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
@@ -41,41 +41,41 @@ type Lookups<'a> = HashMap<&'a str, Result<bool, DeliveryError>>;
 
 impl TargetClient for JetstreamClient {
     async fn connect(&self) -> Result<(), DeliveryError> {
-        self.lease(&self.connection).await?.keep();
+        self.lease_connection(&self.connection).await?.keep_connection();
         Ok(())
     }
 
     async fn attempt(&self, job: &Job) -> Verdicts {
         // The engine's own time limit would also discard the answers that have come.
         let end = Instant::now() + self.attempt_timeout.mul_f64(0.95);
-        let connection = match self.lease(&self.connection).await {
+        let connection = match self.lease_connection(&self.connection).await {
             Ok(connection) => connection,
             Err(error) => return Verdicts::All(error.into()),
         };
         let (mut answers, mut lookups) = (vec![None; job.items.len()], Lookups::new());
         let failure = tokio::select! {
             biased; // answers that have arrived count, even if the connection failed after them
-            _ = timeout_at(end, self.store_all(&connection, job, &mut answers, &mut lookups)) => None,
-            error = connection.failed() => Some(error),
+            _ = timeout_at(end, self.publish_job(&connection, job, &mut answers, &mut lookups)) => None,
+            error = connection.wait_for_failure() => Some(error),
         };
-        connection.learn_servers(&self.config);
+        connection.update_known_servers(&self.config);
         // A server that is cut off from its cluster still takes connections.
         let may_be_cut_off = answers
             .iter()
             .all(|answer| matches!(answer, None | Some(StreamAnswer::NoStream)))
             && lookups.values().all(Result::is_err);
-        self.config.servers.doubt_order(may_be_cut_off);
+        self.config.servers.set_random_first_server(may_be_cut_off);
         // The library would remember an unanswered request for as long as its connection lives.
         if !may_be_cut_off && answers.iter().all(Option::is_some) {
-            connection.keep();
+            connection.keep_connection();
         }
         let verdict = |(record, answer): (&Record, _)| match (answer, &failure) {
             (Some(StreamAnswer::Clear(verdict) | StreamAnswer::NoRoom { otherwise: verdict, .. }), _) => verdict,
             (None, Some(error)) if error.kind == DeliveryErrorKind::Refused => {
                 AnswerVerdict::forbidden(error.text.clone())
             }
-            (None, Some(error)) => AnswerVerdict::later(Failed::Cut, error.text.clone()),
-            (answer, _) => self.without_stream(&record.topic, answer.is_none(), &lookups),
+            (None, Some(error)) => AnswerVerdict::retry_later(Failed::Cut, error.text.clone()),
+            (answer, _) => self.no_stream_verdict(&record.topic, answer.is_none(), &lookups),
         };
         Verdicts::Each(job.records().zip(answers).map(verdict).collect())
     }
@@ -97,7 +97,7 @@ impl JetstreamClient {
         }
     }
 
-    async fn lease<'a>(
+    async fn lease_connection<'a>(
         &self,
         shared: &'a SharedConnection<NatsConnection>,
     ) -> Result<Lease<'a, NatsConnection>, DeliveryError> {
@@ -107,7 +107,7 @@ impl JetstreamClient {
     }
 
     /// Fills in each answer as it comes, so a cancelled call leaves those that came.
-    async fn store_all<'a>(
+    async fn publish_job<'a>(
         &self,
         connection: &NatsConnection,
         job: &'a Job,
@@ -116,7 +116,7 @@ impl JetstreamClient {
     ) {
         let mut waiting = FuturesUnordered::new();
         for (at, record) in job.records().enumerate() {
-            waiting.push(async move { (at, self.store(connection, record).await) });
+            waiting.push(async move { (at, self.publish_record(connection, record).await) });
         }
         let silent_at = Instant::now() + SILENCE.min(self.attempt_timeout / 3);
         let _ = timeout_at(silent_at, async {
@@ -132,9 +132,12 @@ impl JetstreamClient {
             }
         }
         if !subjects.is_empty() {
-            *lookups = timeout_at(Instant::now() + self.attempt_timeout / 3, self.look_up(subjects))
-                .await
-                .unwrap_or_default();
+            *lookups = timeout_at(
+                Instant::now() + self.attempt_timeout / 3,
+                self.look_up_streams(subjects),
+            )
+            .await
+            .unwrap_or_default();
         }
         let is_awaited = |at: usize| lookups.get(&*job.items[at].record.topic) != Some(&Ok(false));
         let mut awaited = (0..answers.len())
@@ -148,44 +151,52 @@ impl JetstreamClient {
         }
         self.refuse_oversized(job, answers).await;
         if let Some((record, Some(StreamAnswer::Clear(AnswerVerdict::Accepted)))) = job.records().zip(&*answers).next()
-            && self.sight().wants(&record.topic)
+            && self.lock_stream_sight().try_sample_subject(&record.topic)
         {
-            let found = self.look_up([&*record.topic].into()).await;
-            self.sight().learn(found.into_values().flatten().next());
+            let found = self.look_up_streams([&*record.topic].into()).await;
+            self.lock_stream_sight()
+                .note_lookup_result(found.into_values().flatten().next());
         }
     }
 
-    fn sight(&self) -> MutexGuard<'_, StreamSight> {
+    fn lock_stream_sight(&self) -> MutexGuard<'_, StreamSight> {
         self.sight.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn store(&self, connection: &NatsConnection, record: &Record) -> StreamAnswer {
-        if let Some(verdict) = refusal_of_subject(&record.topic) {
+    async fn publish_record(&self, connection: &NatsConnection, record: &Record) -> StreamAnswer {
+        if let Some(verdict) = refuse_invalid_subject(&record.topic) {
             return StreamAnswer::Clear(verdict);
         }
-        let request = Request::new().headers(headers(&self.config, record)).timeout(None);
+        let request = Request::new()
+            .headers(build_headers(&self.config, record))
+            .timeout(None);
         let request = request.payload(record.value.clone().unwrap_or_default());
         match connection.client.send_request(record.topic.to_string(), request).await {
-            Ok(answer) => answers::read(&self.name, &record.topic, &answer.payload),
+            Ok(answer) => answers::parse_publish_answer(&self.name, &record.topic, &answer.payload),
             Err(error) => StreamAnswer::Clear(match error.kind() {
                 RequestErrorKind::NoResponders => return StreamAnswer::NoStream,
-                RequestErrorKind::MaxPayloadExceeded => too_large(&self.name, record, connection.client.max_payload()),
-                _ => AnswerVerdict::cut(&self.name, &error),
+                RequestErrorKind::MaxPayloadExceeded => {
+                    too_large_verdict(&self.name, record, connection.client.max_payload())
+                }
+                _ => AnswerVerdict::connection_broken(&self.name, &error),
             }),
         }
     }
 
-    async fn look_up<'a>(&self, subjects: HashSet<&'a str>) -> Lookups<'a> {
-        if self.sight().is_partial {
+    async fn look_up_streams<'a>(&self, subjects: HashSet<&'a str>) -> Lookups<'a> {
+        if self.lock_stream_sight().is_partial {
             return Lookups::new();
         }
-        let Ok(questions) = self.lease(&self.questions).await else {
+        let Ok(questions) = self.lease_connection(&self.questions).await else {
             return Lookups::new();
         };
-        let asked: Vec<_> = subjects.iter().map(|subject| questions.streams_of(subject)).collect();
+        let asked: Vec<_> = subjects
+            .iter()
+            .map(|subject| questions.find_streams_for_subject(subject))
+            .collect();
         let streams = join_all(asked).await;
         if streams.iter().all(Result::is_ok) {
-            questions.keep();
+            questions.keep_connection();
         }
         subjects
             .into_iter()
@@ -194,14 +205,14 @@ impl JetstreamClient {
     }
 
     /// Tells a subject without a stream from a stream that is only away, for example during an election.
-    fn without_stream(&self, subject: &str, is_silent: bool, lookups: &Lookups<'_>) -> AnswerVerdict {
+    fn no_stream_verdict(&self, subject: &str, is_silent: bool, lookups: &Lookups<'_>) -> AnswerVerdict {
         let (name, limit) = (&self.name, self.attempt_timeout);
         let remedy = match lookups.get(subject) {
-            Some(Ok(false)) => return AnswerVerdict::later(Failed::Missing, no_stream(name, subject)),
+            Some(Ok(false)) => return AnswerVerdict::retry_later(Failed::Missing, no_stream_text(name, subject)),
             _ if is_silent => {
                 let why =
                     format!("{name} did not answer within {limit:?} (`retry.attempt_timeout`) for subject `{subject}`");
-                return AnswerVerdict::later(Failed::TimedOut, why);
+                return AnswerVerdict::retry_later(Failed::TimedOut, why);
             }
             Some(Err(error)) if error.kind == DeliveryErrorKind::Refused => {
                 "create the stream, or start its servers. tailpost can tell these cases apart only if the user may \
@@ -209,7 +220,7 @@ impl JetstreamClient {
             }
             _ => "start the servers of the stream with JetStream enabled, and let no subscriber reply to the subject",
         };
-        AnswerVerdict::later(
+        AnswerVerdict::retry_later(
             Failed::Busy,
             format!("no stream on {name} answers for subject `{subject}`. Remedy: {remedy}"),
         )
@@ -223,11 +234,13 @@ impl JetstreamClient {
                 continue;
             };
             if !limits.contains_key(stream) {
-                limits.insert(stream.clone(), self.max_bytes(stream).await);
+                limits.insert(stream.clone(), self.fetch_stream_max_bytes(stream).await);
             }
             let payload = record.value.as_deref().unwrap_or_default();
-            let bytes =
-                STORED_BYTES + record.topic.len() + header_bytes(&headers(&self.config, record)).len() + payload.len();
+            let bytes = STORED_BYTES
+                + record.topic.len()
+                + header_bytes(&build_headers(&self.config, record)).len()
+                + payload.len();
             if let Some(limit) = limits[stream].filter(|limit| bytes >= *limit) {
                 let why = format!(
                     "the message needs {bytes} bytes, and all of stream `{stream}` has {limit}. Remedy: raise \
@@ -239,10 +252,10 @@ impl JetstreamClient {
     }
 
     /// `None` if the stream has no such limit, or does not tell it.
-    async fn max_bytes(&self, stream: &str) -> Option<usize> {
-        let questions = self.lease(&self.questions).await.ok()?;
-        let settings = questions.stream(stream).await.ok()?;
-        questions.keep();
+    async fn fetch_stream_max_bytes(&self, stream: &str) -> Option<usize> {
+        let questions = self.lease_connection(&self.questions).await.ok()?;
+        let settings = questions.fetch_stream_settings(stream).await.ok()?;
+        questions.keep_connection();
         usize::try_from(settings?.max_bytes).ok().filter(|limit| *limit > 0)
     }
 }

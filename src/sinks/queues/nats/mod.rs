@@ -9,7 +9,7 @@ mod sight;
 use async_nats::header::{NATS_EXPECTED_STREAM, NATS_MESSAGE_ID};
 use async_nats::{HeaderMap, HeaderName, HeaderValue};
 
-use super::message::{header_text, repeat_id};
+use super::message::{dedup_id, header_text};
 use crate::config::NatsConfig;
 use crate::model::delivery::RecordFault;
 use crate::model::record::Record;
@@ -25,7 +25,7 @@ const LONGEST_ID: usize = 1024;
 
 /// Leaves out headers whose name NATS does not allow. An event's own `Nats-` headers are left out too, because they
 /// would be commands to the server, such as one that empties the stream.
-fn headers(config: &NatsConfig, record: &Record) -> HeaderMap {
+fn build_headers(config: &NatsConfig, record: &Record) -> HeaderMap {
     let mut headers = HeaderMap::new();
     for header in &record.headers {
         let is_command = header
@@ -39,7 +39,7 @@ fn headers(config: &NatsConfig, record: &Record) -> HeaderMap {
             headers.append(name, HeaderValue::from_lossy(&header_text(value)));
         }
     }
-    let id = repeat_id(&config.id_prefix, record, LONGEST_ID);
+    let id = dedup_id(&config.id_prefix, record, LONGEST_ID);
     headers.insert(NATS_MESSAGE_ID, HeaderValue::from_lossy(&id));
     if let Some(stream) = &config.stream {
         headers.insert(NATS_EXPECTED_STREAM, HeaderValue::from_lossy(stream));
@@ -47,7 +47,7 @@ fn headers(config: &NatsConfig, record: &Record) -> HeaderMap {
     headers
 }
 
-fn too_large(name: &str, record: &Record, limit: usize) -> AnswerVerdict {
+fn too_large_verdict(name: &str, record: &Record, limit: usize) -> AnswerVerdict {
     let why = format!(
         "the message has about {} bytes with its headers, expected at most {limit}. Remedy: raise `max_payload` of \
          {name}",
@@ -56,7 +56,7 @@ fn too_large(name: &str, record: &Record, limit: usize) -> AnswerVerdict {
     AnswerVerdict::refused(RecordFault::TooLarge, why)
 }
 
-fn no_stream(name: &str, subject: &str) -> String {
+fn no_stream_text(name: &str, subject: &str) -> String {
     format!(
         "{name} has no stream for subject `{subject}`, expected one. Remedy: create the stream, or add the subject to \
          a stream"
@@ -64,7 +64,7 @@ fn no_stream(name: &str, subject: &str) -> String {
 }
 
 /// Refuses a subject that a publisher may not use. Subjects that begin with `$` are the server's own API.
-fn refusal_of_subject(subject: &str) -> Option<AnswerVerdict> {
+fn refuse_invalid_subject(subject: &str) -> Option<AnswerVerdict> {
     let is_token = |token: &str| !["", "*", ">"].contains(&token);
     let is_sound = subject.len() <= LONGEST_SUBJECT
         && !subject.starts_with('$')
@@ -95,10 +95,10 @@ mod tests {
             "$JS.API.STREAM.DELETE.orders",
             "a\r\nPUB b",
         ] {
-            assert!(refusal_of_subject(subject).is_some(), "{subject:?}");
+            assert!(refuse_invalid_subject(subject).is_some(), "{subject:?}");
         }
         for subject in ["a", "orders.é:1/2", "a*b.$c"] {
-            assert_eq!(refusal_of_subject(subject), None, "{subject:?}");
+            assert_eq!(refuse_invalid_subject(subject), None, "{subject:?}");
         }
     }
 }

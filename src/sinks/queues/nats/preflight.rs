@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::no_stream;
+use super::no_stream_text;
 use crate::clients::nats::{NatsConnection, StreamSettings};
 use crate::config::{NatsConfig, Pipeline};
 use crate::model::delivery::DeliveryError;
@@ -36,10 +36,14 @@ pub(in crate::sinks::queues) async fn preflight(
         return Ok(findings);
     }
     let mut streams: BTreeSet<String> = config.stream.iter().cloned().collect();
-    for subject in pipeline.named_topics() {
+    for subject in pipeline.literal_topics() {
         let about = format!("subject {subject}");
         findings.push(
-            match connection.streams_of(&subject).await.map(|mut streams| streams.pop()) {
+            match connection
+                .find_streams_for_subject(&subject)
+                .await
+                .map(|mut streams| streams.pop())
+            {
                 Ok(Some(stream)) if config.stream.as_ref().is_some_and(|expected| *expected != stream) => Finding::bad(
                     about,
                     format!("belongs to stream `{stream}`. Remedy: correct `stream` of the sink, or the subject"),
@@ -49,15 +53,23 @@ pub(in crate::sinks::queues) async fn preflight(
                     streams.insert(stream);
                     Finding::good(about, text)
                 }
-                Ok(None) => Finding::bad(about, no_stream(&name, &subject)),
+                Ok(None) => Finding::bad(about, no_stream_text(&name, &subject)),
                 Err(error) => Finding::warning(about, format!("cannot ask for its stream: {error}")),
             },
         );
     }
     if config.stream.is_none() {
         for pattern in pipeline.topic_patterns("*") {
-            match connection.streams_of(&wildcard(&pattern)).await {
-                Ok(found) => streams.extend(found.into_iter().filter(|stream| !is_bucket(stream)).take(MOST_STREAMS)),
+            match connection
+                .find_streams_for_subject(&to_wildcard_subject(&pattern))
+                .await
+            {
+                Ok(found) => streams.extend(
+                    found
+                        .into_iter()
+                        .filter(|stream| !is_bucket_stream(stream))
+                        .take(MOST_STREAMS),
+                ),
                 Err(error) => findings.push(Finding::warning(
                     format!("subject {pattern}"),
                     format!("cannot ask for its streams: {error}"),
@@ -70,7 +82,7 @@ pub(in crate::sinks::queues) async fn preflight(
             connection = NatsConnection::connect(config).await?;
         }
         let about = format!("stream {stream}");
-        match connection.stream(&stream).await {
+        match connection.fetch_stream_settings(&stream).await {
             Ok(Some(settings)) => findings.extend(stream_findings(&about, &settings)),
             Ok(None) => findings.push(Finding::bad(about, "does not exist. Remedy: create the stream")),
             Err(error) => findings.push(Finding::warning(about, format!("cannot read its settings: {error}"))),
@@ -79,12 +91,12 @@ pub(in crate::sinks::queues) async fn preflight(
     Ok(findings)
 }
 
-fn is_bucket(stream: &str) -> bool {
+fn is_bucket_stream(stream: &str) -> bool {
     stream.starts_with("KV_") || stream.starts_with("OBJ_")
 }
 
 /// The subjects that a pattern can give. A field's value may have dots, so only the words before the first field count.
-fn wildcard(pattern: &str) -> String {
+fn to_wildcard_subject(pattern: &str) -> String {
     let fixed = pattern.split('.').take_while(|word| !word.contains('*'));
     Vec::from_iter(fixed.chain([">"])).join(".")
 }

@@ -16,12 +16,12 @@ pub(super) struct StreamSight {
 
 impl StreamSight {
     /// Whether to look up this subject, which a stream has just acknowledged.
-    pub(super) fn wants(&mut self, subject: &Arc<str>) -> bool {
+    pub(super) fn try_sample_subject(&mut self, subject: &Arc<str>) -> bool {
         !self.is_settled && self.sampled.len() < MOST_SAMPLES && self.sampled.insert(Arc::clone(subject))
     }
 
     /// `is_found` is `None` if the look-up has failed.
-    pub(super) fn learn(&mut self, is_found: Option<bool>) {
+    pub(super) fn note_lookup_result(&mut self, is_found: Option<bool>) {
         self.is_partial |= is_found == Some(false);
         self.is_settled |= is_found != Some(true);
     }

@@ -31,12 +31,12 @@ pub(super) struct AmqpConnection {
 impl AmqpConnection {
     /// Connects to the first server that answers.
     pub(super) async fn connect(servers: &QueueServers) -> Result<Self, DeliveryError> {
-        let tls = tls::for_servers(servers)?;
+        let tls = tls::queue_client_config(servers)?;
         let mut failure = DeliveryError::unavailable(String::new());
-        for address in &servers.known() {
+        for address in &servers.known_addresses() {
             // Silent servers can use up the whole attempt, which is then cancelled.
-            servers.doubt_order(true);
-            let opening = Box::pin(open(uri(servers, address), tls.clone()));
+            servers.set_random_first_server(true);
+            let opening = Box::pin(open_connection(build_uri(servers, address), tls.clone()));
             let timed_out =
                 |_| Err(io::Error::new(io::ErrorKind::TimedOut, "no answer within `connect_timeout`").into());
             match timeout(servers.connect_timeout, opening)
@@ -44,7 +44,7 @@ impl AmqpConnection {
                 .unwrap_or_else(timed_out)
             {
                 Ok(connection) => {
-                    servers.doubt_order(false);
+                    servers.set_random_first_server(false);
                     return Ok(Self::new(connection));
                 }
                 Err(error) => failure = connect_failure(address, &error),
@@ -81,7 +81,7 @@ impl AmqpConnection {
     }
 
     /// The size limit for a frame, which must hold all of a message's headers.
-    pub(super) fn frame_bytes(&self) -> usize {
+    pub(super) fn max_frame_bytes(&self) -> usize {
         match self.connection.configuration().frame_max() {
             0 => usize::MAX,
             bytes => bytes as usize,
@@ -89,7 +89,7 @@ impl AmqpConnection {
     }
 
     /// Waits until the server blocks publishers, and returns its reason. Cancel safe.
-    pub(super) async fn blocked(&self) -> String {
+    pub(super) async fn wait_until_blocked(&self) -> String {
         let mut blocked = self.blocked.clone();
         let reason = blocked
             .wait_for(Option::is_some)
@@ -103,7 +103,7 @@ impl AmqpConnection {
     }
 
     /// A channel with publisher confirms, for one attempt.
-    pub(super) async fn channel(&self) -> lapin::Result<Channel> {
+    pub(super) async fn take_or_open_channel(&self) -> lapin::Result<Channel> {
         let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
         if let Some(channel) = idle.filter(|channel| channel.status().connected()) {
             return Ok(channel);
@@ -113,12 +113,12 @@ impl AmqpConnection {
         Ok(channel)
     }
 
-    pub(super) fn give_back(&self, channel: Channel) {
+    pub(super) fn return_channel(&self, channel: Channel) {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(channel);
     }
 }
 
-fn uri(servers: &QueueServers, address: &HostPort) -> AMQPUri {
+fn build_uri(servers: &QueueServers, address: &HostPort) -> AMQPUri {
     let mut uri = AMQPUri::default();
     (uri.authority.host, uri.authority.port) = (address.host.clone(), address.port);
     if !servers.path.is_empty() {
@@ -140,7 +140,7 @@ fn uri(servers: &QueueServers, address: &HostPort) -> AMQPUri {
 }
 
 /// Opens the socket here, so that TLS has the same rules as for tailpost's other connections.
-async fn open(uri: AMQPUri, tls: Option<Arc<ClientConfig>>) -> lapin::Result<Connection> {
+async fn open_connection(uri: AMQPUri, tls: Option<Arc<ClientConfig>>) -> lapin::Result<Connection> {
     let properties = ConnectionProperties::default().with_connection_name("tailpost".into());
     let runtime = lapin::runtime::default_runtime()?;
     Connection::connector(

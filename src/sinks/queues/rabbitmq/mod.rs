@@ -15,7 +15,7 @@ use lapin::types::{AMQPValue, FieldTable, LongString, ShortString};
 use lapin::{BasicProperties, Channel, Confirmation, ErrorKind, PublisherConfirm};
 
 use super::link::SharedConnection;
-use super::message::{event_id, plain_id};
+use super::message::{event_id, printable_or_hashed_id};
 use crate::config::RabbitmqConfig;
 use crate::model::delivery::{DeliveryError, RecordFault};
 use crate::model::record::{Header, Record};
@@ -23,7 +23,7 @@ use crate::sinks::engine::{AnswerVerdict, Failed, Job, TargetClient, Verdicts};
 use connection::AmqpConnection;
 use probes::Probes;
 
-pub(super) use preflight::{preflight, risk};
+pub(super) use preflight::{non_persistent_warning, preflight};
 
 /// The most bytes of a name, a routing key or a property in AMQP.
 const SHORT: usize = 255;
@@ -43,7 +43,10 @@ pub(super) struct RabbitmqClient {
 impl TargetClient for RabbitmqClient {
     async fn connect(&self) -> Result<(), DeliveryError> {
         let connect = AmqpConnection::connect(&self.config.servers);
-        self.connection.lease(AmqpConnection::is_open, connect).await?.keep();
+        self.connection
+            .lease(AmqpConnection::is_open, connect)
+            .await?
+            .keep_connection();
         Ok(())
     }
 
@@ -55,7 +58,7 @@ impl TargetClient for RabbitmqClient {
         };
         let verdicts = tokio::select! {
             biased; // nothing is sent into a blocked connection, where it would wait and become a duplicate
-            reason = connection.blocked() => Verdicts::All(AnswerVerdict::later(Failed::Overloaded, format!(
+            reason = connection.wait_until_blocked() => Verdicts::All(AnswerVerdict::retry_later(Failed::Overloaded, format!(
                 "{} blocks publishers (`{reason}`), expected free memory and disk. Remedy: let the consumers catch \
                  up, or raise the server's limit", self.name
             ))),
@@ -64,7 +67,7 @@ impl TargetClient for RabbitmqClient {
         let is_denied = |verdict: &AnswerVerdict| matches!(verdict, AnswerVerdict::Forbidden { .. });
         // A token's rights are those of the login, so only a new connection can have new rights.
         if !matches!(&verdicts, Verdicts::Each(verdicts) if verdicts.iter().any(is_denied)) {
-            connection.keep();
+            connection.keep_connection();
         }
         verdicts
     }
@@ -86,7 +89,7 @@ impl RabbitmqClient {
         }
     }
 
-    fn probes(&self) -> MutexGuard<'_, Probes> {
+    fn lock_probes(&self) -> MutexGuard<'_, Probes> {
         self.probes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -98,7 +101,7 @@ impl RabbitmqClient {
         }
         let (mut verdicts, mut size) = (vec![None; all.len()], 1_usize);
         loop {
-            let is_next = |at: &usize| verdicts[*at].is_none() && !self.probes().holds_back(all[*at]);
+            let is_next = |at: &usize| verdicts[*at].is_none() && !self.lock_probes().must_hold_back(all[*at]);
             let (places, part): (Vec<usize>, Vec<&Record>) = (0..all.len())
                 .filter(is_next)
                 .take(size)
@@ -115,18 +118,18 @@ impl RabbitmqClient {
         verdicts
             .into_iter()
             .zip(all)
-            .map(|(verdict, record)| verdict.unwrap_or_else(|| self.not_taken(record)))
+            .map(|(verdict, record)| verdict.unwrap_or_else(|| self.nack_verdict(record)))
             .collect()
     }
 
     async fn publish_all(&self, connection: &AmqpConnection, records: &[&Record]) -> Vec<AnswerVerdict> {
-        let channel = match connection.channel().await {
+        let channel = match connection.take_or_open_channel().await {
             Ok(channel) => channel,
-            Err(error) => return vec![self.failure(&error, false); records.len()],
+            Err(error) => return vec![self.closed_channel_verdict(&error, false); records.len()],
         };
         let mut sent = Vec::with_capacity(records.len());
         for record in records {
-            sent.push(match self.refusal(record, connection.frame_bytes()) {
+            sent.push(match self.check_amqp_limits(record, connection.max_frame_bytes()) {
                 Some(verdict) => Err(verdict),
                 None => Ok(self.publish(&channel, record).await),
             });
@@ -145,14 +148,14 @@ impl RabbitmqClient {
             };
             verdicts.push(match &confirmation {
                 Ok(Confirmation::Ack(_)) => {
-                    self.probes().confirmed(record);
+                    self.lock_probes().note_confirmed_record(record);
                     AnswerVerdict::Accepted
                 }
                 Ok(Confirmation::Nack(_) | Confirmation::NotRequested) => {
-                    self.probes().rejected(record);
-                    self.not_taken(record)
+                    self.lock_probes().note_rejected_record(record);
+                    self.nack_verdict(record)
                 }
-                Err(error) => self.failure(error, records.len() > 1),
+                Err(error) => self.closed_channel_verdict(error, records.len() > 1),
             });
             if let Some(message) = confirmation.ok().and_then(Confirmation::take_message) {
                 let id = message.properties.message_id().as_ref().map(ToString::to_string);
@@ -164,7 +167,7 @@ impl RabbitmqClient {
             let failed = verdicts.iter().find(|verdict| **verdict != AnswerVerdict::Accepted);
             let is_cut = matches!(failed, Some(AnswerVerdict::Later { how: Failed::Cut, .. }) | None);
             let unproved = if is_cut {
-                AnswerVerdict::cut(&self.name, &"the channel is closed")
+                AnswerVerdict::connection_broken(&self.name, &"the channel is closed")
             } else {
                 AnswerVerdict::Suspect
             };
@@ -174,11 +177,11 @@ impl RabbitmqClient {
             accepted.for_each(|verdict| *verdict = unproved.clone());
             return verdicts;
         }
-        connection.give_back(channel);
+        connection.return_channel(channel);
         if !returned.is_empty() {
             for (record, verdict) in records.iter().zip(&mut verdicts) {
-                if returned.contains(&(message_id(record), self.address(record).1.to_owned())) {
-                    *verdict = self.unroutable(record);
+                if returned.contains(&(message_id(record), self.exchange_and_routing_key(record).1.to_owned())) {
+                    *verdict = self.unroutable_verdict(record);
                 }
             }
         }
@@ -186,13 +189,13 @@ impl RabbitmqClient {
     }
 
     /// The record's exchange and routing key.
-    fn address<'a>(&'a self, record: &'a Record) -> (&'a str, &'a str) {
+    fn exchange_and_routing_key<'a>(&'a self, record: &'a Record) -> (&'a str, &'a str) {
         record.topic.split_once('/').unwrap_or((&self.exchange, &record.topic))
     }
 
     /// Refuses a record that AMQP cannot carry. The server would close the whole connection for it.
-    fn refusal(&self, record: &Record, frame_bytes: usize) -> Option<AnswerVerdict> {
-        let (exchange, routing_key) = self.address(record);
+    fn check_amqp_limits(&self, record: &Record, frame_bytes: usize) -> Option<AnswerVerdict> {
+        let (exchange, routing_key) = self.exchange_and_routing_key(record);
         if exchange.len() > SHORT || routing_key.len() > SHORT {
             let why = format!("the event's exchange or routing key is too long: expected at most {SHORT} bytes each");
             return Some(AnswerVerdict::refused(RecordFault::UnknownTopic, why));
@@ -210,19 +213,19 @@ impl RabbitmqClient {
     }
 
     async fn publish(&self, channel: &Channel, record: &Record) -> lapin::Result<PublisherConfirm> {
-        let (exchange, routing_key) = self.address(record);
+        let (exchange, routing_key) = self.exchange_and_routing_key(record);
         let options = BasicPublishOptions {
             mandatory: true,
             immediate: false,
         };
         let payload = record.value.as_deref().unwrap_or_default();
-        let properties = self.properties(record);
+        let properties = self.message_properties(record);
         channel
             .basic_publish(exchange.into(), routing_key.into(), options, payload, properties)
             .await
     }
 
-    fn properties(&self, record: &Record) -> BasicProperties {
+    fn message_properties(&self, record: &Record) -> BasicProperties {
         let mut content_type = self.config.content_type.as_str();
         let mut headers = FieldTable::default();
         for Header { name, value } in &record.headers {
@@ -252,34 +255,34 @@ impl RabbitmqClient {
         }
     }
 
-    fn unroutable(&self, record: &Record) -> AnswerVerdict {
-        let (exchange, routing_key) = self.address(record);
+    fn unroutable_verdict(&self, record: &Record) -> AnswerVerdict {
+        let (exchange, routing_key) = self.exchange_and_routing_key(record);
         let why = format!(
             "no queue on {} takes routing key `{routing_key}` of exchange `{exchange}` (NO_ROUTE), expected one. \
              Remedy: create the queue and bind it",
             self.name
         );
-        AnswerVerdict::later(Failed::Missing, why)
+        AnswerVerdict::retry_later(Failed::Missing, why)
     }
 
-    fn not_taken(&self, record: &Record) -> AnswerVerdict {
-        let (exchange, routing_key) = self.address(record);
+    fn nack_verdict(&self, record: &Record) -> AnswerVerdict {
+        let (exchange, routing_key) = self.exchange_and_routing_key(record);
         let why = format!(
             "a queue on {} rejects routing key `{routing_key}` of exchange `{exchange}` (nack). One event is retried \
              for all, and the exchange's other queues get each retry as a repeat. Remedy: let the queue's consumers \
              catch up, raise its length limit, or start its node",
             self.name
         );
-        AnswerVerdict::later(Failed::Busy, why)
+        AnswerVerdict::retry_later(Failed::Busy, why)
     }
 
     /// The verdict for a message whose channel or connection was closed before its confirm.
-    fn failure(&self, error: &lapin::Error, is_batch: bool) -> AnswerVerdict {
+    fn closed_channel_verdict(&self, error: &lapin::Error, is_batch: bool) -> AnswerVerdict {
         let error = match error.kind() {
             ErrorKind::ProtocolError(protocol) if error.is_amqp_soft_error() => protocol,
             // The channel was closed because of an earlier message.
             ErrorKind::InvalidChannelState(..) if is_batch => return AnswerVerdict::Suspect,
-            _ => return AnswerVerdict::cut(&self.name, error),
+            _ => return AnswerVerdict::connection_broken(&self.name, error),
         };
         let said = format!("{} answers `{}`", self.name, error.get_message());
         match error.get_id() {
@@ -288,7 +291,7 @@ impl RabbitmqClient {
                  routing key if it has topic permissions"
             )),
             _ if is_batch => AnswerVerdict::Suspect,
-            404 => AnswerVerdict::later(
+            404 => AnswerVerdict::retry_later(
                 Failed::Missing,
                 format!("{said}, expected an exchange. Remedy: create the exchange"),
             ),
@@ -296,7 +299,7 @@ impl RabbitmqClient {
                 RecordFault::TooLarge,
                 format!("{said}, expected a smaller message. Remedy: raise `max_message_size` of the server"),
             ),
-            _ => AnswerVerdict::later(
+            _ => AnswerVerdict::retry_later(
                 Failed::Busy,
                 format!("{said}, expected a confirm. Remedy: check the server's log"),
             ),
@@ -307,6 +310,6 @@ impl RabbitmqClient {
 fn message_id(record: &Record) -> String {
     match event_id(record) {
         id if id.len() <= SHORT => id.to_owned(),
-        id => plain_id(id.as_bytes(), SHORT),
+        id => printable_or_hashed_id(id.as_bytes(), SHORT),
     }
 }

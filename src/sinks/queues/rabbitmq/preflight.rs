@@ -22,7 +22,7 @@ pub(in crate::sinks::queues) async fn preflight(
     let text = "accepts the login; tailpost cannot see whether a queue drops messages by its length limit or TTL, or is \
                 not durable";
     let mut findings = vec![Finding::good(&name, text)];
-    findings.extend(risk(config));
+    findings.extend(non_persistent_warning(config));
     let exchange = Some(&config.exchange).filter(|exchange| exchange.is_constant());
     let names = match exchange.map(ToString::to_string) {
         Some(exchange) if exchange.is_empty() => routing_keys.iter().map(|queue| ("queue", queue.clone())).collect(),
@@ -38,7 +38,7 @@ pub(in crate::sinks::queues) async fn preflight(
             ));
             continue;
         }
-        findings.push(match look_up(&connection, kind, &name).await {
+        findings.push(match check_exists(&connection, kind, &name).await {
             Ok(()) => Finding::good(about, "exists"),
             Err(error) if error.to_string().contains("NOT_FOUND") => {
                 Finding::bad(about, "does not exist. Remedy: create it")
@@ -49,14 +49,14 @@ pub(in crate::sinks::queues) async fn preflight(
     Ok(findings)
 }
 
-pub(in crate::sinks::queues) fn risk(config: &RabbitmqConfig) -> Option<Finding> {
+pub(in crate::sinks::queues) fn non_persistent_warning(config: &RabbitmqConfig) -> Option<Finding> {
     let text = "`persistent: false`: a restart of the server loses the messages. Remedy: remove that key";
     (!config.persistent).then(|| Finding::warning(format!("RabbitMQ {}", config.servers), text))
 }
 
 /// A passive declaration creates nothing.
-async fn look_up(connection: &AmqpConnection, kind: &str, name: &str) -> lapin::Result<()> {
-    let channel = connection.channel().await?;
+async fn check_exists(connection: &AmqpConnection, kind: &str, name: &str) -> lapin::Result<()> {
+    let channel = connection.take_or_open_channel().await?;
     if kind == "queue" {
         let options = QueueDeclareOptions {
             passive: true,

@@ -27,33 +27,33 @@ struct ProbeEvent {
     rejected_at: Instant,
 }
 
-fn bytes_of(record: &Record) -> usize {
+fn value_len(record: &Record) -> usize {
     record.value.as_deref().unwrap_or_default().len()
 }
 
 impl Probes {
     /// Whether the record's retry must wait for another event. A smaller record may fit where the probe never does.
-    pub(super) fn holds_back(&self, record: &Record) -> bool {
+    pub(super) fn must_hold_back(&self, record: &Record) -> bool {
         self.0.get(&record.topic).is_some_and(|probe| {
-            probe.id != event_id(record) && probe.bytes <= bytes_of(record) && probe.rejected_at.elapsed() < SILENCE
+            probe.id != event_id(record) && probe.bytes <= value_len(record) && probe.rejected_at.elapsed() < SILENCE
         })
     }
 
-    pub(super) fn rejected(&mut self, record: &Record) {
+    pub(super) fn note_rejected_record(&mut self, record: &Record) {
         if self.0.len() >= MOST_TOPICS {
             self.0.clear();
         }
-        if !self.holds_back(record) {
+        if !self.must_hold_back(record) {
             let probe = ProbeEvent {
                 id: event_id(record).to_owned(),
-                bytes: bytes_of(record),
+                bytes: value_len(record),
                 rejected_at: Instant::now(),
             };
             self.0.insert(Arc::clone(&record.topic), probe);
         }
     }
 
-    pub(super) fn confirmed(&mut self, record: &Record) {
+    pub(super) fn note_confirmed_record(&mut self, record: &Record) {
         if !self.0.is_empty() {
             self.0.remove(&record.topic);
         }

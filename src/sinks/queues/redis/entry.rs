@@ -12,11 +12,11 @@ const LONGEST_TEXT: usize = 512 << 20;
 /// Debezium Server's stand-in for a missing key or value in a compact entry.
 const ABSENT: &[u8] = b"default";
 
-pub(super) fn stream_of(config: &RedisConfig, topic: &str) -> String {
+pub(super) fn stream_key(config: &RedisConfig, topic: &str) -> String {
     [&config.prefix, topic].concat()
 }
 
-pub(super) fn add(commands: &mut PackedCommands, config: &RedisConfig, record: &Record) {
+pub(super) fn push_xadd_command(commands: &mut PackedCommands, config: &RedisConfig, record: &Record) {
     let (key, value) = (record.key.as_deref(), record.value.as_deref());
     let headers = record.headers.iter();
     let headers = headers.filter_map(|header| Some((&*header.name, header.value.as_deref()?)));
@@ -24,36 +24,38 @@ pub(super) fn add(commands: &mut PackedCommands, config: &RedisConfig, record: &
         RedisEntry::Compact => 1,
         RedisEntry::Fields => usize::from(key.is_some()) + 1 + headers.clone().count(),
     };
-    let trim = config.trim.map(threshold_of);
-    commands.begin(3 + trim.map_or(0, |_| 3) + 2 * fields);
-    commands.argument([b"XADD"]);
-    commands.argument([config.prefix.as_bytes(), record.topic.as_bytes()]);
+    let trim = config.trim.map(trim_threshold);
+    commands.begin_command(3 + trim.map_or(0, |_| 3) + 2 * fields);
+    commands.push_argument([b"XADD"]);
+    commands.push_argument([config.prefix.as_bytes(), record.topic.as_bytes()]);
     if let Some((strategy, threshold)) = trim {
-        commands.argument([strategy.as_bytes()]).argument([b"~"]);
-        commands.argument([itoa::Buffer::new().format(threshold).as_bytes()]);
+        commands.push_argument([strategy.as_bytes()]).push_argument([b"~"]);
+        commands.push_argument([itoa::Buffer::new().format(threshold).as_bytes()]);
     }
-    commands.argument([b"*"]);
+    commands.push_argument([b"*"]);
     if config.entry == RedisEntry::Compact {
         commands
-            .argument([key.unwrap_or(ABSENT)])
-            .argument([value.unwrap_or(ABSENT)]);
+            .push_argument([key.unwrap_or(ABSENT)])
+            .push_argument([value.unwrap_or(ABSENT)]);
         return;
     }
     if let Some(key) = key {
-        commands.argument([b"key"]).argument([key]);
+        commands.push_argument([b"key"]).push_argument([key]);
     }
-    commands.argument([b"value"]).argument([value.unwrap_or_default()]);
+    commands
+        .push_argument([b"value"])
+        .push_argument([value.unwrap_or_default()]);
     for (name, value) in headers {
         match name {
-            "key" | "value" => commands.argument([b"header:", name.as_bytes()]),
-            _ => commands.argument([name.as_bytes()]),
+            "key" | "value" => commands.push_argument([b"header:", name.as_bytes()]),
+            _ => commands.push_argument([name.as_bytes()]),
         };
-        commands.argument([value]);
+        commands.push_argument([value]);
     }
 }
 
 /// The strategy and the threshold by which `XADD` trims a stream now.
-pub(super) fn threshold_of(trim: RedisTrim) -> (&'static str, u64) {
+pub(super) fn trim_threshold(trim: RedisTrim) -> (&'static str, u64) {
     match trim {
         RedisTrim::MaxLength(length) => ("MAXLEN", length),
         RedisTrim::MaxAge(age) => {
@@ -64,8 +66,8 @@ pub(super) fn threshold_of(trim: RedisTrim) -> (&'static str, u64) {
 }
 
 /// The size limit for a record on this server. The server closes a connection that sends a longer text.
-pub(super) async fn size_limit(connection: &mut RedisConnection) -> Result<usize, RedisFailure> {
-    let limit = connection.setting("proto-max-bulk-len").await?;
+pub(super) async fn fetch_size_limit(connection: &mut RedisConnection) -> Result<usize, RedisFailure> {
+    let limit = connection.fetch_setting("proto-max-bulk-len").await?;
     Ok(limit.and_then(|limit| limit.parse().ok()).unwrap_or(LONGEST_TEXT))
 }
 
@@ -82,8 +84,8 @@ pub(super) fn check_size(record: &Record, limit: usize) -> Result<(), DeliveryEr
 }
 
 /// Fails unless the answer to `TYPE` allows an `XADD` to this key.
-pub(super) fn check_type(stream: &str, answer: &redis::Value) -> Result<(), DeliveryError> {
-    match crate::clients::redis::text_of(answer).unwrap_or_default().as_str() {
+pub(super) fn check_key_type(stream: &str, answer: &redis::Value) -> Result<(), DeliveryError> {
+    match crate::clients::redis::reply_text(answer).unwrap_or_default().as_str() {
         "stream" | "none" => Ok(()),
         found => Err(DeliveryError {
             kind: DeliveryErrorKind::Record(RecordFault::Refused),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use super::{entry, trim};
-use crate::clients::redis::{RedisConnection, RedisNodes, slot_of, text_of};
+use crate::clients::redis::{RedisConnection, RedisNodes, hash_slot, reply_text};
 use crate::config::{RedisConfig, RedisTopology};
 use crate::model::delivery::DeliveryError;
 use crate::model::report::finding::Finding;
@@ -23,22 +23,25 @@ pub(in crate::sinks::queues) async fn preflight(
         .cloned()
         .chain((0..SAMPLE_NAMES).map(|number| number.to_string()))
     {
-        let stream = entry::stream_of(config, &topic);
-        if !seen.iter().any(|slots| slots.contains(&slot_of(&stream))) {
+        let stream = entry::stream_key(config, &topic);
+        if !seen.iter().any(|slots| slots.contains(&hash_slot(&stream))) {
             let (mut connection, slots) = nodes.connect(&stream).await?;
-            findings.extend(server_findings(&mut connection, config).await?);
+            findings.extend(check_server(&mut connection, config).await?);
             seen.extend(slots);
         }
     }
     for topic in topics {
-        let stream = entry::stream_of(config, topic);
+        let stream = entry::stream_key(config, topic);
         let (mut connection, _) = nodes.connect(&stream).await?;
-        let Some(answer) = connection.ask_if_allowed(redis::cmd("TYPE").arg(&stream)).await? else {
+        let Some(answer) = connection
+            .run_command_if_allowed(redis::cmd("TYPE").arg(&stream))
+            .await?
+        else {
             continue;
         };
         let about = format!("stream {stream}");
         findings.push(
-            match (entry::check_type(&stream, &answer), text_of(&answer).as_deref()) {
+            match (entry::check_key_type(&stream, &answer), reply_text(&answer).as_deref()) {
                 (Err(error), _) => Finding::bad(about, error.text),
                 (Ok(()), Some("none")) => {
                     Finding::good(about, "does not exist; it is created when the first event comes")
@@ -50,14 +53,11 @@ pub(in crate::sinks::queues) async fn preflight(
     Ok(findings)
 }
 
-async fn server_findings(
-    connection: &mut RedisConnection,
-    config: &RedisConfig,
-) -> Result<Vec<Finding>, DeliveryError> {
+async fn check_server(connection: &mut RedisConnection, config: &RedisConfig) -> Result<Vec<Finding>, DeliveryError> {
     let name = format!("Redis {}", connection.address);
     let mut findings = vec![Finding::good(&name, "accepts the login")];
     trim::check_version(connection, config).await?;
-    let info = connection.info("default").await?;
+    let info = connection.fetch_info("default").await?;
     let fact = |name: &str| info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
     let replicas = fact("connected_slaves").and_then(|count| count.parse::<u32>().ok());
     let mut bad = |text: String| findings.push(Finding::bad(&name, text));
@@ -80,7 +80,7 @@ async fn server_findings(
     let mut warn = |text: &str| findings.push(Finding::warning(&name, text));
     let syncs = config.wait.fsync
         || connection
-            .setting("appendfsync")
+            .fetch_setting("appendfsync")
             .await?
             .is_none_or(|when| when == "always");
     // A primary that restarts without its data also empties its replicas.
@@ -99,7 +99,7 @@ async fn server_findings(
     if matches!(config.topology, RedisTopology::Sentinel(_))
         && (info.is_empty()
             || connection
-                .ask_if_allowed(redis::cmd("WAIT").arg(0).arg(1))
+                .run_command_if_allowed(redis::cmd("WAIT").arg(0).arg(1))
                 .await?
                 .is_none())
     {

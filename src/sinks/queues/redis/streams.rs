@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 
 use super::entry;
 use super::trim::{AgedStreams, check_version};
-use crate::clients::redis::{PackedCommands, RedisConnection, RedisFailure, RedisNodes, slot_of};
+use crate::clients::redis::{PackedCommands, RedisConnection, RedisFailure, RedisNodes, hash_slot};
 use crate::config::{RedisConfig, RedisTopology, hash_tag};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::sinks::engine::{AnswerVerdict, BatchTopics, Failed, Job, TargetClient, Verdicts};
@@ -48,13 +48,16 @@ impl TargetClient for RedisStreams {
 
     async fn attempt(&self, job: &Job) -> Verdicts {
         let first = job.records().next().map_or("", |record| &record.topic);
-        let mut primary = match self.take_connection(&entry::stream_of(&self.nodes.config, first)).await {
+        let mut primary = match self
+            .take_connection(&entry::stream_key(&self.nodes.config, first))
+            .await
+        {
             Ok(primary) => primary,
             Err(failure) => return Verdicts::All(failure.error.into()),
         };
-        self.aged.note(job.records().map(|record| &record.topic));
+        self.aged.remember_topics(job.records().map(|record| &record.topic));
         let mut suspicion = Suspicion(Some(self));
-        match self.add_all(&mut primary, job).await {
+        match self.append_job_records(&mut primary, job).await {
             Ok(verdicts) => {
                 suspicion.0 = None;
                 self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(primary);
@@ -71,7 +74,7 @@ impl TargetClient for RedisStreams {
                 if failure.error.text.contains("OOM ") {
                     self.aged.trim(&self.nodes).await;
                 }
-                Verdicts::All(verdict_of(failure))
+                Verdicts::All(failure_verdict(failure))
             }
         }
     }
@@ -101,7 +104,7 @@ impl RedisStreams {
 
     /// An idle or a new connection to the primary of this stream.
     async fn take_connection(&self, stream: &str) -> Result<PrimaryConnection, RedisFailure> {
-        let slot = slot_of(stream);
+        let slot = hash_slot(stream);
         let idle = {
             let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
             idle.retain_mut(|primary| primary.connection.is_open());
@@ -114,13 +117,13 @@ impl RedisStreams {
         let (mut connection, slots) = Box::pin(self.nodes.connect(stream)).await?;
         check_version(&mut connection, &self.nodes.config).await?;
         Ok(PrimaryConnection {
-            size_limit: entry::size_limit(&mut connection).await?,
+            size_limit: entry::fetch_size_limit(&mut connection).await?,
             connection,
             slots,
         })
     }
 
-    async fn add_all(&self, primary: &mut PrimaryConnection, job: &Job) -> Result<Verdicts, RedisFailure> {
+    async fn append_job_records(&self, primary: &mut PrimaryConnection, job: &Job) -> Result<Verdicts, RedisFailure> {
         let (config, connection) = (&self.nodes.config, &mut primary.connection);
         // The limit is never below the size of a batch, so a record that is too large is alone.
         if let Err(error) = job
@@ -131,32 +134,32 @@ impl RedisStreams {
         }
         if job.is_retry() {
             // While replicas are missing, each further attempt would only add the entries once more.
-            connection.wait(config.wait).await?;
+            connection.wait_for_durability(config.wait).await?;
         }
-        let mut entries = PackedCommands::for_a_part();
+        let mut entries = PackedCommands::with_part_capacity();
         for record in job.records() {
             if entries.is_full() {
-                connection.queue(&entries).await?;
+                connection.queue_in_transaction(&entries).await?;
                 entries.clear();
             }
-            entry::add(&mut entries, config, record);
+            entry::push_xadd_command(&mut entries, config, record);
         }
-        let failures = connection.execute(&entries).await?.ok_or_else(|| {
+        let failures = connection.execute_transaction(&entries).await?.ok_or_else(|| {
             DeliveryError::unavailable(format!("Redis {} does not answer for each entry", connection.address))
         })?;
-        connection.wait(config.wait).await?;
+        connection.wait_for_durability(config.wait).await?;
         if failures.is_empty() {
             return Ok(Verdicts::All(AnswerVerdict::Accepted));
         }
         let mut verdicts = vec![AnswerVerdict::Accepted; job.items.len()];
         for (index, failure) in failures {
-            verdicts[index] = verdict_of(failure);
+            verdicts[index] = failure_verdict(failure);
         }
         Ok(Verdicts::Each(verdicts))
     }
 }
 
-fn verdict_of(RedisFailure { error, code, .. }: RedisFailure) -> AnswerVerdict {
+fn failure_verdict(RedisFailure { error, code, .. }: RedisFailure) -> AnswerVerdict {
     match error.kind {
         DeliveryErrorKind::Unavailable => {}
         DeliveryErrorKind::Refused => return AnswerVerdict::forbidden(error.text),
@@ -167,5 +170,5 @@ fn verdict_of(RedisFailure { error, code, .. }: RedisFailure) -> AnswerVerdict {
         Some("OOM" | "NOREPLICAS" | "MISCONF" | "LOADING" | "BUSY") => Failed::Overloaded,
         Some(_) => Failed::Busy,
     };
-    AnswerVerdict::later(how, error.text)
+    AnswerVerdict::retry_later(how, error.text)
 }

@@ -49,11 +49,11 @@ impl RedisTransactionParts {
     pub(in crate::sinks) fn new(config: &RedisConfig, sending: &QueueSending, pipeline: &Pipeline) -> Self {
         Self {
             nodes: RedisNodes::new(config.clone()),
-            aged: AgedStreams::of(pipeline),
+            aged: AgedStreams::for_pipeline(pipeline),
             checkpoint: RedisCheckpoint::new(config, &pipeline.name),
             // Transactions cannot overlap, so one transaction takes the place of all concurrent batches.
             most_records: sending.batch_size.saturating_mul(sending.concurrency),
-            heading: Heading::of(pipeline),
+            heading: Heading::from_pipeline(pipeline),
         }
     }
 }
@@ -114,7 +114,7 @@ impl RedisTransactions {
     }
 
     /// Whether the open transaction can take this. If the answer needs Redis, a lookup is started.
-    fn admit(&mut self, outgoing: &Outgoing) -> Result<(), NotTaken> {
+    fn try_admit_record(&mut self, outgoing: &Outgoing) -> Result<(), NotTaken> {
         if self.open.count >= self.parts.most_records || self.open.bytes >= MOST_BYTES {
             return Err(NotTaken::CommitFirst);
         }
@@ -134,23 +134,23 @@ impl RedisTransactions {
         Err(NotTaken::NoRoom)
     }
 
-    fn add(&mut self, record: &Record) {
-        entry::add(&mut self.open.entries, &self.parts.nodes.config, record);
+    fn add_record(&mut self, record: &Record) {
+        entry::push_xadd_command(&mut self.open.entries, &self.parts.nodes.config, record);
         if self.open.entries.is_full() {
-            let entries = mem::replace(&mut self.open.entries, PackedCommands::for_a_part());
-            self.request(WriterRequest::Entries(entries));
+            let entries = mem::replace(&mut self.open.entries, PackedCommands::with_part_capacity());
+            self.send_request(WriterRequest::Entries(entries));
         }
     }
 
     /// Sends a request for whose answer [`Sink::ready`] waits.
     fn send_awaited_request(&mut self, topic: Option<Arc<str>>, request: impl FnOnce(WriterAnswer) -> WriterRequest) {
         let (sender, answer) = oneshot::channel();
-        self.request(request(sender));
+        self.send_request(request(sender));
         self.awaited = Some(AwaitedAnswer { answer, topic });
     }
 
     /// Without a writer the request is dropped, and [`Sink::ready`] reports that.
-    fn request(&self, request: WriterRequest) {
+    fn send_request(&self, request: WriterRequest) {
         if let Some(writer) = &self.writer {
             let _ = writer.requests.send(request);
         }
@@ -159,18 +159,18 @@ impl RedisTransactions {
 
 impl Sink for RedisTransactions {
     fn send(&mut self, seq: Seq, outgoing: Outgoing) -> Result<(), GivenBack> {
-        if let Err(reason) = self.admit(&outgoing) {
+        if let Err(reason) = self.try_admit_record(&outgoing) {
             let outgoing = Box::new(outgoing);
             return Err(GivenBack { outgoing, reason });
         }
         self.open.count += 1;
         self.open.bytes += outgoing.record().byte_len();
         match outgoing {
-            Outgoing::Record(record) => self.add(&record),
+            Outgoing::Record(record) => self.add_record(&record),
             Outgoing::DeadLetter(dead_letter) => self.open.dead_letters.push(*dead_letter),
         }
         // The record counts as settled only after the commit.
-        self.acks.acked(seq);
+        self.acks.report_acked(seq);
         Ok(())
     }
 
@@ -231,7 +231,7 @@ impl ExactlyOnce for RedisTransactions {
             entries: open.entries,
             topics: open.topics,
             dead_letters: open.dead_letters,
-            document: self.parts.heading.document(position).to_line(),
+            document: self.parts.heading.build_document(position).to_json_line(),
         });
         self.send_awaited_request(None, |answer| WriterRequest::Commit(commit, answer));
     }

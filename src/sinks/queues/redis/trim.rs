@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::entry;
-use crate::clients::redis::{NEEDS_MINID, RedisConnection, RedisFailure, RedisNodes, slot_of};
+use crate::clients::redis::{NEEDS_MINID, RedisConnection, RedisFailure, RedisNodes, hash_slot};
 use crate::config::{Pipeline, QueueTarget, RedisConfig, RedisTrim};
 use crate::model::delivery::DeliveryError;
 
@@ -15,12 +15,16 @@ const MOST_TOPICS: usize = 10_000;
 pub(in crate::sinks) struct AgedStreams(Option<Arc<Mutex<HashSet<Arc<str>>>>>);
 
 impl AgedStreams {
-    pub(in crate::sinks) fn of(pipeline: &Pipeline) -> Self {
+    pub(in crate::sinks) fn for_pipeline(pipeline: &Pipeline) -> Self {
         let has_age = matches!(pipeline.sink.queue_target(), Some(QueueTarget::Redis(redis)) if has_max_age(redis));
-        Self(has_age.then(|| Arc::new(Mutex::new(pipeline.named_topics().into_iter().map(Arc::from).collect()))))
+        Self(has_age.then(|| {
+            Arc::new(Mutex::new(
+                pipeline.literal_topics().into_iter().map(Arc::from).collect(),
+            ))
+        }))
     }
 
-    pub(super) fn note<'a>(&self, topics: impl IntoIterator<Item = &'a Arc<str>>) {
+    pub(super) fn remember_topics<'a>(&self, topics: impl IntoIterator<Item = &'a Arc<str>>) {
         if let Some(known) = &self.0 {
             let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
             if known.len() < MOST_TOPICS {
@@ -34,7 +38,7 @@ impl AgedStreams {
         let (Some(known), Some(trim)) = (&self.0, nodes.config.trim) else {
             return;
         };
-        let stream_of = |topic: &Arc<str>| entry::stream_of(&nodes.config, topic);
+        let stream_of = |topic: &Arc<str>| entry::stream_key(&nodes.config, topic);
         let mut streams: Vec<String> = known
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -45,10 +49,12 @@ impl AgedStreams {
             && let Ok((mut connection, slots)) = Box::pin(nodes.connect(first)).await
         {
             let mut commands = redis::Pipeline::new();
-            for stream in streams.extract_if(.., |stream| slots.iter().any(|slots| slots.contains(&slot_of(stream)))) {
-                commands.cmd("XTRIM").arg(stream).arg(entry::threshold_of(trim));
+            for stream in streams.extract_if(.., |stream| {
+                slots.iter().any(|slots| slots.contains(&hash_slot(stream)))
+            }) {
+                commands.cmd("XTRIM").arg(stream).arg(entry::trim_threshold(trim));
             }
-            if let Err(failure) = connection.run(&commands).await {
+            if let Err(failure) = connection.run_commands(&commands).await {
                 tracing::debug!(error = %failure.error, "cannot trim the streams");
             }
         }
@@ -64,7 +70,7 @@ pub(super) async fn check_version(connection: &mut RedisConnection, config: &Red
     if !has_max_age(config) {
         return Ok(());
     }
-    let info = connection.info("server").await?;
+    let info = connection.fetch_info("server").await?;
     let version = info
         .lines()
         .find_map(|line| line.strip_prefix("redis_version:"))

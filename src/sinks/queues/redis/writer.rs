@@ -23,7 +23,7 @@ use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::failpoint;
 use crate::sinks::dead_letter_store::DeadLetterMedium;
 use crate::sinks::worker::Medium;
-use crate::stores::shared::new_owner;
+use crate::stores::shared::new_owner_id;
 
 /// How long Redis may take for one step, including the wait for its replicas.
 const STEP: Duration = Duration::from_secs(30);
@@ -74,14 +74,14 @@ impl RedisWriter {
         with_timeout(Box::pin(async move {
             // The last session may have ended because the server is full.
             parts.aged.trim(&parts.nodes).await;
-            let owner = new_owner();
+            let owner = new_owner_id();
             let (mut connection, _) = parts.nodes.connect(parts.checkpoint.key()).await?;
             check_version(&mut connection, &parts.nodes.config).await?;
             // This also waits for the replicas. An earlier commit may have reached only the primary, and its position
             // is about to be confirmed to the database.
             let document = parts.checkpoint.claim(&mut connection, &owner).await?;
             let (mut questions, _) = parts.nodes.connect(parts.checkpoint.key()).await?;
-            let size_limit = entry::size_limit(&mut questions).await?;
+            let size_limit = entry::fetch_size_limit(&mut questions).await?;
             let writer = Self {
                 parts,
                 connection,
@@ -98,31 +98,36 @@ impl RedisWriter {
 
     /// Serves requests until the sink is closed. After a failure it writes nothing more, and answers with that failure.
     pub(super) async fn run(mut self, mut requests: mpsc::UnboundedReceiver<WriterRequest>) {
-        let Err(failure) = self.serve(&mut requests).await else {
+        let Err(failure) = self.serve_requests(&mut requests).await else {
             return;
         };
         while let Some(request) = requests.recv().await {
             if let WriterRequest::LookUp(_, answer) | WriterRequest::Commit(_, answer) = request {
-                let _ = answer.send(Err(of_no_record(failure.clone())));
+                let _ = answer.send(Err(record_fault_to_unavailable(failure.clone())));
             }
         }
     }
 
     // Nobody waits for an answer after the sink is closed, so a failure to send it is ignored.
-    async fn serve(&mut self, requests: &mut mpsc::UnboundedReceiver<WriterRequest>) -> Result<(), DeliveryError> {
-        with_timeout(self.watch()).await?;
+    async fn serve_requests(
+        &mut self,
+        requests: &mut mpsc::UnboundedReceiver<WriterRequest>,
+    ) -> Result<(), DeliveryError> {
+        with_timeout(self.watch_checkpoint()).await?;
         while let Some(request) = requests.recv().await {
             match request {
                 WriterRequest::Entries(entries) => {
-                    with_timeout(async { Ok(self.connection.queue(&entries).await?) }).await?
+                    with_timeout(async { Ok(self.connection.queue_in_transaction(&entries).await?) }).await?
                 }
-                WriterRequest::LookUp(topic, answer) => _ = answer.send(with_timeout(self.check_types([&topic])).await),
+                WriterRequest::LookUp(topic, answer) => {
+                    _ = answer.send(with_timeout(self.check_key_types([&topic])).await)
+                }
                 WriterRequest::Commit(commit, answer) => {
                     let committed = self.commit(*commit).await;
                     let _ = answer.send(committed.clone());
                     committed?;
                     // Prepare the next transaction while the relay processes its first events.
-                    with_timeout(self.watch()).await?;
+                    with_timeout(self.watch_checkpoint()).await?;
                 }
             }
         }
@@ -130,14 +135,14 @@ impl RedisWriter {
     }
 
     /// Makes the next transaction depend on this session's ownership of the checkpoint.
-    async fn watch(&mut self) -> Result<(), DeliveryError> {
+    async fn watch_checkpoint(&mut self) -> Result<(), DeliveryError> {
         let watched = self.parts.checkpoint.watch(&mut self.connection, &self.owner).await?;
-        self.document = watched.ok_or_else(fenced)?.document;
+        self.document = watched.ok_or_else(fenced_error)?.document;
         Ok(())
     }
 
-    async fn check_types(&mut self, topics: impl IntoIterator<Item = &Arc<str>>) -> Result<(), DeliveryError> {
-        let stream_of = |topic: &Arc<str>| entry::stream_of(&self.parts.nodes.config, topic);
+    async fn check_key_types(&mut self, topics: impl IntoIterator<Item = &Arc<str>>) -> Result<(), DeliveryError> {
+        let stream_of = |topic: &Arc<str>| entry::stream_key(&self.parts.nodes.config, topic);
         let streams: Vec<String> = topics.into_iter().map(stream_of).collect();
         if streams.is_empty() {
             return Ok(());
@@ -150,9 +155,9 @@ impl RedisWriter {
         if !self.questions.is_open() {
             (self.questions, _) = Box::pin(self.parts.nodes.connect(self.parts.checkpoint.key())).await?;
         }
-        let answers = self.questions.run(&questions).await?;
+        let answers = self.questions.run_commands(&questions).await?;
         let mut types = streams.iter().zip(&answers);
-        types.try_for_each(|(stream, answer)| entry::check_type(stream, answer))
+        types.try_for_each(|(stream, answer)| entry::check_key_type(stream, answer))
     }
 
     async fn commit(&mut self, mut commit: RedisCommit) -> Result<(), DeliveryError> {
@@ -165,28 +170,34 @@ impl RedisWriter {
             self.dead_letters = Some(stored.map_err(|panic| DeliveryError::unavailable(panic.to_string()))??);
         }
         let seq = commit.seq;
-        with_timeout(self.execute(commit)).await.map_err(of_no_record)?;
+        with_timeout(self.execute_transaction(commit))
+            .await
+            .map_err(record_fault_to_unavailable)?;
         failpoint::hit("after_commit");
-        self.acks.acked(seq);
-        self.acks.committed_through(seq);
+        self.acks.report_acked(seq);
+        self.acks.report_committed_through(seq);
         Ok(())
     }
 
-    async fn execute(&mut self, mut commit: RedisCommit) -> Result<(), DeliveryError> {
-        self.parts.aged.note(&commit.topics);
+    async fn execute_transaction(&mut self, mut commit: RedisCommit) -> Result<(), DeliveryError> {
+        self.parts.aged.remember_topics(&commit.topics);
         // A command that fails inside EXEC does not undo the others, so rule the known cause out first.
-        self.check_types(&commit.topics).await?;
+        self.check_key_types(&commit.topics).await?;
         let (checkpoint, mut last) = (&self.parts.checkpoint, Pipeline::new());
-        checkpoint.write(&mut last, Some(&commit.document));
-        commit.entries.add(&last);
-        let entries = self.connection.queued() + commit.entries.count() - last.len();
-        let failures = self.connection.execute(&commit.entries).await?.ok_or_else(fenced)?;
+        checkpoint.add_write_command(&mut last, Some(&commit.document));
+        commit.entries.append_commands(&last);
+        let entries = self.connection.queued_command_count() + commit.entries.count() - last.len();
+        let failures = self
+            .connection
+            .execute_transaction(&commit.entries)
+            .await?
+            .ok_or_else(fenced_error)?;
         if let Some((_, failure)) = failures.first() {
             // Redis checks the rights again inside EXEC, so a right that was just taken away fails here.
             let failed_entries = failures.iter().filter(|(index, _)| *index < entries).count();
-            let undo = |commands: &mut Pipeline| checkpoint.write(commands, self.document.as_deref());
+            let undo = |commands: &mut Pipeline| checkpoint.add_write_command(commands, self.document.as_deref());
             let is_as_before = failed_entries < failures.len()
-                || matches!(self.connection.transaction(undo).await, Ok(Some(answers)) if matches!(answers[..], [redis::Value::Int(_)]));
+                || matches!(self.connection.run_transaction(undo).await, Ok(Some(answers)) if matches!(answers[..], [redis::Value::Int(_)]));
             let checkpoint = match is_as_before {
                 true if failed_entries == entries => return Err(failure.error.clone()),
                 true => "the checkpoint was set back, so the other records of that transaction will come twice",
@@ -199,19 +210,22 @@ impl RedisWriter {
             let kind = DeliveryErrorKind::PartlyWritten;
             return Err(DeliveryError { kind, text });
         }
-        Ok(self.connection.wait(self.parts.nodes.config.wait).await?)
+        Ok(self
+            .connection
+            .wait_for_durability(self.parts.nodes.config.wait)
+            .await?)
     }
 }
 
 /// Keeps the relay from blaming the record that waits to be sent. The next session finds the record that is at fault.
-fn of_no_record(error: DeliveryError) -> DeliveryError {
+fn record_fault_to_unavailable(error: DeliveryError) -> DeliveryError {
     match error.kind {
         DeliveryErrorKind::Record(_) => DeliveryError::unavailable(error.text),
         _ => error,
     }
 }
 
-fn fenced() -> DeliveryError {
+fn fenced_error() -> DeliveryError {
     DeliveryError {
         kind: DeliveryErrorKind::Fenced,
         text: "this instance is fenced: another instance of the pipeline, or an operator, has taken over its checkpoint in \

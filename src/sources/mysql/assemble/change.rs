@@ -15,22 +15,22 @@ use crate::sources::mysql::rows::{RowError, RowPair, Rows, count_rows};
 use crate::sources::mysql::sql::statement::{Statement, TableName, Verb};
 
 impl BinlogAssembler {
-    pub(super) fn query(&mut self, header: &EventHeader, query: &Query) -> Result<(), MysqlError> {
+    pub(super) fn handle_query(&mut self, header: &EventHeader, query: &Query) -> Result<(), MysqlError> {
         let place = self.place.clone();
         let statement =
             Statement::parse(&query.text, &query.schema).map_err(|source| MysqlError::Xid { place, source })?;
-        let mut group = self.open_group("a statement")?;
+        let mut group = self.take_open_transaction("a statement")?;
         match statement {
-            Statement::XaCommit { xid, .. } => return self.decide(group, &xid, true),
-            Statement::XaRollback(xid) => return self.decide(group, &xid, false),
-            Statement::Rollback => return self.end_undone(group),
-            Statement::Other if !group.done => self.ddl(header, query),
+            Statement::XaCommit { xid, .. } => return self.handle_xa_outcome(group, &xid, true),
+            Statement::XaRollback(xid) => return self.handle_xa_outcome(group, &xid, false),
+            Statement::Rollback => return self.roll_back_transaction(group),
+            Statement::Other if !group.done => self.handle_ddl(header, query),
             _ => {}
         }
-        let ends = self.statement(&mut group, statement);
+        let ends = self.apply_statement(&mut group, statement);
         // Keep the transaction open after an error too, so that the position records how far it was read.
         if matches!(ends, Ok(true)) {
-            self.end(group);
+            self.commit_transaction(group);
         } else {
             self.group = Some(group);
         }
@@ -38,7 +38,7 @@ impl BinlogAssembler {
     }
 
     /// Applies a statement and returns whether it ends its transaction.
-    fn statement(&mut self, group: &mut OpenTransaction, statement: Statement) -> Result<bool, MysqlError> {
+    fn apply_statement(&mut self, group: &mut OpenTransaction, statement: Statement) -> Result<bool, MysqlError> {
         match statement {
             Statement::Begin => {
                 group.began = true;
@@ -50,35 +50,35 @@ impl BinlogAssembler {
                 Ok(false)
             }
             Statement::Savepoint(name) => {
-                self.held.savepoint(name);
+                self.held.add_savepoint(name);
                 Ok(false)
             }
             Statement::RollbackTo(name) => {
                 let undone = self.held.roll_back_to(&name);
-                self.too_late(group, undone)?;
+                self.check_late_rollback(group, undone)?;
                 Ok(false)
             }
             Statement::ReleaseSavepoint | Statement::XaEnd(_) => Ok(false),
             Statement::Commit => Ok(true),
             Statement::Change { verb, target } => {
                 self.handle_statement_change(group, verb, target.as_ref())?;
-                Ok(group.is_alone())
+                Ok(group.is_single_statement())
             }
             Statement::Truncate { target } => {
                 if let Some(table) = target {
-                    self.truncate(group, &table)?;
+                    self.handle_truncate(group, &table)?;
                 }
-                Ok(group.is_alone())
+                Ok(group.is_single_statement())
             }
-            Statement::XaPrepare(_) | Statement::Other => Ok(group.is_alone()),
+            Statement::XaPrepare(_) | Statement::Other => Ok(group.is_single_statement()),
             Statement::XaCommit { .. } | Statement::XaRollback(_) | Statement::Rollback => Ok(true),
         }
     }
 
-    pub(super) fn rows(&mut self, rows: RowsEvent) -> Result<(), MysqlError> {
-        let mut group = self.open_group("rows")?;
-        let result = match self.planned_table(&group, &rows.head, Some(&rows.body)) {
-            Ok(Some(table)) => self.rows_of(&mut group, &table, rows, 0),
+    pub(super) fn handle_rows_event(&mut self, rows: RowsEvent) -> Result<(), MysqlError> {
+        let mut group = self.take_open_transaction("rows")?;
+        let result = match self.resolve_planned_table(&group, &rows.head, Some(&rows.body)) {
+            Ok(Some(table)) => self.push_row_changes(&mut group, &table, rows, 0),
             Ok(None) => {
                 self.waiting = self.unknown_table.is_some().then_some(rows);
                 Ok(())
@@ -90,7 +90,7 @@ impl BinlogAssembler {
     }
 
     /// Turns rows into change events. `first_index` is the index of the first row within the original binlog event.
-    pub(super) fn rows_of(
+    pub(super) fn push_row_changes(
         &mut self,
         group: &mut OpenTransaction,
         table: &PlannedTable,
@@ -98,41 +98,41 @@ impl BinlogAssembler {
         first_index: u32,
     ) -> Result<(), MysqlError> {
         let (name, plan, selection) = (&table.name, &table.plan, table.selection);
-        let operation = operation(rows.head.kind);
+        let operation = rows_kind_to_operation(rows.head.kind);
         if selection == Selection::Outbox && operation != Operation::Insert {
-            return self.outbox_update_or_delete(group, table, &rows);
+            return self.handle_outbox_update_or_delete(group, table, &rows);
         }
         let walk = Rows::new(plan, rows.head.kind, rows.body);
-        let mut walk = walk.map_err(|source| self.unreadable(group, name, source))?;
-        let ahead = walk.skip_rows(group.rows_done_ahead(name));
-        let ahead = ahead.map_err(|source| self.unreadable(group, name, source))?;
-        group.count(name, ahead);
+        let mut walk = walk.map_err(|source| self.unreadable_row_error(group, name, source))?;
+        let ahead = walk.skip_rows(group.processed_rows_ahead(name));
+        let ahead = ahead.map_err(|source| self.unreadable_row_error(group, name, source))?;
+        group.add_row_count(name, ahead);
         self.held.count_processed_earlier(ahead);
         let mut index = u32::try_from(ahead).unwrap_or(u32::MAX).saturating_add(first_index);
         let mut differences = 0_u64;
-        walk.salvage_cells();
+        walk.enable_cell_salvage();
         while let Some(row) = walk.next() {
             let flaws = walk.has_flaws().then(|| walk.take_flaws());
-            if self.is_difference(group, name, &row)? {
+            if self.should_skip_partial_json(group, name, &row)? {
                 differences += 1;
-                group.count(name, 1);
-                self.held.skip(SkipReason::Invalid, 1);
+                group.add_row_count(name, 1);
+                self.held.count_skipped(SkipReason::Invalid, 1);
                 continue;
             }
-            let row = row.map_err(|source| self.unreadable(group, name, source))?;
-            if selection == Selection::Outbox && self.is_incomplete(plan.table(), row.after.as_ref())? {
-                group.count(name, 1);
-                self.held.skip(SkipReason::Invalid, 1);
+            let row = row.map_err(|source| self.unreadable_row_error(group, name, source))?;
+            if selection == Selection::Outbox && self.should_skip_incomplete_row(plan.table(), row.after.as_ref())? {
+                group.add_row_count(name, 1);
+                self.held.count_skipped(SkipReason::Invalid, 1);
                 continue;
             }
             if group.has_outbox_update
                 && selection == Selection::Outbox
                 && row.after.as_ref().is_some_and(|row| {
-                    plan.is_history(row)
+                    plan.is_history_row(row)
                         || group
                             .last_update
                             .as_ref()
-                            .is_some_and(|update| plan.is_history_of(row, update))
+                            .is_some_and(|update| plan.is_history_row_of(row, update))
                 })
             {
                 self.skip_rows(group, name, 1, SkipReason::OutboxUpdate);
@@ -157,7 +157,7 @@ impl BinlogAssembler {
                     .chain(flaws.into_iter().flatten())
                     .fold(change, Change::with_flaw);
             }
-            self.push(group, name, selection, index, change)?;
+            self.push_change(group, name, selection, index, change)?;
             index = index.saturating_add(1);
         }
         if differences > 0 {
@@ -174,14 +174,14 @@ impl BinlogAssembler {
     }
 
     /// Skips or reports the updated or deleted rows of an outbox table, without decoding their values.
-    fn outbox_update_or_delete(
+    fn handle_outbox_update_or_delete(
         &mut self,
         group: &mut OpenTransaction,
         table: &PlannedTable,
         rows: &RowsEvent,
     ) -> Result<(), MysqlError> {
         let (name, plan) = (&table.name, &table.plan);
-        let operation = operation(rows.head.kind);
+        let operation = rows_kind_to_operation(rows.head.kind);
         group.has_outbox_update |= operation == Operation::Update;
         if operation == Operation::Update && plan.may_have_named_period() {
             // MariaDB logs each history row right after the update of its row.
@@ -189,19 +189,19 @@ impl BinlogAssembler {
             group.last_update = updates.ok().and_then(|updates| updates.last()?.ok()).map(Box::new);
         }
         let count = count_rows(plan, rows.head.kind, &rows.body);
-        let count = count.map_err(|source| self.unreadable(group, name, source))?;
+        let count = count.map_err(|source| self.unreadable_row_error(group, name, source))?;
         match self.tables.skip_reason(operation) {
             Some(reason) => {
                 self.skip_rows(group, name, count, reason);
                 Ok(())
             }
-            None => self.report_rows(group, name, count, operation, plan.table()),
+            None => self.push_valueless_changes(group, name, count, operation, plan.table()),
         }
     }
 
     /// Whether to skip an outbox row because the binlog omits one of its columns. The omitted value is unknown, not
     /// NULL, so this is an error without `--accept-gap`.
-    fn is_incomplete(&self, table: &Table, row: Option<&Row>) -> Result<bool, MysqlError> {
+    fn should_skip_incomplete_row(&self, table: &Table, row: Option<&Row>) -> Result<bool, MysqlError> {
         let absent = row.and_then(|row| row.values.iter().position(|value| *value == Value::Absent));
         let Some(absent) = absent else {
             return Ok(false);
@@ -215,7 +215,7 @@ impl BinlogAssembler {
                 .unwrap_or_default(),
             place: self.place.clone(),
         };
-        if !self.is_accepted() {
+        if !self.is_gap_accepted() {
             return Err(error);
         }
         tracing::warn!(error = %error, "skipped an incomplete outbox row because of --accept-gap");
@@ -226,7 +226,7 @@ impl BinlogAssembler {
     ///
     /// # Errors
     /// Fails on such a row unless `--accept-gap` covers it.
-    fn is_difference(
+    fn should_skip_partial_json(
         &self,
         group: &OpenTransaction,
         name: &str,
@@ -235,21 +235,21 @@ impl BinlogAssembler {
         let Err(source @ RowError::Difference { .. }) = row else {
             return Ok(false);
         };
-        if self.is_accepted() {
+        if self.is_gap_accepted() {
             return Ok(true);
         }
-        Err(self.unreadable(group, name, source.clone()))
+        Err(self.unreadable_row_error(group, name, source.clone()))
     }
 
     /// Counts rows that produce no events as skipped.
     fn skip_rows(&mut self, group: &mut OpenTransaction, table: &Arc<str>, count: u64, reason: SkipReason) {
-        let ahead = group.rows_done_ahead(table).min(count);
-        group.count(table, count);
-        self.held.skip(reason, count - ahead);
+        let ahead = group.processed_rows_ahead(table).min(count);
+        group.add_row_count(table, count);
+        self.held.count_skipped(reason, count - ahead);
     }
 
     /// Emits one event without column values for each row, only to report that the row changed.
-    fn report_rows(
+    fn push_valueless_changes(
         &mut self,
         group: &mut OpenTransaction,
         name: &Arc<str>,
@@ -257,12 +257,12 @@ impl BinlogAssembler {
         operation: Operation,
         table: &Arc<Table>,
     ) -> Result<(), MysqlError> {
-        let ahead = group.rows_done_ahead(name).min(count);
-        group.count(name, ahead);
+        let ahead = group.processed_rows_ahead(name).min(count);
+        group.add_row_count(name, ahead);
         self.held.count_processed_earlier(ahead);
         for index in ahead..count {
             let index = u32::try_from(index).unwrap_or(u32::MAX);
-            self.push(
+            self.push_change(
                 group,
                 name,
                 Selection::Outbox,
@@ -273,7 +273,7 @@ impl BinlogAssembler {
         Ok(())
     }
 
-    fn push(
+    fn push_change(
         &mut self,
         group: &mut OpenTransaction,
         table: &Arc<str>,
@@ -281,12 +281,14 @@ impl BinlogAssembler {
         index: u32,
         change: Change,
     ) -> Result<(), MysqlError> {
-        let row = group.count(table, 1);
-        let Some(position) = group.position_of(row, self.place.pos, self.event_bytes, index, || self.position()) else {
+        let row = group.add_row_count(table, 1);
+        let Some(position) =
+            group.build_row_position(row, self.place.pos, self.event_bytes, index, || self.resume_position())
+        else {
             return Ok(());
         };
         if group.is_skipped {
-            self.held.skip(SkipReason::RolledBack, 1);
+            self.held.count_skipped(SkipReason::RolledBack, 1);
             return Ok(());
         }
         self.held.push(ChangeEvent {
@@ -302,7 +304,7 @@ impl BinlogAssembler {
             if self.prepared.bytes() + self.held.bytes() <= limit {
                 return Ok(());
             }
-            if !self.is_accepted() {
+            if !self.is_gap_accepted() {
                 return Err(MysqlError::XaTooLarge {
                     xid: xid.to_string(),
                     limit,
@@ -314,14 +316,14 @@ impl BinlogAssembler {
             tracing::warn!(xid = %xid, transaction = %group.id, "skipped the rows of an XA transaction because of --accept-gap: the transaction is too large to \
                  buffer");
         } else if self.held.bytes() > self.options.max_held_bytes || self.held.has_emitted() {
-            self.release();
+            self.count_held_bytes();
             self.held.emit(&mut self.events, &mut self.skipped);
         }
         Ok(())
     }
 
     /// Handles a row that exceeds the size limit. `first_cells` is `None` unless the row was inserted.
-    pub(super) fn oversized(
+    pub(super) fn handle_oversized_row(
         &mut self,
         group: &mut OpenTransaction,
         table: &PlannedTable,
@@ -330,7 +332,7 @@ impl BinlogAssembler {
         first_cells: Option<Row>,
     ) -> Result<(), MysqlError> {
         let PlannedTable { name, plan, selection } = table;
-        let operation = operation(head.kind);
+        let operation = rows_kind_to_operation(head.kind);
         if self.try_skip_row(group, name, *selection, operation) {
             return Ok(());
         }
@@ -338,7 +340,7 @@ impl BinlogAssembler {
             (Selection::Outbox, Operation::Update) => change_without_rows(operation, Arc::clone(plan.table())),
             _ => self.oversized_change(table, bytes, first_cells),
         };
-        self.push(group, name, *selection, 0, change)
+        self.push_change(group, name, *selection, 0, change)
     }
 
     /// Counts and skips a row that produces no event or was already processed. Returns `false` if the row must be
@@ -354,8 +356,8 @@ impl BinlogAssembler {
             self.skip_rows(group, table, 1, reason);
             return true;
         }
-        if group.rows_done_ahead(table) > 0 {
-            group.count(table, 1);
+        if group.processed_rows_ahead(table) > 0 {
+            group.add_row_count(table, 1);
             self.held.count_processed_earlier(1);
             return true;
         }
@@ -365,7 +367,7 @@ impl BinlogAssembler {
     fn oversized_change(&self, table: &PlannedTable, bytes: u64, inserted: Option<Row>) -> Change {
         Change::Oversized(Oversized {
             origin: Origin::Table(table.name.to_string()),
-            outline: inserted.map(|row| Oversized::outline(table.plan.table(), row.values)),
+            outline: inserted.map(|row| Oversized::partial_insert(table.plan.table(), row.values)),
             bytes,
             limit: self.options.max_message_bytes,
         })
@@ -385,12 +387,12 @@ impl BinlogAssembler {
         match (selected, verb) {
             // Only INSERTs into an outbox produce events, so an UPDATE or DELETE without rows loses nothing.
             (Some((table, Selection::Outbox)), Verb::Update) => match self.tables.skip_reason(Operation::Update) {
-                Some(reason) => self.held.skip(reason, 1),
-                None => return self.bare_change(group, Selection::Outbox, table, Operation::Update),
+                Some(reason) => self.held.count_skipped(reason, 1),
+                None => return self.push_change_without_rows(group, Selection::Outbox, table, Operation::Update),
             },
-            (Some((_, Selection::Outbox)), Verb::Delete) => self.held.skip(SkipReason::OutboxDelete, 1),
+            (Some((_, Selection::Outbox)), Verb::Delete) => self.held.count_skipped(SkipReason::OutboxDelete, 1),
             (Some((table, _)), verb) => {
-                if !self.is_accepted() {
+                if !self.is_gap_accepted() {
                     return Err(MysqlError::StatementForm {
                         verb: verb.to_string(),
                         table: table.to_string(),
@@ -405,7 +407,7 @@ impl BinlogAssembler {
                     "skipped a change because of --accept-gap: the binlog has it in statement format, so its rows \
                      are not published"
                 );
-                self.held.skip(SkipReason::StatementForm, 1);
+                self.held.count_skipped(SkipReason::StatementForm, 1);
             }
             (None, _) => {
                 if !mem::replace(&mut self.warned.statement_form, true) {
@@ -417,23 +419,23 @@ impl BinlogAssembler {
                          ROW in all of the application's connections"
                     );
                 }
-                self.held.skip(SkipReason::StatementForm, 1);
+                self.held.count_skipped(SkipReason::StatementForm, 1);
             }
         }
         Ok(())
     }
 
     /// Handles TRUNCATE, which the server always logs as a statement.
-    fn truncate(&mut self, group: &mut OpenTransaction, table: &TableName) -> Result<(), MysqlError> {
+    fn handle_truncate(&mut self, group: &mut OpenTransaction, table: &TableName) -> Result<(), MysqlError> {
         let selection = self.tables.selection_of_name(table).filter(|_| !group.done);
         match selection {
-            Some(selection) => self.bare_change(group, selection, table, Operation::Truncate),
+            Some(selection) => self.push_change_without_rows(group, selection, table, Operation::Truncate),
             None => Ok(()),
         }
     }
 
     /// Emits a change for which the binlog has neither the table's columns nor any row.
-    fn bare_change(
+    fn push_change_without_rows(
         &mut self,
         group: &mut OpenTransaction,
         selection: Selection,
@@ -448,15 +450,15 @@ impl BinlogAssembler {
             operation,
             table_without_columns(&table.schema, &table.name, self.tables.name_case()),
         );
-        self.push(group, &name, selection, 0, change)
+        self.push_change(group, &name, selection, 0, change)
     }
 
-    pub(super) fn unknown(&mut self, kind: EventKind, ignorable: bool) -> Result<(), MysqlError> {
+    pub(super) fn handle_unknown_event(&mut self, kind: EventKind, ignorable: bool) -> Result<(), MysqlError> {
         if kind == EventKind::PARTIAL_ROW_DATA {
-            return self.fragment();
+            return self.handle_rows_fragment();
         }
         if !ignorable {
-            return Err(self.unexpected(
+            return Err(self.unexpected_event_error(
                 &format!("an event of the unknown type {}", kind.0),
                 "an event type that this version of tailpost knows",
             ));
@@ -466,7 +468,7 @@ impl BinlogAssembler {
             self.warned.unknown_events.push(kind.0);
         }
         match self.group {
-            Some(_) => self.held.skip(SkipReason::UnknownEvent, 1),
+            Some(_) => self.held.count_skipped(SkipReason::UnknownEvent, 1),
             None => {
                 self.skipped.add(SkipReason::UnknownEvent, 1);
                 self.moved = true;
@@ -476,25 +478,25 @@ impl BinlogAssembler {
     }
 
     /// Handles a fragment of a rows event that MariaDB split because of its size. tailpost cannot read fragments.
-    fn fragment(&mut self) -> Result<(), MysqlError> {
+    fn handle_rows_fragment(&mut self) -> Result<(), MysqlError> {
         let Some(group) = &self.group else {
-            return Err(self.unexpected("a fragment of a rows event", "the start of a transaction first"));
+            return Err(self.unexpected_event_error("a fragment of a rows event", "the start of a transaction first"));
         };
         if group.done {
             return Ok(());
         }
-        if !self.is_accepted() {
+        if !self.is_gap_accepted() {
             return Err(MysqlError::Fragments {
                 place: self.place.clone(),
                 transaction: group.id.to_string(),
             });
         }
         tracing::warn!(transaction = %group.id, place = %self.place, "skipped a fragment of a large rows event because of --accept-gap");
-        self.held.skip(SkipReason::UnknownEvent, 1);
+        self.held.count_skipped(SkipReason::UnknownEvent, 1);
         Ok(())
     }
 
-    pub(super) fn unreadable(&self, group: &OpenTransaction, table: &str, source: RowError) -> MysqlError {
+    pub(super) fn unreadable_row_error(&self, group: &OpenTransaction, table: &str, source: RowError) -> MysqlError {
         if let RowError::Difference { column, .. } = source {
             return MysqlError::PartialUpdate {
                 table: table.to_owned(),
@@ -534,7 +536,7 @@ fn table_without_columns(schema: &str, name: &str, name_case: NameCase) -> Arc<T
     })
 }
 
-pub(in crate::sources::mysql) fn operation(kind: RowsKind) -> Operation {
+pub(in crate::sources::mysql) fn rows_kind_to_operation(kind: RowsKind) -> Operation {
     match kind {
         RowsKind::Write => Operation::Insert,
         RowsKind::Update | RowsKind::PartialUpdate => Operation::Update,

@@ -14,7 +14,7 @@ use crate::sources::mysql::binlog::{EventHeader, Query, RowsHead, RowsKind};
 use crate::sources::mysql::error::MysqlError;
 use crate::sources::mysql::history::{NamelessMap, Resolved, Seed};
 use crate::sources::mysql::rows::{GuessedColumn, RetypedColumn, TableMap, TablePlan};
-use crate::sources::mysql::sql::ddl::{Ddl, Dialect, folded, split_name};
+use crate::sources::mysql::sql::ddl::{Ddl, Dialect, fold_name_case, split_schema_and_table};
 
 const MAX_FORMER_OUTBOXES: usize = 256;
 
@@ -30,12 +30,12 @@ pub(super) struct PlannedTable {
 /// A table whose description in the binlog (its table map) is not enough to decode its rows.
 #[derive(Debug, Clone)]
 pub(crate) enum UnknownTable {
-    /// The table map has column names but lacks a type. Pass the lookup's result to [`BinlogAssembler::describe`].
+    /// The table map has column names but lacks a type. Pass the lookup's result to [`BinlogAssembler::apply_table_description`].
     Types { id: u64, name: Arc<str> },
     /// The outbox's column `id` may be a counter that restarts. Pass the lookup's result to
-    /// [`BinlogAssembler::describe_counter`].
+    /// [`BinlogAssembler::apply_counter_answer`].
     Counter { name: Arc<str> },
-    /// The table map has no column names. Pass the lookup's result to [`BinlogAssembler::name_columns`].
+    /// The table map has no column names. Pass the lookup's result to [`BinlogAssembler::apply_column_names`].
     Names {
         asked: Box<NamelessMap>,
         kept: Option<KeptTable>,
@@ -49,25 +49,25 @@ impl BinlogAssembler {
     }
 
     /// Stores a table's description from information_schema, then processes the rows that waited for it.
-    pub(crate) fn describe(&mut self, id: u64, answer: TableAnswer) -> Result<(), MysqlError> {
-        self.tables.describe_from_schema(id, answer);
+    pub(crate) fn apply_table_description(&mut self, id: u64, answer: TableAnswer) -> Result<(), MysqlError> {
+        self.tables.store_schema_description(id, answer);
         self.resume_rows()
     }
 
     /// Stores whether a table's column `id` restarts, then processes the rows that waited for the answer.
-    pub(crate) fn describe_counter(&mut self, table: Arc<str>, id_restarts: bool) -> Result<(), MysqlError> {
-        self.tables.describe_counter(table, id_restarts);
+    pub(crate) fn apply_counter_answer(&mut self, table: Arc<str>, id_restarts: bool) -> Result<(), MysqlError> {
+        self.tables.set_id_restarts(table, id_restarts);
         self.resume_rows()
     }
 
     /// Stores the column names that were found for a table, then processes the rows that waited for them.
-    pub(crate) fn name_columns(&mut self, asked: &NamelessMap, resolved: Resolved) -> Result<(), MysqlError> {
+    pub(crate) fn apply_column_names(&mut self, asked: &NamelessMap, resolved: Resolved) -> Result<(), MysqlError> {
         self.tables
-            .name_columns(asked.id, &asked.map, &resolved)
+            .plan_with_resolved_columns(asked.id, &asked.map, &resolved)
             .map_err(|failure| self.plan_error(&asked.table, failure))?;
         // Do not save the columns of a reread transaction: they are older than the current position.
         if resolved.flaw.is_none() && self.group.as_ref().is_some_and(|group| !group.done) {
-            self.history.keep(asked.table.clone(), resolved.table);
+            self.history.track_table(asked.table.clone(), resolved.table);
             self.save_columns();
         }
         self.resume_rows()
@@ -75,35 +75,38 @@ impl BinlogAssembler {
 
     fn resume_rows(&mut self) -> Result<(), MysqlError> {
         self.unknown_table = None;
-        self.waiting.take().map_or(Ok(()), |rows| self.rows(rows))
+        self.waiting.take().map_or(Ok(()), |rows| self.handle_rows_event(rows))
     }
 
     /// Tells the assembler that the server does not log column names.
     pub(crate) fn expect_nameless_maps(&mut self, seeds: Vec<Seed>) {
-        self.history.expect_nameless_maps(seeds);
-        if self.history.reach(&self.position.place) {
-            self.position.tables = self.history.to_save();
+        self.history.start_tracking_tables(seeds);
+        if self.history.adopt_due_seeds(&self.position.place) {
+            self.position.tables = self.history.tables_for_checkpoint();
         }
     }
 
     #[cold]
     pub(super) fn save_columns(&mut self) {
-        self.position.tables = self.history.to_save();
+        self.position.tables = self.history.tables_for_checkpoint();
         self.moved = true;
     }
 
-    pub(super) fn ddl(&mut self, header: &EventHeader, query: &Query) {
+    pub(super) fn handle_ddl(&mut self, header: &EventHeader, query: &Query) {
         let dialect = Dialect {
             is_mariadb: self.tables.is_mariadb(),
             name_case: self.tables.name_case(),
             ..Dialect::default()
         };
-        for ddl in Ddl::of_event(header, query, dialect) {
-            let selection = |name: &str| self.tables.selection(split_name(name).0, split_name(name).1);
+        for ddl in Ddl::parse_query_event(header, query, dialect) {
+            let selection = |name: &str| {
+                self.tables
+                    .selection(split_schema_and_table(name).0, split_schema_and_table(name).1)
+            };
             self.news.has_ddl |=
                 matches!(ddl, Ddl::DropSchema { .. }) || ddl.tables().into_iter().any(|name| selection(name).is_some());
             if !matches!(ddl, Ddl::Alter { .. }) {
-                self.former_outboxes.retain(|name, _| !ddl.changes(name));
+                self.former_outboxes.retain(|name, _| !ddl.changes_table(name));
             }
             if let Ddl::Rename { from, to } = &ddl
                 && (selection(from), selection(to)) == (Some(Selection::Outbox), None)
@@ -112,7 +115,7 @@ impl BinlogAssembler {
                 self.former_outboxes.insert(to.clone(), from.clone());
             }
             self.tables.forget_counters(&ddl);
-            self.history.apply(&ddl, &self.place);
+            self.history.apply_ddl(&ddl, &self.place);
             self.save_columns();
         }
     }
@@ -120,7 +123,7 @@ impl BinlogAssembler {
     /// Returns the table of a rows event with its decoding plan. Returns `None` if the rows are not needed, or if the
     /// table must be looked up first (see [`Self::unknown_table`]). `body` is `None` if the rows are too large to keep.
     #[inline]
-    pub(super) fn planned_table(
+    pub(super) fn resolve_planned_table(
         &mut self,
         group: &OpenTransaction,
         head: &RowsHead,
@@ -132,15 +135,15 @@ impl BinlogAssembler {
             return Ok(None);
         }
         let Some(described) = self.tables.get(head.table_id) else {
-            return Err(self.unexpected("rows", "a TABLE_MAP event for their table first"));
+            return Err(self.unexpected_event_error("rows", "a TABLE_MAP event for their table first"));
         };
         let Some(selection) = described.selection else {
-            let (reason, count) = self.tables.unselected_rows(described, head.kind, body);
-            self.held.skip(reason, count);
+            let (reason, count) = self.tables.skip_reason_and_count(described, head.kind, body);
+            self.held.count_skipped(reason, count);
             if !self.former_outboxes.is_empty() && head.kind == RowsKind::Write {
                 let renamed = self
                     .former_outboxes
-                    .remove_entry(&folded(&described.name, self.tables.name_case()));
+                    .remove_entry(&fold_name_case(&described.name, self.tables.name_case()));
                 self.news
                     .renamed
                     .extend(renamed.map(|(now, before)| RenamedOutbox { before, now }));
@@ -149,9 +152,9 @@ impl BinlogAssembler {
         };
         let name = Arc::clone(&described.name);
         while self.unknown_table.is_none() {
-            match self.tables.plan(head.table_id) {
+            match self.tables.cached_or_new_plan(head.table_id) {
                 Ok(plan) => return Ok(Some(PlannedTable { name, selection, plan })),
-                Err(missing) => self.supply_missing(missing, group, head.table_id, &name, selection)?,
+                Err(missing) => self.supply_missing_plan_input(missing, group, head.table_id, &name, selection)?,
             }
         }
         Ok(None)
@@ -159,7 +162,7 @@ impl BinlogAssembler {
 
     /// Provides the information that a table's decoding plan lacks, or asks the caller to look it up.
     #[cold]
-    fn supply_missing(
+    fn supply_missing_plan_input(
         &mut self,
         missing: Missing,
         group: &OpenTransaction,
@@ -168,7 +171,7 @@ impl BinlogAssembler {
         selection: Selection,
     ) -> Result<(), MysqlError> {
         match missing {
-            Missing::Names(map) => return self.supply_names(group, id, name, map),
+            Missing::Names(map) => return self.supply_column_names(group, id, name, map),
             Missing::Description => {
                 self.unknown_table = Some(UnknownTable::Types {
                     id,
@@ -177,24 +180,30 @@ impl BinlogAssembler {
             }
             Missing::Counter => self.unknown_table = Some(UnknownTable::Counter { name: Arc::clone(name) }),
             Missing::Guess(guessed) => {
-                self.guess(selection, name, &guessed.columns)?;
-                self.tables.guess(id, guessed.table);
+                self.check_guessed_columns(selection, name, &guessed.columns)?;
+                self.tables.store_guessed_definition(id, guessed.table);
             }
             Missing::GuessOfGone(guessed) => {
                 self.warn_of_guessed_columns(name, &guessed.columns);
-                self.tables.guess(id, guessed.table);
+                self.tables.store_guessed_definition(id, guessed.table);
             }
             Missing::Retyped(columns) => {
-                self.retype(selection, name, &columns)?;
-                self.tables.forget_known(name);
+                self.check_retyped_columns(selection, name, &columns)?;
+                self.tables.forget_table_definition(name);
             }
             Missing::Failed(failure) => return Err(self.plan_error(name, failure)),
         }
         Ok(())
     }
 
-    fn supply_names(&mut self, group: &OpenTransaction, id: u64, name: &str, map: TableMap) -> Result<(), MysqlError> {
-        let table = folded(name, self.tables.name_case());
+    fn supply_column_names(
+        &mut self,
+        group: &OpenTransaction,
+        id: u64,
+        name: &str,
+        map: TableMap,
+    ) -> Result<(), MysqlError> {
+        let table = fold_name_case(name, self.tables.name_case());
         let mut kept = self.history.table(&table).cloned();
         // An unchanged table id means unchanged columns. The known columns also fit a reread prepared transaction,
         // because it has blocked any ALTER of its table.
@@ -203,11 +212,11 @@ impl BinlogAssembler {
             id,
         });
         if let Some(kept) =
-            kept.take_if(|kept| (kept.read_as == same_id || group.done) && map.may_have_all(&kept.columns))
+            kept.take_if(|kept| (kept.read_as == same_id || group.done) && map.may_match_all_columns(&kept.columns))
         {
             return self
                 .tables
-                .name_columns(id, &map, &kept.into())
+                .plan_with_resolved_columns(id, &map, &kept.into())
                 .map_err(|failure| self.plan_error(name, failure));
         }
         let asked = NamelessMap {
@@ -230,11 +239,16 @@ impl BinlogAssembler {
     ///
     /// # Errors
     /// Fails if such a column is part of a record's key, whose format must not change silently.
-    fn guess(&self, selection: Selection, table: &Arc<str>, columns: &[GuessedColumn]) -> Result<(), MysqlError> {
+    fn check_guessed_columns(
+        &self,
+        selection: Selection,
+        table: &Arc<str>,
+        columns: &[GuessedColumn],
+    ) -> Result<(), MysqlError> {
         for column in columns {
             // An outbox needs no error: 16 bytes used as its id or key give the same text as a UUID.
             let is_key = column.key && selection == Selection::Table;
-            if is_key && !self.is_accepted() {
+            if is_key && !self.is_gap_accepted() {
                 return Err(MysqlError::KeyForm {
                     table: table.to_string(),
                     column: column.name.clone(),
@@ -271,11 +285,16 @@ impl BinlogAssembler {
     /// Warns about columns whose type changed, so that their values are published in another format from now on.
     ///
     /// # Errors
-    /// Fails if such a column is part of a record's key, like [`Self::guess`].
-    fn retype(&self, selection: Selection, table: &Arc<str>, columns: &[RetypedColumn]) -> Result<(), MysqlError> {
+    /// Fails if such a column is part of a record's key, like [`Self::check_guessed_columns`].
+    fn check_retyped_columns(
+        &self,
+        selection: Selection,
+        table: &Arc<str>,
+        columns: &[RetypedColumn],
+    ) -> Result<(), MysqlError> {
         for column in columns {
             let is_key = column.key && selection == Selection::Table;
-            if is_key && !self.is_accepted() {
+            if is_key && !self.is_gap_accepted() {
                 return Err(MysqlError::KeyRetyped {
                     table: table.to_string(),
                     column: column.name.clone(),

@@ -16,13 +16,13 @@ pub(crate) struct GtidSwitch {
 }
 
 impl BinlogAssembler {
-    pub(crate) fn is_by_file(&self) -> bool {
+    pub(crate) fn uses_file_position(&self) -> bool {
         matches!(self.position.base, MysqlBase::File(_))
     }
 
     /// Schedules the switch to a GTID position, which happens once the reader has reached the switch's `end`.
     pub(crate) fn plan_gtid_switch(&mut self, switch: Option<GtidSwitch>) {
-        if self.is_by_file() && self.gtid_switch.is_none() {
+        if self.uses_file_position() && self.gtid_switch.is_none() {
             self.gtid_switch = switch;
         }
     }
@@ -34,7 +34,7 @@ impl BinlogAssembler {
         let is_clean = self.prepared.oldest().is_none() && self.position.partial.is_empty();
         let Some(GtidSwitch { mut executed, .. }) = self
             .gtid_switch
-            .take_if(|switch| is_clean && switch.end <= self.place.log_place())
+            .take_if(|switch| is_clean && switch.end <= self.place.log_coordinates())
         else {
             return;
         };

@@ -40,13 +40,13 @@ pub(crate) struct TooLate {
 }
 
 /// Returns the memory that an event uses, in bytes.
-pub(crate) fn kept_bytes(event: &ChangeEvent) -> usize {
+pub(crate) fn event_memory_bytes(event: &ChangeEvent) -> usize {
     event.byte_len() + EVENT_BYTES
 }
 
 impl HeldEvents {
     pub(crate) fn push(&mut self, event: ChangeEvent) {
-        self.bytes += kept_bytes(&event);
+        self.bytes += event_memory_bytes(&event);
         self.events.push(event);
     }
 
@@ -55,7 +55,7 @@ impl HeldEvents {
         self.processed_earlier += rows;
     }
 
-    pub(crate) fn skip(&mut self, reason: SkipReason, count: u64) {
+    pub(crate) fn count_skipped(&mut self, reason: SkipReason, count: u64) {
         if count > 0 {
             self.skipped.add(reason, count);
         }
@@ -79,7 +79,7 @@ impl HeldEvents {
     }
 
     /// Ends the transaction and returns its buffered events and skip counts.
-    pub(crate) fn finish(&mut self) -> (Vec<ChangeEvent>, SkipCounts) {
+    pub(crate) fn take_events_and_skips(&mut self) -> (Vec<ChangeEvent>, SkipCounts) {
         let Self { events, skipped, .. } = std::mem::take(self);
         (events, skipped)
     }
@@ -92,8 +92,8 @@ impl HeldEvents {
         self.savepoints.clear();
     }
 
-    pub(crate) fn savepoint(&mut self, name: String) {
-        let before = self.out_of_reach() + self.events.len() as u64;
+    pub(crate) fn add_savepoint(&mut self, name: String) {
+        let before = self.irrevocable_count() + self.events.len() as u64;
         // Reusing a savepoint name replaces the earlier savepoint.
         self.savepoints.retain(|(known, _)| *known != name);
         self.savepoints.push((name, before));
@@ -122,12 +122,12 @@ impl HeldEvents {
     }
 
     fn discard_after(&mut self, before: u64) -> Result<(), TooLate> {
-        let out_of_reach = self.out_of_reach();
+        let out_of_reach = self.irrevocable_count();
         let kept = usize::try_from(before.saturating_sub(out_of_reach)).unwrap_or(usize::MAX);
         let discarded = self.events.len().saturating_sub(kept);
         self.events.truncate(kept);
-        self.bytes = self.events.iter().map(kept_bytes).sum();
-        self.skip(SkipReason::RolledBack, discarded as u64);
+        self.bytes = self.events.iter().map(event_memory_bytes).sum();
+        self.count_skipped(SkipReason::RolledBack, discarded as u64);
         match out_of_reach.saturating_sub(before) {
             0 => Ok(()),
             events => {
@@ -140,13 +140,13 @@ impl HeldEvents {
         }
     }
 
-    fn out_of_reach(&self) -> u64 {
+    fn irrevocable_count(&self) -> u64 {
         self.processed_earlier + self.emitted
     }
 
     /// Drops the buffered events without counting them as skipped. Returns the number of events that were already
     /// emitted.
-    pub(crate) fn forget(&mut self) -> u64 {
-        std::mem::take(self).out_of_reach()
+    pub(crate) fn discard_uncounted(&mut self) -> u64 {
+        std::mem::take(self).irrevocable_count()
     }
 }

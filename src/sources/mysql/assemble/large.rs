@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::columns::PlannedTable;
 use super::open_transaction::OpenTransaction;
-use super::{BinlogAssembler, event_limit};
+use super::{BinlogAssembler, max_whole_event_bytes};
 use crate::sources::mysql::binlog::{EventHeader, LargeBody, RowsEvent};
 use crate::sources::mysql::error::MysqlError;
 use crate::sources::mysql::rows::{CutRow, RowCutter};
@@ -27,11 +27,11 @@ enum LargeStep {
 impl BinlogAssembler {
     /// Starts reading an oversized event from the first bytes after its header. Returns `false` if it is not a rows
     /// event.
-    pub(super) fn begin_large(&mut self, header: &EventHeader, data: &Bytes) -> Result<bool, MysqlError> {
+    pub(super) fn begin_large_event(&mut self, header: &EventHeader, data: &Bytes) -> Result<bool, MysqlError> {
         let body = self
             .decoder
-            .large_rows(header, data, self.payload.is_some())
-            .map_err(|source| self.undecodable(source))?;
+            .begin_large_rows(header, data, self.payload.is_some())
+            .map_err(|source| self.decode_error(source))?;
         self.large = body.map(|body| {
             Box::new(LargeRows {
                 body,
@@ -43,7 +43,7 @@ impl BinlogAssembler {
     }
 
     /// Accepts the next piece of an event that is too large to buffer.
-    pub(crate) fn feed(&mut self, piece: &[u8]) {
+    pub(crate) fn feed_large_event(&mut self, piece: &[u8]) {
         if let Some(large) = &mut self.large {
             large.body.push(piece);
         }
@@ -51,26 +51,30 @@ impl BinlogAssembler {
 
     /// Processes the next part of an oversized rows event. Returns `false` if more data from the server is needed.
     #[cold]
-    pub(super) fn advance_large(&mut self) -> Result<bool, MysqlError> {
+    pub(super) fn advance_large_event(&mut self) -> Result<bool, MysqlError> {
         let Some(mut large) = self.large.take() else {
             return Ok(true);
         };
-        let mut group = self.open_group("rows")?;
-        let step = self.step(&mut group, &mut large);
+        let mut group = self.take_open_transaction("rows")?;
+        let step = self.process_large_rows_part(&mut group, &mut large);
         self.group = Some(group);
         let goes_on = match step? {
             LargeStep::Advanced => true,
             LargeStep::Unwanted => return Ok(true),
             LargeStep::NeedsBytes if large.body.is_complete() => {
-                large.body.finish().map_err(|source| self.undecodable(source))?;
+                large.body.finish().map_err(|source| self.decode_error(source))?;
                 return match large.cutting.is_some_and(|(_, cutter)| cutter.is_between_rows()) {
                     true => Ok(true),
-                    false => Err(self.unexpected("the end of a rows event", "the rest of its last row")),
+                    false => Err(self.unexpected_event_error("the end of a rows event", "the rest of its last row")),
                 };
             }
             LargeStep::NeedsBytes => {
-                let piece = self.payload.as_mut().map(|payload| payload.piece()).transpose();
-                let piece = piece.map_err(|source| self.undecodable(source))?.flatten();
+                let piece = self
+                    .payload
+                    .as_mut()
+                    .map(|payload| payload.next_oversized_piece())
+                    .transpose();
+                let piece = piece.map_err(|source| self.decode_error(source))?.flatten();
                 piece.inspect(|piece| large.body.push(piece)).is_some()
             }
         };
@@ -83,14 +87,18 @@ impl BinlogAssembler {
         self.large.as_ref().is_some_and(|large| !large.body.is_complete())
     }
 
-    fn step(&mut self, group: &mut OpenTransaction, large: &mut LargeRows) -> Result<LargeStep, MysqlError> {
+    fn process_large_rows_part(
+        &mut self,
+        group: &mut OpenTransaction,
+        large: &mut LargeRows,
+    ) -> Result<LargeStep, MysqlError> {
         let head = large.body.head;
         let Some((table, cutter)) = &mut large.cutting else {
-            large.cutting = self.planned_table(group, &head, None)?.map(|table| {
+            large.cutting = self.resolve_planned_table(group, &head, None)?.map(|table| {
                 let cutter = RowCutter::new(
                     table.plan.clone(),
                     head.kind,
-                    event_limit(self.options.max_message_bytes),
+                    max_whole_event_bytes(self.options.max_message_bytes),
                 );
                 (table, cutter)
             });
@@ -102,15 +110,19 @@ impl BinlogAssembler {
         };
         match cutter
             .next_row()
-            .map_err(|source| self.unreadable(group, &table.name, source))?
+            .map_err(|source| self.unreadable_row_error(group, &table.name, source))?
         {
-            Some(CutRow::Whole(body)) => self.rows_of(group, table, RowsEvent { head, body }, large.next_index)?,
-            Some(CutRow::Oversized(bytes, first_cells)) => self.oversized(group, table, &head, bytes, first_cells)?,
+            Some(CutRow::Whole(body)) => {
+                self.push_row_changes(group, table, RowsEvent { head, body }, large.next_index)?
+            }
+            Some(CutRow::Oversized(bytes, first_cells)) => {
+                self.handle_oversized_row(group, table, &head, bytes, first_cells)?
+            }
             None => {
-                let Some(piece) = large.body.piece().map_err(|source| self.undecodable(source))? else {
+                let Some(piece) = large.body.next_piece().map_err(|source| self.decode_error(source))? else {
                     return Ok(LargeStep::NeedsBytes);
                 };
-                self.read(piece.len());
+                self.count_bytes_read(piece.len());
                 cutter.push(&piece);
                 return Ok(LargeStep::Advanced);
             }

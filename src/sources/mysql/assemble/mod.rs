@@ -22,7 +22,7 @@ mod tests;
 mod transaction;
 mod xa;
 
-pub(super) use self::change::operation;
+pub(super) use self::change::rows_kind_to_operation;
 use std::collections::{HashMap, VecDeque};
 use std::mem;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ use super::binlog::{
 use super::error::MysqlError;
 use super::history::Tracker;
 use super::rows::MapFlavor;
-use held::{HeldEvents, kept_bytes};
+use held::{HeldEvents, event_memory_bytes};
 use open_transaction::OpenTransaction;
 use tables::Tables;
 use xa::PreparedTransactions;
@@ -140,14 +140,14 @@ struct Warned {
 
 impl BinlogAssembler {
     pub(super) fn new(selector: Selector, position: MysqlPosition, options: AssemblerOptions) -> Self {
-        let (_, begin) = position.begin();
+        let (_, begin) = position.stream_start();
         let place = begin.clone();
         let behind = match (&position.base, &position.reread) {
             (MysqlBase::Mariadb(base), Some(reread)) => gtids_ahead_of_start(base, &reread.base),
             _ => MariadbGtids::new(),
         };
         Self {
-            decoder: EventDecoder::new(event_limit(options.max_message_bytes)),
+            decoder: EventDecoder::new(max_whole_event_bytes(options.max_message_bytes)),
             history: Tracker::new(selector.clone(), position.tables.as_deref()),
             tables: Tables::new(selector),
             place,
@@ -177,10 +177,10 @@ impl BinlogAssembler {
     }
 
     /// Returns the position to resume from after all events so far, including the events that wait for the next batch.
-    pub(super) fn position(&self) -> MysqlPosition {
+    pub(super) fn resume_position(&self) -> MysqlPosition {
         let mut position = self.position.clone();
         if let Some(group) = self.group.as_ref().filter(|_| self.held.has_emitted())
-            && let Some(partial) = group.partial()
+            && let Some(partial) = group.partial_progress()
         {
             position
                 .partial
@@ -197,7 +197,7 @@ impl BinlogAssembler {
     }
 
     /// Whether the server has accepted the start position and sent its format description.
-    pub(super) fn has_begun(&self) -> bool {
+    pub(super) fn has_stream_begun(&self) -> bool {
         self.decoder.has_format()
     }
 
@@ -207,17 +207,17 @@ impl BinlogAssembler {
     }
 
     /// The current read position in the binlog.
-    pub(super) fn place(&self) -> &BinlogCoordinates {
+    pub(super) fn current_coordinates(&self) -> &BinlogCoordinates {
         &self.place
     }
 
     /// Whether the reader is between two transactions, with no binlog event left to process.
-    pub(super) fn is_between(&self) -> bool {
+    pub(super) fn is_between_transactions(&self) -> bool {
         self.group.is_none() && self.payload.is_none() && self.waiting.is_none()
     }
 
     /// Whether the caller must take a batch before reading more.
-    pub(super) fn is_full(&self) -> bool {
+    pub(super) fn is_batch_full(&self) -> bool {
         self.events.len() >= self.options.batch_events || self.kept_bytes >= BATCH_BYTES
     }
 
@@ -228,16 +228,16 @@ impl BinlogAssembler {
         if !self.moved {
             return None;
         }
-        let (count, bytes) = self.next_batch();
+        let (count, bytes) = self.next_batch_size();
         let mut events: Vec<ChangeEvent> = self.events.drain(..count).collect();
         // Events share the read buffers. If most of the data was skipped, copy the events so that they do not keep
         // those buffers alive while in flight.
         if self.kept_bytes.saturating_mul(4) < self.read_bytes {
-            events.iter_mut().for_each(ChangeEvent::detach);
+            events.iter_mut().for_each(ChangeEvent::detach_from_buffer);
         }
         self.kept_bytes = self.kept_bytes.saturating_sub(bytes);
         if let (false, Some(last)) = (self.events.is_empty(), events.last()) {
-            let end = Position::Mysql(Box::new(self.position.clone())).after(&last.position);
+            let end = Position::Mysql(Box::new(self.position.clone())).after_event(&last.position);
             return Some(LogBatch {
                 events,
                 skipped: SkipCounts::default(),
@@ -251,61 +251,61 @@ impl BinlogAssembler {
         Some(LogBatch {
             events,
             skipped: mem::take(&mut self.skipped),
-            end: Position::Mysql(Box::new(self.position())),
+            end: Position::Mysql(Box::new(self.resume_position())),
             more_follows,
         })
     }
 
     /// Returns the number of events in the next batch and their size in bytes.
-    fn next_batch(&self) -> (usize, usize) {
+    fn next_batch_size(&self) -> (usize, usize) {
         let mut bytes = 0;
         for (count, event) in self.events.iter().enumerate() {
             if count >= self.options.batch_events || bytes >= BATCH_BYTES {
                 return (count, bytes);
             }
-            bytes += kept_bytes(event);
+            bytes += event_memory_bytes(event);
         }
         (self.events.len(), bytes)
     }
 
-    pub(super) fn take_news(&mut self) -> TableNews {
+    pub(super) fn take_table_news(&mut self) -> TableNews {
         mem::take(&mut self.news)
     }
 
     /// Processes the next part of an oversized event or a compressed transaction. Returns `false` if more data from the
     /// server is needed.
-    pub(super) fn advance(&mut self) -> Result<bool, MysqlError> {
+    pub(super) fn process_next_part(&mut self) -> Result<bool, MysqlError> {
         if self.large.is_some() {
-            return self.advance_large();
+            return self.advance_large_event();
         }
         let Some(payload) = &mut self.payload else {
             return Ok(false);
         };
-        let inner = payload.next().map_err(|source| MysqlError::Binlog {
+        let inner = payload.next_event().map_err(|source| MysqlError::Binlog {
             place: self.place.clone(),
             source: Box::new(source),
         })?;
         match inner {
             Some(PayloadEvent::Event(event)) => {
-                self.read(event.len());
+                self.count_bytes_read(event.len());
                 let (header, event) = self
                     .decoder
-                    .decode_inner(event)
-                    .map_err(|source| self.undecodable(source))?;
-                self.event(&header, event)?;
+                    .decode_payload_event(event)
+                    .map_err(|source| self.decode_error(source))?;
+                self.handle_decoded_event(&header, event)?;
             }
             Some(PayloadEvent::Oversized(oversized)) => {
                 let header = oversized.header;
                 let size = u64::from(header.size);
-                self.read(header.event_len());
-                if self.begin_large(&header, &oversized.head)? {
-                    self.feed(&oversized.head);
+                self.count_bytes_read(header.event_len());
+                if self.begin_large_event(&header, &oversized.head)? {
+                    self.feed_large_event(&oversized.head);
                 // A ROWS_QUERY event is only a comment with the SQL text, so it can be skipped.
                 } else if header.kind != EventKind::ROWS_QUERY {
-                    return Err(self.undecodable(BinlogError::Expands {
+                    return Err(self.decode_error(BinlogError::Expands {
                         kind: header.kind,
                         size,
-                        limit: event_limit(self.options.max_message_bytes),
+                        limit: max_whole_event_bytes(self.options.max_message_bytes),
                         rows: None,
                     }));
                 }
@@ -313,7 +313,10 @@ impl BinlogAssembler {
             None => {
                 self.payload = None;
                 if self.group.is_some() {
-                    return Err(self.unexpected("the end of a compressed transaction", "an XID or COMMIT event first"));
+                    return Err(self.unexpected_event_error(
+                        "the end of a compressed transaction",
+                        "an XID or COMMIT event first",
+                    ));
                 }
             }
         }
@@ -324,43 +327,43 @@ impl BinlogAssembler {
     ///
     /// # Errors
     /// Fails if the event cannot be decoded or is out of order. Such an event is never skipped.
-    pub(super) fn apply(&mut self, bytes: Bytes) -> Result<(), MysqlError> {
-        self.read(bytes.len());
-        let header = EventHeader::parse(&bytes).map_err(|source| self.undecodable(source))?;
-        let (header, event) = match self.decoder.decode_kept(&bytes) {
+    pub(super) fn apply_raw_event(&mut self, bytes: Bytes) -> Result<(), MysqlError> {
+        self.count_bytes_read(bytes.len());
+        let header = EventHeader::parse(&bytes).map_err(|source| self.decode_error(source))?;
+        let (header, event) = match self.decoder.decode_borrowed(&bytes) {
             Ok(decoded) => decoded,
             // These compressed rows exceed the size limit when decompressed.
             Err(BinlogError::Expands { rows: Some(_), .. }) => {
-                self.move_place(&header);
-                self.begin_large(&header, &bytes.slice(EventHeader::LEN..))?;
-                self.feed(&bytes);
+                self.advance_coordinates(&header);
+                self.begin_large_event(&header, &bytes.slice(EventHeader::LEN..))?;
+                self.feed_large_event(&bytes);
                 return Ok(());
             }
-            Err(source) => return Err(self.undecodable(source)),
+            Err(source) => return Err(self.decode_error(source)),
         };
-        self.move_place(&header);
-        self.event(&header, event)
+        self.advance_coordinates(&header);
+        self.handle_decoded_event(&header, event)
     }
 
     /// Decides from the first bytes of a large event whether to buffer all of it. Returns `false` for a rows event over
     /// the size limit and for a comment event over `max_comment` bytes. The caller passes such an event to
     /// [`Self::feed`] in pieces.
-    pub(super) fn wants(&mut self, head: &Bytes, max_comment: u64) -> Result<bool, MysqlError> {
-        let header = EventHeader::parse(head).map_err(|source| self.undecodable(source))?;
+    pub(super) fn decide_event_buffering(&mut self, head: &Bytes, max_comment: u64) -> Result<bool, MysqlError> {
+        let header = EventHeader::parse(head).map_err(|source| self.decode_error(source))?;
         let size = u64::from(header.size);
         let comment = matches!(header.kind, EventKind::ROWS_QUERY | EventKind::ANNOTATE_ROWS);
         if comment && size > max_comment {
-            self.move_place(&header);
+            self.advance_coordinates(&header);
             return Ok(false);
         }
-        if size > event_limit(self.options.max_message_bytes) as u64
-            && self.begin_large(&header, &head.slice(EventHeader::LEN..))?
+        if size > max_whole_event_bytes(self.options.max_message_bytes) as u64
+            && self.begin_large_event(&header, &head.slice(EventHeader::LEN..))?
         {
-            self.move_place(&header);
+            self.advance_coordinates(&header);
             return Ok(false);
         }
         if size > MAX_EVENT_BYTES {
-            return Err(self.unexpected(
+            return Err(self.unexpected_event_error(
                 "an event of more than 1 GiB",
                 "at most 1 GiB, the largest event that a server can write",
             ));
@@ -369,15 +372,15 @@ impl BinlogAssembler {
     }
 
     /// Handles a heartbeat, which means that the server has nothing more to send.
-    fn heartbeat(&mut self, heartbeat: Heartbeat) -> Result<(), MysqlError> {
-        if !self.is_between() {
+    fn handle_heartbeat(&mut self, heartbeat: Heartbeat) -> Result<(), MysqlError> {
+        if !self.is_between_transactions() {
             return Ok(());
         }
         // At the end of the binlog, all saved GTIDs must have been seen. Otherwise they come from another server's
         // binlog.
         if let Some(missing) = self.behind.iter().next() {
             return Err(MysqlError::Ahead {
-                saved: Box::new(self.position()),
+                saved: Box::new(self.resume_position()),
                 missing: missing.to_string(),
             });
         }
@@ -389,50 +392,50 @@ impl BinlogAssembler {
         }
         self.place.pos = match heartbeat.position {
             HeartbeatPosition::Exact(position) => position,
-            HeartbeatPosition::Low32(low) => whole_position(self.place.pos, low),
+            HeartbeatPosition::Low32(low) => widen_file_offset(self.place.pos, low),
         };
-        self.settle();
+        self.advance_resume_position();
         Ok(())
     }
 
-    fn read(&mut self, bytes: usize) {
+    fn count_bytes_read(&mut self, bytes: usize) {
         self.read_bytes = self.read_bytes.saturating_add(bytes);
         self.bytes_read = self.bytes_read.wrapping_add(bytes as u64);
     }
 
-    fn move_place(&mut self, header: &EventHeader) {
-        if header.is_made_up() {
+    fn advance_coordinates(&mut self, header: &EventHeader) {
+        if header.is_generated_for_stream() {
             return;
         }
         self.event_bytes = header.size;
         if header.next_position != 0 {
-            self.place.pos = whole_position(self.place.pos, header.next_position);
+            self.place.pos = widen_file_offset(self.place.pos, header.next_position);
         } else if self.group.is_some() {
             // MariaDB writes a transaction's events before it knows their file offsets, so their headers have none.
             self.place.pos += u64::from(header.size);
         }
     }
 
-    fn event(&mut self, header: &EventHeader, event: BinlogEvent) -> Result<(), MysqlError> {
+    fn handle_decoded_event(&mut self, header: &EventHeader, event: BinlogEvent) -> Result<(), MysqlError> {
         match event {
             BinlogEvent::TableMap(map) => {
                 let place = self.place.clone();
-                let described = self.tables.describe(map.table_id, &map.body);
+                let described = self.tables.store_table_map(map.table_id, &map.body);
                 described.map_err(|source| MysqlError::TableMap { place, source })
             }
-            BinlogEvent::Rows(rows) => self.rows(rows),
-            BinlogEvent::Gtid(gtid) => self.begin_mysql(header, &gtid),
-            BinlogEvent::MariadbGtid(gtid) => self.begin_mariadb(header, gtid),
-            BinlogEvent::Query(query) => self.query(header, &query),
+            BinlogEvent::Rows(rows) => self.handle_rows_event(rows),
+            BinlogEvent::Gtid(gtid) => self.begin_mysql_transaction(header, &gtid),
+            BinlogEvent::MariadbGtid(gtid) => self.begin_mariadb_transaction(header, gtid),
+            BinlogEvent::Query(query) => self.handle_query(header, &query),
             BinlogEvent::Xid(_) => {
-                let group = self.open_group("XID")?;
-                self.end(group);
+                let group = self.take_open_transaction("XID")?;
+                self.commit_transaction(group);
                 Ok(())
             }
-            BinlogEvent::XaPrepare(prepare) => self.xa_prepare(prepare),
+            BinlogEvent::XaPrepare(prepare) => self.handle_xa_prepare(prepare),
             BinlogEvent::TransactionPayload(payload) => {
-                let limit = event_limit(self.options.max_message_bytes);
-                let reader = PayloadReader::new(payload, limit).map_err(|source| self.undecodable(source))?;
+                let limit = max_whole_event_bytes(self.options.max_message_bytes);
+                let reader = PayloadReader::new(payload, limit).map_err(|source| self.decode_error(source))?;
                 self.payload = Some(reader);
                 Ok(())
             }
@@ -441,27 +444,27 @@ impl BinlogAssembler {
                     file: Arc::from(rotate.file),
                     pos: rotate.position,
                 };
-                self.settle();
+                self.advance_resume_position();
                 Ok(())
             }
             BinlogEvent::FormatDescription(format) => {
                 self.tables
-                    .begin_file(MapFlavor::of(&format.server_version, format.mariadb));
-                self.mark_file(header);
+                    .begin_file(MapFlavor::from_server_version(&format.server_version, format.mariadb));
+                self.record_current_file(header);
                 // A server that crashed while writing a transaction starts a new binlog file. The partly written
                 // transaction was never committed.
-                if !header.is_made_up() && header.next_position != 0 {
-                    self.abandon();
+                if !header.is_generated_for_stream() && header.next_position != 0 {
+                    self.discard_open_transaction();
                 }
-                self.settle();
+                self.advance_resume_position();
                 Ok(())
             }
-            BinlogEvent::Heartbeat(heartbeat) => self.heartbeat(heartbeat),
+            BinlogEvent::Heartbeat(heartbeat) => self.handle_heartbeat(heartbeat),
             BinlogEvent::Incident(incident) => {
-                if self.is_accepted() {
+                if self.is_gap_accepted() {
                     tracing::warn!(place = %self.place, message = incident.message, "skipped an incident event in the binlog because of --accept-gap; changes may be missing");
                     if let Some(group) = self.group.take() {
-                        self.end(group);
+                        self.commit_transaction(group);
                     }
                     return Ok(());
                 }
@@ -470,12 +473,12 @@ impl BinlogAssembler {
                     message: incident.message,
                 })
             }
-            BinlogEvent::Unknown { ignorable } => self.unknown(header.kind, ignorable),
+            BinlogEvent::Unknown { ignorable } => self.handle_unknown_event(header.kind, ignorable),
             BinlogEvent::PreviousGtids(_)
             | BinlogEvent::MariadbGtidList(_)
             | BinlogEvent::StartEncryption
             | BinlogEvent::Informational => {
-                self.settle();
+                self.advance_resume_position();
                 Ok(())
             }
         }
@@ -483,7 +486,7 @@ impl BinlogAssembler {
 
     /// Records the current binlog file and its creation time in the position. `header` belongs to the file's
     /// FORMAT_DESCRIPTION event.
-    fn mark_file(&mut self, header: &EventHeader) {
+    fn record_current_file(&mut self, header: &EventHeader) {
         let file = FileMark {
             name: Arc::clone(&self.place.file),
             created: header.timestamp,
@@ -498,32 +501,32 @@ impl BinlogAssembler {
     }
 
     /// Whether `--accept-gap` allows unreadable changes to be skipped at the current read position.
-    fn is_accepted(&self) -> bool {
+    fn is_gap_accepted(&self) -> bool {
         let until = self.options.accepted_until.as_ref();
-        until.is_some_and(|until| self.place.log_place() <= until.log_place())
+        until.is_some_and(|until| self.place.log_coordinates() <= until.log_coordinates())
     }
 
     /// Whether the reader is rereading a part of the binlog that was already processed.
     fn is_rereading(&self) -> bool {
         match &self.position.base {
-            MysqlBase::File(_) => self.is_before(&self.place),
+            MysqlBase::File(_) => self.is_before_resume_position(&self.place),
             MysqlBase::Mariadb(_) => !self.behind.is_empty(),
             MysqlBase::Gtids(_) => false,
         }
     }
 
-    fn is_before(&self, place: &BinlogCoordinates) -> bool {
-        place.log_place() < self.position.place.log_place()
+    fn is_before_resume_position(&self, place: &BinlogCoordinates) -> bool {
+        place.log_coordinates() < self.position.place.log_coordinates()
     }
 
-    fn undecodable(&self, source: BinlogError) -> MysqlError {
+    fn decode_error(&self, source: BinlogError) -> MysqlError {
         MysqlError::Binlog {
             place: self.place.clone(),
             source: Box::new(source),
         }
     }
 
-    fn unexpected(&self, found: &str, expected: &'static str) -> MysqlError {
+    fn unexpected_event_error(&self, found: &str, expected: &'static str) -> MysqlError {
         MysqlError::Unexpected {
             found: found.to_owned(),
             place: self.place.clone(),
@@ -534,7 +537,7 @@ impl BinlogAssembler {
 
 /// Returns the size up to which a binlog event is decoded in one piece. A larger event is split into rows while it
 /// arrives. In both cases the size limit applies to each row.
-pub(super) fn event_limit(max_message_bytes: u64) -> usize {
+pub(super) fn max_whole_event_bytes(max_message_bytes: u64) -> usize {
     usize::try_from(max_message_bytes)
         .unwrap_or(usize::MAX)
         .max(MANY_ROWS_BYTES)
@@ -553,7 +556,7 @@ fn gtids_ahead_of_start(base: &MariadbGtids, begin: &MysqlBase) -> MariadbGtids 
 
 /// Rebuilds a 64-bit file offset from the low 32 bits in an event header and the previous offset. Offsets in a file
 /// only grow.
-pub(super) fn whole_position(last: u64, low: u32) -> u64 {
+pub(super) fn widen_file_offset(last: u64, low: u32) -> u64 {
     const HIGH: u64 = !(u32::MAX as u64);
     let position = (last & HIGH) | u64::from(low);
     // An offset far below the previous offset means that the low 32 bits wrapped around at 4 GiB.

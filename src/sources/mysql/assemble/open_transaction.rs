@@ -88,24 +88,27 @@ impl OpenTransaction {
     }
 
     /// Whether the transaction consists of a single statement.
-    pub(crate) fn is_alone(&self) -> bool {
+    pub(crate) fn is_single_statement(&self) -> bool {
         self.standalone || !self.began
     }
 
     /// Returns how many of the table's next rows an earlier session already processed.
-    pub(crate) fn rows_done_ahead(&self, table: &str) -> u64 {
+    pub(crate) fn processed_rows_ahead(&self, table: &str) -> u64 {
         let seen = self.seen.0.get(table).copied().unwrap_or_default();
         let done = self.done_rows.0.get(table).copied().unwrap_or_default();
         done.saturating_sub(seen)
     }
 
     /// Whether any table has rows still to be read that an earlier session already processed.
-    pub(crate) fn has_done_ahead(&self) -> bool {
-        self.done_rows.0.keys().any(|table| self.rows_done_ahead(table) > 0)
+    pub(crate) fn has_processed_rows_ahead(&self) -> bool {
+        self.done_rows
+            .0
+            .keys()
+            .any(|table| self.processed_rows_ahead(table) > 0)
     }
 
     /// Adds rows to a table's count and returns the number of the first added row, counting from 1.
-    pub(crate) fn count(&mut self, table: &Arc<str>, rows: u64) -> u64 {
+    pub(crate) fn add_row_count(&mut self, table: &Arc<str>, rows: u64) -> u64 {
         if self.current.as_ref().is_none_or(|(current, _)| current != table) {
             let mut others = self.seen.clone();
             others.0.remove(table);
@@ -127,7 +130,7 @@ impl OpenTransaction {
 
     /// Returns the position of a row in the most recently counted table. `before` builds the position before the
     /// transaction.
-    pub(crate) fn position_of(
+    pub(crate) fn build_row_position(
         &mut self,
         row: u64,
         pos: u64,
@@ -156,7 +159,7 @@ impl OpenTransaction {
     }
 
     /// Returns how many rows of the transaction were processed, or `None` if there are none.
-    pub(crate) fn partial(&self) -> Option<MysqlPartial> {
+    pub(crate) fn partial_progress(&self) -> Option<MysqlPartial> {
         let mut rows = self.done_rows.clone();
         for (table, seen) in &self.seen.0 {
             let done = rows.0.entry(Arc::clone(table)).or_default();

@@ -4,7 +4,7 @@ use std::mem;
 use std::sync::Arc;
 
 use super::BinlogAssembler;
-use super::held::{TooLate, kept_bytes};
+use super::held::{TooLate, event_memory_bytes};
 use super::open_transaction::{Beginning, OpenTransaction};
 use super::xa::PreparedTransaction;
 use crate::model::position::{
@@ -15,8 +15,12 @@ use crate::sources::mysql::binlog::{EventHeader, GtidEvent, MariadbGtidEvent};
 use crate::sources::mysql::error::MysqlError;
 
 impl BinlogAssembler {
-    pub(super) fn begin_mysql(&mut self, header: &EventHeader, event: &GtidEvent) -> Result<(), MysqlError> {
-        let start = self.start_of(header);
+    pub(super) fn begin_mysql_transaction(
+        &mut self,
+        header: &EventHeader,
+        event: &GtidEvent,
+    ) -> Result<(), MysqlError> {
+        let start = self.event_start_coordinates(header);
         let id = match event.gtid {
             Some(gtid) => TransactionId::Gtid(gtid),
             None => TransactionId::Place {
@@ -27,13 +31,15 @@ impl BinlogAssembler {
         let done = match (&self.position.base, event.gtid) {
             (MysqlBase::Gtids(set), Some(gtid)) => set.contains(&gtid),
             (MysqlBase::Gtids(_), None) => {
-                return Err(self.unexpected("a transaction without a GTID", "gtid_mode=ON for all transactions"));
+                return Err(
+                    self.unexpected_event_error("a transaction without a GTID", "gtid_mode=ON for all transactions")
+                );
             }
-            (MysqlBase::File(_), _) => self.is_before(&start),
-            (MysqlBase::Mariadb(_), _) => return Err(self.unexpected("a MySQL GTID", "a MariaDB GTID")),
+            (MysqlBase::File(_), _) => self.is_before_resume_position(&start),
+            (MysqlBase::Mariadb(_), _) => return Err(self.unexpected_event_error("a MySQL GTID", "a MariaDB GTID")),
         };
         let commit_time_us = event.committed_us(header);
-        self.begin(Beginning {
+        self.begin_transaction(Beginning {
             id,
             server_id: header.server_id,
             commit_time_us,
@@ -45,15 +51,19 @@ impl BinlogAssembler {
         })
     }
 
-    pub(super) fn begin_mariadb(&mut self, header: &EventHeader, event: MariadbGtidEvent) -> Result<(), MysqlError> {
+    pub(super) fn begin_mariadb_transaction(
+        &mut self,
+        header: &EventHeader,
+        event: MariadbGtidEvent,
+    ) -> Result<(), MysqlError> {
         let gtid = event.gtid;
-        let start = self.start_of(header);
+        let start = self.event_start_coordinates(header);
         let done = match &self.position.base {
             MysqlBase::Mariadb(_) => self.behind.get(gtid.domain).is_some(),
-            MysqlBase::File(_) => self.is_before(&start),
-            MysqlBase::Gtids(_) => return Err(self.unexpected("a MariaDB GTID", "a MySQL GTID")),
+            MysqlBase::File(_) => self.is_before_resume_position(&start),
+            MysqlBase::Gtids(_) => return Err(self.unexpected_event_error("a MariaDB GTID", "a MySQL GTID")),
         };
-        self.begin(Beginning {
+        self.begin_transaction(Beginning {
             id: TransactionId::Mariadb(gtid),
             server_id: header.server_id,
             commit_time_us: header.time_us(),
@@ -65,27 +75,27 @@ impl BinlogAssembler {
         })
     }
 
-    fn begin(&mut self, beginning: Beginning) -> Result<(), MysqlError> {
+    fn begin_transaction(&mut self, beginning: Beginning) -> Result<(), MysqlError> {
         if let Some(open) = &self.group {
             let found = format!("the start of transaction {}", beginning.id);
             tracing::debug!(open = %open.id, "a new transaction starts in the binlog before the open transaction has ended");
-            return Err(self.unexpected(&found, "the end of the previous transaction first"));
+            return Err(self.unexpected_event_error(&found, "the end of the previous transaction first"));
         }
         // The server silently skips already processed transactions, so the read position may have jumped ahead.
-        if self.history.reach(&beginning.start) {
+        if self.history.adopt_due_seeds(&beginning.start) {
             self.save_columns();
         }
-        self.tables.make_room();
+        self.tables.clear_full_caches();
         self.group = Some(OpenTransaction::new(beginning, &self.position));
         Ok(())
     }
 
     /// Discards a transaction that a server crash left incomplete. The server may reuse its GTID for another
     /// transaction.
-    pub(super) fn abandon(&mut self) {
+    pub(super) fn discard_open_transaction(&mut self) {
         let Some(group) = self.group.take() else { return };
         self.position.partial.retain(|partial| partial.transaction != group.id);
-        let published = self.held.forget();
+        let published = self.held.discard_uncounted();
         if published > 0 {
             tracing::error!(
                 transaction = %group.id,
@@ -100,27 +110,27 @@ impl BinlogAssembler {
         self.moved = true;
     }
 
-    pub(super) fn open_group(&mut self, found: &str) -> Result<OpenTransaction, MysqlError> {
+    pub(super) fn take_open_transaction(&mut self, found: &str) -> Result<OpenTransaction, MysqlError> {
         match self.group.take() {
             Some(group) => Ok(group),
-            None => Err(self.unexpected(found, "a GTID event first")),
+            None => Err(self.unexpected_event_error(found, "a GTID event first")),
         }
     }
 
     /// Ends a committed transaction and emits its buffered events.
-    pub(super) fn end(&mut self, group: OpenTransaction) {
-        self.release();
+    pub(super) fn commit_transaction(&mut self, group: OpenTransaction) {
+        self.count_held_bytes();
         self.held.commit(&mut self.events, &mut self.skipped);
-        self.finish(&group);
+        self.mark_transaction_processed(&group);
     }
 
     /// Ends a transaction with ROLLBACK and discards its rows. The server logs such a transaction only because it also
     /// did something that cannot be undone.
-    pub(super) fn end_undone(&mut self, group: OpenTransaction) -> Result<(), MysqlError> {
+    pub(super) fn roll_back_transaction(&mut self, group: OpenTransaction) -> Result<(), MysqlError> {
         let undone = self.held.roll_back();
-        let acceptable = self.too_late(&group, undone);
+        let acceptable = self.check_late_rollback(&group, undone);
         match acceptable {
-            Ok(()) => self.end(group),
+            Ok(()) => self.commit_transaction(group),
             // Keep the transaction open, so that the position records how far it was read.
             Err(_) => self.group = Some(group),
         }
@@ -128,15 +138,19 @@ impl BinlogAssembler {
     }
 
     /// Fails if a rollback undid rows that were already published, unless `--accept-gap` covers it.
-    pub(super) fn too_late(&self, group: &OpenTransaction, undone: Result<(), TooLate>) -> Result<(), MysqlError> {
+    pub(super) fn check_late_rollback(
+        &self,
+        group: &OpenTransaction,
+        undone: Result<(), TooLate>,
+    ) -> Result<(), MysqlError> {
         match undone {
             // An earlier session got past this rollback to a later row, which was emitted at the commit. So the undone
             // rows were never published.
-            Err(TooLate { emitted: 0, .. }) if group.has_done_ahead() => Ok(()),
+            Err(TooLate { emitted: 0, .. }) if group.has_processed_rows_ahead() => Ok(()),
             Err(TooLate {
                 emitted,
                 processed_earlier,
-            }) if !self.is_accepted() => Err(MysqlError::RolledBack {
+            }) if !self.is_gap_accepted() => Err(MysqlError::RolledBack {
                 transaction: group.id.to_string(),
                 place: self.place.clone(),
                 events: emitted + processed_earlier,
@@ -146,19 +160,19 @@ impl BinlogAssembler {
     }
 
     /// Adds the size of the open transaction's buffered events to the size of the next batch.
-    pub(super) fn release(&mut self) {
+    pub(super) fn count_held_bytes(&mut self) {
         self.kept_bytes += self.held.bytes();
         self.moved = true;
     }
 
     /// Marks the whole transaction as processed.
-    fn finish(&mut self, group: &OpenTransaction) {
+    fn mark_transaction_processed(&mut self, group: &OpenTransaction) {
         self.position.partial.retain(|partial| partial.transaction != group.id);
-        self.advance_past(group);
+        self.advance_past_transaction(group);
     }
 
     /// Advances the position past a transaction that is finished, or is prepared and waits for its XA outcome.
-    fn advance_past(&mut self, group: &OpenTransaction) {
+    fn advance_past_transaction(&mut self, group: &OpenTransaction) {
         if !group.done {
             self.position.mark.last_transaction = Some(LastTransaction {
                 id: group.id.clone(),
@@ -178,19 +192,19 @@ impl BinlogAssembler {
             }
             _ => {}
         }
-        self.settle();
+        self.advance_resume_position();
     }
 
     /// Advances the position to the current read position, if the reader is between two transactions and is not
     /// rereading.
-    pub(super) fn settle(&mut self) {
+    pub(super) fn advance_resume_position(&mut self) {
         if self.group.is_some() || self.is_rereading() {
             return;
         }
         if self.position.place != self.place {
             self.position.place = self.place.clone();
         }
-        if self.history.reach(&self.place) {
+        if self.history.adopt_due_seeds(&self.place) {
             self.save_columns();
         }
         if self.gtid_switch.is_some() {
@@ -199,10 +213,10 @@ impl BinlogAssembler {
         self.moved = true;
     }
 
-    pub(super) fn xa_prepare(&mut self, prepare: XaPrepareEvent) -> Result<(), MysqlError> {
-        let group = self.open_group("XA PREPARE")?;
+    pub(super) fn handle_xa_prepare(&mut self, prepare: XaPrepareEvent) -> Result<(), MysqlError> {
+        let group = self.take_open_transaction("XA PREPARE")?;
         if prepare.one_phase {
-            self.end(group);
+            self.commit_transaction(group);
             return Ok(());
         }
         let before = match &self.position.reread {
@@ -214,12 +228,12 @@ impl BinlogAssembler {
             },
         };
         let bytes = self.held.bytes();
-        let (events, skipped) = self.held.finish();
+        let (events, skipped) = self.held.take_events_and_skips();
         if !group.done {
             self.skipped.merge(skipped);
         }
         if !group.has_rows() {
-            self.finish(&group);
+            self.mark_transaction_processed(&group);
             return Ok(());
         }
         if !mem::replace(&mut self.warned.xa, true) {
@@ -228,11 +242,11 @@ impl BinlogAssembler {
         // A GTID set omits the prepared transaction until its outcome is known, so that the server resends it after a
         // restart.
         if matches!(self.position.base, MysqlBase::Gtids(_)) {
-            self.settle();
+            self.advance_resume_position();
         } else {
-            self.advance_past(&group);
+            self.advance_past_transaction(&group);
         }
-        self.prepared.hold(PreparedTransaction {
+        self.prepared.push(PreparedTransaction {
             xid: prepare.xid,
             id: group.id,
             server_id: group.server_id,
@@ -246,20 +260,25 @@ impl BinlogAssembler {
 
     /// Handles XA COMMIT or XA ROLLBACK. If the matching XA PREPARE was not read, its rows lie before the start
     /// position and nothing is emitted.
-    pub(super) fn decide(&mut self, group: OpenTransaction, xid: &Xid, committed: bool) -> Result<(), MysqlError> {
+    pub(super) fn handle_xa_outcome(
+        &mut self,
+        group: OpenTransaction,
+        xid: &Xid,
+        committed: bool,
+    ) -> Result<(), MysqlError> {
         // The XA transaction's rows and its outcome are in the same binlog transaction.
         if group.xa.as_ref() == Some(xid) {
             return if committed {
-                self.end(group);
+                self.commit_transaction(group);
                 Ok(())
             } else {
-                self.end_undone(group)
+                self.roll_back_transaction(group)
             };
         }
         // Take the position while the transaction still counts as prepared. A restart after its first event must reread
         // the remaining events.
-        let before = self.position();
-        if let Some(mut prepared) = self.prepared.decide(xid) {
+        let before = self.resume_position();
+        if let Some(mut prepared) = self.prepared.remove_by_xid(xid) {
             if committed && !group.done {
                 let transaction = Arc::new(MysqlTransaction {
                     id: prepared.id.clone(),
@@ -273,7 +292,7 @@ impl BinlogAssembler {
                         position.transaction = Arc::clone(&transaction);
                     }
                 }
-                self.kept_bytes += prepared.events.iter().map(kept_bytes).sum::<usize>();
+                self.kept_bytes += prepared.events.iter().map(event_memory_bytes).sum::<usize>();
                 self.events.extend(prepared.events);
             }
             self.position
@@ -283,12 +302,12 @@ impl BinlogAssembler {
                 set.insert(*gtid);
             }
         }
-        self.finish(&group);
+        self.mark_transaction_processed(&group);
         Ok(())
     }
 
     /// Returns the start of the binlog event that ends at the current read position.
-    fn start_of(&self, header: &EventHeader) -> BinlogCoordinates {
+    fn event_start_coordinates(&self, header: &EventHeader) -> BinlogCoordinates {
         BinlogCoordinates {
             file: Arc::clone(&self.place.file),
             pos: self.place.pos.saturating_sub(u64::from(header.size)),

@@ -31,13 +31,13 @@ pub(crate) struct PreparedTransactions {
 }
 
 impl PreparedTransactions {
-    pub(crate) fn hold(&mut self, prepared: PreparedTransaction) {
+    pub(crate) fn push(&mut self, prepared: PreparedTransaction) {
         self.bytes += prepared.bytes;
         self.list.push(prepared);
     }
 
     /// Removes and returns the prepared transaction that was just committed or rolled back.
-    pub(crate) fn decide(&mut self, xid: &Xid) -> Option<PreparedTransaction> {
+    pub(crate) fn remove_by_xid(&mut self, xid: &Xid) -> Option<PreparedTransaction> {
         let at = self.list.iter().position(|prepared| prepared.xid == *xid)?;
         let prepared = self.list.remove(at);
         self.bytes -= prepared.bytes;

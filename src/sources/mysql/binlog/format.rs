@@ -27,7 +27,7 @@ impl Checksum {
     /// The code for CRC32 in MySQL's `enum_binlog_checksum_alg`.
     pub(super) const CRC32_ALGORITHM: u8 = 1;
 
-    fn of_algorithm(algorithm: u8) -> Result<Self, BinlogError> {
+    fn from_algorithm(algorithm: u8) -> Result<Self, BinlogError> {
         match algorithm {
             0 => Ok(Self::None),
             Self::CRC32_ALGORITHM => Ok(Self::Crc32),
@@ -64,24 +64,24 @@ impl FormatDescription {
         let mut reader = EventReader::new(EventKind::FORMAT_DESCRIPTION, data);
         let version = reader.u16("binlog version")?;
         if version != BINLOG_VERSION {
-            return Err(reader.unexpected("binlog version", version, "4"));
+            return Err(reader.invalid_field_error("binlog version", version, "4"));
         }
-        let padded = reader.take("server version", SERVER_VERSION_LEN)?;
+        let padded = reader.take_slice("server version", SERVER_VERSION_LEN)?;
         let server_version = padded.split(|byte| *byte == 0).next().unwrap_or_default();
         let server_version = String::from_utf8_lossy(server_version).into_owned();
         reader.skip("creation time", 4)?;
         let header_len = reader.u8("header length")?;
         if usize::from(header_len) != EventHeader::LEN {
-            return Err(reader.unexpected("header length", header_len, "19"));
+            return Err(reader.invalid_field_error("header length", header_len, "19"));
         }
-        let mut post_header_lens = reader.rest();
+        let mut post_header_lens = reader.take_rest();
         let Some((algorithm, lens)) = post_header_lens.split_last() else {
             return Err(BinlogError::Missing {
                 kind: EventKind::FORMAT_DESCRIPTION,
                 field: "checksum algorithm",
             });
         };
-        let checksum = Checksum::of_algorithm(*algorithm)?;
+        let checksum = Checksum::from_algorithm(*algorithm)?;
         post_header_lens = post_header_lens.slice_ref(lens);
         // Also recognize MariaDB by its larger number of event types, because a custom build can change the version
         // string.

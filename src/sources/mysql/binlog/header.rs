@@ -39,7 +39,7 @@ impl EventHeader {
     /// # Errors
     /// There are fewer than 19 bytes, or the stated event size is smaller than the header.
     pub(crate) fn parse(event: &[u8]) -> Result<Self, BinlogError> {
-        let header = Self::read(event).map_err(|_| BinlogError::HeaderShort {
+        let header = Self::read_fields(event).map_err(|_| BinlogError::HeaderShort {
             found: event.len(),
             expected: Self::LEN,
         })?;
@@ -53,7 +53,7 @@ impl EventHeader {
         Ok(header)
     }
 
-    fn read(mut bytes: &[u8]) -> Result<Self, TryGetError> {
+    fn read_fields(mut bytes: &[u8]) -> Result<Self, TryGetError> {
         Ok(Self {
             timestamp: bytes.try_get_u32_le()?,
             kind: EventKind(bytes.try_get_u8()?),
@@ -86,7 +86,7 @@ impl EventHeader {
     /// Whether the server generated this event for the stream, so that the binlog file's checksum setting does not
     /// apply. Such events are heartbeats, a ROTATE that announces the stream's position, and MariaDB's GTID list for a
     /// reader that starts mid-file.
-    pub(crate) fn is_made_up(&self) -> bool {
+    pub(crate) fn is_generated_for_stream(&self) -> bool {
         match self.kind {
             EventKind::HEARTBEAT | EventKind::HEARTBEAT_V2 => true,
             EventKind::ROTATE => self.flags & Self::ARTIFICIAL != 0 || self.next_position == 0,

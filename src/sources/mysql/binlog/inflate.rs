@@ -32,18 +32,18 @@ impl<'e> Compressed<'e> {
     pub(super) fn parse(reader: &mut EventReader<'e>) -> Result<Self, BinlogError> {
         let first = reader.u8("compression")?;
         if first & (COMPRESSED | ALGORITHM) != COMPRESSED {
-            return Err(reader.unexpected("compression", first, "0x81 to 0x84 (zlib)"));
+            return Err(reader.invalid_field_error("compression", first, "0x81 to 0x84 (zlib)"));
         }
         let length_len = first & LENGTH_LEN;
         if !(1..=4).contains(&length_len) {
-            return Err(reader.unexpected("size of the uncompressed length", length_len, "1 to 4"));
+            return Err(reader.invalid_field_error("size of the uncompressed length", length_len, "1 to 4"));
         }
-        let digits = reader.take("uncompressed length", u64::from(length_len))?;
+        let digits = reader.take_slice("uncompressed length", u64::from(length_len))?;
         let expanded_len = digits.iter().fold(0, |len, digit| len << 8 | u32::from(*digit));
         Ok(Self {
             kind: reader.kind(),
             expanded_len,
-            stream: reader.take("zlib stream", reader.remaining() as u64)?,
+            stream: reader.take_slice("zlib stream", reader.remaining() as u64)?,
         })
     }
 

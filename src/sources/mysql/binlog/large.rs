@@ -51,9 +51,9 @@ impl LargeBody {
         let mut stage = LargeStage::Plain;
         if is_compressed(header.kind) {
             let before = reader.remaining();
-            let count = reader.length_encoded("column count")?;
+            let count = reader.read_length_encoded("column count")?;
             let bitmaps = u16::try_from(count.div_ceil(8) * head.kind.bitmap_count());
-            let bitmaps = bitmaps.map_err(|_| reader.unexpected("column count", count, "at most 4096"))?;
+            let bitmaps = bitmaps.map_err(|_| reader.invalid_field_error("column count", count, "at most 4096"))?;
             stage = LargeStage::BeforeZlib(before - reader.remaining() + usize::from(bitmaps));
         }
         let end = header.event_len() - if has_checksum { Checksum::CRC32_LEN } else { 0 };
@@ -85,7 +85,7 @@ impl LargeBody {
 
     /// Returns the next piece of the event's body, which may be empty. Returns `None` if more bytes must be pushed
     /// first.
-    pub(crate) fn piece(&mut self) -> Result<Option<BytesMut>, BinlogError> {
+    pub(crate) fn next_piece(&mut self) -> Result<Option<BytesMut>, BinlogError> {
         match &mut self.stage {
             LargeStage::Plain => Ok((!self.input.is_empty()).then(|| self.input.split())),
             LargeStage::BeforeZlib(plain) => {

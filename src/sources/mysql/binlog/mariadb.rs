@@ -64,7 +64,7 @@ impl MariadbGtidEvent {
         let grouped = flags.0 & MariadbGtidFlags::GROUP_COMMIT != 0;
         let commit_id = grouped.then(|| reader.u64("commit id")).transpose()?;
         let xa = flags.is_prepared_xa() || flags.is_completed_xa();
-        let xid = xa.then(|| xid(reader)).transpose()?;
+        let xid = xa.then(|| read_xid(reader)).transpose()?;
         Ok(Self {
             gtid,
             flags,
@@ -75,26 +75,26 @@ impl MariadbGtidEvent {
 }
 
 /// Reads an XA transaction id: the format id, two one-byte lengths, and then the `gtrid` and `bqual` parts.
-fn xid(reader: &mut EventReader<'_>) -> Result<Xid, BinlogError> {
+fn read_xid(reader: &mut EventReader<'_>) -> Result<Xid, BinlogError> {
     let format = reader.u32("XA format")?;
     let gtrid_len = reader.u8("gtrid length")?;
     let bqual_len = reader.u8("bqual length")?;
-    let gtrid = reader.take("gtrid", u64::from(gtrid_len))?;
-    let bqual = reader.take("bqual", u64::from(bqual_len))?;
-    Xid::new(format, gtrid, bqual).map_err(|source| reader.malformed_xid(source))
+    let gtrid = reader.take_slice("gtrid", u64::from(gtrid_len))?;
+    let bqual = reader.take_slice("bqual", u64::from(bqual_len))?;
+    Xid::new(format, gtrid, bqual).map_err(|source| reader.malformed_xid_error(source))
 }
 
 /// Parses MariaDB's GTID list: for each domain and server, the last GTID before this binlog file, or before the
 /// stream's start if that is mid-file. The last entry of a domain is that domain's position.
-pub(super) fn gtid_list(reader: &mut EventReader<'_>) -> Result<Vec<MariadbGtid>, BinlogError> {
+pub(super) fn parse_gtid_list(reader: &mut EventReader<'_>) -> Result<Vec<MariadbGtid>, BinlogError> {
     let count = reader.u32("count")? & COUNT_BITS;
-    let listed = reader.bytes("list", u64::from(count).saturating_mul(GTID_LEN))?;
+    let listed = reader.read_bytes("list", u64::from(count).saturating_mul(GTID_LEN))?;
     // MariaDB pads an empty GTID list with two bytes, so that the event is not shorter than old readers expect.
     if count == 0 {
         let padding = reader.remaining().min(2);
         reader.skip("padding", padding as u64)?;
     }
-    reader.finish()?;
+    reader.check_fully_read()?;
     // `count` is safe to use here, because the event was shown to hold that many entries.
     let mut listed = EventReader::new(reader.kind(), &listed);
     (0..count)

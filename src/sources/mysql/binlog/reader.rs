@@ -35,7 +35,7 @@ impl<'e> EventReader<'e> {
     }
 
     /// Returns an error if the event has unread bytes left.
-    pub(super) fn finish(&self) -> Result<(), BinlogError> {
+    pub(super) fn check_fully_read(&self) -> Result<(), BinlogError> {
         match self.bytes.rest().len() {
             0 => Ok(()),
             found => Err(BinlogError::Trailing { kind: self.kind, found }),
@@ -43,19 +43,19 @@ impl<'e> EventReader<'e> {
     }
 
     pub(super) fn u8(&mut self, field: &'static str) -> Result<u8, BinlogError> {
-        self.array(field).map(u8::from_le_bytes)
+        self.read_array(field).map(u8::from_le_bytes)
     }
 
     pub(super) fn u16(&mut self, field: &'static str) -> Result<u16, BinlogError> {
-        self.array(field).map(u16::from_le_bytes)
+        self.read_array(field).map(u16::from_le_bytes)
     }
 
     pub(super) fn u32(&mut self, field: &'static str) -> Result<u32, BinlogError> {
-        self.array(field).map(u32::from_le_bytes)
+        self.read_array(field).map(u32::from_le_bytes)
     }
 
     pub(super) fn u64(&mut self, field: &'static str) -> Result<u64, BinlogError> {
-        self.array(field).map(u64::from_le_bytes)
+        self.read_array(field).map(u64::from_le_bytes)
     }
 
     /// Reads a little-endian integer of `N` bytes. `N` must be at most 8.
@@ -63,34 +63,38 @@ impl<'e> EventReader<'e> {
         self.bytes.uint(field, N).map_err(|error| self.to_binlog_error(error))
     }
 
-    pub(super) fn array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], BinlogError> {
-        self.bytes.array(field).map_err(|error| self.to_binlog_error(error))
+    pub(super) fn read_array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], BinlogError> {
+        self.bytes
+            .read_array(field)
+            .map_err(|error| self.to_binlog_error(error))
     }
 
-    pub(super) fn length_encoded(&mut self, field: &'static str) -> Result<u64, BinlogError> {
-        self.bytes.lenenc(field).map_err(|error| self.to_binlog_error(error))
+    pub(super) fn read_length_encoded(&mut self, field: &'static str) -> Result<u64, BinlogError> {
+        self.bytes
+            .read_length_encoded(field)
+            .map_err(|error| self.to_binlog_error(error))
     }
 
     /// Reads `length` bytes without copying them.
-    pub(super) fn bytes(&mut self, field: &'static str, length: u64) -> Result<Bytes, BinlogError> {
-        let bytes = self.take(field, length)?;
+    pub(super) fn read_bytes(&mut self, field: &'static str, length: u64) -> Result<Bytes, BinlogError> {
+        let bytes = self.take_slice(field, length)?;
         Ok(self.data.slice_ref(bytes))
     }
 
     pub(super) fn skip(&mut self, field: &'static str, length: u64) -> Result<(), BinlogError> {
-        self.take(field, length).map(drop)
+        self.take_slice(field, length).map(drop)
     }
 
-    pub(super) fn text(&mut self, field: &'static str, length: u64) -> Result<String, BinlogError> {
+    pub(super) fn read_text(&mut self, field: &'static str, length: u64) -> Result<String, BinlogError> {
         let kind = self.kind;
-        let text = self.take(field, length)?;
+        let text = self.take_slice(field, length)?;
         str::from_utf8(text)
             .map(str::to_owned)
             .map_err(|_| BinlogError::NotUtf8 { kind, field })
     }
 
     /// Consumes all remaining bytes without copying them.
-    pub(super) fn rest(&mut self) -> Bytes {
+    pub(super) fn take_rest(&mut self) -> Bytes {
         self.data.slice_ref(std::mem::take(&mut self.bytes).rest())
     }
 
@@ -99,14 +103,19 @@ impl<'e> EventReader<'e> {
         self.bytes.rest()
     }
 
-    pub(super) fn take(&mut self, field: &'static str, length: u64) -> Result<&'e [u8], BinlogError> {
+    pub(super) fn take_slice(&mut self, field: &'static str, length: u64) -> Result<&'e [u8], BinlogError> {
         self.bytes
-            .take(field, to_usize(length))
+            .take_slice(field, to_usize(length))
             .map_err(|error| self.to_binlog_error(error))
     }
 
     /// Builds the error for a field that has an invalid value.
-    pub(super) fn unexpected(&self, field: &'static str, found: impl Into<u64>, expected: &'static str) -> BinlogError {
+    pub(super) fn invalid_field_error(
+        &self,
+        field: &'static str,
+        found: impl Into<u64>,
+        expected: &'static str,
+    ) -> BinlogError {
         BinlogError::Field {
             kind: self.kind,
             field,
@@ -115,7 +124,7 @@ impl<'e> EventReader<'e> {
         }
     }
 
-    pub(super) fn malformed_xid(&self, source: XidError) -> BinlogError {
+    pub(super) fn malformed_xid_error(&self, source: XidError) -> BinlogError {
         let kind = self.kind;
         BinlogError::Xid { kind, source }
     }
@@ -128,7 +137,9 @@ impl<'e> EventReader<'e> {
                 found,
                 expected: expected as u64,
             },
-            ReadError::NotALength { field, found } => self.unexpected(field, found, "a length-encoded integer"),
+            ReadError::NotALength { field, found } => {
+                self.invalid_field_error(field, found, "a length-encoded integer")
+            }
         }
     }
 }

@@ -120,7 +120,7 @@ impl Query {
         let kind = reader.kind();
         let post_header_len = format.post_header_len(kind)?;
         let Some(more) = post_header_len.checked_sub(POST_HEADER_LEN) else {
-            return Err(reader.unexpected("post-header length", post_header_len, "13 or more"));
+            return Err(reader.invalid_field_error("post-header length", post_header_len, "13 or more"));
         };
         let thread_id = reader.u32("thread id")?;
         reader.skip("duration", 4)?;
@@ -128,11 +128,11 @@ impl Query {
         let error_code = reader.u16("error code")?;
         let variables_len = reader.u16("status variables length")?;
         reader.skip("post-header", u64::from(more))?;
-        let variables = reader.bytes("variables", u64::from(variables_len))?;
-        let schema = reader.text("schema", u64::from(schema_len))?;
+        let variables = reader.read_bytes("variables", u64::from(variables_len))?;
+        let schema = reader.read_text("schema", u64::from(schema_len))?;
         let end = reader.u8("schema name terminator")?;
         if end != 0 {
-            return Err(reader.unexpected("schema name terminator", end, "a zero byte"));
+            return Err(reader.invalid_field_error("schema name terminator", end, "a zero byte"));
         }
         let text = if kind == EventKind::QUERY_COMPRESSED {
             let compressed = Compressed::parse(reader)?;
@@ -147,7 +147,7 @@ impl Query {
             }
             compressed.inflate(Vec::new())?
         } else {
-            reader.rest()
+            reader.take_rest()
         };
         Ok(Self {
             thread_id,

@@ -12,10 +12,10 @@ use crate::sources::mysql::byte_reader::uint_le;
 const MOST_FOLLOWING: u32 = 8;
 
 /// Reads an unsigned variable-length integer of 1 to 9 bytes.
-pub(super) fn unsigned(reader: &mut EventReader<'_>, field: &'static str) -> Result<u64, BinlogError> {
+pub(super) fn read_unsigned(reader: &mut EventReader<'_>, field: &'static str) -> Result<u64, BinlogError> {
     let first = reader.u8(field)?;
     let following = first.trailing_ones();
-    let behind = uint_le(reader.take(field, u64::from(following))?);
+    let behind = uint_le(reader.take_slice(field, u64::from(following))?);
     if following == MOST_FOLLOWING {
         return Ok(behind);
     }
@@ -25,16 +25,16 @@ pub(super) fn unsigned(reader: &mut EventReader<'_>, field: &'static str) -> Res
 }
 
 /// Reads a signed variable-length integer of 1 to 9 bytes.
-pub(super) fn signed(reader: &mut EventReader<'_>, field: &'static str) -> Result<i64, BinlogError> {
-    let encoded = unsigned(reader, field)?;
+pub(super) fn read_signed(reader: &mut EventReader<'_>, field: &'static str) -> Result<i64, BinlogError> {
+    let encoded = read_unsigned(reader, field)?;
     let magnitude = (encoded >> 1).cast_signed();
     Ok(if encoded & 1 == 0 { magnitude } else { !magnitude })
 }
 
 /// Reads a `u8` that is encoded as a variable-length integer of one or two bytes.
-pub(super) fn byte(reader: &mut EventReader<'_>, field: &'static str) -> Result<u8, BinlogError> {
-    let value = unsigned(reader, field)?;
-    u8::try_from(value).map_err(|_| reader.unexpected(field, value, "0 to 255"))
+pub(super) fn read_u8(reader: &mut EventReader<'_>, field: &'static str) -> Result<u8, BinlogError> {
+    let value = read_unsigned(reader, field)?;
+    u8::try_from(value).map_err(|_| reader.invalid_field_error(field, value, "0 to 255"))
 }
 
 #[cfg(test)]
@@ -49,7 +49,7 @@ mod tests {
         let data = Bytes::copy_from_slice(bytes);
         let mut reader = EventReader::new(EventKind::GTID_TAGGED, &data);
         let value = with(&mut reader, "value").ok()?;
-        reader.finish().ok()?;
+        reader.check_fully_read().ok()?;
         Some(value)
     }
 
@@ -65,10 +65,10 @@ mod tests {
 
     #[test]
     fn the_readme_examples_decode_to_their_documented_values() {
-        assert_eq!(read(&[0b1111_1011, 0xFF, 0b0000_0111], unsigned), Some(65_535));
-        assert_eq!(read(&[0b1111_0011, 0xFF, 0b0000_1111], signed), Some(65_535));
-        assert_eq!(read(&[0b1110_1011, 0xFF, 0b0000_1111], signed), Some(-65_535));
-        assert_eq!(read(&[0b1111_1011, 0xFF, 0b0000_1111], signed), Some(-65_536));
+        assert_eq!(read(&[0b1111_1011, 0xFF, 0b0000_0111], read_unsigned), Some(65_535));
+        assert_eq!(read(&[0b1111_0011, 0xFF, 0b0000_1111], read_signed), Some(65_535));
+        assert_eq!(read(&[0b1110_1011, 0xFF, 0b0000_1111], read_signed), Some(-65_535));
+        assert_eq!(read(&[0b1111_1011, 0xFF, 0b0000_1111], read_signed), Some(-65_536));
     }
 
     #[test]
@@ -76,21 +76,24 @@ mod tests {
         for bits in 0..64 {
             for value in [1_u64 << bits, (1 << bits) - 1, u64::MAX >> bits] {
                 let bytes = write(value);
-                assert_eq!(read(&bytes, unsigned), Some(value), "{bytes:?}");
-                assert_eq!(read(&bytes[..bytes.len() - 1], unsigned), None);
+                assert_eq!(read(&bytes, read_unsigned), Some(value), "{bytes:?}");
+                assert_eq!(read(&bytes[..bytes.len() - 1], read_unsigned), None);
             }
         }
-        assert_eq!(read(&write(u64::MAX), signed), Some(i64::MIN));
-        assert_eq!(read(&write(u64::MAX - 1), signed), Some(i64::MAX));
-        assert_eq!((read(&write(255), byte), read(&write(256), byte)), (Some(255), None));
+        assert_eq!(read(&write(u64::MAX), read_signed), Some(i64::MIN));
+        assert_eq!(read(&write(u64::MAX - 1), read_signed), Some(i64::MAX));
+        assert_eq!(
+            (read(&write(255), read_u8), read(&write(256), read_u8)),
+            (Some(255), None)
+        );
     }
 
     proptest! {
         #[test]
         fn a_written_value_reads_back(value: u64) {
-            prop_assert_eq!(read(&write(value), unsigned), Some(value));
+            prop_assert_eq!(read(&write(value), read_unsigned), Some(value));
             let zigzag = (value << 1) ^ (value.cast_signed() >> 63).cast_unsigned();
-            prop_assert_eq!(read(&write(zigzag), signed), Some(value.cast_signed()));
+            prop_assert_eq!(read(&write(zigzag), read_signed), Some(value.cast_signed()));
         }
     }
 }

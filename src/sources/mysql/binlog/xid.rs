@@ -78,7 +78,7 @@ impl Xid {
             let Some(format) = strip_comma(rest) else {
                 return Some((DEFAULT_FORMAT, gtrid, bqual, rest));
             };
-            let (format, rest) = parse_format(format)?;
+            let (format, rest) = parse_format_id(format)?;
             Some((format, gtrid, bqual, rest))
         };
         let (format, gtrid, bqual, rest) = parsed().ok_or_else(|| {
@@ -115,7 +115,7 @@ fn parse_literal(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
 
 /// Parses an XA id's format number and keeps its low four bytes, as binlog events do. Servers print it sign-extended to
 /// C's `long`, as an unsigned number.
-fn parse_format(text: &[u8]) -> Option<(u32, &[u8])> {
+fn parse_format_id(text: &[u8]) -> Option<(u32, &[u8])> {
     let text = text.trim_ascii_start();
     let end = text.iter().take_while(|byte| byte.is_ascii_digit()).count();
     let (digits, rest) = text.split_at(end);
@@ -163,8 +163,8 @@ impl XaPrepareEvent {
         let one_phase = rest.try_get_u8()? != 0;
         let format = rest.try_get_u32_le()?;
         let (gtrid, bqual) = (rest.try_get_u32_le()?, rest.try_get_u32_le()?);
-        let gtrid = take(&mut rest, gtrid)?;
-        let bqual = take(&mut rest, bqual)?;
+        let gtrid = take_bytes(&mut rest, gtrid)?;
+        let bqual = take_bytes(&mut rest, bqual)?;
         if !rest.is_empty() {
             return Err(XidError::Trailing { found: rest.len() });
         }
@@ -173,7 +173,7 @@ impl XaPrepareEvent {
     }
 }
 
-fn take<'a>(rest: &mut &'a [u8], length: u32) -> Result<&'a [u8], XidError> {
+fn take_bytes<'a>(rest: &mut &'a [u8], length: u32) -> Result<&'a [u8], XidError> {
     let length = usize::try_from(length).unwrap_or(usize::MAX);
     let (taken, behind) = rest.split_at_checked(length).ok_or(XidError::Short {
         found: rest.len(),

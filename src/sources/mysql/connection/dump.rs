@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
 
-use super::server::{Flavor, quote};
+use super::server::{Flavor, quote_literal};
 use crate::model::position::{BinlogCoordinates, MysqlBase};
 use crate::sources::mysql::start::session::HEARTBEAT;
 
@@ -22,7 +22,7 @@ pub(crate) const UP_TO_THE_END: u32 = 0;
 const HOST: &[u8] = b"tailpost";
 
 /// Returns the statements to run before requesting the binlog. A server ignores user variables that it does not know.
-pub(crate) fn settings(flavor: Flavor, base: &MysqlBase, stall_timeout: Duration) -> Vec<String> {
+pub(crate) fn session_setup_statements(flavor: Flavor, base: &MysqlBase, stall_timeout: Duration) -> Vec<String> {
     let heartbeat = HEARTBEAT.as_nanos();
     // The server closes the connection if we read nothing for this many seconds. The value is high enough that we close
     // it first.
@@ -39,7 +39,10 @@ pub(crate) fn settings(flavor: Flavor, base: &MysqlBase, stall_timeout: Duration
         // Capability 4 declares support for GTID events. Without it, MariaDB sends them as BEGIN.
         settings.push("SET @mariadb_slave_capability = 4".to_owned());
         if let MysqlBase::Mariadb(gtids) = base {
-            settings.push(format!("SET @slave_connect_state = {}", quote(&gtids.to_string())));
+            settings.push(format!(
+                "SET @slave_connect_state = {}",
+                quote_literal(&gtids.to_string())
+            ));
             // In strict mode the server refuses a GTID that is not in its binlog, instead of starting at the next GTID.
             settings.push("SET @slave_gtid_strict_mode = 1".to_owned());
         }
@@ -48,7 +51,7 @@ pub(crate) fn settings(flavor: Flavor, base: &MysqlBase, stall_timeout: Duration
 }
 
 /// Builds COM_REGISTER_SLAVE, which lists tailpost in SHOW REPLICAS. The command fails if the user may not replicate.
-pub(crate) fn register(server_id: u32) -> Vec<u8> {
+pub(crate) fn register_replica_command(server_id: u32) -> Vec<u8> {
     let mut out = Vec::with_capacity(32);
     out.put_u8(COM_REGISTER_SLAVE);
     out.put_u32_le(server_id);
@@ -64,7 +67,7 @@ pub(crate) fn register(server_id: u32) -> Vec<u8> {
 }
 
 /// Builds the command that starts the binlog stream.
-pub(crate) fn command(server_id: u32, (base, place): (&MysqlBase, &BinlogCoordinates)) -> Vec<u8> {
+pub(crate) fn start_dump_command(server_id: u32, (base, place): (&MysqlBase, &BinlogCoordinates)) -> Vec<u8> {
     let mut out = BytesMut::with_capacity(64);
 
     match base {
@@ -80,13 +83,13 @@ pub(crate) fn command(server_id: u32, (base, place): (&MysqlBase, &BinlogCoordin
             out.put_u32_le(u32::try_from(encoded.len()).unwrap_or(u32::MAX));
             out.put_slice(&encoded);
         }
-        MysqlBase::Mariadb(_) => binlog_dump(&mut out, server_id, BinlogCoordinates::FILE_START, ""),
-        MysqlBase::File(_) => binlog_dump(&mut out, server_id, place.pos, &place.file),
+        MysqlBase::Mariadb(_) => write_binlog_dump(&mut out, server_id, BinlogCoordinates::FILE_START, ""),
+        MysqlBase::File(_) => write_binlog_dump(&mut out, server_id, place.pos, &place.file),
     }
     out.to_vec()
 }
 
-fn binlog_dump(out: &mut BytesMut, server_id: u32, pos: u64, file: &str) {
+fn write_binlog_dump(out: &mut BytesMut, server_id: u32, pos: u64, file: &str) {
     out.put_u8(COM_BINLOG_DUMP);
     // Offsets beyond 4 GiB were already refused during setup.
     out.put_u32_le(u32::try_from(pos).unwrap_or(u32::MAX));
@@ -119,14 +122,14 @@ mod tests {
 
     #[test]
     fn a_place_in_a_file_is_asked_for_by_name_and_offset() {
-        let command = command(9, position(MysqlBase::File(ByFile)).begin());
+        let command = start_dump_command(9, position(MysqlBase::File(ByFile)).stream_start());
         assert_eq!(command, b"\x12\x04\x03\x02\x01\0\0\x09\0\0\0binlog.000007");
     }
 
     #[test]
     fn gtids_are_asked_for_without_a_file() {
         let set = "3e11fa47-71ca-11e1-9e33-c80aa9429562:1-5".parse().unwrap();
-        let command = command(9, position(MysqlBase::Gtids(set)).begin());
+        let command = start_dump_command(9, position(MysqlBase::Gtids(set)).stream_start());
         assert_eq!(command[..11], *b"\x1e\x04\0\x09\0\0\0\0\0\0\0");
         assert_eq!(command[11..19], 4_u64.to_le_bytes());
         assert_eq!(command[19..23], 48_u32.to_le_bytes());
@@ -136,11 +139,14 @@ mod tests {
     #[test]
     fn mariadb_is_told_its_gtids_by_a_variable() {
         let position = position(MysqlBase::Mariadb("0-1-5,2-1-7".parse().unwrap()));
-        let settings = settings(Flavor::Mariadb, &position.base, Duration::from_secs(60));
+        let settings = session_setup_statements(Flavor::Mariadb, &position.base, Duration::from_secs(60));
         assert!(
             settings.contains(&"SET @slave_connect_state = '0-1-5,2-1-7'".to_owned()),
             "{settings:?}"
         );
-        assert_eq!(command(9, position.begin()), b"\x12\x04\0\0\0\0\0\x09\0\0\0");
+        assert_eq!(
+            start_dump_command(9, position.stream_start()),
+            b"\x12\x04\0\0\0\0\0\x09\0\0\0"
+        );
     }
 }

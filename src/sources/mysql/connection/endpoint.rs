@@ -47,7 +47,7 @@ impl MysqlEndpoint {
     ///
     /// # Errors
     /// Fails if the files named in the DSN's TLS options cannot be loaded.
-    pub(crate) fn all(dsn: &MysqlDsn) -> Result<Vec<Self>, MysqlError> {
+    pub(crate) fn all_from_dsn(dsn: &MysqlDsn) -> Result<Vec<Self>, MysqlError> {
         let tls = tls::client_config(&dsn.ssl, tls::MYSQL).map_err(MysqlClientError::from)?;
         let endpoint = |host: &MysqlHost| Self {
             dsn: dsn.clone(),
@@ -63,10 +63,13 @@ impl MysqlEndpoint {
     ///
     /// # Errors
     /// Returns the only server's error, or [`MysqlError::NoServer`] with the errors of all servers.
-    pub(crate) async fn find(dsn: &MysqlDsn, galera_node: Option<&str>) -> Result<(Self, MysqlClient), MysqlError> {
+    pub(crate) async fn connect_to_first_usable(
+        dsn: &MysqlDsn,
+        galera_node: Option<&str>,
+    ) -> Result<(Self, MysqlClient), MysqlError> {
         let mut tried = Vec::new();
-        for endpoint in Self::all(dsn)? {
-            let connected = endpoint.connect_if_fit(galera_node).await;
+        for endpoint in Self::all_from_dsn(dsn)? {
+            let connected = endpoint.connect_if_usable(galera_node).await;
             match connected {
                 Ok(client) => {
                     return Ok((
@@ -87,11 +90,11 @@ impl MysqlEndpoint {
         Err(MysqlError::NoServer { tried })
     }
 
-    async fn connect_if_fit(&self, galera_node: Option<&str>) -> Result<MysqlClient, MysqlError> {
+    async fn connect_if_usable(&self, galera_node: Option<&str>) -> Result<MysqlClient, MysqlError> {
         let mut client = self.connect().await?;
-        let variables = Variables::ask(&mut client).await?;
-        check_node(&variables, galera_node)?;
-        match self.dsn.hosts.len() == 1 || galera_node.is_some() || variables.takes_writes() {
+        let variables = Variables::query(&mut client).await?;
+        check_galera_node(&variables, galera_node)?;
+        match self.dsn.hosts.len() == 1 || galera_node.is_some() || variables.accepts_writes() {
             true => Ok(client),
             false => Err(MysqlError::ReadOnly),
         }
@@ -104,7 +107,7 @@ impl MysqlEndpoint {
             .query("set the connection's character set", "SET NAMES utf8mb4")
             .await?;
         if let Some(node) = &self.galera_node {
-            check_node(&Variables::ask(&mut client).await?, Some(node))?;
+            check_galera_node(&Variables::query(&mut client).await?, Some(node))?;
         }
         Ok(client)
     }
@@ -114,7 +117,7 @@ impl MysqlEndpoint {
     }
 }
 
-fn check_node(variables: &Variables, wanted: Option<&str>) -> Result<(), MysqlError> {
+fn check_galera_node(variables: &Variables, wanted: Option<&str>) -> Result<(), MysqlError> {
     match (variables.galera_node(), wanted) {
         (Some(node), None) => Err(MysqlError::Galera { node: node.to_owned() }),
         (found, Some(expected)) if found != wanted => Err(MysqlError::OtherNode {
@@ -183,14 +186,14 @@ mod tests {
     /// These servers cannot be started in the tests; the values are those that their documentation describes.
     #[test]
     fn a_percona_cluster_node_is_refused_and_an_aurora_reader_is_no_writer() {
-        let server = Variables::of;
+        let server = Variables::from_pairs;
         let percona = server(&[
             ("wsrep_provider", "/usr/lib/galera4/libgalera_smm.so"),
             ("wsrep_node_name", "pxc1"),
         ]);
-        assert!(matches!(check_node(&percona, None), Err(MysqlError::Galera { node }) if node == "pxc1"));
-        assert!(check_node(&server(&[("wsrep_provider", "none")]), None).is_ok());
-        assert!(!server(&[("read_only", "OFF"), ("innodb_read_only", "ON")]).takes_writes());
-        assert!(server(&[("read_only", "OFF"), ("innodb_read_only", "OFF")]).takes_writes());
+        assert!(matches!(check_galera_node(&percona, None), Err(MysqlError::Galera { node }) if node == "pxc1"));
+        assert!(check_galera_node(&server(&[("wsrep_provider", "none")]), None).is_ok());
+        assert!(!server(&[("read_only", "OFF"), ("innodb_read_only", "ON")]).accepts_writes());
+        assert!(server(&[("read_only", "OFF"), ("innodb_read_only", "OFF")]).accepts_writes());
     }
 }

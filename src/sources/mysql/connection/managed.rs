@@ -5,7 +5,7 @@ use crate::sources::Hosting;
 
 pub(crate) const SET_RDS_RETENTION: &str = "CALL mysql.rds_set_configuration('binlog retention hours', 168)";
 
-pub(crate) fn recognise(variables: &Variables) -> Hosting {
+pub(crate) fn detect_hosting(variables: &Variables) -> Hosting {
     let has = |name| variables.get(name).is_some();
     let contains = |name, mark| variables.get(name).is_some_and(|value| value.contains(mark));
     if has("aurora_version") {
@@ -22,26 +22,26 @@ pub(crate) fn recognise(variables: &Variables) -> Hosting {
 }
 
 /// Returns the advice for changing a setting on the running server. `value` must be in SQL syntax.
-pub(crate) fn set_global(hosting: Hosting, name: &str, value: &str) -> String {
+pub(crate) fn set_global_remedy(hosting: Hosting, name: &str, value: &str) -> String {
     let setting = format!("{name} = {value}");
     hosting.remedy(&format!("set {setting}"), &format!("SET GLOBAL {setting}"))
 }
 
 /// Returns the advice for a `change` of settings that needs a server restart.
-pub(crate) fn change_and_restart(hosting: Hosting, change: &str) -> String {
+pub(crate) fn change_and_restart_remedy(hosting: Hosting, change: &str) -> String {
     hosting.remedy(change, &format!("{change} in the server's option file")) + ", then restart the server"
 }
 
-pub(crate) fn switch_binlog_on(hosting: Hosting) -> String {
+pub(crate) fn enable_binlog_remedy(hosting: Hosting) -> String {
     match hosting {
         Hosting::Rds => "on Amazon RDS, switch automated backups on (a backup retention period above 0)".to_owned(),
         Hosting::CloudSql => "on Cloud SQL, switch point-in-time recovery on (--enable-bin-log)".to_owned(),
-        Hosting::Aurora => change_and_restart(hosting, "set binlog_format = ROW"),
-        _ => change_and_restart(hosting, "set log_bin = ON"),
+        Hosting::Aurora => change_and_restart_remedy(hosting, "set binlog_format = ROW"),
+        _ => change_and_restart_remedy(hosting, "set log_bin = ON"),
     }
 }
 
-pub(crate) fn keep_binlog_longer(hosting: Hosting) -> String {
+pub(crate) fn longer_retention_remedy(hosting: Hosting) -> String {
     const RAISE: &str = "raise binlog_expire_logs_seconds";
     match hosting {
         Hosting::Rds | Hosting::Aurora => {
@@ -94,12 +94,12 @@ mod tests {
                 "binlog_expire_logs_seconds",
             ),
         ] {
-            let hosting = recognise(&Variables::of(&[mark]));
+            let hosting = detect_hosting(&Variables::from_pairs(&[mark]));
             let found = "MIXED".to_owned();
             for (remedy, expected) in [
                 (MysqlError::BinlogOff { hosting }.to_string(), binlog_on),
                 (MysqlError::BinlogFormat { found, hosting }.to_string(), setting),
-                (keep_binlog_longer(hosting), retention),
+                (longer_retention_remedy(hosting), retention),
             ] {
                 let is_refused = remedy.contains("SET GLOBAL") || remedy.contains("option file");
                 assert!(remedy.contains(expected), "{remedy}");

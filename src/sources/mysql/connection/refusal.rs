@@ -12,7 +12,7 @@ use crate::sources::mysql::stream::BinlogStreamOptions;
 pub(crate) const CANNOT_STREAM: u16 = 1236;
 
 /// Converts a packet that is not a binlog event into an error.
-pub(crate) fn refusal(packet: &Bytes, options: &BinlogStreamOptions) -> MysqlError {
+pub(crate) fn error_from_packet(packet: &Bytes, options: &BinlogStreamOptions) -> MysqlError {
     let Some(error) = MysqlServerError::parse(packet) else {
         return match packet.first() {
             // An end-of-stream packet. The server may send it when it shuts down or kills the connection.
@@ -30,7 +30,7 @@ pub(crate) fn refusal(packet: &Bytes, options: &BinlogStreamOptions) -> MysqlErr
         };
     }
     if error.code != CANNOT_STREAM {
-        return MysqlError::server("stream the binlog", error);
+        return MysqlError::from_server_error("stream the binlog", error);
     }
     let purged = says("purged required binary logs")
         || says("binlog files have been purged")
@@ -52,5 +52,5 @@ pub(crate) fn refusal(packet: &Bytes, options: &BinlogStreamOptions) -> MysqlErr
             missing: error.message,
         };
     }
-    MysqlError::server("stream the binlog", error)
+    MysqlError::from_server_error("stream the binlog", error)
 }

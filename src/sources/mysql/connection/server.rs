@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::managed;
 use crate::clients::mysql::MysqlClientError;
 use crate::clients::mysql::client::MysqlClient;
-use crate::clients::mysql::{plain_version, takes_writes};
+use crate::clients::mysql::{accepts_writes, strip_mariadb_prefix};
 use crate::config::NamePattern;
 use crate::model::position::gtid::{GtidSet, MariadbGtid, MariadbGtids};
 use crate::model::position::{BinlogCoordinates, ServerIdentity};
@@ -70,15 +70,15 @@ impl MysqlFacts {
     ///
     /// # Errors
     /// Fails if a query fails, or if the server is too old or writes no binlog.
-    pub(crate) async fn ask(client: &mut MysqlClient) -> Result<Self, MysqlError> {
-        let flavor = flavor(client.version())?;
-        let variables = Variables::ask(client).await?;
+    pub(crate) async fn query(client: &mut MysqlClient) -> Result<Self, MysqlError> {
+        let flavor = flavor_from_version(client.version())?;
+        let variables = Variables::query(client).await?;
         // An Aurora reader instance has no binlog. The cluster's address briefly points to a reader after a fail-over.
         if variables.is_on("innodb_read_only") {
             return Err(MysqlError::ReadOnly);
         }
         variables.check_binlog()?;
-        let files = binlog_files(client).await?;
+        let files = query_binlog_files(client).await?;
         let Some(oldest) = files.first() else {
             return Err(MysqlError::BinlogOff {
                 hosting: variables.hosting(),
@@ -97,8 +97,8 @@ impl MysqlFacts {
                     )
                     .await?;
                 LogGtids::Mysql {
-                    executed: cell(&rows, 0, "gtid_executed", "a GTID set")?,
-                    purged: cell(&rows, 1, "gtid_purged", "a GTID set")?,
+                    executed: parse_first_row_cell(&rows, 0, "gtid_executed", "a GTID set")?,
+                    purged: parse_first_row_cell(&rows, 1, "gtid_purged", "a GTID set")?,
                 }
             }
             Flavor::Mysql => LogGtids::Off,
@@ -106,15 +106,15 @@ impl MysqlFacts {
                 let statement = format!(
                     "SELECT BINLOG_GTID_POS({}, {}), @@GLOBAL.gtid_binlog_pos, @@GLOBAL.gtid_binlog_state, \
                      @@GLOBAL.gtid_slave_pos",
-                    quote(&oldest.file),
+                    quote_literal(&oldest.file),
                     BinlogCoordinates::FILE_START
                 );
                 let rows = client.query("read the server's GTIDs", &statement).await?;
                 LogGtids::Mariadb {
-                    oldest: cell(&rows, 0, "BINLOG_GTID_POS", "GTIDs")?,
-                    newest: cell(&rows, 1, "gtid_binlog_pos", "GTIDs")?,
-                    state: cell::<GtidState>(&rows, 2, "gtid_binlog_state", "GTIDs")?.0,
-                    replicated: cell(&rows, 3, "gtid_slave_pos", "GTIDs")?,
+                    oldest: parse_first_row_cell(&rows, 0, "BINLOG_GTID_POS", "GTIDs")?,
+                    newest: parse_first_row_cell(&rows, 1, "gtid_binlog_pos", "GTIDs")?,
+                    state: parse_first_row_cell::<GtidState>(&rows, 2, "gtid_binlog_state", "GTIDs")?.0,
+                    replicated: parse_first_row_cell(&rows, 3, "gtid_slave_pos", "GTIDs")?,
                 }
             }
         };
@@ -128,7 +128,7 @@ impl MysqlFacts {
     }
 
     /// The position at the start of the oldest binlog file.
-    pub(crate) fn oldest(&self) -> BinlogCoordinates {
+    pub(crate) fn binlog_start(&self) -> BinlogCoordinates {
         BinlogCoordinates {
             file: self
                 .files
@@ -139,13 +139,13 @@ impl MysqlFacts {
     }
 
     /// The position at the end of the newest binlog file.
-    pub(crate) fn end(&self) -> BinlogCoordinates {
-        self.files.last().cloned().unwrap_or_else(|| self.oldest())
+    pub(crate) fn binlog_end(&self) -> BinlogCoordinates {
+        self.files.last().cloned().unwrap_or_else(|| self.binlog_start())
     }
 }
 
 /// The binlog's files, oldest first, each with its size.
-pub(crate) async fn binlog_files(client: &mut MysqlClient) -> Result<Vec<BinlogCoordinates>, MysqlError> {
+pub(crate) async fn query_binlog_files(client: &mut MysqlClient) -> Result<Vec<BinlogCoordinates>, MysqlError> {
     let rows = client.query("list the binlog files", "SHOW BINARY LOGS").await?;
     let file = |row: &[Option<String>]| {
         let [Some(file), Some(size), ..] = row else {
@@ -168,22 +168,22 @@ pub(crate) async fn binlog_files(client: &mut MysqlClient) -> Result<Vec<BinlogC
 }
 
 /// Whether the server has prepared or committed an XA transaction since it was started.
-pub(crate) async fn runs_xa(client: &mut MysqlClient) -> Result<bool, MysqlError> {
-    let counters = Variables::show(client, "SHOW GLOBAL STATUS LIKE 'Com_xa_%'").await?;
+pub(crate) async fn has_run_xa_transactions(client: &mut MysqlClient) -> Result<bool, MysqlError> {
+    let counters = Variables::from_show_statement(client, "SHOW GLOBAL STATUS LIKE 'Com_xa_%'").await?;
     Ok(["com_xa_prepare", "com_xa_commit"]
         .iter()
         .any(|name| counters.get(name) != Some("0")))
 }
 
 /// Returns MariaDB's GTID position at a file offset, or `None` if the binlog has no such offset.
-pub(crate) async fn gtids_at(
+pub(crate) async fn query_gtids_at(
     client: &mut MysqlClient,
     place: &BinlogCoordinates,
 ) -> Result<Option<MariadbGtids>, MysqlError> {
-    let statement = format!("SELECT BINLOG_GTID_POS({}, {})", quote(&place.file), place.pos);
+    let statement = format!("SELECT BINLOG_GTID_POS({}, {})", quote_literal(&place.file), place.pos);
     let rows = client.query("read the GTIDs at a binlog position", &statement).await?;
     match rows.first().and_then(|row| row.first()) {
-        Some(Some(_)) => cell(&rows, 0, "BINLOG_GTID_POS", "GTIDs").map(Some),
+        Some(Some(_)) => parse_first_row_cell(&rows, 0, "BINLOG_GTID_POS", "GTIDs").map(Some),
         _ => Ok(None),
     }
 }
@@ -196,7 +196,7 @@ const WRONG_OFFSET: u16 = 1220;
 pub(crate) async fn check_event_at(client: &mut MysqlClient, place: BinlogCoordinates) -> Result<(), MysqlError> {
     let statement = format!(
         "SHOW BINLOG EVENTS IN {} FROM {} LIMIT 1",
-        quote(&place.file),
+        quote_literal(&place.file),
         place.pos
     );
     match client
@@ -234,12 +234,12 @@ const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('log_bin'
      OR Variable_name LIKE 'rpl_semi_sync%'";
 
 impl Variables {
-    pub(crate) async fn ask(client: &mut MysqlClient) -> Result<Self, MysqlError> {
-        Self::show(client, VARIABLES).await
+    pub(crate) async fn query(client: &mut MysqlClient) -> Result<Self, MysqlError> {
+        Self::from_show_statement(client, VARIABLES).await
     }
 
     /// Runs a SHOW VARIABLES or SHOW STATUS statement and collects its names and values.
-    pub(crate) async fn show(client: &mut MysqlClient, statement: &str) -> Result<Self, MysqlError> {
+    pub(crate) async fn from_show_statement(client: &mut MysqlClient, statement: &str) -> Result<Self, MysqlError> {
         let rows = client.query("read the server's settings", statement).await?;
         let pairs = rows.into_iter().filter_map(|row| {
             let mut cells = row.into_iter();
@@ -249,7 +249,7 @@ impl Variables {
     }
 
     #[cfg(test)]
-    pub(crate) fn of(pairs: &[(&str, &str)]) -> Self {
+    pub(crate) fn from_pairs(pairs: &[(&str, &str)]) -> Self {
         Self(
             pairs
                 .iter()
@@ -285,7 +285,7 @@ impl Variables {
     }
 
     pub(crate) fn hosting(&self) -> Hosting {
-        managed::recognise(self)
+        managed::detect_hosting(self)
     }
 
     pub(crate) fn name_case(&self) -> NameCase {
@@ -296,7 +296,7 @@ impl Variables {
     }
 
     /// Whether the binlog has the changes that the server gets from other servers.
-    pub(crate) fn logs_what_it_replicates(&self) -> bool {
+    pub(crate) fn logs_replicated_changes(&self) -> bool {
         self.is_on("log_replica_updates") || self.is_on("log_slave_updates")
     }
 
@@ -306,8 +306,8 @@ impl Variables {
 
     /// Whether the server accepts writes. MariaDB 12 has several read-only values for `read_only`, and an Aurora reader
     /// sets only `innodb_read_only`.
-    pub(crate) fn takes_writes(&self) -> bool {
-        takes_writes(|name| self.get(name))
+    pub(crate) fn accepts_writes(&self) -> bool {
+        accepts_writes(|name| self.get(name))
     }
 
     /// The node's name, if the server is part of a Galera cluster. Percona XtraDB Cluster has no global `wsrep_on`.
@@ -334,9 +334,9 @@ impl Variables {
 }
 
 /// Tells MySQL from MariaDB by the version string. Fails for versions older than MySQL 8.0 or MariaDB 10.6.
-pub(crate) fn flavor(version: &str) -> Result<Flavor, MysqlError> {
+pub(crate) fn flavor_from_version(version: &str) -> Result<Flavor, MysqlError> {
     let mariadb = version.contains("MariaDB");
-    let text = plain_version(version);
+    let text = strip_mariadb_prefix(version);
     let mut numbers = text
         .split(|character: char| !character.is_ascii_digit())
         .map(|number| number.parse::<u32>().unwrap_or(0));
@@ -366,7 +366,7 @@ impl FromStr for GtidState {
     }
 }
 
-pub(crate) fn cell<T>(
+pub(crate) fn parse_first_row_cell<T>(
     rows: &[Vec<Option<String>>],
     column: usize,
     what: &'static str,
@@ -386,16 +386,22 @@ where
 
 /// Builds the SQL condition that selects the rows of `information_schema.TABLES` whose names may match one of the
 /// patterns, ignoring case.
-pub(crate) fn matches_any<'a>(patterns: impl IntoIterator<Item = &'a NamePattern>) -> String {
-    let conditions = patterns.into_iter().map(NamePattern::like).map(|(schema, name)| {
-        let (schema, name) = (quote(&schema.to_lowercase()), quote(&name.to_lowercase()));
-        format!("LOWER(TABLE_SCHEMA) LIKE {schema} AND LOWER(TABLE_NAME) LIKE {name}")
-    });
+pub(crate) fn table_patterns_condition<'a>(patterns: impl IntoIterator<Item = &'a NamePattern>) -> String {
+    let conditions = patterns
+        .into_iter()
+        .map(NamePattern::to_sql_like_patterns)
+        .map(|(schema, name)| {
+            let (schema, name) = (
+                quote_literal(&schema.to_lowercase()),
+                quote_literal(&name.to_lowercase()),
+            );
+            format!("LOWER(TABLE_SCHEMA) LIKE {schema} AND LOWER(TABLE_NAME) LIKE {name}")
+        });
     conditions.collect::<Vec<_>>().join(" OR ")
 }
 
 /// Quotes text as an SQL string literal that works however `sql_mode` treats backslashes.
-pub(crate) fn quote(text: &str) -> String {
+pub(crate) fn quote_literal(text: &str) -> String {
     if text.contains('\\') {
         let digits: String = text.bytes().map(|byte| format!("{byte:02X}")).collect();
         return format!("CONVERT(X'{digits}' USING utf8mb4)");
@@ -417,17 +423,18 @@ mod tests {
             ("5.5.5-10.6.12-MariaDB", Flavor::Mariadb),
             ("11.8.9-MariaDB", Flavor::Mariadb),
         ] {
-            assert_eq!(flavor(version).unwrap(), expected, "{version}");
+            assert_eq!(flavor_from_version(version).unwrap(), expected, "{version}");
         }
         for version in ["5.7.44-log", "5.5.5-10.5.2-MariaDB", "", "MariaDB"] {
-            let error = flavor(version).unwrap_err().to_string();
+            let error = flavor_from_version(version).unwrap_err().to_string();
             assert!(error.contains(version) && error.contains("expected"), "{error}");
         }
     }
 
     #[test]
     fn a_binlog_in_innodb_is_refused_by_name() {
-        let with = |engine| Variables::of(&[("log_bin", "ON"), ("binlog_storage_engine", engine)]).check_binlog();
+        let with =
+            |engine| Variables::from_pairs(&[("log_bin", "ON"), ("binlog_storage_engine", engine)]).check_binlog();
         let error = with("innodb").unwrap_err().to_string();
         assert!(
             error.contains("`innodb`") && error.contains("unset binlog_storage_engine"),
@@ -438,7 +445,7 @@ mod tests {
 
     #[test]
     fn quote_doubles_apostrophes_and_hex_encodes_text_with_a_backslash() {
-        assert_eq!(quote("it's"), "'it''s'");
-        assert_eq!(quote("a\\'"), "CONVERT(X'615C27' USING utf8mb4)");
+        assert_eq!(quote_literal("it's"), "'it''s'");
+        assert_eq!(quote_literal("a\\'"), "CONVERT(X'615C27' USING utf8mb4)");
     }
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Resolved;
 use crate::model::position::{BinlogCoordinates, DescribedColumn, KeptTable};
 use crate::sources::mysql::rows::TableMap;
-use crate::sources::mysql::sql::ddl::{Clause, Ddl, split_name};
+use crate::sources::mysql::sql::ddl::{Clause, Ddl, split_schema_and_table};
 
 /// The facts that are certain about a table's former columns.
 #[derive(Debug, Clone)]
@@ -53,13 +53,13 @@ impl From<KeptTable> for Sketch {
 }
 
 /// If the statement gives one table's columns to another table, returns the names of the source and the target.
-pub(super) fn inheritance(ddl: &Ddl) -> Option<(String, &String)> {
+pub(super) fn column_source_and_target(ddl: &Ddl) -> Option<(String, &String)> {
     match ddl {
         Ddl::Rename { from, to } => Some((from.clone(), to)),
         Ddl::CreateLike { table, source } => Some((source.clone(), table)),
         // pt-online-schema-change creates `_t_new` from the text of SHOW CREATE TABLE t, and alters it afterwards.
         Ddl::Create { table, .. } => {
-            let (schema, name) = split_name(table);
+            let (schema, name) = split_schema_and_table(table);
             Some((
                 format!("{schema}.{}", name.strip_prefix('_')?.strip_suffix("_new")?),
                 table,
@@ -70,22 +70,24 @@ pub(super) fn inheritance(ddl: &Ddl) -> Option<(String, &String)> {
 }
 
 /// Undoes DDL statements, newest first. `statements` lists them oldest first, each with its end position in the binlog.
-pub(super) fn undo(sketches: &mut BTreeMap<String, Sketch>, statements: &[(BinlogCoordinates, Ddl)]) {
+pub(super) fn undo_statements(sketches: &mut BTreeMap<String, Sketch>, statements: &[(BinlogCoordinates, Ddl)]) {
     let mut copied = BTreeSet::new();
     for (place, ddl) in statements.iter().rev() {
         if let Ddl::CopyTrigger { table } = ddl {
             copied.insert(table);
         }
         if let Ddl::Alter { table, clauses } = ddl {
-            let before = sketches.remove(table).and_then(|after| after.before(clauses, place));
+            let before = sketches
+                .remove(table)
+                .and_then(|after| after.undo_alter(clauses, place));
             sketches.extend(before.map(|before| (table.clone(), before)));
             continue;
         }
-        let inherited = inheritance(ddl).and_then(|(source, heir)| {
+        let inherited = column_source_and_target(ddl).and_then(|(source, heir)| {
             let sketch = match ddl {
                 Ddl::Create { .. } if copied.remove(&source) => {
                     let mut created = BTreeMap::new();
-                    super::forward::apply(&mut created, ddl);
+                    super::forward::apply_ddl(&mut created, ddl);
                     created.remove(heir)?.into()
                 }
                 Ddl::Create { .. } => return None,
@@ -93,7 +95,7 @@ pub(super) fn undo(sketches: &mut BTreeMap<String, Sketch>, statements: &[(Binlo
             };
             Some((source, sketch))
         });
-        sketches.retain(|name, _| !ddl.changes(name));
+        sketches.retain(|name, _| !ddl.changes_table(name));
         if let Some((source, sketch)) = inherited {
             sketches.entry(source).or_insert(sketch);
         }
@@ -105,11 +107,11 @@ type Used = (usize, usize);
 
 impl Sketch {
     /// Returns the columns before an ALTER TABLE, or `None` if the statement cannot have produced the current columns.
-    fn before(self, clauses: &[Clause], place: &BinlogCoordinates) -> Option<Self> {
-        let has = |name: &str| self.all().any(|former| former.column.is_named(name));
+    fn undo_alter(self, clauses: &[Clause], place: &BinlogCoordinates) -> Option<Self> {
+        let has = |name: &str| self.all_columns().any(|former| former.column.is_named(name));
         if clauses
             .iter()
-            .filter_map(result_of)
+            .filter_map(resulting_column)
             .any(|(name, is_certain)| is_certain && !has(name))
         {
             return None;
@@ -119,11 +121,11 @@ impl Sketch {
             loose: Vec::new(),
             ..self.clone()
         };
-        for (index, former) in self.all().enumerate() {
+        for (index, former) in self.all_columns().enumerate() {
             let (mut former, mut is_loose) = (former.clone(), index >= self.ordered.len());
             match clauses
                 .iter()
-                .find(|clause| result_of(clause).is_some_and(|(name, _)| former.column.is_named(name)))
+                .find(|clause| resulting_column(clause).is_some_and(|(name, _)| former.column.is_named(name)))
             {
                 Some(Clause::Add { if_missing: false, .. }) => continue,
                 Some(Clause::Add { .. }) => {
@@ -177,7 +179,7 @@ impl Sketch {
         Some(before)
     }
 
-    fn all(&self) -> impl Iterator<Item = &Former> {
+    fn all_columns(&self) -> impl Iterator<Item = &Former> {
         self.ordered.iter().chain(&self.loose)
     }
 
@@ -185,12 +187,12 @@ impl Sketch {
     pub(super) fn is_exact(&self) -> bool {
         self.doubt.is_none()
             && self
-                .all()
+                .all_columns()
                 .all(|former| !former.is_redefined && !former.column.lacks_charset())
     }
 
     /// Returns the column with this name, unless it was moved or redefined.
-    pub(super) fn unchanged(&self, name: &str) -> Option<&DescribedColumn> {
+    pub(super) fn unchanged_column(&self, name: &str) -> Option<&DescribedColumn> {
         let unchanged = self.ordered.iter().filter(|former| !former.is_redefined);
         unchanged
             .map(|former| &former.column)
@@ -198,24 +200,27 @@ impl Sketch {
     }
 
     /// Whether the table may have had columns with these names, in this order.
-    pub(super) fn admits(&self, columns: &[DescribedColumn]) -> bool {
+    pub(super) fn is_consistent_with(&self, columns: &[DescribedColumn]) -> bool {
         let index = |former: &Former| columns.iter().position(|column| column.is_named(&former.column.name));
-        self.all().all(|former| former.is_optional || index(former).is_some())
-            && self.all().filter_map(index).count() == columns.len()
+        self.all_columns()
+            .all(|former| former.is_optional || index(former).is_some())
+            && self.all_columns().filter_map(index).count() == columns.len()
             && self.ordered.iter().filter_map(index).is_sorted()
     }
 
     /// Names the columns of a table map. Returns `None` if no order of the columns fits the map's types.
-    pub(super) fn arrange(&self, map: &TableMap) -> Option<Resolved> {
-        let mut visible_counts = (1..=map.column_count()).rev().filter(|count| map.may_hide_from(*count));
-        let candidates = visible_counts.find_map(|count| self.candidates(map, count))?;
-        let all: Vec<&Former> = self.all().collect();
+    pub(super) fn resolve_map_columns(&self, map: &TableMap) -> Option<Resolved> {
+        let mut visible_counts = (1..=map.column_count())
+            .rev()
+            .filter(|count| map.may_be_hidden_columns_from(*count));
+        let candidates = visible_counts.find_map(|count| self.column_candidates(map, count))?;
+        let all: Vec<&Former> = self.all_columns().collect();
         let mut doubtful = BTreeSet::new();
         let mut columns = Vec::new();
         for (index, candidates) in candidates.iter().enumerate() {
             let candidates: Vec<_> = candidates.iter().filter_map(|candidate| all.get(*candidate)).collect();
             columns.push(match candidates[..] {
-                [only] if only.is_redefined => Some(map.before_redefinition(index, &only.column)),
+                [only] if only.is_redefined => Some(map.column_before_redefinition(index, &only.column)),
                 [only] => Some(only.column.clone()),
                 _ => {
                     doubtful.extend(candidates.iter().map(|former| former.column.name.clone()));
@@ -227,7 +232,7 @@ impl Sketch {
             Some(place) => {
                 let cause =
                     format!("the ALTER TABLE that ends at {place} does not show the previous order of the columns");
-                Resolved::in_part(columns, Some(doubtful.into_iter().collect()), &cause)
+                Resolved::with_unknown_columns(columns, Some(doubtful.into_iter().collect()), &cause)
             }
             None => KeptTable {
                 columns: columns.into_iter().collect::<Option<_>>()?,
@@ -239,12 +244,15 @@ impl Sketch {
     }
 
     /// For each of the table map's first `count` columns, returns the possible former columns, as indexes into
-    /// [`Self::all`].
-    fn candidates(&self, map: &TableMap, count: usize) -> Option<Vec<BTreeSet<usize>>> {
+    /// [`Self::all_columns`].
+    fn column_candidates(&self, map: &TableMap, count: usize) -> Option<Vec<BTreeSet<usize>>> {
         // Forward pass: collect the search states that are reachable before each column.
         let mut reached = vec![BTreeSet::from([(0, 0)])];
         for index in 0..count {
-            let steps = reached.last()?.iter().flat_map(|used| self.steps(map, index, *used));
+            let steps = reached
+                .last()?
+                .iter()
+                .flat_map(|used| self.next_search_steps(map, index, *used));
             reached.push(steps.map(|(_, next)| next).collect());
         }
         // Backward pass: keep only the steps that lead to a final state in which every required column is placed.
@@ -255,9 +263,11 @@ impl Sketch {
         });
         let mut candidates = Vec::new();
         for (index, states) in reached.into_iter().enumerate().rev() {
-            let steps = states
-                .into_iter()
-                .flat_map(|used| self.steps(map, index, used).into_iter().map(move |step| (used, step)));
+            let steps = states.into_iter().flat_map(|used| {
+                self.next_search_steps(map, index, used)
+                    .into_iter()
+                    .map(move |step| (used, step))
+            });
             let (before, columns) = steps
                 .filter(|(_, (_, next))| good.contains(next))
                 .map(|(used, (column, _))| (used, column))
@@ -270,13 +280,13 @@ impl Sketch {
     }
 
     /// Returns the former columns that can be at `index` in the table map, each with the next search state.
-    fn steps(&self, map: &TableMap, index: usize, (ordered, loose): Used) -> Vec<(usize, Used)> {
+    fn next_search_steps(&self, map: &TableMap, index: usize, (ordered, loose): Used) -> Vec<(usize, Used)> {
         let mut steps = Vec::new();
         if loose < self.loose.len() {
             steps.extend((0..self.loose.len()).map(|which| (self.ordered.len() + which, (ordered, loose + 1))));
         }
         for (which, former) in self.ordered.iter().enumerate().skip(ordered) {
-            if former.is_redefined || map.may_have(index, &former.column) {
+            if former.is_redefined || map.may_match_column(index, &former.column) {
                 steps.push((which, (which + 1, loose)));
             }
             if !former.is_optional {
@@ -288,7 +298,7 @@ impl Sketch {
 }
 
 /// Returns the name of the column that a clause produces, and whether that column certainly exists afterwards.
-fn result_of(clause: &Clause) -> Option<(&str, bool)> {
+fn resulting_column(clause: &Clause) -> Option<(&str, bool)> {
     match clause {
         Clause::Add { definition, .. } => Some((&definition.column.name, true)),
         Clause::Redefine {

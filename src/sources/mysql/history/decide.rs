@@ -25,32 +25,35 @@ pub(super) struct Afterwards {
     pub(super) schema_charset: Option<String>,
 }
 
-pub(super) fn decide(asked: &NamelessMap, kept: Option<KeptTable>, afterwards: &Afterwards) -> Resolved {
+pub(super) fn choose_columns(asked: &NamelessMap, kept: Option<KeptTable>, afterwards: &Afterwards) -> Resolved {
     let agree = kept
         .as_ref()
         .zip(afterwards.sketch.as_ref())
-        .is_none_or(|(kept, sketch)| sketch.admits(&kept.columns));
+        .is_none_or(|(kept, sketch)| sketch.is_consistent_with(&kept.columns));
     if !agree {
         tracing::warn!(table = asked.table, place = %asked.start, "the table was altered, and the binlog does not have the statement (sql_log_bin=0, or a binlog filter)");
     }
     let kept = kept
-        .filter(|kept| asked.map.may_have_all(&kept.columns))
+        .filter(|kept| asked.map.may_match_all_columns(&kept.columns))
         .map(|kept| add_implicit_facts(kept, asked, afterwards));
-    let traced = afterwards.sketch.as_ref().and_then(|sketch| sketch.arrange(&asked.map));
+    let traced = afterwards
+        .sketch
+        .as_ref()
+        .and_then(|sketch| sketch.resolve_map_columns(&asked.map));
     match (kept, traced) {
-        (Some(kept), Some(traced)) if !agree => around_unlogged_alter(asked, kept, traced, afterwards),
+        (Some(kept), Some(traced)) if !agree => resolve_unlogged_alter(asked, kept, traced, afterwards),
         (Some(kept), _) => kept.into(),
         (None, Some(traced)) => traced,
         (None, None) => {
             let cause = "the table was later dropped, or was altered by a statement that is missing from the binlog";
-            Resolved::in_part(vec![None; asked.map.column_count()], None, cause)
+            Resolved::with_unknown_columns(vec![None; asked.map.column_count()], None, cause)
         }
     }
 }
 
 /// Chooses the columns when an ALTER TABLE is missing from the binlog, and both the old and the new columns fit the
 /// row's types.
-fn around_unlogged_alter(asked: &NamelessMap, kept: KeptTable, traced: Resolved, afterwards: &Afterwards) -> Resolved {
+fn resolve_unlogged_alter(asked: &NamelessMap, kept: KeptTable, traced: Resolved, afterwards: &Afterwards) -> Resolved {
     // Prefer the longer column list. The shorter list fits only if the remaining columns are assumed to be hidden.
     match kept.columns.len().cmp(&traced.table.columns.len()) {
         Ordering::Greater => return kept.into(),
@@ -75,7 +78,7 @@ fn around_unlogged_alter(asked: &NamelessMap, kept: KeptTable, traced: Resolved,
             }
             doubtful.sort();
             doubtful.dedup();
-            Resolved::in_part(
+            Resolved::with_unknown_columns(
                 columns,
                 Some(doubtful),
                 "an ALTER TABLE that is missing from the binlog may have run before or after the row was written",
@@ -92,8 +95,8 @@ fn add_implicit_facts(mut kept: KeptTable, asked: &NamelessMap, afterwards: &Aft
     let has_key = kept.columns.iter().any(|column| column.key);
     kept.charset = kept.charset.or_else(|| sketch?.charset.clone());
     for (index, column) in kept.columns.iter_mut().enumerate() {
-        let present = sketch.and_then(|sketch| sketch.unchanged(&column.name));
-        if let Some(present) = present.filter(|present| asked.map.may_have(index, present)) {
+        let present = sketch.and_then(|sketch| sketch.unchanged_column(&column.name));
+        if let Some(present) = present.filter(|present| asked.map.may_match_column(index, present)) {
             if is_current || column.lacks_type() || column.lacks_charset() {
                 column.column_type.clone_from(&present.column_type);
                 column.charset.clone_from(&present.charset);
@@ -105,7 +108,7 @@ fn add_implicit_facts(mut kept: KeptTable, asked: &NamelessMap, afterwards: &Aft
         if column.lacks_charset() && !column.lacks_type() {
             let mut with_default = column.clone();
             with_default.charset = kept.charset.clone().or_else(|| afterwards.schema_charset.clone());
-            if with_default.charset.is_some() && asked.map.may_have(index, &with_default) {
+            if with_default.charset.is_some() && asked.map.may_match_column(index, &with_default) {
                 *column = with_default;
             }
         }

@@ -4,14 +4,17 @@ use crate::model::position::{CheckpointTables, DescribedColumn, KeptTable};
 use crate::sources::mysql::sql::ddl::{Clause, ColumnPosition, Ddl, TableDefinition};
 
 /// Applies one DDL statement to the known tables. Removes a table if its new columns cannot be determined.
-pub(super) fn apply(tables: &mut CheckpointTables, ddl: &Ddl) {
+pub(super) fn apply_ddl(tables: &mut CheckpointTables, ddl: &Ddl) {
     let (name, table) = match ddl {
-        Ddl::Create { table, clauses } => (table, altered(&KeptTable::default(), clauses)),
+        Ddl::Create { table, clauses } => (table, table_after_alter(&KeptTable::default(), clauses)),
         Ddl::CreateLike { table, source } => (table, tables.get(source).cloned()),
-        Ddl::Alter { table, clauses } => (table, tables.get(table).and_then(|before| altered(before, clauses))),
+        Ddl::Alter { table, clauses } => (
+            table,
+            tables.get(table).and_then(|before| table_after_alter(before, clauses)),
+        ),
         Ddl::Rename { from, to } => (to, tables.remove(from)),
         Ddl::CopyTrigger { .. } => return,
-        Ddl::Forget { .. } | Ddl::DropSchema { .. } => return tables.retain(|name, _| !ddl.changes(name)),
+        Ddl::Forget { .. } | Ddl::DropSchema { .. } => return tables.retain(|name, _| !ddl.changes_table(name)),
     };
     match table {
         Some(table) => tables.insert(name.clone(), KeptTable { read_as: None, ..table }),
@@ -21,7 +24,7 @@ pub(super) fn apply(tables: &mut CheckpointTables, ddl: &Ddl) {
 
 /// Returns a table's columns after the clauses, or `None` if the clauses cannot have run on these columns. Like the
 /// server, applies drops and changes first, using the old names. Additions and moves follow, using the new names.
-fn altered(before: &KeptTable, clauses: &[Clause]) -> Option<KeptTable> {
+fn table_after_alter(before: &KeptTable, clauses: &[Clause]) -> Option<KeptTable> {
     // A new default charset applies to all clauses, wherever it appears in the statement.
     let charset = clauses.iter().rev().find_map(new_charset).or(before.charset.as_ref());
     let defined = |definition: &TableDefinition| defined_column(definition, charset.map(String::as_str));
@@ -36,7 +39,7 @@ fn altered(before: &KeptTable, clauses: &[Clause]) -> Option<KeptTable> {
             })
         })
         .collect();
-    let redefines_added = |clause: &Clause| redefines_added(clause, clauses, &before.columns);
+    let redefines_added = |clause: &Clause| redefines_added_column(clause, clauses, &before.columns);
     for clause in clauses.iter().filter(|clause| !redefines_added(clause)) {
         let (Clause::Drop { name, if_exists }
         | Clause::Redefine { name, if_exists, .. }
@@ -44,7 +47,7 @@ fn altered(before: &KeptTable, clauses: &[Clause]) -> Option<KeptTable> {
         else {
             continue;
         };
-        let slot = match index_of(&before.columns, name) {
+        let slot = match column_index(&before.columns, name) {
             Some(index) => slots.get_mut(index)?,
             None if *if_exists => continue,
             None => return None,
@@ -65,7 +68,7 @@ fn altered(before: &KeptTable, clauses: &[Clause]) -> Option<KeptTable> {
     for clause in clauses {
         let (column, place) = match clause {
             Clause::Add { definition, if_missing } => {
-                let is_in = |columns| index_of(columns, &definition.column.name).is_some();
+                let is_in = |columns| column_index(columns, &definition.column.name).is_some();
                 match (is_in(&columns), *if_missing) {
                     (true, false) => return None,
                     (is_there, true) if is_there || is_in(&before.columns) => continue,
@@ -73,14 +76,14 @@ fn altered(before: &KeptTable, clauses: &[Clause]) -> Option<KeptTable> {
                 }
             }
             Clause::Redefine { definition, .. } if redefines_added(clause) => {
-                columns.remove(index_of(&columns, &definition.column.name)?);
+                columns.remove(column_index(&columns, &definition.column.name)?);
                 (defined(definition), &definition.place)
             }
             Clause::Redefine { name, definition, .. }
-                if definition.place.is_some() && index_of(&before.columns, name).is_some() =>
+                if definition.place.is_some() && column_index(&before.columns, name).is_some() =>
             {
                 (
-                    columns.remove(index_of(&columns, &definition.column.name)?),
+                    columns.remove(column_index(&columns, &definition.column.name)?),
                     &definition.place,
                 )
             }
@@ -121,13 +124,13 @@ fn insertion_index(columns: &[DescribedColumn], place: Option<&ColumnPosition>) 
     match place {
         None => Some(columns.len()),
         Some(ColumnPosition::First) => Some(0),
-        Some(ColumnPosition::After(name)) => Some(index_of(columns, name)? + 1),
+        Some(ColumnPosition::After(name)) => Some(column_index(columns, name)? + 1),
     }
 }
 
 /// Whether the clause redefines a column that the same statement adds. MariaDB allows this, and the clause then
 /// replaces the ADD.
-fn redefines_added(clause: &Clause, clauses: &[Clause], before: &[DescribedColumn]) -> bool {
+fn redefines_added_column(clause: &Clause, clauses: &[Clause], before: &[DescribedColumn]) -> bool {
     let Clause::Redefine {
         name,
         definition,
@@ -159,6 +162,6 @@ fn apply_table_clauses(column: &mut DescribedColumn, clauses: &[Clause]) {
     }
 }
 
-fn index_of(columns: &[DescribedColumn], name: &str) -> Option<usize> {
+fn column_index(columns: &[DescribedColumn], name: &str) -> Option<usize> {
     columns.iter().position(|column| column.is_named(name))
 }

@@ -10,13 +10,13 @@ use crate::clients::mysql::MysqlClientError;
 use crate::clients::mysql::client::StartedDump;
 use crate::clients::mysql::packet::{HEADER_BYTES, MAX_PAYLOAD, MysqlServerError, payload_len};
 use crate::model::position::{BinlogCoordinates, ByFile, MysqlBase, TransactionId};
-use crate::sources::mysql::assemble::whole_position;
+use crate::sources::mysql::assemble::widen_file_offset;
 use crate::sources::mysql::binlog::{
     BinlogError, BinlogEvent, EventDecoder, EventHeader, EventKind, PayloadEvent, PayloadReader, RowsKind,
 };
 use crate::sources::mysql::connection::dump;
 use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
-use crate::sources::mysql::connection::server::flavor;
+use crate::sources::mysql::connection::server::flavor_from_version;
 use crate::sources::mysql::error::MysqlError;
 
 const SILENCE: Duration = Duration::from_secs(60);
@@ -43,7 +43,7 @@ pub(crate) struct TransactionStart {
 }
 
 impl LogReader {
-    pub(crate) async fn at(endpoint: &MysqlEndpoint, place: &BinlogCoordinates) -> Result<Self, MysqlError> {
+    pub(crate) async fn open_at(endpoint: &MysqlEndpoint, place: &BinlogCoordinates) -> Result<Self, MysqlError> {
         let is_far = u32::try_from(place.pos).is_err();
         let begin = BinlogCoordinates {
             pos: if is_far {
@@ -53,23 +53,25 @@ impl LogReader {
             },
             ..place.clone()
         };
-        let mut reader = Self::after(endpoint, (&MysqlBase::File(ByFile), &begin)).await?;
+        let mut reader = Self::open_after(endpoint, (&MysqlBase::File(ByFile), &begin)).await?;
         reader.skip_to = is_far.then(|| place.clone());
         Ok(reader)
     }
 
     /// Opens a reader for the transactions that come after the given GTIDs or file position.
-    pub(crate) async fn after(
+    pub(crate) async fn open_after(
         endpoint: &MysqlEndpoint,
         begin: (&MysqlBase, &BinlogCoordinates),
     ) -> Result<Self, MysqlError> {
         let mut client = endpoint.connect().await?;
-        for statement in dump::settings(flavor(client.version())?, begin.0, SILENCE) {
+        for statement in dump::session_setup_statements(flavor_from_version(client.version())?, begin.0, SILENCE) {
             client
                 .query("prepare the connection for reading the binlog", &statement)
                 .await?;
         }
-        let connection = client.start(&dump::command(dump::UP_TO_THE_END, begin)).await?;
+        let connection = client
+            .start_binlog_dump(&dump::start_dump_command(dump::UP_TO_THE_END, begin))
+            .await?;
         Ok(Self {
             connection,
             decoder: EventDecoder::new(MAX_PAYLOAD),
@@ -80,7 +82,7 @@ impl LogReader {
     }
 
     /// Returns the transaction that the event just read begins, or `None` if it begins no transaction.
-    pub(crate) fn transaction(&self, header: &EventHeader, event: &BinlogEvent) -> Option<TransactionStart> {
+    pub(crate) fn transaction_started_by(&self, header: &EventHeader, event: &BinlogEvent) -> Option<TransactionStart> {
         let (id, commit_time_us) = match event {
             BinlogEvent::Gtid(event) => (event.gtid.map(TransactionId::Gtid), event.committed_us(header)),
             BinlogEvent::MariadbGtid(event) => (Some(TransactionId::Mariadb(event.gtid)), header.time_us()),
@@ -102,20 +104,20 @@ impl LogReader {
     }
 
     /// Returns the next event, or `None` at the end of the binlog. Skips rows events and all events of 16 MiB or more.
-    pub(crate) async fn next(&mut self) -> Result<Option<(EventHeader, BinlogEvent)>, MysqlError> {
+    pub(crate) async fn next_event(&mut self) -> Result<Option<(EventHeader, BinlogEvent)>, MysqlError> {
         loop {
             let decoded = if self.payload.is_some() {
-                self.inner_event()
+                self.next_payload_event()
             } else {
-                let packet = self.packet().await?;
+                let packet = self.read_packet().await?;
                 let mut length = packet.len();
                 while length == MAX_PAYLOAD {
-                    length = self.packet().await?.len();
+                    length = self.read_packet().await?.len();
                 }
                 match (packet.first(), MysqlServerError::parse(&packet)) {
-                    (Some(0x00), _) => self.event(packet.slice(1..)),
+                    (Some(0x00), _) => self.decode_event(packet.slice(1..)),
                     (Some(0xFE), _) => return Ok(None),
-                    (_, Some(error)) => return Err(MysqlError::server("read the binlog", error)),
+                    (_, Some(error)) => return Err(MysqlError::from_server_error("read the binlog", error)),
                     _ => {
                         return Err(MysqlError::Client(MysqlClientError::Malformed {
                             expected: "a binlog event, an error or the end of the stream",
@@ -133,17 +135,17 @@ impl LogReader {
         }
     }
 
-    fn event(&mut self, bytes: Bytes) -> Result<Option<(EventHeader, BinlogEvent)>, BinlogError> {
+    fn decode_event(&mut self, bytes: Bytes) -> Result<Option<(EventHeader, BinlogEvent)>, BinlogError> {
         let header = EventHeader::parse(&bytes)?;
-        if !header.is_made_up() && header.next_position != 0 {
-            self.place.pos = whole_position(self.place.pos, header.next_position);
+        if !header.is_generated_for_stream() && header.next_position != 0 {
+            self.place.pos = widen_file_offset(self.place.pos, header.next_position);
         }
         let is_early = self
             .skip_to
             .as_ref()
-            .is_some_and(|start| self.place.log_place() <= start.log_place());
+            .is_some_and(|start| self.place.log_coordinates() <= start.log_coordinates());
         if (is_early && header.kind != EventKind::FORMAT_DESCRIPTION)
-            || RowsKind::of(header.kind).is_some()
+            || RowsKind::from_event_kind(header.kind).is_some()
             || header.event_len() >= MAX_PAYLOAD - 1
         {
             return Ok(None);
@@ -164,16 +166,22 @@ impl LogReader {
         Ok(None)
     }
 
-    fn inner_event(&mut self) -> Result<Option<(EventHeader, BinlogEvent)>, BinlogError> {
-        match self.payload.as_mut().map(PayloadReader::next).transpose()?.flatten() {
-            Some(PayloadEvent::Event(event)) => return self.decoder.decode_inner(event).map(Some),
+    fn next_payload_event(&mut self) -> Result<Option<(EventHeader, BinlogEvent)>, BinlogError> {
+        match self
+            .payload
+            .as_mut()
+            .map(PayloadReader::next_event)
+            .transpose()?
+            .flatten()
+        {
+            Some(PayloadEvent::Event(event)) => return self.decoder.decode_payload_event(event).map(Some),
             Some(PayloadEvent::Oversized(_)) => {}
             None => self.payload = None,
         }
         Ok(None)
     }
 
-    async fn packet(&mut self) -> Result<Bytes, MysqlError> {
+    async fn read_packet(&mut self) -> Result<Bytes, MysqlError> {
         let StartedDump { transport, buffer, .. } = &mut self.connection;
         loop {
             if let Some(length) = payload_len(buffer).filter(|length| buffer.len() >= HEADER_BYTES + length) {

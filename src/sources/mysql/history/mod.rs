@@ -32,7 +32,7 @@ use crate::model::position::{BinlogCoordinates, DescribedColumn, KeptTable};
 /// A table description (table map) without column names, and its position in the binlog.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct NamelessMap {
-    /// The table's name as `schema.table`, normalized by [`ddl::folded`](super::sql::ddl::folded).
+    /// The table's name as `schema.table`, normalized by [`ddl::fold_name_case`](super::sql::ddl::folded).
     pub(super) table: String,
     pub(super) id: u64,
     pub(super) map: TableMap,
@@ -60,7 +60,7 @@ impl From<KeptTable> for Resolved {
 impl Resolved {
     /// Builds a result in which each unknown (`None`) column is named by its number. `doubtful` lists the possible
     /// names of those columns; `None` means any name.
-    fn in_part(columns: Vec<Option<DescribedColumn>>, doubtful: Option<Vec<String>>, cause: &str) -> Self {
+    fn with_unknown_columns(columns: Vec<Option<DescribedColumn>>, doubtful: Option<Vec<String>>, cause: &str) -> Self {
         let which = doubtful.as_ref().map_or_else(
             || "the table's columns".to_owned(),
             |names| format!("the columns `{}`", names.join("`, `")),

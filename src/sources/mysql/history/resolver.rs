@@ -3,8 +3,8 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::backward::{Sketch, inheritance, undo};
-use super::decide::{Afterwards, decide};
+use super::backward::{Sketch, column_source_and_target, undo_statements};
+use super::decide::{Afterwards, choose_columns};
 use super::log_reader::LogReader;
 use super::scan::Scan;
 use super::schema::{Presence, SchemaConnection};
@@ -52,28 +52,29 @@ impl Resolver {
     }
 
     /// Finds the column names for a table map. `kept` holds the columns that the stream has tracked up to this map.
-    pub(crate) async fn resolve(
+    pub(crate) async fn resolve_columns(
         &mut self,
         asked: &NamelessMap,
         mut kept: Option<KeptTable>,
     ) -> Result<Resolved, MysqlError> {
         let mut catalog = SchemaConnection::connect(&self.endpoint).await?;
-        let present = catalog.table(&asked.table).await?;
+        let present = catalog.query_table(&asked.table).await?;
         catalog.close().await;
         let is_hidden = matches!(present, Presence::Hidden);
         let is_unchanged = |kept: &KeptTable| {
             is_hidden || matches!(&present, Presence::There(now) if now.table.columns == kept.columns)
         };
-        let mut resolved = match kept.take_if(|kept| is_unchanged(kept) && asked.map.may_have_all(&kept.columns)) {
-            Some(kept) => kept.into(),
-            // A missing privilege affects all future rows too, so fail instead of letting an error policy skip them.
-            None if is_hidden => {
-                return Err(MysqlError::ColumnsHidden {
-                    table: asked.table.clone(),
-                });
-            }
-            None => self.trace(asked, kept).await?,
-        };
+        let mut resolved =
+            match kept.take_if(|kept| is_unchanged(kept) && asked.map.may_match_all_columns(&kept.columns)) {
+                Some(kept) => kept.into(),
+                // A missing privilege affects all future rows too, so fail instead of letting an error policy skip them.
+                None if is_hidden => {
+                    return Err(MysqlError::ColumnsHidden {
+                        table: asked.table.clone(),
+                    });
+                }
+                None => self.trace_columns(asked, kept).await?,
+            };
         resolved.table.read_as = Some(TableId {
             file: asked.start.file_number(),
             id: asked.id,
@@ -81,24 +82,30 @@ impl Resolver {
         Ok(resolved)
     }
 
-    async fn trace(&mut self, asked: &NamelessMap, mut kept: Option<KeptTable>) -> Result<Resolved, MysqlError> {
+    async fn trace_columns(
+        &mut self,
+        asked: &NamelessMap,
+        mut kept: Option<KeptTable>,
+    ) -> Result<Resolved, MysqlError> {
         let (begin, mut scan) = match self.ahead.take() {
-            Some((begin, scan)) if (begin..=scan.end.log_place()).contains(&asked.start.log_place()) => (begin, scan),
+            Some((begin, scan)) if (begin..=scan.end.log_coordinates()).contains(&asked.start.log_coordinates()) => {
+                (begin, scan)
+            }
             _ => {
                 tracing::info!(table = asked.table, from = %asked.start, "reading ahead in the binlog to learn the table's columns");
                 self.replayed = None;
-                (asked.start.log_place(), Scan::new(asked.start.clone()))
+                (asked.start.log_coordinates(), Scan::new(asked.start.clone()))
             }
         };
         let afterwards = self.trace_back_from_catalog(asked, &mut scan).await?;
         let fits_exactly = afterwards
             .sketch
             .as_ref()
-            .is_some_and(|sketch| sketch.is_exact() && sketch.arrange(&asked.map).is_some());
+            .is_some_and(|sketch| sketch.is_exact() && sketch.resolve_map_columns(&asked.map).is_some());
         if kept.is_none() && !(fits_exactly && afterwards.row_time.is_none_or(Ordering::is_gt)) {
-            let mut tables = self.replay(begin).await?;
-            for (_, ddl) in scan.statements.iter().take(scan.count_before(asked)) {
-                forward::apply(&mut tables, ddl);
+            let mut tables = self.replay_ddl(begin).await?;
+            for (_, ddl) in scan.statements.iter().take(scan.ddl_count_before(asked)) {
+                forward::apply_ddl(&mut tables, ddl);
             }
             kept = tables.remove(&asked.table);
             if kept.is_none() && fits_exactly && afterwards.row_time == Some(Ordering::Less) {
@@ -111,7 +118,7 @@ impl Resolver {
             }
         }
         self.ahead = Some((begin, scan));
-        Ok(decide(asked, kept, &afterwards))
+        Ok(choose_columns(asked, kept, &afterwards))
     }
 
     /// Reads the current definition of the table and of its renamed or copied successors, then undoes the DDL since the
@@ -120,32 +127,32 @@ impl Resolver {
         let mut family = BTreeSet::from([asked.table.clone()]);
         loop {
             let mut catalog = SchemaConnection::connect(&self.endpoint).await?;
-            let snapshot = catalog.snapshot(&family).await?;
-            let schema_charset = catalog.schema_charset(&asked.table).await?;
+            let snapshot = catalog.snapshot_tables(&family).await?;
+            let schema_charset = catalog.query_schema_charset(&asked.table).await?;
             catalog.close().await;
-            self.extend(scan, snapshot.to).await?;
-            let later = scan.statements.get(scan.count_before(asked)..).unwrap_or_default();
+            self.extend_scan(scan, snapshot.to).await?;
+            let later = scan.statements.get(scan.ddl_count_before(asked)..).unwrap_or_default();
             let described = family.len();
-            for (source, heir) in later.iter().filter_map(|(_, ddl)| inheritance(ddl)) {
+            for (source, heir) in later.iter().filter_map(|(_, ddl)| column_source_and_target(ddl)) {
                 if family.contains(&source) {
                     family.insert(heir.clone());
                 }
             }
             // DDL that ran while information_schema was queried may or may not show in the result, so query again.
             let is_concurrent = |(end, ddl): &(BinlogCoordinates, Ddl)| {
-                end.log_place() > snapshot.from && family.iter().any(|name| ddl.changes(name))
+                end.log_coordinates() > snapshot.from && family.iter().any(|name| ddl.changes_table(name))
             };
             if family.len() > described || later.iter().any(is_concurrent) {
                 continue;
             }
             let changed_s = snapshot.tables.get(&asked.table).and_then(|present| present.changed_s);
-            let changed_s = changed_s.filter(|_| !later.iter().any(|(_, ddl)| ddl.changes(&asked.table)));
+            let changed_s = changed_s.filter(|_| !later.iter().any(|(_, ddl)| ddl.changes_table(&asked.table)));
             let mut sketches: BTreeMap<_, Sketch> = snapshot
                 .tables
                 .into_iter()
                 .map(|(name, present)| (name, present.table.into()))
                 .collect();
-            undo(&mut sketches, later);
+            undo_statements(&mut sketches, later);
             return Ok(Afterwards {
                 sketch: sketches.remove(&asked.table),
                 row_time: changed_s.map(|changed_s| asked.commit_time_us.div_euclid(1_000_000).cmp(&changed_s)),
@@ -155,21 +162,25 @@ impl Resolver {
         }
     }
 
-    async fn extend(&self, scan: &mut Scan, until: LogCoordinates) -> Result<(), MysqlError> {
-        if scan.end.log_place() >= until {
+    async fn extend_scan(&self, scan: &mut Scan, until: LogCoordinates) -> Result<(), MysqlError> {
+        if scan.end.log_coordinates() >= until {
             return Ok(());
         }
-        scan.read(LogReader::at(&self.endpoint, &scan.end).await?, until, &self.selector)
-            .await
+        scan.read_until(
+            LogReader::open_at(&self.endpoint, &scan.end).await?,
+            until,
+            &self.selector,
+        )
+        .await
     }
 
     /// Replays all DDL from the oldest binlog file up to `until`, and returns the resulting tables.
-    async fn replay(&mut self, until: LogCoordinates) -> Result<CheckpointTables, MysqlError> {
+    async fn replay_ddl(&mut self, until: LogCoordinates) -> Result<CheckpointTables, MysqlError> {
         if let Some(tables) = &self.replayed {
             return Ok(tables.clone());
         }
         let mut catalog = SchemaConnection::connect(&self.endpoint).await?;
-        let files = catalog.files().await?;
+        let files = catalog.query_binlog_files().await?;
         catalog.close().await;
         let mut tables = CheckpointTables::new();
         for file_end in files {
@@ -177,11 +188,11 @@ impl Resolver {
                 pos: BinlogCoordinates::FILE_START,
                 ..file_end.clone()
             });
-            match self.extend(&mut scan, until.min(file_end.log_place())).await {
+            match self.extend_scan(&mut scan, until.min(file_end.log_coordinates())).await {
                 Ok(()) => scan
                     .statements
                     .iter()
-                    .for_each(|(_, ddl)| forward::apply(&mut tables, ddl)),
+                    .for_each(|(_, ddl)| forward::apply_ddl(&mut tables, ddl)),
                 // The binlog file was purged in the meantime, or was written under another `gtid_mode`.
                 Err(error) if error.recovery() == Recovery::Halt => {
                     tracing::debug!(error = %error_chain(&error), "cannot search an old binlog file for DDL statements");
@@ -195,18 +206,18 @@ impl Resolver {
 
     /// Finds the rows between two binlog positions whose column names a first start could not determine.
     /// `None` if the binlog has too many table maps to tell.
-    pub(crate) async fn preview(
+    pub(crate) async fn find_unresolvable_rows(
         &mut self,
         from: BinlogCoordinates,
         until: LogCoordinates,
     ) -> Result<Option<Vec<FlawedRows>>, MysqlError> {
-        let (begin, mut scan) = (from.log_place(), Scan::new(from));
-        self.extend(&mut scan, until).await?;
+        let (begin, mut scan) = (from.log_coordinates(), Scan::new(from));
+        self.extend_scan(&mut scan, until).await?;
         if scan.maps.len() >= super::scan::MAX_MAPS {
             return Ok(None);
         }
         let (maps, statements, end) = (scan.maps.clone(), scan.statements.clone(), scan.end.clone());
-        let counts: Vec<usize> = maps.iter().map(|map| scan.count_before(map)).collect();
+        let counts: Vec<usize> = maps.iter().map(|map| scan.ddl_count_before(map)).collect();
         self.ahead = Some((begin, scan));
         let (mut tables, mut applied, mut flawed) = (CheckpointTables::new(), 0, Vec::new());
         for (index, (asked, count)) in maps.iter().zip(counts).enumerate() {
@@ -214,9 +225,9 @@ impl Resolver {
                 .iter()
                 .take(count)
                 .skip(applied)
-                .for_each(|(_, ddl)| forward::apply(&mut tables, ddl));
+                .for_each(|(_, ddl)| forward::apply_ddl(&mut tables, ddl));
             applied = count;
-            let Resolved { table, flaw } = self.resolve(asked, tables.get(&asked.table).cloned()).await?;
+            let Resolved { table, flaw } = self.resolve_columns(asked, tables.get(&asked.table).cloned()).await?;
             let Some(flaw) = flaw else {
                 tables.insert(asked.table.clone(), table);
                 continue;

@@ -8,7 +8,7 @@ use crate::model::position::{BinlogCoordinates, LogCoordinates};
 use crate::sources::mysql::binlog::BinlogEvent;
 use crate::sources::mysql::error::MysqlError;
 use crate::sources::mysql::rows::{MapFlavor, TableMap};
-use crate::sources::mysql::sql::ddl::{Ddl, Dialect, folded, split_name};
+use crate::sources::mysql::sql::ddl::{Ddl, Dialect, fold_name_case, split_schema_and_table};
 use crate::sources::mysql::sql::statement::Statement;
 use crate::sources::select::Selector;
 
@@ -39,7 +39,7 @@ impl Scan {
     }
 
     /// Reads up to `until`, or to the binlog's end if that comes first.
-    pub(super) async fn read(
+    pub(super) async fn read_until(
         &mut self,
         mut reader: LogReader,
         until: LogCoordinates,
@@ -51,9 +51,9 @@ impl Scan {
         };
         let mut flavor = MapFlavor::MySql;
         let (mut start, mut commit_time_us) = (self.end.clone(), 0);
-        while let Some((header, event)) = reader.next().await? {
-            if let Some(transaction) = reader.transaction(&header, &event) {
-                if transaction.start.log_place() >= until {
+        while let Some((header, event)) = reader.next_event().await? {
+            if let Some(transaction) = reader.transaction_started_by(&header, &event) {
+                if transaction.start.log_coordinates() >= until {
                     self.end = transaction.start;
                     return Ok(());
                 }
@@ -62,13 +62,13 @@ impl Scan {
             match event {
                 BinlogEvent::FormatDescription(format) => {
                     dialect.is_mariadb = format.mariadb;
-                    flavor = MapFlavor::of(&format.server_version, format.mariadb);
+                    flavor = MapFlavor::from_server_version(&format.server_version, format.mariadb);
                 }
                 BinlogEvent::Query(query)
                     if matches!(Statement::parse(&query.text, &query.schema), Ok(Statement::Other)) =>
                 {
-                    let is_near = |table: &&str| selector.has_schema(split_name(table).0);
-                    let all = Ddl::of_event(&header, &query, dialect).into_iter();
+                    let is_near = |table: &&str| selector.has_schema(split_schema_and_table(table).0);
+                    let all = Ddl::parse_query_event(&header, &query, dialect).into_iter();
                     let near =
                         all.filter(|ddl| matches!(ddl, Ddl::DropSchema { .. }) || ddl.tables().iter().any(is_near));
                     self.statements.extend(near.map(|ddl| (reader.place.clone(), ddl)));
@@ -78,11 +78,14 @@ impl Scan {
                 }
                 // Ignore a table map that cannot be parsed here. The main stream reports the error.
                 BinlogEvent::TableMap(event) => {
-                    let selected = TableMap::name_of(&event.body)
+                    let selected = TableMap::parse_table_name(&event.body)
                         .ok()
-                        .filter(|(schema, name)| selector.table(schema, name).is_some());
+                        .filter(|(schema, name)| selector.table_selection(schema, name).is_some());
                     let Some((schema, name)) = selected else { continue };
-                    let (table, id) = (folded(&format!("{schema}.{name}"), dialect.name_case), event.table_id);
+                    let (table, id) = (
+                        fold_name_case(&format!("{schema}.{name}"), dialect.name_case),
+                        event.table_id,
+                    );
                     if self
                         .last_maps
                         .get(&table)
@@ -92,7 +95,7 @@ impl Scan {
                     }
                     self.last_maps.insert(table.clone(), (id, event.body.to_vec()));
                     if let Ok(map) = TableMap::parse(&event.body, flavor)
-                        && !map.has_names()
+                        && !map.has_column_names()
                         && self.maps.len() < MAX_MAPS
                     {
                         self.maps.push(NamelessMap {
@@ -113,11 +116,12 @@ impl Scan {
     }
 
     /// Returns the number of DDL statements that came before a table map.
-    pub(super) fn count_before(&self, asked: &NamelessMap) -> usize {
+    pub(super) fn ddl_count_before(&self, asked: &NamelessMap) -> usize {
         let place = LogCoordinates {
             offset: asked.pos,
-            ..asked.start.log_place()
+            ..asked.start.log_coordinates()
         };
-        self.statements.partition_point(|(end, _)| end.log_place() <= place)
+        self.statements
+            .partition_point(|(end, _)| end.log_coordinates() <= place)
     }
 }

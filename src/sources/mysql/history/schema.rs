@@ -7,10 +7,10 @@ use crate::clients::mysql::client::MysqlClient;
 use crate::model::position::{BinlogCoordinates, KeptTable, LogCoordinates};
 use crate::sources::mysql::assemble::tables::TableAnswer;
 use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
-use crate::sources::mysql::connection::server::{binlog_files, quote};
+use crate::sources::mysql::connection::server::{query_binlog_files, quote_literal};
 use crate::sources::mysql::error::MysqlError;
 use crate::sources::mysql::rows::{DescribedColumn, DescribedTable};
-use crate::sources::mysql::sql::ddl::split_name;
+use crate::sources::mysql::sql::ddl::split_schema_and_table;
 
 /// The error codes `ER_BAD_DB_ERROR` and `ER_NO_SUCH_TABLE`.
 const NOT_THERE: [u16; 2] = [1049, 1146];
@@ -43,9 +43,9 @@ pub(crate) struct CatalogSnapshot {
 }
 
 /// Looks up a table whose binlog description has column names but lacks a type. Uses a separate connection.
-pub(crate) async fn describe(endpoint: &MysqlEndpoint, table: &str) -> Result<TableAnswer, MysqlError> {
+pub(crate) async fn describe_table(endpoint: &MysqlEndpoint, table: &str) -> Result<TableAnswer, MysqlError> {
     let mut catalog = SchemaConnection::connect(endpoint).await?;
-    let presence = catalog.table(table).await?;
+    let presence = catalog.query_table(table).await?;
     catalog.close().await;
     Ok(match presence {
         Presence::There(present) => TableAnswer::Table(DescribedTable {
@@ -81,14 +81,18 @@ impl SchemaConnection {
         self.0.close().await;
     }
 
-    pub(crate) async fn files(&mut self) -> Result<Vec<BinlogCoordinates>, MysqlError> {
-        binlog_files(&mut self.0).await
+    pub(crate) async fn query_binlog_files(&mut self) -> Result<Vec<BinlogCoordinates>, MysqlError> {
+        query_binlog_files(&mut self.0).await
     }
 
-    pub(crate) async fn table(&mut self, table: &str) -> Result<Presence, MysqlError> {
+    pub(crate) async fn query_table(&mut self, table: &str) -> Result<Presence, MysqlError> {
         const ACTION: &str = "read a table's columns from information_schema";
-        let (schema, name) = split_name(table);
-        let condition = format!("TABLE_SCHEMA = {} AND TABLE_NAME = {}", quote(schema), quote(name));
+        let (schema, name) = split_schema_and_table(table);
+        let condition = format!(
+            "TABLE_SCHEMA = {} AND TABLE_NAME = {}",
+            quote_literal(schema),
+            quote_literal(name)
+        );
         let statement = format!(
             "SELECT COLUMN_NAME, COLUMN_TYPE, CHARACTER_SET_NAME, COLUMN_KEY = 'PRI' FROM information_schema.COLUMNS \
              WHERE {condition} ORDER BY ORDINAL_POSITION"
@@ -105,7 +109,7 @@ impl SchemaConnection {
         let columns: Vec<_> = columns.collect();
         if columns.is_empty() {
             // A table that had no columns but can be opened now was only just created, so it counts as gone too.
-            return Ok(open(&mut self.0, table).await?.unwrap_or(Presence::Gone));
+            return Ok(probe_table_access(&mut self.0, table).await?.unwrap_or(Presence::Gone));
         }
         let statement = format!(
             "SELECT SUBSTRING_INDEX(TABLE_COLLATION, '_', 1), FLOOR(UNIX_TIMESTAMP(CREATE_TIME)) FROM information_schema.TABLES \
@@ -123,8 +127,8 @@ impl SchemaConnection {
     }
 
     /// Returns the default charset of a table's schema.
-    pub(crate) async fn schema_charset(&mut self, table: &str) -> Result<Option<String>, MysqlError> {
-        let schema = quote(split_name(table).0);
+    pub(crate) async fn query_schema_charset(&mut self, table: &str) -> Result<Option<String>, MysqlError> {
+        let schema = quote_literal(split_schema_and_table(table).0);
         let statement =
             format!("SELECT DEFAULT_CHARACTER_SET_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = {schema}");
         let rows = self.0.query("read a schema's default charset", &statement).await?;
@@ -132,30 +136,30 @@ impl SchemaConnection {
     }
 
     /// Returns the definitions of the named tables that exist and that the user may read.
-    pub(crate) async fn snapshot(&mut self, names: &BTreeSet<String>) -> Result<CatalogSnapshot, MysqlError> {
-        let from = self.log_end().await?;
+    pub(crate) async fn snapshot_tables(&mut self, names: &BTreeSet<String>) -> Result<CatalogSnapshot, MysqlError> {
+        let from = self.query_log_end().await?;
         let mut tables = BTreeMap::new();
         for name in names {
             // An ALTER TABLE reaches the binlog and information_schema at different moments. Opening the table waits
             // until both show it.
-            open(&mut self.0, name).await?;
-            if let Presence::There(present) = self.table(name).await? {
+            probe_table_access(&mut self.0, name).await?;
+            if let Presence::There(present) = self.query_table(name).await? {
                 tables.insert(name.clone(), present);
             }
-            open(&mut self.0, name).await?;
+            probe_table_access(&mut self.0, name).await?;
         }
         Ok(CatalogSnapshot {
             tables,
             from,
-            to: self.log_end().await?,
+            to: self.query_log_end().await?,
         })
     }
 
-    async fn log_end(&mut self) -> Result<LogCoordinates, MysqlError> {
-        self.files()
+    async fn query_log_end(&mut self) -> Result<LogCoordinates, MysqlError> {
+        self.query_binlog_files()
             .await?
             .last()
-            .map(BinlogCoordinates::log_place)
+            .map(BinlogCoordinates::log_coordinates)
             .ok_or_else(|| MysqlError::Answer {
                 what: "SHOW BINARY LOGS",
                 found: String::new(),
@@ -166,12 +170,12 @@ impl SchemaConnection {
 
 /// Opens a table without reading a row. Returns `None` on success, or else whether the table is missing or hidden from
 /// the user. information_schema alone cannot tell these two cases apart.
-pub(crate) async fn open(client: &mut MysqlClient, table: &str) -> Result<Option<Presence>, MysqlError> {
+pub(crate) async fn probe_table_access(client: &mut MysqlClient, table: &str) -> Result<Option<Presence>, MysqlError> {
     let statement = format!("SELECT 1 FROM {} LIMIT 0", quoted_table(table));
     match client.query("check whether a table exists", &statement).await {
         Ok(_) => Ok(None),
         Err(MysqlClientError::Server { source, .. }) if NOT_THERE.contains(&source.code) => Ok(Some(Presence::Gone)),
-        Err(MysqlClientError::Server { source, .. }) if !source.heals() => Ok(Some(Presence::Hidden)),
+        Err(MysqlClientError::Server { source, .. }) if !source.can_heal() => Ok(Some(Presence::Hidden)),
         Err(error) => Err(error.into()),
     }
 }

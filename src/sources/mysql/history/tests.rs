@@ -26,7 +26,7 @@ fn place() -> BinlogCoordinates {
 fn parsed(statements: &str) -> Vec<Ddl> {
     statements
         .split(';')
-        .flat_map(|text| Ddl::of_text(text, Dialect::default()))
+        .flat_map(|text| Ddl::parse_text(text, Dialect::default()))
         .collect()
 }
 
@@ -34,7 +34,7 @@ fn after(statements: &str) -> CheckpointTables {
     let mut tables = CheckpointTables::new();
     parsed(&format!("{CREATE};{statements}"))
         .iter()
-        .for_each(|ddl| forward::apply(&mut tables, ddl));
+        .for_each(|ddl| forward::apply_ddl(&mut tables, ddl));
     tables
 }
 
@@ -53,7 +53,7 @@ fn traced(statements: &str) -> Option<String> {
         .into_iter()
         .map(|(name, table)| (name, table.into()))
         .collect();
-    backward::undo(
+    backward::undo_statements(
         &mut sketches,
         &parsed(statements)
             .into_iter()
@@ -61,7 +61,7 @@ fn traced(statements: &str) -> Option<String> {
             .collect::<Vec<_>>(),
     );
     let map = TableMap::parse(&Bytes::from_static(MAP), MapFlavor::MySql).unwrap();
-    Some(names(&sketches.get("s.t")?.arrange(&map)?.table))
+    Some(names(&sketches.get("s.t")?.resolve_map_columns(&map)?.table))
 }
 
 #[test]
@@ -126,15 +126,18 @@ fn a_table_is_forgotten_rather_than_guessed() {
 #[test]
 fn a_position_keeps_a_bounded_number_of_tables_and_the_outbox_among_them() {
     let pattern = |text| vec![NamePattern::parse(text).unwrap()];
-    let mut tracker = Tracker::new(Selector::of(Vec::new(), pattern("s.t"), pattern("s.a*")), None);
-    tracker.expect_nameless_maps(Vec::new());
+    let mut tracker = Tracker::new(
+        Selector::from_patterns(Vec::new(), pattern("s.t"), pattern("s.a*")),
+        None,
+    );
+    tracker.start_tracking_tables(Vec::new());
     let copies: String = (0..400)
         .map(|n| format!("CREATE TABLE a{n} LIKE t; CREATE TABLE b{n} LIKE t;"))
         .collect();
     parsed(&format!("{CREATE};{copies}"))
         .iter()
-        .for_each(|ddl| tracker.apply(ddl, &place()));
-    let saved = tracker.to_save().unwrap();
+        .for_each(|ddl| tracker.apply_ddl(ddl, &place()));
+    let saved = tracker.tables_for_checkpoint().unwrap();
     assert!(saved.contains_key("s.t") && saved.len() < 400);
     assert!(tracker.table("s.b0").is_none() && tracker.table("s.b399").is_some());
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::forward;
 use crate::model::event::Selection;
 use crate::model::position::{BinlogCoordinates, CheckpointTables, KeptTable, LogCoordinates};
-use crate::sources::mysql::sql::ddl::{Ddl, split_name};
+use crate::sources::mysql::sql::ddl::{Ddl, split_schema_and_table};
 use crate::sources::select::Selector;
 
 /// Maximum number of unselected tables to track. Each online schema change needs one or two.
@@ -50,14 +50,17 @@ impl Tracker {
 
     /// Starts tracking new tables. Each seed (a definition from information_schema) takes effect once the stream
     /// reaches its position, so the columns of idle tables are saved too.
-    pub(crate) fn expect_nameless_maps(&mut self, seeds: Vec<Seed>) {
+    pub(crate) fn start_tracking_tables(&mut self, seeds: Vec<Seed>) {
         (self.is_needed, self.seeds) = (true, seeds);
     }
 
     /// Adopts the table definitions from information_schema once `place` has reached their position. Returns whether
     /// any were due.
-    pub(crate) fn reach(&mut self, place: &BinlogCoordinates) -> bool {
-        let is_reached = self.seeds.first().is_some_and(|seed| seed.to <= place.log_place());
+    pub(crate) fn adopt_due_seeds(&mut self, place: &BinlogCoordinates) -> bool {
+        let is_reached = self
+            .seeds
+            .first()
+            .is_some_and(|seed| seed.to <= place.log_coordinates());
         if is_reached {
             for seed in self.seeds.drain(..) {
                 self.tables.entry(seed.name).or_insert(seed.table);
@@ -70,18 +73,18 @@ impl Tracker {
         self.tables.get(name)
     }
 
-    pub(crate) fn keep(&mut self, name: String, table: KeptTable) {
+    pub(crate) fn track_table(&mut self, name: String, table: KeptTable) {
         self.is_needed = true;
         self.tables.insert(name, table);
     }
 
     /// Applies a DDL statement that ends at `place`.
-    pub(crate) fn apply(&mut self, ddl: &Ddl, place: &BinlogCoordinates) {
+    pub(crate) fn apply_ddl(&mut self, ddl: &Ddl, place: &BinlogCoordinates) {
         self.seeds
-            .retain(|seed| place.log_place() <= seed.from || !ddl.changes(&seed.name));
+            .retain(|seed| place.log_coordinates() <= seed.from || !ddl.changes_table(&seed.name));
         match ddl {
-            Ddl::Create { table, .. } if !self.is_worth_keeping(table) => drop(self.tables.remove(table)),
-            _ => forward::apply(&mut self.tables, ddl),
+            Ddl::Create { table, .. } if !self.should_track_table(table) => drop(self.tables.remove(table)),
+            _ => forward::apply_ddl(&mut self.tables, ddl),
         }
         self.shadows.retain(|name| self.tables.contains_key(name));
         for name in self.tables.keys() {
@@ -96,20 +99,25 @@ impl Tracker {
 
     /// Whether to track a new table: it is selected, or its name contains a tracked table's name. Migration tools give
     /// the replacement for `outbox` a name like `_outbox_new`.
-    fn is_worth_keeping(&self, name: &str) -> bool {
-        let (schema, table) = split_name(name);
+    fn should_track_table(&self, name: &str) -> bool {
+        let (schema, table) = split_schema_and_table(name);
         let resembles = |(kept_schema, kept_table)| schema == kept_schema && table.contains::<&str>(kept_table);
         self.is_needed
-            && (self.selection(name).is_some() || self.tables.keys().map(|kept| split_name(kept)).any(resembles))
+            && (self.selection(name).is_some()
+                || self
+                    .tables
+                    .keys()
+                    .map(|kept| split_schema_and_table(kept))
+                    .any(resembles))
     }
 
     fn selection(&self, name: &str) -> Option<Selection> {
-        let (schema, table) = split_name(name);
-        self.selector.table(schema, table)
+        let (schema, table) = split_schema_and_table(name);
+        self.selector.table_selection(schema, table)
     }
 
     /// Returns the tables to store in the checkpoint: as many as fit the size limit, outboxes first.
-    pub(crate) fn to_save(&self) -> Option<Arc<CheckpointTables>> {
+    pub(crate) fn tables_for_checkpoint(&self) -> Option<Arc<CheckpointTables>> {
         let (outboxes, others): (Vec<_>, Vec<_>) = self
             .tables
             .iter()

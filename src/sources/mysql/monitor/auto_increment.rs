@@ -3,10 +3,10 @@
 use crate::clients::mysql::client::MysqlClient;
 use crate::model::row::Table;
 use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
-use crate::sources::mysql::connection::server::quote;
+use crate::sources::mysql::connection::server::quote_literal;
 use crate::sources::mysql::error::MysqlError;
 use crate::sources::mysql::history::schema;
-use crate::sources::mysql::sql::ddl::split_name;
+use crate::sources::mysql::sql::ddl::split_schema_and_table;
 
 const ACTION: &str = "read a table's AUTO_INCREMENT column from information_schema";
 
@@ -23,7 +23,7 @@ pub(crate) enum CounterRestart {
 
 impl CounterRestart {
     /// Completes the words "the counter restarts".
-    pub(crate) fn when(self) -> &'static str {
+    pub(crate) fn condition_text(self) -> &'static str {
         match self {
             Self::InEachStatement => "in each statement",
             Self::WithTheServer => "with the server",
@@ -34,32 +34,40 @@ impl CounterRestart {
 
 /// Whether the column [`Table::ID`] of this `schema.table` is a counter that restarts. False if the table is gone or
 /// hidden from the user. Uses a separate connection.
-pub(crate) async fn id_restarts(endpoint: &MysqlEndpoint, table: &str) -> Result<bool, MysqlError> {
+pub(crate) async fn has_restarting_id(endpoint: &MysqlEndpoint, table: &str) -> Result<bool, MysqlError> {
     let mut client = endpoint.connect().await?;
-    let restart = restart_of(&mut client, table, Table::ID).await;
+    let restart = query_counter_restart(&mut client, table, Table::ID).await;
     client.close().await;
     Ok(restart?.is_some())
 }
 
 /// `None` if the column is no counter, or a counter that never restarts.
-pub(crate) async fn restart_of(
+pub(crate) async fn query_counter_restart(
     client: &mut MysqlClient,
     table: &str,
     column: &str,
 ) -> Result<Option<CounterRestart>, MysqlError> {
-    let (schema, name) = split_name(table);
-    let of_table = format!("TABLE_SCHEMA = {} AND TABLE_NAME = {}", quote(schema), quote(name));
-    let of_column = format!("{of_table} AND COLUMN_NAME = {}", quote(column));
-    let mut engine = cells(client, "ENGINE", "TABLES", &of_table).await?.pop();
+    let (schema, name) = split_schema_and_table(table);
+    let of_table = format!(
+        "TABLE_SCHEMA = {} AND TABLE_NAME = {}",
+        quote_literal(schema),
+        quote_literal(name)
+    );
+    let of_column = format!("{of_table} AND COLUMN_NAME = {}", quote_literal(column));
+    let mut engine = query_information_schema(client, "ENGINE", "TABLES", &of_table)
+        .await?
+        .pop();
     // MariaDB lists tables by their files, and ALTER TABLE briefly removes a table's file. Opening the table waits.
-    if engine.is_none() && schema::open(client, table).await?.is_none() {
-        engine = cells(client, "ENGINE", "TABLES", &of_table).await?.pop();
+    if engine.is_none() && schema::probe_table_access(client, table).await?.is_none() {
+        engine = query_information_schema(client, "ENGINE", "TABLES", &of_table)
+            .await?
+            .pop();
     }
     let restart = match engine.as_deref() {
         Some("BLACKHOLE") => CounterRestart::InEachStatement,
         Some("MEMORY") => CounterRestart::WithTheServer,
         Some("MyISAM" | "Aria") => {
-            let places = cells(client, "SEQ_IN_INDEX", "STATISTICS", &of_column).await?;
+            let places = query_information_schema(client, "SEQ_IN_INDEX", "STATISTICS", &of_column).await?;
             if places.iter().any(|place| place == "1") {
                 return Ok(None);
             }
@@ -67,14 +75,19 @@ pub(crate) async fn restart_of(
         }
         _ => return Ok(None),
     };
-    let extras = cells(client, "EXTRA", "COLUMNS", &of_column).await?;
+    let extras = query_information_schema(client, "EXTRA", "COLUMNS", &of_column).await?;
     Ok(extras
         .iter()
         .any(|extra| extra.contains("auto_increment"))
         .then_some(restart))
 }
 
-async fn cells(client: &mut MysqlClient, column: &str, view: &str, condition: &str) -> Result<Vec<String>, MysqlError> {
+async fn query_information_schema(
+    client: &mut MysqlClient,
+    column: &str,
+    view: &str,
+    condition: &str,
+) -> Result<Vec<String>, MysqlError> {
     let statement = format!("SELECT {column} FROM information_schema.{view} WHERE {condition}");
     let rows = client.query(ACTION, &statement).await?;
     Ok(rows.into_iter().flatten().flatten().collect())

@@ -14,7 +14,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeou
 use crate::clients::mysql::MysqlClientError;
 use crate::clients::mysql::client::MysqlClient;
 use crate::model::report::error_text::error_chain;
-use crate::sources::mysql::connection::server::quote;
+use crate::sources::mysql::connection::server::quote_literal;
 use crate::sources::mysql::error::MysqlError;
 use crate::sources::ownership::{Badge, Holder, OwnershipError, PipelineIdentity, SECOND_LOOK};
 
@@ -65,15 +65,15 @@ impl Lock {
         }
     }
 
-    pub(crate) fn of(identity: &PipelineIdentity) -> Self {
+    pub(crate) fn for_pipeline(identity: &PipelineIdentity) -> Self {
         Self::new(identity.name(), identity.badge())
     }
 
     /// Takes the lock, which is held as long as the connection stays active.
     ///
     /// # Errors
-    /// The error of [`Self::busy`] if another connection holds the lock.
-    pub(crate) async fn take(
+    /// The error of [`Self::query_busy_error`] if another connection holds the lock.
+    pub(crate) async fn acquire(
         self,
         mut client: MysqlClient,
         identity: &PipelineIdentity,
@@ -87,19 +87,19 @@ impl Lock {
             )
             .await?;
         let seen = SeenAt::now();
-        let name = quote(&self.name);
+        let name = quote_literal(&self.name);
         // The badge comes first, so that nobody sees the lock without it. Wait up to one second for the lock, because our
         // own previous connection may still be closing.
         let badge = self
             .badge
-            .shown()
-            .map(|number| format!("GET_LOCK({}, 0)", badge_lock(number, "CONNECTION_ID()")));
+            .locks_to_hold()
+            .map(|number| format!("GET_LOCK({}, 0)", badge_lock_name_sql(number, "CONNECTION_ID()")));
         let badge = format!("SELECT {}", badge.collect::<Vec<_>>().join(", "));
-        client.query(TAKING, &badge).await.map_err(denial)?;
+        client.query(TAKING, &badge).await.map_err(explain_lock_denial)?;
         let statement = format!("SELECT GET_LOCK({name}, 1)");
-        let rows = client.query(TAKING, &statement).await.map_err(denial)?;
+        let rows = client.query(TAKING, &statement).await.map_err(explain_lock_denial)?;
         if rows.first().and_then(|row| row.first()).and_then(Option::as_deref) != Some("1") {
-            let busy = self.busy(&mut client, identity, has_checkpoint).await?;
+            let busy = self.query_busy_error(&mut client, identity, has_checkpoint).await?;
             return Err(busy.unwrap_or(MysqlError::InUse {
                 connection: "?".to_owned(),
             }));
@@ -115,24 +115,28 @@ impl Lock {
     }
 
     /// Checks that the server allows `GET_LOCK`, using a lock name that no pipeline has.
-    pub(crate) async fn try_out(client: &mut MysqlClient) -> Result<(), MysqlError> {
+    pub(crate) async fn check_locking_allowed(client: &mut MysqlClient) -> Result<(), MysqlError> {
         const NAME: &str = "CONCAT('tailpost.check.', CONNECTION_ID())";
         let statement = format!("SELECT GET_LOCK({NAME}, 0), RELEASE_LOCK({NAME})");
-        client.query(TAKING, &statement).await.map(drop).map_err(denial)
+        client
+            .query(TAKING, &statement)
+            .await
+            .map(drop)
+            .map_err(explain_lock_denial)
     }
 
     /// The error for a lock that another connection holds; `None` if the lock is free. Only behind the same pipeline is it
     /// a reason to stand by. `has_checkpoint` says whether this pipeline has run before.
-    pub(crate) async fn busy(
+    pub(crate) async fn query_busy_error(
         &self,
         client: &mut MysqlClient,
         identity: &PipelineIdentity,
         has_checkpoint: bool,
     ) -> Result<Option<MysqlError>, MysqlError> {
-        let mut found = self.holder(client).await?;
+        let mut found = self.query_holder(client).await?;
         if found.as_ref().is_some_and(|(_, holder)| holder.is_other_pipeline()) {
             sleep(SECOND_LOOK).await;
-            found = self.holder(client).await?;
+            found = self.query_holder(client).await?;
         }
         Ok(found.map(|(connection, holder)| match holder {
             Holder::Unknown if !has_checkpoint => MysqlError::LockBusy { connection },
@@ -147,28 +151,28 @@ impl Lock {
     }
 
     /// The id of the connection that holds the lock, and whose it is; `None` if the lock is free.
-    pub(crate) async fn holder(&self, client: &mut MysqlClient) -> Result<Option<(String, Holder)>, MysqlError> {
-        let holder = format!("IS_USED_LOCK({})", quote(&self.name));
+    pub(crate) async fn query_holder(&self, client: &mut MysqlClient) -> Result<Option<(String, Holder)>, MysqlError> {
+        let holder = format!("IS_USED_LOCK({})", quote_literal(&self.name));
         let badge = self
             .badge
-            .sought()
-            .map(|number| format!(", IS_USED_LOCK({})", badge_lock(number, &holder)));
+            .locks_to_query()
+            .map(|number| format!(", IS_USED_LOCK({})", badge_lock_name_sql(number, &holder)));
         let statement = format!("SELECT {holder}{}", badge.collect::<String>());
         let rows = client.query("check the pipeline's lock", &statement).await?;
         let mut cells = rows.into_iter().flatten();
         let connection = cells.next().flatten();
         let held: BTreeSet<i64> = self
             .badge
-            .sought()
+            .locks_to_query()
             .zip(cells)
             .filter_map(|(number, user)| user.map(|_| number))
             .collect();
-        Ok(connection.map(|connection| (connection, self.badge.holder(&held))))
+        Ok(connection.map(|connection| (connection, self.badge.identify_holder(&held))))
     }
 
     /// Whether this connection still holds the lock.
     async fn is_held(&self, client: &mut MysqlClient) -> Result<bool, MysqlError> {
-        let statement = format!("SELECT IS_USED_LOCK({}) = CONNECTION_ID()", quote(&self.name));
+        let statement = format!("SELECT IS_USED_LOCK({}) = CONNECTION_ID()", quote_literal(&self.name));
         let rows = client.query("check the pipeline's lock", &statement).await?;
         let held = rows.first().and_then(|row| row.first()).and_then(Option::as_deref);
         Ok(held == Some("1"))
@@ -186,7 +190,7 @@ pub(crate) struct HeldLock {
 }
 
 impl HeldLock {
-    pub(crate) fn seen(&self) -> SeenAt {
+    pub(crate) fn last_verified_at(&self) -> SeenAt {
         self.seen
     }
 
@@ -194,10 +198,10 @@ impl HeldLock {
     ///
     /// # Errors
     /// Fails if the server closed the connection, which releases the lock.
-    pub(crate) async fn due(&mut self) -> Result<(), MysqlError> {
+    pub(crate) async fn wait_until_check_due(&mut self) -> Result<(), MysqlError> {
         tokio::select! {
             biased; // notice a closed connection before querying it
-            error = self.client.ended() => Err(lost(error_chain(&error))),
+            error = self.client.wait_for_disconnect() => Err(lock_lost_error(error_chain(&error))),
             _ = self.timer.tick() => Ok(()),
         }
     }
@@ -206,16 +210,18 @@ impl HeldLock {
     ///
     /// # Errors
     /// Returns [`MysqlError::LockLost`] if the lock is lost or the server does not answer.
-    pub(crate) async fn look(&mut self) -> Result<SeenAt, MysqlError> {
+    pub(crate) async fn verify_held(&mut self) -> Result<SeenAt, MysqlError> {
         let seen = SeenAt::now();
         match timeout(ANSWER, self.lock.is_held(&mut self.client)).await {
             Ok(Ok(true)) => {
                 self.seen = seen;
                 Ok(seen)
             }
-            Ok(Ok(false)) => Err(lost("the server gave the lock to another connection".to_owned())),
-            Ok(Err(error)) => Err(lost(error_chain(&error))),
-            Err(_) => Err(lost(silent())),
+            Ok(Ok(false)) => Err(lock_lost_error(
+                "the server gave the lock to another connection".to_owned(),
+            )),
+            Ok(Err(error)) => Err(lock_lost_error(error_chain(&error))),
+            Err(_) => Err(lock_lost_error(no_answer_reason())),
         }
     }
 
@@ -223,27 +229,27 @@ impl HeldLock {
     ///
     /// # Errors
     /// Returns [`MysqlError::LockLost`] if the lock is lost in the meantime.
-    pub(crate) async fn keep_during<T>(&mut self, wait: impl Future<Output = T>) -> Result<T, MysqlError> {
+    pub(crate) async fn keep_alive_during<T>(&mut self, wait: impl Future<Output = T>) -> Result<T, MysqlError> {
         tokio::pin!(wait);
         loop {
             tokio::select! {
                 biased; // return a ready result without another lock check
                 value = &mut wait => return Ok(value),
-                due = self.due() => due?,
+                due = self.wait_until_check_due() => due?,
             }
-            self.look().await?;
+            self.verify_held().await?;
         }
     }
 }
 
 /// The SQL for the name of a badge's lock. A named lock has one holder, so the name includes the connection's id.
-fn badge_lock(number: i64, connection: &str) -> String {
+fn badge_lock_name_sql(number: i64, connection: &str) -> String {
     format!("CONCAT('tailpost.{number:016x}.', COALESCE({connection}, 0))")
 }
 
 /// Adds a remedy to the error if a cluster denies GET_LOCK. The message text is matched, because Percona uses only the
 /// generic code 1105.
-fn denial(error: impl Into<MysqlError>) -> MysqlError {
+fn explain_lock_denial(error: impl Into<MysqlError>) -> MysqlError {
     match error.into() {
         MysqlError::Client(MysqlClientError::Server { source, .. }) if source.message.contains("GET_LOCK") => {
             MysqlError::LockDenied {
@@ -261,11 +267,11 @@ fn denial(error: impl Into<MysqlError>) -> MysqlError {
     }
 }
 
-fn lost(reason: String) -> MysqlError {
+fn lock_lost_error(reason: String) -> MysqlError {
     MysqlError::LockLost { reason }
 }
 
-pub(crate) fn silent() -> String {
+pub(crate) fn no_answer_reason() -> String {
     format!("the server did not answer for {} s", ANSWER.as_secs())
 }
 
@@ -280,7 +286,7 @@ mod tests {
     fn a_cluster_that_denies_the_lock_is_named_with_its_remedy() {
         let denied = |code, message: &str| {
             let (state, message) = ("HY000".to_owned(), message.to_owned());
-            denial(MysqlError::server(
+            explain_lock_denial(MysqlError::from_server_error(
                 "take the lock",
                 MysqlServerError { code, state, message },
             ))

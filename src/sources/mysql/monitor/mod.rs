@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::assemble::GtidSwitch;
-use super::connection::server::{Variables, binlog_files, cell};
+use super::connection::server::{Variables, parse_first_row_cell, query_binlog_files};
 use super::error::MysqlError;
 use super::stream::progress::LogEnd;
 use super::stream::semi_sync::{self, WaitPoint};
@@ -72,7 +72,7 @@ impl MysqlMonitor {
         awaits_gtids: bool,
     ) -> (Self, Watched) {
         let (observed, news) = watch::channel(MysqlObservation {
-            lock: LockState::Held(held.seen()),
+            lock: LockState::Held(held.last_verified_at()),
             log_end: None,
             wait_point,
             gtid_switch: None,
@@ -94,14 +94,14 @@ impl MysqlMonitor {
         let reason = tokio::select! {
             biased; // check the stop first: the monitor must not outlive the stream
             () = stop.cancelled() => return,
-            reason = self.watch() => reason,
+            reason = self.poll_until_lock_lost() => reason,
         };
         self.observed
             .send_modify(|observed| observed.lock = LockState::Lost { reason });
     }
 
     /// Polls the server until the lock is lost, and returns the reason for the loss.
-    async fn watch(&mut self) -> String {
+    async fn poll_until_lock_lost(&mut self) -> String {
         let mut looks = 0_u32;
         loop {
             match self.poll_once(looks).await {
@@ -114,22 +114,22 @@ impl MysqlMonitor {
     }
 
     async fn poll_once(&mut self, looks: u32) -> Result<(), MysqlError> {
-        self.held.due().await?;
-        let seen = self.held.look().await?;
+        self.held.wait_until_check_due().await?;
+        let seen = self.held.verify_held().await?;
         self.observed
             .send_modify(|observed| observed.lock = LockState::Held(seen));
-        let asking = timeout(lock::ANSWER, self.ask(looks)).await;
+        let asking = timeout(lock::ANSWER, self.refresh_server_state(looks)).await;
         asking.unwrap_or(Err(MysqlError::Client(MysqlClientError::Silent {
             silence: lock::ANSWER,
         })))
     }
 
-    async fn ask(&mut self, looks: u32) -> Result<(), MysqlError> {
+    async fn refresh_server_state(&mut self, looks: u32) -> Result<(), MysqlError> {
         let client = &mut self.held.client;
-        let wait_point = WaitPoint::of(&Variables::show(client, semi_sync::SETTINGS).await?);
+        let wait_point = WaitPoint::from_variables(&Variables::from_show_statement(client, semi_sync::SETTINGS).await?);
         self.observed.send_modify(|observed| observed.wait_point = wait_point);
         if self.awaits_gtids
-            && let Some(switch) = gtid_switch(client).await?
+            && let Some(switch) = query_gtid_switch(client).await?
         {
             self.awaits_gtids = false;
             self.observed
@@ -139,24 +139,24 @@ impl MysqlMonitor {
             return Ok(());
         }
         let asked = Instant::now();
-        let files = binlog_files(client).await?;
+        let files = query_binlog_files(client).await?;
         if let Some(oldest) = files.first() {
-            self.view.kept(RetainedLog::Binlog {
+            self.view.set_retained_log(RetainedLog::Binlog {
                 oldest_file: oldest.file.to_string(),
                 files: files.len() as u64,
                 bytes: files.iter().map(|file| file.pos).sum(),
             });
         }
-        let files: Vec<LogCoordinates> = files.iter().map(BinlogCoordinates::log_place).collect();
+        let files: Vec<LogCoordinates> = files.iter().map(BinlogCoordinates::log_coordinates).collect();
         let end = files.last().map(|place| LogEnd { place: *place, asked });
         self.observed.send_modify(|observed| observed.log_end = end);
-        self.view.log_files(files);
+        self.view.set_log_files(files);
         Ok(())
     }
 }
 
 /// Returns the server's executed GTIDs and the end of its binlog, or `None` if MySQL's `gtid_mode` is not ON.
-pub(super) async fn gtid_switch(client: &mut MysqlClient) -> Result<Option<GtidSwitch>, MysqlError> {
+pub(super) async fn query_gtid_switch(client: &mut MysqlClient) -> Result<Option<GtidSwitch>, MysqlError> {
     let rows = client
         .query(
             "read the server's GTIDs",
@@ -166,9 +166,12 @@ pub(super) async fn gtid_switch(client: &mut MysqlClient) -> Result<Option<GtidS
     if rows.is_empty() {
         return Ok(None);
     }
-    let executed = cell(&rows, 0, "gtid_executed", "a GTID set")?;
+    let executed = parse_first_row_cell(&rows, 0, "gtid_executed", "a GTID set")?;
     // Query the end of the binlog after the GTIDs, so that all those transactions lie before that end.
-    let end = binlog_files(client).await?.last().map(BinlogCoordinates::log_place);
+    let end = query_binlog_files(client)
+        .await?
+        .last()
+        .map(BinlogCoordinates::log_coordinates);
     Ok(end.map(|end| GtidSwitch { executed, end }))
 }
 
@@ -182,13 +185,13 @@ impl Watched {
     }
 
     /// Waits for a new observation from the monitor. Returns at once if the monitor has ended. Cancel safe.
-    pub(super) async fn changed(&mut self) {
+    pub(super) async fn wait_for_observation(&mut self) {
         // Ignore the error: the caller's next lock check detects that the monitor has ended.
         let _ = self.news.changed().await;
     }
 
-    /// Returns a separate view of the lock, which can be used while [`Watched::changed`] is awaited.
-    pub(super) fn lock(&self) -> LockView {
+    /// Returns a separate view of the lock, which can be used while [`Watched::wait_for_observation`] is awaited.
+    pub(super) fn lock_view(&self) -> LockView {
         self.lock.clone()
     }
 
@@ -204,8 +207,8 @@ impl Watched {
     pub(super) async fn recheck_lock(&mut self) -> Result<(), MysqlError> {
         let before = self.news.borrow_and_update().lock.clone();
         // The check must be recent too. An answer that was in transit while this process was paused proves nothing.
-        while !self.lock.is_sure()? || self.news.borrow_and_update().lock == before {
-            self.changed().await;
+        while !self.lock.is_certainly_held()? || self.news.borrow_and_update().lock == before {
+            self.wait_for_observation().await;
         }
         Ok(())
     }
@@ -217,7 +220,7 @@ impl LockView {
     ///
     /// # Errors
     /// Returns [`MysqlError::LockLost`] if the lock is lost or the monitor has ended.
-    pub(super) fn is_sure(&self) -> Result<bool, MysqlError> {
+    pub(super) fn is_certainly_held(&self) -> Result<bool, MysqlError> {
         let reason = match &self.0.borrow().lock {
             LockState::Lost { reason } => reason.clone(),
             LockState::Held(seen) if self.0.has_changed().is_ok() => return Ok(seen.is_fresh()),
@@ -228,9 +231,9 @@ impl LockView {
 
     /// Waits for room in the relay's channel, then sends the batch only if we certainly still hold the lock. The wait
     /// can be long, and the process may be paused during it. Cancel safe.
-    pub(super) async fn hand_over(&self, batch: &mut Option<LogBatch>, batches: &mut BatchSender) {
-        let sure = || self.is_sure().is_ok_and(|sure| sure);
-        batches.hand_over_if(batch, sure).await;
+    pub(super) async fn send_batch_if_held(&self, batch: &mut Option<LogBatch>, batches: &mut BatchSender) {
+        let sure = || self.is_certainly_held().is_ok_and(|sure| sure);
+        batches.send_batch_if(batch, sure).await;
     }
 }
 
@@ -291,16 +294,16 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_lock_is_in_doubt_when_its_last_check_is_too_old() {
         let (sender, watched) = seen_now();
-        let lock = watched.lock();
-        assert!(lock.is_sure().unwrap());
+        let lock = watched.lock_view();
+        assert!(lock.is_certainly_held().unwrap());
         advance(Duration::from_millis(7_900)).await;
-        assert!(lock.is_sure().unwrap());
+        assert!(lock.is_certainly_held().unwrap());
         advance(Duration::from_millis(200)).await;
-        assert!(!lock.is_sure().unwrap());
+        assert!(!lock.is_certainly_held().unwrap());
         look(&sender);
-        assert!(lock.is_sure().unwrap());
+        assert!(lock.is_certainly_held().unwrap());
         lost(&sender);
-        let error = lock.is_sure().unwrap_err().to_string();
+        let error = lock.is_certainly_held().unwrap_err().to_string();
         assert!(error.contains("was lost: gone"), "{error}");
     }
 
@@ -308,23 +311,23 @@ mod tests {
     async fn a_lock_that_nobody_watches_counts_as_lost() {
         let (sender, mut watched) = seen_now();
         drop(sender);
-        watched.changed().await;
-        let error = watched.lock().is_sure().unwrap_err().to_string();
+        watched.wait_for_observation().await;
+        let error = watched.lock_view().is_certainly_held().unwrap_err().to_string();
         assert!(error.contains("was lost"), "{error}");
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_batch_blocked_by_a_full_channel_is_not_sent_while_the_lock_is_in_doubt() {
         let (sender, watched) = seen_now();
-        let lock = watched.lock();
+        let lock = watched.lock_view();
         let (out, mut relay) = mpsc::channel(1);
         let mut batches = BatchSender::new(out, None);
         let mut first = batch();
-        lock.hand_over(&mut first, &mut batches).await;
+        lock.send_batch_if_held(&mut first, &mut batches).await;
         assert!(first.is_none());
         let mut second = batch();
         let waiting = async {
-            lock.hand_over(&mut second, &mut batches).await;
+            lock.send_batch_if_held(&mut second, &mut batches).await;
         };
         // As after the process was suspended: the channel has room before any new check of the lock arrives.
         let stopped = async {
@@ -334,12 +337,12 @@ mod tests {
         tokio::join!(waiting, stopped);
         assert!(second.is_some(), "it was handed over on an old word");
         look(&sender);
-        lock.hand_over(&mut second, &mut batches).await;
+        lock.send_batch_if_held(&mut second, &mut batches).await;
         assert!(second.is_none());
         relay.recv().await.expect("the second");
         lost(&sender);
         let mut third = batch();
-        lock.hand_over(&mut third, &mut batches).await;
+        lock.send_batch_if_held(&mut third, &mut batches).await;
         assert!(third.is_some());
     }
 

@@ -5,7 +5,7 @@ use crate::config;
 use crate::model::event::Selection;
 use crate::sources::mysql::assemble::tables::TABLE_TYPES;
 use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
-use crate::sources::mysql::connection::server::{Variables, matches_any};
+use crate::sources::mysql::connection::server::{Variables, table_patterns_condition};
 use crate::sources::mysql::error::MysqlError;
 use crate::sources::select::Selector;
 use crate::status::OutboxSize;
@@ -17,20 +17,20 @@ const ACTION: &str = "read the sizes of the outbox tables";
 const SETTINGS: &str = "SET SESSION lock_wait_timeout = 1 /*!80003 , SESSION information_schema_stats_expiry = 0 */";
 
 /// Queries the sizes of the outbox tables over a separate connection.
-pub(crate) async fn outbox_sizes(config: &config::Mysql) -> Result<Vec<OutboxSize>, MysqlError> {
-    let (_, mut client) = MysqlEndpoint::find(&config.dsn, config.galera_node.as_deref()).await?;
-    let sizes = read(&mut client, config).await;
+pub(crate) async fn fetch_outbox_sizes(config: &config::Mysql) -> Result<Vec<OutboxSize>, MysqlError> {
+    let (_, mut client) = MysqlEndpoint::connect_to_first_usable(&config.dsn, config.galera_node.as_deref()).await?;
+    let sizes = query_outbox_sizes(&mut client, config).await;
     client.close().await;
     sizes
 }
 
-async fn read(client: &mut MysqlClient, config: &config::Mysql) -> Result<Vec<OutboxSize>, MysqlError> {
-    let selector = Selector::of_mysql(config).with_name_case(Variables::ask(client).await?.name_case());
+async fn query_outbox_sizes(client: &mut MysqlClient, config: &config::Mysql) -> Result<Vec<OutboxSize>, MysqlError> {
+    let selector = Selector::for_mysql(config).with_name_case(Variables::query(client).await?.name_case());
     client.query(ACTION, SETTINGS).await?;
     let statement = format!(
         "SELECT TABLE_SCHEMA, TABLE_NAME, TABLE_ROWS, DATA_LENGTH + INDEX_LENGTH FROM information_schema.TABLES \
          WHERE ({}) AND TABLE_TYPE IN ({TABLE_TYPES}) ORDER BY 1, 2",
-        matches_any(&config.outbox)
+        table_patterns_condition(&config.outbox)
     );
     let sizes = client.query(ACTION, &statement).await?.into_iter().filter_map(|row| {
         let [Some(schema), Some(name), Some(rows), Some(bytes)] = row.as_slice() else {
@@ -41,7 +41,7 @@ async fn read(client: &mut MysqlClient, config: &config::Mysql) -> Result<Vec<Ou
             rows: rows.parse().ok()?,
             bytes: bytes.parse().ok()?,
         };
-        (selector.table(schema, name) == Some(Selection::Outbox)).then_some(size)
+        (selector.table_selection(schema, name) == Some(Selection::Outbox)).then_some(size)
     });
     Ok(sizes.collect())
 }

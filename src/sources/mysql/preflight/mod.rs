@@ -10,7 +10,7 @@ use super::connection::server::{Flavor, LogGtids, MysqlFacts, Variables};
 use super::error::MysqlError;
 use super::monitor::lock::Lock;
 use super::start::ownership::BinlogClaimant;
-use super::start::session::{is_whole, register};
+use super::start::session::{is_full_row_image, register_as_replica};
 use super::stream::semi_sync::WaitPoint;
 use crate::clients::mysql::MysqlClientError;
 use crate::clients::mysql::client::MysqlClient;
@@ -30,7 +30,7 @@ pub(crate) async fn preflight(
     beginning: Option<&Beginning>,
 ) -> Vec<Finding> {
     let mut findings = Vec::new();
-    if let Err(error) = Box::pin(look(config, identity, first_start, beginning, &mut findings)).await {
+    if let Err(error) = Box::pin(run_checks(config, identity, first_start, beginning, &mut findings)).await {
         let subject = match (&error, config.dsn.hosts.as_slice()) {
             (MysqlError::Client(MysqlClientError::TlsSetup(_)), _) => "TLS".to_owned(),
             (_, [host]) => host.to_string(),
@@ -41,48 +41,56 @@ pub(crate) async fn preflight(
     findings
 }
 
-async fn look(
+async fn run_checks(
     config: &config::Mysql,
     identity: &PipelineIdentity,
     first_start: Option<FirstStart<'_>>,
     beginning: Option<&Beginning>,
     findings: &mut Vec<Finding>,
 ) -> Result<(), MysqlError> {
-    let (endpoint, mut client) = MysqlEndpoint::find(&config.dsn, config.galera_node.as_deref()).await?;
+    let (endpoint, mut client) =
+        MysqlEndpoint::connect_to_first_usable(&config.dsn, config.galera_node.as_deref()).await?;
     let encrypted = match (client.is_tls(), endpoint.host()) {
         (true, _) => "over TLS",
         (false, MysqlHost::Socket(_)) => "over a socket file",
         (false, MysqlHost::Tcp { .. }) => "not encrypted",
     };
-    let facts = MysqlFacts::ask(&mut client).await?;
+    let facts = MysqlFacts::query(&mut client).await?;
     findings.push(Finding::good(
         format!("{} {}", facts.flavor.name(), endpoint.host()),
         format!("version {}, {encrypted}", client.version()),
     ));
-    findings.extend(facts.variables.hosting().finding());
+    findings.extend(facts.variables.hosting().managed_service_finding());
     check_failover_servers(config, &endpoint, findings).await?;
     check_replication_privilege(config, &endpoint, findings).await;
-    if let Err(error) = Lock::try_out(&mut client).await {
+    if let Err(error) = Lock::check_locking_allowed(&mut client).await {
         findings.push(Finding::bad("lock", error_chain(&error)));
     }
-    findings.extend(other_replica(&mut client, config, identity, facts.flavor).await);
+    findings.extend(check_server_id_conflict(&mut client, config, identity, facts.flavor).await);
     check_binlog_format(config, &facts, findings);
     findings.extend(check_fragment_threshold(&facts.variables));
     check_gtids(config, &facts, findings);
-    findings.extend(retention::findings(&mut client, &facts.variables).await?);
+    findings.extend(retention::check_binlog_retention(&mut client, &facts.variables).await?);
     check_durability(&facts, findings);
     let claimant = BinlogClaimant {
         identity,
         endpoint: &endpoint,
     };
     if let Some(beginning) = beginning
-        && let Err(error) = Box::pin(start::look(claimant, config, &mut client, beginning, findings)).await
+        && let Err(error) = Box::pin(start::check_start_position(
+            claimant,
+            config,
+            &mut client,
+            beginning,
+            findings,
+        ))
+        .await
     {
         findings.push(Finding::bad("binlog", error_chain(&error)));
     }
-    tables::selected(&mut client, config, &facts, first_start.is_some(), findings).await?;
+    tables::check_table_selection(&mut client, config, &facts, first_start.is_some(), findings).await?;
     if let Some(first_start) = first_start.filter(|_| !facts.variables.logs_column_names()) {
-        findings.extend(Box::pin(tables::old_rows(&endpoint, config, &facts, first_start)).await?);
+        findings.extend(Box::pin(tables::check_unresolvable_rows(&endpoint, config, &facts, first_start)).await?);
     }
     Ok(())
 }
@@ -93,14 +101,14 @@ async fn check_failover_servers(
     endpoint: &MysqlEndpoint,
     findings: &mut Vec<Finding>,
 ) -> Result<(), MysqlError> {
-    for other in MysqlEndpoint::all(&config.dsn)? {
+    for other in MysqlEndpoint::all_from_dsn(&config.dsn)? {
         if other.host() == endpoint.host() || config.galera_node.is_some() {
             continue;
         }
         let asked = async {
             let mut client = other.connect().await?;
-            let writes = Variables::ask(&mut client).await?.takes_writes();
-            Ok::<_, MysqlError>((writes, MysqlFacts::ask(&mut client).await?))
+            let writes = Variables::query(&mut client).await?.accepts_writes();
+            Ok::<_, MysqlError>((writes, MysqlFacts::query(&mut client).await?))
         };
         let subject = format!("fail-over server {}", other.host());
         findings.push(match asked.await {
@@ -110,7 +118,7 @@ async fn check_failover_servers(
                 format!(
                     "this server also accepts writes, so the order of the servers in the DSN decides which server \
                      tailpost reads; on the server that is the replica, {}",
-                    managed::set_global(facts.variables.hosting(), "read_only", "ON")
+                    managed::set_global_remedy(facts.variables.hosting(), "read_only", "ON")
                 ),
             ),
             Ok((false, facts)) if facts.gtids == LogGtids::Off => Finding::warning(
@@ -118,12 +126,12 @@ async fn check_failover_servers(
                 "the pipeline cannot fail over to this server without gtid_mode = ON. Remedy: set gtid_mode = ON on \
                  all servers",
             ),
-            Ok((false, facts)) if !facts.variables.logs_what_it_replicates() => Finding::warning(
+            Ok((false, facts)) if !facts.variables.logs_replicated_changes() => Finding::warning(
                 subject,
                 format!(
                     "log_replica_updates (log_slave_updates) is off, so this server's binlog lacks the changes that \
                      it replicates. Remedy: {}",
-                    managed::change_and_restart(facts.variables.hosting(), "turn that setting on")
+                    managed::change_and_restart_remedy(facts.variables.hosting(), "turn that setting on")
                 ),
             ),
             Ok((false, _)) => Finding::good(
@@ -140,7 +148,7 @@ async fn check_replication_privilege(config: &config::Mysql, endpoint: &MysqlEnd
     let tried = async {
         let mut client = endpoint.connect().await?;
         // Register with a different `server_id`, so that a running pipeline stays in the server's list of replicas.
-        register(&mut client, config.server_id ^ 0x2000_0000).await
+        register_as_replica(&mut client, config.server_id ^ 0x2000_0000).await
     };
     findings.push(match tried.await {
         Ok(()) => Finding::good("replication", format!("allowed, as server_id {}", config.server_id)),
@@ -150,7 +158,7 @@ async fn check_replication_privilege(config: &config::Mysql, endpoint: &MysqlEnd
 
 /// Warns if another replica uses the pipeline's `server_id`. The server disconnects one of two replicas with the same
 /// id.
-async fn other_replica(
+async fn check_server_id_conflict(
     client: &mut MysqlClient,
     config: &config::Mysql,
     identity: &PipelineIdentity,
@@ -172,7 +180,7 @@ async fn other_replica(
     let wanted = config.server_id.to_string();
     let cell = |row: &[Option<String>], column: usize| row.get(column).cloned().flatten().unwrap_or_default();
     let found = replicas?.into_iter().find(|row| cell(row, 0) == wanted)?;
-    if !matches!(Lock::of(identity).holder(client).await, Ok(None)) {
+    if !matches!(Lock::for_pipeline(identity).query_holder(client).await, Ok(None)) {
         // The pipeline is running, so the replica with this id is the pipeline itself.
         return None;
     }
@@ -189,7 +197,7 @@ async fn other_replica(
 
 fn check_binlog_format(config: &config::Mysql, facts: &MysqlFacts, findings: &mut Vec<Finding>) {
     let hosting = facts.variables.hosting();
-    let set = |name, value| managed::set_global(hosting, name, value);
+    let set = |name, value| managed::set_global_remedy(hosting, name, value);
     let setting = |name: &str| facts.variables.get(name).unwrap_or_default();
     findings.push(match setting("binlog_format") {
         "ROW" | "" => Finding::good(
@@ -208,7 +216,7 @@ fn check_binlog_format(config: &config::Mysql, facts: &MysqlFacts, findings: &mu
     });
     findings.push(match setting("binlog_row_image") {
         "" => Finding::good("binlog_row_image", "FULL"),
-        found if is_whole(found) => Finding::good("binlog_row_image", found),
+        found if is_full_row_image(found) => Finding::good("binlog_row_image", found),
         found if config.outbox.is_empty() => Finding::warning(
             "binlog_row_image",
             format!(
@@ -272,7 +280,7 @@ fn check_fragment_threshold(variables: &Variables) -> Option<Finding> {
         .parse::<u64>()
         .ok()
         .filter(|bytes| *bytes < DEFAULT)?;
-    let remedy = managed::set_global(variables.hosting(), SETTING, &DEFAULT.to_string());
+    let remedy = managed::set_global_remedy(variables.hosting(), SETTING, &DEFAULT.to_string());
     let text = format!(
         "{bytes}: the server splits rows above this size into fragments, and a fragment from any table halts the \
          pipeline. Remedy: {remedy}"
@@ -308,7 +316,7 @@ fn check_gtids(config: &config::Mysql, facts: &MysqlFacts, findings: &mut Vec<Fi
 /// published.
 fn check_durability(facts: &MysqlFacts, findings: &mut Vec<Finding>) {
     const SEMI_SYNC: &str = "semi-synchronous replication";
-    findings.extend(WaitPoint::of(&facts.variables).map(|wait_point| {
+    findings.extend(WaitPoint::from_variables(&facts.variables).map(|wait_point| {
         match wait_point == WaitPoint::AfterSync && facts.gtids != LogGtids::Off {
             true => Finding::good(
                 SEMI_SYNC,
@@ -341,7 +349,12 @@ mod tests {
 
     #[test]
     fn a_lowered_threshold_for_fragments_is_warned_of() {
-        let at = |bytes| check_fragment_threshold(&Variables::of(&[("binlog_row_event_fragment_threshold", bytes)]));
+        let at = |bytes| {
+            check_fragment_threshold(&Variables::from_pairs(&[(
+                "binlog_row_event_fragment_threshold",
+                bytes,
+            )]))
+        };
         assert!(
             at("1024")
                 .unwrap()
@@ -349,7 +362,7 @@ mod tests {
                 .contains("binlog_row_event_fragment_threshold = 1073741824")
         );
         assert_eq!(
-            (at("1073741824"), check_fragment_threshold(&Variables::of(&[]))),
+            (at("1073741824"), check_fragment_threshold(&Variables::from_pairs(&[]))),
             (None, None)
         );
     }

@@ -4,17 +4,20 @@ use crate::clients::mysql::MysqlClientError;
 use crate::clients::mysql::client::MysqlClient;
 use crate::model::report::finding::Finding;
 use crate::sources::Hosting;
-use crate::sources::mysql::connection::managed::{SET_RDS_RETENTION, keep_binlog_longer};
+use crate::sources::mysql::connection::managed::{SET_RDS_RETENTION, longer_retention_remedy};
 use crate::sources::mysql::connection::server::Variables;
 use crate::sources::mysql::error::MysqlError;
 
 const DAY_SECONDS: f64 = 86_400.0;
 
-pub(super) async fn findings(client: &mut MysqlClient, variables: &Variables) -> Result<Vec<Finding>, MysqlError> {
+pub(super) async fn check_binlog_retention(
+    client: &mut MysqlClient,
+    variables: &Variables,
+) -> Result<Vec<Finding>, MysqlError> {
     Ok(match variables.hosting() {
         Hosting::Rds | Hosting::Aurora => vec![check_rds_retention(client).await?],
         Hosting::CloudSql => {
-            let remedy = keep_binlog_longer(Hosting::CloudSql);
+            let remedy = longer_retention_remedy(Hosting::CloudSql);
             let text = format!(
                 "the server does not show how long the service keeps the binlog. Remedy: if tailpost must survive a \
                  longer outage, {remedy}"
@@ -31,7 +34,7 @@ async fn check_rds_retention(client: &mut MysqlClient) -> Result<Finding, MysqlE
     let statement = format!("SELECT value FROM mysql.rds_configuration WHERE name = '{SUBJECT}'");
     let warning = |text: &str| Finding::warning(SUBJECT, format!("{text}. Remedy: {SET_RDS_RETENTION}"));
     let rows = match client.query("read the binlog retention setting", &statement).await {
-        Err(MysqlClientError::Server { source, .. }) if !source.heals() => {
+        Err(MysqlClientError::Server { source, .. }) if !source.can_heal() => {
             return Ok(warning(
                 "unknown, because the DSN's user lacks SELECT on mysql.rds_configuration; by default the service \
                  removes binlog files as soon as it can",

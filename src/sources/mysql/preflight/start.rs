@@ -7,17 +7,17 @@ use crate::model::report::finding::Finding;
 use crate::sources::mysql::connection::server::MysqlFacts;
 use crate::sources::mysql::error::MysqlError;
 use crate::sources::mysql::monitor::lock::Lock;
-use crate::sources::mysql::start::given_position::position_at;
-use crate::sources::mysql::start::identity::compare;
+use crate::sources::mysql::start::given_position::resolve_start_position;
+use crate::sources::mysql::start::identity::find_binlog_mismatch;
 use crate::sources::mysql::start::ownership::{BinlogClaimant, EarlierRun, first_start_notice};
-use crate::sources::mysql::start::setup::{plan, plan_in_other_log};
+use crate::sources::mysql::start::setup::{plan_in_other_log, plan_start};
 use crate::sources::{Beginning, OperatorWord, Recovery};
 
 /// Adds the findings about where the pipeline would begin.
 ///
 /// # Errors
 /// The error with which a start would halt.
-pub(super) async fn look(
+pub(super) async fn check_start_position(
     claimant: BinlogClaimant<'_>,
     config: &config::Mysql,
     client: &mut MysqlClient,
@@ -26,10 +26,15 @@ pub(super) async fn look(
 ) -> Result<(), MysqlError> {
     let BinlogClaimant { identity, endpoint } = claimant;
     let (mut from, word) = (beginning.from.as_ref(), OperatorWord::Nothing);
-    let admission = claimant.admit(from, beginning.marks.found.clone(), word).await?;
+    let admission = claimant
+        .admit_pipeline(from, beginning.marks.found.clone(), word)
+        .await?;
     findings.extend(admission.terms.findings());
     // A server that refuses locks has its own finding.
-    if let Ok(Some(error)) = Lock::of(identity).busy(client, identity, from.is_some()).await {
+    if let Ok(Some(error)) = Lock::for_pipeline(identity)
+        .query_busy_error(client, identity, from.is_some())
+        .await
+    {
         match error.recovery() {
             Recovery::Halt => return Err(error),
             Recovery::WaitForReader => findings.push(Finding::warning("lock", error.to_string())),
@@ -42,24 +47,24 @@ pub(super) async fn look(
         }
     }
     if config.start == MysqlStart::Latest {
-        findings.extend(identity.lasting_finding(from.is_some()));
+        findings.extend(identity.checkpoint_loss_finding(from.is_some()));
     }
     if let EarlierRun::Continued { position, place } = &admission.earlier {
         let text = format!("none, but the pipeline has run before: it continues from its last one in {place}");
         findings.push(Finding::warning("checkpoint", text));
         from = Some(position);
     }
-    match from.map(|from| from.in_log()) {
+    match from.map(|from| from.log_position()) {
         Some(LogPosition::Mysql(saved)) => {
-            let facts = MysqlFacts::ask(client).await?;
-            match compare(endpoint, &facts, saved).await? {
+            let facts = MysqlFacts::query(client).await?;
+            match find_binlog_mismatch(endpoint, &facts, saved).await? {
                 Some(mismatch) => plan_in_other_log(saved, &facts, mismatch, None, word)?,
-                None => plan(Some(saved), &facts, &config.start, None, word, None)?,
+                None => plan_start(Some(saved), &facts, &config.start, None, word, None)?,
             };
         }
         Some(LogPosition::Postgres(_)) => {}
         None => {
-            let position = position_at(config, config.start.clone()).await?;
+            let position = resolve_start_position(config, config.start.clone()).await?;
             let notice = first_start_notice(endpoint, &config.start, &position).await;
             findings.push(Finding::warning("first start", notice));
         }

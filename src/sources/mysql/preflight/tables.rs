@@ -20,8 +20,8 @@ use crate::sources::mysql::history::log_reader::LogReader;
 use crate::sources::mysql::history::schema::quoted_table;
 use crate::sources::mysql::monitor::auto_increment;
 use crate::sources::mysql::monitor::coverage::{self, ListedTable};
-use crate::sources::mysql::sql::ddl::split_name;
-use crate::sources::mysql::start::given_position::position_at;
+use crate::sources::mysql::sql::ddl::split_schema_and_table;
+use crate::sources::mysql::start::given_position::resolve_start_position;
 use crate::sources::mysql::start::identity::next_transaction;
 use crate::sources::select::Selector;
 
@@ -36,23 +36,26 @@ pub struct FirstStart<'a> {
     pub judge: &'a dyn Fn(&Flaw, Selection) -> Verdict,
 }
 
-pub(super) async fn selected(
+pub(super) async fn check_table_selection(
     client: &mut MysqlClient,
     config: &config::Mysql,
     facts: &MysqlFacts,
     is_first_start: bool,
     findings: &mut Vec<Finding>,
 ) -> Result<(), MysqlError> {
-    let (comparison, tables) = coverage::compare(client, config, &facts.variables).await?;
+    let (comparison, tables) = coverage::check_selected_tables(client, config, &facts.variables).await?;
     // Report the outboxes only if there is no fault. Otherwise "rows go to the binlog" could be untrue.
     for table in tables
         .iter()
         .filter(|table| table.selection == Some(Selection::Outbox) && comparison.faults.is_empty())
     {
-        findings.push(outbox_table(table));
+        findings.push(outbox_engine_finding(table));
         let name_case = facts.variables.name_case();
-        if let Some(id) = config.outbox_fields.id_of(name_case, &table.schema, &table.name) {
-            findings.extend(restarting_id(client, table, id).await?);
+        if let Some(id) = config
+            .outbox_fields
+            .event_id_field(name_case, &table.schema, &table.name)
+        {
+            findings.extend(check_restarting_id(client, table, id).await?);
         }
     }
     findings.extend(comparison.into_findings(is_first_start));
@@ -61,7 +64,7 @@ pub(super) async fn selected(
         return Ok(());
     }
     for table in tables.iter().filter(|table| table.selection == Some(Selection::Table)) {
-        if has_cascade(client, &table.full_name()).await? {
+        if has_cascading_foreign_key(client, &table.full_name()).await? {
             let text = "this server does not write changes by a foreign key's CASCADE or SET NULL to its binlog, so they \
                  are not published. Remedy: let the application change those rows itself";
             findings.push(Finding::warning(format!("table {}", table.full_name()), text));
@@ -72,10 +75,10 @@ pub(super) async fn selected(
 
 /// Whether a foreign key of the table has CASCADE or SET NULL. Uses SHOW CREATE TABLE, because MariaDB's
 /// information_schema hides foreign keys from a user who may only SELECT.
-async fn has_cascade(client: &mut MysqlClient, table: &str) -> Result<bool, MysqlError> {
+async fn has_cascading_foreign_key(client: &mut MysqlClient, table: &str) -> Result<bool, MysqlError> {
     let statement = format!("SHOW CREATE TABLE {}", quoted_table(table));
     let rows = match client.query("read a table's definition", &statement).await {
-        Err(MysqlClientError::Server { source, .. }) if !source.heals() => return Ok(false),
+        Err(MysqlClientError::Server { source, .. }) if !source.can_heal() => return Ok(false),
         rows => rows?,
     };
     let mut lines = rows.iter().flatten().flatten().flat_map(|text| text.lines());
@@ -83,7 +86,7 @@ async fn has_cascade(client: &mut MysqlClient, table: &str) -> Result<bool, Mysq
 }
 
 /// Looks for rows that a first start would read but whose column names it could not determine.
-pub(super) async fn old_rows(
+pub(super) async fn check_unresolvable_rows(
     endpoint: &MysqlEndpoint,
     config: &config::Mysql,
     facts: &MysqlFacts,
@@ -93,13 +96,13 @@ pub(super) async fn old_rows(
     if config.start == MysqlStart::Latest {
         return Ok(Vec::new());
     }
-    let selector = Selector::of_mysql(config).with_name_case(facts.variables.name_case());
+    let selector = Selector::for_mysql(config).with_name_case(facts.variables.name_case());
     let previewing = Box::pin(async {
-        let position = position_at(config, config.start.clone()).await?;
-        let first = next_transaction(&mut LogReader::after(endpoint, position.begin()).await?).await?;
-        let from = first.map_or_else(|| facts.end(), |first| first.start);
+        let position = resolve_start_position(config, config.start.clone()).await?;
+        let first = next_transaction(&mut LogReader::open_after(endpoint, position.stream_start()).await?).await?;
+        let from = first.map_or_else(|| facts.binlog_end(), |first| first.start);
         Resolver::new(endpoint.clone(), selector.clone())
-            .preview(from, facts.end().log_place())
+            .find_unresolvable_rows(from, facts.binlog_end().log_coordinates())
             .await
     });
     let flawed = match timeout(PREVIEW, previewing).await {
@@ -121,14 +124,17 @@ pub(super) async fn old_rows(
         }
     };
     let judged = flawed.into_iter().filter_map(|rows| {
-        let (schema, name) = split_name(&rows.table);
-        Some(((first_start.judge)(&rows.flaw, selector.table(schema, name)?), rows))
+        let (schema, name) = split_schema_and_table(&rows.table);
+        Some((
+            (first_start.judge)(&rows.flaw, selector.table_selection(schema, name)?),
+            rows,
+        ))
     });
     let mut invalid: Vec<_> = judged.filter(|(verdict, _)| *verdict != Verdict::Good).collect();
     let Some(behind) = invalid
         .iter()
         .map(|(_, rows)| rows.behind.clone())
-        .max_by_key(|place| place.log_place())
+        .max_by_key(|place| place.log_coordinates())
     else {
         return Ok(vec![Finding::good(
             SUBJECT,
@@ -139,12 +145,12 @@ pub(super) async fn old_rows(
     let findings = invalid.into_iter().map(|(verdict, rows)| Finding {
         verdict,
         subject: SUBJECT.to_owned(),
-        diagnosis: Diagnosis::of(format!(
+        diagnosis: Diagnosis::from_message(format!(
             "rows of `{}` from {} on would be invalid events at a start without a checkpoint: {}. Remedy: skip them \
              and all earlier rows with `start: {{file: {}, pos: {}}}`, or set `errors.invalid` to dead_letter",
             rows.table,
             rows.from,
-            Diagnosis::of(&rows.flaw.reason)
+            Diagnosis::from_message(&rows.flaw.reason)
                 .cause
                 .split(';')
                 .next()
@@ -156,7 +162,7 @@ pub(super) async fn old_rows(
     Ok(findings.collect())
 }
 
-fn outbox_table(table: &ListedTable) -> Finding {
+fn outbox_engine_finding(table: &ListedTable) -> Finding {
     let subject = format!("outbox {}", table.full_name());
     match table.engine.as_deref().unwrap_or_default() {
         "BLACKHOLE" => Finding::good(subject, "BLACKHOLE: rows go to the binlog only"),
@@ -171,16 +177,19 @@ fn outbox_table(table: &ListedTable) -> Finding {
 }
 
 /// `None` unless the outbox's column for the event id is a counter that restarts.
-async fn restarting_id(
+async fn check_restarting_id(
     client: &mut MysqlClient,
     table: &ListedTable,
     id: &EventIdField,
 ) -> Result<Option<Finding>, MysqlError> {
     let Some(column) = id.name() else { return Ok(None) };
-    let restart = auto_increment::restart_of(client, &table.full_name(), column).await?;
+    let restart = auto_increment::query_counter_restart(client, &table.full_name(), column).await?;
     Ok(restart.map(|restart| {
         let subject = format!("event ids of {}", table.full_name());
-        let found = format!("the AUTO_INCREMENT column `{column}` restarts {}", restart.when());
+        let found = format!(
+            "the AUTO_INCREMENT column `{column}` restarts {}",
+            restart.condition_text()
+        );
         match id {
             EventIdField::Default => Finding::good(
                 subject,

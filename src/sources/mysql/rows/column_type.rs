@@ -100,7 +100,7 @@ const METADATA: &str = "column metadata";
 
 impl ColumnType {
     /// Parses a column's type from its type code and its entry in the table map's metadata.
-    pub(super) fn read(code: u8, metadata: &mut ByteReader<'_>) -> Result<Self, TypeError> {
+    pub(super) fn parse(code: u8, metadata: &mut ByteReader<'_>) -> Result<Self, TypeError> {
         Ok(match code {
             1 => Self::Integer { bytes: 1 },
             2 => Self::Integer { bytes: 2 },
@@ -121,34 +121,38 @@ impl ColumnType {
             11 => Self::OldTime,
             12 => Self::OldDateTime,
             13 => Self::Year,
-            15 => Self::VarChar { bytes: u16(metadata)? },
-            16 => bit(metadata)?,
+            15 => Self::VarChar {
+                bytes: read_u16(metadata)?,
+            },
+            16 => parse_bit_type(metadata)?,
             17 => Self::Timestamp {
-                digits: digits(metadata)?,
+                digits: read_fractional_digits(metadata)?,
             },
             18 => Self::DateTime {
-                digits: digits(metadata)?,
+                digits: read_fractional_digits(metadata)?,
             },
             19 => Self::Time {
-                digits: digits(metadata)?,
+                digits: read_fractional_digits(metadata)?,
             },
             140 => Self::CompressedBlob {
-                length_bytes: width(metadata, 4)?,
+                length_bytes: read_expected_width(metadata, 4)?,
             },
-            141 => Self::CompressedVarChar { bytes: u16(metadata)? },
+            141 => Self::CompressedVarChar {
+                bytes: read_u16(metadata)?,
+            },
             242 => Self::Vector {
-                length_bytes: width(metadata, 4)?,
+                length_bytes: read_expected_width(metadata, 4)?,
             },
             245 => Self::Json {
-                length_bytes: width(metadata, 4)?,
+                length_bytes: read_expected_width(metadata, 4)?,
             },
-            246 => decimal(metadata)?,
-            247 | 248 | 254 => string(metadata)?,
+            246 => parse_decimal_type(metadata)?,
+            247 | 248 | 254 => parse_string_type(metadata)?,
             252 => Self::Blob {
-                length_bytes: width(metadata, 4)?,
+                length_bytes: read_expected_width(metadata, 4)?,
             },
             255 => Self::Geometry {
-                length_bytes: width(metadata, 4)?,
+                length_bytes: read_expected_width(metadata, 4)?,
             },
             found => return Err(TypeError::Unknown { found }),
         })
@@ -221,15 +225,15 @@ impl fmt::Display for ColumnType {
     }
 }
 
-fn u16(metadata: &mut ByteReader<'_>) -> Result<u16, TypeError> {
-    let bytes = metadata.take(METADATA, 2)?;
+fn read_u16(metadata: &mut ByteReader<'_>) -> Result<u16, TypeError> {
+    let bytes = metadata.take_slice(METADATA, 2)?;
     Ok(bytes
         .iter()
         .rev()
         .fold(0, |number, byte| number << 8 | u16::from(*byte)))
 }
 
-fn width(metadata: &mut ByteReader<'_>, expected: u8) -> Result<u8, TypeError> {
+fn read_expected_width(metadata: &mut ByteReader<'_>, expected: u8) -> Result<u8, TypeError> {
     check_width(metadata.u8(METADATA)?, expected)
 }
 
@@ -241,14 +245,14 @@ fn check_width(found: u8, expected: u8) -> Result<u8, TypeError> {
     }
 }
 
-fn digits(metadata: &mut ByteReader<'_>) -> Result<u8, TypeError> {
+fn read_fractional_digits(metadata: &mut ByteReader<'_>) -> Result<u8, TypeError> {
     match metadata.u8(METADATA)? {
         digits @ 0..=6 => Ok(digits),
         found => Err(TypeError::FractionalDigits { found }),
     }
 }
 
-fn decimal(metadata: &mut ByteReader<'_>) -> Result<ColumnType, TypeError> {
+fn parse_decimal_type(metadata: &mut ByteReader<'_>) -> Result<ColumnType, TypeError> {
     let (precision, scale) = (metadata.u8(METADATA)?, metadata.u8(METADATA)?);
     let bytes = decimal::decimal_len(precision, scale)?;
     Ok(ColumnType::Decimal {
@@ -260,7 +264,7 @@ fn decimal(metadata: &mut ByteReader<'_>) -> Result<ColumnType, TypeError> {
 }
 
 /// Parses the metadata of a BIT column: first the number of bits beyond whole bytes, then the number of whole bytes.
-fn bit(metadata: &mut ByteReader<'_>) -> Result<ColumnType, TypeError> {
+fn parse_bit_type(metadata: &mut ByteReader<'_>) -> Result<ColumnType, TypeError> {
     let (over, whole) = (metadata.u8(METADATA)?, metadata.u8(METADATA)?);
     match u16::from(whole) * 8 + u16::from(over) {
         bits @ 1..=64 if over < 8 => Ok(ColumnType::Bit { bits }),
@@ -271,7 +275,7 @@ fn bit(metadata: &mut ByteReader<'_>) -> Result<ColumnType, TypeError> {
 /// Parses the metadata of a CHAR, ENUM or SET column. These share a type code, and the first metadata byte holds the
 /// real code. For a CHAR over 255 bytes, that byte also holds the two high bits of the length, inverted, in bits that
 /// every real code has set.
-fn string(metadata: &mut ByteReader<'_>) -> Result<ColumnType, TypeError> {
+fn parse_string_type(metadata: &mut ByteReader<'_>) -> Result<ColumnType, TypeError> {
     let (code, low) = (metadata.u8(METADATA)?, metadata.u8(METADATA)?);
     match code | 0x30 {
         254 => Ok(ColumnType::Char {
@@ -293,7 +297,7 @@ mod tests {
 
     fn read(code: u8, metadata: &[u8]) -> Result<ColumnType, TypeError> {
         let mut reader = ByteReader::new(metadata);
-        let found = ColumnType::read(code, &mut reader)?;
+        let found = ColumnType::parse(code, &mut reader)?;
         assert!(reader.is_empty(), "type {code}");
         Ok(found)
     }
@@ -347,7 +351,7 @@ mod tests {
             ),
         ];
         for (code, metadata, expected) in cases {
-            let error = ColumnType::read(code, &mut ByteReader::new(metadata)).unwrap_err();
+            let error = ColumnType::parse(code, &mut ByteReader::new(metadata)).unwrap_err();
             assert_eq!(error.to_string(), expected);
         }
     }

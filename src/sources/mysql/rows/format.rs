@@ -51,11 +51,11 @@ impl TextFormat {
     /// Appends a cell's value as text. `strings` has the allowed values if the column is a SET.
     pub(super) fn write(self, raw: &[u8], strings: &[Bytes], out: &mut Vec<u8>) -> Result<(), CellError> {
         match self {
-            Self::Signed => write_integer(signed(raw), out),
-            Self::EitherSign if signed(raw) < 0 => return Err(CellError::UnknownType),
+            Self::Signed => write_integer(decode_signed_le(raw), out),
+            Self::EitherSign if decode_signed_le(raw) < 0 => return Err(CellError::UnknownType),
             Self::Unsigned | Self::EitherSign => write_integer(uint_le(raw), out),
-            Self::Float => float::write_float(f32::from_le_bytes(fixed(raw)), out),
-            Self::Double => float::write_double(f64::from_le_bytes(fixed(raw)), out),
+            Self::Float => float::write_float(f32::from_le_bytes(to_byte_array(raw)), out),
+            Self::Double => float::write_double(f64::from_le_bytes(to_byte_array(raw)), out),
             Self::Decimal { precision, scale } => decimal::write_decimal(raw, precision, scale, out)?,
             Self::Year => match uint_le(raw) {
                 0 => out.extend_from_slice(b"0000"),
@@ -70,9 +70,9 @@ impl TextFormat {
             Self::OldTimestamp { digits } => old_temporal::write_timestamp(raw, digits, out)?,
             Self::Set => write_set(uint_le(raw), strings, out)?,
             Self::Json => jsonb::render(raw, out)?,
-            Self::Uuid => network::write_uuid(padded(raw)?, out),
-            Self::Inet4 => network::write_inet4(padded(raw)?, out),
-            Self::Inet6 => network::write_inet6(padded(raw)?, out),
+            Self::Uuid => network::write_uuid(to_zero_padded_array(raw)?, out),
+            Self::Inet4 => network::write_inet4(to_zero_padded_array(raw)?, out),
+            Self::Inet6 => network::write_inet6(to_zero_padded_array(raw)?, out),
         }
         Ok(())
     }
@@ -83,18 +83,18 @@ fn write_integer<I: itoa::Integer>(number: I, out: &mut Vec<u8>) {
 }
 
 /// Decodes a signed little-endian integer of one to eight bytes.
-fn signed(raw: &[u8]) -> i64 {
+fn decode_signed_le(raw: &[u8]) -> i64 {
     let unused_bits = 64 - 8 * raw.len().clamp(1, 8);
     (uint_le(raw) << unused_bits).cast_signed() >> unused_bits
 }
 
 /// Copies a cell's bytes into an array. The table's plan has already cut the cell to `N` bytes.
-fn fixed<const N: usize>(raw: &[u8]) -> [u8; N] {
+fn to_byte_array<const N: usize>(raw: &[u8]) -> [u8; N] {
     raw.first_chunk().copied().unwrap_or([0; N])
 }
 
 /// Pads a fixed-size binary value to `N` bytes, because the binlog omits trailing zero bytes.
-fn padded<const N: usize>(raw: &[u8]) -> Result<[u8; N], CellError> {
+fn to_zero_padded_array<const N: usize>(raw: &[u8]) -> Result<[u8; N], CellError> {
     let mut bytes = [0; N];
     let filled = bytes.get_mut(..raw.len()).ok_or(CellError::TooLong {
         found: raw.len(),

@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use super::column_type::ColumnType;
 use super::table_map::{MapColumn, MapFlavor};
-use crate::sources::mysql::byte_reader::{ByteReader, ReadError, bit};
+use crate::sources::mysql::byte_reader::{ByteReader, ReadError, is_bit_set};
 
 /// Why the optional metadata of a table map is malformed or does not match the table's columns.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -38,7 +38,7 @@ const PRIMARY_KEY: &str = "PRIMARY_KEY";
 
 /// Applies a table map's optional metadata to `columns`, and returns whether it lists a primary key. Fields that
 /// decoding does not need are skipped.
-pub(super) fn read(
+pub(super) fn parse_into_columns(
     mut reader: ByteReader<'_>,
     flavor: MapFlavor,
     body: &Bytes,
@@ -48,17 +48,22 @@ pub(super) fn read(
     let mut has_key = false;
     while !reader.is_empty() {
         let field = reader.u8("metadata field type")?;
-        let value = ByteReader::new(reader.lenenc_bytes("metadata field value")?);
+        let value = ByteReader::new(reader.read_length_encoded_bytes("metadata field value")?);
         match field {
-            1 => signedness(value, flavor, columns)?,
-            2 => default_charset(value, "DEFAULT_CHARSET", columns, is_character)?,
-            3 => column_charset(value, "COLUMN_CHARSET", columns, is_character)?,
-            4 => names(value, columns)?,
-            5 => strings(value, "SET_STR_VALUE", 64, body, columns, is_set)?,
-            6 => strings(value, "ENUM_STR_VALUE", 65_535, body, columns, is_enum)?,
-            8 | 9 => has_key |= primary_key(value, field == 9, columns)?,
-            10 => default_charset(value, "ENUM_AND_SET_DEFAULT_CHARSET", columns, MapColumn::is_choice)?,
-            11 => column_charset(value, "ENUM_AND_SET_COLUMN_CHARSET", columns, MapColumn::is_choice)?,
+            1 => parse_signedness(value, flavor, columns)?,
+            2 => parse_default_charset(value, "DEFAULT_CHARSET", columns, is_character)?,
+            3 => parse_column_charsets(value, "COLUMN_CHARSET", columns, is_character)?,
+            4 => parse_column_names(value, columns)?,
+            5 => parse_enum_or_set_members(value, "SET_STR_VALUE", 64, body, columns, is_set)?,
+            6 => parse_enum_or_set_members(value, "ENUM_STR_VALUE", 65_535, body, columns, is_enum)?,
+            8 | 9 => has_key |= parse_primary_key(value, field == 9, columns)?,
+            10 => parse_default_charset(
+                value,
+                "ENUM_AND_SET_DEFAULT_CHARSET",
+                columns,
+                MapColumn::is_enum_or_set,
+            )?,
+            11 => parse_column_charsets(value, "ENUM_AND_SET_COLUMN_CHARSET", columns, MapColumn::is_enum_or_set)?,
             _ => {}
         }
     }
@@ -75,7 +80,11 @@ fn is_enum(column: &MapColumn) -> bool {
 
 /// Parses the SIGNEDNESS field: one bit for each numeric column, most significant bit first, then padding. In MySQL 8 a
 /// YEAR column may or may not have a bit, so the signedness of later columns stays unknown.
-fn signedness(mut value: ByteReader<'_>, flavor: MapFlavor, columns: &mut [MapColumn]) -> Result<(), MetadataError> {
+fn parse_signedness(
+    mut value: ByteReader<'_>,
+    flavor: MapFlavor,
+    columns: &mut [MapColumn],
+) -> Result<(), MetadataError> {
     let is_year = |column: &MapColumn| matches!(column.kind, ColumnType::Year);
     let all_told = flavor != MapFlavor::MySql8 || !columns.iter().any(is_year);
     let numeric: Vec<_> = columns
@@ -83,64 +92,64 @@ fn signedness(mut value: ByteReader<'_>, flavor: MapFlavor, columns: &mut [MapCo
         .filter(|column| column.kind.is_numeric())
         .take_while(|column| all_told || !is_year(column))
         .collect();
-    let bits = value.take(SIGNEDNESS, numeric.len().div_ceil(8))?;
+    let bits = value.take_slice(SIGNEDNESS, numeric.len().div_ceil(8))?;
     for (index, column) in numeric.into_iter().enumerate() {
         // `index ^ 7` reverses the bit order within a byte, because this field starts with the most significant bit.
-        column.unsigned = Some(bit(bits, index ^ 7));
+        column.unsigned = Some(is_bit_set(bits, index ^ 7));
     }
     if !all_told {
         return Ok(());
     }
-    finish(value, SIGNEDNESS)
+    check_fully_read(value, SIGNEDNESS)
 }
 
 /// Parses a default collation for the columns that `of_class` selects, followed by exceptions. Each exception is an
 /// index among those columns and a collation.
-fn default_charset(
+fn parse_default_charset(
     mut value: ByteReader<'_>,
     field: &'static str,
     columns: &mut [MapColumn],
     of_class: impl Fn(&MapColumn) -> bool,
 ) -> Result<(), MetadataError> {
-    let default = value.lenenc(field)?;
+    let default = value.read_length_encoded(field)?;
     let mut class: Vec<_> = columns.iter_mut().filter(|column| of_class(column)).collect();
     for column in &mut class {
         column.collation = Some(default);
     }
     while !value.is_empty() {
         let expected = class.len();
-        let found = value.lenenc(field)?;
+        let found = value.read_length_encoded(field)?;
         let column = usize::try_from(found).ok().and_then(|index| class.get_mut(index));
         let column = column.ok_or(MetadataError::NoSuchColumn { field, found, expected })?;
-        column.collation = Some(value.lenenc(field)?);
+        column.collation = Some(value.read_length_encoded(field)?);
     }
     Ok(())
 }
 
 /// Parses one collation id for each column that `of_class` selects.
-fn column_charset(
+fn parse_column_charsets(
     mut value: ByteReader<'_>,
     field: &'static str,
     columns: &mut [MapColumn],
     of_class: impl Fn(&MapColumn) -> bool,
 ) -> Result<(), MetadataError> {
     for column in columns.iter_mut().filter(|column| of_class(column)) {
-        column.collation = Some(value.lenenc(field)?);
+        column.collation = Some(value.read_length_encoded(field)?);
     }
-    finish(value, field)
+    check_fully_read(value, field)
 }
 
-fn names(mut value: ByteReader<'_>, columns: &mut [MapColumn]) -> Result<(), MetadataError> {
+fn parse_column_names(mut value: ByteReader<'_>, columns: &mut [MapColumn]) -> Result<(), MetadataError> {
     for column in columns.iter_mut() {
-        let name = str::from_utf8(value.lenenc_bytes(COLUMN_NAME)?);
+        let name = str::from_utf8(value.read_length_encoded_bytes(COLUMN_NAME)?);
         let name = name.map_err(|_| MetadataError::NotUtf8 { field: COLUMN_NAME })?;
         column.name = Some(name.to_owned());
     }
-    finish(value, COLUMN_NAME)
+    check_fully_read(value, COLUMN_NAME)
 }
 
 /// Parses the allowed values of the ENUM or SET columns: for each column, a count followed by that many strings.
-fn strings(
+fn parse_enum_or_set_members(
     mut value: ByteReader<'_>,
     field: &'static str,
     expected: usize,
@@ -149,7 +158,7 @@ fn strings(
     of_class: impl Fn(&MapColumn) -> bool,
 ) -> Result<(), MetadataError> {
     for column in columns.iter_mut().filter(|column| of_class(column)) {
-        let found = value.lenenc(field)?;
+        let found = value.read_length_encoded(field)?;
         if found > expected as u64 {
             return Err(MetadataError::StringCount { field, found, expected });
         }
@@ -157,16 +166,16 @@ fn strings(
         // allocation.
         let mut strings = Vec::new();
         for _ in 0..found {
-            strings.push(body.slice_ref(value.lenenc_bytes(field)?));
+            strings.push(body.slice_ref(value.read_length_encoded_bytes(field)?));
         }
         column.strings = Some(strings);
     }
-    finish(value, field)
+    check_fully_read(value, field)
 }
 
 /// Parses the column indexes of the primary key. If `with_prefixes` is set, each index is followed by a prefix length
 /// in characters (0 for the whole column).
-fn primary_key(
+fn parse_primary_key(
     mut value: ByteReader<'_>,
     with_prefixes: bool,
     columns: &mut [MapColumn],
@@ -174,7 +183,7 @@ fn primary_key(
     let expected = columns.len();
     let mut has_key = false;
     while !value.is_empty() {
-        let found = value.lenenc(PRIMARY_KEY)?;
+        let found = value.read_length_encoded(PRIMARY_KEY)?;
         let column = usize::try_from(found).ok().and_then(|index| columns.get_mut(index));
         let column = column.ok_or(MetadataError::NoSuchColumn {
             field: PRIMARY_KEY,
@@ -184,7 +193,7 @@ fn primary_key(
         column.key = true;
         has_key = true;
         if with_prefixes {
-            value.lenenc(PRIMARY_KEY)?;
+            value.read_length_encoded(PRIMARY_KEY)?;
         }
     }
     Ok(has_key)
@@ -192,7 +201,7 @@ fn primary_key(
 
 /// Fails if a metadata field has bytes left after its last column, because its entries were then matched to the wrong
 /// columns.
-fn finish(value: ByteReader<'_>, field: &'static str) -> Result<(), MetadataError> {
+fn check_fully_read(value: ByteReader<'_>, field: &'static str) -> Result<(), MetadataError> {
     match value.rest().len() {
         0 => Ok(()),
         found => Err(MetadataError::Trailing { field, found }),

@@ -4,12 +4,12 @@ use std::time::{Duration, SystemTime};
 
 use jiff::Timestamp;
 
-use super::setup::plan;
+use super::setup::plan_start;
 use crate::config::{self, MysqlStart};
 use crate::model::position::{BinlogCoordinates, MysqlPosition};
 use crate::sources::OperatorWord;
 use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
-use crate::sources::mysql::connection::server::{Flavor, MysqlFacts, check_event_at, gtids_at};
+use crate::sources::mysql::connection::server::{Flavor, MysqlFacts, check_event_at, query_gtids_at};
 use crate::sources::mysql::error::MysqlError;
 use crate::sources::mysql::history::log_reader::LogReader;
 
@@ -17,9 +17,12 @@ use crate::sources::mysql::history::log_reader::LogReader;
 ///
 /// # Errors
 /// Fails if the server cannot be queried or its binlog has no such position.
-pub(crate) async fn position_at(config: &config::Mysql, start: MysqlStart) -> Result<MysqlPosition, MysqlError> {
-    let (_, mut client) = MysqlEndpoint::find(&config.dsn, config.galera_node.as_deref()).await?;
-    let facts = MysqlFacts::ask(&mut client).await?;
+pub(crate) async fn resolve_start_position(
+    config: &config::Mysql,
+    start: MysqlStart,
+) -> Result<MysqlPosition, MysqlError> {
+    let (_, mut client) = MysqlEndpoint::connect_to_first_usable(&config.dsn, config.galera_node.as_deref()).await?;
+    let facts = MysqlFacts::query(&mut client).await?;
     let place = match &start {
         MysqlStart::File { file, position } => Some(BinlogCoordinates {
             file: file.as_str().into(),
@@ -28,10 +31,10 @@ pub(crate) async fn position_at(config: &config::Mysql, start: MysqlStart) -> Re
         _ => None,
     };
     let gtids = match (&place, facts.flavor) {
-        (Some(place), Flavor::Mariadb) => gtids_at(&mut client, place).await?,
+        (Some(place), Flavor::Mariadb) => query_gtids_at(&mut client, place).await?,
         _ => None,
     };
-    let plan = plan(None, &facts, &start, gtids.as_ref(), OperatorWord::Nothing, None)?;
+    let plan = plan_start(None, &facts, &start, gtids.as_ref(), OperatorWord::Nothing, None)?;
     if let (Some(place), Flavor::Mysql) = (place, facts.flavor) {
         check_event_at(&mut client, place).await?;
     }
@@ -42,34 +45,38 @@ pub(crate) async fn position_at(config: &config::Mysql, start: MysqlStart) -> Re
 ///
 /// # Errors
 /// Fails if the server's binlog cannot be read.
-pub(crate) async fn file_at(config: &config::Mysql, time: SystemTime) -> Result<(String, Timestamp), MysqlError> {
-    let (endpoint, mut client) = MysqlEndpoint::find(&config.dsn, config.galera_node.as_deref()).await?;
-    let facts = MysqlFacts::ask(&mut client).await?;
+pub(crate) async fn find_binlog_file_at(
+    config: &config::Mysql,
+    time: SystemTime,
+) -> Result<(String, Timestamp), MysqlError> {
+    let (endpoint, mut client) =
+        MysqlEndpoint::connect_to_first_usable(&config.dsn, config.galera_node.as_deref()).await?;
+    let facts = MysqlFacts::query(&mut client).await?;
     // The rows of an XA transaction may be in any file before that of its commit.
-    let runs_xa = crate::sources::mysql::connection::server::runs_xa(&mut client).await?;
+    let runs_xa = crate::sources::mysql::connection::server::has_run_xa_transactions(&mut client).await?;
     client.close().await;
     let (mut found, mut later) = (
-        facts.oldest(),
+        facts.binlog_start(),
         facts.files.get(1..).filter(|_| !runs_xa).unwrap_or_default(),
     );
     while let Some(middle) = later.get(later.len() / 2) {
         // A file's time has no fraction, so the file before it can have events of the same second.
-        let begun = begun_at(&endpoint, middle).await?;
+        let begun = read_file_start_time(&endpoint, middle).await?;
         if SystemTime::try_from(begun).is_ok_and(|begun| begun + Duration::from_secs(1) <= time) {
             (found, later) = (middle.clone(), &later[later.len() / 2 + 1..]);
         } else {
             later = &later[..later.len() / 2];
         }
     }
-    Ok((found.file.to_string(), begun_at(&endpoint, &found).await?))
+    Ok((found.file.to_string(), read_file_start_time(&endpoint, &found).await?))
 }
 
-async fn begun_at(endpoint: &MysqlEndpoint, file: &BinlogCoordinates) -> Result<Timestamp, MysqlError> {
+async fn read_file_start_time(endpoint: &MysqlEndpoint, file: &BinlogCoordinates) -> Result<Timestamp, MysqlError> {
     let start = BinlogCoordinates {
         pos: BinlogCoordinates::FILE_START,
         ..file.clone()
     };
-    let first = LogReader::at(endpoint, &start).await?.next().await?;
+    let first = LogReader::open_at(endpoint, &start).await?.next_event().await?;
     let seconds = first.map_or(0, |(header, _)| header.timestamp);
     Ok(Timestamp::from_second(seconds.into()).unwrap_or(Timestamp::UNIX_EPOCH))
 }

@@ -34,15 +34,19 @@ impl BinlogMismatch {
 
 /// Replaces a stream error with a clearer error if the binlog was reset. The server itself reports only that it cannot
 /// read its file.
-pub(crate) async fn explain(error: MysqlError, endpoint: &MysqlEndpoint, saved: &MysqlPosition) -> MysqlError {
+pub(crate) async fn explain_binlog_reset(
+    error: MysqlError,
+    endpoint: &MysqlEndpoint,
+    saved: &MysqlPosition,
+) -> MysqlError {
     if !matches!(&error, MysqlError::Client(MysqlClientError::Server { source, .. }) if source.code == CANNOT_STREAM) {
         return error;
     }
     let compared = async {
         let mut client = endpoint.connect().await?;
-        let server = MysqlFacts::ask(&mut client).await?;
+        let server = MysqlFacts::query(&mut client).await?;
         client.close().await;
-        compare(endpoint, &server, saved).await
+        find_binlog_mismatch(endpoint, &server, saved).await
     };
     compared
         .await
@@ -51,7 +55,7 @@ pub(crate) async fn explain(error: MysqlError, endpoint: &MysqlEndpoint, saved: 
         .map_or(error, |mismatch| mismatch.into_error(saved))
 }
 
-fn mismatch(evidence: String) -> Option<BinlogMismatch> {
+fn mismatch_with_evidence(evidence: String) -> Option<BinlogMismatch> {
     Some(BinlogMismatch {
         evidence,
         unread_from: None,
@@ -59,7 +63,7 @@ fn mismatch(evidence: String) -> Option<BinlogMismatch> {
 }
 
 /// Compares a saved position with the server's binlog. Returns `None` if no mismatch is found.
-pub(crate) async fn compare(
+pub(crate) async fn find_binlog_mismatch(
     endpoint: &MysqlEndpoint,
     server: &MysqlFacts,
     saved: &MysqlPosition,
@@ -68,7 +72,7 @@ pub(crate) async fn compare(
     if let Some(node) = server.variables.galera_node()
         && (!is_same_server || saved.mark.galera_node.as_deref().is_some_and(|saved| saved != node))
     {
-        return Ok(mismatch(format!(
+        return Ok(mismatch_with_evidence(format!(
             "the position was saved on another server than the Galera node `{node}`, and nodes can number their \
              transactions differently"
         )));
@@ -76,7 +80,8 @@ pub(crate) async fn compare(
     // Leave a MySQL position on a MariaDB server, or the reverse, to `setup`, which has a clearer message.
     let is_other_product =
         matches!(saved.base, MysqlBase::Mariadb(_)) != matches!(server.gtids, LogGtids::Mariadb { .. });
-    if (is_other_product && !matches!(saved.base, MysqlBase::File(_))) || starts_after(server, &saved.base) {
+    if (is_other_product && !matches!(saved.base, MysqlBase::File(_))) || binlog_starts_right_after(server, &saved.base)
+    {
         return Ok(None);
     }
     let place = match &saved.mark.last_file {
@@ -92,21 +97,24 @@ pub(crate) async fn compare(
         .find(|file| file.file == place.file)
         .filter(|_| is_same_server);
     let Some(file_end) = file_end else {
-        if is_same_server && place.file_number() >= server.oldest().file_number() {
-            return Ok(mismatch(format!("the server has no binlog file {}", place.file)));
+        if is_same_server && place.file_number() >= server.binlog_start().file_number() {
+            return Ok(mismatch_with_evidence(format!(
+                "the server has no binlog file {}",
+                place.file
+            )));
         }
-        if is_same_server && saved.mark.last_file.is_some() && has_unpurged(server, &saved.base) {
-            return Ok(mismatch(format!(
+        if is_same_server && saved.mark.last_file.is_some() && has_unpurged_gtids(server, &saved.base) {
+            return Ok(mismatch_with_evidence(format!(
                 "the server has purged the binlog file {}, but not all transactions that tailpost had read by then",
                 place.file
             )));
         }
-        return mismatch_by_gtid(endpoint, server, saved).await;
+        return find_mismatch_by_gtid(endpoint, server, saved).await;
     };
     let is_short = file_end.pos < place.pos;
     let found = match &saved.mark.last_file {
         Some(file) => {
-            mismatch_by_mark(
+            find_mismatch_by_file_mark(
                 endpoint,
                 file,
                 saved.mark.last_transaction.as_ref().filter(|_| !is_short),
@@ -114,7 +122,7 @@ pub(crate) async fn compare(
             .await
         }
         None if is_short => Ok(None),
-        None => mismatch_by_position(endpoint, saved).await,
+        None => find_mismatch_by_position(endpoint, saved).await,
     };
     match found {
         Ok(None) if is_short => Ok(Some(BinlogMismatch {
@@ -133,7 +141,7 @@ pub(crate) async fn compare(
             Ok(match source.message.contains("GTID_MODE") {
                 // This is no mismatch: the server refuses to send transactions from before a change of `gtid_mode`.
                 true => None,
-                false => mismatch(format!(
+                false => mismatch_with_evidence(format!(
                     "the last transaction before {place} is missing from the binlog"
                 )),
             })
@@ -144,7 +152,7 @@ pub(crate) async fn compare(
 
 /// Whether the binlog starts exactly after the saved transactions, as after a restore. Then no transaction in it can be
 /// mistaken for a processed one.
-fn starts_after(server: &MysqlFacts, base: &MysqlBase) -> bool {
+fn binlog_starts_right_after(server: &MysqlFacts, base: &MysqlBase) -> bool {
     match (base, &server.gtids) {
         (MysqlBase::Gtids(done), LogGtids::Mysql { purged, .. }) => !done.is_empty() && done == purged,
         (MysqlBase::Mariadb(done), LogGtids::Mariadb { oldest, .. }) => !done.is_empty() && done == oldest,
@@ -153,7 +161,7 @@ fn starts_after(server: &MysqlFacts, base: &MysqlBase) -> bool {
 }
 
 /// Whether one of these GTIDs comes after the start of the server's binlog.
-fn has_unpurged(server: &MysqlFacts, base: &MysqlBase) -> bool {
+fn has_unpurged_gtids(server: &MysqlFacts, base: &MysqlBase) -> bool {
     match (base, &server.gtids) {
         (MysqlBase::Gtids(done), LogGtids::Mysql { purged, .. }) => !done.difference(purged).is_empty(),
         (MysqlBase::Mariadb(done), LogGtids::Mariadb { oldest, newest, .. }) => {
@@ -167,7 +175,7 @@ fn has_unpurged(server: &MysqlFacts, base: &MysqlBase) -> bool {
 }
 
 /// Checks the binlog file's creation time and the last transaction that was read against the values in the checkpoint.
-async fn mismatch_by_mark(
+async fn find_mismatch_by_file_mark(
     endpoint: &MysqlEndpoint,
     file: &FileMark,
     last: Option<&LastTransaction>,
@@ -177,13 +185,13 @@ async fn mismatch_by_mark(
         file: file.name.clone(),
         pos: last.map_or(BinlogCoordinates::FILE_START, |(_, start)| start),
     };
-    let mut reader = LogReader::at(endpoint, &place).await?;
+    let mut reader = LogReader::open_at(endpoint, &place).await?;
     if reader
-        .next()
+        .next_event()
         .await?
         .is_none_or(|(header, _)| header.timestamp != file.created)
     {
-        return Ok(mismatch(format!(
+        return Ok(mismatch_with_evidence(format!(
             "the binlog file {} has a different creation time than the checkpoint records",
             file.name
         )));
@@ -193,7 +201,7 @@ async fn mismatch_by_mark(
         Some(found) if (&found.id, found.commit_time_us, &found.start) == (&last.id, last.commit_time_us, &place) => {
             None
         }
-        _ => mismatch(format!(
+        _ => mismatch_with_evidence(format!(
             "the transaction {} that tailpost read at {place} is no longer there",
             last.id
         )),
@@ -202,7 +210,7 @@ async fn mismatch_by_mark(
 
 /// Finds the last transaction that was read by its GTID in another server's binlog, and compares the commit times. A
 /// replica preserves the commit time.
-async fn mismatch_by_gtid(
+async fn find_mismatch_by_gtid(
     endpoint: &MysqlEndpoint,
     server: &MysqlFacts,
     saved: &MysqlPosition,
@@ -234,12 +242,14 @@ async fn mismatch_by_gtid(
         }
         _ => return Ok(None),
     };
-    let mut reader = LogReader::after(endpoint, (&all_but_last, &server.oldest())).await?;
+    let mut reader = LogReader::open_after(endpoint, (&all_but_last, &server.binlog_start())).await?;
     match next_transaction(&mut reader).await {
-        Ok(Some(found)) if found.id == last.id && found.commit_time_us > last.commit_time_us => Ok(mismatch(format!(
-            "transaction {} has a later commit time on this server than when tailpost read it",
-            last.id
-        ))),
+        Ok(Some(found)) if found.id == last.id && found.commit_time_us > last.commit_time_us => {
+            Ok(mismatch_with_evidence(format!(
+                "transaction {} has a later commit time on this server than when tailpost read it",
+                last.id
+            )))
+        }
         // The binlog no longer contains that transaction, so there is nothing to compare.
         Err(MysqlError::Client(MysqlClientError::Server { source, .. })) if source.code == CANNOT_STREAM => Ok(None),
         other => other.map(|_| None),
@@ -247,12 +257,12 @@ async fn mismatch_by_gtid(
 }
 
 /// Checks that the saved file offset lies between a processed transaction and an unprocessed transaction.
-async fn mismatch_by_position(
+async fn find_mismatch_by_position(
     endpoint: &MysqlEndpoint,
     saved: &MysqlPosition,
 ) -> Result<Option<BinlogMismatch>, MysqlError> {
     let place = &saved.place;
-    let mut reader = LogReader::at(
+    let mut reader = LogReader::open_at(
         endpoint,
         &BinlogCoordinates {
             pos: BinlogCoordinates::FILE_START,
@@ -262,10 +272,10 @@ async fn mismatch_by_position(
     .await?;
     let (mut before, mut behind) = (None, None);
     let (mut is_between, mut is_prepared) = (false, false);
-    while let Some((header, event)) = reader.next().await? {
-        let is_behind = reader.place.log_place() > place.log_place();
+    while let Some((header, event)) = reader.next_event().await? {
+        let is_behind = reader.place.log_coordinates() > place.log_coordinates();
         is_between |= reader.place == *place;
-        match (reader.transaction(&header, &event), event) {
+        match (reader.transaction_started_by(&header, &event), event) {
             (Some(found), _) if is_behind => {
                 behind = Some(found.id);
                 break;
@@ -283,16 +293,16 @@ async fn mismatch_by_position(
     // located it.
     let Some(before) = before else { return Ok(None) };
     let fits = is_between
-        && (is_prepared || is_done(&saved.base, &before) != Some(false))
-        && behind.is_none_or(|behind| is_done(&saved.base, &behind) != Some(true));
-    Ok(mismatch(format!(
+        && (is_prepared || includes_transaction(&saved.base, &before) != Some(false))
+        && behind.is_none_or(|behind| includes_transaction(&saved.base, &behind) != Some(true));
+    Ok(mismatch_with_evidence(format!(
         "the transactions that the checkpoint covers do not end at {place}"
     ))
     .filter(|_| !fits))
 }
 
 /// Whether the position's GTIDs include the transaction. Returns `None` for a position without GTIDs.
-fn is_done(base: &MysqlBase, transaction: &TransactionId) -> Option<bool> {
+fn includes_transaction(base: &MysqlBase, transaction: &TransactionId) -> Option<bool> {
     match (base, transaction) {
         (MysqlBase::Gtids(done), TransactionId::Gtid(gtid)) => Some(done.contains(gtid)),
         (MysqlBase::Mariadb(done), TransactionId::Mariadb(gtid)) => Some(
@@ -304,8 +314,8 @@ fn is_done(base: &MysqlBase, transaction: &TransactionId) -> Option<bool> {
 }
 
 pub(crate) async fn next_transaction(reader: &mut LogReader) -> Result<Option<TransactionStart>, MysqlError> {
-    while let Some((header, event)) = reader.next().await? {
-        if let Some(transaction) = reader.transaction(&header, &event) {
+    while let Some((header, event)) = reader.next_event().await? {
+        if let Some(transaction) = reader.transaction_started_by(&header, &event) {
             return Ok(Some(transaction));
         }
     }

@@ -2,8 +2,8 @@
 
 use jiff::Timestamp;
 
-use super::identity::{compare, next_transaction};
-use super::setup::plan;
+use super::identity::{find_binlog_mismatch, next_transaction};
+use super::setup::plan_start;
 use crate::clients::mysql::client::MysqlClient;
 use crate::config::MysqlStart;
 use crate::model::position::{LogPosition, MysqlPosition, Position};
@@ -43,20 +43,22 @@ pub(crate) enum EarlierRun {
 
 impl BinlogClaimant<'_> {
     /// Refuses a checkpoint that is plainly another pipeline's, or another server's.
-    pub(crate) async fn refuse_foreign(
+    pub(crate) async fn refuse_foreign_checkpoint(
         self,
         client: &mut MysqlClient,
         saved: Position,
         word: OperatorWord,
     ) -> Result<(), MysqlError> {
-        let terms = self.identity.admit(None, Some(&saved), &EarlierRuns::default(), word)?;
-        let (LogPosition::Mysql(saved), OperatorWord::Nothing) = (saved.in_log(), terms.word) else {
+        let terms = self
+            .identity
+            .admit_pipeline(None, Some(&saved), &EarlierRuns::default(), word)?;
+        let (LogPosition::Mysql(saved), OperatorWord::Nothing) = (saved.log_position(), terms.word) else {
             return Ok(());
         };
-        let facts = MysqlFacts::ask(client).await?;
+        let facts = MysqlFacts::query(client).await?;
         match saved.server.is_same(&facts.identity) {
             true => Ok(()),
-            false => other_server(saved, &facts).map_or(Ok(()), Err),
+            false => other_server_error(saved, &facts).map_or(Ok(()), Err),
         }
     }
 
@@ -64,22 +66,22 @@ impl BinlogClaimant<'_> {
     ///
     /// # Errors
     /// The checkpoint is another pipeline's, or the pipeline has run before and cannot continue by itself.
-    pub(crate) async fn admit(
+    pub(crate) async fn admit_pipeline(
         self,
         from: Option<&Position>,
         marks: Vec<Mark>,
         word: OperatorWord,
     ) -> Result<BinlogAdmission, MysqlError> {
-        let mut runs = self.identity.sort(marks, None);
+        let mut runs = self.identity.classify_marks(marks, None);
         if !runs.own.is_empty() || !runs.alike.is_empty() {
             let mut client = self.endpoint.connect().await?;
-            let facts = MysqlFacts::ask(&mut client).await?;
-            runs.own = self.in_this_log(runs.own, &facts).await?;
-            let alike = self.in_this_log(runs.alike, &facts).await?;
-            runs.alike = self.drop_running_marks(alike, &mut client).await?;
+            let facts = MysqlFacts::query(&mut client).await?;
+            runs.own = self.drop_other_server_marks(runs.own, &facts).await?;
+            let alike = self.drop_other_server_marks(runs.alike, &facts).await?;
+            runs.alike = self.drop_running_pipeline_marks(alike, &mut client).await?;
             client.close().await;
         }
-        let terms = self.identity.admit(None, from, &runs, word)?;
+        let terms = self.identity.admit_pipeline(None, from, &runs, word)?;
         let resumable = runs.own.iter().find_map(|mark| {
             let checkpoint = mark.checkpoint.as_ref().filter(|checkpoint| checkpoint.can_resume)?;
             Some(EarlierRun::Continued {
@@ -87,8 +89,12 @@ impl BinlogClaimant<'_> {
                 place: mark.place.to_string(),
             })
         });
-        let gone = runs.own.first().map(|mark| self.identity.checkpoint_gone(mark));
-        let obstacle = gone.or_else(|| runs.alike.first().map(|mark| self.identity.renamed(mark)));
+        let gone = runs.own.first().map(|mark| self.identity.checkpoint_gone_error(mark));
+        let obstacle = gone.or_else(|| {
+            runs.alike
+                .first()
+                .map(|mark| self.identity.renamed_pipeline_error(mark))
+        });
         let earlier = match (terms.word, resumable, obstacle) {
             (_, None, None) => EarlierRun::None,
             (OperatorWord::FromSlot, ..) => EarlierRun::Skipped {
@@ -102,10 +108,10 @@ impl BinlogClaimant<'_> {
     }
 
     /// Drops the marks of other servers, such as those of a staging system with the same names.
-    async fn in_this_log(self, marks: Vec<Mark>, facts: &MysqlFacts) -> Result<Vec<Mark>, MysqlError> {
+    async fn drop_other_server_marks(self, marks: Vec<Mark>, facts: &MysqlFacts) -> Result<Vec<Mark>, MysqlError> {
         let mut kept = Vec::new();
         for mark in marks {
-            let counts = match mark.position().map(Position::in_log) {
+            let counts = match mark.position().map(Position::log_position) {
                 _ if self.identity.is_in_own_folder(&mark) => true,
                 None => true,
                 Some(LogPosition::Postgres(_)) => false,
@@ -115,7 +121,8 @@ impl BinlogClaimant<'_> {
                     true
                 }
                 Some(LogPosition::Mysql(saved)) => {
-                    other_server(saved, facts).is_none() && compare(self.endpoint, facts, saved).await?.is_none()
+                    other_server_error(saved, facts).is_none()
+                        && find_binlog_mismatch(self.endpoint, facts, saved).await?.is_none()
                 }
             };
             kept.extend(counts.then_some(mark));
@@ -124,11 +131,15 @@ impl BinlogClaimant<'_> {
     }
 
     /// Drops the marks of the pipelines that are reading these tables now.
-    async fn drop_running_marks(self, marks: Vec<Mark>, client: &mut MysqlClient) -> Result<Vec<Mark>, MysqlError> {
+    async fn drop_running_pipeline_marks(
+        self,
+        marks: Vec<Mark>,
+        client: &mut MysqlClient,
+    ) -> Result<Vec<Mark>, MysqlError> {
         let mut kept = Vec::new();
         for mark in marks {
             let lock = Lock::new(&mark.pipeline, Badge::new(&mark.pipeline, self.identity.scope()));
-            let holder = lock.holder(client).await?;
+            let holder = lock.query_holder(client).await?;
             let is_running = holder.is_some_and(|(_, holder)| !holder.is_other_pipeline());
             kept.extend((!is_running).then_some(mark));
         }
@@ -137,8 +148,8 @@ impl BinlogClaimant<'_> {
 }
 
 /// The error for a position with transactions or files that this server never had.
-fn other_server(saved: &MysqlPosition, facts: &MysqlFacts) -> Option<MysqlError> {
-    let planned = plan(
+fn other_server_error(saved: &MysqlPosition, facts: &MysqlFacts) -> Option<MysqlError> {
+    let planned = plan_start(
         Some(saved),
         facts,
         &MysqlStart::Earliest,
@@ -162,7 +173,7 @@ pub(crate) async fn first_start_notice(
     position: &MysqlPosition,
 ) -> String {
     let first_commit = async {
-        let mut reader = LogReader::after(endpoint, position.begin()).await.ok()?;
+        let mut reader = LogReader::open_after(endpoint, position.stream_start()).await.ok()?;
         let first = next_transaction(&mut reader).await.ok()??;
         Timestamp::from_microsecond(first.commit_time_us).ok()
     };

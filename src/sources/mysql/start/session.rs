@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::identity;
 use super::ownership::BinlogClaimant;
-use super::setup::{plan, plan_in_other_log};
+use super::setup::{plan_in_other_log, plan_start};
 use crate::clients::mysql::MysqlClientError;
 use crate::clients::mysql::client::{MysqlClient, StartedDump};
 use crate::clients::password::MYSQL_ACCESS_DENIED;
@@ -18,14 +18,14 @@ use crate::sources::capture::CaptureComparison;
 use crate::sources::mysql::assemble::GtidSwitch;
 use crate::sources::mysql::connection::dump;
 use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
-use crate::sources::mysql::connection::server::{Flavor, MysqlFacts, check_event_at, gtids_at};
+use crate::sources::mysql::connection::server::{Flavor, MysqlFacts, check_event_at, query_gtids_at};
 use crate::sources::mysql::error::MysqlError;
 use crate::sources::mysql::history::Seed;
 use crate::sources::mysql::history::schema::SchemaConnection;
 use crate::sources::mysql::monitor;
 use crate::sources::mysql::monitor::coverage::{self, ListedTable};
 use crate::sources::mysql::monitor::lock::{HeldLock, Lock};
-use crate::sources::mysql::sql::ddl::folded;
+use crate::sources::mysql::sql::ddl::fold_name_case;
 use crate::sources::{LogChannel, OperatorWord, PipelineIdentity, SourceOptions};
 use crate::stores::marks::NoteKind;
 
@@ -65,28 +65,31 @@ pub(crate) struct Locked {
 /// # Errors
 /// Returns [`MysqlError::InUse`] if another instance holds the lock. A foreign checkpoint is refused before the lock is
 /// taken, because its own pipeline needs that lock.
-pub(crate) async fn lock(
+pub(crate) async fn connect_and_lock(
     config: &config::Mysql,
     identity: &PipelineIdentity,
     word: OperatorWord,
     log: &LogChannel,
 ) -> Result<Locked, MysqlError> {
-    let (endpoint, mut client) = MysqlEndpoint::find(&config.dsn, config.galera_node.as_deref()).await?;
+    let (endpoint, mut client) =
+        MysqlEndpoint::connect_to_first_usable(&config.dsn, config.galera_node.as_deref()).await?;
     let claimant = BinlogClaimant {
         identity,
         endpoint: &endpoint,
     };
     let asking = &mut client;
     identity
-        .glance(log, move |saved| claimant.refuse_foreign(asking, saved, word))
+        .precheck_shared_checkpoint(log, move |saved| {
+            claimant.refuse_foreign_checkpoint(asking, saved, word)
+        })
         .await?;
-    let held = Lock::of(identity)
-        .take(client, identity, identity.has_checkpoint(log))
+    let held = Lock::for_pipeline(identity)
+        .acquire(client, identity, identity.has_checkpoint(log))
         .await;
     // If this instance finds no checkpoint at its take-over, it must not skip to the end of the binlog.
     let is_taken = matches!(held, Err(MysqlError::InUse { .. } | MysqlError::LockBusy { .. }));
     if is_taken && config.start == MysqlStart::Latest {
-        identity.remember(NoteKind::StoodBy, "another instance of this pipeline has run");
+        identity.write_note(NoteKind::StoodBy, "another instance of this pipeline has run");
     }
     Ok(Locked { held: held?, endpoint })
 }
@@ -94,7 +97,7 @@ pub(crate) async fn lock(
 /// Decides the start position and starts the binlog stream.
 ///
 /// `refused` is the server's error from the previous attempt, if the operator accepted such a gap with `--accept-gap`.
-pub(crate) async fn open(
+pub(crate) async fn open_binlog_stream(
     config: &config::Mysql,
     locked: Locked,
     from: Option<&MysqlPosition>,
@@ -105,13 +108,13 @@ pub(crate) async fn open(
     let control = &mut held.client;
     // Query the server only after reading the checkpoint. The previous instance may have saved a position that is newer
     // than an earlier answer.
-    let facts = MysqlFacts::ask(control).await?;
+    let facts = MysqlFacts::query(control).await?;
     if !options.again {
-        check_format(config, &facts)?;
+        check_binlog_format(config, &facts)?;
     }
     let fresh = from.is_none() || options.word == OperatorWord::FromSlot;
     if fresh && config.start != MysqlStart::Earliest {
-        warn_of_prepared(control).await;
+        warn_of_prepared_xa(control).await;
     }
     let start_place = match &config.start {
         MysqlStart::File { file, position } if fresh => Some(BinlogCoordinates {
@@ -121,17 +124,20 @@ pub(crate) async fn open(
         _ => None,
     };
     let mismatch = match from.filter(|_| !fresh) {
-        Some(saved) => held.keep_during(identity::compare(&endpoint, &facts, saved)).await??,
+        Some(saved) => {
+            held.keep_alive_during(identity::find_binlog_mismatch(&endpoint, &facts, saved))
+                .await??
+        }
         None => None,
     };
     let unread_from = mismatch.as_ref().and_then(|mismatch| mismatch.unread_from.as_ref());
     let start_gtids = match (start_place.as_ref().or(unread_from), facts.flavor) {
-        (Some(place), Flavor::Mariadb) => gtids_at(&mut held.client, place).await?,
+        (Some(place), Flavor::Mariadb) => query_gtids_at(&mut held.client, place).await?,
         _ => None,
     };
     let mut plan = match from.zip(mismatch) {
         Some((saved, mismatch)) => plan_in_other_log(saved, &facts, mismatch, start_gtids.as_ref(), options.word)?,
-        None => plan(from, &facts, &config.start, start_gtids.as_ref(), options.word, refused)?,
+        None => plan_start(from, &facts, &config.start, start_gtids.as_ref(), options.word, refused)?,
     };
     plan.position.mark.galera_node = config.galera_node.as_deref().map(Into::into);
     let control = &mut held.client;
@@ -139,31 +145,37 @@ pub(crate) async fn open(
         check_event_at(control, place).await?;
     }
     let gtid_switch = match (&plan.position.base, facts.flavor) {
-        (MysqlBase::File(_), Flavor::Mysql) => monitor::gtid_switch(control).await?,
+        (MysqlBase::File(_), Flavor::Mysql) => monitor::query_gtid_switch(control).await?,
         _ => None,
     };
-    let (comparison, tables) = coverage::compare(control, config, &facts.variables).await?;
+    let (comparison, tables) = coverage::check_selected_tables(control, config, &facts.variables).await?;
     let seeds = match facts.variables.logs_column_names() {
         true => None,
         false => Some(
-            held.keep_during(seeds(&endpoint, tables, &plan.position, facts.variables.name_case()))
-                .await??,
+            held.keep_alive_during(query_seed_definitions(
+                &endpoint,
+                tables,
+                &plan.position,
+                facts.variables.name_case(),
+            ))
+            .await??,
         ),
     };
     let mut replication = endpoint.connect().await?;
-    for statement in dump::settings(facts.flavor, plan.position.begin().0, options.stall_timeout) {
+    for statement in dump::session_setup_statements(facts.flavor, plan.position.stream_start().0, options.stall_timeout)
+    {
         replication
             .query("prepare the connection for reading the binlog", &statement)
             .await?;
     }
-    register(&mut replication, config.server_id).await?;
-    let command = dump::command(config.server_id, plan.position.begin());
-    let started = replication.start(&command).await?;
+    register_as_replica(&mut replication, config.server_id).await?;
+    let command = dump::start_dump_command(config.server_id, plan.position.stream_start());
+    let started = replication.start_binlog_dump(&command).await?;
     Ok(MysqlConnection {
         held,
         started,
         endpoint,
-        log_end: facts.end(),
+        log_end: facts.binlog_end(),
         facts,
         position: plan.position,
         gap: plan.gap,
@@ -174,7 +186,7 @@ pub(crate) async fn open(
 }
 
 /// Queries the definitions of the selected tables whose columns are not in the position yet, outboxes first.
-async fn seeds(
+async fn query_seed_definitions(
     endpoint: &MysqlEndpoint,
     mut tables: Vec<ListedTable>,
     position: &MysqlPosition,
@@ -184,7 +196,7 @@ async fn seeds(
     let names = tables
         .iter()
         .take(MAX_SEEDS)
-        .map(|table| folded(&table.full_name(), case));
+        .map(|table| fold_name_case(&table.full_name(), case));
     let names: BTreeSet<_> = names
         .filter(|name| position.tables.as_ref().is_none_or(|kept| !kept.contains_key(name)))
         .collect();
@@ -192,7 +204,7 @@ async fn seeds(
         return Ok(Vec::new());
     }
     let mut catalog = SchemaConnection::connect(endpoint).await?;
-    let snapshot = catalog.snapshot(&names).await?;
+    let snapshot = catalog.snapshot_tables(&names).await?;
     catalog.close().await;
     let seeds = snapshot.tables.into_iter().map(|(name, present)| Seed {
         name,
@@ -207,9 +219,9 @@ async fn seeds(
 ///
 /// # Errors
 /// Fails if the user may not replicate, or if the command fails for another reason.
-pub(crate) async fn register(client: &mut MysqlClient, server_id: u32) -> Result<(), MysqlError> {
+pub(crate) async fn register_as_replica(client: &mut MysqlClient, server_id: u32) -> Result<(), MysqlError> {
     let registered = client
-        .simple_command("register as a replica", &dump::register(server_id))
+        .run_simple_command("register as a replica", &dump::register_replica_command(server_id))
         .await;
     registered.map_err(|error| match error {
         // Here "access denied" does not mean a failed login. It means that the replication privilege is missing.
@@ -223,7 +235,7 @@ pub(crate) async fn register(client: &mut MysqlClient, server_id: u32) -> Result
 
 /// Checks that the server's global binlog format settings are usable. Applications can override them per connection, so
 /// each row is checked too.
-fn check_format(config: &config::Mysql, facts: &MysqlFacts) -> Result<(), MysqlError> {
+fn check_binlog_format(config: &config::Mysql, facts: &MysqlFacts) -> Result<(), MysqlError> {
     // `binlog_format` is deprecated. A server without this setting supports only row format.
     if let Some(found) = facts.variables.get("binlog_format").filter(|format| *format != "ROW") {
         return Err(MysqlError::BinlogFormat {
@@ -232,7 +244,7 @@ fn check_format(config: &config::Mysql, facts: &MysqlFacts) -> Result<(), MysqlE
         });
     }
     match facts.variables.get("binlog_row_image") {
-        Some(found) if !is_whole(found) && !config.outbox.is_empty() => Err(MysqlError::RowImage {
+        Some(found) if !is_full_row_image(found) && !config.outbox.is_empty() => Err(MysqlError::RowImage {
             found: found.to_owned(),
             hosting: facts.variables.hosting(),
         }),
@@ -242,13 +254,13 @@ fn check_format(config: &config::Mysql, facts: &MysqlFacts) -> Result<(), MysqlE
 
 /// Whether this `binlog_row_image` gives all columns of a new row. MariaDB's FULL_NODUP omits only columns that an
 /// UPDATE did not change, and the old row has those.
-pub(crate) fn is_whole(row_image: &str) -> bool {
+pub(crate) fn is_full_row_image(row_image: &str) -> bool {
     matches!(row_image, "FULL" | "FULL_NODUP")
 }
 
 /// Warns about XA transactions that are already prepared. Their rows were logged at XA PREPARE, so a start later in the
 /// binlog misses them even if they commit afterwards.
-async fn warn_of_prepared(client: &mut MysqlClient) {
+async fn warn_of_prepared_xa(client: &mut MysqlClient) {
     match client.query("list prepared XA transactions", "XA RECOVER").await {
         Ok(prepared) if !prepared.is_empty() => tracing::warn!(
             transactions = prepared.len(),

@@ -129,7 +129,7 @@ pub(super) struct BinlogStreamOptions {
 
 impl BinlogStreamOptions {
     /// Logs that streaming has started and updates the pipeline's status.
-    fn announce(&self, log: &LogChannel) {
+    fn report_stream_started(&self, log: &LogChannel) {
         tracing::info!(
             server = self.server,
             position = %self.from,
@@ -143,9 +143,9 @@ impl BinlogStreamOptions {
                 position = %self.from,
                 "a gap was accepted by the operator; events before this position may be missing"
             );
-            log.view.gap_accepted();
+            log.view.record_accepted_gap();
         }
-        log.view.streaming();
+        log.view.record_stream_start();
     }
 }
 
@@ -182,13 +182,13 @@ impl BinlogStream {
         let end = 'stream: loop {
             // If an event cannot be parsed, send the events before it to the relay first, and return the error
             // afterwards.
-            let parsed = self.parse(options);
-            if !self.begun && self.assembler.has_begun() {
+            let parsed = self.process_buffered_events(options);
+            if !self.begun && self.assembler.has_stream_begun() {
                 self.begun = true;
-                options.announce(log);
+                options.report_stream_started(log);
             }
-            self.report_news(log, options);
-            while let Some(batch) = self.assembler.take_batch(self.pace.is_high()) {
+            self.report_table_changes(log, options);
+            while let Some(batch) = self.assembler.take_batch(self.pace.is_rate_high()) {
                 match self.hand_over_committed(batch, log, &mut watched, options).await? {
                     BinlogHandOver::Done => {}
                     BinlogHandOver::Stopped => break 'stream BinlogStreamEnd::Stopped,
@@ -214,10 +214,10 @@ impl BinlogStream {
                 tokio::select! {
                     biased; // a stop cancels the table lookup; the next start reads the rows again
                     () = log.stop.cancelled() => break BinlogStreamEnd::Stopped,
-                    described = Box::pin(self.describe(table, options)) => described?,
+                    described = Box::pin(self.look_up_unknown_table(table, options)) => described?,
                 }
                 self.heard = Instant::now();
-                self.progress.excuse(self.heard);
+                self.progress.restart_timeout(self.heard);
                 continue;
             }
             if more {
@@ -233,17 +233,17 @@ impl BinlogStream {
             tokio::select! {
                 biased; // check for a stop, a lost lock and timeouts before reading more data
                 () = log.stop.cancelled() => break BinlogStreamEnd::Stopped,
-                () = watched.changed() => {
-                    watched.lock().is_sure()?;
+                () = watched.wait_for_observation() => {
+                    watched.lock_view().is_certainly_held()?;
                     self.assembler.plan_gtid_switch(watched.gtid_switch());
                 }
                 _ = self.timer.tick() => {
-                    self.check_silence()?;
-                    self.watch_progress(&watched, log)?;
+                    self.check_silence_timeout()?;
+                    self.check_progress(&watched, log)?;
                 }
-                read = read(&mut self.transport, &mut self.buffer, &self.pace, log.batches.backlog_bytes()) => {
+                read = read_from_socket(&mut self.transport, &mut self.buffer, &self.pace, log.batches.backlog_batch_bytes()) => {
                     self.heard = Instant::now();
-                    self.pace.read(read?, self.buffer.len() == self.buffer.capacity(), self.heard);
+                    self.pace.record_read(read?, self.buffer.len() == self.buffer.capacity(), self.heard);
                 }
             }
         };
@@ -256,12 +256,15 @@ impl BinlogStream {
 
     /// Whether the stream is between two transactions, at or after the end position in `options`.
     fn has_reached_end(&self, options: &BinlogStreamOptions) -> bool {
-        let place = self.assembler.place().log_place();
-        let reached = options.until.as_ref().is_some_and(|until| place >= until.log_place());
-        reached && self.begun && self.assembler.is_between()
+        let place = self.assembler.current_coordinates().log_coordinates();
+        let reached = options
+            .until
+            .as_ref()
+            .is_some_and(|until| place >= until.log_coordinates());
+        reached && self.begun && self.assembler.is_between_transactions()
     }
 
-    fn check_silence(&self) -> Result<(), MysqlError> {
+    fn check_silence_timeout(&self) -> Result<(), MysqlError> {
         let silence = self.heard.elapsed();
         match silence >= if self.begun { SILENCE } else { SEARCH } {
             true => Err(MysqlError::Client(MysqlClientError::Silent { silence })),
@@ -269,28 +272,32 @@ impl BinlogStream {
         }
     }
 
-    fn report_news(&mut self, log: &LogChannel, options: &BinlogStreamOptions) {
-        let news = self.assembler.take_news();
+    fn report_table_changes(&mut self, log: &LogChannel, options: &BinlogStreamOptions) {
+        let news = self.assembler.take_table_news();
         if news.has_ddl {
             options.ddl_seen.notify_one();
         }
         for renamed in news.renamed {
-            options.report.written_after_rename(&log.view, renamed);
+            options.report.report_write_after_rename(&log.view, renamed);
         }
     }
 
-    async fn describe(&mut self, table: UnknownTable, options: &BinlogStreamOptions) -> Result<(), MysqlError> {
+    async fn look_up_unknown_table(
+        &mut self,
+        table: UnknownTable,
+        options: &BinlogStreamOptions,
+    ) -> Result<(), MysqlError> {
         match table {
             UnknownTable::Types { id, name } => self
                 .assembler
-                .describe(id, schema::describe(&options.endpoint, &name).await?),
+                .apply_table_description(id, schema::describe_table(&options.endpoint, &name).await?),
             UnknownTable::Counter { name } => {
-                let id_restarts = auto_increment::id_restarts(&options.endpoint, &name).await?;
-                self.assembler.describe_counter(name, id_restarts)
+                let id_restarts = auto_increment::has_restarting_id(&options.endpoint, &name).await?;
+                self.assembler.apply_counter_answer(name, id_restarts)
             }
             UnknownTable::Names { asked, kept } => self
                 .assembler
-                .name_columns(&asked, self.resolver.resolve(&asked, kept).await?),
+                .apply_column_names(&asked, self.resolver.resolve_columns(&asked, kept).await?),
         }
     }
 
@@ -304,9 +311,9 @@ impl BinlogStream {
         options: &BinlogStreamOptions,
     ) -> Result<BinlogHandOver, MysqlError> {
         let (since, mut pause) = (Instant::now(), None);
-        while let Some(wait_point) = watched.wait_point().filter(|_| !self.gate.passes(&batch)) {
-            if let Some(committed) = self.gate.split(&mut batch) {
-                match self.hand_over(committed, log, watched, options).await? {
+        while let Some(wait_point) = watched.wait_point().filter(|_| !self.gate.is_batch_committed(&batch)) {
+            if let Some(committed) = self.gate.split_off_committed(&mut batch) {
+                match self.hand_over_batch(committed, log, watched, options).await? {
                     BinlogHandOver::Done => {}
                     ended => return Ok(ended),
                 }
@@ -315,50 +322,53 @@ impl BinlogStream {
                 let reason = "a transaction waits for a semi-synchronous replica, so its events cannot be published yet. Remedy: \
                      bring that replica back online";
                 self.troubled = true;
-                if log.view.trouble(Some(reason.to_owned())) {
+                if log.view.set_trouble(Some(reason.to_owned())) {
                     tracing::warn!("{reason}");
                 }
             }
-            let (has_gtids, read) = (!self.assembler.is_by_file(), self.assembler.place().log_place());
+            let (has_gtids, read) = (
+                !self.assembler.uses_file_position(),
+                self.assembler.current_coordinates().log_coordinates(),
+            );
             let asking = Box::pin(async {
                 if let Some(pause) = pause {
                     sleep(pause).await;
                 }
-                self.gate.refresh(wait_point, has_gtids, read).await
+                self.gate.refresh_committed(wait_point, has_gtids, read).await
             });
             match log.stop.run_until_cancelled(asking).await {
                 Some(asked) => asked?,
                 None => return Ok(BinlogHandOver::Stopped),
             }
             pause = Some(pause.map_or(*COMMIT_POLL.start(), |pause| (pause * 2).min(*COMMIT_POLL.end())));
-            watched.lock().is_sure()?;
-            self.progress.excuse(Instant::now());
+            watched.lock_view().is_certainly_held()?;
+            self.progress.restart_timeout(Instant::now());
         }
-        self.hand_over(batch, log, watched, options).await
+        self.hand_over_batch(batch, log, watched, options).await
     }
 
     /// Fails if the server's binlog has kept growing while this stream received none of it.
-    fn watch_progress(&mut self, watched: &Watched, log: &LogChannel) -> Result<(), MysqlError> {
+    fn check_progress(&mut self, watched: &Watched, log: &LogChannel) -> Result<(), MysqlError> {
         // No progress is expected while the server still searches for the start position.
         if !self.begun {
             return Ok(());
         }
         let reached = ReadProgress {
-            place: self.assembler.place().log_place(),
+            place: self.assembler.current_coordinates().log_coordinates(),
             part: self.buffer.len() + self.large.as_ref().map_or(0, |large| large.rest),
         };
-        if let Some(waited) = self.progress.look(Instant::now(), reached, watched.log_end()) {
+        if let Some(waited) = self.progress.detect_stall(Instant::now(), reached, watched.log_end()) {
             let error = MysqlError::NoProgress {
-                place: self.assembler.place().clone(),
+                place: self.assembler.current_coordinates().clone(),
                 waited,
             };
             // A reconnect may not help, so keep the problem in the pipeline's status until reading advances.
-            log.view.trouble(Some(error.to_string()));
+            log.view.set_trouble(Some(error.to_string()));
             return Err(error);
         }
-        if self.troubled && self.progress.is_made() {
+        if self.troubled && self.progress.has_progressed() {
             self.troubled = false;
-            if log.view.trouble(None) {
+            if log.view.set_trouble(None) {
                 tracing::info!("replication resumed");
             }
         }
@@ -366,7 +376,7 @@ impl BinlogStream {
     }
 
     /// Sends a batch to the relay once there is room and we certainly hold the lock. Gives up after the stall timeout.
-    async fn hand_over(
+    async fn hand_over_batch(
         &mut self,
         batch: LogBatch,
         log: &mut LogChannel,
@@ -374,23 +384,23 @@ impl BinlogStream {
         options: &BinlogStreamOptions,
     ) -> Result<BinlogHandOver, MysqlError> {
         let since = Instant::now();
-        let lock = watched.lock();
+        let lock = watched.lock_view();
         let mut batch = Some(batch);
         let error = loop {
             if batch.is_none() {
                 // We did not read while waiting, so restart the timeout for the server's silence.
                 self.heard = Instant::now();
                 if since.elapsed() >= TICK {
-                    self.progress.excuse(self.heard);
+                    self.progress.restart_timeout(self.heard);
                 }
                 return Ok(BinlogHandOver::Done);
             }
-            let sure = lock.is_sure()?;
+            let sure = lock.is_certainly_held()?;
             tokio::select! {
                 biased; // check for a stop first, then for a lost lock, then for room in the channel
                 () = log.stop.cancelled() => return Ok(BinlogHandOver::Stopped),
-                () = watched.changed() => {}
-                () = lock.hand_over(&mut batch, &mut log.batches), if sure => {}
+                () = watched.wait_for_observation() => {}
+                () = lock.send_batch_if_held(&mut batch, &mut log.batches), if sure => {}
                 _ = self.timer.tick() => {
                     if since.elapsed() >= options.stall_timeout {
                         break Box::new(MysqlError::Stalled {
@@ -413,16 +423,16 @@ impl BinlogStream {
         watched: &mut Watched,
     ) -> Result<BinlogStreamEnd, MysqlError> {
         tracing::warn!(error = %error, "database connection closed until there is room in the in-flight window");
-        log.view.waiting(error.to_string());
+        log.view.set_waiting(error.to_string());
         drop(self);
-        let lock = watched.lock();
+        let lock = watched.lock_view();
         while batch.is_some() {
-            let sure = lock.is_sure()?;
+            let sure = lock.is_certainly_held()?;
             tokio::select! {
                 biased; // a stop or a lost lock ends the wait; the next session reads the batch again
                 () = log.stop.cancelled() => break,
-                () = watched.changed() => {}
-                () = lock.hand_over(&mut batch, &mut log.batches), if sure => {}
+                () = watched.wait_for_observation() => {}
+                () = lock.send_batch_if_held(&mut batch, &mut log.batches), if sure => {}
             }
         }
         Err(error)
@@ -443,7 +453,7 @@ enum BinlogHandOver {
 
 /// Reads from the socket into the buffer. `busy_chunk` is the size of a read during a backlog. Cancel safe: all
 /// received bytes are in the buffer.
-async fn read(
+async fn read_from_socket(
     transport: &mut Transport,
     buffer: &mut BytesMut,
     pace: &Pace,
@@ -455,8 +465,8 @@ async fn read(
             source,
         })
     };
-    if pace.gathers() {
-        transport.gather().await.map_err(reading)?;
+    if pace.should_delay_read() {
+        transport.pause_to_batch_reads().await.map_err(reading)?;
     }
     let missing = payload_len(buffer)
         .map_or(0, |length| (HEADER_BYTES + length).saturating_sub(buffer.len()))

@@ -37,7 +37,7 @@ impl Pace {
     }
 
     /// Records one read from the socket. `filled` means that the read filled the buffer.
-    pub(crate) fn read(&mut self, bytes: usize, filled: bool, now: Instant) {
+    pub(crate) fn record_read(&mut self, bytes: usize, filled: bool, now: Instant) {
         self.last_read = bytes;
         self.filled = filled;
         self.bytes = self.bytes.saturating_add(bytes);
@@ -50,13 +50,13 @@ impl Pace {
     }
 
     /// Whether the data rate was high throughout the last measuring window.
-    pub(crate) fn is_high(&self) -> bool {
+    pub(crate) fn is_rate_high(&self) -> bool {
         self.is_high
     }
 
     /// Whether to let data accumulate in the socket before the next read. This is not needed if the last read filled
     /// the buffer, because data is already waiting.
-    pub(crate) fn gathers(&self) -> bool {
+    pub(crate) fn should_delay_read(&self) -> bool {
         self.is_busy() && !self.filled
     }
 
@@ -75,17 +75,17 @@ mod tests {
         let begun = Instant::now();
         let after = |micros| begun + Duration::from_micros(micros);
         let mut pace = Pace::new(begun);
-        (1..=100).for_each(|read| pace.read(400, false, after(read * 1000)));
+        (1..=100).for_each(|read| pace.record_read(400, false, after(read * 1000)));
         assert!(!pace.is_busy(), "a thousand a second");
-        (1..=100).for_each(|read| pace.read(400, false, after(100_000 + read * 40)));
+        (1..=100).for_each(|read| pace.record_read(400, false, after(100_000 + read * 40)));
         assert!(pace.is_busy(), "twenty-five a millisecond");
-        pace.read(400, false, after(200_000));
+        pace.record_read(400, false, after(200_000));
         assert!(!pace.is_busy(), "a pause");
-        pace.read(BACKLOG_READ, false, after(201_000));
+        pace.record_read(BACKLOG_READ, false, after(201_000));
         assert!(pace.is_busy(), "one read that found much");
-        assert!(!pace.is_high(), "a single one");
-        assert!(pace.gathers());
-        pace.read(BACKLOG_READ, true, after(202_000));
-        assert!(pace.is_busy() && !pace.gathers(), "more is there already");
+        assert!(!pace.is_rate_high(), "a single one");
+        assert!(pace.should_delay_read());
+        pace.record_read(BACKLOG_READ, true, after(202_000));
+        assert!(pace.is_busy() && !pace.should_delay_read(), "more is there already");
     }
 }

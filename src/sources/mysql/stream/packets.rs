@@ -6,26 +6,26 @@ use super::{BinlogStream, BinlogStreamOptions, HEAD_BYTES, LargeEventReader, MAX
 use crate::clients::mysql::MysqlClientError;
 use crate::clients::mysql::packet::{HEADER_BYTES, MAX_PAYLOAD, payload_len};
 use crate::sources::mysql::binlog::EventHeader;
-use crate::sources::mysql::connection::refusal::refusal;
+use crate::sources::mysql::connection::refusal::error_from_packet;
 use crate::sources::mysql::error::MysqlError;
 
 impl BinlogStream {
     /// Processes the complete events in the buffer until a batch is full or the reader must pause. Returns `true` if
     /// more events may be buffered.
-    pub(super) fn parse(&mut self, options: &BinlogStreamOptions) -> Result<bool, MysqlError> {
+    pub(super) fn process_buffered_events(&mut self, options: &BinlogStreamOptions) -> Result<bool, MysqlError> {
         let before = self.assembler.bytes_read();
         loop {
-            let full = self.assembler.is_full();
+            let full = self.assembler.is_batch_full();
             let read = self.assembler.bytes_read().wrapping_sub(before);
             if full || read >= TURN_BYTES || self.assembler.unknown_table().is_some() {
                 return Ok(true);
             }
-            if self.assembler.advance()? {
+            if self.assembler.process_next_part()? {
                 continue;
             }
             let goes_on = match self.large.is_some() {
-                true => self.take_large()?,
-                false => self.take_packet(options)?,
+                true => self.continue_large_event()?,
+                false => self.process_next_packet(options)?,
             };
             if !goes_on {
                 return Ok(false);
@@ -34,31 +34,31 @@ impl BinlogStream {
     }
 
     /// Processes the first packet in the buffer. Returns `false` if it has not fully arrived yet.
-    fn take_packet(&mut self, options: &BinlogStreamOptions) -> Result<bool, MysqlError> {
+    fn process_next_packet(&mut self, options: &BinlogStreamOptions) -> Result<bool, MysqlError> {
         let Some(length) = payload_len(&self.buffer) else {
             return Ok(false);
         };
         let here = self.buffer.len() - HEADER_BYTES;
         if length > WHOLE_PACKET && here < length {
-            return self.begin_large(length, options);
+            return self.begin_large_event(length, options);
         }
         if here < length {
             return Ok(false);
         }
         if length == MAX_PAYLOAD || length as u64 > self.message_limit {
-            return self.begin_large(length, options);
+            return self.begin_large_event(length, options);
         }
         self.buffer.advance(HEADER_BYTES);
         let packet = self.buffer.split_to(length).freeze();
         match packet.first() {
-            Some(0x00) => self.assembler.apply(packet.slice(1..))?,
-            _ => return Err(refusal(&packet, options)),
+            Some(0x00) => self.assembler.apply_raw_event(packet.slice(1..))?,
+            _ => return Err(error_from_packet(&packet, options)),
         }
         Ok(true)
     }
 
     /// Decides from the first bytes of a large event whether to buffer it whole or process it in pieces.
-    fn begin_large(&mut self, length: usize, options: &BinlogStreamOptions) -> Result<bool, MysqlError> {
+    fn begin_large_event(&mut self, length: usize, options: &BinlogStreamOptions) -> Result<bool, MysqlError> {
         let Some(start) = self.buffer.get(HEADER_BYTES..) else {
             return Ok(false);
         };
@@ -69,10 +69,10 @@ impl BinlogStream {
         let head = Bytes::copy_from_slice(start.get(..HEAD_BYTES.min(start.len())).unwrap_or_default());
         if head.first() != Some(&0x00) {
             // The packet is not an event. It is probably malformed, because error packets are small.
-            return Err(refusal(&head, options));
+            return Err(error_from_packet(&head, options));
         }
         let event = head.slice(1..);
-        let kept = self.assembler.wants(&event, MAX_COMMENT)?;
+        let kept = self.assembler.decide_event_buffering(&event, MAX_COMMENT)?;
         self.buffer.advance(HEADER_BYTES + 1);
         self.large = Some(LargeEventReader {
             kept: kept.then(BytesMut::new),
@@ -84,7 +84,7 @@ impl BinlogStream {
     }
 
     /// Processes the bytes of a large event that have arrived. Returns `false` if more bytes are needed.
-    fn take_large(&mut self) -> Result<bool, MysqlError> {
+    fn continue_large_event(&mut self) -> Result<bool, MysqlError> {
         let Some(large) = &mut self.large else {
             return Ok(true);
         };
@@ -98,7 +98,7 @@ impl BinlogStream {
                 }));
             }
         } else {
-            self.assembler.feed(&piece);
+            self.assembler.feed_large_event(&piece);
         }
         if large.rest > 0 {
             // Let the assembler process each piece before more is read.
@@ -115,7 +115,7 @@ impl BinlogStream {
         }
         let kept = self.large.take().and_then(|large| large.kept);
         if let Some(event) = kept {
-            self.assembler.apply(event.freeze())?;
+            self.assembler.apply_raw_event(event.freeze())?;
         } else if self.assembler.is_inside_event() {
             return Err(MysqlError::Client(MysqlClientError::Malformed {
                 expected: "a binlog event that is not shorter than the size in its header",

@@ -58,7 +58,7 @@ impl BinlogProgress {
     }
 
     /// Whether reading was seen to advance or to reach the end of the binlog.
-    pub(crate) fn is_made(&self) -> bool {
+    pub(crate) fn has_progressed(&self) -> bool {
         self.made
     }
 
@@ -66,11 +66,16 @@ impl BinlogProgress {
     /// nothing arrived, returns that duration.
     ///
     /// Call this about once a second.
-    pub(crate) fn look(&mut self, now: Instant, reached: ReadProgress, end: Option<LogEnd>) -> Option<Duration> {
+    pub(crate) fn detect_stall(
+        &mut self,
+        now: Instant,
+        reached: ReadProgress,
+        end: Option<LogEnd>,
+    ) -> Option<Duration> {
         let awake = now.saturating_duration_since(self.looked).min(LONGEST);
         self.looked = now;
         if self.reached != Some(reached) {
-            self.excuse(now);
+            self.restart_timeout(now);
             self.made |= self.reached.is_some();
             self.reached = Some(reached);
             return None;
@@ -86,7 +91,7 @@ impl BinlogProgress {
     }
 
     /// Restarts the timeout, because tailpost itself delayed the reading.
-    pub(crate) fn excuse(&mut self, now: Instant) {
+    pub(crate) fn restart_timeout(&mut self, now: Instant) {
         self.since = now;
         self.end = None;
         self.unread = Duration::ZERO;
@@ -125,7 +130,7 @@ mod tests {
             while self.seconds < until {
                 self.seconds += 1;
                 let (reached, end) = (at(read(self.seconds), 0), end_at(end(self.seconds), self.now()));
-                if self.progress.look(self.now(), reached, Some(end)).is_some() {
+                if self.progress.detect_stall(self.now(), reached, Some(end)).is_some() {
                     return Some(self.seconds);
                 }
             }
@@ -181,7 +186,7 @@ mod tests {
             watch.seconds += 1;
             let reached = at(100, usize::try_from(watch.seconds).unwrap());
             let end = end_at(1000 + watch.seconds, watch.now());
-            assert_eq!(watch.progress.look(watch.now(), reached, Some(end)), None);
+            assert_eq!(watch.progress.detect_stall(watch.now(), reached, Some(end)), None);
         }
     }
 
@@ -190,7 +195,7 @@ mod tests {
         let made = |read: fn(u64) -> u64| {
             let mut watch = Watch::new();
             watch.stalls(read, |_| 300);
-            watch.progress.is_made()
+            watch.progress.has_progressed()
         };
         assert!(!made(|_| 100), "where it began is no progress");
         assert!(made(|_| 300));
@@ -202,7 +207,7 @@ mod tests {
         let mut watch = Watch::new();
         let old = end_at(50, watch.now());
         watch.seconds += 1;
-        assert_eq!(watch.progress.look(watch.now(), at(100, 0), Some(old)), None);
+        assert_eq!(watch.progress.detect_stall(watch.now(), at(100, 0), Some(old)), None);
         // The next listing shows where the log really ended.
         assert_eq!(watch.stalls(|_| 100, |_| 100), None);
     }
@@ -211,14 +216,14 @@ mod tests {
     fn backpressure_and_a_suspended_process_do_not_count_as_a_stall() {
         let mut watch = Watch::new();
         assert_eq!(watch.stalls(|_| 100, |second| 100 + second.min(3)), Some(12));
-        watch.progress.excuse(watch.now());
+        watch.progress.restart_timeout(watch.now());
         assert_eq!(watch.stalls(|_| 100, |_| 103), None);
 
         let mut watch = Watch::new();
         let look = |watch: &mut Watch| {
             watch.seconds += 1;
             let end = end_at(100 + watch.seconds, watch.now());
-            watch.progress.look(watch.now(), at(100, 0), Some(end))
+            watch.progress.detect_stall(watch.now(), at(100, 0), Some(end))
         };
         for _ in 0..5 {
             assert_eq!(look(&mut watch), None);

@@ -16,7 +16,7 @@ use crate::model::position::{
 };
 use crate::model::skip::SkipCounts;
 use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
-use crate::sources::mysql::connection::server::{Flavor, Variables, cell};
+use crate::sources::mysql::connection::server::{Flavor, Variables, parse_first_row_cell};
 use crate::sources::mysql::error::MysqlError;
 
 pub(crate) const SETTINGS: &str = "SHOW GLOBAL VARIABLES LIKE 'rpl_semi_sync%'";
@@ -36,9 +36,9 @@ pub(crate) enum WaitPoint {
 
 impl WaitPoint {
     /// Reads the wait point from the server's settings. Returns `None` if semi-synchronous replication is off.
-    pub(crate) fn of(variables: &Variables) -> Option<Self> {
-        let is_after_commit = setting(variables, "wait_point") == Some("AFTER_COMMIT");
-        (setting(variables, "enabled")? == "ON").then_some(if is_after_commit {
+    pub(crate) fn from_variables(variables: &Variables) -> Option<Self> {
+        let is_after_commit = semi_sync_setting(variables, "wait_point") == Some("AFTER_COMMIT");
+        (semi_sync_setting(variables, "enabled")? == "ON").then_some(if is_after_commit {
             Self::AfterCommit
         } else {
             Self::AfterSync
@@ -47,7 +47,7 @@ impl WaitPoint {
 }
 
 /// Returns a semi-synchronous replication setting. MySQL names these with either `source` or `master`.
-fn setting<'a>(variables: &'a Variables, name: &str) -> Option<&'a str> {
+fn semi_sync_setting<'a>(variables: &'a Variables, name: &str) -> Option<&'a str> {
     ["source", "master"]
         .iter()
         .find_map(|role| variables.get(&format!("rpl_semi_sync_{role}_{name}")))
@@ -84,16 +84,17 @@ impl CommitGate {
     }
 
     /// Whether the whole batch is known to be committed.
-    pub(crate) fn passes(&self, batch: &LogBatch) -> bool {
+    pub(crate) fn is_batch_committed(&self, batch: &LogBatch) -> bool {
         let Position::Mysql(end) = &batch.end else { return true };
         // A batch can end inside a large transaction, which must then be committed too.
         let is_open = |event: &ChangeEvent| matches!(&event.position, EventPosition::Mysql(at) if at.transaction.before.place == end.place);
         let open = end.partial.last().filter(|_| batch.events.last().is_some_and(is_open));
-        self.has_all_before(end) && open.is_none_or(|open| self.has(&open.transaction, end.place.log_place()))
+        self.is_committed_up_to(end)
+            && open.is_none_or(|open| self.is_transaction_committed(&open.transaction, end.place.log_coordinates()))
     }
 
     /// Splits the committed transactions off the front of a batch that is not fully committed.
-    pub(crate) fn split(&self, batch: &mut LogBatch) -> Option<LogBatch> {
+    pub(crate) fn split_off_committed(&self, batch: &mut LogBatch) -> Option<LogBatch> {
         let starts = batch
             .events
             .iter()
@@ -102,7 +103,7 @@ impl CommitGate {
                 EventPosition::Mysql(at) => Some((index, &at.transaction.before)),
                 _ => None,
             });
-        let (_, end) = starts.clone().rfind(|(_, before)| self.has_all_before(before))?;
+        let (_, end) = starts.clone().rfind(|(_, before)| self.is_committed_up_to(before))?;
         let (count, _) = starts
             .clone()
             .find(|(_, before)| std::ptr::eq(*before, end))
@@ -118,23 +119,23 @@ impl CommitGate {
 
     /// Whether all transactions before the position are committed. They commit in binlog order, so checking the last is
     /// enough.
-    fn has_all_before(&self, position: &MysqlPosition) -> bool {
+    fn is_committed_up_to(&self, position: &MysqlPosition) -> bool {
         let last = position.mark.last_transaction.as_ref();
         // A transaction in an earlier binlog file is committed, because the server starts a new file only after that.
         last.is_none_or(|last| {
             last.start.is_none_or(|offset| {
-                self.has(
+                self.is_transaction_committed(
                     &last.id,
                     LogCoordinates {
                         offset,
-                        ..position.place.log_place()
+                        ..position.place.log_coordinates()
                     },
                 )
             })
         })
     }
 
-    fn has(&self, transaction: &TransactionId, start: LogCoordinates) -> bool {
+    fn is_transaction_committed(&self, transaction: &TransactionId, start: LogCoordinates) -> bool {
         match (&self.committed, transaction) {
             (Committed::Gtids(executed), TransactionId::Gtid(gtid)) => executed.contains(gtid),
             (Committed::Gtids(_), _) => false,
@@ -143,7 +144,7 @@ impl CommitGate {
     }
 
     /// Asks the server which transactions are committed. `read` is the position that the stream has reached.
-    pub(crate) async fn refresh(
+    pub(crate) async fn refresh_committed(
         &mut self,
         wait_point: WaitPoint,
         has_gtids: bool,
@@ -177,22 +178,22 @@ impl CommitGate {
                 let rows = client
                     .query("read the server's GTIDs", "SELECT @@GLOBAL.gtid_executed")
                     .await?;
-                self.committed = Committed::Gtids(cell(&rows, 0, "gtid_executed", "a GTID set")?);
+                self.committed = Committed::Gtids(parse_first_row_cell(&rows, 0, "gtid_executed", "a GTID set")?);
             }
             // Unlike `gtid_binlog_pos`, the binlog snapshot position advances only at the commit.
             (WaitPoint::AfterSync, Flavor::Mariadb) => {
-                let status = Variables::show(client, "SHOW STATUS LIKE 'binlog_snapshot%'").await?;
+                let status = Variables::from_show_statement(client, "SHOW STATUS LIKE 'binlog_snapshot%'").await?;
                 let place = BinlogCoordinates {
                     file: status.get("binlog_snapshot_file").unwrap_or_default().into(),
                     pos: status.parse("binlog_snapshot_position", "a number")?,
                 };
-                self.committed = Committed::Before(place.log_place());
+                self.committed = Committed::Before(place.log_coordinates());
             }
             _ => {
                 sleep(GRACE).await;
-                let status = Variables::show(client, "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync%'").await?;
+                let status = Variables::from_show_statement(client, "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync%'").await?;
                 let count = |name| {
-                    setting(&status, name)
+                    semi_sync_setting(&status, name)
                         .and_then(|count| count.parse::<u64>().ok())
                         .unwrap_or(0)
                 };

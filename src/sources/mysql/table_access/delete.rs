@@ -3,7 +3,7 @@
 use super::MysqlTables;
 use super::lock_watch::ER_LOCK_WAIT_TIMEOUT;
 use crate::clients::mysql::MysqlClientError;
-use crate::sources::mysql::connection::server::{Flavor, cell, quote};
+use crate::sources::mysql::connection::server::{Flavor, parse_first_row_cell, quote_literal};
 use crate::sources::mysql::error::MysqlError;
 use crate::sources::table_access::{Deletion, TableDescription};
 
@@ -16,12 +16,12 @@ const ROW_MUST_STAY: [u16; 3] = [1451, 1217, 1644];
 impl MysqlTables {
     /// MariaDB shows a key's rule only to a user who may change its table, so a key without a rule counts too. It opens each
     /// table that the query may concern, so only the outbox's own database is searched there.
-    pub(in crate::sources) async fn cascading_key(
+    pub(in crate::sources) async fn find_cascading_foreign_key(
         &mut self,
         table: &TableDescription,
     ) -> Result<Option<String>, MysqlError> {
         const ACTION: &str = "list the foreign keys that refer to an outbox";
-        let (schema, name) = (quote(&table.table.schema), quote(&table.table.name));
+        let (schema, name) = (quote_literal(&table.table.schema), quote_literal(&table.table.name));
         let searched = match self.facts.flavor {
             Flavor::Mysql => "TRUE".to_owned(),
             Flavor::Mariadb => format!("TABLE_SCHEMA = {schema}"),
@@ -37,9 +37,9 @@ impl MysqlTables {
             let is_harmless = format!(
                 "SELECT 1 FROM information_schema.REFERENTIAL_CONSTRAINTS WHERE CONSTRAINT_SCHEMA = {} AND TABLE_NAME = {} \
                  AND CONSTRAINT_NAME = {} AND DELETE_RULE IN ('RESTRICT', 'NO ACTION')",
-                quote(schema),
-                quote(name),
-                quote(key)
+                quote_literal(schema),
+                quote_literal(name),
+                quote_literal(key)
             );
             if self.client.query(ACTION, &is_harmless).await?.is_empty() {
                 return Ok(Some(format!("{name}.{key}")));
@@ -49,7 +49,7 @@ impl MysqlTables {
     }
 
     /// Locks the rows, and their entries in each unique index. An INSERT of the same value locks such an entry alone.
-    async fn lock_at_once(&mut self, table: &TableDescription, condition: &str) -> Result<(), MysqlError> {
+    async fn lock_rows_without_waiting(&mut self, table: &TableDescription, condition: &str) -> Result<(), MysqlError> {
         const ACTION: &str = "lock delivered rows";
         let (name, index) = (
             &table.quoted,
@@ -63,8 +63,8 @@ impl MysqlTables {
             "SELECT replace(INDEX_NAME, '`', '``'), group_concat('`', replace(COLUMN_NAME, '`', '``'), '`') \
              FROM information_schema.STATISTICS WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {} AND NON_UNIQUE = 0 \
              AND IS_VISIBLE = 'YES' AND INDEX_NAME <> 'PRIMARY' GROUP BY INDEX_NAME HAVING count(COLUMN_NAME) = count(*)",
-            quote(&table.table.schema),
-            quote(&table.table.name)
+            quote_literal(&table.table.schema),
+            quote_literal(&table.table.name)
         );
         for row in self.client.query(ACTION, &unique).await? {
             let [Some(index), Some(columns)] = &row[..] else {
@@ -82,7 +82,7 @@ impl MysqlTables {
 
     /// A DELETE that waits for a lock holds other locks, and InnoDB ends a deadlock by rolling back the smaller transaction,
     /// which is the application's. MariaDB is told never to wait. MySQL first locks all rows without waiting.
-    pub(in crate::sources) async fn delete(
+    pub(in crate::sources) async fn delete_rows(
         &mut self,
         table: &TableDescription,
         condition: &str,
@@ -91,12 +91,12 @@ impl MysqlTables {
         let deleting = async {
             self.client.query(ACTION, "BEGIN").await?;
             if self.facts.flavor == Flavor::Mysql {
-                self.lock_at_once(table, condition).await?;
+                self.lock_rows_without_waiting(table, condition).await?;
             }
-            self.client.query(ACTION, &table.delete(condition)).await?;
+            self.client.query(ACTION, &table.delete_sql(condition)).await?;
             let count = self.client.query(ACTION, "SELECT ROW_COUNT()").await?;
             self.client.query(ACTION, "COMMIT").await?;
-            cell(&count, 0, "ROW_COUNT()", "a number")
+            parse_first_row_cell(&count, 0, "ROW_COUNT()", "a number")
         };
         let error: MysqlError = match deleting.await {
             Ok(rows) => return Ok(Deletion::Rows(rows)),

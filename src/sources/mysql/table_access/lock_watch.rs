@@ -40,7 +40,7 @@ impl LockWatch {
     }
 
     /// Returns when the snapshot must end. Cancel safe, if only `close` follows.
-    pub(in crate::sources) async fn until_in_the_way(&mut self) -> TableError {
+    pub(in crate::sources) async fn wait_until_blocking_others(&mut self) -> TableError {
         let Err(error) = self.probe_until_failure().await;
         match error {
             MysqlError::Client(MysqlClientError::Server { source, .. }) if source.code == ER_LOCK_WAIT_TIMEOUT => {

@@ -10,7 +10,9 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::connection::endpoint::MysqlEndpoint;
-use super::connection::server::{Flavor, LogGtids, MysqlFacts, Variables, binlog_files, gtids_at, quote, runs_xa};
+use super::connection::server::{
+    Flavor, LogGtids, MysqlFacts, Variables, has_run_xa_transactions, query_binlog_files, query_gtids_at, quote_literal,
+};
 use super::error::MysqlError;
 use super::history::schema::{Presence, SchemaConnection, quoted_table};
 use super::monitor::coverage::{self, ListedTable};
@@ -50,15 +52,16 @@ pub(in crate::sources) struct MysqlTables {
 
 impl MysqlTables {
     pub(in crate::sources) async fn connect(config: &config::Mysql) -> Result<Self, MysqlError> {
-        let (endpoint, mut client) = MysqlEndpoint::find(&config.dsn, config.galera_node.as_deref()).await?;
-        let facts = MysqlFacts::ask(&mut client).await?;
+        let (endpoint, mut client) =
+            MysqlEndpoint::connect_to_first_usable(&config.dsn, config.galera_node.as_deref()).await?;
+        let facts = MysqlFacts::query(&mut client).await?;
         for statement in SETTINGS {
             client
                 .query("prepare the connection for reading rows", statement)
                 .await?;
         }
         Ok(Self {
-            selector: Selector::of_mysql(config).with_name_case(facts.variables.name_case()),
+            selector: Selector::for_mysql(config).with_name_case(facts.variables.name_case()),
             client,
             endpoint,
             facts,
@@ -67,7 +70,7 @@ impl MysqlTables {
     }
 
     pub(in crate::sources) fn is_primary(&self) -> bool {
-        self.facts.variables.takes_writes()
+        self.facts.variables.accepts_writes()
     }
 
     /// A stopped channel counts too, because somebody may start it again.
@@ -82,7 +85,7 @@ impl MysqlTables {
                 .get("channel_name")
                 .is_some_and(|name| name.starts_with("group_replication_"))
         };
-        if !coverage::first_known(&mut self.client, statements)
+        if !coverage::query_first_supported(&mut self.client, statements)
             .await?
             .iter()
             .all(is_of_group)
@@ -90,7 +93,7 @@ impl MysqlTables {
             return Ok(true);
         }
         // MariaDB lists its channels only with the privilege SLAVE MONITOR. These counters need none.
-        let status = Variables::show(&mut self.client, "SHOW STATUS LIKE 'Slave%'").await?;
+        let status = Variables::from_show_statement(&mut self.client, "SHOW STATUS LIKE 'Slave%'").await?;
         let is_set = |name| status.get(name).and_then(|text| text.parse::<f64>().ok()) > Some(0.0);
         Ok(is_set("slaves_running") || is_set("slave_heartbeat_period"))
     }
@@ -103,16 +106,16 @@ impl MysqlTables {
         self.client.close().await;
     }
 
-    pub(in crate::sources) async fn tables(&mut self) -> Result<Vec<TableDescription>, MysqlError> {
+    pub(in crate::sources) async fn describe_selected_tables(&mut self) -> Result<Vec<TableDescription>, MysqlError> {
         let mut catalog = SchemaConnection::connect(&self.endpoint).await?;
         let mut tables = Vec::new();
-        for listed in coverage::list_until_steady(&mut self.client, &self.selector).await? {
+        for listed in coverage::list_tables_with_retries(&mut self.client, &self.selector).await? {
             let Some(selection) = listed.selection.filter(|_| !has_engine(&listed, "BLACKHOLE")) else {
                 continue;
             };
-            match catalog.table(&listed.full_name()).await? {
+            match catalog.query_table(&listed.full_name()).await? {
                 Presence::There(present) => {
-                    tables.push(self.describe(&listed, selection, &present.table.columns).await?)
+                    tables.push(self.describe_table(&listed, selection, &present.table.columns).await?)
                 }
                 Presence::Gone => {}
                 Presence::Hidden => {
@@ -126,17 +129,17 @@ impl MysqlTables {
         Ok(tables)
     }
 
-    async fn describe(
+    async fn describe_table(
         &mut self,
         listed: &ListedTable,
         selection: Selection,
         described: &[DescribedColumn],
     ) -> Result<TableDescription, MysqlError> {
-        let (columns, mut stored): (Vec<Column>, Vec<StoredColumn>) = described.iter().map(column).unzip();
+        let (columns, mut stored): (Vec<Column>, Vec<StoredColumn>) = described.iter().map(describe_column).unzip();
         let of_table = format!(
             "TABLE_SCHEMA = {} AND TABLE_NAME = {}",
-            quote(&listed.schema),
-            quote(&listed.name)
+            quote_literal(&listed.schema),
+            quote_literal(&listed.name)
         );
         let statement = format!("SELECT COLUMN_NAME, lower(EXTRA) FROM information_schema.COLUMNS WHERE {of_table}");
         for row in self
@@ -181,14 +184,14 @@ impl MysqlTables {
             key,
             key_index: (!order.is_empty()).then_some("PRIMARY"),
             hides_rows: false,
-            hides_columns: self.hides_columns(listed).await?,
+            hides_columns: self.has_unreadable_columns(listed).await?,
             published: None,
             obstacle: (!has_engine(listed, "InnoDB")).then(|| obstacle.to_owned()),
         })
     }
 
     /// The catalog lists only the columns on which the user has a right. `*` needs the right on all of them.
-    async fn hides_columns(&mut self, listed: &ListedTable) -> Result<bool, MysqlError> {
+    async fn has_unreadable_columns(&mut self, listed: &ListedTable) -> Result<bool, MysqlError> {
         const DENIED: [u16; 2] = [1142, 1143];
         let statement = format!("SELECT * FROM {} LIMIT 0", quoted_table(&listed.full_name()));
         match self.client.query(READ, &statement).await {
@@ -197,11 +200,14 @@ impl MysqlTables {
         }
     }
 
-    pub(in crate::sources) async fn hidden_tables(&self, seen: &[TableDescription]) -> Result<Vec<String>, MysqlError> {
+    pub(in crate::sources) async fn find_hidden_tables(
+        &self,
+        seen: &[TableDescription],
+    ) -> Result<Vec<String>, MysqlError> {
         let named = self
             .selector
             .table_patterns()
-            .filter(|pattern| pattern.names_one())
+            .filter(|pattern| pattern.is_literal())
             .map(|pattern| pattern.as_str());
         let unseen: Vec<_> = named
             .filter(|name| name.contains('.') && !seen.iter().any(|table| table.is_logged_as(name)))
@@ -209,7 +215,7 @@ impl MysqlTables {
         let mut hidden = Vec::new();
         for name in unseen {
             let mut catalog = SchemaConnection::connect(&self.endpoint).await?;
-            hidden.extend(matches!(catalog.table(name).await?, Presence::Hidden).then(|| name.to_owned()));
+            hidden.extend(matches!(catalog.query_table(name).await?, Presence::Hidden).then(|| name.to_owned()));
             catalog.close().await;
         }
         Ok(hidden)
@@ -217,9 +223,9 @@ impl MysqlTables {
 
     /// The binlog has the rows of an XA transaction at its XA PREPARE, and a snapshot only after its commit.
     pub(in crate::sources) async fn wait_for_prepared_transactions(&mut self) -> Result<(), MysqlError> {
-        let mut awaited = match self.prepared_transactions().await {
-            Err(MysqlError::Client(MysqlClientError::Server { source, .. })) if !source.heals() => {
-                if runs_xa(&mut self.client).await? {
+        let mut awaited = match self.list_prepared_transactions().await {
+            Err(MysqlError::Client(MysqlClientError::Server { source, .. })) if !source.can_heal() => {
+                if has_run_xa_transactions(&mut self.client).await? {
                     tracing::warn!(
                         "the server runs XA transactions, and the backfill cannot wait for the prepared ones, so their \
                          rows may be missing. Remedy: run GRANT XA_RECOVER_ADMIN ON *.* for the DSN's user"
@@ -231,15 +237,15 @@ impl MysqlTables {
         };
         while !awaited.is_empty() {
             sleep(COMMIT_POLL).await;
-            let prepared = self.prepared_transactions().await?;
+            let prepared = self.list_prepared_transactions().await?;
             awaited.retain(|id| prepared.contains(id));
         }
         Ok(())
     }
 
-    async fn prepared_transactions(&mut self) -> Result<Vec<Cells>, MysqlError> {
+    async fn list_prepared_transactions(&mut self) -> Result<Vec<Cells>, MysqlError> {
         let mut ids = Vec::new();
-        self.each_row("XA RECOVER", &mut |cells| ids.push(cells)).await?;
+        self.for_each_row("XA RECOVER", &mut |cells| ids.push(cells)).await?;
         Ok(ids)
     }
 
@@ -267,7 +273,7 @@ impl MysqlTables {
             match since {
                 // MySQL adds a transaction to `gtid_executed` only when it is visible.
                 None | Some(MysqlBase::Gtids(_)) => return Ok(()),
-                Some(MysqlBase::Mariadb(gtids)) if self.snapshot_has(gtids).await? => return Ok(()),
+                Some(MysqlBase::Mariadb(gtids)) if self.snapshot_includes_gtids(gtids).await? => return Ok(()),
                 Some(MysqlBase::Mariadb(_)) => sleep(COMMIT_POLL).await,
                 Some(MysqlBase::File(_)) => return Err(TableError::NoGtids.into()),
             }
@@ -275,17 +281,17 @@ impl MysqlTables {
     }
 
     /// Whether MariaDB's current snapshot has all transactions up to these GTIDs.
-    async fn snapshot_has(&mut self, wanted: &MariadbGtids) -> Result<bool, MysqlError> {
-        let status = Variables::show(&mut self.client, "SHOW STATUS LIKE 'binlog_snapshot_%'").await?;
+    async fn snapshot_includes_gtids(&mut self, wanted: &MariadbGtids) -> Result<bool, MysqlError> {
+        let status = Variables::from_show_statement(&mut self.client, "SHOW STATUS LIKE 'binlog_snapshot_%'").await?;
         let place = BinlogCoordinates {
             file: status.get("binlog_snapshot_file").unwrap_or_default().into(),
             pos: status.parse("binlog_snapshot_position", "a number")?,
         };
         // Without `gtid_strict_mode`, the numbers can go back. The binlog's end was read after the wanted GTIDs.
-        if place.log_place() >= self.facts.end().log_place() {
+        if place.log_coordinates() >= self.facts.binlog_end().log_coordinates() {
             return Ok(true);
         }
-        let found = gtids_at(&mut self.client, &place).await?.unwrap_or_default();
+        let found = query_gtids_at(&mut self.client, &place).await?.unwrap_or_default();
         let mut wanted = wanted.iter();
         Ok(wanted.all(|gtid| {
             found
@@ -294,8 +300,8 @@ impl MysqlTables {
         }))
     }
 
-    pub(in crate::sources) async fn release(&mut self, table: &TableDescription) -> Result<(), SourceError> {
-        if !self.swaps.is_same(&mut self.client, table).await? {
+    pub(in crate::sources) async fn release_table(&mut self, table: &TableDescription) -> Result<(), SourceError> {
+        if !self.swaps.is_table_unchanged(&mut self.client, table).await? {
             return Err(TableError::Rewritten {
                 table: table.name.to_string(),
             }
@@ -305,8 +311,8 @@ impl MysqlTables {
         Ok(())
     }
 
-    /// `None` on MySQL, where [`Self::release`] is enough.
-    pub(in crate::sources) async fn lock_watch(
+    /// `None` on MySQL, where [`Self::release_table`] is enough.
+    pub(in crate::sources) async fn connect_lock_watch(
         &self,
         tables: &[&TableDescription],
     ) -> Result<Option<LockWatch>, MysqlError> {
@@ -316,20 +322,20 @@ impl MysqlTables {
         }
     }
 
-    pub(in crate::sources) async fn log_end(&mut self) -> Result<LogEnd, MysqlError> {
-        self.facts.files = binlog_files(&mut self.client).await?;
+    pub(in crate::sources) async fn query_log_end(&mut self) -> Result<LogEnd, MysqlError> {
+        self.facts.files = query_binlog_files(&mut self.client).await?;
         Ok(LogEnd::Binlog {
             server: self.facts.identity.clone(),
-            place: self.facts.end().log_place(),
+            place: self.facts.binlog_end().log_coordinates(),
         })
     }
 
-    pub(in crate::sources) async fn each_row(
+    pub(in crate::sources) async fn for_each_row(
         &mut self,
         statement: &str,
         take: &mut (dyn FnMut(Cells) + Send),
     ) -> Result<(), MysqlError> {
-        Ok(self.client.each_row(READ, statement, take).await?)
+        Ok(self.client.for_each_row(READ, statement, take).await?)
     }
 }
 
@@ -341,7 +347,7 @@ fn has_engine(table: &ListedTable, name: &str) -> bool {
 }
 
 /// Describes a column with the kind that the binlog's decoder gives it.
-fn column(described: &DescribedColumn) -> (Column, StoredColumn) {
+fn describe_column(described: &DescribedColumn) -> (Column, StoredColumn) {
     let quoted = format!("`{}`", described.name.replace('`', "``"));
     let type_name = described.column_type.split(['(', ' ']).next().unwrap_or_default();
     let (kind, usable_as) = match type_name {

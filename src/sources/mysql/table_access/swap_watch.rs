@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use crate::clients::mysql::client::MysqlClient;
-use crate::clients::mysql::quote_escaped;
+use crate::clients::mysql::quote_string_literal;
 use crate::sources::mysql::error::MysqlError;
 use crate::sources::table_access::TableDescription;
 
@@ -26,7 +26,7 @@ impl SwapWatch {
     pub(crate) async fn begin(client: &mut MysqlClient, tables: &[&TableDescription]) -> Result<Self, MysqlError> {
         let mut watch = Self::default();
         for (number, table) in tables.iter().enumerate().filter(|_| tables.len() <= MOST_PREPARED) {
-            let probe = quote_escaped(&format!("SELECT 1 FROM {} LIMIT 0", table.quoted));
+            let probe = quote_string_literal(&format!("SELECT 1 FROM {} LIMIT 0", table.quoted));
             client
                 .query(ACTION, &format!("PREPARE table{number} FROM {probe}"))
                 .await?;
@@ -36,7 +36,11 @@ impl SwapWatch {
         Ok(watch)
     }
 
-    pub(crate) async fn is_same(&self, client: &mut MysqlClient, table: &TableDescription) -> Result<bool, MysqlError> {
+    pub(crate) async fn is_table_unchanged(
+        &self,
+        client: &mut MysqlClient,
+        table: &TableDescription,
+    ) -> Result<bool, MysqlError> {
         if let Some(number) = self.prepared.iter().position(|name| *name == table.name) {
             client.query(ACTION, &format!("EXECUTE table{number}")).await?;
         }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::rows::{RowOutcome, RowParts};
-use super::{PgoutputAssembler, unexpected};
+use super::{PgoutputAssembler, unexpected_message_error};
 use crate::model::event::{Change, Operation, Origin, Selection};
 use crate::model::position::{Lsn, PostgresPosition};
 use crate::model::row::{Table, Value};
@@ -73,17 +73,17 @@ impl Adoptions {
         }
     }
 
-    pub(super) fn holds(&self, relation: u32) -> bool {
+    pub(super) fn is_holding_changes(&self, relation: u32) -> bool {
         !self.pending.is_empty() && self.pending.get(&relation).is_some_and(Option::is_some)
     }
 
-    pub(super) fn reread_to(&mut self, end: Lsn) {
+    pub(super) fn advance_reread_to(&mut self, end: Lsn) {
         if let Some(reread) = &mut self.reread {
             *reread = end.max(*reread);
         }
     }
 
-    pub(super) fn verified(&mut self, is_genuine: bool) {
+    pub(super) fn record_verification(&mut self, is_genuine: bool) {
         self.is_genuine = Some(is_genuine);
         if !is_genuine {
             tracing::warn!(
@@ -97,8 +97,8 @@ impl Adoptions {
 
 impl CopyInProgress {
     /// The cells that identify an inserted row: its key, or all cells if the table has no key.
-    fn identity(&self, change: &Change) -> Option<Vec<Value>> {
-        let Change::Row(row) = change.salvaged() else {
+    fn identifying_cells(&self, change: &Change) -> Option<Vec<Value>> {
+        let Change::Row(row) = change.readable_part() else {
             return None;
         };
         let columns = self
@@ -118,9 +118,9 @@ impl CopyInProgress {
     }
 
     /// Whether this copied row duplicates a held-back change. Each held-back change matches only one copied row.
-    fn take_held_twin(&mut self, change: &Change) -> bool {
+    fn take_held_duplicate(&mut self, change: &Change) -> bool {
         let count = self
-            .identity(change)
+            .identifying_cells(change)
             .and_then(|identity| self.also_held.get_mut(&identity));
         count.filter(|count| **count > 0).map(|count| *count -= 1).is_some()
     }
@@ -128,21 +128,21 @@ impl CopyInProgress {
 
 impl PgoutputAssembler {
     /// The LSN up to which this stream has received everything. A new stream can resume there.
-    pub(crate) fn received(&self) -> Lsn {
+    pub(crate) fn received_lsn(&self) -> Lsn {
         self.adoptions
             .reread
-            .map_or(self.base(), |reread| reread.min(self.base()))
+            .map_or(self.base_lsn(), |reread| reread.min(self.base_lsn()))
     }
 
     /// Whether a saved position lies on this stream's way. A position from before a promotion can be ahead of events that
     /// are not delivered yet.
-    pub(crate) fn has_passed(&self, saved: &PostgresPosition) -> bool {
-        self.is_recognised() && saved.timeline == self.position.timeline
+    pub(crate) fn shares_history_with(&self, saved: &PostgresPosition) -> bool {
+        self.is_log_recognised() && saved.timeline == self.position.timeline
     }
 
     /// The furthest position that may be confirmed when the checkpoint is at `saved`.
-    pub(crate) fn confirmable(&mut self, saved: Lsn) -> Lsn {
-        let saved = saved.min(self.received());
+    pub(crate) fn advance_confirmable_lsn(&mut self, saved: Lsn) -> Lsn {
+        let saved = saved.min(self.received_lsn());
         let stretches = &mut self.adoptions.stretches;
         stretches.retain(|(_, end)| end.is_none_or(|end| end > saved));
         stretches.front().map_or(saved, |(begin, _)| saved.min(*begin))
@@ -151,9 +151,14 @@ impl PgoutputAssembler {
     /// Processes a message that tailpost itself wrote to add a table. If this starts a lookup, the message must be
     /// applied again.
     #[cold]
-    pub(super) fn own_message(&mut self, lsn: Lsn, prefix: &str, content: &Bytes) -> Result<(), PostgresError> {
+    pub(super) fn apply_adoption_message(
+        &mut self,
+        lsn: Lsn,
+        prefix: &str,
+        content: &Bytes,
+    ) -> Result<(), PostgresError> {
         if prefix == ROW_PREFIX {
-            return self.copied_row(lsn, content);
+            return self.apply_copied_row(lsn, content);
         }
         let marker = serde_json::from_slice::<Marker>(content).ok();
         if let (Some(marker), Some(unit)) = (
@@ -165,14 +170,14 @@ impl PgoutputAssembler {
                     self.lookup = Some(Lookup::Adoption { xid: unit.xid });
                     return Ok(());
                 }
-                Some(true) => self.marker(marker, unit.commit),
+                Some(true) => self.apply_adoption_marker(marker, unit.commit),
                 Some(false) => {}
             }
         }
-        self.next_change(lsn, "a transactional message").map(drop)
+        self.assign_change_index(lsn, "a transactional message").map(drop)
     }
 
-    fn marker(&mut self, marker: Marker, commit: Lsn) {
+    fn apply_adoption_marker(&mut self, marker: Marker, commit: Lsn) {
         let Marker {
             relation,
             selected_as,
@@ -205,7 +210,7 @@ impl PgoutputAssembler {
             _ if !self.adoptions.pending.contains_key(&relation) => {}
             AdoptionStep::NotCopied => self.adoptions.ending = Some(relation),
             AdoptionStep::Copied { columns, snapshot } => {
-                let table = Arc::new(self.copied_table(relation, &selected_as, &columns));
+                let table = Arc::new(self.build_copied_table(relation, &selected_as, &columns));
                 let mut copy = CopyInProgress {
                     table,
                     selection,
@@ -215,7 +220,7 @@ impl PgoutputAssembler {
                 for held in self.adoptions.pending.get(&relation).into_iter().flatten().flatten() {
                     if selection == Selection::Outbox
                         && copy.snapshot.contains(held.xid)
-                        && let Some(identity) = copy.identity(&held.change)
+                        && let Some(identity) = copy.identifying_cells(&held.change)
                     {
                         *copy.also_held.entry(identity).or_default() += 1;
                     }
@@ -226,14 +231,14 @@ impl PgoutputAssembler {
         }
     }
 
-    fn copied_table(&self, id: u32, table: &RelationName, columns: &[CopiedColumn]) -> Table {
+    fn build_copied_table(&self, id: u32, table: &RelationName, columns: &[CopiedColumn]) -> Table {
         let columns = columns.iter().map(|column| RelationColumn {
             key: column.is_key,
             name: &column.name,
             type_id: column.type_id,
             type_modifier: -1,
         });
-        self.tables.relations.described_table(&RelationMessage {
+        self.tables.relations.build_table(&RelationMessage {
             id,
             schema: &table.schema,
             name: &table.name,
@@ -242,16 +247,16 @@ impl PgoutputAssembler {
         })
     }
 
-    fn copied_row(&mut self, lsn: Lsn, content: &Bytes) -> Result<(), PostgresError> {
+    fn apply_copied_row(&mut self, lsn: Lsn, content: &Bytes) -> Result<(), PostgresError> {
         let Some(transcoded) = self.transcode(content) else {
             return Ok(());
         };
-        let index = self.next_change(lsn, "a transactional message")?;
+        let index = self.assign_change_index(lsn, "a transactional message")?;
         let Some(copy) = &mut self.adoptions.copy else {
             return Ok(());
         };
         let Ok(LogicalMessage::Insert { new, .. }) = decode(&transcoded.payload) else {
-            return Err(unexpected(
+            return Err(unexpected_message_error(
                 "a copied row that is not a valid Insert message",
                 "an Insert message",
             ));
@@ -262,20 +267,27 @@ impl PgoutputAssembler {
             new: Some(new),
         };
         let change = parts
-            .change(&copy.table)
+            .decode_change(&copy.table)
             .map_err(|source| PostgresError::Row { lsn, source })?;
-        if let (false, Some(index)) = (copy.take_held_twin(&change), index) {
+        if let (false, Some(index)) = (copy.take_held_duplicate(&change), index) {
             let selection = copy.selection;
-            self.emit(lsn, index, RowOutcome::Event(selection, change));
+            self.emit_or_skip_change(lsn, index, RowOutcome::Event(selection, change));
         }
         Ok(())
     }
 
     /// Takes a copied row that is over `max_message_bytes`.
-    pub(super) fn oversized_copy(&mut self, lsn: Lsn, change: impl Fn(Origin) -> Change) -> Result<(), PostgresError> {
-        if let (Some(index), Some(copy)) = (self.next_change(lsn, "a transactional message")?, &self.adoptions.copy) {
-            let origin = Origin::Table(RelationName::of(&copy.table).to_string());
-            self.emit(lsn, index, RowOutcome::Event(copy.selection, change(origin)));
+    pub(super) fn apply_oversized_copied_row(
+        &mut self,
+        lsn: Lsn,
+        change: impl Fn(Origin) -> Change,
+    ) -> Result<(), PostgresError> {
+        if let (Some(index), Some(copy)) = (
+            self.assign_change_index(lsn, "a transactional message")?,
+            &self.adoptions.copy,
+        ) {
+            let origin = Origin::Table(RelationName::from_table(&copy.table).to_string());
+            self.emit_or_skip_change(lsn, index, RowOutcome::Event(copy.selection, change(origin)));
         }
         Ok(())
     }
@@ -283,7 +295,7 @@ impl PgoutputAssembler {
     /// Holds a change back until the table's copied rows are emitted. At the memory limit, the changes are emitted out
     /// of order rather than dropped.
     #[cold]
-    pub(super) fn hold(
+    pub(super) fn hold_back_change(
         &mut self,
         lsn: Lsn,
         relation: u32,
@@ -291,7 +303,7 @@ impl PgoutputAssembler {
         mut change: Change,
     ) -> Result<(), PostgresError> {
         let (Some(unit), Some(held)) = (&self.unit, self.adoptions.pending.get_mut(&relation)) else {
-            return Err(unexpected("a row", "BEGIN first"));
+            return Err(unexpected_message_error("a row", "BEGIN first"));
         };
         // Skip a row written before the table was added; the copy has it. The server may or may not send such a row,
         // depending on its cache.
@@ -303,7 +315,7 @@ impl PgoutputAssembler {
         {
             return Ok(());
         }
-        change.detach();
+        change.detach_from_buffer();
         self.adoptions.held_bytes += change.byte_len() + CHANGE_BYTES;
         held.get_or_insert_default().push(HeldChange {
             xid: unit.xid,
@@ -320,19 +332,19 @@ impl PgoutputAssembler {
                 .relations
                 .table(relation)
                 .ok()
-                .map(|table| RelationName::of(table).to_string()),
+                .map(|table| RelationName::from_table(table).to_string()),
             "a new table has too many changes to hold in memory until its existing rows are copied: these changes \
              are published before the existing rows, and may be published twice"
         );
         let held = held.take().unwrap_or_default();
-        self.release(lsn, held, None)
+        self.emit_held_changes(lsn, held, None)
     }
 
     /// Emits the held-back changes if the open transaction finishes adding a table. Called before each commit; `end` is
     /// the transaction's end.
     pub(super) fn end_adoption_step(&mut self, end: Lsn) -> Result<(), PostgresError> {
         self.adoptions.is_genuine = None;
-        self.adoptions.reread_to(end);
+        self.adoptions.advance_reread_to(end);
         let (Some(relation), Some(unit)) = (self.adoptions.ending.take(), &self.unit) else {
             return Ok(());
         };
@@ -345,12 +357,12 @@ impl PgoutputAssembler {
         }
         // An ordinary table's copy already shows the result of the changes in its snapshot.
         let copy = mem::take(&mut self.adoptions.copy).filter(|copy| copy.selection == Selection::Table);
-        self.release(unit.commit, held, copy.map(|copy| copy.snapshot))
+        self.emit_held_changes(unit.commit, held, copy.map(|copy| copy.snapshot))
     }
 
     /// Emits held-back changes as part of the open transaction at `lsn`. Drops those that the snapshot `superseded`
     /// already contains.
-    fn release(
+    fn emit_held_changes(
         &mut self,
         lsn: Lsn,
         changes: Vec<HeldChange>,
@@ -359,8 +371,8 @@ impl PgoutputAssembler {
         for held in changes {
             self.adoptions.held_bytes -= held.change.byte_len() + CHANGE_BYTES;
             let is_wanted = !superseded.as_ref().is_some_and(|snapshot| snapshot.contains(held.xid));
-            if let Some(index) = self.next_change(lsn, "a row")?.filter(|_| is_wanted) {
-                self.emit(lsn, index, RowOutcome::Event(held.selection, held.change));
+            if let Some(index) = self.assign_change_index(lsn, "a row")?.filter(|_| is_wanted) {
+                self.emit_or_skip_change(lsn, index, RowOutcome::Event(held.selection, held.change));
                 if let Some(event) = self.events.last_mut() {
                     event.commit_time_us = held.commit_time_us;
                 }

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::mem;
 
-use crate::model::report::error_text::shown_text;
+use crate::model::report::error_text::one_line_excerpt;
 use crate::sources::select::Selector;
 
 /// The maximum number of prefixes to warn about. An application that keeps inventing prefixes must not fill the memory
@@ -21,11 +21,11 @@ pub(super) struct MessageMistakes {
 impl MessageMistakes {
     /// Warns once for each prefix that is nearly a selected one.
     #[cold]
-    pub(super) fn foreign_prefix(&mut self, prefix: &str, selector: &Selector) {
+    pub(super) fn warn_of_similar_prefix(&mut self, prefix: &str, selector: &Selector) {
         if self.near_prefixes.len() >= MAX_PREFIXES {
             return;
         }
-        let Some(selected) = selector.near_prefix(prefix) else {
+        let Some(selected) = selector.nearly_matching_pattern(prefix) else {
             return;
         };
         // A space at either end can be the whole mistake.
@@ -42,10 +42,10 @@ impl MessageMistakes {
 
     /// Warns about the first selected message that is not part of a transaction.
     #[cold]
-    pub(super) fn non_transactional(&mut self, prefix: &str) {
+    pub(super) fn warn_of_non_transactional(&mut self, prefix: &str) {
         if !mem::replace(&mut self.has_non_transactional, true) {
             tracing::warn!(
-                prefix = shown_text(prefix.as_bytes()),
+                prefix = one_line_excerpt(prefix.as_bytes()),
                 "the application writes non-transactional messages, which are published even if their transaction \
                  rolls back. Remedy: pass `true` as the first argument of pg_logical_emit_message"
             );
@@ -60,10 +60,10 @@ mod tests {
 
     #[test]
     fn the_remembered_prefixes_are_bounded_in_number_and_length() {
-        let selector = Selector::of(vec![PrefixPattern::parse("outbox").unwrap()], Vec::new(), Vec::new());
+        let selector = Selector::from_patterns(vec![PrefixPattern::parse("outbox").unwrap()], Vec::new(), Vec::new());
         let mut mistakes = MessageMistakes::default();
         for number in 0..1000 {
-            mistakes.foreign_prefix(&format!("outbox.{number}{}", "x".repeat(1000)), &selector);
+            mistakes.warn_of_similar_prefix(&format!("outbox.{number}{}", "x".repeat(1000)), &selector);
         }
         assert_eq!(mistakes.near_prefixes.len(), MAX_PREFIXES);
         assert!(mistakes.near_prefixes.iter().all(|prefix| prefix.len() < 400));

@@ -148,15 +148,15 @@ impl PgoutputAssembler {
     }
 
     /// Whether the log before the start position is known to be the one that was read. Until then there is no batch.
-    pub(super) fn is_recognised(&self) -> bool {
+    pub(super) fn is_log_recognised(&self) -> bool {
         self.recognition.is_none()
     }
 
     /// Passes the next transaction or message to the comparison, if that is still going on.
     #[inline]
-    fn recognise(&mut self, found: impl FnOnce() -> Landmark) -> Result<(), PostgresError> {
+    fn compare_landmark(&mut self, found: impl FnOnce() -> Landmark) -> Result<(), PostgresError> {
         if let Some(recognition) = &mut self.recognition
-            && recognition.found(found())? == Recognised::Yes
+            && recognition.observe_landmark(found())? == Recognised::Yes
         {
             self.recognition = None;
         }
@@ -164,7 +164,7 @@ impl PgoutputAssembler {
     }
 
     /// Puts the publication's latest state into the position, so that the next start compares with that state.
-    pub(super) fn note_revision(&mut self, revision: PublicationRevision) {
+    pub(super) fn record_publication_revision(&mut self, revision: PublicationRevision) {
         if let Some(read_by) = &mut self.position.read_by
             && read_by
                 .slot
@@ -204,7 +204,7 @@ impl PgoutputAssembler {
     }
 
     /// The LSN up to which all transactions are completely processed.
-    pub(super) fn base(&self) -> Lsn {
+    pub(super) fn base_lsn(&self) -> Lsn {
         self.position.base
     }
 
@@ -223,12 +223,12 @@ impl PgoutputAssembler {
 
     /// Whether there are new events or a new position since the last batch.
     pub(super) fn has_batch(&self) -> bool {
-        self.moved && self.is_recognised()
+        self.moved && self.is_log_recognised()
     }
 
     /// Takes the events and the position gathered since the last batch; `None` if nothing changed.
     pub(super) fn take_batch(&mut self) -> Option<LogBatch> {
-        if !self.is_recognised() || !mem::take(&mut self.moved) {
+        if !self.is_log_recognised() || !mem::take(&mut self.moved) {
             return None;
         }
         // The next batch probably has as many events, and growing a vector copies it.
@@ -237,7 +237,7 @@ impl PgoutputAssembler {
         // Events share memory with the read buffers. If most data was skipped, copy the events so that the buffers can
         // be freed.
         if self.kept_bytes.saturating_mul(4) < self.read_bytes {
-            events.iter_mut().for_each(ChangeEvent::detach);
+            events.iter_mut().for_each(ChangeEvent::detach_from_buffer);
         }
         self.kept_bytes = 0;
         self.read_bytes = 0;
@@ -253,18 +253,18 @@ impl PgoutputAssembler {
     ///
     /// # Errors
     /// The server has passed the position's landmark without sending it.
-    pub(super) fn keep_alive(&mut self, end: Lsn) -> Result<(), PostgresError> {
+    pub(super) fn apply_keep_alive(&mut self, end: Lsn) -> Result<(), PostgresError> {
         // During a transaction, the keep-alive's LSN can belong to that unfinished transaction, so ignore it.
         if self.unit.is_some() {
             return Ok(());
         }
         if let Some(recognition) = &self.recognition
-            && recognition.reached(end)? == Recognised::Yes
+            && recognition.check_at_lsn(end)? == Recognised::Yes
         {
             self.recognition = None;
         }
-        self.adoptions.reread_to(end);
-        if end <= self.position.base || !self.is_recognised() {
+        self.adoptions.advance_reread_to(end);
+        if end <= self.position.base || !self.is_log_recognised() {
             return Ok(());
         }
         self.position.base = end;
@@ -280,7 +280,7 @@ impl PgoutputAssembler {
     ///
     /// # Errors
     /// The message cannot be decoded, or breaks the protocol's order. Such a message is never skipped.
-    pub(super) fn apply(&mut self, start: Lsn, sent_us: i64, payload: &Bytes) -> Result<(), PostgresError> {
+    pub(super) fn apply_message(&mut self, start: Lsn, sent_us: i64, payload: &Bytes) -> Result<(), PostgresError> {
         self.read_bytes += payload.len();
         if self.transcoder.is_none() {
             self.apply_utf8(start, sent_us, payload, payload)
@@ -316,7 +316,7 @@ impl PgoutputAssembler {
             });
         };
         transcoder
-            .message(payload)
+            .transcode_message(payload)
             .map_err(|missing| self.lookup = Some(Lookup::Characters(missing)))
             .ok()
     }
@@ -332,7 +332,7 @@ impl PgoutputAssembler {
                 prefix,
                 content,
             } if is_own_prefix(prefix) => {
-                self.own_message(lsn, prefix, &content)?;
+                self.apply_adoption_message(lsn, prefix, &content)?;
                 self.deferred = self.lookup.is_some().then(|| (start, sent_us, received.clone()));
             }
             LogicalMessage::Message {
@@ -341,9 +341,9 @@ impl PgoutputAssembler {
                 prefix,
                 content,
             } => {
-                if let Some(index) = self.next_change(lsn, "a transactional message")? {
-                    self.message(lsn, Some(index), sent_us, prefix, content);
-                    self.advance_past(lsn, index);
+                if let Some(index) = self.assign_change_index(lsn, "a transactional message")? {
+                    self.apply_logical_message(lsn, Some(index), sent_us, prefix, content);
+                    self.advance_past_change(lsn, index);
                 }
             }
             LogicalMessage::Message {
@@ -352,23 +352,23 @@ impl PgoutputAssembler {
                 prefix,
                 content,
             } => {
-                if self.pass_message(lsn, received)? {
-                    self.message(lsn, None, sent_us, prefix, content);
+                if self.advance_past_message(lsn, received)? {
+                    self.apply_logical_message(lsn, None, sent_us, prefix, content);
                 }
             }
             LogicalMessage::Insert { relation, new } => {
-                self.row(start, relation, parts(Operation::Insert, None, Some(new)))?;
+                self.apply_row(start, relation, parts(Operation::Insert, None, Some(new)))?;
             }
             LogicalMessage::Update { relation, old, new } => {
-                self.row(start, relation, parts(Operation::Update, old, Some(new)))?;
+                self.apply_row(start, relation, parts(Operation::Update, old, Some(new)))?;
             }
             LogicalMessage::Delete { relation, old } => {
-                self.row(start, relation, parts(Operation::Delete, Some(old), None))?;
+                self.apply_row(start, relation, parts(Operation::Delete, Some(old), None))?;
             }
             // Each truncated table counts as a separate change, so that a position can lie between two tables.
             LogicalMessage::Truncate { relations, .. } => {
                 for relation in relations {
-                    self.row(start, relation, parts(Operation::Truncate, None, None))?;
+                    self.apply_row(start, relation, parts(Operation::Truncate, None, None))?;
                 }
             }
             LogicalMessage::Begin {
@@ -377,11 +377,11 @@ impl PgoutputAssembler {
                 xid,
             } => {
                 self.lag = Duration::from_micros(u64::try_from(sent_us.saturating_sub(commit_time_us)).unwrap_or(0));
-                self.begin(final_lsn, commit_time_us, xid)?;
+                self.begin_transaction(final_lsn, commit_time_us, xid)?;
             }
-            LogicalMessage::Commit { end_lsn, .. } => self.commit(end_lsn)?,
-            LogicalMessage::Relation(relation) => self.lookup = self.tables.describe(&relation),
-            LogicalMessage::Type { id, schema, name } => self.tables.relations.name_type(id, schema, name),
+            LogicalMessage::Commit { end_lsn, .. } => self.commit_transaction(end_lsn)?,
+            LogicalMessage::Relation(relation) => self.lookup = self.tables.apply_relation_message(&relation),
+            LogicalMessage::Type { id, schema, name } => self.tables.relations.register_type(id, schema, name),
             LogicalMessage::Origin { lsn, name } => {
                 if let Some(unit) = &mut self.unit {
                     let name = name.to_owned();
@@ -393,31 +393,31 @@ impl PgoutputAssembler {
     }
 
     /// The catalog lookup that must be answered before the next message is applied.
-    pub(super) fn lookup(&self) -> Option<&Lookup> {
+    pub(super) fn pending_lookup(&self) -> Option<&Lookup> {
         self.lookup.as_ref()
     }
 
     /// Takes the answer to a catalog lookup, and applies the message that waited for it.
-    pub(super) fn answer(&mut self, found: LookupAnswer) -> Result<(), PostgresError> {
+    pub(super) fn apply_lookup_answer(&mut self, found: LookupAnswer) -> Result<(), PostgresError> {
         self.lookup = None;
         match found {
-            LookupAnswer::Table(relation, entry) => self.tables.complete(relation, entry.as_ref()),
+            LookupAnswer::Table(relation, entry) => self.tables.apply_catalog_entry(relation, entry.as_ref()),
             LookupAnswer::Characters(characters) => {
                 if let Some(transcoder) = &mut self.transcoder {
-                    transcoder.learn(characters);
+                    transcoder.cache_characters(characters);
                 }
             }
-            LookupAnswer::Adoption { is_genuine } => self.adoptions.verified(is_genuine),
+            LookupAnswer::Adoption { is_genuine } => self.adoptions.record_verification(is_genuine),
         }
         match self.deferred.take() {
-            Some((start, sent_us, payload)) => self.apply(start, sent_us, &payload),
+            Some((start, sent_us, payload)) => self.apply_message(start, sent_us, &payload),
             None => Ok(()),
         }
     }
 
     /// Processes the first bytes of a message or row that is too large to keep. If [`Self::lookup`] is set afterwards,
     /// the caller must answer the lookup and call again.
-    pub(super) fn oversized(
+    pub(super) fn apply_oversized(
         &mut self,
         start: Lsn,
         sent_us: i64,
@@ -435,7 +435,11 @@ impl PgoutputAssembler {
         };
         match head {
             OversizedHead::Message { transactional, prefix } => {
-                let prefix = &match self.transcoder.as_mut().map(|transcoder| transcoder.prefix(prefix)) {
+                let prefix = &match self
+                    .transcoder
+                    .as_mut()
+                    .map(|transcoder| transcoder.transcode_prefix(prefix))
+                {
                     None => String::from_utf8_lossy(prefix).into_owned(),
                     Some(Ok(prefix)) => prefix,
                     Some(Err(missing)) => {
@@ -444,28 +448,28 @@ impl PgoutputAssembler {
                     }
                 };
                 if *transactional && is_own_prefix(prefix) {
-                    return self.oversized_copy(start, oversized);
+                    return self.apply_oversized_copied_row(start, oversized);
                 }
                 let index = if *transactional {
-                    match self.next_change(start, "a transactional message")? {
+                    match self.assign_change_index(start, "a transactional message")? {
                         None => return Ok(()),
                         index => index,
                     }
                 } else {
-                    if !self.pass_message(start, &[])? {
+                    if !self.advance_past_message(start, &[])? {
                         return Ok(());
                     }
                     None
                 };
-                match self.prefix(prefix) {
-                    None => self.skip(self.selector.unselected_prefix(prefix)),
+                match self.resolve_selected_prefix(prefix) {
+                    None => self.count_skipped(self.selector.unselected_prefix_reason(prefix)),
                     Some(prefix) => {
                         let origin = Origin::Prefix(prefix.to_string());
-                        self.event(start, index, sent_us, Selection::Outbox, oversized(origin));
+                        self.push_event(start, index, sent_us, Selection::Outbox, oversized(origin));
                     }
                 }
                 if let Some(index) = index {
-                    self.advance_past(start, index);
+                    self.advance_past_change(start, index);
                 }
             }
             OversizedHead::Row {
@@ -473,14 +477,14 @@ impl PgoutputAssembler {
                 operation,
                 inserted,
             } => {
-                self.take_row(start, *relation, *operation, |table| {
+                self.apply_row_with_decoder(start, *relation, *operation, |table| {
                     Ok(Change::Oversized(Oversized {
                         origin: Origin::Table(format!("{}.{}", table.schema, table.name)),
                         bytes,
                         limit,
                         outline: inserted
                             .as_ref()
-                            .map(|tuple| Oversized::outline(table, tuple.first_values(table))),
+                            .map(|tuple| Oversized::partial_insert(table, tuple.leading_readable_values(table))),
                     }))
                 })?;
             }
@@ -489,9 +493,9 @@ impl PgoutputAssembler {
     }
 
     /// Moves the position past a message outside a transaction. Returns false if the message was already processed.
-    fn pass_message(&mut self, end: Lsn, sent: &[u8]) -> Result<bool, PostgresError> {
+    fn advance_past_message(&mut self, end: Lsn, sent: &[u8]) -> Result<bool, PostgresError> {
         let landmark = message_landmark(end, sent);
-        self.recognise(|| landmark)?;
+        self.compare_landmark(|| landmark)?;
         let is_new = end > self.position.base;
         if is_new {
             (self.position.base, self.position.landmark, self.moved) = (end, Some(landmark), true);
@@ -499,9 +503,9 @@ impl PgoutputAssembler {
         Ok(is_new)
     }
 
-    fn begin(&mut self, commit: Lsn, commit_time_us: i64, xid: u32) -> Result<(), PostgresError> {
+    fn begin_transaction(&mut self, commit: Lsn, commit_time_us: i64, xid: u32) -> Result<(), PostgresError> {
         if self.unit.is_some() {
-            return Err(unexpected("BEGIN", "the COMMIT of the open transaction"));
+            return Err(unexpected_message_error("BEGIN", "the COMMIT of the open transaction"));
         }
         // A transaction whose commit record starts before the base also ends at or before the base, so it was already
         // processed.
@@ -514,7 +518,7 @@ impl PgoutputAssembler {
         };
         if !done {
             let time_us = commit_time_us;
-            self.recognise(|| Landmark::Transaction { commit, xid, time_us })?;
+            self.compare_landmark(|| Landmark::Transaction { commit, xid, time_us })?;
             self.position.partial = None;
         }
         let has_events = partial.is_some();
@@ -531,9 +535,12 @@ impl PgoutputAssembler {
         Ok(())
     }
 
-    fn commit(&mut self, end: Lsn) -> Result<(), PostgresError> {
+    fn commit_transaction(&mut self, end: Lsn) -> Result<(), PostgresError> {
         self.end_adoption_step(end)?;
-        let unit = self.unit.take().ok_or_else(|| unexpected("COMMIT", "BEGIN first"))?;
+        let unit = self
+            .unit
+            .take()
+            .ok_or_else(|| unexpected_message_error("COMMIT", "BEGIN first"))?;
         if !unit.done {
             self.position.base = self.position.base.max(end);
             if unit.has_events {
@@ -544,14 +551,17 @@ impl PgoutputAssembler {
             }
             self.moved = true;
         } else if unit.seen.is_some() {
-            self.recognise(|| unit.landmark())?;
+            self.compare_landmark(|| unit.landmark())?;
         }
         Ok(())
     }
 
     /// Counts a change of the open transaction. Returns its index, or `None` if the change was already processed.
-    fn next_change(&mut self, lsn: Lsn, what: &'static str) -> Result<Option<u32>, PostgresError> {
-        let unit = self.unit.as_mut().ok_or_else(|| unexpected(what, "BEGIN first"))?;
+    fn assign_change_index(&mut self, lsn: Lsn, what: &'static str) -> Result<Option<u32>, PostgresError> {
+        let unit = self
+            .unit
+            .as_mut()
+            .ok_or_else(|| unexpected_message_error(what, "BEGIN first"))?;
         let index = match unit.seen {
             Some((seen, index)) if seen == lsn => index + 1,
             _ => 0,
@@ -565,22 +575,22 @@ impl PgoutputAssembler {
 
     /// Moves the position past a change that was emitted or skipped. Never call this for a change that cannot be
     /// decoded: the position is saved with the earlier events, and a restart must read that change again.
-    fn advance_past(&mut self, lsn: Lsn, index: u32) {
+    fn advance_past_change(&mut self, lsn: Lsn, index: u32) {
         if let Some(unit) = &mut self.unit {
             unit.partial = Some((lsn, index));
             self.moved = true;
         }
     }
 
-    fn message(&mut self, lsn: Lsn, index: Option<u32>, sent_us: i64, prefix: &str, content: Bytes) {
-        match self.prefix(prefix) {
-            None => self.skip(self.selector.unselected_prefix(prefix)),
+    fn apply_logical_message(&mut self, lsn: Lsn, index: Option<u32>, sent_us: i64, prefix: &str, content: Bytes) {
+        match self.resolve_selected_prefix(prefix) {
+            None => self.count_skipped(self.selector.unselected_prefix_reason(prefix)),
             Some(prefix) => {
                 if index.is_none() {
-                    self.mistakes.non_transactional(&prefix);
+                    self.mistakes.warn_of_non_transactional(&prefix);
                 }
                 self.kept_bytes += content.len();
-                self.event(
+                self.push_event(
                     lsn,
                     index,
                     sent_us,
@@ -593,19 +603,19 @@ impl PgoutputAssembler {
 
     /// Adds a change of the open transaction to the batch, or counts it as skipped.
     #[inline(always)]
-    fn emit(&mut self, lsn: Lsn, index: u32, outcome: RowOutcome) {
+    fn emit_or_skip_change(&mut self, lsn: Lsn, index: u32, outcome: RowOutcome) {
         match outcome {
-            RowOutcome::Skip(reason) => self.skip(reason),
+            RowOutcome::Skip(reason) => self.count_skipped(reason),
             RowOutcome::Event(selection, change) => {
                 self.kept_bytes += change.byte_len();
-                self.event(lsn, Some(index), 0, selection, change);
+                self.push_event(lsn, Some(index), 0, selection, change);
             }
         }
-        self.advance_past(lsn, index);
+        self.advance_past_change(lsn, index);
     }
 
     /// Adds an event to the batch. A message outside a transaction has no commit time and gets `sent_us` instead.
-    fn event(&mut self, lsn: Lsn, index: Option<u32>, sent_us: i64, selection: Selection, change: Change) {
+    fn push_event(&mut self, lsn: Lsn, index: Option<u32>, sent_us: i64, selection: Selection, change: Change) {
         let last_event_end = self.position.last_event_end;
         let (position, commit_time_us) = match (&mut self.unit, index) {
             (Some(unit), Some(index)) => {
@@ -653,17 +663,17 @@ impl PgoutputAssembler {
         });
     }
 
-    fn skip(&mut self, reason: SkipReason) {
+    fn count_skipped(&mut self, reason: SkipReason) {
         self.skipped.add(reason, 1);
     }
 
-    fn prefix(&mut self, prefix: &str) -> Option<Arc<str>> {
+    fn resolve_selected_prefix(&mut self, prefix: &str) -> Option<Arc<str>> {
         if let Some(known) = self.prefixes.get(prefix) {
             return known.clone();
         }
-        let choice = self.selector.prefix(prefix).then(|| Arc::from(prefix));
+        let choice = self.selector.selects_prefix(prefix).then(|| Arc::from(prefix));
         if choice.is_none() {
-            self.mistakes.foreign_prefix(prefix, &self.selector);
+            self.mistakes.warn_of_similar_prefix(prefix, &self.selector);
         }
         if self.prefixes.len() >= PREFIX_CACHE {
             self.prefixes.clear();
@@ -673,7 +683,7 @@ impl PgoutputAssembler {
     }
 }
 
-fn unexpected(found: &str, expected: &'static str) -> PostgresError {
+fn unexpected_message_error(found: &str, expected: &'static str) -> PostgresError {
     PostgresError::Client(PostgresClientError::Unexpected {
         found: found.to_owned(),
         expected,

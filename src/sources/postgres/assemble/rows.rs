@@ -24,11 +24,11 @@ pub(super) enum RowOutcome {
 }
 
 impl RowParts {
-    pub(super) fn change(&self, table: &Arc<Table>) -> Result<Change, TupleError> {
-        let before = self.old.as_ref().map(|old| old.row(table)).transpose();
-        let after = self.new.as_ref().map(|new| new.row(table)).transpose();
+    pub(super) fn decode_change(&self, table: &Arc<Table>) -> Result<Change, TupleError> {
+        let before = self.old.as_ref().map(|old| old.to_row(table)).transpose();
+        let after = self.new.as_ref().map(|new| new.to_row(table)).transpose();
         let (Ok(before), Ok(after)) = (before, after) else {
-            return self.salvage(table);
+            return self.salvage_change(table);
         };
         Ok(Change::Row(RowChange {
             operation: self.operation,
@@ -40,17 +40,17 @@ impl RowParts {
 
     /// Builds the change although a cell cannot be decoded. Only this event is marked as flawed; the stream continues.
     #[cold]
-    fn salvage(&self, table: &Arc<Table>) -> Result<Change, TupleError> {
+    fn salvage_change(&self, table: &Arc<Table>) -> Result<Change, TupleError> {
         let mut columns = Vec::new();
         let before = self
             .old
             .as_ref()
-            .map(|old| old.salvage(table, &mut columns))
+            .map(|old| old.salvage_row(table, &mut columns))
             .transpose()?;
         let after = self
             .new
             .as_ref()
-            .map(|new| new.salvage(table, &mut columns))
+            .map(|new| new.salvage_row(table, &mut columns))
             .transpose()?;
         let change = Change::Row(RowChange {
             operation: self.operation,
@@ -71,28 +71,30 @@ impl RowParts {
 }
 
 impl PgoutputAssembler {
-    pub(super) fn row(&mut self, lsn: Lsn, relation: u32, parts: RowParts) -> Result<(), PostgresError> {
-        self.take_row(lsn, relation, parts.operation, |table| parts.change(table))
+    pub(super) fn apply_row(&mut self, lsn: Lsn, relation: u32, parts: RowParts) -> Result<(), PostgresError> {
+        self.apply_row_with_decoder(lsn, relation, parts.operation, |table| parts.decode_change(table))
     }
 
     /// Processes a row change. `read` decodes the row, and is called only if the event needs row data.
-    pub(super) fn take_row(
+    pub(super) fn apply_row_with_decoder(
         &mut self,
         lsn: Lsn,
         relation: u32,
         operation: Operation,
         read: impl FnOnce(&Arc<Table>) -> Result<Change, TupleError>,
     ) -> Result<(), PostgresError> {
-        let index = self.next_change(lsn, "a row")?;
+        let index = self.assign_change_index(lsn, "a row")?;
         // The position moves past held-back changes, so after a restart they must be collected again although they
         // count as done.
-        let is_held = self.adoptions.holds(relation);
+        let is_held = self.adoptions.is_holding_changes(relation);
         if index.is_none() && !is_held {
             return Ok(());
         }
         match (self.row_outcome(lsn, relation, operation, read)?, index) {
-            (RowOutcome::Event(selection, change), _) if is_held => self.hold(lsn, relation, selection, change)?,
-            (made, Some(index)) => self.emit(lsn, index, made),
+            (RowOutcome::Event(selection, change), _) if is_held => {
+                self.hold_back_change(lsn, relation, selection, change)?
+            }
+            (made, Some(index)) => self.emit_or_skip_change(lsn, index, made),
             (_, None) => {}
         }
         Ok(())
@@ -107,12 +109,14 @@ impl PgoutputAssembler {
     ) -> Result<RowOutcome, PostgresError> {
         let (table, choice) = self
             .tables
-            .choice(relation)
+            .table_and_choice(relation)
             .map_err(|source| PostgresError::UnknownRelation { lsn, source })?;
         let selection = match choice {
             TableChoice::Unselected => {
-                let reason = self.selector.unselected_row(|| (&table.schema, &table.name), operation);
-                self.tables.note_skipped(relation, operation);
+                let reason = self
+                    .selector
+                    .unselected_row_reason(|| (&table.schema, &table.name), operation);
+                self.tables.detect_renamed_outbox(relation, operation);
                 return Ok(RowOutcome::Skip(reason));
             }
             // Skip the TRUNCATE of a child table. Under the parent's name, it would tell consumers that the whole

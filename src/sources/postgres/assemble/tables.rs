@@ -63,9 +63,9 @@ impl StreamTables {
         }
     }
 
-    /// Processes a table description from the stream. Pass the answer to the returned lookup to [`Self::complete`].
-    pub(super) fn describe(&mut self, relation: &RelationMessage<'_>) -> Option<Lookup> {
-        let name = RelationName::of(self.relations.describe(relation));
+    /// Processes a table description from the stream. Pass the answer to the returned lookup to [`Self::apply_catalog_entry`].
+    pub(super) fn apply_relation_message(&mut self, relation: &RelationMessage<'_>) -> Option<Lookup> {
+        let name = RelationName::from_table(self.relations.register_relation(relation));
         let selection = self.selection(&name);
         self.choices.insert(
             relation.id,
@@ -85,11 +85,11 @@ impl StreamTables {
     }
 
     /// Takes the catalog's entry for the relation that was described last; `None` if it was dropped.
-    pub(super) fn complete(&mut self, id: u32, entry: Option<&CatalogEntry>) {
+    pub(super) fn apply_catalog_entry(&mut self, id: u32, entry: Option<&CatalogEntry>) {
         if let Some(TableChoice::Unselected) = self.choices.get(&id)
             && let Some((parent, choice)) = self.inherited_choice(id, entry)
         {
-            self.relations.rename(id, &parent);
+            self.relations.rename_to_parent(id, &parent);
             self.choices.insert(id, choice);
         }
         let is_ordinary = matches!(
@@ -97,12 +97,12 @@ impl StreamTables {
             Some(TableChoice::Named(Selection::Table) | TableChoice::Child(Selection::Table))
         );
         if is_ordinary && self.last_identity == ReplicaIdentity::Full {
-            self.identify(id, entry);
+            self.apply_primary_key(id, entry);
         } else if let Some(entry) = entry.filter(|entry| !entry.primary_key.is_empty())
             && !is_ordinary
             && self.lacks_outbox_key(id)
         {
-            self.relations.identify(id, &entry.primary_key);
+            self.relations.set_key_columns(id, &entry.primary_key);
         }
     }
 
@@ -122,7 +122,7 @@ impl StreamTables {
         let has_all = |columns: &[String]| columns.iter().all(|name| table.column_index(name).is_some());
         let mut alike = self.known.inherited.iter().filter(|(_, columns)| has_all(columns));
         let (parent, selection) = alike.find_map(|(name, _)| Some((name, self.selection(name)?)))?;
-        let name = RelationName::of(table);
+        let name = RelationName::from_table(table);
         let reason = format!(
             "the row is from table `{name}`, which was dropped since the row was written. Its columns suggest that it \
              was a child table of `{parent}`. Remedy: if so, select `{name}` in the pipeline file until tailpost has \
@@ -134,10 +134,10 @@ impl StreamTables {
         ))
     }
 
-    fn identify(&mut self, id: u32, entry: Option<&CatalogEntry>) {
+    fn apply_primary_key(&mut self, id: u32, entry: Option<&CatalogEntry>) {
         let reason = match entry.map(|entry| entry.primary_key.as_slice()) {
             Some([]) => "the table has no primary key",
-            Some(columns) if self.relations.identify(id, columns) => return,
+            Some(columns) if self.relations.set_key_columns(id, columns) => return,
             Some(_) => {
                 "the row lacks a column of the table's primary key: the table was altered after the row was written, \
                  or the publication omits the column"
@@ -156,7 +156,7 @@ impl StreamTables {
         }
     }
 
-    pub(super) fn choice(&self, id: u32) -> Result<(&Arc<Table>, &TableChoice), UnknownRelation> {
+    pub(super) fn table_and_choice(&self, id: u32) -> Result<(&Arc<Table>, &TableChoice), UnknownRelation> {
         Ok((
             self.relations.table(id)?,
             self.choices.get(&id).unwrap_or(&TableChoice::Unselected),
@@ -164,19 +164,19 @@ impl StreamTables {
     }
 
     /// Takes note of a skipped row, if it was inserted into an outbox that has been renamed.
-    pub(super) fn note_skipped(&mut self, id: u32, operation: Operation) {
+    pub(super) fn detect_renamed_outbox(&mut self, id: u32, operation: Operation) {
         if operation == Operation::Insert
             && let Some(before) = self.known.outboxes.remove(&id)
             && let Ok(table) = self.relations.table(id)
         {
             self.renamed.push(RenamedOutbox {
                 before: before.to_string(),
-                now: RelationName::of(table).to_string(),
+                now: RelationName::from_table(table).to_string(),
             });
         }
     }
 
     pub(super) fn selection(&self, table: &RelationName) -> Option<Selection> {
-        self.selector.table(&table.schema, &table.name)
+        self.selector.table_selection(&table.schema, &table.name)
     }
 }

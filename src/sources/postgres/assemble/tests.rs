@@ -39,12 +39,12 @@ enum Kind {
 }
 
 fn selector() -> Selector {
-    Selector::of(
+    Selector::from_patterns(
         vec![PrefixPattern::parse("outbox").unwrap()],
         vec![NamePattern::parse("s.outbox").unwrap()],
         vec![NamePattern::parse("s.t").unwrap()],
     )
-    .on_update(OnUpdate::Halt)
+    .with_on_update(OnUpdate::Halt)
 }
 
 fn start() -> PostgresPosition {
@@ -138,12 +138,12 @@ fn feed(
     stop_after: usize,
     mut each: impl FnMut(&mut PgoutputAssembler),
 ) {
-    let asked = assembler.base();
+    let asked = assembler.base_lsn();
     let mut sent = 0;
     let mut apply = |assembler: &mut PgoutputAssembler, start: Lsn, payload: &Bytes| {
         sent += 1;
         if sent <= stop_after {
-            assembler.apply(start, SENT_US, payload).unwrap();
+            assembler.apply_message(start, SENT_US, payload).unwrap();
             each(assembler);
         }
         sent < stop_after
@@ -185,7 +185,7 @@ fn feed(
                     return;
                 }
             }
-            Unit::KeepAlive { end } => assembler.keep_alive(*end).unwrap(),
+            Unit::KeepAlive { end } => assembler.apply_keep_alive(*end).unwrap(),
         }
     }
 }
@@ -260,7 +260,7 @@ proptest! {
         feed(&mut whole, &units, usize::MAX, |_| {});
         let end = drain(&mut whole, &mut all).unwrap();
         let mut places: Vec<(usize, Position)> =
-            all.iter().enumerate().map(|(index, event)| (index + 1, end.after(&event.position))).collect();
+            all.iter().enumerate().map(|(index, event)| (index + 1, end.after_event(&event.position))).collect();
         places.push((all.len(), end));
         for (done, place) in places {
             let Position::Postgres(place) = place else { panic!("a place in the WAL") };
@@ -311,8 +311,8 @@ proptest! {
         let mut assembler = PgoutputAssembler::new("d", selector(), start());
         let mut base = Lsn::ZERO;
         feed(&mut assembler, &units, usize::MAX, |assembler| {
-            assert!(assembler.base() >= base);
-            base = assembler.base();
+            assert!(assembler.base_lsn() >= base);
+            base = assembler.base_lsn();
         });
         drain(&mut assembler, &mut all);
         let mut distinct = ids(&all);
@@ -331,8 +331,8 @@ fn a_keep_alive_inside_a_transaction_is_no_boundary() {
         changes: vec![(Lsn(10), Kind::Message)],
     }];
     feed(&mut assembler, &units, 4, |_| {});
-    assembler.keep_alive(Lsn(50)).unwrap();
-    assert_eq!(assembler.base(), Lsn(1));
+    assembler.apply_keep_alive(Lsn(50)).unwrap();
+    assert_eq!(assembler.base_lsn(), Lsn(1));
     assert_eq!(
         assembler.position().partial.map(|partial| partial.change),
         Some(Lsn(10))
@@ -354,10 +354,10 @@ fn resuming_with_fewer_selected_tables_neither_skips_nor_repeats_rows() {
     let mut assembler = PgoutputAssembler::new("d", selector(), start());
     feed(&mut assembler, &units, usize::MAX, |_| {});
     let end = drain(&mut assembler, &mut all).unwrap();
-    let Position::Postgres(after_second) = end.after(&all[1].position) else {
+    let Position::Postgres(after_second) = end.after_event(&all[1].position) else {
         panic!("a place in the WAL")
     };
-    let fewer = Selector::of(vec![], vec![NamePattern::parse("s.outbox").unwrap()], vec![]);
+    let fewer = Selector::from_patterns(vec![], vec![NamePattern::parse("s.outbox").unwrap()], vec![]);
     let mut resumed = PgoutputAssembler::new("d", fewer, after_second);
     feed(&mut resumed, &units, usize::MAX, |_| {});
     let mut rest = Vec::new();
@@ -386,7 +386,7 @@ fn unselected_changes_are_counted_by_reason() {
     }];
     let mut assembler = PgoutputAssembler::new(
         "d",
-        Selector::of(vec![], vec![NamePattern::parse("s.outbox").unwrap()], vec![]),
+        Selector::from_patterns(vec![], vec![NamePattern::parse("s.outbox").unwrap()], vec![]),
         start(),
     );
     feed(&mut assembler, &units, usize::MAX, |_| {});
@@ -434,9 +434,9 @@ fn a_small_event_among_skipped_data_is_copied_out_of_the_read_buffer() {
         out.put_u32(10_000);
         out.put_slice(&[0; 10_000]);
     });
-    assembler.apply(Lsn(90), SENT_US, &large).unwrap();
+    assembler.apply_message(Lsn(90), SENT_US, &large).unwrap();
     let ours = message(Lsn(91), false, "outbox");
-    assembler.apply(Lsn(91), SENT_US, &ours).unwrap();
+    assembler.apply_message(Lsn(91), SENT_US, &ours).unwrap();
     let batch = assembler.take_batch().unwrap();
     let Change::Message(kept) = &batch.events[0].change else {
         panic!("a message")
@@ -451,7 +451,7 @@ fn a_small_event_among_skipped_data_is_copied_out_of_the_read_buffer() {
 fn changes_outside_a_transaction_are_errors() {
     let mut assembler = PgoutputAssembler::new("d", selector(), start());
     let error = assembler
-        .apply(Lsn(9), SENT_US, &message(Lsn(9), true, "outbox"))
+        .apply_message(Lsn(9), SENT_US, &message(Lsn(9), true, "outbox"))
         .unwrap_err();
     assert!(error.to_string().contains("transactional message"), "{error}");
 }
@@ -478,14 +478,14 @@ fn the_position_does_not_advance_past_an_undecodable_change() {
             (0..cells).for_each(|_| out.put_slice(&[b't', 0, 0, 0, 1, b'5']));
         })
     };
-    let apply = |assembler: &mut PgoutputAssembler, payload: &Bytes| assembler.apply(Lsn(10), SENT_US, payload);
+    let apply = |assembler: &mut PgoutputAssembler, payload: &Bytes| assembler.apply_message(Lsn(10), SENT_US, payload);
     let too_large = |assembler: &mut PgoutputAssembler| {
         let head = OversizedHead::Row {
             inserted: None,
             relation: 99,
             operation: Operation::Insert,
         };
-        assembler.oversized(Lsn(10), SENT_US, &head, 9, 8)
+        assembler.apply_oversized(Lsn(10), SENT_US, &head, 9, 8)
     };
     type Fail<'a> = &'a dyn Fn(&mut PgoutputAssembler) -> Result<(), PostgresError>;
     let fails: [Fail<'_>; 3] = [
@@ -520,13 +520,13 @@ fn the_position_does_not_advance_past_an_undecodable_change() {
 
 #[test]
 fn lag_is_the_server_send_time_minus_the_commit_time_and_never_negative() {
-    let committed_us = crate::sources::postgres::pgoutput::wire::unix_us(5);
+    let committed_us = crate::sources::postgres::pgoutput::wire::postgres_to_unix_us(5);
     for (sent_us, lag) in [
         (committed_us + 80_000, Duration::from_millis(80)),
         (committed_us - 1, Duration::ZERO),
     ] {
         let mut assembler = PgoutputAssembler::new("d", selector(), start());
-        assembler.apply(Lsn(40), sent_us, &begin()).unwrap();
+        assembler.apply_message(Lsn(40), sent_us, &begin()).unwrap();
         assert_eq!(assembler.lag(), lag);
     }
 }

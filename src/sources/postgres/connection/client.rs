@@ -14,10 +14,10 @@ use tokio_postgres::error::SqlState;
 
 use crate::clients::postgres::PostgresClientError;
 use crate::clients::postgres::backend::{
-    Backend, PostgresTextRow, server_error, server_fields, show_notice, unexpected,
+    Backend, PostgresTextRow, log_notice, parse_error_fields, server_error, unexpected_message_error,
 };
 use crate::clients::postgres::endpoint::PostgresEndpoint;
-use crate::clients::postgres::login::{self, ConnectionKind, SettingScope, no_timeouts};
+use crate::clients::postgres::login::{self, ConnectionKind, SettingScope, disable_timeouts_sql};
 use crate::config::PostgresDsn;
 use crate::sources::postgres::error::PostgresError;
 
@@ -52,12 +52,12 @@ impl ReplicationClient {
     ) -> Result<Self, PostgresError> {
         let backend = login::connect(dsn, endpoint, tls, ConnectionKind::Replication).await?;
         let mut client = Self { backend };
-        let set_up = timeout(SETUP_TIMEOUT, client.set_up(dsn, endpoint)).await;
+        let set_up = timeout(SETUP_TIMEOUT, client.set_up_session(dsn, endpoint)).await;
         set_up.map_err(|_| PostgresError::Silent { silence: SETUP_TIMEOUT })??;
         Ok(client)
     }
 
-    async fn set_up(&mut self, dsn: &PostgresDsn, endpoint: &PostgresEndpoint) -> Result<(), PostgresError> {
+    async fn set_up_session(&mut self, dsn: &PostgresDsn, endpoint: &PostgresEndpoint) -> Result<(), PostgresError> {
         // Some poolers drop the `replication` parameter. The server then reports this command as an SQL syntax error.
         match self.query("IDENTIFY_SYSTEM").await {
             Err(PostgresError::Client(PostgresClientError::Server { source, .. }))
@@ -85,7 +85,7 @@ impl ReplicationClient {
             .iter()
             .map(|(name, value)| format!("SET {name} = '{value}';"))
             .collect();
-        self.query(&(statements + &no_timeouts(SettingScope::Session)))
+        self.query(&(statements + &disable_timeouts_sql(SettingScope::Session)))
             .await
             .map(drop)
     }
@@ -116,17 +116,20 @@ impl ReplicationClient {
         backend.send(&mut out).await?;
         loop {
             // CopyBothResponse, which the message parser does not know.
-            if backend.next_tag().await? == b'W' {
+            if backend.peek_tag().await? == b'W' {
                 backend.skip_frame().await?;
                 return Ok(backend);
             }
-            match backend.frame().await? {
-                Message::NoticeResponse(body) => show_notice(&server_fields(body.fields())?),
+            match backend.read_frame().await? {
+                Message::NoticeResponse(body) => log_notice(&parse_error_fields(body.fields())?),
                 Message::ErrorResponse(body) => {
-                    return Err(PostgresError::server("start replication", server_error(&body)?));
+                    return Err(PostgresError::from_server_error(
+                        "start replication",
+                        server_error(&body)?,
+                    ));
                 }
                 Message::ParameterStatus(_) => {}
-                other => return Err(unexpected(&other, "the start of a replication stream").into()),
+                other => return Err(unexpected_message_error(&other, "the start of a replication stream").into()),
             }
         }
     }

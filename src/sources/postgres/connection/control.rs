@@ -15,8 +15,8 @@ use tokio_postgres::{Client, Row, SimpleQueryMessage};
 
 use crate::clients::postgres::PostgresClientError;
 use crate::clients::postgres::endpoint::PostgresEndpoint;
-use crate::clients::postgres::handover::hand_over;
-use crate::clients::postgres::login::{self, ConnectionKind, SettingScope, no_timeouts};
+use crate::clients::postgres::handover::into_tokio_postgres;
+use crate::clients::postgres::login::{self, ConnectionKind, SettingScope, disable_timeouts_sql};
 use crate::config::PostgresDsn;
 use crate::model::position::Lsn;
 use crate::sources::postgres::error::PostgresError;
@@ -62,7 +62,7 @@ pub(crate) struct SlotFacts {
 
 impl SlotFacts {
     /// The reason why the server invalidated the slot; `None` if the slot is valid.
-    pub(crate) fn invalidation(&self) -> Option<String> {
+    pub(crate) fn invalidation_cause(&self) -> Option<String> {
         match (&self.invalidation_reason, self.wal_status.as_deref()) {
             (Some(reason), _) => Some(reason.clone()),
             (None, Some("lost")) => Some("wal_status is lost".to_owned()),
@@ -72,7 +72,7 @@ impl SlotFacts {
 }
 
 /// Whether this `wal_status` means that the slot is lost or about to be lost.
-pub(crate) fn is_endangered(wal_status: &str) -> bool {
+pub(crate) fn is_slot_lost_or_at_risk(wal_status: &str) -> bool {
     matches!(wal_status, "unreserved" | "lost")
 }
 
@@ -98,9 +98,9 @@ impl Control {
     ) -> Result<Self, PostgresError> {
         let backend = login::connect(dsn, endpoint, tls, ConnectionKind::Ordinary).await?;
         let is_pooled = backend.is_pooled;
-        let (client, connection) = hand_over(backend)
+        let (client, connection) = into_tokio_postgres(backend)
             .await
-            .map_err(|error| PostgresError::control("set up the SQL connection to PostgreSQL", error))?;
+            .map_err(|error| PostgresError::from_control_error("set up the SQL connection to PostgreSQL", error))?;
         let mut control = Self {
             client,
             driver: tokio::spawn(connection),
@@ -109,17 +109,17 @@ impl Control {
         };
         // A pooler may lend the session to other clients between our statements, so no setting is left in it.
         if !is_pooled {
-            control.claim_session().await?;
+            control.configure_exclusive_session().await?;
         }
-        control.version = control.setting("server_version_num").await?.parse().unwrap_or(0);
+        control.version = control.query_setting("server_version_num").await?.parse().unwrap_or(0);
         Ok(control)
     }
 
     /// Changes the session's settings to suit our statements. No other client may share the session.
-    pub(crate) async fn claim_session(&self) -> Result<(), PostgresError> {
+    pub(crate) async fn configure_exclusive_session(&self) -> Result<(), PostgresError> {
         // PostgreSQL overestimates the cost of recursive catalog queries, so JIT compilation would take longer than the
         // query.
-        let statements = format!("SET jit = off; {}", no_timeouts(SettingScope::Session));
+        let statements = format!("SET jit = off; {}", disable_timeouts_sql(SettingScope::Session));
         let claimed = timeout(
             QUERY_TIMEOUT,
             self.execute("disable the role's timeouts for this connection", &statements),
@@ -134,18 +134,18 @@ impl Control {
     }
 
     /// Waits until the connection has ended, with the server's reason if it gave one. Cancel safe.
-    pub(crate) async fn ended(&mut self) -> Option<tokio_postgres::Error> {
+    pub(crate) async fn wait_until_closed(&mut self) -> Option<tokio_postgres::Error> {
         (&mut self.driver).await.ok().and_then(Result::err)
     }
 
-    pub(crate) async fn rows(
+    pub(crate) async fn query_rows(
         &self,
         action: &'static str,
         sql: &str,
         parameters: &[&(dyn ToSql + Sync)],
     ) -> Result<Vec<Row>, PostgresError> {
         match timeout(QUERY_TIMEOUT, self.client.query(sql, parameters)).await {
-            Ok(result) => result.map_err(|error| PostgresError::control(action, error)),
+            Ok(result) => result.map_err(|error| PostgresError::from_control_error(action, error)),
             Err(_) => Err(PostgresError::Silent { silence: QUERY_TIMEOUT }),
         }
     }
@@ -153,12 +153,12 @@ impl Control {
     /// Runs statements without a client-side timeout.
     pub(crate) async fn execute(&self, action: &'static str, statements: &str) -> Result<(), PostgresError> {
         let result = self.client.batch_execute(statements).await;
-        result.map_err(|error| PostgresError::control(action, error))
+        result.map_err(|error| PostgresError::from_control_error(action, error))
     }
 
     /// Runs statements without a client-side timeout, and passes on each row as it arrives, as text. Returns the number
     /// of rows that the last statement affected.
-    pub(crate) async fn each_row(
+    pub(crate) async fn for_each_row(
         &self,
         action: &'static str,
         statements: &str,
@@ -179,14 +179,16 @@ impl Control {
             }
             Ok(affected)
         };
-        reading.await.map_err(|error| PostgresError::control(action, error))
+        reading
+            .await
+            .map_err(|error| PostgresError::from_control_error(action, error))
     }
 
     /// `max_slot_wal_keep_size` in bytes; `None` if there is no limit.
-    pub(crate) async fn slot_limit(&self) -> Result<Option<u64>, PostgresError> {
+    pub(crate) async fn query_slot_wal_limit(&self) -> Result<Option<u64>, PostgresError> {
         const ACTION: &str = "read max_slot_wal_keep_size";
         let sql = "SELECT pg_size_bytes(current_setting('max_slot_wal_keep_size'))";
-        let bytes: i64 = first(&self.rows(ACTION, sql, &[]).await?, ACTION)?;
+        let bytes: i64 = first_cell(&self.query_rows(ACTION, sql, &[]).await?, ACTION)?;
         Ok(u64::try_from(bytes).ok())
     }
 
@@ -194,14 +196,14 @@ impl Control {
     pub(crate) async fn may_create_in_database(&self) -> Result<bool, PostgresError> {
         const ACTION: &str = "check whether the role may create publications";
         let sql = "SELECT has_database_privilege(current_database(), 'CREATE')";
-        first(&self.rows(ACTION, sql, &[]).await?, ACTION)
+        first_cell(&self.query_rows(ACTION, sql, &[]).await?, ACTION)
     }
 
-    pub(crate) async fn setting(&self, name: &str) -> Result<String, PostgresError> {
+    pub(crate) async fn query_setting(&self, name: &str) -> Result<String, PostgresError> {
         let rows = self
-            .rows("read a server setting", "SELECT current_setting($1)", &[&name])
+            .query_rows("read a server setting", "SELECT current_setting($1)", &[&name])
             .await?;
-        first(&rows, "read a server setting")
+        first_cell(&rows, "read a server setting")
     }
 
     /// The server's version as `server_version_num`, such as 170012.
@@ -209,10 +211,10 @@ impl Control {
         self.version
     }
 
-    pub(crate) async fn in_recovery(&self) -> Result<bool, PostgresError> {
-        first(
+    pub(crate) async fn is_in_recovery(&self) -> Result<bool, PostgresError> {
+        first_cell(
             &self
-                .rows(
+                .query_rows(
                     "check whether the server is a standby",
                     "SELECT pg_is_in_recovery()",
                     &[],
@@ -222,10 +224,10 @@ impl Control {
         )
     }
 
-    pub(crate) async fn database(&self) -> Result<String, PostgresError> {
-        first(
+    pub(crate) async fn query_database_name(&self) -> Result<String, PostgresError> {
+        first_cell(
             &self
-                .rows(
+                .query_rows(
                     "read the name of the current database",
                     "SELECT current_database()::text",
                     &[],
@@ -236,33 +238,33 @@ impl Control {
     }
 
     /// The end of what the server may stream: flushed on a primary, replayed on a standby.
-    pub(crate) async fn log_end(&self) -> Result<Lsn, PostgresError> {
+    pub(crate) async fn query_log_end(&self) -> Result<Lsn, PostgresError> {
         const ACTION: &str = "read the end position of the server's log";
         let rows = self
-            .rows(
+            .query_rows(
                 ACTION,
                 "SELECT (CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END)::text",
                 &[],
             )
             .await?;
-        lsn(first(&rows, ACTION)?, ACTION)
+        parse_lsn(first_cell(&rows, ACTION)?, ACTION)
     }
 
     /// Reads the state of the walsender with this `pid`. The process must belong to our own role.
-    pub(crate) async fn walsender(&self, pid: i32) -> Result<Walsender, PostgresError> {
+    pub(crate) async fn query_walsender(&self, pid: i32) -> Result<Walsender, PostgresError> {
         const ACTION: &str = "read the state of the walsender process from pg_stat_activity";
         let sql = "SELECT wait_event_type, wait_event FROM pg_stat_activity WHERE pid = $1";
-        let rows = self.rows(ACTION, sql, &[&pid]).await?;
+        let rows = self.query_rows(ACTION, sql, &[&pid]).await?;
         let Some(row) = rows.first() else {
             return Ok(Walsender::Gone);
         };
-        let kind: Option<String> = column(row, 0, ACTION)?;
-        let event: Option<String> = column(row, 1, ACTION)?;
+        let kind: Option<String> = column_value(row, 0, ACTION)?;
+        let event: Option<String> = column_value(row, 1, ACTION)?;
         Ok(match (kind.as_deref(), event.as_deref()) {
             (_, Some("WaitForStandbyConfirmation")) => Walsender::HeldBack(format!(
                 "the server sends no changes until the standbys in synchronized_standby_slots ({}) have received \
                  them. Remedy: start these standbys, or remove them from that setting",
-                self.setting("synchronized_standby_slots").await?
+                self.query_setting("synchronized_standby_slots").await?
             )),
             (Some("Lock"), event) => Walsender::HeldBack(format!(
                 "the server's walsender process {pid} waits for a lock ({}). Remedy: find the process that holds the \
@@ -274,7 +276,7 @@ impl Control {
         })
     }
 
-    pub(crate) async fn slot(&self, name: &str) -> Result<Option<SlotFacts>, PostgresError> {
+    pub(crate) async fn query_slot(&self, name: &str) -> Result<Option<SlotFacts>, PostgresError> {
         const ACTION: &str = "read the replication slot";
         let since_17 = if self.version >= SLOTS_FOLLOW {
             "invalidation_reason::text, failover, synced"
@@ -286,24 +288,24 @@ impl Control {
              age(catalog_xmin), {since_17}, restart_lsn::text, (extract(epoch FROM clock_timestamp()) * 1e6)::int8 \
              FROM pg_replication_slots WHERE slot_name = $1"
         );
-        let rows = self.rows(ACTION, &sql, &[&name]).await?;
+        let rows = self.query_rows(ACTION, &sql, &[&name]).await?;
         let Some(row) = rows.first() else { return Ok(None) };
-        let confirmed: Option<String> = column(row, 3, ACTION)?;
-        let restart: Option<String> = column(row, 11, ACTION)?;
+        let confirmed: Option<String> = column_value(row, 3, ACTION)?;
+        let restart: Option<String> = column_value(row, 11, ACTION)?;
         Ok(Some(SlotFacts {
-            plugin: column(row, 0, ACTION)?,
-            database: column(row, 1, ACTION)?,
-            active_pid: column(row, 2, ACTION)?,
-            confirmed: confirmed.map(|text| lsn(text, ACTION)).transpose()?,
-            restart: restart.map(|text| lsn(text, ACTION)).transpose()?,
-            wal_status: column(row, 4, ACTION)?,
-            two_phase: column(row, 5, ACTION)?,
-            temporary: column(row, 6, ACTION)?,
-            catalog_xmin_age: column(row, 7, ACTION)?,
-            invalidation_reason: column(row, 8, ACTION)?,
-            failover: column(row, 9, ACTION)?,
-            synced: column(row, 10, ACTION)?,
-            seen_us: column(row, 12, ACTION)?,
+            plugin: column_value(row, 0, ACTION)?,
+            database: column_value(row, 1, ACTION)?,
+            active_pid: column_value(row, 2, ACTION)?,
+            confirmed: confirmed.map(|text| parse_lsn(text, ACTION)).transpose()?,
+            restart: restart.map(|text| parse_lsn(text, ACTION)).transpose()?,
+            wal_status: column_value(row, 4, ACTION)?,
+            two_phase: column_value(row, 5, ACTION)?,
+            temporary: column_value(row, 6, ACTION)?,
+            catalog_xmin_age: column_value(row, 7, ACTION)?,
+            invalidation_reason: column_value(row, 8, ACTION)?,
+            failover: column_value(row, 9, ACTION)?,
+            synced: column_value(row, 10, ACTION)?,
+            seen_us: column_value(row, 12, ACTION)?,
         }))
     }
 
@@ -322,7 +324,7 @@ impl Control {
             {
                 Ok(false)
             }
-            Err(error) => Err(PostgresError::control(
+            Err(error) => Err(PostgresError::from_control_error(
                 format!("create publication `{name}` ({statement})"),
                 error,
             )),
@@ -337,10 +339,10 @@ impl Control {
     pub(crate) async fn create_slot(&self, name: &str, failover: bool) -> Result<Lsn, PostgresError> {
         const ACTION: &str = "create the replication slot";
         // A slot created on a standby cannot be synchronised to other standbys.
-        let failover = failover && self.version >= SLOTS_FOLLOW && !self.in_recovery().await?;
+        let failover = failover && self.version >= SLOTS_FOLLOW && !self.is_in_recovery().await?;
         let statements = format!(
             "{}; SELECT lsn::text FROM pg_create_logical_replication_slot({}, 'pgoutput'{})",
-            no_timeouts(SettingScope::Transaction),
+            disable_timeouts_sql(SettingScope::Transaction),
             quote_literal(name),
             if failover { ", false, false, true" } else { "" }
         );
@@ -353,18 +355,18 @@ impl Control {
                 Some(code) if *code == SqlState::DUPLICATE_OBJECT => {
                     PostgresError::SlotCreatedMeanwhile { slot: name.to_owned() }
                 }
-                _ => PostgresError::control(ACTION, error),
+                _ => PostgresError::from_control_error(ACTION, error),
             })?;
         let consistent_point = answers.iter().rev().find_map(|answer| match answer {
             SimpleQueryMessage::Row(row) => row.try_get(0).ok()?,
             _ => None,
         });
-        lsn(consistent_point.ok_or_else(|| no_row(ACTION))?.to_owned(), ACTION)
+        parse_lsn(consistent_point.ok_or_else(|| no_row_error(ACTION))?.to_owned(), ACTION)
     }
 
     /// Drops the slot only if it is still unusable. Another instance may have replaced it with a good slot since our
     /// check.
-    pub(crate) async fn drop_useless_slot(&self, name: &str) -> Result<(), PostgresError> {
+    pub(crate) async fn drop_slot_if_unusable(&self, name: &str) -> Result<(), PostgresError> {
         let useless = if self.version >= SLOTS_FOLLOW {
             "(wal_status = 'lost' OR invalidation_reason IS NOT NULL OR synced AND temporary)"
         } else {
@@ -373,7 +375,9 @@ impl Control {
         let sql = format!(
             "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1 AND {useless}"
         );
-        self.rows("drop the replication slot", &sql, &[&name]).await.map(drop)
+        self.query_rows("drop the replication slot", &sql, &[&name])
+            .await
+            .map(drop)
     }
 }
 
@@ -384,7 +388,7 @@ impl Drop for Control {
 }
 
 /// Checks that the server is a primary or a standby, as `target_session_attrs` requires.
-pub(crate) fn session_attributes(wanted: TargetSessionAttrs, in_recovery: bool) -> Result<(), PostgresError> {
+pub(crate) fn check_session_attributes(wanted: TargetSessionAttrs, in_recovery: bool) -> Result<(), PostgresError> {
     let (found, expected) = match (wanted, in_recovery) {
         (TargetSessionAttrs::ReadWrite, true) => ("a standby", "read-write"),
         (TargetSessionAttrs::ReadOnly, false) => ("a primary", "read-only"),
@@ -406,31 +410,31 @@ pub(in crate::sources) fn quote_literal(text: &str) -> String {
     postgres_protocol::escape::escape_literal(text)
 }
 
-pub(crate) fn first<T: for<'a> tokio_postgres::types::FromSql<'a>>(
+pub(crate) fn first_cell<T: for<'a> tokio_postgres::types::FromSql<'a>>(
     rows: &[Row],
     action: &'static str,
 ) -> Result<T, PostgresError> {
-    let row = rows.first().ok_or_else(|| no_row(action))?;
-    column(row, 0, action)
+    let row = rows.first().ok_or_else(|| no_row_error(action))?;
+    column_value(row, 0, action)
 }
 
-pub(crate) fn column<'a, T: tokio_postgres::types::FromSql<'a>>(
+pub(crate) fn column_value<'a, T: tokio_postgres::types::FromSql<'a>>(
     row: &'a Row,
     index: usize,
     action: &'static str,
 ) -> Result<T, PostgresError> {
     row.try_get(index)
-        .map_err(|error| PostgresError::control(action, error))
+        .map_err(|error| PostgresError::from_control_error(action, error))
 }
 
-pub(crate) fn lsn(text: String, action: &'static str) -> Result<Lsn, PostgresError> {
+pub(crate) fn parse_lsn(text: String, action: &'static str) -> Result<Lsn, PostgresError> {
     text.parse().map_err(|error| PostgresError::Control {
         action: action.to_owned(),
         source: Box::new(error),
     })
 }
 
-fn no_row(action: &'static str) -> PostgresError {
+fn no_row_error(action: &'static str) -> PostgresError {
     PostgresError::Client(PostgresClientError::Unexpected {
         found: format!("no row for the query to {action}"),
         expected: "one row",

@@ -1,6 +1,6 @@
 //! Recognises a managed PostgreSQL service, and words the remedies that differ there.
 
-use super::control::{Control, first};
+use super::control::{Control, first_cell};
 use crate::clients::postgres::PostgresClientError;
 use crate::sources::Hosting;
 use crate::sources::postgres::error::PostgresError;
@@ -18,7 +18,7 @@ const MARKS: [(Hosting, &str, &str); 6] = [
 
 /// Detects the managed service. A failed query counts as "not found", because the result only affects the wording of
 /// advice.
-pub(crate) async fn recognise(control: &Control) -> Hosting {
+pub(crate) async fn detect_hosting(control: &Control) -> Hosting {
     const SETTING: &str = "SELECT current_setting($1, true) IS NOT NULL";
     const ROLE: &str = "SELECT EXISTS (SELECT FROM pg_roles WHERE rolname = $1)";
     const FUNCTION: &str = "SELECT EXISTS (SELECT FROM pg_proc WHERE proname = $1)";
@@ -26,9 +26,11 @@ pub(crate) async fn recognise(control: &Control) -> Hosting {
     let settings = MARKS.map(|(hosting, setting, _)| (hosting, SETTING, setting));
     let roles = MARKS.map(|(hosting, _, role)| (hosting, ROLE, role));
     for (hosting, sql, name) in settings.into_iter().chain(roles) {
-        match has_mark(control, sql, name).await {
+        match has_hosting_indicator(control, sql, name).await {
             Ok(true) if hosting == Hosting::Rds => {
-                let is_aurora = has_mark(control, FUNCTION, "aurora_version").await.unwrap_or(false);
+                let is_aurora = has_hosting_indicator(control, FUNCTION, "aurora_version")
+                    .await
+                    .unwrap_or(false);
                 return if is_aurora { Hosting::Aurora } else { hosting };
             }
             Ok(true) => return hosting,
@@ -39,20 +41,20 @@ pub(crate) async fn recognise(control: &Control) -> Hosting {
     Hosting::SelfManaged
 }
 
-async fn has_mark(control: &Control, sql: &str, name: &str) -> Result<bool, PostgresError> {
+async fn has_hosting_indicator(control: &Control, sql: &str, name: &str) -> Result<bool, PostgresError> {
     const ACTION: &str = "check whether the server belongs to a managed service";
-    first(&control.rows(ACTION, sql, &[&name]).await?, ACTION)
+    first_cell(&control.query_rows(ACTION, sql, &[&name]).await?, ACTION)
 }
 
 /// Adapts the advice in the error for a refused replication connection to the managed service.
-pub(crate) async fn explain(control: &Control, mut error: PostgresError) -> PostgresError {
+pub(crate) async fn add_hosting_remedy(control: &Control, mut error: PostgresError) -> PostgresError {
     if let PostgresError::Client(PostgresClientError::Server { source, .. }) = &mut error {
-        source.hosting = recognise(control).await;
+        source.hosting = detect_hosting(control).await;
     }
     error
 }
 
-pub(crate) fn switch_logical_decoding_on(hosting: Hosting) -> String {
+pub(crate) fn logical_decoding_remedy(hosting: Hosting) -> String {
     let change = match hosting {
         Hosting::Neon => return "on Neon, enable Logical Replication in the project's settings".to_owned(),
         Hosting::Rds | Hosting::Aurora => "set rds.logical_replication = 1",

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use rustls::ClientConfig;
 
-use super::control::{Control, first};
+use super::control::{Control, first_cell};
 use crate::clients::postgres::endpoint::PostgresEndpoint;
 use crate::config::PostgresDsn;
 use crate::sources::postgres::error::PostgresError;
@@ -29,17 +29,20 @@ pub(crate) async fn check_own_session(
     tls: &Arc<ClientConfig>,
 ) -> Result<(), PostgresError> {
     const ACTION: &str = "check whether the pooler shares sessions between clients";
-    async fn pid(control: &Control) -> Result<i32, PostgresError> {
-        first(&control.rows(ACTION, "SELECT pg_backend_pid()", &[]).await?, ACTION)
+    async fn query_backend_pid(control: &Control) -> Result<i32, PostgresError> {
+        first_cell(
+            &control.query_rows(ACTION, "SELECT pg_backend_pid()", &[]).await?,
+            ACTION,
+        )
     }
-    let before = pid(control).await?;
+    let before = query_backend_pid(control).await?;
     let other = Control::connect(dsn, endpoint, tls).await?;
     for _ in 0..PROBES {
         other.execute(ACTION, "BEGIN").await?;
-        let is_own = pid(&other).await? != before && pid(control).await? == before;
+        let is_own = query_backend_pid(&other).await? != before && query_backend_pid(control).await? == before;
         other.execute(ACTION, "ROLLBACK").await?;
         // The process of `other` is now the one that was used last.
-        if !is_own || pid(control).await? != before {
+        if !is_own || query_backend_pid(control).await? != before {
             return Err(PostgresError::SharedSession {
                 address: endpoint.address(),
             });
@@ -78,7 +81,11 @@ mod tests {
                 expected == Recovery::Halt,
                 "{error}"
             );
-            assert_eq!(PostgresError::server("log in", error).recovery(), expected, "{message}");
+            assert_eq!(
+                PostgresError::from_server_error("log in", error).recovery(),
+                expected,
+                "{message}"
+            );
         }
     }
 }

@@ -11,10 +11,10 @@ use rustls::ClientConfig;
 use tokio_postgres::config::TargetSessionAttrs;
 
 use super::client::ReplicationClient;
-use super::control::{Control, SlotFacts, session_attributes};
+use super::control::{Control, SlotFacts, check_session_attributes};
 use super::managed;
 use crate::clients::postgres::PostgresClientError;
-use crate::clients::postgres::endpoint::{PostgresEndpoint, rounds};
+use crate::clients::postgres::endpoint::{PostgresEndpoint, session_attrs_to_try};
 use crate::clients::tls;
 use crate::config;
 use crate::model::report::error_text::error_chain;
@@ -55,7 +55,7 @@ pub(crate) struct ReachedServer {
 
 impl<'a> ServerChoice<'a> {
     pub(crate) fn new(config: &'a Arc<config::Postgres>) -> Result<Self, PostgresError> {
-        let endpoints = PostgresEndpoint::all(&config.dsn);
+        let endpoints = PostgresEndpoint::list_from_dsn(&config.dsn);
         let round = |attributes| {
             endpoints
                 .iter()
@@ -66,7 +66,7 @@ impl<'a> ServerChoice<'a> {
             config,
             tls: tls::client_config(&config.dsn.ssl, tls::LIBPQ)?,
             several: endpoints.len() > 1,
-            untried: rounds(&config.dsn).into_iter().flat_map(round).collect(),
+            untried: session_attrs_to_try(&config.dsn).into_iter().flat_map(round).collect(),
             failure: None,
         })
     }
@@ -75,9 +75,9 @@ impl<'a> ServerChoice<'a> {
     ///
     /// # Errors
     /// No server is left, or a server failed in a way that trying another cannot fix.
-    pub(crate) async fn next(&mut self) -> Result<(ReachedServer, ReplicationClient), PostgresError> {
+    pub(crate) async fn connect_to_next(&mut self) -> Result<(ReachedServer, ReplicationClient), PostgresError> {
         while let Some(candidate) = self.untried.pop_front() {
-            match Box::pin(self.reach(&candidate)).await {
+            match Box::pin(self.connect_and_inspect(&candidate)).await {
                 Ok(reached) => return Ok(reached),
                 Err(error) => self.skip_server(error)?,
             }
@@ -102,31 +102,34 @@ impl<'a> ServerChoice<'a> {
     }
 
     /// Connects to a server, checks its settings, and reads its identity and the slot's state.
-    async fn reach(&self, candidate: &Candidate) -> Result<(ReachedServer, ReplicationClient), PostgresError> {
+    async fn connect_and_inspect(
+        &self,
+        candidate: &Candidate,
+    ) -> Result<(ReachedServer, ReplicationClient), PostgresError> {
         let config = self.config;
         let Candidate { endpoint, attributes } = candidate;
         let control = Control::connect(&config.dsn, endpoint, &self.tls).await?;
-        let in_recovery = control.in_recovery().await?;
-        session_attributes(*attributes, in_recovery)?;
+        let in_recovery = control.is_in_recovery().await?;
+        check_session_attributes(*attributes, in_recovery)?;
         if control.version() < OLDEST_VERSION {
             return Err(PostgresError::Version {
-                found: control.setting("server_version").await?,
+                found: control.query_setting("server_version").await?,
             });
         }
         wal_level::check(&control, in_recovery)
             .await
             .map_err(|error| match in_recovery {
-                true => error.on_standby(endpoint.address()),
+                true => error.into_standby_error(endpoint.address()),
                 false => error,
             })?;
         // Test the right to replicate by connecting, because managed services grant it in their own ways.
         let mut client = match ReplicationClient::connect(&config.dsn, endpoint, &self.tls).await {
             Ok(client) => client,
-            Err(error) => return Err(managed::explain(&control, error).await),
+            Err(error) => return Err(managed::add_hosting_remedy(&control, error).await),
         };
-        let server = identify(&mut client).await?;
-        let database = control.database().await?;
-        let slot = control.slot(&config.slot).await?;
+        let server = identify_system(&mut client).await?;
+        let database = control.query_database_name().await?;
+        let slot = control.query_slot(&config.slot).await?;
         match &slot {
             None if self.several && in_recovery => {
                 return Err(PostgresError::SlotNotOnStandby {
@@ -148,7 +151,7 @@ impl<'a> ServerChoice<'a> {
                 endpoint: endpoint.clone(),
                 tls: Arc::clone(&self.tls),
                 server,
-                encoding: Encoding::named(&control.setting("server_encoding").await?),
+                encoding: Encoding::from_name(&control.query_setting("server_encoding").await?),
                 badge: None,
             },
             control,
@@ -160,7 +163,7 @@ impl<'a> ServerChoice<'a> {
     }
 }
 
-pub(crate) async fn identify(client: &mut ReplicationClient) -> Result<ClusterFacts, PostgresError> {
+pub(crate) async fn identify_system(client: &mut ReplicationClient) -> Result<ClusterFacts, PostgresError> {
     let rows = client.query("IDENTIFY_SYSTEM").await?;
     let row = rows.first().map(Vec::as_slice).unwrap_or_default();
     let cell = |index: usize| row.get(index).and_then(Option::as_deref);
@@ -172,7 +175,7 @@ pub(crate) async fn identify(client: &mut ReplicationClient) -> Result<ClusterFa
             system_identifier,
             timeline,
             log_end,
-            history: history(client, timeline).await?,
+            history: query_timeline_history(client, timeline).await?,
         }),
         None => Err(PostgresError::Client(PostgresClientError::Unexpected {
             found: "an invalid reply to IDENTIFY_SYSTEM".to_owned(),
@@ -183,7 +186,7 @@ pub(crate) async fn identify(client: &mut ReplicationClient) -> Result<ClusterFa
 
 /// Reads the server's timeline history. A failure (the inner error) matters only if the checkpoint is from another
 /// timeline.
-async fn history(
+async fn query_timeline_history(
     client: &mut ReplicationClient,
     timeline: u32,
 ) -> Result<Result<TimelineHistory, String>, PostgresError> {

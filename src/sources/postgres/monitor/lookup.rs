@@ -4,7 +4,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::clients::postgres::PostgresClientError;
 use crate::sources::Recovery;
-use crate::sources::postgres::connection::control::{Control, column};
+use crate::sources::postgres::connection::control::{Control, column_value};
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::pgoutput::encoding::Character;
 use crate::sources::postgres::pgoutput::relation::RelationName;
@@ -61,7 +61,7 @@ pub(crate) fn channel() -> (CatalogLookups, LookupRequests) {
 impl CatalogLookups {
     /// # Errors
     /// The server reports a permanent error. After a connection failure, the lookup is retried instead.
-    pub(crate) async fn ask(&self, lookup: Lookup) -> Result<LookupAnswer, PostgresError> {
+    pub(crate) async fn request_lookup(&self, lookup: Lookup) -> Result<LookupAnswer, PostgresError> {
         let (answer, answered) = oneshot::channel();
         if self.0.send(LookupRequest { lookup, answer }).await.is_err() {
             return Err(PostgresError::Client(PostgresClientError::Closed));
@@ -74,13 +74,17 @@ impl CatalogLookups {
 
 impl LookupRequest {
     /// Answers the request, or returns it with the error if the connection fails.
-    pub(crate) async fn put_to(self, control: &Control, publication: &str) -> Result<(), (Self, PostgresError)> {
+    pub(crate) async fn query_and_answer(
+        self,
+        control: &Control,
+        publication: &str,
+    ) -> Result<(), (Self, PostgresError)> {
         let found = match &self.lookup {
-            Lookup::Table(relation) => table(control, *relation, publication)
+            Lookup::Table(relation) => query_catalog_entry(control, *relation, publication)
                 .await
                 .map(|entry| LookupAnswer::Table(*relation, entry)),
-            Lookup::Characters(wanted) => characters(control, wanted).await.map(LookupAnswer::Characters),
-            Lookup::Adoption { xid } => journal::lists(control, publication, *xid)
+            Lookup::Characters(wanted) => convert_characters(control, wanted).await.map(LookupAnswer::Characters),
+            Lookup::Adoption { xid } => journal::lists_transaction(control, publication, *xid)
                 .await
                 .map(|is_genuine| LookupAnswer::Adoption { is_genuine }),
         };
@@ -100,7 +104,11 @@ SELECT FROM pg_inherits i JOIN pg_class c ON c.oid = i.inhrelid, pg_publication 
 WHERE c.oid = $1 AND c.relispartition AND p.pubname = $2 AND p.pubviaroot AND age(i.xmin) BETWEEN 0 AND age(p.xmin) - 1
   AND NOT EXISTS (SELECT FROM pg_publication_rel WHERE prpubid = p.oid AND prrelid IN (c.oid, pg_partition_root(c.oid)))";
 
-async fn table(control: &Control, relation: u32, publication: &str) -> Result<Option<CatalogEntry>, PostgresError> {
+async fn query_catalog_entry(
+    control: &Control,
+    relation: u32,
+    publication: &str,
+) -> Result<Option<CatalogEntry>, PostgresError> {
     const ACTION: &str = "read the primary key and the parent tables of a table";
     // Take only the index's key columns. INCLUDE columns come after them.
     let sql = "WITH RECURSIVE line(oid, step) AS (SELECT $1::oid, 0 UNION ALL \
@@ -109,30 +117,30 @@ async fn table(control: &Control, relation: u32, publication: &str) -> Result<Op
          ON a.attrelid = i.indrelid AND a.attnum = ANY ((i.indkey::int2[])[0:i.indnkeyatts - 1]) \
          WHERE i.indrelid = c.oid AND i.indisprimary) \
          FROM line JOIN pg_class c USING (oid) JOIN pg_namespace n ON n.oid = c.relnamespace ORDER BY step, c.oid";
-    let rows = control.rows(ACTION, sql, &[&relation]).await?;
+    let rows = control.query_rows(ACTION, sql, &[&relation]).await?;
     let Some((own, ancestors)) = rows.split_first() else {
         return Ok(None);
     };
     let is_attached_later = !ancestors.is_empty()
         && !control
-            .rows(ACTION, ATTACHED_LATER, &[&relation, &publication])
+            .query_rows(ACTION, ATTACHED_LATER, &[&relation, &publication])
             .await?
             .is_empty();
     let ancestors = ancestors.iter().filter(|_| !is_attached_later).map(|row| {
         Ok(RelationName {
-            schema: column(row, 0, ACTION)?,
-            name: column(row, 1, ACTION)?,
+            schema: column_value(row, 0, ACTION)?,
+            name: column_value(row, 1, ACTION)?,
         })
     });
     Ok(Some(CatalogEntry {
-        primary_key: column(own, 2, ACTION)?,
+        primary_key: column_value(own, 2, ACTION)?,
         ancestors: ancestors.collect::<Result<_, PostgresError>>()?,
     }))
 }
 
 /// Asks the server to convert characters to UTF-8. One unconvertible character fails the whole statement, so a failed
 /// list is split in half and retried.
-async fn characters(
+async fn convert_characters(
     control: &Control,
     wanted: &[Character],
 ) -> Result<Vec<(Character, Option<String>)>, PostgresError> {
@@ -141,12 +149,12 @@ async fn characters(
     let mut found = Vec::new();
     let mut lists = vec![wanted];
     while let Some(list) = lists.pop() {
-        match control.rows(ACTION, sql, &[&list]).await {
+        match control.query_rows(ACTION, sql, &[&list]).await {
             Ok(rows) => {
                 for row in rows {
                     found.push((
-                        column(&row, 0, ACTION)?,
-                        String::from_utf8(column(&row, 1, ACTION)?).ok(),
+                        column_value(&row, 0, ACTION)?,
+                        String::from_utf8(column_value(&row, 1, ACTION)?).ok(),
                     ));
                 }
             }

@@ -70,7 +70,7 @@ pub(super) struct StreamState {
 impl PostgresObservation {
     /// Whether our walsender still holds the slot. If so, a silent stream only means that the server has nothing to
     /// send.
-    pub(super) fn shows_alive(&self, pid: i32) -> bool {
+    pub(super) fn is_walsender_alive(&self, pid: i32) -> bool {
         self.active_pid == Some(pid) && self.is_fresh()
     }
 
@@ -122,9 +122,12 @@ impl PostgresMonitor {
                     None => Control::connect(&config.dsn, endpoint, tls).await,
                 };
                 let ended = match connection {
-                    Ok(connection) => self.watch(connection, &observed, &mut asked, &mut tables).await,
+                    Ok(connection) => {
+                        self.poll_until_error(connection, &observed, &mut asked, &mut tables)
+                            .await
+                    }
                     Err(error) => {
-                        if server_code(&error) == Some(SqlState::CANNOT_CONNECT_NOW.code()) {
+                        if server_sqlstate(&error) == Some(SqlState::CANNOT_CONNECT_NOW.code()) {
                             observed.send_modify(|observed| observed.shutting_down = true);
                         }
                         error
@@ -142,7 +145,7 @@ impl PostgresMonitor {
         }
     }
 
-    async fn watch(
+    async fn poll_until_error(
         &self,
         mut control: Control,
         observed: &watch::Sender<PostgresObservation>,
@@ -157,7 +160,7 @@ impl PostgresMonitor {
         loop {
             let result = tokio::select! {
                 biased; // the end of the connection before the next use of it
-                ended = control.ended() => {
+                ended = control.wait_until_closed() => {
                     let code = ended.as_ref().and_then(tokio_postgres::Error::code).cloned();
                     if code == Some(SqlState::ADMIN_SHUTDOWN) || code == Some(SqlState::CRASH_SHUTDOWN) {
                         observed.send_modify(|observed| observed.shutting_down = true);
@@ -165,19 +168,19 @@ impl PostgresMonitor {
                     }
                     return PostgresError::Client(PostgresClientError::Closed);
                 }
-                Ok(()) = stream.changed() => self.examine_offer(&control, observed, &mut warned).await,
-                request = asked.next() => {
-                    let answered = request.put_to(&control, &self.starter.config.publication).await;
+                Ok(()) = stream.changed() => self.review_offered_position(&control, observed, &mut warned).await,
+                request = asked.next_request() => {
+                    let answered = request.query_and_answer(&control, &self.starter.config.publication).await;
                     answered.map_err(|(request, error)| {
                         asked.open = Some(request);
                         error
                     })
                 }
-                _ = timer.tick() => self.poll(&control, observed, tables).await,
+                _ = timer.tick() => self.poll_server(&control, observed, tables).await,
             };
             if let Err(error) = result {
                 // The statement can fail on a connection that a shutdown has just ended.
-                if server_code(&error) == Some(SqlState::ADMIN_SHUTDOWN.code()) {
+                if server_sqlstate(&error) == Some(SqlState::ADMIN_SHUTDOWN.code()) {
                     observed.send_modify(|observed| observed.shutting_down = true);
                 }
                 return error;
@@ -187,19 +190,19 @@ impl PostgresMonitor {
 
     /// Allows the stream to confirm its offered position, unless the server would treat tailpost as a synchronous
     /// standby.
-    async fn examine_offer(
+    async fn review_offered_position(
         &self,
         control: &Control,
         observed: &watch::Sender<PostgresObservation>,
         warned: &mut Option<String>,
     ) -> Result<(), PostgresError> {
         let offered = self.stream.borrow().offered;
-        let warning = synchronous::warning(control, &self.starter.config.dsn).await?;
+        let warning = synchronous::check_standby_names(control, &self.starter.config.dsn).await?;
         if let Some(text) = &warning {
             if *warned != warning {
                 tracing::warn!("{text}");
             }
-            let slot_limit = control.slot_limit().await?;
+            let slot_limit = control.query_slot_wal_limit().await?;
             observed.send_modify(|observed| (observed.examined, observed.slot_limit) = (offered, slot_limit));
         } else {
             observed.send_modify(|observed| (observed.examined, observed.cleared) = (offered, offered));
@@ -208,22 +211,22 @@ impl PostgresMonitor {
         Ok(())
     }
 
-    async fn poll(
+    async fn poll_server(
         &self,
         control: &Control,
         observed: &watch::Sender<PostgresObservation>,
         tables: &mut TableWatch<'_>,
     ) -> Result<(), PostgresError> {
-        let end = control.log_end().await?;
-        self.view.log_files(vec![LogCoordinates { file: 0, offset: end.0 }]);
-        if let Some(slot) = control.slot(&self.starter.config.slot).await? {
-            self.view.kept(RetainedLog::Slot {
+        let end = control.query_log_end().await?;
+        self.view.set_log_files(vec![LogCoordinates { file: 0, offset: end.0 }]);
+        if let Some(slot) = control.query_slot(&self.starter.config.slot).await? {
+            self.view.set_retained_log(RetainedLog::Slot {
                 slot: self.starter.config.slot.clone(),
                 bytes: slot.restart.map(|restart| end.0.saturating_sub(restart.0)),
                 wal_status: slot.wal_status.clone(),
             });
             let pid = self.stream.borrow().pid;
-            let walsender = control.walsender(pid).await?;
+            let walsender = control.query_walsender(pid).await?;
             observed.send_modify(|observed| {
                 *observed = PostgresObservation {
                     at: Some(Instant::now()),
@@ -238,7 +241,7 @@ impl PostgresMonitor {
                 };
             });
         }
-        tables.poll(control).await?;
+        tables.poll_tables(control).await?;
         observed.send_modify(|observed| observed.revision = tables.revision);
         Ok(())
     }
@@ -253,7 +256,7 @@ struct OpenLookups {
 
 impl OpenLookups {
     /// Waits for the next lookup, forever if the stream is gone. Cancel safe.
-    async fn next(&mut self) -> LookupRequest {
+    async fn next_request(&mut self) -> LookupRequest {
         if let Some(request) = self.open.take() {
             return request;
         }
@@ -265,7 +268,7 @@ impl OpenLookups {
 }
 
 /// The SQLSTATE, if the error came from the server.
-fn server_code(error: &PostgresError) -> Option<&str> {
+fn server_sqlstate(error: &PostgresError) -> Option<&str> {
     match error {
         PostgresError::Client(PostgresClientError::Server { source, .. }) => Some(&source.code),
         _ => None,

@@ -5,7 +5,7 @@ use crate::clients::postgres::endpoint::PostgresEndpoint;
 use crate::clients::tls;
 use crate::config::{self, NamePattern};
 use crate::model::event::Selection;
-use crate::sources::postgres::connection::control::{Control, column};
+use crate::sources::postgres::connection::control::{Control, column_value};
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::select::Selector;
 use crate::status::OutboxSize;
@@ -27,31 +27,36 @@ SELECT f.schema, f.name,
 FROM family f JOIN pg_class c ON c.oid = f.member AND c.relkind = 'r' GROUP BY 1, 2 ORDER BY 1, 2";
 
 /// Reads the outbox sizes over a new connection to the first reachable server of the DSN.
-pub(crate) async fn outbox_sizes(config: &config::Postgres) -> Result<Vec<OutboxSize>, PostgresError> {
+pub(crate) async fn fetch_outbox_sizes(config: &config::Postgres) -> Result<Vec<OutboxSize>, PostgresError> {
     let tls = tls::client_config(&config.dsn.ssl, tls::LIBPQ)?;
     let mut last = PostgresError::Client(PostgresClientError::Closed);
-    for endpoint in PostgresEndpoint::all(&config.dsn) {
+    for endpoint in PostgresEndpoint::list_from_dsn(&config.dsn) {
         match Control::connect(&config.dsn, &endpoint, &tls).await {
-            Ok(control) => return read(&control, config).await,
+            Ok(control) => return query_outbox_sizes(&control, config).await,
             Err(error) => last = error,
         }
     }
     Err(last)
 }
 
-async fn read(control: &Control, config: &config::Postgres) -> Result<Vec<OutboxSize>, PostgresError> {
+async fn query_outbox_sizes(control: &Control, config: &config::Postgres) -> Result<Vec<OutboxSize>, PostgresError> {
     // Reading a size waits for a table that a migration has locked, and would make the next migration wait in turn.
     // The setting is local, because a pooler may give this connection to the application next.
     control
         .execute(ACTION, "BEGIN READ ONLY; SET LOCAL lock_timeout = '100ms'")
         .await?;
-    let (schemas, names): (Vec<String>, Vec<String>) = config.outbox.tables.iter().map(NamePattern::like).unzip();
-    let selector = Selector::of_postgres(config);
+    let (schemas, names): (Vec<String>, Vec<String>) = config
+        .outbox
+        .tables
+        .iter()
+        .map(NamePattern::to_sql_like_patterns)
+        .unzip();
+    let selector = Selector::for_postgres(config);
     let mut sizes = Vec::new();
-    for row in control.rows(ACTION, SIZES, &[&schemas, &names]).await? {
-        let (schema, name): (String, String) = (column(&row, 0, ACTION)?, column(&row, 1, ACTION)?);
-        let count = |index| column::<i64>(&row, index, ACTION).map(|count| u64::try_from(count).unwrap_or(0));
-        if selector.table(&schema, &name) == Some(Selection::Outbox) {
+    for row in control.query_rows(ACTION, SIZES, &[&schemas, &names]).await? {
+        let (schema, name): (String, String) = (column_value(&row, 0, ACTION)?, column_value(&row, 1, ACTION)?);
+        let count = |index| column_value::<i64>(&row, index, ACTION).map(|count| u64::try_from(count).unwrap_or(0));
+        if selector.table_selection(&schema, &name) == Some(Selection::Outbox) {
             sizes.push(OutboxSize {
                 table: format!("{schema}.{name}"),
                 rows: count(2)?,

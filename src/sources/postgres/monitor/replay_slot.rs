@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use tokio_postgres::error::SqlState;
 
 use crate::clients::postgres::PostgresClientError;
-use crate::clients::postgres::login::{SettingScope, no_timeouts};
+use crate::clients::postgres::login::{SettingScope, disable_timeouts_sql};
 use crate::config;
 use crate::model::position::Lsn;
 use crate::model::report::error_text::error_chain;
@@ -32,12 +32,12 @@ const REMINDER: Duration = Duration::from_secs(600);
 
 /// Creates the second slot as a copy of the pipeline's slot, or warns of one that is no longer wanted. A failure does not
 /// stop the pipeline. Returns true if the slot is new.
-pub(crate) async fn prepare(control: &Control, config: &config::Postgres) -> bool {
-    let name = config.replay_slot();
+pub(crate) async fn prepare_replay_slot(control: &Control, config: &config::Postgres) -> bool {
+    let name = config.replay_slot_name();
     let prepared = match config.replay_keep {
         _ if config.slot_kind.is_temporary() => return false,
         Some(_) => ensure_slot(control, config).await,
-        None => control.slot(&name).await.map(|slot| {
+        None => control.query_slot(&name).await.map(|slot| {
             slot.inspect(|_| tracing::warn!("{}", unused_slot_warning(&name)));
             false
         }),
@@ -55,22 +55,22 @@ fn unused_slot_warning(name: &str) -> String {
 
 /// Returns true if the slot had to be created.
 async fn ensure_slot(control: &Control, config: &config::Postgres) -> Result<bool, PostgresError> {
-    let name = config.replay_slot();
-    match control.slot(&name).await? {
-        Some(slot) if slot.invalidation().is_none() => return Ok(false),
+    let name = config.replay_slot_name();
+    match control.query_slot(&name).await? {
+        Some(slot) if slot.invalidation_cause().is_none() => return Ok(false),
         Some(_) => {
             tracing::warn!(
                 slot = name,
                 "the server gave up the log that was kept for a replay. Remedy: raise max_slot_wal_keep_size, or \
                  lower `replay.keep`"
             );
-            control.drop_useless_slot(&name).await?;
+            control.drop_slot_if_unusable(&name).await?;
         }
         None => {}
     }
     let copy = "SELECT FROM pg_copy_logical_replication_slot($1::text::name, $2::text::name, false)";
     control
-        .rows("create the slot for replays", copy, &[&config.slot, &name])
+        .query_rows("create the slot for replays", copy, &[&config.slot, &name])
         .await?;
     tracing::info!(slot = name, "slot for replays created");
     Ok(true)
@@ -85,11 +85,11 @@ pub(crate) struct ReplaySlot {
 
 impl ReplaySlot {
     /// Advances the slot from time to time, while this instance reads the pipeline's slot. Never returns.
-    pub(crate) async fn keep_behind(self) {
+    pub(crate) async fn advance_periodically(self) {
         let (pause, mut warned) = ((self.keep / 20).clamp(SHORTEST_PAUSE, LONGEST_PAUSE), None);
         loop {
             if self.status.state() == State::Streaming {
-                self.advance(&mut warned).await;
+                self.advance_once(&mut warned).await;
                 sleep(pause).await;
             } else {
                 sleep(SHORTEST_PAUSE).await;
@@ -98,22 +98,23 @@ impl ReplaySlot {
     }
 
     /// Advances the slot once. `warned` is the time of the last warning about a failure that still lasts.
-    pub(crate) async fn advance(&self, warned: &mut Option<Instant>) {
+    pub(crate) async fn advance_once(&self, warned: &mut Option<Instant>) {
         let advancing = async {
-            let (reached, _) = ServerChoice::new(&self.config)?.next().await?;
+            let (reached, _) = ServerChoice::new(&self.config)?.connect_to_next().await?;
             let control = &reached.control;
             let advanced = match reached.slot.and_then(|slot| slot.confirmed) {
-                Some(published) => advance(control, self, published).await,
+                Some(published) => advance_slot(control, self, published).await,
                 None => Ok(()),
             };
-            let slot = control.slot(&self.config.replay_slot()).await?;
-            self.status.replay_keeps(kept_bytes(control, slot.as_ref()).await?);
+            let slot = control.query_slot(&self.config.replay_slot_name()).await?;
+            self.status
+                .set_replay_retained_bytes(query_retained_bytes(control, slot.as_ref()).await?);
             advanced
         };
         let advanced = Box::pin(advancing).await.map_err(SourceError::Postgres);
-        let denial = advanced.as_ref().err().filter(|error| error.is_denial());
+        let denial = advanced.as_ref().err().filter(|error| error.is_access_denied());
         let denial = denial.map(|error| format!("cannot advance the slot for replays: {}", error_chain(error)));
-        self.status.show_denial(Access::ReplaySlot, denial);
+        self.status.set_denial(Access::ReplaySlot, denial);
         match advanced {
             Ok(()) => *warned = None,
             Err(_) if warned.is_some_and(|at| at.elapsed() < REMINDER) => {}
@@ -129,13 +130,13 @@ impl ReplaySlot {
 }
 
 /// Moves the slot up to the first transaction that is younger than `keep`, but not past the pipeline's slot.
-async fn advance(control: &Control, slot: &ReplaySlot, published: Lsn) -> Result<(), PostgresError> {
-    let (config, name) = (&slot.config, slot.config.replay_slot());
+async fn advance_slot(control: &Control, slot: &ReplaySlot, published: Lsn) -> Result<(), PostgresError> {
+    let (config, name) = (&slot.config, slot.config.replay_slot_name());
     if ensure_slot(control, config).await? {
-        slot.status.replay_slot_made();
+        slot.status.record_replay_slot_created();
     }
     let mut at = control
-        .slot(&name)
+        .query_slot(&name)
         .await?
         .and_then(|slot| slot.confirmed)
         .unwrap_or(published);
@@ -144,7 +145,7 @@ async fn advance(control: &Control, slot: &ReplaySlot, published: Lsn) -> Result
         .unwrap_or(Timestamp::UNIX_EPOCH);
     while at < published {
         let until = published.min(Lsn(at.0 + STEP_BYTES));
-        let young = match first_commit_since(control, config, oldest, until).await {
+        let young = match find_first_commit_since(control, config, oldest, until).await {
             // No replay could read this log either.
             Err(PostgresError::Client(PostgresClientError::Server { source, .. }))
                 if source.code == SqlState::UNDEFINED_OBJECT.code() =>
@@ -153,14 +154,14 @@ async fn advance(control: &Control, slot: &ReplaySlot, published: Lsn) -> Result
                     slot = name,
                     "the log that was kept for replays is older than the publication, so it is given up"
                 );
-                slot.status.replay_slot_made();
+                slot.status.record_replay_slot_created();
                 None
             }
             young => young?,
         };
         let to = young.map_or(until, |young| young.min(until));
         if to > at {
-            let timeouts = no_timeouts(SettingScope::Transaction);
+            let timeouts = disable_timeouts_sql(SettingScope::Transaction);
             let statements = format!("{timeouts}; SELECT pg_replication_slot_advance('{name}', '{to}')");
             control.execute("advance the slot for replays", &statements).await?;
         }
@@ -169,14 +170,14 @@ async fn advance(control: &Control, slot: &ReplaySlot, published: Lsn) -> Result
     Ok(())
 }
 
-async fn kept_bytes(control: &Control, slot: Option<&SlotFacts>) -> Result<Option<u64>, PostgresError> {
-    let end = control.log_end().await?;
+async fn query_retained_bytes(control: &Control, slot: Option<&SlotFacts>) -> Result<Option<u64>, PostgresError> {
+    let end = control.query_log_end().await?;
     Ok(slot.and_then(|slot| Some(end.0.saturating_sub(slot.restart?.0))))
 }
 
 /// The start of the first commit record before `until` that is not older than `oldest`. A slot at that position still
 /// has the transaction.
-async fn first_commit_since(
+async fn find_first_commit_since(
     control: &Control,
     config: &config::Postgres,
     oldest: Timestamp,
@@ -189,15 +190,15 @@ async fn first_commit_since(
          SELECT encode(substring(data FROM 2 FOR 8), 'hex') FROM pg_logical_slot_peek_binary_changes('{}', '{until}', NULL, \
          'proto_version', '1', 'publication_names', {}, 'messages', 'true') \
          WHERE get_byte(data, 0) = ascii('B') AND substring(data FROM 10 FOR 8) >= int8send({}::int8) LIMIT 1",
-        no_timeouts(SettingScope::Transaction).replacen("SELECT", "PERFORM", 1),
-        config.replay_slot(),
+        disable_timeouts_sql(SettingScope::Transaction).replacen("SELECT", "PERFORM", 1),
+        config.replay_slot_name(),
         quote_literal(&quote_identifier(&config.publication)),
         (oldest.as_microsecond() - EPOCH_US).max(0),
     );
     let mut found = None;
     let mut take = |cells: Vec<Option<bytes::Bytes>>| found = cells.into_iter().flatten().next();
     control
-        .each_row("read the log that is kept for replays", &statements, &mut take)
+        .for_each_row("read the log that is kept for replays", &statements, &mut take)
         .await?;
     let parse = |digits: bytes::Bytes| u64::from_str_radix(str::from_utf8(&digits).ok()?, 16).ok().map(Lsn);
     // An answer that cannot be read keeps the slot where it is.
@@ -205,14 +206,17 @@ async fn first_commit_since(
 }
 
 /// The line of `tailpost check` about the second slot; `None` if it is neither wanted nor there.
-pub(crate) async fn finding(control: &Control, config: &config::Postgres) -> Result<Option<Finding>, PostgresError> {
+pub(crate) async fn check_replay_slot(
+    control: &Control,
+    config: &config::Postgres,
+) -> Result<Option<Finding>, PostgresError> {
     const SUBJECT: &str = "replay";
-    let name = config.replay_slot();
-    let slot = control.slot(&name).await?;
+    let name = config.replay_slot_name();
+    let slot = control.query_slot(&name).await?;
     if config.replay_keep.is_none() {
         return Ok(slot.map(|_| Finding::warning(SUBJECT, unused_slot_warning(&name))));
     }
-    let holds = match kept_bytes(control, slot.as_ref()).await? {
+    let holds = match query_retained_bytes(control, slot.as_ref()).await? {
         Some(bytes) => format!(
             "slot `{name}` makes the server keep {} MiB of WAL",
             bytes.div_ceil(1 << 20)
@@ -220,7 +224,7 @@ pub(crate) async fn finding(control: &Control, config: &config::Postgres) -> Res
         None => format!("tailpost creates slot `{name}` when it runs"),
     };
     let text = format!("{holds}; for `replay.keep`, the server keeps the WAL of all its databases");
-    Ok(Some(match control.slot_limit().await? {
+    Ok(Some(match control.query_slot_wal_limit().await? {
         Some(limit) => Finding::good(SUBJECT, format!("{text}, up to {} MiB", limit >> 20)),
         None => Finding::warning(
             SUBJECT,

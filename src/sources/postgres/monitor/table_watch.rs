@@ -10,7 +10,7 @@ use crate::model::report::error_text::error_chain;
 use crate::sources::postgres::connection::control::Control;
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::publication::adoption::Adopter;
-use crate::sources::postgres::publication::{Survey, fingerprint};
+use crate::sources::postgres::publication::{Survey, query_catalog_fingerprint};
 
 /// The interval between full comparisons of the tables. They find changes that the catalog fingerprint misses, such as
 /// a renamed column.
@@ -54,7 +54,7 @@ impl<'a> TableWatch<'a> {
         )
     }
 
-    pub(crate) async fn poll(&mut self, control: &Control) -> Result<(), PostgresError> {
+    pub(crate) async fn poll_tables(&mut self, control: &Control) -> Result<(), PostgresError> {
         let Adopter {
             starter,
             selector,
@@ -62,7 +62,7 @@ impl<'a> TableWatch<'a> {
             view,
         } = self.adopter;
         let fingerprint = match selector.has_tables() {
-            true => fingerprint(control).await?,
+            true => query_catalog_fingerprint(control).await?,
             false => String::new(),
         };
         if self
@@ -73,10 +73,11 @@ impl<'a> TableWatch<'a> {
             return Ok(());
         }
         let survey = Survey::read(control, &starter.config, selector).await?;
-        if let Some(doubt) = survey.doubt_since(std::mem::replace(&mut self.revision, survey.revision()), None) {
+        if let Some(doubt) = survey.missed_rows_warning(std::mem::replace(&mut self.revision, survey.revision()), None)
+        {
             tracing::warn!("{doubt}");
         }
-        let mut comparison = survey.comparison();
+        let mut comparison = survey.capture_comparison();
         let needs_adoption = survey.needs_adoption();
         if needs_adoption {
             comparison.faults.extend_from_slice(&self.obstacles.borrow());
@@ -84,7 +85,7 @@ impl<'a> TableWatch<'a> {
             let _ = self.wake_adopter.try_send(());
         }
         self.settled = (!needs_adoption && comparison.faults.is_empty()).then(|| (fingerprint, Instant::now()));
-        report.update(view, comparison);
+        report.update_comparison(view, comparison);
         Ok(())
     }
 }

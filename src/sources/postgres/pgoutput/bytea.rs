@@ -39,7 +39,7 @@ fn parse_hex(digits: &[u8]) -> Result<Vec<u8>, ByteaError> {
     // Decode all digits first and validate afterwards: without a branch per digit, the compiler can vectorise the loop.
     let mut seen = 0;
     let bytes = pairs.iter().map(|&[high, low]| {
-        let (high, low) = (hex_digit(high), hex_digit(low));
+        let (high, low) = (hex_digit_value(high), hex_digit_value(low));
         seen |= high | low;
         high << 4 | low
     });
@@ -54,7 +54,7 @@ fn parse_hex(digits: &[u8]) -> Result<Vec<u8>, ByteaError> {
 /// Marks a byte that is not a hex digit. No digit's value has this bit.
 const NO_DIGIT: u8 = 0x80;
 
-fn hex_digit(byte: u8) -> u8 {
+fn hex_digit_value(byte: u8) -> u8 {
     match byte {
         b'0'..=b'9' => byte - b'0',
         b'a'..=b'f' => byte - b'a' + 10,

@@ -27,7 +27,7 @@ pub(crate) enum Encoding {
 
 impl Encoding {
     /// `name` is the value of `server_encoding`.
-    pub(crate) fn named(name: &str) -> Self {
+    pub(crate) fn from_name(name: &str) -> Self {
         match name {
             "UTF8" => Self::Utf8,
             "SQL_ASCII" => Self::Undeclared,
@@ -76,7 +76,7 @@ impl Transcoder {
         })
     }
 
-    pub(crate) fn learn(&mut self, characters: Vec<(Character, Option<String>)>) {
+    pub(crate) fn cache_characters(&mut self, characters: Vec<(Character, Option<String>)>) {
         self.known.extend(characters);
     }
 
@@ -85,19 +85,19 @@ impl Transcoder {
     ///
     /// # Errors
     /// Returns the unknown characters, which the caller must first look up on the server.
-    pub(crate) fn message(&mut self, payload: &Bytes) -> Result<Transcoded, Vec<Character>> {
+    pub(crate) fn transcode_message(&mut self, payload: &Bytes) -> Result<Transcoded, Vec<Character>> {
         let mut rewriter = Rewriter {
             transcoder: self,
             rest: payload,
             out: Vec::with_capacity(payload.len()),
             has_bad_content: false,
         };
-        let payload = match rewriter.message() {
+        let payload = match rewriter.rewrite_message() {
             Some(()) => Bytes::from(rewriter.out),
             None => payload.clone(),
         };
         let has_bad_content = rewriter.has_bad_content;
-        self.unless_missing(Transcoded {
+        self.fail_on_unknown_characters(Transcoded {
             payload,
             has_bad_content,
         })
@@ -107,12 +107,12 @@ impl Transcoder {
     ///
     /// # Errors
     /// Returns the unknown characters, like [`Self::message`].
-    pub(crate) fn prefix(&mut self, prefix: &[u8]) -> Result<String, Vec<Character>> {
-        let prefix = self.name(prefix);
-        self.unless_missing(prefix)
+    pub(crate) fn transcode_prefix(&mut self, prefix: &[u8]) -> Result<String, Vec<Character>> {
+        let prefix = self.transcode_name(prefix);
+        self.fail_on_unknown_characters(prefix)
     }
 
-    fn unless_missing<T>(&mut self, converted: T) -> Result<T, Vec<Character>> {
+    fn fail_on_unknown_characters<T>(&mut self, converted: T) -> Result<T, Vec<Character>> {
         if !self.missing.is_empty() {
             return Err(std::mem::take(&mut self.missing).into_iter().collect());
         }
@@ -124,13 +124,13 @@ impl Transcoder {
 
     /// Converts a name, with replacement characters where that fails. Failing would be wrong, since the table may not
     /// be selected.
-    fn name(&mut self, bytes: &[u8]) -> String {
-        self.text(bytes)
+    fn transcode_name(&mut self, bytes: &[u8]) -> String {
+        self.transcode_text(bytes)
             .unwrap_or_else(|| String::from_utf8_lossy(bytes).into_owned())
     }
 
     /// Converts text to UTF-8. Returns `None` if a character has no Unicode equivalent or was not looked up yet.
-    fn text(&mut self, mut bytes: &[u8]) -> Option<String> {
+    fn transcode_text(&mut self, mut bytes: &[u8]) -> Option<String> {
         if bytes.is_ascii() || self.encoding == Encoding::Undeclared {
             return String::from_utf8(bytes.to_vec()).ok();
         }
@@ -163,33 +163,33 @@ struct Rewriter<'a> {
 }
 
 impl<'a> Rewriter<'a> {
-    fn message(&mut self) -> Option<()> {
-        match self.copy(1)? {
+    fn rewrite_message(&mut self) -> Option<()> {
+        match self.copy_bytes(1)? {
             // A logical message has flags, an LSN, a prefix and content.
             b"M" => {
-                self.copy(9)?;
-                if !is_own_prefix(&self.name()?) {
-                    self.content()?;
+                self.copy_bytes(9)?;
+                if !is_own_prefix(&self.rewrite_name()?) {
+                    self.rewrite_content()?;
                 }
             }
             // An origin message has an LSN and a name.
             b"O" => {
-                self.copy(8)?;
-                self.name()?;
+                self.copy_bytes(8)?;
+                self.rewrite_name()?;
             }
             // A type or a relation: id, schema, name. A relation's identity and columns follow.
             tag @ (b"Y" | b"R") => {
-                self.copy(4)?;
-                self.name()?;
-                self.name()?;
+                self.copy_bytes(4)?;
+                self.rewrite_name()?;
+                self.rewrite_name()?;
                 if tag == b"R" {
-                    self.columns()?;
+                    self.rewrite_columns()?;
                 }
             }
             b"I" | b"U" | b"D" => {
-                self.copy(4)?;
+                self.copy_bytes(4)?;
                 while !self.rest.is_empty() {
-                    self.tuple()?;
+                    self.rewrite_tuple()?;
                 }
             }
             _ => {}
@@ -198,25 +198,25 @@ impl<'a> Rewriter<'a> {
         Some(())
     }
 
-    fn columns(&mut self) -> Option<()> {
-        self.copy(1)?;
-        for _ in 0..self.copy(2)?.try_get_u16().ok()? {
-            self.copy(1)?;
-            self.name()?;
-            self.copy(8)?;
+    fn rewrite_columns(&mut self) -> Option<()> {
+        self.copy_bytes(1)?;
+        for _ in 0..self.copy_bytes(2)?.try_get_u16().ok()? {
+            self.copy_bytes(1)?;
+            self.rewrite_name()?;
+            self.copy_bytes(8)?;
         }
         Some(())
     }
 
-    fn tuple(&mut self) -> Option<()> {
-        self.copy(1)?;
-        for _ in 0..self.copy(2)?.try_get_u16().ok()? {
+    fn rewrite_tuple(&mut self) -> Option<()> {
+        self.copy_bytes(1)?;
+        for _ in 0..self.copy_bytes(2)?.try_get_u16().ok()? {
             match self.rest.try_get_u8().ok()? {
                 b't' => {
                     let stored = self.read_length_prefixed()?;
-                    let text = self.transcoder.text(stored);
+                    let text = self.transcoder.transcode_text(stored);
                     self.out.push(if text.is_some() { b't' } else { b'b' });
-                    self.put_counted(text.as_ref().map_or(stored, String::as_bytes))?;
+                    self.write_length_prefixed(text.as_ref().map_or(stored, String::as_bytes))?;
                 }
                 kind @ (b'n' | b'u') => self.out.push(kind),
                 _ => return None,
@@ -227,28 +227,28 @@ impl<'a> Rewriter<'a> {
 
     /// Converts a logical message's content if it is JSON. Other content stays unchanged, because the log does not say
     /// whether it was text or bytea.
-    fn content(&mut self) -> Option<()> {
+    fn rewrite_content(&mut self) -> Option<()> {
         let stored = self.read_length_prefixed()?;
         // An application can send UTF-8 as bytea. Text in a single-byte encoding is hardly ever valid UTF-8; EUC text can be.
         let is_utf8 = str::from_utf8(stored).is_ok();
         let is_final = stored.is_ascii() || (is_utf8 && self.transcoder.encoding == Encoding::SingleByte);
         if is_final || serde_json::from_str::<IgnoredAny>(&String::from_utf8_lossy(stored)).is_err() {
-            return self.put_counted(stored);
+            return self.write_length_prefixed(stored);
         }
-        let text = self.transcoder.text(stored);
+        let text = self.transcoder.transcode_text(stored);
         self.has_bad_content = text.is_none() && !is_utf8;
-        self.put_counted(text.as_ref().map_or(stored, String::as_bytes))
+        self.write_length_prefixed(text.as_ref().map_or(stored, String::as_bytes))
     }
 
-    fn name(&mut self) -> Option<String> {
+    fn rewrite_name(&mut self) -> Option<String> {
         let stored = self.rest.split_off(..memchr::memchr(0, self.rest)?)?;
-        let name = self.transcoder.name(stored);
+        let name = self.transcoder.transcode_name(stored);
         self.out.extend_from_slice(name.as_bytes());
-        self.copy(1)?;
+        self.copy_bytes(1)?;
         Some(name)
     }
 
-    fn copy(&mut self, length: usize) -> Option<&'a [u8]> {
+    fn copy_bytes(&mut self, length: usize) -> Option<&'a [u8]> {
         let bytes = self.rest.split_off(..length)?;
         self.out.extend_from_slice(bytes);
         Some(bytes)
@@ -259,7 +259,7 @@ impl<'a> Rewriter<'a> {
         self.rest.split_off(..length)
     }
 
-    fn put_counted(&mut self, bytes: &[u8]) -> Option<()> {
+    fn write_length_prefixed(&mut self, bytes: &[u8]) -> Option<()> {
         self.out.put_u32(u32::try_from(bytes.len()).ok()?);
         self.out.extend_from_slice(bytes);
         Some(())
@@ -282,11 +282,11 @@ mod tests {
     fn characters_are_looked_up_once_and_an_unconvertible_cell_keeps_its_bytes() {
         let mut transcoder = Transcoder::new(Encoding::SingleByte).unwrap();
         assert_eq!(
-            transcoder.message(&insert(b't', b"\xF6\x81\xF6")),
+            transcoder.transcode_message(&insert(b't', b"\xF6\x81\xF6")),
             Err(vec![vec![0x81], vec![0xF6]])
         );
-        transcoder.learn(vec![(vec![0x81], None), (vec![0xF6], Some("ö".to_owned()))]);
-        let mut convert = |cell| transcoder.message(&insert(b't', cell)).unwrap().payload;
+        transcoder.cache_characters(vec![(vec![0x81], None), (vec![0xF6], Some("ö".to_owned()))]);
+        let mut convert = |cell| transcoder.transcode_message(&insert(b't', cell)).unwrap().payload;
         assert_eq!(convert(b"K\xF6ln"), insert(b't', "Köln".as_bytes()));
         assert_eq!(convert(b"\xF6\x81"), insert(b'b', b"\xF6\x81"));
     }
@@ -300,9 +300,9 @@ mod tests {
         ) {
             let payload = Bytes::from([vec![tag], body].concat());
             let mut transcoder = Transcoder::new(encoding).unwrap();
-            if let Err(missing) = transcoder.message(&payload) {
-                transcoder.learn(missing.into_iter().map(|character| (character, Some("x".to_owned()))).collect());
-                prop_assert!(transcoder.message(&payload).is_ok());
+            if let Err(missing) = transcoder.transcode_message(&payload) {
+                transcoder.cache_characters(missing.into_iter().map(|character| (character, Some("x".to_owned()))).collect());
+                prop_assert!(transcoder.transcode_message(&payload).is_ok());
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Decodes the pgoutput protocol, version 1 with logical messages. Each XLogData payload holds one message.
 //!
 //! Messages borrow or share the payload's memory. Only table descriptions and TRUNCATE lists allocate, bounded by the
-//! payload's real size. [`wire`](wire) parses the enclosing frames; [`relation`](relation) and
+//! payload's real size. [`wire`](wire) parses the enclosing frames; [`decode_relation`](relation) and
 //! [`tuple`](mod@tuple) build tables and rows. See "Logical Replication Message Formats" in PostgreSQL's
 //! documentation. `tests/data/golden/pgoutput` has real streams.
 
@@ -175,69 +175,69 @@ pub enum DecodeError {
 /// their own errors.
 #[inline(always)]
 pub(super) fn decode(payload: &Bytes) -> Result<LogicalMessage<'_>, DecodeError> {
-    let mut reader = MessageReader::of_message(payload)?;
+    let mut reader = MessageReader::from_message(payload)?;
     let tag = reader.tag();
     let message = match tag.0 {
-        b'M' => message(&mut reader),
-        b'B' => begin(&mut reader),
-        b'C' => commit(&mut reader),
-        b'I' => insert(&mut reader),
-        b'U' => update(&mut reader),
-        b'D' => delete(&mut reader),
-        b'T' => truncate(&mut reader),
-        b'R' => relation(&mut reader).map(LogicalMessage::Relation),
-        b'Y' => type_name(&mut reader),
-        b'O' => origin(&mut reader),
+        b'M' => decode_logical_message(&mut reader),
+        b'B' => decode_begin(&mut reader),
+        b'C' => decode_commit(&mut reader),
+        b'I' => decode_insert(&mut reader),
+        b'U' => decode_update(&mut reader),
+        b'D' => decode_delete(&mut reader),
+        b'T' => decode_truncate(&mut reader),
+        b'R' => decode_relation(&mut reader).map(LogicalMessage::Relation),
+        b'Y' => decode_type(&mut reader),
+        b'O' => decode_origin(&mut reader),
         b'b' | b'P' | b'K' | b'r' | b'p' => Err(DecodeError::TwoPhase { tag }),
         b'S' | b'E' | b'A' | b'c' => Err(DecodeError::Streamed { tag }),
         _ => Err(DecodeError::UnknownTag { tag }),
     }?;
-    reader.finish()?;
+    reader.check_fully_read()?;
     Ok(message)
 }
 
-fn begin<'p>(reader: &mut MessageReader<'p>) -> Result<LogicalMessage<'p>, DecodeError> {
+fn decode_begin<'p>(reader: &mut MessageReader<'p>) -> Result<LogicalMessage<'p>, DecodeError> {
     Ok(LogicalMessage::Begin {
-        final_lsn: reader.lsn("final LSN")?,
-        commit_time_us: reader.time_us("commit time")?,
-        xid: reader.u32("transaction id")?,
+        final_lsn: reader.read_lsn("final LSN")?,
+        commit_time_us: reader.read_time_us("commit time")?,
+        xid: reader.read_u32("transaction id")?,
     })
 }
 
-fn commit<'p>(reader: &mut MessageReader<'p>) -> Result<LogicalMessage<'p>, DecodeError> {
+fn decode_commit<'p>(reader: &mut MessageReader<'p>) -> Result<LogicalMessage<'p>, DecodeError> {
     Ok(LogicalMessage::Commit {
-        flags: reader.u8("flags")?,
-        commit_lsn: reader.lsn("commit LSN")?,
-        end_lsn: reader.lsn("end LSN")?,
-        commit_time_us: reader.time_us("commit time")?,
+        flags: reader.read_u8("flags")?,
+        commit_lsn: reader.read_lsn("commit LSN")?,
+        end_lsn: reader.read_lsn("end LSN")?,
+        commit_time_us: reader.read_time_us("commit time")?,
     })
 }
 
-fn origin<'p>(reader: &mut MessageReader<'p>) -> Result<LogicalMessage<'p>, DecodeError> {
+fn decode_origin<'p>(reader: &mut MessageReader<'p>) -> Result<LogicalMessage<'p>, DecodeError> {
     Ok(LogicalMessage::Origin {
-        lsn: reader.lsn("origin LSN")?,
-        name: reader.text("origin name")?,
+        lsn: reader.read_lsn("origin LSN")?,
+        name: reader.read_c_string("origin name")?,
     })
 }
 
-fn relation<'p>(reader: &mut MessageReader<'p>) -> Result<RelationMessage<'p>, DecodeError> {
-    let id = reader.u32("relation id")?;
-    let schema = reader.text("schema name")?;
-    let name = reader.text("table name")?;
-    let identity = match reader.u8("replica identity")? {
+fn decode_relation<'p>(reader: &mut MessageReader<'p>) -> Result<RelationMessage<'p>, DecodeError> {
+    let id = reader.read_u32("relation id")?;
+    let schema = reader.read_c_string("schema name")?;
+    let name = reader.read_c_string("table name")?;
+    let identity = match reader.read_u8("replica identity")? {
         b'd' => ReplicaIdentity::Default,
         b'n' => ReplicaIdentity::Nothing,
         b'f' => ReplicaIdentity::Full,
         b'i' => ReplicaIdentity::Index,
-        kind => return Err(reader.unknown("replica identity", kind)),
+        kind => return Err(reader.unknown_kind_error("replica identity", kind)),
     };
     let mut columns = Vec::new();
-    for _ in 0..reader.u16("column count")? {
+    for _ in 0..reader.read_u16("column count")? {
         columns.push(RelationColumn {
-            key: reader.flags("column flags", PART_OF_IDENTITY)? & PART_OF_IDENTITY != 0,
-            name: reader.text("column name")?,
-            type_id: reader.u32("column type")?,
-            type_modifier: reader.i32("column type modifier")?,
+            key: reader.read_flags("column flags", PART_OF_IDENTITY)? & PART_OF_IDENTITY != 0,
+            name: reader.read_c_string("column name")?,
+            type_id: reader.read_u32("column type")?,
+            type_modifier: reader.read_i32("column type modifier")?,
         });
     }
     Ok(RelationMessage {
@@ -249,66 +249,66 @@ fn relation<'p>(reader: &mut MessageReader<'p>) -> Result<RelationMessage<'p>, D
     })
 }
 
-fn type_name<'p>(reader: &mut MessageReader<'p>) -> Result<LogicalMessage<'p>, DecodeError> {
+fn decode_type<'p>(reader: &mut MessageReader<'p>) -> Result<LogicalMessage<'p>, DecodeError> {
     Ok(LogicalMessage::Type {
-        id: reader.u32("type id")?,
-        schema: reader.text("schema name")?,
-        name: reader.text("type name")?,
+        id: reader.read_u32("type id")?,
+        schema: reader.read_c_string("schema name")?,
+        name: reader.read_c_string("type name")?,
     })
 }
 
-fn insert<'p>(reader: &mut MessageReader<'p>) -> Result<LogicalMessage<'p>, DecodeError> {
-    let relation = reader.u32("relation id")?;
-    match reader.u8("tuple kind")? {
+fn decode_insert<'p>(reader: &mut MessageReader<'p>) -> Result<LogicalMessage<'p>, DecodeError> {
+    let relation = reader.read_u32("relation id")?;
+    match reader.read_u8("tuple kind")? {
         b'N' => Ok(LogicalMessage::Insert {
             relation,
-            new: reader.tuple()?,
+            new: reader.read_tuple()?,
         }),
-        kind => Err(reader.unknown("tuple kind", kind)),
+        kind => Err(reader.unknown_kind_error("tuple kind", kind)),
     }
 }
 
-fn update<'p>(reader: &mut MessageReader<'p>) -> Result<LogicalMessage<'p>, DecodeError> {
-    let relation = reader.u32("relation id")?;
-    let mut kind = reader.u8("tuple kind")?;
+fn decode_update<'p>(reader: &mut MessageReader<'p>) -> Result<LogicalMessage<'p>, DecodeError> {
+    let relation = reader.read_u32("relation id")?;
+    let mut kind = reader.read_u8("tuple kind")?;
     let mut old = None;
     if kind != b'N' {
-        old = Some(old_tuple(reader, kind)?);
-        kind = reader.u8("tuple kind")?;
+        old = Some(decode_old_tuple(reader, kind)?);
+        kind = reader.read_u8("tuple kind")?;
     }
     match kind {
         b'N' => Ok(LogicalMessage::Update {
             relation,
             old,
-            new: reader.tuple()?,
+            new: reader.read_tuple()?,
         }),
-        kind => Err(reader.unknown("tuple kind", kind)),
+        kind => Err(reader.unknown_kind_error("tuple kind", kind)),
     }
 }
 
-fn delete<'p>(reader: &mut MessageReader<'p>) -> Result<LogicalMessage<'p>, DecodeError> {
-    let relation = reader.u32("relation id")?;
-    let kind = reader.u8("tuple kind")?;
+fn decode_delete<'p>(reader: &mut MessageReader<'p>) -> Result<LogicalMessage<'p>, DecodeError> {
+    let relation = reader.read_u32("relation id")?;
+    let kind = reader.read_u8("tuple kind")?;
     Ok(LogicalMessage::Delete {
         relation,
-        old: old_tuple(reader, kind)?,
+        old: decode_old_tuple(reader, kind)?,
     })
 }
 
-fn old_tuple(reader: &mut MessageReader<'_>, kind: u8) -> Result<OldTuple, DecodeError> {
+fn decode_old_tuple(reader: &mut MessageReader<'_>, kind: u8) -> Result<OldTuple, DecodeError> {
     match kind {
-        b'K' => reader.tuple().map(OldTuple::Key),
-        b'O' => reader.tuple().map(OldTuple::Full),
-        kind => Err(reader.unknown("tuple kind", kind)),
+        b'K' => reader.read_tuple().map(OldTuple::Key),
+        b'O' => reader.read_tuple().map(OldTuple::Full),
+        kind => Err(reader.unknown_kind_error("tuple kind", kind)),
     }
 }
 
-fn truncate<'p>(reader: &mut MessageReader<'p>) -> Result<LogicalMessage<'p>, DecodeError> {
-    let count = reader.u32("relation count")?;
-    let options = reader.flags("options", CASCADE | RESTART_IDENTITY)?;
+fn decode_truncate<'p>(reader: &mut MessageReader<'p>) -> Result<LogicalMessage<'p>, DecodeError> {
+    let count = reader.read_u32("relation count")?;
+    let options = reader.read_flags("options", CASCADE | RESTART_IDENTITY)?;
     let mut relations = Vec::new();
     for _ in 0..count {
-        relations.push(reader.u32("relation id")?);
+        relations.push(reader.read_u32("relation id")?);
     }
     Ok(LogicalMessage::Truncate {
         relations,
@@ -317,12 +317,12 @@ fn truncate<'p>(reader: &mut MessageReader<'p>) -> Result<LogicalMessage<'p>, De
     })
 }
 
-fn message<'p>(reader: &mut MessageReader<'p>) -> Result<LogicalMessage<'p>, DecodeError> {
+fn decode_logical_message<'p>(reader: &mut MessageReader<'p>) -> Result<LogicalMessage<'p>, DecodeError> {
     Ok(LogicalMessage::Message {
-        transactional: reader.flags("flags", TRANSACTIONAL)? & TRANSACTIONAL != 0,
-        lsn: reader.lsn("LSN")?,
-        prefix: reader.text("prefix")?,
-        content: reader.content("content")?,
+        transactional: reader.read_flags("flags", TRANSACTIONAL)? & TRANSACTIONAL != 0,
+        lsn: reader.read_lsn("LSN")?,
+        prefix: reader.read_c_string("prefix")?,
+        content: reader.read_shared_bytes("content")?,
     })
 }
 

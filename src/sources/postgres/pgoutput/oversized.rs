@@ -3,7 +3,7 @@
 use bytes::{Buf, Bytes};
 
 use super::tuple::Tuple;
-use super::wire::unix_us;
+use super::wire::postgres_to_unix_us;
 use crate::model::event::Operation;
 use crate::model::position::Lsn;
 
@@ -37,7 +37,7 @@ pub(crate) fn parse(mut body: &[u8]) -> Option<(Lsn, i64, OversizedHead)> {
     }
     let start = Lsn(body.try_get_u64().ok()?);
     let _end = body.try_get_u64().ok()?;
-    let clock_us = unix_us(body.try_get_i64().ok()?);
+    let clock_us = postgres_to_unix_us(body.try_get_i64().ok()?);
     let head = match body.try_get_u8().ok()? {
         b'M' => {
             let transactional = body.try_get_u8().ok()? & 1 == 1;

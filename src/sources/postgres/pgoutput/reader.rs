@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::DecodeError;
 use super::tuple::{Tuple, TupleCell};
-use super::wire::{MessageTag, unix_us};
+use super::wire::{MessageTag, postgres_to_unix_us};
 use crate::model::position::Lsn;
 
 /// A cursor in a pgoutput message. Each read takes the field's name for use in errors.
@@ -17,7 +17,7 @@ pub(crate) struct MessageReader<'p> {
 
 impl<'p> MessageReader<'p> {
     /// Creates a reader that starts after the message's tag byte.
-    pub(crate) fn of_message(payload: &'p Bytes) -> Result<Self, DecodeError> {
+    pub(crate) fn from_message(payload: &'p Bytes) -> Result<Self, DecodeError> {
         let (tag, rest) = payload.split_first().ok_or(DecodeError::Empty)?;
         Ok(Self {
             tag: MessageTag(*tag),
@@ -27,7 +27,7 @@ impl<'p> MessageReader<'p> {
     }
 
     /// Creates a reader that starts at a tuple's first cell.
-    pub(crate) fn of_cells(cells: &'p Bytes) -> Self {
+    pub(crate) fn from_cells(cells: &'p Bytes) -> Self {
         Self {
             tag: MessageTag(b'N'),
             payload: cells,
@@ -40,7 +40,7 @@ impl<'p> MessageReader<'p> {
     }
 
     /// Fails if the message has unread bytes.
-    pub(crate) fn finish(&self) -> Result<(), DecodeError> {
+    pub(crate) fn check_fully_read(&self) -> Result<(), DecodeError> {
         if self.rest.is_empty() {
             return Ok(());
         }
@@ -52,34 +52,35 @@ impl<'p> MessageReader<'p> {
         })
     }
 
-    pub(crate) fn u8(&mut self, field: &'static str) -> Result<u8, DecodeError> {
-        self.array(field).map(u8::from_be_bytes)
+    pub(crate) fn read_u8(&mut self, field: &'static str) -> Result<u8, DecodeError> {
+        self.read_array(field).map(u8::from_be_bytes)
     }
 
-    pub(crate) fn u16(&mut self, field: &'static str) -> Result<u16, DecodeError> {
-        self.array(field).map(u16::from_be_bytes)
+    pub(crate) fn read_u16(&mut self, field: &'static str) -> Result<u16, DecodeError> {
+        self.read_array(field).map(u16::from_be_bytes)
     }
 
-    pub(crate) fn u32(&mut self, field: &'static str) -> Result<u32, DecodeError> {
-        self.array(field).map(u32::from_be_bytes)
+    pub(crate) fn read_u32(&mut self, field: &'static str) -> Result<u32, DecodeError> {
+        self.read_array(field).map(u32::from_be_bytes)
     }
 
-    pub(crate) fn i32(&mut self, field: &'static str) -> Result<i32, DecodeError> {
-        self.array(field).map(i32::from_be_bytes)
+    pub(crate) fn read_i32(&mut self, field: &'static str) -> Result<i32, DecodeError> {
+        self.read_array(field).map(i32::from_be_bytes)
     }
 
-    pub(crate) fn lsn(&mut self, field: &'static str) -> Result<Lsn, DecodeError> {
-        self.array(field).map(|bytes| Lsn(u64::from_be_bytes(bytes)))
+    pub(crate) fn read_lsn(&mut self, field: &'static str) -> Result<Lsn, DecodeError> {
+        self.read_array(field).map(|bytes| Lsn(u64::from_be_bytes(bytes)))
     }
 
     /// Reads a timestamp and converts it to Unix microseconds.
-    pub(crate) fn time_us(&mut self, field: &'static str) -> Result<i64, DecodeError> {
-        self.array(field).map(|bytes| unix_us(i64::from_be_bytes(bytes)))
+    pub(crate) fn read_time_us(&mut self, field: &'static str) -> Result<i64, DecodeError> {
+        self.read_array(field)
+            .map(|bytes| postgres_to_unix_us(i64::from_be_bytes(bytes)))
     }
 
     /// Reads a byte of flags, and fails if a bit outside `known` is set.
-    pub(crate) fn flags(&mut self, field: &'static str, known: u8) -> Result<u8, DecodeError> {
-        let flags = self.u8(field)?;
+    pub(crate) fn read_flags(&mut self, field: &'static str, known: u8) -> Result<u8, DecodeError> {
+        let flags = self.read_u8(field)?;
         if flags & !known == 0 {
             Ok(flags)
         } else {
@@ -92,43 +93,43 @@ impl<'p> MessageReader<'p> {
     }
 
     /// Reads a zero-terminated UTF-8 string.
-    pub(crate) fn text(&mut self, field: &'static str) -> Result<&'p str, DecodeError> {
+    pub(crate) fn read_c_string(&mut self, field: &'static str) -> Result<&'p str, DecodeError> {
         let tag = self.tag;
         let unended = DecodeError::Unended { tag, field };
         let end = memchr::memchr(0, self.rest).ok_or(unended)?;
-        let text = self.take(field, end)?;
-        self.u8(field)?;
+        let text = self.read_bytes(field, end)?;
+        self.read_u8(field)?;
         str::from_utf8(text).map_err(|_| DecodeError::NotUtf8 { tag, field })
     }
 
     /// Reads a 32-bit length and that many bytes. The result shares the message's memory.
-    pub(crate) fn content(&mut self, field: &'static str) -> Result<Bytes, DecodeError> {
+    pub(crate) fn read_shared_bytes(&mut self, field: &'static str) -> Result<Bytes, DecodeError> {
         let content = self.read_length_prefixed(field)?;
         Ok(self.payload.slice_ref(content))
     }
 
     /// Validates a tuple's cells without storing them, so that a false cell count cannot cause an allocation.
-    pub(crate) fn tuple(&mut self) -> Result<Tuple, DecodeError> {
-        let count = self.u16("cell count")?;
+    pub(crate) fn read_tuple(&mut self) -> Result<Tuple, DecodeError> {
+        let count = self.read_u16("cell count")?;
         let start = self.rest;
         for _ in 0..count {
-            self.cell()?;
+            self.read_cell()?;
         }
         let (cells, _) = start.split_at(start.len() - self.rest.len());
         Ok(Tuple::new(count, self.payload.slice_ref(cells)))
     }
 
-    pub(crate) fn cell(&mut self) -> Result<TupleCell<'p>, DecodeError> {
-        match self.u8("cell kind")? {
+    pub(crate) fn read_cell(&mut self) -> Result<TupleCell<'p>, DecodeError> {
+        match self.read_u8("cell kind")? {
             b'n' => Ok(TupleCell::Null),
             b'u' => Ok(TupleCell::Unchanged),
             b't' => self.read_length_prefixed("cell").map(TupleCell::Text),
             b'b' => self.read_length_prefixed("cell").map(TupleCell::Binary),
-            kind => Err(self.unknown("cell kind", kind)),
+            kind => Err(self.unknown_kind_error("cell kind", kind)),
         }
     }
 
-    pub(crate) fn unknown(&self, field: &'static str, kind: u8) -> DecodeError {
+    pub(crate) fn unknown_kind_error(&self, field: &'static str, kind: u8) -> DecodeError {
         DecodeError::UnknownKind {
             tag: self.tag,
             field,
@@ -137,12 +138,12 @@ impl<'p> MessageReader<'p> {
     }
 
     fn read_length_prefixed(&mut self, field: &'static str) -> Result<&'p [u8], DecodeError> {
-        let length = self.u32(field)?;
+        let length = self.read_u32(field)?;
         // A length that does not fit `usize` exceeds any message, so `take` reports it as too short.
-        self.take(field, usize::try_from(length).unwrap_or(usize::MAX))
+        self.read_bytes(field, usize::try_from(length).unwrap_or(usize::MAX))
     }
 
-    fn array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], DecodeError> {
+    fn read_array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], DecodeError> {
         let (head, rest) = self
             .rest
             .split_first_chunk()
@@ -151,7 +152,7 @@ impl<'p> MessageReader<'p> {
         Ok(*head)
     }
 
-    fn take(&mut self, field: &'static str, length: usize) -> Result<&'p [u8], DecodeError> {
+    fn read_bytes(&mut self, field: &'static str, length: usize) -> Result<&'p [u8], DecodeError> {
         let (head, rest) = self
             .rest
             .split_at_checked(length)

@@ -21,7 +21,7 @@ pub(crate) struct RelationName {
 }
 
 impl RelationName {
-    pub(crate) fn of(table: &Table) -> Self {
+    pub(crate) fn from_table(table: &Table) -> Self {
         Self {
             schema: table.schema.clone(),
             name: table.name.clone(),
@@ -68,10 +68,10 @@ impl Relations {
 
     /// Records a Type message, which precedes the table description that uses the type. For a domain, the message has
     /// the domain's id but the schema and name of the base type.
-    pub(crate) fn name_type(&mut self, id: u32, schema: &str, name: &str) {
+    pub(crate) fn register_type(&mut self, id: u32, schema: &str, name: &str) {
         let kind = BUILT_IN_TYPES
             .iter()
-            .find(|built_in| is_catalog(schema) && built_in.1 == name)
+            .find(|built_in| is_catalog_schema(schema) && built_in.1 == name)
             .map(|it| it.2);
         match kind {
             Some(kind) => self.domains.insert(id, kind),
@@ -80,8 +80,8 @@ impl Relations {
     }
 
     /// Stores a table description and returns the table. If nothing changed, the existing `Arc` is returned.
-    pub(crate) fn describe(&mut self, relation: &RelationMessage<'_>) -> &Arc<Table> {
-        let table = self.described_table(relation);
+    pub(crate) fn register_relation(&mut self, relation: &RelationMessage<'_>) -> &Arc<Table> {
+        let table = self.build_table(relation);
         match self.tables.entry(relation.id) {
             Entry::Vacant(entry) => entry.insert(Arc::new(table)),
             Entry::Occupied(entry) => {
@@ -95,7 +95,7 @@ impl Relations {
     }
 
     /// Lets the rows of a child table arrive under the name of its parent.
-    pub(crate) fn rename(&mut self, id: u32, parent: &RelationName) {
+    pub(crate) fn rename_to_parent(&mut self, id: u32, parent: &RelationName) {
         if let Some(table) = self.tables.get_mut(&id).map(Arc::make_mut) {
             table.schema.clone_from(&parent.schema);
             table.name.clone_from(&parent.name);
@@ -104,7 +104,7 @@ impl Relations {
 
     /// Sets the key columns of a table with REPLICA IDENTITY FULL. Returns false if the table lacks one of these
     /// columns.
-    pub(crate) fn identify(&mut self, id: u32, key: &[String]) -> bool {
+    pub(crate) fn set_key_columns(&mut self, id: u32, key: &[String]) -> bool {
         let Some(table) = self.tables.get_mut(&id) else {
             return false;
         };
@@ -126,19 +126,19 @@ impl Relations {
         self.tables.get(&id).ok_or(UnknownRelation { id })
     }
 
-    pub(crate) fn described_table(&self, relation: &RelationMessage<'_>) -> Table {
+    pub(crate) fn build_table(&self, relation: &RelationMessage<'_>) -> Table {
         let RelationMessage {
             schema, name, identity, ..
         } = *relation;
         let columns: Vec<_> = relation
             .columns
             .iter()
-            .map(|described| self.column(identity, described))
+            .map(|described| self.build_column(identity, described))
             .collect();
         let by_key = matches!(identity, ReplicaIdentity::Default | ReplicaIdentity::Index);
         Table {
             database: self.database.clone(),
-            schema: if is_catalog(schema) { CATALOG } else { schema }.to_owned(),
+            schema: if is_catalog_schema(schema) { CATALOG } else { schema }.to_owned(),
             name: name.to_owned(),
             name_case: NameCase::Sensitive,
             keyed: by_key && columns.iter().any(|column| column.key),
@@ -147,7 +147,7 @@ impl Relations {
         }
     }
 
-    fn column(&self, identity: ReplicaIdentity, described: &RelationColumn<'_>) -> Column {
+    fn build_column(&self, identity: ReplicaIdentity, described: &RelationColumn<'_>) -> Column {
         let key = match identity {
             ReplicaIdentity::Default | ReplicaIdentity::Index => described.key,
             ReplicaIdentity::Full => true,
@@ -174,7 +174,7 @@ pub(crate) fn built_in_kind(type_id: u32) -> Option<ColumnKind> {
 }
 
 /// pgoutput sends the schema `pg_catalog` as an empty name.
-fn is_catalog(schema: &str) -> bool {
+fn is_catalog_schema(schema: &str) -> bool {
     schema.is_empty() || schema == CATALOG
 }
 
@@ -228,12 +228,12 @@ mod tests {
     fn a_cached_table_is_replaced_only_when_its_relation_message_changes() {
         let mut relations = relations();
         let message = described(ReplicaIdentity::Default, &[("id", 20, true)]);
-        let first = relations.describe(&message).clone();
-        assert!(Arc::ptr_eq(&first, relations.describe(&message)));
+        let first = relations.register_relation(&message).clone();
+        assert!(Arc::ptr_eq(&first, relations.register_relation(&message)));
         assert!(Arc::ptr_eq(&first, relations.table(7).unwrap()));
 
         let wider = described(ReplicaIdentity::Default, &[("id", 20, true), ("note", 25, false)]);
-        let second = relations.describe(&wider).clone();
+        let second = relations.register_relation(&wider).clone();
         assert_eq!((first.columns.len(), second.columns.len()), (1, 2));
         assert!(Arc::ptr_eq(&second, relations.table(7).unwrap()));
     }
@@ -260,7 +260,7 @@ mod tests {
         for (identity, first_flag, keys, keyed) in cases {
             let message = described(identity, &[("a", 23, first_flag), ("b", 25, false)]);
             let mut relations = relations();
-            let table = relations.describe(&message);
+            let table = relations.register_relation(&message);
             let found: Vec<_> = table.columns.iter().map(|column| column.key).collect();
             assert_eq!(
                 (found.as_slice(), table.keyed),
@@ -274,14 +274,14 @@ mod tests {
     fn identify_sets_the_key_columns_of_a_table_with_replica_identity_full() {
         let message = described(ReplicaIdentity::Full, &[("a", 23, false), ("b", 25, false)]);
         let mut relations = relations();
-        assert!(!relations.describe(&message).keyed);
-        assert!(!relations.identify(7, &["b".to_owned(), "c".to_owned()]));
+        assert!(!relations.register_relation(&message).keyed);
+        assert!(!relations.set_key_columns(7, &["b".to_owned(), "c".to_owned()]));
         assert!(!relations.table(7).unwrap().keyed);
-        assert!(relations.identify(7, &["b".to_owned()]));
+        assert!(relations.set_key_columns(7, &["b".to_owned()]));
         let table = relations.table(7).unwrap();
         let keys: Vec<_> = table.columns.iter().map(|column| column.key).collect();
         assert_eq!((keys.as_slice(), table.keyed), (&[false, true][..], true));
-        assert!(!relations.identify(8, &[]));
+        assert!(!relations.set_key_columns(8, &[]));
     }
 
     #[test]
@@ -316,13 +316,16 @@ mod tests {
         let Ok(LogicalMessage::Type { id, schema, name }) = decode(&payload) else {
             panic!()
         };
-        relations.name_type(id, schema, name);
+        relations.register_type(id, schema, name);
         let message = described(ReplicaIdentity::Default, &[("body", 0x4168, false)]);
-        assert_eq!(relations.describe(&message).columns[0].kind, ColumnKind::Binary);
+        assert_eq!(
+            relations.register_relation(&message).columns[0].kind,
+            ColumnKind::Binary
+        );
 
         // An application may define its own type with the same name.
-        relations.name_type(id, "app", "bytea");
-        assert_eq!(relations.describe(&message).columns[0].kind, ColumnKind::Text);
+        relations.register_type(id, "app", "bytea");
+        assert_eq!(relations.register_relation(&message).columns[0].kind, ColumnKind::Text);
     }
 
     #[test]
@@ -331,7 +334,7 @@ mod tests {
             schema: "",
             ..described(ReplicaIdentity::Nothing, &[])
         };
-        assert_eq!(relations().describe(&message).schema, "pg_catalog");
+        assert_eq!(relations().register_relation(&message).schema, "pg_catalog");
     }
 
     proptest! {
@@ -353,10 +356,10 @@ mod tests {
             let payload = Bytes::from(payload);
             let Ok(LogicalMessage::Relation(message)) = decode(&payload) else { panic!() };
             let mut relations = relations();
-            let first = relations.describe(&message).clone();
+            let first = relations.register_relation(&message).clone();
             prop_assert_eq!(first.columns.len(), ids.len());
             prop_assert!(!first.keyed || first.columns.iter().any(|column| column.key));
-            prop_assert!(Arc::ptr_eq(&first, relations.describe(&message)));
+            prop_assert!(Arc::ptr_eq(&first, relations.register_relation(&message)));
         }
     }
 }

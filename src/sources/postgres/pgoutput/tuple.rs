@@ -60,7 +60,7 @@ pub enum TupleError {
 }
 
 impl Tuple {
-    /// `cells` must hold exactly `count` complete cells, except for [`Self::first_values`].
+    /// `cells` must hold exactly `count` complete cells, except for [`Self::leading_readable_values`].
     pub(crate) fn new(count: u16, cells: Bytes) -> Self {
         Self { count, cells }
     }
@@ -70,33 +70,33 @@ impl Tuple {
     }
 
     pub(crate) fn cells(&self) -> impl Iterator<Item = TupleCell<'_>> {
-        let mut reader = MessageReader::of_cells(&self.cells);
-        (0..self.count).map_while(move |_| reader.cell().ok())
+        let mut reader = MessageReader::from_cells(&self.cells);
+        (0..self.count).map_while(move |_| reader.read_cell().ok())
     }
 
     /// Converts the tuple to a row. Values share the message's memory, except for bytea that must be decoded.
     ///
     /// # Errors
     /// The number of cells does not match the table, or a cell is not valid text for its column's type.
-    pub(crate) fn row(&self, table: &Table) -> Result<Row, TupleError> {
-        self.row_of(table, |_| true, None)
+    pub(crate) fn to_row(&self, table: &Table) -> Result<Row, TupleError> {
+        self.build_row(table, |_| true, None)
     }
 
-    /// Like [`Self::row`], but a cell that is no UTF-8 text keeps its bytes, and its column is added to `bad_columns`.
-    pub(crate) fn salvage(&self, table: &Table, bad_columns: &mut Vec<String>) -> Result<Row, TupleError> {
-        self.row_of(table, |_| true, Some(bad_columns))
+    /// Like [`Self::to_row`], but a cell that is no UTF-8 text keeps its bytes, and its column is added to `bad_columns`.
+    pub(crate) fn salvage_row(&self, table: &Table, bad_columns: &mut Vec<String>) -> Result<Row, TupleError> {
+        self.build_row(table, |_| true, Some(bad_columns))
     }
 
     /// The values up to the first cell that is cut off or cannot be read.
-    pub(crate) fn first_values(&self, table: &Table) -> Vec<Value> {
+    pub(crate) fn leading_readable_values(&self, table: &Table) -> Vec<Value> {
         let cells = table.columns.iter().zip(self.cells());
         cells
-            .map_while(|(column, cell)| self.value(cell, column, table).ok())
+            .map_while(|(column, cell)| self.decode_cell(cell, column, table).ok())
             .collect()
     }
 
     /// Builds a row in which the columns that `holds` rejects are absent.
-    fn row_of(
+    fn build_row(
         &self,
         table: &Table,
         holds: impl Fn(&Column) -> bool,
@@ -115,12 +115,12 @@ impl Tuple {
             values.push(if holds(column) {
                 match (cell, &mut bad_columns) {
                     (TupleCell::Text(bytes) | TupleCell::Binary(bytes), Some(bad_columns))
-                        if self.value(cell, column, table).is_err() =>
+                        if self.decode_cell(cell, column, table).is_err() =>
                     {
                         bad_columns.push(column.name.clone());
                         Value::Bytes(self.cells.slice_ref(bytes))
                     }
-                    _ => self.value(cell, column, table)?,
+                    _ => self.decode_cell(cell, column, table)?,
                 }
             } else {
                 Value::Absent
@@ -129,7 +129,7 @@ impl Tuple {
         Ok(Row { values })
     }
 
-    fn value(&self, cell: TupleCell<'_>, column: &Column, table: &Table) -> Result<Value, TupleError> {
+    fn decode_cell(&self, cell: TupleCell<'_>, column: &Column, table: &Table) -> Result<Value, TupleError> {
         let names = || (full_name(table), column.name.clone());
         match cell {
             TupleCell::Null => Ok(Value::Null),
@@ -161,19 +161,19 @@ impl OldTuple {
     /// absent.
     ///
     /// # Errors
-    /// Fails in the same cases as [`Tuple::row`].
-    pub(crate) fn row(&self, table: &Table) -> Result<Row, TupleError> {
+    /// Fails in the same cases as [`Tuple::to_row`].
+    pub(crate) fn to_row(&self, table: &Table) -> Result<Row, TupleError> {
         match self {
-            Self::Key(tuple) => tuple.row_of(table, |column| column.key, None),
-            Self::Full(tuple) => tuple.row(table),
+            Self::Key(tuple) => tuple.build_row(table, |column| column.key, None),
+            Self::Full(tuple) => tuple.to_row(table),
         }
     }
 
-    /// Converts the old tuple to a row and keeps undecodable cells as bytes, like [`Tuple::salvage`].
-    pub(crate) fn salvage(&self, table: &Table, bad_columns: &mut Vec<String>) -> Result<Row, TupleError> {
+    /// Converts the old tuple to a row and keeps undecodable cells as bytes, like [`Tuple::salvage_row`].
+    pub(crate) fn salvage_row(&self, table: &Table, bad_columns: &mut Vec<String>) -> Result<Row, TupleError> {
         match self {
-            Self::Key(tuple) => tuple.row_of(table, |column| column.key, Some(bad_columns)),
-            Self::Full(tuple) => tuple.salvage(table, bad_columns),
+            Self::Key(tuple) => tuple.build_row(table, |column| column.key, Some(bad_columns)),
+            Self::Full(tuple) => tuple.salvage_row(table, bad_columns),
         }
     }
 }
@@ -241,7 +241,7 @@ mod tests {
         );
         let body = Value::Bytes(Bytes::from_static(b"\0\xFF"));
         assert_eq!(
-            tuple.row(&table).unwrap().values,
+            tuple.to_row(&table).unwrap().values,
             [text("12"), Value::Null, Value::Unchanged, body]
         );
     }
@@ -250,9 +250,9 @@ mod tests {
     fn old_keys_leave_the_other_columns_absent() {
         let table = table(&[("note", ColumnKind::Text, false), ("id", ColumnKind::Integer, true)]);
         let tuple = tuple(2, b"nt\0\0\0\x017");
-        let key = OldTuple::Key(tuple.clone()).row(&table).unwrap();
+        let key = OldTuple::Key(tuple.clone()).to_row(&table).unwrap();
         assert_eq!(key.values, [Value::Absent, text("7")]);
-        let full = OldTuple::Full(tuple).row(&table).unwrap();
+        let full = OldTuple::Full(tuple).to_row(&table).unwrap();
         assert_eq!(full.values, [Value::Null, text("7")]);
     }
 
@@ -260,7 +260,7 @@ mod tests {
     fn rows_that_do_not_fit_name_table_and_counts() {
         let table = table(&[("id", ColumnKind::Integer, true)]);
         for (count, cells) in [(0, b"".as_slice()), (2, b"nn")] {
-            let error = tuple(count, cells).row(&table).unwrap_err().to_string();
+            let error = tuple(count, cells).to_row(&table).unwrap_err().to_string();
             let expected =
                 format!("a row of `s.t` does not match the table's description: found {count} columns, expected 1");
             assert_eq!(error, expected);
@@ -292,7 +292,7 @@ mod tests {
             ),
         ];
         for (kind, cell, expected) in cases {
-            let error = tuple(1, cell).row(&table(&[("c", kind, false)])).unwrap_err();
+            let error = tuple(1, cell).to_row(&table(&[("c", kind, false)])).unwrap_err();
             assert_eq!(error.to_string(), expected);
             assert_eq!(error.source().is_some(), matches!(error, TupleError::Bytea { .. }));
         }
@@ -305,7 +305,7 @@ mod tests {
             let columns = [("c", ColumnKind::Binary, true), ("d", ColumnKind::Text, false)];
             let table = table(&columns.into_iter().cycle().take(column_count).collect::<Vec<_>>());
             if let Ok(LogicalMessage::Delete { old, .. }) = decode(&payload) {
-                let row = old.row(&table);
+                let row = old.to_row(&table);
                 prop_assert!(row.is_ok_and(|row| row.values.len() == column_count) || column_count > 0);
             }
         }
@@ -315,10 +315,10 @@ mod tests {
             let length = u32::try_from(content.len()).unwrap().to_be_bytes();
             let tuple = tuple(1, &[b"t".as_slice(), &length, &content].concat());
             let utf8 = str::from_utf8(&content).is_ok();
-            let row = tuple.row(&table(&[("c", ColumnKind::Text, false)]));
+            let row = tuple.to_row(&table(&[("c", ColumnKind::Text, false)]));
             let values = row.ok().map(|row| row.values);
             prop_assert_eq!(values, utf8.then(|| vec![Value::Text(Bytes::from(content))]));
-            let _ = tuple.row(&table(&[("c", ColumnKind::Binary, false)]));
+            let _ = tuple.to_row(&table(&[("c", ColumnKind::Binary, false)]));
         }
     }
 }

@@ -75,32 +75,32 @@ impl ReplicationMessage {
         let tag = MessageTag(*frame.first().ok_or(WireError::Empty)?);
         let short = |expected| move |_: TryGetError| WireError::Short { tag, found, expected };
         match tag.0 {
-            b'w' => Self::xlog_data(frame).map_err(short(XLOG_DATA_HEADER_LEN)),
+            b'w' => Self::parse_xlog_data(frame).map_err(short(XLOG_DATA_HEADER_LEN)),
             b'k' if found > KEEP_ALIVE_LEN => Err(WireError::Trailing {
                 tag,
                 found,
                 expected: KEEP_ALIVE_LEN,
             }),
-            b'k' => Self::keep_alive(frame).map_err(short(KEEP_ALIVE_LEN)),
+            b'k' => Self::parse_keep_alive(frame).map_err(short(KEEP_ALIVE_LEN)),
             _ => Err(WireError::UnknownTag { tag, length: found }),
         }
     }
 
-    fn xlog_data(mut frame: Bytes) -> Result<Self, TryGetError> {
+    fn parse_xlog_data(mut frame: Bytes) -> Result<Self, TryGetError> {
         frame.try_get_u8()?;
         Ok(Self::XLogData {
             start: Lsn(frame.try_get_u64()?),
             end: Lsn(frame.try_get_u64()?),
-            clock_us: unix_us(frame.try_get_i64()?),
+            clock_us: postgres_to_unix_us(frame.try_get_i64()?),
             payload: frame,
         })
     }
 
-    fn keep_alive(mut frame: Bytes) -> Result<Self, TryGetError> {
+    fn parse_keep_alive(mut frame: Bytes) -> Result<Self, TryGetError> {
         frame.try_get_u8()?;
         Ok(Self::KeepAlive {
             end: Lsn(frame.try_get_u64()?),
-            clock_us: unix_us(frame.try_get_i64()?),
+            clock_us: postgres_to_unix_us(frame.try_get_i64()?),
             reply_requested: frame.try_get_u8()? != 0,
         })
     }
@@ -129,18 +129,18 @@ impl StandbyStatus {
         out.put_u64(self.written.0);
         out.put_u64(self.flushed.0);
         out.put_u64(self.applied.0);
-        out.put_i64(postgres_us(self.clock_us));
+        out.put_i64(unix_to_postgres_us(self.clock_us));
         out.put_u8(u8::from(self.reply_requested));
     }
 }
 
 /// Converts microseconds since 2000 to Unix microseconds, saturating on overflow.
-pub(crate) fn unix_us(postgres_us: i64) -> i64 {
+pub(crate) fn postgres_to_unix_us(postgres_us: i64) -> i64 {
     postgres_us.saturating_add(EPOCH_US)
 }
 
 /// Converts Unix microseconds to microseconds since 2000, saturating on overflow.
-pub(crate) fn postgres_us(unix_us: i64) -> i64 {
+pub(crate) fn unix_to_postgres_us(unix_us: i64) -> i64 {
     unix_us.saturating_sub(EPOCH_US)
 }
 
@@ -249,8 +249,11 @@ mod tests {
 
     #[test]
     fn epoch_conversion_saturates_instead_of_overflowing() {
-        assert_eq!((unix_us(0), postgres_us(0)), (EPOCH_US, -EPOCH_US));
-        assert_eq!((unix_us(i64::MAX), postgres_us(i64::MIN)), (i64::MAX, i64::MIN));
+        assert_eq!((postgres_to_unix_us(0), unix_to_postgres_us(0)), (EPOCH_US, -EPOCH_US));
+        assert_eq!(
+            (postgres_to_unix_us(i64::MAX), unix_to_postgres_us(i64::MIN)),
+            (i64::MAX, i64::MIN)
+        );
     }
 
     proptest! {
@@ -262,7 +265,7 @@ mod tests {
         #[test]
         fn a_standby_status_update_encodes_all_its_fields(lsns: [u64; 3], clock: i64, reply_requested: bool, before: Vec<u8>) {
             let [written, flushed, applied] = lsns.map(Lsn);
-            let clock_us = unix_us(clock);
+            let clock_us = postgres_to_unix_us(clock);
             let status = StandbyStatus { written, flushed, applied, clock_us, reply_requested };
             let mut out = BytesMut::from(before.as_slice());
             status.encode(&mut out);
@@ -272,7 +275,7 @@ mod tests {
             prop_assert_eq!(content.len(), STANDBY_STATUS_LEN);
             prop_assert_eq!(content.get_u8(), b'r');
             let [written, flushed, applied] = [0; 3].map(|_| Lsn(content.get_u64()));
-            let clock_us = unix_us(content.get_i64());
+            let clock_us = postgres_to_unix_us(content.get_i64());
             let reply_requested = content.get_u8() != 0;
             prop_assert_eq!(StandbyStatus { written, flushed, applied, clock_us, reply_requested }, status);
         }

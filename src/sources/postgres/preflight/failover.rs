@@ -13,13 +13,13 @@ const STANDBYS: &str = "SELECT (SELECT count(*) FROM pg_replication_slots WHERE 
      WHERE NOT EXISTS (SELECT 1 FROM pg_replication_slots s WHERE s.active_pid = r.pid))";
 
 /// Checks the failover settings of a primary. Warnings are given only if it has a standby.
-pub(super) async fn primary(
+pub(super) async fn check_primary(
     control: &Control,
     config: &config::Postgres,
     slot: Option<&SlotFacts>,
     findings: &mut Vec<Finding>,
 ) -> Result<(), PostgresError> {
-    let rows = control.rows("count the standbys", STANDBYS, &[]).await?;
+    let rows = control.query_rows("count the standbys", STANDBYS, &[]).await?;
     let standbys: i64 = rows.first().and_then(|row| row.try_get(0).ok()).unwrap_or(0);
     let name = &config.slot;
     if control.version() < SLOTS_FOLLOW {
@@ -50,7 +50,7 @@ pub(super) async fn primary(
         SUBJECT,
         format!("slot `{name}` has failover enabled, so standbys can synchronise it"),
     ));
-    let named = control.setting("synchronized_standby_slots").await?;
+    let named = control.query_setting("synchronized_standby_slots").await?;
     findings.push(if named.is_empty() {
         Finding::warning(
             SUBJECT,
@@ -70,7 +70,7 @@ pub(super) async fn primary(
 }
 
 /// Checks that a standby in the DSN has a usable copy of the slot.
-pub(super) async fn standby(
+pub(super) async fn check_standby(
     control: &Control,
     config: &config::Postgres,
     findings: &mut Vec<Finding>,
@@ -79,8 +79,8 @@ pub(super) async fn standby(
         return Ok(());
     }
     let name = &config.slot;
-    let slot = control.slot(name).await?;
-    let invalidation = slot.as_ref().and_then(SlotFacts::invalidation);
+    let slot = control.query_slot(name).await?;
+    let invalidation = slot.as_ref().and_then(SlotFacts::invalidation_cause);
     findings.push(match slot {
         Some(_) if invalidation.is_some() => Finding::warning(
             SUBJECT,
@@ -103,8 +103,8 @@ pub(super) async fn standby(
                 "slot `{name}` does not exist on this standby, and would be lost if this standby is promoted. Remedy: \
                  set sync_replication_slots = on (found {}), hot_standby_feedback = on (found {}) and a dbname in \
                  primary_conninfo",
-                control.setting("sync_replication_slots").await?,
-                control.setting("hot_standby_feedback").await?
+                control.query_setting("sync_replication_slots").await?,
+                control.query_setting("hot_standby_feedback").await?
             ),
         ),
     });

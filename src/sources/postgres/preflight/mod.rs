@@ -8,8 +8,8 @@ use std::sync::Arc;
 use rustls::ClientConfig;
 
 use super::connection::client::ReplicationClient;
-use super::connection::control::{Control, session_attributes};
-use super::connection::server_choice::identify;
+use super::connection::control::{Control, check_session_attributes};
+use super::connection::server_choice::identify_system;
 use super::connection::{managed, pooler};
 use super::error::PostgresError;
 use super::monitor::replay_slot;
@@ -36,7 +36,7 @@ pub(crate) async fn preflight(
         Ok(tls) => tls,
         Err(error) => return vec![Finding::bad("TLS", error_chain(&error))],
     };
-    let endpoints = PostgresEndpoint::all(&config.dsn);
+    let endpoints = PostgresEndpoint::list_from_dsn(&config.dsn);
     let several = endpoints.len() > 1;
     for endpoint in endpoints {
         match Box::pin(check_server(
@@ -75,19 +75,19 @@ async fn check_server(
     findings: &mut Vec<Finding>,
 ) -> Result<(), PostgresError> {
     let control = Control::connect(&config.dsn, endpoint, tls).await?;
-    let in_recovery = control.in_recovery().await?;
+    let in_recovery = control.is_in_recovery().await?;
     // With several servers, a standby is checked for a future promotion even if `target_session_attrs` excludes it.
     if !(several && in_recovery) {
-        session_attributes(config.dsn.config.get_target_session_attrs(), in_recovery)?;
+        check_session_attributes(config.dsn.config.get_target_session_attrs(), in_recovery)?;
     }
-    let version = control.setting("server_version").await?;
+    let version = control.query_setting("server_version").await?;
     let subject = format!("PostgreSQL {}", endpoint.address());
     if control.version() < OLDEST_VERSION {
         return Err(PostgresError::Version { found: version });
     }
     if several && in_recovery {
         findings.push(Finding::good(subject, format!("version {version}, a standby")));
-        return failover::standby(&control, config, findings).await;
+        return failover::check_standby(&control, config, findings).await;
     }
     findings.push(Finding::good(subject, format!("version {version}")));
     check_settings(&control, in_recovery, findings).await?;
@@ -98,7 +98,7 @@ async fn check_server(
             Some(client)
         }
         Err(error) => {
-            let error = managed::explain(&control, error).await;
+            let error = managed::add_hosting_remedy(&control, error).await;
             findings.push(Finding::bad("replication", error_chain(&error)));
             None
         }
@@ -114,14 +114,14 @@ async fn check_server(
             },
         );
     }
-    let warning = synchronous::warning(&control, &config.dsn).await?;
+    let warning = synchronous::check_standby_names(&control, &config.dsn).await?;
     findings.extend(warning.map(|text| Finding::warning("synchronous standbys", text)));
-    let slot = control.slot(&config.slot).await?;
+    let slot = control.query_slot(&config.slot).await?;
     let is_first_start = beginning.map_or(slot.is_none(), |beginning| beginning.from.is_none());
-    findings.extend(publication::findings(&control, config, is_first_start).await?);
-    findings.extend(replay_slot::finding(&control, config).await?);
+    findings.extend(publication::check_publication(&control, config, is_first_start).await?);
+    findings.extend(replay_slot::check_replay_slot(&control, config).await?);
     if !in_recovery {
-        failover::primary(&control, config, slot.as_ref(), findings).await?;
+        failover::check_primary(&control, config, slot.as_ref(), findings).await?;
     }
     let Some(mut client) = replication else {
         return Ok(());
@@ -130,10 +130,11 @@ async fn check_server(
         identity,
         config,
         control: &control,
-        server: &identify(&mut client).await?,
+        server: &identify_system(&mut client).await?,
     };
     let connect = Box::pin(ReplicationClient::connect(&config.dsn, endpoint, tls));
-    if let Err(error) = start::look(claimant, (client, connect), slot.as_ref(), beginning, findings).await {
+    if let Err(error) = start::add_slot_findings(claimant, (client, connect), slot.as_ref(), beginning, findings).await
+    {
         findings.push(Finding::bad("slot", error_chain(&error)));
     }
     Ok(())
@@ -144,20 +145,20 @@ async fn check_settings(
     in_recovery: bool,
     findings: &mut Vec<Finding>,
 ) -> Result<(), PostgresError> {
-    findings.extend(managed::recognise(control).await.finding());
+    findings.extend(managed::detect_hosting(control).await.managed_service_finding());
     findings.push(match wal_level::check(control, in_recovery).await {
         Ok(text) => Finding::good("wal_level", text),
         Err(error @ PostgresError::WalLevel { .. }) => Finding::bad("wal_level", error.to_string()),
         Err(error) => return Err(error),
     });
-    if control.setting("fsync").await? == "off" {
+    if control.query_setting("fsync").await? == "off" {
         findings.push(Finding::warning(
             "fsync",
             "off: a crash of the server's machine can lose commits whose events were already published. Remedy: set \
              fsync = on",
         ));
     }
-    match control.setting("max_slot_wal_keep_size").await?.as_str() {
+    match control.query_setting("max_slot_wal_keep_size").await?.as_str() {
         "-1" => findings.push(Finding::warning(
             "max_slot_wal_keep_size",
             "no limit: while tailpost is stopped, the server keeps its log until the disk is full. Remedy: set a size \
@@ -170,7 +171,7 @@ async fn check_settings(
     }
     if control.version() >= 180_000 {
         const IDLE: &str = "idle_replication_slot_timeout";
-        let limit = control.setting(IDLE).await?;
+        let limit = control.query_setting(IDLE).await?;
         if limit != "0" {
             findings.push(Finding::warning(IDLE, format!("{limit}: the slot is lost if tailpost is stopped for longer than this. Remedy: set it to 0, or to more than \
                  the longest outage")));
@@ -188,9 +189,9 @@ async fn check_settings(
             "WAL senders",
         ),
     ] {
-        let limit: i64 = control.setting(setting).await?.parse().unwrap_or(0);
+        let limit: i64 = control.query_setting(setting).await?.parse().unwrap_or(0);
         let rows = control
-            .rows("count the replication slots and WAL senders in use", used, &[])
+            .query_rows("count the replication slots and WAL senders in use", used, &[])
             .await?;
         let used: i64 = rows.first().and_then(|row| row.try_get(0).ok()).unwrap_or(0);
         if used >= limit {

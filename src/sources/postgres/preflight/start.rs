@@ -8,10 +8,12 @@ use crate::sources::postgres::connection::client::ReplicationClient;
 use crate::sources::postgres::connection::control::SlotFacts;
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::publication::Survey;
-use crate::sources::postgres::publication::age::too_young;
+use crate::sources::postgres::publication::age::check_publication_age;
 use crate::sources::postgres::start::ownership::SlotClaimant;
 use crate::sources::postgres::start::recognition::Recognition;
-use crate::sources::postgres::start::setup::{PostgresStartPlan, StartSettings, check_kind, how_to_keep_slots, plan};
+use crate::sources::postgres::start::setup::{
+    PostgresStartPlan, StartSettings, check_slot_kind, how_to_keep_slots, plan_start,
+};
 use crate::sources::postgres::start::{notice, trial};
 use crate::sources::select::Selector;
 use crate::sources::{Beginning, OperatorWord, Recovery};
@@ -20,7 +22,7 @@ use crate::sources::{Beginning, OperatorWord, Recovery};
 ///
 /// # Errors
 /// The error with which a start would halt.
-pub(super) async fn look(
+pub(super) async fn add_slot_findings(
     claimant: SlotClaimant<'_>,
     (mut client, connect): (
         ReplicationClient,
@@ -32,7 +34,7 @@ pub(super) async fn look(
 ) -> Result<(), PostgresError> {
     let SlotClaimant { config, control, .. } = claimant;
     let from = beginning.and_then(|beginning| beginning.from.as_ref());
-    let database = control.database().await?;
+    let database = control.query_database_name().await?;
     let mut wanted = StartSettings {
         slot: &config.slot,
         database: &database,
@@ -44,22 +46,24 @@ pub(super) async fn look(
     };
     let reader = slot.and_then(|slot| slot.active_pid);
     if let Some(pid) = reader {
-        let error = claimant.busy(pid, from.is_some()).await;
+        let error = claimant.diagnose_busy_slot(pid, from.is_some()).await;
         match error.recovery() {
             Recovery::Halt => return Err(error),
             Recovery::WaitForReader => findings.push(Finding::warning("slot", error_chain(&error))),
             _ => {}
         }
     }
-    let selector = Selector::of_postgres(config);
+    let selector = Selector::for_postgres(config);
     let survey = Survey::read(control, config, &selector).await?;
     if let Some(beginning) = beginning {
-        let admission = claimant.admit(from, beginning.marks.found.clone(), wanted.word).await?;
+        let admission = claimant
+            .check_ownership(from, beginning.marks.found.clone(), wanted.word)
+            .await?;
         findings.extend(admission.terms.findings());
-        let doubt = survey.doubt_since(admission.revision, admission.selected.as_ref());
+        let doubt = survey.missed_rows_warning(admission.revision, admission.selected.as_ref());
         findings.extend(doubt.map(|text| Finding::warning("publication", text)));
         if let (None, Some(slot)) = (from, slot) {
-            wanted.start = claimant.start_in(slot, &admission, connect).await?;
+            wanted.start = claimant.choose_start_in_slot(slot, &admission, connect).await?;
             findings.extend((config.start == Start::Latest && wanted.start != Start::Latest).then(|| {
                 let text = "`latest`, but the slot exists and there is no checkpoint: the events that the slot holds are \
                             published, unless the start has --accept-gap or the slot is older than the publication";
@@ -67,27 +71,27 @@ pub(super) async fn look(
             }));
         }
         if from.is_none() && reader.is_none() {
-            let notice = notice::without_checkpoint(config, &survey, &admission, slot, wanted.start);
+            let notice = notice::no_checkpoint_notice(config, &survey, &admission, slot, wanted.start);
             findings.extend(notice.map(|text| Finding::warning("checkpoint", text)));
         }
     }
     if config.start == Start::Latest && !survey.can_keep_marks() {
-        findings.extend(claimant.identity.lasting_finding(from.is_some()));
+        findings.extend(claimant.identity.checkpoint_loss_finding(from.is_some()));
     }
     // A running pipeline moves its slot past the checkpoint that was read a moment ago.
     let mut unread_from = Lsn::ZERO;
-    if let (None, Some(LogPosition::Postgres(saved))) = (reader, from.map(Position::in_log)) {
+    if let (None, Some(LogPosition::Postgres(saved))) = (reader, from.map(Position::log_position)) {
         unread_from = saved.base;
-        findings.extend(compare(claimant, &mut client, saved, slot, wanted).await?);
+        findings.extend(check_saved_position(claimant, &mut client, saved, slot, wanted).await?);
     }
     if beginning.is_some() && from.is_none() && matches!(wanted.start, Start::Lsn(_)) {
-        plan(None, claimant.server, slot, wanted)?;
+        plan_start(None, claimant.server, slot, wanted)?;
     }
     findings.push(check_slot_state(slot, wanted)?);
     // Check the publication's age only for an idle slot: a running stream would already have failed if the publication
     // were too new.
     if reader.is_none()
-        && let Some(error) = too_young(control, std::future::ready(Ok(client)), config, unread_from).await?
+        && let Some(error) = check_publication_age(control, std::future::ready(Ok(client)), config, unread_from).await?
     {
         // A later `start` may skip the rows that are older than the publication, so that case is only a warning.
         findings.push(match from.is_some() || wanted.start == Start::Earliest {
@@ -99,7 +103,7 @@ pub(super) async fn look(
 }
 
 /// Compares the checkpoint with the slot and the log. Returns a warning if the log could not be read.
-async fn compare(
+async fn check_saved_position(
     claimant: SlotClaimant<'_>,
     client: &mut ReplicationClient,
     saved: &PostgresPosition,
@@ -111,14 +115,14 @@ async fn compare(
         ..saved.clone()
     };
     let confirmed = slot.and_then(|slot| slot.confirmed).unwrap_or_default();
-    let recognition = match plan(Some(&saved), claimant.server, slot, wanted)? {
+    let recognition = match plan_start(Some(&saved), claimant.server, slot, wanted)? {
         PostgresStartPlan::Resume { position, .. } => Recognition::new(&position, confirmed),
         PostgresStartPlan::CreateSlot { .. } => None,
     };
     let Some(recognition) = recognition else {
         return Ok(None);
     };
-    match trial::recognise(client, claimant.config, recognition).await {
+    match trial::verify_same_log(client, claimant.config, recognition).await {
         Ok(()) => Ok(None),
         Err(error @ PostgresError::OtherLog { .. }) => Err(error),
         Err(error) => {
@@ -139,8 +143,8 @@ fn check_slot_state(slot: Option<&SlotFacts>, wanted: StartSettings<'_>) -> Resu
         let missing = PostgresError::SlotMissing { slot: name.to_owned() };
         return wanted.create.then(|| Finding::good("slot", text)).ok_or(missing);
     };
-    check_kind(slot, wanted)?;
-    if let Some(reason) = slot.invalidation() {
+    check_slot_kind(slot, wanted)?;
+    if let Some(reason) = slot.invalidation_cause() {
         let slot = name.to_owned();
         return Err(PostgresError::SlotInvalidated { slot, reason });
     }

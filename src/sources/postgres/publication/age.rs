@@ -12,7 +12,7 @@ use crate::model::report::error_text::error_chain;
 use crate::sources::postgres::connection::client::ReplicationClient;
 use crate::sources::postgres::connection::control::Control;
 use crate::sources::postgres::error::PostgresError;
-use crate::sources::postgres::start::trial::decode_a_copy;
+use crate::sources::postgres::start::trial::decode_from_slot_copy;
 
 /// The number of changes that the trial decodes. Rows older than the publication come first, so a short trial is
 /// enough.
@@ -20,7 +20,7 @@ const TRIAL_CHANGES: u32 = 10_000;
 
 /// Returns the error that a stream at `from` would hit if the publication is newer than the slot's rows. Also returns
 /// `None` if this cannot be tested, as when no slot is free.
-pub(crate) async fn too_young(
+pub(crate) async fn check_publication_age(
     control: &Control,
     connect: impl Future<Output = Result<ReplicationClient, PostgresError>>,
     config: &config::Postgres,
@@ -28,16 +28,16 @@ pub(crate) async fn too_young(
 ) -> Result<Option<PostgresError>, PostgresError> {
     let publication = PublicationFacts::read(control, &config.publication).await?;
     // Ages grow with each transaction. The slot is read last, so that it cannot look too young.
-    let slot = control.slot(&config.slot).await?;
+    let slot = control.query_slot(&config.slot).await?;
     let slot_age = slot.and_then(|slot| slot.catalog_xmin_age);
     // A publication that does not exist yet will be younger than any row.
     let age = publication.map_or(0, |publication| publication.age);
-    if !slot_age.is_some_and(|slot_age| looks_younger(age, slot_age)) {
+    if !slot_age.is_some_and(|slot_age| seems_newer_than_slot(age, slot_age)) {
         return Ok(None);
     }
     let count = |changes: &str| format!("SELECT count(*) FROM {changes}");
     let tried = Box::pin(async {
-        decode_a_copy(
+        decode_from_slot_copy(
             &mut connect.await?,
             config,
             from,
@@ -64,6 +64,6 @@ pub(crate) async fn too_young(
 }
 
 /// Both ages count transactions back from now. The age of a row that is over 2^31 transactions old wraps around to below zero.
-fn looks_younger(publication_age: i32, slot_age: i32) -> bool {
+fn seems_newer_than_slot(publication_age: i32, slot_age: i32) -> bool {
     (0..=slot_age).contains(&publication_age)
 }

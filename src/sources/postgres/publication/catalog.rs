@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use super::journal::AdoptionJournal;
 use crate::config::NamePattern;
 use crate::model::row::NameCase;
-use crate::sources::postgres::connection::control::{Control, column, first};
+use crate::sources::postgres::connection::control::{Control, column_value, first_cell};
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::pgoutput::relation::RelationName;
 use crate::sources::select::Selector;
@@ -71,20 +71,20 @@ impl PublicationFacts {
              coalesce(obj_description(p.oid, 'pg_publication'), ''), {lacks_generated} \
              FROM pg_publication p WHERE pubname = $1"
         );
-        let rows = control.rows(ACTION, &sql, &[&name]).await?;
+        let rows = control.query_rows(ACTION, &sql, &[&name]).await?;
         let Some(row) = rows.first() else { return Ok(None) };
         Ok(Some(Self {
-            all_tables: column(row, 0, ACTION)?,
-            inserts: column(row, 1, ACTION)?,
-            updates: column(row, 2, ACTION)?,
-            deletes: column(row, 3, ACTION)?,
-            truncates: column(row, 4, ACTION)?,
-            via_root: column(row, 5, ACTION)?,
-            age: column(row, 6, ACTION)?,
-            schemas: column(row, 7, ACTION)?,
-            is_ours: column(row, 8, ACTION)?,
-            lacks_generated: column(row, 10, ACTION)?,
-            journal: AdoptionJournal::in_comment(column(row, 9, ACTION)?),
+            all_tables: column_value(row, 0, ACTION)?,
+            inserts: column_value(row, 1, ACTION)?,
+            updates: column_value(row, 2, ACTION)?,
+            deletes: column_value(row, 3, ACTION)?,
+            truncates: column_value(row, 4, ACTION)?,
+            via_root: column_value(row, 5, ACTION)?,
+            age: column_value(row, 6, ACTION)?,
+            schemas: column_value(row, 7, ACTION)?,
+            is_ours: column_value(row, 8, ACTION)?,
+            lacks_generated: column_value(row, 10, ACTION)?,
+            journal: AdoptionJournal::from_comment(column_value(row, 9, ACTION)?),
         }))
     }
 
@@ -99,12 +99,12 @@ impl PublicationFacts {
     }
 
     /// Whether the publication automatically includes future tables in the pattern's schema.
-    pub(super) fn awaits(&self, pattern: &NamePattern) -> bool {
+    pub(super) fn includes_future_tables(&self, pattern: &NamePattern) -> bool {
         self.all_tables
             || self
                 .schemas
                 .iter()
-                .any(|schema| pattern.is_in(NameCase::Sensitive, schema))
+                .any(|schema| pattern.matches_schema(NameCase::Sensitive, schema))
     }
 }
 
@@ -132,25 +132,25 @@ impl Published {
         };
         let sql =
             format!("SELECT schemaname::text, tablename::text, {parts} FROM pg_publication_tables WHERE pubname = $1");
-        let rows = control.rows(ACTION, &sql, &[&publication]).await?;
+        let rows = control.query_rows(ACTION, &sql, &[&publication]).await?;
         rows.iter()
             .map(|row| {
                 let name = RelationName {
-                    schema: column(row, 0, ACTION)?,
-                    name: column(row, 1, ACTION)?,
+                    schema: column_value(row, 0, ACTION)?,
+                    name: column_value(row, 1, ACTION)?,
                 };
                 Ok((
                     name,
                     Self {
-                        row_filter: column(row, 2, ACTION)?,
-                        columns: column(row, 3, ACTION)?,
+                        row_filter: column_value(row, 2, ACTION)?,
+                        columns: column_value(row, 3, ACTION)?,
                     },
                 ))
             })
             .collect()
     }
 
-    pub(in crate::sources::postgres) fn leaves_out(&self, column: &String) -> bool {
+    pub(in crate::sources::postgres) fn omits_column(&self, column: &String) -> bool {
         self.columns.as_ref().is_some_and(|columns| !columns.contains(column))
     }
 }
@@ -180,16 +180,16 @@ pub(in crate::sources::postgres) struct TableFacts {
 impl TableFacts {
     /// The name by which the pipeline selects this table: its own, or that of the nearest ancestor that a pattern
     /// matches.
-    pub(super) fn selected_as(&self, selector: &Selector) -> Option<&RelationName> {
+    pub(super) fn selected_name(&self, selector: &Selector) -> Option<&RelationName> {
         [&self.name]
             .into_iter()
             .chain(&self.ancestors)
-            .find(|name| is_named(selector, name))
+            .find(|name| is_selected_by_name(selector, name))
     }
 }
 
-fn is_named(selector: &Selector, table: &RelationName) -> bool {
-    selector.table(&table.schema, &table.name).is_some()
+fn is_selected_by_name(selector: &Selector, table: &RelationName) -> bool {
+    selector.table_selection(&table.schema, &table.name).is_some()
 }
 
 /// The relations that a pattern matches, with their partitions and children.
@@ -238,40 +238,42 @@ impl MatchedRelations {
                FROM line JOIN pg_class ac USING (oid) JOIN pg_namespace an ON an.oid = ac.relnamespace WHERE step > 0) above \
              WHERE c.relpersistence <> 't' ORDER BY 1, 2"
         );
-        let (schemas, names): (Vec<_>, Vec<_>) = selector.table_patterns().map(NamePattern::like).unzip();
+        let (schemas, names): (Vec<_>, Vec<_>) =
+            selector.table_patterns().map(NamePattern::to_sql_like_patterns).unzip();
         let mut tables = Vec::new();
-        for row in &control.rows(ACTION, &sql, &[&schemas, &names]).await? {
-            let schemas: Vec<String> = column(row, 6, ACTION)?;
-            let names: Vec<String> = column(row, 7, ACTION)?;
+        for row in &control.query_rows(ACTION, &sql, &[&schemas, &names]).await? {
+            let schemas: Vec<String> = column_value(row, 6, ACTION)?;
+            let names: Vec<String> = column_value(row, 7, ACTION)?;
             tables.push(TableFacts {
                 name: RelationName {
-                    schema: column(row, 0, ACTION)?,
-                    name: column(row, 1, ACTION)?,
+                    schema: column_value(row, 0, ACTION)?,
+                    name: column_value(row, 1, ACTION)?,
                 },
-                partitioned: column(row, 2, ACTION)?,
-                identified: column(row, 3, ACTION)?,
-                owned: column(row, 4, ACTION)?,
-                unlogged: column(row, 5, ACTION)?,
+                partitioned: column_value(row, 2, ACTION)?,
+                identified: column_value(row, 3, ACTION)?,
+                owned: column_value(row, 4, ACTION)?,
+                unlogged: column_value(row, 5, ACTION)?,
                 ancestors: schemas
                     .into_iter()
                     .zip(names)
                     .map(|(schema, name)| RelationName { schema, name })
                     .collect(),
-                oid: column(row, 8, ACTION)?,
-                is_partition: column(row, 9, ACTION)?,
-                has_children: column(row, 10, ACTION)?,
-                generated: column(row, 11, ACTION)?,
-                columns: column(row, 12, ACTION)?,
+                oid: column_value(row, 8, ACTION)?,
+                is_partition: column_value(row, 9, ACTION)?,
+                has_children: column_value(row, 10, ACTION)?,
+                generated: column_value(row, 11, ACTION)?,
+                columns: column_value(row, 12, ACTION)?,
             });
         }
-        tables.retain(|table| table.selected_as(selector).is_some());
+        tables.retain(|table| table.selected_name(selector).is_some());
         Ok(Self { tables })
     }
 
     /// The tables that the publication must have. A partition is left out if a selected ancestor covers it.
-    pub(super) fn listed(&self, selector: &Selector) -> Vec<&TableFacts> {
-        let is_covered =
-            |table: &TableFacts| table.is_partition && table.ancestors.iter().any(|name| is_named(selector, name));
+    pub(super) fn required_tables(&self, selector: &Selector) -> Vec<&TableFacts> {
+        let is_covered = |table: &TableFacts| {
+            table.is_partition && table.ancestors.iter().any(|name| is_selected_by_name(selector, name))
+        };
         self.tables
             .iter()
             .filter(|table| table.unlogged.is_none() && !is_covered(table))
@@ -280,7 +282,10 @@ impl MatchedRelations {
 
     /// The patterns that match no logged table. Each comes with a view or unlogged table that it does match, if there
     /// is one.
-    pub(super) fn unmatched<'s>(&'s self, selector: &'s Selector) -> Vec<(&'s NamePattern, Option<&'s TableFacts>)> {
+    pub(super) fn unmatched_patterns<'s>(
+        &'s self,
+        selector: &'s Selector,
+    ) -> Vec<(&'s NamePattern, Option<&'s TableFacts>)> {
         let patterns = selector.table_patterns();
         let unmatched = patterns.filter_map(|pattern| {
             let named = self
@@ -302,7 +307,7 @@ impl MatchedRelations {
 
     /// Whether the table's rows arrive under its partitions' names and the patterns select all those partitions, as
     /// `*.*` does.
-    pub(super) fn arrives_in_parts(
+    pub(super) fn is_published_via_partitions(
         &self,
         table: &TableFacts,
         published: &PublishedTables,
@@ -312,12 +317,12 @@ impl MatchedRelations {
             .partitions(table)
             .filter(|part| published.contains_key(&part.name))
             .peekable();
-        parts.peek().is_some() && parts.all(|part| is_named(selector, &part.name))
+        parts.peek().is_some() && parts.all(|part| is_selected_by_name(selector, &part.name))
     }
 
     /// The given tables and their leaf partitions that lack a replica identity. Publishing UPDATE and DELETE would make
     /// those statements fail there.
-    pub(super) fn unidentified(&self, tables: &[&TableFacts]) -> Vec<&TableFacts> {
+    pub(super) fn tables_without_identity(&self, tables: &[&TableFacts]) -> Vec<&TableFacts> {
         let names: HashSet<_> = tables.iter().map(|table| &table.name).collect();
         let is_leaf = |table: &TableFacts| {
             table.is_partition && !table.partitioned && table.ancestors.iter().any(|name| names.contains(name))
@@ -333,10 +338,10 @@ impl MatchedRelations {
 }
 
 /// A cheap summary that changes when a table, an index, a schema or a publication is created, renamed or dropped.
-pub(crate) async fn fingerprint(control: &Control) -> Result<String, PostgresError> {
+pub(crate) async fn query_catalog_fingerprint(control: &Control) -> Result<String, PostgresError> {
     const ACTION: &str = "check the system catalog for changed tables and publications";
     let sql = "SELECT count(*) || ' ' || sum(xmin::text::bigint) FROM (SELECT xmin FROM pg_class WHERE relpersistence <> 't' \
          UNION ALL SELECT xmin FROM pg_namespace UNION ALL SELECT xmin FROM pg_inherits \
          UNION ALL SELECT xmin FROM pg_publication UNION ALL SELECT xmin FROM pg_publication_rel) entries";
-    first(&control.rows(ACTION, sql, &[]).await?, ACTION)
+    first_cell(&control.query_rows(ACTION, sql, &[]).await?, ACTION)
 }

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use super::catalog::PublicationFacts;
 use crate::model::position::Lsn;
-use crate::sources::postgres::connection::control::{Control, first, quote_identifier, quote_literal};
+use crate::sources::postgres::connection::control::{Control, first_cell, quote_identifier, quote_literal};
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::pgoutput::relation::RelationName;
 
@@ -38,7 +38,7 @@ pub(super) struct PendingTable {
 }
 
 impl AdoptionJournal {
-    pub(super) fn in_comment(comment: &str) -> Self {
+    pub(super) fn from_comment(comment: &str) -> Self {
         let parse = |line: &str| serde_json::from_str::<Self>(line.strip_prefix(LINE_START)?).ok();
         Self {
             remarks: comment
@@ -57,7 +57,7 @@ impl AdoptionJournal {
 
     /// Whether a slot with this confirmed position is past all additions of tables. A stream never confirms a position
     /// in the middle of an addition.
-    pub(super) fn is_over_at(&self, confirmed: Lsn) -> bool {
+    pub(super) fn are_adoptions_done_at(&self, confirmed: Lsn) -> bool {
         self.pending.is_empty() && confirmed >= self.last
     }
 
@@ -73,11 +73,11 @@ impl AdoptionJournal {
 }
 
 /// Whether the adoption journal lists transaction `xid`. Waits until that transaction is visible.
-pub(crate) async fn lists(control: &Control, publication: &str, xid: u32) -> Result<bool, PostgresError> {
+pub(crate) async fn lists_transaction(control: &Control, publication: &str, xid: u32) -> Result<bool, PostgresError> {
     const ACTION: &str = "wait for the end of a transaction";
     // The server streams a transaction a moment before other sessions can see its changes.
     let sql = "SELECT EXISTS (SELECT FROM pg_locks WHERE transactionid::text = $1)";
-    while first(&control.rows(ACTION, sql, &[&xid.to_string()]).await?, ACTION)? {
+    while first_cell(&control.query_rows(ACTION, sql, &[&xid.to_string()]).await?, ACTION)? {
         sleep(COMMIT_POLL).await;
     }
     Ok(AdoptionJournal::read(control, publication)

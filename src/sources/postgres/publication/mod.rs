@@ -23,14 +23,14 @@ use self::survey::Gap;
 use super::connection::control::Control;
 use super::error::PostgresError;
 
-pub(super) use self::catalog::fingerprint;
+pub(super) use self::catalog::query_catalog_fingerprint;
 pub(super) use self::survey::Survey;
 
 /// Creates the publication if it is missing, and refuses a start that would miss a selected table.
 ///
 /// `again` says that this process was connected before. The publication must be created before the slot: the server
 /// looks it up as of the LSN being decoded, and does not find a newer publication.
-pub(super) async fn ensure<'a>(
+pub(super) async fn ensure_publication<'a>(
     control: &Control,
     config: &'a config::Postgres,
     selector: &'a Selector,
@@ -41,7 +41,7 @@ pub(super) async fn ensure<'a>(
     let mut survey = Survey::read(control, config, selector).await?;
     // A temporary slot means `tailpost tail`, which only watches and so cannot lose events.
     if first_start && !again && !config.slot_kind.is_temporary() {
-        for gap in survey.gaps() {
+        for gap in survey.capture_gaps() {
             if let Gap::Fault(error) = gap {
                 return Err(error);
             }
@@ -67,7 +67,10 @@ pub(super) async fn ensure<'a>(
         }
         survey = Survey::read(control, config, selector).await?;
     }
-    if let Some(statement) = survey.publish_generated_columns().filter(|_| survey.is_ours()) {
+    if let Some(statement) = survey
+        .generated_columns_statement()
+        .filter(|_| survey.may_alter_publication())
+    {
         control.execute("publish the generated columns", &statement).await?;
         tracing::info!(
             statement,
@@ -75,7 +78,7 @@ pub(super) async fn ensure<'a>(
         );
         survey = Survey::read(control, config, selector).await?;
     }
-    match survey.misfit() {
+    match survey.publication_error() {
         // After a reconnect, keep streaming the other tables. The pipeline reports that it is not ready.
         Some(PostgresError::PublicationLacksTables { .. }) if again => Ok(survey),
         Some(error) => Err(error),
@@ -90,36 +93,36 @@ pub(super) async fn add_without_copy(
     survey: &Survey<'_>,
     old_rows: &OldRows,
 ) -> Result<bool, PostgresError> {
-    let mut tables = survey.addable();
+    let mut tables = survey.addable_tables();
     tables.retain(|table| {
         table
-            .selected_as(survey.selector)
+            .selected_name(survey.selector)
             .is_some_and(|name| old_rows.needs_no_copy(&name.schema, &name.name))
     });
     for table in &tables {
         control
-            .execute("add the table to the publication", &survey.add_statement(table))
+            .execute("add the table to the publication", &survey.add_table_statement(table))
             .await?;
         tracing::info!(table = %table.name, "a new table was added to the publication");
     }
     if !tables.is_empty() {
         let relations: Vec<u32> = tables.iter().map(|table| table.oid).collect();
-        adoption::outwait_writers(control, &survey.config.publication, &relations).await?;
+        adoption::wait_for_writers(control, &survey.config.publication, &relations).await?;
     }
     Ok(!tables.is_empty())
 }
 
 /// The lines of `tailpost check` about the publication and the tables.
-pub(super) async fn findings(
+pub(super) async fn check_publication(
     control: &Control,
     config: &config::Postgres,
     is_first_start: bool,
 ) -> Result<Vec<Finding>, PostgresError> {
     const SUBJECT: &str = "publication";
-    let (name, selector) = (&config.publication, Selector::of_postgres(config));
+    let (name, selector) = (&config.publication, Selector::for_postgres(config));
     let survey = Survey::read(control, config, &selector).await?;
-    let addable = survey.addable();
-    let mut findings = vec![match (&survey.publication, survey.misfit()) {
+    let addable = survey.addable_tables();
+    let mut findings = vec![match (&survey.publication, survey.publication_error()) {
         (None, _) if !config.create => Finding::bad(
             SUBJECT,
             format!(
@@ -149,7 +152,7 @@ pub(super) async fn findings(
             SUBJECT,
             format!(
                 "`{name}` does not include {} yet; tailpost adds the missing tables when it runs",
-                statements::names(&addable)
+                statements::quoted_table_names(&addable)
             ),
         ),
     }];
@@ -167,7 +170,7 @@ pub(super) async fn findings(
 /// Checks that a first start can create the publication.
 async fn check_can_create(control: &Control, survey: &Survey<'_>) -> Result<(), PostgresError> {
     survey.create_statement()?;
-    let mut foreign = survey.listed();
+    let mut foreign = survey.required_tables();
     foreign.retain(|table| !table.owned);
     let can_create = control.may_create_in_database().await?;
     if can_create && foreign.is_empty() {
@@ -176,7 +179,7 @@ async fn check_can_create(control: &Control, survey: &Survey<'_>) -> Result<(), 
     Err(PostgresError::MayNotPublish {
         publication: survey.config.publication.clone(),
         what: match can_create {
-            true => format!("is not the owner of {}", statements::names(&foreign)),
+            true => format!("is not the owner of {}", statements::quoted_table_names(&foreign)),
             false => "has no CREATE privilege on this database".to_owned(),
         },
     })

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::model::position::ReadBy;
-use crate::sources::postgres::connection::control::{Control, column, quote_identifier, quote_literal};
+use crate::sources::postgres::connection::control::{Control, column_value, quote_identifier, quote_literal};
 use crate::sources::postgres::error::PostgresError;
 use crate::stores::marks::{Mark, MarkOrigin};
 
@@ -36,7 +36,7 @@ impl SlotReader {
         self.read_by.slot.as_ref().map_or("", |slot| &slot.name)
     }
 
-    pub(in crate::sources::postgres) fn mark(&self) -> Mark {
+    pub(in crate::sources::postgres) fn to_mark(&self) -> Mark {
         let publication = self.read_by.slot.as_ref().map_or("", |slot| &slot.publication);
         Mark {
             pipeline: self.pipeline.clone(),
@@ -48,12 +48,18 @@ impl SlotReader {
 }
 
 /// The last reader of each slot, according to all publications of the database.
-pub(in crate::sources::postgres) async fn all(control: &Control) -> Result<Vec<SlotReader>, PostgresError> {
+pub(in crate::sources::postgres) async fn query_slot_readers(
+    control: &Control,
+) -> Result<Vec<SlotReader>, PostgresError> {
     const ACTION: &str = "read the comments on the publications";
     let sql = "SELECT coalesce(obj_description(oid, 'pg_publication'), '') FROM pg_publication";
     let mut readers = Vec::new();
-    for row in control.rows(ACTION, sql, &[]).await? {
-        readers.extend(column::<&str>(&row, 0, ACTION)?.lines().filter_map(SlotReader::parse));
+    for row in control.query_rows(ACTION, sql, &[]).await? {
+        readers.extend(
+            column_value::<&str>(&row, 0, ACTION)?
+                .lines()
+                .filter_map(SlotReader::parse),
+        );
     }
     readers.sort_by(|one, other| (one.slot(), other.since_us).cmp(&(other.slot(), one.since_us)));
     readers.dedup_by(|one, other| one.slot() == other.slot());
@@ -61,7 +67,7 @@ pub(in crate::sources::postgres) async fn all(control: &Control) -> Result<Vec<S
 }
 
 /// Names the pipeline as the reader of its slot, unless the comment says so already. Our role must own the publication.
-pub(in crate::sources::postgres) async fn note(
+pub(in crate::sources::postgres) async fn record_slot_reader(
     control: &Control,
     pipeline: &str,
     system_identifier: u64,
@@ -72,7 +78,7 @@ pub(in crate::sources::postgres) async fn note(
     let is_current = |reader: &SlotReader| {
         (&*reader.pipeline, reader.system_identifier, &reader.read_by) == (pipeline, system_identifier, read_by)
     };
-    if all(control).await?.iter().any(is_current) {
+    if query_slot_readers(control).await?.iter().any(is_current) {
         return Ok(());
     }
     let write = async {
@@ -86,14 +92,14 @@ pub(in crate::sources::postgres) async fn note(
         control.execute(ACTION, &begin).await?;
         let sql = "SELECT coalesce(obj_description(oid, 'pg_publication'), ''), \
                    (extract(epoch FROM clock_timestamp()) * 1e6)::int8 FROM pg_publication WHERE pubname = $1";
-        for row in control.rows(ACTION, sql, &[&slot.publication]).await? {
+        for row in control.query_rows(ACTION, sql, &[&slot.publication]).await? {
             let reader = SlotReader {
                 pipeline: pipeline.to_owned(),
                 system_identifier,
-                since_us: column(&row, 1, ACTION)?,
+                since_us: column_value(&row, 1, ACTION)?,
                 read_by: Arc::clone(read_by),
             };
-            let comment = quote_literal(&with_reader(column(&row, 0, ACTION)?, &reader));
+            let comment = quote_literal(&comment_with_reader(column_value(&row, 0, ACTION)?, &reader));
             let publication = quote_identifier(&slot.publication);
             let statement = format!("COMMENT ON PUBLICATION {publication} IS {comment}");
             control.execute(ACTION, &statement).await?;
@@ -108,7 +114,7 @@ pub(in crate::sources::postgres) async fn note(
 }
 
 /// The comment with a new line for the reader's slot. All other lines stay.
-fn with_reader(comment: &str, reader: &SlotReader) -> String {
+fn comment_with_reader(comment: &str, reader: &SlotReader) -> String {
     let (mut readers, mut lines): (Vec<&str>, Vec<&str>) =
         comment.lines().partition(|line| SlotReader::parse(line).is_some());
     readers.retain(|line| SlotReader::parse(line).is_some_and(|other| other.slot() != reader.slot()));

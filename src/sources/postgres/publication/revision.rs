@@ -4,12 +4,12 @@
 //! out. So a table that is taken out and put back leaves no trace in the stream. Only its entry in the catalog is new.
 
 use super::catalog::PARTS_OF_TABLES;
-use super::statements::names;
+use super::statements::quoted_table_names;
 use super::survey::Survey;
 use crate::model::position::PublicationRevision;
 use crate::model::row::NameCase;
 use crate::model::scope::Scope;
-use crate::sources::postgres::connection::control::{Control, column};
+use crate::sources::postgres::connection::control::{Control, column_value};
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::pgoutput::relation::RelationName;
 
@@ -52,22 +52,22 @@ impl PublicationRows {
              AND d.refobjid = prrelid AND d.classid = 'pg_type'::regclass AND d.deptype = 'i' {schemas}) e \
              ON e.prpubid = p.oid WHERE pubname = $1"
         );
-        let rows = control.rows(ACTION, &sql, &[&publication]).await?;
+        let rows = control.query_rows(ACTION, &sql, &[&publication]).await?;
         let Some(first) = rows.first() else { return Ok(None) };
         let mut entries = Vec::new();
         for row in &rows {
-            if let Some(id) = column(row, 2, ACTION)? {
-                let (member, schema) = (column(row, 3, ACTION)?, column(row, 4, ACTION)?);
+            if let Some(id) = column_value(row, 2, ACTION)? {
+                let (member, schema) = (column_value(row, 3, ACTION)?, column_value(row, 4, ACTION)?);
                 entries.push(PublicationEntry {
                     id,
                     member,
                     schema,
-                    added_by: column(row, 5, ACTION)?,
-                    is_from_creation: column(row, 6, ACTION)?,
+                    added_by: column_value(row, 5, ACTION)?,
+                    is_from_creation: column_value(row, 6, ACTION)?,
                 });
             }
         }
-        let (id, set_by) = (column(first, 0, ACTION)?, column(first, 1, ACTION)?);
+        let (id, set_by) = (column_value(first, 0, ACTION)?, column_value(first, 1, ACTION)?);
         Ok(Some(Self { id, set_by, entries }))
     }
 }
@@ -85,15 +85,19 @@ impl Survey<'_> {
 
     /// A warning if the publication may have left out selected rows since it was as `before`.
     /// `selected` is the selection of that time; `None` if it is the present one.
-    pub(crate) fn doubt_since(&self, before: Option<PublicationRevision>, selected: Option<&Scope>) -> Option<String> {
+    pub(crate) fn missed_rows_warning(
+        &self,
+        before: Option<PublicationRevision>,
+        selected: Option<&Scope>,
+    ) -> Option<String> {
         let (before, rows) = before.zip(self.rows.as_ref())?;
         let adoptions = &self.publication.as_ref()?.journal.transactions;
         let new = rows.entries.iter().filter(|entry| entry.id > before.newest_entry);
         let (adopted, by_hand): (Vec<_>, Vec<_>) = new.partition(|entry| adoptions.contains(&entry.added_by));
-        let mut returned = self.listed();
+        let mut returned = self.required_tables();
         returned.retain(|table| {
             let mut late = by_hand.iter().filter(|entry| !entry.is_from_creation);
-            let RelationName { schema, name } = table.selected_as(self.selector).unwrap_or(&table.name);
+            let RelationName { schema, name } = table.selected_name(self.selector).unwrap_or(&table.name);
             late.any(|entry| entry.member == table.oid || entry.schema.as_ref() == Some(&table.name.schema))
                 && selected.is_none_or(|selected| selected.has_table(NameCase::Sensitive, schema, name))
         });
@@ -102,7 +106,7 @@ impl Survey<'_> {
         let change = if rows.id != before.id {
             "has replaced the publication that was read before".to_owned()
         } else if !returned.is_empty() {
-            format!("has been given {} anew", names(&returned))
+            format!("has been given {} anew", quoted_table_names(&returned))
         } else if before.set_by.is_some_and(|set_by| set_by != rows.set_by) && !has_added {
             "has been altered".to_owned()
         } else {

@@ -10,29 +10,40 @@ impl Survey<'_> {
     /// The publication would make the application's UPDATE or DELETE fail.
     pub(super) fn create_statement(&self) -> Result<String, PostgresError> {
         let create = format!("CREATE PUBLICATION {}", quote_identifier(&self.config.publication));
-        let tables = self.listed();
+        let tables = self.required_tables();
         if tables.is_empty() {
             return Ok(create);
         }
-        self.check_identity(&tables)?;
+        self.check_replica_identity(&tables)?;
         Ok(format!(
             "{create} FOR TABLE {} WITH ({})",
-            members(&tables),
-            self.options()
+            table_list_sql(&tables),
+            self.publication_options_sql()
         ))
     }
 
     /// The SQL that adds one table to tailpost's own publication. For an empty publication, it sets the options first.
-    pub(super) fn add_statement(&self, table: &TableFacts) -> String {
-        let add = format!("{} ADD TABLE ONLY {}", self.alter(), table.name.quoted());
+    pub(super) fn add_table_statement(&self, table: &TableFacts) -> String {
+        let add = format!(
+            "{} ADD TABLE ONLY {}",
+            self.alter_statement_prefix(),
+            table.name.quoted()
+        );
         match self.published.is_empty() {
-            true => format!("{} SET ({}); {add}", self.alter(), self.options()),
+            true => format!(
+                "{} SET ({}); {add}",
+                self.alter_statement_prefix(),
+                self.publication_options_sql()
+            ),
             false => add,
         }
     }
 
-    fn options(&self) -> String {
-        let publish = match (self.selector.has_ordinary_tables(), self.selector.sees_updates()) {
+    fn publication_options_sql(&self) -> String {
+        let publish = match (
+            self.selector.has_ordinary_tables(),
+            self.selector.needs_outbox_updates(),
+        ) {
             (true, _) => "insert, update, delete, truncate",
             (false, true) => "insert, update",
             // Only INSERTs are outbox events. Publishing more would require the table to have a replica identity.
@@ -48,7 +59,7 @@ impl Survey<'_> {
     }
 
     /// Instructions for the operator on how to bring the missing tables into the stream.
-    pub(super) fn remedy(&self, publication: &PublicationFacts, missing: &[&TableFacts]) -> String {
+    pub(super) fn missing_tables_remedy(&self, publication: &PublicationFacts, missing: &[&TableFacts]) -> String {
         let mut steps = Vec::new();
         let mut added = Vec::new();
         let mut asks_root = false;
@@ -66,19 +77,26 @@ impl Survey<'_> {
                 added.push(*table);
             }
         }
-        let unidentified = self.catalog.unidentified(&added);
+        let unidentified = self.catalog.tables_without_identity(&added);
         if (publication.updates || publication.deletes) && !unidentified.is_empty() {
             steps.push(format!(
                 "first give {} a primary key or another replica identity, or else the application's UPDATE and \
                  DELETE statements will fail",
-                names(&unidentified)
+                quoted_table_names(&unidentified)
             ));
         }
         if !added.is_empty() {
-            steps.push(format!("{} ADD TABLE {}", self.alter(), members(&added)));
+            steps.push(format!(
+                "{} ADD TABLE {}",
+                self.alter_statement_prefix(),
+                table_list_sql(&added)
+            ));
         }
         if asks_root {
-            steps.push(format!("{} SET (publish_via_partition_root = true)", self.alter()));
+            steps.push(format!(
+                "{} SET (publish_via_partition_root = true)",
+                self.alter_statement_prefix()
+            ));
         }
         let lost = match asks_root || !added.is_empty() {
             true => ". Rows written before this change are not in the replication stream",
@@ -88,31 +106,38 @@ impl Survey<'_> {
     }
 
     /// The statement that adds the operations in `more` to those that the publication publishes.
-    pub(super) fn set_publish(&self, publication: &PublicationFacts, more: &[&str]) -> String {
+    pub(super) fn set_publish_statement(&self, publication: &PublicationFacts, more: &[&str]) -> String {
         let operations = publication.operations();
         let wanted: Vec<&str> = operations
             .iter()
             .filter_map(|(operation, is_there)| (*is_there || more.contains(operation)).then_some(*operation))
             .collect();
-        format!("{} SET (publish = '{}')", self.alter(), wanted.join(", "))
+        format!(
+            "{} SET (publish = '{}')",
+            self.alter_statement_prefix(),
+            wanted.join(", ")
+        )
     }
 
     /// `None` unless the application's updates fail without this statement.
-    pub(super) fn publish_generated_columns(&self) -> Option<String> {
+    pub(super) fn generated_columns_statement(&self) -> Option<String> {
         self.publication.as_ref().filter(|found| found.lacks_generated)?;
-        Some(format!("{} SET (publish_generated_columns = stored)", self.alter()))
+        Some(format!(
+            "{} SET (publish_generated_columns = stored)",
+            self.alter_statement_prefix()
+        ))
     }
 
-    pub(super) fn publish_inserts_only(&self) -> String {
-        format!("{} SET (publish = 'insert')", self.alter())
+    pub(super) fn inserts_only_statement(&self) -> String {
+        format!("{} SET (publish = 'insert')", self.alter_statement_prefix())
     }
 
-    fn alter(&self) -> String {
+    fn alter_statement_prefix(&self) -> String {
         format!("ALTER PUBLICATION {}", quote_identifier(&self.config.publication))
     }
 }
 
-pub(super) fn names(tables: &[&TableFacts]) -> String {
+pub(super) fn quoted_table_names(tables: &[&TableFacts]) -> String {
     tables
         .iter()
         .map(|table| table.name.quoted())
@@ -121,7 +146,7 @@ pub(super) fn names(tables: &[&TableFacts]) -> String {
 }
 
 /// The table list for `FOR TABLE`. A parent gets `ONLY`, because its children are listed separately.
-fn members(tables: &[&TableFacts]) -> String {
+fn table_list_sql(tables: &[&TableFacts]) -> String {
     let member = |table: &&TableFacts| {
         format!(
             "{}{}",

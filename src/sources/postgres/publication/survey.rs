@@ -2,7 +2,7 @@
 
 use super::catalog::{MatchedRelations, PublicationFacts, Published, PublishedTables, TableFacts, UNLOGGED};
 use super::revision::PublicationRows;
-use super::statements::names;
+use super::statements::quoted_table_names;
 use crate::config::{self, NamePattern, OutboxTable};
 use crate::model::event::Selection;
 use crate::model::position::Lsn;
@@ -44,7 +44,7 @@ impl<'a> Survey<'a> {
         let mut survey = Self::read_once(control, config, selector).await?;
         // Read again if a table seems missing. The queries share no snapshot, so a table renamed or dropped between
         // them looks unpublished.
-        if survey.publication.is_some() && !survey.missing().is_empty() {
+        if survey.publication.is_some() && !survey.missing_tables().is_empty() {
             survey = Self::read_once(control, config, selector).await?;
         }
         Ok(survey)
@@ -73,9 +73,11 @@ impl<'a> Survey<'a> {
     }
 
     /// All findings about the tables and the publication, for a running pipeline to report.
-    pub(crate) fn comparison(&self) -> CaptureComparison {
+    pub(crate) fn capture_comparison(&self) -> CaptureComparison {
         let mut comparison = self.compare_tables();
-        comparison.faults.extend(self.misfit().map(|error| error.to_string()));
+        comparison
+            .faults
+            .extend(self.publication_error().map(|error| error.to_string()));
         comparison
     }
 
@@ -83,18 +85,18 @@ impl<'a> Survey<'a> {
     pub(crate) fn needs_adoption(&self) -> bool {
         let is_unfinished = |found: &PublicationFacts| found.is_ours && !found.journal.pending.is_empty();
         !self.config.slot_kind.is_temporary()
-            && (self.publication.as_ref().is_some_and(is_unfinished) || !self.addable().is_empty())
+            && (self.publication.as_ref().is_some_and(is_unfinished) || !self.addable_tables().is_empty())
     }
 
     /// The tables whose rows an adoption has still to copy, as `schema.table`.
-    pub(crate) fn awaiting_copy(&self) -> Vec<String> {
+    pub(crate) fn tables_awaiting_copy(&self) -> Vec<String> {
         let pending = self
             .publication
             .iter()
             .flat_map(|found| &found.journal.pending)
             .map(|table| &table.selected_as);
         pending
-            .chain(self.addable().into_iter().map(|table| &table.name))
+            .chain(self.addable_tables().into_iter().map(|table| &table.name))
             .map(ToString::to_string)
             .collect()
     }
@@ -102,14 +104,14 @@ impl<'a> Survey<'a> {
     /// Whether the log after the slot's confirmed position contains a step of adding a table to the publication.
     pub(crate) fn has_adoption_after(&self, confirmed: Lsn) -> bool {
         let journal = self.publication.as_ref().map(|found| &found.journal);
-        journal.is_some_and(|journal| !journal.is_over_at(confirmed))
+        journal.is_some_and(|journal| !journal.are_adoptions_done_at(confirmed))
     }
 
     /// The facts that the stream needs about tables which may be renamed or dropped before their rows are read.
     pub(crate) fn known_tables(&self) -> KnownTables {
         let mut known = KnownTables::default();
-        for table in self.listed() {
-            match table.selected_as(self.selector) {
+        for table in self.required_tables() {
+            match table.selected_name(self.selector) {
                 Some(parent) if *parent != table.name => known.parents.insert(table.oid, parent.clone()),
                 _ if self.is_outbox(&table.name) => known.outboxes.insert(table.oid, table.name.clone()),
                 _ => None,
@@ -122,44 +124,49 @@ impl<'a> Survey<'a> {
         known
     }
 
-    pub(super) fn listed(&self) -> Vec<&TableFacts> {
-        self.catalog.listed(self.selector)
+    pub(super) fn required_tables(&self) -> Vec<&TableFacts> {
+        self.catalog.required_tables(self.selector)
     }
 
-    fn missing(&self) -> Vec<&TableFacts> {
-        let mut tables = self.listed();
+    fn missing_tables(&self) -> Vec<&TableFacts> {
+        let mut tables = self.required_tables();
         tables.retain(|table| {
             !self.published.contains_key(&table.name)
-                && !self.catalog.arrives_in_parts(table, &self.published, self.selector)
+                && !self
+                    .catalog
+                    .is_published_via_partitions(table, &self.published, self.selector)
         });
         tables
     }
 
     /// The missing tables that tailpost adds by itself.
-    pub(super) fn addable(&self) -> Vec<&TableFacts> {
-        self.missing().into_iter().filter(|table| self.can_add(table)).collect()
+    pub(super) fn addable_tables(&self) -> Vec<&TableFacts> {
+        self.missing_tables()
+            .into_iter()
+            .filter(|table| self.can_add(table))
+            .collect()
     }
 
     fn can_add(&self, table: &TableFacts) -> bool {
-        self.is_ours()
+        self.may_alter_publication()
             && table.owned
             && self.published_root(table).is_none()
             && !self.has_published_partitions(table)
-            && self.check_identity(&[table]).is_ok()
+            && self.check_replica_identity(&[table]).is_ok()
     }
 
     /// Whether tailpost may alter the publication and its comment.
-    pub(in crate::sources::postgres) fn is_ours(&self) -> bool {
+    pub(in crate::sources::postgres) fn may_alter_publication(&self) -> bool {
         self.config.create && self.publication.as_ref().is_some_and(|found| found.is_ours)
     }
 
     /// Whether the publication's comment can name the slot's reader, now or once tailpost has created the publication.
     pub(in crate::sources::postgres) fn can_keep_marks(&self) -> bool {
-        self.is_ours() || self.publication.is_none()
+        self.may_alter_publication() || self.publication.is_none()
     }
 
     fn is_outbox(&self, table: &RelationName) -> bool {
-        self.selector.table(&table.schema, &table.name) == Some(Selection::Outbox)
+        self.selector.table_selection(&table.schema, &table.name) == Some(Selection::Outbox)
     }
 
     /// The published ancestor under whose name this partition's rows arrive, if there is one.
@@ -177,18 +184,18 @@ impl<'a> Survey<'a> {
     }
 
     /// Checks that the application can still update and delete in these tables once the publication has them.
-    pub(super) fn check_identity(&self, tables: &[&TableFacts]) -> Result<(), PostgresError> {
+    pub(super) fn check_replica_identity(&self, tables: &[&TableFacts]) -> Result<(), PostgresError> {
         let publishes_changes = match &self.publication {
             Some(found) if !self.published.is_empty() => found.updates || found.deletes,
-            _ => self.selector.has_ordinary_tables() || self.selector.sees_updates(),
+            _ => self.selector.has_ordinary_tables() || self.selector.needs_outbox_updates(),
         };
-        let unidentified = self.catalog.unidentified(tables);
+        let unidentified = self.catalog.tables_without_identity(tables);
         if !publishes_changes || unidentified.is_empty() {
             return Ok(());
         }
         Err(PostgresError::NoReplicaIdentity {
             publication: self.config.publication.clone(),
-            tables: names(&unidentified),
+            tables: quoted_table_names(&unidentified),
             alternative: match self.selector.has_ordinary_tables() || self.publication.is_some() {
                 true => "",
                 false => ", or set `on_update` of the outbox processors to skip",
@@ -196,15 +203,22 @@ impl<'a> Survey<'a> {
         })
     }
 
-    pub(super) fn gaps(&self) -> Vec<Gap<'_>> {
-        let selects_nothing = !self.selector.has_prefixes() && self.listed().is_empty();
-        let unmatched = self.catalog.unmatched(self.selector).into_iter();
+    pub(super) fn capture_gaps(&self) -> Vec<Gap<'_>> {
+        let selects_nothing = !self.selector.has_prefixes() && self.required_tables().is_empty();
+        let unmatched = self.catalog.unmatched_patterns(self.selector).into_iter();
         let gaps = unmatched.map(|(pattern, unlogged)| {
-            if let Some(error) = unlogged.filter(|_| pattern.names_one()).and_then(not_logged) {
+            if let Some(error) = unlogged
+                .filter(|_| pattern.is_literal())
+                .and_then(unlogged_relation_error)
+            {
                 return Gap::Fault(error);
             }
-            match self.publication.as_ref().is_some_and(|found| found.awaits(pattern)) {
-                false if pattern.names_one() || selects_nothing => Gap::Fault(PostgresError::ListedTableMissing {
+            match self
+                .publication
+                .as_ref()
+                .is_some_and(|found| found.includes_future_tables(pattern))
+            {
+                false if pattern.is_literal() || selects_nothing => Gap::Fault(PostgresError::ListedTableMissing {
                     pattern: pattern.to_string(),
                     publication: self.config.publication.clone(),
                 }),
@@ -215,29 +229,29 @@ impl<'a> Survey<'a> {
     }
 
     /// A problem with the publication itself that an operator must fix, if there is one.
-    pub(in crate::sources::postgres) fn misfit(&self) -> Option<PostgresError> {
+    pub(in crate::sources::postgres) fn publication_error(&self) -> Option<PostgresError> {
         let publication = self.config.publication.clone();
         let Some(found) = &self.publication else {
             let remedy = "create the publication again".to_owned();
             return Some(PostgresError::PublicationLost { publication, remedy });
         };
         if self.selector.has_tables() && !found.inserts {
-            let remedy = self.set_publish(found, &["insert"]);
+            let remedy = self.set_publish_statement(found, &["insert"]);
             return Some(PostgresError::PublicationLacksInserts { publication, remedy });
         }
-        let mut missing = self.missing();
+        let mut missing = self.missing_tables();
         missing.retain(|table| !self.can_add(table));
         (!missing.is_empty()).then(|| PostgresError::PublicationLacksTables {
             publication,
-            tables: names(&missing),
-            remedy: self.remedy(found, &missing),
+            tables: quoted_table_names(&missing),
+            remedy: self.missing_tables_remedy(found, &missing),
         })
     }
 
-    /// All findings about the selected tables, except [`Self::misfit`].
+    /// All findings about the selected tables, except [`Self::publication_error`].
     pub(super) fn compare_tables(&self) -> CaptureComparison {
         let mut comparison = CaptureComparison::default();
-        for gap in self.gaps() {
+        for gap in self.capture_gaps() {
             match gap {
                 Gap::Fault(error) => comparison.faults.push(error.to_string()),
                 Gap::Awaited(pattern) => {
@@ -249,33 +263,33 @@ impl<'a> Survey<'a> {
                 }
             }
         }
-        self.add_unlogged(&mut comparison);
-        let mut listed = self.listed();
+        self.report_unlogged_tables(&mut comparison);
+        let mut listed = self.required_tables();
         for table in &listed {
-            self.add_parts_left_out(table, &mut comparison);
+            self.report_omitted_data(table, &mut comparison);
         }
         listed.retain(|table| self.published.contains_key(&table.name));
-        match self.check_identity(&listed) {
+        match self.check_replica_identity(&listed) {
             Ok(()) => {}
-            Err(error) if self.is_ours() => comparison.faults.push(error.to_string()),
+            Err(error) if self.may_alter_publication() => comparison.faults.push(error.to_string()),
             Err(error) => comparison.warnings.push(error.to_string()),
         }
         comparison
             .warnings
-            .extend(self.publish_generated_columns().map(|statement| {
+            .extend(self.generated_columns_statement().map(|statement| {
                 format!(
                     "the server refuses the application's UPDATE of a table with a generated column. Remedy: run \
                      {statement}"
                 )
             }));
-        self.add_operations_left_out(&mut comparison);
+        self.report_omitted_operations(&mut comparison);
         comparison
     }
 
     /// Reports unlogged partitions and child tables, and unlogged tables that a wildcard matches.
-    fn add_unlogged(&self, comparison: &mut CaptureComparison) {
+    fn report_unlogged_tables(&self, comparison: &mut CaptureComparison) {
         for table in &self.catalog.tables {
-            let Some(text) = not_logged(table).map(|error| error.to_string()) else {
+            let Some(text) = unlogged_relation_error(table).map(|error| error.to_string()) else {
                 continue;
             };
             let is_part = !table.ancestors.is_empty();
@@ -289,34 +303,36 @@ impl<'a> Survey<'a> {
         }
     }
 
-    fn add_parts_left_out(&self, table: &TableFacts, comparison: &mut CaptureComparison) {
+    fn report_omitted_data(&self, table: &TableFacts, comparison: &mut CaptureComparison) {
         let name = table.name.quoted();
         let mut unlogged = Vec::new();
         if let Some(found) = self.published.get(&table.name) {
             if let Some(condition) = &found.row_filter {
-                comparison.warnings.push(self.leaves_out(&format!(
+                comparison.warnings.push(self.omission_message(&format!(
                     "rows of {name} that do not match the row filter {condition} never arrive"
                 )));
-                comparison.warnings.extend(self.updates_as_inserts(table, condition));
+                comparison
+                    .warnings
+                    .extend(self.updates_as_inserts_warning(table, condition));
             }
             let left_out = table
                 .columns
                 .iter()
-                .filter(|column| found.leaves_out(column) && !table.generated.contains(column));
+                .filter(|column| found.omits_column(column) && !table.generated.contains(column));
             unlogged.extend(left_out.cloned());
             if !unlogged.is_empty() {
-                comparison.warnings.push(self.leaves_out(&format!(
+                comparison.warnings.push(self.omission_message(&format!(
                     "rows of {name} arrive without the columns {}",
                     unlogged.join(", ")
                 )));
             }
         }
         unlogged.extend_from_slice(&table.generated);
-        if table.selected_as(self.selector) == Some(&table.name) {
+        if table.selected_name(self.selector) == Some(&table.name) {
             comparison.tables.insert(table.name.to_string());
         }
         if self.is_outbox(&table.name) {
-            comparison.add_missing_columns(self.config.outbox_fields.missing_in(OutboxTable {
+            comparison.add_missing_columns(self.config.outbox_fields.missing_columns(OutboxTable {
                 schema: &table.name.schema,
                 name: &table.name.name,
                 name_case: NameCase::Sensitive,
@@ -327,9 +343,9 @@ impl<'a> Survey<'a> {
     }
 
     /// The server sends an UPDATE that moves a row into a row filter as an INSERT, and nothing in the stream tells them apart.
-    fn updates_as_inserts(&self, table: &TableFacts, condition: &str) -> Option<String> {
+    fn updates_as_inserts_warning(&self, table: &TableFacts, condition: &str) -> Option<String> {
         self.publication.as_ref().filter(|found| found.updates)?;
-        let selected = table.selected_as(self.selector)?;
+        let selected = table.selected_name(self.selector)?;
         let effect = match (self.is_outbox(selected), self.selector.has_ordinary_tables()) {
             (true, true) => {
                 "the row is then published as a new event, or is invalid if it lacks its payload. Remedy: remove the \
@@ -339,7 +355,7 @@ impl<'a> Survey<'a> {
             (true, false) => format!(
                 "the row is then published as a new event, or is invalid if it lacks its payload. Remedy: remove the \
                  row filter, or run {}",
-                self.publish_inserts_only()
+                self.inserts_only_statement()
             ),
             (false, _) => {
                 "likewise, an UPDATE arrives as a DELETE if the row no longer matches. Remedy: remove the row filter \
@@ -355,7 +371,7 @@ impl<'a> Survey<'a> {
         ))
     }
 
-    fn add_operations_left_out(&self, comparison: &mut CaptureComparison) {
+    fn report_omitted_operations(&self, comparison: &mut CaptureComparison) {
         const ONCE: &str = "make sure that each table in the publication has a primary key or another replica identity";
         let Some(found) = &self.publication else { return };
         let operations = found.operations().into_iter();
@@ -363,13 +379,13 @@ impl<'a> Survey<'a> {
             .filter_map(|(operation, is_there)| (!is_there).then_some(operation))
             .collect();
         if self.selector.has_ordinary_tables() && !left_out.is_empty() {
-            let (operations, statement) = (left_out.join(", "), self.set_publish(found, &left_out));
-            comparison.warnings.push(self.leaves_out(&format!(
+            let (operations, statement) = (left_out.join(", "), self.set_publish_statement(found, &left_out));
+            comparison.warnings.push(self.omission_message(&format!(
                 "the operations {operations} of ordinary tables never arrive. Remedy: {ONCE}, then run {statement}"
             )));
         }
-        if self.selector.sees_updates() && !found.updates {
-            let (name, statement) = (&self.config.publication, self.set_publish(found, &["update"]));
+        if self.selector.needs_outbox_updates() && !found.updates {
+            let (name, statement) = (&self.config.publication, self.set_publish_statement(found, &["update"]));
             comparison.warnings.push(format!(
                 "`on_update` has no effect, because publication `{name}` does not publish UPDATE. Remedy: {ONCE}, \
                  then run {statement}"
@@ -377,13 +393,13 @@ impl<'a> Survey<'a> {
         }
     }
 
-    fn leaves_out(&self, part: &str) -> String {
+    fn omission_message(&self, part: &str) -> String {
         format!("publication `{}` omits some data: {part}", self.config.publication)
     }
 }
 
 /// The error for a relation whose rows never appear in the log; `None` for a normal table.
-fn not_logged(relation: &TableFacts) -> Option<PostgresError> {
+fn unlogged_relation_error(relation: &TableFacts) -> Option<PostgresError> {
     let (table, what) = (relation.name.quoted(), relation.unlogged.clone()?);
     let remedy = match what == UNLOGGED {
         true => format!("ALTER TABLE {table} SET LOGGED"),

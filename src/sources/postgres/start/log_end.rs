@@ -11,12 +11,12 @@ use crate::sources::postgres::error::PostgresError;
 ///
 /// # Errors
 /// No usable server can be reached.
-pub(crate) async fn log_end(config: &config::Postgres) -> Result<PostgresPosition, PostgresError> {
+pub(crate) async fn query_log_end(config: &config::Postgres) -> Result<PostgresPosition, PostgresError> {
     let config = Arc::new(config.clone());
-    let (reached, _) = ServerChoice::new(&config)?.next().await?;
+    let (reached, _) = ServerChoice::new(&config)?.connect_to_next().await?;
     let server = reached.starter.server;
     Ok(PostgresPosition {
         last_event_end: server.log_end,
-        ..PostgresPosition::at(server.system_identifier, server.timeline, server.log_end)
+        ..PostgresPosition::at_lsn(server.system_identifier, server.timeline, server.log_end)
     })
 }

@@ -6,7 +6,7 @@ use crate::sources::postgres::connection::control::SlotFacts;
 use crate::sources::postgres::publication::Survey;
 
 /// `start` is where the pipeline begins in `slot`. `None` for a first start that an earlier one would have prevented.
-pub(crate) fn without_checkpoint(
+pub(crate) fn no_checkpoint_notice(
     config: &config::Postgres,
     survey: &Survey<'_>,
     admission: &SlotAdmission,

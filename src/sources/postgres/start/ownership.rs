@@ -18,9 +18,9 @@ use crate::sources::ownership::{
     Admission, Badge, EarlierRuns, Evidence, Holder, OwnershipError, PipelineIdentity, SECOND_LOOK,
 };
 use crate::sources::postgres::connection::client::ReplicationClient;
-use crate::sources::postgres::connection::control::{Control, SlotFacts, column, first};
+use crate::sources::postgres::connection::control::{Control, SlotFacts, column_value, first_cell};
 use crate::sources::postgres::error::PostgresError;
-use crate::sources::postgres::publication::age::too_young;
+use crate::sources::postgres::publication::age::check_publication_age;
 use crate::sources::postgres::publication::readers;
 use crate::stores::marks::{Mark, NoteKind};
 
@@ -62,39 +62,39 @@ impl SlotClaimant<'_> {
     ///
     /// # Errors
     /// The slot or the checkpoint is another pipeline's, or an earlier run's slot is gone.
-    pub(crate) async fn admit(
+    pub(crate) async fn check_ownership(
         self,
         from: Option<&Position>,
         marks: Vec<Mark>,
         word: OperatorWord,
     ) -> Result<SlotAdmission, PostgresError> {
-        let own = self.slot_identity().await?;
+        let own = self.query_slot_identity().await?;
         let runs = match from {
-            None if !self.identity.is_visitor() => self.earlier_runs(&own, marks).await?,
+            None if !self.identity.is_visitor() => self.find_earlier_runs(&own, marks).await?,
             _ => EarlierRuns::default(),
         };
         let evidence = from.map(Evidence::Checkpoint).or(runs.evidence());
-        let terms = self.identity.admit(Some(&own), from, &runs, word)?;
+        let terms = self.identity.admit_pipeline(Some(&own), from, &runs, word)?;
         let earlier_slot = evidence.and_then(|earlier| earlier.read_by()?.slot.as_ref());
         let mut admission = SlotAdmission {
             has_run: runs.own.first().map(|mark| mark.place.to_string()),
-            reached: self.last_known(&runs).map(|last| last.position),
+            reached: self.last_known_position(&runs).map(|last| last.position),
             gap: None,
             revision: earlier_slot
                 .and_then(|slot| slot.revision)
                 .filter(|_| !self.identity.is_visitor()),
             selected: evidence
                 .and_then(Evidence::read_by)
-                .map(|earlier| earlier.known().clone()),
+                .map(|earlier| earlier.last_run_scope().clone()),
             terms,
         };
         if admission.terms.word == OperatorWord::FromSlot {
             if let Some(earlier) = earlier_slot.filter(|earlier| earlier.name != own.name) {
-                self.warn_of_abandoned(earlier).await?;
+                self.warn_of_abandoned_slot(earlier).await?;
             }
-        } else if let Some(LogPosition::Postgres(saved)) = from.map(Position::in_log) {
+        } else if let Some(LogPosition::Postgres(saved)) = from.map(Position::log_position) {
             check_same_server(saved, self.server)?;
-        } else if let Some(error) = self.obstacle(&runs).await? {
+        } else if let Some(error) = self.find_start_obstacle(&runs).await? {
             match (admission.terms.word, &error) {
                 (_, PostgresError::Ownership(other))
                     if matches!(
@@ -123,7 +123,7 @@ impl SlotClaimant<'_> {
 
     /// Where a pipeline without a checkpoint begins in an existing slot. The slot may hold its events, so `start` does not
     /// simply apply. `connect` opens a replication connection.
-    pub(crate) async fn start_in(
+    pub(crate) async fn choose_start_in_slot(
         self,
         slot: &SlotFacts,
         admission: &SlotAdmission,
@@ -135,12 +135,12 @@ impl SlotClaimant<'_> {
             Start::Lsn(start) => has_run && Some(start) < slot.confirmed,
             // If the flag answers a halt or confirms a narrower file, it does not also skip the slot's events.
             Start::Latest if admission.terms.word == OperatorWord::AcceptGap => {
-                has_run && (admission.gap.is_some() || admission.terms.leaves_out())
+                has_run && (admission.gap.is_some() || admission.terms.has_narrowed_selection())
             }
             // A slot that is older than the publication cannot be read.
             Start::Latest => {
                 has_run
-                    || too_young(self.control, connect, self.config, Lsn::ZERO)
+                    || check_publication_age(self.control, connect, self.config, Lsn::ZERO)
                         .await?
                         .is_none()
             }
@@ -153,50 +153,50 @@ impl SlotClaimant<'_> {
         })
     }
 
-    async fn slot_identity(self) -> Result<SlotIdentity, PostgresError> {
+    async fn query_slot_identity(self) -> Result<SlotIdentity, PostgresError> {
         const ACTION: &str = "read the name of the current database";
         let sql = "SELECT datname::text, oid FROM pg_database WHERE datname = current_database()";
-        let rows = self.control.rows(ACTION, sql, &[]).await?;
+        let rows = self.control.query_rows(ACTION, sql, &[]).await?;
         Ok(SlotIdentity {
             name: self.config.slot.clone(),
-            database: first(&rows, ACTION)?,
-            database_id: rows.first().map_or(Ok(0), |row| column(row, 1, ACTION))?,
+            database: first_cell(&rows, ACTION)?,
+            database_id: rows.first().map_or(Ok(0), |row| column_value(row, 1, ACTION))?,
             publication: self.config.publication.clone(),
             revision: None,
         })
     }
 
     /// The marks that concern this slot. The server's mark knows the slot's last reader, so it outranks all others.
-    async fn earlier_runs(self, own: &SlotIdentity, mut marks: Vec<Mark>) -> Result<EarlierRuns, PostgresError> {
-        let is_in_log = |position: &Position| match position.in_log() {
+    async fn find_earlier_runs(self, own: &SlotIdentity, mut marks: Vec<Mark>) -> Result<EarlierRuns, PostgresError> {
+        let is_in_log = |position: &Position| match position.log_position() {
             LogPosition::Postgres(position) => position.system_identifier == self.server.system_identifier,
             LogPosition::Mysql(_) => false,
         };
         marks.retain(|mark| self.identity.is_in_own_folder(mark) || mark.position().is_none_or(is_in_log));
-        let mut readers = readers::all(self.control).await?;
+        let mut readers = readers::query_slot_readers(self.control).await?;
         // An upgrade or a restore keeps the comment and loses the slot, so our own mark counts on any server.
         readers.retain(|reader| {
             reader.system_identifier == self.server.system_identifier || reader.pipeline == self.identity.name()
         });
         if let Some(last) = readers.iter().find(|reader| reader.slot() == own.name) {
-            let mut runs = self.identity.sort(vec![last.mark()], Some(own));
+            let mut runs = self.identity.classify_marks(vec![last.to_mark()], Some(own));
             // The server's mark has no position.
             if !runs.own.is_empty() {
-                runs.own.extend(self.identity.sort(marks, Some(own)).own);
+                runs.own.extend(self.identity.classify_marks(marks, Some(own)).own);
             }
             return Ok(runs);
         }
-        marks.extend(readers.iter().map(readers::SlotReader::mark));
-        let mut runs = self.identity.sort(marks, Some(own));
+        marks.extend(readers.iter().map(readers::SlotReader::to_mark));
+        let mut runs = self.identity.classify_marks(marks, Some(own));
         // An older checkpoint of another pipeline does not name its slot, so it says nothing about ours.
         runs.alike.retain(|mark| mark.read_by.is_some());
         Ok(runs)
     }
 
     /// The furthest position that the pipeline's own marks have in this log.
-    fn last_known(self, runs: &EarlierRuns) -> Option<KnownPosition> {
+    fn last_known_position(self, runs: &EarlierRuns) -> Option<KnownPosition> {
         let mut checkpoints = runs.own.iter().filter_map(|mark| mark.checkpoint.as_ref());
-        checkpoints.find_map(|checkpoint| match checkpoint.position.in_log() {
+        checkpoints.find_map(|checkpoint| match checkpoint.position.log_position() {
             LogPosition::Postgres(saved) if check_same_server(saved, self.server).is_ok() => Some(KnownPosition {
                 position: saved.base,
                 is_final: checkpoint.is_final,
@@ -206,10 +206,10 @@ impl SlotClaimant<'_> {
     }
 
     /// Why a pipeline without a checkpoint may not simply begin; `None` if it may.
-    async fn obstacle(self, runs: &EarlierRuns) -> Result<Option<PostgresError>, PostgresError> {
+    async fn find_start_obstacle(self, runs: &EarlierRuns) -> Result<Option<PostgresError>, PostgresError> {
         // Read the slot after the marks: another instance creates the slot first, and then its marks.
         let name = &self.config.slot;
-        let slot = self.control.slot(name).await?;
+        let slot = self.control.query_slot(name).await?;
         let gone = |mark: &Mark| PostgresError::SlotAndCheckpointLost {
             slot: name.clone(),
             pipeline: mark.pipeline.clone(),
@@ -217,7 +217,7 @@ impl SlotClaimant<'_> {
         };
         if let Some(mark) = runs.own.first() {
             let Some(slot) = slot else { return Ok(Some(gone(mark))) };
-            let (confirmed, last) = (slot.confirmed.unwrap_or_default(), self.last_known(runs));
+            let (confirmed, last) = (slot.confirmed.unwrap_or_default(), self.last_known_position(runs));
             let passed = last.filter(|last| last.is_final && last.position < confirmed);
             return Ok(passed.map(|last| PostgresError::SlotAhead {
                 slot: name.clone(),
@@ -232,9 +232,9 @@ impl SlotClaimant<'_> {
             };
             if earlier.name != *name {
                 let is_ahead = |other: &SlotFacts| slot.as_ref().is_none_or(|own| own.confirmed > other.confirmed);
-                let other = self.control.slot(&earlier.name).await?;
+                let other = self.control.query_slot(&earlier.name).await?;
                 let is_waiting = other.is_some_and(|other| other.active_pid.is_none() && is_ahead(&other));
-                renamed = renamed.or(is_waiting.then(|| self.identity.renamed(mark).into()));
+                renamed = renamed.or(is_waiting.then(|| self.identity.renamed_pipeline_error(mark).into()));
             } else if slot.is_none() {
                 return Ok(Some(gone(mark)));
             } else {
@@ -248,12 +248,12 @@ impl SlotClaimant<'_> {
                 return Ok(Some(Box::new(error).into()));
             }
         }
-        let seen = slot.and_then(|_| self.identity.slot_seen_in_use(name));
+        let seen = slot.and_then(|_| self.identity.slot_seen_in_use_error(name));
         Ok(seen.map(PostgresError::from).or(renamed))
     }
 
-    async fn warn_of_abandoned(self, earlier: &SlotIdentity) -> Result<(), PostgresError> {
-        if self.control.slot(&earlier.name).await?.is_some() {
+    async fn warn_of_abandoned_slot(self, earlier: &SlotIdentity) -> Result<(), PostgresError> {
+        if self.control.query_slot(&earlier.name).await?.is_some() {
             tracing::warn!(
                 "this pipeline no longer reads {earlier}, which makes the server keep its log. Unless another pipeline \
                  reads it, run SELECT pg_drop_replication_slot('{}')",
@@ -265,7 +265,7 @@ impl SlotClaimant<'_> {
 
     /// The error for a slot that the process `pid` reads. Only behind the same pipeline is it a reason to stand by.
     /// `has_checkpoint` says whether this pipeline has run before.
-    pub(crate) async fn busy(self, pid: i32, has_checkpoint: bool) -> PostgresError {
+    pub(crate) async fn diagnose_busy_slot(self, pid: i32, has_checkpoint: bool) -> PostgresError {
         self.slot_holder_error(pid, has_checkpoint)
             .await
             .unwrap_or_else(|error| error)
@@ -273,14 +273,14 @@ impl SlotClaimant<'_> {
 
     async fn slot_holder_error(self, pid: i32, has_checkpoint: bool) -> Result<PostgresError, PostgresError> {
         let slot = self.config.slot.clone();
-        let (mut holder, application) = self.holder(pid).await?;
+        let (mut holder, application) = self.identify_holder(pid).await?;
         if holder.is_other_pipeline() {
             sleep(SECOND_LOOK).await;
-            (holder, _) = self.holder(pid).await?;
+            (holder, _) = self.identify_holder(pid).await?;
         }
         let is_older_self = has_checkpoint && application.as_deref() == Some(application_name(&self.config.dsn));
         let last_reader = match holder {
-            Holder::Similar | Holder::OtherName => readers::all(self.control).await?,
+            Holder::Similar | Holder::OtherName => readers::query_slot_readers(self.control).await?,
             _ => Vec::new(),
         };
         let last_reader = last_reader.into_iter().find(|reader| reader.slot() == slot);
@@ -307,30 +307,33 @@ impl SlotClaimant<'_> {
             },
         };
         if !has_checkpoint {
-            self.identity.remember(NoteKind::ForeignSlot, &slot);
+            self.identity.write_note(NoteKind::ForeignSlot, &slot);
         }
         let own = self.identity.name().to_owned();
         Ok(Box::new(OwnershipError::SlotReadByOther { slot, own, other, pid }).into())
     }
 
     /// Identifies a process by its badge. Also returns its `application_name`, which is `None` if the process has ended.
-    async fn holder(self, pid: i32) -> Result<(Holder, Option<String>), PostgresError> {
+    async fn identify_holder(self, pid: i32) -> Result<(Holder, Option<String>), PostgresError> {
         const ACTION: &str = "find out who reads the replication slot";
         let sql = "SELECT coalesce(application_name, ''), ARRAY(SELECT (classid::int8 << 32) | objid::int8 FROM pg_locks \
                    WHERE locktype = 'advisory' AND objsubid = 1 AND pid = $1) FROM pg_stat_activity WHERE pid = $1";
-        let rows = self.control.rows(ACTION, sql, &[&pid]).await?;
+        let rows = self.control.query_rows(ACTION, sql, &[&pid]).await?;
         let Some(row) = rows.first() else {
             return Ok((Holder::Unknown, None));
         };
-        let held = BTreeSet::from_iter(column::<Vec<i64>>(row, 1, ACTION)?);
-        Ok((self.identity.badge().holder(&held), Some(column(row, 0, ACTION)?)))
+        let held = BTreeSet::from_iter(column_value::<Vec<i64>>(row, 1, ACTION)?);
+        Ok((
+            self.identity.badge().identify_holder(&held),
+            Some(column_value(row, 0, ACTION)?),
+        ))
     }
 }
 
 /// Takes the badge's locks, which last as long as the connection. They are shared, so nobody waits for them.
-pub(crate) async fn show_badge(client: &mut ReplicationClient, badge: &Badge) -> Result<(), PostgresError> {
+pub(crate) async fn take_badge_locks(client: &mut ReplicationClient, badge: &Badge) -> Result<(), PostgresError> {
     let locks = badge
-        .shown()
+        .locks_to_hold()
         .map(|number| format!("pg_try_advisory_lock_shared({number}::int8)"));
     match client
         .query(&format!("SELECT {}", locks.collect::<Vec<_>>().join(", ")))

@@ -52,7 +52,7 @@ impl Recognition {
     }
 
     /// The LSN up to which the log must be read for an answer.
-    pub(crate) fn end(&self) -> Lsn {
+    pub(crate) fn read_until_lsn(&self) -> Lsn {
         match self.landmark {
             Landmark::Transaction { commit, .. } => self.base.max(Lsn(commit.0 + 1)),
             _ => self.base,
@@ -63,14 +63,14 @@ impl Recognition {
     ///
     /// # Errors
     /// The log is another one.
-    pub(crate) fn found(&mut self, found: Landmark) -> Result<Recognised, PostgresError> {
+    pub(crate) fn observe_landmark(&mut self, found: Landmark) -> Result<Recognised, PostgresError> {
         let is_new = found.is_after(self.base);
         if self.is_expected && found.is_same(self.landmark) {
             self.is_expected = false;
-        } else if self.is_expected && (is_new || found.order() >= self.landmark.order()) {
+        } else if self.is_expected && (is_new || found.sort_key() >= self.landmark.sort_key()) {
             return Err(self.missing_landmark_error());
         } else if !is_new && !self.was_before_landmark(found) {
-            return Err(self.other_log(format!("it has {found}, which tailpost has not read")));
+            return Err(self.other_log_error(format!("it has {found}, which tailpost has not read")));
         }
         Ok(if is_new { Recognised::Yes } else { Recognised::NotYet })
     }
@@ -85,14 +85,14 @@ impl Recognition {
             // A message outside a transaction has no time.
             _ => true,
         };
-        is_old && found.order() <= self.landmark.order()
+        is_old && found.sort_key() <= self.landmark.sort_key()
     }
 
     /// Notes that the server has sent everything up to `end`.
     ///
     /// # Errors
     /// The log is another one.
-    pub(crate) fn reached(&self, end: Lsn) -> Result<Recognised, PostgresError> {
+    pub(crate) fn check_at_lsn(&self, end: Lsn) -> Result<Recognised, PostgresError> {
         match (self.is_expected, self.landmark.is_after(end)) {
             (true, false) => Err(self.missing_landmark_error()),
             (false, _) if end >= self.base => Ok(Recognised::Yes),
@@ -101,13 +101,13 @@ impl Recognition {
     }
 
     fn missing_landmark_error(&self) -> PostgresError {
-        self.other_log(format!(
+        self.other_log_error(format!(
             "{}, which tailpost has read, is no longer there",
             self.landmark
         ))
     }
 
-    fn other_log(&self, evidence: String) -> PostgresError {
+    fn other_log_error(&self, evidence: String) -> PostgresError {
         PostgresError::OtherLog {
             saved: self.base,
             evidence,
@@ -139,20 +139,20 @@ mod tests {
     fn recognises(landmark: Landmark, base: u64, confirmed: u64, log: &[Landmark]) -> bool {
         let position = PostgresPosition {
             landmark: Some(landmark),
-            ..PostgresPosition::at(1, 1, Lsn(base))
+            ..PostgresPosition::at_lsn(1, 1, Lsn(base))
         };
         let Some(mut recognition) = Recognition::new(&position, Lsn(confirmed)) else {
             return true;
         };
         let start = recognition.stream_start().max(Lsn(confirmed));
         for unit in log.iter().filter(|unit| unit.is_after(start)) {
-            match recognition.found(*unit) {
+            match recognition.observe_landmark(*unit) {
                 Ok(Recognised::NotYet) => {}
                 answer => return answer.is_ok(),
             }
         }
         recognition
-            .reached(recognition.end())
+            .check_at_lsn(recognition.read_until_lsn())
             .is_ok_and(|answer| answer == Recognised::Yes)
     }
 

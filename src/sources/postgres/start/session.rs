@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::ownership::{SlotAdmission, SlotClaimant};
 use super::recognition::Recognition;
-use super::setup::{PostgresStartPlan, StartSettings, check_kind, how_to_keep_slots, plan, start_landmark};
+use super::setup::{PostgresStartPlan, StartSettings, check_slot_kind, how_to_keep_slots, plan_start, start_landmark};
 use super::slot_creation::{copy_slot, create_new_slot};
 use super::{notice, slot_lock};
 use crate::clients::postgres::PostgresClientError;
@@ -21,13 +21,13 @@ use crate::sources::postgres::connection::server_choice::{ReachedServer, ServerC
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::monitor::replay_slot;
 use crate::sources::postgres::publication::adoption::Adopter;
-use crate::sources::postgres::publication::age::too_young;
+use crate::sources::postgres::publication::age::check_publication_age;
 use crate::sources::postgres::publication::{Survey, readers};
 use crate::sources::postgres::stream::socket::StreamLink;
 use crate::sources::postgres::stream::starter::Starter;
 use crate::sources::postgres::{PostgresSource, publication};
 use crate::sources::select::Selector;
-use crate::sources::{Beginning, LogChannel, OperatorWord, SourceError, own_position};
+use crate::sources::{Beginning, LogChannel, OperatorWord, SourceError, to_source_position};
 use crate::status::SourceView;
 
 /// A started replication stream, with its control connection.
@@ -72,8 +72,8 @@ pub(crate) async fn open(
     };
     let mut choice = ServerChoice::new(&source.config)?;
     loop {
-        let (reached, client) = choice.next().await?;
-        match Box::pin(opening.open_at(reached, client, log)).await {
+        let (reached, client) = choice.connect_to_next().await?;
+        match Box::pin(opening.open_on_server(reached, client, log)).await {
             Err(SourceError::Postgres(error)) => choice.skip_server(error)?,
             result => return result,
         }
@@ -104,7 +104,7 @@ impl Opening<'_> {
     /// Starts a stream on one server. If the start position is not known yet, the slot is locked before the checkpoint
     /// is read. A missing or unusable slot cannot be locked: the instance that creates the new slot wins, and the
     /// others start over.
-    async fn open_at(
+    async fn open_on_server(
         &self,
         mut reached: ReachedServer,
         mut client: ReplicationClient,
@@ -116,12 +116,12 @@ impl Opening<'_> {
         }
         reached.starter.badge = Some(Arc::new(identity.badge()));
         let (claimant, word) = (self.claimant(&reached), self.source.options.word);
-        let compare = |saved| async move { claimant.admit(Some(&saved), Vec::new(), word).await.map(drop) };
-        identity.glance(log, compare).await?;
-        let (lock_first, has_checkpoint) = (!log.is_claimed(), identity.has_checkpoint(log));
+        let compare = |saved| async move { claimant.check_ownership(Some(&saved), Vec::new(), word).await.map(drop) };
+        identity.precheck_shared_checkpoint(log, compare).await?;
+        let (lock_first, has_checkpoint) = (!log.is_start_position_known(), identity.has_checkpoint(log));
         let can_be_held = reached.slot.as_ref().is_some_and(|slot| {
-            let kind = check_kind(slot, self.start_settings(&reached, word));
-            kind.is_ok() && slot.invalidation().is_none()
+            let kind = check_slot_kind(slot, self.start_settings(&reached, word));
+            kind.is_ok() && slot.invalidation_cause().is_none()
         });
         if let Some(pid) = reached
             .slot
@@ -129,23 +129,23 @@ impl Opening<'_> {
             .and_then(|slot| slot.active_pid)
             .filter(|_| can_be_held)
         {
-            return Err(claimant.busy(pid, has_checkpoint).await.into());
+            return Err(claimant.diagnose_busy_slot(pid, has_checkpoint).await.into());
         }
         let holds = lock_first && can_be_held && self.is_slot_readable(&reached).await?;
         let (beginning, replication) = if holds {
-            let mut link = self.start(&reached, client, Lsn::ZERO, has_checkpoint).await?;
-            let beginning = self.begin_holding(&mut reached, &mut link, log).await?;
+            let mut link = self.start_stream(&reached, client, Lsn::ZERO, has_checkpoint).await?;
+            let beginning = self.await_start_holding_slot(&mut reached, &mut link, log).await?;
             (beginning, Replication::Holding(link))
         } else {
             (
-                identity.begin(log).await?,
+                identity.load_start_position(log).await?,
                 Replication::Asking { client, has_checkpoint },
             )
         };
         // Read the log's end again: before we locked the slot, another instance may have saved a position beyond the
         // old end.
-        reached.starter.server.log_end = reached.control.log_end().await?;
-        let (link, start) = match self.admit_and_settle(&reached, replication, beginning).await {
+        reached.starter.server.log_end = reached.control.query_log_end().await?;
+        let (link, start) = match self.admit_and_start_stream(&reached, replication, beginning).await {
             Err(error @ SourceError::Postgres(PostgresError::SlotAhead { .. }))
                 if can_be_held && !reached.in_recovery =>
             {
@@ -156,12 +156,12 @@ impl Opening<'_> {
                 return Err(SourceError::TakenOver(Box::new(error)));
             }
             Err(SourceError::Postgres(error)) if reached.in_recovery => {
-                return Err(error.on_standby(reached.starter.endpoint.address()).into());
+                return Err(error.into_standby_error(reached.starter.endpoint.address()).into());
             }
             settled => settled?,
         };
         Ok(PostgresConnection {
-            log_end: reached.control.log_end().await?,
+            log_end: reached.control.query_log_end().await?,
             control: reached.control,
             link,
             starter: reached.starter,
@@ -175,29 +175,32 @@ impl Opening<'_> {
     async fn is_slot_readable(&self, reached: &ReachedServer) -> Result<bool, PostgresError> {
         let (config, control, starter) = (self.config, &reached.control, &reached.starter);
         let connect = Box::pin(ReplicationClient::connect(&config.dsn, &starter.endpoint, &starter.tls));
-        Ok(too_young(control, connect, config, Lsn::ZERO).await?.is_none())
+        Ok(check_publication_age(control, connect, config, Lsn::ZERO)
+            .await?
+            .is_none())
     }
 
     /// Gets the start position while `link` locks the slot, and then reads the slot again.
-    async fn begin_holding(
+    async fn await_start_holding_slot(
         &self,
         reached: &mut ReachedServer,
         link: &mut StreamLink,
         log: &mut LogChannel,
     ) -> Result<Beginning, SourceError> {
-        log.view.starting();
+        log.view.set_starting();
         let (identity, slot, patience) = (
             &self.source.identity,
             &self.config.slot,
             self.source.options.stall_timeout,
         );
-        let beginning = match slot_lock::begin(identity, link, &mut reached.control, slot, patience, log).await {
-            // The slot's lock is lost, so the checkpoint can no longer be trusted.
-            Err(error @ SourceError::Postgres(_)) => return Err(SourceError::TakenOver(Box::new(error))),
-            beginning => beginning?,
-        };
+        let beginning =
+            match slot_lock::await_start_position(identity, link, &mut reached.control, slot, patience, log).await {
+                // The slot's lock is lost, so the checkpoint can no longer be trusted.
+                Err(error @ SourceError::Postgres(_)) => return Err(SourceError::TakenOver(Box::new(error))),
+                beginning => beginning?,
+            };
         // Another instance could have advanced the slot before we locked it.
-        reached.slot = reached.control.slot(slot).await?;
+        reached.slot = reached.control.query_slot(slot).await?;
         if reached.slot.as_ref().and_then(|slot| slot.active_pid) != Some(link.pid()) {
             // We lost the slot, for example while this process was paused. Another instance may have changed it since.
             return Err(SourceError::TakenOver(Box::new(
@@ -207,7 +210,7 @@ impl Opening<'_> {
         Ok(beginning)
     }
 
-    async fn admit_and_settle(
+    async fn admit_and_start_stream(
         &self,
         reached: &ReachedServer,
         replication: Replication,
@@ -215,7 +218,7 @@ impl Opening<'_> {
     ) -> Result<(StreamLink, StreamStart), SourceError> {
         let claimant = self.claimant(reached);
         let admission = claimant
-            .admit(from.as_ref(), marks.found, self.source.options.word)
+            .check_ownership(from.as_ref(), marks.found, self.source.options.word)
             .await?;
         let (word, is_past_backfill) = (admission.terms.word, admission.terms.is_past_backfill());
         let old_rows = self
@@ -224,7 +227,7 @@ impl Opening<'_> {
             .map(|plan| OldRows::new(plan, from.as_ref(), word, is_past_backfill));
         let reads_rows = matches!(self.config.slot_kind, SlotKind::CopyOf(_))
             && from.as_ref().and_then(Position::backfill).is_some();
-        let mut from: Option<PostgresPosition> = own_position(from, admission.terms.word)?;
+        let mut from: Option<PostgresPosition> = to_source_position(from, admission.terms.word)?;
         if let Some(from) = &mut from {
             from.landmark = claimant.usable_landmark(from, reached.slot.as_ref());
             if let (Some(Landmark::SlotStart { at, .. }), Some(slot)) = (from.landmark, &reached.slot)
@@ -243,13 +246,13 @@ impl Opening<'_> {
             }
         }
         Ok(self
-            .settle(reached, replication, from.as_ref(), admission, old_rows)
+            .ensure_slot_and_stream(reached, replication, from.as_ref(), admission, old_rows)
             .await?)
     }
 
     /// Checks the publication and the slot, creates them if they are missing, and starts the stream unless it already
     /// runs.
-    async fn settle(
+    async fn ensure_slot_and_stream(
         &self,
         reached: &ReachedServer,
         replication: Replication,
@@ -263,8 +266,9 @@ impl Opening<'_> {
         } = reached;
         let is_first = from.is_none() && admission.has_run.is_none();
         let may_create = is_first || word != OperatorWord::Nothing;
-        let mut survey = publication::ensure(control, config, self.selector, may_create, options.again).await?;
-        let doubt = survey.doubt_since(admission.revision, admission.selected.as_ref());
+        let mut survey =
+            publication::ensure_publication(control, config, self.selector, may_create, options.again).await?;
+        let doubt = survey.missed_rows_warning(admission.revision, admission.selected.as_ref());
         if let Some(old_rows) = old_rows
             && publication::add_without_copy(control, &survey, &old_rows).await?
         {
@@ -275,12 +279,15 @@ impl Opening<'_> {
         let mut wanted = self.start_settings(reached, word);
         if let (None, Some(slot)) = (from, slot) {
             let connect = Box::pin(ReplicationClient::connect(&config.dsn, &starter.endpoint, &starter.tls));
-            wanted.start = self.claimant(reached).start_in(slot, &admission, connect).await?;
+            wanted.start = self
+                .claimant(reached)
+                .choose_start_in_slot(slot, &admission, connect)
+                .await?;
         }
-        let (link, mut position, gap, recognition) = match plan(from, &starter.server, slot.as_ref(), wanted)? {
+        let (link, mut position, gap, recognition) = match plan_start(from, &starter.server, slot.as_ref(), wanted)? {
             PostgresStartPlan::Resume { position, gap } => {
                 if options.once && survey.needs_adoption() {
-                    self.adopt_now(starter).await?;
+                    self.adopt_new_tables(starter).await?;
                 }
                 let recognition = Recognition::new(&position, confirmed.unwrap_or_default());
                 let link = match replication {
@@ -288,7 +295,7 @@ impl Opening<'_> {
                     Replication::Asking { client, has_checkpoint } => {
                         let start = recognition.as_ref().map_or(position.base, Recognition::stream_start);
                         let start = if rereads { Lsn::ZERO } else { start };
-                        self.start(reached, client, start, has_checkpoint).await?
+                        self.start_stream(reached, client, start, has_checkpoint).await?
                     }
                 };
                 (link, position, gap, recognition)
@@ -310,22 +317,24 @@ impl Opening<'_> {
         });
         let is_unexplained = from.is_none() && gap.is_none() && !self.source.identity.is_visitor();
         let notice = is_unexplained
-            .then(|| notice::without_checkpoint(config, &survey, &admission, slot.as_ref(), wanted.start));
+            .then(|| notice::no_checkpoint_notice(config, &survey, &admission, slot.as_ref(), wanted.start));
         for warning in notice.flatten().into_iter().chain(doubt) {
             tracing::warn!("{warning}");
         }
         let terms = admission.terms.with_revision(survey.revision());
-        self.source.identity.give_up_rows(&terms).await;
+        self.source.identity.apply_delete_unpublished(&terms).await;
         let left_out;
-        (position.read_by, left_out) = terms.conclude(gap.is_some(), &self.view);
-        self.leave_marks(reached, &survey, &position).await;
-        if replay_slot::prepare(control, config).await && !is_first {
-            self.view.replay_slot_made();
+        (position.read_by, left_out) = terms.report_and_finish(gap.is_some(), &self.view);
+        self.register_as_slot_reader(reached, &survey, &position).await;
+        if replay_slot::prepare_replay_slot(control, config).await && !is_first {
+            self.view.record_replay_slot_created();
         }
         if from.is_none() {
             self.source.report.note_first_start();
         }
-        self.source.report.update(&self.view, survey.comparison());
+        self.source
+            .report
+            .update_comparison(&self.view, survey.capture_comparison());
         let start = StreamStart {
             position,
             word,
@@ -361,32 +370,32 @@ impl Opening<'_> {
             }
         };
         if drop_first {
-            control.drop_useless_slot(&config.slot).await?;
+            control.drop_slot_if_unusable(&config.slot).await?;
         }
         let made = create_new_slot(control, &mut client, config).await?;
         let base = made.max(from);
         let position = PostgresPosition {
             // A new slot has no earlier transaction.
             landmark: Some(start_landmark(base, made, 0)),
-            ..PostgresPosition::at(starter.server.system_identifier, starter.server.timeline, base)
+            ..PostgresPosition::at_lsn(starter.server.system_identifier, starter.server.timeline, base)
         };
         tracing::info!(slot = config.slot, position = %position, "replication slot created");
-        Ok((self.start(reached, client, base, false).await?, position))
+        Ok((self.start_stream(reached, client, base, false).await?, position))
     }
 
     /// Starts the stream. If another process has taken the slot meanwhile, the error says who that is.
-    async fn start(
+    async fn start_stream(
         &self,
         reached: &ReachedServer,
         client: ReplicationClient,
         from: Lsn,
         has_checkpoint: bool,
     ) -> Result<StreamLink, PostgresError> {
-        match reached.starter.start(client, from, None).await {
+        match reached.starter.start_stream(client, from, None).await {
             Err(error) if error.is_slot_in_use() => {
-                let slot = reached.control.slot(&self.config.slot).await?;
+                let slot = reached.control.query_slot(&self.config.slot).await?;
                 Err(match slot.and_then(|slot| slot.active_pid) {
-                    Some(pid) => self.claimant(reached).busy(pid, has_checkpoint).await,
+                    Some(pid) => self.claimant(reached).diagnose_busy_slot(pid, has_checkpoint).await,
                     None => error,
                 })
             }
@@ -395,10 +404,10 @@ impl Opening<'_> {
     }
 
     /// Names this pipeline as the slot's reader. A failure does not stop the pipeline.
-    async fn leave_marks(&self, reached: &ReachedServer, survey: &Survey<'_>, position: &PostgresPosition) {
+    async fn register_as_slot_reader(&self, reached: &ReachedServer, survey: &Survey<'_>, position: &PostgresPosition) {
         let (control, name) = (&reached.control, self.source.identity.name());
-        if let Some(read_by) = position.read_by.as_ref().filter(|_| survey.is_ours())
-            && let Err(error) = readers::note(control, name, position.system_identifier, read_by).await
+        if let Some(read_by) = position.read_by.as_ref().filter(|_| survey.may_alter_publication())
+            && let Err(error) = readers::record_slot_reader(control, name, position.system_identifier, read_by).await
         {
             tracing::warn!(error = %error_chain(&error), "the server does not show which pipeline reads the slot");
         }
@@ -426,7 +435,7 @@ impl Opening<'_> {
     }
 
     /// Adds new tables to the publication before the log's end is read, so that `--once` publishes their rows.
-    async fn adopt_now(&self, starter: &Starter) -> Result<(), PostgresError> {
+    async fn adopt_new_tables(&self, starter: &Starter) -> Result<(), PostgresError> {
         let adopter = Adopter {
             starter,
             selector: self.selector,
@@ -436,7 +445,7 @@ impl Opening<'_> {
         let report_obstacles = |obstacles: Vec<String>| {
             obstacles
                 .into_iter()
-                .for_each(|text| self.source.report.lost(&self.view, text))
+                .for_each(|text| self.source.report.report_missed_events(&self.view, text))
         };
         Box::pin(adopter.run(report_obstacles)).await
     }

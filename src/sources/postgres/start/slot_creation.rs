@@ -28,7 +28,7 @@ pub(crate) async fn create_new_slot(
     if config.slot_kind.is_temporary() {
         return create_temporary_slot(client, config).await;
     }
-    let is_standby = control.in_recovery().await?;
+    let is_standby = control.is_in_recovery().await?;
     let making = control.create_slot(&config.slot, config.failover);
     tokio::pin!(making);
     let mut patience = SLOT_PATIENCE;
@@ -85,7 +85,7 @@ pub(crate) async fn copy_slot(
     original: &str,
     name: &str,
 ) -> Result<Option<SlotFacts>, PostgresError> {
-    if control.slot(original).await?.is_none() {
+    if control.query_slot(original).await?.is_none() {
         let slot = original.to_owned();
         return Err(PostgresError::NothingKept { slot });
     }
@@ -94,7 +94,7 @@ pub(crate) async fn copy_slot(
             "SELECT pg_copy_logical_replication_slot('{original}', '{name}', true)"
         ))
         .await?;
-    Ok(control.slot(name).await?.map(|copy| SlotFacts {
+    Ok(control.query_slot(name).await?.map(|copy| SlotFacts {
         active_pid: None,
         temporary: false,
         ..copy

@@ -11,7 +11,7 @@ use tokio_postgres::error::SqlState;
 
 use crate::clients::postgres::PostgresClientError;
 use crate::model::position::Lsn;
-use crate::sources::postgres::connection::control::{Control, is_endangered};
+use crate::sources::postgres::connection::control::{Control, is_slot_lost_or_at_risk};
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::stream::socket::{STATUS_INTERVAL, StreamLink};
 use crate::sources::{Beginning, LogChannel, PipelineIdentity, SourceError};
@@ -24,7 +24,7 @@ const ENDANGERED_PATIENCE: Duration = Duration::from_secs(5);
 /// # Errors
 /// The connection, and with it the lock, is lost. Or the wait is too long: an unread stream blocks the server's
 /// checkpointer when the server must invalidate the slot.
-pub(crate) async fn begin(
+pub(crate) async fn await_start_position(
     identity: &PipelineIdentity,
     link: &mut StreamLink,
     control: &mut Control,
@@ -35,13 +35,13 @@ pub(crate) async fn begin(
     let since = Instant::now();
     let mut timer = interval(STATUS_INTERVAL);
     timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let beginning = identity.begin(log);
+    let beginning = identity.load_start_position(log);
     tokio::pin!(beginning);
     loop {
         tokio::select! {
             biased; // the answer ends the wait; a status is written whole, never cancelled
             from = &mut beginning => return from,
-            ended = control.ended() => {
+            ended = control.wait_until_closed() => {
                 let code = ended.as_ref().and_then(tokio_postgres::Error::code);
                 return Err(match code {
                     Some(code) if *code == SqlState::ADMIN_SHUTDOWN || *code == SqlState::CRASH_SHUTDOWN => PostgresError::ShuttingDown,
@@ -55,8 +55,8 @@ pub(crate) async fn begin(
                 if waited >= stall_timeout {
                     return Err(PostgresError::Stalled { stalled: waited }.into());
                 }
-                let status = control.slot(slot).await?.and_then(|slot| slot.wal_status);
-                let endangered = status.filter(|status| is_endangered(status) && waited >= ENDANGERED_PATIENCE);
+                let status = control.query_slot(slot).await?.and_then(|slot| slot.wal_status);
+                let endangered = status.filter(|status| is_slot_lost_or_at_risk(status) && waited >= ENDANGERED_PATIENCE);
                 if let Some(status) = endangered {
                     return Err(PostgresError::SlotEndangered { slot: slot.to_owned(), status }.into());
                 }

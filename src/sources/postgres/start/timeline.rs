@@ -66,7 +66,10 @@ impl TimelineHistory {
 /// # Errors
 /// The server's timeline is older than the position's, does not descend from it, or branched off before events that
 /// were already relayed.
-pub(crate) fn carry_over(saved: &PostgresPosition, server: &ClusterFacts) -> Result<PostgresPosition, PostgresError> {
+pub(crate) fn convert_to_server_timeline(
+    saved: &PostgresPosition,
+    server: &ClusterFacts,
+) -> Result<PostgresPosition, PostgresError> {
     if saved.timeline == server.timeline {
         return Ok(saved.clone());
     }
@@ -114,7 +117,7 @@ pub(crate) fn carry_over(saved: &PostgresPosition, server: &ClusterFacts) -> Res
                 time_us,
             }),
             // The new primary never had a transaction after the switch point.
-            landmark => landmark.filter(|landmark| landmark.order() <= (switch_point, false)),
+            landmark => landmark.filter(|landmark| landmark.sort_key() <= (switch_point, false)),
         },
         ..saved.clone()
     })
@@ -191,31 +194,32 @@ mod tests {
     #[test]
     fn a_position_up_to_the_switch_point_keeps_its_lsn_on_the_new_timeline() {
         for (timeline, base) in [(1, 0xFF), (1, 0x100), (2, 0x200), (3, 0x900)] {
-            let carried = carry_over(&saved(timeline, base, base), &server(3)).unwrap();
+            let carried = convert_to_server_timeline(&saved(timeline, base, base), &server(3)).unwrap();
             assert_eq!(carried, saved(3, base, base));
         }
         // The new timeline has the whole transaction that was in progress.
         let position = inside(saved(1, 0x80, 0x80), 0xF0);
-        let carried = carry_over(&position, &server(3)).unwrap();
+        let carried = convert_to_server_timeline(&position, &server(3)).unwrap();
         assert_eq!(carried.partial, position.partial);
     }
 
     #[test]
     fn idle_progress_past_the_switch_point_goes_back_to_it() {
-        let carried = carry_over(&saved(1, 0x180, 0x100), &server(3)).unwrap();
+        let carried = convert_to_server_timeline(&saved(1, 0x180, 0x100), &server(3)).unwrap();
         assert_eq!(carried, saved(3, 0x100, 0x100));
     }
 
     #[test]
     fn events_past_the_switch_point_halt_naming_the_lsns_and_timelines() {
-        let error = carry_over(&saved(1, 0x180, 0x101), &server(3)).expect_err("events were relayed");
+        let error = convert_to_server_timeline(&saved(1, 0x180, 0x101), &server(3)).expect_err("events were relayed");
         let text = error.to_string();
         for fact in ["0/101", "timeline 1", "timeline 3", "0/100", "--accept-gap"] {
             assert!(text.contains(fact), "`{fact}`: {text}");
         }
         // Part of a transaction was relayed, but the new primary does not have it. The base itself is before the switch
         // point.
-        let error = carry_over(&inside(saved(1, 0x80, 0x80), 0x100), &server(3)).expect_err("an event was relayed");
+        let error = convert_to_server_timeline(&inside(saved(1, 0x80, 0x80), 0x100), &server(3))
+            .expect_err("an event was relayed");
         assert!(
             matches!(
                 error,
@@ -235,7 +239,7 @@ mod tests {
             history: TimelineHistory::parse("2\t0/200\t", 3),
             ..server(3)
         };
-        let error = carry_over(&saved(1, 0x10, 0), &strange).expect_err("no ancestor");
+        let error = convert_to_server_timeline(&saved(1, 0x10, 0), &strange).expect_err("no ancestor");
         assert!(
             error.to_string().contains("not in the server's timeline history"),
             "{error}"
@@ -244,15 +248,15 @@ mod tests {
             history: Err("gone".to_owned()),
             ..server(3)
         };
-        let error = carry_over(&saved(1, 0x10, 0), &unreadable).expect_err("no history");
+        let error = convert_to_server_timeline(&saved(1, 0x10, 0), &unreadable).expect_err("no history");
         assert!(error.to_string().contains("could not be read: gone"), "{error}");
         // The history is not needed on the same timeline.
-        assert!(carry_over(&saved(3, 0x10, 0), &unreadable).is_ok());
+        assert!(convert_to_server_timeline(&saved(3, 0x10, 0), &unreadable).is_ok());
     }
 
     #[test]
     fn a_server_on_an_older_timeline_than_the_checkpoint_is_refused() {
-        let error = carry_over(&saved(3, 0x10, 0), &server(2)).expect_err("an old primary");
+        let error = convert_to_server_timeline(&saved(3, 0x10, 0), &server(2)).expect_err("an old primary");
         assert!(matches!(error, PostgresError::OlderTimeline { .. }), "{error}");
     }
 
@@ -269,7 +273,7 @@ mod tests {
             if let Some(commit) = commit {
                 position = inside(position, commit);
             }
-            if let Ok(carried) = carry_over(&position, &server(3)) {
+            if let Ok(carried) = convert_to_server_timeline(&position, &server(3)) {
                 prop_assert!(carried.base <= Lsn(0x100) && carried.base <= position.base);
                 prop_assert!(carried.last_event_end <= Lsn(0x100));
                 prop_assert!(carried.partial.is_none_or(|partial| partial.commit < Lsn(0x100)));

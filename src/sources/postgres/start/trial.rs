@@ -21,7 +21,7 @@ const TRIAL_TIME: Duration = Duration::from_secs(10);
 /// Runs the query that `select` makes of a table of changes, whose column `data` has pgoutput's messages. The changes
 /// begin at `from` or at the slot's position. `limits` are the SQL values for the last LSN and the number of changes.
 /// The server drops the copy after an error or a disconnect.
-pub(crate) async fn decode_a_copy(
+pub(crate) async fn decode_from_slot_copy(
     client: &mut ReplicationClient,
     config: &config::Postgres,
     from: Lsn,
@@ -53,12 +53,12 @@ pub(crate) async fn decode_a_copy(
 ///
 /// # Errors
 /// [`PostgresError::OtherLog`] if the log is another one. Any other error means that the log could not be compared.
-pub(crate) async fn recognise(
+pub(crate) async fn verify_same_log(
     client: &mut ReplicationClient,
     config: &config::Postgres,
     mut recognition: Recognition,
 ) -> Result<(), PostgresError> {
-    let (start, end) = (recognition.stream_start(), recognition.end());
+    let (start, end) = (recognition.stream_start(), recognition.read_until_lsn());
     // The start of each transaction that is not empty, and each message outside a transaction. A replication origin is no
     // change. With SQL_ASCII the server converts no text, as in the stream.
     let landmarks = |changes: &str| {
@@ -69,22 +69,22 @@ pub(crate) async fn recognise(
              WHERE get_byte(data, 0) = ascii('B') AND next <> ascii('C') OR substring(data FOR 2) = decode('4d00', 'hex')"
         )
     };
-    for row in decode_a_copy(client, config, start, &format!("'{end}', NULL"), landmarks).await? {
+    for row in decode_from_slot_copy(client, config, start, &format!("'{end}', NULL"), landmarks).await? {
         let cell = row.into_iter().flatten().next().unwrap_or_default();
-        let Some(found) = bytea::parse(cell.into()).ok().as_ref().and_then(landmark) else {
+        let Some(found) = bytea::parse(cell.into()).ok().as_ref().and_then(parse_landmark) else {
             return Err(PostgresError::Client(PostgresClientError::Unexpected {
                 found: "an invalid change from pg_logical_slot_peek_binary_changes()".to_owned(),
                 expected: "the start of a transaction, or a message",
             }));
         };
-        if recognition.found(found)? == Recognised::Yes {
+        if recognition.observe_landmark(found)? == Recognised::Yes {
             return Ok(());
         }
     }
-    recognition.reached(end).map(drop)
+    recognition.check_at_lsn(end).map(drop)
 }
 
-fn landmark(message: &Bytes) -> Option<Landmark> {
+fn parse_landmark(message: &Bytes) -> Option<Landmark> {
     // A message's prefix may be in another encoding, so only its position is read: it follows the tag and the flags.
     if let [b'M', _, rest @ ..] = &message[..] {
         let end = Lsn(u64::from_be_bytes(*rest.first_chunk()?));

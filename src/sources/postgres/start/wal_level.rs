@@ -12,15 +12,15 @@ const DECODES_ON_DEMAND: u32 = 190_000;
 /// # Errors
 /// [`PostgresError::WalLevel`]
 pub(crate) async fn check(control: &Control, in_recovery: bool) -> Result<&'static str, PostgresError> {
-    let found = control.setting("wal_level").await?;
+    let found = control.query_setting("wal_level").await?;
     let effective = match control.version() >= DECODES_ON_DEMAND {
-        true => Some(control.setting("effective_wal_level").await?),
+        true => Some(control.query_setting("effective_wal_level").await?),
         false => None,
     };
     if let Some(text) = describe_usable_level(&found, effective.as_deref(), in_recovery) {
         return Ok(text);
     }
-    let hosting = managed::recognise(control).await;
+    let hosting = managed::detect_hosting(control).await;
     Err(PostgresError::WalLevel { found, hosting })
 }
 

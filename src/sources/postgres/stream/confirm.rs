@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::synchronous::Unconfirmed;
-use super::{WalStream, WalStreamOptions, leave_if_shutting_down};
+use super::{WalStream, WalStreamOptions, fail_if_shutting_down};
 use crate::clients::postgres::PostgresClientError;
 use crate::model::failpoint;
 use crate::model::position::{LogPosition, Lsn, Position, ShownPosition};
@@ -43,13 +43,13 @@ impl Confirmations {
     }
 
     /// The position that waits for its confirmation, if there is one.
-    fn waiting(&self) -> Option<Lsn> {
+    fn pending_lsn(&self) -> Option<Lsn> {
         Some(self.state.borrow().offered).filter(|offered| *offered > self.confirmed)
     }
 
     pub(super) fn plan_restart(&mut self, observed: &PostgresObservation) {
         let confirmed = self.confirmed.max(observed.slot_confirmed);
-        self.is_restart_due = self.waiting().is_some_and(|offered| {
+        self.is_restart_due = self.pending_lsn().is_some_and(|offered| {
             let unconfirmed = Unconfirmed {
                 bytes: offered.0.saturating_sub(confirmed.0),
                 age: self.since.elapsed(),
@@ -60,9 +60,9 @@ impl Confirmations {
         });
     }
 
-    fn done(&mut self, confirmed: Lsn, log: &LogChannel) {
+    fn record_confirmed(&mut self, confirmed: Lsn, log: &LogChannel) {
         (self.confirmed, self.since) = (confirmed, Instant::now());
-        log.view.confirmed(ShownPosition::Lsn(confirmed));
+        log.view.record_confirmed(ShownPosition::Lsn(confirmed));
     }
 }
 
@@ -71,14 +71,14 @@ impl WalStream {
     /// moves back, and never exceeds what this connection has received.
     pub(super) fn offer_confirmation(&mut self, log: &LogChannel) {
         let saved = log.confirmed.borrow();
-        let Some(LogPosition::Postgres(saved)) = saved.as_ref().map(Position::in_log) else {
+        let Some(LogPosition::Postgres(saved)) = saved.as_ref().map(Position::log_position) else {
             return;
         };
-        if !self.assembler.has_passed(saved) {
+        if !self.assembler.shares_history_with(saved) {
             return;
         }
-        let position = self.assembler.confirmable(saved.base);
-        if self.confirmations.waiting().is_none() {
+        let position = self.assembler.advance_confirmable_lsn(saved.base);
+        if self.confirmations.pending_lsn().is_none() {
             self.confirmations.since = Instant::now();
         }
         self.confirmations.state.send_if_modified(|state| {
@@ -89,7 +89,7 @@ impl WalStream {
     }
 
     /// Confirms the latest position that the monitor has allowed.
-    pub(super) async fn confirm(
+    pub(super) async fn confirm_allowed_position(
         &mut self,
         log: &LogChannel,
         observed: &watch::Receiver<PostgresObservation>,
@@ -97,9 +97,9 @@ impl WalStream {
         let cleared = observed.borrow().cleared;
         if cleared > self.confirmations.confirmed {
             failpoint::hit("before_confirm");
-            self.link.send_status(self.assembler.base(), cleared, false).await?;
+            self.link.send_status(self.assembler.base_lsn(), cleared, false).await?;
             failpoint::hit("after_confirm");
-            self.confirmations.done(cleared, log);
+            self.confirmations.record_confirmed(cleared, log);
         }
         Ok(())
     }
@@ -114,7 +114,7 @@ impl WalStream {
     pub(super) async fn restart(mut self, log: &LogChannel, options: &WalStreamOptions) -> Result<Self, PostgresError> {
         self.confirmations.is_restart_due = false;
         self.confirmations.since = Instant::now();
-        let (Some(starter), Some(offered)) = (&options.starter, self.confirmations.waiting()) else {
+        let (Some(starter), Some(offered)) = (&options.starter, self.confirmations.pending_lsn()) else {
             return Ok(self);
         };
         let connected = timeout(CONNECT, starter.connect()).await;
@@ -129,18 +129,20 @@ impl WalStream {
                 return Ok(self);
             }
         };
-        starter.release(self.link, &mut client).await?;
-        self.link = starter.start(client, self.assembler.received(), Some(offered)).await?;
+        starter.release_slot(self.link, &mut client).await?;
+        self.link = starter
+            .start_stream(client, self.assembler.received_lsn(), Some(offered))
+            .await?;
         self.discard = 0;
         self.confirmations
             .state
             .send_modify(|state| state.pid = self.link.pid());
-        self.confirmations.done(offered, log);
+        self.confirmations.record_confirmed(offered, log);
         Ok(self)
     }
 
     /// Keeps the connection until the last position was saved and confirmed.
-    pub(super) async fn leave(
+    pub(super) async fn confirm_last_and_close(
         mut self,
         log: &mut LogChannel,
         observed: &mut watch::Receiver<PostgresObservation>,
@@ -148,24 +150,24 @@ impl WalStream {
     ) -> Result<(), PostgresError> {
         loop {
             self.offer_confirmation(log);
-            self.confirm(log, observed).await?;
+            self.confirm_allowed_position(log, observed).await?;
             tokio::select! {
                 biased; // the save that we wait for before the timer
                 changed = log.confirmed.changed() => if changed.is_err() { break },
                 _ = self.status_timer.tick() => {
-                    leave_if_shutting_down(observed)?;
+                    fail_if_shutting_down(observed)?;
                     self.send_status(false).await?;
                 }
             }
         }
-        if let Some(offered) = self.confirmations.waiting() {
+        if let Some(offered) = self.confirmations.pending_lsn() {
             // If the monitor does not allow the confirmation in time, a new stream confirms the position.
             let _ = timeout(
                 FINAL_CHECK_WAIT,
                 observed.wait_for(|observed| observed.examined >= offered),
             )
             .await;
-            self.confirm(log, observed).await?;
+            self.confirm_allowed_position(log, observed).await?;
             self = self.restart(log, options).await?;
         }
         self.link.close().await;

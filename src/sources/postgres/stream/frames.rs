@@ -6,7 +6,7 @@ use super::socket::frame_header;
 use super::{BATCH_EVENTS, MAX_REPORT, WalStream, WalStreamOptions, XLOG_DATA_OVERHEAD};
 use crate::clients::postgres::PostgresClientError;
 use crate::clients::postgres::PostgresServerError;
-use crate::clients::postgres::backend::{parse_report, show_notice};
+use crate::clients::postgres::backend::{log_notice, parse_error_or_notice};
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::pgoutput::oversized::{self, HEAD_BYTES, OversizedHead};
 use crate::sources::postgres::pgoutput::wire::ReplicationMessage;
@@ -14,10 +14,14 @@ use crate::sources::postgres::publication::adoption::MARKER_PREFIX;
 
 impl WalStream {
     /// Parses complete frames until the batch is full. Returns true if more complete frames may be in the buffer.
-    pub(super) fn parse(&mut self, options: &WalStreamOptions, batch_bytes: usize) -> Result<bool, PostgresError> {
+    pub(super) fn parse_buffered_frames(
+        &mut self,
+        options: &WalStreamOptions,
+        batch_bytes: usize,
+    ) -> Result<bool, PostgresError> {
         loop {
             let full = self.assembler.event_count() >= BATCH_EVENTS || self.assembler.kept_bytes() >= batch_bytes;
-            if full || self.assembler.lookup().is_some() || self.must_restart() {
+            if full || self.assembler.pending_lookup().is_some() || self.must_restart() {
                 return Ok(true);
             }
             if self.discard > 0 {
@@ -34,7 +38,7 @@ impl WalStream {
                 return Ok(false);
             };
             if tag == b'd' && total.saturating_sub(XLOG_DATA_OVERHEAD) > self.message_limit {
-                match self.oversized(total)? {
+                match self.discard_oversized_frame(total)? {
                     Oversize::Discarded => continue,
                     Oversize::HeadMissing => return Ok(false),
                     Oversize::Kept => {}
@@ -57,17 +61,17 @@ impl WalStream {
             match tag {
                 b'd' => {
                     frame.advance(5);
-                    self.replication_message(frame)?;
+                    self.apply_replication_message(frame)?;
                 }
-                b'E' => return Err(stream_error(parse_report(frame)?, options)),
+                b'E' => return Err(stream_error(parse_error_or_notice(frame)?, options)),
                 b'N' => {
-                    let notice = parse_report(frame)?;
+                    let notice = parse_error_or_notice(frame)?;
                     // If the publication is missing, PostgreSQL 18 only warns and skips the rows. Older servers end the
                     // stream.
                     if notice.is_missing_publication() {
                         return Err(publication_too_young_error(options, notice.message));
                     }
-                    show_notice(&notice);
+                    log_notice(&notice);
                 }
                 b'S' => {}
                 // CopyDone or CommandComplete means a shutdown. The server sends only CommandComplete if all of its log
@@ -83,7 +87,7 @@ impl WalStream {
         }
     }
 
-    fn replication_message(&mut self, body: bytes::Bytes) -> Result<(), PostgresError> {
+    fn apply_replication_message(&mut self, body: bytes::Bytes) -> Result<(), PostgresError> {
         match ReplicationMessage::parse(body)? {
             ReplicationMessage::XLogData {
                 start,
@@ -92,20 +96,20 @@ impl WalStream {
                 ..
             } => {
                 self.progressed = true;
-                self.assembler.apply(start, clock_us, &payload)
+                self.assembler.apply_message(start, clock_us, &payload)
             }
             ReplicationMessage::KeepAlive {
                 end, reply_requested, ..
             } => {
-                self.progressed |= self.progress.keep_alive(end, self.assembler.base());
+                self.progressed |= self.progress.observe_keep_alive(end, self.assembler.base_lsn());
                 self.reply_due |= reply_requested;
-                self.assembler.keep_alive(end)
+                self.assembler.apply_keep_alive(end)
             }
         }
     }
 
     /// Begins to discard a frame that is over the limit.
-    fn oversized(&mut self, total: u64) -> Result<Oversize, PostgresError> {
+    fn discard_oversized_frame(&mut self, total: u64) -> Result<Oversize, PostgresError> {
         if self.link.buffer.len() < HEAD_BYTES && (self.link.buffer.len() as u64) < total {
             return Ok(Oversize::HeadMissing);
         }
@@ -132,9 +136,9 @@ impl WalStream {
         }
         let bytes = total - XLOG_DATA_OVERHEAD;
         self.assembler
-            .oversized(start, clock_us, &head, bytes, self.message_limit)?;
+            .apply_oversized(start, clock_us, &head, bytes, self.message_limit)?;
         // If a catalog lookup is needed, keep the frame: it is parsed again after the answer.
-        if self.assembler.lookup().is_none() {
+        if self.assembler.pending_lookup().is_none() {
             self.discard = total;
         }
         Ok(Oversize::Discarded)
@@ -154,7 +158,7 @@ fn stream_error(error: PostgresServerError, options: &WalStreamOptions) -> Postg
     if error.is_missing_publication() {
         return publication_too_young_error(options, error.message);
     }
-    PostgresError::server(format!("stream from slot `{}`", options.slot), error)
+    PostgresError::from_server_error(format!("stream from slot `{}`", options.slot), error)
 }
 
 fn publication_too_young_error(options: &WalStreamOptions, detail: String) -> PostgresError {

@@ -26,7 +26,7 @@ use crate::sources::{CaptureReport, LogChannel};
 
 use self::confirm::Confirmations;
 use super::assemble::PgoutputAssembler;
-use super::connection::control::{Walsender, is_endangered};
+use super::connection::control::{Walsender, is_slot_lost_or_at_risk};
 use super::error::PostgresError;
 use super::monitor::lookup::{CatalogLookups, Lookup};
 use super::monitor::{PostgresObservation, StreamState};
@@ -133,7 +133,7 @@ impl WalStream {
     }
 
     /// Warns if there is an event before `end`, which `start: latest` would have skipped.
-    pub(super) fn against_start_until(self, end: Option<Lsn>) -> Self {
+    pub(super) fn with_old_event_warning(self, end: Option<Lsn>) -> Self {
         Self {
             unwanted_before: end,
             ..self
@@ -150,7 +150,7 @@ impl WalStream {
     ) -> Result<WalStreamEnd, PostgresError> {
         let end = loop {
             // A parse error is returned only after the events before it are sent to the relay.
-            let parsed = self.parse(options, log.batches.backlog_bytes());
+            let parsed = self.parse_buffered_frames(options, log.batches.backlog_batch_bytes());
             if let Err(error @ PostgresError::OtherLog { .. }) = parsed {
                 // Free the slot now, because a start with `--accept-gap` reads it again at once.
                 self.link.close().await;
@@ -158,25 +158,25 @@ impl WalStream {
             }
             self.note_progress(log);
             if let Some(revision) = observed.borrow().revision {
-                self.assembler.note_revision(revision);
+                self.assembler.record_publication_revision(revision);
             }
             for renamed in self.assembler.take_renamed_outboxes() {
-                options.report.written_after_rename(&log.view, renamed);
+                options.report.report_write_after_rename(&log.view, renamed);
             }
             if self.reply_due {
                 self.send_status(false).await?;
             }
-            let reached = self.is_announced && options.until.is_some_and(|until| self.assembler.base() >= until);
+            let reached = self.is_announced && options.until.is_some_and(|until| self.assembler.base_lsn() >= until);
             let gathers = match (&parsed, reached) {
-                (Ok(false), false) => self.gathers_until(),
+                (Ok(false), false) => self.batch_deadline(),
                 _ => None,
             };
             if gathers.is_none()
                 && let Some(batch) = self.assembler.take_batch()
             {
-                self.warn_of_unwanted(&batch, options);
-                match self.hand_over(batch, log, &mut observed, options).await? {
-                    WalHandOver::Done => self.progress.moved(),
+                self.warn_of_old_events(&batch, options);
+                match self.send_batch(batch, log, &mut observed, options).await? {
+                    WalHandOver::Done => self.progress.reset_stall_timer(),
                     WalHandOver::Stopped => break WalStreamEnd::Stopped,
                     WalHandOver::GivenUp { batch, error } => {
                         return self.disconnect_until_room(batch, *error, log).await;
@@ -185,8 +185,8 @@ impl WalStream {
                 self.handed = Instant::now();
             }
             let more = parsed?;
-            if let Some(lookup) = self.assembler.lookup().cloned() {
-                match self.look_up(lookup, log, &mut observed).await? {
+            if let Some(lookup) = self.assembler.pending_lookup().cloned() {
+                match self.await_catalog_lookup(lookup, log, &mut observed).await? {
                     ControlFlow::Continue(()) => continue,
                     ControlFlow::Break(end) => break end,
                 }
@@ -206,36 +206,36 @@ impl WalStream {
                 () = log.stop.cancelled() => break WalStreamEnd::Stopped,
                 Ok(()) = log.confirmed.changed() => self.offer_confirmation(log),
                 Ok(()) = observed.changed() => {
-                    leave_if_shutting_down(&observed)?;
-                    self.confirm(log, &observed).await?;
+                    fail_if_shutting_down(&observed)?;
+                    self.confirm_allowed_position(log, &observed).await?;
                     let observed = observed.borrow();
                     // Only a new poll has a new log end. The monitor also signals when it merely allows a confirmation.
                     if mem::replace(&mut self.observed_at, observed.at) != observed.at {
-                        self.progressed |= self.progress.observe(observed.log_end, self.assembler.base());
+                        self.progressed |= self.progress.observe_log_end(observed.log_end, self.assembler.base_lsn());
                     }
                 }
-                _ = self.status_timer.tick() => self.tick(&observed, log, options).await?,
+                _ = self.status_timer.tick() => self.run_periodic_checks(&observed, log, options).await?,
                 () = until(gathers), if gathers.is_some() => {}
-                read = self.link.read(self.discard, self.assembler.lag(), log.batches.backlog_bytes()) => {
+                read = self.link.read(self.discard, self.assembler.lag(), log.batches.backlog_batch_bytes()) => {
                     read?;
-                    self.progressed |= self.is_inside_data();
+                    self.progressed |= self.is_reading_data_frame();
                 }
             }
         };
         // Closing the channel tells the relay that nothing more comes.
         log.batches.close();
-        self.leave(log, &mut observed, options).await?;
+        self.confirm_last_and_close(log, &mut observed, options).await?;
         Ok(end)
     }
 
     /// Waits for the answer to a catalog lookup, and keeps sending status updates to the server meanwhile.
-    async fn look_up(
+    async fn await_catalog_lookup(
         &mut self,
         lookup: Lookup,
         log: &mut LogChannel,
         observed: &mut watch::Receiver<PostgresObservation>,
     ) -> Result<ControlFlow<WalStreamEnd>, PostgresError> {
-        let asking = self.lookups.ask(lookup);
+        let asking = self.lookups.request_lookup(lookup);
         tokio::pin!(asking);
         let long = sleep(LONG_QUESTION);
         tokio::pin!(long);
@@ -245,28 +245,28 @@ impl WalStream {
                 biased; // a stop ends the question, whose message will be read again; then the answer
                 () = log.stop.cancelled() => return Ok(ControlFlow::Break(WalStreamEnd::Stopped)),
                 found = &mut asking => break found?,
-                Ok(()) = observed.changed() => leave_if_shutting_down(observed)?,
+                Ok(()) = observed.changed() => fail_if_shutting_down(observed)?,
                 () = &mut long, if !has_warned => {
                     has_warned = true;
                     tracing::warn!("replication waits for a catalog query: the SQL connection to PostgreSQL is slow, or was \
                          lost and is reconnecting");
                 }
-                _ = self.status_timer.tick() => self.link.send_status(self.assembler.base(), Lsn::ZERO, false).await?,
+                _ = self.status_timer.tick() => self.link.send_status(self.assembler.base_lsn(), Lsn::ZERO, false).await?,
             }
         };
-        self.assembler.answer(found)?;
+        self.assembler.apply_lookup_answer(found)?;
         Ok(ControlFlow::Continue(()))
     }
 
     /// The deadline until which the current batch may fill up; `None` if there is no batch or it must be sent now.
-    fn gathers_until(&self) -> Option<Instant> {
+    fn batch_deadline(&self) -> Option<Instant> {
         let until = self.handed + GATHER;
         let waited = self.assembler.lag() >= BACKLOG_LAG;
         (waited && self.assembler.has_batch() && Instant::now() < until).then_some(until)
     }
 
     /// Sends a batch to the relay. Gives up if the wait for room exceeds the stall timeout or endangers the slot.
-    async fn hand_over(
+    async fn send_batch(
         &mut self,
         batch: LogBatch,
         log: &mut LogChannel,
@@ -279,13 +279,13 @@ impl WalStream {
             tokio::select! {
                 biased; // the stop, then room, which ends the wait; a status is written whole, never cancelled
                 () = log.stop.cancelled() => return Ok(WalHandOver::Stopped),
-                () = log.batches.hand_over(&mut batch) => return Ok(WalHandOver::Done),
+                () = log.batches.send_batch(&mut batch) => return Ok(WalHandOver::Done),
                 Ok(()) = log.confirmed.changed() => self.offer_confirmation(log),
                 Ok(()) = observed.changed() => {
-                    leave_if_shutting_down(observed)?;
-                    self.confirm(log, observed).await?;
+                    fail_if_shutting_down(observed)?;
+                    self.confirm_allowed_position(log, observed).await?;
                     let status = observed.borrow().wal_status.clone();
-                    let endangered = status.filter(|status| is_endangered(status));
+                    let endangered = status.filter(|status| is_slot_lost_or_at_risk(status));
                     // Tolerate a sink that is slow but still moving, because reconnecting makes the server decode much
                     // log again.
                     if let Some(status) = endangered.filter(|_| since.elapsed() >= ENDANGERED_PATIENCE) {
@@ -313,36 +313,36 @@ impl WalStream {
         log: &mut LogChannel,
     ) -> Result<WalStreamEnd, PostgresError> {
         tracing::warn!(error = %error, "database connection closed until there is room in the in-flight window");
-        log.view.waiting(error.to_string());
+        log.view.set_waiting(error.to_string());
         self.link.close().await;
         tokio::select! {
             biased; // a stop ends the wait: the batch will be read again
             () = log.stop.cancelled() => {}
-            () = log.batches.hand_over(&mut batch) => {}
+            () = log.batches.send_batch(&mut batch) => {}
         }
         Err(error)
     }
 
-    async fn tick(
+    async fn run_periodic_checks(
         &mut self,
         observed: &watch::Receiver<PostgresObservation>,
         log: &LogChannel,
         options: &WalStreamOptions,
     ) -> Result<(), PostgresError> {
         self.offer_confirmation(log);
-        self.confirm(log, observed).await?;
+        self.confirm_allowed_position(log, observed).await?;
         self.confirmations.plan_restart(&observed.borrow());
-        let silence = self.link.silence();
-        if silence >= SILENCE * 3 && !observed.borrow().shows_alive(self.link.pid()) {
+        let silence = self.link.time_since_last_read();
+        if silence >= SILENCE * 3 && !observed.borrow().is_walsender_alive(self.link.pid()) {
             return Err(PostgresError::Silent { silence });
         }
-        let stalled = self.progress.stalled();
+        let stalled = self.progress.stall_duration();
         if let Some(stalled) = stalled.filter(|stalled| *stalled >= options.progress_timeout) {
             self.explain_stall(stalled, &observed.borrow(), log)?;
         }
         // Request a keep-alive to learn how far the server has read. The server may stay silent while it has no events
         // for us.
-        let ask = !self.assembler.is_recognised()
+        let ask = !self.assembler.is_log_recognised()
             || silence >= SILENCE
             || stalled.is_some_and(|stalled| stalled >= STATUS_INTERVAL);
         self.send_status(ask).await
@@ -364,7 +364,7 @@ impl WalStream {
             None | Some(Walsender::AtWork) => Ok(()),
             Some(Walsender::HeldBack(reason)) => {
                 self.troubled = true;
-                if log.view.trouble(Some(reason.clone())) {
+                if log.view.set_trouble(Some(reason.clone())) {
                     tracing::warn!(reason, "the server sends no changes although its log advances");
                 }
                 Ok(())
@@ -373,16 +373,16 @@ impl WalStream {
                 let error = PostgresError::NoProgress {
                     stalled,
                     log_end: observed.log_end,
-                    received: self.assembler.base(),
+                    received: self.assembler.base_lsn(),
                     pid: self.link.pid(),
                 };
-                log.view.trouble(Some(error.to_string()));
+                log.view.set_trouble(Some(error.to_string()));
                 Err(error)
             }
         }
     }
 
-    fn warn_of_unwanted(&mut self, batch: &LogBatch, options: &WalStreamOptions) {
+    fn warn_of_old_events(&mut self, batch: &LogBatch, options: &WalStreamOptions) {
         let Some((end, event)) = self.unwanted_before.zip(batch.events.first()) else {
             return;
         };
@@ -398,21 +398,21 @@ impl WalStream {
     }
 
     fn note_progress(&mut self, log: &LogChannel) {
-        if !self.is_announced && self.assembler.is_recognised() {
+        if !self.is_announced && self.assembler.is_log_recognised() {
             self.is_announced = true;
-            log.view.streaming();
+            log.view.record_stream_start();
         }
         if !mem::take(&mut self.progressed) {
             return;
         }
-        self.progress.moved();
-        if mem::take(&mut self.troubled) && log.view.trouble(None) {
+        self.progress.reset_stall_timer();
+        if mem::take(&mut self.troubled) && log.view.set_trouble(None) {
             tracing::info!("replication resumed");
         }
     }
 
     /// Whether the bytes being read belong to a frame that is longer than a keep-alive.
-    fn is_inside_data(&self) -> bool {
+    fn is_reading_data_frame(&self) -> bool {
         let header = frame_header(&self.link.buffer);
         self.discard > 0 || header.is_ok_and(|header| header.is_some_and(|(_, total)| total > KEEP_ALIVE_FRAME))
     }
@@ -421,7 +421,7 @@ impl WalStream {
         self.reply_due = false;
         // The server sends a keep-alive at the end of its log only if we report an earlier position.
         self.link
-            .send_status(self.assembler.received(), Lsn::ZERO, ask_reply)
+            .send_status(self.assembler.received_lsn(), Lsn::ZERO, ask_reply)
             .await
     }
 }
@@ -438,7 +438,7 @@ enum WalHandOver {
     },
 }
 
-fn leave_if_shutting_down(observed: &watch::Receiver<PostgresObservation>) -> Result<(), PostgresError> {
+fn fail_if_shutting_down(observed: &watch::Receiver<PostgresObservation>) -> Result<(), PostgresError> {
     // A fast shutdown waits until we confirm all of the server's log. With a stuck sink that would never happen, so
     // disconnect.
     if observed.borrow().shutting_down {

@@ -34,33 +34,33 @@ impl WalProgress {
     }
 
     /// Restarts the stall timer, because data arrived or a waiting batch was sent to the relay.
-    pub(crate) fn moved(&mut self) {
+    pub(crate) fn reset_stall_timer(&mut self) {
         self.since = Instant::now();
     }
 
     /// Returns whether a keep-alive's LSN shows progress. The first keep-alive is compared with our position `base`,
     /// and each later one with the previous keep-alive.
-    pub(crate) fn keep_alive(&mut self, end: Lsn, base: Lsn) -> bool {
+    pub(crate) fn observe_keep_alive(&mut self, end: Lsn, base: Lsn) -> bool {
         let before = self.last_keep_alive.replace(end);
         let moved = before.map_or(end > base, |before| before != end);
         if moved {
-            self.moved();
+            self.reset_stall_timer();
         }
         moved
     }
 
     /// Records the current end of the server's log. Returns true if the stream has caught up.
-    pub(crate) fn observe(&mut self, log_end: Lsn, base: Lsn) -> bool {
+    pub(crate) fn observe_log_end(&mut self, log_end: Lsn, base: Lsn) -> bool {
         let have = self.last_keep_alive.map_or(base, |end| end.max(base));
         self.behind = log_end.0 > have.0.saturating_add(PAGE_HEADER);
         if !self.behind {
-            self.moved();
+            self.reset_stall_timer();
         }
         !self.behind
     }
 
     /// How long the stream has been behind without progress; `None` if it is not known to be behind.
-    pub(crate) fn stalled(&self) -> Option<Duration> {
+    pub(crate) fn stall_duration(&self) -> Option<Duration> {
         self.behind.then(|| self.since.elapsed())
     }
 }
@@ -75,8 +75,8 @@ mod tests {
 
     async fn a_minute_later(progress: &mut WalProgress, log_end: u64, base: u64) -> Option<Duration> {
         advance(MINUTE).await;
-        progress.observe(Lsn(log_end), Lsn(base));
-        progress.stalled()
+        progress.observe_log_end(Lsn(log_end), Lsn(base));
+        progress.stall_duration()
     }
 
     #[tokio::test(start_paused = true)]
@@ -85,8 +85,8 @@ mod tests {
         assert_eq!(a_minute_later(&mut progress, 1_000, 1_000).await, None);
         // The stall counts from the last time that the whole log had been received.
         assert_eq!(a_minute_later(&mut progress, 9_000, 1_000).await, Some(MINUTE));
-        progress.moved();
-        assert_eq!(progress.stalled(), Some(Duration::ZERO));
+        progress.reset_stall_timer();
+        assert_eq!(progress.stall_duration(), Some(Duration::ZERO));
     }
 
     #[tokio::test(start_paused = true)]
@@ -100,24 +100,24 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_keep_alive_that_repeats_an_lsn_is_not_progress() {
         let mut progress = WalProgress::new();
-        progress.observe(Lsn(9_000), Lsn(1_000));
+        progress.observe_log_end(Lsn(9_000), Lsn(1_000));
         for _ in 0..3 {
             advance(MINUTE).await;
             // This keep-alive only repeats the start position, or a position that was sent before.
-            assert!(!progress.keep_alive(Lsn(900), Lsn(1_000)));
+            assert!(!progress.observe_keep_alive(Lsn(900), Lsn(1_000)));
         }
-        assert_eq!(progress.stalled(), Some(3 * MINUTE));
+        assert_eq!(progress.stall_duration(), Some(3 * MINUTE));
     }
 
     #[tokio::test(start_paused = true)]
     async fn advancing_keep_alives_are_progress_even_below_the_start_position() {
         let mut progress = WalProgress::new();
-        progress.observe(Lsn(9_000), Lsn(1_000));
-        progress.keep_alive(Lsn(100), Lsn(1_000));
+        progress.observe_log_end(Lsn(9_000), Lsn(1_000));
+        progress.observe_keep_alive(Lsn(100), Lsn(1_000));
         for end in [200, 300, 2_000] {
             advance(MINUTE).await;
-            assert!(progress.keep_alive(Lsn(end), Lsn(1_000)));
-            assert_eq!(progress.stalled(), Some(Duration::ZERO));
+            assert!(progress.observe_keep_alive(Lsn(end), Lsn(1_000)));
+            assert_eq!(progress.stall_duration(), Some(Duration::ZERO));
         }
     }
 }

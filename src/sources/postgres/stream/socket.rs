@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 
 use crate::clients::postgres::PostgresClientError;
-use crate::clients::postgres::backend::{Backend, reading};
+use crate::clients::postgres::backend::{Backend, read_failed_error};
 use crate::clients::transport::Transport;
 use crate::model::position::Lsn;
 use crate::sources::postgres::error::PostgresError;
@@ -69,7 +69,7 @@ impl StreamLink {
     }
 
     /// The time since the last bytes arrived from the server.
-    pub(crate) fn silence(&self) -> Duration {
+    pub(crate) fn time_since_last_read(&self) -> Duration {
         self.heard.elapsed()
     }
 
@@ -79,7 +79,7 @@ impl StreamLink {
     pub(crate) async fn read(&mut self, discard: u64, lag: Duration, busy_chunk: usize) -> Result<(), PostgresError> {
         let busy = self.last_read >= BACKLOG_READ || lag >= BACKLOG_LAG;
         if busy && !self.filled {
-            self.transport.gather().await.map_err(reading)?;
+            self.transport.pause_to_batch_reads().await.map_err(read_failed_error)?;
         }
         let buffer = &mut self.buffer;
         let missing = match frame_header(buffer) {
@@ -96,7 +96,7 @@ impl StreamLink {
         self.last_read = match self.transport.read_buf(buffer).await {
             Ok(0) => return Err(PostgresError::Client(PostgresClientError::Closed)),
             Ok(read) => read,
-            Err(source) => return Err(reading(source).into()),
+            Err(source) => return Err(read_failed_error(source).into()),
         };
         self.filled = buffer.len() == buffer.capacity();
         self.heard = Instant::now();

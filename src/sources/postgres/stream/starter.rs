@@ -15,11 +15,11 @@ use crate::model::position::Lsn;
 use crate::sources::ownership::Badge;
 use crate::sources::postgres::connection::client::ReplicationClient;
 use crate::sources::postgres::connection::control::{quote_identifier, quote_literal};
-use crate::sources::postgres::connection::server_choice::identify;
+use crate::sources::postgres::connection::server_choice::identify_system;
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::pgoutput::bytea;
 use crate::sources::postgres::pgoutput::encoding::Encoding;
-use crate::sources::postgres::start::ownership::show_badge;
+use crate::sources::postgres::start::ownership::take_badge_locks;
 use crate::sources::postgres::start::setup::ClusterFacts;
 
 /// The time limit for the server's answer to START_REPLICATION. The server answers before it reads any log.
@@ -43,14 +43,18 @@ impl Starter {
     /// Opens another replication connection. Returns `None` if the address now leads to another server or timeline.
     pub(crate) async fn connect(&self) -> Result<Option<ReplicationClient>, PostgresError> {
         let mut client = ReplicationClient::connect(&self.config.dsn, &self.endpoint, &self.tls).await?;
-        let found = identify(&mut client).await?;
+        let found = identify_system(&mut client).await?;
         let is_same =
             (found.system_identifier, found.timeline) == (self.server.system_identifier, self.server.timeline);
         Ok(is_same.then_some(client))
     }
 
     /// Closes a stream, and waits until the server has freed its slot. A pooler closes our connection before that.
-    pub(crate) async fn release(&self, link: StreamLink, client: &mut ReplicationClient) -> Result<(), PostgresError> {
+    pub(crate) async fn release_slot(
+        &self,
+        link: StreamLink,
+        client: &mut ReplicationClient,
+    ) -> Result<(), PostgresError> {
         let holds_slot = format!(
             "SELECT 1 FROM pg_catalog.pg_replication_slots WHERE active_pid = {}",
             link.pid()
@@ -70,7 +74,7 @@ impl Starter {
 
     /// Starts a stream at `from`, or at the slot's position for [`Lsn::ZERO`]. The confirmation `confirm` is sent
     /// together with the command.
-    pub(crate) async fn start(
+    pub(crate) async fn start_stream(
         &self,
         mut client: ReplicationClient,
         from: Lsn,
@@ -88,11 +92,11 @@ impl Starter {
         );
         let starting = async {
             if let Some(badge) = &self.badge {
-                show_badge(&mut client, badge).await?;
+                take_badge_locks(&mut client, badge).await?;
             }
             let command = match self.encoding {
                 Encoding::Utf8 => command.into_bytes(),
-                _ => switch_conversion_off(&mut client, &command).await?,
+                _ => disable_encoding_conversion(&mut client, &command).await?,
             };
             client.start_replication(&command, &status).await
         };
@@ -104,7 +108,7 @@ impl Starter {
 }
 
 /// Makes the server send text as it is stored: see [`crate::sources::postgres::pgoutput::encoding`]. Returns the command in the database's encoding.
-async fn switch_conversion_off(client: &mut ReplicationClient, command: &str) -> Result<Vec<u8>, PostgresError> {
+async fn disable_encoding_conversion(client: &mut ReplicationClient, command: &str) -> Result<Vec<u8>, PostgresError> {
     let rows = client
         .query(&format!(
             "SELECT convert_to({}, getdatabaseencoding())",

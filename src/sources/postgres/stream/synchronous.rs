@@ -19,9 +19,9 @@ const RESTART_WAIT: Duration = Duration::from_secs(60);
 const MIN_WAIT: Duration = Duration::from_secs(5);
 
 /// Returns a warning with the remedy if `synchronous_standby_names` matches our connection.
-pub(crate) async fn warning(control: &Control, dsn: &PostgresDsn) -> Result<Option<String>, PostgresError> {
-    let setting = control.setting("synchronous_standby_names").await?;
-    Ok(matches(&setting, application_name(dsn)).then(|| {
+pub(crate) async fn check_standby_names(control: &Control, dsn: &PostgresDsn) -> Result<Option<String>, PostgresError> {
+    let setting = control.query_setting("synchronous_standby_names").await?;
+    Ok(standby_names_may_match(&setting, application_name(dsn)).then(|| {
         format!(
             "synchronous_standby_names = '{setting}' also matches tailpost. No commit waits for tailpost, but \
              tailpost can then confirm its position only by reconnecting, about once a minute, so the server keeps \
@@ -33,7 +33,7 @@ pub(crate) async fn warning(control: &Control, dsn: &PostgresDsn) -> Result<Opti
 
 /// Whether `synchronous_standby_names` may match our name. Like the server, this ignores case even in quoted names. A
 /// false match is harmless.
-fn matches(setting: &str, application_name: &str) -> bool {
+fn standby_names_may_match(setting: &str, application_name: &str) -> bool {
     let is_plain = |character: char| character.is_ascii_alphanumeric() || matches!(character, '_' | '$' | '-');
     // The server cuts a long name and replaces unusual characters, so only the name's first word is compared.
     let word = application_name
@@ -73,12 +73,12 @@ mod tests {
     #[test]
     fn synchronous_standby_names_matches_a_wildcard_or_our_application_name() {
         for setting in ["*", "ANY 1 (*)", "FIRST 2 (a, \"*\")", "a,TailPost", "1 (\"tailpost\")"] {
-            assert!(matches(setting, "tailpost"), "{setting}");
+            assert!(standby_names_may_match(setting, "tailpost"), "{setting}");
         }
         for setting in ["", "ANY 1 (a, b)", "tailpost2", "\"tailpost-db-1\""] {
-            assert!(!matches(setting, "tailpost"), "{setting}");
+            assert!(!standby_names_may_match(setting, "tailpost"), "{setting}");
         }
-        assert!(matches("\"my relay\"", "my relay"));
+        assert!(standby_names_may_match("\"my relay\"", "my relay"));
     }
 
     #[test]

@@ -58,7 +58,7 @@ fn start(room: usize) -> Peer {
         landmark: None,
         read_by: None,
     };
-    let selector = Selector::of(vec![PrefixPattern::parse("outbox").unwrap()], vec![], vec![]);
+    let selector = Selector::from_patterns(vec![PrefixPattern::parse("outbox").unwrap()], vec![], vec![]);
     let started = Backend {
         transport: Transport::Tcp(client),
         buffer: BytesMut::new(),
@@ -69,7 +69,7 @@ fn start(room: usize) -> Peer {
     let (confirmed_sender, confirmed) = watch::channel(None);
     let (observed, observed_receiver) = watch::channel(PostgresObservation::default());
     let stop = CancellationToken::new();
-    let status = PipelineStatus::named("p", "k", None, Default::default(), Default::default());
+    let status = PipelineStatus::with_single_sink("p", "k", None, Default::default(), Default::default());
     let mut log = LogChannel {
         batches: BatchSender::new(sender, None),
         confirmed,
@@ -441,7 +441,7 @@ impl Peer {
     }
 
     fn ready(&self) -> Result<(), String> {
-        self.status.enter(State::Streaming);
+        self.status.enter_state(State::Streaming);
         self.status.snapshot().ready
     }
 }

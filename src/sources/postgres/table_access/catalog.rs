@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::config;
 use crate::model::event::Selection;
 use crate::model::row::{Column, ColumnKind, NameCase, Table};
-use crate::sources::postgres::connection::control::{Control, column, first, quote_identifier};
+use crate::sources::postgres::connection::control::{Control, column_value, first_cell, quote_identifier};
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::pgoutput::relation::built_in_kind;
 use crate::sources::postgres::publication::adoption::copy;
@@ -31,20 +31,20 @@ SELECT a.attname::text FROM pg_index i, unnest((i.indkey::int2[])[0:i.indnkeyatt
 WHERE i.indrelid = $1 AND i.indisprimary AND a.attrelid = i.indrelid AND a.attnum = k.number ORDER BY k.place";
 
 /// Lists the selected tables. A partitioned table stands for its partitions.
-pub(super) async fn tables(
+pub(super) async fn list_selected_tables(
     control: &Control,
     config: &config::Postgres,
     database: &str,
 ) -> Result<Vec<TableDescription>, PostgresError> {
-    let selector = Selector::of_postgres(config);
+    let selector = Selector::for_postgres(config);
     let matched = MatchedRelations::read(control, &selector).await?.tables;
     let published = Published::read(control, &config.publication).await?;
     let mut tables = Vec::new();
     for facts in matched.iter().filter(|facts| facts.unlogged.is_none()) {
         let mut ancestors = facts.ancestors.iter();
-        let is_child = ancestors.any(|parent| selector.table(&parent.schema, &parent.name).is_some());
+        let is_child = ancestors.any(|parent| selector.table_selection(&parent.schema, &parent.name).is_some());
         let Some(selection) = selector
-            .table(&facts.name.schema, &facts.name.name)
+            .table_selection(&facts.name.schema, &facts.name.name)
             .filter(|_| !is_child)
         else {
             continue;
@@ -54,7 +54,7 @@ pub(super) async fn tables(
             parent: facts,
             children: children.collect(),
         };
-        tables.push(describe(control, database, &family, selection, &published).await?);
+        tables.push(describe_table(control, database, &family, selection, &published).await?);
     }
     Ok(tables)
 }
@@ -66,11 +66,11 @@ struct Family<'a> {
 }
 
 impl Family<'_> {
-    fn obstacle(&self, published: &PublishedTables) -> Option<&'static str> {
+    fn unreadable_reason(&self, published: &PublishedTables) -> Option<&'static str> {
         let is_limited = |child: &&TableFacts| {
             published.get(&child.name).is_some_and(|published| {
                 let mut columns = child.columns.iter().filter(|name| !child.generated.contains(name));
-                published.row_filter.is_some() || columns.any(|name| published.leaves_out(name))
+                published.row_filter.is_some() || columns.any(|name| published.omits_column(name))
             })
         };
         if !self.parent.partitioned && !self.children.is_empty() {
@@ -86,7 +86,7 @@ impl Family<'_> {
     }
 }
 
-async fn describe(
+async fn describe_table(
     control: &Control,
     database: &str,
     family: &Family<'_>,
@@ -96,10 +96,10 @@ async fn describe(
     const ACTION: &str = "read a table's primary key";
     let TableFacts { oid, name, .. } = family.parent;
     let own = published.get(name);
-    let (mut columns, serial) = copy::columns(control, *oid).await?;
-    let traits = control.rows(ACTION, TRAITS, &[oid, &serial]).await?;
-    let is_in_blocks = traits.first().map_or(Ok(false), |row| column(row, 1, ACTION))?;
-    columns.retain(|column| !own.is_some_and(|own| own.leaves_out(&column.name)));
+    let (mut columns, serial) = copy::query_columns(control, *oid).await?;
+    let traits = control.query_rows(ACTION, TRAITS, &[oid, &serial]).await?;
+    let is_in_blocks = traits.first().map_or(Ok(false), |row| column_value(row, 1, ACTION))?;
+    columns.retain(|column| !own.is_some_and(|own| own.omits_column(&column.name)));
     let mut table = Table {
         database: database.to_owned(),
         schema: name.schema.clone(),
@@ -115,10 +115,10 @@ async fn describe(
             })
             .collect(),
     };
-    let mut obstacle = family.obstacle(published);
+    let mut obstacle = family.unreadable_reason(published);
     let mut key = Vec::new();
-    for row in control.rows(ACTION, PRIMARY_KEY, &[oid]).await? {
-        match table.column_index(column(&row, 0, ACTION)?) {
+    for row in control.query_rows(ACTION, PRIMARY_KEY, &[oid]).await? {
+        match table.column_index(column_value(&row, 0, ACTION)?) {
             Some(at) => key.push(at),
             None => {
                 obstacle = Some("the log lacks a column of its primary key. Remedy: add that column to the publication")
@@ -156,7 +156,7 @@ async fn describe(
         key_index: None,
         // The catalog lists all columns, so a query for a forbidden one fails.
         hides_columns: false,
-        hides_rows: first(&traits, ACTION)?,
+        hides_rows: first_cell(&traits, ACTION)?,
         published: own.and_then(|own| own.row_filter.clone()),
         obstacle: obstacle.map(str::to_owned),
     })

@@ -12,13 +12,13 @@ use tokio::time::sleep;
 use tokio_postgres::error::SqlState;
 
 use super::connection::client::TEXT_SETTINGS;
-use super::connection::control::{Control, first, lsn};
+use super::connection::control::{Control, first_cell, parse_lsn};
 use super::connection::server_choice::{ReachedServer, ServerChoice};
 use super::error::PostgresError;
 use super::publication::Survey;
 use super::stream::starter::Starter;
 use crate::clients::postgres::PostgresClientError;
-use crate::clients::postgres::login::{SettingScope, no_timeouts};
+use crate::clients::postgres::login::{SettingScope, disable_timeouts_sql};
 use crate::config;
 use crate::sources::SourceError;
 use crate::sources::select::Selector;
@@ -53,7 +53,7 @@ pub(in crate::sources) struct PostgresTables {
 impl PostgresTables {
     pub(in crate::sources) async fn connect(config: &config::Postgres) -> Result<Self, PostgresError> {
         let config = Arc::new(config.clone());
-        let (reached, _) = ServerChoice::new(&config)?.next().await?;
+        let (reached, _) = ServerChoice::new(&config)?.connect_to_next().await?;
         let ReachedServer {
             starter,
             control,
@@ -80,49 +80,49 @@ impl PostgresTables {
         const ACTION: &str = "list the subscribed tables";
         let sql = "SELECT ARRAY(SELECT n.nspname || '.' || c.relname FROM pg_subscription_rel s \
                    JOIN pg_class c ON c.oid = s.srrelid JOIN pg_namespace n ON n.oid = c.relnamespace)";
-        let names: Vec<String> = first(&self.control.rows(ACTION, sql, &[]).await?, ACTION)?;
+        let names: Vec<String> = first_cell(&self.control.query_rows(ACTION, sql, &[]).await?, ACTION)?;
         Ok(names
             .iter()
             .any(|name| tables.iter().any(|table| table.is_logged_as(name))))
     }
 
-    pub(in crate::sources) async fn cascading_key(
+    pub(in crate::sources) async fn find_cascading_key(
         &self,
         table: &TableDescription,
     ) -> Result<Option<String>, PostgresError> {
         const ACTION: &str = "list the foreign keys that refer to an outbox";
         let sql = "SELECT min(conrelid::regclass || '.' || conname) FROM pg_constraint WHERE confdeltype IN ('c', 'n', 'd') \
                    AND (confrelid = $1::text::regclass OR confrelid IN (SELECT relid FROM pg_partition_tree($1::text::regclass)))";
-        first(&self.control.rows(ACTION, sql, &[&table.quoted]).await?, ACTION)
+        first_cell(&self.control.query_rows(ACTION, sql, &[&table.quoted]).await?, ACTION)
     }
 
-    pub(in crate::sources) async fn tables(&self) -> Result<Vec<TableDescription>, PostgresError> {
-        catalog::tables(&self.control, &self.starter.config, &self.database).await
+    pub(in crate::sources) async fn list_tables(&self) -> Result<Vec<TableDescription>, PostgresError> {
+        catalog::list_selected_tables(&self.control, &self.starter.config, &self.database).await
     }
 
     /// Begins a transaction in which values have the same text as in the log.
-    async fn begin(&self, mode: &str) -> Result<(), PostgresError> {
+    async fn begin_transaction(&self, mode: &str) -> Result<(), PostgresError> {
         // A policy would hide rows silently. With `row_security` off, the query fails instead. To compile a
         // long list of keys takes longer than to run it.
         let settings = TEXT_SETTINGS.iter().chain(&[("row_security", "off"), ("jit", "off")]);
         let settings: String = settings
             .map(|(name, value)| format!("SET LOCAL {name} = '{value}'; "))
             .collect();
-        let timeouts = no_timeouts(SettingScope::Transaction);
+        let timeouts = disable_timeouts_sql(SettingScope::Transaction);
         self.control
             .execute(READ, &format!("BEGIN {mode}; {settings}{timeouts}; {FIND_OPERATORS}"))
             .await
     }
 
-    pub(in crate::sources) async fn copied_tables(&self) -> Result<Vec<String>, PostgresError> {
-        let selector = Selector::of_postgres(&self.starter.config);
+    pub(in crate::sources) async fn list_tables_awaiting_copy(&self) -> Result<Vec<String>, PostgresError> {
+        let selector = Selector::for_postgres(&self.starter.config);
         Ok(Survey::read(&self.control, &self.starter.config, &selector)
             .await?
-            .awaiting_copy())
+            .tables_awaiting_copy())
     }
 
-    async fn shape(&self, table: &TableDescription) -> Result<String, PostgresError> {
-        first(&self.control.rows(READ, SHAPE, &[&table.quoted]).await?, READ)
+    async fn query_table_shape(&self, table: &TableDescription) -> Result<String, PostgresError> {
+        first_cell(&self.control.query_rows(READ, SHAPE, &[&table.quoted]).await?, READ)
     }
 
     pub(in crate::sources) async fn begin_snapshot(
@@ -130,9 +130,11 @@ impl PostgresTables {
         tables: &[&TableDescription],
     ) -> Result<(), PostgresError> {
         for table in tables {
-            self.shapes.insert(Arc::clone(&table.name), self.shape(table).await?);
+            self.shapes
+                .insert(Arc::clone(&table.name), self.query_table_shape(table).await?);
         }
-        self.begin("ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
+        self.begin_transaction("ISOLATION LEVEL REPEATABLE READ READ ONLY")
+            .await?;
         self.is_in_snapshot = true;
         self.control.execute(READ, "SAVEPOINT unlocked").await
     }
@@ -145,18 +147,18 @@ impl PostgresTables {
         }
         let own = self
             .control
-            .rows(ACTION, "SELECT pg_current_xact_id()::text", &[])
+            .query_rows(ACTION, "SELECT pg_current_xact_id()::text", &[])
             .await?;
-        let own: String = first(&own, ACTION)?;
+        let own: String = first_cell(&own, ACTION)?;
         let are_over = "SELECT pg_snapshot_xmin(pg_current_snapshot()) >= $1::text::xid8";
-        while !first::<bool>(&self.control.rows(ACTION, are_over, &[&own]).await?, ACTION)? {
+        while !first_cell::<bool>(&self.control.query_rows(ACTION, are_over, &[&own]).await?, ACTION)? {
             sleep(COMMIT_POLL).await;
         }
         Ok(())
     }
 
-    pub(in crate::sources) async fn release(&self, table: &TableDescription) -> Result<(), SourceError> {
-        let is_same = self.shapes.get(&table.name) == Some(&self.shape(table).await?);
+    pub(in crate::sources) async fn release_table_locks(&self, table: &TableDescription) -> Result<(), SourceError> {
+        let is_same = self.shapes.get(&table.name) == Some(&self.query_table_shape(table).await?);
         self.control.execute(READ, "ROLLBACK TO unlocked").await?;
         let table = table.name.to_string();
         match is_same {
@@ -165,20 +167,26 @@ impl PostgresTables {
         }
     }
 
-    pub(in crate::sources) async fn log_end(&self) -> Result<LogEnd, PostgresError> {
+    pub(in crate::sources) async fn query_log_end(&self) -> Result<LogEnd, PostgresError> {
         const ACTION: &str = "read the end position of the server's log";
         // An asynchronous commit is visible before it is flushed, so the flushed end would be too early. The commit of
         // this statement's own transaction makes the server flush and send the log past the answer.
         let end = "SELECT pg_current_wal_insert_lsn()::text, pg_current_xact_id()::text";
         let end = match (self.is_standby, self.is_in_snapshot) {
-            (true, _) => self.control.log_end().await?,
-            (false, false) => lsn(first(&self.control.rows(ACTION, end, &[]).await?, ACTION)?, ACTION)?,
+            (true, _) => self.control.query_log_end().await?,
+            (false, false) => parse_lsn(
+                first_cell(&self.control.query_rows(ACTION, end, &[]).await?, ACTION)?,
+                ACTION,
+            )?,
             (false, true) => {
                 let Starter {
                     config, endpoint, tls, ..
                 } = &self.starter;
                 let outside = Control::connect(&config.dsn, endpoint, tls).await?;
-                lsn(first(&outside.rows(ACTION, end, &[]).await?, ACTION)?, ACTION)?
+                parse_lsn(
+                    first_cell(&outside.query_rows(ACTION, end, &[]).await?, ACTION)?,
+                    ACTION,
+                )?
             }
         };
         Ok(LogEnd::Wal {
@@ -188,28 +196,28 @@ impl PostgresTables {
         })
     }
 
-    pub(in crate::sources) async fn each_row(
+    pub(in crate::sources) async fn for_each_row(
         &self,
         statement: &str,
         take: &mut (dyn FnMut(Cells) + Send),
     ) -> Result<(), PostgresError> {
         if self.is_in_snapshot {
-            return self.control.each_row(READ, statement, take).await.map(drop);
+            return self.control.for_each_row(READ, statement, take).await.map(drop);
         }
-        self.begin("READ ONLY").await?;
-        let read = self.control.each_row(READ, statement, take).await;
+        self.begin_transaction("READ ONLY").await?;
+        let read = self.control.for_each_row(READ, statement, take).await;
         self.control.execute(READ, "ROLLBACK").await?;
         read.map(drop)
     }
 
-    pub(in crate::sources) async fn delete(&self, statement: &str) -> Result<Deletion, PostgresError> {
+    pub(in crate::sources) async fn delete_rows(&self, statement: &str) -> Result<Deletion, PostgresError> {
         const ACTION: &str = "delete delivered rows";
-        self.begin("ISOLATION LEVEL READ COMMITTED").await?;
+        self.begin_transaction("ISOLATION LEVEL READ COMMITTED").await?;
         // The lock timeout is below the default `deadlock_timeout`, so no deadlock ends a statement of the application.
         let statements = format!(
             "SET LOCAL lock_timeout = '100ms'; SET LOCAL synchronous_commit = local; SET CONSTRAINTS ALL IMMEDIATE; {statement}"
         );
-        let deleted = self.control.each_row(ACTION, &statements, &mut drop).await;
+        let deleted = self.control.for_each_row(ACTION, &statements, &mut drop).await;
         // After an error, COMMIT rolls back.
         self.control.execute(ACTION, "COMMIT").await?;
         let code = match &deleted {

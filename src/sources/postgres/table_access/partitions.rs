@@ -5,7 +5,7 @@ use jiff::{SignedDuration, Timestamp};
 use super::PostgresTables;
 use crate::model::row::ColumnKind;
 use crate::sources::SourceError;
-use crate::sources::postgres::connection::control::{column, first, quote_literal};
+use crate::sources::postgres::connection::control::{column_value, first_cell, quote_literal};
 use crate::sources::postgres::connection::pooler;
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::pgoutput::relation::RelationName;
@@ -79,29 +79,29 @@ fn detach_comment_prefix(table: &TableDescription) -> String {
 impl PostgresTables {
     /// The partitions that end before `until`, and those that were detached and not dropped. `None` if the table is not
     /// partitioned.
-    pub(in crate::sources) async fn old_partitions(
+    pub(in crate::sources) async fn list_old_partitions(
         &self,
         table: &TableDescription,
         time: Option<&TimeColumn>,
         until: Timestamp,
     ) -> Result<Option<Vec<OldPartition>>, SourceError> {
-        let Some((key_type, time)) = self.key_type(table, time).await?.zip(time) else {
+        let Some((key_type, time)) = self.query_partition_key_type(table, time).await?.zip(time) else {
             return Ok(None);
         };
-        if table.kind(time.at) == ColumnKind::Integer && time.form.unit.is_none() {
+        if table.column_kind(time.at) == ColumnKind::Integer && time.form.unit.is_none() {
             return Err(TableError::NoUnit {
                 table: table.name.to_string(),
             }
             .into());
         }
-        let now_us = first(&self.control.rows(ACTION, EARLIEST_NOW, &[]).await?, ACTION)?;
+        let now_us = first_cell(&self.control.query_rows(ACTION, EARLIEST_NOW, &[]).await?, ACTION)?;
         let until = until.min(Timestamp::from_microsecond(now_us).unwrap_or(until));
         let until = if table.lacks_zone(time) {
             until - WESTMOST
         } else {
             until
         };
-        let is_old = TimeRange { since: None, until }.condition("ends", table.kind(time.at), &time.form);
+        let is_old = TimeRange { since: None, until }.sql_condition("ends", table.column_kind(time.at), &time.form);
         let (parent, mark) = (
             quote_literal(&table.quoted),
             quote_literal(&detach_comment_prefix(table)),
@@ -120,7 +120,7 @@ impl PostgresTables {
              JOIN pg_namespace n ON n.oid = c.relnamespace ORDER BY 3 DESC, 1, 2"
         );
         let mut partitions = Vec::new();
-        self.each_row(&statement, &mut |cells| {
+        self.for_each_row(&statement, &mut |cells| {
             let mut texts = cells
                 .iter()
                 .flatten()
@@ -141,32 +141,38 @@ impl PostgresTables {
     }
 
     /// The ids of the open transactions that may have begun at any time.
-    pub(in crate::sources) async fn hidden_transactions(&self) -> Result<Vec<String>, PostgresError> {
-        first(&self.control.rows(ACTION, HIDDEN_TRANSACTIONS, &[]).await?, ACTION)
+    pub(in crate::sources) async fn list_hidden_transactions(&self) -> Result<Vec<String>, PostgresError> {
+        first_cell(
+            &self.control.query_rows(ACTION, HIDDEN_TRANSACTIONS, &[]).await?,
+            ACTION,
+        )
     }
 
     /// The type of the partition key; `None` if the table is not partitioned. Fails if no partition may be dropped.
-    async fn key_type(
+    async fn query_partition_key_type(
         &self,
         table: &TableDescription,
         time: Option<&TimeColumn>,
     ) -> Result<Option<String>, SourceError> {
         let name = &time.map(|time| &table.table.columns[time.at].name);
-        let rows = self.control.rows(ACTION, PARTITIONING, &[&table.quoted, name]).await?;
+        let rows = self
+            .control
+            .query_rows(ACTION, PARTITIONING, &[&table.quoted, name])
+            .await?;
         let Some(row) = rows.first() else { return Ok(None) };
-        let selector = Selector::of_postgres(&self.starter.config);
+        let selector = Selector::for_postgres(&self.starter.config);
         let is_selected = |partition: &&String| {
             let name = partition.split_once('.');
-            name.is_some_and(|(schema, name)| selector.table(schema, name).is_some())
+            name.is_some_and(|(schema, name)| selector.table_selection(schema, name).is_some())
         };
-        let reason = if !first::<bool>(&rows, ACTION)? {
+        let reason = if !first_cell::<bool>(&rows, ACTION)? {
             "it is not partitioned by the range of its time column. Remedy: if its partition key is a time, name it in \
              `cleanup.column`, and otherwise remove `drop_partitions`"
                 .to_owned()
-        } else if column(row, 1, ACTION)? {
+        } else if column_value(row, 1, ACTION)? {
             "it has a default partition, so writers would have to wait for a detach. Remedy: remove `drop_partitions`"
                 .to_owned()
-        } else if !column::<bool>(row, 2, ACTION)? {
+        } else if !column_value::<bool>(row, 2, ACTION)? {
             "the DSN's role does not own it and all its partitions. Remedy: grant the owner's role to it, or remove \
              `drop_partitions`"
                 .to_owned()
@@ -178,14 +184,14 @@ impl PostgresTables {
                  select only the parent"
             )
         } else {
-            return Ok(Some(column(row, 3, ACTION)?));
+            return Ok(Some(column_value(row, 3, ACTION)?));
         };
         let table = table.name.to_string();
         Err(TableError::Partitions { table, reason }.into())
     }
 
     /// Takes a partition out of its table. This waits for open transactions, and no writer of the table waits for it.
-    pub(in crate::sources) async fn detach(
+    pub(in crate::sources) async fn detach_partition(
         &self,
         table: &TableDescription,
         partition: &mut OldPartition,
@@ -197,10 +203,10 @@ impl PostgresTables {
         }
         // With a foreign key, the server also locks the other table, whose writers would wait behind this statement.
         let sql = "SELECT EXISTS (SELECT FROM pg_constraint WHERE contype = 'f' AND $1::text::regclass IN (conrelid, confrelid))";
-        let has_foreign_key = first(&control.rows(ACTION, sql, &[&name]).await?, ACTION)?;
+        let has_foreign_key = first_cell(&control.query_rows(ACTION, sql, &[&name]).await?, ACTION)?;
         let patience = if has_foreign_key { "100ms" } else { "10s" };
         let sql = "SELECT quote_nullable(obj_description($1::text::regclass, 'pg_class'))";
-        let own_comment: String = first(&control.rows(ACTION, sql, &[&name]).await?, ACTION)?;
+        let own_comment: String = first_cell(&control.query_rows(ACTION, sql, &[&name]).await?, ACTION)?;
         let prepare = format!(
             "SET lock_timeout = '{patience}'; COMMENT ON TABLE {name} IS {}",
             quote_literal(&(detach_comment_prefix(table) + &partition.name()))
@@ -218,7 +224,7 @@ impl PostgresTables {
             .await;
         let sql =
             "SELECT EXISTS (SELECT FROM pg_inherits WHERE inhrelid = $1::text::regclass AND NOT inhdetachpending)";
-        if detached.is_err() && first(&control.rows(ACTION, sql, &[&name]).await?, ACTION)? {
+        if detached.is_err() && first_cell(&control.query_rows(ACTION, sql, &[&name]).await?, ACTION)? {
             // With the mark, the partition would be dropped after an operator has detached it.
             partition.attachment = Attachment::Attached;
             control
@@ -230,9 +236,12 @@ impl PostgresTables {
     }
 
     /// A text that changes if a row of the partition is inserted, updated or deleted.
-    pub(in crate::sources) async fn digest(&self, partition: &OldPartition) -> Result<String, PostgresError> {
+    pub(in crate::sources) async fn query_partition_digest(
+        &self,
+        partition: &OldPartition,
+    ) -> Result<String, PostgresError> {
         let mut cell = None;
-        self.each_row(&partition.digest_query(), &mut |mut cells| cell = cells.pop().flatten())
+        self.for_each_row(&partition.digest_query(), &mut |mut cells| cell = cells.pop().flatten())
             .await?;
         Ok(String::from_utf8_lossy(&cell.unwrap_or_default()).into_owned())
     }
@@ -252,12 +261,12 @@ impl PostgresTables {
              DROP TABLE {name}; END",
             quote_literal(&name)
         );
-        self.begin("ISOLATION LEVEL READ COMMITTED").await?;
+        self.begin_transaction("ISOLATION LEVEL READ COMMITTED").await?;
         let (action, statements) = (
             "drop a detached partition",
             format!("SET LOCAL lock_timeout = '100ms'; DO {}", quote_literal(&block)),
         );
-        let dropped = self.control.each_row(action, &statements, &mut drop).await;
+        let dropped = self.control.for_each_row(action, &statements, &mut drop).await;
         // After an error, COMMIT rolls back.
         self.control.execute(action, "COMMIT").await?;
         dropped.map(drop)

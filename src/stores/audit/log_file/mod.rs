@@ -9,10 +9,12 @@ use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 
 use super::chain::{CONTINUES, ChainLink, Head};
-use super::entry::write_text;
-use super::files::{beside, folder_of, full_files, is_at, numbered, read_line, sync_folder};
+use super::entry::write_json_string;
+use super::files::{
+    is_file_at_path, list_rotated_files, parent_folder, path_with_suffix, read_line, rotated_file_path, sync_folder,
+};
 use crate::model::time::calendar::rfc3339;
-use crate::stores::line_end::{line_end_before, whole_lines};
+use crate::stores::line_end::{complete_lines_len, line_end_before};
 
 /// Why the audit log cannot be written. The operation is retried after each of these errors.
 #[derive(Debug, thiserror::Error)]
@@ -87,7 +89,7 @@ impl AuditLog {
     ///
     /// # Errors
     /// Fails like [`AuditLog::open`].
-    pub(super) fn head(&mut self) -> Result<Head, AuditLogError> {
+    pub(super) fn read_chain_head(&mut self) -> Result<Head, AuditLogError> {
         self.ensure_open().map(|open| open.head)
     }
 
@@ -119,7 +121,7 @@ impl AuditLog {
             for entry in &entries[*done..] {
                 let start = lines.len();
                 write(&mut lines, entry);
-                head.seal(&mut lines, start);
+                head.seal_line(&mut lines, start);
                 count += 1;
                 if lines.len() as u64 >= room {
                     break;
@@ -137,7 +139,7 @@ impl AuditLog {
     ///
     /// # Errors
     /// Fails like [`AuditLog::open`].
-    pub(super) fn lines_after(&mut self, seq: u64) -> Result<Vec<Vec<u8>>, AuditLogError> {
+    pub(super) fn read_lines_after(&mut self, seq: u64) -> Result<Vec<Vec<u8>>, AuditLogError> {
         self.open()?;
         let path = self.settings.path.clone();
         let failed = |source| AuditLogError::Open {
@@ -145,14 +147,17 @@ impl AuditLog {
             source,
         };
         let mut lines = Vec::new();
-        let full = full_files(&path).map_err(failed)?.into_iter().map(|(_, file)| file);
+        let full = list_rotated_files(&path)
+            .map_err(failed)?
+            .into_iter()
+            .map(|(_, file)| file);
         for file in full.chain([path.clone()]).rev() {
             let mut file = File::open(file).map_err(failed)?;
-            let mut end = whole_lines(&mut file).map_err(failed)?;
+            let mut end = complete_lines_len(&mut file).map_err(failed)?;
             while end > 0 {
                 let begin = line_end_before(&mut file, end - 1).map_err(failed)?;
                 let line = read_line(&mut file, begin, end - 1).map_err(failed)?;
-                if ChainLink::read(&line).is_none_or(|link| link.head.seq <= seq) {
+                if ChainLink::parse(&line).is_none_or(|link| link.head.seq <= seq) {
                     return Ok(lines);
                 }
                 lines.push(line);
@@ -175,7 +180,7 @@ impl AuditLog {
             source,
         };
         if open.is_suspect {
-            if !open.repair().map_err(failed)? {
+            if !open.rewrite_unsynced_tail().map_err(failed)? {
                 return Err(AuditLogError::Damaged { path: path.clone() });
             }
             open.is_suspect = false;
@@ -214,7 +219,7 @@ impl AuditLog {
         if self
             .open
             .as_ref()
-            .is_some_and(|open| !is_at(&open.file, &self.settings.path))
+            .is_some_and(|open| !is_file_at_path(&open.file, &self.settings.path))
         {
             self.open = None;
         }
@@ -238,9 +243,9 @@ impl AuditLog {
             path: path.clone(),
             source,
         };
-        let full = full_files(&path).map_err(failed)?;
+        let full = list_rotated_files(&path).map_err(failed)?;
         let number = full.last().map_or(0, |(number, _)| *number) + 1;
-        fs::rename(&path, numbered(&path, number)).map_err(failed)?;
+        fs::rename(&path, rotated_file_path(&path, number)).map_err(failed)?;
         let last = self.open.take().map(|open| open.head);
         self.open = Some(open(&path, last)?);
         if let Some(keep) = self.settings.keep {
@@ -258,7 +263,7 @@ impl AuditLog {
 impl OpenFile {
     /// Rewrites the unsynced end of the file after a failed sync. Returns `false` if those bytes are no longer the
     /// lines that were written.
-    fn repair(&mut self) -> io::Result<bool> {
+    fn rewrite_unsynced_tail(&mut self) -> io::Result<bool> {
         let mut tail = Vec::new();
         self.file.seek(SeekFrom::Start(self.synced))?;
         io::Read::by_ref(&mut self.file)
@@ -266,7 +271,7 @@ impl OpenFile {
             .read_to_end(&mut tail)?;
         let mut head = self.synced_head;
         for line in tail.split_inclusive(|byte| *byte == b'\n') {
-            let link = line.strip_suffix(b"\n").and_then(ChainLink::read);
+            let link = line.strip_suffix(b"\n").and_then(ChainLink::parse);
             match link {
                 Some(link) if link.prev == head.hash && link.head.hash == link.computed => head = link.head,
                 _ => return Ok(false),
@@ -287,10 +292,10 @@ fn lock(path: &Path) -> Result<File, AuditLogError> {
         path: path.to_owned(),
         source,
     };
-    fs::create_dir_all(folder_of(path)).map_err(failed)?;
+    fs::create_dir_all(parent_folder(path)).map_err(failed)?;
     let mut options = OpenOptions::new();
     let options = options.create(true).truncate(false).write(true);
-    let lock = options.open(beside(path, "lock")).map_err(failed)?;
+    let lock = options.open(path_with_suffix(path, "lock")).map_err(failed)?;
     match lock.try_lock() {
         Ok(()) => Ok(lock),
         Err(TryLockError::WouldBlock) => Err(AuditLogError::InUse { path: path.to_owned() }),
@@ -314,9 +319,9 @@ fn open(path: &Path, last: Option<Head>) -> Result<OpenFile, AuditLogError> {
         .open(path)
         .map_err(failed)?;
     if is_new {
-        sync_folder(folder_of(path)).map_err(failed)?;
+        sync_folder(parent_folder(path)).map_err(failed)?;
     }
-    let size = whole_lines(&mut file).map_err(failed)?;
+    let size = complete_lines_len(&mut file).map_err(failed)?;
     if size < file.metadata().map_err(failed)?.len() {
         file.set_len(size).map_err(failed)?;
     }
@@ -330,16 +335,16 @@ fn open(path: &Path, last: Option<Head>) -> Result<OpenFile, AuditLogError> {
         is_suspect: false,
     };
     if size > 0 {
-        open.head = last_link(&mut open.file, size, path)?;
+        open.head = read_last_link(&mut open.file, size, path)?;
         return Ok(open);
     }
-    let before = full_files(path).map_err(failed)?.pop();
+    let before = list_rotated_files(path).map_err(failed)?.pop();
     let head = match (last, &before) {
         (Some(last), _) => last,
         (None, Some((_, file))) => {
             let mut full = File::open(file).map_err(failed)?;
-            let size = whole_lines(&mut full).map_err(failed)?;
-            last_link(&mut full, size, file)?
+            let size = complete_lines_len(&mut full).map_err(failed)?;
+            read_last_link(&mut full, size, file)?
         }
         (None, None) => return Ok(open),
     };
@@ -348,11 +353,11 @@ fn open(path: &Path, last: Option<Head>) -> Result<OpenFile, AuditLogError> {
     }
     let name = before.as_ref().and_then(|(_, file)| file.file_name());
     let mut line = CONTINUES.to_vec();
-    write_text(&mut line, &name.unwrap_or_default().to_string_lossy());
+    write_json_string(&mut line, &name.unwrap_or_default().to_string_lossy());
     line.extend_from_slice(b",\"time\":");
-    write_text(&mut line, &rfc3339(std::time::SystemTime::now()));
+    write_json_string(&mut line, &rfc3339(std::time::SystemTime::now()));
     open.head = head;
-    open.head.seal(&mut line, 0);
+    open.head.seal_line(&mut line, 0);
     if let Err(source) = open.file.write_all(&line) {
         let _ = open.file.set_len(0);
         return Err(AuditLogError::Write {
@@ -365,7 +370,7 @@ fn open(path: &Path, last: Option<Head>) -> Result<OpenFile, AuditLogError> {
 }
 
 /// Reads the sequence number and hash of a file's last complete line, and verifies that hash.
-fn last_link(file: &mut File, size: u64, path: &Path) -> Result<Head, AuditLogError> {
+fn read_last_link(file: &mut File, size: u64, path: &Path) -> Result<Head, AuditLogError> {
     let damaged = || AuditLogError::Damaged { path: path.to_owned() };
     let failed = |source| AuditLogError::Open {
         path: path.to_owned(),
@@ -374,7 +379,7 @@ fn last_link(file: &mut File, size: u64, path: &Path) -> Result<Head, AuditLogEr
     let end = size.saturating_sub(1);
     let begin = line_end_before(file, end).map_err(failed)?;
     let line = read_line(file, begin, end).map_err(failed)?;
-    let link = ChainLink::read(&line).filter(|link| link.head.hash == link.computed);
+    let link = ChainLink::parse(&line).filter(|link| link.head.hash == link.computed);
     link.map(|link| link.head).ok_or_else(damaged)
 }
 

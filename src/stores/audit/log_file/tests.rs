@@ -23,13 +23,13 @@ fn append(audit_log: &mut AuditLog, count: usize) {
 /// Verifies all files in order.
 fn verified(path: &Path) -> AuditVerifier<usize> {
     let mut verifier = AuditVerifier::default();
-    let files = full_files(path).unwrap().into_iter().map(|(_, file)| file);
+    let files = list_rotated_files(path).unwrap().into_iter().map(|(_, file)| file);
     let text: Vec<u8> = files
         .chain([path.to_owned()])
         .flat_map(|file| fs::read(file).unwrap())
         .collect();
     for (index, line) in text.split_inclusive(|byte| *byte == b'\n').enumerate() {
-        verifier.line(index, line);
+        verifier.feed_line(index, line);
     }
     assert_eq!(verifier.fault(), None);
     verifier
@@ -44,7 +44,7 @@ fn the_hash_chain_continues_across_rotations_and_restarts() {
         append(&mut audit_log, 7);
         audit_log.sync().unwrap();
     }
-    let full = full_files(&settings.path).unwrap();
+    let full = list_rotated_files(&settings.path).unwrap();
     assert!(full.len() > 2, "{full:?}");
     let verifier = verified(&settings.path);
     assert_eq!(verifier.line_count(), 21 + full.len() as u64);
@@ -65,14 +65,14 @@ fn only_the_configured_number_of_rotated_files_is_kept() {
     let folder = tempfile::tempdir().unwrap();
     let settings = settings(folder.path(), 500, Some(2));
     append(&mut AuditLog::new(settings.clone()), 20);
-    let numbers: Vec<u64> = full_files(&settings.path)
+    let numbers: Vec<u64> = list_rotated_files(&settings.path)
         .unwrap()
         .iter()
         .map(|(number, _)| *number)
         .collect();
     assert_eq!(numbers.len(), 2);
     let verifier = verified(&settings.path);
-    assert!(verifier.first().unwrap().seq > 1);
+    assert!(verifier.chain_start().unwrap().seq > 1);
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn a_crash_between_two_files_breaks_no_chain() {
     for left_behind in [None, Some("")] {
         fs::rename(
             &settings.path,
-            numbered(&settings.path, 1 + left_behind.map_or(0, |_| 1)),
+            rotated_file_path(&settings.path, 1 + left_behind.map_or(0, |_| 1)),
         )
         .unwrap();
         if let Some(text) = left_behind {

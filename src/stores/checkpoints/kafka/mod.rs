@@ -8,14 +8,14 @@ mod read;
 mod record;
 mod writer;
 
-pub(in crate::stores) use read::each_record;
+pub(in crate::stores) use read::for_each_record;
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::clients::kafka::admin::{Admin, AdminOnDemand};
 use crate::clients::kafka::checkpoint_topic::ensure_checkpoint_topic;
-use crate::clients::kafka::remedies::client_reason;
+use crate::clients::kafka::remedies::explain_client_error;
 use crate::config::{self, CheckpointTopic};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::position::Position;
@@ -166,12 +166,12 @@ impl KafkaStore {
     ///
     /// # Errors
     /// When no broker answers, or the checkpoint cannot be read.
-    pub async fn peek(&self) -> Result<Option<Position>, CheckpointError> {
-        match self.read().await {
+    pub async fn peek_position(&self) -> Result<Option<Position>, CheckpointError> {
+        match self.read_document().await {
             Err(KafkaStoreError::Leaderless { topic }) => {
                 let kafka = Arc::clone(&self.kafka);
                 let name = topic.clone();
-                match blocking(move || Ok(admin(&kafka)?.has_topic(&name)?)).await? {
+                match run_blocking(move || Ok(create_admin_client(&kafka)?.has_topic(&name)?)).await? {
                     false => Ok(None),
                     true => Err(KafkaStoreError::Leaderless { topic }.into()),
                 }
@@ -180,12 +180,12 @@ impl KafkaStore {
         }
     }
 
-    /// Saves a position that an operator names: see [`Store::set`].
+    /// Saves a position that an operator names: see [`Store::save_manual_position`].
     ///
     /// # Errors
     /// When the checkpoint cannot be saved.
-    pub async fn set(&mut self, position: &Position) -> Result<(), KafkaStoreError> {
-        self.save_document(self.heading.document_by_hand(position)).await
+    pub async fn save_manual_position(&mut self, position: &Position) -> Result<(), KafkaStoreError> {
+        self.save_document(self.heading.build_manual_document(position)).await
     }
 
     async fn save_document(&mut self, document: Document) -> Result<(), KafkaStoreError> {
@@ -195,30 +195,30 @@ impl KafkaStore {
                 reason: format!("cannot save checkpoint: {error}"),
             })?;
             let topic = self.topic.name.clone();
-            blocking(move || own.save(&topic, &record)).await?;
+            run_blocking(move || own.save(&topic, &record)).await?;
         }
         self.is_saved = true;
         Ok(())
     }
 
     /// Ends the pipeline's own hanging transaction, if it has one. This fences the producer of the present session.
-    async fn abort_hanging(&self) -> Result<(), KafkaStoreError> {
+    async fn abort_hanging_transaction(&self) -> Result<(), KafkaStoreError> {
         let (kafka, topic, own) = (Arc::clone(&self.kafka), self.topic.name.clone(), self.own.clone());
-        blocking(move || {
+        run_blocking(move || {
             let id = own
                 .as_ref()
                 .map_or(&*kafka.transactional_id, |own| &own.transactional_id);
-            writer::PositionWriter::claim(&kafka, &topic, id)?.abort_hanging()
+            writer::PositionWriter::connect_and_fence(&kafka, &topic, id)?.abort_hanging_transaction()
         })
         .await
     }
 
     /// Reads the pipeline's checkpoint document. The topic must exist.
-    async fn read(&self) -> Result<Option<Document>, KafkaStoreError> {
+    async fn read_document(&self) -> Result<Option<Document>, KafkaStoreError> {
         let (kafka, topic) = (Arc::clone(&self.kafka), self.topic.name.clone());
-        let key = record::key(&self.heading.pipeline, &self.heading.source);
-        let read = blocking(move || match read::last_value(&kafka, &topic, &key)? {
-            Some(value) => record::document(&topic, &key, &value).map(Some),
+        let key = record::checkpoint_key(&self.heading.pipeline, &self.heading.source);
+        let read = run_blocking(move || match read::read_last_committed(&kafka, &topic, &key)? {
+            Some(value) => record::decode_document(&topic, &key, &value).map(Some),
             None => Ok(None),
         });
         read.await
@@ -233,13 +233,13 @@ impl CheckpointStore for KafkaStore {
     async fn load(&mut self) -> Result<Option<Position>, CheckpointError> {
         if let Some(own) = self.own.clone() {
             let (kafka, topic) = (Arc::clone(&self.kafka), self.topic.clone());
-            blocking(move || own.claim(&kafka, &topic)).await?;
+            run_blocking(move || own.claim_checkpoint(&kafka, &topic)).await?;
         }
-        let read = self.read().await;
+        let read = self.read_document().await;
         if let Err(KafkaStoreError::HeldBack { .. }) = read {
-            self.abort_hanging().await?;
+            self.abort_hanging_transaction().await?;
         }
-        let position = self.gap.loaded(read?);
+        let position = self.gap.observe_loaded_checkpoint(read?);
         if self.is_saved && position.is_none() {
             return Err(CheckpointError::from(KafkaStoreError::Vanished {
                 topic: self.topic.name.clone(),
@@ -251,7 +251,7 @@ impl CheckpointStore for KafkaStore {
     }
 
     async fn save(&mut self, position: &Position) -> Result<(), CheckpointError> {
-        Ok(self.save_document(self.heading.document(position)).await?)
+        Ok(self.save_document(self.heading.build_document(position)).await?)
     }
 
     fn gap_accepted(&mut self) -> bool {
@@ -260,15 +260,15 @@ impl CheckpointStore for KafkaStore {
 }
 
 impl Own {
-    fn claim(&self, kafka: &config::Kafka, topic: &CheckpointTopic) -> Result<(), KafkaStoreError> {
-        let admin = admin(kafka)?;
+    fn claim_checkpoint(&self, kafka: &config::Kafka, topic: &CheckpointTopic) -> Result<(), KafkaStoreError> {
+        let admin = create_admin_client(kafka)?;
         ensure_checkpoint_topic(&admin, topic).map_err(DeliveryError::from)?;
         // Closing the client takes a tenth of a second, which would delay each take-over.
         tokio::task::spawn_blocking(move || drop(admin));
         let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
         // Drop the producer of the previous session first.
         *writer = None;
-        *writer = Some(writer::PositionWriter::claim(
+        *writer = Some(writer::PositionWriter::connect_and_fence(
             kafka,
             &topic.name,
             &self.transactional_id,
@@ -288,43 +288,45 @@ impl Own {
 }
 
 /// Reads the last checkpoint that was written, whether or not it is committed.
-pub(super) async fn glance(
+pub(super) async fn read_uncommitted_checkpoint(
     kafka: &config::Kafka,
     topic: &CheckpointTopic,
     heading: &Heading,
 ) -> Result<Option<Document>, KafkaStoreError> {
     let (kafka, topic) = (kafka.clone(), topic.name.clone());
-    let key = record::key(&heading.pipeline, &heading.source);
-    blocking(move || {
-        let value = read::last_written(&kafka, &topic, &key)?;
-        value.map(|value| record::document(&topic, &key, &value)).transpose()
+    let key = record::checkpoint_key(&heading.pipeline, &heading.source);
+    run_blocking(move || {
+        let value = read::read_last_written(&kafka, &topic, &key)?;
+        value
+            .map(|value| record::decode_document(&topic, &key, &value))
+            .transpose()
     })
     .await
 }
 
 /// Reads a committed checkpoint of each pipeline in the topic. A topic that is missing or hidden from the user has none.
-pub(in crate::stores) async fn all_documents(
+pub(in crate::stores) async fn read_all_documents(
     kafka: Arc<config::Kafka>,
     topic: String,
 ) -> Result<Vec<Document>, KafkaStoreError> {
-    blocking(move || {
-        if !AdminOnDemand::new(&kafka).get()?.has_topic(&topic)? {
+    run_blocking(move || {
+        if !AdminOnDemand::new(&kafka).reuse_or_create()?.has_topic(&topic)? {
             return Ok(Vec::new());
         }
-        let values = read::all_values(&kafka, &topic)?;
-        Ok(values.iter().filter_map(|value| Document::read(value).ok()).collect())
+        let values = read::read_latest_values(&kafka, &topic)?;
+        Ok(values.iter().filter_map(|value| Document::parse(value).ok()).collect())
     })
     .await
 }
 
-fn admin(kafka: &config::Kafka) -> Result<Admin, KafkaStoreError> {
+fn create_admin_client(kafka: &config::Kafka) -> Result<Admin, KafkaStoreError> {
     Admin::new(kafka).map_err(|error| KafkaStoreError::Client {
-        reason: client_reason(&error, kafka),
+        reason: explain_client_error(&error, kafka),
     })
 }
 
 /// Runs work that waits for the brokers on a blocking thread.
-async fn blocking<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, KafkaStoreError> + Send + 'static,
 ) -> Result<T, KafkaStoreError> {
     let done = tokio::task::spawn_blocking(work).await;

@@ -22,10 +22,10 @@ use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 use rdkafka::types::RDKafkaRespErr;
 
 use crate::clients::kafka::brokers::Brokers;
-use crate::clients::kafka::connection::{client_config, no_answer};
+use crate::clients::kafka::connection::{client_config, no_answer_message};
 use crate::clients::kafka::login::TokenClient;
 use crate::clients::kafka::metadata::leave_configured_address;
-use crate::clients::kafka::remedies::{client_reason, refusal_remedy};
+use crate::clients::kafka::remedies::{explain_client_error, refusal_remedy};
 use crate::clients::kafka::service::KafkaService;
 use crate::config;
 
@@ -43,58 +43,68 @@ const WINDOW: Duration = Duration::from_secs(60);
 /// The number of offsets in the first window that is read, and the factor by which each further window grows.
 const FIRST_WINDOW: i64 = 1000;
 const GROWTH: i64 = 8;
-/// The most keys that [`all_values`] returns.
+/// The most keys that [`read_latest_values`] returns.
 const MOST_KEYS: usize = 10_000;
 
 /// The value of the last committed record with this key; `None` if there is no such record. This call blocks.
-pub(super) fn last_value(kafka: &config::Kafka, topic: &str, key: &str) -> Result<Option<Vec<u8>>, KafkaStoreError> {
-    let plain = consumer(kafka, topic, "read_uncommitted")?;
-    let (low, end) = watermarks(kafka, &plain, topic)?;
+pub(super) fn read_last_committed(
+    kafka: &config::Kafka,
+    topic: &str,
+    key: &str,
+) -> Result<Option<Vec<u8>>, KafkaStoreError> {
+    let plain = create_consumer(kafka, topic, "read_uncommitted")?;
+    let (low, end) = query_watermarks(kafka, &plain, topic)?;
     close(plain);
-    let committed = consumer(kafka, topic, "read_committed")?;
-    let stable = wait_stable(kafka, &committed, topic, end);
-    let value = stable.and_then(|()| last_before(kafka, &committed, topic, key, low..end));
+    let committed = create_consumer(kafka, topic, "read_committed")?;
+    let stable = wait_for_stable_offset(kafka, &committed, topic, end);
+    let value = stable.and_then(|()| read_last_in_range(kafka, &committed, topic, key, low..end));
     close(committed);
     value
 }
 
 /// The value of the last record with this key, committed or not; `None` also if the topic is missing. This call blocks.
-pub(super) fn last_written(kafka: &config::Kafka, topic: &str, key: &str) -> Result<Option<Vec<u8>>, KafkaStoreError> {
-    let plain = consumer(kafka, topic, "read_uncommitted")?;
+pub(super) fn read_last_written(
+    kafka: &config::Kafka,
+    topic: &str,
+    key: &str,
+) -> Result<Option<Vec<u8>>, KafkaStoreError> {
+    let plain = create_consumer(kafka, topic, "read_uncommitted")?;
     let read = || {
-        if is_missing(kafka, &plain, topic)? {
+        if is_topic_missing(kafka, &plain, topic)? {
             return Ok(None);
         }
-        let (low, end) = watermarks(kafka, &plain, topic)?;
-        last_before(kafka, &plain, topic, key, low..end)
+        let (low, end) = query_watermarks(kafka, &plain, topic)?;
+        read_last_in_range(kafka, &plain, topic, key, low..end)
     };
     let value = read();
     close(plain);
     value
 }
 
-fn is_missing(kafka: &config::Kafka, reader: &CheckpointConsumer, topic: &str) -> Result<bool, KafkaStoreError> {
+fn is_topic_missing(kafka: &config::Kafka, reader: &CheckpointConsumer, topic: &str) -> Result<bool, KafkaStoreError> {
     let metadata = reader.consumer().fetch_metadata(Some(topic), REQUEST);
-    let metadata = metadata.map_err(|error| failed(kafka, topic, &error))?;
+    let metadata = metadata.map_err(|error| to_store_error(kafka, topic, &error))?;
     let error = metadata.topics().first().and_then(|topic| topic.error());
     Ok(error == Some(RDKafkaRespErr::RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART))
 }
 
 /// Passes on the records between these offsets, and returns the topic's end. A missing topic is empty. This call blocks.
-pub(in crate::stores) fn each_record(
+pub(in crate::stores) fn for_each_record(
     kafka: &config::Kafka,
     topic: &str,
     offsets: Range<i64>,
     take: impl FnMut(PolledRecord),
 ) -> Result<i64, KafkaStoreError> {
-    let plain = consumer(kafka, topic, "read_uncommitted")?;
+    let plain = create_consumer(kafka, topic, "read_uncommitted")?;
     let read = || {
-        if is_missing(kafka, &plain, topic)? {
+        if is_topic_missing(kafka, &plain, topic)? {
             return Ok(0);
         }
-        let (low, end) = watermarks(kafka, &plain, topic)?;
+        let (low, end) = query_watermarks(kafka, &plain, topic)?;
         let (from, upto) = (low.max(offsets.start), end.min(offsets.end));
-        Window { from, upto }.each(kafka, &plain, topic, take).map(|()| end)
+        Window { from, upto }
+            .for_each_record(kafka, &plain, topic, take)
+            .map(|()| end)
     };
     let end = read();
     close(plain);
@@ -102,11 +112,11 @@ pub(in crate::stores) fn each_record(
 }
 
 /// The last committed value of each key, up to the first open transaction. This call blocks.
-pub(super) fn all_values(kafka: &config::Kafka, topic: &str) -> Result<Vec<Vec<u8>>, KafkaStoreError> {
-    let committed = consumer(kafka, topic, "read_committed")?;
+pub(super) fn read_latest_values(kafka: &config::Kafka, topic: &str) -> Result<Vec<Vec<u8>>, KafkaStoreError> {
+    let committed = create_consumer(kafka, topic, "read_committed")?;
     let mut values = HashMap::new();
-    let read = watermarks(kafka, &committed, topic).and_then(|(from, upto)| {
-        Window { from, upto }.each(kafka, &committed, topic, |PolledRecord { key, value, .. }| {
+    let read = query_watermarks(kafka, &committed, topic).and_then(|(from, upto)| {
+        Window { from, upto }.for_each_record(kafka, &committed, topic, |PolledRecord { key, value, .. }| {
             if values.len() < MOST_KEYS || values.contains_key(&key) {
                 values.insert(key, value);
             }
@@ -123,7 +133,7 @@ fn close(reader: CheckpointConsumer) {
 }
 
 /// The value of the last record with this key that the reader sees between these offsets.
-fn last_before(
+fn read_last_in_range(
     kafka: &config::Kafka,
     reader: &CheckpointConsumer,
     topic: &str,
@@ -134,7 +144,7 @@ fn last_before(
     while upto > low {
         let from = upto.saturating_sub(size).max(low);
         let mut last = None;
-        Window { from, upto }.each(kafka, reader, topic, |PolledRecord { key: found, value, .. }| {
+        Window { from, upto }.for_each_record(kafka, reader, topic, |PolledRecord { key: found, value, .. }| {
             if found.as_deref() == Some(key.as_bytes()) {
                 last = Some(value);
             }
@@ -161,7 +171,7 @@ impl ConsumerContext for QuietReadContext {}
 
 type CheckpointConsumer = polling::PolledConsumer<QuietReadContext>;
 
-fn consumer(kafka: &config::Kafka, topic: &str, isolation: &str) -> Result<CheckpointConsumer, KafkaStoreError> {
+fn create_consumer(kafka: &config::Kafka, topic: &str, isolation: &str) -> Result<CheckpointConsumer, KafkaStoreError> {
     let mut settings: ClientConfig = client_config(kafka);
     settings
         // A consumer needs a group id to be assigned partitions. The group has no members and no offsets.
@@ -178,7 +188,7 @@ fn consumer(kafka: &config::Kafka, topic: &str, isolation: &str) -> Result<Check
         settings
             .create_with_context(QuietReadContext)
             .map_err(|error| KafkaStoreError::Client {
-                reason: client_reason(&error, kafka),
+                reason: explain_client_error(&error, kafka),
             })?;
     let made = TokenClient::new(made, kafka);
     leave_configured_address(|limit| made.fetch_metadata(Some(topic), limit));
@@ -188,13 +198,17 @@ fn consumer(kafka: &config::Kafka, topic: &str, isolation: &str) -> Result<Check
 }
 
 /// The start and end offsets of the partition, as seen at the reader's isolation level.
-fn watermarks(kafka: &config::Kafka, reader: &CheckpointConsumer, topic: &str) -> Result<(i64, i64), KafkaStoreError> {
+fn query_watermarks(
+    kafka: &config::Kafka,
+    reader: &CheckpointConsumer,
+    topic: &str,
+) -> Result<(i64, i64), KafkaStoreError> {
     let watermarks = reader.consumer().fetch_watermarks(topic, PARTITION, REQUEST);
-    watermarks.map_err(|error| failed(kafka, topic, &error))
+    watermarks.map_err(|error| to_store_error(kafka, topic, &error))
 }
 
 /// Waits until every transaction that began before `end` is committed or aborted.
-fn wait_stable(
+fn wait_for_stable_offset(
     kafka: &config::Kafka,
     committed: &CheckpointConsumer,
     topic: &str,
@@ -202,7 +216,7 @@ fn wait_stable(
 ) -> Result<(), KafkaStoreError> {
     let deadline = Instant::now() + STABLE;
     loop {
-        let (_, stable) = watermarks(kafka, committed, topic)?;
+        let (_, stable) = query_watermarks(kafka, committed, topic)?;
         if stable >= end {
             return Ok(());
         }
@@ -225,7 +239,7 @@ struct Window {
 
 impl Window {
     /// Passes on each record in the window.
-    fn each(
+    fn for_each_record(
         &self,
         kafka: &config::Kafka,
         reader: &CheckpointConsumer,
@@ -239,7 +253,7 @@ impl Window {
         let assigned = assignment
             .add_partition_offset(topic, PARTITION, Offset::Offset(self.from))
             .and_then(|()| reader.consumer().assign(&assignment));
-        assigned.map_err(|error| failed(kafka, topic, &error))?;
+        assigned.map_err(|error| to_store_error(kafka, topic, &error))?;
         let mut deadline = Instant::now() + WINDOW;
         while Instant::now() < deadline {
             match reader.poll(POLL) {
@@ -264,7 +278,7 @@ impl Window {
                 Polled::Failed(code) if is_transient(code) => {
                     tracing::debug!(error = %code, topic, "temporary error while reading the checkpoint topic; retrying");
                 }
-                Polled::Failed(code) => return Err(refused(kafka, topic, code)),
+                Polled::Failed(code) => return Err(store_error_from_code(kafka, topic, code)),
             }
         }
         Err(KafkaStoreError::Unavailable {
@@ -285,19 +299,19 @@ fn is_transient(code: RDKafkaErrorCode) -> bool {
     )
 }
 
-fn failed(kafka: &config::Kafka, topic: &str, error: &KafkaError) -> KafkaStoreError {
-    refused(
+fn to_store_error(kafka: &config::Kafka, topic: &str, error: &KafkaError) -> KafkaStoreError {
+    store_error_from_code(
         kafka,
         topic,
         error.rdkafka_error_code().unwrap_or(RDKafkaErrorCode::Unknown),
     )
 }
 
-fn refused(kafka: &config::Kafka, topic: &str, code: RDKafkaErrorCode) -> KafkaStoreError {
+fn store_error_from_code(kafka: &config::Kafka, topic: &str, code: RDKafkaErrorCode) -> KafkaStoreError {
     use RDKafkaErrorCode as Code;
     match code {
         Code::BrokerTransportFailure | Code::AllBrokersDown | Code::OperationTimedOut => KafkaStoreError::Unavailable {
-            reason: no_answer(&Brokers::of(kafka)),
+            reason: no_answer_message(&Brokers::from_config(kafka)),
         },
         // librdkafka also reports a partition as unknown when the partition has no leader.
         Code::UnknownTopicOrPartition
@@ -315,7 +329,7 @@ fn refused(kafka: &config::Kafka, topic: &str, code: RDKafkaErrorCode) -> KafkaS
         code => match refusal_remedy(
             code,
             &kafka.transactional_id,
-            KafkaService::of_addresses(&kafka.brokers),
+            KafkaService::from_addresses(&kafka.brokers),
         ) {
             Some(remedy) => KafkaStoreError::Refused {
                 text: format!("cannot read checkpoint topic `{topic}`: {code}. Remedy: {remedy}"),

@@ -20,25 +20,25 @@ impl PositionRecord {
     /// When the document cannot be serialised, which would be a bug in tailpost.
     pub(crate) fn new(document: &Document) -> Result<Self, serde_json::Error> {
         Ok(Self {
-            key: key(&document.pipeline, &document.source),
+            key: checkpoint_key(&document.pipeline, &document.source),
             value: serde_json::to_vec(document)?,
         })
     }
 }
 
 /// The record key of a pipeline's checkpoints. Keys cannot collide, because a pipeline's name has no slash.
-pub(super) fn key(pipeline: &str, source: &str) -> String {
+pub(super) fn checkpoint_key(pipeline: &str, source: &str) -> String {
     format!("{pipeline}/{source}")
 }
 
 /// Decodes a checkpoint record's value, and checks that it belongs to this key.
-pub(super) fn document(topic: &str, key: &str, value: &[u8]) -> Result<Document, KafkaStoreError> {
+pub(super) fn decode_document(topic: &str, key: &str, value: &[u8]) -> Result<Document, KafkaStoreError> {
     let damaged = |reason| KafkaStoreError::Damaged {
         topic: topic.to_owned(),
         key: key.to_owned(),
         reason,
     };
-    let document = Document::read(value).map_err(|error| match error {
+    let document = Document::parse(value).map_err(|error| match error {
         DocumentError::Damaged(reason) => damaged(reason),
         DocumentError::Version(found) => KafkaStoreError::Version {
             topic: topic.to_owned(),
@@ -46,7 +46,7 @@ pub(super) fn document(topic: &str, key: &str, value: &[u8]) -> Result<Document,
             found,
         },
     })?;
-    let found = self::key(&document.pipeline, &document.source);
+    let found = self::checkpoint_key(&document.pipeline, &document.source);
     match found == key {
         true => Ok(document),
         false => Err(damaged(format!("it holds the position of `{found}`"))),
@@ -74,13 +74,16 @@ mod tests {
     fn a_position_comes_back_from_its_record() {
         let record = PositionRecord::new(&Document::new("orders", "pg1", &at(5))).unwrap();
         assert_eq!(record.key, "orders/pg1");
-        assert_eq!(document("t", &record.key, &record.value).unwrap().position, at(5));
+        assert_eq!(
+            decode_document("t", &record.key, &record.value).unwrap().position,
+            at(5)
+        );
     }
 
     #[test]
     fn a_value_that_is_cut_foreign_or_of_a_later_version_is_refused_by_name() {
         let record = PositionRecord::new(&Document::new("orders", "pg1", &at(5))).unwrap();
-        let refusal = |key: &str, value: &[u8]| document("positions", key, value).unwrap_err().to_string();
+        let refusal = |key: &str, value: &[u8]| decode_document("positions", key, value).unwrap_err().to_string();
         for length in 0..record.value.len() {
             let text = refusal(&record.key, &record.value[..length]);
             assert!(

@@ -13,13 +13,13 @@ use rdkafka::producer::{BaseRecord, DeliveryResult, Producer, ProducerContext, T
 
 use crate::clients::kafka::admin::Admin;
 use crate::clients::kafka::asking::Asking;
-use crate::clients::kafka::connection::{RENEWED, Trouble, client_config, no_answer};
+use crate::clients::kafka::connection::{RENEWED, Trouble, client_config, no_answer_message};
 use crate::clients::kafka::login::TokenClient;
 use crate::clients::kafka::metadata::leave_configured_address;
-use crate::clients::kafka::remedies::{client_reason, refusal_remedy};
-use crate::clients::kafka::replicas::shortage_of;
+use crate::clients::kafka::remedies::{explain_client_error, refusal_remedy};
+use crate::clients::kafka::replicas::explain_replica_shortage;
 use crate::clients::kafka::transaction::{
-    TransactionError, TransactionErrorKind, abort, begin, commit, flush, init, until_known,
+    TransactionError, TransactionErrorKind, abort, begin, commit_transaction, flush, init, retry_until_outcome_known,
 };
 use crate::config;
 
@@ -60,7 +60,7 @@ struct CheckpointContext {
 
 impl ClientContext for CheckpointContext {
     fn error(&self, error: KafkaError, reason: &str) {
-        match Trouble::of(&error, reason, self.asking.brokers()) {
+        match Trouble::from_error(&error, reason, self.asking.brokers()) {
             Some(Trouble::Refused(text)) => {
                 *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) = Some(text);
             }
@@ -84,7 +84,11 @@ impl PositionWriter {
     ///
     /// # Errors
     /// When no broker answers in time, or the brokers refuse.
-    pub(super) fn claim(kafka: &config::Kafka, topic: &str, transactional_id: &str) -> Result<Self, KafkaStoreError> {
+    pub(super) fn connect_and_fence(
+        kafka: &config::Kafka,
+        topic: &str,
+        transactional_id: &str,
+    ) -> Result<Self, KafkaStoreError> {
         let context = CheckpointContext {
             asking: Asking::new(kafka),
             refusal: Mutex::default(),
@@ -98,7 +102,7 @@ impl PositionWriter {
             .set("message.timeout.ms", "0")
             .create_with_context(context)
             .map_err(|error| KafkaStoreError::Client {
-                reason: client_reason(&error, kafka),
+                reason: explain_client_error(&error, kafka),
             })?;
         let writer = Self {
             producer: TokenClient::new(producer, kafka),
@@ -108,13 +112,13 @@ impl PositionWriter {
             pending: None,
         };
         let (asking, client) = (&writer.producer.context().asking, writer.producer.client());
-        leave_configured_address(|limit| asking.metadata(client, Some(topic), limit));
-        let known = writer.until_known(PATIENCE, init);
+        leave_configured_address(|limit| asking.fetch_metadata(client, Some(topic), limit));
+        let known = writer.retry_until_outcome_known(PATIENCE, init);
         match known {
             Ok(()) => Ok(writer),
             // Unlike in a save, a fatal error here can be retried: this producer has not begun, so it was not fenced.
-            Err(error) if error.kind == TransactionErrorKind::Fatal => Err(writer.unavailable(BEGIN, error)),
-            Err(error) => Err(writer.failure(BEGIN, error)),
+            Err(error) if error.kind == TransactionErrorKind::Fatal => Err(writer.diagnose_unavailable(BEGIN, error)),
+            Err(error) => Err(writer.classify_error(BEGIN, error)),
         }
     }
 
@@ -123,8 +127,8 @@ impl PositionWriter {
     /// # Errors
     /// When the checkpoint was not saved or the outcome is unknown. The next save settles the transaction.
     pub(super) fn save(&mut self, record: &PositionRecord) -> Result<(), KafkaStoreError> {
-        self.settle()?;
-        begin(&*self.producer).map_err(|error| self.failure(SAVE, error))?;
+        self.finish_pending_transaction()?;
+        begin(&*self.producer).map_err(|error| self.classify_error(SAVE, error))?;
         self.pending = Some(PendingWrite::Commit);
         let message = BaseRecord::to(&self.topic)
             .partition(PARTITION)
@@ -133,59 +137,59 @@ impl PositionWriter {
         if let Err((error, _)) = self.producer.send(message) {
             let error = TransactionError::from(error);
             self.abort()?;
-            return Err(self.failure(SAVE, error));
+            return Err(self.classify_error(SAVE, error));
         }
-        self.settle()
+        self.finish_pending_transaction()
     }
 
     /// Aborts a transaction with one record. Its marker also aborts a hanging transaction of this id in the topic, which
     /// no time-out ends. A commit would make that transaction's checkpoint valid.
-    pub(super) fn abort_hanging(&mut self) -> Result<(), KafkaStoreError> {
-        begin(&*self.producer).map_err(|error| self.failure(BEGIN, error))?;
+    pub(super) fn abort_hanging_transaction(&mut self) -> Result<(), KafkaStoreError> {
+        begin(&*self.producer).map_err(|error| self.classify_error(BEGIN, error))?;
         let record = BaseRecord::<_, ()>::to(&self.topic).partition(PARTITION).key("aborted");
         let sent = self
             .producer
             .send(record)
             .map_err(|(error, _)| TransactionError::from(error));
-        let sent = sent.and_then(|()| self.until_known(SAVE_PATIENCE, flush));
+        let sent = sent.and_then(|()| self.retry_until_outcome_known(SAVE_PATIENCE, flush));
         self.abort()?;
-        sent.map_err(|error| self.failure(BEGIN, error))
+        sent.map_err(|error| self.classify_error(BEGIN, error))
     }
 
     /// Waits for the outcome of the pending transaction, if there is one.
-    fn settle(&mut self) -> Result<(), KafkaStoreError> {
+    fn finish_pending_transaction(&mut self) -> Result<(), KafkaStoreError> {
         match self.pending {
             None => Ok(()),
             Some(PendingWrite::Abort) => self.abort(),
-            Some(PendingWrite::Commit) => match self.until_known(SAVE_PATIENCE, commit) {
+            Some(PendingWrite::Commit) => match self.retry_until_outcome_known(SAVE_PATIENCE, commit_transaction) {
                 Ok(()) => {
                     self.pending = None;
                     Ok(())
                 }
                 Err(error) if error.kind == TransactionErrorKind::Abortable => {
                     self.abort()?;
-                    Err(self.failure(SAVE, error))
+                    Err(self.classify_error(SAVE, error))
                 }
-                Err(error) => Err(self.failure(SAVE, error)),
+                Err(error) => Err(self.classify_error(SAVE, error)),
             },
         }
     }
 
     fn abort(&mut self) -> Result<(), KafkaStoreError> {
         self.pending = Some(PendingWrite::Abort);
-        self.until_known(SAVE_PATIENCE, abort)
-            .map_err(|error| self.failure(SAVE, error))?;
+        self.retry_until_outcome_known(SAVE_PATIENCE, abort)
+            .map_err(|error| self.classify_error(SAVE, error))?;
         self.pending = None;
         Ok(())
     }
 
     /// Repeats a call until its outcome is known or `patience` has elapsed.
-    fn until_known(
+    fn retry_until_outcome_known(
         &self,
         patience: Duration,
         call: fn(&ThreadedProducer<CheckpointContext>, Duration) -> Result<(), TransactionError>,
     ) -> Result<(), TransactionError> {
-        let make = |timeout| match self.refusal() {
+        let make = |timeout| match self.refusal_reason() {
             None => call(&self.producer, timeout),
             Some(reason) => Err(TransactionError {
                 kind: TransactionErrorKind::Fatal,
@@ -193,17 +197,17 @@ impl PositionWriter {
                 reason,
             }),
         };
-        until_known(&AtomicBool::new(false), Some(patience), make, |_, _| {})
+        retry_until_outcome_known(&AtomicBool::new(false), Some(patience), make, |_, _| {})
     }
 
-    fn refusal(&self) -> Option<String> {
+    fn refusal_reason(&self) -> Option<String> {
         let refusal = &self.producer.context().refusal;
         refusal.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn failure(&self, action: &'static str, error: TransactionError) -> KafkaStoreError {
+    fn classify_error(&self, action: &'static str, error: TransactionError) -> KafkaStoreError {
         let TransactionError { kind, code, reason } = &error;
-        if let Some(text) = self.refusal() {
+        if let Some(text) = self.refusal_reason() {
             return KafkaStoreError::Unusable { text };
         }
         if let Some(remedy) = refusal_remedy(*code, &self.transactional_id, self.producer.context().asking.service()) {
@@ -216,7 +220,7 @@ impl PositionWriter {
                 .producer
                 .context()
                 .asking
-                .metadata(self.producer.client(), Some(&self.topic), ANSWER);
+                .fetch_metadata(self.producer.client(), Some(&self.topic), ANSWER);
             return KafkaStoreError::Refused { text };
         }
         match (kind, code) {
@@ -235,19 +239,21 @@ impl PositionWriter {
             _ if action == SAVE && self.producer.certificates.have_changed() => KafkaStoreError::Unusable {
                 text: RENEWED.to_owned(),
             },
-            (TransactionErrorKind::Unfinished | TransactionErrorKind::Abortable, _) => self.unavailable(action, error),
+            (TransactionErrorKind::Unfinished | TransactionErrorKind::Abortable, _) => {
+                self.diagnose_unavailable(action, error)
+            }
         }
     }
 
-    fn unavailable(&self, action: &'static str, error: TransactionError) -> KafkaStoreError {
+    fn diagnose_unavailable(&self, action: &'static str, error: TransactionError) -> KafkaStoreError {
         let (client, asking) = (self.producer.client(), &self.producer.context().asking);
-        let answers = asking.metadata(client, None, ANSWER).is_ok();
+        let answers = asking.fetch_metadata(client, None, ANSWER).is_ok();
         KafkaStoreError::Unavailable {
             reason: match answers {
                 // Use our own text: librdkafka's text for this error is advice for programmers.
                 true if error.kind == TransactionErrorKind::Unfinished => {
                     let admin = Admin::new(&self.kafka).ok();
-                    let shortage = admin.and_then(|admin| shortage_of(&admin, &self.topic));
+                    let shortage = admin.and_then(|admin| explain_replica_shortage(&admin, &self.topic));
                     shortage.unwrap_or_else(|| {
                         format!(
                             "cannot {action} to topic `{}`: Kafka has not completed the request in time ({})",
@@ -256,7 +262,7 @@ impl PositionWriter {
                     })
                 }
                 true => format!("cannot {action} to topic `{}`: {}", self.topic, error.reason),
-                false => no_answer(asking.brokers()),
+                false => no_answer_message(asking.brokers()),
             },
         }
     }

@@ -73,7 +73,7 @@ impl Numbers {
 
     /// Restores the numbers from the file. `comes_again_up_to` is the position of the last checked event, if reading
     /// resumes before that event.
-    pub(super) fn of(
+    pub(super) fn from_stored(
         max_aggregates: usize,
         numbers: impl IntoIterator<Item = (String, i64)>,
         comes_again_up_to: Option<String>,
@@ -81,7 +81,7 @@ impl Numbers {
     ) -> Self {
         let mut all = Self::new(max_aggregates);
         for (aggregate, number) in numbers {
-            all.set(aggregate, number);
+            all.set_highest(aggregate, number);
         }
         // Aggregates that did not fit in the cache must still be deleted from the file.
         all.changed.retain(|_, number| number.is_none());
@@ -97,7 +97,7 @@ impl Numbers {
     ///
     /// # Errors
     /// The number is out of sequence.
-    pub(crate) fn look_at(
+    pub(crate) fn check_and_record(
         &mut self,
         aggregate: &str,
         number: i64,
@@ -125,7 +125,7 @@ impl Numbers {
         self.clear_restart_state();
         self.through = Some(at.clone());
         if highest.is_none_or(|highest| number > highest) {
-            self.set(aggregate.to_owned(), number);
+            self.set_highest(aggregate.to_owned(), number);
         }
         found.map_or(Ok(()), Err)
     }
@@ -133,10 +133,10 @@ impl Numbers {
     /// Returns the first number that was seen with this name. If the name is new, `number` is remembered.
     ///
     /// An event gets the same answer after a restart, so events that are read again need no special handling.
-    pub(crate) fn first_of(&mut self, name: String, number: i64) -> i64 {
+    pub(crate) fn first_seen_or_insert(&mut self, name: String, number: i64) -> i64 {
         let first = self.highest.get(&name).copied();
         if first.is_none() {
-            self.set(name, number);
+            self.set_highest(name, number);
         }
         first.unwrap_or(number)
     }
@@ -160,7 +160,7 @@ impl Numbers {
         self.refused.extend(refused.map(|found| (at.clone(), found)));
         // The aggregate was evicted from the cache to make room for other aggregates.
         if highest.is_none() {
-            self.set(aggregate.to_owned(), number);
+            self.set_highest(aggregate.to_owned(), number);
         }
         if self.comes_again_up_to.as_ref() == Some(&place) {
             self.clear_restart_state();
@@ -175,7 +175,7 @@ impl Numbers {
         }
     }
 
-    fn set(&mut self, aggregate: String, number: i64) {
+    fn set_highest(&mut self, aggregate: String, number: i64) {
         let is_known = self.highest.contains_key(&aggregate);
         if !is_known
             && self.highest.len() == self.highest.capacity()
@@ -208,7 +208,7 @@ impl Numbers {
     }
 
     /// The position of the last event that was checked before the restart; `None` once reading has passed it.
-    pub(super) fn comes_again_up_to(&self) -> Option<&str> {
+    pub(super) fn reread_end_position(&self) -> Option<&str> {
         self.comes_again_up_to.as_deref()
     }
 }

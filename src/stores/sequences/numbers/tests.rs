@@ -18,7 +18,7 @@ fn at(place: u64) -> EventPosition {
 }
 
 fn look_at(numbers: &mut Numbers, aggregate: &str, number: i64, place: u64) -> Result<(), OutOfSequence> {
-    numbers.look_at(aggregate, number, &at(place), |_| Consequence::Passes)
+    numbers.check_and_record(aggregate, number, &at(place), |_| Consequence::Passes)
 }
 
 /// The fault for each number of one aggregate; `None` if the number is in order.
@@ -80,7 +80,7 @@ fn changes_that_could_not_be_written_are_written_later() {
 fn sequence_checks_resume_even_if_the_last_event_was_lost_from_the_log() {
     // The last event was lost with a server. The next number of an aggregate shows that new events have begun.
     let kept = [("a".to_owned(), 3), ("b".to_owned(), 5)];
-    let mut numbers = Numbers::of(10, kept, Some("gone".to_owned()), []);
+    let mut numbers = Numbers::from_stored(10, kept, Some("gone".to_owned()), []);
     assert_eq!(look_at(&mut numbers, "b", 5, 1), Ok(()));
     assert_eq!(look_at(&mut numbers, "a", 4, 2), Ok(()));
     assert!(look_at(&mut numbers, "b", 5, 3).is_err());
@@ -91,14 +91,14 @@ fn a_gap_that_halted_the_pipeline_halts_again_after_a_restart() {
     let mut numbers = Numbers::new(10);
     let halts = |numbers: &mut Numbers, number, place| {
         numbers
-            .look_at("a", number, &at(place), |_| Consequence::Halts)
+            .check_and_record("a", number, &at(place), |_| Consequence::Halts)
             .is_err()
     };
     assert!(!halts(&mut numbers, 1, 1));
     assert!(halts(&mut numbers, 3, 2));
     let changes = numbers.take_changes(|_| false);
     assert_eq!(changes.through, Some(at(1)));
-    let mut next = Numbers::of(10, [("a".to_owned(), 1)], None, []);
+    let mut next = Numbers::from_stored(10, [("a".to_owned(), 1)], None, []);
     assert!(halts(&mut next, 3, 2));
     assert!(!halts(&mut next, 2, 2), "the application has mended it");
 }
@@ -113,7 +113,7 @@ proptest! {
     ) {
         let judge = |numbers: &mut Numbers, index: usize| {
             let (aggregate, number) = events[index];
-            numbers.look_at(&aggregate.to_string(), number, &at(index as u64), |_| Consequence::Refused)
+            numbers.check_and_record(&aggregate.to_string(), number, &at(index as u64), |_| Consequence::Refused)
         };
         let mut whole = Numbers::new(100);
         let expected: Vec<_> = (0..events.len()).map(|index| judge(&mut whole, index)).collect();
@@ -124,7 +124,7 @@ proptest! {
             let numbers = kept.iter().map(|(name, number): (&String, &i64)| (name.clone(), *number));
             let comes_again = last.filter(|last: &usize| begin <= *last);
             let up_to = comes_again.map(|last| at(last as u64).to_string());
-            let mut numbers = Numbers::of(100, numbers, up_to, refused);
+            let mut numbers = Numbers::from_stored(100, numbers, up_to, refused);
             let end = begin.saturating_add(length).min(events.len());
             for (index, expected) in expected.iter().enumerate().take(end).skip(begin) {
                 prop_assert_eq!(judge(&mut numbers, index), *expected, "event {}", index);

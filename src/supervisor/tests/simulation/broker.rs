@@ -416,7 +416,7 @@ impl World {
                 "change {change} is sent beside {in_flight} in flight, over the limit"
             ));
         }
-        let most = WindowLimits::of(&limits, once).uncommitted;
+        let most = WindowLimits::from_delivery(&limits, once).uncommitted;
         if most.is_some_and(|most| uncommitted >= most) {
             self.violate(format!(
                 "change {change} is sent beside {uncommitted} that are not committed"
@@ -504,7 +504,7 @@ impl World {
                 if refused {
                     self.hopeless = true;
                     let error = failed(DeliveryErrorKind::Refused);
-                    self.broker.get(producer).acks.broken(error);
+                    self.broker.get(producer).acks.report_sink_broken(error);
                 }
                 self.break_down(producer);
             }
@@ -650,14 +650,14 @@ impl World {
         match error {
             Some(kind) => {
                 if self.step(process, format_args!("report {} failed: {kind:?}", item.seq.0)) {
-                    self.broker.get(producer).acks.failed(item.seq, failed(kind));
+                    self.broker.get(producer).acks.report_failed(item.seq, failed(kind));
                 }
             }
             None => {
                 if self.step(process, format_args!("ack {}", item.seq.0)) {
                     let state = self.broker.get(producer);
                     state.in_flight.remove(&item.seq.0);
-                    state.acks.acked(item.seq);
+                    state.acks.report_acked(item.seq);
                 }
             }
         }
@@ -733,8 +733,8 @@ impl World {
             state.open = 0;
             state.transaction += 1;
             // The simulation has no record for the position itself.
-            state.acks.acked(seq);
-            state.acks.committed_through(seq);
+            state.acks.report_acked(seq);
+            state.acks.report_committed_through(seq);
         } else {
             state.broken = true;
         }

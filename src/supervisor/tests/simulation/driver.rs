@@ -143,14 +143,14 @@ impl Process {
             began,
             began_at: now,
         };
-        let status = crate::supervisor::status_of(&pipeline);
+        let status = crate::supervisor::new_pipeline_status(&pipeline);
         let stop = CancellationToken::new();
         let supervisor = Supervisor {
             parts: Arc::new(SimulatedParts {
                 place: place.clone(),
                 mode: scenario.mode,
             }),
-            sinks: PipelineSink::all(&pipeline, &status),
+            sinks: PipelineSink::all_from_pipeline(&pipeline, &status),
             pipeline,
             once: false,
             word: OperatorWord::Nothing,
@@ -428,7 +428,7 @@ impl Driver {
         let Some(process) = &self.hosts[host] else {
             return false;
         };
-        let changes = process.status.pause(paused);
+        let changes = process.status.set_paused(paused);
         if changes {
             let what = if paused { "paused" } else { "resumed" };
             self.shared
@@ -466,11 +466,11 @@ impl Driver {
         }
         for process in self.hosts.iter().flatten() {
             let mut sum = Ok(());
-            process.status.count(|totals| {
-                if totals.settled() > totals.received {
+            process.status.update_totals(|totals| {
+                if totals.settled_count() > totals.received {
                     sum = Err(format!(
                         "{} are settled, {} received",
-                        totals.settled(),
+                        totals.settled_count(),
                         totals.received
                     ));
                 }

@@ -258,9 +258,9 @@ impl Connection {
         }
         let (number, gone) = place.world().connect(place.process);
         let connection = Self { place, number, gone };
-        let claimed = log.is_claimed();
+        let claimed = log.is_start_position_known();
         let from = if claimed {
-            let from = log.begin().await?;
+            let from = log.resolve_start_position().await?;
             connection.lock().await?;
             from
         } else {
@@ -268,7 +268,7 @@ impl Connection {
             tokio::select! {
                 biased; // the answer is useless once the lock is lost
                 () = connection.gone.notified() => return Err(PostgresError::Client(PostgresClientError::Closed).into()),
-                from = log.begin() => from?,
+                from = log.resolve_start_position() => from?,
             }
         };
         connection.place.delay().await;
@@ -284,7 +284,7 @@ impl Connection {
             world.note(format_args!("connection {number} streams from {from:?}"));
             world.log.cursor(from.as_ref())
         };
-        log.view.streaming();
+        log.view.record_stream_start();
         connection.stream(cursor, options, log).await
     }
 
@@ -328,7 +328,7 @@ impl Connection {
                 tokio::select! {
                     biased; // stop first, then room in the channel, which ends the wait
                     () = log.stop.cancelled() => break,
-                    () = log.batches.hand_over(&mut batch) => {}
+                    () = log.batches.send_batch(&mut batch) => {}
                     () = self.gone.notified() => return Err(PostgresError::Client(PostgresClientError::Closed).into()),
                     Ok(()) = log.confirmed.changed() => self.confirm(log, &cursor)?,
                     () = tokio::time::sleep_until(since + options.stall_timeout) => {
@@ -336,7 +336,7 @@ impl Connection {
                         tokio::select! {
                             biased; // a stop ends the wait
                             () = log.stop.cancelled() => {}
-                            () = log.batches.hand_over(&mut batch) => {}
+                            () = log.batches.send_batch(&mut batch) => {}
                         }
                         let stalled = since.elapsed();
                         return Err(PostgresError::Stalled { stalled }.into());

@@ -159,7 +159,7 @@ impl Scenario {
 
     /// Whether an instance stops when it is fenced repeatedly.
     pub(super) fn ends_when_fenced(&self) -> bool {
-        let kafka = self.pipeline.sink.kafka();
+        let kafka = self.pipeline.sink.as_kafka();
         kafka.is_some_and(|kafka| kafka.on_fenced == OnFenced::Stop)
     }
 
@@ -179,7 +179,7 @@ impl Scenario {
         // A process that has just started has not read the checkpoint yet.
         let Some(began) = began else { return Ok(()) };
         let come = (self.log.changes().len() - began) as u64;
-        let (received, settled) = (totals.received, totals.settled());
+        let (received, settled) = (totals.received, totals.settled_count());
         let tally = format!("{received} received, {settled} settled, of {come} behind {began}: {totals:?}");
         if received != settled {
             return Err(format!("an account that is open: {tally}"));

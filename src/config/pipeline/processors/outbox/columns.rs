@@ -23,10 +23,10 @@ keys! {
             filled().optional().default_text(format!("`{}`, or none with a `route`", Columns::TOPIC)),
         /// The field with the [event id](#event-id). With `null`, each id is derived from the event's position in the
         /// log.
-        event_id: EventIdField = event_id().or_else(|_| EventIdField::Default).default_text("`id`, unless it is a counter that restarts"),
+        event_id: EventIdField = event_id_field_value().or_else(|_| EventIdField::Default).default_text("`id`, unless it is a counter that restarts"),
         /// The field with the event's own time, which becomes the record's [timestamp](#timestamp). Write the field's
         /// name, or a mapping with `column` and `unit`.
-        timestamp: Option<TimestampColumn> = timestamp().optional(),
+        timestamp: Option<TimestampColumn> = timestamp_column_value().optional(),
         /// The field with the record's partition number. If the field is missing or null, the key decides the
         /// partition. The event is `rejected` if the topic has no such partition.
         partition: Option<String> = filled().optional(),
@@ -115,13 +115,17 @@ keys! {
     }
 }
 
-pub(super) fn columns() -> ValueType<Columns> {
+pub(super) fn columns_value() -> ValueType<Columns> {
     let columns = ColumnKeys::section().check(|reader, _, keys| {
         let facts = &mut reader.facts;
-        facts
-            .topic_keys
-            .extend(keys.topic.at().into_iter().chain(keys.partition.at()).cloned());
-        facts.partition_keys.extend(keys.partition.at().cloned());
+        facts.topic_keys.extend(
+            keys.topic
+                .location()
+                .into_iter()
+                .chain(keys.partition.location())
+                .cloned(),
+        );
+        facts.partition_keys.extend(keys.partition.location().cloned());
         facts.retry_keys.extend_from_slice(&keys.retry.locations);
         if keys.trace.is_set() {
             reserve_trace_headers(facts);
@@ -130,19 +134,19 @@ pub(super) fn columns() -> ValueType<Columns> {
     mapping(columns.build())
 }
 
-fn event_id() -> ValueType<EventIdField> {
+fn event_id_field_value() -> ValueType<EventIdField> {
     let null = ValueType::new(Takes::Null, |_, _| Ok(EventIdField::None));
     let name = filled().map(EventIdField::Named);
     name.or(null, |value| matches!(value, NodeValue::Null))
 }
 
-fn timestamp() -> ValueType<TimestampColumn> {
+fn timestamp_column_value() -> ValueType<TimestampColumn> {
     let name = filled().map(|name| TimestampColumn { name, unit: None });
     name.or(mapping(TimestampKeys::section().build()), |value| !is_text(value))
 }
 
 impl Default for Columns {
     fn default() -> Self {
-        ColumnKeys::section().build().defaults()
+        ColumnKeys::section().build().into_default_settings()
     }
 }

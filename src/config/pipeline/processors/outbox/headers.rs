@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use crate::config::document::NodeValue;
 use crate::config::key::{Section, Takes, ValueType, entries, filled, is_text, keys, list, mapping, text};
-use crate::config::pipeline::template::template;
+use crate::config::pipeline::template::template_value;
 use crate::config::pipeline::{Columns, FileFacts};
 use crate::config::reader::{FileField, FileReader, KeyLocation, Read};
 use crate::config::syntax::template::Template;
@@ -14,13 +14,13 @@ keys! {
     #[derive(Debug, Clone, PartialEq, Eq)]
     pub struct HeaderNames from HeaderNameKeys {
         /// The header with the event id.
-        event_id: Option<String> = header_name().default("df-event-id"),
+        event_id: Option<String> = header_name_value().default("df-event-id"),
         /// The header with the aggregate type.
-        aggregate_type: Option<String> = header_name().default("df-aggregate-type"),
+        aggregate_type: Option<String> = header_name_value().default("df-aggregate-type"),
         /// The header with the aggregate id.
-        aggregate_id: Option<String> = header_name().default("df-aggregate-id"),
+        aggregate_id: Option<String> = header_name_value().default("df-aggregate-id"),
         /// The header with the event type.
-        event_type: Option<String> = header_name().default("df-event-type"),
+        event_type: Option<String> = header_name_value().default("df-event-type"),
     }
 }
 
@@ -69,7 +69,7 @@ keys! {
     struct IdempotencyKeys {
         /// Adds a header with which consumers recognize an event that they have already processed. Write the field that
         /// has the value, or a mapping with the texts to hash. The header is left out if one of its fields has no text.
-        idempotency_key: Option<IdempotencyKey> = idempotency_key().optional(),
+        idempotency_key: Option<IdempotencyKey> = idempotency_key_value().optional(),
         /// The name of the header that `idempotency_key` adds.
         idempotency_header: String = filled().default("idempotency-key"),
     }
@@ -78,7 +78,7 @@ keys! {
 keys! {
     struct HashKeys {
         /// The texts to hash. The header's value is their SHA-256, in hexadecimal digits.
-        sha256: Vec<Template> = list("list of templates", template()).not_empty("at least one template").required(),
+        sha256: Vec<Template> = list("list of templates", template_value()).not_empty("at least one template").required(),
         /// The separator that is put between the texts before hashing.
         separator: String = text().default("|"),
     }
@@ -96,7 +96,7 @@ pub(super) fn reserve_trace_headers(facts: &mut FileFacts) {
 }
 
 /// Records the header names that the key at `at` adds to each record.
-fn reserve<'a>(facts: &mut FileFacts, at: &KeyLocation, names: impl IntoIterator<Item = &'a str>) {
+fn reserve_header_names<'a>(facts: &mut FileFacts, at: &KeyLocation, names: impl IntoIterator<Item = &'a str>) {
     for name in names {
         facts.taken_headers.push((name.to_owned(), OF_PROCESSOR));
         facts.headers.push((name.to_owned(), at.clone()));
@@ -104,58 +104,60 @@ fn reserve<'a>(facts: &mut FileFacts, at: &KeyLocation, names: impl IntoIterator
 }
 
 /// Returns the error message for a header name that is not available, or `None` if the name is free.
-fn conflict(facts: &FileFacts, name: &str) -> Option<&'static str> {
+fn header_conflict_message(facts: &FileFacts, name: &str) -> Option<&'static str> {
     let taken = facts.taken_headers.iter().find(|(taken, _)| taken == name);
     let message = taken.map(|(_, message)| *message);
     message.or(name.starts_with("tailpost-dlq-").then_some(OF_DEAD_LETTER))
 }
 
-pub(super) fn header_names() -> ValueType<HeaderNames> {
+pub(super) fn header_names_value() -> ValueType<HeaderNames> {
     mapping(HeaderNameKeys::section().build()).then(|reader, field, names| {
         let distinct: HashSet<&str> = names.iter().collect();
         if distinct.len() < names.iter().count() {
-            return Err(reader.refuse(
+            return Err(reader.refuse_value(
                 field,
                 "two headers have the same name: give each header its own name, or null",
             ));
         }
-        reserve(&mut reader.facts, field, names.iter());
+        reserve_header_names(&mut reader.facts, field, names.iter());
         Ok(names)
     })
 }
 
 /// The name of a standard header. A null disables that header.
-fn header_name() -> ValueType<Option<String>> {
-    let name = filled().then(|reader, field, name| match conflict(&reader.facts, &name) {
-        Some(message) => Err(reader.refuse(field, message)),
-        None => Ok(Some(name)),
-    });
+fn header_name_value() -> ValueType<Option<String>> {
+    let name = filled().then(
+        |reader, field, name| match header_conflict_message(&reader.facts, &name) {
+            Some(message) => Err(reader.refuse_value(field, message)),
+            None => Ok(Some(name)),
+        },
+    );
     let null = ValueType::new(Takes::Null, |_, _| Ok(None));
     name.or(null, |value| matches!(value, NodeValue::Null))
 }
 
 impl Default for HeaderNames {
     fn default() -> Self {
-        HeaderNameKeys::section().build().defaults()
+        HeaderNameKeys::section().build().into_default_settings()
     }
 }
 
-pub(super) fn additional_headers() -> ValueType<Vec<(String, String)>> {
+pub(super) fn additional_headers_value() -> ValueType<Vec<(String, String)>> {
     let headers = entries("`{header: column}`", filled(), |reader, field, name, values| {
         let column = values.read(reader, field);
         let empty = name.is_empty().then_some("expected a header name that is not empty");
-        match empty.or(conflict(&reader.facts, name)) {
+        match empty.or(header_conflict_message(&reader.facts, name)) {
             Some(message) => Err(reader.refuse_key(field, message)),
             None => Ok((name.to_owned(), column?)),
         }
     });
     headers.then(|reader, field, headers| {
-        reserve(&mut reader.facts, field, headers.iter().map(|(name, _)| name.as_str()));
+        reserve_header_names(&mut reader.facts, field, headers.iter().map(|(name, _)| name.as_str()));
         Ok(headers)
     })
 }
 
-pub(super) fn idempotency() -> Section<Option<Idempotency>> {
+pub(super) fn idempotency_section() -> Section<Option<Idempotency>> {
     IdempotencyKeys::section().then(build_idempotency)
 }
 
@@ -165,21 +167,21 @@ fn build_idempotency(
     keys: IdempotencyKeys,
 ) -> Read<Option<Idempotency>> {
     let (key, mut header) = (keys.idempotency_key, keys.idempotency_header);
-    header.allow_if(key.is_set(), reader, "has no effect without `idempotency_key`");
-    let at = header.at().or(key.at()).cloned();
+    header.refuse_unless(key.is_set(), reader, "has no effect without `idempotency_key`");
+    let at = header.location().or(key.location()).cloned();
     let (Some(key), header, Some(at)) = (key.value?, header.value?, at) else {
         return Ok(None);
     };
-    if conflict(&reader.facts, &header).is_some() {
+    if header_conflict_message(&reader.facts, &header).is_some() {
         let message = format!("another header is called `{header}`: set `idempotency_header` to a different name");
-        return Err(reader.refuse(&at, message));
+        return Err(reader.refuse_value(&at, message));
     }
-    reserve(&mut reader.facts, &at, [header.as_str()]);
+    reserve_header_names(&mut reader.facts, &at, [header.as_str()]);
     Ok(Some(Idempotency { header, key }))
 }
 
 /// A field name, or a mapping with the templates to hash.
-fn idempotency_key() -> ValueType<IdempotencyKey> {
+fn idempotency_key_value() -> ValueType<IdempotencyKey> {
     let hash = HashKeys::section().then(|_, _, keys| {
         let (parts, separator) = (keys.sha256.value?, keys.separator.value?);
         Ok(IdempotencyKey::Sha256 { parts, separator })

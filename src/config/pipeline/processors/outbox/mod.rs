@@ -8,10 +8,10 @@ mod topic;
 use jiff::tz::TimeZone;
 use serde::Deserialize;
 
-use super::{check_id, id};
+use super::{check_id, processor_id_key};
 use crate::config::key::{Section, ValueType, boolean, checked, entries, filled, keys, like, list, patterns, words};
 use crate::config::pipeline::TableLayout;
-use crate::config::pipeline::template::{fixed_topic, template};
+use crate::config::pipeline::template::{fixed_topic_value, template_value};
 use crate::config::reader::{FileField, FileReader};
 use crate::config::syntax::pattern::OutboxPattern;
 use crate::config::syntax::template::Template;
@@ -26,9 +26,9 @@ keys! {
     /// A processor that turns outbox events into records. By default it handles every outbox.
     #[derive(Debug, Clone)]
     pub struct Outbox from OutboxKeys {
-        id: String = id("outbox"),
+        id: String = processor_id_key("outbox"),
         /// The outboxes whose events this processor takes. Each is a message prefix, a table, or `schema.table`.
-        tables: Vec<OutboxPattern> = tables().or_empty().default_text("all"),
+        tables: Vec<OutboxPattern> = outbox_patterns_value().or_empty().default_text("all"),
         /// The [library](libraries.md) that made the outbox table. Its rows become events with the default fields, and
         /// `raw_payload` is `true` unless it is set. Cannot be combined with `columns`.
         layout: Option<TableLayout> = words(TableLayout::NAMED).optional(),
@@ -40,31 +40,31 @@ keys! {
         /// The zone in which the application writes times that have no offset, such as `Asia/Shanghai`. It applies to
         /// `columns.timestamp` and to the table's [time column](cleanup.md#the-time-column). Do not set it for MySQL's
         /// type `TIMESTAMP`, which tailpost always reads in UTC.
-        time_zone: Option<TimeZone> = time_zone().optional().default_text("UTC"),
+        time_zone: Option<TimeZone> = time_zone_value().optional().default_text("UTC"),
         // The first choice for a record's topic. If it gives no topic, the event's topic field is tried, and then
         // `default_topic`.
-        topic: Option<TopicRule> = topic::section(),
+        topic: Option<TopicRule> = topic::topic_rule_section(),
         // Always a valid topic name.
         /// The topic for events whose fields do not give a topic. It also takes the events of a `topic` with a misspelt
         /// field, without a warning.
-        default_topic: Option<String> = fixed_topic().optional(),
+        default_topic: Option<String> = fixed_topic_value().optional(),
         /// The record's key.
-        key: Option<Template> = template().optional().default_text("the aggregate id"),
+        key: Option<Template> = template_value().optional().default_text("the aggregate id"),
         /// How the key is encoded. With `json`, numbers and booleans are unquoted, other text is a JSON string, and a
         /// missing key is `null`.
         key_as: KeyAs = words([("text", KeyAs::Text), ("json", KeyAs::Json)]).default("text"),
         /// A Kafka Connect schema for the key. The key becomes `{"schema":…,"payload":…}`. Needs `key_as: json`.
-        key_schema: Option<String> = connect_schema().optional(),
+        key_schema: Option<String> = connect_schema_value().optional(),
         /// With `true`, an empty aggregate id gives an empty key instead of no key. Cannot be combined with `key`.
         keep_empty_key: bool = boolean().default(false),
         /// The names of the event's fields, which are JSON members of a message or columns of a row.
-        columns: Columns = columns::columns().or_defaults(),
+        columns: Columns = columns::columns_value().or_defaults(),
         /// Renames the four standard headers. `null` leaves a header out.
-        header_names: HeaderNames = headers::header_names().or_defaults(),
+        header_names: HeaderNames = headers::header_names_value().or_defaults(),
         /// More headers, each with the field that fills it. A header is left out if its field is missing or null.
-        additional_headers: Vec<(String, String)> = headers::additional_headers().or_empty(),
+        additional_headers: Vec<(String, String)> = headers::additional_headers_value().or_empty(),
         // The settings of the idempotency header. `None` if records have no such header.
-        idempotency: Option<Idempotency> = headers::idempotency(),
+        idempotency: Option<Idempotency> = headers::idempotency_section(),
         /// How all header values are encoded, including those from `columns.headers` and `columns.trace`. With `json`,
         /// numbers and booleans are unquoted, other text is a JSON string, and a null that `on_null` keeps is `null`.
         headers_as: HeadersAs = words([("text", HeadersAs::Text), ("json", HeadersAs::Json)]).default("text"),
@@ -98,10 +98,10 @@ keys! {
         left_out: LeftOut = LeftOutKeys::section().build(),
         /// A Kafka Connect schema for the value. The value becomes `{"schema":…,"payload":…}`, even for a null payload.
         /// Needs `payload_as: json_string`.
-        payload_schema: Option<String> = connect_schema().optional(),
+        payload_schema: Option<String> = connect_schema_value().optional(),
         /// Makes the value a JSON object with the member `payload` and these members, each filled from a field. A
         /// payload that is not JSON becomes a string. Needs `raw_payload`.
-        envelope_fields: Vec<(String, String)> = envelope_fields().or_empty(),
+        envelope_fields: Vec<(String, String)> = envelope_fields_value().or_empty(),
         /// With `true`, a payload that is empty or blank text becomes a null value (a tombstone). This never applies to
         /// binary payloads (`bytea`, `BLOB`, or a message that is not a JSON object), because zero bytes can be a valid
         /// message in their format. Needs `raw_payload`.
@@ -147,37 +147,37 @@ keys! {
     }
 }
 
-pub(crate) fn section() -> Section<Outbox> {
+pub(crate) fn outbox_section() -> Section<Outbox> {
     OutboxKeys::section()
         .check(apply_layout)
-        .check(check_combinations)
-        .check(record_facts)
+        .check(check_key_combinations)
+        .check(record_file_facts)
         .build()
 }
 
-fn time_zone() -> ValueType<TimeZone> {
+fn time_zone_value() -> ValueType<TimeZone> {
     filled().then(|reader, field, name| {
         TimeZone::get(&name)
-            .map_err(|_| reader.refuse(field, "expected the name of a time zone, such as `Europe/Berlin`"))
+            .map_err(|_| reader.refuse_value(field, "expected the name of a time zone, such as `Europe/Berlin`"))
     })
 }
 
 fn apply_layout(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut OutboxKeys) {
     let may_be = |layout| keys.layout.value.ok().is_none_or(|named| named == Some(layout));
-    keys.keep_envelope.allow_if(
+    keys.keep_envelope.refuse_unless(
         may_be(TableLayout::MassTransit),
         reader,
         "has no effect without `layout: masstransit`",
     );
-    keys.named_brokers.allow_if(
+    keys.named_brokers.refuse_unless(
         may_be(TableLayout::Wolverine),
         reader,
         "has no effect without `layout: wolverine`",
     );
-    let Some(at) = keys.layout.at() else { return };
+    let Some(at) = keys.layout.location() else { return };
     reader.facts.layouts.push(at.clone());
     let message = "cannot be combined with `layout`, which names the fields itself: remove it";
-    keys.columns.allow_if(false, reader, message);
+    keys.columns.refuse_unless(false, reader, message);
     if let Ok(columns) = &mut keys.columns.value {
         columns.headers = Some(TableLayout::HEADERS.to_owned());
     }
@@ -187,51 +187,51 @@ fn apply_layout(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut Outbo
 }
 
 /// Rejects keys that have no effect with the values of the other keys.
-fn check_combinations(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut OutboxKeys) {
+fn check_key_combinations(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut OutboxKeys) {
     const NEEDS_RAW: &str = "has no effect without `raw_payload: true`";
     check_id(reader, &mut keys.id);
     let is_json = matches!(keys.key_as.value, Ok(KeyAs::Json) | Err(_));
     keys.key_schema
-        .allow_if(is_json, reader, "has no effect without `key_as: json`");
+        .refuse_unless(is_json, reader, "has no effect without `key_as: json`");
     let message = "has no effect together with `key`: that template gives no key if one of its fields is empty";
-    keys.keep_empty_key.allow_if(!keys.key.is_set(), reader, message);
+    keys.keep_empty_key.refuse_unless(!keys.key.is_set(), reader, message);
 
     let is_raw = keys.raw_payload.value.unwrap_or(true);
-    keys.envelope_fields.allow_if(is_raw, reader, NEEDS_RAW);
-    keys.payload_as.allow_if(is_raw, reader, NEEDS_RAW);
-    keys.tombstone_on_empty.allow_if(is_raw, reader, NEEDS_RAW);
+    keys.envelope_fields.refuse_unless(is_raw, reader, NEEDS_RAW);
+    keys.payload_as.refuse_unless(is_raw, reader, NEEDS_RAW);
+    keys.tombstone_on_empty.refuse_unless(is_raw, reader, NEEDS_RAW);
 
     let is_rewritten = matches!(
         keys.payload_as.value,
         Ok(PayloadAs::Compact | PayloadAs::Expanded) | Err(_)
     );
     let message = "has no effect without `payload_as: compact` or `payload_as: expanded`";
-    keys.left_out.allow_if(is_rewritten, reader, message);
+    keys.left_out.refuse_unless(is_rewritten, reader, message);
     let is_string = matches!(keys.payload_as.value, Ok(PayloadAs::JsonString) | Err(_));
     let message = "has no effect without `payload_as: json_string`";
-    keys.payload_schema.allow_if(is_string, reader, message);
+    keys.payload_schema.refuse_unless(is_string, reader, message);
 }
 
-fn record_facts(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut OutboxKeys) {
+fn record_file_facts(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut OutboxKeys) {
     let facts = &mut reader.facts;
     // The next processor may use the same header names.
     facts.taken_headers.clear();
     facts.topic_keys.extend_from_slice(&keys.topic.locations);
-    facts.topic_keys.extend(keys.default_topic.at().cloned());
+    facts.topic_keys.extend(keys.default_topic.location().cloned());
     if matches!(keys.payload_as.value, Ok(PayloadAs::Compact)) {
-        facts.json_column_keys.extend(keys.payload_as.at().cloned());
+        facts.json_column_keys.extend(keys.payload_as.location().cloned());
     }
     let strictest = facts.on_update.as_ref().map_or(OnUpdate::Skip, |(_, known)| *known);
-    if let (Some(at), Ok(on_update)) = (keys.on_update.at(), keys.on_update.value)
+    if let (Some(at), Ok(on_update)) = (keys.on_update.location(), keys.on_update.value)
         && on_update > strictest
     {
         facts.on_update = Some((at.clone(), on_update));
     }
 }
 
-fn tables() -> ValueType<Vec<OutboxPattern>> {
+fn outbox_patterns_value() -> ValueType<Vec<OutboxPattern>> {
     patterns(OutboxPattern::parse).then(|reader, field, patterns| {
-        let locations = reader.list(field)?.into_iter().map(|item| item.at);
+        let locations = reader.read_list(field)?.into_iter().map(|item| item.at);
         reader
             .facts
             .outbox_patterns
@@ -242,7 +242,7 @@ fn tables() -> ValueType<Vec<OutboxPattern>> {
 
 /// A Kafka Connect schema in the format of `JsonConverter`. It is given as a string, so that its members keep their
 /// order. Only its `type` is checked; the rest is left to the consumers.
-fn connect_schema() -> ValueType<String> {
+fn connect_schema_value() -> ValueType<String> {
     const SCHEMA: &str = "a Connect schema as JSON, such as '{\"type\": \"string\", \"optional\": true}'";
     #[derive(Deserialize)]
     struct ConnectSchemaKeys {
@@ -254,7 +254,7 @@ fn connect_schema() -> ValueType<String> {
     })
 }
 
-fn envelope_fields() -> ValueType<Vec<(String, String)>> {
+fn envelope_fields_value() -> ValueType<Vec<(String, String)>> {
     entries("`{name: column}`", filled(), |reader, field, name, values| {
         let column = values.read(reader, field);
         match name {

@@ -1,7 +1,7 @@
 //! The keys `topic` and `route` of an `outbox` processor.
 
 use crate::config::key::{Section, ValueType, as_written, filled, keys, like, mapping};
-use crate::config::pipeline::template::{record_topic, topic_template};
+use crate::config::pipeline::template::{register_constant_topic, topic_template_value};
 use crate::config::reader::{FileField, FileReader, Read};
 use crate::config::syntax::route::{Rewrite, Route};
 use crate::config::syntax::template::Template;
@@ -25,7 +25,7 @@ impl TopicRule {
 keys! {
     struct TopicKeys {
         /// The topic that events go to. See [how the topic is chosen](#topic).
-        topic: Option<Template> = topic_template().then(record_topic).optional(),
+        topic: Option<Template> = topic_template_value().then(register_constant_topic).optional(),
         /// Builds the topic from one field with a [regular expression](#route). Use it instead of `topic`.
         route: Option<Route> = mapping(RouteKeys::section().then(build_route)).optional(),
     }
@@ -39,14 +39,14 @@ keys! {
         regex: String =
             as_written().documented_as(like("regular expression", "")).expecting("a regular expression").required(),
         /// The topic. It can contain the expression's groups as `${name}` or `${1}`.
-        replacement: Template = replacement().required(),
+        replacement: Template = replacement_value().required(),
     }
 }
 
-pub(super) fn section() -> Section<Option<TopicRule>> {
+pub(super) fn topic_rule_section() -> Section<Option<TopicRule>> {
     TopicKeys::section().then(|reader, _, keys| {
-        if let Some(at) = keys.route.at().filter(|_| keys.topic.is_set()) {
-            return Err(reader.refuse(at, "`route` cannot be combined with `topic`: set only one of the two"));
+        if let Some(at) = keys.route.location().filter(|_| keys.topic.is_set()) {
+            return Err(reader.refuse_value(at, "`route` cannot be combined with `topic`: set only one of the two"));
         }
         let (topic, route) = (keys.topic.value?, keys.route.value?);
         Ok(topic.map(TopicRule::Template).or(route.map(TopicRule::Route)))
@@ -54,28 +54,30 @@ pub(super) fn section() -> Section<Option<TopicRule>> {
 }
 
 fn build_route(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: RouteKeys) -> Read<Route> {
-    let at = keys.regex.at().unwrap_or(whole).clone();
+    let at = keys.regex.location().unwrap_or(whole).clone();
     match Rewrite::new(&keys.regex.value?, &keys.replacement.value?) {
         Ok(rewrite) => Ok(Route::new(keys.by.value?, rewrite)),
-        Err(err) => Err(reader.refuse(&at, err.to_string())),
+        Err(err) => Err(reader.refuse_value(&at, err.to_string())),
     }
 }
 
 /// A topic template with regex groups. Java's `$1` syntax is rejected, because it would be taken as literal text.
-fn replacement() -> ValueType<Template> {
-    let replacement = topic_template().wrap(|reader, field, template| match java_group(reader.as_written(field)?) {
-        Some(digit) => Err(reader.refuse(
-            field,
-            format!("`${digit}` does not refer to a regex group: write `${{{digit}}}`"),
-        )),
-        None => template.read(reader, field),
+fn replacement_value() -> ValueType<Template> {
+    let replacement = topic_template_value().wrap(|reader, field, template| {
+        match find_java_group_reference(reader.read_unexpanded_text(field)?) {
+            Some(digit) => Err(reader.refuse_value(
+                field,
+                format!("`${digit}` does not refer to a regex group: write `${{{digit}}}`"),
+            )),
+            None => template.read(reader, field),
+        }
     });
     replacement.expecting("a topic, with groups as `${name}` or `${1}`")
 }
 
 /// Finds the first group reference without braces, such as `$1`, and returns its digit. `$$1` is literal text and does
 /// not count.
-fn java_group(source: &str) -> Option<char> {
+fn find_java_group_reference(source: &str) -> Option<char> {
     let mut characters = source.chars();
     while let Some(character) = characters.next() {
         if character == '$'

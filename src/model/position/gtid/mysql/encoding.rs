@@ -54,8 +54,11 @@ impl From<TryGetError> for DecodeGtidSetError {
 impl GtidSet {
     /// Appends the set in binary form. The tagged form is used only if the set contains a tag.
     pub fn encode(&self, out: &mut BytesMut) {
-        let tagged = self.by_tsid().flatten().any(|interval| !interval.tsid.tag.is_none());
-        let count = self.by_tsid().count() as u64;
+        let tagged = self
+            .intervals_by_tsid()
+            .flatten()
+            .any(|interval| !interval.tsid.tag.is_none());
+        let count = self.intervals_by_tsid().count() as u64;
         if tagged {
             out.put_u8(TAGGED);
             out.put_uint_le(count, 6);
@@ -63,7 +66,7 @@ impl GtidSet {
         } else {
             out.put_u64_le(count);
         }
-        for intervals in self.by_tsid() {
+        for intervals in self.intervals_by_tsid() {
             let [Interval { tsid, .. }, ..] = intervals else {
                 continue;
             };

@@ -31,7 +31,7 @@ impl Interval {
     }
 
     /// Whether this interval touches or overlaps `next`. `next` must not start before `self`.
-    fn reaches(&self, next: &Self) -> bool {
+    fn touches_or_overlaps(&self, next: &Self) -> bool {
         self.tsid == next.tsid && next.first <= self.last + 1
     }
 }
@@ -60,12 +60,12 @@ impl GtidSet {
         };
         let (before, behind) = self.intervals.split_at_mut(at);
         match (before.last_mut(), behind.first_mut()) {
-            (Some(left), Some(right)) if left.reaches(&added) && added.reaches(right) => {
+            (Some(left), Some(right)) if left.touches_or_overlaps(&added) && added.touches_or_overlaps(right) => {
                 left.last = right.last;
                 self.intervals.remove(at);
             }
-            (Some(left), _) if left.reaches(&added) => left.last = left.last.max(added.last),
-            (_, Some(right)) if added.reaches(right) => right.first = added.first,
+            (Some(left), _) if left.touches_or_overlaps(&added) => left.last = left.last.max(added.last),
+            (_, Some(right)) if added.touches_or_overlaps(right) => right.first = added.first,
             _ => self.intervals.insert(at, added),
         }
     }
@@ -97,7 +97,7 @@ impl GtidSet {
     /// Whether every transaction in `self` is also in the set `of`.
     pub fn is_subset(&self, of: &Self) -> bool {
         self.intervals.iter().all(|interval| {
-            let cover = of.overlapping(interval).next();
+            let cover = of.overlapping_intervals(interval).next();
             cover.is_some_and(|cover| cover.first <= interval.first && interval.last <= cover.last)
         })
     }
@@ -107,7 +107,7 @@ impl GtidSet {
         let mut intervals = Vec::new();
         for whole in &self.intervals {
             let mut rest = *whole;
-            for cut in other.overlapping(whole) {
+            for cut in other.overlapping_intervals(whole) {
                 if rest.first < cut.first {
                     let last = cut.first - 1;
                     intervals.push(Interval { last, ..rest });
@@ -128,7 +128,7 @@ impl GtidSet {
     }
 
     /// Iterates over the intervals in sorted order, with one slice for each source and tag.
-    pub(super) fn by_tsid(&self) -> impl Iterator<Item = &[Interval]> {
+    pub(super) fn intervals_by_tsid(&self) -> impl Iterator<Item = &[Interval]> {
         self.intervals.chunk_by(|left, right| left.tsid == right.tsid)
     }
 
@@ -139,7 +139,7 @@ impl GtidSet {
             .partition_point(|interval| (interval.tsid, interval.first) <= key)
     }
 
-    fn overlapping<'a>(&'a self, other: &'a Interval) -> impl Iterator<Item = &'a Interval> {
+    fn overlapping_intervals<'a>(&'a self, other: &'a Interval) -> impl Iterator<Item = &'a Interval> {
         let key = (other.tsid, other.first);
         let start = self
             .intervals
@@ -154,7 +154,7 @@ impl GtidSet {
         // The stable sort is fast on sorted runs, and the input is two sorted sets or a set that a server printed.
         self.intervals.sort();
         self.intervals.dedup_by(|next, kept| {
-            let joined = kept.reaches(next);
+            let joined = kept.touches_or_overlaps(next);
             if joined {
                 kept.last = kept.last.max(next.last);
             }
@@ -166,7 +166,7 @@ impl GtidSet {
 impl fmt::Display for GtidSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut source = None;
-        for intervals in self.by_tsid() {
+        for intervals in self.intervals_by_tsid() {
             let [Interval { tsid, .. }, ..] = intervals else {
                 continue;
             };

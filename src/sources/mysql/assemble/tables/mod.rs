@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::operation;
+use super::rows_kind_to_operation;
 use crate::model::event::{Operation, Selection};
 use crate::model::row::NameCase;
 use crate::model::skip::SkipReason;
@@ -17,7 +17,7 @@ use crate::sources::mysql::history::Resolved;
 use crate::sources::mysql::rows::{
     DescribedTable, GuessedTable, MapFlavor, PlanError, RetypedColumn, TableMap, TableMapError, TablePlan, count_rows,
 };
-use crate::sources::mysql::sql::ddl::{Ddl, folded};
+use crate::sources::mysql::sql::ddl::{Ddl, fold_name_case};
 use crate::sources::mysql::sql::statement::TableName;
 use crate::sources::select::Selector;
 
@@ -125,7 +125,7 @@ impl Tables {
 
     /// Clears the caches if they are full. Call this only between transactions, because a table description is needed
     /// until its statement ends.
-    pub(crate) fn make_room(&mut self) {
+    pub(crate) fn clear_full_caches(&mut self) {
         if self.by_id.len() >= KEPT {
             self.by_id.clear();
         }
@@ -148,7 +148,7 @@ impl Tables {
         if SYSTEM_SCHEMAS.contains(&schema) {
             return None;
         }
-        self.selector.table(schema, table)
+        self.selector.table_selection(schema, table)
     }
 
     /// Returns the reason to skip this operation on an outbox row, or `None` if it must be emitted.
@@ -158,18 +158,23 @@ impl Tables {
 
     /// Returns the reason to skip a rows event of a table that is not selected, and the number to count. Only rows that the
     /// pipeline file leaves out are counted one by one; otherwise the whole rows event counts as one.
-    pub(crate) fn unselected_rows(
+    pub(crate) fn skip_reason_and_count(
         &self,
         table: &LoggedTable,
         kind: RowsKind,
         body: Option<&Bytes>,
     ) -> (SkipReason, u64) {
-        let name = || TableMap::name_of(&table.body).unwrap_or_default();
-        let reason = self.selector.unselected_row(name, operation(kind));
+        let name = || TableMap::parse_table_name(&table.body).unwrap_or_default();
+        let reason = self.selector.unselected_row_reason(name, rows_kind_to_operation(kind));
         let count = || {
             // The names do not matter for the size of a row, and the binlog may lack them.
             let map = TableMap::parse(&table.body, self.flavor).ok()?.with_numbers_as_names();
-            count_rows(&TablePlan::new(&map, Some(&map.guessed(None).table)).ok()?, kind, body?).ok()
+            count_rows(
+                &TablePlan::new(&map, Some(&map.guess_description(None).table)).ok()?,
+                kind,
+                body?,
+            )
+            .ok()
         };
         (
             reason,
@@ -178,11 +183,11 @@ impl Tables {
     }
 
     /// Stores a table description from the binlog.
-    pub(crate) fn describe(&mut self, id: u64, body: &Bytes) -> Result<(), TableMapError> {
+    pub(crate) fn store_table_map(&mut self, id: u64, body: &Bytes) -> Result<(), TableMapError> {
         if self.by_id.get(&id).is_some_and(|known| known.body == *body) {
             return Ok(());
         }
-        let (schema, table) = TableMap::name_of(body)?;
+        let (schema, table) = TableMap::parse_table_name(body)?;
         let name: Arc<str> = format!("{schema}.{table}").into();
         let selection = self.selection(schema, table);
         if selection.is_none() && self.selector.is_unlisted_outbox(schema, table) {
@@ -218,7 +223,7 @@ impl Tables {
     }
 
     /// Returns the plan for decoding the table's rows, or the information that is missing to build it.
-    pub(crate) fn plan(&mut self, id: u64) -> Result<Arc<TablePlan>, Missing> {
+    pub(crate) fn cached_or_new_plan(&mut self, id: u64) -> Result<Arc<TablePlan>, Missing> {
         match self.by_id.get(&id).and_then(|described| described.plan.as_ref()) {
             Some(plan) => Ok(Arc::clone(plan)),
             None => self.build_plan(id),
@@ -227,9 +232,10 @@ impl Tables {
 
     #[cold]
     fn build_plan(&mut self, id: u64) -> Result<Arc<TablePlan>, Missing> {
-        let draft = self.take_draft(id)?;
+        let draft = self.take_draft_plan(id)?;
         let described = self.by_id.get_mut(&id).ok_or(Missing::Description)?;
-        let may_count = described.selection == Some(Selection::Outbox) && self.selector.may_count_ids(draft.table());
+        let may_count =
+            described.selection == Some(Selection::Outbox) && self.selector.may_have_counter_ids(draft.table());
         let id_restarts = match may_count {
             true => self.id_restarts.get(&described.name).copied(),
             false => Some(false),
@@ -244,14 +250,14 @@ impl Tables {
     }
 
     /// Returns the table's draft of a plan, which is built if there is none.
-    fn take_draft(&mut self, id: u64) -> Result<TablePlan, Missing> {
+    fn take_draft_plan(&mut self, id: u64) -> Result<TablePlan, Missing> {
         let described = self.by_id.get_mut(&id).ok_or(Missing::Description)?;
         if let Some(draft) = described.draft.take() {
             return Ok(draft);
         }
         let map = TableMap::parse(&described.body, self.flavor)
             .map_err(|error| Missing::Failed(PlanFailure::TableMap(error)))?;
-        if !map.has_names() {
+        if !map.has_column_names() {
             return Err(Missing::Names(map));
         }
         if described.from_schema.is_none() && map.needs_description() {
@@ -269,7 +275,7 @@ impl Tables {
             &described.guessed,
         ) {
             (Err(error), None) => {
-                let guessed = map.guessed(now);
+                let guessed = map.guess_description(now);
                 match TablePlan::new(&map, Some(&guessed.table)) {
                     Ok(_) if guessed.columns.is_empty() => Err(error),
                     Ok(_) if described.from_schema == Some(TableAnswer::Gone) => {
@@ -285,7 +291,7 @@ impl Tables {
             .map_err(|error| Missing::Failed(PlanFailure::Plan(Box::new(error))))?
             .with_name_case(self.selector.name_case());
         if let (None, Some(now)) = (&described.guessed, now) {
-            let retyped = known.map(|known| map.retyped(plan.table(), known, now));
+            let retyped = known.map(|known| map.retyped_columns(plan.table(), known, now));
             if let Some(retyped) = retyped.filter(|retyped| !retyped.is_empty()) {
                 return Err(Missing::Retyped(retyped));
             }
@@ -295,7 +301,12 @@ impl Tables {
     }
 
     /// Builds the decoding plan for a table map without column names, from the columns that were found for it.
-    pub(crate) fn name_columns(&mut self, id: u64, map: &TableMap, resolved: &Resolved) -> Result<(), PlanFailure> {
+    pub(crate) fn plan_with_resolved_columns(
+        &mut self,
+        id: u64,
+        map: &TableMap,
+        resolved: &Resolved,
+    ) -> Result<(), PlanFailure> {
         let mut plan = TablePlan::with_columns(map, &resolved.table.columns)
             .map_err(|error| PlanFailure::Plan(Box::new(error)))?;
         plan.flaw.clone_from(&resolved.flaw);
@@ -314,32 +325,33 @@ impl Tables {
     }
 
     /// Stores the result of looking a table up in information_schema.
-    pub(crate) fn describe_from_schema(&mut self, id: u64, answer: TableAnswer) {
+    pub(crate) fn store_schema_description(&mut self, id: u64, answer: TableAnswer) {
         if let Some(described) = self.by_id.get_mut(&id) {
             described.from_schema = Some(answer);
         }
     }
 
     /// Stores whether a table's column `id` is a counter that restarts.
-    pub(crate) fn describe_counter(&mut self, table: Arc<str>, id_restarts: bool) {
+    pub(crate) fn set_id_restarts(&mut self, table: Arc<str>, id_restarts: bool) {
         self.id_restarts.insert(table, id_restarts);
     }
 
     /// Forgets the counters of the tables that this statement may have changed.
     pub(crate) fn forget_counters(&mut self, ddl: &Ddl) {
         let case = self.name_case();
-        self.id_restarts.retain(|table, _| !ddl.changes(&folded(table, case)));
+        self.id_restarts
+            .retain(|table, _| !ddl.changes_table(&fold_name_case(table, case)));
     }
 
     /// Stores a guessed table definition, which is then used to decode the table's rows.
-    pub(crate) fn guess(&mut self, id: u64, table: DescribedTable) {
+    pub(crate) fn store_guessed_definition(&mut self, id: u64, table: DescribedTable) {
         if let Some(described) = self.by_id.get_mut(&id) {
             described.guessed = Some(table);
         }
     }
 
     /// Forgets a table's previous definition, so that the current definition from information_schema is accepted.
-    pub(crate) fn forget_known(&mut self, table: &str) {
+    pub(crate) fn forget_table_definition(&mut self, table: &str) {
         self.known.remove(table);
     }
 }

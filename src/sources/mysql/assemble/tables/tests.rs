@@ -6,17 +6,17 @@ use crate::sources::mysql::rows::DescribedColumn;
 const BODY: &[u8] = b"\x01s\0\x01t\0\x01\xfe\x02\xfe\x10\0\x02\x01\x3f\x04\x03\x02id\x08\x01\0";
 
 fn tables() -> Tables {
-    let mut tables = Tables::new(Selector::of(Vec::new(), Vec::new(), Vec::new()));
+    let mut tables = Tables::new(Selector::from_patterns(Vec::new(), Vec::new(), Vec::new()));
     tables.begin_file(MapFlavor::MariaDb);
     tables
 }
 
 /// Registers the table map under this id, supplies the database's answer, and returns the plan.
 fn answered(tables: &mut Tables, id: u64, answer: TableAnswer) -> Result<Arc<TablePlan>, Missing> {
-    tables.describe(id, &Bytes::from_static(BODY)).unwrap();
-    assert!(matches!(tables.plan(id), Err(Missing::Description)));
-    tables.describe_from_schema(id, answer);
-    tables.plan(id)
+    tables.store_table_map(id, &Bytes::from_static(BODY)).unwrap();
+    assert!(matches!(tables.cached_or_new_plan(id), Err(Missing::Description)));
+    tables.store_schema_description(id, answer);
+    tables.cached_or_new_plan(id)
 }
 
 fn column(name: &str, column_type: &str) -> TableAnswer {
@@ -47,14 +47,14 @@ fn a_column_type_change_of_the_same_width_is_reported_once() {
     };
     let found = answered(&mut tables, 3, column("id", "binary(16)"));
     assert!(matches!(found, Err(Missing::Retyped(found)) if found == [retyped]));
-    tables.forget_known("s.t");
-    assert_eq!(kind(tables.plan(3)), ColumnKind::Binary);
+    tables.forget_table_definition("s.t");
+    assert_eq!(kind(tables.cached_or_new_plan(3)), ColumnKind::Binary);
     assert_eq!(
         kind(answered(&mut tables, 4, column("id", "binary(16)"))),
         ColumnKind::Binary
     );
     // Table maps that were described earlier keep their types.
-    assert_eq!(kind(tables.plan(1)), ColumnKind::Uuid);
+    assert_eq!(kind(tables.cached_or_new_plan(1)), ColumnKind::Uuid);
 }
 
 #[test]
@@ -63,8 +63,8 @@ fn a_dropped_table_uses_its_last_known_column_types_or_falls_back_to_binary() {
     let Err(Missing::GuessOfGone(guessed)) = answered(&mut tables, 1, TableAnswer::Gone) else {
         panic!()
     };
-    tables.guess(1, guessed.table);
-    assert_eq!(kind(tables.plan(1)), ColumnKind::Binary);
+    tables.store_guessed_definition(1, guessed.table);
+    assert_eq!(kind(tables.cached_or_new_plan(1)), ColumnKind::Binary);
     // A guess is not remembered as the table's real description.
     assert_eq!(kind(answered(&mut tables, 2, column("id", "uuid"))), ColumnKind::Uuid);
     assert_eq!(kind(answered(&mut tables, 3, TableAnswer::Gone)), ColumnKind::Uuid);

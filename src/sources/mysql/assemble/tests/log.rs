@@ -289,7 +289,7 @@ impl Log {
 
     /// What the server sends to a reader that begins there.
     pub(crate) fn send(&self, from: &MysqlPosition) -> Vec<Bytes> {
-        let (base, place) = from.begin();
+        let (base, place) = from.stream_start();
         let mut file = match base {
             MysqlBase::File(_) => place.file.clone(),
             _ => "binlog.999999".into(),
@@ -311,7 +311,7 @@ impl Log {
                     Some(_) => reached.contains(&gtid.domain),
                     None => true,
                 },
-                _ => group.start.log_place() >= place.log_place(),
+                _ => group.start.log_coordinates() >= place.log_coordinates(),
             };
             if group.start.file != file {
                 file = group.start.file.clone();

@@ -26,7 +26,7 @@ const ALL: usize = usize::MAX;
 
 fn selector() -> Selector {
     let pattern = |text| vec![NamePattern::parse(text).unwrap()];
-    Selector::of(Vec::new(), pattern("s.outbox"), pattern("s.orders"))
+    Selector::from_patterns(Vec::new(), pattern("s.outbox"), pattern("s.orders"))
 }
 
 fn assembler(from: &MysqlPosition, options: AssemblerOptions) -> BinlogAssembler {
@@ -35,8 +35,8 @@ fn assembler(from: &MysqlPosition, options: AssemblerOptions) -> BinlogAssembler
 
 /// Applies one event in the same way as the stream does.
 fn apply(assembler: &mut BinlogAssembler, event: Bytes) -> Result<(), MysqlError> {
-    assembler.apply(event)?;
-    while assembler.advance()? {}
+    assembler.apply_raw_event(event)?;
+    while assembler.process_next_part()? {}
     Ok(())
 }
 
@@ -179,7 +179,7 @@ proptest! {
             for LogBatch { events, end, .. } in &batches {
                 for event in events {
                     at += 1;
-                    let behind = saved(&end.after(&event.position));
+                    let behind = saved(&end.after_event(&event.position));
                     let rest = numbers(&read(&log, &behind, held, usize::MAX, 7));
                     prop_assert_eq!(&rest, &log.expected[at..], "{:?}, {} held, behind {}", naming, held, event.position);
                 }
@@ -292,9 +292,9 @@ fn resuming_with_fewer_selected_tables_neither_skips_nor_repeats_rows() {
         let all = read(&log, &log.beginning(), ALL, usize::MAX, 100);
         // Up to the first row of the outbox.
         let third = all.iter().flat_map(|batch| &batch.events).nth(2).unwrap();
-        let position = saved(&all[0].end.after(&third.position));
+        let position = saved(&all[0].end.after_event(&third.position));
         let pattern = |text| vec![NamePattern::parse(text).unwrap()];
-        let selector = Selector::of(Vec::new(), pattern("s.outbox"), Vec::new());
+        let selector = Selector::from_patterns(Vec::new(), pattern("s.outbox"), Vec::new());
         let mut assembler = BinlogAssembler::new(selector, position.clone(), options(ALL));
         for event in log.send(&position) {
             apply(&mut assembler, event).unwrap();
@@ -322,7 +322,8 @@ fn outbox_updates_are_emitted_without_row_data_from_any_start_position() {
         let log = Log::new(naming, &items);
         let read = |from: &MysqlPosition| {
             let pattern = |text| vec![NamePattern::parse(text).unwrap()];
-            let selector = Selector::of(Vec::new(), pattern("s.outbox"), Vec::new()).on_update(OnUpdate::Warn);
+            let selector =
+                Selector::from_patterns(Vec::new(), pattern("s.outbox"), Vec::new()).with_on_update(OnUpdate::Warn);
             let mut assembler = BinlogAssembler::new(selector, from.clone(), options(ALL));
             for event in log.send(from) {
                 apply(&mut assembler, event).unwrap();
@@ -354,7 +355,7 @@ fn outbox_updates_are_emitted_without_row_data_from_any_start_position() {
         );
         // No event follows the last one.
         for (at, event) in all.events.iter().enumerate().take(all.events.len() - 1) {
-            let rest = read(&saved(&all.end.after(&event.position)));
+            let rest = read(&saved(&all.end.after_event(&event.position)));
             assert_eq!(ids(&rest.events), ids(&all.events[at + 1..]), "{naming:?}");
         }
     }
@@ -387,7 +388,7 @@ fn an_insert_as_a_statement_halts_unless_it_was_accepted() {
             };
             let pattern = |text| vec![NamePattern::parse(text).unwrap()];
             let mut assembler = BinlogAssembler::new(
-                Selector::of(Vec::new(), pattern("s.outbox"), Vec::new()),
+                Selector::from_patterns(Vec::new(), pattern("s.outbox"), Vec::new()),
                 from.clone(),
                 options,
             );
@@ -609,11 +610,11 @@ fn truncates_of_ordinary_tables_are_events_and_of_outboxes_are_counted() {
 
 #[test]
 fn positions_beyond_4_gib_are_rebuilt_from_their_low_32_bits() {
-    assert_eq!(whole_position(100, 200), 200);
-    assert_eq!(whole_position(0xFFFF_FF00, 0x10), 0x1_0000_0010);
-    assert_eq!(whole_position(0x1_FFFF_FF00, 0x10), 0x2_0000_0010);
+    assert_eq!(widen_file_offset(100, 200), 200);
+    assert_eq!(widen_file_offset(0xFFFF_FF00, 0x10), 0x1_0000_0010);
+    assert_eq!(widen_file_offset(0x1_FFFF_FF00, 0x10), 0x2_0000_0010);
     // A small step back is not a wrap-around: artificial events can carry an older offset.
-    assert_eq!(whole_position(0x1_0000_0100, 0x80), 0x1_0000_0080);
+    assert_eq!(widen_file_offset(0x1_0000_0100, 0x80), 0x1_0000_0080);
 }
 
 #[test]

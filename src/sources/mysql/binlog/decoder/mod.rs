@@ -42,20 +42,20 @@ impl EventDecoder {
     /// The event is damaged, or does not have the layout of its type. An unknown type is not an error: see
     /// [`BinlogEvent::Unknown`].
     pub(crate) fn decode(&mut self, event: Bytes) -> Result<(EventHeader, BinlogEvent), BinlogError> {
-        self.decode_kept(&event)
+        self.decode_borrowed(&event)
     }
 
     /// Decodes a binlog event like [`decode`](Self::decode), but borrows the bytes so that the caller can keep them.
-    pub(crate) fn decode_kept(&mut self, event: &Bytes) -> Result<(EventHeader, BinlogEvent), BinlogError> {
+    pub(crate) fn decode_borrowed(&mut self, event: &Bytes) -> Result<(EventHeader, BinlogEvent), BinlogError> {
         let header = EventHeader::parse(event)?;
         check_size(&header, event)?;
         if header.kind == EventKind::FORMAT_DESCRIPTION {
-            let format = format_description(&header, event)?;
+            let format = parse_format_description(&header, event)?;
             self.format = Some(format.clone());
             return Ok((header, BinlogEvent::FormatDescription(format)));
         }
-        let data = self.data(&header, event)?;
-        let event = self.event(&header, &data)?;
+        let data = self.verify_and_extract_body(&header, event)?;
+        let event = self.decode_body(&header, &data)?;
         Ok((header, event))
     }
 
@@ -63,12 +63,12 @@ impl EventDecoder {
     ///
     /// # Errors
     /// Fails like [`decode`](Self::decode), and also if the event type is not allowed inside a payload.
-    pub(crate) fn decode_inner(&self, event: Bytes) -> Result<(EventHeader, BinlogEvent), BinlogError> {
+    pub(crate) fn decode_payload_event(&self, event: Bytes) -> Result<(EventHeader, BinlogEvent), BinlogError> {
         let header = EventHeader::parse(&event)?;
         check_size(&header, &event)?;
-        payload::check_may_stand_inside(header.kind)?;
+        payload::check_allowed_in_payload(header.kind)?;
         let data = event.slice(EventHeader::LEN..);
-        let event = self.event(&header, &data)?;
+        let event = self.decode_body(&header, &data)?;
         Ok((header, event))
     }
 
@@ -83,13 +83,13 @@ impl EventDecoder {
     ///
     /// # Errors
     /// `data` is too short, or no FORMAT_DESCRIPTION event has arrived yet.
-    pub(crate) fn large_rows(
+    pub(crate) fn begin_large_rows(
         &self,
         header: &EventHeader,
         data: &Bytes,
         is_inner: bool,
     ) -> Result<Option<LargeBody>, BinlogError> {
-        let (format, mut reader) = (self.format(header)?, EventReader::new(header.kind, data));
+        let (format, mut reader) = (self.require_format(header)?, EventReader::new(header.kind, data));
         let Some(head) = RowsHead::parse(format, &mut reader)? else {
             return Ok(None);
         };
@@ -100,23 +100,23 @@ impl EventDecoder {
         LargeBody::new(*header, head, given..body_start, has_checksum, &mut reader).map(Some)
     }
 
-    fn format(&self, header: &EventHeader) -> Result<&FormatDescription, BinlogError> {
+    fn require_format(&self, header: &EventHeader) -> Result<&FormatDescription, BinlogError> {
         let kind = header.kind;
         self.format.as_ref().ok_or(BinlogError::BeforeFormat { kind })
     }
 
     /// Verifies the event's checksum, and returns the bytes between the header and the checksum.
-    fn data(&self, header: &EventHeader, event: &Bytes) -> Result<Bytes, BinlogError> {
-        let end = if header.is_made_up() {
+    fn verify_and_extract_body(&self, header: &EventHeader, event: &Bytes) -> Result<Bytes, BinlogError> {
+        let end = if header.is_generated_for_stream() {
             // An artificial event may or may not have a checksum, depending on the client's request or on the previous
             // binlog file. So strip the last four bytes only if they match. A damaged event fails later, when those
             // bytes are parsed as data.
-            match checksum(header, event) {
+            match read_and_compute_checksum(header, event) {
                 Ok((end, found, expected)) if found == expected => end,
                 _ => event.len(),
             }
         } else {
-            match self.format(header)?.checksum {
+            match self.require_format(header)?.checksum {
                 Checksum::None => event.len(),
                 Checksum::Crc32 => verify_checksum(header, event)?,
             }
@@ -124,17 +124,17 @@ impl EventDecoder {
         Ok(event.slice(EventHeader::LEN..end))
     }
 
-    fn event(&self, header: &EventHeader, data: &Bytes) -> Result<BinlogEvent, BinlogError> {
+    fn decode_body(&self, header: &EventHeader, data: &Bytes) -> Result<BinlogEvent, BinlogError> {
         let reader = &mut EventReader::new(header.kind, data);
         let event = match header.kind {
             EventKind::ROTATE => BinlogEvent::Rotate(Rotate::parse(reader)?),
             EventKind::HEARTBEAT => BinlogEvent::Heartbeat(Heartbeat::parse(header, self.format.as_ref(), reader)?),
             EventKind::HEARTBEAT_V2 => {
                 let heartbeat = Heartbeat::parse_v2(reader)?;
-                reader.finish()?;
+                reader.check_fully_read()?;
                 BinlogEvent::Heartbeat(heartbeat)
             }
-            _ => self.decode_with_format(self.format(header)?, header, reader)?,
+            _ => self.decode_with_format(self.require_format(header)?, header, reader)?,
         };
         Ok(event)
     }
@@ -153,19 +153,19 @@ impl EventDecoder {
             EventKind::XID => {
                 reader.skip("post-header", u64::from(format.post_header_len(header.kind)?))?;
                 let xid = reader.u64("transaction number")?;
-                reader.finish()?;
+                reader.check_fully_read()?;
                 BinlogEvent::Xid(xid)
             }
             EventKind::XA_PREPARE => {
                 reader.skip("post-header", u64::from(format.post_header_len(header.kind)?))?;
                 let prepare = XaPrepareEvent::parse(reader.peek());
-                BinlogEvent::XaPrepare(prepare.map_err(|source| reader.malformed_xid(source))?)
+                BinlogEvent::XaPrepare(prepare.map_err(|source| reader.malformed_xid_error(source))?)
             }
             EventKind::GTID | EventKind::ANONYMOUS_GTID => BinlogEvent::Gtid(GtidEvent::parse(reader)?),
             EventKind::GTID_TAGGED => BinlogEvent::Gtid(GtidEvent::parse_tagged(reader)?),
-            EventKind::PREVIOUS_GTIDS => BinlogEvent::PreviousGtids(reader.rest()),
+            EventKind::PREVIOUS_GTIDS => BinlogEvent::PreviousGtids(reader.take_rest()),
             EventKind::MARIADB_GTID => BinlogEvent::MariadbGtid(MariadbGtidEvent::parse(header, reader)?),
-            EventKind::MARIADB_GTID_LIST => BinlogEvent::MariadbGtidList(mariadb::gtid_list(reader)?),
+            EventKind::MARIADB_GTID_LIST => BinlogEvent::MariadbGtidList(mariadb::parse_gtid_list(reader)?),
             EventKind::TABLE_MAP => BinlogEvent::TableMap(TableMapEvent::parse(format, reader)?),
             EventKind::TRANSACTION_PAYLOAD => BinlogEvent::TransactionPayload(Payload::parse(reader)?),
             EventKind::INCIDENT => BinlogEvent::Incident(Incident::parse(reader)?),
@@ -208,7 +208,7 @@ fn check_size(header: &EventHeader, event: &Bytes) -> Result<(), BinlogError> {
 
 /// Treats the event's last four bytes as a checksum. Returns their offset, their value, and the CRC32 of the bytes
 /// before them.
-fn checksum(header: &EventHeader, event: &[u8]) -> Result<(usize, u32, u32), BinlogError> {
+fn read_and_compute_checksum(header: &EventHeader, event: &[u8]) -> Result<(usize, u32, u32), BinlogError> {
     match event.split_last_chunk() {
         Some((covered, found)) if covered.len() >= EventHeader::LEN => {
             Ok((covered.len(), u32::from_le_bytes(*found), crc32fast::hash(covered)))
@@ -224,7 +224,7 @@ fn checksum(header: &EventHeader, event: &[u8]) -> Result<(usize, u32, u32), Bin
 
 /// Verifies the event's checksum, and returns the event's length without the checksum.
 fn verify_checksum(header: &EventHeader, event: &Bytes) -> Result<usize, BinlogError> {
-    let (end, found, expected) = checksum(header, event)?;
+    let (end, found, expected) = read_and_compute_checksum(header, event)?;
     if found == expected {
         return Ok(end);
     }
@@ -238,7 +238,7 @@ fn verify_checksum(header: &EventHeader, event: &Bytes) -> Result<usize, BinlogE
 }
 
 /// Parses and verifies a FORMAT_DESCRIPTION event, the only event that names its own checksum algorithm.
-fn format_description(header: &EventHeader, event: &Bytes) -> Result<FormatDescription, BinlogError> {
+fn parse_format_description(header: &EventHeader, event: &Bytes) -> Result<FormatDescription, BinlogError> {
     let end = event
         .len()
         .saturating_sub(FormatDescription::TRAILER_LEN)
@@ -254,7 +254,7 @@ fn format_description(header: &EventHeader, event: &Bytes) -> Result<FormatDescr
             if let Some(algorithm) = with_checksums.get_mut(end.saturating_sub(1)) {
                 *algorithm = Checksum::CRC32_ALGORITHM;
             }
-            let (_, found, expected) = checksum(header, &with_checksums)?;
+            let (_, found, expected) = read_and_compute_checksum(header, &with_checksums)?;
             if found == expected {
                 verify_checksum(header, event)?;
             }

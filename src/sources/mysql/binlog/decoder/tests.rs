@@ -115,7 +115,7 @@ fn data_that_is_cut_is_an_error_or_shorter_but_never_a_panic() {
         let data = captured.data();
         for len in 0..data.len() {
             let inner = with_data(&captured.event, false, &data[..len]);
-            let _ = captured.decoder().decode_inner(inner);
+            let _ = captured.decoder().decode_payload_event(inner);
             let whole = with_data(&captured.event, captured.has_checksum(), &data[..len]);
             let _ = captured.decoder().decode(whole);
         }
@@ -299,7 +299,7 @@ fn stream_control_events_inside_a_transaction_payload_are_errors() {
         EventKind::HEARTBEAT_V2,
     ] {
         let error = decoder
-            .decode_inner(Sample::new(kind, [0; 40]).without_checksum())
+            .decode_payload_event(Sample::new(kind, [0; 40]).without_checksum())
             .unwrap_err();
         assert!(matches!(error, BinlogError::Inside { .. }), "{error}");
     }
@@ -310,7 +310,7 @@ fn the_head_of_rows_is_read_without_the_rest() {
     let header = |kind| EventHeader::parse(&Sample::new(kind, [0; 1_000]).without_checksum()).unwrap();
     let head = Bytes::from_static(b"\x21\x43\x65\x00\x00\x01\x01\x00\x02\x00");
     let rows = mysql()
-        .large_rows(&header(EventKind::UPDATE_ROWS), &head, false)
+        .begin_large_rows(&header(EventKind::UPDATE_ROWS), &head, false)
         .unwrap()
         .map(|body| body.head);
     let expected = RowsHead {
@@ -321,12 +321,12 @@ fn the_head_of_rows_is_read_without_the_rest() {
     assert_eq!(rows, Some(expected));
     assert!(
         mysql()
-            .large_rows(&header(EventKind::QUERY), &head, false)
+            .begin_large_rows(&header(EventKind::QUERY), &head, false)
             .unwrap()
             .is_none()
     );
     mysql()
-        .large_rows(&header(EventKind::UPDATE_ROWS), &head.slice(..7), false)
+        .begin_large_rows(&header(EventKind::UPDATE_ROWS), &head.slice(..7), false)
         .unwrap_err();
 }
 
@@ -351,7 +351,7 @@ proptest! {
 
     #[test]
     fn any_bytes_decode_or_are_an_error(mut decoder in any_decoder(), bytes: Vec<u8>) {
-        let _ = decoder.decode_inner(bytes.clone().into());
+        let _ = decoder.decode_payload_event(bytes.clone().into());
         let _ = decoder.decode(bytes.into());
     }
 
@@ -365,15 +365,15 @@ proptest! {
     ) {
         let sample = Sample { kind, flags, next_position, data };
         let event = sample.without_checksum();
-        let _ = decoder.decode_inner(event.clone());
-        if let Ok(Some(mut body)) = decoder.large_rows(&EventHeader::parse(&event).unwrap(), &sample.data.clone().into(), false) {
+        let _ = decoder.decode_payload_event(event.clone());
+        if let Ok(Some(mut body)) = decoder.begin_large_rows(&EventHeader::parse(&event).unwrap(), &sample.data.clone().into(), false) {
             body.push(&event);
-            while let Ok(Some(_)) = body.piece() {}
+            while let Ok(Some(_)) = body.next_piece() {}
             let _ = body.finish();
         }
         if let Ok((_, BinlogEvent::TransactionPayload(payload))) = decoder.decode(event) {
             let mut reader = PayloadReader::new(payload, MAX_EVENT_BYTES).unwrap();
-            while let Ok(Some(PayloadEvent::Event(_) | PayloadEvent::Oversized(_))) = reader.next() {}
+            while let Ok(Some(PayloadEvent::Event(_) | PayloadEvent::Oversized(_))) = reader.next_event() {}
         }
         let _ = decoder.decode(sample.with_checksum());
     }
@@ -389,10 +389,10 @@ proptest! {
         for (at, to) in changes {
             *at.get_mut(&mut data) = to;
         }
-        let _ = decoder.decode_inner(with_data(event, false, &data));
+        let _ = decoder.decode_payload_event(with_data(event, false, &data));
         if let Ok((_, BinlogEvent::TransactionPayload(payload))) = decoder.decode(with_data(event, captured.has_checksum(), &data)) {
             let mut reader = PayloadReader::new(payload, MAX_EVENT_BYTES).unwrap();
-            while let Ok(Some(PayloadEvent::Event(_) | PayloadEvent::Oversized(_))) = reader.next() {}
+            while let Ok(Some(PayloadEvent::Event(_) | PayloadEvent::Oversized(_))) = reader.next_event() {}
         }
     }
 }

@@ -59,11 +59,11 @@ impl GtidEvent {
     /// Parses a GTID or ANONYMOUS_GTID event, and ignores the fields after the transaction length.
     pub(super) fn parse(reader: &mut EventReader<'_>) -> Result<Self, BinlogError> {
         let flags = reader.u8("flags")?;
-        let source = SourceId(reader.array("source id")?);
+        let source = SourceId(reader.read_array("source id")?);
         let number = reader.u64("transaction number")?;
         let gtid = match reader.kind() {
             EventKind::ANONYMOUS_GTID if number != 0 => {
-                return Err(reader.unexpected("transaction number", number, "0"));
+                return Err(reader.invalid_field_error("transaction number", number, "0"));
             }
             EventKind::ANONYMOUS_GTID => None,
             kind => {
@@ -73,7 +73,7 @@ impl GtidEvent {
         };
         let clock = reader.u8("logical clock type")?;
         if clock != LOGICAL_CLOCK {
-            return Err(reader.unexpected("logical clock type", clock, "2"));
+            return Err(reader.invalid_field_error("logical clock type", clock, "2"));
         }
         reader.skip("logical clocks", 8 + 8)?;
 
@@ -95,7 +95,7 @@ impl GtidEvent {
             }
         }
         if reader.remaining() > 0 {
-            event.transaction_length = Some(reader.length_encoded("transaction length")?);
+            event.transaction_length = Some(reader.read_length_encoded("transaction length")?);
         }
         Ok(event)
     }
@@ -107,52 +107,56 @@ impl GtidEvent {
     pub(super) fn parse_tagged(reader: &mut EventReader<'_>) -> Result<Self, BinlogError> {
         let kind = reader.kind();
         let whole = reader.remaining() as u64;
-        let version = varlen::unsigned(reader, "serialization version")?;
+        let version = varlen::read_unsigned(reader, "serialization version")?;
         if version != 1 {
-            return Err(reader.unexpected("serialization version", version, "1"));
+            return Err(reader.invalid_field_error("serialization version", version, "1"));
         }
-        let size = varlen::unsigned(reader, "message size")?;
+        let size = varlen::read_unsigned(reader, "message size")?;
         if size != whole {
-            return Err(reader.unexpected("message size", size, "the size of the event's data"));
+            return Err(reader.invalid_field_error("message size", size, "the size of the event's data"));
         }
         // The last field that a reader must understand, counted from 1. The value 0 means that every field may be
         // ignored.
-        let needed = varlen::unsigned(reader, "last required field")?;
+        let needed = varlen::read_unsigned(reader, "last required field")?;
         if needed > field::LAST + 1 {
-            return Err(reader.unexpected("last required field", needed, "12 or less"));
+            return Err(reader.invalid_field_error("last required field", needed, "12 or less"));
         }
 
         let (mut flags, mut source, mut number, mut tag) = (0, None, None, Tag::NONE);
         let (mut commit_time, mut original_commit_time, mut transaction_length) = (None, None, None);
         let mut next = 0;
         while reader.remaining() > 0 {
-            let id = varlen::unsigned(reader, "field number")?;
+            let id = varlen::read_unsigned(reader, "field number")?;
             if id < next {
-                return Err(reader.unexpected("field number", id, "a higher number than in the previous field"));
+                return Err(reader.invalid_field_error(
+                    "field number",
+                    id,
+                    "a higher number than in the previous field",
+                ));
             }
             match id {
-                field::FLAGS => flags = varlen::byte(reader, "flags")?,
-                field::SOURCE => source = Some(source_id(reader)?),
-                field::NUMBER => number = Some(varlen::signed(reader, "transaction number")?),
+                field::FLAGS => flags = varlen::read_u8(reader, "flags")?,
+                field::SOURCE => source = Some(read_source_id(reader)?),
+                field::NUMBER => number = Some(varlen::read_signed(reader, "transaction number")?),
                 field::TAG => {
-                    let length = varlen::unsigned(reader, "tag length")?;
-                    let text = reader.take("tag", length)?;
+                    let length = varlen::read_unsigned(reader, "tag length")?;
+                    let text = reader.take_slice("tag", length)?;
                     tag = Tag::try_from(text).map_err(|source| BinlogError::Gtid { kind, source })?;
                 }
                 field::LAST_COMMITTED | field::SEQUENCE_NUMBER => {
-                    varlen::signed(reader, "logical clock")?;
+                    varlen::read_signed(reader, "logical clock")?;
                 }
-                field::COMMIT_TIME => commit_time = Some(time_us(reader, "commit time")?),
+                field::COMMIT_TIME => commit_time = Some(read_time_us(reader, "commit time")?),
                 field::ORIGINAL_COMMIT_TIME => {
-                    original_commit_time = Some(time_us(reader, "original commit time")?);
+                    original_commit_time = Some(read_time_us(reader, "original commit time")?);
                 }
                 field::TRANSACTION_LENGTH => {
-                    transaction_length = Some(varlen::unsigned(reader, "transaction length")?);
+                    transaction_length = Some(varlen::read_unsigned(reader, "transaction length")?);
                 }
                 // Skip the remaining fields: server versions, a commit ticket and unknown fields. tailpost needs none
                 // of them.
                 _ => {
-                    reader.rest();
+                    reader.take_rest();
                 }
             }
             next = id.saturating_add(1);
@@ -174,17 +178,17 @@ impl GtidEvent {
 }
 
 /// Reads the source UUID of a GTID_TAGGED event: 16 variable-length integers of one or two bytes each.
-fn source_id(reader: &mut EventReader<'_>) -> Result<SourceId, BinlogError> {
+fn read_source_id(reader: &mut EventReader<'_>) -> Result<SourceId, BinlogError> {
     let mut source = [0; 16];
     for byte in &mut source {
-        *byte = varlen::byte(reader, "source id")?;
+        *byte = varlen::read_u8(reader, "source id")?;
     }
     Ok(SourceId(source))
 }
 
-fn time_us(reader: &mut EventReader<'_>, field: &'static str) -> Result<i64, BinlogError> {
-    let time = varlen::unsigned(reader, field)?;
-    i64::try_from(time).map_err(|_| reader.unexpected(field, time, "less than 2^63 microseconds"))
+fn read_time_us(reader: &mut EventReader<'_>, field: &'static str) -> Result<i64, BinlogError> {
+    let time = varlen::read_unsigned(reader, field)?;
+    i64::try_from(time).map_err(|_| reader.invalid_field_error(field, time, "less than 2^63 microseconds"))
 }
 
 #[cfg(test)]

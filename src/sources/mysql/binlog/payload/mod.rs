@@ -58,31 +58,31 @@ impl Payload {
     pub(super) fn parse(reader: &mut EventReader<'_>) -> Result<Self, BinlogError> {
         let (mut size, mut compression, mut uncompressed_size) = (None, None, None);
         loop {
-            let of = reader.length_encoded("field type")?;
+            let of = reader.read_length_encoded("field type")?;
             if of == field::END {
                 break;
             }
-            let length = reader.length_encoded("field length")?;
-            let value = reader.bytes("field", length)?;
+            let length = reader.read_length_encoded("field length")?;
+            let value = reader.read_bytes("field", length)?;
             let mut value = EventReader::new(KIND, &value);
             match of {
-                field::PAYLOAD_SIZE => size = Some(value.length_encoded("payload size")?),
+                field::PAYLOAD_SIZE => size = Some(value.read_length_encoded("payload size")?),
                 field::COMPRESSION => {
-                    compression = Some(match value.length_encoded("compression")? {
+                    compression = Some(match value.read_length_encoded("compression")? {
                         0 => Compression::Zstd,
                         255 => Compression::None,
-                        found => return Err(value.unexpected("compression", found, "0 (zstd) or 255 (none)")),
+                        found => return Err(value.invalid_field_error("compression", found, "0 (zstd) or 255 (none)")),
                     });
                 }
-                field::UNCOMPRESSED_SIZE => uncompressed_size = Some(value.length_encoded("uncompressed size")?),
+                field::UNCOMPRESSED_SIZE => uncompressed_size = Some(value.read_length_encoded("uncompressed size")?),
                 // Skip unknown fields. Newer servers may add fields that older readers are meant to ignore.
                 _ => continue,
             }
-            value.finish()?;
+            value.check_fully_read()?;
         }
         let missing = |field| BinlogError::Missing { kind: KIND, field };
-        let bytes = reader.bytes("payload", size.ok_or(missing("payload size"))?)?;
-        reader.finish()?;
+        let bytes = reader.read_bytes("payload", size.ok_or(missing("payload size"))?)?;
+        reader.check_fully_read()?;
         Ok(Self {
             compression: compression.ok_or(missing("compression"))?,
             uncompressed_size,
@@ -106,7 +106,7 @@ pub(crate) struct OversizedEvent {
     /// The event's header, whose [`size`](Header::size) is the event's full length.
     pub header: EventHeader,
     /// The first [`HEAD_LEN`](Self::HEAD_LEN) bytes after the event's header, which is enough for
-    /// [`large_rows`](super::EventDecoder::large_rows).
+    /// [`begin_large_rows`](super::EventDecoder::large_rows).
     pub head: Bytes,
 }
 
@@ -144,10 +144,10 @@ impl PayloadReader {
         let input = match payload.compression {
             Compression::None => PayloadInput::Plain(payload.bytes),
             Compression::Zstd => {
-                let mut decoder = Decoder::new().map_err(undecompressed)?;
+                let mut decoder = Decoder::new().map_err(decompress_error)?;
                 decoder
                     .set_parameter(DParameter::WindowLogMax(WINDOW_LOG_MAX))
-                    .map_err(undecompressed)?;
+                    .map_err(decompress_error)?;
                 PayloadInput::Zstd {
                     decoder,
                     compressed: payload.bytes,
@@ -170,7 +170,7 @@ impl PayloadReader {
     ///
     /// # Errors
     /// The payload is damaged. All later calls then fail too, so that a damaged payload never seems to end normally.
-    pub(crate) fn next(&mut self) -> Result<Option<PayloadEvent>, BinlogError> {
+    pub(crate) fn next_event(&mut self) -> Result<Option<PayloadEvent>, BinlogError> {
         if self.failed {
             return Err(BinlogError::AfterError { kind: KIND });
         }
@@ -180,9 +180,9 @@ impl PayloadReader {
     }
 
     fn read_event(&mut self) -> Result<Option<PayloadEvent>, BinlogError> {
-        while self.piece()?.is_some() {}
+        while self.next_oversized_piece()?.is_some() {}
         let mut head = [0; EventHeader::LEN];
-        match self.fill(&mut head)? {
+        match self.read_uncompressed(&mut head)? {
             0 => return self.finish().map(|()| None),
             EventHeader::LEN => {}
             found => {
@@ -193,12 +193,12 @@ impl PayloadReader {
             }
         }
         let header = EventHeader::parse(&head)?;
-        check_may_stand_inside(header.kind)?;
+        check_allowed_in_payload(header.kind)?;
         let len = header.event_len();
         if len > self.max_event_bytes {
             let data_len = len - EventHeader::LEN;
             let mut head = vec![0; data_len.min(OversizedEvent::HEAD_LEN)];
-            self.fill_all(&header, &mut head)?;
+            self.read_exact(&header, &mut head)?;
             self.unread_len = data_len - head.len();
             let head = head.into();
             return Ok(Some(PayloadEvent::Oversized(OversizedEvent { header, head })));
@@ -210,28 +210,28 @@ impl PayloadReader {
             let step = (len - start).min(start.max(CHUNK_LEN));
             event.reserve_exact(step);
             event.resize(start + step, 0);
-            self.fill_all(&header, event.get_mut(start..).unwrap_or_default())?;
+            self.read_exact(&header, event.get_mut(start..).unwrap_or_default())?;
         }
         Ok(Some(PayloadEvent::Event(event.into())))
     }
 
     /// Returns the next piece of an [`OversizedEvent`] event, or `None` at the end of that event.
-    pub(crate) fn piece(&mut self) -> Result<Option<Vec<u8>>, BinlogError> {
+    pub(crate) fn next_oversized_piece(&mut self) -> Result<Option<Vec<u8>>, BinlogError> {
         if self.unread_len == 0 {
             return Ok(None);
         }
         let mut piece = vec![0; self.unread_len.min(CHUNK_LEN)];
-        if self.fill(&mut piece)? < piece.len() {
-            return Err(undecompressed(io::ErrorKind::UnexpectedEof.into()));
+        if self.read_uncompressed(&mut piece)? < piece.len() {
+            return Err(decompress_error(io::ErrorKind::UnexpectedEof.into()));
         }
         self.unread_len -= piece.len();
         Ok(Some(piece))
     }
 
     /// Fills `out` with the data of the current event, and fails if the payload ends first.
-    fn fill_all(&mut self, header: &EventHeader, out: &mut [u8]) -> Result<(), BinlogError> {
+    fn read_exact(&mut self, header: &EventHeader, out: &mut [u8]) -> Result<(), BinlogError> {
         let expected = out.len();
-        let found = self.fill(out)?;
+        let found = self.read_uncompressed(out)?;
         if found == expected {
             return Ok(());
         }
@@ -244,8 +244,8 @@ impl PayloadReader {
     }
 
     /// Fills `out` with as many uncompressed bytes as are available, and returns their number.
-    fn fill(&mut self, out: &mut [u8]) -> Result<usize, BinlogError> {
-        let filled = self.input.fill(out).map_err(undecompressed)?;
+    fn read_uncompressed(&mut self, out: &mut [u8]) -> Result<usize, BinlogError> {
+        let filled = self.input.read_uncompressed(out).map_err(decompress_error)?;
         self.given = self.given.saturating_add(filled as u64);
         match self.uncompressed_size {
             Some(expected) if self.given > expected => Err(self.size_error(expected)),
@@ -256,7 +256,7 @@ impl PayloadReader {
     /// Checks at the end of the payload that all input was consumed and that the uncompressed size is as stated.
     fn finish(&self) -> Result<(), BinlogError> {
         if !self.input.is_at_end() {
-            return Err(undecompressed(io::ErrorKind::UnexpectedEof.into()));
+            return Err(decompress_error(io::ErrorKind::UnexpectedEof.into()));
         }
         match self.uncompressed_size {
             Some(expected) if self.given != expected => Err(self.size_error(expected)),
@@ -285,7 +285,7 @@ enum PayloadInput {
 }
 
 impl PayloadInput {
-    fn fill(&mut self, out: &mut [u8]) -> io::Result<usize> {
+    fn read_uncompressed(&mut self, out: &mut [u8]) -> io::Result<usize> {
         match self {
             Self::Plain(bytes) => {
                 let len = bytes.len().min(out.len());
@@ -332,7 +332,7 @@ impl PayloadInput {
 
 /// Rejects event types that control the stream, because they cannot be part of a compressed transaction. In particular,
 /// nested payloads could recurse without end.
-pub(super) fn check_may_stand_inside(kind: EventKind) -> Result<(), BinlogError> {
+pub(super) fn check_allowed_in_payload(kind: EventKind) -> Result<(), BinlogError> {
     match kind {
         EventKind::TRANSACTION_PAYLOAD
         | EventKind::FORMAT_DESCRIPTION
@@ -343,7 +343,7 @@ pub(super) fn check_may_stand_inside(kind: EventKind) -> Result<(), BinlogError>
     }
 }
 
-fn undecompressed(source: io::Error) -> BinlogError {
+fn decompress_error(source: io::Error) -> BinlogError {
     BinlogError::Decompress { kind: KIND, source }
 }
 

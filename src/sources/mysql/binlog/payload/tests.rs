@@ -33,10 +33,10 @@ fn payload(compression: Compression, uncompressed_size: Option<u64>, bytes: impl
 fn read(payload: Payload, max_event_bytes: usize) -> Result<Vec<PayloadEvent>, BinlogError> {
     let mut reader = PayloadReader::new(payload, max_event_bytes)?;
     let mut all = Vec::new();
-    while let Some(inner) = reader.next()? {
+    while let Some(inner) = reader.next_event()? {
         all.push(inner);
     }
-    assert!(reader.next().unwrap().is_none(), "the end stays the end");
+    assert!(reader.next_event().unwrap().is_none(), "the end stays the end");
     Ok(all)
 }
 
@@ -195,9 +195,9 @@ fn the_reader_keeps_failing_after_its_first_error() {
     let packed = compress(&[query(40), query(70)].concat());
     let cut = payload(Compression::Zstd, None, packed.slice(..packed.len() - 1));
     let mut reader = PayloadReader::new(cut, MAX_EVENT_BYTES).unwrap();
-    while reader.next().is_ok() {}
+    while reader.next_event().is_ok() {}
     for _ in 0..3 {
-        let error = reader.next().unwrap_err();
+        let error = reader.next_event().unwrap_err();
         assert!(matches!(error, BinlogError::AfterError { .. }), "{error}");
     }
 }
@@ -278,8 +278,8 @@ fn a_payload_that_expands_beyond_all_measure_is_read_in_bounded_steps() {
 
     // If a payload declares less than its real size, the reader stops at once.
     let mut reader = PayloadReader::new(payload(Compression::Zstd, Some(1_000), packed), MAX_EVENT_BYTES).unwrap();
-    reader.next().unwrap();
-    let error = reader.next().unwrap_err();
+    reader.next_event().unwrap();
+    let error = reader.next_event().unwrap_err();
     let few = CHUNK_LEN as u64 + 1_000;
     assert!(
         matches!(error, BinlogError::Decompressed { found, .. } if found <= few),

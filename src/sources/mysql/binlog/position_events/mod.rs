@@ -43,7 +43,7 @@ impl Rotate {
     pub(super) fn parse(reader: &mut EventReader<'_>) -> Result<Self, BinlogError> {
         Ok(Self {
             position: reader.u64("position")?,
-            file: file_name(reader)?,
+            file: read_binlog_file_name(reader)?,
         })
     }
 }
@@ -62,7 +62,7 @@ impl Heartbeat {
             low if mariadb => HeartbeatPosition::Exact(u64::from(low)),
             low => HeartbeatPosition::Low32(low),
         };
-        let file = file_name(reader)?;
+        let file = read_binlog_file_name(reader)?;
         Ok(Self { file, position })
     }
 
@@ -72,18 +72,18 @@ impl Heartbeat {
         let kind = reader.kind();
         let (mut file, mut position) = (None, None);
         loop {
-            let of = reader.length_encoded("field type")?;
+            let of = reader.read_length_encoded("field type")?;
             if of == field::END {
                 break;
             }
-            let length = reader.length_encoded("field length")?;
-            let value = reader.bytes("field", length)?;
+            let length = reader.read_length_encoded("field length")?;
+            let value = reader.read_bytes("field", length)?;
             let mut value = EventReader::new(kind, &value);
             match of {
-                field::FILE => file = Some(file_name(&mut value)?),
+                field::FILE => file = Some(read_binlog_file_name(&mut value)?),
                 field::POSITION => {
-                    position = Some(value.length_encoded("position")?);
-                    value.finish()?;
+                    position = Some(value.read_length_encoded("position")?);
+                    value.check_fully_read()?;
                 }
                 _ => {}
             }
@@ -100,16 +100,16 @@ impl Heartbeat {
 ///
 /// The check catches damaged artificial events. Their checksum is recognized only if it matches, so a wrong checksum
 /// looks like four more bytes of the name. A position with such a name would point to no file.
-fn file_name(reader: &mut EventReader<'_>) -> Result<String, BinlogError> {
-    let name = reader.rest();
-    let text = str::from_utf8(&name).ok().filter(|text| is_file_name(text));
+fn read_binlog_file_name(reader: &mut EventReader<'_>) -> Result<String, BinlogError> {
+    let name = reader.take_rest();
+    let text = str::from_utf8(&name).ok().filter(|text| is_binlog_file_name(text));
     text.map(str::to_owned).ok_or_else(|| BinlogError::FileName {
         kind: reader.kind(),
-        found: excerpt(&name),
+        found: file_name_excerpt(&name),
     })
 }
 
-fn is_file_name(text: &str) -> bool {
+fn is_binlog_file_name(text: &str) -> bool {
     text.rsplit_once('.').is_some_and(|(base, number)| {
         let numbered = !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit());
         numbered && !base.is_empty() && !base.contains(char::is_control)
@@ -117,7 +117,7 @@ fn is_file_name(text: &str) -> bool {
 }
 
 /// Shortens an invalid file name for an error message, and escapes its control characters.
-fn excerpt(name: &[u8]) -> String {
+fn file_name_excerpt(name: &[u8]) -> String {
     const MAX_CHARS: usize = 64;
     let text = String::from_utf8_lossy(name);
     text.chars().take(MAX_CHARS).flat_map(char::escape_debug).collect()

@@ -63,7 +63,7 @@ pub(crate) struct TableMapEvent {
 
 impl RowsKind {
     /// The kind of row change for a binlog event type; `None` if the type is not a rows event.
-    pub(crate) fn of(kind: EventKind) -> Option<Self> {
+    pub(crate) fn from_event_kind(kind: EventKind) -> Option<Self> {
         match kind {
             EventKind::WRITE_ROWS_V1
             | EventKind::WRITE_ROWS
@@ -100,7 +100,7 @@ impl RowsHead {
 
     /// Parses the table id and the flags of a rows event. Returns `None` for other event types.
     pub(super) fn parse(format: &FormatDescription, reader: &mut EventReader<'_>) -> Result<Option<Self>, BinlogError> {
-        let Some(kind) = RowsKind::of(reader.kind()) else {
+        let Some(kind) = RowsKind::from_event_kind(reader.kind()) else {
             return Ok(None);
         };
         let post_header_len = format.post_header_len(reader.kind())?;
@@ -108,11 +108,11 @@ impl RowsHead {
             post_header_len,
             POST_HEADER_LEN_OLD | POST_HEADER_LEN_V1 | POST_HEADER_LEN_V2
         ) {
-            return Err(reader.unexpected("post-header length", post_header_len, "6, 8 or 10"));
+            return Err(reader.invalid_field_error("post-header length", post_header_len, "6, 8 or 10"));
         }
         Ok(Some(Self {
             kind,
-            table_id: table_id(post_header_len, reader)?,
+            table_id: read_table_id(post_header_len, reader)?,
             statement_end: reader.u16("flags")? & STATEMENT_END != 0,
         }))
     }
@@ -134,9 +134,9 @@ impl RowsEvent {
         let kind = reader.kind();
         skip_extra_data(format, reader)?;
         let body = if is_compressed(kind) {
-            expand(head, max_event_bytes, reader)?
+            decompress_body(head, max_event_bytes, reader)?
         } else {
-            reader.rest()
+            reader.take_rest()
         };
         Ok(Some(Self { head, body }))
     }
@@ -146,13 +146,13 @@ impl TableMapEvent {
     pub(super) fn parse(format: &FormatDescription, reader: &mut EventReader<'_>) -> Result<Self, BinlogError> {
         let post_header_len = format.post_header_len(reader.kind())?;
         if !matches!(post_header_len, POST_HEADER_LEN_OLD | POST_HEADER_LEN_V1) {
-            return Err(reader.unexpected("post-header length", post_header_len, "6 or 8"));
+            return Err(reader.invalid_field_error("post-header length", post_header_len, "6 or 8"));
         }
-        let table_id = table_id(post_header_len, reader)?;
+        let table_id = read_table_id(post_header_len, reader)?;
         reader.skip("flags", 2)?;
         Ok(Self {
             table_id,
-            body: reader.rest(),
+            body: reader.take_rest(),
         })
     }
 }
@@ -163,7 +163,7 @@ pub(super) fn skip_extra_data(format: &FormatDescription, reader: &mut EventRead
         // itself.
         let extra_len = reader.u16("extra data length")?;
         let Some(extra_len) = extra_len.checked_sub(2) else {
-            return Err(reader.unexpected("extra data length", extra_len, "2 or more"));
+            return Err(reader.invalid_field_error("extra data length", extra_len, "2 or more"));
         };
         reader.skip("extra data", u64::from(extra_len))?;
     }
@@ -171,7 +171,7 @@ pub(super) fn skip_extra_data(format: &FormatDescription, reader: &mut EventRead
 }
 
 /// Reads a table id, which has 6 bytes, or 4 bytes before MySQL 5.1.4.
-fn table_id(post_header_len: u8, reader: &mut EventReader<'_>) -> Result<u64, BinlogError> {
+fn read_table_id(post_header_len: u8, reader: &mut EventReader<'_>) -> Result<u64, BinlogError> {
     match post_header_len {
         POST_HEADER_LEN_OLD => reader.uint::<4>("table id"),
         _ => reader.uint::<6>("table id"),
@@ -184,10 +184,10 @@ pub(super) fn is_compressed(kind: EventKind) -> bool {
 
 /// Rebuilds the uncompressed body of a MariaDB rows event. Only the rows are compressed, not the column count and
 /// bitmaps before them.
-fn expand(head: RowsHead, max_event_bytes: usize, reader: &mut EventReader<'_>) -> Result<Bytes, BinlogError> {
+fn decompress_body(head: RowsHead, max_event_bytes: usize, reader: &mut EventReader<'_>) -> Result<Bytes, BinlogError> {
     let kind = reader.kind();
     let from = reader.peek();
-    let column_count = reader.length_encoded("column count")?;
+    let column_count = reader.read_length_encoded("column count")?;
     for _ in 0..head.kind.bitmap_count() {
         reader.skip("columns", column_count.div_ceil(8))?;
     }

@@ -118,11 +118,11 @@ fn decode_all(stream: &Stream) -> Vec<Decoded> {
         });
         let Some(payload) = payload else { continue };
         let mut reader = PayloadReader::new(payload, MAX_EVENT_BYTES).unwrap();
-        while let Some(inner) = reader.next().unwrap() {
+        while let Some(inner) = reader.next_event().unwrap() {
             let PayloadEvent::Event(inner) = inner else {
                 panic!("{inner:?}")
             };
-            let (header, event) = decoder.decode_inner(inner).unwrap();
+            let (header, event) = decoder.decode_payload_event(inner).unwrap();
             all.push(Decoded {
                 header,
                 event,
@@ -160,7 +160,10 @@ fn decoded_events_match_the_output_of_mysqlbinlog() {
             continue;
         }
         let decoded = decode_all(stream);
-        let mut events = decoded.iter().filter(|decoded| !decoded.header.is_made_up()).peekable();
+        let mut events = decoded
+            .iter()
+            .filter(|decoded| !decoded.header.is_generated_for_stream())
+            .peekable();
         for told in &stream.oracle {
             let annotated = events
                 .peek()

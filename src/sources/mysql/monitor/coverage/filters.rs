@@ -8,9 +8,9 @@ use crate::model::row::NameCase;
 use crate::sources::Hosting;
 use crate::sources::capture::CaptureComparison;
 use crate::sources::mysql::connection::managed;
-use crate::sources::mysql::connection::server::{Flavor, Variables, flavor};
+use crate::sources::mysql::connection::server::{Flavor, Variables, flavor_from_version};
 use crate::sources::mysql::error::MysqlError;
-use crate::sources::mysql::sql::ddl::folded;
+use crate::sources::mysql::sql::ddl::fold_name_case;
 use crate::sources::select::Selector;
 
 #[derive(Debug)]
@@ -25,30 +25,30 @@ pub(super) struct Filters {
 }
 
 impl Filters {
-    pub(super) async fn ask(client: &mut MysqlClient, variables: &Variables) -> Result<Self, MysqlError> {
-        let takes_writes = variables.takes_writes();
+    pub(super) async fn query(client: &mut MysqlClient, variables: &Variables) -> Result<Self, MysqlError> {
+        let takes_writes = variables.accepts_writes();
         // A promoted replica may still list its stopped replication channels. So on a writable server, count only
         // running channels.
-        let (mut binlog, channels) = match flavor(client.version())? {
+        let (mut binlog, channels) = match flavor_from_version(client.version())? {
             Flavor::Mysql => {
-                let mut channels = first_known(client, &["SHOW REPLICA STATUS", "SHOW SLAVE STATUS"]).await?;
+                let mut channels = query_first_supported(client, &["SHOW REPLICA STATUS", "SHOW SLAVE STATUS"]).await?;
                 channels.retain(|channel| {
                     !takes_writes
                         || channel.get("replica_sql_running").or(channel.get("slave_sql_running")) == Some("Yes")
                 });
                 (
-                    first_known(client, &["SHOW BINARY LOG STATUS", "SHOW MASTER STATUS"]).await?,
+                    query_first_supported(client, &["SHOW BINARY LOG STATUS", "SHOW MASTER STATUS"]).await?,
                     channels,
                 )
             }
             // Avoid SHOW SLAVE STATUS on MariaDB: it needs a privilege that reading the binlog does not need.
             Flavor::Mariadb => {
-                let status = Variables::show(client, "SHOW GLOBAL STATUS LIKE 'Slaves_running'").await?;
+                let status = Variables::from_show_statement(client, "SHOW GLOBAL STATUS LIKE 'Slaves_running'").await?;
                 let has_replicated = variables.get("gtid_slave_pos").is_some_and(|gtids| !gtids.is_empty());
                 let is_replica =
                     status.get("slaves_running").is_some_and(|count| count != "0") || (has_replicated && !takes_writes);
                 (
-                    first_known(client, &["SHOW MASTER STATUS"]).await?,
+                    query_first_supported(client, &["SHOW MASTER STATUS"]).await?,
                     Vec::from_iter(is_replica.then(|| variables.clone())),
                 )
             }
@@ -63,22 +63,22 @@ impl Filters {
     }
 
     /// Returns a message that names the filter which keeps this table out of the binlog, or `None` if no filter does.
-    pub(super) fn fault_of(&self, schema: &str, name: &str) -> Option<String> {
+    pub(super) fn exclusion_message(&self, schema: &str, name: &str) -> Option<String> {
         if let Some(setting) = self
             .binlog
             .as_ref()
-            .and_then(|binlog| self.schema_filter(binlog, "binlog", schema))
+            .and_then(|binlog| self.setting_excluding_schema(binlog, "binlog", schema))
         {
             return Some(format!(
                 "the server's filter {setting} excludes `{schema}.{name}` from the binlog. Remedy: {}",
-                managed::change_and_restart(self.hosting, "change that filter")
+                managed::change_and_restart_remedy(self.hosting, "change that filter")
             ));
         }
         // A replication filter is a fault only if every channel excludes the table and the replica is read-only. A
         // writable replica may get its own writes to the table.
         let filters = self.channels.iter().map(|channel| {
-            self.schema_filter(channel, "replicate", schema)
-                .or_else(|| self.table_filter(channel, schema, name))
+            self.setting_excluding_schema(channel, "replicate", schema)
+                .or_else(|| self.setting_excluding_table(channel, schema, name))
         });
         let setting = filters
             .collect::<Option<Vec<_>>>()?
@@ -96,42 +96,42 @@ impl Filters {
         variables: &Variables,
         comparison: &mut CaptureComparison,
     ) {
-        if (!self.channels.is_empty() || variables.galera_node().is_some()) && !variables.logs_what_it_replicates() {
+        if (!self.channels.is_empty() || variables.galera_node().is_some()) && !variables.logs_replicated_changes() {
             let tables: Vec<_> = selector.table_patterns().map(NamePattern::as_str).collect();
             comparison.faults.push(format!(
                 "replicated changes of `{}` are not in this server's binlog, because log_replica_updates \
                  (log_slave_updates) is off. Remedy: {}, or point the DSN at the primary",
                 tables.join("`, `"),
-                managed::change_and_restart(self.hosting, "turn that setting on")
+                managed::change_and_restart_remedy(self.hosting, "turn that setting on")
             ));
         }
         if !variables.logs_column_names()
             && self
                 .binlog
                 .as_ref()
-                .is_some_and(|binlog| !entries(binlog, "binlog_do_db").is_empty())
+                .is_some_and(|binlog| !filter_list_entries(binlog, "binlog_do_db").is_empty())
         {
             comparison.warnings.push(format!(
                 "binlog_do_db is set, so the server does not log an ALTER TABLE from a session with another default \
                  database, and rows written before or after such a statement can become invalid events. Remedy: {}",
-                managed::set_global(self.hosting, "binlog_row_metadata", "'FULL'")
+                managed::set_global_remedy(self.hosting, "binlog_row_metadata", "'FULL'")
             ));
         }
     }
 
     /// Returns the name of the setting that excludes a schema. A list of wanted schemas overrides a list of ignored
     /// schemas.
-    fn schema_filter(&self, settings: &Variables, family: &str, schema: &str) -> Option<String> {
+    fn setting_excluding_schema(&self, settings: &Variables, family: &str, schema: &str) -> Option<String> {
         let (wanted, ignored) = (format!("{family}_do_db"), format!("{family}_ignore_db"));
-        match entries(settings, &wanted).is_empty() {
-            true => self.lists(settings, &ignored, schema).then_some(ignored),
-            false => (!self.lists(settings, &wanted, schema)).then_some(wanted),
+        match filter_list_entries(settings, &wanted).is_empty() {
+            true => self.list_contains(settings, &ignored, schema).then_some(ignored),
+            false => (!self.list_contains(settings, &wanted, schema)).then_some(wanted),
         }
     }
 
     /// Returns the name of the replication setting that excludes a table. The first list that contains the table
     /// decides.
-    fn table_filter(&self, settings: &Variables, schema: &str, name: &str) -> Option<String> {
+    fn setting_excluding_table(&self, settings: &Variables, schema: &str, name: &str) -> Option<String> {
         const LISTS: [(&str, bool); 4] = [
             ("replicate_do_table", true),
             ("replicate_ignore_table", false),
@@ -140,41 +140,44 @@ impl Filters {
         ];
         let is_like = |entry: &&str| {
             let pattern = NamePattern::parse(&entry.replace('_', "?").replace("\\?", "_"));
-            pattern.is_ok_and(|pattern| pattern.matches_in(self.name_case, schema, name))
+            pattern.is_ok_and(|pattern| pattern.matches_with_case(self.name_case, schema, name))
         };
         let has_table = |list: &str| match list.contains("wild") {
-            true => entries(settings, list).iter().any(is_like),
-            false => self.lists(settings, list, &format!("{schema}.{name}")),
+            true => filter_list_entries(settings, list).iter().any(is_like),
+            false => self.list_contains(settings, list, &format!("{schema}.{name}")),
         };
         let excluding = match LISTS.iter().find(|(list, _)| has_table(list)) {
             Some((_, true)) => None,
             Some(ignoring) => Some(ignoring),
             None => LISTS
                 .iter()
-                .find(|(list, is_wanted)| *is_wanted && !entries(settings, list).is_empty()),
+                .find(|(list, is_wanted)| *is_wanted && !filter_list_entries(settings, list).is_empty()),
         };
         excluding.map(|(list, _)| (*list).to_owned())
     }
 
-    fn lists(&self, settings: &Variables, list: &str, name: &str) -> bool {
-        entries(settings, list)
+    fn list_contains(&self, settings: &Variables, list: &str, name: &str) -> bool {
+        filter_list_entries(settings, list)
             .iter()
-            .any(|entry| folded(entry, self.name_case) == folded(name, self.name_case))
+            .any(|entry| fold_name_case(entry, self.name_case) == fold_name_case(name, self.name_case))
     }
 }
 
-fn entries<'a>(settings: &'a Variables, list: &str) -> Vec<&'a str> {
+fn filter_list_entries<'a>(settings: &'a Variables, list: &str) -> Vec<&'a str> {
     settings.get(list).unwrap_or_default().split_terminator(',').collect()
 }
 
 /// Tries the statements in order and returns the rows of the first one that the server accepts.
-pub(crate) async fn first_known(client: &mut MysqlClient, statements: &[&str]) -> Result<Vec<Variables>, MysqlError> {
+pub(crate) async fn query_first_supported(
+    client: &mut MysqlClient,
+    statements: &[&str],
+) -> Result<Vec<Variables>, MysqlError> {
     for statement in statements {
         match client
-            .query_named("read the server's binlog and replication filters", statement)
+            .query_as_maps("read the server's binlog and replication filters", statement)
             .await
         {
-            Err(MysqlClientError::Server { source, .. }) if !source.heals() => {}
+            Err(MysqlClientError::Server { source, .. }) if !source.can_heal() => {}
             rows => return Ok(rows?.into_iter().map(Variables::from).collect()),
         }
     }

@@ -2,7 +2,7 @@
 
 mod filters;
 
-pub(crate) use filters::first_known;
+pub(crate) use filters::query_first_supported;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::sources::CaptureReport;
 use crate::sources::capture::CaptureComparison;
 use crate::sources::mysql::assemble::tables::{SYSTEM_SCHEMAS, TABLE_TYPES};
 use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
-use crate::sources::mysql::connection::server::{Variables, matches_any, quote};
+use crate::sources::mysql::connection::server::{Variables, quote_literal, table_patterns_condition};
 use crate::sources::mysql::error::MysqlError;
 use crate::sources::mysql::history::schema::{self, Presence};
 use crate::sources::select::Selector;
@@ -54,7 +54,7 @@ impl ListedTable {
 
 /// Checks the selected tables periodically and after DDL. Each check opens its own connection, so that a slow answer
 /// cannot cause the loss of the pipeline's lock.
-pub(crate) async fn watch(
+pub(crate) async fn watch_selected_tables(
     endpoint: MysqlEndpoint,
     config: Arc<config::Mysql>,
     ddl_seen: Arc<Notify>,
@@ -68,13 +68,13 @@ pub(crate) async fn watch(
         }
         let compared = async {
             let mut client = endpoint.connect().await?;
-            let variables = Variables::ask(&mut client).await?;
-            let compared = compare(&mut client, &config, &variables).await;
+            let variables = Variables::query(&mut client).await?;
+            let compared = check_selected_tables(&mut client, &config, &variables).await;
             client.close().await;
             compared
         };
         match compared.await {
-            Ok((comparison, _)) => report.update(&view, comparison),
+            Ok((comparison, _)) => report.update_comparison(&view, comparison),
             Err(error) => {
                 tracing::debug!(error = %error_chain(&error), "cannot check whether the selected tables are captured")
             }
@@ -83,33 +83,35 @@ pub(crate) async fn watch(
 }
 
 /// Checks the selected tables against the server. Returns the problems found and the selected tables.
-pub(crate) async fn compare(
+pub(crate) async fn check_selected_tables(
     client: &mut MysqlClient,
     config: &config::Mysql,
     variables: &Variables,
 ) -> Result<(CaptureComparison, Vec<ListedTable>), MysqlError> {
-    let selector = Selector::of_mysql(config).with_name_case(variables.name_case());
-    let mut tables = list_until_steady(client, &selector).await?;
-    let filters = Filters::ask(client, variables).await?;
+    let selector = Selector::for_mysql(config).with_name_case(variables.name_case());
+    let mut tables = list_tables_with_retries(client, &selector).await?;
+    let filters = Filters::query(client, variables).await?;
     let mut comparison = CaptureComparison::default();
     for pattern in selector.table_patterns() {
         let matches = |table: &ListedTable| {
-            table.selection.is_some() && pattern.matches_in(selector.name_case(), &table.schema, &table.name)
+            table.selection.is_some() && pattern.matches_with_case(selector.name_case(), &table.schema, &table.name)
         };
         if !tables.iter().any(matches) {
-            explain_unmatched(client, pattern, &tables, variables, &mut comparison).await?;
+            explain_unmatched_pattern(client, pattern, &tables, variables, &mut comparison).await?;
             // Check the server's filters for the missing table too: it may be hidden from the user, or be created
             // later.
-            let named = pattern.as_str().split_once('.').filter(|_| pattern.names_one());
+            let named = pattern.as_str().split_once('.').filter(|_| pattern.is_literal());
             comparison
                 .faults
-                .extend(named.and_then(|(schema, name)| filters.fault_of(schema, name)));
+                .extend(named.and_then(|(schema, name)| filters.exclusion_message(schema, name)));
         }
     }
     tables.retain(|table| table.selection.is_some());
     for table in &tables {
         comparison.tables.insert(table.full_name());
-        comparison.faults.extend(filters.fault_of(&table.schema, &table.name));
+        comparison
+            .faults
+            .extend(filters.exclusion_message(&table.schema, &table.name));
         comparison.faults.extend(engine_fault(table, variables));
         if table.selection == Some(Selection::Outbox) {
             compare_columns(client, config, selector.name_case(), table, &mut comparison).await?;
@@ -121,42 +123,42 @@ pub(crate) async fn compare(
 
 /// Lists the tables, and retries if a pattern matches none. MariaDB lists tables by their files, and ALTER TABLE
 /// briefly removes a table's file. There are always a few retries, and more if the named table can be opened.
-pub(crate) async fn list_until_steady(
+pub(crate) async fn list_tables_with_retries(
     client: &mut MysqlClient,
     selector: &Selector,
 ) -> Result<Vec<ListedTable>, MysqlError> {
     const FEWEST_REPEATS: u32 = 2;
     const MOST_REPEATS: u32 = 20;
     const PAUSE: Duration = Duration::from_millis(50);
-    let mut tables = list(client, selector).await?;
+    let mut tables = list_matching_tables(client, selector).await?;
     for repeats in 0..MOST_REPEATS {
         let mut may_appear = false;
         for pattern in selector.table_patterns() {
             if !tables
                 .iter()
-                .any(|table| pattern.matches_in(NameCase::Insensitive, &table.schema, &table.name))
+                .any(|table| pattern.matches_with_case(NameCase::Insensitive, &table.schema, &table.name))
             {
-                let is_full_name = pattern.names_one() && pattern.as_str().contains('.');
+                let is_full_name = pattern.is_literal() && pattern.as_str().contains('.');
                 may_appear |= repeats < FEWEST_REPEATS
-                    || (is_full_name && schema::open(client, pattern.as_str()).await?.is_none());
+                    || (is_full_name && schema::probe_table_access(client, pattern.as_str()).await?.is_none());
             }
         }
         if !may_appear {
             break;
         }
         sleep(PAUSE).await;
-        tables = list(client, selector).await?;
+        tables = list_matching_tables(client, selector).await?;
     }
     Ok(tables)
 }
 
 /// Lists the tables and views that match a configured pattern, ignoring case.
-async fn list(client: &mut MysqlClient, selector: &Selector) -> Result<Vec<ListedTable>, MysqlError> {
+async fn list_matching_tables(client: &mut MysqlClient, selector: &Selector) -> Result<Vec<ListedTable>, MysqlError> {
     let statement = format!(
         "SELECT TABLE_SCHEMA, TABLE_NAME, IF(TABLE_TYPE IN ({TABLE_TYPES}), COALESCE(ENGINE, ''), NULL) \
          FROM information_schema.TABLES WHERE TABLE_SCHEMA NOT IN ({}) AND ({}) ORDER BY 1, 2",
-        SYSTEM_SCHEMAS.map(quote).join(", "),
-        matches_any(selector.table_patterns())
+        SYSTEM_SCHEMAS.map(quote_literal).join(", "),
+        table_patterns_condition(selector.table_patterns())
     );
     let tables = client
         .query("list the tables", &statement)
@@ -165,7 +167,7 @@ async fn list(client: &mut MysqlClient, selector: &Selector) -> Result<Vec<Liste
         .filter_map(|row| {
             let mut cells = row.into_iter();
             let (schema, name, engine) = (cells.next()??, cells.next()??, cells.next()?);
-            let selection = selector.table(&schema, &name).filter(|_| engine.is_some());
+            let selection = selector.table_selection(&schema, &name).filter(|_| engine.is_some());
             Some(ListedTable {
                 schema,
                 name,
@@ -176,7 +178,7 @@ async fn list(client: &mut MysqlClient, selector: &Selector) -> Result<Vec<Liste
     Ok(tables.collect())
 }
 
-async fn explain_unmatched(
+async fn explain_unmatched_pattern(
     client: &mut MysqlClient,
     pattern: &NamePattern,
     tables: &[ListedTable],
@@ -184,8 +186,8 @@ async fn explain_unmatched(
     comparison: &mut CaptureComparison,
 ) -> Result<(), MysqlError> {
     let is_near = |table: &&ListedTable| {
-        pattern.matches_in(NameCase::Insensitive, &table.schema, &table.name)
-            && (table.engine.is_some() || pattern.names_one())
+        pattern.matches_with_case(NameCase::Insensitive, &table.schema, &table.name)
+            && (table.engine.is_some() || pattern.is_literal())
     };
     if let Some(near) = tables.iter().find(is_near) {
         let name = near.full_name();
@@ -205,10 +207,13 @@ async fn explain_unmatched(
         "`{pattern}` matches no table that the DSN's user can see. Remedy: create the table, GRANT SELECT on it, or \
          correct its name in the pipeline file"
     );
-    let is_gone = match pattern.names_one() {
+    let is_gone = match pattern.is_literal() {
         true => {
             pattern.as_str().contains('.')
-                && matches!(schema::open(client, pattern.as_str()).await?, Some(Presence::Gone))
+                && matches!(
+                    schema::probe_table_access(client, pattern.as_str()).await?,
+                    Some(Presence::Gone)
+                )
         }
         false => true,
     };
@@ -230,14 +235,14 @@ async fn compare_columns(
     let (schema, name) = (&table.schema, &table.name);
     let statement = format!(
         "SELECT COLUMN_NAME FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {}",
-        quote(schema),
-        quote(name)
+        quote_literal(schema),
+        quote_literal(name)
     );
     let rows = client.query("list the columns of an outbox table", &statement).await?;
     let columns: Vec<String> = rows.into_iter().flatten().flatten().collect();
     // A table without columns was dropped just after it was listed.
     if !columns.is_empty() {
-        comparison.add_missing_columns(config.outbox_fields.missing_in(OutboxTable {
+        comparison.add_missing_columns(config.outbox_fields.missing_columns(OutboxTable {
             schema,
             name,
             name_case,

@@ -97,7 +97,7 @@ pub enum CellError {
 impl Width {
     /// The width of a string column with a maximum length of `bytes`. Its length prefix takes one byte up to 255, and
     /// two above that.
-    pub(super) fn of_length(bytes: u16) -> Self {
+    pub(super) fn for_max_length(bytes: u16) -> Self {
         Self::Counted(if bytes < 256 { 1 } else { 2 })
     }
 }
@@ -113,15 +113,15 @@ impl Content {
 
 impl CellPlan {
     /// Whether the column holds MySQL's binary JSON. MariaDB stores JSON as plain text, which does not count.
-    pub(super) fn is_document(self) -> bool {
+    pub(super) fn is_binary_json(self) -> bool {
         matches!(self.reading, CellReading::Printed(TextFormat::Json))
     }
 
     /// Reads the bytes of one cell from a row, without decoding them.
-    pub(super) fn take<'b>(self, reader: &mut ByteReader<'b>) -> Result<&'b [u8], ReadError> {
+    pub(super) fn read_raw_cell<'b>(self, reader: &mut ByteReader<'b>) -> Result<&'b [u8], ReadError> {
         match self.width {
-            Width::Fixed(bytes) => reader.take("value", usize::from(bytes)),
-            Width::Counted(length_bytes) => reader.counted("value", usize::from(length_bytes)),
+            Width::Fixed(bytes) => reader.take_slice("value", usize::from(bytes)),
+            Width::Counted(length_bytes) => reader.read_length_prefixed("value", usize::from(length_bytes)),
         }
     }
 }
@@ -162,20 +162,22 @@ impl<'p> Printer<'p> {
     }
 
     /// Decodes one cell. `raw` must be a slice of this event's body.
-    pub(super) fn value(&mut self, cell: CellPlan, raw: &[u8]) -> Result<Value, CellError> {
+    pub(super) fn decode_cell(&mut self, cell: CellPlan, raw: &[u8]) -> Result<Value, CellError> {
         match cell.reading {
-            CellReading::Content(content) => self.content(content, self.body.slice_ref(raw)),
-            CellReading::Padded { bytes } => self.padded(raw, usize::from(bytes)),
-            CellReading::Compressed { limit, content } => self.compressed(raw, limit, content),
-            CellReading::Enum { choices } => self.choice(raw, choices),
-            CellReading::Set { choices } => self.printed(TextFormat::Set, raw, self.plan.choices(choices)),
+            CellReading::Content(content) => self.decode_content(content, self.body.slice_ref(raw)),
+            CellReading::Padded { bytes } => self.pad_binary(raw, usize::from(bytes)),
+            CellReading::Compressed { limit, content } => self.decode_compressed(raw, limit, content),
+            CellReading::Enum { choices } => self.decode_enum(raw, choices),
+            CellReading::Set { choices } => {
+                self.format_as_text(TextFormat::Set, raw, self.plan.enum_or_set_members(choices))
+            }
             CellReading::Unknown => Err(CellError::UnknownType),
-            CellReading::Printed(format) => self.printed(format, raw, &[]),
+            CellReading::Printed(format) => self.format_as_text(format, raw, &[]),
         }
     }
 
     #[cold]
-    pub(super) fn salvage(&mut self, index: usize, raw: &[u8], error: CellError) -> Result<Value, CellError> {
+    pub(super) fn salvage_cell(&mut self, index: usize, raw: &[u8], error: CellError) -> Result<Value, CellError> {
         let Some(bad_cells) = &mut self.bad_cells else {
             return Err(error);
         };
@@ -183,13 +185,13 @@ impl<'p> Printer<'p> {
         Ok(Value::Bytes(self.body.slice_ref(raw)))
     }
 
-    fn printed(&mut self, format: TextFormat, raw: &[u8], strings: &[Bytes]) -> Result<Value, CellError> {
+    fn format_as_text(&mut self, format: TextFormat, raw: &[u8], strings: &[Bytes]) -> Result<Value, CellError> {
         self.scratch.clear();
         format.write(raw, strings, &mut self.scratch)?;
         Ok(Value::Text(self.copy_scratch()))
     }
 
-    fn content(&mut self, content: Content, bytes: Bytes) -> Result<Value, CellError> {
+    fn decode_content(&mut self, content: Content, bytes: Bytes) -> Result<Value, CellError> {
         match content {
             Content::Bytes => Ok(Value::Bytes(bytes)),
             // Test for ASCII first, because that is faster than validating UTF-8.
@@ -210,7 +212,7 @@ impl<'p> Printer<'p> {
         }
     }
 
-    fn padded(&mut self, raw: &[u8], bytes: usize) -> Result<Value, CellError> {
+    fn pad_binary(&mut self, raw: &[u8], bytes: usize) -> Result<Value, CellError> {
         if raw.len() == bytes {
             return Ok(Value::Bytes(self.body.slice_ref(raw)));
         }
@@ -228,8 +230,8 @@ impl<'p> Printer<'p> {
 
     /// Decodes an ENUM cell. Its index counts from 1, and 0 is the empty string that the server stores for an invalid
     /// value.
-    fn choice(&self, raw: &[u8], choices: u16) -> Result<Value, CellError> {
-        let strings = self.plan.choices(choices);
+    fn decode_enum(&self, raw: &[u8], choices: u16) -> Result<Value, CellError> {
+        let strings = self.plan.enum_or_set_members(choices);
         match uint_le(raw) {
             0 => Ok(Value::Text(Bytes::new())),
             found => {
@@ -241,13 +243,13 @@ impl<'p> Printer<'p> {
         }
     }
 
-    fn compressed(&mut self, raw: &[u8], limit: u32, content: Content) -> Result<Value, CellError> {
+    fn decode_compressed(&mut self, raw: &[u8], limit: u32, content: Content) -> Result<Value, CellError> {
         self.scratch.clear();
         let bytes = match self.inflater.inflate(raw, limit, &mut self.scratch)? {
             Some(plain) => self.body.slice_ref(plain),
             None => self.copy_scratch(),
         };
-        self.content(content, bytes)
+        self.decode_content(content, bytes)
     }
 
     /// Copies the text in the scratch buffer to longer-lived memory, and returns it.

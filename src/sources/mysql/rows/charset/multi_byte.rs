@@ -20,42 +20,42 @@ pub(super) struct Adapted {
 pub(super) static BIG5: Adapted = Adapted {
     standard: encoding_rs::BIG5,
     character_len: two_byte_len,
-    own: big5,
+    own: big5_override,
 };
 pub(super) static EUCJPMS: Adapted = Adapted {
     standard: encoding_rs::EUC_JP,
     character_len: euc_jp_len,
-    own: eucjpms,
+    own: eucjpms_override,
 };
 pub(super) static GB18030: Adapted = Adapted {
     standard: encoding_rs::GB18030,
     character_len: gb18030_len,
-    own: gb18030,
+    own: gb18030_override,
 };
 pub(super) static GB2312: Adapted = Adapted {
     standard: encoding_rs::GBK,
     character_len: two_byte_len,
-    own: gb2312,
+    own: gb2312_override,
 };
 pub(super) static SJIS: Adapted = Adapted {
     standard: encoding_rs::SHIFT_JIS,
     character_len: shift_jis_len,
-    own: sjis,
+    own: sjis_override,
 };
 pub(super) static UJIS: Adapted = Adapted {
     standard: encoding_rs::EUC_JP,
     character_len: euc_jp_len,
-    own: ujis,
+    own: ujis_override,
 };
 
 pub(super) fn decode_standard<'b>(standard: &'static Encoding, bytes: &'b [u8]) -> Result<Cow<'b, str>, usize> {
     standard
         .decode_without_bom_handling_and_without_replacement(bytes)
-        .ok_or_else(|| first_error(standard, bytes))
+        .ok_or_else(|| first_error_offset(standard, bytes))
 }
 
 /// Returns the byte offset of the first character that is invalid in this encoding.
-fn first_error(standard: &'static Encoding, bytes: &[u8]) -> usize {
+fn first_error_offset(standard: &'static Encoding, bytes: &[u8]) -> usize {
     let mut decoder = standard.new_decoder_without_bom_handling();
     let text_len = decoder.max_utf8_buffer_length_without_replacement(bytes.len());
     let mut text = vec![0; text_len.unwrap_or_default()];
@@ -128,7 +128,7 @@ fn offset_char(first: char, distance: u8) -> Option<char> {
 
 /// The server's overrides for Big5: some symbols, and the kana, Cyrillic letters and numbers of the ETEN extension in
 /// rows C6 and C7.
-fn big5(character: &[u8]) -> Option<char> {
+fn big5_override(character: &[u8]) -> Option<char> {
     match *character {
         [0xA1, 0x45] => Some('•'),
         [0xA1, 0x4E] => Some('､'),
@@ -163,7 +163,7 @@ fn big5(character: &[u8]) -> Option<char> {
 }
 
 /// The server's overrides for Shift JIS: symbols that Unicode has in two widths.
-fn sjis(character: &[u8]) -> Option<char> {
+fn sjis_override(character: &[u8]) -> Option<char> {
     match *character {
         [0x81, 0x5F] => Some('\\'),
         [0x81, 0x60] => Some('〜'),
@@ -176,8 +176,8 @@ fn sjis(character: &[u8]) -> Option<char> {
     }
 }
 
-/// The server's overrides for ujis: the symbols of [`sjis`] at their EUC-JP codes, and the user-defined rows.
-fn ujis(character: &[u8]) -> Option<char> {
+/// The server's overrides for ujis: the symbols of [`sjis_override`] at their EUC-JP codes, and the user-defined rows.
+fn ujis_override(character: &[u8]) -> Option<char> {
     match *character {
         [0xA1, 0xC0] => Some('\\'),
         [0xA1, 0xC1] => Some('〜'),
@@ -187,21 +187,21 @@ fn ujis(character: &[u8]) -> Option<char> {
         [0xA1, 0xF2] => Some('£'),
         [0xA2, 0xCC] => Some('¬'),
         [0x8F, 0xA2, 0xB7] => Some('~'),
-        _ => user_defined(character),
+        _ => user_defined_char(character),
     }
 }
 
 /// The server's overrides for eucjpms: the user-defined rows, and IBM's extension after JIS X 0212.
-fn eucjpms(character: &[u8]) -> Option<char> {
+fn eucjpms_override(character: &[u8]) -> Option<char> {
     match *character {
         [0x8F, 0xA2, 0xC3] => Some('￤'),
-        [0x8F, 0xF3, cell @ 0xF3..=0xFE] => ibm_extension(usize::from(cell - 0xF3)),
-        [0x8F, 0xF4, cell @ 0xA1..=0xFE] => ibm_extension(usize::from(cell - 0xA1) + 12),
-        _ => user_defined(character),
+        [0x8F, 0xF3, cell @ 0xF3..=0xFE] => ibm_extension_char(usize::from(cell - 0xF3)),
+        [0x8F, 0xF4, cell @ 0xA1..=0xFE] => ibm_extension_char(usize::from(cell - 0xA1) + 12),
+        _ => user_defined_char(character),
     }
 }
 
-fn ibm_extension(index: usize) -> Option<char> {
+fn ibm_extension_char(index: usize) -> Option<char> {
     IBM_EXTENSION
         .get(index)
         .and_then(|&unit| char::from_u32(u32::from(unit)))
@@ -221,7 +221,7 @@ static IBM_EXTENSION: [u16; 106] = [
 
 /// Maps the user-defined rows F5 to FE of both EUC-JP planes to the start of Unicode's private use area. Each row has
 /// 94 characters.
-fn user_defined(character: &[u8]) -> Option<char> {
+fn user_defined_char(character: &[u8]) -> Option<char> {
     let (first, row, cell) = match *character {
         [row @ 0xF5..=0xFE, cell @ 0xA1..=0xFE] => (0xE000, row, cell),
         [0x8F, row @ 0xF5..=0xFE, cell @ 0xA1..=0xFE] => (0xE3AC, row, cell),
@@ -230,7 +230,7 @@ fn user_defined(character: &[u8]) -> Option<char> {
     char::from_u32(first + 94 * u32::from(row - 0xF5) + u32::from(cell - 0xA1))
 }
 
-fn gb2312(character: &[u8]) -> Option<char> {
+fn gb2312_override(character: &[u8]) -> Option<char> {
     match *character {
         [0xA1, 0xA4] => Some('・'),
         [0xA1, 0xAA] => Some('―'),
@@ -239,7 +239,7 @@ fn gb2312(character: &[u8]) -> Option<char> {
 }
 
 /// The server's overrides for GB18030: characters that the 2005 edition still mapped to the private use area.
-fn gb18030(character: &[u8]) -> Option<char> {
+fn gb18030_override(character: &[u8]) -> Option<char> {
     match *character {
         [0xA3, 0xA0] => Some('\u{E5E5}'),
         [0xA6, cell @ 0xD9..=0xDF] => offset_char('\u{E78D}', cell - 0xD9),

@@ -51,7 +51,7 @@ impl Inflater {
             found => return Err(CompressedError::Method { found }),
         }
         let mut reader = ByteReader::new(rest);
-        let length = uint_be(reader.take("uncompressed length", usize::from(header & 0x7))?);
+        let length = uint_be(reader.take_slice("uncompressed length", usize::from(header & 0x7))?);
         let stream = reader.rest();
         // Check the stated length against what the stream can expand to, because that length is allocated next.
         let expected = u64::from(limit).min(MAX_GROWTH.saturating_mul(stream.len() as u64));
@@ -61,11 +61,11 @@ impl Inflater {
                 expected,
             });
         }
-        self.stream(stream, header & 0x8 == 0, length, out)?;
+        self.inflate_stream(stream, header & 0x8 == 0, length, out)?;
         Ok(None)
     }
 
-    fn stream(
+    fn inflate_stream(
         &mut self,
         stream: &[u8],
         has_header: bool,

@@ -85,7 +85,7 @@ pub(super) fn write_decimal(bytes: &[u8], precision: u8, scale: u8, out: &mut Ve
         turned_first: SIGN_BIT,
     };
     let mut group = |digits| {
-        groups.next(digits).ok_or(DecimalError::Group {
+        groups.next_group(digits).ok_or(DecimalError::Group {
             precision,
             scale,
             digits,
@@ -137,7 +137,7 @@ struct DigitGroups<'b> {
 impl DigitGroups<'_> {
     /// Reads the next group of `digits` decimal digits. Returns `None` if the bytes run out or the value has too many
     /// digits.
-    fn next(&mut self, digits: usize) -> Option<u32> {
+    fn next_group(&mut self, digits: usize) -> Option<u32> {
         let mut value = 0;
         for _ in 0..group_len(digits) {
             let byte = self.bytes.next()? ^ self.turned ^ mem::take(&mut self.turned_first);

@@ -37,41 +37,44 @@ pub(super) struct TypeText<'t> {
 
 impl DescribedColumn {
     pub(super) fn type_text(&self) -> TypeText<'_> {
-        TypeText::of(&self.column_type)
+        TypeText::parse(&self.column_type)
     }
 
     /// Whether this description matches the type, signedness and character set of a column in the table map.
-    pub(super) fn fits(&self, column: &MapColumn) -> bool {
+    pub(super) fn matches_map_column(&self, column: &MapColumn) -> bool {
         let text = self.type_text();
         let sign_fits = column.unsigned.is_none_or(|unsigned| unsigned == text.is_unsigned());
         let strings = column.strings.as_ref().map(Vec::len);
-        let strings_fit = strings.is_none_or(|count| text.strings().is_some_and(|it| it.len() == count));
-        sign_fits && strings_fit && self.charset_fits(column) && text.fits(column.kind, self.charset.as_deref())
+        let strings_fit = strings.is_none_or(|count| text.enum_or_set_members().is_some_and(|it| it.len() == count));
+        sign_fits
+            && strings_fit
+            && self.charset_fits(column)
+            && text.matches_binlog_type(column.kind, self.charset.as_deref())
     }
 
     /// A lenient form of [`Self::fits`] for a description that was derived from DDL. Such a description may lack the
     /// type or the character set, and the server may have chosen another size for a TEXT column.
-    pub(super) fn may_be(&self, column: &MapColumn) -> bool {
+    pub(super) fn may_match_map_column(&self, column: &MapColumn) -> bool {
         let text = self.type_text();
         let is_blob = blob_length_bytes(text.name).is_some() && matches!(column.kind, ColumnType::Blob { .. });
         // The character set is unknown, so try one set for each maximum character length, from 1 to 4 bytes.
         let fits_any_charset = || {
             ["ascii", "ucs2", "utf8mb3", "utf8mb4"]
                 .into_iter()
-                .any(|charset| text.fits(column.kind, Some(charset)))
+                .any(|charset| text.matches_binlog_type(column.kind, Some(charset)))
         };
         self.lacks_type()
-            || self.fits(column)
+            || self.matches_map_column(column)
             || (is_blob && self.charset_fits(column))
             || (self.lacks_charset() && fits_any_charset())
     }
 
     /// Returns the parts of this description that are still valid for rows written before the column was redefined.
-    pub(super) fn before_redefinition(&self, column: &MapColumn) -> Self {
+    pub(super) fn without_redefined_facts(&self, column: &MapColumn) -> Self {
         let name = self.type_text().name;
         // Do not trust an integer, ENUM or SET type: a change of signedness or of the allowed strings leaves the cell
         // layout unchanged.
-        let type_holds = self.may_be(column) && !column.is_choice() && integer_bytes(name).is_none();
+        let type_holds = self.may_match_map_column(column) && !column.is_enum_or_set() && integer_bytes(name).is_none();
         let is_string = self.charset.is_some() || name.ends_with("blob") || name.ends_with("binary");
         let unknown = || Self::UNKNOWN.to_owned();
         Self {
@@ -103,7 +106,7 @@ impl DescribedColumn {
 }
 
 impl<'t> TypeText<'t> {
-    fn of(column_type: &'t str) -> Self {
+    fn parse(column_type: &'t str) -> Self {
         let (name, rest) = match column_type.find(['(', ' ']) {
             Some(end) => column_type.split_at(end),
             None => (column_type, ""),
@@ -123,7 +126,7 @@ impl<'t> TypeText<'t> {
     }
 
     /// The number of fractional-second digits of a temporal type.
-    pub(super) fn digits(self) -> Option<u8> {
+    pub(super) fn fractional_digits(self) -> Option<u8> {
         match self.arguments {
             "" => Some(0),
             digits => digits.parse().ok().filter(|digits| *digits <= 6),
@@ -142,11 +145,11 @@ impl<'t> TypeText<'t> {
 
     /// Parses the allowed strings of an ENUM or SET type. Returns `None` if they are not quoted as a server would quote
     /// them.
-    pub(super) fn strings(self) -> Option<Vec<Cow<'t, str>>> {
+    pub(super) fn enum_or_set_members(self) -> Option<Vec<Cow<'t, str>>> {
         let mut strings = Vec::new();
         let mut rest = self.arguments;
         loop {
-            let (string, behind) = quoted(rest)?;
+            let (string, behind) = parse_quoted_member(rest)?;
             strings.push(string);
             match behind.strip_prefix(',') {
                 Some(more) => rest = more,
@@ -156,11 +159,11 @@ impl<'t> TypeText<'t> {
         }
     }
 
-    fn fits(self, kind: ColumnType, charset: Option<&str>) -> bool {
+    fn matches_binlog_type(self, kind: ColumnType, charset: Option<&str>) -> bool {
         let Self { name, arguments, .. } = self;
         let is_compressed = self.attributes.contains("COMPRESSED");
         let bytes = || self.length_in_bytes(charset);
-        let digits_are = |digits| self.digits() == Some(digits);
+        let digits_are = |digits| self.fractional_digits() == Some(digits);
         match kind {
             ColumnType::Integer { bytes } => integer_bytes(name) == Some(bytes),
             ColumnType::Year => name == "year",
@@ -174,9 +177,9 @@ impl<'t> TypeText<'t> {
             ColumnType::Time { digits } => name == "time" && digits_are(digits),
             ColumnType::DateTime { digits } => name == "datetime" && digits_are(digits),
             ColumnType::Timestamp { digits } => name == "timestamp" && digits_are(digits),
-            ColumnType::OldTime => name == "time" && self.digits().is_some(),
-            ColumnType::OldDateTime => name == "datetime" && self.digits().is_some(),
-            ColumnType::OldTimestamp => name == "timestamp" && self.digits().is_some(),
+            ColumnType::OldTime => name == "time" && self.fractional_digits().is_some(),
+            ColumnType::OldDateTime => name == "datetime" && self.fractional_digits().is_some(),
+            ColumnType::OldTimestamp => name == "timestamp" && self.fractional_digits().is_some(),
             ColumnType::Char { bytes: 4 } if name == "inet4" => true,
             ColumnType::Char { bytes: 16 } if matches!(name, "uuid" | "inet6") => true,
             ColumnType::Char { bytes: found } => matches!(name, "char" | "binary") && bytes() == Some(u32::from(found)),
@@ -195,12 +198,12 @@ impl<'t> TypeText<'t> {
                 blob_length_bytes(name) == Some(length_bytes) && is_compressed
             }
             ColumnType::Enum { bytes } => {
-                let count = self.strings().map(|strings| strings.len());
+                let count = self.enum_or_set_members().map(|strings| strings.len());
                 name == "enum" && count.is_some_and(|count| bytes == if count < 256 { 1 } else { 2 })
             }
             ColumnType::Set { bytes } => {
-                let count = self.strings().map(|strings| strings.len());
-                name == "set" && count.is_some_and(|count| usize::from(bytes) == set_bytes(count))
+                let count = self.enum_or_set_members().map(|strings| strings.len());
+                name == "set" && count.is_some_and(|count| usize::from(bytes) == set_column_bytes(count))
             }
             ColumnType::Json { .. } => name == "json",
             ColumnType::Geometry { .. } => GEOMETRIES.contains(&name),
@@ -215,7 +218,7 @@ impl<'t> TypeText<'t> {
         let longest = match charset {
             None if self.name == "vector" => 4,
             None => 1,
-            Some(charset) => longest_character(charset),
+            Some(charset) => max_bytes_per_char(charset),
         };
         length.checked_mul(longest)
     }
@@ -256,7 +259,7 @@ fn blob_length_bytes(name: &str) -> Option<u8> {
 }
 
 /// The maximum size in bytes of one character in this character set (`Maxlen` in `SHOW CHARACTER SET`).
-fn longest_character(charset: &str) -> u32 {
+fn max_bytes_per_char(charset: &str) -> u32 {
     match charset {
         "utf8mb4" | "utf16" | "utf16le" | "utf32" | "gb18030" => 4,
         "utf8mb3" | "utf8" | "ujis" | "eucjpms" => 3,
@@ -267,7 +270,7 @@ fn longest_character(charset: &str) -> u32 {
 
 /// The size in bytes of a SET with `count` strings. Each string takes one bit, and sizes above four bytes are rounded
 /// up to eight.
-fn set_bytes(count: usize) -> usize {
+fn set_column_bytes(count: usize) -> usize {
     match count.div_ceil(8) {
         bytes @ ..=4 => bytes,
         _ => 8,
@@ -276,7 +279,7 @@ fn set_bytes(count: usize) -> usize {
 
 /// Parses one quoted ENUM or SET string from the start of `text`, and returns it with the remaining text. The quoting
 /// is that of `append_unescaped` in the servers' source.
-fn quoted(text: &str) -> Option<(Cow<'_, str>, &str)> {
+fn parse_quoted_member(text: &str) -> Option<(Cow<'_, str>, &str)> {
     let inside = text.strip_prefix('\'')?;
     let mut unescaped = String::new();
     let mut plain = inside;

@@ -1,7 +1,7 @@
 use super::*;
 
 fn strings(column_type: &str) -> Option<Vec<String>> {
-    let strings = TypeText::of(column_type).strings()?;
+    let strings = TypeText::parse(column_type).enum_or_set_members()?;
     Some(strings.into_iter().map(Cow::into_owned).collect())
 }
 
@@ -135,7 +135,7 @@ fn a_binlog_column_type_matches_only_sql_types_with_the_same_storage_format() {
         (Vector { length_bytes: 4 }, "longblob", None, false),
     ];
     for (kind, column_type, charset, expected) in cases {
-        let found = described(column_type, charset).fits(&column(kind));
+        let found = described(column_type, charset).matches_map_column(&column(kind));
         assert_eq!(found, expected, "{kind} {column_type}");
     }
 }
@@ -154,7 +154,11 @@ fn sign_charset_and_strings_must_agree_where_the_log_has_them() {
             unsigned,
             ..column(kind)
         };
-        assert_eq!(described(column_type, None).fits(&mapped), expected, "{column_type}");
+        assert_eq!(
+            described(column_type, None).matches_map_column(&mapped),
+            expected,
+            "{column_type}"
+        );
     }
 
     let kind = ColumnType::Blob { length_bytes: 2 };
@@ -173,7 +177,7 @@ fn sign_charset_and_strings_must_agree_where_the_log_has_them() {
             ..column(kind)
         };
         assert_eq!(
-            described(column_type, charset).fits(&mapped),
+            described(column_type, charset).matches_map_column(&mapped),
             expected,
             "{collation:?} {column_type}"
         );
@@ -186,7 +190,10 @@ fn sign_charset_and_strings_must_agree_where_the_log_has_them() {
             strings,
             ..column(kind)
         };
-        assert_eq!(described("enum('a','b')", Some("utf8mb4")).fits(&mapped), expected);
+        assert_eq!(
+            described("enum('a','b')", Some("utf8mb4")).matches_map_column(&mapped),
+            expected
+        );
     }
 }
 
@@ -194,13 +201,13 @@ fn sign_charset_and_strings_must_agree_where_the_log_has_them() {
 #[test]
 fn sets_take_one_to_four_or_eight_bytes() {
     for (count, bytes) in [(1, 1), (8, 1), (9, 2), (17, 3), (25, 4), (32, 4), (33, 8), (64, 8)] {
-        assert_eq!(set_bytes(count), bytes);
+        assert_eq!(set_column_bytes(count), bytes);
     }
 }
 
 #[test]
 fn xmltype_is_laid_out_as_longtext() {
     let xml = described("xmltype", Some("utf8mb4"));
-    assert!(xml.fits(&column(ColumnType::Blob { length_bytes: 4 })));
-    assert!(!xml.fits(&column(ColumnType::Blob { length_bytes: 2 })));
+    assert!(xml.matches_map_column(&column(ColumnType::Blob { length_bytes: 4 })));
+    assert!(!xml.matches_map_column(&column(ColumnType::Blob { length_bytes: 2 })));
 }

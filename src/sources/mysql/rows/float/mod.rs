@@ -45,7 +45,7 @@ fn write_digits(value: f64, text: &str, out: &mut Vec<u8>) {
     if value.is_sign_negative() {
         out.push(b'-');
     }
-    Digits::of(text).write(out);
+    Digits::parse(text).write(out);
 }
 
 /// The significant digits and the decimal point position of a floating-point number, without its sign.
@@ -59,7 +59,7 @@ struct Digits {
 
 impl Digits {
     /// Parses the text of a finite number, which has at most seventeen digits and an optional exponent.
-    fn of(text: &str) -> Self {
+    fn parse(text: &str) -> Self {
         let (mantissa, exponent) = text.split_once('e').unwrap_or((text, "0"));
         let mut number = Self {
             digits: [b'0'; MAX_DIGITS],

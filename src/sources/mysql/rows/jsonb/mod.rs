@@ -17,7 +17,7 @@ mod tests;
 pub use opaque::OpaqueError;
 
 use super::float;
-use crate::json::plain_len;
+use crate::json::plain_prefix_len;
 
 /// The maximum nesting depth of a JSON document that MySQL accepts (`JSON_DOCUMENT_MAX_DEPTH`).
 const MAX_DEPTH: usize = 100;
@@ -97,7 +97,7 @@ pub(in crate::sources::mysql) fn render(doc: &[u8], out: &mut Vec<u8>) -> Result
         depth: 0,
         out,
     };
-    let rendered = renderer.document(DocumentSlice { bytes: doc, at: 0 });
+    let rendered = renderer.write_document(DocumentSlice { bytes: doc, at: 0 });
     // Validate UTF-8 once for the whole output. The ASCII between the strings cannot complete a broken character.
     let rendered = rendered.and_then(|()| match str::from_utf8(out.get(start..).unwrap_or_default()) {
         Ok(_) => Ok(()),
@@ -118,7 +118,7 @@ struct DocumentSlice<'d> {
 }
 
 impl<'d> DocumentSlice<'d> {
-    fn short(self, part: &'static str, expected: usize) -> JsonbError {
+    fn too_short_error(self, part: &'static str, expected: usize) -> JsonbError {
         JsonbError::Short {
             part,
             at: self.at,
@@ -127,16 +127,19 @@ impl<'d> DocumentSlice<'d> {
         }
     }
 
-    fn first(self, len: usize, part: &'static str) -> Result<&'d [u8], JsonbError> {
-        self.bytes.get(..len).ok_or_else(|| self.short(part, len))
+    fn first_bytes(self, len: usize, part: &'static str) -> Result<&'d [u8], JsonbError> {
+        self.bytes.get(..len).ok_or_else(|| self.too_short_error(part, len))
     }
 
-    fn chunk<const N: usize>(self, part: &'static str) -> Result<[u8; N], JsonbError> {
-        self.bytes.first_chunk().copied().ok_or_else(|| self.short(part, N))
+    fn first_chunk<const N: usize>(self, part: &'static str) -> Result<[u8; N], JsonbError> {
+        self.bytes
+            .first_chunk()
+            .copied()
+            .ok_or_else(|| self.too_short_error(part, N))
     }
 
-    fn after(self, len: usize, part: &'static str) -> Result<Self, JsonbError> {
-        let bytes = self.bytes.get(len..).ok_or_else(|| self.short(part, len))?;
+    fn slice_after(self, len: usize, part: &'static str) -> Result<Self, JsonbError> {
+        let bytes = self.bytes.get(len..).ok_or_else(|| self.too_short_error(part, len))?;
         let at = self.at + len;
         Ok(Self { bytes, at })
     }
@@ -194,20 +197,20 @@ struct JsonbContainer<'d> {
 }
 
 impl<'d> JsonbContainer<'d> {
-    fn open<F: Format>(span: DocumentSlice<'d>, key_entry_len: usize) -> Result<Self, JsonbError> {
+    fn parse<F: Format>(span: DocumentSlice<'d>, key_entry_len: usize) -> Result<Self, JsonbError> {
         const PART: &str = "array or object";
         let counts_len = 2 * F::WORD_LEN;
-        let short = || span.short(PART, counts_len);
+        let short = || span.too_short_error(PART, counts_len);
         let count = F::word(span.bytes).ok_or_else(short)?;
         let size = span.bytes.get(F::WORD_LEN..).and_then(F::word).ok_or_else(short)?;
         let body = DocumentSlice {
-            bytes: span.first(size, PART)?,
+            bytes: span.first_bytes(size, PART)?,
             at: span.at,
         };
         // Saturate on overflow: the result is then longer than any document, and fails the length check.
         let keys_end = count.saturating_mul(key_entry_len).saturating_add(counts_len);
         let head_len = count.saturating_mul(TAG_LEN + F::WORD_LEN).saturating_add(keys_end);
-        let head = body.first(head_len, "header")?;
+        let head = body.first_bytes(head_len, "header")?;
         Ok(Self {
             body,
             head_len,
@@ -218,7 +221,7 @@ impl<'d> JsonbContainer<'d> {
 
     /// Returns the bytes at the offset that a key entry or value entry names. Rejects offsets that point into the
     /// header.
-    fn at(&self, place: usize, part: &'static str) -> Result<DocumentSlice<'d>, JsonbError> {
+    fn slice_at(&self, place: usize, part: &'static str) -> Result<DocumentSlice<'d>, JsonbError> {
         if place < self.head_len {
             return Err(JsonbError::InHead {
                 part,
@@ -227,7 +230,7 @@ impl<'d> JsonbContainer<'d> {
                 expected: self.head_len,
             });
         }
-        self.body.after(place, part)
+        self.body.slice_after(place, part)
     }
 }
 
@@ -240,9 +243,9 @@ struct Renderer<'o> {
 }
 
 impl Renderer<'_> {
-    fn document(&mut self, span: DocumentSlice<'_>) -> Result<(), JsonbError> {
+    fn write_document(&mut self, span: DocumentSlice<'_>) -> Result<(), JsonbError> {
         match span.bytes.first() {
-            Some(&tag) => self.value(tag, span.after(TAG_LEN, "document")?),
+            Some(&tag) => self.write_value(tag, span.slice_after(TAG_LEN, "document")?),
             None => {
                 self.out.extend_from_slice(b"null");
                 Ok(())
@@ -257,20 +260,20 @@ impl Renderer<'_> {
     }
 
     /// Prints the JSON value at the beginning of the span.
-    fn value(&mut self, tag: u8, span: DocumentSlice<'_>) -> Result<(), JsonbError> {
+    fn write_value(&mut self, tag: u8, span: DocumentSlice<'_>) -> Result<(), JsonbError> {
         match tag {
-            SMALL_OBJECT => self.object::<Small>(span),
-            LARGE_OBJECT => self.object::<LargeValue>(span),
-            SMALL_ARRAY => self.array::<Small>(span),
-            LARGE_ARRAY => self.array::<LargeValue>(span),
+            SMALL_OBJECT => self.write_object::<Small>(span),
+            LARGE_OBJECT => self.write_object::<LargeValue>(span),
+            SMALL_ARRAY => self.write_array::<Small>(span),
+            LARGE_ARRAY => self.write_array::<LargeValue>(span),
             _ => {
-                let len = self.scalar(tag, span)?;
+                let len = self.write_scalar(tag, span)?;
                 self.count_as_read(len, span)
             }
         }
     }
 
-    fn open<'d, F: Format>(
+    fn enter_container<'d, F: Format>(
         &mut self,
         span: DocumentSlice<'d>,
         key_entry_len: usize,
@@ -279,28 +282,28 @@ impl Renderer<'_> {
             return Err(JsonbError::TooDeep { at: span.at });
         }
         self.depth += 1;
-        let container = JsonbContainer::open::<F>(span, key_entry_len)?;
+        let container = JsonbContainer::parse::<F>(span, key_entry_len)?;
         self.count_as_read(container.head_len, span)?;
         Ok(container)
     }
 
-    fn array<F: Format>(&mut self, span: DocumentSlice<'_>) -> Result<(), JsonbError> {
-        let array = self.open::<F>(span, 0)?;
+    fn write_array<F: Format>(&mut self, span: DocumentSlice<'_>) -> Result<(), JsonbError> {
+        let array = self.enter_container::<F>(span, 0)?;
         self.out.push(b'[');
         for (index, entry) in array.value_entries.chunks_exact(TAG_LEN + F::WORD_LEN).enumerate() {
             if index > 0 {
                 self.out.extend_from_slice(b", ");
             }
-            self.element::<F>(&array, entry)?;
+            self.write_element::<F>(&array, entry)?;
         }
         self.out.push(b']');
         self.depth -= 1;
         Ok(())
     }
 
-    fn object<F: Format>(&mut self, span: DocumentSlice<'_>) -> Result<(), JsonbError> {
+    fn write_object<F: Format>(&mut self, span: DocumentSlice<'_>) -> Result<(), JsonbError> {
         let key_entry_len = F::WORD_LEN + KEY_LENGTH_LEN;
-        let object = self.open::<F>(span, key_entry_len)?;
+        let object = self.enter_container::<F>(span, key_entry_len)?;
         let keys = object.key_entries.chunks_exact(key_entry_len);
         let values = object.value_entries.chunks_exact(TAG_LEN + F::WORD_LEN);
         self.out.push(b'{');
@@ -308,80 +311,83 @@ impl Renderer<'_> {
             if index > 0 {
                 self.out.extend_from_slice(b", ");
             }
-            self.key::<F>(&object, key)?;
+            self.write_key::<F>(&object, key)?;
             self.out.extend_from_slice(b": ");
-            self.element::<F>(&object, value)?;
+            self.write_element::<F>(&object, value)?;
         }
         self.out.push(b'}');
         self.depth -= 1;
         Ok(())
     }
 
-    fn key<F: Format>(&mut self, object: &JsonbContainer<'_>, entry: &[u8]) -> Result<(), JsonbError> {
+    fn write_key<F: Format>(&mut self, object: &JsonbContainer<'_>, entry: &[u8]) -> Result<(), JsonbError> {
         let place = F::word(entry).unwrap_or_default();
         let len = entry.get(F::WORD_LEN..).and_then(Small::word).unwrap_or_default();
-        let span = object.at(place, "key")?;
-        let key = span.first(len, "key")?;
+        let span = object.slice_at(place, "key")?;
+        let key = span.first_bytes(len, "key")?;
         self.count_as_read(len, span)?;
         write_quoted(key, self.out);
         Ok(())
     }
 
     /// Prints an element of an array or object, given its value entry in the header.
-    fn element<F: Format>(&mut self, container: &JsonbContainer<'_>, entry: &[u8]) -> Result<(), JsonbError> {
+    fn write_element<F: Format>(&mut self, container: &JsonbContainer<'_>, entry: &[u8]) -> Result<(), JsonbError> {
         let Some((&tag, bytes)) = entry.split_first() else {
             return Ok(());
         };
         if F::is_inlined(tag) {
             let at = container.body.at;
-            return self.scalar(tag, DocumentSlice { bytes, at }).map(|_| ());
+            return self.write_scalar(tag, DocumentSlice { bytes, at }).map(|_| ());
         }
         let place = F::word(bytes).unwrap_or_default();
-        self.value(tag, container.at(place, "value")?)
+        self.write_value(tag, container.slice_at(place, "value")?)
     }
 
     /// Prints the scalar at the beginning of the span, and returns its encoded size in bytes.
-    fn scalar(&mut self, tag: u8, span: DocumentSlice<'_>) -> Result<usize, JsonbError> {
+    fn write_scalar(&mut self, tag: u8, span: DocumentSlice<'_>) -> Result<usize, JsonbError> {
         const NUMBER: &str = "number";
         match tag {
-            LITERAL => self.literal(span),
+            LITERAL => self.write_literal(span),
             INT16 => span
-                .chunk(NUMBER)
+                .first_chunk(NUMBER)
                 .map(i16::from_le_bytes)
-                .map(|value| self.integer(value)),
+                .map(|value| self.write_integer(value)),
             UINT16 => span
-                .chunk(NUMBER)
+                .first_chunk(NUMBER)
                 .map(u16::from_le_bytes)
-                .map(|value| self.integer(value)),
+                .map(|value| self.write_integer(value)),
             INT32 => span
-                .chunk(NUMBER)
+                .first_chunk(NUMBER)
                 .map(i32::from_le_bytes)
-                .map(|value| self.integer(value)),
+                .map(|value| self.write_integer(value)),
             UINT32 => span
-                .chunk(NUMBER)
+                .first_chunk(NUMBER)
                 .map(u32::from_le_bytes)
-                .map(|value| self.integer(value)),
+                .map(|value| self.write_integer(value)),
             INT64 => span
-                .chunk(NUMBER)
+                .first_chunk(NUMBER)
                 .map(i64::from_le_bytes)
-                .map(|value| self.integer(value)),
+                .map(|value| self.write_integer(value)),
             UINT64 => span
-                .chunk(NUMBER)
+                .first_chunk(NUMBER)
                 .map(u64::from_le_bytes)
-                .map(|value| self.integer(value)),
-            DOUBLE => self.double(span),
+                .map(|value| self.write_integer(value)),
+            DOUBLE => self.write_double(span),
             STRING => {
-                let (len, length_len) = length(span)?;
-                write_quoted(span.after(length_len, "string")?.first(len, "string")?, self.out);
+                let (len, length_len) = read_length_prefix(span)?;
+                write_quoted(
+                    span.slice_after(length_len, "string")?.first_bytes(len, "string")?,
+                    self.out,
+                );
                 Ok(length_len + len)
             }
-            OPAQUE => self.opaque(span),
+            OPAQUE => self.write_opaque(span),
             _ => Err(JsonbError::UnknownType { at: span.at, tag }),
         }
     }
 
-    fn literal(&mut self, span: DocumentSlice<'_>) -> Result<usize, JsonbError> {
-        let text: &[u8] = match span.chunk("literal")? {
+    fn write_literal(&mut self, span: DocumentSlice<'_>) -> Result<usize, JsonbError> {
+        let text: &[u8] = match span.first_chunk("literal")? {
             [0] => b"null",
             [1] => b"true",
             [2] => b"false",
@@ -391,13 +397,13 @@ impl Renderer<'_> {
         Ok(1)
     }
 
-    fn integer<I: itoa::Integer>(&mut self, value: I) -> usize {
+    fn write_integer<I: itoa::Integer>(&mut self, value: I) -> usize {
         self.out.extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
         size_of::<I>()
     }
 
-    fn double(&mut self, span: DocumentSlice<'_>) -> Result<usize, JsonbError> {
-        let value = f64::from_le_bytes(span.chunk("number")?);
+    fn write_double(&mut self, span: DocumentSlice<'_>) -> Result<usize, JsonbError> {
+        let value = f64::from_le_bytes(span.first_chunk("number")?);
         if !value.is_finite() {
             return Err(JsonbError::NotFinite { at: span.at });
         }
@@ -411,13 +417,13 @@ impl Renderer<'_> {
     }
 
     /// Prints an opaque value: a value of an SQL type that JSON lacks, stored as a type code, a length and the bytes.
-    fn opaque(&mut self, span: DocumentSlice<'_>) -> Result<usize, JsonbError> {
+    fn write_opaque(&mut self, span: DocumentSlice<'_>) -> Result<usize, JsonbError> {
         const PART: &str = "opaque value";
-        let [column_type] = span.chunk(PART)?;
-        let after_type = span.after(TAG_LEN, PART)?;
-        let (len, length_len) = length(after_type)?;
-        let value = after_type.after(length_len, PART)?;
-        let bytes = value.first(len, PART)?;
+        let [column_type] = span.first_chunk(PART)?;
+        let after_type = span.slice_after(TAG_LEN, PART)?;
+        let (len, length_len) = read_length_prefix(after_type)?;
+        let value = after_type.slice_after(length_len, PART)?;
+        let bytes = value.first_bytes(len, PART)?;
         opaque::write(column_type, bytes, self.out).map_err(|source| JsonbError::Opaque { at: value.at, source })?;
         Ok(TAG_LEN + length_len + len)
     }
@@ -425,7 +431,7 @@ impl Renderer<'_> {
 
 /// Reads a string's length prefix, and returns the length and the prefix's size. Each byte holds seven bits, least
 /// significant first, and all bytes but the last have their top bit set.
-fn length(span: DocumentSlice<'_>) -> Result<(usize, usize), JsonbError> {
+fn read_length_prefix(span: DocumentSlice<'_>) -> Result<(usize, usize), JsonbError> {
     let mut len = 0_u64;
     for (&byte, place) in span.bytes.iter().zip(0..MAX_LENGTH_LEN) {
         len |= u64::from(byte & 0x7F) << (7 * place);
@@ -437,7 +443,7 @@ fn length(span: DocumentSlice<'_>) -> Result<(usize, usize), JsonbError> {
         }
     }
     match span.bytes.len() {
-        found if found < MAX_LENGTH_LEN => Err(span.short("length", found + 1)),
+        found if found < MAX_LENGTH_LEN => Err(span.too_short_error("length", found + 1)),
         _ => Err(JsonbError::Length { at: span.at }),
     }
 }
@@ -448,7 +454,7 @@ fn write_quoted(text: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
     let mut rest = text;
     loop {
-        let (plain, behind) = rest.split_at(plain_len(rest));
+        let (plain, behind) = rest.split_at(plain_prefix_len(rest));
         out.extend_from_slice(plain);
         let Some((&special, behind)) = behind.split_first() else {
             break;

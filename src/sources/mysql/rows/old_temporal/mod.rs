@@ -5,7 +5,7 @@
 //! fractional digits, MariaDB packs all parts into one mixed-radix number, in as few bytes as the type's range needs.
 //! For the layouts, see MariaDB's `field.cc`.
 
-use super::temporal::{DateTime, TemporalError, Time, write_unix};
+use super::temporal::{DateTime, TemporalError, Time, write_unix_time};
 use crate::sources::mysql::byte_reader::{uint_be, uint_le};
 
 /// The size in bytes of an old-format TIME with this number of fractional digits.
@@ -108,11 +108,11 @@ pub(super) fn write_datetime(raw: &[u8], digits: u8, out: &mut Vec<u8>) -> Resul
 /// otherwise big-endian and followed by the fraction.
 pub(super) fn write_timestamp(raw: &[u8], digits: u8, out: &mut Vec<u8>) -> Result<(), TemporalError> {
     if digits == 0 {
-        return write_unix(uint_le(raw), 0, 0, out);
+        return write_unix_time(uint_le(raw), 0, 0, out);
     }
     let (seconds, fraction) = raw.split_at(raw.len().min(4));
     let microsecond = uint_be(fraction) * (1_000_000 / units_in_second(digits));
-    write_unix(uint_be(seconds), microsecond, digits, out)
+    write_unix_time(uint_be(seconds), microsecond, digits, out)
 }
 
 fn units_in_second(digits: u8) -> u64 {

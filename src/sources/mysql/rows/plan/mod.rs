@@ -107,7 +107,7 @@ impl TablePlan {
     /// # Errors
     /// Neither source has a needed name or detail, or the two contradict each other.
     pub(crate) fn new(map: &TableMap, described: Option<&DescribedTable>) -> Result<Self, PlanError> {
-        let names_in_log = map.has_names();
+        let names_in_log = map.has_column_names();
         match described {
             None if !names_in_log => return Err(PlanError::NoNames { table: map.full_name() }),
             Some(described) if !names_in_log && described.columns.len() != map.columns.len() => {
@@ -127,8 +127,8 @@ impl TablePlan {
         for (index, mapped) in map.columns.iter().enumerate() {
             let described = match (&mapped.name, described) {
                 (_, None) => None,
-                (Some(name), Some(described)) => planner.described_by_name(mapped, name, described)?,
-                (None, Some(described)) => planner.described_at(mapped, index, described)?,
+                (Some(name), Some(described)) => planner.find_description_by_name(mapped, name, described)?,
+                (None, Some(described)) => planner.find_description_by_index(mapped, index, described)?,
             };
             let name = mapped.name.as_deref().or(described.map(|it| it.name.as_str()));
             let facts = ColumnFacts {
@@ -136,7 +136,7 @@ impl TablePlan {
                 mapped,
                 described,
             };
-            let (cell, kind) = planner.cell(&facts)?;
+            let (cell, kind) = planner.plan_cell(&facts)?;
             cells.push(cell);
             columns.push(Column {
                 name: facts.name.to_owned(),
@@ -153,7 +153,7 @@ impl TablePlan {
                 .strip_prefix("DB_ROW_HASH_")
                 .is_some_and(|number| number.parse::<u32>().is_ok())
         };
-        while columns.last().is_some_and(is_hash) && map.may_hide_from(columns.len() - 1) {
+        while columns.last().is_some_and(is_hash) && map.may_be_hidden_columns_from(columns.len() - 1) {
             columns.pop();
         }
         Ok(planner.finish(columns, cells))
@@ -166,7 +166,7 @@ impl TablePlan {
     /// A character set is not supported, or a cell's width is unknown.
     pub(crate) fn with_columns(map: &TableMap, described: &[DescribedColumn]) -> Result<Self, PlanError> {
         let mut described = described.to_vec();
-        if map.has_period_at(described.len()) {
+        if map.has_period_columns_at(described.len()) {
             // Add the hidden system versioning columns, as a binlog with column names would show them.
             let key = described.iter().any(|column| column.key);
             described.push(DescribedColumn::untyped("row_start".to_owned()));
@@ -183,12 +183,12 @@ impl TablePlan {
         for (mapped, column) in map.columns.iter().zip(&described) {
             let (cell, kind) = match mapped.kind {
                 ColumnType::Enum { bytes } | ColumnType::Set { bytes } if column.lacks_type() => {
-                    read_as(Width::Fixed(bytes), CellReading::Unknown, ColumnKind::Text)
+                    cell_plan_with_kind(Width::Fixed(bytes), CellReading::Unknown, ColumnKind::Text)
                 }
                 ColumnType::Integer { bytes } if column.lacks_type() && mapped.unsigned.is_none() => {
-                    printed(bytes, TextFormat::EitherSign, ColumnKind::Integer)
+                    formatted_cell_plan(bytes, TextFormat::EitherSign, ColumnKind::Integer)
                 }
-                _ => planner.cell(&ColumnFacts {
+                _ => planner.plan_cell(&ColumnFacts {
                     name: &column.name,
                     mapped,
                     described: Some(column),
@@ -203,7 +203,7 @@ impl TablePlan {
         }
         cells.resize(
             map.columns.len(),
-            printed(8, TextFormat::Unsigned, ColumnKind::Integer).0,
+            formatted_cell_plan(8, TextFormat::Unsigned, ColumnKind::Integer).0,
         );
         Ok(planner.finish(columns, cells))
     }
@@ -220,7 +220,7 @@ impl TablePlan {
 
     /// Whether this is a history row, which MariaDB's system versioning inserts to keep the old version of an updated
     /// row.
-    pub(crate) fn is_history(&self, row: &Row) -> bool {
+    pub(crate) fn is_history_row(&self, row: &Row) -> bool {
         let end = self.row_end.and_then(|index| row.values.get(index));
         matches!(end, Some(Value::Text(end)) if !CURRENT.contains(&&end[..]))
     }
@@ -231,7 +231,7 @@ impl TablePlan {
     }
 
     /// Whether `row` is the history row for this update: the old row, with a period that ends where the new one begins.
-    pub(crate) fn is_history_of(&self, row: &Row, update: &RowPair) -> bool {
+    pub(crate) fn is_history_row_of(&self, row: &Row, update: &RowPair) -> bool {
         let (Some(old), Some(new)) = (&update.before, &update.after) else {
             return false;
         };
@@ -246,12 +246,12 @@ impl TablePlan {
         &self.table
     }
 
-    pub(super) fn cells(&self) -> &[CellPlan] {
+    pub(super) fn cell_plans(&self) -> &[CellPlan] {
         &self.cells
     }
 
     /// The allowed strings of an ENUM or SET column, by the index of its list in this plan.
-    pub(super) fn choices(&self, index: u16) -> &[Bytes] {
+    pub(super) fn enum_or_set_members(&self, index: u16) -> &[Bytes] {
         self.choices.get(usize::from(index)).map_or(&[], Vec::as_slice)
     }
 }
@@ -277,7 +277,7 @@ struct ColumnFacts<'f> {
 impl Planner<'_> {
     fn finish(self, columns: Vec<Column>, cells: Vec<CellPlan>) -> TablePlan {
         let is_versioned = matches!(&columns[..], [.., start, end] if start.name == "row_start" && end.name == "row_end")
-            && self.map.has_period_at(columns.len() - 2);
+            && self.map.has_period_columns_at(columns.len() - 2);
         let row_end = is_versioned.then(|| columns.len() - 1);
         let table = Table {
             database: self.map.schema.clone(),
@@ -294,24 +294,24 @@ impl Planner<'_> {
             choices: self.choices,
             flaw: None,
             row_end,
-            timestamps: self.map.period_candidates().collect(),
+            timestamps: self.map.period_column_candidates().collect(),
         }
     }
 
     /// Finds a column in the database's description by its name. Returns `None` if the table map alone is enough to
     /// decode the column.
-    fn described_by_name<'d>(
+    fn find_description_by_name<'d>(
         &self,
         mapped: &MapColumn,
         name: &str,
         described: &'d DescribedTable,
     ) -> Result<Option<&'d DescribedColumn>, PlanError> {
-        if !self.map.hides_type(mapped) && !self.map.lacks_facts(mapped) {
+        if !self.map.has_ambiguous_type(mapped) && !self.map.lacks_column_metadata(mapped) {
             return Ok(None);
         }
         match described.columns.iter().find(|column| column.name == name) {
-            Some(found) if found.fits(mapped) => Ok(Some(found)),
-            Some(found) => Err(self.does_not_fit(mapped, found)),
+            Some(found) if found.matches_map_column(mapped) => Ok(Some(found)),
+            Some(found) => Err(self.type_mismatch_error(mapped, found)),
             None => Err(PlanError::Gone {
                 table: self.map.full_name(),
                 column: name.to_owned(),
@@ -320,19 +320,19 @@ impl Planner<'_> {
         }
     }
 
-    fn described_at<'d>(
+    fn find_description_by_index<'d>(
         &self,
         mapped: &MapColumn,
         index: usize,
         described: &'d DescribedTable,
     ) -> Result<Option<&'d DescribedColumn>, PlanError> {
         match described.columns.get(index) {
-            Some(found) if !found.fits(mapped) => Err(self.does_not_fit(mapped, found)),
+            Some(found) if !found.matches_map_column(mapped) => Err(self.type_mismatch_error(mapped, found)),
             found => Ok(found),
         }
     }
 
-    fn does_not_fit(&self, mapped: &MapColumn, found: &DescribedColumn) -> PlanError {
+    fn type_mismatch_error(&self, mapped: &MapColumn, found: &DescribedColumn) -> PlanError {
         let charset = found.charset.as_ref();
         let sign = match mapped.unsigned {
             Some(true) => ", unsigned",
@@ -351,7 +351,7 @@ impl Planner<'_> {
         }
     }
 
-    fn cell(&mut self, facts: &ColumnFacts<'_>) -> Result<(CellPlan, ColumnKind), PlanError> {
+    fn plan_cell(&mut self, facts: &ColumnFacts<'_>) -> Result<(CellPlan, ColumnKind), PlanError> {
         Ok(match facts.mapped.kind {
             ColumnType::Integer { bytes } => {
                 let unsigned = self.is_unsigned(facts)?;
@@ -360,20 +360,20 @@ impl Planner<'_> {
                 } else {
                     TextFormat::Signed
                 };
-                printed(bytes, format, ColumnKind::Integer)
+                formatted_cell_plan(bytes, format, ColumnKind::Integer)
             }
-            ColumnType::Year => printed(1, TextFormat::Year, ColumnKind::Integer),
-            ColumnType::Float => printed(4, TextFormat::Float, ColumnKind::Float),
-            ColumnType::Double => printed(8, TextFormat::Double, ColumnKind::Float),
+            ColumnType::Year => formatted_cell_plan(1, TextFormat::Year, ColumnKind::Integer),
+            ColumnType::Float => formatted_cell_plan(4, TextFormat::Float, ColumnKind::Float),
+            ColumnType::Double => formatted_cell_plan(8, TextFormat::Double, ColumnKind::Float),
             ColumnType::Decimal {
                 precision,
                 scale,
                 bytes,
-            } => printed(bytes, TextFormat::Decimal { precision, scale }, ColumnKind::Numeric),
+            } => formatted_cell_plan(bytes, TextFormat::Decimal { precision, scale }, ColumnKind::Numeric),
             ColumnType::Bit { bits } => {
                 // A BIT column takes at most 8 bytes, so the conversion cannot fail.
                 let width = Width::Fixed(u8::try_from(bits.div_ceil(8)).unwrap_or(u8::MAX));
-                read_as(width, CellReading::Content(Content::Bytes), ColumnKind::Binary)
+                cell_plan_with_kind(width, CellReading::Content(Content::Bytes), ColumnKind::Binary)
             }
             ColumnType::Date
             | ColumnType::Time { .. }
@@ -382,35 +382,35 @@ impl Planner<'_> {
             | ColumnType::OldTime
             | ColumnType::OldDateTime
             | ColumnType::OldTimestamp => {
-                let (bytes, format) = self.temporal(facts)?;
-                printed(bytes, format, ColumnKind::Text)
+                let (bytes, format) = self.temporal_size_and_format(facts)?;
+                formatted_cell_plan(bytes, format, ColumnKind::Text)
             }
             ColumnType::Char { .. }
             | ColumnType::VarChar { .. }
             | ColumnType::Blob { .. }
             | ColumnType::CompressedVarChar { .. }
-            | ColumnType::CompressedBlob { .. } => self.string(facts)?,
+            | ColumnType::CompressedBlob { .. } => self.plan_string_cell(facts)?,
             ColumnType::Enum { bytes } => {
-                let choices = self.choices(facts)?;
-                read_as(Width::Fixed(bytes), CellReading::Enum { choices }, ColumnKind::Text)
+                let choices = self.store_enum_or_set_members(facts)?;
+                cell_plan_with_kind(Width::Fixed(bytes), CellReading::Enum { choices }, ColumnKind::Text)
             }
             ColumnType::Set { bytes } => {
-                let choices = self.choices(facts)?;
-                read_as(Width::Fixed(bytes), CellReading::Set { choices }, ColumnKind::Text)
+                let choices = self.store_enum_or_set_members(facts)?;
+                cell_plan_with_kind(Width::Fixed(bytes), CellReading::Set { choices }, ColumnKind::Text)
             }
             ColumnType::Json { length_bytes } => {
                 let reading = CellReading::Printed(TextFormat::Json);
-                read_as(Width::Counted(length_bytes), reading, ColumnKind::Json)
+                cell_plan_with_kind(Width::Counted(length_bytes), reading, ColumnKind::Json)
             }
             ColumnType::Geometry { length_bytes } | ColumnType::Vector { length_bytes } => {
                 let reading = CellReading::Content(Content::Bytes);
-                read_as(Width::Counted(length_bytes), reading, ColumnKind::Binary)
+                cell_plan_with_kind(Width::Counted(length_bytes), reading, ColumnKind::Binary)
             }
         })
     }
 
     /// Returns the size in bytes and the text format of a date or time column.
-    fn temporal(&self, facts: &ColumnFacts<'_>) -> Result<(u8, TextFormat), PlanError> {
+    fn temporal_size_and_format(&self, facts: &ColumnFacts<'_>) -> Result<(u8, TextFormat), PlanError> {
         Ok(match facts.mapped.kind {
             ColumnType::Time { digits } => (3 + temporal::fraction_bytes(digits), TextFormat::Time { digits }),
             ColumnType::DateTime { digits } => (5 + temporal::fraction_bytes(digits), TextFormat::DateTime { digits }),
@@ -418,15 +418,15 @@ impl Planner<'_> {
                 (4 + temporal::fraction_bytes(digits), TextFormat::Timestamp { digits })
             }
             ColumnType::OldTime => {
-                let digits = self.digits(facts)?;
+                let digits = self.fractional_digits(facts)?;
                 (old_temporal::time_bytes(digits), TextFormat::OldTime { digits })
             }
             ColumnType::OldDateTime => {
-                let digits = self.digits(facts)?;
+                let digits = self.fractional_digits(facts)?;
                 (old_temporal::datetime_bytes(digits), TextFormat::OldDateTime { digits })
             }
             ColumnType::OldTimestamp => {
-                let digits = self.digits(facts)?;
+                let digits = self.fractional_digits(facts)?;
                 (
                     old_temporal::timestamp_bytes(digits),
                     TextFormat::OldTimestamp { digits },
@@ -437,7 +437,7 @@ impl Planner<'_> {
     }
 
     /// Plans the decoding of a text or binary string column, whose cells have a length prefix.
-    fn string(&self, facts: &ColumnFacts<'_>) -> Result<(CellPlan, ColumnKind), PlanError> {
+    fn plan_string_cell(&self, facts: &ColumnFacts<'_>) -> Result<(CellPlan, ColumnKind), PlanError> {
         let hidden = facts.described.and_then(|it| it.type_text().hidden_type());
         if let (ColumnType::Char { bytes }, Some(hidden)) = (facts.mapped.kind, hidden) {
             let (format, kind) = match hidden {
@@ -445,22 +445,26 @@ impl Planner<'_> {
                 HiddenType::Inet4 => (TextFormat::Inet4, ColumnKind::Text),
                 HiddenType::Inet6 => (TextFormat::Inet6, ColumnKind::Text),
             };
-            return Ok(read_as(Width::of_length(bytes), CellReading::Printed(format), kind));
+            return Ok(cell_plan_with_kind(
+                Width::for_max_length(bytes),
+                CellReading::Printed(format),
+                kind,
+            ));
         }
-        if facts.described.is_none() && self.map.hides_type(facts.mapped) {
+        if facts.described.is_none() && self.map.has_ambiguous_type(facts.mapped) {
             return Err(self.missing_metadata_error(facts, "type (BINARY, UUID, INET4 or INET6)"));
         }
-        let content = self.content(facts)?;
+        let content = self.content_encoding(facts)?;
         let (width, reading) = match facts.mapped.kind {
             ColumnType::Char { bytes } if matches!(content, Content::Bytes) => {
-                (Width::of_length(bytes), CellReading::Padded { bytes })
+                (Width::for_max_length(bytes), CellReading::Padded { bytes })
             }
             ColumnType::Char { bytes } | ColumnType::VarChar { bytes } => {
-                (Width::of_length(bytes), CellReading::Content(content))
+                (Width::for_max_length(bytes), CellReading::Content(content))
             }
             ColumnType::CompressedVarChar { bytes } => {
                 let limit = u32::from(bytes);
-                (Width::of_length(bytes), CellReading::Compressed { limit, content })
+                (Width::for_max_length(bytes), CellReading::Compressed { limit, content })
             }
             ColumnType::CompressedBlob { length_bytes } => {
                 let limit = MAX_VALUE_BYTES.min(u32::MAX >> (32 - 8 * u32::from(length_bytes.min(4))));
@@ -469,15 +473,15 @@ impl Planner<'_> {
             ColumnType::Blob { length_bytes } => (Width::Counted(length_bytes), CellReading::Content(content)),
             _ => return Err(self.missing_metadata_error(facts, "length")),
         };
-        Ok(read_as(width, reading, content.kind()))
+        Ok(cell_plan_with_kind(width, reading, content.kind()))
     }
 
-    fn names(&self, facts: &ColumnFacts<'_>) -> (String, String) {
+    fn table_and_column_names(&self, facts: &ColumnFacts<'_>) -> (String, String) {
         (self.map.full_name(), facts.name.to_owned())
     }
 
     fn missing_metadata_error(&self, facts: &ColumnFacts<'_>, what: &'static str) -> PlanError {
-        let (table, column) = self.names(facts);
+        let (table, column) = self.table_and_column_names(facts);
         PlanError::Lacks { table, column, what }
     }
 
@@ -487,17 +491,17 @@ impl Planner<'_> {
         unsigned.ok_or_else(|| self.missing_metadata_error(facts, "signedness"))
     }
 
-    fn digits(&self, facts: &ColumnFacts<'_>) -> Result<u8, PlanError> {
-        let digits = facts.described.and_then(|it| it.type_text().digits());
+    fn fractional_digits(&self, facts: &ColumnFacts<'_>) -> Result<u8, PlanError> {
+        let digits = facts.described.and_then(|it| it.type_text().fractional_digits());
         digits.ok_or_else(|| self.missing_metadata_error(facts, "number of fractional digits"))
     }
 
-    fn content(&self, facts: &ColumnFacts<'_>) -> Result<Content, PlanError> {
+    fn content_encoding(&self, facts: &ColumnFacts<'_>) -> Result<Content, PlanError> {
         let charset = match (facts.mapped.collation, facts.described) {
             (Some(collation), _) => {
                 let charset = u16::try_from(collation).ok().and_then(Charset::from_collation);
                 charset.ok_or_else(|| {
-                    let (table, column) = self.names(facts);
+                    let (table, column) = self.table_and_column_names(facts);
                     PlanError::UnknownCollation {
                         table,
                         column,
@@ -513,7 +517,7 @@ impl Planner<'_> {
                     return Ok(Content::Bytes);
                 };
                 Charset::from_name(name).ok_or_else(|| {
-                    let (table, column) = self.names(facts);
+                    let (table, column) = self.table_and_column_names(facts);
                     let charset = name.to_owned();
                     PlanError::UnknownCharset { table, column, charset }
                 })?
@@ -530,10 +534,10 @@ impl Planner<'_> {
     }
 
     /// Stores the allowed strings of an ENUM or SET column in the plan, and returns the index of that list.
-    fn choices(&mut self, facts: &ColumnFacts<'_>) -> Result<u16, PlanError> {
+    fn store_enum_or_set_members(&mut self, facts: &ColumnFacts<'_>) -> Result<u16, PlanError> {
         let strings = match (&facts.mapped.strings, facts.described) {
             (Some(strings), _) => {
-                let content = self.content(facts)?;
+                let content = self.content_encoding(facts)?;
                 let in_utf8 = strings.iter().map(|string| match content {
                     // An ENUM can also have the `binary` character set. Its strings are then read as UTF-8.
                     Content::Utf8 | Content::Bytes => str::from_utf8(string).map(Cow::Borrowed).map_err(|_| None),
@@ -542,12 +546,12 @@ impl Planner<'_> {
                 // Copy the strings, because decoded values outlive the table map's bytes.
                 let copied = in_utf8.map(|string| string.map(|string| Bytes::copy_from_slice(string.as_bytes())));
                 copied.collect::<Result<Vec<_>, _>>().map_err(|source| {
-                    let (table, column) = self.names(facts);
+                    let (table, column) = self.table_and_column_names(facts);
                     PlanError::Strings { table, column, source }
                 })?
             }
             (None, described) => {
-                let strings = described.and_then(|it| it.type_text().strings());
+                let strings = described.and_then(|it| it.type_text().enum_or_set_members());
                 let strings = strings.ok_or_else(|| self.missing_metadata_error(facts, "ENUM or SET members"))?;
                 let copied = strings.iter().map(|string| Bytes::copy_from_slice(string.as_bytes()));
                 copied.collect()
@@ -560,12 +564,12 @@ impl Planner<'_> {
     }
 }
 
-fn read_as(width: Width, reading: CellReading, kind: ColumnKind) -> (CellPlan, ColumnKind) {
+fn cell_plan_with_kind(width: Width, reading: CellReading, kind: ColumnKind) -> (CellPlan, ColumnKind) {
     (CellPlan { width, reading }, kind)
 }
 
-fn printed(bytes: u8, format: TextFormat, kind: ColumnKind) -> (CellPlan, ColumnKind) {
-    read_as(Width::Fixed(bytes), CellReading::Printed(format), kind)
+fn formatted_cell_plan(bytes: u8, format: TextFormat, kind: ColumnKind) -> (CellPlan, ColumnKind) {
+    cell_plan_with_kind(Width::Fixed(bytes), CellReading::Printed(format), kind)
 }
 
 #[cfg(test)]

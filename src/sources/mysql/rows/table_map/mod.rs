@@ -28,7 +28,7 @@ pub(crate) enum MapFlavor {
 
 impl MapFlavor {
     /// Determines the kind of server from the version that the binlog file states.
-    pub(crate) fn of(version: &str, mariadb: bool) -> Self {
+    pub(crate) fn from_server_version(version: &str, mariadb: bool) -> Self {
         match version.split('.').next() {
             _ if mariadb => Self::MariaDb,
             Some("8") => Self::MySql8,
@@ -123,9 +123,9 @@ impl TableMap {
     /// The body is malformed, or has a column type that no table of MySQL 8 or MariaDB 10 can have.
     pub(crate) fn parse(body: &Bytes, flavor: MapFlavor) -> Result<Self, TableMapError> {
         let mut reader = ByteReader::new(body);
-        let (schema, table) = names(&mut reader)?;
+        let (schema, table) = read_schema_and_table(&mut reader)?;
         let full_name = || format!("{schema}.{table}");
-        let count = reader.lenenc("column count")?;
+        let count = reader.read_length_encoded("column count")?;
         let count = match usize::try_from(count) {
             Ok(count @ 1..=MAX_COLUMNS) => count,
             _ => {
@@ -135,16 +135,16 @@ impl TableMap {
                 });
             }
         };
-        let codes = reader.take("column types", count)?;
-        let mut metadata = ByteReader::new(reader.lenenc_bytes("column metadata")?);
+        let codes = reader.take_slice("column types", count)?;
+        let mut metadata = ByteReader::new(reader.read_length_encoded_bytes("column metadata")?);
         let mut columns = Vec::with_capacity(count);
         for (index, code) in codes.iter().enumerate() {
-            let kind = ColumnType::read(*code, &mut metadata).map_err(|source| TableMapError::Type {
+            let kind = ColumnType::parse(*code, &mut metadata).map_err(|source| TableMapError::Type {
                 table: full_name(),
                 number: index + 1,
                 source,
             })?;
-            columns.push(MapColumn::of_type(kind));
+            columns.push(MapColumn::from_type(kind));
         }
         if !metadata.is_empty() {
             return Err(TableMapError::TrailingMetadata {
@@ -152,8 +152,8 @@ impl TableMap {
                 found: metadata.rest().len(),
             });
         }
-        reader.take("bitmap of nullable columns", count.div_ceil(8))?;
-        let has_key = optional_metadata::read(reader, flavor, body, &mut columns).map_err(|source| {
+        reader.take_slice("bitmap of nullable columns", count.div_ceil(8))?;
+        let has_key = optional_metadata::parse_into_columns(reader, flavor, body, &mut columns).map_err(|source| {
             let table = full_name();
             TableMapError::Metadata { table, source }
         })?;
@@ -170,11 +170,11 @@ impl TableMap {
     ///
     /// # Errors
     /// The names are truncated or malformed.
-    pub(crate) fn name_of(body: &[u8]) -> Result<(&str, &str), TableMapError> {
-        names(&mut ByteReader::new(body))
+    pub(crate) fn parse_table_name(body: &[u8]) -> Result<(&str, &str), TableMapError> {
+        read_schema_and_table(&mut ByteReader::new(body))
     }
 
-    pub(crate) fn has_names(&self) -> bool {
+    pub(crate) fn has_column_names(&self) -> bool {
         self.columns.iter().all(|column| column.name.is_some())
     }
 
@@ -191,31 +191,33 @@ impl TableMap {
     }
 
     /// Whether the table map's column at `index` is compatible with the given column description.
-    pub(crate) fn may_have(&self, index: usize, column: &DescribedColumn) -> bool {
-        self.columns.get(index).is_some_and(|mapped| column.may_be(mapped))
+    pub(crate) fn may_match_column(&self, index: usize, column: &DescribedColumn) -> bool {
+        self.columns
+            .get(index)
+            .is_some_and(|mapped| column.may_match_map_column(mapped))
     }
 
     /// Whether `columns` can be the complete column list that `information_schema` showed when this table map was
     /// written.
-    pub(crate) fn may_have_all(&self, columns: &[DescribedColumn]) -> bool {
-        self.may_hide_from(columns.len())
+    pub(crate) fn may_match_all_columns(&self, columns: &[DescribedColumn]) -> bool {
+        self.may_be_hidden_columns_from(columns.len())
             && columns
                 .iter()
                 .enumerate()
-                .all(|(index, column)| self.may_have(index, column))
+                .all(|(index, column)| self.may_match_column(index, column))
     }
 
     /// Derives the description of the column at `index` from its description after a later MODIFY or CHANGE.
-    pub(crate) fn before_redefinition(&self, index: usize, column: &DescribedColumn) -> DescribedColumn {
+    pub(crate) fn column_before_redefinition(&self, index: usize, column: &DescribedColumn) -> DescribedColumn {
         self.columns
             .get(index)
-            .map_or_else(|| column.clone(), |mapped| column.before_redefinition(mapped))
+            .map_or_else(|| column.clone(), |mapped| column.without_redefined_facts(mapped))
     }
 
     /// Whether all columns from `index` on can be MariaDB's hidden columns: the two for system versioning, and then one
     /// hash for each long unique key.
-    pub(crate) fn may_hide_from(&self, index: usize) -> bool {
-        let first_hash = index + if self.has_period_at(index) { 2 } else { 0 };
+    pub(crate) fn may_be_hidden_columns_from(&self, index: usize) -> bool {
+        let first_hash = index + if self.has_period_columns_at(index) { 2 } else { 0 };
         let is_hash =
             |column: &MapColumn| self.flavor == MapFlavor::MariaDb && column.kind == ColumnType::Integer { bytes: 8 };
         self.columns
@@ -224,15 +226,15 @@ impl TableMap {
     }
 
     /// Whether the two columns at `index` can be `row_start` and `row_end` of MariaDB's system versioning.
-    pub(super) fn has_period_at(&self, index: usize) -> bool {
-        self.period_candidates()
+    pub(super) fn has_period_columns_at(&self, index: usize) -> bool {
+        self.period_column_candidates()
             .filter(|at| (index..index + 2).contains(at))
             .count()
             == 2
     }
 
     /// The indexes of the columns that have the type of those two.
-    pub(super) fn period_candidates(&self) -> impl Iterator<Item = usize> {
+    pub(super) fn period_column_candidates(&self) -> impl Iterator<Item = usize> {
         let is_time = |at: &usize| {
             self.flavor == MapFlavor::MariaDb && self.columns[*at].kind == ColumnType::Timestamp { digits: 6 }
         };
@@ -243,19 +245,21 @@ impl TableMap {
     /// detail that decoding needs.
     pub(crate) fn needs_description(&self) -> bool {
         let mut columns = self.columns.iter();
-        columns.any(|column| column.name.is_none() || self.lacks_facts(column) || self.hides_type(column))
+        columns.any(|column| {
+            column.name.is_none() || self.lacks_column_metadata(column) || self.has_ambiguous_type(column)
+        })
     }
 
     /// Builds a best-effort description of a table that has since been altered or dropped. A column that still matches
     /// the table map keeps the database's description. Other fixed-size binary columns are assumed to be BINARY.
     ///
     /// The table map must have column names. Other details that the binlog lacks stay missing.
-    pub(crate) fn guessed(&self, described: Option<&DescribedTable>) -> GuessedTable {
+    pub(crate) fn guess_description(&self, described: Option<&DescribedTable>) -> GuessedTable {
         let mut guessed = GuessedTable::default();
-        for column in self.columns.iter().filter(|column| self.hides_type(column)) {
+        for column in self.columns.iter().filter(|column| self.has_ambiguous_type(column)) {
             let Some(name) = &column.name else { continue };
             let known = described.and_then(|table| table.columns.iter().find(|known| known.name == *name));
-            match (known.filter(|known| known.fits(column)), column.kind) {
+            match (known.filter(|known| known.matches_map_column(column)), column.kind) {
                 (Some(known), _) => guessed.table.columns.push(known.clone()),
                 (None, ColumnType::Char { bytes }) => {
                     guessed.table.columns.push(DescribedColumn {
@@ -278,9 +282,14 @@ impl TableMap {
 
     /// Lists the fixed-size binary columns that `before` and `now` would decode differently. `table` must have been
     /// built from this table map.
-    pub(crate) fn retyped(&self, table: &Table, before: &DescribedTable, now: &DescribedTable) -> Vec<RetypedColumn> {
+    pub(crate) fn retyped_columns(
+        &self,
+        table: &Table,
+        before: &DescribedTable,
+        now: &DescribedTable,
+    ) -> Vec<RetypedColumn> {
         let columns = self.columns.iter().zip(&table.columns);
-        let hidden = columns.filter(|(mapped, _)| self.hides_type(mapped) && mapped.kind.is_string());
+        let hidden = columns.filter(|(mapped, _)| self.has_ambiguous_type(mapped) && mapped.kind.is_string());
         let retyped = hidden.filter_map(|(_, column)| {
             let named = |table: &DescribedTable| table.columns.iter().find(|it| it.name == column.name).cloned();
             let (before, now) = (named(before)?, named(now)?);
@@ -295,15 +304,15 @@ impl TableMap {
     }
 
     /// Whether the table map lacks the signedness, character set, or ENUM or SET strings needed to decode this column.
-    pub(super) fn lacks_facts(&self, column: &MapColumn) -> bool {
+    pub(super) fn lacks_column_metadata(&self, column: &MapColumn) -> bool {
         let sign = matches!(column.kind, ColumnType::Integer { .. }) && column.unsigned.is_none();
-        let is_text = column.kind.is_string() || column.is_choice();
-        sign || (is_text && column.collation.is_none()) || (column.is_choice() && column.strings.is_none())
+        let is_text = column.kind.is_string() || column.is_enum_or_set();
+        sign || (is_text && column.collation.is_none()) || (column.is_enum_or_set() && column.strings.is_none())
     }
 
     /// Whether only the database knows how to decode this column. The binlog never records the fractional digits of old
     /// temporal types, and cannot tell MariaDB's UUID, INET4 and INET6 from BINARY.
-    pub(super) fn hides_type(&self, column: &MapColumn) -> bool {
+    pub(super) fn has_ambiguous_type(&self, column: &MapColumn) -> bool {
         match column.kind {
             ColumnType::OldTime | ColumnType::OldDateTime | ColumnType::OldTimestamp => true,
             ColumnType::Char { bytes: 4 | 16 } => {
@@ -319,7 +328,7 @@ impl TableMap {
 }
 
 impl MapColumn {
-    fn of_type(kind: ColumnType) -> Self {
+    fn from_type(kind: ColumnType) -> Self {
         Self {
             kind,
             name: None,
@@ -330,7 +339,7 @@ impl MapColumn {
         }
     }
 
-    pub(super) fn is_choice(&self) -> bool {
+    pub(super) fn is_enum_or_set(&self) -> bool {
         matches!(self.kind, ColumnType::Enum { .. } | ColumnType::Set { .. })
     }
 }
@@ -339,9 +348,9 @@ impl MapColumn {
 pub(super) const BINARY: u64 = 63;
 
 /// Reads the schema name and the table name. Each has a one-byte length before it and a zero byte after it.
-fn names<'b>(reader: &mut ByteReader<'b>) -> Result<(&'b str, &'b str), TableMapError> {
+fn read_schema_and_table<'b>(reader: &mut ByteReader<'b>) -> Result<(&'b str, &'b str), TableMapError> {
     let mut name = |what| {
-        let bytes = reader.counted(what, 1)?;
+        let bytes = reader.read_length_prefixed(what, 1)?;
         let ended = reader.u8(what)? == 0;
         let name = str::from_utf8(bytes).ok().filter(|_| ended);
         name.ok_or(TableMapError::Name { what })

@@ -213,7 +213,7 @@ proptest! {
     #[test]
     fn any_bytes_are_a_map_or_an_error(body: Vec<u8>) {
         let _ = parse(&body);
-        let _ = TableMap::name_of(&body);
+        let _ = TableMap::parse_table_name(&body);
     }
 
     #[test]

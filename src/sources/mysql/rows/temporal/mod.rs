@@ -64,7 +64,7 @@ pub(super) fn write_time(raw: &[u8], digits: u8, out: &mut Vec<u8>) -> Result<()
         hour: whole >> 12,
         minute: whole >> 6 & 0x3F,
         second: whole & 0x3F,
-        microsecond: microsecond(packed & ((1 << fraction_bits) - 1), digits),
+        microsecond: fraction_to_microseconds(packed & ((1 << fraction_bits) - 1), digits),
     };
     time.write(digits, out)
 }
@@ -82,7 +82,7 @@ pub(super) fn write_datetime(raw: &[u8], digits: u8, out: &mut Vec<u8>) -> Resul
         hour: packed >> 12 & 0x1F,
         minute: packed >> 6 & 0x3F,
         second: packed & 0x3F,
-        microsecond: microsecond(uint_be(fraction), digits),
+        microsecond: fraction_to_microseconds(uint_be(fraction), digits),
     };
     if packed >> 39 == 0 {
         return Err(TemporalError { kind: "DATETIME" });
@@ -93,21 +93,31 @@ pub(super) fn write_datetime(raw: &[u8], digits: u8, out: &mut Vec<u8>) -> Resul
 /// Appends a TIMESTAMP as text. It is stored as four bytes of Unix seconds, followed by the fraction.
 pub(super) fn write_timestamp(raw: &[u8], digits: u8, out: &mut Vec<u8>) -> Result<(), TemporalError> {
     let (seconds, fraction) = raw.split_at(raw.len().min(4));
-    write_unix(uint_be(seconds), microsecond(uint_be(fraction), digits), digits, out)
+    write_unix_time(
+        uint_be(seconds),
+        fraction_to_microseconds(uint_be(fraction), digits),
+        digits,
+        out,
+    )
 }
 
 /// Appends a Unix time as UTC text. The value 0 means MySQL's zero date, not 1970-01-01.
-pub(super) fn write_unix(seconds: u64, microsecond: u64, digits: u8, out: &mut Vec<u8>) -> Result<(), TemporalError> {
+pub(super) fn write_unix_time(
+    seconds: u64,
+    microsecond: u64,
+    digits: u8,
+    out: &mut Vec<u8>,
+) -> Result<(), TemporalError> {
     let datetime = if seconds == 0 && microsecond == 0 {
         DateTime::ZERO
     } else {
-        DateTime::of_unix(seconds, microsecond)
+        DateTime::from_unix_time(seconds, microsecond)
     };
     datetime.write(digits, "TIMESTAMP", out)
 }
 
 /// Converts stored fractional seconds to microseconds. The stored precision is `digits` rounded up to an even number.
-fn microsecond(fraction: u64, digits: u8) -> u64 {
+fn fraction_to_microseconds(fraction: u64, digits: u8) -> u64 {
     match fraction_bytes(digits) {
         1 => fraction * 10_000,
         2 => fraction * 100,
@@ -127,8 +137,8 @@ impl DateTime {
     };
 
     /// Converts a Unix time to a date and time in UTC.
-    fn of_unix(seconds: u64, microsecond: u64) -> Self {
-        let Date { year, month, day } = Date::of_unix_days(seconds / 86_400);
+    fn from_unix_time(seconds: u64, microsecond: u64) -> Self {
+        let Date { year, month, day } = Date::from_unix_days(seconds / 86_400);
         Self {
             year,
             month,

@@ -131,7 +131,7 @@ impl Golden {
                 Captured::Map { table_id, body } => {
                     let map = TableMap::parse(body, self.flavor()).unwrap();
                     let names = (map.schema.as_str(), map.table.as_str());
-                    assert_eq!(TableMap::name_of(body), Ok(names));
+                    assert_eq!(TableMap::parse_table_name(body), Ok(names));
                     match self.plan(&map) {
                         Ok(plan) => {
                             plans.insert(*table_id, (map, plan));
@@ -206,9 +206,9 @@ fn push_event(event: BinlogEvent, decoder: &EventDecoder, events: &mut Vec<Captu
         }),
         BinlogEvent::TransactionPayload(payload) => {
             let mut inside = PayloadReader::new(payload, MAX_EVENT_BYTES).unwrap();
-            while let Some(inner) = inside.next().unwrap() {
+            while let Some(inner) = inside.next_event().unwrap() {
                 let PayloadEvent::Event(event) = inner else { panic!() };
-                let (_, event) = decoder.decode_inner(event).unwrap();
+                let (_, event) = decoder.decode_payload_event(event).unwrap();
                 push_event(event, decoder, events);
             }
         }

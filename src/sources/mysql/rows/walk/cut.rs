@@ -10,7 +10,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use super::{RowError, Walk};
 use crate::model::row::{Row, Value};
 use crate::sources::mysql::RowsKind;
-use crate::sources::mysql::byte_reader::{ByteReader, bit, uint_le};
+use crate::sources::mysql::byte_reader::{ByteReader, is_bit_set, uint_le};
 use crate::sources::mysql::rows::cell::{Printer, Width};
 use crate::sources::mysql::rows::plan::TablePlan;
 
@@ -75,7 +75,7 @@ impl RowCutter {
         let plan = Arc::clone(&self.plan);
         if self.preamble.is_empty() {
             match Walk::new(&plan, self.kind, &Bytes::copy_from_slice(&self.buffer)) {
-                Ok((walk, length)) if !walk.is_bare() => self.preamble = self.buffer.split_to(length).freeze(),
+                Ok((walk, length)) if !walk.has_no_columns() => self.preamble = self.buffer.split_to(length).freeze(),
                 Ok(_) | Err(RowError::Event { .. }) => return Ok(None),
                 Err(error) => return Err(error),
             }
@@ -86,7 +86,7 @@ impl RowCutter {
             let known = self.at.min(self.buffer.len());
             if self.discarded == 0 && self.kind == RowsKind::Write {
                 let head = self.buffer.get(..known.min(HEAD_BYTES)).unwrap_or_default();
-                self.first_cells = first_cells(&walk, &Bytes::copy_from_slice(head));
+                self.first_cells = decode_leading_cells(&walk, &Bytes::copy_from_slice(head));
             }
             self.buffer.advance(known);
             self.at -= known;
@@ -123,16 +123,16 @@ impl RowCutter {
             };
             let mut reader = ByteReader::new(rest);
             if self.images == 1 {
-                walk.value_options(&mut reader).ok()?;
+                walk.read_value_options(&mut reader).ok()?;
             }
-            let nulls = reader.take("bitmap of NULLs", image.null_bytes).ok()?;
+            let nulls = reader.take_slice("bitmap of NULLs", image.null_bytes).ok()?;
             let present = walk
                 .plan
-                .cells()
+                .cell_plans()
                 .iter()
                 .enumerate()
-                .filter(|(index, _)| bit(&image.present, *index));
-            let filled = present.enumerate().filter(|(number, _)| !bit(nulls, *number));
+                .filter(|(index, _)| is_bit_set(&image.present, *index));
+            let filled = present.enumerate().filter(|(number, _)| !is_bit_set(nulls, *number));
             self.cells.extend(filled.map(|(_, (_, cell))| cell.width));
             self.at += rest.len() - reader.rest().len();
             self.images += 1;
@@ -141,16 +141,18 @@ impl RowCutter {
 }
 
 /// Decodes the cells of an inserted row up to the first one that `head` does not have whole.
-fn first_cells(walk: &Walk<'_>, head: &Bytes) -> Option<Row> {
+fn decode_leading_cells(walk: &Walk<'_>, head: &Bytes) -> Option<Row> {
     let (image, mut reader) = (walk.after.as_ref()?, ByteReader::new(head));
     let mut printer = Printer::new(walk.plan, head.clone());
-    let nulls = reader.take("bitmap of NULLs", image.null_bytes).ok()?;
-    let cells = walk.plan.cells().iter().enumerate();
-    let values = cells.map_while(|(index, cell)| match (bit(&image.present, index), bit(nulls, index)) {
-        (false, _) => None,
-        (true, true) => Some(Value::Null),
-        (true, false) => printer.value(*cell, cell.take(&mut reader).ok()?).ok(),
-    });
+    let nulls = reader.take_slice("bitmap of NULLs", image.null_bytes).ok()?;
+    let cells = walk.plan.cell_plans().iter().enumerate();
+    let values = cells.map_while(
+        |(index, cell)| match (is_bit_set(&image.present, index), is_bit_set(nulls, index)) {
+            (false, _) => None,
+            (true, true) => Some(Value::Null),
+            (true, false) => printer.decode_cell(*cell, cell.read_raw_cell(&mut reader).ok()?).ok(),
+        },
+    );
     Some(Row {
         values: values.collect(),
     })

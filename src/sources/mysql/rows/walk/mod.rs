@@ -18,7 +18,7 @@ use crate::model::event::Flaw;
 use crate::model::report::error_text::error_chain;
 use crate::model::row::{Row, Value};
 use crate::sources::mysql::RowsKind;
-use crate::sources::mysql::byte_reader::{ByteReader, ReadError, bit};
+use crate::sources::mysql::byte_reader::{ByteReader, ReadError, is_bit_set};
 
 pub(crate) use cut::{CutRow, RowCutter};
 
@@ -107,7 +107,7 @@ impl Differences<'_> {
 
     /// The value of a JSON column whose diff is empty, which is the old row's document. Returns `None` if the old value
     /// was NULL.
-    fn unchanged(self, index: usize) -> Option<Value> {
+    fn unchanged_json_value(self, index: usize) -> Option<Value> {
         let Some(before) = self.before else {
             // The old row could not be decoded. Return a placeholder, because that error is reported instead of this
             // row.
@@ -131,7 +131,7 @@ impl<'p> Rows<'p> {
         let (walk, at) = Walk::new(plan, kind, &body)?;
         let printer = Printer::new(plan, body.clone());
         Ok(Self {
-            bare_row: walk.is_bare(),
+            bare_row: walk.has_no_columns(),
             walk,
             body,
             at,
@@ -141,7 +141,7 @@ impl<'p> Rows<'p> {
 
     /// Makes cells that cannot be decoded keep their raw bytes instead of failing. [`Self::take_flaws`] then reports
     /// them.
-    pub(crate) fn salvage_cells(&mut self) {
+    pub(crate) fn enable_cell_salvage(&mut self) {
         self.printer.bad_cells = Some(Vec::new());
     }
 
@@ -173,7 +173,7 @@ impl<'p> Rows<'p> {
         }
         while skipped < count && self.at < self.body.len() {
             let mut reader = ByteReader::new(self.body.get(self.at..).unwrap_or_default());
-            let passed = self.walk.pass(&mut reader);
+            let passed = self.walk.skip_row(&mut reader);
             self.at = match passed {
                 Ok(()) => self.body.len() - reader.rest().len(),
                 Err(_) => self.body.len(),
@@ -192,9 +192,9 @@ impl<'p> Rows<'p> {
 pub(crate) fn count_rows(plan: &TablePlan, kind: RowsKind, body: &Bytes) -> Result<u64, RowError> {
     let (walk, at) = Walk::new(plan, kind, body)?;
     let mut reader = ByteReader::new(body.get(at..).unwrap_or_default());
-    let mut count = u64::from(walk.is_bare());
+    let mut count = u64::from(walk.has_no_columns());
     while !reader.is_empty() {
-        walk.pass(&mut reader)?;
+        walk.skip_row(&mut reader)?;
         count += 1;
     }
     Ok(count)
@@ -208,7 +208,7 @@ impl Iterator for Rows<'_> {
         if reader.is_empty() && !mem::take(&mut self.bare_row) {
             return None;
         }
-        let pair = self.walk.pair(&mut reader, &mut self.printer);
+        let pair = self.walk.decode_row_pair(&mut reader, &mut self.printer);
         self.at = match &pair {
             Ok(_) | Err(RowError::Cell { .. } | RowError::Difference { .. }) => self.body.len() - reader.rest().len(),
             Err(_) => self.body.len(),
@@ -224,17 +224,17 @@ impl<'p> Walk<'p> {
             table: full_name(plan),
             source,
         };
-        let expected = plan.cells().len();
-        let found = reader.lenenc("column count").map_err(in_event)?;
+        let expected = plan.cell_plans().len();
+        let found = reader.read_length_encoded("column count").map_err(in_event)?;
         if usize::try_from(found) != Ok(expected) {
             let table = full_name(plan);
             return Err(RowError::ColumnCount { table, found, expected });
         }
         let mut image = || -> Result<Image, RowError> {
             let present = reader
-                .take("bitmap of columns", expected.div_ceil(8))
+                .take_slice("bitmap of columns", expected.div_ceil(8))
                 .map_err(in_event)?;
-            let count = (0..expected).filter(|index| bit(present, *index)).count();
+            let count = (0..expected).filter(|index| is_bit_set(present, *index)).count();
             Ok(Image {
                 present: body.slice_ref(present),
                 null_bytes: count.div_ceil(8),
@@ -252,7 +252,7 @@ impl<'p> Walk<'p> {
             has_value_options: kind == RowsKind::PartialUpdate,
         };
         // Rows without columns take no bytes, so reading them would never consume the remaining bytes.
-        if walk.is_bare() && !reader.is_empty() {
+        if walk.has_no_columns() && !reader.is_empty() {
             let (table, found) = (full_name(plan), reader.rest().len());
             return Err(RowError::BareRows { table, found });
         }
@@ -262,23 +262,25 @@ impl<'p> Walk<'p> {
 
     /// Whether the event's row has no columns and no bytes. With `binlog_row_image=MINIMAL`, MySQL logs a row of only
     /// default values this way. Such an event has exactly one row, because MySQL refuses to log a second (error 1534).
-    fn is_bare(&self) -> bool {
+    fn has_no_columns(&self) -> bool {
         self.before.iter().chain(&self.after).all(|image| image.null_bytes == 0)
     }
 
-    fn pair(&self, reader: &mut ByteReader<'_>, printer: &mut Printer<'_>) -> Result<RowPair, RowError> {
+    fn decode_row_pair(&self, reader: &mut ByteReader<'_>, printer: &mut Printer<'_>) -> Result<RowPair, RowError> {
         // Read both row images before returning a cell error from either, so that the start of the next row is known.
         let before = match &self.before {
-            Some(image) => self.row(image, Differences::NONE, reader, printer)?.map(Some),
+            Some(image) => self
+                .decode_row_image(image, Differences::NONE, reader, printer)?
+                .map(Some),
             None => Ok(None),
         };
         let after = match &self.after {
             Some(image) => {
                 let differences = Differences {
-                    documents: self.value_options(reader)?,
+                    documents: self.read_value_options(reader)?,
                     before: before.as_ref().ok().and_then(Option::as_ref),
                 };
-                self.row(image, differences, reader, printer)?.map(Some)
+                self.decode_row_image(image, differences, reader, printer)?.map(Some)
             }
             None => Ok(None),
         };
@@ -290,7 +292,7 @@ impl<'p> Walk<'p> {
 
     /// Decodes the old or the new image of a row. The outer error means that the row's end is unknown. The inner error
     /// concerns only one cell.
-    fn row(
+    fn decode_row_image(
         &self,
         image: &Image,
         differences: Differences<'_>,
@@ -298,40 +300,40 @@ impl<'p> Walk<'p> {
         printer: &mut Printer<'_>,
     ) -> Result<Result<Row, RowError>, RowError> {
         let nulls = reader
-            .take("bitmap of NULLs", image.null_bytes)
+            .take_slice("bitmap of NULLs", image.null_bytes)
             .map_err(|source| self.event_error(source))?;
-        let mut values = Vec::with_capacity(self.plan.cells().len());
+        let mut values = Vec::with_capacity(self.plan.cell_plans().len());
         let (mut present_count, mut document_count, mut fault) = (0, 0, None);
-        for (index, cell) in self.plan.cells().iter().enumerate() {
-            let is_difference = cell.is_document() && bit(differences.documents, document_count);
-            document_count += usize::from(cell.is_document());
-            if !bit(&image.present, index) {
+        for (index, cell) in self.plan.cell_plans().iter().enumerate() {
+            let is_difference = cell.is_binary_json() && is_bit_set(differences.documents, document_count);
+            document_count += usize::from(cell.is_binary_json());
+            if !is_bit_set(&image.present, index) {
                 values.push(Value::Absent);
                 continue;
             }
-            let is_null = bit(nulls, present_count);
+            let is_null = is_bit_set(nulls, present_count);
             present_count += 1;
             if is_null {
                 values.push(Value::Null);
                 continue;
             }
             let raw = cell
-                .take(reader)
+                .read_raw_cell(reader)
                 .map_err(|source| self.truncated_cell_error(index, source))?;
             if fault.is_some() {
                 continue;
             }
             let value = if is_difference {
-                let unchanged = differences.unchanged(index).filter(|_| raw.is_empty());
-                unchanged.ok_or_else(|| self.difference_error(index))
+                let unchanged = differences.unchanged_json_value(index).filter(|_| raw.is_empty());
+                unchanged.ok_or_else(|| self.json_diff_error(index))
             } else {
-                match printer.value(*cell, raw) {
+                match printer.decode_cell(*cell, raw) {
                     Ok(value) => {
                         values.push(value);
                         continue;
                     }
                     Err(error) => printer
-                        .salvage(index, raw, error)
+                        .salvage_cell(index, raw, error)
                         .map_err(|source| self.cell_error(index, source)),
                 }
             };
@@ -349,44 +351,49 @@ impl<'p> Walk<'p> {
     }
 
     /// Skips one row without decoding its values.
-    fn pass(&self, reader: &mut ByteReader<'_>) -> Result<(), RowError> {
+    fn skip_row(&self, reader: &mut ByteReader<'_>) -> Result<(), RowError> {
         if let Some(before) = &self.before {
-            self.skip_side(before, reader)?;
+            self.skip_row_image(before, reader)?;
         }
         if let Some(after) = &self.after {
-            self.value_options(reader)?;
-            self.skip_side(after, reader)?;
+            self.read_value_options(reader)?;
+            self.skip_row_image(after, reader)?;
         }
         Ok(())
     }
 
     /// Reads the value options before a new row image. Returns a bitmap of the table's JSON columns that hold diffs, or
     /// an empty slice if none does. A diff has a length prefix, just like a full document.
-    fn value_options<'b>(&self, reader: &mut ByteReader<'b>) -> Result<&'b [u8], RowError> {
+    fn read_value_options<'b>(&self, reader: &mut ByteReader<'b>) -> Result<&'b [u8], RowError> {
         const PARTIAL_JSON_UPDATES: u64 = 1;
         if !self.has_value_options {
             return Ok(&[]);
         }
-        let options = reader.lenenc("value options");
+        let options = reader.read_length_encoded("value options");
         if options.map_err(|source| self.event_error(source))? & PARTIAL_JSON_UPDATES == 0 {
             return Ok(&[]);
         }
-        let documents = self.plan.cells().iter().filter(|cell| cell.is_document()).count();
-        let differences = reader.take("bitmap of partial JSON updates", documents.div_ceil(8));
+        let documents = self
+            .plan
+            .cell_plans()
+            .iter()
+            .filter(|cell| cell.is_binary_json())
+            .count();
+        let differences = reader.take_slice("bitmap of partial JSON updates", documents.div_ceil(8));
         differences.map_err(|source| self.event_error(source))
     }
 
-    fn skip_side(&self, image: &Image, reader: &mut ByteReader<'_>) -> Result<(), RowError> {
+    fn skip_row_image(&self, image: &Image, reader: &mut ByteReader<'_>) -> Result<(), RowError> {
         let nulls = reader
-            .take("bitmap of NULLs", image.null_bytes)
+            .take_slice("bitmap of NULLs", image.null_bytes)
             .map_err(|source| self.event_error(source))?;
         let mut present_count = 0;
-        for (index, cell) in self.plan.cells().iter().enumerate() {
-            if !bit(&image.present, index) {
+        for (index, cell) in self.plan.cell_plans().iter().enumerate() {
+            if !is_bit_set(&image.present, index) {
                 continue;
             }
-            if !bit(nulls, present_count) {
-                cell.take(reader)
+            if !is_bit_set(nulls, present_count) {
+                cell.read_raw_cell(reader)
                     .map_err(|source| self.truncated_cell_error(index, source))?;
             }
             present_count += 1;
@@ -415,7 +422,7 @@ impl<'p> Walk<'p> {
         }
     }
 
-    fn difference_error(&self, index: usize) -> RowError {
+    fn json_diff_error(&self, index: usize) -> RowError {
         RowError::Difference {
             table: full_name(self.plan),
             column: self.column_name(index),

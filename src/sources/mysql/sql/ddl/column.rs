@@ -42,15 +42,19 @@ struct ColumnAttributes {
     place: Option<ColumnPosition>,
 }
 
-pub(super) fn definition(at: &mut Cursor<'_>, dialect: Dialect) -> Option<TableDefinition> {
-    let name = at.name()?;
+pub(super) fn parse_definition(at: &mut Cursor<'_>, dialect: Dialect) -> Option<TableDefinition> {
+    let name = at.read_name()?;
     let is_national = at.accept("NATIONAL") || { *at }.accept_any(&["NCHAR", "NVARCHAR"]);
     let type_name = match SYNONYMS.iter().find(|(_, phrases)| at.accept_any(phrases)) {
         Some((name, _)) => (*name).to_owned(),
-        None => at.name()?.to_lowercase(),
+        None => at.read_name()?.to_lowercase(),
     };
-    let arguments: Vec<Cursor<'_>> = at.group().into_iter().flat_map(Cursor::list).collect();
-    let attributes = attributes(at)?;
+    let arguments: Vec<Cursor<'_>> = at
+        .read_parenthesized()
+        .into_iter()
+        .flat_map(Cursor::split_at_commas)
+        .collect();
+    let attributes = parse_attributes(at)?;
     let is_text =
         type_name.ends_with("char") || type_name.ends_with("text") || matches!(&*type_name, "enum" | "set" | "xmltype");
     let charset = match &*type_name {
@@ -62,7 +66,7 @@ pub(super) fn definition(at: &mut Cursor<'_>, dialect: Dialect) -> Option<TableD
                 .unwrap_or_else(|| DescribedColumn::UNKNOWN.to_owned())
         }),
     };
-    let mut column = match column_type(&type_name, &arguments, dialect) {
+    let mut column = match canonical_column_type(&type_name, &arguments, dialect) {
         Some(mut column_type) => {
             column_type.extend(attributes.is_unsigned.then_some(" unsigned"));
             column_type.extend(attributes.is_compressed.then_some(" COMPRESSED"));
@@ -84,8 +88,8 @@ pub(super) fn definition(at: &mut Cursor<'_>, dialect: Dialect) -> Option<TableD
 
 /// Returns the type as information_schema spells it, or `None` for an unknown type. For most unknown types, the
 /// binlog's table map has enough information.
-fn column_type(name: &str, arguments: &[Cursor<'_>], dialect: Dialect) -> Option<String> {
-    let number = |index: usize| arguments.get(index).copied()?.name()?.parse::<u32>().ok();
+fn canonical_column_type(name: &str, arguments: &[Cursor<'_>], dialect: Dialect) -> Option<String> {
+    let number = |index: usize| arguments.get(index).copied()?.read_name()?.parse::<u32>().ok();
     Some(match name {
         "serial" => "bigint unsigned".to_owned(),
         "real" if dialect.sql_mode & REAL_AS_FLOAT != 0 => "float".to_owned(),
@@ -111,11 +115,11 @@ fn column_type(name: &str, arguments: &[Cursor<'_>], dialect: Dialect) -> Option
     })
 }
 
-fn attributes(at: &mut Cursor<'_>) -> Option<ColumnAttributes> {
+fn parse_attributes(at: &mut Cursor<'_>) -> Option<ColumnAttributes> {
     let mut found = ColumnAttributes::default();
     // A partitioning clause follows the last column clause without a comma, so stop there.
     while !at.0.is_empty() && !at.accept_any(&["PARTITION BY", "REMOVE PARTITIONING"]) {
-        if let Some(charset) = charset(at) {
+        if let Some(charset) = parse_charset_clause(at) {
             found.charset = found.charset.or(charset);
         } else if at.accept_any(&["UNSIGNED", "ZEROFILL"]) {
             found.is_unsigned = true;
@@ -126,29 +130,29 @@ fn attributes(at: &mut Cursor<'_>) -> Option<ColumnAttributes> {
         } else if at.accept("FIRST") {
             found.place = Some(ColumnPosition::First);
         } else if at.accept("AFTER") {
-            found.place = Some(ColumnPosition::After(at.name()?));
+            found.place = Some(ColumnPosition::After(at.read_name()?));
         } else if !at.accept("UNIQUE KEY") {
             // Also skip the token after these words, because it may be a name that looks like a keyword.
             let _ = at.accept_any(&["DEFAULT", "REFERENCES", "CONSTRAINT"]) || at.accept_symbol(b'.');
-            at.skip();
+            at.skip_token();
         }
     }
     Some(found)
 }
 
 /// Returns the charset that a table's options set.
-pub(super) fn table_charset(mut at: Cursor<'_>) -> Option<String> {
+pub(super) fn parse_table_charset(mut at: Cursor<'_>) -> Option<String> {
     loop {
-        match charset(&mut at) {
+        match parse_charset_clause(&mut at) {
             Some(Some(charset)) => return Some(charset),
             Some(None) => {}
-            None => at.skip()?,
+            None => at.skip_token()?,
         }
     }
 }
 
 /// Parses a charset or collation clause, if one follows. `Some(None)` means a collation that does not imply a charset.
-fn charset(at: &mut Cursor<'_>) -> Option<Option<String>> {
+fn parse_charset_clause(at: &mut Cursor<'_>) -> Option<Option<String>> {
     for (word, charset) in [("ASCII", "latin1"), ("UNICODE", "ucs2"), ("BYTE", "binary")] {
         if at.accept(word) {
             return Some(Some(charset.to_owned()));
@@ -159,7 +163,7 @@ fn charset(at: &mut Cursor<'_>) -> Option<Option<String>> {
         return None;
     }
     at.accept_symbol(b'=');
-    let name = at.name().unwrap_or_default().to_lowercase();
+    let name = at.read_name().unwrap_or_default().to_lowercase();
     let name = name.split('_').next().filter(|name| Charset::from_name(name).is_some());
     Some(
         name.or((!is_collation).then_some(DescribedColumn::UNKNOWN))

@@ -99,7 +99,7 @@ pub(crate) struct Dialect {
 
 impl Ddl {
     /// Returns the effects of the DDL in a QUERY event, in order.
-    pub(crate) fn of_event(header: &EventHeader, query: &Query, mut dialect: Dialect) -> Vec<Self> {
+    pub(crate) fn parse_query_event(header: &EventHeader, query: &Query, mut dialect: Dialect) -> Vec<Self> {
         let session = query.session();
         if session.is_unfinished_alter {
             return Vec::new();
@@ -119,7 +119,7 @@ impl Ddl {
 
     /// Parses a statement as if a session with default settings ran it in the schema `s`.
     #[cfg(test)]
-    pub(crate) fn of_text(text: &str, dialect: Dialect) -> Vec<Self> {
+    pub(crate) fn parse_text(text: &str, dialect: Dialect) -> Vec<Self> {
         Parser {
             dialect,
             schema: "s",
@@ -142,9 +142,9 @@ impl Ddl {
         }
     }
 
-    pub(crate) fn changes(&self, name: &str) -> bool {
+    pub(crate) fn changes_table(&self, name: &str) -> bool {
         match self {
-            Self::DropSchema { schema } => split_name(name).0 == schema,
+            Self::DropSchema { schema } => split_schema_and_table(name).0 == schema,
             Self::CreateLike { table, .. } => table == name,
             Self::CopyTrigger { .. } => false,
             _ => self.tables().contains(&name),
@@ -153,12 +153,12 @@ impl Ddl {
 }
 
 /// Splits `schema.table` into the schema name and the table name.
-pub(crate) fn split_name(name: &str) -> (&str, &str) {
+pub(crate) fn split_schema_and_table(name: &str) -> (&str, &str) {
     name.split_once('.').unwrap_or(("", name))
 }
 
 /// Converts a name to the spelling that [`Ddl`] uses: lower case if the server ignores case.
-pub(crate) fn folded(name: &str, case: NameCase) -> String {
+pub(crate) fn fold_name_case(name: &str, case: NameCase) -> String {
     match case {
         NameCase::Sensitive => name.to_owned(),
         NameCase::Insensitive => name.to_lowercase(),
@@ -174,47 +174,49 @@ struct Parser<'a> {
 
 impl Parser<'_> {
     fn parse(&self, text: &str) -> Vec<Ddl> {
-        self.statement(&mut Cursor(&tokenize(text, self.dialect)))
+        self.parse_statement(&mut Cursor(&tokenize(text, self.dialect)))
             .unwrap_or_default()
     }
 
-    fn statement(&self, at: &mut Cursor<'_>) -> Option<Vec<Ddl>> {
+    fn parse_statement(&self, at: &mut Cursor<'_>) -> Option<Vec<Ddl>> {
         while at.accept("SET STATEMENT") {
             at.skip_past("FOR")?;
         }
         if at.accept_any(&["CREATE TABLE", "CREATE OR REPLACE TABLE"]) {
-            return self.create(at).map(|ddl| vec![ddl]);
+            return self.parse_create_table(at).map(|ddl| vec![ddl]);
         }
         // The server always logs CREATE TRIGGER with a DEFINER clause.
         if at.accept("CREATE DEFINER") {
             at.skip_past("TRIGGER")?;
-            at.name().filter(|name| name.starts_with("pt_osc_"))?;
+            at.read_name().filter(|name| name.starts_with("pt_osc_"))?;
             at.skip_past("ON")?;
-            return Some(vec![Ddl::CopyTrigger { table: self.table(at)? }]);
+            return Some(vec![Ddl::CopyTrigger {
+                table: self.parse_table_name(at)?,
+            }]);
         }
         if at.accept("ALTER") {
             while at.accept_any(&["ONLINE", "IGNORE"]) {}
-            return (at.accept("TABLE") && !self.alters_temporary).then(|| self.alter(at))?;
+            return (at.accept("TABLE") && !self.alters_temporary).then(|| self.parse_alter_table(at))?;
         }
         if at.accept_any(&["RENAME TABLE", "RENAME TABLES"]) {
             at.accept("IF EXISTS");
             let rename = |mut pair: Cursor<'_>| {
-                let from = self.table(&mut pair)?;
+                let from = self.parse_table_name(&mut pair)?;
                 pair.skip_past("TO")?;
                 Some(Ddl::Rename {
                     from,
-                    to: self.table(&mut pair)?,
+                    to: self.parse_table_name(&mut pair)?,
                 })
             };
-            return at.list().map(rename).collect();
+            return at.split_at_commas().map(rename).collect();
         }
         if at.accept_any(&["DROP TABLE", "DROP TABLES"]) {
             at.accept("IF EXISTS");
             return at
-                .list()
+                .split_at_commas()
                 .map(|mut name| {
                     Some(Ddl::Forget {
-                        table: self.table(&mut name)?,
+                        table: self.parse_table_name(&mut name)?,
                     })
                 })
                 .collect();
@@ -227,24 +229,24 @@ impl Parser<'_> {
         ]) {
             at.accept("IF EXISTS");
             return Some(vec![Ddl::DropSchema {
-                schema: folded(&at.name()?, self.dialect.name_case),
+                schema: fold_name_case(&at.read_name()?, self.dialect.name_case),
             }]);
         }
         None
     }
 
-    fn table(&self, at: &mut Cursor<'_>) -> Option<String> {
-        let first = at.name()?;
+    fn parse_table_name(&self, at: &mut Cursor<'_>) -> Option<String> {
+        let first = at.read_name()?;
         let name = match at.accept_symbol(b'.') {
-            true => format!("{first}.{}", at.name()?),
+            true => format!("{first}.{}", at.read_name()?),
             false => format!("{}.{first}", self.schema),
         };
-        Some(folded(&name, self.dialect.name_case))
+        Some(fold_name_case(&name, self.dialect.name_case))
     }
 
-    fn create(&self, at: &mut Cursor<'_>) -> Option<Ddl> {
+    fn parse_create_table(&self, at: &mut Cursor<'_>) -> Option<Ddl> {
         let is_conditional = at.accept("IF NOT EXISTS");
-        let table = self.table(at)?;
+        let table = self.parse_table_name(at)?;
         if is_conditional && !self.surely_creates {
             // The table may have existed already, so this statement tells nothing about its columns.
             return Some(Ddl::Alter {
@@ -252,21 +254,22 @@ impl Parser<'_> {
                 clauses: Vec::new(),
             });
         }
-        let group = at.group();
+        let group = at.read_parenthesized();
         let mut inside = group.unwrap_or(*at);
         if inside.accept("LIKE") {
             return Some(Ddl::CreateLike {
                 table,
-                source: self.table(&mut inside)?,
+                source: self.parse_table_name(&mut inside)?,
             });
         }
-        let mut clauses = Vec::from_iter(column::table_charset(*at).map(Clause::DefaultCharset));
+        let mut clauses = Vec::from_iter(column::parse_table_charset(*at).map(Clause::DefaultCharset));
         // A CREATE TABLE ... SELECT that is logged as a statement adds columns that its text does not list.
         let is_whole = group.is_some()
             && at.skip_past("SELECT").is_none()
-            && inside
-                .list()
-                .all(|mut item| self.addition(&mut item, false, &mut clauses).is_some());
+            && inside.split_at_commas().all(|mut item| {
+                self.parse_column_or_constraint(&mut item, false, &mut clauses)
+                    .is_some()
+            });
         Some(if is_whole {
             Ddl::Create { table, clauses }
         } else {
@@ -274,18 +277,19 @@ impl Parser<'_> {
         })
     }
 
-    fn alter(&self, at: &mut Cursor<'_>) -> Option<Vec<Ddl>> {
+    fn parse_alter_table(&self, at: &mut Cursor<'_>) -> Option<Vec<Ddl>> {
         at.accept("IF EXISTS");
-        let table = self.table(at)?;
+        let table = self.parse_table_name(at)?;
         if at.accept("WAIT") {
-            at.name();
+            at.read_name();
         }
         at.accept("NOWAIT");
         let (mut clauses, mut new_name) = (Vec::new(), None);
         let is_whole = !at.0.contains(&DdlToken::Broken)
-            && at
-                .list()
-                .all(|mut clause| self.clause(&mut clause, &mut clauses, &mut new_name).is_some());
+            && at.split_at_commas().all(|mut clause| {
+                self.parse_alter_clause(&mut clause, &mut clauses, &mut new_name)
+                    .is_some()
+            });
         let rename = new_name.map(|to| Ddl::Rename {
             from: table.clone(),
             to,
@@ -299,7 +303,12 @@ impl Parser<'_> {
     }
 
     /// Parses one clause of ALTER TABLE. Returns `None` if a clause about columns could not be parsed.
-    fn clause(&self, at: &mut Cursor<'_>, clauses: &mut Vec<Clause>, new_name: &mut Option<String>) -> Option<()> {
+    fn parse_alter_clause(
+        &self,
+        at: &mut Cursor<'_>,
+        clauses: &mut Vec<Clause>,
+        new_name: &mut Option<String>,
+    ) -> Option<()> {
         let condition = |at: &mut Cursor<'_>| {
             at.accept("COLUMN");
             at.accept("IF EXISTS")
@@ -308,41 +317,41 @@ impl Parser<'_> {
             at.accept("COLUMN");
             let if_missing = at.accept("IF NOT EXISTS");
             return at
-                .group()
+                .read_parenthesized()
                 .unwrap_or(*at)
-                .list()
-                .try_for_each(|mut item| self.addition(&mut item, if_missing, clauses));
+                .split_at_commas()
+                .try_for_each(|mut item| self.parse_column_or_constraint(&mut item, if_missing, clauses));
         } else if at.accept("DROP PRIMARY KEY") {
             clauses.push(Clause::DropPrimaryKey);
         } else if at.accept("DROP") {
-            if !is_no_column(*at) {
+            if !starts_non_column_item(*at) {
                 let if_exists = condition(at);
                 clauses.push(Clause::Drop {
-                    name: at.name()?,
+                    name: at.read_name()?,
                     if_exists,
                 });
             }
         } else if at.accept("CHANGE") {
             let if_exists = condition(at);
             clauses.push(Clause::Redefine {
-                name: at.name()?,
-                definition: column::definition(at, self.dialect)?,
+                name: at.read_name()?,
+                definition: column::parse_definition(at, self.dialect)?,
                 if_exists,
             });
         } else if at.accept("MODIFY") {
             let if_exists = condition(at);
-            let definition = column::definition(at, self.dialect)?;
+            let definition = column::parse_definition(at, self.dialect)?;
             clauses.push(Clause::Redefine {
                 name: definition.column.name.clone(),
                 definition,
                 if_exists,
             });
         } else if at.accept("RENAME COLUMN") {
-            let (if_exists, name) = (condition(at), at.name()?);
+            let (if_exists, name) = (condition(at), at.read_name()?);
             at.accept("TO");
             clauses.push(Clause::Rename {
                 name,
-                to: at.name()?,
+                to: at.read_name()?,
                 if_exists,
             });
         } else if at.accept_any(&["RENAME INDEX", "RENAME KEY", "ALTER", "ORDER BY"]) {
@@ -350,27 +359,35 @@ impl Parser<'_> {
         } else if at.accept("RENAME") {
             at.accept_any(&["TO", "AS"]);
             at.accept_symbol(b'=');
-            *new_name = Some(self.table(at)?);
+            *new_name = Some(self.parse_table_name(at)?);
         } else if at.accept("CONVERT TO") {
-            clauses.push(Clause::ConvertTo(column::table_charset(*at)?));
+            clauses.push(Clause::ConvertTo(column::parse_table_charset(*at)?));
         } else {
-            clauses.extend(column::table_charset(*at).map(Clause::DefaultCharset));
+            clauses.extend(column::parse_table_charset(*at).map(Clause::DefaultCharset));
         }
         Some(())
     }
 
     /// Reads one item of CREATE TABLE or ADD: a column, a key or a constraint.
-    fn addition(&self, at: &mut Cursor<'_>, if_missing: bool, clauses: &mut Vec<Clause>) -> Option<()> {
-        if !is_no_column(*at) {
+    fn parse_column_or_constraint(
+        &self,
+        at: &mut Cursor<'_>,
+        if_missing: bool,
+        clauses: &mut Vec<Clause>,
+    ) -> Option<()> {
+        if !starts_non_column_item(*at) {
             clauses.push(Clause::Add {
-                definition: column::definition(at, self.dialect)?,
+                definition: column::parse_definition(at, self.dialect)?,
                 if_missing,
             });
         } else if at.skip_past("PRIMARY KEY").is_some() {
             // Skip the optional key name and index type before the column list.
-            while at.name().is_some() {}
+            while at.read_name().is_some() {}
             clauses.push(Clause::AddPrimaryKey(
-                at.group()?.list().filter_map(|mut part| part.name()).collect(),
+                at.read_parenthesized()?
+                    .split_at_commas()
+                    .filter_map(|mut part| part.read_name())
+                    .collect(),
             ));
         }
         Some(())
@@ -378,11 +395,11 @@ impl Parser<'_> {
 }
 
 /// Whether the words after ADD or DROP start something other than a column, such as a key or a constraint.
-fn is_no_column(mut at: Cursor<'_>) -> bool {
+fn starts_non_column_item(mut at: Cursor<'_>) -> bool {
     #[rustfmt::skip]
     const WORDS: [&str; 14] = [
         "INDEX", "KEY", "FULLTEXT", "SPATIAL", "UNIQUE", "PRIMARY", "FOREIGN", "CONSTRAINT", "CHECK", "PARTITION",
         "SYSTEM VERSIONING", "PERIOD FOR", "PERIOD IF", "VECTOR INDEX",
     ];
-    at.accept_any(&WORDS) || (at.accept("VECTOR") && (at.accept("KEY") || at.group().is_some()))
+    at.accept_any(&WORDS) || (at.accept("VECTOR") && (at.accept("KEY") || at.read_parenthesized().is_some()))
 }

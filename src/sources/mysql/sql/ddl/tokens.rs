@@ -26,27 +26,29 @@ pub(super) fn tokenize(text: &str, dialect: Dialect) -> Vec<DdlToken> {
     scanner.runs_mariadb_comments = dialect.is_mariadb;
     let mut tokens = Vec::new();
     while !scanner.at_end() && tokens.last() != Some(&DdlToken::Broken) {
-        tokens.push(token(&mut scanner, dialect.sql_mode, 0).unwrap_or(DdlToken::Broken));
+        tokens.push(read_token(&mut scanner, dialect.sql_mode, 0).unwrap_or(DdlToken::Broken));
     }
     tokens
 }
 
-fn token(scanner: &mut SqlScanner<'_>, sql_mode: u64, depth: usize) -> Option<DdlToken> {
-    if let Some(word) = scanner.word() {
+fn read_token(scanner: &mut SqlScanner<'_>, sql_mode: u64, depth: usize) -> Option<DdlToken> {
+    if let Some(word) = scanner.read_word() {
         return Some(DdlToken::Word(String::from_utf8_lossy(word).into_owned()));
     }
     let (&first, behind) = scanner.rest().split_first()?;
     if first == b'`' || (first == b'"' && sql_mode & ANSI_QUOTES != 0) {
-        return scanner.name().map(DdlToken::QuotedName);
+        return scanner.read_name().map(DdlToken::QuotedName);
     }
-    scanner.go_on_at(behind);
+    scanner.resume_at(behind);
     match first {
-        b'\'' | b'"' => literal(scanner, first, sql_mode & NO_BACKSLASH_ESCAPES == 0).map(DdlToken::Literal),
+        b'\'' | b'"' => {
+            read_string_literal(scanner, first, sql_mode & NO_BACKSLASH_ESCAPES == 0).map(DdlToken::Literal)
+        }
         b'(' if depth == MAX_DEPTH => None,
         b'(' => {
             let mut inside = Vec::new();
             while !scanner.accept_symbol(b')') {
-                inside.push(token(scanner, sql_mode, depth + 1)?);
+                inside.push(read_token(scanner, sql_mode, depth + 1)?);
             }
             Some(DdlToken::Group(inside))
         }
@@ -55,28 +57,28 @@ fn token(scanner: &mut SqlScanner<'_>, sql_mode: u64, depth: usize) -> Option<Dd
 }
 
 /// Reads a string literal whose opening quote was already consumed.
-fn literal(scanner: &mut SqlScanner<'_>, quote: u8, has_escapes: bool) -> Option<String> {
+fn read_string_literal(scanner: &mut SqlScanner<'_>, quote: u8, has_escapes: bool) -> Option<String> {
     let mut text = Vec::new();
     loop {
         let (byte, behind) = match scanner.rest() {
             [first, second, behind @ ..] if *first == quote && *second == quote => (quote, behind),
             [first, behind @ ..] if *first == quote => {
-                scanner.go_on_at(behind);
+                scanner.resume_at(behind);
                 return String::from_utf8(text).ok();
             }
             // MySQL keeps the backslash before the wildcards `%` and `_`.
             [b'\\', escaped, behind @ ..] if has_escapes && !matches!(escaped, b'%' | b'_') => {
-                (unescaped(*escaped), behind)
+                (unescape_byte(*escaped), behind)
             }
             [byte, behind @ ..] => (*byte, behind),
             [] => return None,
         };
         text.push(byte);
-        scanner.go_on_at(behind);
+        scanner.resume_at(behind);
     }
 }
 
-fn unescaped(letter: u8) -> u8 {
+fn unescape_byte(letter: u8) -> u8 {
     match letter {
         b'0' => 0,
         b'b' => 0x08,
@@ -110,38 +112,38 @@ impl<'a> Cursor<'a> {
     }
 
     pub(super) fn accept_symbol(&mut self, symbol: u8) -> bool {
-        self.0.first() == Some(&DdlToken::Symbol(symbol)) && self.skip().is_some()
+        self.0.first() == Some(&DdlToken::Symbol(symbol)) && self.skip_token().is_some()
     }
 
-    pub(super) fn skip(&mut self) -> Option<()> {
+    pub(super) fn skip_token(&mut self) -> Option<()> {
         self.0.split_off_first().map(drop)
     }
 
     /// Consumes tokens up to and including `phrase`. If the phrase is missing, consumes all tokens and returns `None`.
     pub(super) fn skip_past(&mut self, phrase: &str) -> Option<()> {
         while !self.accept(phrase) {
-            self.skip()?;
+            self.skip_token()?;
         }
         Some(())
     }
 
     /// Consumes a name. A string literal counts too, because a charset name may be written as one.
-    pub(super) fn name(&mut self) -> Option<String> {
+    pub(super) fn read_name(&mut self) -> Option<String> {
         let (DdlToken::Word(name) | DdlToken::QuotedName(name) | DdlToken::Literal(name)) = self.0.first()? else {
             return None;
         };
-        self.skip().map(|()| name.clone())
+        self.skip_token().map(|()| name.clone())
     }
 
-    pub(super) fn group(&mut self) -> Option<Self> {
+    pub(super) fn read_parenthesized(&mut self) -> Option<Self> {
         let DdlToken::Group(inside) = self.0.first()? else {
             return None;
         };
-        self.skip().map(|()| Self(inside))
+        self.skip_token().map(|()| Self(inside))
     }
 
     /// Splits the remaining tokens at commas.
-    pub(super) fn list(self) -> impl Iterator<Item = Cursor<'a>> {
+    pub(super) fn split_at_commas(self) -> impl Iterator<Item = Cursor<'a>> {
         self.0.split(|token| *token == DdlToken::Symbol(b',')).map(Cursor)
     }
 }

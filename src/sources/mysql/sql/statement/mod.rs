@@ -86,8 +86,8 @@ impl Statement {
     pub(crate) fn parse(text: &[u8], schema: &str) -> Result<Self, XidError> {
         let mut scanner = SqlScanner::new(text);
         loop {
-            let Some(word) = scanner.word() else {
-                return Ok(without_verb(&mut scanner));
+            let Some(word) = scanner.read_word() else {
+                return Ok(classify_without_verb(&mut scanner));
             };
             let (verb, target) = match Keyword::new(word).as_bytes() {
                 b"BEGIN" => return Ok(Self::Begin),
@@ -99,14 +99,14 @@ impl Statement {
                         return Ok(Self::Rollback);
                     }
                     scanner.accept("SAVEPOINT");
-                    return Ok(Self::RollbackTo(savepoint(&mut scanner)));
+                    return Ok(Self::RollbackTo(read_savepoint_name(&mut scanner)));
                 }
-                b"SAVEPOINT" => return Ok(Self::Savepoint(savepoint(&mut scanner))),
+                b"SAVEPOINT" => return Ok(Self::Savepoint(read_savepoint_name(&mut scanner))),
                 b"RELEASE" => return Ok(Self::ReleaseSavepoint),
                 b"XA" => return parse_xa(scanner),
                 b"TRUNCATE" => {
                     scanner.accept("TABLE");
-                    let target = table_name(&mut scanner, schema);
+                    let target = read_table_name(&mut scanner, schema);
                     return Ok(Self::Truncate { target });
                 }
                 // MariaDB executes the statement that follows SET STATEMENT or ANALYZE, so classify that statement.
@@ -114,17 +114,17 @@ impl Statement {
                     if skip_settings(&mut scanner).is_some() {
                         continue;
                     }
-                    return Ok(Self::unknown());
+                    return Ok(Self::unknown_change());
                 }
                 b"ANALYZE" if !scanner.accept_any(&["TABLE", "TABLES", "LOCAL", "NO_WRITE_TO_BINLOG"]) => {
                     skip_format(&mut scanner);
                     continue;
                 }
-                b"INSERT" => (Verb::Insert, insert_target(&mut scanner, schema)),
-                b"REPLACE" => (Verb::Replace, insert_target(&mut scanner, schema)),
-                b"UPDATE" => (Verb::Update, update_target(&mut scanner, schema)),
-                b"DELETE" => (Verb::Delete, delete_target(&mut scanner, schema)),
-                b"LOAD" if scanner.accept_any(&["DATA", "XML"]) => (Verb::Load, load_target(&mut scanner, schema)),
+                b"INSERT" => (Verb::Insert, read_insert_target(&mut scanner, schema)),
+                b"REPLACE" => (Verb::Replace, read_insert_target(&mut scanner, schema)),
+                b"UPDATE" => (Verb::Update, read_update_target(&mut scanner, schema)),
+                b"DELETE" => (Verb::Delete, read_delete_target(&mut scanner, schema)),
+                b"LOAD" if scanner.accept_any(&["DATA", "XML"]) => (Verb::Load, read_load_target(&mut scanner, schema)),
                 b"CALL" => (Verb::Call, None),
                 b"DO" => (Verb::Do, None),
                 b"SELECT" | b"VALUES" | b"TABLE" => (Verb::Select, None),
@@ -136,7 +136,7 @@ impl Statement {
         }
     }
 
-    fn unknown() -> Self {
+    fn unknown_change() -> Self {
         Self::Change {
             verb: Verb::Unknown,
             target: None,
@@ -180,7 +180,7 @@ impl Keyword {
     }
 }
 
-fn without_verb(scanner: &mut SqlScanner<'_>) -> Statement {
+fn classify_without_verb(scanner: &mut SqlScanner<'_>) -> Statement {
     if scanner.at_end() {
         // MariaDB replaces an event with a comment if the reader did not declare support for that event.
         return Statement::Other;
@@ -191,12 +191,12 @@ fn without_verb(scanner: &mut SqlScanner<'_>) -> Statement {
             target: None,
         };
     }
-    Statement::unknown()
+    Statement::unknown_change()
 }
 
 fn parse_xa(mut scanner: SqlScanner<'_>) -> Result<Statement, XidError> {
-    let Some(word) = scanner.word() else {
-        return Ok(Statement::unknown());
+    let Some(word) = scanner.read_word() else {
+        return Ok(Statement::unknown_change());
     };
     let keyword = Keyword::new(word);
     let step = match keyword.as_bytes() {
@@ -206,12 +206,12 @@ fn parse_xa(mut scanner: SqlScanner<'_>) -> Result<Statement, XidError> {
         b"ROLLBACK" => Statement::XaRollback,
         b"COMMIT" => {
             let (xid, behind) = Xid::parse_prefix(scanner.rest())?;
-            scanner.go_on_at(behind);
+            scanner.resume_at(behind);
             let one_phase = scanner.accept("ONE");
             return Ok(Statement::XaCommit { xid, one_phase });
         }
         b"RECOVER" => return Ok(Statement::Other),
-        _ => return Ok(Statement::unknown()),
+        _ => return Ok(Statement::unknown_change()),
     };
     let (xid, _) = Xid::parse_prefix(scanner.rest())?;
     Ok(step(xid))
@@ -221,7 +221,7 @@ fn parse_xa(mut scanner: SqlScanner<'_>) -> Result<Statement, XidError> {
 fn skip_settings(scanner: &mut SqlScanner<'_>) -> Option<()> {
     loop {
         scanner.skip_parentheses()?;
-        match scanner.token()? {
+        match scanner.read_token()? {
             Token::Word(word) if word.eq_ignore_ascii_case(b"FOR") => return Some(()),
             _ => {}
         }
@@ -232,19 +232,19 @@ fn skip_settings(scanner: &mut SqlScanner<'_>) -> Option<()> {
 fn skip_format(scanner: &mut SqlScanner<'_>) {
     if scanner.accept("FORMAT") {
         scanner.accept_symbol(b'=');
-        scanner.word();
+        scanner.read_word();
     }
 }
 
 /// Reads a savepoint name in lower case, because the server ignores its case.
-fn savepoint(scanner: &mut SqlScanner<'_>) -> String {
-    scanner.name().unwrap_or_default().to_lowercase()
+fn read_savepoint_name(scanner: &mut SqlScanner<'_>) -> String {
+    scanner.read_name().unwrap_or_default().to_lowercase()
 }
 
-fn table_name(scanner: &mut SqlScanner<'_>, default_schema: &str) -> Option<TableName> {
-    let first = scanner.name()?;
+fn read_table_name(scanner: &mut SqlScanner<'_>, default_schema: &str) -> Option<TableName> {
+    let first = scanner.read_name()?;
     let (schema, name) = if scanner.accept_symbol(b'.') {
-        (first, scanner.name()?)
+        (first, scanner.read_name()?)
     } else {
         (default_schema.to_owned(), first)
     };
@@ -253,40 +253,40 @@ fn table_name(scanner: &mut SqlScanner<'_>, default_schema: &str) -> Option<Tabl
 }
 
 /// Reads the target table of INSERT or REPLACE. There is only one target, wherever the rows come from.
-fn insert_target(scanner: &mut SqlScanner<'_>, schema: &str) -> Option<TableName> {
+fn read_insert_target(scanner: &mut SqlScanner<'_>, schema: &str) -> Option<TableName> {
     while scanner.accept_any(&["LOW_PRIORITY", "DELAYED", "HIGH_PRIORITY", "IGNORE", "INTO"]) {}
-    table_name(scanner, schema)
+    read_table_name(scanner, schema)
 }
 
-fn update_target(scanner: &mut SqlScanner<'_>, schema: &str) -> Option<TableName> {
+fn read_update_target(scanner: &mut SqlScanner<'_>, schema: &str) -> Option<TableName> {
     while scanner.accept_any(&["LOW_PRIORITY", "IGNORE"]) {}
-    only_table(scanner, schema, |scanner| scanner.accept("SET"))
+    read_single_target(scanner, schema, |scanner| scanner.accept("SET"))
 }
 
-fn delete_target(scanner: &mut SqlScanner<'_>, schema: &str) -> Option<TableName> {
+fn read_delete_target(scanner: &mut SqlScanner<'_>, schema: &str) -> Option<TableName> {
     while scanner.accept_any(&["LOW_PRIORITY", "QUICK", "IGNORE", "HISTORY"]) {}
     if !scanner.accept("FROM") {
         return None;
     }
-    only_table(scanner, schema, |scanner| {
+    read_single_target(scanner, schema, |scanner| {
         scanner.at_end() || scanner.accept_any(&["WHERE", "ORDER", "LIMIT", "RETURNING"])
     })
 }
 
 /// Reads a statement's target table. Returns `None` unless only partitions and an alias stand between the table and the
 /// clause that `is_behind` accepts. This rules out a second table or a join.
-fn only_table(
+fn read_single_target(
     scanner: &mut SqlScanner<'_>,
     schema: &str,
     is_behind: impl Fn(&mut SqlScanner<'_>) -> bool,
 ) -> Option<TableName> {
-    let table = table_name(scanner, schema)?;
+    let table = read_table_name(scanner, schema)?;
     if scanner.accept("PARTITION") {
         scanner.skip_parentheses()?;
     }
     if !is_behind(scanner) {
         scanner.accept("AS");
-        scanner.name()?;
+        scanner.read_name()?;
         if !is_behind(scanner) {
             return None;
         }
@@ -294,14 +294,14 @@ fn only_table(
     Some(table)
 }
 
-fn load_target(scanner: &mut SqlScanner<'_>, schema: &str) -> Option<TableName> {
+fn read_load_target(scanner: &mut SqlScanner<'_>, schema: &str) -> Option<TableName> {
     loop {
-        match scanner.token()? {
+        match scanner.read_token()? {
             Token::Word(word) if word.eq_ignore_ascii_case(b"INTO") && scanner.accept("TABLE") => break,
             _ => {}
         }
     }
-    table_name(scanner, schema)
+    read_table_name(scanner, schema)
 }
 
 impl fmt::Display for Verb {

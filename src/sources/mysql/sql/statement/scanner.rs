@@ -38,7 +38,7 @@ impl<'a> SqlScanner<'a> {
     }
 
     /// Continues scanning at `rest`, which must be a later part of the same text.
-    pub(crate) fn go_on_at(&mut self, rest: &'a [u8]) {
+    pub(crate) fn resume_at(&mut self, rest: &'a [u8]) {
         self.rest = rest;
     }
 
@@ -49,7 +49,7 @@ impl<'a> SqlScanner<'a> {
     }
 
     /// Reads the next token if it is a word.
-    pub(crate) fn word(&mut self) -> Option<&'a [u8]> {
+    pub(crate) fn read_word(&mut self) -> Option<&'a [u8]> {
         self.skip_blanks();
         let length = self.rest.iter().take_while(|byte| is_word_byte(**byte)).count();
         let (word, behind) = self.rest.split_at(length);
@@ -65,7 +65,7 @@ impl<'a> SqlScanner<'a> {
     /// Consumes the next word if it is one of `keywords`. Returns whether it did.
     pub(crate) fn accept_any(&mut self, keywords: &[&str]) -> bool {
         let mut ahead = self.clone();
-        let found = ahead.word().is_some_and(|word| {
+        let found = ahead.read_word().is_some_and(|word| {
             keywords
                 .iter()
                 .any(|keyword| word.eq_ignore_ascii_case(keyword.as_bytes()))
@@ -86,17 +86,17 @@ impl<'a> SqlScanner<'a> {
 
     /// Reads a name that is unquoted, in backquotes, or in double quotes (as with `sql_mode` ANSI_QUOTES). Returns
     /// `None` if no name follows or the name is not UTF-8.
-    pub(crate) fn name(&mut self) -> Option<String> {
+    pub(crate) fn read_name(&mut self) -> Option<String> {
         self.skip_blanks();
         let name = match self.rest {
-            [quote @ (b'`' | b'"'), content @ ..] => self.quoted_name(content, *quote)?,
-            _ => self.word()?.to_owned(),
+            [quote @ (b'`' | b'"'), content @ ..] => self.read_quoted_name(content, *quote)?,
+            _ => self.read_word()?.to_owned(),
         };
         String::from_utf8(name).ok()
     }
 
     /// Reads the rest of a quoted name. A doubled quote stands for one quote character in the name.
-    fn quoted_name(&mut self, content: &'a [u8], quote: u8) -> Option<Vec<u8>> {
+    fn read_quoted_name(&mut self, content: &'a [u8], quote: u8) -> Option<Vec<u8>> {
         let mut name = Vec::new();
         let mut rest = content;
         loop {
@@ -114,13 +114,13 @@ impl<'a> SqlScanner<'a> {
 
     /// Reads the next token of any kind. Returns `None` at the end of the text, or if the end of a literal is
     /// ambiguous.
-    pub(crate) fn token(&mut self) -> Option<Token<'a>> {
-        if let Some(word) = self.word() {
+    pub(crate) fn read_token(&mut self) -> Option<Token<'a>> {
+        if let Some(word) = self.read_word() {
             return Some(Token::Word(word));
         }
         let (&first, behind) = self.rest.split_first()?;
         match first {
-            b'`' => self.quoted_name(behind, first).map(|_| Token::Quoted),
+            b'`' => self.read_quoted_name(behind, first).map(|_| Token::Quoted),
             b'\'' | b'"' => {
                 self.rest = text_after_literal(behind, first)?;
                 Some(Token::Quoted)
@@ -139,7 +139,7 @@ impl<'a> SqlScanner<'a> {
         }
         let mut depth = 1_usize;
         while depth > 0 {
-            match self.token()? {
+            match self.read_token()? {
                 Token::Symbol(b'(') => depth += 1,
                 Token::Symbol(b')') => depth -= 1,
                 _ => {}

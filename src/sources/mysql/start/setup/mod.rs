@@ -33,7 +33,7 @@ pub(crate) struct MysqlStartPlan {
 ///
 /// # Errors
 /// Fails if the binlog does not match the checkpoint or `start`. The error names the problem and the remedy.
-pub(crate) fn plan(
+pub(crate) fn plan_start(
     saved: Option<&MysqlPosition>,
     server: &MysqlFacts,
     start: &MysqlStart,
@@ -43,18 +43,18 @@ pub(crate) fn plan(
 ) -> Result<MysqlStartPlan, MysqlError> {
     if let Some(refused) = refused {
         return Ok(MysqlStartPlan {
-            position: at(server, earliest(server), server.oldest()),
+            position: new_position(server, earliest_base(server), server.binlog_start()),
             gap: Some(refused.to_string()),
         });
     }
     let aside = word == OperatorWord::FromSlot && saved.is_some();
     let Some(saved) = saved.filter(|_| !aside) else {
         return Ok(MysqlStartPlan {
-            position: first_start(server, start, start_gtids)?,
+            position: first_start_position(server, start, start_gtids)?,
             gap: aside.then(|| "the checkpoint is set aside because of --from-slot".to_owned()),
         });
     };
-    match resume(saved, server) {
+    match resume_position(saved, server) {
         Ok(position) => Ok(MysqlStartPlan { position, gap: None }),
         Err(StartRefusal {
             error,
@@ -88,13 +88,13 @@ pub(crate) fn plan_in_other_log(
         None => MysqlStart::Earliest,
     };
     // If a file has only lost its end, the error that names the lost transactions says more.
-    let error = match (&mismatch.unread_from, resume(saved, server)) {
+    let error = match (&mismatch.unread_from, resume_position(saved, server)) {
         (Some(_), Err(refusal)) => *refusal.error,
         _ => mismatch.into_error(saved),
     };
     match word {
         OperatorWord::AcceptGap => Ok(MysqlStartPlan {
-            position: first_start(server, &start, unread_gtids)?,
+            position: first_start_position(server, &start, unread_gtids)?,
             gap: Some(error.to_string()),
         }),
         _ => Err(error),
@@ -108,17 +108,17 @@ struct StartRefusal {
     otherwise: Option<Box<MysqlPosition>>,
 }
 
-fn resume(saved: &MysqlPosition, server: &MysqlFacts) -> Result<MysqlPosition, StartRefusal> {
+fn resume_position(saved: &MysqlPosition, server: &MysqlFacts) -> Result<MysqlPosition, StartRefusal> {
     let refuse = |error: MysqlError, base: MysqlBase, place: BinlogCoordinates| {
         Err(StartRefusal {
             error: Box::new(error),
-            otherwise: Some(Box::new(at(server, base, place))),
+            otherwise: Some(Box::new(new_position(server, base, place))),
         })
     };
     let purged = |detail: String| MysqlError::Purged {
         hosting: server.variables.hosting(),
         saved: Box::new(saved.clone()),
-        oldest: oldest_text(server),
+        oldest: oldest_position_text(server),
         detail,
     };
     match (&saved.base, &server.gtids) {
@@ -131,16 +131,16 @@ fn resume(saved: &MysqlPosition, server: &MysqlFacts) -> Result<MysqlPosition, S
                     saved: Box::new(saved.clone()),
                     missing: missing.to_string(),
                 };
-                return refuse(error, MysqlBase::Gtids(reachable), server.oldest());
+                return refuse(error, MysqlBase::Gtids(reachable), server.binlog_start());
             }
             let lost = gone.difference(done);
             if !lost.is_empty() {
                 let error = purged(format!("the missing transactions are {lost}"));
-                return refuse(error, MysqlBase::Gtids(reachable), server.oldest());
+                return refuse(error, MysqlBase::Gtids(reachable), server.binlog_start());
             }
         }
         (MysqlBase::Mariadb(done), LogGtids::Mariadb { oldest, .. }) => {
-            let begin = match saved.begin().0 {
+            let begin = match saved.stream_start().0 {
                 MysqlBase::Mariadb(begin) => begin,
                 _ => done,
             };
@@ -153,15 +153,15 @@ fn resume(saved: &MysqlPosition, server: &MysqlFacts) -> Result<MysqlPosition, S
                 return refuse(
                     error,
                     MysqlBase::Mariadb(closest_reachable_gtids(done, server)),
-                    server.oldest(),
+                    server.binlog_start(),
                 );
             }
-            if let Some(gtid) = first_purged(begin, oldest) {
+            if let Some(gtid) = find_needed_purged_gtid(begin, oldest) {
                 let error = purged(format!("transactions up to {gtid} are missing"));
                 return refuse(
                     error,
                     MysqlBase::Mariadb(closest_reachable_gtids(done, server)),
-                    server.oldest(),
+                    server.binlog_start(),
                 );
             }
         }
@@ -172,16 +172,16 @@ fn resume(saved: &MysqlPosition, server: &MysqlFacts) -> Result<MysqlPosition, S
                     MysqlBase::Gtids(_) => "MySQL's GTIDs",
                     _ => "MariaDB's GTIDs",
                 },
-                found: kind(found),
+                found: log_kind_text(found),
             };
-            return refuse(error, earliest(server), server.oldest());
+            return refuse(error, earliest_base(server), server.binlog_start());
         }
     }
-    Ok(position_on(server, saved))
+    Ok(adapt_position_to_server(server, saved))
 }
 
 /// Adapts a saved GTID position to the server, which can differ from the server that it was saved on.
-fn position_on(server: &MysqlFacts, saved: &MysqlPosition) -> MysqlPosition {
+fn adapt_position_to_server(server: &MysqlFacts, saved: &MysqlPosition) -> MysqlPosition {
     if saved.server.is_same(&server.identity) {
         return MysqlPosition {
             server: server.identity.clone(),
@@ -201,7 +201,7 @@ fn position_on(server: &MysqlFacts, saved: &MysqlPosition) -> MysqlPosition {
     }
     MysqlPosition {
         server: server.identity.clone(),
-        place: server.oldest(),
+        place: server.binlog_start(),
         mark: LogMark::default(),
         tables,
         ..saved.clone()
@@ -209,23 +209,23 @@ fn position_on(server: &MysqlFacts, saved: &MysqlPosition) -> MysqlPosition {
 }
 
 fn resume_by_file(saved: &MysqlPosition, server: &MysqlFacts) -> Result<MysqlPosition, StartRefusal> {
-    let (_, begin) = saved.begin();
+    let (_, begin) = saved.stream_start();
     let error = if !saved.server.is_same(&server.identity) {
         MysqlError::OtherServer {
             found: server.identity.clone(),
             saved: saved.server.clone(),
         }
-    } else if begin.log_place() < server.oldest().log_place() {
+    } else if begin.log_coordinates() < server.binlog_start().log_coordinates() {
         MysqlError::Purged {
             hosting: server.variables.hosting(),
             saved: Box::new(saved.clone()),
-            oldest: oldest_text(server),
+            oldest: oldest_position_text(server),
             detail: format!("{} is gone", begin.file),
         }
-    } else if !has_place(server, begin) {
+    } else if !binlog_contains(server, begin) {
         MysqlError::Ahead {
             saved: Box::new(saved.clone()),
-            missing: format!("its binlog ends at {}", server.end()),
+            missing: format!("its binlog ends at {}", server.binlog_end()),
         }
     } else if begin.pos > LARGEST_OFFSET {
         let next = server
@@ -237,7 +237,7 @@ fn resume_by_file(saved: &MysqlPosition, server: &MysqlFacts) -> Result<MysqlPos
                 file: next.file.clone(),
                 pos: BinlogCoordinates::FILE_START,
             };
-            Box::new(at(server, MysqlBase::File(ByFile), place))
+            Box::new(new_position(server, MysqlBase::File(ByFile), place))
         });
         return Err(StartRefusal {
             error: Box::new(MysqlError::BeyondProtocol { place: begin.clone() }),
@@ -248,7 +248,11 @@ fn resume_by_file(saved: &MysqlPosition, server: &MysqlFacts) -> Result<MysqlPos
     };
     Err(StartRefusal {
         error: Box::new(error),
-        otherwise: Some(Box::new(at(server, earliest(server), server.oldest()))),
+        otherwise: Some(Box::new(new_position(
+            server,
+            earliest_base(server),
+            server.binlog_start(),
+        ))),
     })
 }
 
@@ -258,12 +262,12 @@ fn can_start_after(gtids: &LogGtids, gtid: &MariadbGtid) -> bool {
     let LogGtids::Mariadb { state, replicated, .. } = gtids else {
         return false;
     };
-    let last = last_of_server(state, gtid);
+    let last = last_gtid_of_server(state, gtid);
     last.is_some_and(|last| last.sequence >= gtid.sequence) || replicated.get(gtid.domain) == Some(*gtid)
 }
 
 /// Returns the last GTID in the binlog that has the same domain and server as `gtid`.
-fn last_of_server(state: &[MariadbGtid], gtid: &MariadbGtid) -> Option<MariadbGtid> {
+fn last_gtid_of_server(state: &[MariadbGtid], gtid: &MariadbGtid) -> Option<MariadbGtid> {
     let of_server = |last: &&MariadbGtid| (last.domain, last.server) == (gtid.domain, gtid.server);
     state.iter().filter(of_server).max_by_key(|last| last.sequence).copied()
 }
@@ -285,7 +289,7 @@ fn closest_reachable_gtids(done: &MariadbGtids, server: &MysqlFacts) -> MariadbG
             // Resume after the last transaction that the checkpoint and the server share. Later transactions were never
             // read, whichever server wrote them.
             Some(_) if !can_start_after(&server.gtids, &gtid) => {
-                if let Some(shared) = last_of_server(state, &gtid) {
+                if let Some(shared) = last_gtid_of_server(state, &gtid) {
                     reachable.insert(shared);
                 }
             }
@@ -296,36 +300,44 @@ fn closest_reachable_gtids(done: &MariadbGtids, server: &MysqlFacts) -> MariadbG
     reachable
 }
 
-fn first_start(
+fn first_start_position(
     server: &MysqlFacts,
     start: &MysqlStart,
     start_gtids: Option<&MariadbGtids>,
 ) -> Result<MysqlPosition, MysqlError> {
     match (start, &server.gtids) {
-        (MysqlStart::Earliest, _) => Ok(at(server, earliest(server), server.oldest())),
+        (MysqlStart::Earliest, _) => Ok(new_position(server, earliest_base(server), server.binlog_start())),
         (MysqlStart::Latest, gtids) => {
             let base = match gtids {
                 LogGtids::Mysql { executed, .. } => MysqlBase::Gtids(executed.clone()),
                 LogGtids::Mariadb { newest, .. } => MysqlBase::Mariadb(newest.clone()),
                 LogGtids::Off => MysqlBase::File(ByFile),
             };
-            Ok(at(server, base, server.end()))
+            Ok(new_position(server, base, server.binlog_end()))
         }
         (MysqlStart::Gtid(GtidStart::Mysql(set)), LogGtids::Mysql { executed, purged }) => {
-            gtid_start(set, executed, purged)?;
-            Ok(at(server, MysqlBase::Gtids(set.clone()), server.oldest()))
+            check_mysql_start_gtids(set, executed, purged)?;
+            Ok(new_position(
+                server,
+                MysqlBase::Gtids(set.clone()),
+                server.binlog_start(),
+            ))
         }
         // The server itself finds the file offset of these GTIDs.
         (MysqlStart::Gtid(GtidStart::Mariadb(gtids)), LogGtids::Mariadb { oldest, .. }) => {
-            mariadb_start(gtids, oldest, &server.gtids)?;
-            Ok(at(server, MysqlBase::Mariadb(gtids.clone()), server.oldest()))
+            check_mariadb_start_gtids(gtids, oldest, &server.gtids)?;
+            Ok(new_position(
+                server,
+                MysqlBase::Mariadb(gtids.clone()),
+                server.binlog_start(),
+            ))
         }
         (MysqlStart::Gtid(given), found) => Err(MysqlError::StartKind {
             given: match given {
                 GtidStart::Mysql(_) => "GTID set of MySQL",
                 GtidStart::Mariadb(_) => "list of MariaDB's GTIDs",
             },
-            found: kind(found),
+            found: log_kind_text(found),
         }),
         (MysqlStart::File { file, position }, gtids) => {
             let place = BinlogCoordinates {
@@ -339,12 +351,12 @@ fn first_start(
                 LogGtids::Mariadb { .. } => start_gtids.cloned().map(MysqlBase::Mariadb),
                 _ => Some(MysqlBase::File(ByFile)),
             };
-            match known.filter(|_| has_place(server, &place)) {
-                Some(base) => Ok(at(server, base, place)),
+            match known.filter(|_| binlog_contains(server, &place)) {
+                Some(base) => Ok(new_position(server, base, place)),
                 None => Err(MysqlError::StartPlace {
                     place,
-                    oldest: server.oldest(),
-                    newest: server.end(),
+                    oldest: server.binlog_start(),
+                    newest: server.binlog_end(),
                 }),
             }
         }
@@ -353,7 +365,7 @@ fn first_start(
 
 /// Checks a GTID set to start from: it must include all purged transactions, and only transactions that the server has
 /// executed.
-fn gtid_start(set: &GtidSet, executed: &GtidSet, purged: &GtidSet) -> Result<(), MysqlError> {
+fn check_mysql_start_gtids(set: &GtidSet, executed: &GtidSet, purged: &GtidSet) -> Result<(), MysqlError> {
     let unknown = set.difference(executed);
     if !unknown.is_empty() {
         return Err(MysqlError::StartMissing {
@@ -374,7 +386,7 @@ fn gtid_start(set: &GtidSet, executed: &GtidSet, purged: &GtidSet) -> Result<(),
 }
 
 /// Checks MariaDB GTIDs to start from: the server must know each GTID, and must not have purged any later transaction.
-fn mariadb_start(gtids: &MariadbGtids, oldest: &MariadbGtids, log: &LogGtids) -> Result<(), MysqlError> {
+fn check_mariadb_start_gtids(gtids: &MariadbGtids, oldest: &MariadbGtids, log: &LogGtids) -> Result<(), MysqlError> {
     let missing = |gtid: MariadbGtid, reason| MysqlError::StartMissing {
         start: gtids.to_string(),
         missing: gtid.to_string(),
@@ -383,7 +395,7 @@ fn mariadb_start(gtids: &MariadbGtids, oldest: &MariadbGtids, log: &LogGtids) ->
     if let Some(unknown) = gtids.iter().find(|gtid| !can_start_after(log, gtid)) {
         return Err(missing(unknown, NEVER_HAD));
     }
-    match first_purged(gtids, oldest) {
+    match find_needed_purged_gtid(gtids, oldest) {
         Some(gone) => Err(missing(gone, WERE_PURGED)),
         None => Ok(()),
     }
@@ -391,7 +403,7 @@ fn mariadb_start(gtids: &MariadbGtids, oldest: &MariadbGtids, log: &LogGtids) ->
 
 /// Finds a domain in which needed transactions were purged, and returns its last purged GTID. GTIDs from two different
 /// servers are not compared here; the server knows their order and refuses a gap itself.
-fn first_purged(begin: &MariadbGtids, oldest: &MariadbGtids) -> Option<MariadbGtid> {
+fn find_needed_purged_gtid(begin: &MariadbGtids, oldest: &MariadbGtids) -> Option<MariadbGtid> {
     oldest.iter().find(|oldest| match begin.get(oldest.domain) {
         Some(begin) => begin.server == oldest.server && begin.sequence < oldest.sequence,
         None => true,
@@ -400,7 +412,7 @@ fn first_purged(begin: &MariadbGtids, oldest: &MariadbGtids) -> Option<MariadbGt
 
 /// Returns the earliest possible start: the GTIDs that precede the oldest binlog file, or a file position without
 /// GTIDs.
-fn earliest(server: &MysqlFacts) -> MysqlBase {
+fn earliest_base(server: &MysqlFacts) -> MysqlBase {
     match &server.gtids {
         LogGtids::Mysql { purged, .. } => MysqlBase::Gtids(purged.clone()),
         LogGtids::Mariadb { oldest, .. } => MysqlBase::Mariadb(oldest.clone()),
@@ -408,7 +420,7 @@ fn earliest(server: &MysqlFacts) -> MysqlBase {
     }
 }
 
-fn at(server: &MysqlFacts, base: MysqlBase, place: BinlogCoordinates) -> MysqlPosition {
+fn new_position(server: &MysqlFacts, base: MysqlBase, place: BinlogCoordinates) -> MysqlPosition {
     MysqlPosition {
         server: server.identity.clone(),
         base,
@@ -421,22 +433,22 @@ fn at(server: &MysqlFacts, base: MysqlBase, place: BinlogCoordinates) -> MysqlPo
     }
 }
 
-fn has_place(server: &MysqlFacts, place: &BinlogCoordinates) -> bool {
+fn binlog_contains(server: &MysqlFacts, place: &BinlogCoordinates) -> bool {
     let file = server.files.iter().find(|file| file.file == place.file);
     file.is_some_and(|file| place.pos <= file.pos)
 }
 
 /// Describes the oldest available binlog position for an error message.
-fn oldest_text(server: &MysqlFacts) -> String {
-    let oldest = server.oldest();
-    match earliest(server) {
+fn oldest_position_text(server: &MysqlFacts) -> String {
+    let oldest = server.binlog_start();
+    match earliest_base(server) {
         MysqlBase::Gtids(purged) if !purged.is_empty() => format!("{oldest}, after {purged}"),
         MysqlBase::Mariadb(gtids) if !gtids.is_empty() => format!("{oldest}, after {gtids}"),
         _ => oldest.to_string(),
     }
 }
 
-fn kind(gtids: &LogGtids) -> &'static str {
+fn log_kind_text(gtids: &LogGtids) -> &'static str {
     match gtids {
         LogGtids::Mysql { .. } => "is MySQL with GTIDs",
         LogGtids::Mariadb { .. } => "is MariaDB",

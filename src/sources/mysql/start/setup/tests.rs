@@ -48,16 +48,16 @@ fn set(text: &str) -> GtidSet {
 }
 
 fn saved(server: &MysqlFacts, base: MysqlBase, place: BinlogCoordinates) -> MysqlPosition {
-    at(server, base, place)
+    new_position(server, base, place)
 }
 
 fn go(saved: Option<&MysqlPosition>, server: &MysqlFacts, word: OperatorWord) -> Result<MysqlStartPlan, MysqlError> {
-    plan(saved, server, &MysqlStart::Earliest, None, word, None)
+    plan_start(saved, server, &MysqlStart::Earliest, None, word, None)
 }
 
 fn begin(server: &MysqlFacts, start: &MysqlStart) -> Result<MysqlPosition, String> {
     let start_gtids = "0-1-5".parse().unwrap();
-    let planned = plan(None, server, start, Some(&start_gtids), OperatorWord::Nothing, None);
+    let planned = plan_start(None, server, start, Some(&start_gtids), OperatorWord::Nothing, None);
     planned.map(|plan| plan.position).map_err(|error| error.to_string())
 }
 
@@ -173,7 +173,11 @@ fn a_start_file_and_offset_outside_the_binlog_are_refused() {
 #[test]
 fn a_saved_gtid_set_resumes_on_any_server_that_has_it_and_all_later_transactions() {
     let server = with_gtids("A:1-9:blue:1-2,B:1-5", "A:1-3,B:1-4");
-    let position = saved(&server, MysqlBase::Gtids(set("A:1-5:blue:1,B:1-4")), server.end());
+    let position = saved(
+        &server,
+        MysqlBase::Gtids(set("A:1-5:blue:1,B:1-4")),
+        server.binlog_end(),
+    );
     let plan = go(Some(&position), &server, OperatorWord::Nothing).unwrap();
     assert_eq!((plan.position, plan.gap), (position.clone(), None));
     // After a fail-over it is another server's log.
@@ -184,7 +188,7 @@ fn a_saved_gtid_set_resumes_on_any_server_that_has_it_and_all_later_transactions
     assert_eq!(plan.position.base, position.base);
     assert_eq!(
         plan.position.place,
-        other.oldest(),
+        other.binlog_start(),
         "the saved one was in the other log"
     );
     let mut renamed = server.clone();
@@ -201,7 +205,7 @@ fn a_saved_gtid_set_resumes_on_any_server_that_has_it_and_all_later_transactions
 #[test]
 fn a_set_whose_next_transactions_were_purged_halts() {
     let server = with_gtids("A:1-9", "A:1-7");
-    let position = saved(&server, MysqlBase::Gtids(set("A:1-5")), server.end());
+    let position = saved(&server, MysqlBase::Gtids(set("A:1-5")), server.binlog_end());
     let missing = format!("the missing transactions are {A}:6-7");
     let oldest = format!("the oldest position on the server is binlog.000007:4, after {A}:1-7");
     let then = refused(&position, &server, &[&missing, &oldest, "--accept-gap"]);
@@ -211,7 +215,7 @@ fn a_set_whose_next_transactions_were_purged_halts() {
 #[test]
 fn a_set_that_the_server_does_not_have_halts() {
     let server = with_gtids("A:1-4,B:1", "A:1-2");
-    let position = saved(&server, MysqlBase::Gtids(set("A:1-9")), server.end());
+    let position = saved(&server, MysqlBase::Gtids(set("A:1-9")), server.binlog_end());
     let then = refused(
         &position,
         &server,
@@ -223,7 +227,7 @@ fn a_set_that_the_server_does_not_have_halts() {
 #[test]
 fn mariadb_domains_are_compared_one_by_one() {
     let server = mariadb("0-1-3,1-1-2", "0-1-9,1-1-4");
-    let position = |text: &str| saved(&server, MysqlBase::Mariadb(text.parse().unwrap()), server.end());
+    let position = |text: &str| saved(&server, MysqlBase::Mariadb(text.parse().unwrap()), server.binlog_end());
     let good = position("0-1-5,1-1-2");
     assert_eq!(go(Some(&good), &server, OperatorWord::Nothing).unwrap().position, good);
     let words = ["transactions up to 0-1-3 are missing", "binlog.000007:4"];
@@ -244,7 +248,11 @@ fn own_writes_of_a_promoted_mariadb_replica_are_not_in_the_gap() {
     if let LogGtids::Mariadb { state, .. } = &mut server.gtids {
         state.push("0-1-7".parse().unwrap());
     }
-    let position = saved(&server, MysqlBase::Mariadb("0-1-9".parse().unwrap()), server.end());
+    let position = saved(
+        &server,
+        MysqlBase::Mariadb("0-1-9".parse().unwrap()),
+        server.binlog_end(),
+    );
     let then = refused(&position, &server, &["does not have (0-1-9)"]);
     assert_eq!(then.base, MysqlBase::Mariadb("0-1-7".parse().unwrap()));
 }
@@ -256,7 +264,7 @@ fn a_promoted_mariadb_replica_resumes_from_replicated_gtids_not_in_its_binlog() 
     if let LogGtids::Mariadb { replicated, .. } = &mut server.gtids {
         *replicated = "0-1-5,1-1-2".parse().unwrap();
     }
-    let position = |text: &str| saved(&server, MysqlBase::Mariadb(text.parse().unwrap()), server.end());
+    let position = |text: &str| saved(&server, MysqlBase::Mariadb(text.parse().unwrap()), server.binlog_end());
     let good = position("0-1-5,1-1-2");
     assert_eq!(go(Some(&good), &server, OperatorWord::Nothing).unwrap().position, good);
     refused(&position("0-1-4"), &server, &["does not have (0-1-4)"]);
@@ -271,7 +279,11 @@ fn another_server_of_a_domain_may_have_a_lower_sequence() {
     if let LogGtids::Mariadb { state, .. } = &mut server.gtids {
         state.push("0-1-16".parse().unwrap());
     }
-    let position = saved(&server, MysqlBase::Mariadb("0-1-16".parse().unwrap()), server.end());
+    let position = saved(
+        &server,
+        MysqlBase::Mariadb("0-1-16".parse().unwrap()),
+        server.binlog_end(),
+    );
     assert_eq!(
         go(Some(&position), &server, OperatorWord::Nothing).unwrap().position,
         position
@@ -289,10 +301,14 @@ fn another_server_of_a_domain_may_have_a_lower_sequence() {
 #[test]
 fn a_refused_position_continues_at_the_oldest_binlog() {
     let server = mariadb("0-1-3", "0-1-9");
-    let position = saved(&server, MysqlBase::Mariadb("0-1-5".parse().unwrap()), server.end());
+    let position = saved(
+        &server,
+        MysqlBase::Mariadb("0-1-5".parse().unwrap()),
+        server.binlog_end(),
+    );
     let refusal = MysqlError::Client(MysqlClientError::Closed);
     let start = MysqlStart::Latest;
-    let plan = plan(
+    let plan = plan_start(
         Some(&position),
         &server,
         &start,
@@ -308,7 +324,11 @@ fn a_refused_position_continues_at_the_oldest_binlog() {
 #[test]
 fn prepared_transactions_must_still_be_readable() {
     let server = mariadb("0-1-6", "0-1-9");
-    let mut position = saved(&server, MysqlBase::Mariadb("0-1-8".parse().unwrap()), server.end());
+    let mut position = saved(
+        &server,
+        MysqlBase::Mariadb("0-1-8".parse().unwrap()),
+        server.binlog_end(),
+    );
     assert!(go(Some(&position), &server, OperatorWord::Nothing).is_ok());
     position.reread = Some(Box::new(crate::model::position::RereadFrom {
         base: MysqlBase::Mariadb("0-1-5".parse().unwrap()),
@@ -370,7 +390,7 @@ fn a_place_beyond_4_gib_cannot_be_asked_for() {
 fn a_checkpoint_of_another_kind_of_log_halts() {
     let off = server(LogGtids::Off);
     let gtids = with_gtids("A:1-9", "A:1-3");
-    let by_set = saved(&gtids, MysqlBase::Gtids(set("A:1-5")), gtids.end());
+    let by_set = saved(&gtids, MysqlBase::Gtids(set("A:1-5")), gtids.binlog_end());
     let then = refused(&by_set, &off, &["MySQL's GTIDs", "is MySQL without gtid_mode = ON"]);
     assert_eq!(then.base, MysqlBase::File(ByFile));
     refused(&by_set, &mariadb("", "0-1-1"), &["is MariaDB"]);
@@ -385,7 +405,7 @@ fn a_checkpoint_of_another_kind_of_log_halts() {
 #[test]
 fn from_slot_ignores_the_checkpoint_and_starts_at_the_oldest_binlog() {
     let server = with_gtids("A:1-9", "A:1-7");
-    let position = saved(&server, MysqlBase::Gtids(set("A:1-5")), server.end());
+    let position = saved(&server, MysqlBase::Gtids(set("A:1-5")), server.binlog_end());
     let plan = go(Some(&position), &server, OperatorWord::FromSlot).unwrap();
     assert_eq!(plan.position.base, MysqlBase::Gtids(set("A:1-7")));
     assert!(plan.gap.unwrap().contains("set aside"));
@@ -394,7 +414,11 @@ fn from_slot_ignores_the_checkpoint_and_starts_at_the_oldest_binlog() {
 #[test]
 fn a_mariadb_that_never_had_the_checkpoints_server_is_read_from_its_start() {
     let server = mariadb("0-2-3", "0-2-9");
-    let saved = saved(&server, MysqlBase::Mariadb("0-1-5".parse().unwrap()), server.oldest());
+    let saved = saved(
+        &server,
+        MysqlBase::Mariadb("0-1-5".parse().unwrap()),
+        server.binlog_start(),
+    );
     let accepted = refused(&saved, &server, &["the transactions that this server has"]);
     assert_eq!(accepted.base, MysqlBase::Mariadb("0-2-3".parse().unwrap()));
 }

@@ -1,7 +1,7 @@
 //! The statement that copies a table's rows into the log, each as the Insert message that pgoutput would have sent.
 
 use super::{AdoptionStep, CopiedColumn, CopySnapshot, ROW_PREFIX};
-use crate::sources::postgres::connection::control::{Control, column, first, quote_identifier};
+use crate::sources::postgres::connection::control::{Control, column_value, first_cell, quote_identifier};
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::publication::catalog::GENERATED_COLUMNS;
 
@@ -16,9 +16,9 @@ pub(super) struct TableCopy {
 }
 
 /// Begins the transaction that copies a table. Returns `None` if the table was dropped.
-pub(super) async fn begin(control: &Control, relation: u32) -> Result<Option<TableCopy>, PostgresError> {
+pub(super) async fn begin_table_copy(control: &Control, relation: u32) -> Result<Option<TableCopy>, PostgresError> {
     let table = loop {
-        let Some(table) = name(control, relation).await? else {
+        let Some(table) = query_table_name(control, relation).await? else {
             return Ok(None);
         };
         // Lock the table before taking the snapshot: a table that is rewritten after the snapshot looks empty in it.
@@ -28,13 +28,13 @@ pub(super) async fn begin(control: &Control, relation: u32) -> Result<Option<Tab
                 &format!("BEGIN ISOLATION LEVEL REPEATABLE READ; LOCK TABLE {table} IN ACCESS SHARE MODE"),
             )
             .await?;
-        if name(control, relation).await?.as_ref() == Some(&table) {
+        if query_table_name(control, relation).await?.as_ref() == Some(&table) {
             break table;
         }
         control.execute(ACTION, "ROLLBACK").await?;
     };
     check_size(control, relation).await?;
-    let (columns, serial) = columns(control, relation).await?;
+    let (columns, serial) = query_columns(control, relation).await?;
     // The commit order of existing rows is unknown. Approximate it by a sequence column or, without one, by transaction
     // id.
     let order = serial.map_or_else(
@@ -54,7 +54,7 @@ pub(super) async fn begin(control: &Control, relation: u32) -> Result<Option<Tab
          FROM (SELECT ARRAY[{}]::text[] AS cells FROM {table} t ORDER BY {order} OFFSET 0) sorted",
         texts.join(", ")
     );
-    let snapshot = snapshot(control).await?;
+    let snapshot = query_snapshot(control).await?;
     Ok(Some(TableCopy {
         step: AdoptionStep::Copied { columns, snapshot },
         statement,
@@ -62,18 +62,18 @@ pub(super) async fn begin(control: &Control, relation: u32) -> Result<Option<Tab
 }
 
 /// The table's name for a FROM clause: with its partitions, without its children.
-async fn name(control: &Control, relation: u32) -> Result<Option<String>, PostgresError> {
+async fn query_table_name(control: &Control, relation: u32) -> Result<Option<String>, PostgresError> {
     let sql =
         "SELECT (SELECT CASE relkind WHEN 'p' THEN '' ELSE 'ONLY ' END || oid::regclass FROM pg_class WHERE oid = $1)";
-    first(&control.rows(ACTION, sql, &[&relation]).await?, ACTION)
+    first_cell(&control.query_rows(ACTION, sql, &[&relation]).await?, ACTION)
 }
 
 async fn check_size(control: &Control, relation: u32) -> Result<(), PostgresError> {
     let sql =
         "SELECT coalesce(sum(pg_table_size(relid)), pg_table_size($1::oid))::bigint FROM pg_partition_tree($1::oid)";
-    let bytes = first::<i64>(&control.rows(ACTION, sql, &[&relation]).await?, ACTION)?.unsigned_abs();
+    let bytes = first_cell::<i64>(&control.query_rows(ACTION, sql, &[&relation]).await?, ACTION)?.unsigned_abs();
     let limit = control
-        .slot_limit()
+        .query_slot_wal_limit()
         .await?
         .map_or(MAX_TABLE_BYTES, |limit| MAX_TABLE_BYTES.min(limit / 4));
     match bytes > limit {
@@ -83,7 +83,7 @@ async fn check_size(control: &Control, relation: u32) -> Result<(), PostgresErro
 }
 
 /// The columns that pgoutput sends, and the first of them that a sequence fills.
-pub(in crate::sources::postgres) async fn columns(
+pub(in crate::sources::postgres) async fn query_columns(
     control: &Control,
     relation: u32,
 ) -> Result<(Vec<CopiedColumn>, Option<String>), PostgresError> {
@@ -100,28 +100,28 @@ pub(in crate::sources::postgres) async fn columns(
          ORDER BY a.attnum";
     let (mut columns, mut serial) = (Vec::new(), None);
     for row in control
-        .rows(ACTION, sql, &[&relation, &(control.version() >= GENERATED_COLUMNS)])
+        .query_rows(ACTION, sql, &[&relation, &(control.version() >= GENERATED_COLUMNS)])
         .await?
     {
-        let name: String = column(&row, 0, ACTION)?;
-        if column(&row, 3, ACTION)? {
+        let name: String = column_value(&row, 0, ACTION)?;
+        if column_value(&row, 3, ACTION)? {
             serial.get_or_insert_with(|| name.clone());
         }
         columns.push(CopiedColumn {
             name,
-            type_id: column(&row, 1, ACTION)?,
-            is_key: column(&row, 2, ACTION)?,
+            type_id: column_value(&row, 1, ACTION)?,
+            is_key: column_value(&row, 2, ACTION)?,
         });
     }
     Ok((columns, serial))
 }
 
-async fn snapshot(control: &Control) -> Result<CopySnapshot, PostgresError> {
+async fn query_snapshot(control: &Control) -> Result<CopySnapshot, PostgresError> {
     // Cast transaction ids to `oid`, which the client library reads as `u32`.
     let first_unseen = "SELECT pg_snapshot_xmax(pg_current_snapshot())::xid::text::oid";
     let open = "SELECT ARRAY(SELECT pg_snapshot_xip(pg_current_snapshot())::xid::text::oid)";
     Ok(CopySnapshot {
-        first_unseen: first(&control.rows(ACTION, first_unseen, &[]).await?, ACTION)?,
-        open: first(&control.rows(ACTION, open, &[]).await?, ACTION)?,
+        first_unseen: first_cell(&control.query_rows(ACTION, first_unseen, &[]).await?, ACTION)?,
+        open: first_cell(&control.query_rows(ACTION, open, &[]).await?, ACTION)?,
     })
 }

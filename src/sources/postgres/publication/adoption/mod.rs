@@ -26,7 +26,7 @@ use crate::model::failpoint;
 use crate::model::position::Lsn;
 use crate::model::report::error_text::error_chain;
 use crate::sources::postgres::connection::client::TEXT_SETTINGS;
-use crate::sources::postgres::connection::control::{Control, column, first, lsn, quote_identifier};
+use crate::sources::postgres::connection::control::{Control, column_value, first_cell, parse_lsn, quote_identifier};
 use crate::sources::postgres::connection::pooler;
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::pgoutput::relation::RelationName;
@@ -116,7 +116,7 @@ impl Adopter<'_> {
     pub(crate) async fn run(self, report_obstacles: impl Fn(Vec<String>)) -> Result<(), PostgresError> {
         let control = self.connect().await?;
         let mut journal = AdoptionJournal::read(&control, self.publication()).await?;
-        if journal.is_over_at(slowest_slot(&control).await?) {
+        if journal.are_adoptions_done_at(query_lowest_confirmed_lsn(&control).await?) {
             journal.transactions.clear();
         }
         let mut waits = HashMap::new();
@@ -124,30 +124,31 @@ impl Adopter<'_> {
         loop {
             let mut obstacles = Vec::new();
             let survey = Survey::read(&control, &self.starter.config, self.selector).await?;
-            for table in survey.addable() {
+            for table in survey.addable_tables() {
                 waits.remove(&table.oid);
-                if let Err(error) = self.add(&control, &mut journal, &survey, table).await {
+                if let Err(error) = self.add_table(&control, &mut journal, &survey, table).await {
                     control
                         .execute(
                             "roll back the transaction that adds a table to the publication",
                             "ROLLBACK",
                         )
                         .await?;
-                    let (name, error, statement) = (&table.name, error_chain(&error), survey.add_statement(table));
+                    let (name, error, statement) =
+                        (&table.name, error_chain(&error), survey.add_table_statement(table));
                     obstacles.push(format!(
                         "table `{name}` is not in the publication: {error}. Remedy: fix this error, or run {statement}"
                     ));
                 }
             }
             for table in journal.pending.clone() {
-                let open = writers(&control, table.oid).await?;
+                let open = query_writer_xids(&control, table.oid).await?;
                 let wait = waits.entry(table.oid).or_insert_with(|| Writers {
                     xids: open.clone(),
                     since: Instant::now(),
                 });
                 wait.xids.retain(|xid| open.contains(xid));
                 if wait.xids.is_empty() {
-                    self.finish(&control, &mut journal, &table).await?;
+                    self.finish_adoption(&control, &mut journal, &table).await?;
                 } else if wait.since.elapsed() >= PATIENCE {
                     obstacles.push(format!(
                         "events of the new table `{}` are held back until the open transactions {} end. Remedy: look \
@@ -161,7 +162,7 @@ impl Adopter<'_> {
             if journal.pending.is_empty() {
                 return Ok(());
             }
-            sleep(backoff.wait()).await;
+            sleep(backoff.next_delay()).await;
         }
     }
 
@@ -173,11 +174,11 @@ impl Adopter<'_> {
         let control = Control::connect(&config.dsn, endpoint, tls).await?;
         if control.is_pooled() {
             pooler::check_own_session(&control, &config.dsn, endpoint, tls).await?;
-            control.claim_session().await?;
+            control.configure_exclusive_session().await?;
         }
         // Pipelines that share a publication take turns. The lock ends with the connection.
         let lock = "SELECT pg_advisory_lock(tableoid::int, oid::int) FROM pg_publication WHERE pubname = $1";
-        control.rows(ACTION, lock, &[&config.publication]).await?;
+        control.query_rows(ACTION, lock, &[&config.publication]).await?;
         let settings = [
             // Wait longer than deadlock_timeout, after which autovacuum releases its lock.
             ("lock_timeout", "3s"),
@@ -199,7 +200,7 @@ impl Adopter<'_> {
     }
 
     /// Step 1 of an adoption: adds the table to the publication and writes a marker into the log.
-    async fn add(
+    async fn add_table(
         self,
         control: &Control,
         journal: &mut AdoptionJournal,
@@ -209,20 +210,20 @@ impl Adopter<'_> {
         const ACTION: &str = "add the table to the publication";
         let pending = PendingTable {
             oid: table.oid,
-            selected_as: table.selected_as(self.selector).unwrap_or(&table.name).clone(),
+            selected_as: table.selected_name(self.selector).unwrap_or(&table.name).clone(),
         };
         control
-            .execute(ACTION, &format!("BEGIN; {}", survey.add_statement(table)))
+            .execute(ACTION, &format!("BEGIN; {}", survey.add_table_statement(table)))
             .await?;
         // Another table may have taken this name since the catalog was read. If so, roll back; the next comparison
         // finds that table.
         let sql = "SELECT $1::text::regclass::oid";
-        if first::<u32>(&control.rows(ACTION, sql, &[&table.name.quoted()]).await?, ACTION)? != table.oid {
+        if first_cell::<u32>(&control.query_rows(ACTION, sql, &[&table.name.quoted()]).await?, ACTION)? != table.oid {
             return control.execute(ACTION, "ROLLBACK").await;
         }
         let is_child = pending.selected_as != table.name;
         let next = self
-            .mark(control, journal, &pending, AdoptionStep::Added { is_child })
+            .record_step(control, journal, &pending, AdoptionStep::Added { is_child })
             .await?;
         control.execute(ACTION, "COMMIT").await?;
         *journal = next;
@@ -232,9 +233,9 @@ impl Adopter<'_> {
             table.name.quoted()
         );
         let rows = control
-            .rows(ACTION, &count, &[])
+            .query_rows(ACTION, &count, &[])
             .await
-            .and_then(|rows| first::<i64>(&rows, ACTION));
+            .and_then(|rows| first_cell::<i64>(&rows, ACTION));
         tracing::warn!(
             table = %table.name,
             rows = rows.ok(),
@@ -247,7 +248,7 @@ impl Adopter<'_> {
 
     /// Step 3 of an adoption: copies the table's rows into the log. If that fails, the adoption ends without them, so
     /// that new events still flow.
-    async fn finish(
+    async fn finish_adoption(
         self,
         control: &Control,
         journal: &mut AdoptionJournal,
@@ -256,10 +257,10 @@ impl Adopter<'_> {
         const ACTION: &str = "finish adding a table to the publication";
         clear_caches(control, self.publication()).await?;
         let copied = async {
-            let Some(copy) = copy::begin(control, table.oid).await? else {
+            let Some(copy) = copy::begin_table_copy(control, table.oid).await? else {
                 return Ok(None);
             };
-            let next = self.mark(control, journal, table, copy.step).await?;
+            let next = self.record_step(control, journal, table, copy.step).await?;
             control
                 .execute("copy the table's existing rows into the log", &copy.statement)
                 .await?;
@@ -277,9 +278,10 @@ impl Adopter<'_> {
                         table.selected_as,
                         error_chain(&error)
                     );
-                    self.report.lost(self.view, text);
+                    self.report.report_missed_events(self.view, text);
                 }
-                self.mark(control, journal, table, AdoptionStep::NotCopied).await?
+                self.record_step(control, journal, table, AdoptionStep::NotCopied)
+                    .await?
             }
         };
         control.execute(ACTION, "COMMIT").await?;
@@ -289,7 +291,7 @@ impl Adopter<'_> {
 
     /// Records an adoption step in the log and the journal. Returns the journal as it will be once the open transaction
     /// commits.
-    async fn mark(
+    async fn record_step(
         self,
         control: &Control,
         journal: &AdoptionJournal,
@@ -310,9 +312,9 @@ impl Adopter<'_> {
         };
         let content = serde_json::json!(marker).to_string().into_bytes();
         let sql = "SELECT pg_logical_emit_message(true, $1, $2::bytea)::text, pg_current_xact_id()::xid::text::oid";
-        for row in control.rows(ACTION, sql, &[&MARKER_PREFIX, &content]).await? {
-            next.last = lsn(column(&row, 0, ACTION)?, ACTION)?;
-            next.transactions.push(column(&row, 1, ACTION)?);
+        for row in control.query_rows(ACTION, sql, &[&MARKER_PREFIX, &content]).await? {
+            next.last = parse_lsn(column_value(&row, 0, ACTION)?, ACTION)?;
+            next.transactions.push(column_value(&row, 1, ACTION)?);
         }
         control
             .execute(ACTION, &next.comment_statement(self.publication()))
@@ -338,14 +340,14 @@ async fn clear_caches(control: &Control, publication: &str) -> Result<(), Postgr
 }
 
 /// Finishes the addition of tables that get no copy. Afterwards the log has every new row of them.
-pub(super) async fn outwait_writers(
+pub(super) async fn wait_for_writers(
     control: &Control,
     publication: &str,
     relations: &[u32],
 ) -> Result<(), PostgresError> {
     let mut warn_at = Some(Instant::now() + PATIENCE);
     for relation in relations {
-        let mut xids = writers(control, *relation).await?;
+        let mut xids = query_writer_xids(control, *relation).await?;
         while !xids.is_empty() {
             if warn_at.take_if(|at| *at <= Instant::now()).is_some() {
                 tracing::warn!(
@@ -354,7 +356,7 @@ pub(super) async fn outwait_writers(
                 );
             }
             sleep(FIRST_PAUSE).await;
-            let open = writers(control, *relation).await?;
+            let open = query_writer_xids(control, *relation).await?;
             xids.retain(|xid| open.contains(xid));
         }
     }
@@ -362,7 +364,7 @@ pub(super) async fn outwait_writers(
 }
 
 /// The ids of the open transactions that may have written to the table or its partitions.
-async fn writers(control: &Control, relation: u32) -> Result<Vec<String>, PostgresError> {
+async fn query_writer_xids(control: &Control, relation: u32) -> Result<Vec<String>, PostgresError> {
     const ACTION: &str = "list the transactions that write to a table";
     let sql = "WITH RECURSIVE locks AS MATERIALIZED (SELECT * FROM pg_locks WHERE granted), \
          tree(oid) AS (SELECT $1::oid UNION SELECT inhrelid FROM pg_inherits JOIN tree ON inhparent = tree.oid) \
@@ -370,12 +372,15 @@ async fn writers(control: &Control, relation: u32) -> Result<Vec<String>, Postgr
          WHERE r.relation IN (SELECT oid FROM tree) AND r.mode = 'RowExclusiveLock' \
          AND r.database = (SELECT oid FROM pg_database WHERE datname = current_database()) \
          AND x.locktype = 'transactionid' AND x.mode = 'ExclusiveLock')";
-    first(&control.rows(ACTION, sql, &[&relation]).await?, ACTION)
+    first_cell(&control.query_rows(ACTION, sql, &[&relation]).await?, ACTION)
 }
 
 /// The lowest confirmed position among the database's slots.
-async fn slowest_slot(control: &Control) -> Result<Lsn, PostgresError> {
+async fn query_lowest_confirmed_lsn(control: &Control) -> Result<Lsn, PostgresError> {
     const ACTION: &str = "read the replication slots";
     let sql = "SELECT coalesce(min(confirmed_flush_lsn), '0/0')::text FROM pg_replication_slots WHERE database = current_database()";
-    lsn(first(&control.rows(ACTION, sql, &[]).await?, ACTION)?, ACTION)
+    parse_lsn(
+        first_cell(&control.query_rows(ACTION, sql, &[]).await?, ACTION)?,
+        ACTION,
+    )
 }

@@ -3,7 +3,7 @@
 //! The server does not report that a slot was recreated or advanced: START_REPLICATION accepts any LSN and silently
 //! skips the missing log. So tailpost checks first, and only the operator can accept a gap.
 
-use super::timeline::{TimelineHistory, carry_over};
+use super::timeline::{TimelineHistory, convert_to_server_timeline};
 use crate::config::Start;
 use crate::model::position::{Landmark, Lsn, PostgresPosition};
 use crate::sources::OperatorWord;
@@ -53,7 +53,7 @@ pub(crate) struct StartSettings<'a> {
 
 /// # Errors
 /// The checkpoint, the slot and the server do not agree. Each error names the problem and the remedy.
-pub(crate) fn plan(
+pub(crate) fn plan_start(
     saved: Option<&PostgresPosition>,
     server: &ClusterFacts,
     slot: Option<&SlotFacts>,
@@ -80,7 +80,7 @@ pub(crate) fn plan(
     let mut carried = None;
     if let Some(saved) = saved {
         check_same_server(saved, server)?;
-        match carry_over(saved, server) {
+        match convert_to_server_timeline(saved, server) {
             Ok(position) => carried = Some(position),
             // This server is a replaced primary that may still take writes. `--accept-gap` must not make us read from
             // it.
@@ -94,7 +94,7 @@ pub(crate) fn plan(
         }
     }
     let promoted = saved.filter(|saved| saved.timeline != server.timeline);
-    if let Some(error) = promoted.and_then(|saved| not_synchronised(saved, server, slot, wanted)) {
+    if let Some(error) = promoted.and_then(|saved| unsynchronised_slot_error(saved, server, slot, wanted)) {
         let drop_first = slot.is_some();
         let gap = unless_accepted(error)?;
         return plan_new_slot(saved, server, wanted, drop_first, gap);
@@ -108,8 +108,8 @@ pub(crate) fn plan(
         }
         return plan_new_slot(saved, server, wanted, false, gap);
     };
-    check_kind(slot, wanted)?;
-    if let Some(reason) = slot.invalidation() {
+    check_slot_kind(slot, wanted)?;
+    if let Some(reason) = slot.invalidation_cause() {
         let error = PostgresError::SlotInvalidated {
             slot: wanted.slot.to_owned(),
             reason,
@@ -120,7 +120,7 @@ pub(crate) fn plan(
     let confirmed = slot.confirmed.unwrap_or(Lsn::ZERO);
     let at = |base| PostgresPosition {
         landmark: Some(start_landmark(base, confirmed, slot.seen_us)),
-        ..PostgresPosition::at(server.system_identifier, server.timeline, base)
+        ..PostgresPosition::at_lsn(server.system_identifier, server.timeline, base)
     };
     let refused = wanted.refused.filter(|_| wanted.word == OperatorWord::AcceptGap);
     let position = match (carried, refused) {
@@ -227,7 +227,7 @@ fn plan_new_slot(
     }
     Ok(PostgresStartPlan::CreateSlot {
         drop_first,
-        from: new_start(saved, server, wanted)?,
+        from: new_slot_start_lsn(saved, server, wanted)?,
         gap,
     })
 }
@@ -243,7 +243,7 @@ pub(crate) fn how_to_keep_slots(version: u32) -> &'static str {
 }
 
 /// The error for a slot that did not survive a promotion; `None` if it survived.
-fn not_synchronised(
+fn unsynchronised_slot_error(
     saved: &PostgresPosition,
     server: &ClusterFacts,
     slot: Option<&SlotFacts>,
@@ -253,7 +253,7 @@ fn not_synchronised(
         None => "does not exist".to_owned(),
         // A synchronised slot that is still temporary is dropped when the server's synchronisation worker exits.
         Some(slot) if slot.synced && slot.temporary => "is only temporary".to_owned(),
-        Some(slot) if slot.synced => format!("is invalid ({})", slot.invalidation()?),
+        Some(slot) if slot.synced => format!("is invalid ({})", slot.invalidation_cause()?),
         Some(_) => return None,
     };
     Some(PostgresError::SlotNotSynchronised {
@@ -267,7 +267,7 @@ fn not_synchronised(
 
 /// The LSN at which to start reading a slot that is not created yet. A new slot has no changes from before its
 /// creation.
-fn new_start(
+fn new_slot_start_lsn(
     saved: Option<&PostgresPosition>,
     server: &ClusterFacts,
     wanted: StartSettings<'_>,
@@ -288,7 +288,7 @@ fn new_start(
 }
 
 /// Checks that the slot is one that this source can read.
-pub(crate) fn check_kind(slot: &SlotFacts, wanted: StartSettings<'_>) -> Result<(), PostgresError> {
+pub(crate) fn check_slot_kind(slot: &SlotFacts, wanted: StartSettings<'_>) -> Result<(), PostgresError> {
     let wrong = |found: String, expected, remedy| {
         Err(PostgresError::SlotKind {
             slot: wanted.slot.to_owned(),

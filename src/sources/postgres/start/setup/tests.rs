@@ -72,7 +72,7 @@ fn base_of(plan: Result<PostgresStartPlan, PostgresError>) -> (u64, bool) {
 #[test]
 fn the_checkpoint_wins_over_a_slot_that_is_behind_it() {
     assert_eq!(
-        base_of(plan(
+        base_of(plan_start(
             Some(&saved(150)),
             &server(),
             Some(&slot()),
@@ -85,14 +85,19 @@ fn the_checkpoint_wins_over_a_slot_that_is_behind_it() {
 #[test]
 fn without_a_checkpoint_reading_starts_at_the_slot_position() {
     assert_eq!(
-        base_of(plan(None, &server(), Some(&slot()), wanted(OperatorWord::Nothing))),
+        base_of(plan_start(
+            None,
+            &server(),
+            Some(&slot()),
+            wanted(OperatorWord::Nothing)
+        )),
         (100, false)
     );
 }
 
 #[test]
 fn a_slot_ahead_of_the_checkpoint_halts_until_the_gap_is_accepted() {
-    let error = plan(
+    let error = plan_start(
         Some(&saved(99)),
         &server(),
         Some(&slot()),
@@ -105,7 +110,7 @@ fn a_slot_ahead_of_the_checkpoint_halts_until_the_gap_is_accepted() {
         "{text}"
     );
     assert_eq!(
-        base_of(plan(
+        base_of(plan_start(
             Some(&saved(99)),
             &server(),
             Some(&slot()),
@@ -118,11 +123,11 @@ fn a_slot_ahead_of_the_checkpoint_halts_until_the_gap_is_accepted() {
 #[test]
 fn a_lost_slot_halts_and_a_missing_one_is_made() {
     assert!(matches!(
-        plan(Some(&saved(99)), &server(), None, wanted(OperatorWord::Nothing)),
+        plan_start(Some(&saved(99)), &server(), None, wanted(OperatorWord::Nothing)),
         Err(PostgresError::SlotLost { .. })
     ));
     assert_eq!(
-        plan(None, &server(), None, wanted(OperatorWord::Nothing)).expect("a plan"),
+        plan_start(None, &server(), None, wanted(OperatorWord::Nothing)).expect("a plan"),
         PostgresStartPlan::CreateSlot {
             drop_first: false,
             from: Lsn::ZERO,
@@ -138,11 +143,11 @@ fn another_server_is_never_accepted_as_a_gap() {
         ..server()
     };
     for word in [OperatorWord::Nothing, OperatorWord::AcceptGap] {
-        let error = plan(Some(&saved(150)), &other, Some(&slot()), wanted(word)).expect_err("another server");
+        let error = plan_start(Some(&saved(150)), &other, Some(&slot()), wanted(word)).expect_err("another server");
         assert!(error.to_string().contains("--from-slot"), "{error}");
     }
     assert_eq!(
-        base_of(plan(
+        base_of(plan_start(
             Some(&saved(150)),
             &other,
             Some(&slot()),
@@ -157,7 +162,7 @@ fn a_slot_of_another_kind_is_refused_with_its_remedy() {
     let of = |change: fn(&mut SlotFacts)| {
         let mut slot = slot();
         change(&mut slot);
-        plan(None, &server(), Some(&slot), wanted(OperatorWord::AcceptGap))
+        plan_start(None, &server(), Some(&slot), wanted(OperatorWord::AcceptGap))
             .expect_err("another kind")
             .to_string()
     };
@@ -174,20 +179,20 @@ fn an_invalidated_slot_names_the_reason() {
         wal_status: Some("lost".to_owned()),
         ..slot()
     };
-    let error = plan(Some(&saved(150)), &server(), Some(&lost), wanted(OperatorWord::Nothing)).expect_err("lost");
+    let error = plan_start(Some(&saved(150)), &server(), Some(&lost), wanted(OperatorWord::Nothing)).expect_err("lost");
     assert!(error.to_string().contains("wal_status is lost"), "{error}");
     let reason = SlotFacts {
         invalidation_reason: Some("idle_timeout".to_owned()),
         ..slot()
     };
-    let error = plan(None, &server(), Some(&reason), wanted(OperatorWord::Nothing)).expect_err("lost");
+    let error = plan_start(None, &server(), Some(&reason), wanted(OperatorWord::Nothing)).expect_err("lost");
     assert!(error.to_string().contains("idle_timeout"), "{error}");
 }
 
 #[test]
 fn a_position_beyond_the_log_halts() {
     assert!(matches!(
-        plan(
+        plan_start(
             Some(&saved(2000)),
             &server(),
             Some(&slot()),
@@ -204,19 +209,24 @@ fn the_start_setting_applies_only_without_a_checkpoint() {
         ..wanted(OperatorWord::Nothing)
     };
     assert_eq!(
-        base_of(plan(None, &server(), Some(&slot()), at(Start::Latest))),
+        base_of(plan_start(None, &server(), Some(&slot()), at(Start::Latest))),
         (1000, false)
     );
     assert_eq!(
-        base_of(plan(None, &server(), Some(&slot()), at(Start::Lsn(Lsn(500))))),
+        base_of(plan_start(None, &server(), Some(&slot()), at(Start::Lsn(Lsn(500))))),
         (500, false)
     );
     assert_eq!(
-        base_of(plan(Some(&saved(150)), &server(), Some(&slot()), at(Start::Latest))),
+        base_of(plan_start(
+            Some(&saved(150)),
+            &server(),
+            Some(&slot()),
+            at(Start::Latest)
+        )),
         (150, false)
     );
     assert!(matches!(
-        plan(None, &server(), Some(&slot()), at(Start::Lsn(Lsn(50)))),
+        plan_start(None, &server(), Some(&slot()), at(Start::Lsn(Lsn(50)))),
         Err(PostgresError::StartTooEarly { .. })
     ));
 }
@@ -233,7 +243,7 @@ fn synced(change: fn(&mut SlotFacts)) -> SlotFacts {
 
 #[test]
 fn a_promotion_with_a_synchronised_slot_goes_on_on_the_new_timeline() {
-    let plan = plan(
+    let plan = plan_start(
         Some(&saved(150)),
         &promoted(200),
         Some(&synced(|_| {})),
@@ -266,7 +276,7 @@ fn a_slot_lost_in_a_promotion_halts_and_recommends_a_failover_slot() {
         (invalid, "is invalid (rows_removed)"),
     ] {
         let drop_first = slot.is_some();
-        let decide = |word| plan(Some(&saved(150)), &promoted(200), slot.as_ref(), wanted(word));
+        let decide = |word| plan_start(Some(&saved(150)), &promoted(200), slot.as_ref(), wanted(word));
         let text = decide(OperatorWord::Nothing).expect_err("no slot").to_string();
         for part in [found, "timeline 2", "make it with failover", "--accept-gap"] {
             assert!(text.contains(part), "`{part}`: {text}");
@@ -284,7 +294,7 @@ fn events_past_the_switch_point_halt_and_an_accepted_gap_goes_on_from_there() {
         last_event_end: Lsn(150),
         ..saved(150)
     };
-    let decide = |word| plan(Some(&ahead), &promoted(120), Some(&synced(|_| {})), wanted(word));
+    let decide = |word| plan_start(Some(&ahead), &promoted(120), Some(&synced(|_| {})), wanted(word));
     assert!(matches!(
         decide(OperatorWord::Nothing),
         Err(PostgresError::PastSwitchPoint { .. })
@@ -300,12 +310,12 @@ fn a_primary_that_was_replaced_is_never_accepted_as_a_gap() {
         ..saved(150)
     };
     for word in [OperatorWord::Nothing, OperatorWord::AcceptGap] {
-        let error = plan(Some(&ahead), &server(), Some(&slot()), wanted(word)).expect_err("an old primary");
+        let error = plan_start(Some(&ahead), &server(), Some(&slot()), wanted(word)).expect_err("an old primary");
         assert!(matches!(error, PostgresError::OlderTimeline { .. }), "{error}");
         assert!(error.concerns_one_server());
     }
     assert_eq!(
-        base_of(plan(
+        base_of(plan_start(
             Some(&ahead),
             &server(),
             Some(&slot()),
@@ -321,7 +331,7 @@ fn a_slot_made_by_hand_after_a_promotion_is_ahead_of_the_checkpoint() {
         confirmed: Some(Lsn(300)),
         ..slot()
     };
-    let error = plan(
+    let error = plan_start(
         Some(&saved(150)),
         &promoted(200),
         Some(&by_hand),
