@@ -65,7 +65,7 @@ mod tests {
     };
 
     #[test]
-    fn waits_grow_to_a_bound() {
+    fn delays_grow_up_to_max_delay_and_start_over_after_a_reset() {
         let mut backoff = Backoff::new(RESTART);
         let expected = [100, 300, 900, 2700, 8100, 10_000, 10_000].map(Duration::from_millis);
         for delay in expected {

@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_password_is_one_line_however_it_was_saved() {
+    fn a_password_loses_its_bom_and_line_ending_and_must_be_one_line_of_text() {
         for saved in [" pä ss ", " pä ss \n", " pä ss \r\n", "\u{feff} pä ss \r\n\r\n"] {
             assert_eq!(parse_password(saved.into()).as_deref(), Ok(" pä ss "));
         }

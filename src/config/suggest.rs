@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn distance_counts_edits_and_swaps() {
+    fn edit_distance_counts_an_edit_or_a_swap_as_one() {
         for (from, to, edits) in [
             ("slot", "slot", 0),
             ("slott", "slot", 1),

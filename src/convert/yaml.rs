@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn line_ends_and_special_characters_read_back() {
+    fn line_breaks_and_special_characters_round_trip_through_yaml() {
         for character in [
             '\0', '\u{7f}', '\u{85}', '\u{2028}', '\u{2029}', '\u{feff}', '\u{fffe}', '\u{ffff}',
         ] {
@@ -256,7 +256,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_read_back(key in "\\PC{1,8}", text in any::<String>(), item in any::<String>()) {
+        fn any_text_round_trips_through_yaml(key in "\\PC{1,8}", text in any::<String>(), item in any::<String>()) {
             let mut mapping = YamlMapping::default();
             mapping.set(&key, YamlNode::text(text.clone()), "a comment");
             mapping.set("list", YamlNode::Texts(vec![item.clone()]), "");

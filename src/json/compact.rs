@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn members_are_left_out_at_every_depth() {
+    fn compacting_drops_null_and_empty_array_members_at_every_depth_if_asked() {
         let text = r#" {"n": null, "a": {"e": [ ], "n" : null , "x": [null, [ ], {"n": null, "e": []}]}, "e": [
             ], "last": null} "#;
         let left_out = |null_members, empty_arrays| LeftOut {

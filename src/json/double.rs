@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_written_as_java_does() {
+    fn doubles_are_formatted_like_java_double_to_string() {
         for (number, expected) in [
             (0.0, "0.0"),
             (-0.0, "-0.0"),

@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn members_are_exact_slices() {
+    fn object_members_are_returned_as_exact_slices_of_the_input() {
         let text = " \n{ \"a\" :  {\"x\": 1,\"x\": 2 } ,\t\"b\":[ ] , \"a\":1.50e+03}\r\n";
         let expected = vec![
             ("\"a\"", "{\"x\": 1,\"x\": 2 }"),
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_single_object_has_members() {
+    fn listing_members_fails_unless_the_text_is_one_valid_object() {
         for text in [
             "",
             " ",
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_of_duplicate_members_counts() {
+    fn looking_up_a_duplicate_member_returns_its_last_value() {
         assert_eq!(find_member(r#"{"a":1,"b":2,"a":{"c":3}}"#, "a"), Some(r#"{"c":3}"#));
         assert_eq!(find_member(r#"{"a":1,"\u0061":2}"#, "a"), Some("2"));
         assert_eq!(find_member(r#"{"a":1}"#, "b"), None);
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn strings_are_rewritten_as_connect_writes_them() {
+    fn strings_are_rewritten_with_kafka_connect_escapes() {
         for (quoted, expected) in [
             (r#""""#, r#""""#),
             (r#""a/\/é\u00e9\u20AC""#, r#""a//éé€""#),
@@ -368,7 +368,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_written_string_reads_as_the_text(text in any::<String>()) {
+        fn any_written_json_string_decodes_to_the_original_text(text in any::<String>()) {
             for write in [write_string, write_connect_string] {
                 let written = written(write, &text);
                 prop_assert_eq!(&serde_json::from_str::<String>(&written).unwrap(), &text);

@@ -338,7 +338,7 @@ mod tests {
         }
 
         #[test]
-        fn plain_len_stops_at_the_first_quote_backslash_or_control_byte(text in any::<Vec<u8>>()) {
+        fn the_plain_prefix_ends_at_the_first_quote_backslash_or_control_byte(text in any::<Vec<u8>>()) {
             let plain = text.iter().take_while(|byte| **byte >= 0x20 && **byte != b'"' && **byte != b'\\');
             prop_assert_eq!(plain_prefix_len(&text), plain.count());
         }

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn other_settings_see_only_the_shared_facts() {
+    fn client_memory_for_other_settings_keeps_only_the_shared_values() {
         let count = |count: &mut u32| std::mem::replace(count, *count + 1);
         let first = ClientMemory::default();
         let handles = [

@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wider_scope_leaves_nothing_out() {
+    fn subtracting_a_wider_scope_leaves_no_patterns() {
         let saved = outboxes(&["shop.outbox", "shop.outbox_?"]);
         for wider in [
             &["shop.outbox*"][..],
@@ -182,14 +182,14 @@ mod tests {
     }
 
     #[test]
-    fn a_narrower_scope_leaves_out_the_patterns_that_it_lacks() {
+    fn subtracting_a_narrower_scope_leaves_the_patterns_that_it_lacks() {
         let saved = outboxes(&["shop.outbox", "*.payments"]);
         let left_out = saved.difference(&outboxes(&["shop.outbox", "shop.payments"]));
         assert_eq!(left_out.to_string(), "table `*.payments`");
     }
 
     #[test]
-    fn tables_of_two_databases_and_a_prefix_with_a_tables_name_do_not_overlap() {
+    fn scopes_do_not_overlap_across_databases_or_between_a_prefix_and_a_table() {
         let production = outboxes(&["shop.outbox"]);
         assert!(!production.overlaps(&outboxes(&["shop_staging.outbox", "staging_*.outbox"])));
         assert!(production.overlaps(&outboxes(&["OUTBOX"])));
@@ -214,7 +214,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(48))]
         #[test]
-        fn the_comparisons_agree_with_the_texts_that_the_patterns_match(one in "[ab*%?]{1,3}", other in "[ab*%?]{1,3}") {
+        fn pattern_inclusion_and_overlap_agree_with_the_matched_texts(one in "[ab*%?]{1,3}", other in "[ab*%?]{1,3}") {
             let of_other: Vec<String> = texts().filter(|text| matches(&other, text)).collect();
             prop_assert_eq!(patterns_overlap(&one, &other), of_other.iter().any(|text| matches(&one, text)));
             prop_assert!(!pattern_includes(&one, &other) || of_other.iter().all(|text| matches(&one, text)));

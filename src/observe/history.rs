@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quantile_beyond_the_last_bound_is_that_bound() {
+    fn a_quantile_beyond_the_last_bucket_is_capped_at_its_bound() {
         let late = histogram(&[(1_000_000, 1)]);
         assert_eq!(quantile(&Histogram::default(), &late, 0.5), Some(300.0));
     }
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn each_pipeline_gets_a_point_after_each_step() {
+    async fn each_pipeline_gets_one_trend_point_per_interval() {
         let (history, pipelines) = (History::default(), vec![eventful(), eventful()]);
         let (_sender, roster) = watch::channel(Roster {
             pipelines: pipelines.clone(),

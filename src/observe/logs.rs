@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_may_use_a_module_s_earlier_name() {
+    fn a_log_filter_may_use_the_former_name_of_a_module() {
         for (filter, added) in [
             ("debug,tailpost::sinks=trace,tailpost::sources=off", ""),
             (

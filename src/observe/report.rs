@@ -610,7 +610,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_documentation_lists_each_field_and_no_other() {
+    fn the_documentation_lists_exactly_the_report_fields() {
         let status = eventful();
         let mut report = Report::from_pipelines([&*status], &ReadyBounds::default());
         SourceView::new(status.clone()).set_retained_log(RetainedLog::Binlog {

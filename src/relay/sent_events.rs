@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn each_event_keeps_its_own_id() {
+    fn sent_events_keep_their_ids_when_other_events_are_removed() {
         let mut sent = SentEvents::default();
         let topic = Arc::from("orders");
         for (seq, id) in [(0, "first"), (1, "b"), (2, ""), (3, "given back")] {
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_server_of_a_url_is_shown() {
+    fn a_waiting_event_shows_its_target_url_without_path_or_query() {
         let target = |text| describe_waiting_event(None, &at(1), text, b"").target;
         assert_eq!(target("https://h:8/hook/s3cret?k=1").as_deref(), Some("https://h:8"));
         assert_eq!(target("orders.events").as_deref(), Some("orders.events"));

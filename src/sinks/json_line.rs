@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn json_stays_as_it_is_on_one_line() {
+    fn a_json_value_is_written_unchanged_except_for_line_breaks() {
         assert_eq!(
             line(&record(Some(b"{ \"a\" :\r\n 1.50 }"))),
             r#"{"topic":"orders","key":"7","timestamp_ms":5,"headers":{},"value":{ "a" :   1.50 }}"#
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_is_not_json_or_text_is_marked() {
+    fn a_non_json_value_is_written_to_the_value_text_or_value_base64_field() {
         let members = |record: Record| {
             let parsed: Value = serde_json::from_str(&line(&record)).unwrap();
             (
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_that_repeats_has_a_list() {
+    fn the_values_of_a_repeated_header_are_written_as_a_list() {
         let record = Record {
             headers: vec![
                 header("a", Some(b"1")),

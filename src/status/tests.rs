@@ -73,7 +73,7 @@ fn consecutive_retries_are_counted_until_the_failed_part_recovers() {
 }
 
 #[test]
-fn a_new_reason_does_not_reset_the_state_s_start_time() {
+fn a_new_reason_for_the_same_state_keeps_its_start_time() {
     let status = status();
     status.enter_state(waiting("refused"));
     let since = status.snapshot().since;
@@ -166,7 +166,7 @@ fn a_retry_is_shown_for_its_sink_and_cleared_when_the_sink_is_gone() {
 }
 
 #[test]
-fn a_snapshot_has_the_counts_of_its_sink_of_the_same_moment() {
+fn sink_counts_and_totals_in_a_snapshot_agree_during_concurrent_updates() {
     let status = status();
     std::thread::scope(|scope| {
         let counting = scope.spawn(|| {

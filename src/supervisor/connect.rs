@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_lock_lost_under_the_claim_ends_the_session_at_once() {
+    async fn a_lock_lost_after_the_checkpoint_is_claimed_ends_the_session_at_once() {
         let lost = SourceError::TakenOver(Box::new(in_use()));
         let (end, left) = end(vec![Connection::FailsClaimed(lost), Connection::Ends]).await;
         assert!(matches!(end, Err(SourceError::TakenOver(_))), "{end:?}");
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn before_the_claim_another_instance_is_waited_for() {
+    async fn a_source_in_use_is_retried_before_the_checkpoint_is_claimed() {
         let script = vec![
             Connection::Fails(in_use()),
             Connection::Fails(in_use()),

@@ -106,7 +106,7 @@ fn each_module_imports_only_from_the_layers_below() {
 }
 
 #[test]
-fn an_import_that_goes_up_or_sideways_is_named() {
+fn an_import_from_a_higher_or_the_same_layer_is_a_violation() {
     let text =
         "use crate::model::Record;\nuse crate::relay::Relay;\nlet a = crate::sources::f();\nuse crate::sinks::Sink;";
     assert_eq!(
@@ -119,7 +119,7 @@ fn an_import_that_goes_up_or_sideways_is_named() {
 }
 
 #[test]
-fn a_choice_by_database_outside_the_sources_is_named() {
+fn database_specific_code_outside_the_sources_is_a_violation() {
     for text in [
         "SourceConfig::Mysql(_) => true,",
         "matches!(position, LogPosition::Mysql(_))",

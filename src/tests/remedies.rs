@@ -34,14 +34,14 @@ fn product_code(path: &Path) -> Vec<String> {
 }
 
 #[test]
-fn each_remedy_follows_the_mark_that_diagnosis_reads() {
+fn each_remedy_in_the_code_has_the_prefix_that_diagnosis_parses() {
     let files = product_code(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"));
     let found: Vec<String> = files.iter().flat_map(|code| unmarked_remedies(code)).collect();
     assert!(files.len() > 100 && found.is_empty(), "{found:#?}");
 }
 
 #[test]
-fn a_reworded_mark_is_found() {
+fn a_remedy_with_a_nonstandard_prefix_is_detected() {
     assert_eq!(
         unmarked_remedies("\"full; Remedy: wait\"\n\"full. remedy: wait\"").len(),
         2

@@ -475,7 +475,7 @@ fn dlq_names_a_missing_store_or_an_unreachable_server() {
 }
 
 #[test]
-fn a_target_that_does_not_answer_ends_the_replay_and_marks_nothing() {
+fn a_target_timeout_fails_dlq_replay_and_marks_no_dead_letter_as_replayed() {
     let mut dead_lettered = DeadLettered::in_file();
     let target = dead_lettered.http.as_ref().unwrap();
     target.behave(|_, _| Answer::Hold);

@@ -149,7 +149,7 @@ fn each_pipeline_has_its_own_dead_letters_in_each_shared_store() {
 }
 
 #[test]
-fn a_purge_of_a_topic_stops_at_another_pipeline_unless_it_is_for_all() {
+fn a_topic_purge_stops_at_a_foreign_dead_letter_without_the_all_pipelines_flag() {
     let (_bed, pipeline) = shared_topic();
     let (mut first, mut second) = (Owner::new(&pipeline), Owner::new(&pipeline));
     first.park("a1");

@@ -132,7 +132,7 @@ fn a_replayed_dead_letter_of_a_postgres_row_equals_a_first_delivery() {
 }
 
 #[test]
-fn another_target_gets_the_record_and_the_whole_event_only_on_request() {
+fn a_replay_to_another_topic_sends_the_unprocessed_event_only_with_the_as_is_flag() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(&(ANY_OUTBOX.replace("<topic>", "<name>.${aggregate_type}") + DEAD_LETTERS));
     relay.start_ready();

@@ -271,7 +271,7 @@ fn a_record_that_the_kafka_client_holds_is_given_up_and_the_next_one_is_kept() {
 }
 
 #[test]
-fn under_watch_a_first_event_that_alone_gets_403_can_be_given_up() {
+fn in_watch_mode_a_first_event_that_gets_403_can_be_given_up() {
     let bed = Bed::new(Db::Mysql);
     let target = Target::new(|request, _| Answer::Status(if request.text() == "1" { 403 } else { 200 }));
     let mut relay = bed.relay(&(to_http(&target, "", "base_delay: 50ms, max_delay: 200ms") + DEAD_LETTERS));

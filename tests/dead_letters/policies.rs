@@ -204,8 +204,8 @@ fn an_oversized_change_is_rejected_only_if_it_is_selected() {
     assert_eq!(values, ["a", "b"]);
 }
 
-over_each!(rows_over_the_sources_limit_are_rejected_only_where_they_are_events: mariadb, mysql);
-fn rows_over_the_sources_limit_are_rejected_only_where_they_are_events(db: Db) {
+over_each!(rows_over_the_source_size_limit_are_rejected_only_if_they_are_selected_events: mariadb, mysql);
+fn rows_over_the_source_size_limit_are_rejected_only_if_they_are_selected_events(db: Db) {
     let bed = MysqlBed::new(db.flavor().expect("a binlog"));
     bed.remake_outbox(Engine::Innodb);
     let mut app = bed.app();

@@ -498,27 +498,27 @@ fn stores_a_stub(client_conf: &str, limit: usize, exactly_once: bool) {
 }
 
 #[test]
-fn a_dead_letter_over_its_topic_limit_is_stored_as_a_stub_if_configured() {
+fn a_dead_letter_over_its_topic_limit_is_stored_without_its_value_if_configured() {
     stores_a_stub("", TOPIC_LIMIT, false);
 }
 
 #[test]
-fn a_compressed_dead_letter_that_is_too_large_is_found_and_dead_lettered_as_a_stub() {
+fn an_oversized_compressed_dead_letter_is_stored_without_its_value() {
     stores_a_stub(&format!("{GATHERING}, compression.type: lz4"), TOPIC_LIMIT, false);
 }
 
 #[test]
-fn exactly_once_stores_one_stub_for_a_record_that_is_too_large() {
+fn with_exactly_once_an_oversized_record_is_dead_lettered_once_without_its_value() {
     stores_a_stub(&format!("{GATHERING}, compression.type: lz4"), TOPIC_LIMIT, true);
 }
 
 #[test]
-fn a_record_over_the_producer_limit_is_dead_lettered_as_a_stub_if_configured() {
+fn a_record_over_the_producer_limit_is_dead_lettered_without_its_value_if_configured() {
     stores_a_stub("message.max.bytes: 50000", ROOMY, false);
 }
 
-over_each!(an_event_over_the_source_limit_can_be_dead_lettered_only_as_a_stub);
-fn an_event_over_the_source_limit_can_be_dead_lettered_only_as_a_stub(db: Db) {
+over_each!(an_event_over_the_source_limit_can_be_dead_lettered_only_without_its_value);
+fn an_event_over_the_source_limit_can_be_dead_lettered_only_without_its_value(db: Db) {
     let bed = Bed::new(db);
     let mut relay = started(&bed, [ROOMY, ROOMY], &pipeline(&bed, "halt", ""));
     write(&bed, &[good(0), too_large_for_the_source(), good(1)]);
@@ -648,8 +648,8 @@ fn killed_around_dead_letters(bed: &Bed, pipeline: &str, points: &[&str]) -> usi
     repeated
 }
 
-over_each!(a_kill_around_dead_letters_repeats_or_keeps_them_and_loses_none: postgres, mysql);
-fn a_kill_around_dead_letters_repeats_or_keeps_them_and_loses_none(db: Db) {
+over_each!(kills_while_storing_dead_letters_cause_duplicates_but_no_loss: postgres, mysql);
+fn kills_while_storing_dead_letters_cause_duplicates_but_no_loss(db: Db) {
     let bed = Bed::new(db);
     // `send` counts records and dead letters. The kills come after a dead letter, before one, and in the steps that
     // follow the acknowledgements.

@@ -320,7 +320,7 @@ fn with_option(name: &str, value: serde_json::Value) -> Ended {
 }
 
 #[test]
-fn an_empty_option_is_not_set() {
+fn an_empty_option_is_converted_like_an_unset_option() {
     for name in [
         "schema.include.list",
         "table.exclude.list",

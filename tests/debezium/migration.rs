@@ -143,7 +143,7 @@ fn go_on(plot: &Plot, mut relay: Relay, load: Load) {
 /// PostgreSQL's slot is taken over at its current position, even from a worker that was killed.
 #[test]
 #[ignore = "fetches Debezium: make test-debezium"]
-fn a_slot_is_taken_over_under_load() {
+fn the_pipeline_takes_over_a_debezium_slot_under_load() {
     let bed = TestBed::new();
     bed.app()
         .batch_execute(&format!("CREATE TABLE outbox ({DDL})"))
@@ -180,7 +180,7 @@ fn a_slot_is_taken_over_under_load() {
 /// MySQL's position is imported from the offsets that the worker reports.
 #[test]
 #[ignore = "fetches Debezium: make test-debezium"]
-fn an_offset_is_taken_over_under_load() {
+fn the_pipeline_continues_at_an_imported_debezium_offset_under_load() {
     let bed = MysqlBed::new(Flavor::Mysql);
     let mut app = bed.app();
     app.query_drop("DROP TABLE outbox").unwrap();

@@ -262,17 +262,17 @@ fn same_on_mysql(name: &str, change: impl FnOnce(&mut Case)) {
 fn as_it_is(_: &mut Case) {}
 
 #[test]
-fn a_jsonb_payload_is_what_the_server_prints() {
+fn a_jsonb_payload_is_published_as_postgres_prints_it() {
     same_on_postgres("p01", as_it_is);
 }
 
 #[test]
-fn blank_payloads_are_tombstones_on_request() {
+fn blank_payloads_become_tombstones_if_configured() {
     same_on_postgres("p02", as_it_is);
 }
 
 #[test]
-fn integers_are_keys_and_ids_in_decimal_digits() {
+fn integer_keys_and_ids_are_published_as_decimal_text() {
     same_on_postgres("p04", as_it_is);
 }
 
@@ -282,7 +282,7 @@ fn the_json_converter_quotes_keys_and_payloads() {
 }
 
 #[test]
-fn the_json_converter_puts_schemas_around() {
+fn json_converter_schema_envelopes_match_debezium() {
     same_on_postgres("p07", as_it_is);
 }
 
@@ -314,13 +314,13 @@ fn with_what_cannot_be_expanded_there(case: &mut Case) {
 }
 
 #[test]
-fn payloads_are_expanded() {
+fn expanded_json_payloads_of_rows_match_debezium() {
     same_on_postgres("p08", with_what_cannot_be_expanded_there);
     same_on_postgres("p10", with_what_cannot_be_expanded_there);
 }
 
 #[test]
-fn payloads_in_messages_are_expanded() {
+fn expanded_json_payloads_of_logical_messages_match_debezium() {
     same_on_postgres("m03", as_it_is);
 }
 
@@ -330,7 +330,7 @@ fn mysql_json_is_published_without_whitespace_as_in_debezium() {
 }
 
 #[test]
-fn bytes_stay_bytes() {
+fn binary_payloads_are_published_unchanged_as_in_debezium() {
     same_on_postgres("p11", as_it_is);
     same_on_postgres("p12", as_it_is);
 }
@@ -385,7 +385,7 @@ fn with_json(case: &mut Case, (kind, json): (&str, &str), places: &[&str], text:
 }
 
 #[test]
-fn json_columns_are_placed_as_text() {
+fn additional_json_columns_become_text_in_headers_and_envelopes() {
     for json in [r#"{"a": null, "b": [1, 2.50]}"#, "[]", r#""s""#, "null"] {
         same_on_postgres("p15", |case| {
             with_json(case, ("jsonb", json), &["envelope", "header"], json)
@@ -398,12 +398,12 @@ fn json_columns_are_placed_as_text() {
 }
 
 #[test]
-fn a_column_gives_the_time() {
+fn the_record_timestamp_comes_from_the_configured_column() {
     same_on_postgres("p18", as_it_is);
 }
 
 #[test]
-fn a_regular_expression_gives_the_topic() {
+fn topic_routing_by_regex_matches_debezium() {
     // Debezium uses a value that does not match as the topic name. In tailpost that event is unroutable.
     same_on_postgres("p20", |case| case.records.retain(|record| record.topic != "nodots"));
 }
@@ -414,12 +414,12 @@ fn headers_that_kafka_connect_adds_are_left_out() {
 }
 
 #[test]
-fn keys_have_the_partitions_of_java_s_partitioner() {
+fn keys_get_the_same_partitions_as_with_the_java_partitioner() {
     same_on_postgres("p28", as_it_is);
 }
 
 #[test]
-fn a_payload_in_a_message_loses_its_quotes() {
+fn a_string_payload_of_a_logical_message_is_published_without_quotes() {
     // The case's second message stopped Debezium's task.
     same_on_postgres("m01", |case| case.sql.truncate(1));
 }
@@ -525,7 +525,7 @@ fn without_an_id_column_the_id_is_the_log_position() {
 
 /// The processor of docs/migrate-from-debezium.md.
 #[test]
-fn the_guide_s_example_runs() {
+fn the_example_of_the_migration_guide_delivers_events() {
     let guide = include_str!("../../docs/migrate-from-debezium.md");
     let (_, example) = guide.rsplit_once("```yaml\n").expect("an example");
     let (example, _) = example.split_once("```").expect("its end");

@@ -23,7 +23,7 @@ fn sources(plot: &Plot, count: usize) -> Vec<Value> {
         .collect()
 }
 
-fn pos_is_the_start_of_the_rows_event(db: Db) {
+fn the_pos_field_is_the_binlog_position_of_the_rows_event(db: Db) {
     let bed = MysqlBed::new(db.flavor().unwrap());
     let mut relay = bed.relay(&with_envelope(ANY_OUTBOX));
     bed.run("INSERT INTO outbox (aggregate_id, payload) VALUES ('1', '{}'), ('1', '{}')");
@@ -39,7 +39,7 @@ fn pos_is_the_start_of_the_rows_event(db: Db) {
         assert_eq!(source["row"], row);
     }
 }
-over_each!(pos_is_the_start_of_the_rows_event: mysql + mariadb);
+over_each!(the_pos_field_is_the_binlog_position_of_the_rows_event: mysql + mariadb);
 
 #[test]
 fn a_replicated_transaction_has_its_origin_and_the_next_one_has_none() {

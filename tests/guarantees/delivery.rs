@@ -41,7 +41,7 @@ spec:
 "#;
 
 #[test]
-fn the_example_runs_unchanged() {
+fn the_example_deltaforge_pipeline_file_runs_unchanged() {
     the_example_runs(EXAMPLE);
 }
 

@@ -94,9 +94,9 @@ fn a_stand_by_uses_a_rotated_token_and_ignores_edits_of_its_pipeline_file() {
     second.wait_published(1);
 }
 
-over_each!(a_password_in_a_file_may_change_before_or_after_the_server_s: postgres + mysql, mariadb);
+over_each!(a_password_file_may_be_rotated_before_or_after_the_database_password: postgres + mysql, mariadb);
 
-fn a_password_in_a_file_may_change_before_or_after_the_server_s(db: Db) {
+fn a_password_file_may_be_rotated_before_or_after_the_database_password(db: Db) {
     let server = OwnServer::of(db, "");
     let (bed, folder) = (Bed::on(db, &server), tempfile::tempdir().unwrap());
     let file = folder.path().join("password");
@@ -181,7 +181,7 @@ fn the_clean_up_takes_a_rotated_password_while_the_stream_stays_open() {
 
 #[test]
 #[ignore = "make test-all"]
-fn a_group_takes_a_changed_password() {
+fn a_group_member_logs_in_after_its_kafka_password_is_corrected_in_the_file() {
     let broker = OwnServer::kafka("");
     let bed = Bed::with(Db::Postgres, None, Some(&broker));
     let login =

@@ -105,7 +105,7 @@ fn a_blackhole_event_keeps_its_id_in_each_kind_of_replay(db: Db) {
 
 #[test]
 #[ignore = "make test-all"]
-fn a_counter_that_restarts_is_found_without_column_names_in_the_binlog() {
+fn blackhole_events_get_unique_ids_without_column_names_in_the_binlog() {
     let (bed, _server) = Binlog::Mariadb.own();
     bed.run("SET GLOBAL binlog_row_metadata = NO_LOG");
     counting_outbox(&bed, "PRIMARY KEY (id)) ENGINE = BLACKHOLE");

@@ -106,8 +106,8 @@ fn kafka_pipelines(bed: &Bed, count: usize) -> Vec<(String, String)> {
     (0..count).map(file).collect()
 }
 
-over_each!(machines_take_over_from_each_other);
-fn machines_take_over_from_each_other(db: Db) {
+over_each!(group_members_take_over_pipelines_from_each_other_under_load);
+fn group_members_take_over_pipelines_from_each_other_under_load(db: Db) {
     take_over_under_load(db, 6);
 }
 

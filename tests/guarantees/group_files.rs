@@ -63,7 +63,7 @@ fn narrow_and_wide() -> Value {
 
 /// With two pipelines, Kafka assigns one to the narrower machine.
 #[test]
-fn a_machine_with_narrower_files_runs_them_only_while_no_wider_machine_is_there() {
+fn a_machine_runs_a_pipeline_only_while_no_other_machine_selects_more_events() {
     let (bed, names) = (Bed::new(Db::Postgres), ["x", "y"]);
     create_topics(&bed, &names);
     let mut narrow = machine(&bed, "narrow", &names, "outbox");
@@ -116,7 +116,7 @@ fn a_machine_with_narrower_files_runs_them_only_while_no_wider_machine_is_there(
 }
 
 #[test]
-fn a_pipeline_follows_the_wider_file_while_the_files_change() {
+fn after_file_edits_a_pipeline_moves_to_the_machine_that_selects_more_events() {
     let bed = Bed::new(Db::Postgres);
     create_topics(&bed, &["x"]);
     let [mut a, mut b] = ["a", "b"].map(|name| machine(&bed, name, &["x"], "outbox"));
@@ -157,7 +157,7 @@ fn a_pipeline_follows_the_wider_file_while_the_files_change() {
 /// brokers of a cloud service have.
 #[test]
 #[ignore = "make test-all"]
-fn a_narrower_machine_waits_for_a_wider_one_that_joins_with_it_and_takes_over_when_that_one_dies() {
+fn of_two_machines_joining_together_the_one_selecting_less_waits_until_the_other_dies() {
     let broker = OwnServer::kafka("group.initial.rebalance.delay.ms=5000 broker.rack=zone-a");
     let (bed, names) = (Bed::with(Db::Postgres, None, Some(&broker)), ["x", "y"]);
     create_topics(&bed, &names);
@@ -214,7 +214,7 @@ fn without_the_right_to_read_the_control_topics_the_machines_warn_once_and_go_on
 
 #[test]
 #[ignore = "make test-all"]
-fn a_substitute_without_an_assignment_leaves_the_group_when_it_stops() {
+fn a_machine_that_runs_a_pipeline_assigned_to_another_leaves_the_group_when_it_stops() {
     let bed = Bed::new(Db::Postgres);
     let mut narrow = machine(&bed, "narrow", &["x"], "outbox");
     let mut wide = machine(&bed, "wide", &["x"], "outbox, payments");

@@ -72,7 +72,7 @@ fn murmur2(data: &[u8]) -> i32 {
 }
 
 #[test]
-fn a_keys_partition_is_the_one_of_java_clients() {
+fn a_key_gets_the_same_partition_as_with_java_clients() {
     // Test vectors from Kafka's own UtilsTest.
     for (text, hash) in [
         ("21", -973_932_308),

@@ -243,7 +243,7 @@ fn nameless_for_a_moment(more: &str, trouble: &str) {
 
 /// A partition that is still being created can refuse one batch and accept the next.
 #[test]
-fn topics_that_are_made_on_the_way_get_each_event_once() {
+fn topics_created_during_delivery_get_each_event_once() {
     let bed = Bed::new(Db::Postgres);
     let made = "brokers: '<brokers>', create_topics: {partitions: 6, replication_factor: 1}";
     let pipeline = ANY_OUTBOX

@@ -195,8 +195,8 @@ fn takes_over_from_one_that_was_killed(db: Db, mode: Mode) {
     take_stock(&trial, load);
 }
 
-over_each!(an_instance_elsewhere_waits_and_takes_over_within_seconds_of_the_firsts_death);
-fn an_instance_elsewhere_waits_and_takes_over_within_seconds_of_the_firsts_death(db: Db) {
+over_each!(a_stand_by_takes_over_within_seconds_after_the_active_instance_is_killed);
+fn a_stand_by_takes_over_within_seconds_after_the_active_instance_is_killed(db: Db) {
     takes_over_from_one_that_was_killed(db, Mode::AtLeastOnce);
 }
 

@@ -69,8 +69,8 @@ fn a_database_that_is_kept_out_of_the_binlog_is_not_ready(db: Db) {
     outboxes(&bed, "a.o").checked(0, &[]);
 }
 
-over_each!(letter_case_counts_as_it_does_on_the_server: mariadb, mysql);
-fn letter_case_counts_as_it_does_on_the_server(db: Db) {
+over_each!(table_names_are_case_sensitive_only_if_they_are_on_the_server: mariadb, mysql);
+fn table_names_are_case_sensitive_only_if_they_are_on_the_server(db: Db) {
     let flavor = db.flavor().unwrap();
     let exact = MysqlBed::new(flavor);
     assert_not_captured(
@@ -100,8 +100,8 @@ fn letter_case_counts_as_it_does_on_the_server(db: Db) {
     assert_eq!(relay.count_log("matches no table"), 0);
 }
 
-over_each!(a_table_that_begins_or_ceases_to_match_is_named: mariadb, mysql);
-fn a_table_that_begins_or_ceases_to_match_is_named(db: Db) {
+over_each!(a_table_that_starts_or_stops_matching_the_selection_is_reported: mariadb, mysql);
+fn a_table_that_starts_or_stops_matching_the_selection_is_reported(db: Db) {
     let bed = MysqlBed::new(db.flavor().unwrap());
     let mut relay = outboxes(&bed, "<name>.outbox, '<name>.more_*'");
     relay.start_ready();

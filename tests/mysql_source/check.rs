@@ -226,7 +226,7 @@ fn relay_as(bed: &MysqlBed, login: &str) -> Relay {
 
 #[test]
 #[ignore = "make test-all"]
-fn the_size_limit_of_mariadb_11_is_named() {
+fn check_warns_of_max_binlog_total_size_on_mariadb_11() {
     let server = OwnServer::start(
         "mariadb11",
         &[(

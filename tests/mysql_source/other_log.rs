@@ -37,8 +37,8 @@ fn two_read(binlog: Binlog) -> (OwnServer, MysqlBed, Relay) {
     (server, bed, relay)
 }
 
-over_each_binlog!(a_reset_halts_until_the_gap_is_accepted);
-fn a_reset_halts_until_the_gap_is_accepted(binlog: Binlog) {
+over_each_binlog!(a_binlog_reset_halts_until_the_gap_is_accepted);
+fn a_binlog_reset_halts_until_the_gap_is_accepted(binlog: Binlog) {
     let (_server, bed, mut relay) = two_read(binlog);
     reset(&bed);
     relay.start();
@@ -59,8 +59,8 @@ fn a_reset_halts_until_the_gap_is_accepted(binlog: Binlog) {
     assert_eq!(audit_log.matches(r#""duplicate":false"#).count(), 5, "{audit_log}");
 }
 
-over_each_binlog!(a_reset_under_a_running_pipeline_halts_it: gtids, files, mariadb);
-fn a_reset_under_a_running_pipeline_halts_it(binlog: Binlog) {
+over_each_binlog!(a_binlog_reset_halts_a_running_pipeline: gtids, files, mariadb);
+fn a_binlog_reset_halts_a_running_pipeline(binlog: Binlog) {
     let (_server, bed, mut relay) = two_read(binlog);
     relay.start_ready();
     relay.signal(rustix::process::Signal::STOP);
@@ -95,8 +95,8 @@ fn a_server_that_was_rebuilt_with_the_same_id_halts(binlog: Binlog) {
     assert!(relay.fails().contains(OTHER_LOG), "{}", relay.log());
 }
 
-over_each_binlog!(a_checkpoint_without_a_mark_detects_a_reset_by_its_binlog_position);
-fn a_checkpoint_without_a_mark_detects_a_reset_by_its_binlog_position(binlog: Binlog) {
+over_each_binlog!(a_checkpoint_without_its_last_transaction_detects_a_binlog_reset_by_position);
+fn a_checkpoint_without_its_last_transaction_detects_a_binlog_reset_by_position(binlog: Binlog) {
     let (_server, bed, mut relay) = two_read(binlog);
     let remove_mark = |relay: &Relay| {
         let mut checkpoint = relay.checkpoint().unwrap();
@@ -117,7 +117,7 @@ fn a_checkpoint_without_a_mark_detects_a_reset_by_its_binlog_position(binlog: Bi
 }
 
 #[test]
-fn a_position_by_file_takes_up_gtids_once_the_server_has_them() {
+fn a_binlog_file_position_switches_to_gtids_once_the_server_has_them() {
     let (bed, server) = Binlog::Files.own();
     let mut running = bed.relay(ANY_OUTBOX);
     let other_bed = MysqlBed::on(bed.flavor(), &server);
@@ -147,8 +147,8 @@ fn a_position_by_file_takes_up_gtids_once_the_server_has_them() {
     }
 }
 
-over_each_binlog!(a_reset_is_noticed_although_the_file_of_the_checkpoint_is_purged: gtids, mariadb);
-fn a_reset_is_noticed_although_the_file_of_the_checkpoint_is_purged(binlog: Binlog) {
+over_each_binlog!(a_binlog_reset_halts_even_if_the_binlog_file_of_the_checkpoint_is_purged: gtids, mariadb);
+fn a_binlog_reset_halts_even_if_the_binlog_file_of_the_checkpoint_is_purged(binlog: Binlog) {
     let (_server, bed, mut relay) = two_read(binlog);
     reset(&bed);
     purge_all(&bed);

@@ -221,7 +221,7 @@ fn reset(binlog: Binlog) -> &'static str {
     }
 }
 
-fn files_are_ordered_as_numbers(binlog: Binlog) {
+fn delivery_continues_from_binlog_file_999999_to_1000000(binlog: Binlog) {
     let (bed, server) = binlog.own();
     let mut relay = starting(&bed, "latest", "events");
     relay.start();
@@ -295,7 +295,7 @@ fn the_start_setting_applies_again_after_the_state_folder_is_lost(binlog: Binlog
 }
 
 #[test]
-fn tagged_gtids_and_holes_are_followed() {
+fn the_position_tracks_tagged_and_non_consecutive_gtids() {
     let (bed, _server) = Binlog::Gtids.own();
     let mut admin = bed.admin();
     let version: String = admin.query_first("SELECT VERSION()").unwrap().unwrap();
@@ -419,7 +419,7 @@ over_each_binlog!(each_start_setting_selects_its_position_until_a_checkpoint_exi
 over_each_binlog!(a_start_position_that_the_server_lacks_is_refused_with_the_reason);
 over_each_binlog!(a_start_position_inside_a_binlog_event_is_refused: files, gtids, mariadb);
 over_each_binlog!(transactions_purged_before_the_first_start_are_not_a_gap);
-over_each_binlog!(files_are_ordered_as_numbers: files, gtids, mariadb);
+over_each_binlog!(delivery_continues_from_binlog_file_999999_to_1000000: files, gtids, mariadb);
 over_each_binlog!(a_quiet_outbox_lets_the_log_be_purged);
 over_each_binlog!(the_start_setting_applies_again_after_the_state_folder_is_lost);
 

@@ -4,7 +4,7 @@ use crate::support::mysql::{Database, Engine, Flavor, Mysql, Script, connect};
 use crate::support::server::OwnServer;
 
 #[test]
-fn the_connector_sees_a_full_row_binlog() {
+fn the_test_servers_have_a_full_row_binlog_that_the_replication_user_can_see() {
     for flavor in Flavor::ALL {
         let database = Database::new(&Mysql::shared(flavor));
         let mut connector = database.connector();

@@ -248,7 +248,7 @@ fn check_tests_each_output_and_leaves_nothing_behind() {
 }
 
 #[test]
-fn once_exits_0_when_it_has_caught_up() {
+fn run_with_the_once_flag_exits_0_when_it_has_caught_up() {
     let bed = TestBed::new();
     let mut relay = bed.relay(OUTBOX);
     // The first run finds no events.

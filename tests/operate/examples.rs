@@ -132,7 +132,7 @@ fn the_event_bus_example_takes_topic_and_key_from_each_row() {
 }
 
 #[test]
-fn a_projector_sends_each_record_s_states_in_order() {
+fn the_search_projector_example_sends_the_updates_of_each_document_in_order() {
     let bed = Bed::new(Db::Postgres);
     let target = Target::new(|_, _| Answer::Status(200));
     let mut app = bed.app();

@@ -35,7 +35,7 @@ fn more_slow_clients_than_file_descriptors_stop_nothing_and_are_closed() {
 }
 
 #[test]
-fn events_behind_a_blocked_key_count_when_they_are_acknowledged() {
+fn metrics_count_acknowledged_events_while_an_earlier_key_is_blocked() {
     let target = Target::new(|request, _| Answer::Status(if request.text() == "0" { 500 } else { 200 }));
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(&target.pipeline(QUICK));

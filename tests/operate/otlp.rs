@@ -123,7 +123,7 @@ fn is_send(span: &Span) -> bool {
 }
 
 #[test]
-fn an_event_with_a_context_is_a_span_in_the_application_s_trace() {
+fn an_event_with_a_sampled_trace_context_gets_a_span_in_that_trace() {
     let bed = TestBed::new();
     let collector = Target::new(|_, _| Answer::Status(200));
     let mut relay = to_kafka(&bed);
@@ -286,8 +286,8 @@ fn drain(relay: &mut Relay) {
     assert_eq!(relay.wait_exit(DEADLINE), 0);
 }
 
-over_each!(each_delivery_is_a_log_record: postgres, mysql);
-fn each_delivery_is_a_log_record(db: Db) {
+over_each!(each_delivery_is_exported_as_an_otlp_log_record: postgres, mysql);
+fn each_delivery_is_exported_as_an_otlp_log_record(db: Db) {
     let bed = Bed::new(db);
     let collector = Target::new(|_, _| Answer::Status(200));
     let mut relay = bed.relay(&with_logs_to(&collector.url()));
@@ -517,7 +517,7 @@ fn logs_without_a_collector_are_refused_at_the_start() {
 }
 
 #[test]
-fn the_endpoint_of_one_signal_is_used_as_it_is_and_another_protocol_is_named() {
+fn trace_and_log_endpoints_are_used_unchanged_and_grpc_is_logged_as_unsupported() {
     let bed = TestBed::new();
     let collector = Target::new(|_, _| Answer::Status(200));
     let mut relay = bed

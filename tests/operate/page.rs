@@ -86,7 +86,7 @@ fn assert_alarm_is_seen(browser: &mut Browser, alarm: &str, picture: &str) {
 }
 
 #[test]
-fn one_pipeline_shows_where_its_events_wait_and_why() {
+fn the_page_of_a_pipeline_shows_where_its_events_wait_and_why() {
     let bed = Bed::new(Db::Postgres);
     let target = Target::new(|request, _| Answer::Status(if request.text() == "3" { 500 } else { 200 }));
     let mut relay = bed.relay(&(pipeline(&bed, "orders", &target) + DEAD_LETTERS));
@@ -131,7 +131,7 @@ fn one_pipeline_shows_where_its_events_wait_and_why() {
 }
 
 #[test]
-fn the_page_lets_no_script_run_and_knows_its_pipelines_by_name() {
+fn the_status_page_forbids_scripts_and_answers_404_for_an_unknown_pipeline() {
     let bed = Bed::new(Db::Postgres);
     let target = Target::new(|_, _| Answer::Status(200));
     let mut relay = bed.relay(&pipeline(&bed, "orders", &target));

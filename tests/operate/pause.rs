@@ -167,7 +167,7 @@ fn post(relay: &Relay, path: &str, headers: &str) -> (u16, String) {
 }
 
 #[test]
-fn only_this_machine_or_the_token_may_pause() {
+fn a_pause_request_needs_a_local_client_or_the_token() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(ANY_OUTBOX);
     relay.start();

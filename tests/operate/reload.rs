@@ -127,7 +127,7 @@ fn sighup_reads_the_files_again_keeps_a_pause_and_starts_a_failed_pipeline() {
 
 #[test]
 #[ignore = "make test-all"]
-fn one_of_a_hundred_files_changes_and_the_others_do_not_notice() {
+fn changing_one_of_a_hundred_files_restarts_no_other_pipeline() {
     let _alone = heavy();
     let server = OwnServer::mysql(Flavor::Mysql, "--max-connections=500");
     let mut folder = Folder::new(Bed::on(Db::Mysql, &server));
@@ -144,7 +144,7 @@ fn one_of_a_hundred_files_changes_and_the_others_do_not_notice() {
 }
 
 #[test]
-fn under_watch_a_refusal_at_the_start_is_tried_again_and_a_halt_for_an_event_waits_for_a_reload() {
+fn watch_mode_retries_a_refused_start_but_a_halt_at_an_event_waits_for_a_reload() {
     let mut folder = Folder::new(Bed::new(Db::Mysql));
     folder.write("a", "a");
     let Folder { relay, target, bed } = &mut folder;

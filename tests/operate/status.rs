@@ -91,8 +91,8 @@ fn status_shows_events_positions_and_retained_log(db: Db) {
     assert_eq!(json["pipelines"][0]["states"]["published"], 20);
 }
 
-over_each!(a_server_that_is_away_shows_the_next_retry: postgres, mysql);
-fn a_server_that_is_away_shows_the_next_retry(db: Db) {
+over_each!(status_shows_the_next_retry_while_a_server_is_unreachable: postgres, mysql);
+fn status_shows_the_next_retry_while_a_server_is_unreachable(db: Db) {
     let server = OwnServer::of(db, "");
     let bed = Bed::on(db, &server);
     server.down();
@@ -211,8 +211,8 @@ spec:
   sinks: [<sinks>]
 ";
 
-over_each!(deliveries_that_are_tried_again_show_how_often_and_when: postgres, mysql);
-fn deliveries_that_are_tried_again_show_how_often_and_when(db: Db) {
+over_each!(status_shows_the_attempts_and_retry_time_of_failing_deliveries: postgres, mysql);
+fn status_shows_the_attempts_and_retry_time_of_failing_deliveries(db: Db) {
     let bed = Bed::new(db);
     let (target, sink) = refusing("base_delay: 200ms, max_delay: 2s");
     let mut relay = bed.relay(&TO_SINKS.replace("<sinks>", &sink));

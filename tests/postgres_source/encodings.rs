@@ -40,7 +40,7 @@ fn rows_messages_and_names_arrive_as_utf8() {
 }
 
 #[test]
-fn text_without_utf8_costs_only_an_event_that_needs_it() {
+fn text_not_convertible_to_utf8_invalidates_only_an_event_that_uses_it() {
     for (encoding, hex) in [("WIN1252", "81"), ("SQL_ASCII", "f6"), ("EUC_JP", "f5a1")] {
         let bed = TestBed::in_encoding(encoding);
         bed.run("CREATE TABLE o (payload TEXT, note TEXT); CREATE TABLE other (note TEXT)");
@@ -73,8 +73,8 @@ fn text_without_utf8_costs_only_an_event_that_needs_it() {
     }
 }
 
-over_each!(a_text_that_its_charset_does_not_have_costs_one_event: mariadb, mysql);
-fn a_text_that_its_charset_does_not_have_costs_one_event(db: Db) {
+over_each!(bytes_invalid_in_their_charset_dead_letter_only_the_event_that_uses_them: mariadb, mysql);
+fn bytes_invalid_in_their_charset_dead_letter_only_the_event_that_uses_them(db: Db) {
     let bed = MysqlBed::new(db.flavor().unwrap());
     // Half of a surrogate pair, and bytes that stand for no character.
     for (charset, bytes) in [("ucs2", "D800"), ("greek", "D2"), ("cp1250", "81")] {

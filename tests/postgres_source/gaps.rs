@@ -115,7 +115,7 @@ fn a_slot_that_was_advanced_by_somebody_halts() {
 }
 
 #[test]
-fn another_servers_checkpoint_is_refused_by_both_identifiers() {
+fn a_checkpoint_of_another_server_halts_and_names_both_system_identifiers() {
     let (bed, mut relay) = stopped();
     let own = relay.saved().unwrap().system_identifier.to_string();
     let text = fs::read_to_string(relay.checkpoint_file()).unwrap();
@@ -129,7 +129,7 @@ fn another_servers_checkpoint_is_refused_by_both_identifiers() {
 }
 
 #[test]
-fn a_damaged_or_foreign_checkpoint_is_refused_by_its_name() {
+fn a_damaged_or_foreign_checkpoint_halts_and_names_its_file() {
     let (_bed, mut relay) = stopped();
     let file = relay.checkpoint_file();
     let name = file.display().to_string();

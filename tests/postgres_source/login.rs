@@ -4,7 +4,7 @@ use crate::support::server::OwnServer;
 use crate::support::{Emit, OUTBOX, TestBed, message, variable};
 
 #[test]
-fn a_password_of_600000_iterations_logs_in_and_an_absurd_count_is_named() {
+fn a_login_with_600000_scram_iterations_works_and_an_excessive_count_is_reported() {
     let server = OwnServer::start("pg17", &[]);
     let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));
     let administer = |statements: &str| bed.admin().batch_execute(statements).unwrap();

@@ -28,7 +28,7 @@ fn numbers(count: usize) -> Vec<String> {
 }
 
 #[test]
-fn rows_of_child_tables_arrive_as_the_parents() {
+fn rows_of_child_tables_arrive_as_rows_of_the_parent_table() {
     let bed = TestBed::new();
     bed.run(&format!("CREATE TABLE o {COLUMNS}; CREATE SCHEMA chunks; CREATE TABLE chunks.a () INHERITS (o); CREATE TABLE chunks.b (more INT) INHERITS (chunks.a)"));
     let pipeline = ANY_OUTBOX
@@ -206,7 +206,7 @@ fn rows_that_cannot_be_copied_are_reported_and_new_ones_arrive() {
 }
 
 #[test]
-fn a_marker_that_tailpost_did_not_write_holds_nothing_back() {
+fn a_forged_table_adoption_message_is_ignored_and_delays_no_row() {
     let bed = TestBed::new();
     let mut relay = started(&bed);
     let oid: u32 = bed.app().query_one("SELECT 'o_a'::regclass::oid", &[]).unwrap().get(0);

@@ -159,7 +159,7 @@ fn a_new_table_is_added_through_pgbouncer_only_in_session_mode() {
 
 #[test]
 #[ignore = "make test-all"]
-fn pgbouncer_carries_the_confirmation_of_a_would_be_synchronous_standby() {
+fn positions_are_confirmed_through_pgbouncer_if_synchronous_standby_names_matches() {
     let server = OwnServer::postgres("");
     let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));
     let (_pooler, url) = pgbouncer(&bed, "pgbouncer", "");

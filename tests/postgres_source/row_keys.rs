@@ -197,7 +197,7 @@ fn the_old_row_in_a_debezium_envelope_is_null_outside_the_replica_identity() {
 
 /// A record without its key would go to another partition than the row's other changes, so it is not sent.
 #[test]
-fn a_delete_without_the_sink_s_key_is_invalid_until_the_log_has_it() {
+fn a_delete_is_invalid_until_the_replica_identity_has_the_key_column_of_the_sink() {
     let bed = TestBed::new();
     let mut app = bed.app();
     app.batch_execute("CREATE TABLE t (id int PRIMARY KEY, customer text)")

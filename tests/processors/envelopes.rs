@@ -159,8 +159,8 @@ fn assert_debezium(bed: &Bed, payload: &Value, record: &Record) {
     }
 }
 
-over_each!(debezium_s_envelope_is_wrapped_or_bare: postgres + mysql, mariadb);
-fn debezium_s_envelope_is_wrapped_or_bare(db: Db) {
+over_each!(the_debezium_envelope_has_a_schema_wrapper_unless_the_schema_is_omitted: postgres + mysql, mariadb);
+fn the_debezium_envelope_has_a_schema_wrapper_unless_the_schema_is_omitted(db: Db) {
     for (envelope, is_wrapped) in [("debezium", true), ("{type: debezium, schema: omit}", false)] {
         let bed = new_bed(db);
         let records = relayed(&bed, envelope, false, write, COUNT);
@@ -211,8 +211,8 @@ fn assert_time(text: &str, record: &Record) {
     );
 }
 
-over_each!(cloudevents_in_their_structured_form_are_objects);
-fn cloudevents_in_their_structured_form_are_objects(db: Db) {
+over_each!(structured_cloudevents_have_their_attributes_in_the_json_value);
+fn structured_cloudevents_have_their_attributes_in_the_json_value(db: Db) {
     let bed = new_bed(db);
     let records = relayed(&bed, "{type: cloudevents, type_prefix: com.acme}", false, write, COUNT);
     let content_type = (
@@ -263,8 +263,8 @@ fn cloudevents_in_their_structured_form_are_objects(db: Db) {
     assert_time(&time, &records[4]);
 }
 
-over_each!(cloudevents_in_their_binary_form_are_headers);
-fn cloudevents_in_their_binary_form_are_headers(db: Db) {
+over_each!(binary_cloudevents_have_their_attributes_in_headers);
+fn binary_cloudevents_have_their_attributes_in_headers(db: Db) {
     for raw in [false, true] {
         let bed = new_bed(db);
         let envelope = "{type: cloudevents, mode: binary, source: /shop}";

@@ -143,8 +143,8 @@ spec:
       config: {id: k1, brokers: '<brokers>', topic: '<name>.${source.table}.${op}.${region}', key: '${source.db}/${source.schema}/${source.name}/${id}'}
 ";
 
-over_each!(a_sink_s_templates_take_the_table_the_operation_and_columns);
-fn a_sink_s_templates_take_the_table_the_operation_and_columns(db: Db) {
+over_each!(sink_templates_can_use_the_table_the_operation_and_columns);
+fn sink_templates_can_use_the_table_the_operation_and_columns(db: Db) {
     let bed = Bed::new(db);
     let mut app = bed.app();
     app.run(

@@ -193,7 +193,7 @@ fn missing_null_and_empty_fields_give_the_expected_topic_key_headers_and_value()
 }
 
 #[test]
-fn templates_reach_into_payloads() {
+fn topic_and_key_templates_can_use_nested_payload_fields() {
     let bed = TestBed::new();
     let pipeline = OUTBOX.replace(
         "topic: '<topic>'",

@@ -43,7 +43,7 @@ fn skips_by_policy_are_shown_by_reason_and_raise_an_alert(db: Db) {
 }
 
 #[test]
-fn a_skip_of_a_further_sink_raises_the_alert() {
+fn an_event_skipped_by_a_second_sink_raises_an_alert() {
     let (bed, target) = (Bed::new(Db::Postgres), Target::new(|_, _| Answer::Status(400)));
     let hook = format!("    - {{type: http, config: {{id: hook, url: '{}'}}}}", target.url());
     let mut relay = bed.relay(&format!("{ANY_OUTBOX}{hook}\n  errors: {{rejected: skip}}\n"));
@@ -57,7 +57,7 @@ fn a_skip_of_a_further_sink_raises_the_alert() {
 }
 
 #[test]
-fn each_near_prefix_and_the_first_non_transactional_message_get_one_warning() {
+fn each_almost_matching_prefix_and_the_first_non_transactional_message_warn_once() {
     let bed = TestBed::new();
     let mut relay = bed.relay(OUTBOX);
     relay.start_ready();

@@ -47,19 +47,19 @@ fn follow(wrong: &str, remedy: &str, corrected: &str) {
 }
 
 #[test]
-fn a_corrected_template_brings_all_events() {
+fn all_events_arrive_after_the_topic_template_is_corrected() {
     let remedy = "correct the processor's `topic`";
     follow(&pipeline(MISSPELT, ""), remedy, &pipeline(RIGHT, ""));
 }
 
 #[test]
-fn a_corrected_template_brings_all_events_with_strict() {
+fn in_strict_mode_all_events_arrive_after_the_topic_template_is_corrected() {
     let strict = |topic| pipeline(&format!("{topic}strict: true, "), "");
     follow(&strict(MISSPELT), "correct the processor's `topic`", &strict(RIGHT));
 }
 
 #[test]
-fn a_corrected_route_brings_all_events() {
+fn all_events_arrive_after_the_route_regex_is_corrected() {
     let route = |regex| {
         let route = format!("route: {{by: event_type, regex: '({regex})', replacement: '<name>.${{1}}'}}, ");
         pipeline(&route, "")
@@ -72,7 +72,7 @@ fn a_corrected_route_brings_all_events() {
 }
 
 #[test]
-fn a_corrected_topic_of_the_sink_brings_all_events() {
+fn all_events_arrive_after_the_sink_topic_is_corrected() {
     follow(
         &pipeline("", MISSPELT),
         "correct the sink's `topic`",
@@ -81,7 +81,7 @@ fn a_corrected_topic_of_the_sink_brings_all_events() {
 }
 
 #[test]
-fn a_first_topic_rule_brings_all_events() {
+fn all_events_arrive_after_the_missing_topic_setting_is_added() {
     follow(
         &pipeline("", ""),
         "set `topic` of the outbox processor",

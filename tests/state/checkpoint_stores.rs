@@ -141,8 +141,8 @@ fn pipelines_do_not_see_each_others_positions(shelf: &Shelf) {
     assert_eq!(load(&runtime, two), Some(at(2)));
 }
 
-over_each_store!(a_later_versions_checkpoint_is_refused_by_name);
-fn a_later_versions_checkpoint_is_refused_by_name(shelf: &Shelf) {
+over_each_store!(a_checkpoint_of_a_newer_version_is_refused_with_the_reason);
+fn a_checkpoint_of_a_newer_version_is_refused_with_the_reason(shelf: &Shelf) {
     refuses(
         shelf,
         br#"{"version": 2, "place": "elsewhere"}"#,
@@ -150,8 +150,8 @@ fn a_later_versions_checkpoint_is_refused_by_name(shelf: &Shelf) {
     );
 }
 
-over_each_store!(a_damaged_checkpoint_is_refused_by_name);
-fn a_damaged_checkpoint_is_refused_by_name(shelf: &Shelf) {
+over_each_store!(a_damaged_checkpoint_is_refused_with_the_reason);
+fn a_damaged_checkpoint_is_refused_with_the_reason(shelf: &Shelf) {
     refuses(shelf, br#"{"version": 1, "pipeline": "p", "#, &["is damaged"]);
 }
 
@@ -347,7 +347,7 @@ fn a_partition_that_seems_to_end_early_is_read_to_its_end() {
 }
 
 #[test]
-fn a_checkpoint_topic_is_made_compacted_and_another_one_is_refused() {
+fn a_checkpoint_topic_is_created_compacted_and_an_uncompacted_one_is_refused() {
     let shelf = Shelf::kafka();
     let runtime = runtime();
     let positions = shelf.positions();

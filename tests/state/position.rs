@@ -267,7 +267,7 @@ fn showing_a_position_in_kafka_fences_no_instance() {
 }
 
 #[test]
-fn a_position_in_kafka_is_overwritten_only_on_purpose() {
+fn import_overwrites_a_position_in_kafka_only_with_the_replace_flag() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(&kept_in_kafka(false));
     relay.start();
@@ -439,7 +439,7 @@ mod without_servers {
     }
 
     #[test]
-    fn a_saved_position_is_overwritten_only_on_purpose() {
+    fn import_overwrites_a_saved_position_only_with_the_replace_flag() {
         let offline = Offline::new();
         assert_eq!(offline.run(&document(0x10), "import", "state", &[]).code, 0);
         // Importing the same position again changes nothing, and is allowed.

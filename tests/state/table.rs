@@ -49,7 +49,7 @@ fn a_host_whose_storage_is_read_only_is_passed_over() {
 
 #[test]
 #[ignore = "make test-all"]
-fn an_administrator_saves_nothing_on_a_server_that_was_demoted() {
+fn no_checkpoint_is_saved_on_a_read_only_server_even_with_admin_rights() {
     let server = OwnServer::mysql(Flavor::Mariadb, "");
     let (bed, store) = (Bed::new(Db::Postgres), Bed::on(Db::Mariadb, &server));
     let mut relay = bed.relay(&format!(
@@ -64,7 +64,7 @@ fn an_administrator_saves_nothing_on_a_server_that_was_demoted() {
 }
 
 #[test]
-fn each_save_is_durable_although_the_session_s_setting_changes() {
+fn each_checkpoint_save_is_durable_even_if_the_session_turns_synchronous_commit_off() {
     let (bed, store) = (Bed::new(Db::Postgres), Bed::new(Db::Postgres));
     let mut relay = bed.relay(&format!("{ANY_OUTBOX}  checkpoint: {}\n", store.state_table()));
     relay.run_once();

@@ -123,7 +123,7 @@ mod tests {
     };
 
     #[test]
-    fn keys_may_mix_while_each_keeps_its_order() {
+    fn interleaved_keys_do_not_count_as_out_of_order() {
         let found = verdict(4, &[("b", 2, "2"), ("a", 1, "1"), ("b", 4, "4"), ("a", 3, "3")]);
         assert_eq!(found, GOOD);
         assert!(found.has_no_faults());
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repetition_under_another_id_is_a_fault() {
+    fn a_redelivery_with_a_different_event_id_is_a_fault() {
         let found = verdict(1, &[("a", 1, "1"), ("a", 1, "other")]);
         assert_eq!(found.changed_ids, 1);
         assert!(!found.has_no_faults());

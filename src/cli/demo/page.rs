@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn thousands_are_grouped() {
+    fn numbers_are_formatted_with_thousands_separators() {
         for (number, text) in [
             (0, "0"),
             (999, "999"),

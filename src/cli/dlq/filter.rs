@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn every_part_of_a_filter_must_hold() {
+    fn a_dead_letter_matches_only_if_it_meets_every_filter_option() {
         let text = |text: &str| Some(text.to_owned());
         let at = |millis| Some(UNIX_EPOCH + Duration::from_millis(millis));
         let none = FilterArguments::default;

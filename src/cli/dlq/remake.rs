@@ -148,7 +148,7 @@ mod tests {
     use crate::model::dead_letter::dead_letter_headers as names;
 
     #[test]
-    fn a_stored_record_needs_its_bytes_and_a_target() {
+    fn a_dead_letter_without_content_or_target_yields_no_record_to_replay() {
         let target = |headers: &[(&str, &str)], to| match reuse_stored_record(&letter(headers), to) {
             Remade::Record(record) => Ok(record.topic.to_string()),
             Remade::LeftOut(why) | Remade::Invalid(why) => Err(why),

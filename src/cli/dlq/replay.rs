@@ -452,7 +452,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn headers_are_set_by_name_and_value() {
+    fn a_header_argument_is_split_at_the_first_equals_sign_and_needs_a_name() {
         assert_eq!(parse_header_argument("a=b=c"), Ok(("a".to_owned(), "b=c".to_owned())));
         assert_eq!(parse_header_argument("a="), Ok(("a".to_owned(), String::new())));
         for text in ["", "a", "=b"] {

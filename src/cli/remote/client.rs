@@ -226,7 +226,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_or_a_url_names_the_process() {
+    fn a_host_and_port_or_a_base_url_yields_the_status_endpoint_url() {
         for (text, status) in [
             ("127.0.0.1:9095", "http://127.0.0.1:9095/status"),
             ("[::1]:9095", "http://[::1]:9095/status"),

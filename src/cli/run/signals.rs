@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_signals_within_a_second_are_one() {
+    fn a_second_signal_within_a_second_counts_as_a_repeat_of_the_first() {
         let first = Instant::now();
         assert!(!is_repeated_signal(None, first));
         assert!(is_repeated_signal(Some(first), first + Duration::from_millis(900)));

@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_endpoints_are_those_of_botocore() {
+    fn regional_and_fips_endpoints_match_botocore() {
         for (region, fips, host) in [
             ("eusc-de-east-1", false, "sqs.eusc-de-east-1.amazonaws.eu"),
             ("cn-north-1", false, "sqs.cn-north-1.amazonaws.com.cn"),

@@ -106,7 +106,7 @@ mod tests {
 
     /// The signature is that of botocore's `generate_db_auth_token` for the same input.
     #[test]
-    fn a_token_is_signed_as_aws_s_own_library_signs_it() {
+    fn an_rds_token_has_the_same_signature_as_in_botocore() {
         let signer = UrlSigner {
             credential: Credential {
                 access_key_id: "AKID".to_owned(),

@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shortage_is_certain_only_where_every_broker_refuses() {
+    fn a_replica_shortage_is_certain_only_if_every_broker_would_refuse_writes() {
         for (in_sync, assigned, required, expected) in [
             (3, 3, Some(2), None),
             (2, 3, Some(2), None),
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_led_partition_without_listed_replicas_has_no_shortage() {
+    fn a_partition_with_a_leader_and_no_listed_replicas_has_no_replica_shortage() {
         let count = ReplicaCount {
             has_leader: true,
             ..count(0, 0)
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shortage_names_the_partition_the_numbers_and_the_remedy_of_the_service() {
+    fn a_replica_shortage_message_names_the_partition_the_counts_and_the_remedy() {
         let text = partition_shortage("orders", count(1, 3), Some(2), KafkaService::Msk)
             .unwrap()
             .text;

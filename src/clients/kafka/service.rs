@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn configured_addresses_have_ports_and_may_have_a_protocol() {
+    fn a_service_is_recognised_from_addresses_with_a_port_or_a_protocol() {
         for (brokers, service) in [
             ("kafka:9092, SASL_SSL://shop.servicebus.windows.net:9093", EventHubs),
             ("pkc-ab12c.us-east-1.aws.confluent.cloud", ConfluentCloud),

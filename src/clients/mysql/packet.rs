@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_payload_that_fills_its_packet_is_followed_by_another() {
+    fn a_payload_that_fills_its_packet_is_followed_by_an_empty_packet() {
         let mut out = Vec::new();
         assert_eq!(encode_packets(&vec![7; MAX_PAYLOAD], 255, &mut out), 1);
         assert_eq!(out.len(), MAX_PAYLOAD + 2 * HEADER_BYTES);

@@ -186,7 +186,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn records_beyond_a_full_queue_are_counted() {
+    fn records_that_do_not_fit_the_export_queue_are_counted_as_dropped() {
         let (queue, mut records) = queue(2);
         let of = |count: usize| (0..count).map(|id| dispatch(queue.origin(), &id.to_string()));
         queue.enqueue_records(of(5));

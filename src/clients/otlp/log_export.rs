@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_statuses_that_otlp_names_are_retried() {
+    fn only_http_429_502_503_and_504_responses_are_retried() {
         for status in [429, 502, 503, 504] {
             let ExportVerdict::Later { why, after: None } = answer(status, None, Vec::new()) else {
                 panic!("{status}");
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_are_pairs_with_encoded_values() {
+    fn headers_are_parsed_from_comma_separated_pairs_and_percent_decoded() {
         let headers = parse_headers(" authorization = Bearer%20a%3Db%2C , x-scope=1,").unwrap();
         assert_eq!(headers.get("authorization").unwrap(), "Bearer a=b,");
         assert_eq!(headers.get("x-scope").unwrap(), "1");

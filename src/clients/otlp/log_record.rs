@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dispatch_s_fields_become_log_record_attributes() {
+    fn dispatch_fields_become_log_record_attributes() {
         let origin = DispatchOrigin::new("orders");
         let mut dead_letter = dispatch(&origin, "e2");
         dead_letter.event_name = None;

@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn socket_options_reach_the_socket() {
+    async fn keepalive_and_timeout_options_of_the_dsn_are_set_on_the_socket() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let dsn = dsn(
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn the_dsn_decides_the_order_of_its_servers() {
+    fn load_balance_hosts_and_target_session_attrs_set_the_order_of_connection_attempts() {
         let firsts = |text| {
             (0..100)
                 .map(|_| PostgresEndpoint::list_from_dsn(&dsn(text))[0].address())

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_refusal_without_a_server_routine_is_the_pooler_s() {
+    fn a_replication_refusal_is_attributed_to_the_pooler_only_if_it_names_no_routine() {
         let error = |routine: &str| PostgresServerError {
             code: "08P01".to_owned(),
             message: "unsupported startup parameter: replication".to_owned(),

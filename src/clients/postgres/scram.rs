@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_exchange_is_that_of_the_rfc_and_only_its_signature_is_accepted() {
+    async fn the_exchange_matches_the_rfc_example_and_a_wrong_server_signature_is_refused() {
         for (signature, is_right) in [
             ("v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=", true),
             ("v=7rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=", false),
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_bad_challenge_is_named_and_the_password_is_not_blamed() {
+    async fn the_error_for_a_bad_challenge_names_the_field_and_does_not_blame_the_password() {
         for (challenge, named) in [
             (format!("r=other,s={SALT},i=4096"), "nonce"),
             (format!("r={NONCE},s=!,i=4096"), "salt"),
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_kept_key_serves_only_the_same_password_salt_and_iterations() {
+    async fn a_cached_key_is_reused_only_for_the_same_password_salt_and_iterations() {
         let memory = ClientMemory::default();
         let inputs = [
             ("a", "s", 2),

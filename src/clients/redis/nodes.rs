@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_s_slot_depends_on_its_first_hash_tag() {
+    fn the_slot_of_a_key_depends_on_its_first_hash_tag() {
         // 0x31C3 is the check value of CRC-16/XMODEM.
         assert_eq!(hash_slot("123456789"), 0x31C3);
         assert_eq!(hash_slot("a{123456789}{b}"), 0x31C3);

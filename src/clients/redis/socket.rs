@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_peer_that_reads_only_while_its_answers_are_read_gets_all_commands() {
+    async fn sending_does_not_deadlock_when_the_peer_blocks_on_unread_replies() {
         let (near, mut far) = duplex(8);
         let mut socket = RedisSocket::from_stream(near);
         let answering = async {
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_idle_socket_knows_that_the_server_has_closed_it() {
+    async fn an_idle_socket_reports_closed_after_the_server_disconnects() {
         let (near, far) = duplex(64);
         let mut socket = RedisSocket::from_stream(near);
         assert!(socket.is_open());

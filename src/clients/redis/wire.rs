@@ -219,7 +219,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn commands_are_packed_as_the_library_packs_them(
+        fn packed_commands_match_the_encoding_of_the_redis_crate(
             commands in prop::collection::vec(prop::collection::vec(("(?s).{0,6}", "(?s).{0,120}"), 1..12), 0..4),
         ) {
             let (mut packed, mut expected) = (PackedCommands::default(), Pipeline::new());
@@ -236,7 +236,7 @@ mod tests {
         }
 
         #[test]
-        fn answers_are_found_however_they_are_cut(answers in prop::collection::vec(answer(), 0..5), read in 1..40_usize) {
+        fn replies_are_parsed_however_their_bytes_are_split_across_reads(answers in prop::collection::vec(answer(), 0..5), read in 1..40_usize) {
             let bytes: Vec<u8> = answers.iter().flat_map(|(bytes, _)| bytes.clone()).collect();
             let found = taken(&bytes, read).unwrap();
             for answer in &found {
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn another_protocol_and_an_endless_answer_are_errors() {
+    fn malformed_and_oversized_replies_are_errors() {
         let endless_line = [b"+", &[b'a'; LONGEST_LINE][..]].concat();
         for (bytes, expected) in [
             (&b"HTTP/1.1 400"[..], BadAnswer::Malformed),

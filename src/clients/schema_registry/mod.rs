@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_version_is_a_number_or_the_latest() {
+    fn a_schema_version_parses_only_from_a_positive_number_or_the_word_latest() {
         for (text, expected) in [
             ("1", Some(SchemaVersion::Number(1))),
             ("2147483647", Some(SchemaVersion::Number(2_147_483_647))),

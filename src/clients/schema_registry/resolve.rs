@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn references_lead_from_one_schema_to_the_next() {
+    fn transitive_schema_references_are_resolved() {
         for (id, name) in [
             (None, "money.json"),
             (Some("https://s.example/orders/order.json"), "../money.json"),
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn schemas_may_refer_to_one_another() {
+    fn schemas_with_circular_references_compile() {
         let tree = json!({"type": "object", "properties": {"children": {"items": {"$ref": "node.json"}}}});
         let node = json!({"anyOf": [{"type": "integer"}, {"$ref": "tree.json"}]});
         let schema = compiled(&[
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn another_kind_of_schema_is_refused_by_name() {
+    fn a_non_json_schema_is_refused_and_the_error_names_its_type() {
         let mut avro = registered(&json!({}), &[]);
         avro.schema_type = None;
         let fault = |documents: &[(&str, Registered)]| compiled(documents).unwrap_err();

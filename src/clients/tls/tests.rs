@@ -64,7 +64,7 @@ async fn handshake(server: &Server, ssl: &Ssl, host: &str) -> Result<(), String>
 }
 
 #[tokio::test]
-async fn require_takes_any_certificate_and_verify_ca_only_a_known_one() {
+async fn sslmode_require_accepts_any_certificate_and_verify_ca_only_a_trusted_one() {
     let (server, other) = (self_signed(false), self_signed(false));
     handshake(&server, &ssl(SslMode::Require, None), "elsewhere")
         .await
@@ -77,7 +77,7 @@ async fn require_takes_any_certificate_and_verify_ca_only_a_known_one() {
 }
 
 #[tokio::test]
-async fn a_ca_that_is_the_servers_own_certificate_is_taken_as_pinned() {
+async fn a_server_certificate_configured_as_the_ca_is_accepted_as_pinned() {
     let server = self_signed(true);
     handshake(&server, &ssl(SslMode::VerifyCa, Some(&server.root)), "elsewhere")
         .await
@@ -92,7 +92,7 @@ async fn a_ca_that_is_the_servers_own_certificate_is_taken_as_pinned() {
 }
 
 #[tokio::test]
-async fn verify_full_asks_for_the_hosts_name_also_of_a_pinned_certificate() {
+async fn sslmode_verify_full_checks_the_host_name_even_for_a_pinned_certificate() {
     for is_ca in [false, true] {
         let server = self_signed(is_ca);
         let full = ssl(SslMode::VerifyFull, Some(&server.root));
@@ -102,7 +102,7 @@ async fn verify_full_asks_for_the_hosts_name_also_of_a_pinned_certificate() {
 }
 
 #[test]
-fn a_certificate_binds_the_channel_by_its_signatures_hash() {
+fn channel_binding_uses_the_hash_algorithm_of_the_certificate_signature() {
     let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P384_SHA384).unwrap();
     let params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
     let certificate = params.self_signed(&key).unwrap();
@@ -113,7 +113,7 @@ fn a_certificate_binds_the_channel_by_its_signatures_hash() {
 }
 
 #[test]
-fn files_that_cannot_be_used_are_named() {
+fn the_error_for_an_unusable_certificate_file_names_the_file_and_the_option() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("empty.crt");
     fs::write(&path, "no certificate").unwrap();

@@ -36,7 +36,7 @@ fn problem(text: &str) -> (Option<(usize, usize)>, FileProblem) {
 }
 
 #[test]
-fn block_style_values_are_placed_at_their_first_character() {
+fn the_location_of_a_block_style_value_is_its_first_character() {
     let text = "a:\n  b: one\n  c:\n    - x\n    -   y\n    - d: z\n";
     assert_eq!(place(text, &["a"]), (2, 3));
     assert_eq!(place(text, &["a", "b"]), (2, 6));
@@ -45,7 +45,7 @@ fn block_style_values_are_placed_at_their_first_character() {
 }
 
 #[test]
-fn flow_style_values_are_placed_at_their_first_character() {
+fn the_location_of_a_flow_style_value_is_its_first_character() {
     let text = "a: {b: 1, c: [x, 'y', {d: z}]}\ne: [\n  1,\n  2]\n";
     assert_eq!(place(text, &["a"]), (1, 4));
     assert_eq!(place(text, &["a", "b"]), (1, 8));
@@ -56,7 +56,7 @@ fn flow_style_values_are_placed_at_their_first_character() {
 }
 
 #[test]
-fn columns_count_characters_and_lines_survive_block_scalars() {
+fn locations_are_correct_after_multibyte_characters_and_block_scalars() {
     let text = "ключ: {é: ü, b: x}\nb: |\n  one\n  two\n\nc: >-\n  three\n  four\nd: \"1\n  2\"\ne: end\n";
     assert_eq!(place(text, &["ключ", "é"]), (1, 11));
     assert_eq!(place(text, &["ключ", "b"]), (1, 17));
@@ -67,7 +67,7 @@ fn columns_count_characters_and_lines_survive_block_scalars() {
 }
 
 #[test]
-fn carriage_returns_do_not_move_a_line() {
+fn crlf_counts_as_one_line_break() {
     assert_eq!(place("a: 1\r\n# note\r\nb: 2\r\n", &["b"]), (3, 4));
 }
 
@@ -80,7 +80,7 @@ fn unicode_line_separators_do_not_count_as_line_breaks() {
 }
 
 #[test]
-fn an_aliased_value_is_placed_at_its_anchor() {
+fn the_location_of_an_aliased_value_is_at_its_anchor() {
     let text = "a: &one {x: 1}\nb: *one\nc: last\n";
     assert_eq!(place(text, &["b", "x"]), (1, 13));
     assert_eq!(place(text, &["c"]), (3, 4));
@@ -106,7 +106,7 @@ fn a_yaml_tag_is_recognized_and_later_values_keep_their_line_and_column() {
 }
 
 #[test]
-fn a_syntax_error_has_its_line() {
+fn a_syntax_error_reports_its_line_number() {
     let (at, problem) = problem("a: 1\nb: [1, 2\nc: 3\n");
     assert_eq!(at.unwrap().0, 3, "{problem}");
     assert!(matches!(problem, FileProblem::Syntax { .. }));
@@ -140,7 +140,7 @@ fn a_second_document_is_refused_where_it_begins() {
 }
 
 #[test]
-fn hostile_texts_are_refused_quickly() {
+fn alias_bombs_and_too_deep_or_too_large_documents_are_refused() {
     let mut bomb = "a0: &a0 [x, x, x, x, x, x, x, x, x]\n".to_owned();
     for level in 1..40 {
         let below = vec![format!("*a{}", level - 1); 9].join(", ");

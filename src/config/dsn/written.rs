@@ -50,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn placeholders_stay_as_they_are_written() {
+    fn splitting_a_dsn_into_settings_leaves_placeholders_unexpanded() {
         let cases = [
             (
                 "postgres://u:${file:/run/secrets/p@ss}@${H:-db}:${env:PORT},b/d?sslmode=${M}",

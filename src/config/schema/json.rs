@@ -262,7 +262,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn links_are_replaced_by_their_labels() {
+    fn markdown_links_are_replaced_by_their_labels() {
         for (markdown, text) in [
             ("a [b c](d.md#e), [f](#g)", "a b c, f"),
             ("[0.5, 1.0] and `a[b](c)`[d](e)", "[0.5, 1.0] and `ab`d"),

@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rest_of_jsonpath_is_refused() {
+    fn malformed_or_unsupported_jsonpath_syntax_is_refused() {
         for (text, expected) in [
             ("", PathError::Empty),
             ("$", PathError::Empty),
@@ -263,7 +263,7 @@ mod tests {
         }
 
         #[test]
-        fn every_path_reads_back(
+        fn any_path_round_trips_through_its_text(
             steps in prop::collection::vec(
                 prop_oneof![any::<String>().prop_map(PathStep::Member), any::<usize>().prop_map(PathStep::Item), Just(PathStep::EveryItem)],
                 1..6

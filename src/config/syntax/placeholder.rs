@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_cannot_be_read_is_a_violation() {
+    fn a_placeholder_for_an_unreadable_file_is_a_violation() {
         let kind_of = |path: &str| match resolved(&format!("file:{path}")) {
             Err(FileProblem::SecretFile { kind, .. }) => kind,
             other => panic!("{other:?}"),

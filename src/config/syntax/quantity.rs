@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_a_number_and_a_unit() {
+    fn a_duration_parses_only_from_a_whole_number_with_a_unit() {
         for (text, millis) in [
             ("250ms", 250),
             ("0s", 0),
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_are_bytes_or_a_number_and_a_unit() {
+    fn a_size_parses_from_a_byte_count_or_a_number_with_a_unit() {
         for (text, bytes) in [
             ("0", 0),
             ("65536", 65_536),
@@ -122,7 +122,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_formatted_quantity_reads_back(millis in 0..10_000_000_000u64, bytes in 0..1_u64 << 40) {
+        fn formatted_durations_and_sizes_parse_to_the_same_value(millis in 0..10_000_000_000u64, bytes in 0..1_u64 << 40) {
             prop_assert_eq!(parse_duration(&format_duration(Duration::from_millis(millis))), Some(Duration::from_millis(millis)));
             prop_assert_eq!(parse_size(&format_size(bytes).replace(" bytes", "")), Some(bytes));
         }

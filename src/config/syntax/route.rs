@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn the_whole_text_must_match() {
+    fn a_route_rewrites_only_if_its_regex_matches_the_whole_text() {
         assert_eq!(rewritten("order", "o", "order").as_deref(), Some("o"));
         for text in ["orders", "an order", "order\n"] {
             assert_eq!(rewritten("order", "o", text), None, "{text:?}");
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unusable_route_is_refused() {
+    fn a_route_with_an_invalid_regex_or_unknown_group_is_refused() {
         let unknown = |name: &str, known: &str| {
             Some(RewriteError::UnknownGroup {
                 name: name.to_owned(),

@@ -197,14 +197,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn parsing_never_panics_and_display_reads_back(text in "\\PC*|[a-c.$ {}:\\-é]{0,24}") {
+        fn any_text_that_parses_as_a_template_round_trips(text in "\\PC*|[a-c.$ {}:\\-é]{0,24}") {
             if let Ok(template) = Template::parse(&text) {
                 prop_assert_eq!(Template::parse(&template.to_string()), Ok(template));
             }
         }
 
         #[test]
-        fn every_template_of_literals_and_fields_reads_back(
+        fn any_template_round_trips_through_its_text(
             pieces in proptest::collection::vec(("[a-z$.{} ]{0,6}", proptest::collection::vec("[a-z_$]{1,4}", 1..4)), 0..5)
         ) {
             let mut template = Template::empty();

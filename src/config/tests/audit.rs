@@ -13,7 +13,7 @@ fn audit(keys: &str) -> Audit {
 }
 
 #[test]
-fn an_audit_log_has_its_defaults() {
+fn omitted_audit_keys_get_their_defaults() {
     let found = audit("");
     assert_eq!(found.path, PathBuf::from("a.jsonl"));
     assert_eq!((found.max_size, found.keep), (64 * 1024 * 1024, None));
@@ -123,7 +123,7 @@ fn invalid_audit_settings_are_refused() {
 }
 
 #[test]
-fn dispatch_records_go_to_a_file_to_stdout_or_to_a_collector() {
+fn the_dispatches_key_accepts_file_stdout_and_otlp_types() {
     let dispatches = |text: &str| loaded(&spec_with(text)).pipeline.dispatches;
     assert_eq!(
         dispatches("dispatches: {type: file, config: {path: d.jsonl}}"),

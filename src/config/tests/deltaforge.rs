@@ -55,7 +55,7 @@ fn keys_without_effect_are_accepted_and_noted_once() {
 }
 
 #[test]
-fn options_that_would_change_the_result_are_refused_by_name() {
+fn unsupported_deltaforge_options_are_refused_by_name() {
     for (text, expected) in [
         (
             their_source("snapshot: initial"),
@@ -106,7 +106,7 @@ fn start_position_is_an_alias_of_start_only_in_deltaforge_files() {
 }
 
 #[test]
-fn an_empty_list_of_tables_is_all_tables() {
+fn an_empty_tables_list_in_a_deltaforge_file_selects_all_tables() {
     let loaded = loaded(&theirs("[public.orders]", "[]"));
     assert!(postgres(&loaded).tables[0].matches("any", "table"));
     assert_eq!(loaded.notes.len(), 1);
@@ -123,7 +123,7 @@ fn an_empty_list_of_tables_is_all_tables() {
 }
 
 #[test]
-fn a_placeholder_in_capitals_is_taken_from_the_environment_where_it_is_set() {
+fn an_upper_case_placeholder_in_a_deltaforge_file_expands_if_its_variable_is_set() {
     let mut variables = environment();
     variables.insert("REGION".to_owned(), "eu".to_owned());
     let loaded = load_with(&theirs("${aggregate_type}", "${REGION}.${UNSET}.${Mixed}"), &variables).unwrap();

@@ -19,7 +19,7 @@ fn cloudevents(mode: CloudEventsMode, type_prefix: Option<&str>, source: Option<
 }
 
 #[test]
-fn an_envelope_is_a_name_or_a_mapping() {
+fn the_envelope_key_accepts_a_type_name_or_a_mapping() {
     let debezium = |schema| Envelope::Debezium { schema };
     let structured = CloudEventsMode::Structured;
     for (line, expected) in [

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn a_variable_is_read_as_its_keys_type() {
+fn an_expanded_variable_is_parsed_as_the_type_of_its_key() {
     let variables = {
         let mut all = environment();
         all.extend(variables(&[
@@ -103,7 +103,7 @@ fn a_file_placeholder_expands_in_strings_and_templates() {
 }
 
 #[test]
-fn a_set_variable_in_capitals_stays_a_field_in_tailpost_files() {
+fn an_upper_case_placeholder_in_a_tailpost_template_ignores_the_environment() {
     let mut variables = environment();
     variables.insert("REGION".to_owned(), "eu".to_owned());
     let text = with("${aggregate_type}", "${REGION}");

@@ -15,7 +15,7 @@ fn file(folder: &Path, name: &str, pipeline: &str) -> PathBuf {
 }
 
 #[test]
-fn a_folder_gives_its_yaml_files_by_name_without_hidden_ones_and_folders() {
+fn a_folder_loads_its_yaml_files_in_name_order_and_skips_hidden_files_and_subfolders() {
     let folder = tempfile::tempdir().unwrap();
     for (name, pipeline) in [
         ("b.yaml", "b"),
@@ -61,7 +61,7 @@ fn the_violations_of_all_files_are_reported() {
 }
 
 #[test]
-fn two_files_with_one_name_are_refused_and_both_named() {
+fn a_duplicate_pipeline_name_is_refused_and_the_error_names_both_files() {
     let folder = tempfile::tempdir().unwrap();
     let first = file(folder.path(), "a.yaml", "same");
     let second = file(folder.path(), "b.yaml", "same");
@@ -157,7 +157,7 @@ fn two_files_with_one_audit_log_are_refused() {
 }
 
 #[test]
-fn a_file_that_is_not_text_is_refused() {
+fn a_non_utf8_or_oversized_pipeline_file_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("a.yaml");
     fs::write(&path, b"a: \xff\n").unwrap();
@@ -178,7 +178,7 @@ fn a_file_that_is_not_text_is_refused() {
 }
 
 #[test]
-fn the_ready_files_load_without_a_note() {
+fn the_shipped_pipeline_files_load_without_warnings() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
     for name in [
         "pipelines/changes-mysql.yaml",

@@ -6,7 +6,7 @@ use super::*;
 const OAUTH: &str = "auth: {type: oauth, token_url: 'https://idp/token', client_id: a, client_secret: hush";
 
 #[test]
-fn a_second_login_beside_auth_is_refused() {
+fn kafka_auth_with_conflicting_client_conf_or_invalid_extensions_is_refused() {
     for (keys, expected) in [
         ("}, client_conf: {sasl.username: a}", "clashes with `sasl.username`"),
         (
@@ -24,7 +24,7 @@ fn a_second_login_beside_auth_is_refused() {
 }
 
 #[test]
-fn no_output_shows_a_client_s_secret_or_a_command_s_arguments() {
+fn debug_output_hides_the_oauth_secret_and_password_command_arguments() {
     let text = file(&[("kafka", &format!("id: k, {OAUTH}}}"))], "");
     let text = text.replace("host=h,", "host=h, auth: {type: command, run: [vault, hush]},");
     assert!(!format!("{:?}", loaded(&text)).contains("hush"));

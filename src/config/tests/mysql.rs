@@ -52,7 +52,7 @@ fn start_of(text: &str) -> MysqlStart {
 const UUID: &str = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
 
 #[test]
-fn the_example_loads_in_both_versions_and_as_both_types() {
+fn the_example_loads_under_both_api_versions_as_mysql_and_as_mariadb() {
     for version in ["tailpost/v1", "deltaforge/v1"] {
         for kind in ["mysql", "mariadb"] {
             let text = MYSQL_EXAMPLE
@@ -81,7 +81,7 @@ fn the_example_loads_in_both_versions_and_as_both_types() {
 }
 
 #[test]
-fn every_key_reaches_the_source() {
+fn mysql_source_keys_are_read_into_the_source_config() {
     let text = mysql_source_with("server_id: 4294967295\n      max_message_bytes: 1GiB\n      start: latest");
     let loaded = loaded(&text);
     let source = mysql(&loaded);
@@ -136,7 +136,7 @@ fn start_accepts_a_keyword_a_gtid_or_a_binlog_position() {
 }
 
 #[test]
-fn values_out_of_their_rules_are_refused() {
+fn invalid_mysql_source_values_are_refused() {
     for (line, expected) in [
         ("server_id: 0", "expected a whole number from 1 to 4294967295, found 0"),
         ("server_id: 4294967296", "expected a whole number from 1 to 4294967295"),
@@ -245,7 +245,7 @@ fn values_out_of_their_rules_are_refused() {
 }
 
 #[test]
-fn a_key_of_the_other_database_is_refused_by_name() {
+fn a_source_key_for_another_database_type_is_refused_by_name() {
     for (line, what) in [
         ("slot: s", "slot: `slot`"),
         ("publication: p", "publication: `publication`"),
@@ -383,7 +383,7 @@ fn an_unknown_source_type_does_not_hide_other_violations() {
 }
 
 #[test]
-fn outboxes_without_a_processor_are_noted() {
+fn outboxes_without_an_outbox_processor_load_with_a_warning() {
     let text = ours_mysql();
     let (processors, sinks) = (text.find("  processors:").unwrap(), text.find("  sinks:").unwrap());
     let text = format!("{}{}", &text[..processors], &text[sinks..]);
@@ -395,7 +395,7 @@ fn outboxes_without_a_processor_are_noted() {
 const MARK: &str = "hunter2hunter2";
 
 #[test]
-fn a_secret_is_in_no_output() {
+fn mysql_secrets_never_appear_in_errors_or_debug_output() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("secret");
     std::fs::write(&file, MARK).unwrap();

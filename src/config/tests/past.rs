@@ -8,7 +8,7 @@ const TABLE: &str = "outbox: {tables: [outbox]}";
 const MESSAGES: &str = "outbox: {prefixes: [outbox]}";
 
 #[test]
-fn keys_that_would_have_no_effect_or_lose_rows_are_refused() {
+fn ineffective_or_lossy_backfill_replay_cleanup_and_layout_keys_are_refused() {
     let long_slot = POSTGRES.replace("slot: s", &format!("slot: {}", "s".repeat(57)));
     for (source, selects, processor, spec, expected) in [
         (

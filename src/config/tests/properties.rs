@@ -66,7 +66,7 @@ proptest! {
     }
 
     #[test]
-    fn any_value_under_any_key_is_taken_or_refused(which in 0..2_usize, at in any::<prop::sample::Index>(), value in prop::sample::select(vec![
+    fn loading_never_panics_on_an_unusual_value_under_any_key(which in 0..2_usize, at in any::<prop::sample::Index>(), value in prop::sample::select(vec![
         "~", "1", "1.5", "true", "x", "''", "[]", "{}", "[~]", "{a: ~}", "!t x", "\"${A}\"", "\"${\"", "-1", "1e400", "99999999999999999999999999999999999999999",
     ])) {
         let text = &rich()[which];

@@ -17,7 +17,7 @@ fn servers(kind: &str, keys: &str) -> QueueServers {
 }
 
 #[test]
-fn a_url_gives_the_servers_the_login_and_the_path() {
+fn a_queue_url_is_parsed_into_addresses_credentials_and_path() {
     let rabbitmq = servers("rabbitmq", "url: 'amqps://app:p%40ss@a/%2Fshop, amqps://[::1]:7'");
     let addresses: Vec<_> = rabbitmq.addresses.iter().map(|at| (&*at.host, at.port)).collect();
     assert_eq!(addresses, [("a", 5671), ("::1", 7)]);
@@ -35,7 +35,7 @@ fn a_url_gives_the_servers_the_login_and_the_path() {
 }
 
 #[test]
-fn a_setting_that_cannot_work_is_refused_without_showing_the_password() {
+fn invalid_queue_sink_settings_are_refused_without_showing_the_password() {
     for (kind, keys, expected) in [
         ("nats", "url: 'http://u:hush@h'", "url: the URL is invalid"),
         ("nats", "url: 'nats://u:hush@a,tls://b'", "the URLs differ in more than"),
@@ -112,7 +112,7 @@ fn exactly_once_with_redis_refuses_incompatible_settings() {
 }
 
 #[test]
-fn two_sinks_may_not_send_the_same_ids_to_one_stream() {
+fn two_nats_sinks_without_distinct_id_prefixes_or_streams_are_refused() {
     let text = |keys: &str| {
         let second = format!("id: b, url: 'nats://h', {keys}");
         file(&[("nats", "id: a, url: 'nats://h', stream: A"), ("nats", &second)], "")

@@ -10,7 +10,7 @@ use crate::config::pipeline::{
 use crate::model::position::Lsn;
 
 #[test]
-fn the_example_loads_in_both_versions() {
+fn the_example_loads_under_the_tailpost_and_deltaforge_api_versions() {
     for text in [EXAMPLE.to_owned(), ours()] {
         let loaded = loaded(&text);
         assert_eq!(loaded.notes, []);
@@ -106,7 +106,7 @@ fn a_minimal_file_gets_the_expected_defaults() {
 }
 
 #[test]
-fn every_key_reaches_the_pipeline() {
+fn explicitly_set_keys_are_read_into_the_pipeline_config() {
     let text = r#"apiVersion: tailpost/v1
 kind: Pipeline
 metadata: {name: 0.a_b-c, labels: {team: "1", "app.io/x": y}, annotations: {note: ""}}
@@ -249,7 +249,7 @@ spec:
 }
 
 #[test]
-fn values_out_of_their_rules_are_refused() {
+fn invalid_pipeline_values_are_refused_at_their_key() {
     let long = "x".repeat(64);
     let too_long_topic = "x".repeat(250);
     for (text, expected) in [

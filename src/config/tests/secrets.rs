@@ -17,7 +17,7 @@ fn all_output(text: &str) -> String {
 }
 
 #[test]
-fn a_secret_is_in_no_output() {
+fn secrets_never_appear_in_errors_or_debug_output() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("secret");
     std::fs::write(&file, MARK).unwrap();
@@ -107,7 +107,7 @@ fn a_secret_is_in_no_output() {
 }
 
 #[test]
-fn misplaced_credentials_of_an_http_client_are_in_no_message() {
+fn misplaced_http_credentials_never_appear_in_error_messages() {
     let registry = |keys: &str| {
         let validate = format!("    - {{type: validate, schemas: {{registry: {{{keys}}}}}}}\n");
         with("  processors:\n", &format!("  processors:\n{validate}"))
@@ -141,7 +141,7 @@ fn misplaced_credentials_of_an_http_client_are_in_no_message() {
 }
 
 #[test]
-fn a_number_under_a_secrets_name_is_not_shown() {
+fn a_violation_hides_a_number_whose_key_name_suggests_a_secret() {
     for line in ["labels: {db_password: 271828}", "annotations: {api_token: 271828}"] {
         let text = with("tenant: acme", line);
         assert!(

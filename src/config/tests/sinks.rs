@@ -30,7 +30,7 @@ fn http(text: &str) -> Http {
 }
 
 #[test]
-fn a_missing_key_has_its_default() {
+fn omitted_sink_keys_get_their_defaults() {
     let sink = http(&http_with(""));
     assert_eq!((sink.concurrency, sink.batch, sink.ordering), (8, None, Ordering::Key));
     assert!(sink.success.contains(204) && !sink.success.contains(302));
@@ -90,7 +90,7 @@ fn an_http_sink_url_must_be_valid_and_have_a_fixed_host() {
 }
 
 #[test]
-fn values_out_of_their_rules_are_refused() {
+fn invalid_http_sink_values_are_refused() {
     for (keys, expected) in [
         ("method: GET", "method: expected `POST`, `PUT` or `PATCH`, found `GET`"),
         (
@@ -148,7 +148,7 @@ fn values_out_of_their_rules_are_refused() {
 }
 
 #[test]
-fn secrets_are_in_no_message() {
+fn http_sink_secrets_never_appear_in_errors_or_debug_output() {
     for keys in [
         "auth: {type: bearer, token: \"s3cret\\n\"}",
         "headers: {authorization: \"s3cret\\n\"}",

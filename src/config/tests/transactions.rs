@@ -20,7 +20,7 @@ fn joined(sink: &str, spec: &str) -> String {
 }
 
 #[test]
-fn exactly_once_keeps_the_position_in_kafka() {
+fn the_exactly_once_setting_makes_kafka_the_default_checkpoint_store() {
     for text in [
         sink_with("exactly_once: true"),
         joined("exactly_once: true", "checkpoint: {type: kafka}"),
@@ -145,7 +145,7 @@ fn a_cross_key_rule_is_skipped_only_if_its_own_keys_are_invalid() {
 }
 
 #[test]
-fn the_sink_sets_on_fenced_and_the_transactional_id() {
+fn the_on_fenced_and_transactional_id_keys_are_read_and_validated() {
     let loaded = loaded(&sink_with(
         "exactly_once: true\n        transactional_id: ${KAFKA_BROKERS}\n        on_fenced: stop",
     ));
@@ -171,7 +171,7 @@ fn the_sink_sets_on_fenced_and_the_transactional_id() {
 }
 
 #[test]
-fn a_transaction_ends_well_before_its_timeout() {
+fn a_transaction_interval_above_half_the_transaction_timeout_is_refused() {
     let interval = |text: &str, conf: &str| {
         joined(
             &format!("exactly_once: true\n        client_conf: {{{conf}}}"),
@@ -206,7 +206,7 @@ fn a_transaction_ends_well_before_its_timeout() {
 }
 
 #[test]
-fn nothing_else_goes_into_the_topic_of_the_positions() {
+fn using_the_checkpoint_topic_for_other_records_is_refused() {
     let named = "checkpoint: {type: kafka, config: {topic: events.unrouted}}";
     let line = violation(&spec_with(named));
     assert!(

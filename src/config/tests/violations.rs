@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn a_violation_is_one_line_with_place_path_and_suggestion() {
+fn a_violation_prints_as_one_line_with_location_key_path_and_suggestion() {
     let text = source_with("slott: x");
     let err = load_with(&text, &environment()).unwrap_err();
     assert_eq!(
@@ -159,7 +159,7 @@ fn each_line_of_a_file_with_many_violations_says_what_was_expected() {
 }
 
 #[test]
-fn each_further_occurrence_of_a_key_is_a_violation() {
+fn each_duplicate_of_a_key_is_a_violation() {
     let text = source_with("slot: a\n      slot: b");
     assert_eq!(
         violations(&text),
@@ -202,7 +202,7 @@ fn line_and_column_are_exact_in_flow_style_and_after_multiline_or_unicode_text()
 }
 
 #[test]
-fn a_byte_order_mark_and_windows_lines_are_harmless() {
+fn a_byte_order_mark_and_crlf_are_accepted_and_do_not_shift_error_locations() {
     let text = format!(
         "\u{feff}{}",
         with("raw_payload: true", "raw_payload: x").replace('\n', "\r\n")
@@ -242,7 +242,7 @@ fn a_file_that_is_not_one_mapping_is_refused() {
 }
 
 #[test]
-fn too_many_violations_are_cut_and_counted() {
+fn violations_above_the_limit_are_omitted_and_counted() {
     let keys: String = (0..MAX_VIOLATIONS + 7).map(|index| format!("k{index}: 1\n")).collect();
     let all = violations(&format!("{}{keys}", ours()));
     assert_eq!(all.len(), MAX_VIOLATIONS + 1);
@@ -254,7 +254,7 @@ fn too_many_violations_are_cut_and_counted() {
 }
 
 #[test]
-fn a_message_is_always_one_line_of_bounded_length() {
+fn a_violation_message_is_one_line_of_bounded_length() {
     for value in ["\"a\\nb\"", &format!("'{}'", "x".repeat(5000)), "\"\\e[31mred\""] {
         let line = violation(&with("slot: orders_slot", &format!("slot: {value}")));
         assert!(line.len() < 300 && !line.contains(['\n', '\x1b']), "{line}");
@@ -264,7 +264,7 @@ fn a_message_is_always_one_line_of_bounded_length() {
 }
 
 #[test]
-fn a_huge_file_of_nothing_but_violations_is_refused_soon() {
+fn a_huge_file_with_thousands_of_violations_is_refused_quickly() {
     let keys: String = (0..24_000).map(|index| format!("k{index}: 1\n")).collect();
     let text = format!("{}{keys}{}", ours(), "# nothing to see here\n".repeat(30_000));
     let started = std::time::Instant::now();

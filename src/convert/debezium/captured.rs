@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn other_tables_that_match_the_pattern_are_ordinary_tables() {
+    fn captured_patterns_that_no_outbox_covers_stay_as_ordinary_tables() {
         let outboxes = ["public.outbox".to_owned()];
         let all = captured(&["public.outbox", "public.order_*", "public.customer"]);
         assert_eq!(all.non_outbox_tables(&outboxes), ["public.order_*", "public.customer"]);

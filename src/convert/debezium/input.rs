@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn an_input_that_is_no_connector_is_refused() {
+    fn input_that_is_not_a_connector_config_is_refused() {
         let wrong = |text| parse_connector(text).err().map(|error| error.to_string());
         assert!(wrong("{").is_some_and(|error| error.contains("JSON")));
         let list = wrong(r#"{"transforms": ["a"]}"#);
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connector_among_other_resources_is_found() {
+    fn a_strimzi_connector_is_found_in_multi_document_yaml() {
         let text = "kind: KafkaTopic\n---\nkind: KafkaConnector\nspec: {class: K, config: {slot.name: s}}\n";
         assert_eq!(
             parse_connector(text).unwrap().settings.take("slot.name"),
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn a_worker_s_file_without_an_option_of_a_worker_is_refused() {
+    fn a_worker_file_without_a_known_worker_option_is_refused() {
         for text in ["{\"key.converter\": \"x\"}", "CONNECT_KEY_CONVERTER=x\n", ""] {
             assert!(
                 matches!(parse_worker_properties(text), Err(InputError::NoWorker)),

@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_matched_in_any_case() {
+    fn a_name_regex_matches_case_insensitively() {
         assert_eq!(matches_name("Shop", "shop"), Some(true));
         assert_eq!(matches_name("(?i)PUBLIC.OutBox", "public.outbox"), Some(true));
         assert_eq!(matches_name("shop|bank", "bank2"), Some(false));
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_are_split_at_unescaped_commas() {
+    fn regex_lists_are_split_at_unescaped_commas() {
         assert_eq!(
             split_regex_list(r" public.a , public\.b,, c\,d"),
             ["public.a", r"public\.b", "c,d"]
@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_matches_from_end_to_end() {
+    fn a_topic_regex_must_match_the_whole_topic() {
         assert_eq!(matches_whole_text("(.*)outbox(.*)", "srv.public.outbox"), Some(true));
         assert_eq!(matches_whole_text("outbox", "srv.public.outbox"), Some(false));
         assert_eq!(

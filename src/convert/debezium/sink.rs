@@ -388,7 +388,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn properties_that_librdkafka_refuses_are_found() {
+    fn a_property_value_that_librdkafka_refuses_gives_a_reason() {
         let refused = [
             ("sasl.mechanism", "AWS_MSK_IAM"),
             ("connections.max.idle.ms", "-1"),

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_that_validate_refuses_is_not_converted() {
+    fn an_option_whose_value_fails_validation_is_reported_as_not_converted() {
         let pipeline = "apiVersion: tailpost/v1\nkind: Pipeline\nmetadata:\n  name: a  # name\nspec:\n  source:\n    type: postgres\n    \
                         config:\n      id: a\n      dsn: host=a sslmode=never  # database.hostname, database.sslmode\n      \
                         slot: Bad-Name  # slot.name\n      publication: ${PUBLICATION}\n      outbox: {prefixes: [a]}\n  processors:\n    \

@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn each_placeholder_is_a_variable_of_its_own() {
+    fn each_distinct_placeholder_becomes_its_own_environment_variable() {
         let mut work = work();
         let host = given(
             "database.hostname",
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn no_part_of_a_secret_is_copied() {
+    fn a_secret_option_becomes_a_placeholder_without_any_part_of_the_secret() {
         let mut work = work();
         let cases = [
             ("s3cret", "${DATABASE_PASSWORD}"),

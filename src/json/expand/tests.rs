@@ -68,7 +68,7 @@ fn a_large_object_merges_only_members_with_the_same_name() {
 }
 
 #[test]
-fn numbers_are_integers_or_doubles() {
+fn expanding_keeps_integers_and_formats_other_numbers_as_java_doubles() {
     for (number, expected) in [
         ("0", "0"),
         ("-0", "0"),
@@ -92,7 +92,7 @@ fn numbers_are_integers_or_doubles() {
 }
 
 #[test]
-fn nulls_and_empty_arrays_are_left_out_where_they_are_members() {
+fn omitting_nulls_and_empty_arrays_affects_object_members_but_not_array_items() {
     becomes(
         r#"{"a": null, "e": [], "o": {"a": null, "e": [ ]}, "b": 1}"#,
         r#"{"a":null,"e":[],"o":{"a":null,"e":[]},"b":1}"#,
@@ -140,7 +140,7 @@ fn objects_in_an_array_get_null_for_their_missing_members() {
 }
 
 #[test]
-fn an_array_of_several_kinds_is_not_expanded() {
+fn an_array_with_mixed_item_types_is_not_expanded() {
     for items in [
         r#"1, "a", 2.5"#,
         "1, 2.5",

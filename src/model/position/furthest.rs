@@ -310,7 +310,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "not from the same origin")]
-    fn a_batch_of_another_origin_has_no_position_after_the_event() {
+    fn advancing_a_mysql_position_past_a_postgres_event_panics() {
         let text = r#"{"mysql": {"server": {"id": 1}, "mariadb_gtids": "0-1-14", "file": "binlog.000001", "pos": 4}}"#;
         serde_json::from_str::<Position>(text)
             .unwrap()
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn another_log_is_not_covered() {
+    fn a_position_does_not_cover_events_of_another_log() {
         let mut furthest = postgres(1).after_event(&postgres_event(5, 2));
         assert!(furthest.covers(&postgres_event(3, 0)));
         assert!(!furthest.covers(&mysql_event(Kind::File, 1, 0)));

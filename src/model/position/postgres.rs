@@ -184,12 +184,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn lsn_text_and_value_agree(value: u64) {
+        fn an_lsn_round_trips_through_text(value: u64) {
             prop_assert_eq!(Lsn(value).to_string().parse(), Ok(Lsn(value)));
         }
 
         #[test]
-        fn any_text_is_an_lsn_or_an_error(text in "\\PC*") {
+        fn parsing_arbitrary_text_as_an_lsn_never_panics(text in "\\PC*") {
             let _ = text.parse::<Lsn>();
         }
     }

@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn no_remedy_is_guessed_from_the_words_of_a_server() {
+    fn a_server_error_text_is_not_mistaken_for_a_remedy() {
         for line in [
             "",
             "syntax error: ALTER TABLE t",

@@ -45,7 +45,7 @@ mod tests {
     }
 
     #[test]
-    fn each_cause_is_said_once_on_one_line() {
+    fn an_error_chain_prints_each_cause_once_on_one_line() {
         let inner = Link {
             text: "connection\n  refused",
             source: None,

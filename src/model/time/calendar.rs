@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn moments_are_written_in_utc_with_milliseconds() {
+    fn times_are_formatted_in_utc_with_milliseconds() {
         let text = |millis| rfc3339(UNIX_EPOCH + Duration::from_millis(millis));
         assert_eq!(text(0), "1970-01-01T00:00:00.000Z");
         assert_eq!(text(1_700_000_000_123), "2023-11-14T22:13:20.123Z");

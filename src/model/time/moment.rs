@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn dates_and_times_as_servers_print_them() {
+    fn dates_and_times_in_database_output_formats_are_parsed() {
         for (text, millis) in [
             ("2020-01-02 03:04:05.678901", 1_577_934_245_678),
             ("2020-01-02 03:04:05.678901+00", 1_577_934_245_678),
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn exponents_are_read_to_the_last_digit() {
+    fn an_epoch_number_with_an_exponent_is_parsed_exactly() {
         for (text, millis) in [
             ("1.767322000123e+15", 1_767_322_000_123),
             ("1.767322000123e15", 1_767_322_000_123),
@@ -281,7 +281,7 @@ mod tests {
         }
 
         #[test]
-        fn counts_of_all_units_agree(seconds in 100_i64..99_999_999_999) {
+        fn an_epoch_time_parses_to_the_same_millis_in_every_unit(seconds in 100_i64..99_999_999_999) {
             for unit in [TimeUnit::Seconds, TimeUnit::Millis, TimeUnit::Micros, TimeUnit::Nanos] {
                 let per_second = match unit {
                     TimeUnit::Seconds => 1,

@@ -75,7 +75,7 @@ fn rendered_event_counts_add_up_to_the_received_total() {
 }
 
 #[test]
-fn the_rendered_metrics_match_the_table() {
+fn rendered_metric_names_and_labels_match_their_definitions() {
     let rendered = rendered();
     // The table has only the metrics of a pipeline.
     let of_group = ["ready", "members", "differing_pipelines"];
@@ -152,7 +152,7 @@ fn the_documented_metrics_table_is_up_to_date() {
 }
 
 #[test]
-fn each_histogram_has_the_bucket_that_quantiles_need() {
+fn each_histogram_has_an_infinity_bucket() {
     let text = render(&[eventful()], &MetricPrefix::default());
     let histograms = METRICS.iter().filter(|metric| metric.kind() == "histogram").count();
     assert_eq!(text.matches(r#"le="+Inf""#).count(), histograms, "{text}");

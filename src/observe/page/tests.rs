@@ -51,7 +51,7 @@ fn full_hour() -> Trend {
 }
 
 #[test]
-fn each_text_from_outside_is_escaped() {
+fn all_untrusted_text_on_the_page_is_html_escaped() {
     const BAD: &str = "\"'><script>`<script>`&{{version}}";
     let mut pipeline = Report::from_pipelines([&*eventful()], &ReadyBounds::default())
         .pipelines
@@ -79,7 +79,7 @@ fn each_text_from_outside_is_escaped() {
 }
 
 #[test]
-fn the_details_have_each_fact_the_place_of_the_fault_and_the_dead_letters() {
+fn the_details_show_status_lines_the_failing_stage_and_dead_letters() {
     let pipeline = Report::from_pipelines([&*eventful()], &ReadyBounds::default())
         .pipelines
         .remove(0);
@@ -109,7 +109,7 @@ fn the_details_have_each_fact_the_place_of_the_fault_and_the_dead_letters() {
 }
 
 #[test]
-fn each_state_has_its_level_and_its_word() {
+fn each_pipeline_state_maps_to_an_urgency_and_a_label() {
     let entered = |state| streaming("p", |status| status.enter_state(state));
     let reason = || "why".to_owned();
     let changed = |change: fn(&mut PipelineReport)| {
@@ -169,7 +169,7 @@ fn dead_letters_and_skips_of_more_than_an_hour_ago_are_no_warning() {
 }
 
 #[test]
-fn an_event_that_the_file_leaves_out_is_a_warning_with_its_remedy() {
+fn an_event_left_out_by_the_config_shows_a_warning_with_its_remedy() {
     let mut pipeline = streaming("p", |_| {});
     pipeline.events.skipped.insert("left_out".to_owned(), 1);
     pipeline.left_out = Some("the file leaves out prefix `a`. Remedy: select it again".to_owned());
@@ -192,7 +192,7 @@ fn troubled_pipelines_come_first_and_a_shared_cause_is_told_once() {
 }
 
 #[test]
-fn the_address_chooses_a_pipeline_and_stops_the_reloading() {
+fn the_query_string_selects_a_pipeline_and_disables_auto_refresh() {
     let of = |query| {
         page(
             vec![stuck("a", "why"), streaming("b", |_| {})],
@@ -209,7 +209,7 @@ fn the_address_chooses_a_pipeline_and_stops_the_reloading() {
 }
 
 #[test]
-fn a_hundred_stuck_pipelines_with_a_full_hour_make_a_small_page() {
+fn the_page_stays_small_with_100_stuck_pipelines_and_an_hour_of_history() {
     let cause = |number| format!("topic `{number}` does not exist, expected one that is there: create it");
     let pipelines = (0..100).map(|number| stuck(&format!("orders-eu-west-{number}"), &cause(number)));
     let page = page(pipelines.collect(), &full_hour(), "");

@@ -30,7 +30,7 @@ fn letters(oversized: OversizedDeadLetter) -> DeadLetters {
 }
 
 #[test]
-fn an_id_is_read_out_of_its_header() {
+fn an_event_id_is_decoded_from_a_text_or_json_header() {
     let id = |form, value: &'static str| id_text(&Bytes::from_static(value.as_bytes()), form);
     assert_eq!(id(HeadersAs::Text, r#""7f""#), r#""7f""#);
     assert_eq!(id(HeadersAs::Json, r#""7\u0066""#), "7f");
@@ -189,7 +189,7 @@ fn the_dead_letter_of_an_unroutable_message_keeps_its_content_key_and_headers() 
 }
 
 #[test]
-fn an_event_that_lacks_a_field_still_names_its_destination() {
+fn the_dead_letter_of_an_event_that_lacks_a_field_names_its_destination() {
     let config = pipeline::Outbox {
         topic: Some(rule("orders.${event_type}")),
         ..outbox()
@@ -219,7 +219,7 @@ fn a_missing_field_in_strict_mode_is_a_schema_violation() {
 }
 
 #[test]
-fn a_field_that_is_no_text_leaves_the_other_fields_in_the_headers() {
+fn a_non_text_field_leaves_the_other_fields_in_the_dead_letter_headers() {
     let config = pipeline::Outbox {
         key: Some(template("${aggregate_type}-${aggregate_id}")),
         additional_headers: vec![("x".to_owned(), "event_type".to_owned())],
@@ -323,7 +323,7 @@ fn oversized(origin: Origin) -> ProcessError {
 }
 
 #[test]
-fn a_discarded_event_is_dead_lettered_as_a_stub() {
+fn a_discarded_oversized_event_halts_or_is_dead_lettered_without_its_value() {
     let error = oversized(Origin::Prefix("outbox".to_owned()));
     let halted = letters(OversizedDeadLetter::Halt).build_for_event(&error, now());
     assert_eq!(halted, Err(DeadLetterError::Discarded));
@@ -347,7 +347,7 @@ fn a_discarded_event_is_dead_lettered_as_a_stub() {
 }
 
 #[test]
-fn a_stub_replaces_the_value_with_size_and_sha256_headers() {
+fn shrinking_a_dead_letter_replaces_its_value_with_size_and_sha256_headers() {
     let letter = rejected(record());
     let stub = letters(OversizedDeadLetter::Stub)
         .shrink_to_stub(letter.clone())
@@ -374,7 +374,7 @@ fn a_stub_replaces_the_value_with_size_and_sha256_headers() {
 }
 
 #[test]
-fn a_stub_needs_the_stub_policy_and_is_never_stubbed_again() {
+fn an_oversized_dead_letter_is_shrunk_only_if_configured_and_only_once() {
     let letter = rejected(record());
     let halted = letters(OversizedDeadLetter::Halt)
         .shrink_to_stub(letter.clone())
@@ -402,7 +402,7 @@ fn a_stub_needs_the_stub_policy_and_is_never_stubbed_again() {
 }
 
 #[test]
-fn a_stub_of_a_tombstone_has_a_size_and_no_hash() {
+fn the_shrunk_dead_letter_of_a_tombstone_has_size_0_and_no_hash() {
     let letter = rejected(Record {
         value: None,
         ..record()
@@ -448,7 +448,7 @@ fn a_dead_letter_reads_the_same_from_a_file_and_from_a_topic() {
 proptest! {
     /// The stub of any record is small, and the parts that it keeps are unchanged.
     #[test]
-    fn a_stub_is_small(
+    fn any_shrunk_dead_letter_is_under_8_kib(
         key in prop::option::of(prop::collection::vec(any::<u8>(), 0..3000)),
         value in prop::option::of(prop::collection::vec(any::<u8>(), 0..3000)),
         headers in prop::collection::vec(("\\PC{0,800}", prop::collection::vec(any::<u8>(), 0..3000)), 0..8),
@@ -473,7 +473,7 @@ proptest! {
     }
 
     #[test]
-    fn truncated_text_stays_valid(text in "\\PC{0,1200}") {
+    fn truncated_text_is_valid_utf8_within_the_limit(text in "\\PC{0,1200}") {
         let kept = truncate_bytes(&Bytes::from(text.clone()));
         let kept = std::str::from_utf8(&kept).unwrap();
         prop_assert!(kept.len() <= MAX_TEXT);

@@ -53,7 +53,7 @@ fn each_operation_is_written_with_or_without_the_schema_wrapper() {
 }
 
 #[test]
-fn an_outbox_event_s_payload_is_the_new_row() {
+fn the_debezium_after_field_holds_the_outbox_payload() {
     let source = source(r#""table":"outbox""#);
     for (content, after) in [
         (r#"{"payload": {"n": 1.10, "n": 2}}"#, r#"{"n": 1.10, "n": 2}"#),
@@ -112,7 +112,7 @@ fn unlogged_cells_of_an_old_row_are_null() {
 /// The sequence is the same on each delivery, because the checkpoint stores this value and keep-alives do not change
 /// it.
 #[test]
-fn the_sequence_begins_with_the_end_of_the_transaction_before() {
+fn the_debezium_sequence_starts_with_the_end_lsn_of_the_previous_transaction() {
     let table = table("orders", &[("id", ColumnKind::Integer)]);
     let mut event = row(Selection::Table, Operation::Insert, &table, None, Some(vec![text("1")]));
     if let EventPosition::Postgres(position) = &mut event.position {

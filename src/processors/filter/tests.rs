@@ -282,7 +282,7 @@ fn unlisted_operations_are_dropped() {
 }
 
 #[test]
-fn all_conditions_must_hold_or_any() {
+fn a_filter_requires_all_or_any_of_its_conditions_as_configured() {
     let conditions = |status: &str, total: i128| {
         vec![
             condition("status", equals(status)),
@@ -316,7 +316,7 @@ fn all_conditions_must_hold_or_any() {
 }
 
 #[test]
-fn changes_of_other_tables_pass() {
+fn changes_of_tables_that_the_filter_does_not_list_are_kept() {
     let config = |tables: &[&str]| pipeline::Filter {
         tables: patterns(tables),
         operations: Some(vec![]),

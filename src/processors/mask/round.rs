@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn digits_behind_the_point_are_rounded_away_from_zero() {
+    fn decimals_are_rounded_half_away_from_zero() {
         for (text, digits, expected) in [
             ("12.345", 2, "12.35"),
             ("-12.345", 2, "-12.35"),

@@ -333,7 +333,7 @@ mod tests {
     const PARENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
     #[test]
-    fn a_traceparent_is_passed_on() {
+    fn a_valid_traceparent_becomes_a_header() {
         assert_eq!(trace(&format!(" {PARENT}\n")), pairs(&[("traceparent", Some(PARENT))]));
         let later = format!("cc{}-what-follows", &PARENT[2..]);
         assert_eq!(trace(&later), pairs(&[("traceparent", Some(&later))]));
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn a_context_in_properties_is_passed_on() {
+    fn a_trace_context_in_java_properties_becomes_trace_headers() {
         let text = format!(
             "#Sat Nov 28 05:17:01 UTC 2026\ntracestate=rojo\\=1,congo\\:2\ntraceparent : {PARENT}\n!x\nother=1\n"
         );
@@ -379,7 +379,7 @@ mod tests {
         }
 
         #[test]
-        fn the_pairs_of_an_hstore_are_read(held in prop::collection::btree_map("\\PC{1,8}", prop::option::of("\\PC{0,8}"), 0..5)) {
+        fn arbitrary_hstore_pairs_round_trip_through_text(held in prop::collection::btree_map("\\PC{1,8}", prop::option::of("\\PC{0,8}"), 0..5)) {
             let quote = |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
             let text: Vec<String> = held.iter()
                 .map(|(key, value)| format!("{}=>{}", quote(key), value.as_deref().map_or("NULL".to_owned(), quote)))

@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_field_s_text_is_the_key() {
+    fn the_idempotency_key_is_the_text_of_the_configured_field() {
         let config = column("request");
         for (member, expected) in [
             (r#""request": "r-1","#, Some("r-1")),
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn the_idempotency_header_follows_headers_as_and_is_kept_for_dead_letters() {
+    fn the_idempotency_header_uses_the_header_encoding_and_is_kept_for_dead_letters() {
         let config = pipeline::Outbox {
             headers_as: HeadersAs::Json,
             additional_headers: vec![("a".to_owned(), "a".to_owned())],

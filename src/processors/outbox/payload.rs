@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_never_a_tombstone() {
+    fn a_binary_payload_never_becomes_a_tombstone() {
         for form in FORMS {
             for bytes in ["", " "] {
                 let value = Value::Bytes(Bytes::from_static(bytes.as_bytes()));

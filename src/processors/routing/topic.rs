@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_kafka_refuses_are_refused_here() {
+    fn illegal_kafka_topic_names_are_refused() {
         assert_eq!(name(""), Err(TopicFault::Empty));
         assert_eq!(name("."), Err(TopicFault::Dots));
         assert_eq!(name(".."), Err(TopicFault::Dots));
@@ -343,7 +343,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_name_is_legal_or_refused(text in any::<String>()) {
+        fn any_accepted_topic_name_is_legal_in_kafka(text in any::<String>()) {
             if let Ok(name) = name(&text) {
                 prop_assert!((1..=249).contains(&name.len()));
                 prop_assert!(name.bytes().all(|byte| b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-".contains(&byte)));

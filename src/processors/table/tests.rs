@@ -68,7 +68,7 @@ fn topics_come_from_the_change_and_its_row() {
 }
 
 #[test]
-fn a_column_can_be_called_source_or_op() {
+fn a_template_can_read_a_column_named_like_a_built_in_field() {
     let table = table("orders", &[("source", ColumnKind::Json), ("after", ColumnKind::Text)]);
     let event = || {
         row(
@@ -83,7 +83,7 @@ fn a_column_can_be_called_source_or_op() {
 }
 
 #[test]
-fn a_topic_without_its_field_is_unroutable() {
+fn a_change_that_lacks_a_topic_template_field_is_unroutable() {
     let unroutable = |template: Option<&str>, event| {
         let (kind, text) = failed(chain(vec![], &sink(template, None)).process(event));
         assert_eq!(kind, ErrorKind::Unroutable, "{text}");

@@ -129,7 +129,7 @@ fn an_oversized_event_is_rejected() {
 }
 
 #[test]
-fn ordinary_rows_pass_the_processors() {
+fn non_outbox_rows_bypass_the_outbox_processors() {
     let mut chain = chain(vec![outbox()], &sink(Some("cdc.${source.table}"), None));
     let table = table("orders", &[("id", ColumnKind::Integer)]);
     let record = published(chain.process(row(

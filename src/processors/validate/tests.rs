@@ -168,7 +168,7 @@ fn the_schema_check_is_skipped_if_type_version_or_payload_is_not_logged() {
 }
 
 #[test]
-fn an_event_without_a_schema_is_refused_or_passes() {
+fn an_event_without_a_schema_follows_the_missing_schema_policy() {
     let unknown = || {
         [
             message(r#"{"event_type": "order.paid", "payload": 1}"#),
@@ -376,7 +376,7 @@ fn ordinary_tables_are_validated_on_the_logged_cells_of_the_new_row() {
 }
 
 #[test]
-fn only_events_that_match_tables_are_validated() {
+fn only_events_of_the_configured_tables_are_validated() {
     let config = pipeline::Validate {
         tables: vec![pattern("outbox"), pattern("orders")],
         ..requiring_fields(&["none"])
@@ -418,7 +418,7 @@ fn a_refused_event_keeps_its_topic_and_key_and_is_counted() {
 
 proptest! {
     #[test]
-    fn any_message_has_a_defined_outcome(content in prop::collection::vec(any::<u8>(), 0..100), payload in "\\PC{0,20}") {
+    fn validating_an_arbitrary_message_never_panics(content in prop::collection::vec(any::<u8>(), 0..100), payload in "\\PC{0,20}") {
         let config = pipeline::Validate {
             require_fields: vec![vec!["a".to_owned()]],
             ..with_schemas(OnMissingSchema::Reject)

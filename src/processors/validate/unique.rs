@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_without_a_whole_key_passes() {
+    fn an_event_with_an_incomplete_key_passes_the_uniqueness_check() {
         let messages = [
             r#"{"k":"a","p":1}"#,
             r#"{"k":"a","p":2}"#,
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn the_key_that_was_seen_longest_ago_is_forgotten() {
+    fn at_the_key_limit_the_least_recently_seen_key_is_evicted() {
         let messages = [
             r#"{"k":"a","p":1}"#,
             r#"{"k":"b","p":1}"#,

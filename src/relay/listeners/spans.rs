@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_ends_when_it_is_acknowledged() {
+    fn the_span_of_an_event_ends_when_its_record_is_acknowledged() {
         let mut fixture = Fixture::new(false, None);
         let acks = fixture.window.acks();
         acks.report_acked(Seq(0));

@@ -146,7 +146,7 @@ async fn no_event_is_settled_while_the_audit_log_cannot_be_written() {
 }
 
 #[tokio::test]
-async fn an_event_that_was_settled_before_is_marked() {
+async fn the_audit_line_of_an_event_settled_before_a_restart_is_marked_as_a_repeat() {
     let mut audited = Audited::start(Script::default(), |_| {});
     audited.bench.give(batch(1..=2, None)).await;
     audited.bench.sent(2).await;
@@ -234,7 +234,7 @@ async fn audit_lines_are_prepared_before_a_commit_and_recovered_after_a_crash() 
 }
 
 #[tokio::test]
-async fn shutdown_keeps_the_prepared_file_only_if_the_commit_s_outcome_is_unknown() {
+async fn shutdown_keeps_prepared_audit_lines_only_if_the_commit_outcome_is_unknown() {
     for is_known in [true, false] {
         let audited = Audited::committing(|_| {}).await;
         if is_known {

@@ -103,7 +103,7 @@ async fn a_dead_letter_that_was_refused_halts_and_is_not_sent_for_ever() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dead_letter_that_was_refused_is_dead_lettered_as_a_stub_where_that_is_wanted() {
+async fn a_refused_dead_letter_is_resent_without_its_payload_if_configured() {
     let (sessions, end) = sessions(DEAD_LETTERS, OversizedDeadLetter::Stub, false, &["2", "letter 2"]).await;
     assert!(matches!(end, RelayEnd::Drained), "{end:?}");
     assert_eq!(
@@ -118,7 +118,7 @@ async fn a_dead_letter_that_was_refused_is_dead_lettered_as_a_stub_where_that_is
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stub_that_was_refused_halts() {
+async fn the_relay_halts_if_a_dead_letter_is_refused_even_without_its_payload() {
     let refuses = ["2", "letter 2", "stub 2"];
     let (sessions, end) = sessions(DEAD_LETTERS, OversizedDeadLetter::Stub, false, &refuses).await;
     let error = halted(end);

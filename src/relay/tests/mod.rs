@@ -381,7 +381,7 @@ async fn hurried_with(bench: &Bench, sent: usize) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn records_linger_only_if_more_follow_at_once() {
+async fn the_sink_may_delay_records_for_batching_only_if_more_follow_at_once() {
     let follows = |numbers| LogBatch {
         more_follows: true,
         ..batch(numbers, None)
@@ -401,7 +401,7 @@ async fn records_linger_only_if_more_follow_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn halt_publishes_earlier_events_and_stops_the_position_before_the_invalid_event() {
+async fn the_halt_policy_publishes_earlier_events_and_stops_before_the_invalid_event() {
     let bench = start("", 0, Script::default());
     bench.give(batch(1..=5, Some(3))).await;
     assert_eq!(bench.sent(2).await, ["1", "2"]);
@@ -420,7 +420,7 @@ async fn halt_publishes_earlier_events_and_stops_the_position_before_the_invalid
 }
 
 #[tokio::test(start_paused = true)]
-async fn skip_goes_on_and_counts() {
+async fn the_skip_policy_counts_an_invalid_event_and_publishes_the_others() {
     let mut bench = start("invalid: skip", 0, Script::default());
     bench.give(batch(1..=5, Some(3))).await;
     assert_eq!(bench.sent(4).await, ["1", "2", "4", "5"]);

@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn a_pause_settles_what_was_sent_of_a_batch_and_takes_nothing_more() {
+async fn a_pause_inside_a_batch_settles_the_sent_records_and_takes_no_more_events() {
     let mut bench = start(
         "",
         0,
@@ -44,7 +44,7 @@ async fn a_pause_settles_what_was_sent_of_a_batch_and_takes_nothing_more() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_in_a_pause_ends_at_once_when_what_was_sent_is_settled() {
+async fn a_stop_during_a_pause_ends_the_relay_once_the_sent_records_are_settled() {
     let mut bench = start("", 0, Script::default());
     bench.status.set_paused(true);
     bench.give(batch(1..=3, None)).await;

@@ -26,7 +26,7 @@ async fn a_refused_batch_is_sent_singly_from_the_last_boundary_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_search_among_many_events_sends_records_in_groups() {
+async fn a_search_for_a_refused_record_among_many_sends_records_in_groups() {
     // The relay sends 9 records at once, the square root of the 81 suspects.
     let bench = start("", 81, Script::default());
     bench.give(batch(1..=90, None)).await;
@@ -106,7 +106,7 @@ async fn an_isolated_refused_record_is_handed_to_the_next_session() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_culprit_from_an_earlier_session_follows_the_policy_in_log_order() {
+async fn a_record_refused_in_an_earlier_session_follows_the_error_policy_in_log_order() {
     let culprit = culprit(2, RecordFault::Refused);
     let search_state = SearchState {
         culprits: vec![culprit],

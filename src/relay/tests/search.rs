@@ -200,7 +200,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn each_refused_record_is_found_in_a_few_sessions_wherever_they_begin(run in runs()) {
+    fn each_refused_record_is_found_in_a_few_sessions_from_any_resume_position(run in runs()) {
         let (acked, sessions) = in_paused_time(run.run());
         let count: u64 = run.batches.iter().sum();
         let expected: BTreeSet<String> = (1..=count)

@@ -34,7 +34,7 @@ impl Bench {
 }
 
 #[tokio::test(start_paused = true)]
-async fn with_nothing_more_to_wait_for_the_commit_begins_at_once() {
+async fn a_commit_begins_at_once_when_no_more_events_are_waiting() {
     let mut bench = start("", 0, committing());
     let begun = Instant::now();
     bench.give(batch(1..=3, None)).await;
@@ -59,7 +59,7 @@ fn committed_at(commit_time_us: i64, mut batch: LogBatch) -> LogBatch {
 }
 
 #[tokio::test(start_paused = true)]
-async fn old_events_that_come_in_a_row_are_committed_together_and_young_ones_at_once() {
+async fn backlog_events_are_committed_together_and_fresh_events_at_once() {
     for (commit_time_us, last) in [(0, Seq(8)), (i64::MAX, Seq(3))] {
         let bench = start("", 0, committing());
         for numbers in [1..=3, 4..=6, 7..=8] {
@@ -84,7 +84,7 @@ async fn nothing_is_sent_while_a_commit_is_under_way() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn acknowledged_records_make_room_in_their_transaction() {
+async fn acknowledged_records_free_room_in_the_window_before_their_commit() {
     let bench = start("", 0, committing());
     let begun = Instant::now();
     bench.give(committed_at(i64::MAX, batch(1..=150, None))).await;
@@ -197,7 +197,7 @@ async fn a_fenced_sink_ends_the_session_with_a_fenced_error() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_event_is_a_transaction_while_the_culprit_is_searched() {
+async fn each_event_is_committed_alone_during_a_search_for_a_refused_record() {
     let bench = start("", 2, committing());
     bench.give(batch(1..=3, None)).await;
     assert_eq!(bench.commit(0).await, (Seq(1), Some(1)));
@@ -214,7 +214,7 @@ async fn each_event_is_a_transaction_while_the_culprit_is_searched() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_group_is_a_transaction_while_the_culprit_is_searched_among_many() {
+async fn records_are_committed_in_groups_during_a_search_for_a_refused_record_among_many() {
     let bench = start("", 81, committing());
     bench.give(batch(1..=90, None)).await;
     assert_eq!(bench.commit(0).await, (Seq(9), Some(9)));
@@ -223,7 +223,7 @@ async fn each_group_is_a_transaction_while_the_culprit_is_searched_among_many() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_search_begins_at_the_last_commit_also_beside_other_sinks() {
+async fn a_search_for_a_refused_record_begins_at_the_last_commit_even_with_several_sinks() {
     let pipeline = pipeline("");
     let status = crate::supervisor::new_pipeline_status(&pipeline);
     let bench = start_with(&pipeline, &Journal::default(), status, among(81), committing(), false);

@@ -173,7 +173,7 @@ async fn an_ack_wakes_the_relay_at_once_unless_many_records_are_in_flight() {
 }
 
 #[test]
-fn one_oversized_event_is_let_in_alone() {
+fn an_oversized_event_fits_only_into_an_empty_window() {
     let mut window = window(10, 100);
     assert!(window.has_room(1000));
     window.add_sent_record(1000, 0, Instant::now(), Fate::Published);
@@ -187,7 +187,7 @@ proptest! {
     /// Compares with a simple model. For any order of sends, boundaries, acks and commits, the position is the last
     /// boundary before the first gap. For a transactional sink, the position is always committed.
     #[test]
-    fn the_watermark_never_passes_a_gap(
+    fn the_watermark_never_passes_an_unacknowledged_record(
         commits in any::<bool>(),
         steps in prop::collection::vec((0_u8..4, any::<prop::sample::Index>()), 0..400),
     ) {

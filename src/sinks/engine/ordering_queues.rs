@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_of_one_record_per_key_looks_past_other_topics() {
+    fn a_batch_of_one_record_per_key_skips_over_records_of_other_topics() {
         let mut queues = OrderingQueues::new(BatchLimits {
             events: 10,
             bytes: 100,

@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn each_setting_of_an_event_replaces_that_of_the_sink() {
+    fn each_retry_setting_of_an_event_overrides_the_sink_setting() {
         let none = OwnRetry::default();
         assert_eq!(merge_retry_overrides(&Retry::default(), none), Retry::default());
         let all = OwnRetry {

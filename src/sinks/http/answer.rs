@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn http_statuses_are_classified_by_success_and_retry_on() {
+    fn http_statuses_are_classified_by_the_success_and_retry_on_settings() {
         assert_eq!(verdict(204, &[], b""), AnswerVerdict::Accepted);
         assert!(matches!(
             verdict(500, &[], b""),
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_shown_on_one_line_and_not_at_length() {
+    fn a_response_body_is_shown_on_one_line_and_truncated() {
         let said = |body: &[u8]| match verdict(500, &[], body) {
             AnswerVerdict::Later { why, said, .. } => {
                 assert_eq!(why, "http://h answers 500", "a log has none of it");

@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_policy_of_the_cluster_is_no_fault_of_a_record() {
+    fn a_cluster_policy_violation_counts_as_unavailable_and_not_as_a_record_fault() {
         let error = KafkaError::MessageProduction(RDKafkaErrorCode::PolicyViolation);
         let error = delivery_error(&error, "orders", KafkaService::from_addresses(""));
         assert_eq!(error.kind, DeliveryErrorKind::Unavailable);

@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn reports_are_polled_during_a_wait() {
+    async fn delivery_reports_are_handled_while_another_future_is_awaited() {
         let window = window();
         let (producer, reports) = settings(&window).create_producer(1_000_000).unwrap();
         drop_one(&producer, 0);

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn the_topics_settings_decide_which_timestamps_stay() {
+    fn topic_settings_decide_which_record_timestamps_are_replaced() {
         for (settings, age_ms, stays) in [
             (&[][..], 3 * DAY, true),
             (&[], 4 * DAY, false),
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_replacement_keeps_the_original_time() {
+    fn a_timestamp_replaced_twice_keeps_the_original_time_in_one_header() {
         let mut sent = record(5 * DAY);
         range(&[]).replace_if_out_of_range(&mut sent, NOW, "");
         range(&[]).replace_if_out_of_range(&mut sent, NOW + 5 * DAY, "");
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_late_record_makes_old_settings_stale() {
+    fn cached_timestamp_limits_are_stale_only_when_old_and_a_record_is_late() {
         assert!(!range(&[]).is_stale_for(&record(DAY), NOW));
         assert!(range(&[]).is_stale_for(&record(0), NOW + DAY));
         assert!(!range(&[]).is_stale_for(&record(-DAY), NOW + DAY));

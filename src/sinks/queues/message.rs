@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_cannot_break_out_of_its_line() {
+    fn a_header_value_with_line_breaks_is_percent_encoded() {
         assert_eq!(header_text("50% é".as_bytes()), "50% é");
         assert_eq!(
             header_text(b"a\r\nNats-Rollup: all%\xff"),

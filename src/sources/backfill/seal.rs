@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_same_key_opens_a_cursor() {
+    fn an_encrypted_cursor_is_decrypted_only_with_the_same_key() {
         let values = vec!["person@example.org".to_owned()];
         let text = CursorSeal([1; 32]).encrypt(&values).unwrap();
         assert_eq!(

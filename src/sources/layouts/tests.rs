@@ -64,7 +64,7 @@ fn rows_that_the_library_delivers_itself_give_no_message() {
 }
 
 #[test]
-fn a_scheduled_message_is_unpacked_and_marked() {
+fn a_masstransit_row_with_an_enqueue_time_is_unpacked_as_scheduled() {
     let body = br#"{"messageType": ["urn:message:Shop:Placed"], "message": {}}"#;
     let cells: [(_, &[u8]); 4] = [
         ("OutboxId", b"o"),
@@ -84,7 +84,7 @@ fn a_cap_payload_keeps_its_exact_bytes_when_the_json_keys_are_lower_case() {
 }
 
 #[test]
-fn an_envelope_gives_its_time_as_a_header() {
+fn the_time_of_a_wolverine_envelope_becomes_the_sent_at_header() {
     let without_headers = b"\xb9\x99\x4c\xac\x6d\x63\xdf\x48\0\0\0\0\0\0\0\0";
     let (headers, _) = wolverine::decode_envelope(Bytes::from_static(without_headers)).unwrap();
     assert_eq!(headers["sent-at"], "2026-12-26 16:31:20:318610 Z");
@@ -110,7 +110,7 @@ proptest! {
     }
 
     #[test]
-    fn any_cells_give_messages_or_an_error(bytes: Vec<u8>, text in "[\\[\\]{}\":,a-z0-9]{0,40}") {
+    fn unpacking_a_row_of_arbitrary_cells_never_panics(bytes: Vec<u8>, text in "[\\[\\]{}\":,a-z0-9]{0,40}") {
         for (_, layout) in TableLayout::NAMED {
             for cell in [&bytes[..], text.as_bytes()] {
                 let fixed: [(&str, &[u8]); 3] =

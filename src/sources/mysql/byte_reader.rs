@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lengths_are_read_in_each_width() {
+    fn length_encoded_integers_of_every_width_are_decoded() {
         let cases: [(&[u8], u64); 5] = [
             (b"\x00", 0),
             (b"\xFA", 250),

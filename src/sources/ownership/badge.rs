@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn another_name_or_other_tables_are_another_pipeline() {
+    fn a_lock_holder_with_another_name_or_other_tables_is_another_pipeline() {
         let badge = |name, pattern| {
             let file = ReadBy {
                 selected: tables(&[pattern]),
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_with_many_patterns_takes_few_locks() {
+    fn a_pipeline_with_many_table_patterns_holds_a_bounded_number_of_locks() {
         let patterns: Vec<String> = (0..500)
             .map(|number| format!("tenant{number}.outbox{number}"))
             .collect();

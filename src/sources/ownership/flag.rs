@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_repeated_on_the_next_start_does_not_apply_again() {
+    fn a_recovery_flag_repeated_on_the_next_start_does_not_apply_again() {
         for given in [accept_gap(None), accept_gap(Some(1))] {
             let (applies, first) = FlagHistory::default().evaluate_flag(given);
             assert!(applies);
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_applies_again_after_a_start_without_it() {
+    fn a_recovery_flag_applies_again_after_a_start_without_it() {
         let (_, used) = FlagHistory::default().evaluate_flag(accept_gap(None));
         let (_, without) = after(used).evaluate_flag(None);
         assert!(after(without).evaluate_flag(accept_gap(None)).0);

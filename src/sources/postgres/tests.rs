@@ -93,7 +93,7 @@ fn plain_payloads() -> Vec<Bytes> {
 }
 
 #[test]
-fn decoded_messages_read_as_the_independent_decoder_wrote_them() {
+fn decoded_messages_match_the_output_of_an_independent_decoder() {
     let (mut servers, mut kinds) = (BTreeSet::new(), BTreeMap::<_, usize>::new());
     for Stream { file, lines, .. } in plain_streams() {
         for line in lines {
@@ -134,7 +134,7 @@ fn xlog_data_frames_parse_to_their_lsns_clock_and_payload() {
 }
 
 #[test]
-fn cut_or_lengthened_messages_are_errors() {
+fn truncated_messages_and_trailing_bytes_are_decode_errors() {
     for payload in plain_payloads() {
         for length in 0..payload.len() {
             assert!(decode(&payload.slice(..length)).is_err(), "{length} of {payload:?}");
@@ -252,7 +252,7 @@ fn replica_identity_decides_what_old_rows_hold() {
 }
 
 #[test]
-fn each_type_has_its_kind_and_bytea_its_bytes() {
+fn column_types_map_to_their_kinds_and_bytea_decodes_to_bytes() {
     use crate::model::row::ColumnKind::{Binary, Boolean, Float, Integer, Json, Numeric, Uuid};
     for server in ["pg15", "pg16", "pg17", "pg18"] {
         let file = format!("table-types.{server}.txt");
@@ -298,7 +298,7 @@ fn each_type_has_its_kind_and_bytea_its_bytes() {
 proptest! {
     /// Only a few bytes of a real message are changed, so the decoder meets the damage deep inside it.
     #[test]
-    fn damaged_messages_are_messages_or_errors(
+    fn decoding_a_corrupted_message_never_panics(
         which: prop::sample::Index,
         damage in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
     ) {

@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn an_integer_is_compared_in_the_unit_that_its_size_suggests() {
+    fn an_integer_time_is_compared_in_the_unit_that_its_magnitude_suggests() {
         assert_eq!(
             range(None).sql_condition("t", ColumnKind::Integer, &TimeForm::default()),
             "t >= 100000000 AND t < 1768471201 OR t >= 100000000000 AND t < 1768471200500 OR t >= 100000000000000 AND \

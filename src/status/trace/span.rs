@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_s_context_is_its_parent() {
+    fn the_trace_headers_of_a_record_give_the_parent_of_its_span() {
         let parent = Parent::from_record(&record(&[("Traceparent", PARENT), ("tracestate", "a=1")])).unwrap();
         let hex: String = parent
             .context
@@ -273,7 +273,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_header_is_read_without_a_panic(text in "\\PC{0,80}") {
+        fn parsing_an_arbitrary_traceparent_header_never_panics(text in "\\PC{0,80}") {
             let _ = Parent::from_record(&record(&[("traceparent", &text)]));
         }
     }

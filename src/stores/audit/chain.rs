@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_s_hash_covers_its_body_sequence_number_and_previous_hash() {
+    fn the_hash_of_a_line_covers_its_body_sequence_number_and_previous_hash() {
         let mut lines = b"{\"a\":1".to_vec();
         let mut head = Head::NONE;
         head.seal_line(&mut lines, 0);
@@ -173,7 +173,7 @@ mod tests {
         }
 
         #[test]
-        fn a_hash_s_text_and_value_agree(bytes: [u8; 32]) {
+        fn a_hash_round_trips_through_its_text_form(bytes: [u8; 32]) {
             let hash = Hash(bytes);
             prop_assert_eq!(hash.to_string().parse(), Ok(hash));
         }

@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repeated_dispatch_names_its_sink() {
+    fn a_dispatch_record_names_the_given_sink_or_else_the_leading_sink() {
         let folder = tempfile::tempdir().unwrap();
         let place = config::Dispatches::File("d.jsonl".into());
         let mut log = DispatchLog {

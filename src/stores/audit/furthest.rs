@@ -66,7 +66,7 @@ mod tests {
     use crate::model::position::{Lsn, PostgresPosition};
 
     #[test]
-    fn a_written_value_reads_back() {
+    fn the_furthest_position_round_trips_through_its_file() {
         let folder = tempfile::tempdir().unwrap();
         let file = FurthestFile::new(folder.path(), "orders", "k/1");
         assert_eq!(file.read(), None);

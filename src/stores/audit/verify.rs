@@ -199,7 +199,7 @@ mod tests {
         }
 
         #[test]
-        fn two_lines_that_changed_places_are_found(bodies in bodies(), one: prop::sample::Index, other: prop::sample::Index) {
+        fn two_swapped_lines_are_reported_as_reordered(bodies in bodies(), one: prop::sample::Index, other: prop::sample::Index) {
             let mut lines = chain(&bodies);
             let (one, other) = (one.index(lines.len()), other.index(lines.len()));
             prop_assume!(one != other);
@@ -208,7 +208,7 @@ mod tests {
         }
 
         #[test]
-        fn a_line_that_comes_twice_is_found(bodies in bodies(), at: prop::sample::Index) {
+        fn a_duplicated_line_is_reported_as_reordered(bodies in bodies(), at: prop::sample::Index) {
             let mut lines = chain(&bodies);
             let at = at.index(lines.len());
             lines.insert(at, lines[at].clone());

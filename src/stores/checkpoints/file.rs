@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_cut_file_is_named_as_damaged() {
+    async fn a_truncated_checkpoint_file_is_reported_as_damaged() {
         let folder = tempfile::tempdir().unwrap();
         let mut store = FileStore::open(folder.path(), Heading::new("orders", "pg1")).unwrap();
         store.save(&position()).await.unwrap();
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_foreign_or_later_file_is_refused_by_name() {
+    async fn a_checkpoint_file_of_another_source_or_a_newer_version_is_refused() {
         let folder = tempfile::tempdir().unwrap();
         FileStore::open(folder.path(), Heading::new("orders", "pg1"))
             .unwrap()
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_process_is_kept_out() {
+    fn a_locked_checkpoint_file_cannot_be_opened_a_second_time() {
         let folder = tempfile::tempdir().unwrap();
         let first = FileStore::open(folder.path(), Heading::new("orders", "pg1")).unwrap();
         assert!(matches!(

@@ -258,7 +258,7 @@ mod tests {
     const STORED: &str = r#"{"version":1,"order":7,"pipeline":"orders","source":"pg","sink":"nats","position":"0/1","event_id":"e1","event_type":"placed","aggregate_type":null,"aggregate_id":"42","reason":"permanent_failure","detail":"too_large","error":"why","attempts":1,"target":"orders.placed","time":"2026-01-01T00:00:00Z","record_timestamp_ms":5,"key":{"text":"42"},"value":{"base64":"/w=="},"headers":[],"notes":[["a","b"]]}"#;
 
     #[test]
-    fn a_stored_dead_letter_keeps_its_form_and_its_id() {
+    fn the_json_format_and_id_of_a_stored_dead_letter_are_stable() {
         let letter = StoredDeadLetter::from(serde_json::from_str::<DeadLetterDocument>(STORED).unwrap());
         assert_eq!(letter.key.as_deref(), Some(&b"42"[..]));
         assert_eq!(letter.value.as_deref(), Some(&b"\xff"[..]));

@@ -551,7 +551,7 @@ mod tests {
     }
 
     #[test]
-    fn only_this_pipeline_s_expired_dead_letters_are_deleted() {
+    fn retention_deletes_only_the_expired_dead_letters_of_this_pipeline() {
         let folder = tempfile::tempdir().unwrap();
         let file = DeadLetterFile {
             retention: Some(Duration::from_secs(24 * 60 * 60)),
@@ -577,7 +577,7 @@ mod tests {
     }
 
     #[test]
-    fn a_foreign_file_is_left_alone() {
+    fn a_file_that_is_not_a_dead_letter_store_is_refused() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("a.sqlite");
         assert!(matches!(

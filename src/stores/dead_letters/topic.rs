@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_come_from_the_headers_that_the_pipeline_names() {
+    fn event_fields_of_a_dead_letter_are_read_from_the_configured_headers() {
         let headers = [
             ("type", "\"a\\\"b\""),
             ("df-aggregate-id", "7"),

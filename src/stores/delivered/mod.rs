@@ -247,7 +247,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_checkpoint_waits_until_the_notes_of_the_last_session_are_read() {
+    async fn a_checkpoint_waits_until_the_delivery_notes_of_the_last_session_are_read() {
         let (requests, _received) = mpsc::channel(8);
         let notes = DeliveryNotes {
             signatures: 1,

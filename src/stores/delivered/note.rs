@@ -193,7 +193,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_stored_note_has_the_same_rows(rows in any::<Vec<(bool, Vec<u8>, i64)>>()) {
+        fn a_delivery_note_round_trips_through_its_text_form(rows in any::<Vec<(bool, Vec<u8>, i64)>>()) {
             let note = note_of(&rows);
             let read = DeliveryNote::parse(&note.to_text()).unwrap();
             prop_assert_eq!(read.sections.iter().flat_map(NoteSection::row_prints).count(), rows.len());
@@ -201,7 +201,7 @@ mod tests {
         }
 
         #[test]
-        fn a_damaged_note_stays_within_its_bound(at in any::<prop::sample::Index>(), byte in 0..128_u8) {
+        fn a_corrupted_delivery_note_never_parses_to_more_than_the_size_limit(at in any::<prop::sample::Index>(), byte in 0..128_u8) {
             let mut text = note_of(&[(true, vec![7; 300], 5)]).to_text().into_bytes();
             *at.get_mut(&mut text) = byte;
             let read = DeliveryNote::parse(str::from_utf8(&text).unwrap());
@@ -209,7 +209,7 @@ mod tests {
         }
 
         #[test]
-        fn a_note_id_never_overstates_the_time_or_understates_the_size(time in 0..i64::MAX, bytes in 1..1_000_000_usize) {
+        fn a_delivery_note_id_never_overstates_the_time_or_understates_the_size(time in 0..i64::MAX, bytes in 1..1_000_000_usize) {
             let id = NoteId::new(time, bytes);
             prop_assert!(id.0 > 0 && id.earliest_us() <= time && id.size_bytes() >= bytes as u64);
         }

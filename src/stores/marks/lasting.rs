@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_deepest_mount_decides_whether_a_folder_lasts() {
+    fn the_deepest_mount_decides_whether_a_folder_is_persistent() {
         let mounts = "1 0 0:1 / / rw - overlay overlay rw\n\
                       2 1 8:1 / /my\\040data rw shared:1 - ext4 /dev/sda1 rw\n\
                       3 1 8:2 /pods/x/volumes/kubernetes.io~empty-dir/state /state rw - xfs /dev/sda2 rw\n\

@@ -45,7 +45,7 @@ fn look_at(numbers: &SharedNumbers, transactions: std::ops::RangeInclusive<u64>)
 }
 
 #[test]
-fn repeats_after_either_checkpoint_are_not_judged_again() {
+fn events_reread_after_a_crash_around_a_checkpoint_save_are_not_sequence_faults() {
     let folder = tempfile::tempdir().unwrap();
     let first = Sequences::new(folder.path(), "orders");
     let kept = numbers(&first, None);
@@ -64,7 +64,7 @@ fn repeats_after_either_checkpoint_are_not_judged_again() {
 }
 
 #[test]
-fn a_repeat_is_a_fault_if_the_checkpoint_covers_all_stored_numbers() {
+fn a_repeated_sequence_number_is_a_fault_if_the_checkpoint_covers_all_stored_numbers() {
     let folder = tempfile::tempdir().unwrap();
     let first = Sequences::new(folder.path(), "orders");
     assert_eq!(look_at(&numbers(&first, None), 1..=3), 0);

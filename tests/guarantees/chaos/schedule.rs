@@ -213,14 +213,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_gives_the_same_faults_again_and_another_one_others() {
+    fn the_fault_schedule_repeats_for_the_same_seed_and_differs_for_another() {
         let of = |seed| format!("{:?}", schedule(seed, Duration::from_secs(60), Mode::File));
         assert_eq!(of(1), of(1));
         assert_ne!(of(1), of(2));
     }
 
     #[test]
-    fn a_longer_run_begins_as_the_shorter_one_does() {
+    fn a_longer_fault_schedule_starts_with_the_shorter_schedule_of_the_same_seed() {
         let of = |seconds| schedule(7, Duration::from_secs(seconds), Mode::File);
         for ((_, short), (part, long)) in of(60).into_iter().zip(of(600)) {
             assert!(long.starts_with(&short), "{part:?}: {short:?} and {long:?}");
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_run_has_every_fault() {
+    fn a_ten_minute_schedule_contains_every_kind_of_fault() {
         let events = schedule(3, Duration::from_secs(600), Mode::File);
         let mut faults: Vec<Fault> = events
             .iter()

@@ -4,7 +4,7 @@ use super::{IN_KAFKA, assert_arrived, at_latest, deliver, drop_slot, lose_state,
 use crate::support::{ANY_OUTBOX, Bed, Db, over_each};
 
 #[test]
-fn accept_gap_that_was_left_in_a_chart_accepts_no_second_gap() {
+fn an_accept_gap_flag_left_in_a_helm_chart_accepts_no_second_gap() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(&format!("{ANY_OUTBOX}{IN_KAFKA}"));
     deliver(&bed, &mut relay, 1..=1);
@@ -74,7 +74,7 @@ fn a_manual_start_does_not_reactivate_accept_gap_left_in_a_systemd_unit() {
 }
 
 #[test]
-fn under_watch_accept_gap_outlasts_a_refused_login_and_accepts_one_gap() {
+fn in_watch_mode_the_accept_gap_flag_survives_a_refused_login_and_accepts_one_gap() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(ANY_OUTBOX);
     deliver(&bed, &mut relay, 1..=1);

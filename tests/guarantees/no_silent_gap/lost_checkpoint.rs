@@ -81,8 +81,8 @@ fn a_checkpoint_that_redis_has_lost_is_continued_from_the_state_folder() {
     );
 }
 
-over_each!(a_changed_store_continues_from_the_copy_and_exactly_once_asks_first: mysql, mariadb);
-fn a_changed_store_continues_from_the_copy_and_exactly_once_asks_first(db: Db) {
+over_each!(a_changed_checkpoint_store_resumes_from_the_local_copy_but_halts_with_exactly_once: mysql, mariadb);
+fn a_changed_checkpoint_store_resumes_from_the_local_copy_but_halts_with_exactly_once(db: Db) {
     let bed = Bed::new(db);
     let pipeline = at_latest(&bed, ANY_OUTBOX);
     let mut relay = bed.relay(&format!("{pipeline}{IN_KAFKA}"));
@@ -103,8 +103,8 @@ fn a_changed_store_continues_from_the_copy_and_exactly_once_asks_first(db: Db) {
     assert_eq!(bed.values(3), ["1", "2", "3"]);
 }
 
-over_each!(on_a_new_machine_the_other_stores_show_an_earlier_run: mysql, mariadb);
-fn on_a_new_machine_the_other_stores_show_an_earlier_run(db: Db) {
+over_each!(a_new_machine_detects_an_earlier_run_under_another_pipeline_name_or_source_id: mysql, mariadb);
+fn a_new_machine_detects_an_earlier_run_under_another_pipeline_name_or_source_id(db: Db) {
     let bed = Bed::new(db);
     let pipeline = at_latest(&bed, ANY_OUTBOX) + IN_KAFKA;
     deliver(&bed, &mut bed.relay(&pipeline), 1..=1);
@@ -120,7 +120,7 @@ fn on_a_new_machine_the_other_stores_show_an_earlier_run(db: Db) {
 }
 
 #[test]
-fn a_checkpoint_in_the_table_of_the_dead_letters_shows_an_earlier_run() {
+fn a_pipeline_without_a_checkpoint_resumes_from_one_in_its_dead_letter_table() {
     let bed = Bed::new(Db::Mysql);
     let Bed::Mysql(mysql) = &bed else { unreachable!() };
     let dsn = &mysql.database.mysql.admin_url;
@@ -137,7 +137,7 @@ fn a_checkpoint_in_the_table_of_the_dead_letters_shows_an_earlier_run() {
 }
 
 #[test]
-fn dead_letters_show_an_earlier_run_that_left_no_position() {
+fn a_start_with_dead_letters_but_no_checkpoint_halts_until_the_gap_is_accepted() {
     let bed = Bed::new(Db::Mysql);
     let pipeline = at_latest(&bed, ANY_OUTBOX).replace("'<topic>'", "'<name>.${event_type}'");
     let mut relay = bed.relay(&(pipeline + DEAD_LETTERS));
@@ -262,7 +262,7 @@ fn start_latest_says_that_it_skips_a_slot_that_is_older_than_the_publication() {
 }
 
 #[test]
-fn confirming_a_narrower_file_skips_no_event_that_is_still_selected() {
+fn confirming_a_reduced_selection_skips_no_event_that_is_still_selected() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(&at_latest(&bed, &selecting(&bed, &["outbox", "payments"])));
     relay.run_once();

@@ -65,8 +65,8 @@ fn another_pipeline_with_the_same_name_does_not_stand_by_for_the_lock(db: Db) {
     assert_eq!(second.count_log("standing by"), 0);
 }
 
-over_each!(the_lock_of_an_older_version_keeps_the_pipeline_out: mysql, mariadb);
-fn the_lock_of_an_older_version_keeps_the_pipeline_out(db: Db) {
+over_each!(the_pipeline_waits_while_an_older_tailpost_version_holds_its_lock: mysql, mariadb);
+fn the_pipeline_waits_while_an_older_tailpost_version_holds_its_lock(db: Db) {
     let bed = Bed::new(db);
     let Bed::Mysql(mysql) = &bed else { unreachable!() };
     let digest = Sha256::digest(&bed.name);
@@ -133,7 +133,7 @@ fn with_an_administrators_publication_the_checkpoint_topic_shows_whose_slot_it_i
 }
 
 #[test]
-fn a_renamed_pipeline_takes_its_slot_along_with_from_slot() {
+fn a_renamed_pipeline_halts_until_the_from_slot_flag_lets_it_reuse_its_slot() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(ANY_OUTBOX);
     deliver(&bed, &mut relay, 1..=1);
@@ -206,8 +206,8 @@ fn a_second_pipeline_for_the_same_events_and_another_topic_is_a_first_start(db: 
     relay.run_once();
 }
 
-over_each!(staging_that_differs_only_in_the_database_of_its_dsn_halts: mariadb, mysql);
-fn staging_that_differs_only_in_the_database_of_its_dsn_halts(db: Db) {
+over_each!(a_pipeline_with_the_same_name_but_another_dsn_database_halts: mariadb, mysql);
+fn a_pipeline_with_the_same_name_but_another_dsn_database_halts(db: Db) {
     let (production, staging) = (Bed::new(db), Bed::new(db));
     let pipeline = format!("{ANY_OUTBOX}{IN_KAFKA}")
         .replace("<source>", "id: src1, dsn: '<dsn>', start: latest")
@@ -222,8 +222,8 @@ fn staging_that_differs_only_in_the_database_of_its_dsn_halts(db: Db) {
     }
 }
 
-over_each!(wildcards_with_nothing_in_common_do_not_stand_by_for_each_other: postgres + mysql, mariadb);
-fn wildcards_with_nothing_in_common_do_not_stand_by_for_each_other(db: Db) {
+over_each!(same_named_pipelines_with_disjoint_patterns_do_not_stand_by_for_each_other: postgres + mysql, mariadb);
+fn same_named_pipelines_with_disjoint_patterns_do_not_stand_by_for_each_other(db: Db) {
     let bed = bed_with_more_outboxes(db);
     let [mut first, mut second] = ["out*", "pay*"].map(|pattern| bed.relay(&selecting(&bed, &[pattern])));
     first.start_ready();
@@ -257,7 +257,7 @@ fn a_file_with_another_topic_is_warned_before_it_takes_the_checkpoint_over(db: D
 }
 
 #[test]
-fn a_rename_is_noticed_although_a_sink_was_added_too() {
+fn a_renamed_pipeline_halts_even_if_a_sink_was_added_too() {
     let bed = Bed::new(Db::Mysql);
     let mut relay = bed.relay(ANY_OUTBOX);
     relay.run_once();
@@ -267,7 +267,7 @@ fn a_rename_is_noticed_although_a_sink_was_added_too() {
 }
 
 #[test]
-fn from_slot_after_a_rename_does_not_confirm_a_narrower_file() {
+fn the_from_slot_flag_after_a_rename_does_not_confirm_a_reduced_selection() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(&selecting(&bed, &["outbox", "payments"]));
     relay.run_once();
@@ -305,7 +305,7 @@ fn with_an_administrators_publication_each_shared_store_shows_whose_slot_it_is()
 }
 
 #[test]
-fn with_an_administrators_publication_the_halt_of_a_copy_holds_when_the_owner_stops() {
+fn with_an_admin_publication_a_copied_pipeline_still_halts_after_the_slot_owner_stops() {
     let bed = Bed::new(Db::Postgres);
     as_admin(&bed, "CREATE PUBLICATION <publication>");
     let (mut owner, mut copy) = (
@@ -374,7 +374,7 @@ fn a_stand_by_whose_shared_checkpoint_is_lost_makes_no_first_start() {
 }
 
 #[test]
-fn a_checkpoint_with_other_events_and_another_slot_does_not_advise_that_slot() {
+fn the_halt_for_a_checkpoint_of_other_events_does_not_suggest_using_its_slot() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(crate::support::OUTBOX);
     relay.run_once();
@@ -391,7 +391,7 @@ fn a_checkpoint_with_other_events_and_another_slot_does_not_advise_that_slot() {
 }
 
 #[test]
-fn another_default_topic_is_reported() {
+fn check_reports_a_default_topic_that_changed_since_the_last_run() {
     let bed = Bed::new(Db::Postgres);
     let sending_to =
         |topic: &str| crate::support::OUTBOX.replace("topic: '<topic>'", &format!("default_topic: {topic}"));

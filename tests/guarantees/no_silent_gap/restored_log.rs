@@ -72,7 +72,7 @@ fn a_restore_is_noticed_while_the_pipeline_runs_and_after_an_idle_time() {
 }
 
 #[test]
-fn a_slot_that_a_crash_has_set_back_is_no_alarm_and_repeats_nothing() {
+fn a_slot_rewound_by_a_server_crash_causes_no_warning_and_no_duplicates() {
     let server = OwnServer::postgres("");
     let bed = Bed::on(Db::Postgres, &server);
     let Bed::Postgres(postgres) = &bed else { unreachable!() };
@@ -172,7 +172,7 @@ fn takes_over_and_goes_back(earlier_log: &str) {
 }
 
 #[test]
-fn a_slot_that_goes_back_to_before_the_publication_is_no_alarm() {
+fn a_slot_rewound_to_before_the_publication_causes_no_false_alarm() {
     changes_the_publication_and_goes_back(&for_table());
     changes_the_publication_and_goes_back(&(for_table() + IN_KAFKA));
 }

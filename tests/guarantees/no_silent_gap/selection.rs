@@ -14,8 +14,8 @@ fn has_alert(relay: &Relay) -> bool {
         .contains("left_out")
 }
 
-over_each!(a_narrower_file_is_reported_counted_and_alerted_until_it_is_confirmed: postgres + mysql, mariadb);
-fn a_narrower_file_is_reported_counted_and_alerted_until_it_is_confirmed(db: Db) {
+over_each!(a_reduced_selection_is_reported_counted_and_alerted_until_it_is_confirmed: postgres + mysql, mariadb);
+fn a_reduced_selection_is_reported_counted_and_alerted_until_it_is_confirmed(db: Db) {
     let bed = bed_with_more_outboxes(db);
     let mut relay = bed.relay(&selecting(&bed, &["outbox"]));
     deliver(&bed, &mut relay, 1..=1);
@@ -51,7 +51,7 @@ fn a_narrower_file_is_reported_counted_and_alerted_until_it_is_confirmed(db: Db)
 }
 
 #[test]
-fn a_stand_by_with_an_older_file_alerts_and_can_be_confirmed_while_it_runs() {
+fn a_stand_by_that_takes_over_with_a_reduced_selection_alerts_until_it_is_confirmed() {
     let bed = Bed::new(Db::Postgres);
     let mut newer = bed.relay(&(selecting(&bed, &["outbox", "payments"]) + IN_KAFKA));
     let mut older = bed.relay(&(selecting(&bed, &["outbox"]) + IN_KAFKA));
@@ -70,8 +70,8 @@ fn a_stand_by_with_an_older_file_alerts_and_can_be_confirmed_while_it_runs() {
     assert_arrived(&bed, [1]);
 }
 
-over_each!(a_file_with_nothing_in_common_halts_and_its_remedy_keeps_the_position: postgres + mysql, mariadb);
-fn a_file_with_nothing_in_common_halts_and_its_remedy_keeps_the_position(db: Db) {
+over_each!(a_wholly_different_selection_halts_and_its_remedy_keeps_the_position: postgres + mysql, mariadb);
+fn a_wholly_different_selection_halts_and_its_remedy_keeps_the_position(db: Db) {
     let bed = bed_with_more_outboxes(db);
     let mut relay = bed.relay(&selecting(&bed, &["outbox"]));
     deliver(&bed, &mut relay, 1..=1);

@@ -165,8 +165,8 @@ fn alters_while_the_target_is_away_survive_a_crash(db: Db) {
     outbox.assert_all_published();
 }
 
-over_each!(without_the_create_statement_later_alters_are_undone: mariadb, mysql);
-fn without_the_create_statement_later_alters_are_undone(db: Db) {
+over_each!(without_the_create_statement_old_columns_are_derived_by_reversing_later_alters: mariadb, mysql);
+fn without_the_create_statement_old_columns_are_derived_by_reversing_later_alters(db: Db) {
     let mut outbox = Outbox::new(db);
     outbox.bed.run("ALTER TABLE outbox ADD sent DATETIME AFTER number");
     purge_all(&outbox.bed);
@@ -225,8 +225,8 @@ fn rows_with_unknown_column_names_are_invalid_and_check_suggests_a_later_start(d
     outbox.assert_published([2, 2]);
 }
 
-over_each!(an_alter_that_is_not_in_the_binlog_mixes_nothing_up: mariadb, mysql);
-fn an_alter_that_is_not_in_the_binlog_mixes_nothing_up(db: Db) {
+over_each!(rows_keep_the_right_columns_after_an_alter_that_is_not_in_the_binlog: mariadb, mysql);
+fn rows_keep_the_right_columns_after_an_alter_that_is_not_in_the_binlog(db: Db) {
     let mut outbox = Outbox::new(db);
     let unlogged = |statement: &str| format!("SET sql_log_bin = 0; {statement}");
     let mut relay = outbox.bed.relay(ANY_OUTBOX);
@@ -275,7 +275,7 @@ fn hidden_columns_of_mariadb_are_left_out() {
 }
 
 #[test]
-fn hidden_columns_of_mysql_stop_nothing() {
+fn rows_of_a_mysql_table_with_hidden_columns_are_published() {
     let mut outbox = Outbox::new(Db::Mysql);
     outbox.write_around(&[
         "ALTER TABLE outbox ADD INDEX ((LOWER(event_type)))",

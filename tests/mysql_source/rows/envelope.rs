@@ -75,7 +75,7 @@ fn each_operation_has_its_envelope_key_and_position(db: Db) {
 
 over_each!(each_operation_has_its_envelope_key_and_position: mysql + mariadb);
 
-fn the_commits_time_is_the_servers(db: Db) {
+fn the_event_timestamp_is_the_commit_time_that_the_server_logged(db: Db) {
     let bed = bed(db);
     let mut app = bed.app();
     let now = "SELECT CAST(UNIX_TIMESTAMP(NOW(6)) * 1000 AS UNSIGNED)";
@@ -106,7 +106,7 @@ fn the_commits_time_is_the_servers(db: Db) {
     }
 }
 
-over_each!(the_commits_time_is_the_servers: mysql + mariadb);
+over_each!(the_event_timestamp_is_the_commit_time_that_the_server_logged: mysql + mariadb);
 
 fn a_key_is_made_of_the_primary_keys_columns(db: Db) {
     let bed = bed(db);
@@ -146,7 +146,7 @@ over_each!(a_key_is_made_of_the_primary_keys_columns: mysql, mariadb);
 /// A functional index adds a hidden column to its table, and so does the key that the server generates for a table
 /// without one.
 #[test]
-fn columns_that_the_server_made_by_itself_do_no_harm() {
+fn functional_index_columns_are_omitted_and_a_generated_primary_key_is_published() {
     let bed = bed(Db::Mysql);
     if version(&bed) < 80_030 {
         return; // this version generates no primary keys

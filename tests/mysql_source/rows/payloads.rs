@@ -11,7 +11,7 @@ fn values(records: &[Record]) -> Vec<Option<&[u8]>> {
     records.iter().map(|record| record.value.as_deref()).collect()
 }
 
-fn a_json_payload_is_the_servers_text(db: Db) {
+fn a_json_payload_arrives_as_the_server_prints_it(db: Db) {
     let documents = [
         "'null'",
         "'true'",
@@ -43,7 +43,7 @@ fn a_json_payload_is_the_servers_text(db: Db) {
     }
 }
 
-over_each!(a_json_payload_is_the_servers_text: mysql + mariadb);
+over_each!(a_json_payload_arrives_as_the_server_prints_it: mysql + mariadb);
 
 /// Text and binary column types of various lengths and character sets. The flag is true for text types.
 const PAYLOADS: [(&str, bool); 12] = [
@@ -120,7 +120,7 @@ fn text_of_another_charset_is_published_in_utf8(db: Db) {
 
 over_each!(text_of_another_charset_is_published_in_utf8: mysql, mariadb);
 
-fn ten_megabytes_arrive_whole(db: Db) {
+fn text_and_blob_payloads_of_10_mb_arrive_whole(db: Db) {
     let _heavy = heavy();
     let text = "Ten megabytes of text. é€😀 ".repeat(10_000_000 / 32);
     let bytes: Vec<u8> = (0..10_000_000_u32)
@@ -145,7 +145,7 @@ fn ten_megabytes_arrive_whole(db: Db) {
     assert!(values(&records) == expected.map(Some));
 }
 
-over_each!(ten_megabytes_arrive_whole: mysql, mariadb);
+over_each!(text_and_blob_payloads_of_10_mb_arrive_whole: mysql, mariadb);
 
 fn binary_ids_and_keys_become_a_uuid_if_16_bytes_long_and_hex_otherwise(db: Db) {
     let bed = bed(db);

@@ -484,7 +484,7 @@ fn the_key_of_a_dropped_table_arrives_as_bytes_with_a_warning() {
 
 /// A table that the user may not see must not be treated as dropped.
 #[test]
-fn a_key_of_a_table_that_is_hidden_halts_until_it_is_shown() {
+fn a_uuid_key_of_a_table_that_the_user_cannot_see_halts_until_access_is_granted() {
     let bed = bed(Db::Mariadb);
     let user = format!("u{}", &bed.name[1..]);
     let mut admin = bed.admin();

@@ -6,8 +6,8 @@ use crate::support::server::OwnServer;
 use crate::support::target::{Answer, Target};
 use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, eventually, ordinary_tables, over_each, reaches};
 
-over_each!(a_table_swap_loses_no_row: postgres + mysql, mariadb);
-fn a_table_swap_loses_no_row(db: Db) {
+over_each!(a_table_swap_during_a_backfill_loses_no_row: postgres + mysql, mariadb);
+fn a_table_swap_during_a_backfill_loses_no_row(db: Db) {
     let (bed, target, mut relay) = held(db, "");
     bed.app().run("INSERT INTO ghost SELECT * FROM events");
     if db == Db::Postgres {
@@ -19,7 +19,7 @@ fn a_table_swap_loses_no_row(db: Db) {
 }
 
 #[test]
-fn a_count_that_differs_halts_also_after_a_restart() {
+fn a_row_count_mismatch_halts_the_backfill_also_after_a_restart() {
     let bed = kept_rows::bed(Db::Postgres);
     kept_rows::insert(&mut bed.app(), 0..10);
     // Only the query that counts sees all rows.
@@ -79,8 +79,8 @@ fn a_large_json_payload_does_not_go_through_the_sort_buffer() {
     bed.values(300);
 }
 
-over_each!(a_hidden_table_halts_and_a_prepared_transaction_is_awaited: mariadb, mysql);
-fn a_hidden_table_halts_and_a_prepared_transaction_is_awaited(db: Db) {
+over_each!(a_backfill_halts_without_select_rights_and_waits_for_a_prepared_transaction: mariadb, mysql);
+fn a_backfill_halts_without_select_rights_and_waits_for_a_prepared_transaction(db: Db) {
     let server = OwnServer::of(db, "");
     let bed = kept_rows::with_table(Bed::on(db, &server));
     let (mut app, mut admin) = (bed.app(), bed.admin());
@@ -106,7 +106,7 @@ fn a_hidden_table_halts_and_a_prepared_transaction_is_awaited(db: Db) {
 }
 
 #[test]
-fn a_limit_of_the_server_does_not_cut_the_queries() {
+fn sql_select_limit_does_not_truncate_a_backfill() {
     let server = OwnServer::of(Db::Mariadb, "");
     let bed = kept_rows::with_table(Bed::on(Db::Mariadb, &server));
     kept_rows::insert(&mut bed.app(), 0..4000);
@@ -155,7 +155,7 @@ fn a_masked_key_is_not_in_the_checkpoint_and_the_backfill_resumes() {
 }
 
 #[test]
-fn a_wider_condition_in_the_middle_halts_until_the_backfill_begins_anew() {
+fn removing_the_where_filter_during_a_backfill_halts_until_the_backfill_starts_over() {
     let bed = kept_rows::bed(Db::Postgres);
     kept_rows::insert(&mut bed.app(), 0..600);
     let with = |start| {

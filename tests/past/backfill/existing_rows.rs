@@ -63,8 +63,8 @@ fn a_backfilled_table_is_not_copied_when_it_joins_the_publication() {
     kept_rows::account(11, bed.committed_reader(&["events"]).exactly(11)).assert_exact();
 }
 
-over_each!(a_table_stays_new_when_an_operator_confirms_the_selection: postgres + mariadb, mysql);
-fn a_table_stays_new_when_an_operator_confirms_the_selection(db: Db) {
+over_each!(the_existing_rows_setting_still_applies_after_an_operator_confirms_the_selection: postgres + mariadb, mysql);
+fn the_existing_rows_setting_still_applies_after_an_operator_confirms_the_selection(db: Db) {
     for (key, records) in [("existing_rows: publish", 4), ("existing_rows: skip", 1)] {
         let bed = kept_rows::bed(db);
         bed.create_like("other", "events");

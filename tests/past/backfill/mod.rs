@@ -70,13 +70,13 @@ fn killed_three_times(db: Db, rows: u64, exactly_once: bool) {
     assert!(peak < 100 << 20, "{peak}");
 }
 
-over_each!(kills_lose_nothing_and_keep_the_order_of_each_key: postgres + mariadb, mysql);
-fn kills_lose_nothing_and_keep_the_order_of_each_key(db: Db) {
+over_each!(kills_during_a_backfill_lose_no_row_and_keep_the_order_of_each_key: postgres + mariadb, mysql);
+fn kills_during_a_backfill_lose_no_row_and_keep_the_order_of_each_key(db: Db) {
     killed_three_times(db, 20_000, false);
 }
 
-over_each!(with_exactly_once_kills_double_nothing: mysql, postgres, mariadb);
-fn with_exactly_once_kills_double_nothing(db: Db) {
+over_each!(with_exactly_once_kills_during_a_backfill_cause_no_duplicates: mysql, postgres, mariadb);
+fn with_exactly_once_kills_during_a_backfill_cause_no_duplicates(db: Db) {
     killed_three_times(db, 20_000, true);
 }
 

@@ -5,8 +5,8 @@ use crate::support::beds::kept_rows;
 use crate::support::server::OwnServer;
 use crate::support::{Bed, DEADLINE, Db, eventually, over_each};
 
-over_each!(a_cascading_foreign_key_needs_the_files_consent: postgres + mysql + mariadb);
-fn a_cascading_foreign_key_needs_the_files_consent(db: Db) {
+over_each!(a_cascading_foreign_key_blocks_the_clean_up_unless_cascade_is_enabled: postgres + mysql + mariadb);
+fn a_cascading_foreign_key_blocks_the_clean_up_unless_cascade_is_enabled(db: Db) {
     let bed = bed(db);
     let mut app = bed.app();
     kept_rows::insert(&mut app, 0..1);
@@ -54,8 +54,8 @@ fn a_delete_without_an_effect_is_reported() {
     relay.wait_log("remove the trigger or rule");
 }
 
-over_each!(the_application_never_loses_a_deadlock: mysql + mariadb);
-fn the_application_never_loses_a_deadlock(db: Db) {
+over_each!(the_clean_up_never_makes_the_application_a_deadlock_victim: mysql + mariadb);
+fn the_clean_up_never_makes_the_application_a_deadlock_victim(db: Db) {
     for lock in [
         "SELECT 1 FROM events WHERE seq = ? FOR UPDATE",
         "INSERT IGNORE INTO events (id) VALUES ('e?')",

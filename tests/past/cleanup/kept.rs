@@ -99,7 +99,7 @@ fn delete_unpublished_deletes_preexisting_rows_but_not_rows_of_a_later_gap() {
 }
 
 #[test]
-fn a_dead_lettered_row_is_deleted_unless_only_a_stub_was_stored() {
+fn a_dead_lettered_row_is_deleted_unless_its_dead_letter_lacks_the_value() {
     let bed = bed(Db::Postgres);
     bed.kafka.alter_topic(&bed.events(), &[("max.message.bytes", "2000")]);
     let more = format!("{AT_ONCE}\n  dead_letter: {{type: kafka, config: {{topic: '<name>.dead', oversized: stub}}}}");
@@ -114,8 +114,8 @@ fn a_dead_lettered_row_is_deleted_unless_only_a_stub_was_stored() {
     assert_eq!(bed.app().text("SELECT id FROM events"), "stub");
 }
 
-over_each!(the_command_refuses_a_table_whose_backfill_has_not_begun: mysql, postgres);
-fn the_command_refuses_a_table_whose_backfill_has_not_begun(db: Db) {
+over_each!(the_cleanup_command_refuses_a_table_whose_backfill_has_not_begun: mysql, postgres);
+fn the_cleanup_command_refuses_a_table_whose_backfill_has_not_begun(db: Db) {
     let bed = bed(db);
     bed.create_like("other", "events");
     kept_rows::insert(&mut bed.app(), 0..3);
@@ -132,7 +132,7 @@ fn the_command_refuses_a_table_whose_backfill_has_not_begun(db: Db) {
 }
 
 #[test]
-fn delete_unpublished_stays_used_up_when_an_operator_sets_the_position() {
+fn the_delete_unpublished_setting_does_not_apply_again_after_position_set() {
     let bed = bed(Db::Postgres);
     let mut relay = kept_rows::relay(&bed, "", "cleanup: {after: 0s, delete_unpublished: true}");
     relay.run_once();
@@ -227,7 +227,7 @@ fn another_event_with_the_same_position_and_id_gets_its_own_dead_letter() {
 }
 
 #[test]
-fn check_warns_of_dead_letters_that_do_not_travel_with_the_checkpoint() {
+fn check_warns_of_local_dead_letters_with_a_clean_up_and_a_shared_checkpoint() {
     let bed = bed(Db::Postgres);
     let pipeline = kept_rows::pipeline(&bed, "", AT_ONCE) + kept_rows::IN_A_TOPIC + DEAD_LETTERS;
     bed.relay(&pipeline)

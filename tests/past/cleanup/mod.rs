@@ -49,8 +49,8 @@ fn while_the_target_is_away_no_undelivered_row_is_deleted(db: Db) {
     assert_eq!((kept_rows::count(&mut app, "events"), relay.published()), (0, written));
 }
 
-over_each!(young_and_locked_rows_stay: postgres + mariadb, mysql);
-fn young_and_locked_rows_stay(db: Db) {
+over_each!(the_clean_up_skips_recent_and_locked_rows: postgres + mariadb, mysql);
+fn the_clean_up_skips_recent_and_locked_rows(db: Db) {
     let bed = bed(db);
     let mut relay = kept_rows::relay(&bed, "", "cleanup: {after: 10s, batch_size: 1}");
     relay.checked(0, &["delivered rows of", "by `created_at`"]);
@@ -87,8 +87,8 @@ fn backfilled_and_filtered_rows_are_deleted(db: Db) {
     kept_rows::account(299, bed.reader(&["events"]).all()).assert_exact();
 }
 
-over_each!(a_key_with_latin1_text_is_found_beside_an_open_insert: mariadb, mysql);
-fn a_key_with_latin1_text_is_found_beside_an_open_insert(db: Db) {
+over_each!(rows_with_latin1_keys_are_deleted_while_another_insert_is_uncommitted: mariadb, mysql);
+fn rows_with_latin1_keys_are_deleted_while_another_insert_is_uncommitted(db: Db) {
     let bed = bed(db);
     let (mut app, mut open) = (bed.app(), bed.app());
     app.run("ALTER TABLE events MODIFY id varchar(40) CHARSET latin1, DROP PRIMARY KEY, ADD PRIMARY KEY (seq, id)");

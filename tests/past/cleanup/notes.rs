@@ -53,8 +53,8 @@ fn a_stand_by_empties_the_table(bed: &Bed, pipeline: &str) {
     assert_eq!(second.published(), 0);
 }
 
-over_each!(a_stand_by_finds_the_notes_in_a_table_of_an_idle_server: postgres, mysql, mariadb);
-fn a_stand_by_finds_the_notes_in_a_table_of_an_idle_server(db: Db) {
+over_each!(a_stand_by_deletes_rows_by_the_cleanup_notes_in_a_table_of_an_idle_server: postgres, mysql, mariadb);
+fn a_stand_by_deletes_rows_by_the_cleanup_notes_in_a_table_of_an_idle_server(db: Db) {
     let server = OwnServer::of(db, "");
     let bed = kept_rows::with_table(Bed::on(db, &server));
     kept_rows::allow_deletes(&bed);
@@ -63,7 +63,7 @@ fn a_stand_by_finds_the_notes_in_a_table_of_an_idle_server(db: Db) {
 }
 
 #[test]
-fn a_stand_by_finds_the_notes_in_redis_and_in_nats() {
+fn a_stand_by_deletes_rows_by_the_cleanup_notes_in_redis_and_in_nats() {
     let servers: [&dyn Queue; 2] = [&Redis::start("redis", ""), &Nats::start("")];
     for queue in servers {
         let bed = bed(Db::Postgres);
@@ -72,7 +72,7 @@ fn a_stand_by_finds_the_notes_in_redis_and_in_nats() {
 }
 
 #[test]
-fn the_next_machine_of_a_group_finds_the_notes_in_their_topic() {
+fn the_next_machine_of_a_group_deletes_rows_by_the_cleanup_notes_in_kafka() {
     let bed = bed(Db::Postgres);
     let [mut first, mut second] = [("a", LATER), ("b", AT_ONCE)].map(|(name, cleanup)| {
         let text = bed.fill(&(kept_rows::pipeline(&bed, "", cleanup) + kept_rows::IN_A_TOPIC));
@@ -123,7 +123,7 @@ fn a_new_pod_without_the_checkpoint_file_continues_at_the_slot() {
 }
 
 #[test]
-fn notes_that_cannot_be_written_or_have_no_room_do_not_stop_the_delivery() {
+fn delivery_continues_if_cleanup_notes_cannot_be_written_or_reach_their_size_limit() {
     let bed = bed(Db::Postgres);
     let mut relay = kept_rows::relay(&bed, "", "cleanup: {after: 1h, max_notes_bytes: 64KiB}");
     let folder = relay.state_dir().join(format!("{}.cleanup", bed.name));
@@ -147,7 +147,7 @@ fn notes_that_cannot_be_written_or_have_no_room_do_not_stop_the_delivery() {
 
 #[test]
 #[ignore = "make test-all"]
-fn notes_in_nats_are_read_without_consumers() {
+fn cleanup_notes_in_nats_are_read_with_at_most_one_consumer() {
     let (nats, bed) = (limited_nats(""), bed(Db::Postgres));
     let consumers = || {
         let asking = async {
@@ -167,7 +167,7 @@ fn notes_in_nats_are_read_without_consumers() {
 }
 
 #[test]
-fn a_note_that_cannot_be_removed_is_reported_and_holds_up_no_other() {
+fn cleanup_notes_that_cannot_be_removed_are_reported_and_rows_are_still_deleted() {
     let (redis, bed) = (Redis::start("redis", ""), bed(Db::Postgres));
     let _relay = clean_after_four_notes(&bed, &kept_in(&redis, &bed), |relay| {
         redis.run::<()>(&["ACL", "SETUSER", "default", "-hdel"]);
@@ -177,7 +177,7 @@ fn a_note_that_cannot_be_removed_is_reported_and_holds_up_no_other() {
 }
 
 #[test]
-fn notes_leave_room_for_the_events_on_their_server() {
+fn cleanup_notes_leave_room_for_the_events_on_their_server() {
     let servers: [&dyn Queue; 2] = [
         &Redis::start("redis", "--maxmemory 3mb"),
         &limited_nats("max_file: 2MB"),
@@ -213,7 +213,7 @@ fn a_full_account_of_nats_is_waited_for_and_costs_no_row() {
 
 #[test]
 #[ignore = "make test-all"]
-fn a_note_may_be_larger_than_the_messages_of_nats() {
+fn the_clean_up_works_with_cleanup_notes_larger_than_max_payload_of_nats() {
     let (nats, bed) = (Nats::start("max_payload: 3000"), bed(Db::Postgres));
     a_stand_by_empties_the_table(&bed, &kept_in(&nats, &bed));
 }

@@ -6,7 +6,7 @@ use crate::support::server::OwnServer;
 use crate::support::{Bed, DEADLINE, Db, eventually, over_each};
 
 #[test]
-fn a_young_slot_or_a_clean_up_fails_a_replay_of_older_events() {
+fn a_replay_fails_for_events_older_than_the_replay_slot_or_the_clean_up_age() {
     let bed = kept_rows::bed(Db::Postgres);
     let mut relay = kept_rows::relay(&bed, "", "");
     relay.run_once();
@@ -29,7 +29,7 @@ fn a_young_slot_or_a_clean_up_fails_a_replay_of_older_events() {
 }
 
 #[test]
-fn local_times_fail_a_replay_until_the_file_names_their_zone() {
+fn local_timestamps_fail_a_replay_until_their_time_zone_is_configured() {
     in_a_local_time("+08:00", "Asia/Shanghai", "have a time in the future");
     in_a_local_time("-10:00", "Pacific/Honolulu", "hours behind their commits");
 }
@@ -63,7 +63,7 @@ fn has_moved(bed: &Bed) -> impl FnMut() -> bool + use<> {
 }
 
 #[test]
-fn the_second_slot_moves_with_once_and_after_a_change_of_the_publication() {
+fn the_replay_slot_advances_with_the_once_flag_and_after_a_publication_change() {
     let bed = kept_rows::bed(Db::Postgres);
     let keeping = |keep: &str| bed.fill(&kept_rows::pipeline(&bed, "", &format!("replay: {{keep: {keep}}}")));
     let mut relay = bed.relay(&keeping("1s"));
@@ -88,8 +88,8 @@ fn the_second_slot_moves_with_once_and_after_a_change_of_the_publication() {
     );
 }
 
-over_each!(a_range_covers_whole_dates_and_the_hour_that_the_clocks_repeat: postgres, mysql, mariadb);
-fn a_range_covers_whole_dates_and_the_hour_that_the_clocks_repeat(db: Db) {
+over_each!(a_replay_range_covers_whole_dates_and_the_repeated_daylight_saving_hour: postgres, mysql, mariadb);
+fn a_replay_range_covers_whole_dates_and_the_repeated_daylight_saving_hour(db: Db) {
     let bed = kept_rows::bed(db);
     let mut app = bed.app();
     let local = if db == Db::Postgres { "timestamp" } else { "datetime" };
@@ -152,8 +152,8 @@ fn backfilled_rows_that_a_replay_cannot_find_fail_it() {
     incomplete(&relay, &["--since", "1h", "--from", "rows"], "deleted or changed");
 }
 
-over_each!(an_xa_transaction_from_an_earlier_file_is_found: mariadb, mysql);
-fn an_xa_transaction_from_an_earlier_file_is_found(db: Db) {
+over_each!(a_replay_finds_an_xa_transaction_prepared_in_an_earlier_binlog_file: mariadb, mysql);
+fn a_replay_finds_an_xa_transaction_prepared_in_an_earlier_binlog_file(db: Db) {
     let server = OwnServer::of(db, "");
     let bed = kept_rows::with_table(Bed::on(db, &server));
     let (mut relay, mut app) = (kept_rows::relay(&bed, "latest", ""), bed.app());
@@ -171,8 +171,8 @@ fn an_xa_transaction_from_an_earlier_file_is_found(db: Db) {
     assert_eq!(count(&replay(&relay, &["--since", &since.to_string(), "--dry-run"])), 5);
 }
 
-over_each!(a_time_that_was_never_set_fails_a_replay);
-fn a_time_that_was_never_set_fails_a_replay(db: Db) {
+over_each!(a_null_or_placeholder_time_fails_a_replay_from_rows);
+fn a_null_or_placeholder_time_fails_a_replay_from_rows(db: Db) {
     let bed = kept_rows::bed(db);
     bed.app()
         .run("ALTER TABLE events ADD millis bigint DEFAULT 0, ADD dated date DEFAULT '0001-01-01', ADD nothing date");

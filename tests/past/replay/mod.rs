@@ -89,8 +89,8 @@ fn a_replay_from_rows_sends_the_same_events_and_disturbs_nothing(db: Db) {
     under_load(db, "", "rows");
 }
 
-over_each!(derived_ids_stay_and_unpublished_events_are_left_out: postgres + mysql, mariadb);
-fn derived_ids_stay_and_unpublished_events_are_left_out(db: Db) {
+over_each!(a_replay_keeps_derived_event_ids_and_leaves_out_unpublished_events: postgres + mysql, mariadb);
+fn a_replay_keeps_derived_event_ids_and_leaves_out_unpublished_events(db: Db) {
     let bed = Bed::new(db);
     bed.kafka.create_topic(&bed.events(), 1, &[]);
     let keep = if db == Db::Postgres {
@@ -135,7 +135,7 @@ fn a_replay_from_rows_leaves_out_unpublished_rows(db: Db) {
 }
 
 #[test]
-fn the_second_slot_keeps_young_events_and_lets_old_ones_go() {
+fn the_replay_slot_retains_recent_events_and_advances_past_old_ones() {
     let bed = Bed::new(Db::Postgres);
     let Bed::Postgres(postgres) = &bed else {
         panic!("PostgreSQL")

@@ -31,7 +31,7 @@ fn refused_events_and_those_before_the_first_start_are_left_out(db: Db) {
 }
 
 #[test]
-fn where_finds_a_masked_value_and_a_derived_id() {
+fn the_where_flag_selects_events_by_a_masked_field_or_a_derived_id() {
     let bed = kept_rows::bed(Db::Postgres);
     bed.app().run("ALTER TABLE events DROP id");
     let mask = "processors: [{type: mask, rules: [{path: aggregate_id, action: hash, key: a key of sixteen bytes}]}, ";
@@ -148,7 +148,7 @@ fn a_replay_without_the_file_of_dead_letters_sends_nothing() {
 }
 
 #[test]
-fn a_later_tables_old_rows_are_replayed_as_far_as_they_were_published() {
+fn existing_rows_of_a_table_added_later_are_replayed_only_if_they_were_published() {
     for (start, key, published) in [
         ("", "", 5),
         ("{backfill: {where: seq <> 3}}", "existing_rows: publish", 4),

@@ -231,7 +231,7 @@ fn a_row_or_a_table_that_does_not_fit_its_layout_is_named() {
 }
 
 #[test]
-fn the_log_warns_once_if_no_row_is_for_tailpost() {
+fn one_warning_is_logged_if_all_rows_are_for_other_spring_modulith_listeners() {
     const WARNING: &str = "no row has been for tailpost so far";
     let bed = Bed::new(Db::Postgres);
     let (pipeline, second_row) = SPRING_MODULITH.prepare(&bed);

@@ -89,7 +89,7 @@ fn envelope(name: &str, value: &str, message: &str) -> String {
 }
 
 #[test]
-fn wolverine_has_tombstones_group_ids_and_named_brokers() {
+fn the_wolverine_layout_supports_tombstones_group_ids_and_named_brokers() {
     let bed = Bed::new(Db::Postgres);
     bed.app().run(&format!(
         "CREATE TABLE box (id text PRIMARY KEY, destination text, body bytea); \
@@ -147,7 +147,7 @@ fn enveloped(bed: &Bed, assignments: &str) -> Relay {
 }
 
 #[test]
-fn masstransits_envelope_has_the_masked_addresses_and_the_headers_own_types() {
+fn the_masstransit_envelope_has_masked_addresses_and_keeps_the_json_types_of_headers() {
     let bed = Bed::new(Db::Postgres);
     enveloped(
         &bed,

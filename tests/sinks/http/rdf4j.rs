@@ -102,7 +102,7 @@ fn updates_of_a_record_are_done_in_order_and_a_malformed_one_is_dead_lettered() 
 
 #[test]
 #[ignore = "fetches RDF4J: make test-targets"]
-fn statements_are_added_and_a_repository_that_is_not_there_costs_none() {
+fn a_missing_repository_halts_the_pipeline_and_loses_no_rdf_statement() {
     let server = JavaServer::rdf4j();
     let bed = Bed::new(Db::Postgres);
     let to_nowhere = ("/statements\"", "-missing/statements\"");

@@ -118,13 +118,13 @@ fn a_refused_document_is_dead_lettered_and_its_record_goes_on(db: Db) {
 
 #[test]
 #[ignore = "fetches Solr: make test-targets"]
-fn a_refused_document_is_dead_lettered_and_its_record_continues_from_postgres() {
+fn a_refused_document_from_postgres_is_dead_lettered_and_later_updates_arrive() {
     a_refused_document_is_dead_lettered_and_its_record_goes_on(Db::Postgres);
 }
 
 #[test]
 #[ignore = "fetches Solr: make test-targets"]
-fn a_refused_document_is_dead_lettered_and_its_record_continues_from_mysql() {
+fn a_refused_document_from_mysql_is_dead_lettered_and_later_updates_arrive() {
     a_refused_document_is_dead_lettered_and_its_record_goes_on(Db::Mysql);
 }
 
@@ -153,7 +153,7 @@ fn a_solr_crash_under_load_loses_no_document() {
 
 #[test]
 #[ignore = "fetches Solr: make test-targets"]
-fn a_core_that_is_not_there_costs_no_event() {
+fn a_missing_solr_core_halts_the_pipeline_and_loses_no_event() {
     let solr = JavaServer::solr();
     let bed = Bed::new(Db::Postgres);
     let mut relay = relay(&bed, &format!("http://{}/solr/missing", solr.address));

@@ -90,7 +90,7 @@ fn a_compacted_topic_is_warned_of_and_a_missing_key_is_named() {
 }
 
 #[test]
-fn a_record_that_is_larger_than_a_segment_is_too_large() {
+fn a_record_over_segment_bytes_is_dead_lettered_as_too_large() {
     let bed = Bed::new(Db::Postgres);
     bed.kafka.create_topic(
         &bed.events(),

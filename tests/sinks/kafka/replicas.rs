@@ -38,7 +38,7 @@ impl Demanding {
 
 #[test]
 #[ignore = "make test-all"]
-fn too_few_replicas_are_named_everywhere_and_waited_for() {
+fn too_few_in_sync_replicas_are_reported_and_delivery_waits_for_them() {
     let _heavy = heavy();
     let [first, mut second] = BrokerNode::pair();
     let exactly_once = ", exactly_once: true, client_conf: {transaction.timeout.ms: 600000}";

@@ -46,7 +46,7 @@ fn an_event_older_than_half_the_retention_gets_the_time_of_sending() {
 }
 
 #[test]
-fn times_that_the_broker_refuses_end_nothing_and_their_field_is_named() {
+fn timestamps_that_the_broker_refuses_are_replaced_and_their_field_is_logged() {
     let bed = TestBed::new();
     let settings = [("retention.ms", "-1"), ("message.timestamp.before.max.ms", "3600000")];
     bed.kafka.create_topic(&bed.events(), 1, &settings);

@@ -10,7 +10,7 @@ use crate::support::target::{Answer, Target};
 use crate::support::{Bed, DEAD_LETTERS, Db};
 
 #[test]
-fn sqs_messages_have_the_group_of_their_key_and_any_payload() {
+fn sqs_messages_use_their_key_as_group_id_and_can_carry_any_payload() {
     messages_have_the_group_of_their_key_and_any_payload(&Aws::start("sqs"));
 }
 
@@ -123,7 +123,7 @@ fn between<'a>(xml: &'a str, tag: &str) -> &'a str {
 
 #[test]
 #[ignore = "make test-all"]
-fn sns_takes_the_same_messages_and_only_a_right_signature() {
+fn sns_gets_the_same_messages_as_sqs_and_refuses_a_wrong_signature() {
     let aws = Aws::start("sns");
     messages_have_the_group_of_their_key_and_any_payload(&aws);
     let bed = Bed::new(Db::Postgres);

@@ -131,7 +131,7 @@ fn a_failing_sts_is_waited_for_and_no_other_identity_signs() {
 }
 
 #[test]
-fn a_profile_gives_its_own_identity_or_an_error() {
+fn an_aws_profile_uses_its_own_credentials_or_fails_without_a_fallback() {
     let (bed, aws, folder) = (
         Bed::new(Db::Postgres),
         AwsMock::start("sqs"),
@@ -183,7 +183,7 @@ fn the_tokens_for_many_connections_need_one_request_for_credentials() {
 }
 
 #[test]
-fn a_profile_whose_file_is_being_rewritten_stays_the_source() {
+fn an_emptied_profile_file_causes_no_fallback_to_other_credentials() {
     let (bed, aws, file) = (
         Bed::new(Db::Postgres),
         AwsMock::start("sqs"),

@@ -31,7 +31,7 @@ fn converted(kind: &str, options: &str) -> (i32, String, String) {
 }
 
 #[test]
-fn a_converted_redis_sink_writes_debezium_s_compact_entries() {
+fn a_converted_redis_sink_writes_entries_in_the_compact_format_of_debezium() {
     let (bed, redis) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
     let (_, pipeline, _) = converted("redis", &format!("address={}", redis.address()));
     let mut pipeline: serde_json::Value = serde_yaml::from_str(&pipeline).unwrap();
@@ -55,7 +55,7 @@ mod without_servers {
     use super::*;
 
     #[test]
-    fn each_sink_keeps_its_servers_and_its_destinations() {
+    fn convert_keeps_the_servers_and_destinations_of_each_queue_sink() {
         let by_topic = "outbox.event.${aggregatetype}";
         for (kind, options, expected, keeps_route) in [
             (

@@ -92,7 +92,7 @@ fn fifo_queues_and_topics_store_every_event_of_tables_that_number_from_one() {
 }
 
 #[test]
-fn an_added_outbox_changes_no_id_and_a_replay_has_the_first_ids() {
+fn message_ids_stay_the_same_after_adding_an_outbox_and_in_a_replay() {
     let (bed, nats) = (bed(Db::Postgres), Nats::start(""));
     let (topic, again) = (nats.create("orders"), nats.create("again"));
     let backfilling =
@@ -145,7 +145,7 @@ fn a_replayed_dead_letter_has_the_id_of_its_first_delivery() {
 }
 
 #[test]
-fn dropped_repeats_are_counted_and_only_a_first_sending_gets_a_warning() {
+fn events_dropped_as_duplicates_are_counted_and_warn_only_if_never_sent_before() {
     const WARNING: &str = "dropped an event as a repeat at its first sending";
     let dropped = |relay: &Relay| relay.metric("tailpost_events_dropped_as_repeats_total", &[]);
     let (bed, other, nats) = (bed(Db::Mysql), bed(Db::Postgres), Nats::start(""));

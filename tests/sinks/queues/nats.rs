@@ -57,7 +57,7 @@ fn a_subject_without_the_expected_stream_is_reported_and_never_acknowledged() {
 }
 
 #[test]
-fn the_example_runs() {
+fn the_example_pipeline_delivers_to_nats() {
     let nats = Nats::start("");
     super::example::runs(
         &nats,

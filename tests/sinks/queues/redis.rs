@@ -62,7 +62,7 @@ fn a_transaction_that_is_sent_in_parts_refuses_only_the_events_of_a_key_of_anoth
 }
 
 #[test]
-fn the_example_runs() {
+fn the_example_pipeline_delivers_to_redis() {
     let redis = Redis::start("redis", "");
     super::example::runs(
         &redis,
@@ -72,7 +72,7 @@ fn the_example_runs() {
 }
 
 #[test]
-fn streams_are_trimmed_on_request() {
+fn streams_are_trimmed_by_max_length_or_max_age() {
     // Redis trims whole nodes of a stream, which here have one entry each.
     let redis = Redis::start("redis", "--stream-node-max-entries 1");
     for (keys, kept) in [

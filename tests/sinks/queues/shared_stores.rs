@@ -22,19 +22,19 @@ fn saved(relay: &Relay) -> Value {
     json(relay, &["position", "show"])["position"].take()
 }
 
-over_each!(a_stand_by_continues_from_a_table: postgres + mysql, mariadb);
-fn a_stand_by_continues_from_a_table(db: Db) {
+over_each!(a_stand_by_resumes_from_a_checkpoint_in_a_table: postgres + mysql, mariadb);
+fn a_stand_by_resumes_from_a_checkpoint_in_a_table(db: Db) {
     let bed = Bed::new(db);
     a_stand_by_continues(&bed, &Redis::start("redis", ""), &bed.state_table());
 }
 
 #[test]
-fn a_stand_by_continues_from_redis() {
+fn a_stand_by_resumes_from_a_checkpoint_in_redis() {
     a_stand_by_continues(&Bed::new(Db::Mysql), &Redis::start("redis", ""), "{type: redis}");
 }
 
 #[test]
-fn a_stand_by_continues_from_nats() {
+fn a_stand_by_resumes_from_a_checkpoint_in_nats() {
     a_stand_by_continues(&Bed::new(Db::Mysql), &Nats::start(""), "{type: nats}");
 }
 
@@ -101,8 +101,8 @@ fn a_stand_by_continues(bed: &Bed, queue: &dyn Queue, store: &str) {
     second.wait_log("this instance is fenced");
 }
 
-over_each!(a_checkpoint_in_the_source_s_database_never_causes_the_next_save: postgres + mysql, mariadb);
-fn a_checkpoint_in_the_source_s_database_never_causes_the_next_save(db: Db) {
+over_each!(saving_a_checkpoint_in_the_source_database_does_not_trigger_another_save: postgres + mysql, mariadb);
+fn saving_a_checkpoint_in_the_source_database_does_not_trigger_another_save(db: Db) {
     // Other tests would advance a shared server's log.
     let (server, redis) = (OwnServer::of(db, ""), Redis::start("redis", ""));
     let bed = Bed::on(db, &server);

@@ -85,7 +85,7 @@ impl Environment for AnySecrets {
 }
 
 #[test]
-fn every_pipeline_file_is_still_valid() {
+fn every_pipeline_file_of_earlier_releases_is_still_valid() {
     assert_files_are_valid(FIRST, 24);
     assert_files_are_valid(SECOND, 30);
 }
@@ -113,7 +113,7 @@ mod without_servers {
     use super::*;
 
     #[test]
-    fn every_command_and_flag_is_still_there() {
+    fn every_command_and_flag_of_earlier_releases_still_exists() {
         let lists = RELEASES.map(|release| release.text("flags.txt"));
         for line in lists.iter().flat_map(|list| list.lines()) {
             let (flags, command): (Vec<_>, Vec<_>) = line.split(' ').partition(|word| word.starts_with("--"));
@@ -124,7 +124,7 @@ mod without_servers {
     }
 
     #[test]
-    fn every_key_of_pipeline_files_is_still_there() {
+    fn every_pipeline_file_key_of_earlier_releases_still_exists() {
         let new = json(&tailpost(["schema"]).stdout);
         for release in RELEASES {
             let old = json(&release.text("schema.json"));

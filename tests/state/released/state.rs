@@ -209,7 +209,7 @@ fn with_binlog(release: Release, binlog: Binlog, restore: &str) {
 }
 
 #[test]
-fn the_state_of_mysql_opens_and_continues() {
+fn a_mysql_pipeline_resumes_from_the_state_of_earlier_releases() {
     for (release, gtids) in [
         (FIRST, "85677f91-ffdd-11f1-9add-02fc00000001:1-18"),
         (SECOND, "51f75cd9-0161-11f2-8b4b-02fc00000001:1-10"),
@@ -220,7 +220,7 @@ fn the_state_of_mysql_opens_and_continues() {
 }
 
 #[test]
-fn the_state_of_mariadb_opens_and_continues() {
+fn a_mariadb_pipeline_resumes_from_the_state_of_earlier_releases() {
     for (release, gtid) in [(FIRST, "0-1-15"), (SECOND, "0-1-3")] {
         let restore = format!("RESET MASTER; SET GLOBAL gtid_binlog_state = '{gtid}'");
         with_binlog(release, Binlog::Mariadb, &restore);
@@ -259,7 +259,7 @@ fn move_to_postgres(stored: &Stored<'_>, bed: &TestBed) -> impl Fn(&str) -> Stri
 }
 
 #[test]
-fn the_state_of_postgres_opens_and_continues() {
+fn a_postgres_pipeline_resumes_from_the_state_of_earlier_releases() {
     RELEASES.into_iter().for_each(with_postgres);
 }
 
@@ -277,7 +277,7 @@ fn with_postgres(release: Release) {
 }
 
 #[test]
-fn the_state_in_kafka_opens_and_continues() {
+fn a_pipeline_resumes_from_the_kafka_state_of_earlier_releases() {
     RELEASES.into_iter().for_each(with_kafka);
 }
 

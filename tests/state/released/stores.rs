@@ -118,7 +118,7 @@ fn assert_has_members(found: &Value, expected: &Value) {
 }
 
 #[test]
-fn a_table_in_postgres_opens_and_continues() {
+fn a_pipeline_resumes_from_the_postgres_state_table_of_an_earlier_release() {
     let store = TestBed::new();
     let mut sample = StoreSample::of_messages("postgres", &[("STATE", &store.postgres.admin_url)]);
     let mut admin = store.admin();
@@ -136,7 +136,7 @@ fn a_table_in_postgres_opens_and_continues() {
 }
 
 #[test]
-fn a_table_in_mysql_opens_and_continues() {
+fn a_pipeline_resumes_from_the_mysql_state_table_of_an_earlier_release() {
     let store = MysqlBed::new(Flavor::Mysql);
     let mut sample = StoreSample::of_messages("mysql", &[("STATE", &store.database.mysql.admin_url)]);
     store.run(
@@ -152,7 +152,7 @@ fn a_table_in_mysql_opens_and_continues() {
 }
 
 #[test]
-fn hashes_in_redis_open_and_go_on() {
+fn a_pipeline_resumes_from_the_redis_hashes_of_an_earlier_release() {
     let redis = Redis::start("redis", "");
     let mut sample = StoreSample::of_messages("redis", &[("URL", &format!("redis://{}", redis.address()))]);
     for (key, hash) in json(&sample.text("stored.json")).as_object().unwrap() {
@@ -165,7 +165,7 @@ fn hashes_in_redis_open_and_go_on() {
 }
 
 #[test]
-fn buckets_in_nats_open_and_go_on() {
+fn a_pipeline_resumes_from_the_nats_buckets_of_an_earlier_release() {
     let nats = Nats::start("");
     let mut sample = StoreSample::of_messages("nats", &[("URL", &format!("nats://{}", nats.address()))]);
     wait_for(async {
@@ -189,7 +189,7 @@ fn buckets_in_nats_open_and_go_on() {
 }
 
 #[test]
-fn a_backfill_opens_and_continues_after_its_last_row() {
+fn a_backfill_of_an_earlier_release_resumes_after_its_last_row() {
     const SETUP: &str = "
         CREATE TABLE outbox (id bigint PRIMARY KEY, aggregate_id text, payload text, created_at timestamptz DEFAULT now());
         INSERT INTO outbox SELECT n, 'o1', n FROM generate_series(1474, 1477) n;

@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn connections_are_cut_left_half_open_or_slow_until_it_heals() {
+    fn the_proxy_cuts_half_opens_or_slows_connections_until_it_is_healed() {
         let proxy = Proxy::start(&echo());
         let mut first = connect(&proxy);
         assert_eq!(say(&mut first), Ok(1));

@@ -258,7 +258,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_version_is_parsed_from_the_server_s_version_output() {
+    fn the_version_is_parsed_from_the_output_of_mysqld_and_mariadbd() {
         for (said, version) in [
             (
                 "/usr/sbin/mysqld  Ver 9.7.4-2 for Linux on x86_64 ((Debian))",

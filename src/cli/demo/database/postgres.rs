@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_version_is_parsed_from_the_server_s_version_output() {
+    fn the_version_is_parsed_from_the_output_of_postgres() {
         for (said, version) in [
             ("postgres (PostgreSQL) 15.18 (Debian 15.18-0+deb12u1)", Some("15.18")),
             ("postgres (PostgreSQL) 17.5", Some("17.5")),

@@ -87,21 +87,21 @@ mod tests {
     }
 
     #[test]
-    fn the_text_has_room_for_fifty_machines_with_a_hundred_tables_each() {
+    fn announcements_of_fifty_machines_with_a_hundred_tables_each_fit_the_size_limit() {
         let file = announcement((0..100_u32).map(|n| format!("shop.table_{:08x}", n.wrapping_mul(0x9e37_79b9))));
         let all = (0..50).map(|_| (MachineId::random(), file.clone())).collect();
         assert_eq!(decode(&encode(&all).unwrap()), Some(all));
     }
 
     #[test]
-    fn a_text_that_expands_beyond_the_limit_is_neither_written_nor_read() {
+    fn announcements_over_the_uncompressed_size_limit_are_neither_encoded_nor_decoded() {
         let all = [(MachineId(1), announcement(["a".repeat(MAX_JSON)]))].into();
         assert_eq!(encode(&all), None);
         assert_eq!(decode(&text_of(&serde_json::to_vec(&all).unwrap())), None);
     }
 
     #[test]
-    fn a_text_with_fields_of_a_later_version_is_read() {
+    fn unknown_fields_in_an_announcement_are_ignored() {
         let json = br#"{"7":{"revision":1,"digest":4294967295,"scope":{"tables":["a"],"x":1},"y":2}}"#;
         let expected = [(MachineId(7), announcement(["a".to_owned()]))].into();
         assert_eq!(decode(&text_of(json)), Some(expected));

@@ -170,14 +170,14 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn pipelines_are_spread_over_equal_substitutes() {
+    fn pipelines_are_spread_evenly_over_substitute_machines_with_equal_scopes() {
         let files = announcements(&["a", "a b", "a b"]);
         let chosen = (0..100).map(|number| choose_substitute(&format!("p{number}"), MachineId(0), &files));
         assert!((30..70).contains(&chosen.filter(|id| *id == Some(MachineId(1))).count()));
     }
 
     #[test]
-    fn a_difference_names_the_machines_and_the_patterns_that_they_lack() {
+    fn a_pipeline_file_difference_names_the_machines_and_the_patterns_that_they_lack() {
         let text = |files: &[(u32, Option<&str>)]| {
             let mut versions = FileVersions::default();
             for ((digest, prefixes), name) in files.iter().zip(["z", "y", "x"]) {

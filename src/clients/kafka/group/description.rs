@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_assignment_names_the_topics_that_have_a_partition() {
+    fn an_assignment_decodes_to_only_the_topics_that_have_a_partition() {
         let bytes = b"\0\0\0\0\0\x03\0\x01a\0\0\0\x01\0\0\0\0\0\x01b\0\0\0\0\0\x02cd\0\0\0\x01\0\0\0\0";
         assert_eq!(parse_assigned_topics(bytes).unwrap(), ["a", "cd"]);
         for end in 0..bytes.len() {

@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn an_announcement_counts_until_a_newer_one_comes_or_its_machine_leaves() {
+    fn an_announcement_stays_valid_until_a_newer_one_arrives_or_its_machine_leaves() {
         let (mut own, mut other) = (machine(1, "a"), machine(2, "a"));
         let (both, now) = (members(&[1, 2]), Instant::now());
         let older = written(&mut other);
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_member_is_awaited_once_and_an_older_version_is_never_awaited() {
+    fn a_missing_announcement_is_awaited_for_a_limited_time_but_not_from_an_older_release() {
         let (mut own, start) = (machine(1, "a"), Instant::now());
         own.merge_announcements(Announcements::new(), &members(&[1, 0]), start);
         assert!(own.standing(start).is_some());
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_that_cannot_announce_its_patterns_does_not_give_way() {
+    fn a_machine_that_cannot_announce_its_patterns_keeps_its_pipeline() {
         let many: Vec<String> = (0..1000).map(|_| format!("{:x}", rand::random::<u64>())).collect();
         let (mut refused, mut shortened) = (machine(1, "a"), machine(1, &many.join(" ")));
         refused.mark_announcement_refused();

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_pipelines_run_until_the_group_has_settled_without_them() {
+    fn after_a_lost_membership_pipelines_run_until_the_new_assignment_is_stable() {
         let (mut share, start) = (MachineShare::default(), Instant::now());
         share.assign(names("abcd"), start);
         share.revoke(&names("d"));
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_pipeline_waits_a_limited_time_for_a_comparison_that_began_after_its_assignment() {
+    fn a_newly_assigned_pipeline_waits_a_limited_time_for_a_fresh_file_comparison() {
         let (mut share, before) = (MachineShare::default(), Instant::now());
         let now = before + Duration::from_secs(1);
         let standings = || [("a".to_owned(), Some(Standing::default())), ("b".to_owned(), None)].into();
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_running_pipeline_does_not_wait_when_it_is_assigned() {
+    fn a_running_pipeline_does_not_wait_for_a_file_comparison_when_it_is_assigned() {
         let (mut share, now) = (MachineShare::default(), Instant::now());
         let substitute = Standing {
             is_substitute: true,

@@ -265,7 +265,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_is_not_final_while_a_token_cannot_be_renewed_nor_just_afterwards() {
+    fn a_token_counts_as_possibly_expired_during_and_just_after_a_failed_renewal() {
         let token = || KafkaToken {
             value: "token".to_owned(),
             end: SystemTime::now() + Duration::from_secs(3600),

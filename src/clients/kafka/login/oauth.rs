@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_jwt_without_expires_in_ends_at_its_own_time() {
+    fn a_jwt_without_expires_in_expires_at_its_exp_claim() {
         let end = UNIX_EPOCH.elapsed().unwrap().as_secs() + 100;
         let claims = URL_SAFE_NO_PAD.encode(format!(r#"{{"exp":{end}}}"#));
         let body = format!(r#"{{"access_token":"e30.{claims}.c2ln"}}"#);
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_refusal_of_the_client_is_final() {
+    fn a_failed_token_request_is_permanent_only_if_the_provider_refuses_the_client() {
         for (status, body, kind, text) in [
             (
                 401,

@@ -62,7 +62,7 @@ fn each_url_component_is_parsed_or_gets_its_default() {
 }
 
 #[test]
-fn a_socket_is_an_option_or_a_host_that_begins_with_a_slash() {
+fn a_socket_path_is_parsed_from_the_socket_option_or_a_host_with_a_leading_slash() {
     for text in [
         "mysql://u@/d?socket=/run/mysqld/mysqld.sock",
         "mysql://u@localhost/d?socket=%2Frun%2Fmysqld%2Fmysqld.sock",
@@ -180,7 +180,7 @@ fn conflicting_or_incomplete_ssl_options_are_refused() {
 }
 
 #[test]
-fn an_error_names_the_wrong_option() {
+fn an_invalid_dsn_is_refused_with_an_error_that_names_the_problem() {
     for (text, expected) in [
         ("", "expected a URL (`mysql://user:password@host:3306/database`)"),
         ("just words", "expected a URL"),
@@ -286,7 +286,7 @@ fn options_of_other_clients_are_refused_with_a_remedy() {
 }
 
 #[test]
-fn odd_passwords_are_read_and_never_shown() {
+fn passwords_with_special_characters_are_parsed_and_never_displayed() {
     for (written, meant) in [
         ("p:a:b", "p:a:b"),
         ("p#a?b&c=d", "p#a?b&c=d"),
@@ -355,7 +355,7 @@ proptest! {
     }
 
     #[test]
-    fn an_encoded_dsn_reads_back(user in "[^\\x00]{1,20}", secret in "[^\\x00]{1,20}", database in "[^\\x00]{1,20}") {
+    fn a_percent_encoded_user_password_and_database_round_trip(user in "[^\\x00]{1,20}", secret in "[^\\x00]{1,20}", database in "[^\\x00]{1,20}") {
         let [u, p, d] = [&user, &secret, &database].map(|part| percent_encode(part));
         let dsn = parse(&format!("mysql://{u}:{p}@h/{d}"));
         prop_assert_eq!(password(&dsn), Some(secret.as_str()));

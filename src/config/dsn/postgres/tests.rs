@@ -21,7 +21,7 @@ fn message(text: &str) -> String {
 }
 
 #[test]
-fn both_spellings_give_the_same_config() {
+fn a_url_and_key_value_pairs_parse_to_the_same_config() {
     let url = parse(
         "postgresql://me:p%40ss@h1:5433,h2/shop?application_name=tp%20x&connect_timeout=7&target_session_attrs=read-write&keepalives_idle=9&options=-c%20a%3Db&sslmode=require",
     );
@@ -73,7 +73,7 @@ fn this_parser_agrees_with_tokio_postgres() {
 }
 
 #[test]
-fn a_unix_socket_is_a_host_that_begins_with_a_slash() {
+fn a_host_with_a_leading_slash_is_parsed_as_a_unix_socket() {
     for text in [
         "host=/run/postgresql user=u",
         "postgres://u@%2Frun%2Fpostgresql",
@@ -126,7 +126,7 @@ fn sslmode_and_certificate_files_are_parsed_and_validated() {
 }
 
 #[test]
-fn an_error_names_the_wrong_option() {
+fn an_invalid_dsn_is_refused_with_an_error_that_names_the_problem() {
     for (text, expected) in [
         ("", "expected a URL"),
         ("mysql://u:p@h/db?ssl-mode=x", "expected a URL"),
@@ -184,7 +184,7 @@ fn an_error_names_the_wrong_option() {
 }
 
 #[test]
-fn odd_passwords_are_read_and_never_shown() {
+fn passwords_with_special_characters_are_parsed_and_never_displayed() {
     for (written, meant) in [
         ("p:a:b", "p:a:b"),
         ("p#a?b&c=d", "p#a?b&c=d"),
@@ -268,7 +268,7 @@ proptest! {
     }
 
     #[test]
-    fn an_encoded_password_reads_back(password in "[^\\x00]{1,20}") {
+    fn a_percent_encoded_password_round_trips(password in "[^\\x00]{1,20}") {
         let dsn = PostgresDsn::parse(&format!("postgres://u:{}@h/d", percent_encode(&password))).unwrap();
         prop_assert_eq!(dsn.config.get_password(), Some(password.as_bytes()));
     }

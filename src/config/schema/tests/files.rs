@@ -52,7 +52,7 @@ fn the_json_schema_accepts_all_shipped_and_sample_pipeline_files() {
 }
 
 #[test]
-fn the_examples_of_the_documentation_are_accepted() {
+fn the_json_schema_accepts_the_documentation_examples() {
     let mut documents = vec![at_root("README.md")];
     let in_docs = std::fs::read_dir(at_root("docs"))
         .unwrap()
@@ -268,7 +268,7 @@ fn the_json_schema_refuses_invalid_files_at_the_path_of_the_error() {
 }
 
 #[test]
-fn keys_of_deltaforge_are_deprecated() {
+fn the_json_schema_marks_deltaforge_only_keys_as_deprecated() {
     let schema = json_schema();
     let keys = &schema["properties"]["spec"]["properties"];
     assert_eq!(

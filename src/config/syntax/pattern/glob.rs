@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn brackets_braces_and_backslashes_stand_for_themselves() {
+    fn brackets_braces_and_backslashes_match_literally() {
         let glob = Glob::parse(r"[ab]{c,d}\*").unwrap();
         assert!(glob.compiled.is_some());
         assert!(glob.matches(r"[ab]{c,d}\x") && !glob.matches(r"ac\x"));
@@ -150,7 +150,7 @@ mod tests {
         }
 
         #[test]
-        fn both_matchers_agree(pattern in r"[a/.*%?é\[{\\\n]{1,6}", text in r"[a/.é\[{\\\n]{0,6}") {
+        fn the_compiled_glob_agrees_with_the_character_matcher(pattern in r"[a/.*%?é\[{\\\n]{1,6}", text in r"[a/.é\[{\\\n]{0,6}") {
             let expected = matches_by_characters(&pattern, NameCase::Sensitive, &text);
             prop_assert_eq!(Glob::parse(&pattern).unwrap().matches(&text), expected);
         }

@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_is_matched_whole_with_its_dots() {
+    fn a_prefix_pattern_must_match_the_whole_prefix_including_dots() {
         let pattern = PrefixPattern::parse("outbox.orders").unwrap();
         assert!(pattern.matches("outbox.orders") && pattern.is_literal());
         for other in ["orders", "outbox", "outbox.orders2", "Outbox.orders", "outboxxorders"] {
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn an_outbox_pattern_takes_a_prefix_or_a_table() {
+    fn an_outbox_pattern_matches_a_message_prefix_or_a_table() {
         let pattern = OutboxPattern::parse("shop.orders_outbox").unwrap();
         assert!(pattern.matches_prefix("shop.orders_outbox") && pattern.matches_table("shop", "orders_outbox"));
         assert!(!pattern.matches_table("public", "orders_outbox") && !pattern.matches_prefix("orders_outbox"));
@@ -334,13 +334,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn matching_agrees_with_the_naive_way(pattern in "[ab*%?é]{1,8}", text in "[abé]{0,8}") {
+        fn prefix_matching_agrees_with_a_naive_reference_matcher(pattern in "[ab*%?é]{1,8}", text in "[abé]{0,8}") {
             let (p, t): (Vec<char>, Vec<char>) = (pattern.chars().collect(), text.chars().collect());
             prop_assert_eq!(PrefixPattern::parse(&pattern).unwrap().matches(&text), naive(&p, &t));
         }
 
         #[test]
-        fn any_text_is_a_pattern_or_refused(text in "\\PC*", name in "\\PC*") {
+        fn any_text_that_parses_as_an_outbox_pattern_matches_itself_as_a_prefix(text in "\\PC*", name in "\\PC*") {
             if let Ok(pattern) = OutboxPattern::parse(&text) {
                 pattern.matches_prefix(&name);
                 pattern.matches_table(&name, &name);

@@ -30,7 +30,7 @@ fn mask(loaded: &Loaded) -> &Mask {
 }
 
 #[test]
-fn every_rule_is_read() {
+fn mask_rules_of_every_action_are_read() {
     let text = with_rules(&[
         "path: $.payload.customer.email, action: hash, key: '${MASK_KEY}'",
         "path: 'payload.items[*].note', action: remove",
@@ -196,7 +196,7 @@ fn a_mask_rule_shadowed_by_another_rule_is_refused() {
 }
 
 #[test]
-fn a_short_key_is_noted_and_not_shown() {
+fn a_short_hash_key_gives_a_warning_that_hides_the_key() {
     let text = with_rules(&["path: a, action: hash, key: hunter2"]);
     let notes = notes(&text);
     assert_eq!(notes.len(), 1);

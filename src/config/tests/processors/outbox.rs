@@ -29,7 +29,7 @@ fn routed(route: &str, text: &str) -> Option<String> {
 }
 
 #[test]
-fn a_route_takes_its_expression_as_it_is_written() {
+fn a_route_regex_is_read_without_placeholder_expansion() {
     let route = r"{by: type, regex: '(?<kind>[a-z]+)\.v[0-9]$', replacement: 'events.${kind}.${env:REGION}'}";
     let text = outbox_with(&format!("route: {route}"));
     let loaded = load_with(&text, &variables(&[("REGION", "eu")])).unwrap();
@@ -46,7 +46,7 @@ fn a_route_takes_its_expression_as_it_is_written() {
 }
 
 #[test]
-fn a_route_that_cannot_work_is_refused() {
+fn invalid_route_settings_are_refused() {
     for (keys, expected) in [
         (
             "topic: a\nroute: {by: a, regex: b, replacement: c}",
@@ -138,7 +138,7 @@ fn the_keys_for_debezium_formats_are_read() {
 }
 
 #[test]
-fn tables_that_match_no_outbox_are_noted() {
+fn processor_table_patterns_that_match_no_outbox_give_a_warning() {
     let noted = |selected: &str, tables: &str| {
         let text = outbox_with(&format!("tables: {tables}")).replace("prefixes: ['*']", selected);
         loaded(&text).notes.iter().map(ToString::to_string).collect::<Vec<_>>()
@@ -173,7 +173,7 @@ fn tables_that_match_no_outbox_are_noted() {
 }
 
 #[test]
-fn a_compact_payload_is_noted_where_no_column_is_json() {
+fn a_compact_payload_format_gives_a_warning_if_the_database_has_no_json_type() {
     let notes = |database: &str, form: &str| {
         let text = outbox_with(&format!("raw_payload: true\npayload_as: {form}"));
         let (before, after) = text.split_once("{type: postgres").unwrap();
@@ -232,7 +232,7 @@ fn the_source_uses_the_strictest_on_update_of_all_processors() {
 }
 
 #[test]
-fn a_key_without_effect_is_refused() {
+fn ineffective_or_invalid_outbox_processor_keys_are_refused() {
     for (keys, expected) in [
         (
             "key_schema: '{\"type\": \"string\"}'",

@@ -28,7 +28,7 @@ fn validate(loaded: &Loaded) -> &Validate {
 const SCHEMAS: &str = "schemas: {folder: src/config/schema/tests/schemas}";
 
 #[test]
-fn every_key_of_a_validate_is_read() {
+fn every_key_of_a_validate_processor_is_read() {
     let keys = format!(
         "id: contracts\ntables: [outbox]\n{SCHEMAS}\nevent_type: meta.kind\nversion: meta.version\ndefault_version: '2'\npayload: \
          doc\non_missing_schema: allow\nrequire:\n- {{event_types: ['order.*', paid], paths: [$.customer.id, 'items[*].sku']}}\n- \
@@ -86,7 +86,7 @@ fn every_key_of_a_validate_is_read() {
 }
 
 #[test]
-fn every_key_of_a_sequence_is_read() {
+fn every_key_of_a_sequence_rule_is_read() {
     let path = |text: &str| vec![text.to_owned()];
     let all = loaded(&file(
         "sequence: {field: meta.no, per: [kind, id], on_repeat: ignore, on_gap: halt, on_backwards: warn, max_aggregates: 5}",
@@ -113,7 +113,7 @@ fn every_key_of_a_sequence_is_read() {
 }
 
 #[test]
-fn every_key_of_a_registry_is_read() {
+fn every_key_of_a_schema_registry_is_read() {
     let all = loaded(&file(
         "schemas:\n  registry:\n    url: https://registry.example/api\n    subject: ${event_type}-value\n    auth: {type: basic, \
          username: u, password: p}\n    tls: {ca: ca.pem}\ndefault_version: '3'",

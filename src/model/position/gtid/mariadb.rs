@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_texts_are_named_in_the_error() {
+    fn the_parse_error_quotes_a_malformed_gtid() {
         for text in [
             "",
             "0",
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_is_printed_by_domain() {
+    fn a_gtid_list_is_printed_sorted_by_domain() {
         let gtids: MariadbGtids = " 5-2-7,\n0-1-100 ".parse().unwrap();
         assert_eq!(gtids.to_string(), "0-1-100,5-2-7");
         assert_eq!(gtids.iter().collect::<Vec<_>>(), [gtid("0-1-100"), gtid("5-2-7")]);
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn insert_replaces_a_domain_s_gtid_even_with_a_lower_sequence() {
+    fn insert_replaces_the_gtid_of_a_domain_even_with_a_lower_sequence() {
         let mut gtids: MariadbGtids = "0-1-100,1-1-1".parse().unwrap();
         gtids.insert(gtid("0-2-99"));
         assert_eq!(gtids.get(0), Some(gtid("0-2-99")));
@@ -236,7 +236,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn texts_and_values_agree(inserted in prop::collection::vec(any_gtid(), 0..12)) {
+        fn gtids_and_gtid_lists_round_trip_through_text(inserted in prop::collection::vec(any_gtid(), 0..12)) {
             let (mut gtids, mut model) = (MariadbGtids::new(), BTreeMap::new());
             for gtid in inserted {
                 prop_assert_eq!(gtid.to_string().parse(), Ok(gtid));
@@ -249,7 +249,7 @@ mod tests {
         }
 
         #[test]
-        fn any_text_is_a_list_or_an_error(text in "\\PC*", list in "[0-9, -]*") {
+        fn arbitrary_text_is_refused_or_parses_to_a_gtid_list_that_round_trips(text in "\\PC*", list in "[0-9, -]*") {
             for text in [text, list] {
                 if let Ok(gtids) = text.parse::<MariadbGtids>() {
                     prop_assert_eq!(gtids.to_string().parse(), Ok(gtids));

@@ -83,7 +83,7 @@ impl<'e> Reads<'e> {
 }
 
 #[test]
-fn every_expression_reads_metrics_and_labels_that_there_are() {
+fn every_promql_expression_uses_only_existing_metrics_and_labels() {
     let rendered = rendered();
     let rules = rules();
     let expressions = rules.values().map(|(expr, _)| expr.clone()).chain(panels());
@@ -120,7 +120,7 @@ fn every_expression_reads_metrics_and_labels_that_there_are() {
 }
 
 #[test]
-fn the_legends_and_annotations_use_labels_that_there_are() {
+fn legends_and_annotations_use_only_existing_labels() {
     let dashboard: Value = serde_json::from_str(&read("deploy/grafana/tailpost.json")).unwrap();
     let targets = dashboard["panels"].as_array().unwrap().iter();
     for target in targets.flat_map(|panel| panel["targets"].as_array().unwrap()) {
@@ -141,7 +141,7 @@ fn the_legends_and_annotations_use_labels_that_there_are() {
 }
 
 #[test]
-fn there_is_a_rule_for_each_alert_of_the_command_with_its_limit() {
+fn each_cli_alert_has_a_prometheus_rule_with_the_same_threshold() {
     let rules = rules();
     let name = |kind: AlertKind| {
         let words = kind.name().split('_').map(|word| word[..1].to_uppercase() + &word[1..]);

@@ -28,7 +28,7 @@ fn kinds(pipeline: PipelineReport, now: u64) -> Vec<AlertKind> {
 }
 
 #[test]
-fn a_limit_is_reached_at_its_value() {
+fn an_alert_fires_at_its_threshold_and_not_below() {
     let states = |dead, events_read| States {
         dead,
         pending: Pending {
@@ -152,7 +152,7 @@ fn a_failed_pipeline_alerts_at_once_and_a_waiting_pipeline_after_10_minutes() {
 }
 
 #[test]
-fn one_event_that_the_file_leaves_out_is_an_alert_and_a_foreign_prefix_is_not() {
+fn an_event_left_out_by_the_config_alerts_but_a_foreign_prefix_does_not() {
     let skipping = |reason: SkipReason, left_out: Option<&str>| {
         let mut pipeline = streaming();
         pipeline.events.skipped.insert(reason.label().to_owned(), 1);
@@ -205,7 +205,7 @@ fn each_alert_kind_serializes_to_its_name() {
 }
 
 #[test]
-fn events_in_flight_are_pending_once_they_are_overdue() {
+fn in_flight_events_count_toward_the_pending_alert_once_overdue() {
     for (seconds, expected) in [(0.1, vec![]), (3.0, vec![AlertKind::PendingEvents])] {
         let mut pipeline = streaming();
         pipeline.states.claimed = 5000;

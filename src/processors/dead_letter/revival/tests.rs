@@ -158,7 +158,7 @@ fn a_row_stored_without_context_infers_its_column_types_from_json() {
 }
 
 #[test]
-fn a_context_that_is_damaged_is_refused() {
+fn replay_refuses_a_dead_letter_with_a_malformed_context() {
     let event = outbox_row(&[("payload", ColumnKind::Json, text("null"))]);
     for (old, new) in [("{", "["), ("[[0,", "[[9,"), ("bnVsbA==", "?")] {
         let mut letter = dead_letter(&[STRICT], event.clone());

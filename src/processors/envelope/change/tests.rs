@@ -228,7 +228,7 @@ proptest! {
     }
 
     #[test]
-    fn any_cell_bytes_have_a_defined_outcome(bytes in prop::collection::vec(any::<u8>(), 0..40), kind in kind()) {
+    fn encoding_arbitrary_cell_bytes_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..40), kind in kind()) {
         let change = RowChange {
             operation: Operation::Insert,
             table: table("t", &[("c", kind)]),

@@ -91,7 +91,7 @@ const OPERATIONS: [(Operation, &str); 4] = [
 ];
 
 #[test]
-fn a_table_s_change_is_a_structured_event() {
+fn structured_mode_wraps_a_row_change_in_a_cloudevent() {
     for (operation, word) in OPERATIONS {
         let record = process(structured(), orders(operation));
         let data = native(orders(operation));
@@ -108,7 +108,7 @@ fn a_table_s_change_is_a_structured_event() {
 }
 
 #[test]
-fn a_table_s_change_is_a_binary_event() {
+fn binary_mode_puts_the_attributes_of_a_row_change_in_headers() {
     for (operation, word) in OPERATIONS {
         let record = process(binary(), orders(operation));
         assert_eq!(value(&record), native(orders(operation)));
@@ -153,7 +153,7 @@ fn source_and_type_prefix_are_configurable() {
 const PLACED: &str = r#"{"id":"7f","aggregate_type":"Order","aggregate_id":42,"event_type":"Placed","payload": { "n" : 1.10, "n" : 2 }}"#;
 
 #[test]
-fn an_outbox_event_is_a_structured_event_around_its_payload() {
+fn structured_mode_wraps_an_outbox_payload_in_a_cloudevent() {
     let record = process(structured(), message(PLACED));
     assert_eq!(
         value(&record),
@@ -183,7 +183,7 @@ fn an_outbox_event_with_missing_fields_gets_default_attributes() {
 }
 
 #[test]
-fn a_payload_s_bytes_that_are_no_json_go_in_as_base64() {
+fn non_json_payload_bytes_are_written_as_data_base64() {
     let bytes = |bytes: &'static [u8]| Value::Bytes(Bytes::from_static(bytes));
     for (kind, cell, data) in [
         (
@@ -227,7 +227,7 @@ fn a_payload_s_bytes_that_are_no_json_go_in_as_base64() {
 }
 
 #[test]
-fn a_binary_event_s_value_is_the_payload_untouched() {
+fn binary_mode_leaves_the_payload_unchanged() {
     for raw_payload in [false, true] {
         let record = process_by(quiet(raw_payload), binary(), message(PLACED));
         assert_eq!(value(&record), r#"{ "n" : 1.10, "n" : 2 }"#);
@@ -359,7 +359,7 @@ fn illegal_characters_in_table_names_are_percent_encoded() {
 }
 
 #[test]
-fn an_attribute_that_no_cloudevent_may_have_is_invalid() {
+fn an_illegal_cloudevents_attribute_makes_the_event_invalid() {
     for (member, attribute) in [("id", "id"), ("event_type", "type"), ("aggregate_id", "subject")] {
         for character in [
             "\\n",

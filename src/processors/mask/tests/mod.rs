@@ -145,7 +145,7 @@ fn a_value_has_the_same_hash_in_json_and_in_a_column() {
 }
 
 #[test]
-fn a_column_is_masked_by_its_kind() {
+fn a_masked_value_is_encoded_for_its_column_type() {
     let replaced = |value: MaskValue, kind| cell_after(MaskAction::Replace(value), text("1"), kind);
     let word = || MaskValue::Text("***".to_owned());
     assert_eq!(replaced(word(), ColumnKind::Text), text("***"));
@@ -179,7 +179,7 @@ fn a_column_is_masked_by_its_kind() {
 }
 
 #[test]
-fn both_rows_of_an_ordinary_change_are_masked() {
+fn the_old_and_new_row_of_a_table_change_are_both_masked() {
     let table = table(
         "customers",
         &[
@@ -287,7 +287,7 @@ fn an_unknown_mask_column_is_reported_once() {
 }
 
 #[test]
-fn only_events_that_match_tables_are_masked() {
+fn only_events_of_the_configured_tables_are_masked() {
     let config = pipeline::Mask {
         tables: vec![pattern("outbox"), pattern("public.customers")],
         ..mask(vec![rule("a", MaskAction::Remove)])

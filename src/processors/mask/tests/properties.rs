@@ -85,7 +85,7 @@ proptest! {
     }
 
     #[test]
-    fn any_message_has_a_defined_outcome(content in prop::collection::vec(any::<u8>(), 0..100), action in action()) {
+    fn masking_an_arbitrary_message_never_panics(content in prop::collection::vec(any::<u8>(), 0..100), action in action()) {
         let config = mask(vec![rule("a.b[*]", action.clone()), rule("[0]", MaskAction::Round(2)), rule("a", action)]);
         let _ = MaskProcessor::new(&config).process(message(content));
     }

@@ -138,7 +138,7 @@ fn an_insert_without_a_row_is_invalid() {
 }
 
 #[test]
-fn timestamps_round_down() {
+fn the_commit_time_is_rounded_down_to_milliseconds() {
     for (micros, millis) in [(1_999, 1), (-1, -1), (-1_000, -1), (i64::MIN, i64::MIN / 1000 - 1)] {
         let mut event = message("x");
         event.commit_time_us = micros;
@@ -195,7 +195,7 @@ fn on_missing_reject_refuses_an_event_that_lacks_a_configured_field() {
 }
 
 #[test]
-fn a_record_has_the_event_s_own_time_where_there_is_one() {
+fn the_record_timestamp_comes_from_the_event_field_if_present() {
     let config = |unit| Config {
         columns: Columns {
             timestamp: Some(TimestampColumn {

@@ -11,7 +11,7 @@ fn headers_keep_empty_strings_and_omit_missing_or_non_scalar_fields() {
 }
 
 #[test]
-fn own_headers_can_have_other_names_or_none() {
+fn standard_headers_can_be_renamed_or_disabled() {
     let config = Config {
         header_names: HeaderNames {
             event_id: Some("id".to_owned()),
@@ -66,7 +66,7 @@ fn additional_headers_follow_on_missing_and_on_null() {
 }
 
 #[test]
-fn headers_can_be_json() {
+fn header_values_are_json_encoded_if_configured() {
     let config = || Config {
         headers_as: HeadersAs::Json,
         on_null: OnNull::Keep,
@@ -253,7 +253,7 @@ fn a_json_field_can_be_copied_verbatim_to_a_header_and_an_envelope_field() {
 }
 
 #[test]
-fn an_event_carries_headers_and_a_trace_along() {
+fn the_headers_and_trace_fields_of_an_event_become_record_headers() {
     let config = || Config {
         columns: Columns {
             headers: Some("meta".to_owned()),

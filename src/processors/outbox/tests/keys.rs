@@ -42,7 +42,7 @@ fn keys_are_text_of_the_template_or_of_the_aggregate_id() {
 }
 
 #[test]
-fn keys_can_be_json_and_empty() {
+fn keys_are_json_encoded_or_kept_empty_if_configured() {
     let key = |config: Config, id: &str| {
         let content = format!(r#"{{"aggregate_id": {id}, "payload": 1}}"#);
         let key = process(config, &content).key;
@@ -102,7 +102,7 @@ fn key_schema_wraps_the_key_in_a_schema_envelope() {
 }
 
 #[test]
-fn json_keys_of_cells_follow_their_types() {
+fn a_json_key_is_encoded_by_its_column_type() {
     let key = |kind: ColumnKind, cell: &str| {
         let config = Config {
             key_as: KeyAs::Json,

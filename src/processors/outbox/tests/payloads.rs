@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn payloads_are_the_application_s_bytes() {
+fn a_payload_is_published_byte_for_byte() {
     let payloads = [
         r#"{"tags":[]}"#,
         r#"{"a":null}"#,
@@ -39,7 +39,7 @@ fn payloads_are_the_application_s_bytes() {
 }
 
 #[test]
-fn the_value_shares_the_message_s_memory() {
+fn the_record_value_shares_the_message_buffer() {
     let content = Bytes::from(ORDER.to_owned());
     let value = published(only(outbox()).process(message(content.clone())))
         .value
@@ -111,7 +111,7 @@ fn a_missing_payload_is_invalid_and_a_null_one_a_tombstone() {
 }
 
 #[test]
-fn large_and_deep_payloads_go_through() {
+fn large_and_deeply_nested_payloads_are_published_unchanged() {
     let payloads = [
         format!("\"{}\"", "x".repeat(10 << 20)),
         format!("{}{}", "[".repeat(200), "]".repeat(200)),
@@ -239,7 +239,7 @@ fn a_non_utf8_payload_with_envelope_fields_fails_and_names_the_field() {
 }
 
 #[test]
-fn members_of_a_payload_can_be_left_out() {
+fn null_payload_members_are_omitted_if_configured() {
     let config = Config {
         payload_as: PayloadAs::Compact,
         left_out: LeftOut {
@@ -253,7 +253,7 @@ fn members_of_a_payload_can_be_left_out() {
 }
 
 #[test]
-fn members_of_cells_follow_their_types() {
+fn envelope_fields_are_encoded_by_their_column_types() {
     let config = Config {
         on_missing: OnMissing::Reject,
         envelope_fields: ["t", "i", "b", "j"]

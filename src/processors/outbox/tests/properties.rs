@@ -42,13 +42,13 @@ fn any_json() -> impl Strategy<Value = String> {
 
 proptest! {
     #[test]
-    fn any_message_has_a_defined_outcome(content in prop::collection::vec(any::<u8>(), 0..200), raw: bool, strict: bool) {
+    fn processing_an_arbitrary_message_never_panics(content in prop::collection::vec(any::<u8>(), 0..200), raw: bool, strict: bool) {
         let config = Config { raw_payload: raw, strict, ..outbox_with_topic("${a}.${b.c}") };
         let _ = chain(vec![config], &sink(Some("${d}"), Some("${e}"))).process(message(content));
     }
 
     #[test]
-    fn any_object_has_a_defined_outcome_and_a_legal_topic(
+    fn an_arbitrary_json_object_never_panics_or_gives_an_illegal_topic(
         members in prop::collection::vec(("payload|topic|aggregate_id|aggregate_type|id|a", any_json()), 0..6),
         raw: bool, strict: bool,
     ) {
@@ -66,7 +66,7 @@ proptest! {
     }
 
     #[test]
-    fn a_raw_payload_is_the_exact_slice(
+    fn a_raw_payload_keeps_its_exact_bytes(
         payload in any_json(),
         others in prop::collection::vec(("[a-z ]{0,6}", any_json(), "[ \t\r\n]{0,3}"), 0..4),
         at in any::<prop::sample::Index>(),
@@ -78,7 +78,7 @@ proptest! {
     }
 
     #[test]
-    fn a_payload_in_any_form_is_json_and_a_compact_one_the_same_tokens(
+    fn each_payload_format_gives_json_and_compacting_keeps_the_tokens(
         payload in any_json(), null_members: bool, empty_arrays: bool,
     ) {
         let left_out = LeftOut { null_members, empty_arrays };
@@ -103,7 +103,7 @@ proptest! {
     }
 
     #[test]
-    fn an_enveloped_payload_is_the_exact_slice_too(payload in any_json()) {
+    fn an_enveloped_payload_keeps_its_exact_bytes(payload in any_json()) {
         let config = Config { raw_payload: false, ..outbox() };
         let value = process(config, &format!("{{\"payload\":{payload}}}")).value.unwrap();
         let start = format!("{{\"before\":null,\"after\":{payload},\"source\":");

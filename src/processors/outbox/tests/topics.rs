@@ -149,7 +149,7 @@ fn the_topic_column_can_have_another_name_and_must_be_text() {
 }
 
 #[test]
-fn a_topic_that_kafka_refuses_is_unroutable_and_no_later_step_hides_it() {
+fn an_illegal_kafka_topic_is_unroutable_and_no_fallback_topic_is_used() {
     for value in [" ", "a b", "..", "é", "a/b", &"x".repeat(250)] {
         let content = format!("{{\"payload\":1,\"t\":\"{value}\",\"topic\":\"fine\"}}");
         let (kind, text) = error(with_topic("${t}"), &content);
@@ -171,7 +171,7 @@ fn a_topic_that_kafka_refuses_is_unroutable_and_no_later_step_hides_it() {
 }
 
 #[test]
-fn strict_requires_all_fields_and_a_topic_from_the_template_or_column() {
+fn strict_mode_requires_all_fields_and_a_topic_from_the_template_or_column() {
     assert_eq!(&*process(strict(Some("${event_type}")), ORDER).topic, "Created");
     let own = ORDER.replace("\"id\"", "\"topic\":\"own\",\"id\"");
     assert_eq!(&*process(strict(Some("${x}")), &own).topic, "own");
@@ -213,7 +213,7 @@ fn strict_requires_all_fields_and_a_topic_from_the_template_or_column() {
 }
 
 #[test]
-fn a_route_makes_the_topic_of_one_field() {
+fn a_route_derives_the_topic_from_one_field() {
     let topic = |event_type: &str| {
         let config = with_route(r"(?<area>.*)\.(.*)", "${2}.from.${area}");
         let content = format!(r#"{{"event_type": {event_type}, "payload": 1}}"#);

@@ -156,7 +156,7 @@ fn a_non_json_schema_is_refused_and_the_error_names_its_type() {
 }
 
 #[test]
-fn a_subject_is_made_of_fields() {
+fn the_registry_subject_is_rendered_from_event_fields() {
     let mut named = validate(Some("shop.${event_type}-value"), OnMissingSchema::Reject);
     let first = vec![("shop.paid-value/3", Known::Nothing, only(3, 7))];
     assert_eq!(process(&mut named, "3", 7, first), Ok(()));

@@ -60,7 +60,7 @@ fn the_body_of_a_single_event_is_its_unchanged_value() {
 }
 
 #[test]
-fn a_batch_is_an_array_or_lines() {
+fn a_batch_body_is_a_json_array_or_json_lines_as_configured() {
     let values: [&[u8]; 2] = [b"{\"a\" : 1.50}", b"{\n\"b\": \"\\n\"}"];
     let array = requests(Body::Payload, Some(BatchForm::Array));
     assert_eq!(body(&array, &values).unwrap(), "[{\"a\" : 1.50},{\n\"b\": \"\\n\"}]");
@@ -118,7 +118,7 @@ fn event_headers_become_request_headers_where_http_allows() {
 }
 
 #[test]
-fn a_signature_is_the_one_of_the_specifications_example() {
+fn the_signature_matches_the_standard_webhooks_example() {
     // From the README of standard-webhooks' own libraries: https://github.com/standard-webhooks/standard-webhooks
     let secrets = ["whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw", "sixteen bytes and"];
     let requests = RequestMaker {
@@ -169,7 +169,7 @@ fn authentication_is_kept_out_of_logs() {
 }
 
 #[test]
-fn a_base64_secret_without_its_prefix_signs_both_ways() {
+fn a_base64_secret_without_its_prefix_signs_with_both_its_raw_and_decoded_bytes() {
     let secret = "MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
     let signature = |secret: &str| {
         let requests = RequestMaker {

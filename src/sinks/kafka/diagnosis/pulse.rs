@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_waiting_record_is_noticed_while_others_go_on() {
+    fn one_stalled_record_is_detected_while_other_records_are_delivered() {
         let pulse = Pulse::default();
         let stuck = pulse.track_record(0);
         pulse.note_large_record(stuck, 2_000_000);
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_steady_stream_has_no_old_records() {
+    fn a_steadily_delivered_stream_is_not_seen_as_stalled() {
         let pulse = Pulse::default();
         let mut before = pulse.track_record(0);
         for seq in 1..5 {

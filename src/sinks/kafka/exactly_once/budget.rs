@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_large_budget_fits_a_new_quota_after_one_failure() {
+    fn a_large_transaction_budget_shrinks_to_fit_a_broker_quota_after_one_timeout() {
         let timeout = Duration::from_secs(60);
         let budget = TransactionBudget::new(timeout);
         let bytes = || budget.bytes.load(Ordering::Relaxed);

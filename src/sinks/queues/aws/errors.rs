@@ -193,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_error_about_a_message_is_the_fault_of_its_event() {
+    fn only_an_aws_error_about_the_message_itself_is_blamed_on_the_event() {
         for (status, code, message, cause) in [
             (Some(408), "RequestTimeoutException", "", AwsCause::Unknown),
             (Some(429), "TooManyRequestsException", "", AwsCause::Throttled),

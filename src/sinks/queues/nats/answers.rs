@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_stream_s_name_with_a_number_is_an_acknowledgement() {
+    fn a_publish_answer_without_a_stream_name_or_sequence_number_is_no_acknowledgement() {
         assert_eq!(
             parse_publish_answer("NATS", "a", br#"{"seq":1}"#),
             StreamAnswer::NoStream

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn optional_fields_are_read_as_the_flags_announce() {
+    fn optional_gtid_event_fields_are_read_when_their_flags_are_set() {
         let plain = gtid(0x0C, &[0; 6]).unwrap();
         assert_eq!(
             (plain.gtid.to_string().as_str(), plain.commit_id, plain.xid),

@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn statements_whose_parts_do_not_fit_are_errors() {
+    fn a_query_event_with_wrong_lengths_or_a_non_utf8_schema_is_an_error() {
         let behind = b"abcshop\0BEGIN";
         for (schema_len, variables_len) in [(3, 3), (5, 3), (4, 2), (4, u16::MAX), (u8::MAX, 3)] {
             let data = [post_header(schema_len, variables_len).as_slice(), behind].concat();
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn text_that_expands_beyond_the_limit_is_an_error() {
+    fn a_compressed_query_that_inflates_beyond_the_size_limit_is_an_error() {
         let data = [
             post_header(0, 0).as_slice(),
             b"\0",

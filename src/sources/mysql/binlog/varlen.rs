@@ -90,7 +90,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_written_value_reads_back(value: u64) {
+        fn any_signed_or_unsigned_integer_round_trips(value: u64) {
             prop_assert_eq!(read(&write(value), read_unsigned), Some(value));
             let zigzag = (value << 1) ^ (value.cast_signed() >> 63).cast_unsigned();
             prop_assert_eq!(read(&write(zigzag), read_signed), Some(value.cast_signed()));

@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_one_phase_commit_is_told_apart() {
+    fn a_prepare_event_with_the_one_phase_flag_is_parsed_as_one_phase() {
         let event = XaPrepareEvent::parse(&body(1, 7, b"g", b"b")).unwrap();
         assert!(event.one_phase);
         assert_eq!(event.xid, xid(7, b"g", b"b"));
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_names_are_errors() {
+    fn malformed_xid_text_is_an_error() {
         for text in [
             "",
             "x1",
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prepare_event_of_another_length_is_an_error() {
+    fn a_prepare_event_with_a_wrong_length_is_an_error() {
         for length in 0..BODY.len() {
             let error = XaPrepareEvent::parse(&BODY[..length]).unwrap_err();
             assert!(matches!(error, XidError::Short { .. }), "{error}");

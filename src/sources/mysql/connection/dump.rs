@@ -121,13 +121,13 @@ mod tests {
     }
 
     #[test]
-    fn a_place_in_a_file_is_asked_for_by_name_and_offset() {
+    fn the_dump_command_for_a_file_position_has_the_file_name_and_offset() {
         let command = start_dump_command(9, position(MysqlBase::File(ByFile)).stream_start());
         assert_eq!(command, b"\x12\x04\x03\x02\x01\0\0\x09\0\0\0binlog.000007");
     }
 
     #[test]
-    fn gtids_are_asked_for_without_a_file() {
+    fn the_dump_command_for_a_gtid_set_has_no_file_name() {
         let set = "3e11fa47-71ca-11e1-9e33-c80aa9429562:1-5".parse().unwrap();
         let command = start_dump_command(9, position(MysqlBase::Gtids(set)).stream_start());
         assert_eq!(command[..11], *b"\x1e\x04\0\x09\0\0\0\0\0\0\0");
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn mariadb_is_told_its_gtids_by_a_variable() {
+    fn mariadb_start_gtids_are_sent_in_a_user_variable_not_in_the_dump_command() {
         let position = position(MysqlBase::Mariadb("0-1-5,2-1-7".parse().unwrap()));
         let settings = session_setup_statements(Flavor::Mariadb, &position.base, Duration::from_secs(60));
         assert!(

@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn each_server_is_named_once_with_its_reason() {
+    fn the_error_for_no_usable_server_names_each_server_once_with_its_reason() {
         let tried = vec![tried("db1", refused()), tried("db2", MysqlError::ReadOnly)];
         assert_eq!(
             MysqlError::NoServer { tried }.to_string(),

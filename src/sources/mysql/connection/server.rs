@@ -432,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn a_binlog_in_innodb_is_refused_by_name() {
+    fn a_binlog_stored_in_innodb_is_refused_with_an_error_that_names_the_setting() {
         let with =
             |engine| Variables::from_pairs(&[("log_bin", "ON"), ("binlog_storage_engine", engine)]).check_binlog();
         let error = with("innodb").unwrap_err().to_string();

@@ -65,7 +65,7 @@ fn traced(statements: &str) -> Option<String> {
 }
 
 #[test]
-fn statements_are_applied_and_undone_as_far_as_they_can_be() {
+fn applying_ddl_gives_the_new_columns_and_undoing_it_the_recoverable_old_ones() {
     for (statements, forwards, backwards) in [
         (
             "ALTER TABLE t ADD c DATE AFTER a, ADD KEY (a), ADD `key` INT FIRST",
@@ -109,7 +109,7 @@ fn statements_are_applied_and_undone_as_far_as_they_can_be() {
 }
 
 #[test]
-fn a_table_is_forgotten_rather_than_guessed() {
+fn a_table_is_forgotten_when_ddl_leaves_its_columns_unknown() {
     for statements in [
         "ALTER TABLE t DROP nothing",
         "ALTER TABLE t ADD c INT COMMENT 'no end",
@@ -168,7 +168,7 @@ proptest! {
     }
 
     #[test]
-    fn no_text_makes_the_parser_panic_or_touch_another_table(
+    fn arbitrary_ddl_text_never_panics_or_changes_an_unrelated_table(
         text in r#"(ALTER|CREATE) TABLE u( ADD| DROP| CHANGE| KEY| AFTER| ENUM| CHARSET| PRIMARY| x|[(),'"`\\é]|/\*!?|\*/){0,25}"#,
     ) {
         prop_assert_eq!(names(&after(&text)["s.t"]), "id a b n");

@@ -283,7 +283,7 @@ mod tests {
 
     /// These servers cannot be started in the tests; the errors are those that their users report.
     #[test]
-    fn a_cluster_that_denies_the_lock_is_named_with_its_remedy() {
+    fn a_lock_denied_by_a_cluster_halts_with_a_remedy() {
         let denied = |code, message: &str| {
             let (state, message) = ("HY000".to_owned(), message.to_owned());
             explain_lock_denial(MysqlError::from_server_error(

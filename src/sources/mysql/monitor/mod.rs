@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_lock_that_nobody_watches_counts_as_lost() {
+    async fn a_lock_counts_as_lost_once_its_monitor_has_ended() {
         let (sender, mut watched) = seen_now();
         drop(sender);
         watched.wait_for_observation().await;

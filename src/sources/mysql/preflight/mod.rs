@@ -348,7 +348,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lowered_threshold_for_fragments_is_warned_of() {
+    fn a_lowered_row_event_fragment_threshold_gives_a_warning() {
         let at = |bytes| {
             check_fragment_threshold(&Variables::from_pairs(&[(
                 "binlog_row_event_fragment_threshold",

@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_time_limit_means_for_ever_except_on_azure() {
+    fn a_binlog_expiry_of_zero_is_reported_as_unlimited_except_on_azure() {
         let text = |names: &[&str]| {
             let zeros = names.iter().map(|name| ((*name).to_owned(), "0".to_owned()));
             format!(

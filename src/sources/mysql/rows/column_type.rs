@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn char_lengths_over_255_bytes_are_put_together() {
+    fn a_char_length_over_255_is_decoded_from_both_metadata_bytes() {
         for (metadata, bytes) in [
             ([0xFE, 0x10], 16),
             ([0xFE, 0xFF], 255),
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn metadata_that_no_server_writes_is_an_error() {
+    fn invalid_column_type_metadata_is_an_error() {
         let cases: [(u8, &[u8], &str); 12] = [
             (0, b"", "the binlog has the unknown column type 0"),
             (20, b"\x01\x04", "the binlog has the unknown column type 20"),

@@ -254,7 +254,7 @@ fn logs() -> impl Strategy<Value = Vec<Unit>> {
 proptest! {
     /// Resuming from any position, after an event or at the end of a batch, gives the rest exactly once.
     #[test]
-    fn resuming_anywhere_gives_exactly_the_rest(units in logs()) {
+    fn resuming_from_any_position_gives_the_remaining_events_exactly_once(units in logs()) {
         let mut all = Vec::new();
         let mut whole = PgoutputAssembler::new("d", selector(), start());
         feed(&mut whole, &units, usize::MAX, |_| {});
@@ -275,7 +275,7 @@ proptest! {
     /// The connection is lost repeatedly at any payload, and a batch can be handed over after any payload. In the end,
     /// every event has arrived once and in order.
     #[test]
-    fn connections_lost_at_any_payload_lose_and_double_nothing(
+    fn a_connection_lost_at_any_message_neither_loses_nor_duplicates_events(
         units in logs(),
         cuts in prop::collection::vec(1_usize..20, 0..8),
         batch_every in 1_usize..5,
@@ -323,7 +323,7 @@ proptest! {
 }
 
 #[test]
-fn a_keep_alive_inside_a_transaction_is_no_boundary() {
+fn a_keep_alive_inside_a_transaction_does_not_advance_the_position() {
     let mut assembler = PgoutputAssembler::new("d", selector(), start());
     let units = [Unit::Transaction {
         commit: Lsn(50),

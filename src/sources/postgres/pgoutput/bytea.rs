@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn both_formats_are_read() {
+    fn the_hex_and_escape_formats_are_parsed() {
         let cases: [(&[u8], &[u8]); 8] = [
             (b"\\x", b""),
             (b"\\x00fFAb", b"\x00\xFF\xAB"),
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_texts_name_the_place() {
+    fn the_error_for_malformed_bytea_text_names_the_offset() {
         assert_eq!(parsed(b"\\x123"), Err(ByteaError::OddDigits { count: 3 }));
         assert_eq!(parsed(b"\\x12 3"), Err(ByteaError::NotHex { at: 4 }));
         assert_eq!(parsed(b"\\x1g"), Err(ByteaError::NotHex { at: 3 }));
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_without_escapes_is_shared() {
+    fn a_value_without_escapes_is_returned_without_a_copy() {
         let text = Bytes::from_static(b"plain");
         assert_eq!(parse(text.clone()).unwrap().as_ptr(), text.as_ptr());
     }
@@ -164,13 +164,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_printed_bytea_reads_back(bytes: Vec<u8>) {
+        fn any_bytes_round_trip_through_the_hex_and_escape_formats(bytes: Vec<u8>) {
             prop_assert_eq!(parse(Bytes::from(hex(&bytes))).unwrap(), bytes.clone());
             prop_assert_eq!(parse(Bytes::from(escaped(&bytes))).unwrap(), bytes);
         }
 
         #[test]
-        fn any_text_is_a_bytea_or_an_error(text: Vec<u8>, escapes in "[\\\\x0-8]*") {
+        fn parsing_arbitrary_text_as_bytea_never_panics(text: Vec<u8>, escapes in "[\\\\x0-8]*") {
             prop_assert!(parse(Bytes::from(text.clone())).is_ok_and(|bytes| bytes.len() <= text.len()) || text.contains(&b'\\'));
             let _ = parse(Bytes::from(escapes));
         }

@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn message_content_shares_the_payload() {
+    fn message_content_is_decoded_without_copying_the_payload() {
         let payload = Bytes::from_static(b"M\x01\0\0\0\0\0\0\0\x07outbox\0\0\0\0\x03\xFF\0a");
         let content = payload.slice(payload.len() - 3..);
         let message = decode(&payload).unwrap();
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_tags_are_named() {
+    fn an_unknown_message_tag_gives_an_error_that_names_it() {
         assert_eq!(error(b""), "pgoutput message is empty");
         assert_eq!(error(b"Zrest"), "pgoutput message has the unknown tag `Z`");
         assert_eq!(error(b"\x01rest"), "pgoutput message has the unknown tag 0x01");
@@ -447,7 +447,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_a_message_or_an_error(payload: Vec<u8>) {
+        fn decoding_arbitrary_bytes_never_panics(payload: Vec<u8>) {
             let _ = decode(&Bytes::from(payload));
         }
 

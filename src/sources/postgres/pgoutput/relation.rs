@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn identity_says_which_columns_are_the_key() {
+    fn the_replica_identity_decides_which_columns_are_the_key() {
         use crate::sources::postgres::pgoutput::ReplicaIdentity::{Default, Full, Index, Nothing};
         let cases = [
             (Default, true, [true, false], true),
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn identify_sets_the_key_columns_of_a_table_with_replica_identity_full() {
+    fn key_columns_can_be_set_for_a_table_with_replica_identity_full() {
         let message = described(ReplicaIdentity::Full, &[("a", 23, false), ("b", 25, false)]);
         let mut relations = relations();
         assert!(!relations.register_relation(&message).keyed);
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn built_in_types_have_their_kinds() {
+    fn built_in_type_ids_map_to_their_column_kinds() {
         use crate::model::row::ColumnKind::{Binary, Boolean, Float, Integer, Json, Numeric, Text, Uuid};
         let kinds = [
             (16, Boolean),
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn domain_is_read_as_the_type_below_it() {
+    fn a_domain_column_gets_the_kind_of_its_base_type() {
         let mut relations = relations();
         let payload = Bytes::from_static(b"Y\0\0\x41\x68\0bytea\0");
         let Ok(LogicalMessage::Type { id, schema, name }) = decode(&payload) else {
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_schema_is_the_catalog() {
+    fn an_empty_schema_name_is_read_as_pg_catalog() {
         let message = RelationMessage {
             schema: "",
             ..described(ReplicaIdentity::Nothing, &[])

@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn each_cell_becomes_its_value() {
+    fn text_null_unchanged_and_bytea_cells_convert_to_row_values() {
         let table = table(&[
             ("id", ColumnKind::Integer, true),
             ("note", ColumnKind::Text, false),
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn old_keys_leave_the_other_columns_absent() {
+    fn a_key_only_old_tuple_leaves_the_other_columns_absent() {
         let table = table(&[("note", ColumnKind::Text, false), ("id", ColumnKind::Integer, true)]);
         let tuple = tuple(2, b"nt\0\0\0\x017");
         let key = OldTuple::Key(tuple.clone()).to_row(&table).unwrap();
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_that_do_not_fit_name_table_and_counts() {
+    fn a_wrong_cell_count_gives_an_error_with_the_table_and_both_counts() {
         let table = table(&[("id", ColumnKind::Integer, true)]);
         for (count, cells) in [(0, b"".as_slice()), (2, b"nn")] {
             let error = tuple(count, cells).to_row(&table).unwrap_err().to_string();
@@ -300,7 +300,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_tuple_is_a_row_or_an_error(cells: Vec<u8>, count in 0_u16..6, column_count in 0_usize..6) {
+        fn converting_an_arbitrary_tuple_to_a_row_never_panics(cells: Vec<u8>, count in 0_u16..6, column_count in 0_usize..6) {
             let payload = Bytes::from([b"D\0\0\0\x01K".as_slice(), &count.to_be_bytes(), &cells].concat());
             let columns = [("c", ColumnKind::Binary, true), ("d", ColumnKind::Text, false)];
             let table = table(&columns.into_iter().cycle().take(column_count).collect::<Vec<_>>());
@@ -311,7 +311,7 @@ mod tests {
         }
 
         #[test]
-        fn any_text_in_a_cell_is_a_value_or_an_error(content: Vec<u8>) {
+        fn a_text_cell_converts_to_a_value_only_if_it_is_utf8(content: Vec<u8>) {
             let length = u32::try_from(content.len()).unwrap().to_be_bytes();
             let tuple = tuple(1, &[b"t".as_slice(), &length, &content].concat());
             let utf8 = str::from_utf8(&content).is_ok();

@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn cut_frames_name_tag_and_lengths() {
+    fn a_truncated_frame_gives_an_error_with_its_tag_and_lengths() {
         for frame in [xlog_data(b""), keep_alive(1)] {
             for found in 1..frame.len() {
                 let error = parse(&frame[..found]).unwrap_err();
@@ -258,7 +258,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_frame_is_a_message_or_an_error(tag in prop_oneof![Just(b'w'), Just(b'k'), any::<u8>()], rest: Vec<u8>) {
+        fn parsing_an_arbitrary_frame_never_panics(tag in prop_oneof![Just(b'w'), Just(b'k'), any::<u8>()], rest: Vec<u8>) {
             let _ = parse(&[&[tag], rest.as_slice()].concat());
         }
 

@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partly_relayed_transaction_must_come_first() {
+    fn a_log_is_recognised_only_if_the_partly_relayed_transaction_comes_first() {
         let partial = transaction(40, 5);
         assert!(recognises(partial, 30, 30, &[partial]));
         assert!(!recognises(partial, 30, 30, &[transaction(35, 5), partial]));
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_can_begin_where_a_message_ends() {
+    fn a_log_is_recognised_when_a_commit_and_a_message_end_share_an_lsn() {
         let message = |checksum| Landmark::Message { end: Lsn(20), checksum };
         assert!(recognises(
             transaction(20, 5),

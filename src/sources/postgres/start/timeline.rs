@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_history_is_read_with_comments_blank_lines_and_reasons() {
+    fn a_timeline_history_with_comments_blank_lines_and_reasons_is_parsed() {
         let history = TimelineHistory::parse(HISTORY, 3).unwrap();
         let points = [0, 1, 2, 3].map(|timeline| history.switch_point(timeline));
         assert_eq!(points, [None, Some(Lsn(0x100)), Some(Lsn(0x200)), None]);
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn idle_progress_past_the_switch_point_goes_back_to_it() {
+    fn a_position_past_the_switch_point_without_events_moves_back_to_that_point() {
         let carried = convert_to_server_timeline(&saved(1, 0x180, 0x100), &server(3)).unwrap();
         assert_eq!(carried, saved(3, 0x100, 0x100));
     }
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_timeline_that_the_servers_log_did_not_come_from_halts() {
+    fn a_saved_timeline_missing_from_the_server_history_halts() {
         let strange = ClusterFacts {
             history: TimelineHistory::parse("2\t0/200\t", 3),
             ..server(3)
@@ -262,7 +262,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_a_history_or_an_error(text in "\\PC*", timeline: u32) {
+        fn parsing_arbitrary_text_as_a_timeline_history_never_panics(text in "\\PC*", timeline: u32) {
             let _ = TimelineHistory::parse(&text, timeline);
         }
 

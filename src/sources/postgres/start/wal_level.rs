@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replica_is_enough_where_a_slot_switches_logical_decoding_on() {
+    fn wal_level_replica_is_accepted_if_a_slot_can_enable_logical_decoding() {
         for (configured, effective, in_recovery, expected) in [
             ("logical", None, false, true),
             ("replica", None, false, false),

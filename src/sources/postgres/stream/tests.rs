@@ -294,7 +294,7 @@ async fn a_stop_waits_for_the_last_checkpoint_and_confirms_it_before_closing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_message_over_the_limit_is_named_and_not_kept() {
+async fn an_oversized_message_is_reported_and_its_content_is_discarded() {
     let mut peer = start(4).opened().await;
     let large = message(50, "outbox", &vec![b'x'; 3_000_000]);
     peer.server.write_all(&large).await.unwrap();
@@ -339,7 +339,7 @@ async fn an_invalid_frame_length_fails_without_waiting_for_the_whole_frame() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_protocol_violation_halts_and_is_named() {
+async fn a_protocol_violation_halts_with_an_error_that_describes_it() {
     for (bytes, expected) in [
         (frame(b'?', b""), "`?`"),
         (frame(b'd', b""), "replication message"),
@@ -367,7 +367,7 @@ async fn a_publication_newer_than_the_position_halts_and_suggests_accept_gap() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_server_is_given_up_unless_it_shows_itself_alive() {
+async fn a_silent_server_without_a_sign_of_life_ends_the_stream_with_an_error() {
     let peer = start(4).opened().await;
     let Peer {
         server: mut socket,
@@ -399,7 +399,7 @@ async fn a_server_shutdown_ends_the_stream_even_if_the_sink_is_stuck() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_ends_the_stream_is_shutting_down() {
+async fn a_stream_ended_by_the_server_gives_a_retryable_shutdown_error() {
     for farewell in [frame(b'c', b""), frame(b'C', b"COPY 0\0")] {
         let error = start(4).error_after(&farewell).await;
         assert!(matches!(error, PostgresError::ShuttingDown), "{error}");
@@ -458,7 +458,7 @@ async fn an_idle_walsender_with_growing_wal_causes_a_retry_and_fails_readiness()
 }
 
 #[tokio::test(start_paused = true)]
-async fn keep_alives_with_the_same_place_do_not_make_a_stall_go_away() {
+async fn keep_alives_that_repeat_an_lsn_do_not_prevent_the_stall_error() {
     let mut peer = start(4).opened().await;
     peer.seconds(50, &Walsender::Waits, |_| Some(keep_alive(1, false)))
         .await;
@@ -489,7 +489,7 @@ async fn a_held_back_walsender_stays_connected_and_fails_readiness_until_data_ar
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_large_frame_on_its_way_is_progress() {
+async fn a_slowly_arriving_large_frame_does_not_time_out() {
     let mut peer = start(4).opened().await;
     let whole = message(50, "outbox", &[b'x'; 90_000]);
     let mut parts = whole.chunks(500);

@@ -76,7 +76,7 @@ fn only_the_configured_number_of_rotated_files_is_kept() {
 }
 
 #[test]
-fn a_torn_line_is_taken_away_and_the_chain_goes_on() {
+fn an_incomplete_last_line_is_removed_and_the_hash_chain_continues() {
     let folder = tempfile::tempdir().unwrap();
     let settings = settings(folder.path(), u64::MAX, None);
     append(&mut AuditLog::new(settings.clone()), 2);
@@ -87,7 +87,7 @@ fn a_torn_line_is_taken_away_and_the_chain_goes_on() {
 }
 
 #[test]
-fn a_crash_between_two_files_breaks_no_chain() {
+fn a_crash_during_rotation_keeps_the_hash_chain_intact() {
     let folder = tempfile::tempdir().unwrap();
     let settings = settings(folder.path(), u64::MAX, None);
     append(&mut AuditLog::new(settings.clone()), 2);

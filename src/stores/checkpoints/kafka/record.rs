@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn a_position_comes_back_from_its_record() {
+    fn a_position_round_trips_through_its_kafka_record() {
         let record = PositionRecord::new(&Document::new("orders", "pg1", &at(5))).unwrap();
         assert_eq!(record.key, "orders/pg1");
         assert_eq!(
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_is_cut_foreign_or_of_a_later_version_is_refused_by_name() {
+    fn a_checkpoint_that_is_truncated_of_another_key_or_of_a_newer_version_is_refused() {
         let record = PositionRecord::new(&Document::new("orders", "pg1", &at(5))).unwrap();
         let refusal = |key: &str, value: &[u8]| decode_document("positions", key, value).unwrap_err().to_string();
         for length in 0..record.value.len() {

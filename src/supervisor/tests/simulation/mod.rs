@@ -108,7 +108,7 @@ fn run_seeds(seeds: impl Iterator<Item = u64>, tally: &Tally) {
 }
 
 #[test]
-fn seeds_keep_every_rule() {
+fn seeds_keep_every_invariant_under_random_faults() {
     let from = number("TAILPOST_SIM_FROM", 0);
     let count = number("TAILPOST_SIM_SEEDS", SEEDS);
     let threads = number("TAILPOST_SIM_THREADS", 1);
@@ -133,7 +133,7 @@ fn seeds_keep_every_rule() {
 }
 
 #[test]
-fn the_same_seed_is_the_same_run() {
+fn the_same_seed_gives_the_same_simulated_run() {
     for seed in 0..30 {
         let [first, second] = [(); 2].map(|()| run(Scenario::of(seed), true));
         match (first, second) {
@@ -144,7 +144,7 @@ fn the_same_seed_is_the_same_run() {
 }
 
 #[test]
-fn a_death_before_each_step_loses_nothing() {
+fn a_crash_before_any_step_loses_no_event() {
     for mode in [Mode::File, Mode::Shared, Mode::ExactlyOnce] {
         let mut step = 1;
         loop {

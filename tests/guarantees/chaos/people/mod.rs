@@ -49,13 +49,13 @@ impl Servers {
     }
 }
 
-over_each!(each_event_arrives_or_lies_in_a_gap_that_was_named: postgres + mariadb, mysql);
-fn each_event_arrives_or_lies_in_a_gap_that_was_named(db: Db) {
+over_each!(after_random_operator_actions_each_event_arrives_or_is_in_a_reported_gap: postgres + mariadb, mysql);
+fn after_random_operator_actions_each_event_arrives_or_is_in_a_reported_gap(db: Db) {
     play_seeds(db, play);
 }
 
-over_each!(each_deleted_row_was_delivered: postgres + mariadb, mysql);
-fn each_deleted_row_was_delivered(db: Db) {
+over_each!(after_random_operator_actions_each_deleted_row_was_delivered: postgres + mariadb, mysql);
+fn after_random_operator_actions_each_deleted_row_was_delivered(db: Db) {
     play_seeds(db, tables::play);
 }
 

@@ -49,7 +49,7 @@ fn set(text: &str) -> GtidSet {
 }
 
 #[test]
-fn a_gtid_is_read_and_printed() {
+fn a_parsed_gtid_is_printed_in_canonical_form() {
     let plain = gtid("385479FE-EAB3-11F1-8284-02FC00000001:160");
     assert_eq!(plain.to_string(), format!("{B}:160"));
     assert_eq!(
@@ -71,7 +71,7 @@ fn a_gtid_is_read_and_printed() {
 }
 
 #[test]
-fn transaction_numbers_outside_the_server_s_range_are_refused() {
+fn transaction_numbers_outside_the_mysql_range_are_refused() {
     let source = A.parse().unwrap();
     let last = Gtid::new(source, Tag::NONE, 9_223_372_036_854_775_806).unwrap();
     assert_eq!(gtid(&last.to_string()), last);
@@ -124,7 +124,7 @@ fn malformed_gtids_say_what_is_wrong() {
 }
 
 #[test]
-fn an_error_shows_the_start_of_a_long_text() {
+fn a_parse_error_truncates_a_long_input() {
     let error = "é".repeat(100_000).parse::<GtidSet>().unwrap_err();
     assert!(error.to_string().len() < 300, "{error}");
 }
@@ -140,7 +140,7 @@ fn a_set_is_printed_as_the_server_prints_it() {
 }
 
 #[test]
-fn every_form_that_servers_take_is_read() {
+fn each_gtid_set_syntax_that_mysql_accepts_is_parsed() {
     for (text, expected) in [
         (" \n".to_owned(), String::new()),
         (",, ,".to_owned(), String::new()),
@@ -193,7 +193,7 @@ fn malformed_sets_say_what_is_wrong() {
 }
 
 #[test]
-fn the_servers_binary_form_is_read_and_written() {
+fn a_gtid_set_round_trips_through_the_mysql_binary_form() {
     for (text, bytes) in [
         (PLAIN_TEXT, PLAIN_BYTES),
         (TAGGED_TEXT, TAGGED_BYTES),
@@ -207,7 +207,7 @@ fn the_servers_binary_form_is_read_and_written() {
 }
 
 #[test]
-fn every_cut_of_the_binary_form_is_an_error() {
+fn a_truncated_or_overlong_binary_gtid_set_is_refused() {
     for bytes in [PLAIN_BYTES, TAGGED_BYTES] {
         let bytes = unhex(bytes);
         for length in 0..bytes.len() {
@@ -221,7 +221,7 @@ fn every_cut_of_the_binary_form_is_an_error() {
 }
 
 #[test]
-fn malformed_bytes_say_what_is_wrong() {
+fn decoding_a_malformed_gtid_set_names_the_fault() {
     let uuid = "385479feeab311f1828402fc00000001";
     let one = "0100000000000000";
     let tagged = "0101000000000001";
@@ -349,14 +349,14 @@ fn from_model(model: &BTreeSet<Gtid>) -> GtidSet {
 
 proptest! {
     #[test]
-    fn a_gtids_text_and_value_agree(source: [u8; 16], tag in "([a-z_][a-z0-9_]{0,31})?", number in 1..=MAX_NUMBER) {
+    fn a_gtid_round_trips_through_text(source: [u8; 16], tag in "([a-z_][a-z0-9_]{0,31})?", number in 1..=MAX_NUMBER) {
         let gtid = Gtid::new(SourceId(source), tag.parse().unwrap(), number).unwrap();
         prop_assert_eq!(gtid.to_string().parse(), Ok(gtid));
         prop_assert_eq!(gtid.tag().to_string(), tag);
     }
 
     #[test]
-    fn a_set_agrees_with_a_plain_set(steps in prop::collection::vec((any::<bool>(), any_gtid()), 0..64)) {
+    fn gtid_set_insert_and_remove_match_a_reference_set(steps in prop::collection::vec((any::<bool>(), any_gtid()), 0..64)) {
         let (mut set, mut model) = (GtidSet::new(), BTreeSet::new());
         for (insert, gtid) in steps {
             if insert {
@@ -379,7 +379,7 @@ proptest! {
     }
 
     #[test]
-    fn two_sets_agree_with_plain_sets(left in any_model(), right in any_model()) {
+    fn union_difference_and_subset_match_a_reference_set(left in any_model(), right in any_model()) {
         let (a, b) = (from_model(&left), from_model(&right));
         let mut union = a.clone();
         union.union_with(&b);
@@ -392,13 +392,13 @@ proptest! {
     }
 
     #[test]
-    fn the_order_of_a_text_does_not_matter(gtids in prop::collection::vec(any_gtid(), 0..32)) {
+    fn gtids_in_any_order_parse_to_the_same_set(gtids in prop::collection::vec(any_gtid(), 0..32)) {
         let text: Vec<_> = gtids.iter().map(Gtid::to_string).collect();
         prop_assert_eq!(set(&text.join(",")), from_model(&gtids.into_iter().collect()));
     }
 
     #[test]
-    fn any_text_is_a_set_or_an_error(text in "\\PC*", parts in "[0-9a_:, -]*") {
+    fn arbitrary_text_is_refused_or_parses_to_a_gtid_set_that_round_trips(text in "\\PC*", parts in "[0-9a_:, -]*") {
         for text in [text, parts.clone(), format!("{A}:{parts}")] {
             if let Ok(set) = text.parse::<GtidSet>() {
                 prop_assert_eq!(set.to_string().parse(), Ok(set));
@@ -408,7 +408,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_a_set_or_an_error(
+    fn arbitrary_bytes_are_refused_or_decode_to_a_gtid_set_that_round_trips(
         random: Vec<u8>,
         tagged: bool,
         changed in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),

@@ -188,7 +188,7 @@ proptest! {
     }
 
     #[test]
-    fn ids_stay_the_same_and_are_distinct_wherever_reading_begins(
+    fn event_ids_are_stable_and_distinct_from_any_start_position(
         items in prop::collection::vec(item(), 1..8),
         cut in 0..40_usize,
     ) {
@@ -208,7 +208,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_an_event_or_an_error(bytes: Vec<u8>, kind: u8) {
+    fn assembling_arbitrary_bytes_never_panics(bytes: Vec<u8>, kind: u8) {
         let log = Log::new(Naming::Gtids, &[]);
         let mut assembler = assembler(&log.beginning(), options(ALL));
         for event in log.send(&log.beginning()) {
@@ -236,7 +236,7 @@ fn inserts(table: LogTable, count: u8) -> LogRows {
 }
 
 #[test]
-fn a_gtid_counts_only_when_its_transaction_has_ended() {
+fn a_gtid_enters_the_position_only_when_its_transaction_has_ended() {
     let items = [one_transaction(vec![inserts(LogTable::Outbox, 3)])];
     let log = Log::new(Naming::Gtids, &items);
     let sent = log.send(&log.beginning());
@@ -362,7 +362,7 @@ fn outbox_updates_are_emitted_without_row_data_from_any_start_position() {
 }
 
 #[test]
-fn an_insert_as_a_statement_halts_unless_it_was_accepted() {
+fn an_insert_logged_as_a_statement_halts_unless_the_gap_is_accepted() {
     let text = "INSERT INTO outbox VALUES (1)";
     for naming in NAMINGS {
         let log = Log::new(naming, &[Item::Statement(text.to_owned())]);
@@ -553,7 +553,7 @@ fn table_maps_of_the_current_statement_survive_a_table_cache_overflow() {
 }
 
 #[test]
-fn names_in_statements_are_folded_where_the_server_folds_them() {
+fn table_names_in_statements_ignore_case_if_the_server_does() {
     let text = "INSERT INTO S.OutBox VALUES (1)".to_owned();
     let log = Log::new(Naming::Gtids, &[Item::Statement(text)]);
     let from = log.beginning();
@@ -589,7 +589,7 @@ fn the_size_limit_applies_to_each_row_of_a_small_rows_event() {
 }
 
 #[test]
-fn truncates_of_ordinary_tables_are_events_and_of_outboxes_are_counted() {
+fn a_truncate_is_emitted_for_an_ordinary_table_and_counted_as_skipped_for_an_outbox() {
     for naming in NAMINGS {
         let items = ["TRUNCATE TABLE orders", "truncate s.outbox", "TRUNCATE other"];
         let items = items.map(|text| Item::Statement(text.to_owned()));
@@ -634,7 +634,7 @@ fn a_statement_inside_a_transaction_does_not_end_it() {
 }
 
 #[test]
-fn an_xa_transaction_that_is_too_large_halts_and_is_skipped_as_a_whole_when_that_was_accepted() {
+fn an_oversized_xa_transaction_halts_or_is_skipped_whole_if_the_gap_is_accepted() {
     for naming in NAMINGS {
         let prepared = Item::Prepared {
             rows: vec![inserts(LogTable::Outbox, 9)],

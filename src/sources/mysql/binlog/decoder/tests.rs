@@ -86,7 +86,7 @@ fn a_changed_byte_is_found_by_the_checksum() {
 }
 
 #[test]
-fn a_damaged_event_says_where_it_is() {
+fn a_checksum_error_names_the_event_type_size_and_position() {
     let mut decoder = sample::decoder(&format_data("8.4.0", &post_header_lens(), 1));
     let mut event = Sample::new(EventKind::XID, [1; 8]).with_checksum().to_vec();
     event[20] ^= 1;
@@ -110,7 +110,7 @@ fn truncated_events_and_trailing_bytes_are_errors() {
 }
 
 #[test]
-fn data_that_is_cut_is_an_error_or_shorter_but_never_a_panic() {
+fn decoding_a_truncated_event_body_never_panics() {
     for captured in &*CAPTURED {
         let data = captured.data();
         for len in 0..data.len() {
@@ -181,7 +181,7 @@ fn nothing_is_decoded_before_its_format_is_known() {
 }
 
 #[test]
-fn a_format_that_cannot_be_read_is_an_error() {
+fn a_malformed_format_description_is_an_error() {
     let good = format_data("8.4.0", &post_header_lens(), 1);
     let change = |at: usize, to: u8| {
         let mut data = good.clone();
@@ -261,7 +261,7 @@ fn an_unknown_event_type_is_ignorable_only_if_its_flag_is_set() {
 }
 
 #[test]
-fn an_incident_is_never_taken_for_another_event() {
+fn an_incident_event_is_decoded_and_a_truncated_one_is_an_error() {
     let event = decode(&mut mysql(), EventKind::INCIDENT, *b"\x01\x00\x04lost").unwrap();
     let message = "lost".to_owned();
     assert_eq!(event, BinlogEvent::Incident(Incident { number: 1, message }));
@@ -306,7 +306,7 @@ fn stream_control_events_inside_a_transaction_payload_are_errors() {
 }
 
 #[test]
-fn the_head_of_rows_is_read_without_the_rest() {
+fn the_header_of_a_large_rows_event_is_decoded_without_its_rows() {
     let header = |kind| EventHeader::parse(&Sample::new(kind, [0; 1_000]).without_checksum()).unwrap();
     let head = Bytes::from_static(b"\x21\x43\x65\x00\x00\x01\x01\x00\x02\x00");
     let rows = mysql()
@@ -350,13 +350,13 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
     #[test]
-    fn any_bytes_decode_or_are_an_error(mut decoder in any_decoder(), bytes: Vec<u8>) {
+    fn decoding_arbitrary_bytes_never_panics(mut decoder in any_decoder(), bytes: Vec<u8>) {
         let _ = decoder.decode_payload_event(bytes.clone().into());
         let _ = decoder.decode(bytes.into());
     }
 
     #[test]
-    fn any_data_of_any_kind_decodes_or_is_an_error(
+    fn decoding_an_arbitrary_body_of_any_event_type_never_panics(
         mut decoder in any_decoder(),
         kind in any_kind(),
         flags: u16,
@@ -379,7 +379,7 @@ proptest! {
     }
 
     #[test]
-    fn captured_events_with_other_bytes_decode_or_are_an_error(
+    fn decoding_captured_events_with_corrupted_bytes_never_panics(
         which: Index,
         changes in prop::collection::vec((any::<Index>(), any::<u8>()), 1..4),
     ) {

@@ -62,7 +62,7 @@ fn an_anonymous_transaction_has_no_gtid() {
 }
 
 #[test]
-fn a_replica_s_log_has_both_commit_times() {
+fn a_gtid_event_from_a_replica_has_the_local_and_the_original_commit_time() {
     let times = b"\x03\x00\x00\x00\x00\x00\x80\x02\x00\x00\x00\x00\x00\x00\xFC\x2C\x01";
     let event = gtid(EventKind::GTID, untagged(0, 7, times)).unwrap();
     assert_eq!(
@@ -129,7 +129,7 @@ fn a_tagged_gtid_event_with_every_field_is_decoded() {
 }
 
 #[test]
-fn a_field_of_a_newer_server_is_ignored_unless_it_must_be_known() {
+fn an_unknown_tagged_gtid_field_is_ignored_unless_it_is_mandatory() {
     let fields = [source(), number(7), tag("blue"), (12, b"anything".to_vec())];
     assert!(gtid(EventKind::GTID_TAGGED, tagged(12, &fields)).is_ok());
     let error = gtid(EventKind::GTID_TAGGED, tagged(13, &fields))

@@ -51,7 +51,7 @@ fn fields(payload_size: u8, compression: &[u8], more: &[u8], bytes: &[u8]) -> Ve
 }
 
 #[test]
-fn fields_in_any_order_and_unknown_ones_are_read() {
+fn a_payload_header_with_reordered_or_unknown_fields_is_parsed() {
     let unknown = [9, 2, 0xAB, 0xCD];
     let size = [3, 3, 0xFC, 0x2C, 0x01];
     let data = fields(5, &[0], &[unknown.as_slice(), &size].concat(), b"bytes");
@@ -70,7 +70,7 @@ fn fields_in_any_order_and_unknown_ones_are_read() {
 }
 
 #[test]
-fn fields_that_are_missing_new_or_wrong_are_errors() {
+fn missing_unsupported_or_malformed_payload_header_fields_are_errors() {
     let event = "binlog event TRANSACTION_PAYLOAD";
     for (data, expected) in [
         (
@@ -107,7 +107,7 @@ fn fields_that_are_missing_new_or_wrong_are_errors() {
 }
 
 #[test]
-fn events_come_out_as_they_went_in() {
+fn plain_and_compressed_payloads_yield_their_original_events() {
     let events = [
         query(0),
         query(300),
@@ -133,7 +133,7 @@ fn events_come_out_as_they_went_in() {
 }
 
 #[test]
-fn events_with_the_largest_window_of_any_server_are_read() {
+fn a_payload_with_the_largest_zstd_window_that_servers_use_is_read() {
     let mut noise = vec![0; 300 << 10];
     let mut state = 1_u32;
     for byte in &mut noise {
@@ -149,7 +149,7 @@ fn events_with_the_largest_window_of_any_server_are_read() {
 }
 
 #[test]
-fn a_window_beyond_any_server_s_is_refused() {
+fn a_zstd_window_larger_than_any_server_uses_is_refused() {
     let mut encoder = Encoder::new(Vec::new(), LEVEL).unwrap();
     encoder.window_log(WINDOW_LOG_MAX + 1).unwrap();
     encoder.write_all(&query(100)).unwrap();
@@ -250,7 +250,7 @@ fn a_payload_inside_a_payload_is_refused() {
 }
 
 #[test]
-fn a_payload_that_expands_beyond_all_measure_is_read_in_bounded_steps() {
+fn a_decompression_bomb_is_read_in_bounded_steps() {
     const LEN: u32 = 1 << 30;
     let mut event = query(0).to_vec();
     event[9..13].copy_from_slice(&LEN.to_le_bytes());
@@ -289,7 +289,7 @@ fn a_payload_that_expands_beyond_all_measure_is_read_in_bounded_steps() {
 
 proptest! {
     #[test]
-    fn any_events_come_out_as_they_went_in(
+    fn arbitrary_events_round_trip_through_a_payload(
         lens in prop::collection::vec(0..2_000_usize, 0..8),
         frame_len in 1..3_000_usize,
         max_event_bytes in 19..2_500_usize,
@@ -312,14 +312,14 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_events_or_an_error(bytes: Vec<u8>, size: Option<u64>, zstd: bool) {
+    fn reading_arbitrary_bytes_as_a_payload_never_panics(bytes: Vec<u8>, size: Option<u64>, zstd: bool) {
         let compression = if zstd { Compression::Zstd } else { Compression::None };
         let _ = read(payload(compression, size, bytes.clone()), MAX_EVENT_BYTES);
         let _ = read(payload(Compression::Zstd, size, compress(&bytes)), MAX_EVENT_BYTES);
     }
 
     #[test]
-    fn damaged_payloads_are_events_or_an_error(at: prop::sample::Index, to: u8) {
+    fn reading_a_corrupted_payload_never_panics(at: prop::sample::Index, to: u8) {
         let bytes = [query(40), query(700), query(10)].concat();
         let mut packed = compress(&bytes).to_vec();
         *at.get_mut(&mut packed) = to;

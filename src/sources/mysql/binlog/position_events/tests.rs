@@ -43,7 +43,7 @@ fn a_v1_heartbeat_position_is_exact_on_mariadb_and_32_bits_on_mysql() {
 }
 
 #[test]
-fn the_newer_heartbeat_has_fields_in_any_order() {
+fn a_v2_heartbeat_is_parsed_with_its_fields_in_any_order() {
     let name = [b"\x01\x0D".as_slice(), b"binlog.000007"].concat();
     let position = [b"\x02\x09\xFE".as_slice(), &(1_u64 << 40).to_le_bytes()].concat();
     let unknown = b"\x07\x02ab".to_vec();

@@ -17,7 +17,7 @@ fn rows(event: BinlogEvent) -> RowsEvent {
 }
 
 #[test]
-fn extra_data_of_version_2_is_skipped() {
+fn the_extra_data_of_a_v2_rows_event_is_skipped() {
     for extra in [b"\x02\x00".as_slice(), b"\x05\x00\x01\x02\x03"] {
         let data = [ID, FLAGS, extra, b"body"].concat();
         for (kind, expected) in [
@@ -42,7 +42,7 @@ fn extra_data_of_version_2_is_skipped() {
 }
 
 #[test]
-fn old_table_ids_have_four_bytes() {
+fn an_old_post_header_is_parsed_with_a_four_byte_table_id() {
     let mut lens = post_header_lens();
     for kind in [EventKind::TABLE_MAP, EventKind::WRITE_ROWS_V1] {
         lens[usize::from(kind.0) - 1] = 6;
@@ -80,7 +80,7 @@ fn a_rows_event_with_the_reserved_table_id_is_a_dummy_event() {
 }
 
 #[test]
-fn a_post_header_of_another_length_is_an_error() {
+fn an_unsupported_post_header_length_is_an_error() {
     for (kind, len) in [
         (EventKind::WRITE_ROWS, 12),
         (EventKind::WRITE_ROWS, 0),

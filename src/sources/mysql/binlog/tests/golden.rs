@@ -134,7 +134,7 @@ fn decode_all(stream: &Stream) -> Vec<Decoded> {
 }
 
 #[test]
-fn every_event_decodes_as_its_kind() {
+fn every_captured_event_decodes_to_the_variant_for_its_event_type() {
     let mut kinds = BTreeMap::<_, usize>::new();
     for stream in &*STREAMS {
         for Decoded { header, event, .. } in decode_all(stream) {

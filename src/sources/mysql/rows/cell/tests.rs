@@ -23,7 +23,7 @@ fn texts(column: SampleColumn, cells: &[&[u8]]) -> Vec<Result<Value, String>> {
 }
 
 #[test]
-fn integers_have_their_sign() {
+fn integers_decode_as_signed_or_unsigned_according_to_their_column() {
     let cases: [(u8, &[u8], bool, &str); 12] = [
         (1, b"\x80", false, "-128"),
         (1, b"\x80", true, "128"),
@@ -169,7 +169,7 @@ fn formatted_numbers_share_a_buffer_without_overwriting_each_other() {
 }
 
 #[test]
-fn long_text_has_memory_of_its_own() {
+fn very_long_transcoded_text_and_the_next_value_decode_intact() {
     let long = vec![0xE9; 60_000];
     let cell = [&60_000_u16.to_le_bytes()[..], &long].concat();
     let column = SampleColumn::new(252, &[2]).in_collation(8);

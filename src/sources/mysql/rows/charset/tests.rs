@@ -30,7 +30,7 @@ fn bytes(digits: &str) -> Vec<u8> {
 }
 
 #[test]
-fn each_collation_of_the_servers_has_its_character_set() {
+fn every_server_collation_id_maps_to_its_charset() {
     let mut count = 0;
     for line in golden("collations.txt").lines() {
         let (name, ids) = line.split_once('\t').unwrap();
@@ -69,7 +69,7 @@ fn charsets_are_found_by_name_in_any_case_and_utf8_means_utf8mb3() {
 }
 
 #[test]
-fn text_and_bytes_are_told_apart() {
+fn utf8_and_binary_charsets_are_identified_and_binary_does_not_decode_as_text() {
     let utf8 = KNOWN
         .iter()
         .map(Charset)

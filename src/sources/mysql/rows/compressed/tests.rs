@@ -24,7 +24,7 @@ fn inflate(raw: &[u8], limit: u32) -> Result<Vec<u8>, String> {
 }
 
 #[test]
-fn values_that_are_not_compressed_are_given_as_they_are() {
+fn an_uncompressed_value_is_returned_without_a_copy() {
     assert_eq!(inflate(b"", 0).unwrap(), b"");
     assert_eq!(inflate(b"\0", 9).unwrap(), b"");
     assert_eq!(inflate(b"\0short", 9).unwrap(), b"short");
@@ -35,7 +35,7 @@ fn values_that_are_not_compressed_are_given_as_they_are() {
 }
 
 #[test]
-fn damaged_values_say_what_is_wrong() {
+fn a_damaged_compressed_value_gives_an_error_that_names_the_fault() {
     let mut value = compress(&[7; 500], true);
     assert_eq!(
         inflate(&value, 499).unwrap_err(),
@@ -79,7 +79,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_a_value_or_an_error(mut raw: Vec<u8>, header: u8, limit in 0_u32..10_000) {
+    fn inflating_arbitrary_bytes_never_panics_and_gives_bounded_output(mut raw: Vec<u8>, header: u8, limit in 0_u32..10_000) {
         raw.insert(0, header);
         if let Ok(value) = inflate(&raw, limit) {
             prop_assert!(value.len() <= raw.len().max(limit as usize));

@@ -76,7 +76,7 @@ fn an_invalid_decimal_is_an_error() {
 
 proptest! {
     #[test]
-    fn any_number_is_printed_as_it_was(negative: bool, whole in "[0-9]{0,45}", fraction in "[0-9]{0,36}") {
+    fn any_encoded_decimal_is_printed_with_its_original_digits(negative: bool, whole in "[0-9]{0,45}", fraction in "[0-9]{0,36}") {
         prop_assume!(!whole.is_empty() || !fraction.is_empty());
         let scale = u8::try_from(fraction.len()).unwrap();
         let precision = u8::try_from(whole.len()).unwrap() + scale;
@@ -94,7 +94,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_a_number_or_an_error(bytes: Vec<u8>, precision: u8, scale: u8) {
+    fn arbitrary_bytes_give_a_decimal_of_bounded_length_or_an_error(bytes: Vec<u8>, precision: u8, scale: u8) {
         let _ = printed(&bytes, precision, scale);
         if let Ok(len) = decimal_len(precision, scale) {
             let bytes = bytes.into_iter().cycle().take(len).collect::<Vec<_>>();

@@ -26,7 +26,7 @@ fn described(column_type: &str, charset: Option<&str>) -> DescribedColumn {
 }
 
 #[test]
-fn strings_are_unquoted() {
+fn enum_and_set_members_are_unquoted_and_unescaped() {
     let cases: [(&str, &[&str]); 6] = [
         ("enum('a')", &["a"]),
         ("enum('','a,b','(c)')", &["", "a,b", "(c)"]),
@@ -141,7 +141,7 @@ fn a_binlog_column_type_matches_only_sql_types_with_the_same_storage_format() {
 }
 
 #[test]
-fn sign_charset_and_strings_must_agree_where_the_log_has_them() {
+fn a_column_matches_only_if_the_logged_sign_charset_and_member_count_agree() {
     let kind = ColumnType::Integer { bytes: 4 };
     for (unsigned, column_type, expected) in [
         (true, "int(10) unsigned", true),
@@ -199,14 +199,14 @@ fn sign_charset_and_strings_must_agree_where_the_log_has_them() {
 
 /// Each pair is a number of `SET` members and the size in bytes, as in the servers' `get_set_pack_length`.
 #[test]
-fn sets_take_one_to_four_or_eight_bytes() {
+fn a_set_column_takes_1_to_4_or_8_bytes_depending_on_its_member_count() {
     for (count, bytes) in [(1, 1), (8, 1), (9, 2), (17, 3), (25, 4), (32, 4), (33, 8), (64, 8)] {
         assert_eq!(set_column_bytes(count), bytes);
     }
 }
 
 #[test]
-fn xmltype_is_laid_out_as_longtext() {
+fn an_xmltype_column_matches_the_binlog_type_of_longtext() {
     let xml = described("xmltype", Some("utf8mb4"));
     assert!(xml.matches_map_column(&column(ColumnType::Blob { length_bytes: 4 })));
     assert!(!xml.matches_map_column(&column(ColumnType::Blob { length_bytes: 2 })));

@@ -65,14 +65,14 @@ fn non_finite_values_are_printed_as_by_the_servers() {
 
 proptest! {
     #[test]
-    fn a_double_reads_back_as_itself(bits: u64) {
+    fn any_finite_double_round_trips_through_its_text(bits: u64) {
         let value = f64::from_bits(bits);
         prop_assume!(value.is_finite());
         prop_assert_eq!(double(value).parse::<f64>().unwrap().to_bits(), bits);
     }
 
     #[test]
-    fn a_float_reads_back_as_itself(bits: u32) {
+    fn any_finite_float_round_trips_through_its_text(bits: u32) {
         let value = f32::from_bits(bits);
         prop_assume!(value.is_finite());
         prop_assert_eq!(float(value).parse::<f32>().unwrap().to_bits(), bits);

@@ -152,7 +152,7 @@ fn documents_are_printed_as_the_server_prints_them() {
 }
 
 #[test]
-fn doubles_can_be_told_from_integers() {
+fn a_double_is_always_printed_with_a_decimal_point_or_an_exponent() {
     for (value, text) in [
         (1.0, "1.0"),
         (-0.0, "-0.0"),
@@ -174,7 +174,7 @@ fn nesting_deeper_than_100_levels_is_an_error() {
 }
 
 #[test]
-fn values_that_share_bytes_are_refused() {
+fn a_document_with_overlapping_values_is_refused() {
     // Each level refers to the next level twice, so the text would double at each level.
     let mut inner = array(&[], &[]);
     for _ in 0..40 {
@@ -203,7 +203,7 @@ fn values_that_share_bytes_are_refused() {
 }
 
 #[test]
-fn damaged_documents_name_the_place() {
+fn the_error_for_a_damaged_document_names_the_byte_offset() {
     let nan = f64::NAN.to_le_bytes();
     let cases: [(Vec<u8>, &str); 15] = [
         (vec![0x0D, 1], "the binary JSON value at byte 1 has the unknown type 13"),
@@ -320,7 +320,7 @@ fn damaged_date_time_and_decimal_values_give_specific_errors() {
 }
 
 #[test]
-fn short_scalars_stand_in_the_entries_of_the_large_format() {
+fn scalars_inlined_in_a_large_format_array_are_decoded() {
     let entries = [
         [LITERAL, 1, 0, 0, 0],
         [INT16, 0xFF, 0xFF, 0, 0],
@@ -333,12 +333,12 @@ fn short_scalars_stand_in_the_entries_of_the_large_format() {
 }
 
 #[test]
-fn opaque_strings_are_strings() {
+fn an_opaque_string_value_is_printed_as_a_json_string() {
     assert_eq!(rendered(b"\x0F\xFD\x03a\"b").unwrap(), r#""a\"b""#);
 }
 
 #[test]
-fn documents_cut_anywhere_are_documents_or_errors() {
+fn rendering_a_truncated_document_never_panics() {
     for (doc, _) in golden() {
         for len in 0..doc.len() {
             let _ = rendered(&doc[..len]);
@@ -369,7 +369,7 @@ fn any_value() -> impl Strategy<Value = Value> {
 
 proptest! {
     #[test]
-    fn both_formats_have_the_same_text(value in any_value()) {
+    fn the_small_and_large_binary_formats_render_the_same_json(value in any_value()) {
         for large in [false, true] {
             let (tag, bytes) = encode(&value, large);
             let found = rendered(&document(tag, &bytes)).unwrap();
@@ -395,7 +395,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_a_document_or_an_error(tag in 0..16_u8, bytes in prop::collection::vec(prop_oneof![0..16_u8, any::<u8>()], 0..64)) {
+    fn arbitrary_bytes_give_json_of_bounded_length_or_an_error(tag in 0..16_u8, bytes in prop::collection::vec(prop_oneof![0..16_u8, any::<u8>()], 0..64)) {
         if let Ok(text) = rendered(&document(tag, &bytes)) {
             prop_assert!(text.len() <= 6 * (bytes.len() + 1));
         }

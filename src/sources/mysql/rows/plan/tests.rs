@@ -61,7 +61,7 @@ fn a_table_map_without_column_names_needs_a_description_from_the_database() {
 }
 
 #[test]
-fn description_of_an_altered_table_does_not_fit() {
+fn planning_fails_if_the_table_was_altered_after_its_table_map() {
     let columns = [bytes16(), varchar(), SampleColumn::new(3, b"")];
     let map = map(bare_map(&columns), MapFlavor::MySql);
     let mut columns = vec![
@@ -85,7 +85,7 @@ fn description_of_an_altered_table_does_not_fit() {
 
 /// If a column was altered to another type, its old rows are never decoded as that type.
 #[test]
-fn description_with_any_other_type_does_not_fit() {
+fn planning_fails_if_a_described_column_type_differs_from_the_table_map() {
     let types = [
         ("tinyint", None),
         ("bigint(20)", None),
@@ -130,7 +130,7 @@ fn description_with_any_other_type_does_not_fit() {
 }
 
 #[test]
-fn types_that_only_the_database_knows_are_taken_from_it() {
+fn column_types_that_the_binlog_hides_are_taken_from_the_table_description() {
     let body = full_map(&[bytes16(), bytes16(), varchar()]);
     let maria = map(body.clone(), MapFlavor::MariaDb);
     let kinds = |described: &DescribedTable| {
@@ -178,7 +178,7 @@ fn types_that_only_the_database_knows_are_taken_from_it() {
 }
 
 #[test]
-fn digits_of_old_temporal_types_are_never_guessed() {
+fn planning_an_old_temporal_column_fails_without_its_fractional_digits() {
     let map = map(full_map(&[SampleColumn::new(11, b"")]), MapFlavor::MariaDb);
     assert_eq!(
         error(&map, None),
@@ -188,7 +188,7 @@ fn digits_of_old_temporal_types_are_never_guessed() {
 }
 
 #[test]
-fn unknown_charsets_are_named() {
+fn an_unknown_charset_gives_an_error_that_names_it() {
     let unknown = map(full_map(&[varchar().in_collation(9999)]), MapFlavor::MySql);
     assert_eq!(
         error(&unknown, None),

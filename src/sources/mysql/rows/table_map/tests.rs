@@ -78,7 +78,7 @@ fn optional_metadata_is_assigned_only_to_columns_of_the_matching_types() {
 }
 
 #[test]
-fn default_charset_counts_character_columns_only() {
+fn default_charset_exceptions_are_indexed_among_character_columns_only() {
     let columns = [int(), varchar(), SampleColumn::new(255, &[4]), varchar(), varchar()];
     let body = Bytes::from([bare_map(&columns), field(2, &[45, 1, 8, 2, 0xFC, 0xFF, 0])].concat());
     let collations = |flavor| {
@@ -94,7 +94,7 @@ fn default_charset_counts_character_columns_only() {
 }
 
 #[test]
-fn fields_of_later_servers_are_skipped() {
+fn unknown_optional_metadata_fields_are_skipped() {
     let columns = [int(), varchar()];
     let plain = parse(&full_map(&columns)).unwrap();
     let later = parse(&[full_map(&columns), field(12, b"\xFF"), field(200, b"new")].concat()).unwrap();
@@ -196,7 +196,7 @@ fn a_malformed_table_map_gives_an_error_that_names_the_fault() {
 }
 
 #[test]
-fn map_cut_anywhere_is_an_error_or_lacks_its_metadata() {
+fn a_truncated_table_map_is_an_error_or_loses_only_optional_metadata() {
     for (body, flavor) in golden_maps() {
         let whole = TableMap::parse(body, flavor).unwrap();
         let bare = lenenc_bytes(whole.schema.as_bytes()).len() + whole.table.len() + 3 + whole.columns.len();
@@ -211,7 +211,7 @@ fn map_cut_anywhere_is_an_error_or_lacks_its_metadata() {
 
 proptest! {
     #[test]
-    fn any_bytes_are_a_map_or_an_error(body: Vec<u8>) {
+    fn parsing_arbitrary_bytes_as_a_table_map_never_panics(body: Vec<u8>) {
         let _ = parse(&body);
         let _ = TableMap::parse_table_name(&body);
     }

@@ -79,7 +79,7 @@ fn only_an_all_zero_timestamp_is_printed_as_the_zero_date() {
 }
 
 #[test]
-fn parts_that_no_server_stores_are_errors() {
+fn out_of_range_date_and_time_fields_are_errors() {
     let date = |packed: u32| text(|out| write_date(&packed.to_le_bytes()[..3], out));
     assert_eq!(date(13 << 5).unwrap_err(), "a DATE value in the binlog is out of range");
     assert!(date(10_000 << 9).is_err());

@@ -334,7 +334,7 @@ fn as_printed(value: &Value, kind: ColumnType, printed: &Json) -> Json {
 }
 
 #[test]
-fn rows_are_what_the_server_prints() {
+fn decoded_rows_match_the_values_that_the_server_prints() {
     for golden in GOLDEN.iter() {
         let mut rows: BTreeMap<String, Vec<_>> = BTreeMap::new();
         for row in golden.rows() {
@@ -402,7 +402,7 @@ fn every_decoded_value_is_valid_for_its_column_kind() {
 }
 
 #[test]
-fn columns_that_an_image_leaves_out_are_absent() {
+fn columns_missing_from_a_row_image_decode_as_absent() {
     for server in ["mysql", "mariadb"] {
         let minimal = golden(&format!("image-minimal.{server}")).shown();
         let unkeyed = match server {
@@ -439,13 +439,13 @@ fn columns_that_an_image_leaves_out_are_absent() {
 }
 
 #[test]
-fn row_of_nothing_but_defaults_is_one_row() {
+fn an_insert_of_only_default_values_decodes_as_one_row() {
     let found = golden("rows-no-columns-full.mysql").shown();
     assert_eq!(found, ["nc -> a=absent,b=absent", "nc -> a=5,b=absent"]);
 }
 
 #[test]
-fn altered_table_is_read_by_its_new_map() {
+fn rows_after_alter_table_are_decoded_with_the_new_table_map() {
     let found = golden("alter.mysql").shown();
     let id = |last| format!("0x00112233445566778899aabbccddee{last}");
     let payload = r#"{"a": null, "n": 1.5, "s": "é ☃ 😀"}"#;
@@ -463,7 +463,7 @@ fn altered_table_is_read_by_its_new_map() {
 }
 
 #[test]
-fn updates_of_parts_of_json_are_refused_and_counted() {
+fn a_partial_json_update_fails_to_decode_but_its_row_can_be_counted() {
     let golden = golden("partial-json.mysql");
     let updates = golden.planned();
     assert_eq!(updates.len(), 2);

@@ -36,7 +36,7 @@ fn the_null_bitmap_covers_only_the_columns_present_in_the_row_image() {
 }
 
 #[test]
-fn sides_of_an_update_have_their_own_columns() {
+fn the_before_and_after_images_of_an_update_decode_with_their_own_columns() {
     let plan = table();
     let found = read(&plan, RowsKind::Update, b"\x03\x01\x06\0\x05\0\0\0\0\x01x\xFF");
     let before = Some(row(&[text("5"), Value::Absent, Value::Absent]));
@@ -45,7 +45,7 @@ fn sides_of_an_update_have_their_own_columns() {
 }
 
 #[test]
-fn rows_of_another_table_are_refused() {
+fn a_rows_event_whose_column_count_differs_from_the_table_map_is_refused() {
     let plan = table();
     let error = &read(&plan, RowsKind::Write, b"\x02\x03\0")[0];
     assert_eq!(
@@ -80,7 +80,7 @@ fn an_event_without_columns_gives_one_empty_row_and_refuses_row_data() {
 }
 
 #[test]
-fn event_without_rows_has_none() {
+fn a_rows_event_without_row_data_yields_no_rows() {
     let plan = table();
     assert_eq!(read(&plan, RowsKind::Write, b"\x03\x07"), []);
     assert_eq!(count_rows(&plan, RowsKind::Write, &rows(3, &[])), Ok(0));
@@ -127,7 +127,7 @@ fn a_truncated_row_is_an_error_and_ends_the_iteration() {
 }
 
 #[test]
-fn event_cut_anywhere_is_whole_rows_or_an_error() {
+fn a_truncated_rows_event_gives_whole_rows_or_an_error() {
     for golden in GOLDEN.iter() {
         for (_, plan, kind, body) in golden.planned() {
             let whole = read(&plan, kind, &body);
@@ -150,7 +150,7 @@ fn event_cut_anywhere_is_whole_rows_or_an_error() {
 
 proptest! {
     #[test]
-    fn rows_come_back_as_they_were_written(model in model()) {
+    fn any_encoded_rows_decode_to_their_original_values(model in model()) {
         let body = Bytes::from(model.body.clone());
         let plan = model.plan();
         let read: Vec<_> = Rows::new(&plan, model.kind, body.clone()).unwrap().map(Result::unwrap).collect();
@@ -168,7 +168,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_rows_or_errors(body: Vec<u8>, choice: prop::sample::Index, kind in kinds()) {
+    fn decoding_arbitrary_bytes_as_rows_ends_without_a_panic(body: Vec<u8>, choice: prop::sample::Index, kind in kinds()) {
         let golden = &GOLDEN[choice.index(GOLDEN.len())];
         for (_, plan, _, captured) in golden.planned().into_iter().take(1) {
             let head = captured.slice(..captured.len().min(12));
@@ -180,7 +180,7 @@ proptest! {
     }
 
     #[test]
-    fn changed_events_are_rows_or_errors(
+    fn counting_the_rows_of_a_corrupted_event_fails_or_agrees_with_decoding(
         choice: prop::sample::Index,
         changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..8),
     ) {

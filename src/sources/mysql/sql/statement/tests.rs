@@ -83,7 +83,7 @@ fn transaction_statements_in_client_syntax_are_classified() {
 }
 
 #[test]
-fn an_xa_statement_without_a_name_is_an_error() {
+fn an_xa_statement_without_a_valid_xid_is_an_error() {
     for text in ["XA START", "XA COMMIT x1", "XA ROLLBACK X'7'", "XA END ''''"] {
         let error = Statement::parse(text.as_bytes(), "golden").unwrap_err();
         assert!(matches!(error, XidError::Malformed { .. }), "{text}: {error}");
@@ -91,7 +91,7 @@ fn an_xa_statement_without_a_name_is_an_error() {
 }
 
 #[test]
-fn changes_name_their_table() {
+fn a_single_table_write_is_parsed_with_its_target_table() {
     let outbox = Some(("golden", "outbox"));
     assert_all(
         &[
@@ -152,7 +152,7 @@ fn changes_name_their_table() {
 }
 
 #[test]
-fn changes_of_several_tables_name_none() {
+fn a_multi_table_write_has_no_target_table() {
     assert_all(
         &[
             "UPDATE outbox, other SET outbox.a=1",
@@ -236,7 +236,7 @@ fn a_statement_with_an_ambiguous_backslash_escape_has_no_target_table() {
 }
 
 #[test]
-fn names_are_read_in_every_form() {
+fn quoted_qualified_and_unicode_table_names_are_parsed() {
     for (text, schema, name) in [
         ("insert into shop.outbox values (1)", "shop", "outbox"),
         ("insert into shop . outbox values (1)", "shop", "outbox"),
@@ -300,7 +300,7 @@ fn plain_comments_are_skipped_and_executable_comments_are_parsed() {
 }
 
 #[test]
-fn a_statement_inside_another_is_found() {
+fn a_write_wrapped_in_set_statement_or_analyze_is_classified_as_a_write() {
     assert_all(
         &[
             "SET STATEMENT max_statement_time=1 FOR INSERT INTO outbox VALUES (1)",
@@ -314,7 +314,7 @@ fn a_statement_inside_another_is_found() {
 }
 
 #[test]
-fn definitions_and_administration_change_no_rows() {
+fn ddl_and_administrative_statements_are_not_classified_as_row_changes() {
     assert_all(
         &[
             "create table ddl(a int)",
@@ -355,7 +355,7 @@ fn a_verb_that_is_not_known_counts_as_a_change() {
 }
 
 #[test]
-fn a_deep_statement_takes_no_stack() {
+fn a_deeply_nested_statement_does_not_overflow_the_stack() {
     let nested = "SET STATEMENT a=1 FOR ".repeat(100_000) + "DELETE FROM outbox";
     assert_eq!(parse(&nested), change(Verb::Delete, Some(("golden", "outbox"))));
     let open = "UPDATE outbox PARTITION ".to_owned() + &"(".repeat(100_000);
@@ -414,14 +414,14 @@ fn any_statement() -> impl Strategy<Value = String> {
 
 proptest! {
     #[test]
-    fn any_text_is_a_statement_or_an_error(bytes: Vec<u8>, text in any_statement()) {
+    fn parsing_arbitrary_text_as_a_statement_never_panics(bytes: Vec<u8>, text in any_statement()) {
         let _ = Statement::parse(&bytes, "golden");
         let _ = Statement::parse(text.as_bytes(), "golden");
         let _ = Statement::parse(text.as_bytes(), "");
     }
 
     #[test]
-    fn a_quoted_name_reads_as_it_was(schema in "\\PC{1,8}", name in "\\PC{1,8}", quote in "[`\"]") {
+    fn any_quoted_table_name_is_parsed_to_the_original_name(schema in "\\PC{1,8}", name in "\\PC{1,8}", quote in "[`\"]") {
         let quoted = |name: &str| [&quote, name.replace(&quote, &quote.repeat(2)).as_str(), &quote].concat();
         let text = format!("INSERT INTO {}.{} VALUES (1)", quoted(&schema), quoted(&name));
         prop_assert_eq!(parse(&text), change(Verb::Insert, Some((&schema, &name))));

@@ -74,7 +74,7 @@ fn refused(saved: &MysqlPosition, server: &MysqlFacts, words: &[&str]) -> MysqlP
 }
 
 #[test]
-fn a_first_start_counts_what_was_purged_as_done() {
+fn a_first_start_treats_purged_transactions_as_already_processed() {
     let server = with_gtids("A:1-9", "A:1-3");
     let position = begin(&server, &MysqlStart::Earliest).unwrap();
     assert_eq!(position.base, MysqlBase::Gtids(set("A:1-3")));
@@ -203,7 +203,7 @@ fn a_saved_gtid_set_resumes_on_any_server_that_has_it_and_all_later_transactions
 }
 
 #[test]
-fn a_set_whose_next_transactions_were_purged_halts() {
+fn resuming_halts_if_transactions_after_the_saved_gtid_set_were_purged() {
     let server = with_gtids("A:1-9", "A:1-7");
     let position = saved(&server, MysqlBase::Gtids(set("A:1-5")), server.binlog_end());
     let missing = format!("the missing transactions are {A}:6-7");
@@ -213,7 +213,7 @@ fn a_set_whose_next_transactions_were_purged_halts() {
 }
 
 #[test]
-fn a_set_that_the_server_does_not_have_halts() {
+fn resuming_halts_if_the_server_lacks_transactions_of_the_saved_gtid_set() {
     let server = with_gtids("A:1-4,B:1", "A:1-2");
     let position = saved(&server, MysqlBase::Gtids(set("A:1-9")), server.binlog_end());
     let then = refused(
@@ -225,7 +225,7 @@ fn a_set_that_the_server_does_not_have_halts() {
 }
 
 #[test]
-fn mariadb_domains_are_compared_one_by_one() {
+fn resuming_on_mariadb_halts_if_any_one_gtid_domain_is_purged_or_unknown() {
     let server = mariadb("0-1-3,1-1-2", "0-1-9,1-1-4");
     let position = |text: &str| saved(&server, MysqlBase::Mariadb(text.parse().unwrap()), server.binlog_end());
     let good = position("0-1-5,1-1-2");
@@ -242,7 +242,7 @@ fn mariadb_domains_are_compared_one_by_one() {
 }
 
 #[test]
-fn own_writes_of_a_promoted_mariadb_replica_are_not_in_the_gap() {
+fn accepting_a_gap_does_not_skip_the_own_writes_of_a_promoted_mariadb_replica() {
     // The server replicated up to 0-1-7, was promoted, and has written since.
     let mut server = mariadb("0-1-3", "0-2-12");
     if let LogGtids::Mariadb { state, .. } = &mut server.gtids {
@@ -273,7 +273,7 @@ fn a_promoted_mariadb_replica_resumes_from_replicated_gtids_not_in_its_binlog() 
 }
 
 #[test]
-fn another_server_of_a_domain_may_have_a_lower_sequence() {
+fn resuming_allows_a_lower_gtid_sequence_from_another_server_in_the_same_domain() {
     // Without gtid_strict_mode: 0-1-16 came first, then 0-2-5.
     let mut server = mariadb("0-1-3", "0-2-5");
     if let LogGtids::Mariadb { state, .. } = &mut server.gtids {
@@ -299,7 +299,7 @@ fn another_server_of_a_domain_may_have_a_lower_sequence() {
 }
 
 #[test]
-fn a_refused_position_continues_at_the_oldest_binlog() {
+fn with_the_accept_gap_flag_a_refused_position_continues_at_the_oldest_binlog() {
     let server = mariadb("0-1-3", "0-1-9");
     let position = saved(
         &server,
@@ -322,7 +322,7 @@ fn a_refused_position_continues_at_the_oldest_binlog() {
 }
 
 #[test]
-fn prepared_transactions_must_still_be_readable() {
+fn resuming_halts_if_the_binlog_of_a_prepared_transaction_was_purged() {
     let server = mariadb("0-1-6", "0-1-9");
     let mut position = saved(
         &server,
@@ -338,7 +338,7 @@ fn prepared_transactions_must_still_be_readable() {
 }
 
 #[test]
-fn a_place_in_a_file_belongs_to_one_server() {
+fn a_saved_file_position_resumes_only_within_the_binlog_of_the_same_server() {
     let server = server(LogGtids::Off);
     let position = |file: &str, pos| saved(&server, MysqlBase::File(ByFile), place(file, pos));
     let good = position("binlog.000007", 500);
@@ -375,7 +375,7 @@ fn a_place_in_a_file_belongs_to_one_server() {
 }
 
 #[test]
-fn a_place_beyond_4_gib_cannot_be_asked_for() {
+fn resuming_from_a_file_offset_beyond_4_gib_is_refused() {
     let mut server = server(LogGtids::Off);
     server.files = vec![place("binlog.000007", 5 << 30), place("binlog.000008", 900)];
     let position = saved(&server, MysqlBase::File(ByFile), place("binlog.000007", 5 << 30));
@@ -387,7 +387,7 @@ fn a_place_beyond_4_gib_cannot_be_asked_for() {
 }
 
 #[test]
-fn a_checkpoint_of_another_kind_of_log_halts() {
+fn resuming_halts_if_the_server_does_not_use_the_gtid_kind_of_the_checkpoint() {
     let off = server(LogGtids::Off);
     let gtids = with_gtids("A:1-9", "A:1-3");
     let by_set = saved(&gtids, MysqlBase::Gtids(set("A:1-5")), gtids.binlog_end());
@@ -403,7 +403,7 @@ fn a_checkpoint_of_another_kind_of_log_halts() {
 }
 
 #[test]
-fn from_slot_ignores_the_checkpoint_and_starts_at_the_oldest_binlog() {
+fn the_from_slot_flag_ignores_the_checkpoint_and_starts_at_the_oldest_binlog() {
     let server = with_gtids("A:1-9", "A:1-7");
     let position = saved(&server, MysqlBase::Gtids(set("A:1-5")), server.binlog_end());
     let plan = go(Some(&position), &server, OperatorWord::FromSlot).unwrap();
@@ -412,7 +412,7 @@ fn from_slot_ignores_the_checkpoint_and_starts_at_the_oldest_binlog() {
 }
 
 #[test]
-fn a_mariadb_that_never_had_the_checkpoints_server_is_read_from_its_start() {
+fn a_mariadb_with_no_gtid_from_the_checkpointed_server_is_read_from_its_start() {
     let server = mariadb("0-2-3", "0-2-9");
     let saved = saved(
         &server,

@@ -121,7 +121,7 @@ fn a_slot_ahead_of_the_checkpoint_halts_until_the_gap_is_accepted() {
 }
 
 #[test]
-fn a_lost_slot_halts_and_a_missing_one_is_made() {
+fn a_missing_slot_halts_with_a_checkpoint_and_is_created_without_one() {
     assert!(matches!(
         plan_start(Some(&saved(99)), &server(), None, wanted(OperatorWord::Nothing)),
         Err(PostgresError::SlotLost { .. })
@@ -137,7 +137,7 @@ fn a_lost_slot_halts_and_a_missing_one_is_made() {
 }
 
 #[test]
-fn another_server_is_never_accepted_as_a_gap() {
+fn a_checkpoint_of_another_server_is_refused_even_with_the_accept_gap_flag() {
     let other = ClusterFacts {
         system_identifier: 8,
         ..server()
@@ -174,7 +174,7 @@ fn a_slot_of_another_kind_is_refused_with_its_remedy() {
 }
 
 #[test]
-fn an_invalidated_slot_names_the_reason() {
+fn an_invalidated_slot_gives_an_error_with_the_reason() {
     let lost = SlotFacts {
         wal_status: Some("lost".to_owned()),
         ..slot()
@@ -289,7 +289,7 @@ fn a_slot_lost_in_a_promotion_halts_and_recommends_a_failover_slot() {
 }
 
 #[test]
-fn events_past_the_switch_point_halt_and_an_accepted_gap_goes_on_from_there() {
+fn events_past_a_timeline_switch_halt_and_an_accepted_gap_resumes_at_the_switch() {
     let ahead = PostgresPosition {
         last_event_end: Lsn(150),
         ..saved(150)
@@ -304,7 +304,7 @@ fn events_past_the_switch_point_halt_and_an_accepted_gap_goes_on_from_there() {
 }
 
 #[test]
-fn a_primary_that_was_replaced_is_never_accepted_as_a_gap() {
+fn a_replaced_primary_is_refused_even_with_the_accept_gap_flag() {
     let ahead = PostgresPosition {
         timeline: 2,
         ..saved(150)
