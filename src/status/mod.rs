@@ -14,6 +14,7 @@ mod snapshot;
 mod source_view;
 mod state;
 mod stock;
+mod target_loss;
 mod totals;
 pub mod trace;
 mod waiting;
@@ -95,6 +96,8 @@ pub(crate) struct StatusFields {
     sink_gone: Option<String>,
     /// Whether that sink has ended for good.
     has_sink_failed: bool,
+    /// Why the target may have lost events that it had acknowledged.
+    target_loss: Option<String>,
     checkpoint_trouble: Option<String>,
     audit_trouble: Option<String>,
     /// Why a schema registry does not answer.
@@ -226,6 +229,7 @@ impl PipelineStatus {
                 earliest_retried: None,
                 sink_gone: None,
                 has_sink_failed: false,
+                target_loss: None,
                 checkpoint_trouble: None,
                 audit_trouble: None,
                 registry_trouble: None,
@@ -481,7 +485,7 @@ impl PipelineStatus {
     }
 
     pub(crate) fn has_failed_sink(&self) -> bool {
-        self.sink_statuses().any(|sink| sink.lock_fields().has_sink_failed)
+        self.sink_statuses().any(|sink| sink.lock_fields().needs_reload())
     }
 
     /// Records how many bytes of log the server keeps for replays.

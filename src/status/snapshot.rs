@@ -136,14 +136,18 @@ impl PipelineStatus {
         let other_trouble = inner.sink_gone.as_ref().or(denied).or(inner.sink_trouble.as_ref());
         // A sink that has ended retries nothing.
         let retry = inner.sink_retry.as_ref().filter(|_| inner.sink_gone.is_none());
-        let trouble = other_trouble.or(retry.map(|(_, reason)| reason));
+        let trouble = inner
+            .target_loss
+            .as_ref()
+            .or(other_trouble)
+            .or(retry.map(|(_, reason)| reason));
         SinkSnapshot {
             oldest_event: self.oldest_event(inner, other_trouble.map(String::as_str)),
             id: self.sink.clone(),
             required: self.required,
-            only_retries: other_trouble.is_none(),
+            only_retries: other_trouble.is_none() && inner.target_loss.is_none(),
             trouble: trouble.cloned(),
-            has_failed: inner.has_sink_failed,
+            has_failed: inner.needs_reload(),
             refuses_all: inner.refusals.warning(),
             retry: retry.map(|(retry, _)| *retry),
             published: totals.published,

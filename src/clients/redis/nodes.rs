@@ -14,6 +14,7 @@ use super::sentinels::Sentinels;
 use crate::clients::tls;
 use crate::config::{HostPort, RedisConfig, RedisTopology, hash_tag};
 use crate::model::delivery::DeliveryError;
+use crate::status::PipelineStatus;
 
 const SLOTS: u16 = 16_384;
 /// The most nodes of a cluster that are asked beside the configured ones.
@@ -35,8 +36,13 @@ type Primary = (HostPort, Vec<RangeInclusive<u16>>);
 
 impl RedisNodes {
     pub(crate) fn new(config: RedisConfig) -> Self {
+        Self::reporting_losses_to(None, config)
+    }
+
+    /// Tells `status` if the sentinels promote a replica that lacks acknowledged writes.
+    pub(crate) fn reporting_losses_to(status: Option<Arc<PipelineStatus>>, config: RedisConfig) -> Self {
         let sentinels = match &config.topology {
-            RedisTopology::Sentinel(settings) => Some(Sentinels::new(&config.servers, settings)),
+            RedisTopology::Sentinel(settings) => Some(Sentinels::new(&config.servers, settings, status)),
             RedisTopology::Single | RedisTopology::Cluster => None,
         };
         Self { config, sentinels }

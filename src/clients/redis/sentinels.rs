@@ -17,6 +17,7 @@ use super::uncopied::{ReplicationInfo, UncopiedWrites};
 use crate::clients::tls;
 use crate::config::{HostPort, QueueServers, RedisSentinel};
 use crate::model::delivery::DeliveryError;
+use crate::status::PipelineStatus;
 
 const PATIENCE: Duration = Duration::from_secs(2);
 /// A sentinel that did not answer in time is left out for this long, so that it does not slow each write.
@@ -35,6 +36,8 @@ pub(super) struct Sentinels {
     /// The last number of replicas, and the time until which a missing one may be promoted without our knowledge.
     replicas: Mutex<(usize, Instant)>,
     uncopied: Mutex<Option<UncopiedWrites>>,
+    /// Where a loss is reported; `None` if nobody looks for one.
+    status: Option<Arc<PipelineStatus>>,
 }
 
 #[derive(Debug, Default)]
@@ -57,13 +60,18 @@ struct SentinelView {
 type Fields = HashMap<String, String>;
 
 impl Sentinels {
-    pub(super) fn new(servers: &QueueServers, settings: &RedisSentinel) -> Arc<Self> {
+    pub(super) fn new(
+        servers: &QueueServers,
+        settings: &RedisSentinel,
+        status: Option<Arc<PipelineStatus>>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             servers: servers.clone(),
             settings: settings.clone(),
             links: Mutex::default(),
             replicas: Mutex::new((0, Instant::now())),
             uncopied: Mutex::default(),
+            status,
         })
     }
 
@@ -108,8 +116,8 @@ impl Sentinels {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .take_if(|writes| writes.server != *server);
-        if let Some(writes) = uncopied {
-            writes.report_if_missing(server, info);
+        if let (Some(writes), Some(status)) = (uncopied, &self.status) {
+            writes.report_if_missing(server, info, status);
         }
         if let Some(replicas) = views.iter().find_map(|view| view.missed_replicas.as_ref()) {
             return Err(RedisFailure::missing_replicas(DeliveryError::unavailable(format!(
@@ -124,8 +132,8 @@ impl Sentinels {
     pub(super) fn track_write(&self, server: &HostPort, info: &ReplicationInfo, is_on_all_replicas: bool) {
         let mut uncopied = self.uncopied.lock().unwrap_or_else(PoisonError::into_inner);
         let earlier = uncopied.take();
-        if !is_on_all_replicas {
-            *uncopied = UncopiedWrites::with_added_write(earlier, server, info);
+        if !is_on_all_replicas && let Some(status) = &self.status {
+            *uncopied = UncopiedWrites::with_added_write(earlier, server, info, status);
         }
     }
 

@@ -3,9 +3,12 @@
 //! A write does not wait for a stopped replica. If that replica returns, the sentinels may promote it before it has caught
 //! up. The database may have forgotten those events by then, so only an operator can send them again.
 
+use std::time::Duration;
+
 use jiff::Timestamp;
 
 use crate::config::HostPort;
+use crate::status::PipelineStatus;
 
 /// The answer to `INFO replication`.
 pub(super) struct ReplicationInfo(pub(super) String);
@@ -31,6 +34,7 @@ impl ReplicationInfo {
 #[derive(Debug)]
 pub(super) struct UncopiedWrites {
     pub(super) server: HostPort,
+    /// A time before the commit of each of their events.
     since: Timestamp,
     /// The server's replication id and offset after the last of these writes.
     history: String,
@@ -39,26 +43,35 @@ pub(super) struct UncopiedWrites {
 
 impl UncopiedWrites {
     /// Adds a write to the `earlier` ones. `info` is from after the write.
-    pub(super) fn with_added_write(earlier: Option<Self>, server: &HostPort, info: &ReplicationInfo) -> Option<Self> {
+    pub(super) fn with_added_write(
+        earlier: Option<Self>,
+        server: &HostPort,
+        info: &ReplicationInfo,
+        status: &PipelineStatus,
+    ) -> Option<Self> {
+        let committed = status.oldest_commit_in_flight().unwrap_or_else(Timestamp::now);
+        // A row's own time is a little before its commit.
+        let since = committed.saturating_sub(Duration::from_secs(1)).unwrap_or(committed);
         Some(Self {
             server: server.clone(),
-            since: earlier.map_or_else(Timestamp::now, |earlier| earlier.since),
+            since: earlier.map_or(since, |earlier| earlier.since.min(since)),
             history: info.field("master_replid")?.to_owned(),
             offset: info.offset("master_repl_offset")?,
         })
     }
 
-    /// Logs an error, unless the new primary had all these writes when it was promoted.
-    pub(super) fn report_if_missing(&self, primary: &HostPort, info: &ReplicationInfo) {
+    /// Reports a loss, unless the new primary had all these writes when it was promoted.
+    pub(super) fn report_if_missing(&self, primary: &HostPort, info: &ReplicationInfo, status: &PipelineStatus) {
         if info.field("master_replid2") == Some(&self.history) && info.offset("second_repl_offset") > Some(self.offset)
         {
             return;
         }
         let Self { server, since, .. } = self;
-        tracing::error!(
-            "Redis {primary} was promoted before it had caught up, so the writes that {server} acknowledged since \
-             {since:.0} may be missing. Remedy: send those events again with `tailpost replay --since`, from before \
-             their commits; to prevent this, set `wait_for_replicas` to the number of all replicas"
-        );
+        status.report_target_loss(format!(
+            "Redis {primary} was promoted before it had caught up, so events that {server} has acknowledged may be \
+             missing; delivery goes on, and the clean-up waits. Remedy: run `tailpost replay` with `--since {since:.0}` \
+             or an earlier time, and then `tailpost reload`; to prevent this, set `wait_for_replicas` to the number of \
+             all replicas"
+));
     }
 }

@@ -203,7 +203,10 @@ fn find_pipeline_alerts(p: &PipelineReport, now: u64, thresholds: &Thresholds) -
         let reason = sink.trouble.as_deref().unwrap_or_default();
         alert(
             AlertKind::Failed,
-            format!("sink `{}` gets no events until `tailpost reload`: {reason}", sink.id),
+            format!(
+                "sink `{}` has a fault that lasts until `tailpost reload`: {reason}",
+                sink.id
+            ),
         );
     }
     for line in &p.denied {

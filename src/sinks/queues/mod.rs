@@ -61,7 +61,7 @@ pub(super) fn start(config: &QueueConfig, aged: &AgedStreams, acks: Acks, status
             EngineSink::start(aws::AwsSender::new(aws), settings, acks, status)
         }
         QueueTarget::Redis(redis) => {
-            let client = redis::RedisStreams::new(redis, aged.clone());
+            let client = redis::RedisStreams::new(redis, aged.clone(), Arc::clone(&status));
             // A `MULTI` adds all entries of a stream or none, so it may have several of one key.
             let settings = settings(BATCH_BYTES, client.batch_topics(), true);
             EngineSink::start(client, settings, acks, status)

@@ -205,6 +205,7 @@ fn fail_over_to_a_returned_replica(has_caught_up: bool) {
     relay.expect_error(LOSS);
     new.crash();
     bed.app().emit(&event("orders", "7", "1"));
+    let committed = jiff::Timestamp::now();
     relay.wait_published(1);
     if !has_caught_up {
         old.run::<()>(&["ACL", "SETUSER", "default", "-psync", "-sync"]);
@@ -222,6 +223,17 @@ fn fail_over_to_a_returned_replica(has_caught_up: bool) {
     relay.wait_published(2);
     assert_eq!(values(&new.read("orders"))[0] == "1", has_caught_up);
     assert_eq!(relay.count_log(LOSS), usize::from(!has_caught_up));
+    if !has_caught_up {
+        let alert = relay.wait_alert("failed");
+        let since = alert.split("--since ").nth(1).unwrap().split('`').next().unwrap();
+        assert!(since.parse::<jiff::Timestamp>().unwrap() < committed, "{alert}");
+        relay.wait_not_ready(LOSS);
+        assert_eq!(
+            crate::support::cli::tailpost(["reload", "--http", &relay.http()]).code,
+            0
+        );
+    }
+    relay.wait_ready();
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The Redis client behind the delivery engine. Each attempt is one `MULTI` on a connection of its own.
 
 use std::ops::RangeInclusive;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use super::entry;
 use super::trim::{AgedStreams, check_version};
@@ -10,6 +10,7 @@ use crate::config::{RedisConfig, RedisTopology, hash_tag};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::sinks::engine::{AnswerVerdict, BatchTopics, Failed, Job, TargetClient, Verdicts};
 use crate::sinks::queues::ONE_TOPIC;
+use crate::status::PipelineStatus;
 
 #[derive(Debug)]
 pub(in crate::sinks::queues) struct RedisStreams {
@@ -85,10 +86,10 @@ impl TargetClient for RedisStreams {
 }
 
 impl RedisStreams {
-    pub(in crate::sinks::queues) fn new(config: &RedisConfig, aged: AgedStreams) -> Self {
+    pub(in crate::sinks::queues) fn new(config: &RedisConfig, aged: AgedStreams, status: Arc<PipelineStatus>) -> Self {
         Self {
             aged,
-            nodes: RedisNodes::new(config.clone()),
+            nodes: RedisNodes::reporting_losses_to(Some(status), config.clone()),
             idle: Mutex::default(),
         }
     }

@@ -1,0 +1,28 @@
+//! Shows that a target has lost events which it had acknowledged, until an operator reloads the pipeline.
+
+use std::sync::atomic::Ordering;
+
+use jiff::Timestamp;
+
+use super::{PipelineStatus, StatusFields};
+
+impl StatusFields {
+    /// Whether the sink has a fault that only `tailpost reload` or a restart ends.
+    pub(super) fn needs_reload(&self) -> bool {
+        self.has_sink_failed || self.target_loss.is_some()
+    }
+}
+
+impl PipelineStatus {
+    /// Raises the alert `failed`. The pipeline of a required sink is then not ready, so its clean-up deletes nothing.
+    pub(crate) fn report_target_loss(&self, text: String) {
+        tracing::error!(name = self.name, sink = self.sink, "{text}");
+        // The first loss reaches furthest back.
+        self.lock_fields().target_loss.get_or_insert(text);
+    }
+
+    /// `None` if no event is in flight.
+    pub(crate) fn oldest_commit_in_flight(&self) -> Option<Timestamp> {
+        Timestamp::from_microsecond(self.oldest_us.load(Ordering::Relaxed)).ok()
+    }
+}
