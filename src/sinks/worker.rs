@@ -108,12 +108,10 @@ impl WorkerThread {
                 seqs.push(seq);
                 records.push(record);
             }
-            if !self.write_with_retries(&mut medium, &records) {
+            if !self.write_with_retries(&mut medium, &seqs, &records) {
                 return;
             }
-            for seq in seqs.drain(..) {
-                self.acks.report_acked(seq);
-            }
+            seqs.clear();
             records.clear();
         }
     }
@@ -126,13 +124,20 @@ impl WorkerThread {
         }
     }
 
-    /// Writes the records, and retries while the target is unavailable. Returns false if the thread must end.
-    fn write_with_retries<T>(&self, medium: &mut impl Medium<T>, records: &[T]) -> bool {
+    /// Writes and acknowledges the records, and retries while the target is unavailable. Returns false if the thread must end.
+    fn write_with_retries<T>(&self, medium: &mut impl Medium<T>, mut seqs: &[Seq], mut records: &[T]) -> bool {
         let mut backoff = Backoff::doubling(RETRY, LONGEST_RETRY);
-        let mut failed = false;
+        let (mut failed, mut most) = (false, MOST);
         while !self.stop.load(Ordering::Acquire) {
-            match medium.write(records) {
+            let (part, rest) = records.split_at(most.min(records.len()));
+            match medium.write(part) {
                 Ok(()) => {
+                    seqs[..part.len()].iter().for_each(|seq| self.acks.report_acked(*seq));
+                    (seqs, records, most) = (&seqs[part.len()..], rest, 2 * most);
+                    if !records.is_empty() {
+                        backoff.reset();
+                        continue;
+                    }
                     if failed {
                         self.status.record_access_success(Access::DeadLetters);
                         self.status.set_sink_trouble(None);
@@ -140,7 +145,8 @@ impl WorkerThread {
                     return true;
                 }
                 Err(error) if self.should_retry(&error) => {
-                    failed = true;
+                    // Begin again with one record, because a store may never have room for all of them at once.
+                    (failed, most) = (true, 1);
                     if self.status.set_sink_trouble(Some(error.text.clone())) {
                         tracing::warn!(error = %error, records = records.len(), "a write of the sink failed and will be retried");
                     }

@@ -71,12 +71,16 @@ impl SharedDeadLetters {
         let orders = u64::try_from(now.as_micros()).unwrap_or(0)..;
         let mut documents = BTreeMap::new();
         for (letter, order) in letters.into_iter().zip(orders) {
-            documents.insert(
-                self.find_usable_id(&letter).await?,
-                to_json_string(&DeadLetterDocument::new(letter, order)),
-            );
+            if let Some(id) = self.find_usable_id(&letter).await? {
+                documents.insert(id, (order, to_json_string(&DeadLetterDocument::new(letter, order))));
+            }
         }
-        let documents = Vec::from_iter(documents);
+        // In this order, a store that fills up has the first ones, and those can be acknowledged.
+        let in_order: BTreeMap<_, _> = documents
+            .into_iter()
+            .map(|(id, (order, text))| (order, (id, text)))
+            .collect();
+        let documents = Vec::from_iter(in_order.into_values());
         for documents in documents.chunks(AT_ONCE) {
             self.0.put(Shelf::DeadLetters, documents).await?;
         }
@@ -84,16 +88,23 @@ impl SharedDeadLetters {
     }
 
     /// The dead letter's own id, or the next one that no other event has. A damaged document may be replaced.
-    async fn find_usable_id(&mut self, letter: &StoredDeadLetter) -> Result<i64, DeliveryError> {
-        let is_of_other = |text: String| {
-            serde_json::from_str::<DeadLetterDocument>(&text)
-                .is_ok_and(|earlier| letter.is_other_event(&earlier.into()))
-        };
+    /// `None` if an earlier attempt has stored this very dead letter in NATS.
+    async fn find_usable_id(&mut self, letter: &StoredDeadLetter) -> Result<Option<i64>, DeliveryError> {
         let mut id = stable_id(letter);
-        while self.0.document(Shelf::DeadLetters, id).await?.is_some_and(is_of_other) {
-            id = id.wrapping_add(1) & i64::MAX;
+        loop {
+            let text = self.0.document(Shelf::DeadLetters, id).await?;
+            let earlier = text.and_then(|text| serde_json::from_str::<DeadLetterDocument>(&text).ok());
+            match earlier.map(StoredDeadLetter::from) {
+                Some(earlier) if letter.is_other_event(&earlier) => id = id.wrapping_add(1) & i64::MAX,
+                // NATS needs room even to replace an object. Other servers may show a write that their replicas lack.
+                Some(earlier)
+                    if earlier == *letter && matches!(self.0.storage_config(), SharedStorage::Nats { .. }) =>
+                {
+                    return Ok(None);
+                }
+                _ => return Ok(Some(id)),
+            }
         }
-        Ok(id)
     }
 
     pub(crate) async fn count(&mut self) -> Result<DeadLetterCounts, DeliveryError> {

@@ -198,7 +198,10 @@ impl NatsState {
                 // The operator needs the first error.
                 let _ = self.purge_subject(subject).await;
             }
-            return Err(to_delivery_error(error));
+            return Err(to_delivery_error(format!(
+                "its object store does not take `{name}`: {error}. Remedy: if it is full, raise `max_bytes` of the stream \
+                 `OBJ_{bucket}` or the account's limit, or make room with `tailpost dlq export` and `tailpost dlq purge`"
+            )));
         }
         match earlier {
             Some(earlier) => self.purge_subject(chunk_subject(bucket, &earlier.nuid)).await,

@@ -236,3 +236,25 @@ fn a_dead_letter_that_does_not_fit_at_first_leaves_no_chunks_behind() {
     });
     assert!(document.len() > 300_000);
 }
+
+#[test]
+fn a_burst_of_dead_letters_passes_through_a_small_store_that_is_purged() {
+    let (bed, nats) = (Bed::new(Db::Postgres), Nats::start(""));
+    nats.create_with("orders", json!({"max_msg_size": 1000}));
+    let store =
+        json!({"subjects": ["$O.tailpost.>"], "max_bytes": 100_000, "discard": "new", "allow_rollup_hdrs": true});
+    nats.create_with("OBJ_tailpost", store);
+    let mut relay = relay(&bed, &nats, "orders", QUICK, "  dead_letter: {type: nats}\n");
+    relay.start_ready();
+    bed.app()
+        .emit_all(&Vec::from_iter(
+            (0..40).map(|key| event("orders", &key.to_string(), &"1".repeat(10_000))),
+        ))
+        .unwrap();
+    relay.wait_not_ready("raise `max_bytes`");
+    eventually(DEADLINE, "40 dead letters", || {
+        assert_eq!(relay.command(&["dlq", "purge"], &["--all", "--yes"]).code, 0);
+        relay.metric("tailpost_events_dead_lettered_total", &[]) == 40.0
+    });
+    relay.wait_ready();
+}
