@@ -385,6 +385,19 @@ impl Place {
     }
 }
 
+#[test]
+fn a_refused_import_leaves_the_checkpoint_to_its_owner() {
+    let bed = Bed::new(Db::Postgres);
+    let mut relay = bed.relay(&format!("{ANY_OUTBOX}  checkpoint: {}\n", bed.state_table()));
+    relay.run_once();
+    let owner = || bed.admin().text("SELECT owner FROM tailpost_state");
+    let before = owner();
+    let mut other: Value = serde_json::from_str(&done(&relay, "", "export", &[])).unwrap();
+    other["position"]["postgres"]["base"] = json!("0/10");
+    refused(&of(&relay, &other.to_string(), "import", &[]), 1, &["--replace"]);
+    assert_eq!(owner(), before);
+}
+
 mod without_servers {
     use super::*;
 

@@ -195,6 +195,13 @@ async fn import_checkpoint(stored: &StoredPosition<'_>, arguments: &ImportArgume
         // The checkpoint file may have advanced since the export.
         free(&Saved::load(file).await?, stored.describe_file())?;
     }
+    // Look first, because opening a shared store shuts out a running pipeline.
+    if !matches!(stored.location(), CheckpointLocation::File)
+        && !arguments.replace
+        && let Ok(Some(saved)) = stored.peek_position().await
+    {
+        free(&Saved::Position(Box::new(saved)), stored.describe_store())?;
+    }
     let chosen =
         |saved: &Saved| free(saved, stored.describe_store()).map(|()| saved.carry_over_given_up_flag(position.clone()));
     let (saved, position) = stored.replace_position(chosen, Change::Import).await?;
