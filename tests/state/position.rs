@@ -315,7 +315,8 @@ fn an_import_fences_a_running_instance_which_continues_at_the_new_position() {
         let mut reader = bed.reader(&["events"]);
         reader.until("event 2 once more, and 3 behind it", |records| {
             let values: Vec<_> = records.iter().filter_map(|record| record.value_text()).collect();
-            values.ends_with(&["2", "3"]) && values.iter().filter(|value| **value == "2").count() == 2
+            // If the instance takes the store back first, the import fences it a second time.
+            values.ends_with(&["2", "3"]) && values.iter().filter(|value| **value == "2").count() >= 2
         });
     }
 }
