@@ -12,14 +12,14 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
 
 fn main() -> ExitCode {
-    give_memory_back_soon();
+    shorten_allocator_purge_delay();
     tailpost::cli::main()
 }
 
 /// Makes mimalloc return freed memory to the system after 10 ms. With the default of 1 s, the process keeps more
 /// memory after a backlog. `MIMALLOC_PURGE_DELAY` in the environment overrides this value.
 #[expect(unsafe_code, reason = "the mimalloc crate has no safe function to set an option")]
-fn give_memory_back_soon() {
+fn shorten_allocator_purge_delay() {
     // SAFETY: the call only sets an integer option in mimalloc, which ignores option numbers that it does not know.
     unsafe { libmimalloc_sys::mi_option_set_default(PURGE_DELAY, 10) }
 }

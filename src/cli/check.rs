@@ -88,7 +88,7 @@ pub(super) fn run(arguments: &CheckArguments) -> ExitCode {
 }
 
 /// Reads the checkpoint, or else the marks of earlier runs. Returns no beginning if the checkpoint cannot be read.
-async fn read_beginning(
+async fn read_checkpoint_or_marks(
     pipeline: &config::Pipeline,
     identity: &PipelineIdentity,
     state_dir: &Path,
@@ -98,7 +98,7 @@ async fn read_beginning(
     let finding = match timeout(CHECKPOINT_PATIENCE, checkpoints::peek_checkpoint(pipeline, state_dir)).await {
         Ok(Ok(document)) => {
             let beginning = identity
-                .find_beginning(document.map(|document| document.position))
+                .position_or_earlier_marks(document.map(|document| document.position))
                 .await;
             let unread = beginning.marks.unread.iter();
             let unread = unread
@@ -107,7 +107,7 @@ async fn read_beginning(
             return (Some(beginning), findings);
         }
         // The store's own finding says whether that is a failure.
-        Ok(Err(error)) if error.is_access_error() => unread(error_chain(&error)),
+        Ok(Err(error)) if error.is_store_inaccessible() => unread(error_chain(&error)),
         Ok(Err(error)) => Finding::bad(SUBJECT, error_chain(&error)),
         Err(_) => unread(format!("its store did not answer within {CHECKPOINT_PATIENCE:?}")),
     };
@@ -115,14 +115,14 @@ async fn read_beginning(
 }
 
 async fn collect_findings(pipeline: &config::Pipeline, identity: &PipelineIdentity, state_dir: &Path) -> Vec<Finding> {
-    let (beginning, of_checkpoint) = Box::pin(read_beginning(pipeline, identity, state_dir)).await;
+    let (beginning, of_checkpoint) = Box::pin(read_checkpoint_or_marks(pipeline, identity, state_dir)).await;
     let beginning = beginning.as_ref();
     let is_first_start = beginning.map(|beginning| beginning.from.is_none());
     let saved = beginning.and_then(|beginning| beginning.from.as_ref());
     let halts = is_first_start == Some(true) && pipeline.errors.invalid == config::ErrorPolicy::Halt;
     let judge = |flaw: &Flaw, selection| match pipeline
         .single_sink_pipelines()
-        .any(|pipeline| Chain::new(&pipeline).is_harmed_by(flaw, selection))
+        .any(|pipeline| Chain::new(&pipeline).is_event_invalidated_by(flaw, selection))
     {
         false => Verdict::Good,
         true if halts => Verdict::Bad,

@@ -64,7 +64,7 @@ impl GroupArguments {
 }
 
 /// Takes the settings of the first sink with the group's brokers, if their login differs. Returns true if so.
-pub(super) fn renew_login(known: &mut Arc<Kafka>, files: &[Loaded]) -> bool {
+pub(super) fn update_kafka_login_if_changed(known: &mut Arc<Kafka>, files: &[Loaded]) -> bool {
     fn client_properties(kafka: &Kafka) -> impl Iterator<Item = (&String, &str)> {
         kafka
             .client_conf
@@ -88,7 +88,7 @@ pub(super) fn renew_login(known: &mut Arc<Kafka>, files: &[Loaded]) -> bool {
 pub(super) fn summarize_files(files: &[Loaded]) -> FileSummaries {
     let summary = |file: &Loaded| FileSummary {
         digest: file.digest,
-        scope: file.pipeline.source.scope(),
+        scope: file.pipeline.source.selection_patterns(),
     };
     files
         .iter()

@@ -92,7 +92,7 @@ impl Environment for NotingEnvironment<'_> {
     }
 
     fn client_memory(&self) -> ClientMemory {
-        self.memory.for_other_settings()
+        self.memory.clone_shared_cache_only()
     }
 
     fn will_read(&self, path: &Path) {

@@ -97,7 +97,7 @@ impl OutboxFields {
                 keep_envelope: outbox.keep_envelope,
                 named_brokers: outbox.named_brokers.clone(),
             },
-            time_form: outbox.time_form(),
+            time_form: outbox.timestamp_unit_and_zone(),
             id: outbox.columns.event_id.clone(),
             time_column: match outbox.layout {
                 Some(layout) => layout.time_column().map(str::to_owned),
@@ -174,7 +174,7 @@ impl OutboxFields {
     }
 
     /// Whether the table's rows come without the payload that their records need.
-    pub fn lacks_payload(&self, table: &Table) -> bool {
+    pub fn lacks_payload_column(&self, table: &Table) -> bool {
         let processor = self.processor_for_table(table.name_case, &table.schema, &table.name);
         let mut fields = processor
             .iter()

@@ -1,6 +1,6 @@
 //! Reads typed values from the YAML tree. After a mistake, the reader records a violation and continues.
 //!
-//! Each reading function returns a value or [`Reported`], which only [`FileReader::report`] can create. So every failed
+//! Each reading function returns a value or [`Reported`], which only [`FileReader::report_at_value`] can create. So every failed
 //! read has a recorded violation, and a pipeline is built exactly when there are no violations.
 
 use std::fmt;
@@ -196,12 +196,12 @@ impl<'e> FileReader<'e> {
     }
 
     /// Records a violation that points at a field's value.
-    pub(super) fn report(&mut self, field: &KeyLocation, problem: FileProblem) -> Reported {
+    pub(super) fn report_at_value(&mut self, field: &KeyLocation, problem: FileProblem) -> Reported {
         self.report_at(field.value, &field.path, problem)
     }
 
     /// Records a violation that points at a field's key instead of its value.
-    pub(super) fn report_key(&mut self, field: &KeyLocation, problem: FileProblem) -> Reported {
+    pub(super) fn report_at_key(&mut self, field: &KeyLocation, problem: FileProblem) -> Reported {
         self.report_at(field.key, &field.path, problem)
     }
 
@@ -211,7 +211,7 @@ impl<'e> FileReader<'e> {
         expected: impl Into<String>,
         found: String,
     ) -> Reported {
-        self.report(
+        self.report_at_value(
             field,
             FileProblem::Unexpected {
                 expected: expected.into(),
@@ -222,7 +222,7 @@ impl<'e> FileReader<'e> {
     }
 
     pub(super) fn refuse_value(&mut self, field: &KeyLocation, message: impl Into<String>) -> Reported {
-        self.report(
+        self.report_at_value(
             field,
             FileProblem::Refused {
                 message: message.into(),
@@ -233,10 +233,10 @@ impl<'e> FileReader<'e> {
     /// Like [`Self::refuse_value`], but points at the key instead of its value.
     pub(super) fn refuse_key(&mut self, field: &KeyLocation, message: impl Into<String>) -> Reported {
         let message = message.into();
-        self.report_key(field, FileProblem::Refused { message })
+        self.report_at_key(field, FileProblem::Refused { message })
     }
 
-    pub(super) fn add_note(&mut self, field: &KeyLocation, message: impl Into<String>) {
+    pub(super) fn add_warning(&mut self, field: &KeyLocation, message: impl Into<String>) {
         self.notes.push(UnplacedFinding {
             number: field.key,
             path: field.path.clone(),
@@ -299,7 +299,7 @@ impl<'e> FileReader<'e> {
         for entry in mapping.entries {
             let suggestion = closest_match(entry.name, mapping.known.iter().copied()).map(str::to_owned);
             let known = mapping.known.clone();
-            self.report_key(&entry.field, FileProblem::UnknownKey { suggestion, known });
+            self.report_at_key(&entry.field, FileProblem::UnknownKey { suggestion, known });
         }
     }
 
@@ -356,7 +356,7 @@ impl<'e> FileReader<'e> {
             },
             _ => None,
         };
-        Err(self.report(
+        Err(self.report_at_value(
             field,
             FileProblem::Unexpected {
                 expected: EXPECTED.to_owned(),
@@ -392,7 +392,7 @@ impl<'e> FileReader<'e> {
             .filter(|number| range.contains(number))
         {
             Some(number) => Ok(number),
-            None => Err(self.report(
+            None => Err(self.report_at_value(
                 field,
                 FileProblem::Unexpected {
                     expected,
@@ -430,7 +430,7 @@ impl<'e> FileReader<'e> {
         };
         match number.filter(|number| range.contains(number)) {
             Some(number) => Ok(number),
-            None => Err(self.report(
+            None => Err(self.report_at_value(
                 field,
                 FileProblem::Unexpected {
                     expected: expected.to_owned(),
@@ -447,7 +447,7 @@ impl<'e> FileReader<'e> {
             NodeValue::Integer(number) => {
                 let (expected, found) = (quantity::DURATION.to_owned(), number.to_string());
                 let remedy = Some("add a unit".to_owned());
-                return Err(self.report(
+                return Err(self.report_at_value(
                     field,
                     FileProblem::Unexpected {
                         expected,
@@ -516,7 +516,7 @@ impl<'e> FileReader<'e> {
             closest_match(&text.value, words)
         };
         let remedy = suggestion.map(|word| format!("did you mean `{word}`?"));
-        self.report(
+        self.report_at_value(
             field,
             FileProblem::Unexpected {
                 expected,
@@ -547,7 +547,7 @@ impl<'e> FileReader<'e> {
             },
             remedy: remedy.map(str::to_owned),
         };
-        self.report(field, problem)
+        self.report_at_value(field, problem)
     }
 
     /// Reads a secret string, which must never appear in a message.
@@ -561,7 +561,7 @@ impl<'e> FileReader<'e> {
     fn expand_placeholders(&mut self, field: &FileField<'_>, source: &str) -> Read<FilledText> {
         let segments = match placeholder::split_into_segments(source) {
             Ok(segments) => segments,
-            Err(message) => return Err(self.report(field, FileProblem::Placeholder { message })),
+            Err(message) => return Err(self.report_at_value(field, FileProblem::Placeholder { message })),
         };
         let mut text = FilledText {
             value: String::new(),
@@ -576,7 +576,7 @@ impl<'e> FileReader<'e> {
                     text.expanded = true;
                     match placeholder::resolve_placeholder(asked, self.environment) {
                         Ok(value) => text.value.push_str(&value),
-                        Err(problem) => failed = Some(self.report(field, problem)),
+                        Err(problem) => failed = Some(self.report_at_value(field, problem)),
                     }
                 }
             }

@@ -44,8 +44,8 @@ pub(crate) fn compact(text: &str, left_out: LeftOut) -> Option<Vec<u8>> {
             } else {
                 None
             };
-            let is_left_out = (left_out.null_members && scanner.is_before_null())
-                || (left_out.empty_arrays && scanner.is_before_empty_array());
+            let is_left_out = (left_out.null_members && scanner.next_is_null())
+                || (left_out.empty_arrays && scanner.next_is_empty_array());
             if name.is_some() && is_left_out {
                 scanner.scan_value()?;
                 continue;

@@ -14,7 +14,7 @@ use scan::{JsonScanner, Written};
 
 pub(crate) use compact::compact;
 pub(crate) use edit::{EditVerdict, JsonLookup, NotJson, edit_at_paths};
-pub(crate) use expand::{expand_payload, write_number};
+pub(crate) use expand::{expand_like_debezium, write_number};
 pub(crate) use scan::plain_prefix_len;
 
 /// The error for text that is not exactly one JSON object.
@@ -159,15 +159,15 @@ pub(crate) fn write_string(out: &mut Vec<u8>, text: &str) {
 
 /// Writes text as a JSON string in the same way as Jackson, which Kafka Connect's `JsonConverter` uses. A character
 /// above U+FFFF becomes a pair of escapes.
-pub(crate) fn write_connect_string(out: &mut Vec<u8>, text: &str) {
+pub(crate) fn write_kafka_connect_string(out: &mut Vec<u8>, text: &str) {
     out.push(b'"');
     write_escaped(out, text, needs_no_connect_escape);
     out.push(b'"');
 }
 
-/// Rewrites a quoted JSON string with the escapes that [`write_connect_string`] would use. Half a surrogate pair stays
+/// Rewrites a quoted JSON string with the escapes that [`write_kafka_connect_string`] would use. Half a surrogate pair stays
 /// an escape.
-pub(crate) fn rewrite_connect_string(out: &mut Vec<u8>, quoted: &str) {
+pub(crate) fn reescape_like_kafka_connect(out: &mut Vec<u8>, quoted: &str) {
     out.push(b'"');
     let mut rest = strip_quotes(quoted);
     while let Some((before, escape)) = rest.split_once('\\') {
@@ -345,9 +345,9 @@ mod tests {
         let text = "a\"b\\c\n\r\t\u{8}\u{c}\u{1}\u{1f}é€\u{7f}/";
         let expected = "\"a\\\"b\\\\c\\n\\r\\t\\b\\f\\u0001\\u001Fé€\u{7f}/\"";
         assert_eq!(written(write_string, text), expected);
-        assert_eq!(written(write_connect_string, text), expected);
+        assert_eq!(written(write_kafka_connect_string, text), expected);
         assert_eq!(written(write_string, "😀"), "\"😀\"");
-        assert_eq!(written(write_connect_string, "a😀é"), r#""a\uD83D\uDE00é""#);
+        assert_eq!(written(write_kafka_connect_string, "a😀é"), r#""a\uD83D\uDE00é""#);
     }
 
     #[test]
@@ -362,14 +362,14 @@ mod tests {
             (r#""\udfffx\ud800""#, r#""\uDFFFx\uD800""#),
             (r#""\\u0041""#, r#""\\u0041""#),
         ] {
-            assert_eq!(written(rewrite_connect_string, quoted), expected);
+            assert_eq!(written(reescape_like_kafka_connect, quoted), expected);
         }
     }
 
     proptest! {
         #[test]
         fn any_written_json_string_decodes_to_the_original_text(text in any::<String>()) {
-            for write in [write_string, write_connect_string] {
+            for write in [write_string, write_kafka_connect_string] {
                 let written = written(write, &text);
                 prop_assert_eq!(&serde_json::from_str::<String>(&written).unwrap(), &text);
                 prop_assert_eq!(&decode_string(&written).unwrap(), &text);
@@ -378,9 +378,9 @@ mod tests {
 
         #[test]
         fn rewriting_a_string_equals_writing_its_decoded_text_in_connect_format(text in any::<String>()) {
-            let expected = written(write_connect_string, &text);
+            let expected = written(write_kafka_connect_string, &text);
             for quoted in [written(write_string, &text), serde_json::to_string(&text).unwrap(), expected.clone()] {
-                prop_assert_eq!(written(rewrite_connect_string, &quoted), expected.clone());
+                prop_assert_eq!(written(reescape_like_kafka_connect, &quoted), expected.clone());
             }
         }
 

@@ -51,11 +51,11 @@ impl<'a> JsonScanner<'a> {
         self.remaining_bytes().first().copied()
     }
 
-    pub(super) fn is_before_null(&self) -> bool {
+    pub(super) fn next_is_null(&self) -> bool {
         self.remaining_bytes().starts_with(b"null")
     }
 
-    pub(super) fn is_before_empty_array(&self) -> bool {
+    pub(super) fn next_is_empty_array(&self) -> bool {
         let inside = self.remaining_bytes().strip_prefix(b"[");
         inside.is_some_and(|inside| inside.trim_ascii_start().starts_with(b"]"))
     }

@@ -91,7 +91,7 @@ impl AckBoard {
         (&self.done[(bit / 64) as usize], 1 << (bit % 64))
     }
 
-    fn wake_once(&self) {
+    fn wake_unless_pending(&self) {
         if !self.wake_pending.swap(true, Ordering::AcqRel) {
             self.changed.notify_one();
         }
@@ -103,7 +103,7 @@ impl Acks {
     pub fn report_acked(&self, seq: Seq) {
         let (word, bit) = self.0.word_and_bit(seq);
         word.fetch_or(bit, Ordering::Release);
-        self.0.wake_once();
+        self.0.wake_unless_pending();
     }
 
     /// Like [`Self::report_acked`], for records that may be far ahead of earlier ones. The figures count them at once.
@@ -121,7 +121,7 @@ impl Acks {
     pub fn report_committed_through(&self, last: Seq) {
         if let Some(committed) = &self.0.committed {
             committed.fetch_max(last.0 + 1, Ordering::Release);
-            self.0.wake_once();
+            self.0.wake_unless_pending();
         }
     }
 
@@ -135,7 +135,7 @@ impl Acks {
         let mut all = self.0.refused.lock().unwrap_or_else(PoisonError::into_inner);
         all.push(refused);
         drop(all);
-        self.0.wake_once();
+        self.0.wake_unless_pending();
     }
 
     /// Reports a failed attempt that the sink will retry. Must be called before the record is acknowledged.
@@ -150,19 +150,19 @@ impl Acks {
             error: error.to_owned(),
         });
         drop(all);
-        self.0.wake_once();
+        self.0.wake_unless_pending();
     }
 
     /// Reports that the target took the record for a repeat of another event. Must be called before the record is
     /// acknowledged.
-    pub fn report_dropped(&self, seq: Seq) {
+    pub fn report_dropped_as_duplicate(&self, seq: Seq) {
         if let Some(dropped) = &mut *self.0.dropped.lock().unwrap_or_else(PoisonError::into_inner) {
             dropped.push(seq);
         }
     }
 
     /// Takes the reports of [`Self::dropped`]. They are collected from the first call on.
-    pub(crate) fn take_dropped(&self) -> Vec<Seq> {
+    pub(crate) fn take_dropped_as_duplicates(&self) -> Vec<Seq> {
         let mut dropped = self.0.dropped.lock().unwrap_or_else(PoisonError::into_inner);
         dropped.replace(Vec::new()).unwrap_or_default()
     }
@@ -184,6 +184,6 @@ impl Acks {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .push(failure);
-        self.0.wake_once();
+        self.0.wake_unless_pending();
     }
 }

@@ -19,7 +19,7 @@ pub struct ClientMemory {
 struct Facts(Mutex<Vec<Arc<dyn Any + Send + Sync>>>);
 
 impl Facts {
-    fn with_fact<T: Default + Send + 'static, R>(&self, work: impl FnOnce(&mut T) -> R) -> R {
+    fn with_cached_value<T: Default + Send + 'static, R>(&self, work: impl FnOnce(&mut T) -> R) -> R {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let known = all.iter().find_map(|fact| Arc::clone(fact).downcast::<Mutex<T>>().ok());
         let fact = known.unwrap_or_else(|| {
@@ -35,7 +35,7 @@ impl Facts {
 
 impl ClientMemory {
     /// A handle with the same shared facts, and without own facts yet.
-    pub(crate) fn for_other_settings(&self) -> Self {
+    pub(crate) fn clone_shared_cache_only(&self) -> Self {
         Self {
             own: Arc::default(),
             shared: Arc::clone(&self.shared),
@@ -43,13 +43,13 @@ impl ClientMemory {
     }
 
     /// Locks a fact about the servers or the login of one section of a pipeline file. It ends with these settings.
-    pub(crate) fn with_own_fact<T: Default + Send + 'static, R>(&self, work: impl FnOnce(&mut T) -> R) -> R {
-        self.own.with_fact(work)
+    pub(crate) fn with_own_cache<T: Default + Send + 'static, R>(&self, work: impl FnOnce(&mut T) -> R) -> R {
+        self.own.with_cached_value(work)
     }
 
     /// Locks a cache of all pipelines that were loaded together.
-    pub(crate) fn with_shared_fact<T: Default + Send + 'static, R>(&self, work: impl FnOnce(&mut T) -> R) -> R {
-        self.shared.with_fact(work)
+    pub(crate) fn with_shared_cache<T: Default + Send + 'static, R>(&self, work: impl FnOnce(&mut T) -> R) -> R {
+        self.shared.with_cached_value(work)
     }
 }
 
@@ -79,13 +79,13 @@ mod tests {
         let first = ClientMemory::default();
         let handles = [
             first.clone(),
-            first.for_other_settings(),
+            first.clone_shared_cache_only(),
             first,
             ClientMemory::default(),
         ];
         let seen = handles
             .each_ref()
-            .map(|memory| (memory.with_own_fact(count), memory.with_shared_fact(count)));
+            .map(|memory| (memory.with_own_cache(count), memory.with_shared_cache(count)));
         assert_eq!(seen, [(0, 0), (0, 1), (1, 2), (0, 0)]);
     }
 }

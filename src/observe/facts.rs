@@ -26,7 +26,7 @@ pub(super) fn headline(pipeline: &PipelineReport, now: u64) -> String {
 }
 
 /// The status lines below the headline, the most important first.
-pub(super) fn status_facts(pipeline: &PipelineReport) -> Vec<Fact> {
+pub(super) fn status_detail_lines(pipeline: &PipelineReport) -> Vec<Fact> {
     let p = pipeline;
     let mut facts = Vec::new();
     let mut say = |about, text: Option<String>| facts.extend(text.map(|text| Fact { about, text }));
@@ -39,7 +39,7 @@ pub(super) fn status_facts(pipeline: &PipelineReport) -> Vec<Fact> {
     say("at rest", p.paused.then(|| at_rest.to_owned()));
     say("next retry", describe_next_retry(p));
     say("last error", describe_last_error(p));
-    p.suspect_target_lines()
+    p.describe_sinks_refusing_all()
         .for_each(|line| say("likely cause", Some(line)));
     let per_second = p.published_per_second;
     say(
@@ -60,7 +60,7 @@ pub(super) fn status_facts(pipeline: &PipelineReport) -> Vec<Fact> {
     say("dead", Some(format_counts_by_reason(&p.events.dead_lettered)));
     say("skipped", Some(format_counts_by_reason(&p.events.skipped)));
     say("left out", p.left_out.clone());
-    say("kept rows", p.kept_rows_text());
+    say("kept rows", p.describe_rows_kept_by_cleanup());
     let oldest = match p.oldest_unpublished_seconds {
         seconds if seconds > 0.0 => format!("{} old", seconds_text(seconds)),
         _ => "none".to_owned(),

@@ -242,7 +242,7 @@ mod tests {
                 },
             )
         };
-        status.watch_dead_letters(max(0).within);
+        status.start_counting_recent_dead_letters(max(0).within);
         assert_eq!(of(max(0)), None, "those from before are none of late");
         status.record_settled(&Progress {
             settled: Settled {

@@ -303,19 +303,19 @@ impl PipelineReport {
     }
 
     /// One line for each sink whose target refuses every event in the same way.
-    pub(super) fn suspect_target_lines(&self) -> impl Iterator<Item = String> {
+    pub(super) fn describe_sinks_refusing_all(&self) -> impl Iterator<Item = String> {
         let line = |sink: &SinkReport| Some(format!("sink `{}`: {}", sink.id, sink.refuses_all.as_ref()?));
         self.sinks.iter().filter_map(line)
     }
 
     /// Says which rows the clean-up keeps, with the remedy; `None` if it keeps none.
-    pub(super) fn kept_rows_text(&self) -> Option<String> {
+    pub(super) fn describe_rows_kept_by_cleanup(&self) -> Option<String> {
         self.kept_rows.as_ref()?.text.clone()
     }
 
     /// Says how many events the pipeline file has left out, with the remedy; `None` if there were none, or an operator has
     /// confirmed the file.
-    pub(super) fn left_out_events_text(&self) -> Option<String> {
+    pub(super) fn describe_events_left_out_by_config(&self) -> Option<String> {
         let count = self.events.skipped.get(SkipReason::LeftOut.label());
         let cause = self.left_out.as_ref()?;
         match count.filter(|count| **count > 0) {

@@ -95,10 +95,10 @@ impl ProcessError {
     }
 
     /// The key in the pipeline file that sets the policy for this error.
-    pub fn policy_key(&self) -> &'static str {
+    pub fn policy_config_key(&self) -> &'static str {
         match (&*self.problem, self.kind()) {
             (Problem::Updated { .. }, _) => "on_update",
-            (Problem::OutOfSequence { fault, .. }, _) => sequence_policy_key(*fault),
+            (Problem::OutOfSequence { fault, .. }, _) => sequence_policy_config_key(*fault),
             (Problem::KeyConflict { .. }, _) => "on_conflict",
             (_, ErrorKind::Invalid) => "errors.invalid",
             (_, ErrorKind::Unroutable) => "errors.unroutable",
@@ -265,7 +265,7 @@ pub enum Problem {
     #[error(
         "the sequence number `{field}` is {number}, {}: expected {}, the next number for this aggregate \
          (`sequence.{}`)",
-        describe_fault(*fault), next_sequence_number(*highest), sequence_policy_key(*fault)
+        describe_fault(*fault), next_sequence_number(*highest), sequence_policy_config_key(*fault)
     )]
     OutOfSequence {
         field: String,
@@ -485,7 +485,7 @@ fn next_sequence_number(highest: i64) -> i64 {
     highest.saturating_add(1)
 }
 
-fn sequence_policy_key(fault: SequenceFault) -> &'static str {
+fn sequence_policy_config_key(fault: SequenceFault) -> &'static str {
     match fault {
         SequenceFault::Repeat => "on_repeat",
         SequenceFault::Gap => "on_gap",

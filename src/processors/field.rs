@@ -54,17 +54,17 @@ impl<'a> Field<'a> {
     pub(super) fn text(self) -> Result<Option<Text<'a>>, TextFault> {
         match self {
             Self::Missing | Self::Null => Ok(None),
-            Self::Json { text, event } => json_text(text, event),
+            Self::Json { text, event } => json_scalar_to_text(text, event),
             Self::Cell { text: cell, kind } => {
                 let text = std::str::from_utf8(cell).map_err(|_| TextFault::NotUtf8)?;
                 match (kind, text) {
-                    (ColumnKind::Json, _) => json_text(json::trim_whitespace(text), cell),
+                    (ColumnKind::Json, _) => json_scalar_to_text(json::trim_whitespace(text), cell),
                     (ColumnKind::Boolean, "t") => Ok(Some(Text::Plain("true"))),
                     (ColumnKind::Boolean, "f") => Ok(Some(Text::Plain("false"))),
                     _ => Ok(Some(Text::Slice { text, event: cell })),
                 }
             }
-            Self::Binary(bytes) => Ok(Some(Text::Made(binary_text(bytes)))),
+            Self::Binary(bytes) => Ok(Some(Text::Made(format_as_uuid_or_hex(bytes)))),
         }
     }
 
@@ -100,7 +100,7 @@ impl<'a> Field<'a> {
     }
 
     /// Whether the field is a number or a boolean, so that its text is already valid JSON.
-    pub(super) fn is_plain_json(self) -> bool {
+    pub(super) fn is_number_or_boolean(self) -> bool {
         match self {
             Self::Json { text, .. } => json::is_number_or_boolean(text.as_bytes()),
             Self::Cell { text, kind } => match kind {
@@ -146,7 +146,7 @@ impl<'a> Field<'a> {
     }
 }
 
-fn json_text<'a>(text: &'a str, event: &'a Bytes) -> Result<Option<Text<'a>>, TextFault> {
+fn json_scalar_to_text<'a>(text: &'a str, event: &'a Bytes) -> Result<Option<Text<'a>>, TextFault> {
     Ok(match text.as_bytes().first() {
         Some(b'"') => Some(match json::decode_string(text)? {
             Cow::Borrowed(text) => Text::Slice { text, event },
@@ -158,7 +158,7 @@ fn json_text<'a>(text: &'a str, event: &'a Bytes) -> Result<Option<Text<'a>>, Te
 }
 
 /// Formats bytes as hexadecimal digits. Exactly 16 bytes are formatted as a UUID.
-fn binary_text(bytes: &[u8]) -> String {
+fn format_as_uuid_or_hex(bytes: &[u8]) -> String {
     let mut out = Vec::with_capacity(bytes.len() * 2 + 4);
     if bytes.len() == 16 {
         for (at, byte) in bytes.iter().enumerate() {
@@ -226,7 +226,7 @@ impl Names {
     }
 
     /// Like [`Self::slot`], but a name with dots may also be a path into a JSON field.
-    pub(super) fn register_field(&mut self, name: &str) -> Slot {
+    pub(super) fn register_name_or_dotted_path(&mut self, name: &str) -> Slot {
         let slot = self.register_name(name);
         if name.contains('.') {
             let steps: Vec<String> = name.split('.').map(str::to_owned).collect();

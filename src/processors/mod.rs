@@ -113,9 +113,9 @@ impl AnyProcessor {
 
     /// The known parts of the record that this processor would have built, for an event that failed earlier in the
     /// chain. `None` if this processor would not have taken the event.
-    fn record_outline(&mut self, event: &ChangeEvent) -> Option<Outline> {
+    fn partial_record(&mut self, event: &ChangeEvent) -> Option<Outline> {
         match self {
-            Self::Outbox(outbox) => outbox.outline_if_matching(event),
+            Self::Outbox(outbox) => outbox.partial_record_if_matching(event),
             Self::Filter(_) | Self::Mask(_) | Self::Validate(_) => None,
         }
     }
@@ -240,12 +240,12 @@ impl<'a> SinkWishes<'a> {
 
 impl Chain {
     pub fn new(pipeline: &Pipeline) -> Self {
-        Self::with_bare_ids(pipeline, Arc::default())
+        Self::with_unprefixed_ids(pipeline, Arc::default())
     }
 
     /// Like [`Self::new`], for a pipeline whose checkpoint says whose ids stay bare. `bare_ids` is set before the first
     /// event, or never.
-    pub(crate) fn with_bare_ids(pipeline: &Pipeline, bare_ids: Arc<OnceLock<BareIds>>) -> Self {
+    pub(crate) fn with_unprefixed_ids(pipeline: &Pipeline, bare_ids: Arc<OnceLock<BareIds>>) -> Self {
         let wishes = SinkWishes::for_pipeline(pipeline, bare_ids);
         Self::from_processors(&pipeline.processors, &wishes, pipeline.sink.envelope())
     }
@@ -355,7 +355,7 @@ impl Chain {
                 Some((id, text, columns))
             }
             AnyProcessor::Outbox(outbox) => {
-                let (id, columns) = outbox.take_missing_keys();
+                let (id, columns) = outbox.take_missing_key_fields();
                 let text = "an event lacks the field for its key, so its record has no key and is not ordered per \
                      aggregate. Remedy: name the field in `columns.aggregate_id` or `key` of the outbox processor";
                 Some((id, text, columns))
@@ -368,9 +368,9 @@ impl Chain {
     }
 
     /// Each outbox processor's id, with the outboxes that gave one id to two events since the last call.
-    pub(crate) fn take_shared_ids(&mut self) -> impl Iterator<Item = (&str, Vec<String>)> {
+    pub(crate) fn take_outboxes_with_duplicate_ids(&mut self) -> impl Iterator<Item = (&str, Vec<String>)> {
         self.links.iter_mut().filter_map(|link| match link {
-            AnyProcessor::Outbox(outbox) => Some(outbox.take_shared_ids()),
+            AnyProcessor::Outbox(outbox) => Some(outbox.take_outboxes_with_duplicate_ids()),
             AnyProcessor::Filter(_) | AnyProcessor::Mask(_) | AnyProcessor::Validate(_) => None,
         })
     }
@@ -400,14 +400,14 @@ impl Chain {
             return about.event_id.as_bytes();
         }
         let id = self.links.iter().find_map(|link| match link {
-            AnyProcessor::Outbox(outbox) => outbox.record_event_id(record),
+            AnyProcessor::Outbox(outbox) => outbox.event_id_of_record(record),
             AnyProcessor::Filter(_) | AnyProcessor::Mask(_) | AnyProcessor::Validate(_) => None,
         });
         id.unwrap_or_default()
     }
 
     /// The event that is waiting for a schema, if there is one.
-    pub(crate) fn waiting_event(&self) -> Option<&ChangeEvent> {
+    pub(crate) fn event_awaiting_schema(&self) -> Option<&ChangeEvent> {
         self.waiting.as_ref().map(|(_, event)| event)
     }
 
@@ -472,7 +472,7 @@ impl Chain {
                     self.waiting = Some((index, event));
                     return Ok(Outcome::Wait);
                 }
-                Err(error) => return Err(self.add_outline(error, index)),
+                Err(error) => return Err(self.attach_partial_record(error, index)),
             }
         }
         // No processor takes an unreadable change.
@@ -482,13 +482,13 @@ impl Chain {
             return self.process_unreadable(event, &unreadable.flaws);
         }
         self.default_outcome(&event).map_err(|problem| {
-            let outline = self.default_outline(&event);
+            let outline = self.default_partial_record(&event);
             ProcessError::new(event, problem, outline)
         })
     }
 
     /// Whether a filter has dropped the last event without a column that it needs. The row itself may meet the filter.
-    pub(crate) fn take_unseen_drop(&mut self) -> bool {
+    pub(crate) fn take_dropped_for_missing_column(&mut self) -> bool {
         self.links.iter_mut().any(|link| match link {
             AnyProcessor::Filter(filter) => std::mem::take(&mut filter.has_dropped_unseen),
             _ => false,
@@ -504,21 +504,21 @@ impl Chain {
     /// Adds the known parts of the record to the error of a mask or validate processor. These processors reject an
     /// event before its record is built.
     #[cold]
-    fn add_outline(&mut self, mut error: ProcessError, index: usize) -> ProcessError {
+    fn attach_partial_record(&mut self, mut error: ProcessError, index: usize) -> ProcessError {
         error.progress.processor = Some(index);
         if let Some(AnyProcessor::Mask(_) | AnyProcessor::Validate(_)) = self.links.get(index) {
             let event = &error.change;
             let outline = self.links[index..]
                 .iter_mut()
-                .find_map(|link| link.record_outline(event));
-            *error.outline = outline.unwrap_or_else(|| self.default_outline(&error.change));
+                .find_map(|link| link.partial_record(event));
+            *error.outline = outline.unwrap_or_else(|| self.default_partial_record(&error.change));
         }
         error
     }
 
-    fn default_outline(&mut self, event: &ChangeEvent) -> Outline {
+    fn default_partial_record(&mut self, event: &ChangeEvent) -> Outline {
         match (&event.change, event.selection) {
-            (Change::Row(row), Selection::Table) => self.tables.record_outline(event, row),
+            (Change::Row(row), Selection::Table) => self.tables.partial_record(event, row),
             // Only an outbox processor knows which fields an outbox event has.
             _ => Outline::default(),
         }

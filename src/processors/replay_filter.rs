@@ -36,7 +36,7 @@ struct RowMatches {
 
 impl RefusedEvents {
     /// Whether a row with this id and key has a dead letter. Counts the row.
-    fn claim_dead_lettered_row(&self, id: &[u8], key: Option<Bytes>) -> bool {
+    fn count_row_if_dead_lettered(&self, id: &[u8], key: Option<Bytes>) -> bool {
         let found = self.from_log.get(&(id.to_vec(), key));
         found.map(|found| found.rows.fetch_add(1, Ordering::Relaxed)).is_some()
     }
@@ -184,7 +184,7 @@ impl Chain {
             return Ok(Outcome::Skip(SkipReason::Filtered));
         }
         if refused.positions.contains(&sieve.position)
-            || sieve.is_from_row && refused.claim_dead_lettered_row(id, record.key.clone())
+            || sieve.is_from_row && refused.count_row_if_dead_lettered(id, record.key.clone())
         {
             refused.left_out.fetch_add(1, Ordering::Relaxed);
             return Ok(Outcome::Skip(SkipReason::Filtered));

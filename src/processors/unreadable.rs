@@ -6,7 +6,7 @@ use crate::model::event::{ChangeEvent, Flaw, Selection};
 impl Chain {
     /// Whether this flaw makes an event invalid. An outbox event needs only the columns that the processors read. A
     /// change of an ordinary table needs all columns.
-    pub(crate) fn is_harmed_by(&self, flaw: &Flaw, selection: Selection) -> bool {
+    pub(crate) fn is_event_invalidated_by(&self, flaw: &Flaw, selection: Selection) -> bool {
         let reads_it = |link: &AnyProcessor| match link {
             AnyProcessor::Outbox(outbox) => flaw.affects_any_column(outbox.field_names()),
             AnyProcessor::Filter(filter) => flaw.affects_any_column(filter.field_names()),
@@ -24,12 +24,15 @@ impl Chain {
         mut event: ChangeEvent,
         flaws: &[Flaw],
     ) -> Result<Outcome, ProcessError> {
-        let Some(harmful) = flaws.iter().find(|flaw| self.is_harmed_by(flaw, event.selection)) else {
+        let Some(harmful) = flaws
+            .iter()
+            .find(|flaw| self.is_event_invalidated_by(flaw, event.selection))
+        else {
             return self.process_from(0, event);
         };
         let mut outline = None;
         for link in &mut self.links {
-            outline = link.record_outline(&event);
+            outline = link.partial_record(&event);
             let applies = match link {
                 _ if outline.is_some() => break,
                 // Run the mask processors, so that the dead letter is masked as far as possible.
@@ -45,7 +48,7 @@ impl Chain {
                 };
             }
         }
-        let outline = outline.unwrap_or_else(|| self.default_outline(&event));
+        let outline = outline.unwrap_or_else(|| self.default_partial_record(&event));
         let reason = harmful.reason.clone();
         Err(ProcessError::new(event, Problem::Unreadable { reason }, outline))
     }

@@ -35,10 +35,10 @@ impl<S: Sink> Relay<S> {
         if self.transaction.is_none() {
             return false;
         }
-        if self.is_commit_held() {
+        if self.is_commit_waiting_for_gates() {
             return true;
         }
-        let handled = self.take_point_after_handled();
+        let handled = self.take_resume_point_after_last_handled();
         let Some(transaction) = &mut self.transaction else {
             return false;
         };
@@ -53,14 +53,14 @@ impl<S: Sink> Relay<S> {
     }
 
     /// Whether a commit waits for the gates. Nothing is sent meanwhile.
-    pub(super) fn is_commit_held(&self) -> bool {
+    pub(super) fn is_commit_waiting_for_gates(&self) -> bool {
         self.transaction
             .as_ref()
             .is_some_and(|transaction| transaction.held.is_some())
     }
 
     /// Begins the commit that waited for the gates, once they have written.
-    pub(super) fn begin_held_commit(&mut self) {
+    pub(super) fn begin_commit_if_gates_ready(&mut self) {
         if let Some(transaction) = &mut self.transaction
             && let Some(point) = transaction.held.take_if(|_| self.gates.is_commit_prepared())
         {

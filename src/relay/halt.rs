@@ -8,7 +8,7 @@ use crate::processors::{DeadLetterError, ProcessError};
 /// An event that stops the pipeline because it must not be skipped.
 #[derive(Debug, thiserror::Error)]
 pub enum HaltError {
-    #[error("{}", Diagnosis::from_message(error).joined_with("; ", format!("policy {}: halt", error.policy_key())))]
+    #[error("{}", Diagnosis::from_message(error).joined_with("; ", format!("policy {}: halt", error.policy_config_key())))]
     Process { error: ProcessError },
     #[error("event at {at}: {}", Diagnosis::from_message(error).joined_with("; ", "policy errors.rejected: halt"))]
     Rejected { at: String, error: DeliveryError },

@@ -79,7 +79,7 @@ impl Intake {
     /// The point after the current event; `None` if there is no current event.
     ///
     /// This takes the batch's skip counts, because a session that resumes there does not see the skipped events again.
-    pub(super) fn take_point_after_current(&mut self) -> Option<ResumePoint> {
+    pub(super) fn take_resume_point_after_current(&mut self) -> Option<ResumePoint> {
         let batch = self.batch.as_mut()?;
         Some((
             batch.end.after_event(batch.current.as_ref()?),
@@ -87,8 +87,8 @@ impl Intake {
         ))
     }
 
-    /// Like [`Self::take_point_after_current`], for the point before the current event; `None` if it is the first of its batch.
-    pub(super) fn take_point_before_current(&mut self) -> Option<ResumePoint> {
+    /// Like [`Self::take_resume_point_after_current`], for the point before the current event; `None` if it is the first of its batch.
+    pub(super) fn take_resume_point_before_current(&mut self) -> Option<ResumePoint> {
         let batch = self.batch.as_mut()?;
         Some((
             batch.end.after_event(batch.previous.as_ref()?),

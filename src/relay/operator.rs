@@ -68,7 +68,7 @@ impl<S: Sink> Relay<S> {
                 "paused; the events in flight are still delivered, and their position is saved"
             );
             if self.transaction.is_none()
-                && let Some(point) = self.take_point_after_handled()
+                && let Some(point) = self.take_resume_point_after_last_handled()
             {
                 self.mark_boundary(point);
             }
@@ -103,7 +103,7 @@ impl<S: Sink> Relay<S> {
         in_flight
             .or_else(|| self.unsent_event().map(|(_, event)| event))
             .or_else(|| {
-                let event = self.processing.chain.waiting_event().or(self.intake.peek())?;
+                let event = self.processing.chain.event_awaiting_schema().or(self.intake.peek())?;
                 Some(WaitingEvent {
                     seq: None,
                     id: None,

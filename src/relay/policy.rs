@@ -74,7 +74,7 @@ impl Policy {
 
     /// Notes a refused record in the status, and returns its policy. An event that an operator gave up becomes a dead
     /// letter, whatever `errors.rejected` says.
-    pub(super) fn note_refusal_and_choose(&self, error: &DeliveryError) -> ErrorPolicy {
+    pub(super) fn report_refusal_and_choose_policy(&self, error: &DeliveryError) -> ErrorPolicy {
         self.status.record_refusal(error);
         match error.is_given_up() {
             true => ErrorPolicy::DeadLetter,
@@ -194,7 +194,10 @@ impl<S: Sink> Relay<S> {
         commit_time_us: i64,
         Refusal { error, attempts }: &Refusal,
     ) -> Option<DeadLetter> {
-        match (self.policy.note_refusal_and_choose(error), &self.policy.dead_letters) {
+        match (
+            self.policy.report_refusal_and_choose_policy(error),
+            &self.policy.dead_letters,
+        ) {
             (ErrorPolicy::DeadLetter, Some(dead_letters)) => {
                 let dead_letter = dead_letters.build_for_record(record, error, at, *attempts, SystemTime::now());
                 self.policy.log_dead_letter(at, dead_letter.reason, None, error);
@@ -255,10 +258,12 @@ impl<S: Sink> Relay<S> {
     /// Halts the pipeline because a schema cannot be fetched until an operator acts.
     pub(super) fn halt_for_schema(&mut self, error: RegistryError) {
         let at = self.intake.current_position().map(|at| at.to_string());
-        self.halt(match at.filter(|_| self.processing.chain.waiting_event().is_some()) {
-            Some(at) => HaltError::Schema { at, error },
-            None => HaltError::Schemas { error },
-        });
+        self.halt(
+            match at.filter(|_| self.processing.chain.event_awaiting_schema().is_some()) {
+                Some(at) => HaltError::Schema { at, error },
+                None => HaltError::Schemas { error },
+            },
+        );
     }
 
     /// Stops taking events. The relay still waits for the records in flight, and saves the position before the failed
@@ -267,7 +272,7 @@ impl<S: Sink> Relay<S> {
         self.processing.report_findings();
         self.processing.chain.discard_waiting_event();
         self.unsent = None;
-        if let Some(point) = self.intake.take_point_before_current() {
+        if let Some(point) = self.intake.take_resume_point_before_current() {
             self.mark_boundary(point);
         }
         self.intake.close_batch();

@@ -29,18 +29,21 @@ impl Processing {
 
     /// Marks the cached schemas as stale once they are old enough.
     pub(super) fn mark_old_schemas_stale(&mut self) {
-        if self.lookups.take_refresh_due() {
+        if self.lookups.restart_refresh_timer_if_due() {
             self.chain.mark_schemas_stale();
         }
     }
 
     pub(super) fn needs_schema(&self) -> bool {
-        self.chain.pending_schema_request().is_some() || self.lookups.awaits_first_contact()
+        self.chain.pending_schema_request().is_some() || self.lookups.any_registry_never_answered()
     }
 
     /// Fetches the next schema that the processors need, and gives it to them. Cancel safe.
     pub(super) async fn fetch_schema(&mut self) -> Result<(), RegistryError> {
-        let waiting_us = self.chain.waiting_event().map_or(0, |event| event.commit_time_us);
+        let waiting_us = self
+            .chain
+            .event_awaiting_schema()
+            .map_or(0, |event| event.commit_time_us);
         let answer = self
             .lookups
             .wait_for_answer(self.chain.pending_schema_request(), waiting_us, &self.status)
@@ -64,7 +67,7 @@ impl Processing {
         self.report_sequence_faults();
         self.report_key_conflicts();
         self.report_unknown_columns();
-        self.report_shared_ids();
+        self.report_duplicate_event_ids();
     }
 
     /// Counts events whose sequence number is out of order, and logs those that are let through with a warning.
@@ -102,8 +105,8 @@ impl Processing {
         }
     }
 
-    fn report_shared_ids(&mut self) {
-        for (processor, outboxes) in self.chain.take_shared_ids() {
+    fn report_duplicate_event_ids(&mut self) {
+        for (processor, outboxes) in self.chain.take_outboxes_with_duplicate_ids() {
             for outbox in outboxes {
                 tracing::warn!(
                     %processor,

@@ -26,7 +26,7 @@ impl<S: Sink> Relay<S> {
     pub(super) fn handle_sink_reports(&mut self, acked: &watch::Sender<Option<Position>>) -> Option<RelayEnd> {
         poll_reports_once(&mut self.sink);
         self.move_watermark(acked);
-        self.begin_held_commit();
+        self.begin_commit_if_gates_ready();
         for seq in self.policy.replaced.extract_if(.., |seq| self.window.is_settled(*seq)) {
             self.sink.release(seq);
         }
@@ -72,12 +72,12 @@ impl<S: Sink> Relay<S> {
     }
 
     pub(super) fn broadcast_progress(&mut self, progress: &Progress) {
-        let waiting = self.processing.chain.waiting_event().or(self.intake.peek());
+        let waiting = self.processing.chain.event_awaiting_schema().or(self.intake.peek());
         let unsent_us = self.unsent.as_ref().map(|unsent| unsent.commit_time_us);
         self.listeners.broadcast_news(&News::Reached(ReachedPoint {
             progress,
             window: &self.window,
-            unwritten: self.gates.unwritten_count(),
+            unwritten: self.gates.unwritten_audit_line_count(),
             waiting_us: unsent_us.or(waiting.map(|event| event.commit_time_us)),
         }));
     }
@@ -98,7 +98,7 @@ impl<S: Sink> Relay<S> {
             return Some(HaltError::DeadLetter { at, error });
         }
         match (
-            self.policy.note_refusal_and_choose(&error),
+            self.policy.report_refusal_and_choose_policy(&error),
             &self.policy.dead_letters,
             position,
         ) {
@@ -113,7 +113,7 @@ impl<S: Sink> Relay<S> {
                         .to_string();
                 }
                 let dead_letter = dead_letters.build_for_record(record, &with_answer, &at, attempts, SystemTime::now());
-                self.change_fate(RefusedRecord {
+                self.set_refused_record_fate(RefusedRecord {
                     seq,
                     fate: Fate::DeadLettered(reason),
                     dead_letter: Some(&dead_letter),
@@ -125,7 +125,7 @@ impl<S: Sink> Relay<S> {
             (ErrorPolicy::Skip, ..) => {
                 let reason = SkipReason::Rejected;
                 tracing::warn!(at, reason = reason.label(), attempts, error = %error, "event skipped");
-                self.change_fate(RefusedRecord {
+                self.set_refused_record_fate(RefusedRecord {
                     seq,
                     fate: Fate::Skipped(reason),
                     dead_letter: None,
@@ -140,7 +140,7 @@ impl<S: Sink> Relay<S> {
         None
     }
 
-    fn change_fate(&mut self, refused: RefusedRecord<'_>) {
+    fn set_refused_record_fate(&mut self, refused: RefusedRecord<'_>) {
         self.window.set_fate(refused.seq, refused.fate);
         self.broadcast_news(&News::Refused(refused));
     }

@@ -77,7 +77,7 @@ impl SearchProgress {
     }
 
     /// Whether the last session advanced any sink's search further than all earlier sessions did.
-    pub(crate) fn update_furthest(&mut self, search_state: &[SearchState]) -> bool {
+    pub(crate) fn update_if_advanced(&mut self, search_state: &[SearchState]) -> bool {
         let mut further = false;
         for ((known, least), search_state) in self.0.iter_mut().zip(search_state) {
             let narrowed = search_state.suspects > 0 && search_state.suspects < *least;
@@ -212,7 +212,7 @@ impl Search {
 
     /// Starts the search when the relay reaches the last event known to be accepted. That event is sent again with the
     /// suspects.
-    pub(super) fn start_if_reached(&mut self, at: Option<&EventPosition>) {
+    pub(super) fn start_if_at_last_accepted_event(&mut self, at: Option<&EventPosition>) {
         let Some((after, _)) = &self.after else { return };
         if at.is_some_and(|at| at.to_string() == *after) {
             self.after = None;
@@ -365,7 +365,7 @@ impl<S: Sink> Relay<S> {
             // With a single sink, or a sink that commits the position with its records, the next session starts at the
             // boundary.
             _ if self.settings.is_only_sink || self.transaction.is_some() => SessionProgress::Boundary {
-                unwritten: self.gates.unwritten_count(),
+                unwritten: self.gates.unwritten_audit_line_count(),
             },
             Some(at) => SessionProgress::Event(at),
             None => SessionProgress::Start,

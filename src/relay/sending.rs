@@ -39,14 +39,14 @@ impl UnsentRecord {
 impl<S: Sink> Relay<S> {
     /// Processes and sends events while there is room. Returns true if there is more work to do at once.
     pub(super) fn process_and_send_events(&mut self) -> bool {
-        if self.failures.has_any() || self.is_commit_held() {
+        if self.failures.has_any() || self.is_commit_waiting_for_gates() {
             return false;
         }
         if self.transaction.as_ref().is_some_and(SinkTransaction::is_commit_due) && !self.sink_busy {
             self.try_start_commit();
         }
         for _ in 0..TURN {
-            if self.sink_busy || self.is_commit_held() {
+            if self.sink_busy || self.is_commit_waiting_for_gates() {
                 return false;
             }
             if let Some(unsent) = self.unsent.take() {
@@ -59,7 +59,7 @@ impl<S: Sink> Relay<S> {
             if chain.pending_schema_request().is_some() {
                 return false;
             }
-            let waited_us = chain.waiting_event().map(|event| event.commit_time_us);
+            let waited_us = chain.event_awaiting_schema().map(|event| event.commit_time_us);
             let (processed, commit_time_us) = match (chain.resume_waiting_event(), waited_us) {
                 (Some(processed), Some(commit_time_us)) => (processed, commit_time_us),
                 _ => {
@@ -68,7 +68,8 @@ impl<S: Sink> Relay<S> {
                         return self.finish_batch();
                     };
                     let commit_time_us = event.commit_time_us;
-                    self.search.start_if_reached(self.intake.current_position());
+                    self.search
+                        .start_if_at_last_accepted_event(self.intake.current_position());
                     self.gates.begin_event(&mut event);
                     (chain.process(event), commit_time_us)
                 }
@@ -80,7 +81,7 @@ impl<S: Sink> Relay<S> {
                 }
                 Ok(Outcome::Skip(reason)) => {
                     self.intake.count_skipped_event(reason);
-                    if !self.processing.chain.take_unseen_drop() {
+                    if !self.processing.chain.take_dropped_for_missing_column() {
                         self.gates.note_filtered_event();
                     }
                 }
@@ -215,21 +216,21 @@ impl<S: Sink> Relay<S> {
     pub(super) fn mark_boundary_after_current(&mut self) {
         if self.transaction.is_some() {
             self.try_start_commit();
-        } else if let Some(point) = self.intake.take_point_after_current() {
+        } else if let Some(point) = self.intake.take_resume_point_after_current() {
             self.mark_boundary(point);
         }
     }
 
     /// The point after the last sent or skipped event of the current batch; `None` if no event was handled yet.
-    pub(super) fn take_point_after_handled(&mut self) -> Option<ResumePoint> {
+    pub(super) fn take_resume_point_after_last_handled(&mut self) -> Option<ResumePoint> {
         match self.is_current_event_blocked() {
-            true => self.intake.take_point_before_current(),
-            false => self.intake.take_point_after_current(),
+            true => self.intake.take_resume_point_before_current(),
+            false => self.intake.take_resume_point_after_current(),
         }
     }
 
     /// Whether the current event is blocked, either in the processors or as a record that waits to be sent.
     pub(super) fn is_current_event_blocked(&self) -> bool {
-        self.unsent.is_some() || self.processing.chain.waiting_event().is_some()
+        self.unsent.is_some() || self.processing.chain.event_awaiting_schema().is_some()
     }
 }

@@ -172,7 +172,7 @@ impl<S: Sink> Relay<S> {
                 Some(batch) => self.begin_batch(batch),
                 None => around.source_ended = true,
             },
-            ready = wait_for_ready_or_report(&mut self.sink, self.sink_busy, self.window.should_gather_reports()) => {
+            ready = wait_for_ready_or_report(&mut self.sink, self.sink_busy, self.window.should_batch_delivery_reports()) => {
                 self.sink_busy = false;
                 return ready.err().and_then(|error| self.handle_sink_error(error));
             }

@@ -93,7 +93,7 @@ impl BatchSender {
     }
 
     /// Called at the start of each connection, with whether the pipeline may write to the source's own database.
-    pub(super) fn reset_echo_filter(&mut self, writes_to_source: bool) {
+    pub(super) fn reset_checkpoint_echo_filter(&mut self, writes_to_source: bool) {
         if writes_to_source {
             self.echo = EchoFilter::AfterFirstBatch;
         }
@@ -115,7 +115,9 @@ impl BatchSender {
         }
         if let (Ok(room), Some(mut batch)) = (room, batch.take()) {
             self.prepare_batch(&mut batch);
-            let held_back = self.echo.hold_back_small_step(&mut batch, self.last.as_ref());
+            let held_back = self
+                .echo
+                .hold_back_small_position_advance(&mut batch, self.last.as_ref());
             self.last = Some(batch.end.clone());
             // Count the batch as read first, so that the relay cannot report it as taken before that.
             if let Some(status) = &self.status {
@@ -131,7 +133,7 @@ impl BatchSender {
     fn prepare_batch(&mut self, batch: &mut LogBatch) {
         self.share.observe_batch(batch);
         self.chronicle.observe_batch(batch);
-        self.chronicle.stamp_batch_position(
+        self.chronicle.add_run_history_to_position(
             batch,
             self.status.as_ref().map_or(0, |status| status.replay_slot_made_us()),
         );
@@ -139,12 +141,12 @@ impl BatchSender {
             receipts.attach_receipts(batch);
         }
         if let Some(filter) = &mut self.replayed {
-            batch.events.retain(|event| filter.accept_event(event));
+            batch.events.retain(|event| filter.select_for_replay(event));
         }
         if let Some(unpacker) = &mut self.unpacker {
             unpacker.unpack(batch);
         }
-        flag_left_out_events(&mut self.has_left_out, batch);
+        flag_left_out_events_in_position(&mut self.has_left_out, batch);
     }
 
     /// The position after the last batch sent. A new connection resumes there, so that no event is sent twice.
@@ -163,7 +165,7 @@ impl BatchSender {
 }
 
 /// Makes the checkpoint say that the pipeline file has cost events, so that the alert outlasts this process.
-fn flag_left_out_events(has_left_out: &mut bool, batch: &mut LogBatch) {
+fn flag_left_out_events_in_position(has_left_out: &mut bool, batch: &mut LogBatch) {
     if batch.skipped.count_for(SkipReason::LeftOut) > 0 && !std::mem::replace(has_left_out, true) {
         tracing::warn!("an event was skipped, because the pipeline file no longer selects it");
     }

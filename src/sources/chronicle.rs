@@ -133,7 +133,7 @@ impl Chronicle {
     }
 
     /// `slot_made_us` is when this process made the slot for replays, or 0.
-    pub(super) fn stamp_batch_position(&mut self, batch: &mut LogBatch, slot_made_us: i64) {
+    pub(super) fn add_run_history_to_position(&mut self, batch: &mut LogBatch, slot_made_us: i64) {
         let Some(read_by) = batch.end.read_by_mut() else { return };
         self.last.take_if(|(of_source, _)| !Arc::ptr_eq(of_source, read_by));
         let (_, stamped) = self

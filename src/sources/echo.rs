@@ -20,10 +20,14 @@ pub(super) enum EchoFilter {
 
 impl EchoFilter {
     /// Sets the batch's end back to `last` if the step from there is not worth a save. Then returns the true end.
-    pub(super) fn hold_back_small_step(&mut self, batch: &mut LogBatch, last: Option<&Position>) -> Option<Position> {
+    pub(super) fn hold_back_small_position_advance(
+        &mut self,
+        batch: &mut LogBatch,
+        last: Option<&Position>,
+    ) -> Option<Position> {
         match (*self, last) {
             (Self::AfterFirstBatch, _) => *self = Self::On,
-            (Self::On, Some(last)) if batch.events.is_empty() && is_small_step(last, &batch.end) => {
+            (Self::On, Some(last)) if batch.events.is_empty() && is_small_position_advance(last, &batch.end) => {
                 return Some(std::mem::replace(&mut batch.end, last.clone()));
             }
             (Self::On | Self::Off, _) => {}
@@ -32,7 +36,7 @@ impl EchoFilter {
     }
 }
 
-fn is_small_step(from: &Position, to: &Position) -> bool {
+fn is_small_position_advance(from: &Position, to: &Position) -> bool {
     // The end of a transaction with events must be saved, so that the database can forget it.
     let is_complete = match from {
         Position::Postgres(position) => position.partial.is_none(),

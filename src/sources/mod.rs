@@ -113,7 +113,7 @@ impl LogChannel {
     }
 
     /// Whether another instance may have advanced the checkpoint since this instance read it.
-    pub fn may_be_overtaken(&self) -> bool {
+    pub fn may_have_stale_checkpoint(&self) -> bool {
         matches!(self.claim, Claim::Known { shared: true })
     }
 }
@@ -167,7 +167,7 @@ impl CheckpointAnswer {
     }
 
     /// Waits until the source no longer wants the checkpoint. Cancel safe.
-    pub async fn wait_until_unwanted(&self) {
+    pub async fn wait_until_receiver_closed(&self) {
         self.answer.closed().await;
     }
 
@@ -276,7 +276,7 @@ impl SourceError {
     /// Whether a login, a right or a certificate has failed.
     pub(crate) fn is_access_denied(&self) -> bool {
         match self {
-            Self::Postgres(PostgresError::Client(error)) => error.is_denial(),
+            Self::Postgres(PostgresError::Client(error)) => error.is_auth_or_tls_failure(),
             Self::Mysql(error) => error.is_access_denied(),
             _ => false,
         }
@@ -294,7 +294,7 @@ impl SourceError {
     }
 
     /// Whether this error may mean that another instance has taken over.
-    pub fn may_be_overtaken(&self) -> bool {
+    pub fn may_indicate_takeover(&self) -> bool {
         match self {
             Self::Postgres(error) => error.may_indicate_takeover(),
             Self::Mysql(error) => error.may_indicate_takeover(),

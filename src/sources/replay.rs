@@ -75,7 +75,7 @@ impl PipelinePast {
     }
 
     /// The first run, unless earlier events are wanted.
-    pub(crate) fn limiting_first_run(&self) -> Option<&FirstRun> {
+    pub(crate) fn first_run_as_lower_bound(&self) -> Option<&FirstRun> {
         (!self.wants_earlier).then_some(&self.run)
     }
 
@@ -118,9 +118,9 @@ pub(crate) struct PublishedSpan {
 
 impl ReplayFilter {
     /// Must be called for each event, in the order of the log.
-    pub(super) fn accept_event(&mut self, event: &ChangeEvent) -> bool {
+    pub(super) fn select_for_replay(&mut self, event: &ChangeEvent) -> bool {
         match self {
-            Self::Log(span) => span.accept_event(event),
+            Self::Log(span) => span.select_for_replay(event),
             Self::Kept(rows) => event.receipt.as_ref().is_some_and(|receipt| rows.contains(receipt)),
         }
     }
@@ -141,13 +141,13 @@ impl PublishedSpan {
         }
     }
 
-    fn accept_event(&mut self, event: &ChangeEvent) -> bool {
+    fn select_for_replay(&mut self, event: &ChangeEvent) -> bool {
         // MariaDB's times are whole seconds, so the position must tell the first event from its neighbours.
         let (run, is_first) = (&self.past.run, |(_, position): &(i64, String)| {
             *position == event.position.to_string()
         });
         self.is_before_start = self.is_before_start
-            && event.commit_time_us <= run.log_since_us()
+            && event.commit_time_us <= run.commit_time_lower_bound_us()
             && !run.first_event.as_ref().is_some_and(is_first);
         if !self.times.contains(event.commit_time_us) {
             return false;

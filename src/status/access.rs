@@ -60,14 +60,14 @@ impl PipelineStatus {
 
     /// Lets the sinks that are not required wait from the start. Their end would fail no pipeline, so nothing would
     /// start them again.
-    pub(crate) fn let_optional_sinks_wait(&self) {
+    pub(crate) fn let_optional_sinks_wait_for_access(&self) {
         self.sink_statuses()
             .filter(|sink| !sink.required)
             .for_each(|sink| sink.record_access_success(Access::SinkWrite));
     }
 
     /// Lets every sink wait for its right to write, although the target has taken no event yet.
-    pub(crate) fn let_refused_writes_wait(&self) {
+    pub(crate) fn let_all_sinks_wait_for_write_access(&self) {
         for sink in self.sink_statuses() {
             sink.lock_fields().access.awaited.insert(Access::SinkWrite);
         }

@@ -308,7 +308,7 @@ impl PipelineStatus {
     }
 
     /// The pending webhook notifications about dead letters; `None` if no webhook is configured.
-    pub(crate) fn notices(&self) -> Option<&Arc<Notices>> {
+    pub(crate) fn dead_letter_notices(&self) -> Option<&Arc<Notices>> {
         self.notices.as_ref()
     }
 
@@ -326,7 +326,7 @@ impl PipelineStatus {
     }
 
     /// Starts counting the dead letters of the last `within`. The counted period can be up to a twelfth longer.
-    pub fn watch_dead_letters(&self, within: Duration) {
+    pub fn start_counting_recent_dead_letters(&self, within: Duration) {
         for status in self.sink_statuses() {
             status.lock_fields().recent_dead_letters = Some(Rate::with_window(within, Instant::now()));
         }

@@ -40,7 +40,7 @@ pub struct Snapshot {
     pub totals: Totals,
     /// Dead letters by reason, summed over all sinks.
     pub dead_lettered: BTreeMap<&'static str, u64>,
-    /// Dead letters of all sinks within the period given to [`PipelineStatus::watch_dead_letters`]; 0 if no period was
+    /// Dead letters of all sinks within the period given to [`PipelineStatus::start_counting_recent_dead_letters`]; 0 if no period was
     /// set.
     pub dead_letters_of_late: u64,
     pub sequence_faults: BTreeMap<SequenceFault, u64>,
@@ -165,7 +165,7 @@ impl PipelineStatus {
 
     /// Collects a value from each sink that counts for the pipeline: all required sinks or, with a quorum of n, the n
     /// sinks with the smallest values.
-    fn values_of_deciding_sinks<T: Ord>(&self, value: impl Fn(&Self) -> T) -> Vec<T> {
+    fn values_of_required_or_quorum_sinks<T: Ord>(&self, value: impl Fn(&Self) -> T) -> Vec<T> {
         match self.quorum {
             None => self
                 .sink_statuses()
@@ -216,12 +216,14 @@ impl PipelineStatus {
         // pause.
         let rests = self.sink_statuses().all(|status| status.rests.load(Ordering::Acquire));
         // Sort the youngest first, so that a quorum is judged by its fastest sinks.
-        let oldest = self.values_of_deciding_sinks(|status| Reverse(status.oldest_us.load(Ordering::Relaxed)));
+        let oldest =
+            self.values_of_required_or_quorum_sinks(|status| Reverse(status.oldest_us.load(Ordering::Relaxed)));
         let in_flight_us = oldest.into_iter().max().map_or(i64::MAX, |Reverse(oldest)| oldest);
-        let in_flight_bytes = self.values_of_deciding_sinks(|status| status.in_flight_bytes.load(Ordering::Relaxed));
+        let in_flight_bytes =
+            self.values_of_required_or_quorum_sinks(|status| status.in_flight_bytes.load(Ordering::Relaxed));
         let in_flight_bytes = in_flight_bytes.into_iter().sum();
         let in_flight_records =
-            self.values_of_deciding_sinks(|status| status.in_flight_records.load(Ordering::Relaxed));
+            self.values_of_required_or_quorum_sinks(|status| status.in_flight_records.load(Ordering::Relaxed));
         let in_flight_records = in_flight_records.into_iter().sum();
         let log = self.lock_log_progress();
         let pending_us = log.oldest_pending_us().unwrap_or(i64::MAX);

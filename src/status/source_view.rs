@@ -80,7 +80,7 @@ impl SourceView {
 
     /// Sets or clears the warning that the pipeline file selects less than the checkpoint did. Returns true if it has
     /// changed. `has_left_out` says whether an earlier connection has skipped such events.
-    pub fn set_left_out_warning(&self, warning: Option<String>, has_left_out: bool) -> bool {
+    pub fn set_narrowed_selection_warning(&self, warning: Option<String>, has_left_out: bool) -> bool {
         let mut inner = self.0.lock_fields();
         inner.has_left_out = has_left_out;
         std::mem::replace(&mut inner.left_out, warning.clone()) != warning

@@ -30,7 +30,7 @@ pub struct KeptRows {
 
 impl PipelineStatus {
     /// Sets the last count; `None` if this instance does not count. Returns the count before.
-    pub(crate) fn replace_kept_rows(&self, kept: Option<KeptRows>) -> Option<KeptRows> {
+    pub(crate) fn replace_kept_row_counts(&self, kept: Option<KeptRows>) -> Option<KeptRows> {
         std::mem::replace(&mut self.lock_fields().kept_rows, kept)
     }
 

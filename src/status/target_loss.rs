@@ -15,7 +15,7 @@ impl StatusFields {
 
 impl PipelineStatus {
     /// Raises the alert `failed`. The pipeline of a required sink is then not ready, so its clean-up deletes nothing.
-    pub(crate) fn report_target_loss(&self, text: String) {
+    pub(crate) fn report_data_lost_by_target(&self, text: String) {
         tracing::error!(name = self.name, sink = self.sink, "{text}");
         // The first loss reaches furthest back.
         self.lock_fields().target_loss.get_or_insert(text);

@@ -134,7 +134,7 @@ fn recent_dead_letters_are_summed_over_all_sinks() {
     };
     status.record_settled(&dead_lettered(7));
     assert_eq!(status.snapshot().dead_letters_of_late, 0, "nobody asked");
-    status.watch_dead_letters(Duration::from_secs(3600));
+    status.start_counting_recent_dead_letters(Duration::from_secs(3600));
     status.record_settled(&dead_lettered(1));
     status.further_sinks()[1].record_settled(&dead_lettered(2));
     assert_eq!(status.snapshot().dead_letters_of_late, 3);

@@ -62,7 +62,7 @@ impl Totals {
     }
 
     /// Number of received events that a new session would get again.
-    pub fn count_after_position(&self) -> u64 {
+    pub fn events_to_reread_on_restart(&self) -> u64 {
         (self.received + self.published_early).saturating_sub(self.settled_count() + self.lost)
     }
 
@@ -83,10 +83,10 @@ mod tests {
             ..Totals::default()
         };
         assert_eq!(totals.add_published(100, 0), 100);
-        assert_eq!((totals.in_flight(), totals.count_after_position()), (1, 101));
+        assert_eq!((totals.in_flight(), totals.events_to_reread_on_restart()), (1, 101));
         totals.early_in_session = 0;
         assert_eq!(totals.add_published(60, 0), 0);
         assert_eq!(totals.add_published(41, 101), 1);
-        assert_eq!((totals.published, totals.count_after_position()), (101, 0));
+        assert_eq!((totals.published, totals.events_to_reread_on_restart()), (101, 0));
     }
 }

@@ -24,7 +24,7 @@ const LOCAL_PACE: Duration = Duration::from_secs(1);
 const REMOTE_PACE: Duration = Duration::from_secs(30);
 
 /// Starts the counting tasks. They run until the set is shut down.
-pub(super) fn start_counting_tasks(pipeline: &Pipeline, state_dir: &Path, status: &Arc<PipelineStatus>) -> JoinSet<()> {
+pub(super) fn start_metric_tasks(pipeline: &Pipeline, state_dir: &Path, status: &Arc<PipelineStatus>) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     if let Some(census) = DeadLetterCensus::new(pipeline, state_dir) {
         tasks.spawn(count_dead_letters(census, Counter::new(status)).in_current_span());

@@ -66,7 +66,7 @@ impl<P: Parts> Supervisor<P> {
             biased; // a stop request or a failed source ends the wait for the broker
             () = stop.cancelled() => return Claimed::NotMade(None),
             // Abort if the source has lost its lock: the claim would fence the instance that holds the lock now.
-            () = answer.wait_until_unwanted() => return Claimed::NotMade(None),
+            () = answer.wait_until_receiver_closed() => return Claimed::NotMade(None),
             loaded = claiming => loaded,
         };
         let from = match loaded {
@@ -83,7 +83,7 @@ impl<P: Parts> Supervisor<P> {
         if let Some(unsettled) = unsettled.filter(|unsettled| Some(&unsettled.position) == from.as_ref()) {
             tracing::info!("the last commit of the previous session succeeded, although its outcome was unknown");
             self.status.record_settled(&unsettled.progress());
-            if let Some(notices) = self.status.notices() {
+            if let Some(notices) = self.status.dead_letter_notices() {
                 notices.add(&unsettled.settled.dead_lettered, &[]);
             }
         }

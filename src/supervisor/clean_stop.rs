@@ -29,7 +29,7 @@ impl CleanStop {
     /// Leaves the note, unless an event is still in flight. Call this after the last save.
     pub(super) fn record_if_drained(self, status: &PipelineStatus) {
         let status = status.snapshot();
-        if let (0, Some(saved)) = (status.totals.count_after_position(), &status.saved) {
+        if let (0, Some(saved)) = (status.totals.events_to_reread_on_restart(), &status.saved) {
             self.0.write(&saved.to_string());
         }
     }

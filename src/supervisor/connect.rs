@@ -58,7 +58,7 @@ impl<P: Parts> SourceConnector<P> {
             let begun = Instant::now();
             let streams = self.status.stream_start_count();
             // Read this flag before connecting, because the first connection makes the claim and so changes it.
-            let claimed = log.may_be_overtaken();
+            let claimed = log.may_have_stale_checkpoint();
             let result = self.parts.source(options, &mut log).await;
             if self.status.stream_start_count() > streams {
                 // The operator's option, such as `--accept-gap`, applies to one start only, and that start has now
@@ -72,13 +72,13 @@ impl<P: Parts> SourceConnector<P> {
                 // End the session: another instance may be sending the events in flight, and this session's position is
                 // outdated.
                 Err(error @ SourceError::TakenOver(_)) if !ending => return (Err(error), self.word),
-                Err(error) if claimed && error.may_be_overtaken() && !ending => {
+                Err(error) if claimed && error.may_indicate_takeover() && !ending => {
                     return (Err(SourceError::TakenOver(Box::new(error))), self.word);
                 }
                 Err(error) if may_pass && !ending => error,
                 // An apparent gap may only mean that another instance has advanced. The next session reads that
                 // instance's checkpoint.
-                Err(error) if may_pass || (claimed && error.may_be_overtaken()) => {
+                Err(error) if may_pass || (claimed && error.may_indicate_takeover()) => {
                     tracing::debug!(error = %error_chain(&error), "the source failed while the pipeline was stopping");
                     return (Ok(()), self.word);
                 }

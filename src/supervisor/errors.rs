@@ -33,7 +33,7 @@ pub enum PipelineError {
 impl PipelineError {
     /// Whether a later start may work once a server, a right or a setting is mended. False for a gap, an event, a foreign
     /// checkpoint and a fence, about which a person must decide.
-    pub(crate) fn allows_new_start(&self) -> bool {
+    pub(crate) fn allows_automatic_restart(&self) -> bool {
         match self {
             Self::Source(error) => error.is_setup_error(),
             Self::Sink(error) => error.is_setup_error(),

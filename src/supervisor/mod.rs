@@ -88,7 +88,7 @@ pub async fn run(
         status.allow_waiting_for_access();
     }
     let journal = span.in_scope(|| Journal::start(&pipeline, &options.state_dir, &status));
-    let mut census = span.in_scope(|| census::start_counting_tasks(&pipeline, &options.state_dir, &status));
+    let mut census = span.in_scope(|| census::start_metric_tasks(&pipeline, &options.state_dir, &status));
     let mut upkeep = span.in_scope(|| Upkeep::start(&pipeline, &file, &options, &status));
     let clean_stop = CleanStop::record_run_start(&pipeline, &options.state_dir, &status);
     let sinks = PipelineSink::all_from_pipeline(&pipeline, &status);
@@ -182,7 +182,7 @@ impl<P: Parts> Supervisor<P> {
                 searches = SearchProgress::new(self.sinks.len());
                 fenced_before = false;
             }
-            if searches.update_furthest(&carry_over.search_state) {
+            if searches.update_if_advanced(&carry_over.search_state) {
                 backoff.reset();
             }
             for ((configured, now), before) in self.sinks.iter().zip(&carry_over.search_state).zip(&search_state) {
@@ -217,7 +217,7 @@ impl<P: Parts> Supervisor<P> {
     /// Whether a new session follows this error.
     fn should_restart_session(&self, error: &SessionError) -> bool {
         match error {
-            SessionError::Checkpoint(error) if error.is_denial() => self
+            SessionError::Checkpoint(error) if error.is_auth_or_certificate_error() => self
                 .status
                 .record_access_denial(Access::Checkpoint, &error_chain(error)),
             error => error.can_heal(),
@@ -242,7 +242,7 @@ impl<P: Parts> Supervisor<P> {
             store,
             from,
             word: self.word,
-            search_state: self.empty_search_states(),
+            search_state: self.empty_refused_record_searches(),
             unsettled: None,
         })
     }
@@ -255,7 +255,7 @@ impl<P: Parts> Supervisor<P> {
         }
     }
 
-    pub(crate) fn empty_search_states(&self) -> Vec<SearchState> {
+    pub(crate) fn empty_refused_record_searches(&self) -> Vec<SearchState> {
         self.sinks.iter().map(|_| SearchState::default()).collect()
     }
 

@@ -86,7 +86,8 @@ impl PipelineParts {
             state_dir: state_dir.clone(),
             neighbours: options.neighbours,
         };
-        let identity = PipelineIdentity::for_run(marks, file, options.flag).with_give_up(upkeep.give_up.take());
+        let identity =
+            PipelineIdentity::for_run(marks, file, options.flag).with_delete_unpublished_trigger(upkeep.give_up.take());
         let sinks = sinks.iter().map(|configured| {
             (
                 SinkParts::new(&configured.pipeline, &state_dir),
@@ -145,7 +146,7 @@ impl Parts for PipelineParts {
     }
 
     fn chain(&self, pipeline: &Pipeline) -> Chain {
-        let mut chain = Chain::with_bare_ids(pipeline, self.source.identity().bare_ids());
+        let mut chain = Chain::with_unprefixed_ids(pipeline, self.source.identity().outbox_with_unprefixed_ids());
         if let Some(sequences) = &self.sequences {
             chain.load_sequences(Arc::clone(sequences), pipeline.sink.id());
         }

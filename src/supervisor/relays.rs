@@ -135,7 +135,7 @@ impl<P: Parts> Supervisor<P> {
         // A transactional sink needs no take-over check, because its target fences the old instance.
         let overtakable = is_shared && !configured.pipeline.sink.is_exactly_once();
         Relay::new(RelayParts {
-            counted: configured.status.snapshot().totals.count_after_position(),
+            counted: configured.status.snapshot().totals.events_to_reread_on_restart(),
             is_only_sink: self.sinks.len() == 1,
             ..configured.relay_parts(
                 &*self.parts,

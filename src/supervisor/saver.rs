@@ -68,7 +68,7 @@ pub(super) async fn run<S: CheckpointStore>(
                     tries += 1;
                     last_tries += u32::from(ending);
                     let text = error_chain(&error);
-                    let is_denied = error.is_denial()
+                    let is_denied = error.is_auth_or_certificate_error()
                         && !error.needs_new_client()
                         && status.record_access_denial(Access::Checkpoint, &text);
                     if !(error.can_heal() || is_denied) || last_tries >= LAST_TRIES {

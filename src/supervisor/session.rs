@@ -123,10 +123,10 @@ impl<P: Parts> Supervisor<P> {
             store,
             from: last_acked.borrow().clone().or(carry_over.from),
             word,
-            search_state: self.empty_search_states(),
+            search_state: self.empty_refused_record_searches(),
             unsettled: None,
         };
-        self.carry_searches_over(&mut ends, &mut next);
+        self.carry_over_relay_state(&mut ends, &mut next);
         Ok((next, self.most_severe_error(saved, source_ended, ends)?))
     }
 
@@ -209,7 +209,7 @@ impl<P: Parts> Supervisor<P> {
     }
 
     /// Moves each relay's search state, and a commit with an unknown outcome, into the next session.
-    fn carry_searches_over(&self, ends: &mut Ends, next: &mut SessionCarryOver<P::Store>) {
+    fn carry_over_relay_state(&self, ends: &mut Ends, next: &mut SessionCarryOver<P::Store>) {
         for (
             sink_index,
             Ended {
@@ -247,7 +247,7 @@ impl<P: Parts> Supervisor<P> {
             Ok(()) => None,
             Err(error) if error.is_fenced() => return Ok(Some(error.into())),
             // The next session retries the save, and keeps this session's position and search state.
-            Err(error) if error.can_heal() || error.is_denial() => Some(SessionError::from(error)),
+            Err(error) if error.can_heal() || error.is_auth_or_certificate_error() => Some(SessionError::from(error)),
             Err(error) => return Err(error.into()),
         };
         let mut failed = Vec::new();

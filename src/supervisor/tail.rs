@@ -84,7 +84,7 @@ pub(super) fn strip_side_effects(mut pipeline: Pipeline, command: &str, start: &
         tenant: pipeline.tenant,
         labels: pipeline.labels,
         annotations: pipeline.annotations,
-        source: database::config_for_visit(pipeline.source, command, start),
+        source: database::config_for_temporary_reader(pipeline.source, command, start),
         processors: pipeline.processors,
         sink: pipeline.sink,
         commit_policy: pipeline.commit_policy,

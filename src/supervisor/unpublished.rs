@@ -19,7 +19,7 @@ pub(crate) async fn read_batches_to_log_end(
     mut take: impl FnMut(LogBatch) -> Result<(), SourceError>,
 ) -> Result<(), SourceError> {
     let reader = strip_side_effects(pipeline.clone(), "cleanup", &VisitStart::Checkpoint);
-    let from = database::position_to_visit(&pipeline.source, checkpoint);
+    let from = database::start_position_for_temporary_reader(&pipeline.source, checkpoint);
     let ((sender, mut batches), (confirming, confirmed)) = (mpsc::channel(1), watch::channel(None));
     let mut log = LogChannel {
         batches: BatchSender::new(sender, from),

@@ -39,7 +39,7 @@ impl Upkeep {
             .spawn(sinks::warn_of_risks(pipeline.clone()).in_current_span());
         upkeep
             .warnings
-            .spawn(shared::warn_of_risks(pipeline.clone()).in_current_span());
+            .spawn(shared::warn_of_data_loss_settings(pipeline.clone()).in_current_span());
         if let Some((context, keeping)) = CleanupContext::new(pipeline, &options.state_dir, status) {
             upkeep.keeping_notes.spawn(keeping.in_current_span());
             let (give_up, giving_up) = GiveUp::new(context.clone());

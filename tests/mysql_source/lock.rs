@@ -144,7 +144,7 @@ fn losing_the_lock_while_waiting_for_the_start_position_ends_the_session(db: Db)
     assert!(matches!(end, Err(SourceError::TakenOver(_))), "{end:?}");
     bench.second.wait_ready();
     let answer = bench.answer.take().expect("not given");
-    bench.runtime.block_on(answer.wait_until_unwanted());
+    bench.runtime.block_on(answer.wait_until_receiver_closed());
 }
 
 over_each!(the_source_emits_no_batch_after_the_lock_is_lost: mariadb, mysql);

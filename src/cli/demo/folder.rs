@@ -97,8 +97,8 @@ impl Drop for Folder {
 fn find_server_user() -> Result<OtherUser, DemoError> {
     let known = |name| {
         Some(OtherUser {
-            uid: look_up_id("-u", name)?,
-            gid: look_up_id("-g", name)?,
+            uid: look_up_uid_or_gid("-u", name)?,
+            gid: look_up_uid_or_gid("-g", name)?,
         })
     };
     let mut users = ["postgres", "mysql", "nobody"].into_iter();
@@ -106,7 +106,7 @@ fn find_server_user() -> Result<OtherUser, DemoError> {
 }
 
 /// Looks up a user id or group id with the `id` program, because not all users are listed in /etc/passwd.
-fn look_up_id(which: &str, name: &str) -> Option<u32> {
+fn look_up_uid_or_gid(which: &str, name: &str) -> Option<u32> {
     let output = Command::new("id")
         .args([which, name])
         .stderr(Stdio::null())

@@ -175,7 +175,7 @@ impl DemoStage {
         let confirmed = wait::poll_until_some(
             "the relay to confirm its position to the database",
             CONFIRMED,
-            async || application.check_confirmation(end).await,
+            async || application.message_if_confirmed_up_to(end).await,
         )
         .await;
         confirmed.map_err(|error| self.add_error_context(error))

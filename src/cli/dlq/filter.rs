@@ -91,7 +91,7 @@ impl FilterArguments {
     }
 
     /// Applies `--replayed` and `--limit`, which need all dead letters to be read first.
-    pub(super) fn apply_replayed_and_limit(&self, letters: &mut Vec<ListedDeadLetter>) {
+    pub(super) fn apply_replayed_filter_and_limit(&self, letters: &mut Vec<ListedDeadLetter>) {
         if let Some(replayed) = self.replayed {
             letters.retain(|listed| listed.is_replayed() == (replayed == YesNo::Yes));
         }
@@ -252,7 +252,7 @@ mod tests {
                 limit,
                 ..FilterArguments::default()
             }
-            .apply_replayed_and_limit(&mut letters);
+            .apply_replayed_filter_and_limit(&mut letters);
             letters.iter().map(|listed| listed.id.to_string()).collect::<String>()
         };
         assert_eq!(chosen(Some(YesNo::Yes), None), "2");

@@ -59,7 +59,7 @@ impl<'p> OpenedDeadLetters<'p> {
         let letters = self.store.read_dead_letters(is_wanted).await?.letters.into_iter();
         let (mut own, others): (Vec<_>, Vec<_>) = letters.partition(|listed| listed.letter.pipeline == self.owner);
         self.others = others.into_iter().map(|listed| listed.letter.pipeline).collect();
-        filter.apply_replayed_and_limit(&mut own);
+        filter.apply_replayed_filter_and_limit(&mut own);
         Ok(own)
     }
 
@@ -195,7 +195,7 @@ impl<'p> OpenedStore<'p> {
 }
 
 /// The events that have an open dead letter for this sink of the pipeline.
-pub(in crate::cli) async fn read_refused_events(
+pub(in crate::cli) async fn read_dead_lettered_events(
     pipeline: &Pipeline,
     sink: &str,
     state_dir: &Path,

@@ -31,7 +31,7 @@ pub(super) use filter::parse_time_argument;
 pub(super) use error::DlqError;
 use filter::FilterArguments;
 use letter_store::OpenedDeadLetters;
-pub(super) use letter_store::read_refused_events;
+pub(super) use letter_store::read_dead_lettered_events;
 use purge::PurgeArguments;
 use replay::ReplayArguments;
 

@@ -55,7 +55,7 @@ pub(super) async fn rebuild_record(
         }
     };
     let Some(event) =
-        layouts::prepare_event_for_replay(pipeline.source.outbox_fields(), event, stored.has_packed_library_row())
+        layouts::prepare_event_for_replay(pipeline.source.outbox_fields(), event, stored.is_layout_mismatch())
     else {
         return Ok(Remade::LeftOut(
             "its row does not hold exactly one message for tailpost".to_owned(),
@@ -66,7 +66,7 @@ pub(super) async fn rebuild_record(
         ..pipeline.clone()
     };
     if options.to.is_some() {
-        pipeline.set_fallback_targets();
+        pipeline.set_dummy_destinations();
     }
     // Use a new processor chain for each event, so that no sequence numbers are compared: the running pipeline owns
     // them and has moved on.
@@ -123,7 +123,7 @@ async fn fetch_schema_and_resume(
     status: &PipelineStatus,
     patience: Duration,
 ) -> Result<Result<Outcome, ProcessError>, String> {
-    let committed_us = chain.waiting_event().map_or(0, |event| event.commit_time_us);
+    let committed_us = chain.event_awaiting_schema().map_or(0, |event| event.commit_time_us);
     let answer = tokio::time::timeout(
         patience,
         lookups.wait_for_answer(chain.pending_schema_request(), committed_us, status),

@@ -100,10 +100,10 @@ impl<'p> StoredPosition<'p> {
     }
 
     pub(super) fn checkpoint_document(&self, position: &Position) -> Document {
-        self.checkpoint_heading().build_document(position)
+        self.checkpoint_owner().build_document(position)
     }
 
-    fn checkpoint_heading(&self) -> Heading {
+    fn checkpoint_owner(&self) -> Heading {
         Heading::new(&self.pipeline.name, self.pipeline.source.id())
     }
 
@@ -113,13 +113,13 @@ impl<'p> StoredPosition<'p> {
         match &self.place {
             CheckpointLocation::File => Ok(FileStore::peek_position(self.state_dir, name, source)?),
             CheckpointLocation::Topic(cluster, topic) => {
-                self.kafka_store(cluster, topic, self.checkpoint_heading())
+                self.kafka_store(cluster, topic, self.checkpoint_owner())
                     .peek_position()
                     .await
             }
-            CheckpointLocation::Shared(place) => Ok(SharedStore::new(place, self.checkpoint_heading())
-                .peek_position()
-                .await?),
+            CheckpointLocation::Shared(place) => {
+                Ok(SharedStore::new(place, self.checkpoint_owner()).peek_position().await?)
+            }
         }
     }
 
@@ -134,9 +134,9 @@ impl<'p> StoredPosition<'p> {
 
     /// Locks and returns the checkpoint file of a pipeline whose position goes to a server. Returns `None` if there is no
     /// such file.
-    pub(super) fn open_leftover_file(&self) -> Result<Option<FileStore>, CheckpointError> {
+    pub(super) fn open_checkpoint_file_if_exists(&self) -> Result<Option<FileStore>, CheckpointError> {
         match self.file_path().exists() {
-            true => Ok(Some(FileStore::open(self.state_dir, self.checkpoint_heading())?)),
+            true => Ok(Some(FileStore::open(self.state_dir, self.checkpoint_owner())?)),
             false => Ok(None),
         }
     }
@@ -153,7 +153,7 @@ impl<'p> StoredPosition<'p> {
     ) -> Result<(Saved, Position), PositionError> {
         let mut tries = 1;
         loop {
-            let mut store = self.open_store(self.checkpoint_heading())?;
+            let mut store = self.open_store(self.checkpoint_owner())?;
             let saved = Saved::load(&mut store).await?;
             let position = choose(&saved)?;
             let kept = match change {
@@ -200,7 +200,7 @@ impl Saved {
     }
 
     /// Keeps `cleanup.delete_unpublished` from applying again after an older position has replaced this checkpoint.
-    pub(super) fn carry_over_given_up_flag(&self, mut position: Position) -> Position {
+    pub(super) fn carry_over_has_given_up_rows(&self, mut position: Position) -> Position {
         if let (Self::Position(saved), Some(read_by)) = (self, position.read_by_mut()) {
             Arc::make_mut(read_by).has_given_up_rows |= saved.read_by().is_some_and(|saved| saved.has_given_up_rows);
         }

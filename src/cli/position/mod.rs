@@ -189,7 +189,7 @@ async fn import_checkpoint(stored: &StoredPosition<'_>, arguments: &ImportArgume
     // Keep the checkpoint file locked until the import ends, so that no running pipeline saves to it meanwhile.
     let mut leftover = match stored.location() {
         CheckpointLocation::File => None,
-        CheckpointLocation::Topic(..) | CheckpointLocation::Shared(_) => stored.open_leftover_file()?,
+        CheckpointLocation::Topic(..) | CheckpointLocation::Shared(_) => stored.open_checkpoint_file_if_exists()?,
     };
     if let Some(file) = &mut leftover {
         // The checkpoint file may have advanced since the export.
@@ -202,12 +202,13 @@ async fn import_checkpoint(stored: &StoredPosition<'_>, arguments: &ImportArgume
     {
         free(&Saved::Position(Box::new(saved)), stored.describe_store())?;
     }
-    let chosen =
-        |saved: &Saved| free(saved, stored.describe_store()).map(|()| saved.carry_over_given_up_flag(position.clone()));
+    let chosen = |saved: &Saved| {
+        free(saved, stored.describe_store()).map(|()| saved.carry_over_has_given_up_rows(position.clone()))
+    };
     let (saved, position) = stored.replace_position(chosen, Change::Import).await?;
     print_change(stored, &saved, &position)?;
     if let Some(path) = leftover
-        .map(FileStore::set_aside)
+        .map(FileStore::rename_file_as_moved)
         .transpose()
         .map_err(CheckpointError::from)?
     {

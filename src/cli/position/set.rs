@@ -49,7 +49,7 @@ pub(super) async fn run(stored: &StoredPosition<'_>, arguments: &SetArguments) -
         return Err(PositionError::GapNotAccepted);
     }
     if arguments.place.selection {
-        return set_selection(stored).await;
+        return set_checkpoint_scope_from_config(stored).await;
     }
     // Ask the database first. Opening the store shuts out a running pipeline, which must not happen for a position that
     // the database refuses.
@@ -61,8 +61,8 @@ pub(super) async fn run(stored: &StoredPosition<'_>, arguments: &SetArguments) -
 }
 
 /// Replaces the checkpoint's selection by that of the pipeline file.
-async fn set_selection(stored: &StoredPosition<'_>) -> Result<(), PositionError> {
-    let scope = stored.pipeline.source.scope();
+async fn set_checkpoint_scope_from_config(stored: &StoredPosition<'_>) -> Result<(), PositionError> {
+    let scope = stored.pipeline.source.selection_patterns();
     let chosen = |saved: &Saved| {
         let Saved::Position(saved) = saved else {
             return Err(stored.nothing_saved_error());
@@ -101,7 +101,7 @@ fn carry_over_saved_state(position: Position, saved: &Saved) -> Position {
     *position.read_by_mut() = saved.read_by().cloned();
     if let Some(read_by) = position.read_by_mut().as_mut().map(Arc::make_mut) {
         read_by.is_set_by_hand = true;
-        read_by.set_revision(None);
+        read_by.set_publication_revision(None);
     }
     match saved.backfill() {
         Some(backfill) => Position::Backfill(Box::new(BackfillPosition {

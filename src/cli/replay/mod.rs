@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::dlq::{DlqError, parse_time_argument, read_refused_events};
+use super::dlq::{DlqError, parse_time_argument, read_dead_lettered_events};
 use super::position::PositionError;
 use crate::config::syntax::quantity::format_duration;
 use crate::config::{Pipeline, SinkConfig};
@@ -162,7 +162,7 @@ impl ReplayArguments {
         let refused = match self.kept {
             // No dead letter is known to restore a kept row, and `tailpost cleanup` is about to delete it.
             true => RefusedEvents::default(),
-            false => read_refused_events(&whole, pipeline.sink.id(), &self.state_dir)
+            false => read_dead_lettered_events(&whole, pipeline.sink.id(), &self.state_dir)
                 .await
                 .map_err(Box::new)?,
         };
@@ -193,7 +193,7 @@ impl ReplayArguments {
     }
 
     /// Reports the patterns that the pipeline had within the range, and that the file lacks.
-    fn report_dropped_patterns(&self, dropped: &Scope, verdict: &mut ReplayVerdict) {
+    fn report_events_no_longer_selected(&self, dropped: &Scope, verdict: &mut ReplayVerdict) {
         let text = format!(
             "the pipeline has also published {dropped} after --since, and this file does not select those events: replay \
              with a copy of the file that selects them too"
@@ -300,7 +300,7 @@ impl ReplayArguments {
             );
             verdict.check_range_start(
                 begins_us,
-                past.limiting_first_run().map(FirstRun::rows_since_us),
+                past.first_run_as_lower_bound().map(FirstRun::row_time_lower_bound_us),
                 &cause,
             );
         } else if past.run.started_us == 0 || past.run.is_at_outbox_limit() {
@@ -347,14 +347,15 @@ impl ReplayArguments {
         };
         verdict.check_range_start(
             begins_us,
-            past.limiting_first_run().map(FirstRun::log_since_us),
+            past.first_run_as_lower_bound()
+                .map(FirstRun::commit_time_lower_bound_us),
             &(cause + remedy),
         );
         let dropped = past.selections.patterns_dropped_after(verdict.since_us());
-        self.report_dropped_patterns(&dropped.difference(&pipeline.source.scope()), verdict);
+        self.report_events_no_longer_selected(&dropped.difference(&pipeline.source.selection_patterns()), verdict);
         let run = Some(&past.run).filter(|run| run.started_us > 0 || run.backfilled_us.is_some());
-        let has_backfilled =
-            run.map(|run| verdict.overlaps_requested_range(run.rows_since_us(), run.backfilled_us.unwrap_or(0)));
+        let has_backfilled = run
+            .map(|run| verdict.overlaps_requested_range(run.row_time_lower_bound_us(), run.backfilled_us.unwrap_or(0)));
         if has_backfilled.unwrap_or(pipeline.backfill.is_some()) {
             let text = "the log does not have the rows of a backfill; --from rows replays those too";
             match self.from.is_none() && has_backfilled.is_some() {

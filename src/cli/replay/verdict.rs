@@ -64,7 +64,7 @@ impl ReplayVerdict {
             .map(|since| format!(": --since {since} --until {}", self.times.until));
         let stored = totals.published.saturating_sub(totals.dropped_repeats);
         print_or_report_error(format!("{verb} {stored} events{}\n", times.unwrap_or_default()));
-        self.report_left_out();
+        self.report_events_not_replayed();
         if let dropped @ 1.. = totals.dropped_repeats {
             self.add_failure(format!(
                 "the target dropped {dropped} more events as repeats, because it had seen their ids: wait until its \
@@ -86,7 +86,7 @@ impl ReplayVerdict {
         }
     }
 
-    fn report_left_out(&mut self) {
+    fn report_events_not_replayed(&mut self) {
         const NAME_THE_ZONE: &str = "if the application writes local times, set `time_zone` of the outbox processor";
         let found = self.tally.lock_findings().clone();
         if let count @ 1.. = found.unpublished {

@@ -34,7 +34,7 @@ pub(super) struct StatusSettings {
 impl StatusSettings {
     fn apply_to_status(&mut self, file: &Loaded, status: &PipelineStatus) -> Result<(), OtlpError> {
         if let Some(max) = self.max_dead_letters {
-            status.watch_dead_letters(max.within);
+            status.start_counting_recent_dead_letters(max.within);
         }
         if let Some(exporter) = &self.spans {
             status.enable_tracing(exporter.tracer(&file.pipeline));
@@ -143,7 +143,7 @@ impl RunningPipelines {
             all.settings.apply_to_status(&pipeline.file, &pipeline.status)?;
             all.pipelines.push(pipeline);
         }
-        all.publish_roster();
+        all.publish_pipeline_statuses();
         Ok(all)
     }
 
@@ -165,7 +165,7 @@ impl RunningPipelines {
             let restart = self.pipelines.iter().filter_map(|pipeline| pipeline.restart.due).min();
             tokio::select! {
                 Some(ended) = self.tasks.join_next_with_id() => self.handle_task_end(ended),
-                () = until(restart) => self.release_due_restarts(),
+                () = until(restart) => self.mark_due_pipelines_for_restart(),
                 Some(reloaded) = reloads.recv(), if !self.options.once => self.stop_outdated(reloaded),
                 Some(()) = wait_for_reassignment(&mut self.group) => self.stop_reassigned_pipelines(),
                 () = self.stop.cancelled(), if self.tasks.is_empty() => {}
@@ -198,11 +198,11 @@ impl RunningPipelines {
         let (status, stop) = (Arc::clone(&pipeline.status), pipeline.stop.clone());
         // Without `--watch` or `--group`, the sinks of a quorum must still halt if they are refused at the start.
         if self.stays || pipeline.file.pipeline.commit_policy == CommitPolicy::Required {
-            status.let_optional_sinks_wait();
+            status.let_optional_sinks_wait_for_access();
         }
         // The target may refuse only one event. An operator can give that event up only while the pipeline runs.
         if pipeline.restart.follows_a_failure() {
-            status.let_refused_writes_wait();
+            status.let_all_sinks_wait_for_write_access();
         }
         let running = supervisor::run(
             pipeline.file.pipeline.clone(),
@@ -231,13 +231,14 @@ impl RunningPipelines {
             }
         };
         (pipeline.task, pipeline.has_failed) = (None, failure.is_some());
-        if self.stays && !pipeline.stop.is_cancelled() && failure.is_some_and(|error| error.allows_new_start()) {
+        if self.stays && !pipeline.stop.is_cancelled() && failure.is_some_and(|error| error.allows_automatic_restart())
+        {
             pipeline.restart.schedule_restart(&pipeline.status);
         }
     }
 
     /// Marks the failed pipelines whose wait is over as stopped, so that they are replaced.
-    fn release_due_restarts(&mut self) {
+    fn mark_due_pipelines_for_restart(&mut self) {
         for pipeline in &mut self.pipelines {
             if pipeline.restart.due.take_if(|due| *due <= Instant::now()).is_some() {
                 pipeline.stop.cancel();
@@ -309,7 +310,7 @@ impl RunningPipelines {
             group.offered.send_replace(group_options::summarize_files(&files));
             group
                 .kafka
-                .send_if_modified(|kafka| group_options::renew_login(kafka, &files));
+                .send_if_modified(|kafka| group_options::update_kafka_login_if_changed(kafka, &files));
         }
         self.options.neighbours = files.iter().map(|file| file.pipeline.name.clone()).collect();
         self.files = files;
@@ -347,7 +348,7 @@ impl RunningPipelines {
             self.pipelines.push(pipeline);
         }
         self.files = files;
-        self.publish_roster();
+        self.publish_pipeline_statuses();
     }
 
     fn start_from_file(&mut self, file: Loaded, earlier: Option<&RunningPipeline>) -> RunningPipeline {
@@ -367,7 +368,7 @@ impl RunningPipelines {
         pipeline
     }
 
-    fn publish_roster(&self) {
+    fn publish_pipeline_statuses(&self) {
         let statuses = self.pipelines.iter().map(|pipeline| Arc::clone(&pipeline.status));
         self.roster.send_modify(|roster| roster.pipelines = statuses.collect());
     }

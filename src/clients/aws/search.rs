@@ -86,7 +86,7 @@ impl CredentialSearch {
         let last = self
             .identity
             .memory
-            .with_own_fact(|LastCredentials(last)| last.clone())
+            .with_own_cache(|LastCredentials(last)| last.clone())
             .map(|(credential, _)| credential);
         let fetched =
             Box::pin(sources.fetch_credential(&profile, self.identity.profile.is_some(), &self.identity.memory)).await;
@@ -109,20 +109,20 @@ impl CredentialSearch {
         let keep = time_until_expiry(&credential).map_or(REREAD, |life| life - AHEAD.min(life / 2));
         self.identity
             .memory
-            .with_own_fact(|LastCredentials(last)| *last = Some((credential.clone(), SystemTime::now() + keep)));
+            .with_own_cache(|LastCredentials(last)| *last = Some((credential.clone(), SystemTime::now() + keep)));
         Ok(credential)
     }
 }
 
 /// The last credentials, unless they must be renewed.
 fn cached_credential(identity: &AwsIdentity) -> Option<Credential> {
-    let (credential, renewal) = identity.memory.with_own_fact(|LastCredentials(last)| last.clone())?;
+    let (credential, renewal) = identity.memory.with_own_cache(|LastCredentials(last)| last.clone())?;
     (SystemTime::now() < renewal).then_some(credential)
 }
 
 /// Makes the next request renew the credentials, because a server has refused them.
 pub(crate) fn force_credential_renewal(identity: &AwsIdentity) {
-    identity.memory.with_own_fact(|LastCredentials(last)| {
+    identity.memory.with_own_cache(|LastCredentials(last)| {
         if let Some((_, renewal)) = last {
             *renewal = UNIX_EPOCH;
         }

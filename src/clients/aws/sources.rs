@@ -49,11 +49,11 @@ impl CredentialSources<'_> {
                 .await;
         }
         if let Some(credential) = self.fetch_from_profile(profile.clone()).await? {
-            memory.with_own_fact(|ProfileHasWorked(has_worked)| *has_worked = true);
+            memory.with_own_cache(|ProfileHasWorked(has_worked)| *has_worked = true);
             return Ok(credential);
         }
         // A file is empty for a moment while a tool rewrites it.
-        if memory.with_own_fact(|ProfileHasWorked(has_worked)| *has_worked) {
+        if memory.with_own_cache(|ProfileHasWorked(has_worked)| *has_worked) {
             return Err(format!("profile `{}` has none any more", profile.name()));
         }
         if is_set("AWS_WEB_IDENTITY_TOKEN_FILE") {
@@ -66,7 +66,7 @@ impl CredentialSources<'_> {
         } else {
             "Ec2InstanceMetadata"
         };
-        self.fetch_from_machine(source).await
+        self.fetch_from_credential_source(source).await
     }
 
     async fn fetch_from_provider(
@@ -83,7 +83,7 @@ impl CredentialSources<'_> {
     }
 
     /// `source` is a value of a profile's `credential_source`.
-    async fn fetch_from_machine(&self, source: &str) -> Result<Credential, String> {
+    async fn fetch_from_credential_source(&self, source: &str) -> Result<Credential, String> {
         match source {
             "Environment" => {
                 self.fetch_from_provider("the environment", EnvCredentialProvider::new())
@@ -137,7 +137,7 @@ impl CredentialSources<'_> {
             }
             roles.push(profile.clone());
             profile = match (profile.get("credential_source"), profile.get("source_profile")) {
-                (Some(source), None) => break self.fetch_from_machine(source).await?,
+                (Some(source), None) => break self.fetch_from_credential_source(source).await?,
                 (None, Some(source)) if roles.len() < MOST_ROLES => SharedConfig::new()
                     .with_profile(source)
                     .load(self.context)

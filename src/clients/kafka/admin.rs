@@ -115,7 +115,7 @@ struct CachedAdmin {
 
 impl AdminOnDemand {
     pub(crate) fn new(config: &Arc<config::Kafka>) -> Self {
-        config.memory.with_shared_fact(|SharedAdmins(shared)| {
+        config.memory.with_shared_cache(|SharedAdmins(shared)| {
             shared.retain(|(_, kept)| kept.strong_count() > 0);
             let mut alive = shared
                 .iter()

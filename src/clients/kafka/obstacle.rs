@@ -69,7 +69,7 @@ impl LookupError {
     ///
     /// # Errors
     /// When the error is permanent, so that waiting would not help.
-    pub(crate) fn into_obstacle(self) -> Result<Obstacle, DeliveryError> {
+    pub(crate) fn into_reason_to_wait(self) -> Result<Obstacle, DeliveryError> {
         match self {
             Self::NoAnswer { .. } => Ok(Obstacle::NoAnswer),
             Self::Answered(error) if error.kind == DeliveryErrorKind::Unavailable => Ok(Obstacle::Topic(error.text)),

@@ -77,7 +77,7 @@ impl MysqlClientError {
     }
 
     /// Whether a login, a right or a certificate has failed.
-    pub(crate) fn is_denial(&self) -> bool {
+    pub(crate) fn is_auth_or_tls_failure(&self) -> bool {
         match self {
             Self::TlsSetup(_)
             | Self::TlsRefused { .. }

@@ -72,7 +72,9 @@ impl DispatchExporter {
         if let Err(error) = self.task.await {
             tracing::error!(error = %error, "the task that exports dispatch records failed; this is a bug in tailpost");
         }
-        self.origins.iter().for_each(|origin| origin.log_remaining_loss());
+        self.origins
+            .iter()
+            .for_each(|origin| origin.log_remaining_dropped_records());
     }
 }
 

@@ -213,7 +213,7 @@ async fn authenticate_scram(
 ) -> Result<(), PostgresClientError> {
     let binding = choose_binding(
         offer,
-        end_point_hash(&backend.transport),
+        server_certificate_hash(&backend.transport),
         dsn.config.get_channel_binding(),
     )?;
     let mechanism = binding.mechanism();
@@ -224,14 +224,14 @@ async fn authenticate_scram(
     backend.send(&mut out).await?;
 
     let Message::AuthenticationSaslContinue(challenge) = read_scram_message(backend).await? else {
-        return Err(missing_proof_error());
+        return Err(missing_scram_proof_error());
     };
     let (answer, server_proof) = exchange.answer_challenge(challenge.data(), &dsn.memory).await?;
     frontend::sasl_response(answer.as_bytes(), &mut out).map_err(write_failed_error)?;
     backend.send(&mut out).await?;
 
     let Message::AuthenticationSaslFinal(last) = read_scram_message(backend).await? else {
-        return Err(missing_proof_error());
+        return Err(missing_scram_proof_error());
     };
     server_proof.verify(last.data())?;
     match read_scram_message(backend).await? {
@@ -251,7 +251,7 @@ async fn read_scram_message(backend: &mut Backend) -> Result<Message, PostgresCl
 }
 
 /// The error for a server that skips a SCRAM step, as an impostor that does not know the password would.
-fn missing_proof_error() -> PostgresClientError {
+fn missing_scram_proof_error() -> PostgresClientError {
     ScramError::NoProof.into()
 }
 
@@ -284,7 +284,7 @@ fn choose_binding(
     }
 }
 
-fn end_point_hash(transport: &Transport) -> Option<Vec<u8>> {
+fn server_certificate_hash(transport: &Transport) -> Option<Vec<u8>> {
     let Transport::Tls(stream) = transport else {
         return None;
     };

@@ -193,7 +193,7 @@ async fn salt_password(
     memory: &ClientMemory,
 ) -> Result<[u8; 32], ScramError> {
     let inputs = hmac_sha256(&password, &salt)?.chain_update(iterations.to_be_bytes());
-    let kept = memory.with_shared_fact(|SaltedPasswords(salted)| {
+    let kept = memory.with_shared_cache(|SaltedPasswords(salted)| {
         let inputs = inputs.finalize().into_bytes().into();
         let kept: Arc<SaltedPassword> = salted.get(&inputs).cloned().unwrap_or_default();
         salted.insert(inputs, Arc::clone(&kept));

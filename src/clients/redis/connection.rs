@@ -79,7 +79,7 @@ impl RedisConnection {
         if !commands.is_empty() {
             self.run_commands(&commands)
                 .await
-                .map_err(RedisFailure::attribute_to_settings)?;
+                .map_err(RedisFailure::treat_generic_err_as_config_error)?;
         }
         // Shows a missing password now. A user may lack the permission for PING.
         self.run_command_if_allowed(&redis::cmd("PING")).await.map(drop)
@@ -235,12 +235,12 @@ impl RedisConnection {
         if let Some(sentinels) = self.sentinels.clone() {
             // A fail-over may begin right after the sentinels have answered, so the replicas must have the writes first.
             let info = self.wait_for_connected_replicas().await?;
-            let is_on_all_replicas = sentinels.confirm_primary(&self.address, &info).await?;
-            self.wait_for_copies(wait).await?;
+            let is_on_all_replicas = sentinels.check_write_survives_failover(&self.address, &info).await?;
+            self.wait_for_replicas_and_fsync(wait).await?;
             sentinels.track_write(&self.address, &info, is_on_all_replicas);
             return Ok(());
         }
-        self.wait_for_copies(wait).await
+        self.wait_for_replicas_and_fsync(wait).await
     }
 
     /// A user without the rights for this does not wait, and `check` warns of that.
@@ -262,7 +262,7 @@ impl RedisConnection {
         Ok(info)
     }
 
-    async fn wait_for_copies(&mut self, wait: RedisWait) -> Result<(), RedisFailure> {
+    async fn wait_for_replicas_and_fsync(&mut self, wait: RedisWait) -> Result<(), RedisFailure> {
         let (wanted, millis) = (i64::from(wait.replicas), WAIT.as_secs() * 1000);
         let answer = match (wait.fsync, wanted) {
             (false, 0) => return Ok(()),
@@ -273,7 +273,7 @@ impl RedisConnection {
             }
         };
         let address = &self.address;
-        let text = match answer.map_err(RedisFailure::attribute_to_settings)? {
+        let text = match answer.map_err(RedisFailure::treat_generic_err_as_config_error)? {
             Value::Int(replicas) if replicas >= wanted => return Ok(()),
             Value::Int(replicas) => format!("{replicas} replicas of Redis {address} have the last write"),
             Value::Array(counts) => match counts[..] {

@@ -107,7 +107,7 @@ impl RedisFailure {
     }
 
     /// For a command that only the sink's settings shape: a plain error then means that they do not fit the server.
-    pub(super) fn attribute_to_settings(mut self) -> Self {
+    pub(super) fn treat_generic_err_as_config_error(mut self) -> Self {
         if self.code.as_deref() == Some("ERR")
             && !self.answer.contains("replica instances")
             && !self.is_max_clients_error()

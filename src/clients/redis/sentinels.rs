@@ -100,7 +100,7 @@ impl Sentinels {
     ///
     /// # Errors
     /// The server is being replaced, a replica that can be promoted lacks the write, or no sentinel answers.
-    pub(super) async fn confirm_primary(
+    pub(super) async fn check_write_survives_failover(
         &self,
         server: &HostPort,
         info: &ReplicationInfo,
@@ -217,7 +217,7 @@ impl Sentinels {
         let mut missed_replicas = None;
         if let Some(copies) = copies.filter(|copies| Some(*copies as u64) < numeric_field(&state, "num-slaves")) {
             let replicas = self.fetch_list(&mut connection, "REPLICAS").await?;
-            missed_replicas = describe_missing_copies(&replicas, copies);
+            missed_replicas = describe_replica_shortfall(&replicas, copies);
         }
         self.with_link(address, |link| link.idle.push(connection));
         Some(SentinelView {
@@ -277,7 +277,7 @@ impl Sentinels {
 }
 
 /// Describes the replicas that must have a write, if there are more of them than `copies`.
-fn describe_missing_copies(replicas: &[Fields], copies: usize) -> Option<String> {
+fn describe_replica_shortfall(replicas: &[Fields], copies: usize) -> Option<String> {
     // A linked replica is among the copies, even if it cannot be promoted.
     let is_linked =
         |replica| text_field(replica, "flags") == "slave" && text_field(replica, "master-link-status") == "ok";

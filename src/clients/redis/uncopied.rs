@@ -67,7 +67,7 @@ impl UncopiedWrites {
             return;
         }
         let Self { server, since, .. } = self;
-        status.report_target_loss(format!(
+        status.report_data_lost_by_target(format!(
             "Redis {primary} was promoted before it had caught up, so events that {server} has acknowledged may be \
              missing; delivery goes on, and the clean-up waits. Remedy: run `tailpost replay` with `--since {since:.0}` \
              or an earlier time, and then `tailpost reload`; to prevent this, set `wait_for_replicas` to the number of \

@@ -78,7 +78,7 @@ impl SchemaLookups {
     }
 
     /// Returns true once per `AGE`, when the cached answers that can change must be refreshed.
-    pub(crate) fn take_refresh_due(&mut self) -> bool {
+    pub(crate) fn restart_refresh_timer_if_due(&mut self) -> bool {
         let is_due = self.aged.elapsed() >= AGE;
         if is_due {
             self.aged = Instant::now();
@@ -87,7 +87,7 @@ impl SchemaLookups {
     }
 
     /// Whether some registry has not answered yet, and so must be contacted even if no event waits for a schema.
-    pub(crate) fn awaits_first_contact(&self) -> bool {
+    pub(crate) fn any_registry_never_answered(&self) -> bool {
         !self.silent.is_empty()
     }
 

@@ -67,11 +67,11 @@ impl<T: 'static> ValueType<T> {
     }
 
     /// An absent mapping is read like an empty mapping, so each of its keys has its default.
-    pub(super) fn or_defaults(self) -> Key<T> {
+    pub(super) fn or_empty_mapping(self) -> Key<T> {
         self.into_key(Absent::Nothing, Fallback::Written(json!({})))
     }
 
-    /// An absent key gives a computed value. Explain the value with [`Key::default_text`].
+    /// An absent key gives a computed value. Explain the value with [`Key::documented_default`].
     pub(super) fn or_else(self, compute: impl Fn(&FileReader<'_>) -> T + 'static) -> Key<T> {
         self.into_key(Absent::Nothing, Fallback::Computed(Box::new(compute)))
     }
@@ -106,7 +106,7 @@ impl<T> Key<T> {
     }
 
     /// Explains the default in Markdown, for a default that is not one fixed value.
-    pub(super) fn default_text(mut self, text: impl Into<String>) -> Self {
+    pub(super) fn documented_default(mut self, text: impl Into<String>) -> Self {
         self.description.absent = Absent::Words(text.into());
         self
     }

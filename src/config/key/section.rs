@@ -148,7 +148,7 @@ impl<T: 'static> Section<T> {
     }
 
     /// Adds keys that are checked, but whose values are not needed.
-    pub(in crate::config) fn with_checked_keys<U>(
+    pub(in crate::config) fn with_validation_only_keys<U>(
         self,
         parts: impl IntoIterator<Item = impl SectionPart<U> + 'static>,
     ) -> Self {
@@ -206,7 +206,11 @@ impl<T: 'static> Section<T> {
     }
 
     /// Reads the section's keys, and reports all other keys of the mapping as unknown.
-    pub(super) fn read_to_end(&self, reader: &mut FileReader<'_>, mut mapping: Mapping<'_>) -> Read<T> {
+    pub(super) fn read_and_report_unknown_keys(
+        &self,
+        reader: &mut FileReader<'_>,
+        mut mapping: Mapping<'_>,
+    ) -> Read<T> {
         let value = (self.read)(reader, &mut mapping);
         reader.report_unknown_keys(mapping);
         value
@@ -241,7 +245,7 @@ pub(in crate::config) fn constant_section<T: Clone + 'static>(value: T) -> Secti
 pub(in crate::config) fn mapping<T: 'static>(section: Section<T>) -> ValueType<T> {
     ValueType::new(Takes::Mapping(section.keys.clone()), move |reader, field| {
         let mapping = reader.read_mapping(field)?;
-        section.read_to_end(reader, mapping)
+        section.read_and_report_unknown_keys(reader, mapping)
     })
 }
 

@@ -60,7 +60,7 @@ impl<T: 'static> TypeKey<T> {
     }
 
     /// Only the type's name, which stands for a mapping with no other key than `type`.
-    pub(in crate::config) fn into_name_value(self) -> ValueType<T> {
+    pub(in crate::config) fn into_shorthand_value(self) -> ValueType<T> {
         ValueType::new(self.accepted_values(), move |reader, field| {
             let text = reader.read_text(field)?;
             let Some(choice) = self.find_choice(&text.value) else {
@@ -68,7 +68,7 @@ impl<T: 'static> TypeKey<T> {
             };
             let empty = super::default_to_node(&serde_json::json!({}), field.value);
             let mapping = reader.read_mapping(&FileField::new(field.path.clone(), field.key, &empty))?;
-            choice.section.read_to_end(reader, mapping)
+            choice.section.read_and_report_unknown_keys(reader, mapping)
         })
     }
 
@@ -96,14 +96,14 @@ impl<T: 'static> TypeKey<T> {
             Ok((field, text)) => {
                 let remedy = match self.find_choice(&text.value) {
                     Some(choice) => match choice.not_for_deltaforge.filter(|_| reader.is_deltaforge()) {
-                        None => return choice.section.read_to_end(reader, mapping),
+                        None => return choice.section.read_and_report_unknown_keys(reader, mapping),
                         remedy => remedy.map(str::to_owned),
                     },
                     None => (self.unsupported.contains(&text.value.as_str())).then(|| format!("expected {expected}")),
                 };
                 if remedy.is_some() {
                     let what = format!("{} {}", self.what, text.describe_for_error());
-                    return Err(reader.report(&field, FileProblem::NotSupported { what, remedy }));
+                    return Err(reader.report_at_value(&field, FileProblem::NotSupported { what, remedy }));
                 }
                 let reported = reader.report_unknown_keyword(&field, &text, self.type_names());
                 (reported, closest_match(&text.value, self.type_names()))
@@ -113,7 +113,7 @@ impl<T: 'static> TypeKey<T> {
             .or_else(|| (self.guess)(whole))
             .and_then(|word| self.find_choice(word))
         {
-            let _ = likely.section.read_to_end(reader, mapping);
+            let _ = likely.section.read_and_report_unknown_keys(reader, mapping);
         }
         Err(reported)
     }

@@ -7,7 +7,7 @@ use reqwest::Url;
 
 use super::http_client::base_url_value;
 use super::required_config_section;
-use super::template::metadata_template_value;
+use super::template::template_with_metadata_value;
 use crate::config::error::FileProblem;
 use crate::config::key::{
     Choice, Section, TypeKey, ValueType, constant_section, file_path, filled, integer, keys, mapping, pairs, size,
@@ -25,13 +25,13 @@ keys! {
         path: PathBuf = file_path().expecting("the path of the file to append lines to").required(),
         /// Additional members of each line, filled from the event's columns or message members as in a processor's
         /// templates. A member is null if its field has no text.
-        fields: Vec<(String, Template)> = pairs("`{name: template}`", metadata_template_value()).or_empty(),
+        fields: Vec<(String, Template)> = pairs("`{name: template}`", template_with_metadata_value()).or_empty(),
         /// Renames the standard members of each line.
-        names: AuditNames = audit_names_value().or_defaults(),
+        names: AuditNames = audit_names_value().or_empty_mapping(),
         /// The size at which the file is rotated. The full file is renamed to `PATH.000001`, `PATH.000002` and so on.
         max_size: u64 = size(64 << 10..=1 << 40).default("64MiB"),
         /// The number of rotated files to keep.
-        keep: Option<usize> = integer(1..=100_000).optional().default_text("all"),
+        keep: Option<usize> = integer(1..=100_000).optional().documented_default("all"),
     }
 }
 
@@ -112,7 +112,7 @@ keys! {
     struct DispatchOtlpKeys {
         /// The `http` or `https` URL of a collector that accepts OTLP over HTTP. tailpost appends `/v1/logs` to it.
         endpoint: Option<Url> =
-            otlp_endpoint_value().optional().default_text("the value of `--otlp`, or else of `OTEL_EXPORTER_OTLP_ENDPOINT`"),
+            otlp_endpoint_value().optional().documented_default("the value of `--otlp`, or else of `OTEL_EXPORTER_OTLP_ENDPOINT`"),
     }
 }
 
@@ -170,9 +170,9 @@ impl Default for AuditNames {
     }
 }
 
-pub(super) fn dispatches_value() -> ValueType<Dispatches> {
+pub(super) fn dispatch_output_value() -> ValueType<Dispatches> {
     let file = DispatchFileKeys::section().then(|_, _, keys| keys.path.value.map(Dispatches::File));
-    let otlp = Section::from_key(mapping(DispatchOtlpKeys::section()).or_defaults().named("config"))
+    let otlp = Section::from_key(mapping(DispatchOtlpKeys::section()).or_empty_mapping().named("config"))
         .check(|reader, whole, _| require_otlp_feature(reader, whole))
         .then(|_, _, keys| keys.endpoint.value.map(|endpoint| Dispatches::Otlp { endpoint }));
     let types = TypeKey {
@@ -207,6 +207,6 @@ fn require_otlp_feature(reader: &mut FileReader<'_>, whole: &FileField<'_>) {
             found: quote_or_redact("otlp"),
             remedy: Some(WITHOUT_OTLP.to_owned()),
         };
-        reader.report(&field, problem);
+        reader.report_at_value(&field, problem);
     }
 }

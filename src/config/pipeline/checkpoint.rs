@@ -42,7 +42,7 @@ pub(super) struct CheckpointReading {
 
 pub(super) fn checkpoint_value() -> ValueType<CheckpointReading> {
     let config = mapping(CheckpointTopicKeys::section().build())
-        .or_defaults()
+        .or_empty_mapping()
         .named("config");
     let mut choices = vec![
         Choice::new(&["file"], constant_section(Checkpoint::File)),
@@ -51,7 +51,7 @@ pub(super) fn checkpoint_value() -> ValueType<CheckpointReading> {
     choices.extend(shared::shared_storage_types().map(|shared| {
         let config = match shared.needs_config {
             true => mapping(shared.keys).expecting("a mapping with a dsn").required(),
-            false => mapping(shared.keys).or_defaults(),
+            false => mapping(shared.keys).or_empty_mapping(),
         };
         Choice::new(
             shared.words,

@@ -34,7 +34,7 @@ impl Pipeline {
     }
 
     /// A hash for each address of Kafka and of the queues, with the part of that server that the pipeline uses.
-    pub fn server_hashes(&self) -> BTreeSet<String> {
+    pub fn broker_address_hashes(&self) -> BTreeSet<String> {
         let brokers = self
             .sinks()
             .filter_map(SinkConfig::as_kafka)

@@ -64,9 +64,9 @@ keys! {
                 .default("structured"),
         /// The prefix of the `type` attribute, such as `com.example`.
         type_prefix: Option<String> =
-            checked(text().takes, TYPE_PREFIX, is_type_prefix).optional().default_text(BY_EVENT),
+            checked(text().takes, TYPE_PREFIX, is_type_prefix).optional().documented_default(BY_EVENT),
         /// The `source` attribute of all events, a URI reference.
-        source: Option<String> = checked(text().takes, SOURCE, is_uri_reference).optional().default_text(BY_EVENT),
+        source: Option<String> = checked(text().takes, SOURCE, is_uri_reference).optional().documented_default(BY_EVENT),
         change_types: ChangeTypes = change_types_section(),
     }
 }
@@ -75,7 +75,7 @@ const BY_EVENT: &str = "[depends on the event](#envelopes)";
 
 pub(super) fn envelope_value() -> ValueType<Envelope> {
     envelope_type_key()
-        .into_name_value()
+        .into_shorthand_value()
         .or(envelope_type_key().into_mapping_value(), is_mapping)
 }
 

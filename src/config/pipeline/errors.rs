@@ -121,7 +121,7 @@ keys! {
         path: PathBuf = file_path().expecting("the path of the SQLite file for dead letters").required(),
         /// Dead letters older than this are deleted. tailpost looks for them once an hour, while the pipeline is
         /// storing dead letters.
-        retention: Option<Duration> = duration(HOUR..=3650 * DAY).optional().default_text("until you purge them"),
+        retention: Option<Duration> = duration(HOUR..=3650 * DAY).optional().documented_default("until you purge them"),
     }
 }
 
@@ -161,7 +161,7 @@ fn error_policy_key() -> Key<Option<ErrorPolicy>> {
     ];
     words(policies)
         .optional()
-        .default_text("`dead_letter` if `spec.dead_letter` is set, else `halt`")
+        .documented_default("`dead_letter` if `spec.dead_letter` is set, else `halt`")
 }
 
 pub(super) fn dead_letter_value() -> ValueType<DeadLetterConfig> {
@@ -170,7 +170,7 @@ pub(super) fn dead_letter_value() -> ValueType<DeadLetterConfig> {
         let config = mapping(DeadLetterConfigKeys::section(place));
         let config = match expected {
             Some(expected) => config.expecting(expected).required(),
-            None => config.or_defaults(),
+            None => config.or_empty_mapping(),
         };
         DeadLetterKeys::section(config).then(|_, _, keys| {
             let config = keys.config.value?;
@@ -240,7 +240,7 @@ pub(super) fn resolve_policies(
     };
     let is_used = [policies.invalid, policies.unroutable, policies.rejected].contains(&ErrorPolicy::DeadLetter);
     if let Some(at) = dead_letter.location().filter(|_| !is_used) {
-        reader.add_note(
+        reader.add_warning(
             at,
             "no error policy stores dead letters here: no key in `spec.errors` is set to `dead_letter`",
         );

@@ -22,9 +22,9 @@ keys! {
     #[derive(Debug, Clone, PartialEq, Eq)]
     pub struct AwsIdentity from AwsIdentityKeys {
         /// The AWS region.
-        region: Option<String> = aws_region_value().optional().default_text("`AWS_REGION`, or the profile's region"),
+        region: Option<String> = aws_region_value().optional().documented_default("`AWS_REGION`, or the profile's region"),
         /// The profile in the AWS configuration files. See [credentials](logins.md#aws-credentials).
-        profile: Option<String> = filled().optional().default_text("`AWS_PROFILE`, or `default`"),
+        profile: Option<String> = filled().optional().documented_default("`AWS_PROFILE`, or `default`"),
         memory: ClientMemory = client_memory_section(),
     }
 }

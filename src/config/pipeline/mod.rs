@@ -152,12 +152,12 @@ impl Pipeline {
             .chain(self.sink.topic());
         templates
             .filter(|template| !template.is_constant())
-            .map(|template| template.render_with_field_value(any))
+            .map(|template| template.render_with_all_fields_as(any))
             .collect()
     }
 
     /// Gives every event a target, which `--to` then replaces: an event without a topic or URL of its own must not fail for that.
-    pub fn set_fallback_targets(&mut self) {
+    pub fn set_dummy_destinations(&mut self) {
         let anywhere = Template::parse("replay").expect("a text without placeholders is a valid template");
         for processor in &mut self.processors {
             if let Processor::Outbox(outbox) = processor {

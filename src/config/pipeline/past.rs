@@ -25,13 +25,13 @@ keys! {
     #[derive(Debug, Clone, Default)]
     pub struct Backfill from BackfillKeys {
         /// The tables to backfill, among those that the source selects.
-        tables: Vec<NamePattern> = patterns(NamePattern::parse).or_empty().default_text("all"),
+        tables: Vec<NamePattern> = patterns(NamePattern::parse).or_empty().documented_default("all"),
         /// An SQL condition that a row must meet, such as `sent_at IS NULL`. It does not apply to the log.
         condition: Option<String> = filled().optional().named("where"),
         /// The columns that give the order of the rows. The primary key follows them.
         order_by: Vec<String> = list("list of columns", filled())
             .or_empty()
-            .default_text("[see Order](backfill.md#order)"),
+            .documented_default("[see Order](backfill.md#order)"),
     }
 }
 
@@ -50,15 +50,15 @@ keys! {
         /// How long a delivered row is kept, by its time column or else by its commit.
         after: Duration = duration(Duration::ZERO..=LONGEST).required(),
         /// The column with a row's time.
-        column: Option<String> = filled().optional().default_text("[the time column](cleanup.md#the-time-column)"),
+        column: Option<String> = filled().optional().documented_default("[the time column](cleanup.md#the-time-column)"),
         /// The unit of that column, if it is an integer that counts from 1970. `drop_partitions` needs it for such a column.
-        unit: Option<TimeUnit> = words(TimeUnit::NAMED).optional().default_text("guessed from the size of the number"),
+        unit: Option<TimeUnit> = words(TimeUnit::NAMED).optional().documented_default("guessed from the size of the number"),
         /// The most rows that one statement deletes.
         batch_size: u32 = integer(1..=10_000).default(500),
         /// The most rows that are deleted in a second.
         rows_per_second: Option<u32> = integer(1..=1_000_000)
             .optional()
-            .default_text("`5000`, unless events come at more than half that rate: then twice their rate, up to `20000`"),
+            .documented_default("`5000`, unless events come at more than half that rate: then twice their rate, up to `20000`"),
         /// With `true`, a PostgreSQL table that is partitioned by its time column loses
         /// [whole partitions](cleanup.md#partitions) instead of rows.
         drop_partitions: bool = boolean().default(false),
@@ -100,7 +100,7 @@ pub(super) fn cleanup_value() -> ValueType<Cleanup> {
 }
 
 /// Takes the recorded backfill, and checks it against the source.
-pub(super) fn take_backfill(
+pub(super) fn resolve_backfill(
     reader: &mut FileReader<'_>,
     source: &SourceConfig,
     existing_rows: &KeyValue<Option<ExistingRows>>,

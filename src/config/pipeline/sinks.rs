@@ -33,7 +33,7 @@ keys! {
         /// The [targets](#specsinks) that records are sent to.
         sinks: Vec<SinkReading> = sink_list_value().required(),
         /// [Which of several sinks](#several-sinks) must acknowledge an event before the checkpoint moves past it.
-        commit_policy: Mode = commit_policy_value().or_else(|_| Mode::Required).default_text("all required sinks"),
+        commit_policy: Mode = commit_policy_value().or_else(|_| Mode::Required).documented_default("all required sinks"),
     }
 }
 
@@ -134,7 +134,7 @@ fn commit_policy_value() -> ValueType<Mode> {
         match reader.facts.sink_count {
             None => {}
             Some(0 | 1) if reader.is_deltaforge() => {
-                reader.add_note(field, "accepted, but has no effect with only one sink")
+                reader.add_warning(field, "accepted, but has no effect with only one sink")
             }
             Some(0 | 1) => {
                 reader.refuse_key(field, "has no effect with one sink: remove it");

@@ -26,26 +26,26 @@ keys! {
         processors: Vec<Processor> = processors::processors_value().or_empty(),
         sinks: SinksReading = sinks::sinks_section(),
         /// [The policies](#specerrors) for an event that cannot be delivered.
-        errors: PolicyKeys = errors::error_policies_value().or_defaults(),
+        errors: PolicyKeys = errors::error_policies_value().or_empty_mapping(),
         /// [Where dead letters are stored](#specdead_letter).
         dead_letter: Option<DeadLetterConfig> = errors::dead_letter_value().optional(),
         /// The [audit log](#specaudit), a file with one line for each event. A chain of hashes links the lines.
         audit: Option<Audit> = audit::audit_value().optional(),
         /// Where to write [dispatch records](#specdispatches), which describe each delivery.
-        dispatches: Option<Dispatches> = audit::dispatches_value().optional(),
+        dispatches: Option<Dispatches> = audit::dispatch_output_value().optional(),
         /// [Where the checkpoint is stored](#speccheckpoint). The checkpoint is the saved position in the database's
         /// log.
         checkpoint: Option<CheckpointReading> =
-            checkpoint::checkpoint_value().optional().default_text("`file`, or the sink's type with `exactly_once`"),
+            checkpoint::checkpoint_value().optional().documented_default("`file`, or the sink's type with `exactly_once`"),
         /// [Limits and timeouts](#specdelivery) for the delivery from the database to the sinks.
-        delivery: Delivery = mapping(delivery::delivery_section()).or_defaults(),
+        delivery: Delivery = mapping(delivery::delivery_section()).or_empty_mapping(),
         /// [How long to wait](#specrestart) before a source or sink is restarted after a temporary failure.
-        restart: Restart = mapping(delivery::restart_section()).or_defaults(),
+        restart: Restart = mapping(delivery::restart_section()).or_empty_mapping(),
         /// Whether the rows are sent that a table already has, at the first start or when you add it to the file later.
         existing_rows: Option<ExistingRows> = past::existing_rows_value()
             .optional()
             .only_tailpost()
-            .default_text("[see Backfill](backfill.md#the-rows-that-a-table-already-has)"),
+            .documented_default("[see Backfill](backfill.md#the-rows-that-a-table-already-has)"),
         /// [How long PostgreSQL keeps published events](#specreplay) for `tailpost replay`.
         replay: Option<Duration> = past::replay_value().optional().only_tailpost(),
         /// [Deletes delivered rows](#speccleanup) from the outbox tables.
@@ -85,7 +85,7 @@ pub(super) struct Spec {
 pub(super) fn spec_section() -> Section<Spec> {
     SpecKeys::section()
         .then(|reader, _, keys| build_spec(reader, keys))
-        .with_checked_keys(SPEC_WITHOUT_EFFECT.map(ignored_deltaforge_key))
+        .with_validation_only_keys(SPEC_WITHOUT_EFFECT.map(ignored_deltaforge_key))
 }
 
 fn build_spec(reader: &mut FileReader<'_>, keys: SpecKeys) -> Read<Spec> {
@@ -98,7 +98,7 @@ fn build_spec(reader: &mut FileReader<'_>, keys: SpecKeys) -> Read<Spec> {
             if let (Ok(Some(dead_letter)), Some(at)) = (&keys.dead_letter.value, keys.dead_letter.location()) {
                 check_dead_letter_sinks(reader, sinks, dead_letter, at);
             }
-            check_processor_sinks(reader, sinks);
+            check_processors_against_sinks(reader, sinks);
             transactions::check_and_resolve_checkpoint(
                 reader,
                 &sinks.leading,
@@ -111,14 +111,14 @@ fn build_spec(reader: &mut FileReader<'_>, keys: SpecKeys) -> Read<Spec> {
     let (source_at, dispatches_at) = (keys.source.location().cloned(), keys.dispatches.location().cloned());
     let (mut source, mut processors) = (keys.source.value?, keys.processors.value?);
     processors::eventuate::adapt_wrapper_paths(&mut processors);
-    check_processor_source(reader, &mut source)?;
-    let backfill = past::take_backfill(reader, &source, &keys.existing_rows);
+    reconcile_processors_with_source(reader, &mut source)?;
+    let backfill = past::resolve_backfill(reader, &source, &keys.existing_rows);
     let replay = past::apply_replay_retention(reader, keys.replay, &mut source);
     let cleanup = past::check_cleanup(reader, keys.cleanup, &source);
     replay?;
     let has_outbox_processor = processors.iter().any(|processor| processor.as_outbox().is_some());
     if let Some(at) = source_at.filter(|_| source.selects_outboxes() && !has_outbox_processor) {
-        reader.add_note(
+        reader.add_warning(
             &at,
             "the source selects outbox events, but there is no processor of type `outbox`: all these events will be \
              unroutable",
@@ -170,16 +170,16 @@ fn build_spec(reader: &mut FileReader<'_>, keys: SpecKeys) -> Read<Spec> {
 }
 
 /// Checks the processors against the outboxes of the source, and passes their `on_update` setting to the source.
-fn check_processor_source(reader: &mut FileReader<'_>, source: &mut SourceConfig) -> Read<()> {
+fn reconcile_processors_with_source(reader: &mut FileReader<'_>, source: &mut SourceConfig) -> Read<()> {
     let (inspectors, patterns) = (
         take(&mut reader.facts.inspectors),
         take(&mut reader.facts.outbox_patterns),
     );
     order::check_processor_order(reader, source, &inspectors);
-    order::note_unmatched_patterns(reader, source, &patterns);
+    order::warn_of_unmatched_patterns(reader, source, &patterns);
     if reader.facts.is_mariadb {
         for at in take(&mut reader.facts.json_column_keys) {
-            reader.add_note(
+            reader.add_warning(
                 &at,
                 "has no effect on MariaDB: its JSON columns are LONGTEXT, and tailpost does not compact text",
             );
@@ -206,7 +206,7 @@ fn check_processor_source(reader: &mut FileReader<'_>, source: &mut SourceConfig
 }
 
 /// Rejects processor keys that no sink can use, and header names that a sink's envelope also sets.
-fn check_processor_sinks(reader: &mut FileReader<'_>, sinks: &SinksReading) {
+fn check_processors_against_sinks(reader: &mut FileReader<'_>, sinks: &SinksReading) {
     let headers = take(&mut reader.facts.headers);
     for sink in sinks.all_sinks().filter_map(|reading| reading.sink.as_ref().ok()) {
         envelope::check_header_conflicts(reader, sink.envelope(), &headers);

@@ -19,7 +19,7 @@ fn read_template(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Tem
     let source = reader.read_unexpanded_text(field)?;
     let segments = match placeholder::split_into_segments(source) {
         Ok(segments) => segments,
-        Err(message) => return Err(reader.report(field, FileProblem::Placeholder { message })),
+        Err(message) => return Err(reader.report_at_value(field, FileProblem::Placeholder { message })),
     };
     let mut template = Template::empty();
     let mut result = Ok(());
@@ -29,13 +29,13 @@ fn read_template(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Tem
             Segment::Placeholder(asked) if is_env_or_file(asked) => {
                 match placeholder::resolve_placeholder(asked, reader.environment) {
                     Ok(text) => template.push_literal(&text),
-                    Err(problem) => result = Err(reader.report(field, problem)),
+                    Err(problem) => result = Err(reader.report_at_value(field, problem)),
                 }
             }
-            Segment::Placeholder(name) => match deltaforge_variable(reader, name) {
+            Segment::Placeholder(name) => match deltaforge_env_variable(reader, name) {
                 Some(text) => {
                     template.push_literal(&text);
-                    reader.add_note(
+                    reader.add_warning(
                         field,
                         format!("`${{{name}}}` is taken from the environment; write `${{env:{name}}}`"),
                     );
@@ -56,7 +56,7 @@ fn read_template(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Tem
     result.map(|()| template)
 }
 
-fn deltaforge_variable(reader: &FileReader<'_>, name: &str) -> Option<String> {
+fn deltaforge_env_variable(reader: &FileReader<'_>, name: &str) -> Option<String> {
     if reader.is_deltaforge() && is_in_capitals(name) {
         reader.environment.variable(name)
     } else {
@@ -66,23 +66,23 @@ fn deltaforge_variable(reader: &FileReader<'_>, name: &str) -> Option<String> {
 
 /// A template that can also use the metadata of a change, such as `source.table`. The templates of sinks are of this
 /// type.
-pub(super) fn metadata_template_value() -> ValueType<Template> {
-    template_value().then(note_unknown_source_fields)
+pub(super) fn template_with_metadata_value() -> ValueType<Template> {
+    template_value().then(warn_of_unknown_source_fields)
 }
 
 /// A topic template that can also use the metadata of a change.
-pub(super) fn metadata_topic_value() -> ValueType<Template> {
-    topic_template_value().then(note_unknown_source_fields)
+pub(super) fn topic_with_metadata_value() -> ValueType<Template> {
+    topic_template_value().then(warn_of_unknown_source_fields)
 }
 
-fn note_unknown_source_fields(
+fn warn_of_unknown_source_fields(
     reader: &mut FileReader<'_>,
     field: &FileField<'_>,
     template: Template,
 ) -> Read<Template> {
     template
         .fields()
-        .for_each(|path| note_unknown_source_field(reader, field, path));
+        .for_each(|path| warn_of_unknown_source_field(reader, field, path));
     Ok(template)
 }
 
@@ -90,7 +90,7 @@ const FACTS: [&str; 4] = ["name", "db", "schema", "table"];
 
 /// Adds a note if a `source.*` path is not known metadata. This is no error, because a table may have a JSON column
 /// named `source`.
-pub(super) fn note_unknown_source_field(reader: &mut FileReader<'_>, field: &FileField<'_>, path: &[String]) {
+pub(super) fn warn_of_unknown_source_field(reader: &mut FileReader<'_>, field: &FileField<'_>, path: &[String]) {
     let [source, word, ..] = path else { return };
     if source != "source" || (path.len() == 2 && FACTS.contains(&word.as_str())) {
         return;
@@ -98,7 +98,7 @@ pub(super) fn note_unknown_source_field(reader: &mut FileReader<'_>, field: &Fil
     let written = path.join(".");
     let meant =
         closest_match(word, FACTS).map_or_else(String::new, |meant| format!("; did you mean `source.{meant}`?"));
-    reader.add_note(
+    reader.add_warning(
         field,
         format!(
             "`{written}` is read from the event's own field `source`, because the metadata of a change has only \

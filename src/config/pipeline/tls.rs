@@ -10,7 +10,7 @@ keys! {
     pub struct Ssl from TlsKeys {
         mode: SslMode = constant_section(SslMode::VerifyFull),
         /// The file with the certificates of trusted certificate authorities.
-        root_cert: Option<PathBuf> = file_path().optional().named("ca").default_text("the system's certificates"),
+        root_cert: Option<PathBuf> = file_path().optional().named("ca").documented_default("the system's certificates"),
         // It is always set together with `client_key`.
         /// The file with the client certificate. Needs `key`.
         client_cert: Option<PathBuf> = file_path().optional().named("cert"),
@@ -70,6 +70,6 @@ pub(super) fn tls_key() -> Key<Ssl> {
             false => Err(reader.refuse_value(field, "only one of `cert` and `key` is set: set both or neither")),
         }
     });
-    tls.or_defaults()
+    tls.or_empty_mapping()
         .meaning("Certificate files in PEM format, used if `url` is an `https` URL.")
 }

@@ -53,7 +53,7 @@ thread_local! {
 pub(in crate::config) fn read_pipeline(reader: &mut FileReader<'_>, root: &Node) -> Read<Pipeline> {
     let root = FileField::root(root);
     if matches!(root.node.value, NodeValue::Null) {
-        return Err(reader.report(&root, FileProblem::Empty));
+        return Err(reader.report_at_value(&root, FileProblem::Empty));
     }
     let keys = FILE.with(|file| file.read(reader, &root))?;
     keys.api_version.value?;
@@ -130,7 +130,7 @@ pub(super) const IGNORED: &str = "accepted, but has no effect in tailpost";
 /// A DeltaForge key that has no effect in tailpost. It takes any value, and adds a note.
 pub(super) fn ignored_deltaforge_key(name: &'static str) -> Key<()> {
     let anything = ValueType::new(Takes::Anything, |reader, field| {
-        reader.add_note(field, IGNORED);
+        reader.add_warning(field, IGNORED);
         Ok(())
     });
     anything.or_empty().named(name).only_deltaforge()

@@ -20,7 +20,7 @@ pub(super) fn check_and_resolve_checkpoint(
     delivery: &Read<Delivery>,
 ) -> Read<Checkpoint> {
     if let Ok(delivery) = delivery {
-        check_interval(reader, &sink.facts, delivery);
+        check_transaction_interval(reader, &sink.facts, delivery);
     }
     let written = checkpoint.as_ref().map_err(|reported| *reported)?;
     if sink.kind == SinkKind::Queue && sink.facts.exactly_once? {
@@ -88,7 +88,7 @@ fn resolve_checkpoint(
 }
 
 /// Checks that `transaction_interval` is set only with `exactly_once`, and is at most half of the transaction timeout.
-fn check_interval(reader: &mut FileReader<'_>, sink: &SinkFacts, delivery: &Delivery) {
+fn check_transaction_interval(reader: &mut FileReader<'_>, sink: &SinkFacts, delivery: &Delivery) {
     let (Some(at), Ok(exactly_once)) = (reader.facts.transaction_interval.take(), sink.exactly_once) else {
         return;
     };

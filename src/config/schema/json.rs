@@ -121,7 +121,10 @@ fn property_schema(key: &KeyDescription) -> Value {
 
 fn value_schema(takes: &Takes) -> Map<String, Value> {
     let kinds = takes.alternatives();
-    let mut schemas: Vec<Value> = kinds.iter().map(|kind| Value::Object(kind_schema(kind))).collect();
+    let mut schemas: Vec<Value> = kinds
+        .iter()
+        .map(|kind| Value::Object(value_type_schema(kind)))
+        .collect();
     if kinds.iter().any(|kind| needs_placeholder_schema(kind)) {
         schemas.push(json!({"$ref": "#/$defs/placeholder"}));
     }
@@ -154,7 +157,7 @@ fn needs_placeholder_schema(kind: &Takes) -> bool {
     }
 }
 
-fn kind_schema(kind: &Takes) -> Map<String, Value> {
+fn value_type_schema(kind: &Takes) -> Map<String, Value> {
     into_object(match kind {
         Takes::Text(Form::Any) | Takes::Template => json!({"type": "string"}),
         Takes::Text(Form::Filled) => json!({"type": "string", "minLength": 1}),

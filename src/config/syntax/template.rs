@@ -43,7 +43,7 @@ pub enum TemplateError {
 
 impl Template {
     /// The text that results if each field has this value.
-    pub(crate) fn render_with_field_value(&self, value: &str) -> String {
+    pub(crate) fn render_with_all_fields_as(&self, value: &str) -> String {
         self.parts
             .iter()
             .map(|part| match part {

@@ -41,7 +41,7 @@ impl Captured {
         captured.apply_schema_lists(work);
         captured.apply_table_exclude_lists(work);
         match database {
-            ConnectorDatabase::Postgres if decodes => captured.take_prefixes(work),
+            ConnectorDatabase::Postgres if decodes => captured.take_message_prefix_lists(work),
             ConnectorDatabase::Postgres => report_undecoded_messages(work),
             ConnectorDatabase::Mysql | ConnectorDatabase::Mariadb => {}
         }
@@ -167,7 +167,7 @@ impl Captured {
         self.tables = tables;
     }
 
-    fn take_prefixes(&mut self, work: &mut ConversionState) {
+    fn take_message_prefix_lists(&mut self, work: &mut ConversionState) {
         let excluded = work.take_option("message.prefix.exclude.list");
         match work.take_option("message.prefix.include.list") {
             Some(given) => {

@@ -118,7 +118,7 @@ pub(super) fn take_formats(work: &mut ConversionState) -> Formats {
 
 fn take_converter(work: &mut ConversionState, of: &str) -> (Converter, String) {
     match work.platform {
-        Platform::Server => take_server_format(work, of),
+        Platform::Server => take_debezium_server_format(work, of),
         Platform::Connect => take_connect_converter(work, of),
     }
 }
@@ -187,11 +187,13 @@ fn take_connect_converter(work: &mut ConversionState, of: &str) -> (Converter, S
         );
     }
     if converter != Converter::Other {
-        work.report_converted(&given.option, format_key_path(of));
+        work.report_converted(&given.option, path_of_format_setting(of));
     }
     for (name, given) in &settings {
         match (converter, name.strip_prefix(prefix).unwrap_or_default()) {
-            (Converter::Json { .. }, "schemas.enable") => work.report_converted(&given.option, format_key_path(of)),
+            (Converter::Json { .. }, "schemas.enable") => {
+                work.report_converted(&given.option, path_of_format_setting(of))
+            }
             (Converter::Other, _) => work.report_not_possible(
                 &given.option,
                 "this setting belongs to a converter that tailpost does not know: see the entry for that converter",
@@ -228,7 +230,7 @@ fn report_delegate_converter(
             );
         }
         (Some(delegate), Converter::Json { .. } | Converter::Text) => {
-            work.report_converted(&delegate.option, format_key_path(of))
+            work.report_converted(&delegate.option, path_of_format_setting(of))
         }
         (None, _) => work.report_difference(
             &binary.option,
@@ -243,7 +245,7 @@ fn simple_class_name(given: &GivenOption) -> &str {
     given.value.rsplit('.').next().unwrap_or_default()
 }
 
-fn format_key_path(of: &str) -> &'static str {
+fn path_of_format_setting(of: &str) -> &'static str {
     match of {
         "key" => "spec.processors[].key_as",
         "value" => "spec.processors[].payload_as",
@@ -265,7 +267,7 @@ fn take_confluent_format(work: &mut ConversionState, of: &str) -> Option<(Conver
         _ => Converter::Other,
     };
     if converter != Converter::Other {
-        work.report_converted(&option, format_key_path(of));
+        work.report_converted(&option, path_of_format_setting(of));
     }
     Some((converter, option))
 }
@@ -282,7 +284,7 @@ fn assume_text_converter(work: &mut ConversionState, of: &str, name: &str) -> (C
     (Converter::Text, format!("{name}, assumed"))
 }
 
-fn take_server_format(work: &mut ConversionState, of: &str) -> (Converter, String) {
+fn take_debezium_server_format(work: &mut ConversionState, of: &str) -> (Converter, String) {
     let given = work.take_option(&format!("format.{of}"));
     let own = work.take_option(&format!("format.{of}.schemas.enable"));
     // This option applies to keys, values and headers alike, so it is not consumed here.
@@ -304,7 +306,7 @@ fn take_server_format(work: &mut ConversionState, of: &str) -> (Converter, Strin
     };
     let known = given.filter(|_| converter != Converter::Other);
     for given in [known, schemas].into_iter().flatten() {
-        work.report_converted(&given.option, format_key_path(of));
+        work.report_converted(&given.option, path_of_format_setting(of));
     }
     (converter, option)
 }

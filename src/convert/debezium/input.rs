@@ -73,7 +73,7 @@ const SINK: &str = "debezium.sink.";
 
 pub(super) fn parse_connector(text: &str) -> Result<ConnectorInput, InputError> {
     let text = text.trim_start_matches('\u{feff}');
-    refuse_foreign_preamble(text)?;
+    refuse_unexpected_leading_text(text)?;
     if text.trim_start().starts_with('{') {
         return parse_json(text);
     }
@@ -103,7 +103,7 @@ pub(super) fn parse_connector(text: &str) -> Result<ConnectorInput, InputError> 
 
 /// Detects input that starts with something foreign, such as a Markdown fence. Almost any text parses as properties,
 /// which would give a misleading error about a missing option.
-fn refuse_foreign_preamble(text: &str) -> Result<(), InputError> {
+fn refuse_unexpected_leading_text(text: &str) -> Result<(), InputError> {
     let mut lines = (1..)
         .zip(text.lines().map(str::trim))
         .filter(|(_, line)| !line.is_empty());

@@ -195,7 +195,7 @@ fn build_pipeline(
         others::report_leftover_options(work, share.router);
     }
     for other in others {
-        others::report_transform(work, other);
+        others::report_unconverted_transform(work, other);
     }
     let ordinary = work.has_ordinary.then_some((&prefix.given, database));
     let sink = match queues::build_queue_sink(work, &mut processors, ordinary) {

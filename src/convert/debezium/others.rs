@@ -46,7 +46,7 @@ pub(super) fn report_leftover_options(work: &mut ConversionState, mut transform:
     }
 }
 
-pub(super) fn report_transform(work: &mut ConversionState, mut transform: Transform) {
+pub(super) fn report_unconverted_transform(work: &mut ConversionState, mut transform: Transform) {
     let class = transform.class.as_str();
     let remedy = KNOWN.iter().find(|(end, _)| class.ends_with(end));
     let (fate, text) = match remedy {

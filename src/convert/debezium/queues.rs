@@ -121,7 +121,7 @@ impl QueueOptions<'_> {
 
     /// Takes the routes out of the processors, so that the sink's own keys decide where an event goes. Returns the
     /// template that gives the same topics, if there is one.
-    fn take_routes(&mut self) -> Option<String> {
+    fn take_routes_as_topic_template(&mut self) -> Option<String> {
         let routes: Vec<YamlNode> = self
             .processors
             .iter_mut()
@@ -264,7 +264,11 @@ fn convert_rabbitmq_routing(options: &mut QueueOptions<'_>) {
         work.convert_to_template(given, |text| text.replace('$', "$$"))
     };
     let keeps_routes = is_topic && exchange.is_some();
-    let topics = if keeps_routes { None } else { options.take_routes() };
+    let topics = if keeps_routes {
+        None
+    } else {
+        options.take_routes_as_topic_template()
+    };
     match exchange {
         Some(given) => {
             let exchange = template(options.work, &given);
@@ -324,7 +328,11 @@ fn convert_aws_options(options: &mut QueueOptions<'_>) {
 }
 
 /// Sets the account, and returns the name, which is the last part of a queue's URL or a topic's ARN.
-fn set_account_return_name(options: &mut QueueOptions<'_>, given: &GivenOption, separator: char) -> Option<String> {
+fn set_account_and_extract_target_name(
+    options: &mut QueueOptions<'_>,
+    given: &GivenOption,
+    separator: char,
+) -> Option<String> {
     let mut parts = given.value.rsplit(separator);
     let (name, account) = (parts.next()?, parts.next()?);
     (account.len() == 12 && !name.contains('$')).then(|| {
@@ -335,11 +343,11 @@ fn set_account_return_name(options: &mut QueueOptions<'_>, given: &GivenOption, 
 
 fn convert_sqs_options(options: &mut QueueOptions<'_>) {
     convert_aws_options(options);
-    options.take_routes();
+    options.take_routes_as_topic_template();
     let option = options.full_name("queue.url");
     let queue = match options
         .take_option("queue.url")
-        .and_then(|given| set_account_return_name(options, &given, '/'))
+        .and_then(|given| set_account_and_extract_target_name(options, &given, '/'))
     {
         Some(queue) => return options.set_converted_key("queue", YamlNode::text(queue), &option),
         None => options
@@ -365,18 +373,18 @@ fn convert_sns_options(options: &mut QueueOptions<'_>) {
     let (is_prefix, given) = (prefix.is_some(), prefix.or(fixed));
     let name = given
         .as_ref()
-        .and_then(|given| set_account_return_name(options, given, ':'));
+        .and_then(|given| set_account_and_extract_target_name(options, given, ':'));
     let option = given.map_or_else(|| options.full_name("topic.arn"), |given| given.option);
     match name {
         Some(name) if is_prefix && name.is_empty() => {
             options.work.report_converted(&option, &format!("{PATH}.account"))
         }
         Some(name) if is_prefix => {
-            let topics = options.take_routes();
+            let topics = options.take_routes_as_topic_template();
             options.set_topic_template("topic", &name, topics, &option);
         }
         Some(name) => {
-            options.take_routes();
+            options.take_routes_as_topic_template();
             options.set_converted_key("topic", YamlNode::text(name), &option);
         }
         None => {

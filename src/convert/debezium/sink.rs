@@ -235,7 +235,7 @@ fn build_client_conf(work: &mut ConversionState) -> YamlMapping {
             convert_other_property(work, &mut conf, name, given, &truststore, &keystore);
         }
     }
-    set_cloud_key(work, &mut conf);
+    set_confluent_cloud_credentials(work, &mut conf);
     conf
 }
 
@@ -345,7 +345,7 @@ fn set_jaas_credentials(work: &mut ConversionState, conf: &mut YamlMapping, give
 }
 
 /// Converts `kafka.api.key` and `kafka.api.secret` of Confluent's managed connectors into SASL settings.
-fn set_cloud_key(work: &mut ConversionState, conf: &mut YamlMapping) {
+fn set_confluent_cloud_credentials(work: &mut ConversionState, conf: &mut YamlMapping) {
     let key = work.take_option("kafka.api.key");
     let secret = work.take_option("kafka.api.secret");
     let (Some(key), Some(secret)) = (key, secret) else {

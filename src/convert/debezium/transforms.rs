@@ -110,7 +110,7 @@ pub(super) fn take_transforms(work: &mut ConversionState) -> Vec<Transform> {
             "each event router becomes one processor; the transforms have their own entries in this report",
         );
     }
-    discard_unused_options(work);
+    report_remaining_transform_options(work);
     transforms
 }
 
@@ -146,7 +146,7 @@ fn take_predicate(work: &mut ConversionState, settings: &mut ConnectorOptions) -
 
 /// Consumes the remaining transform and predicate options. A transform outside the chain has no effect in Debezium
 /// either, and the predicates in use were already read.
-fn discard_unused_options(work: &mut ConversionState) {
+fn report_remaining_transform_options(work: &mut ConversionState) {
     let unused: Vec<(String, GivenOption)> = work.settings.take_with_prefix("transforms.");
     for (_, given) in unused {
         work.report_not_needed(

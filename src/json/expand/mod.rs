@@ -13,7 +13,7 @@ use std::rc::Rc;
 
 use super::compact::compact;
 use super::double::format_java_double;
-use super::rewrite_connect_string;
+use super::reescape_like_kafka_connect;
 use super::scan::JsonScanner;
 use crate::config::pipeline::LeftOut;
 
@@ -24,7 +24,7 @@ const FEW: usize = 16;
 
 /// Expands a JSON payload as Debezium does. Returns `None` if the text does not begin with `{` or `[`, or cannot be
 /// expanded.
-pub(crate) fn expand_payload(text: &str, left_out: LeftOut) -> Option<Vec<u8>> {
+pub(crate) fn expand_like_debezium(text: &str, left_out: LeftOut) -> Option<Vec<u8>> {
     if text.starts_with('[') {
         return compact(text, left_out);
     }
@@ -154,7 +154,7 @@ impl<'a> JsonNode<'a> {
         let mut ends = scanner.consume_if_next(b'}');
         while !ends {
             let mut name = Vec::new();
-            rewrite_connect_string(&mut name, scanner.scan_member_name()?.quoted);
+            reescape_like_kafka_connect(&mut name, scanner.scan_member_name()?.quoted);
             let value = Self::read(scanner, depth + 1)?;
             match members.index_of_member(&name) {
                 Some(place) => members.list[place].1 = value,
@@ -182,7 +182,7 @@ impl<'a> JsonNode<'a> {
         match self {
             Self::Null => out.extend_from_slice(b"null"),
             Self::Scalar(Scalar::Boolean, text) => out.extend_from_slice(text.as_bytes()),
-            Self::Scalar(Scalar::Text, quoted) => rewrite_connect_string(out, quoted),
+            Self::Scalar(Scalar::Text, quoted) => reescape_like_kafka_connect(out, quoted),
             Self::Scalar(Scalar::Int32 | Scalar::Int64 | Scalar::Double, text) => write_number(out, text),
             Self::Array(items) => {
                 let inside = match shape {

@@ -13,7 +13,7 @@ const LEFT_OUT: LeftOut = LeftOut {
 };
 
 fn text_of(text: &str, left_out: LeftOut) -> Option<String> {
-    expand_payload(text, left_out).map(|bytes| String::from_utf8(bytes).unwrap())
+    expand_like_debezium(text, left_out).map(|bytes| String::from_utf8(bytes).unwrap())
 }
 
 /// Checks the expansion with both settings. An empty string means that the text is not expanded.

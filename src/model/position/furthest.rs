@@ -65,7 +65,7 @@ impl PostgresPosition {
 
 impl MysqlPosition {
     pub(super) fn covers(&self, event: &MysqlEventPosition) -> bool {
-        if self.was_reset_before(&event.transaction.before) {
+        if self.was_binlog_reset_before(&event.transaction.before) {
             return false;
         }
         let transaction = &event.transaction.id;
@@ -76,7 +76,7 @@ impl MysqlPosition {
         // Binlog files and offsets can be compared only if they come from the same server.
         let is_comparable =
             !matches!(self.base, MysqlBase::File(_)) || self.server.is_same(&event.transaction.before.server);
-        let is_done = match self.compare_in_mariadb(&event.transaction.before) {
+        let is_done = match self.compare_by_mariadb_offset(&event.transaction.before) {
             Some(order) => order.is_gt(),
             None => is_comparable && self.covers_transaction(transaction),
         };
@@ -85,7 +85,7 @@ impl MysqlPosition {
 
     /// Compares two positions of one MariaDB by their offsets. Without `gtid_strict_mode`, a later transaction of another
     /// server can have a lower number. `None` for other positions, and if a stream has not located one of them yet.
-    fn compare_in_mariadb(&self, other: &Self) -> Option<Ordering> {
+    fn compare_by_mariadb_offset(&self, other: &Self) -> Option<Ordering> {
         let is_located =
             |position: &Self| matches!(position.base, MysqlBase::Mariadb(_)) && position.mark.last_file.is_some();
         (is_located(self) && is_located(other) && self.server.is_same(&other.server)).then(|| {
@@ -99,7 +99,7 @@ impl MysqlPosition {
 
     /// Whether the server reset its binlog between this position and `other`. In that case the file of `other` is newer
     /// but does not have a higher number.
-    fn was_reset_before(&self, other: &Self) -> bool {
+    fn was_binlog_reset_before(&self, other: &Self) -> bool {
         let files = self.mark.last_file.as_ref().zip(other.mark.last_file.as_ref());
         self.server.is_same(&other.server)
             && files.is_some_and(|(own, other)| {
@@ -126,12 +126,12 @@ impl MysqlPosition {
     }
 
     fn advance_to(&mut self, other: &Self) {
-        if self.was_reset_before(other) {
+        if self.was_binlog_reset_before(other) {
             return self.clone_from(other);
         }
-        match self.compare_in_mariadb(other) {
+        match self.compare_by_mariadb_offset(other) {
             Some(Ordering::Less) => return self.clone_from(other),
-            Some(Ordering::Equal) => return self.merge_partials(&other.partial),
+            Some(Ordering::Equal) => return self.merge_partial_transactions(&other.partial),
             Some(Ordering::Greater) => return,
             None => {}
         }
@@ -152,7 +152,7 @@ impl MysqlPosition {
                 let is_same = self.base == other.base && self.server.is_same(&other.server);
                 *self = other.clone();
                 if is_same {
-                    self.merge_partials(&partial);
+                    self.merge_partial_transactions(&partial);
                 }
                 return self.drop_completed_partials();
             }
@@ -164,11 +164,11 @@ impl MysqlPosition {
         if self.place.log_coordinates() < other.place.log_coordinates() {
             self.place = other.place.clone();
         }
-        self.merge_partials(&other.partial);
+        self.merge_partial_transactions(&other.partial);
         self.drop_completed_partials();
     }
 
-    fn merge_partials(&mut self, others: &[MysqlPartial]) {
+    fn merge_partial_transactions(&mut self, others: &[MysqlPartial]) {
         for other in others {
             let known = self
                 .partial

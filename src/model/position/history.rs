@@ -72,14 +72,14 @@ impl FirstRun {
     }
 
     /// The pipeline has published no earlier transaction.
-    pub(crate) fn log_since_us(&self) -> i64 {
+    pub(crate) fn commit_time_lower_bound_us(&self) -> i64 {
         self.first_event
             .as_ref()
             .map_or(self.started_us, |(commit_us, _)| self.started_us.min(*commit_us))
     }
 
     /// The pipeline has published no row with an earlier time.
-    pub(crate) fn rows_since_us(&self) -> i64 {
+    pub(crate) fn row_time_lower_bound_us(&self) -> i64 {
         self.started_us.min(self.oldest_row_us.unwrap_or(i64::MAX))
     }
 }

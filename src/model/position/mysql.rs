@@ -146,7 +146,7 @@ impl MysqlPosition {
     ///
     /// A first start asks for the GTIDs and for the binlog's end in two queries, so they disagree if a transaction commits
     /// in between. The GTIDs decide where the stream starts, so the offset goes back to the start of its file.
-    pub fn without_unconfirmed_offset(mut self) -> Self {
+    pub fn rewind_unverified_offset(mut self) -> Self {
         if self.mark.last_file.is_none() && !matches!(self.base, MysqlBase::File(_)) {
             self.place.pos = BinlogCoordinates::FILE_START;
         }

@@ -78,7 +78,7 @@ impl ReadBy {
     }
 
     /// Whether this reader sends to each destination of an `earlier` one, through a server that the earlier one had too.
-    pub fn reaches_all_of(&self, earlier: &Self) -> bool {
+    pub fn covers_destinations_of(&self, earlier: &Self) -> bool {
         self.destinations.is_superset(&earlier.destinations)
             && (earlier.servers.is_empty() || !self.servers.is_disjoint(&earlier.servers))
     }
@@ -90,7 +90,7 @@ impl ReadBy {
         both.filter(|(own, other)| !own.eq_ignore_ascii_case(other))
     }
 
-    pub fn set_revision(&mut self, revision: Option<PublicationRevision>) {
+    pub fn set_publication_revision(&mut self, revision: Option<PublicationRevision>) {
         if let Some(slot) = &mut self.slot {
             slot.revision = revision;
         }

@@ -215,10 +215,10 @@ fn find_pipeline_alerts(p: &PipelineReport, now: u64, thresholds: &Thresholds) -
     for line in &p.not_captured {
         alert(AlertKind::NotCaptured, line.clone());
     }
-    if let Some(text) = p.left_out_events_text() {
+    if let Some(text) = p.describe_events_left_out_by_config() {
         alert(AlertKind::LeftOut, text);
     }
-    if let Some(text) = p.kept_rows_text() {
+    if let Some(text) = p.describe_rows_kept_by_cleanup() {
         alert(AlertKind::KeptRows, text);
     }
     let counted = |count: u64, what: &str, limit: u64| format!("{count} {what}, limit {limit}");

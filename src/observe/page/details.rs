@@ -7,7 +7,7 @@ use super::figures::format_count;
 use super::html::{Escaped, render_message};
 use super::{PipelineView, flow, graph, remedy};
 use crate::model::dead_letter::DeadLetterReason;
-use crate::observe::facts::{format_age, headline, status_facts};
+use crate::observe::facts::{format_age, headline, status_detail_lines};
 use crate::observe::report::PipelineReport;
 
 /// `now` is in seconds since 1970.
@@ -20,7 +20,7 @@ pub(super) fn render(view: &PipelineView<'_>, now: u64) -> String {
         true => causes,
         false => format!("<div class=\"alarm\">{causes}</div>\n"),
     };
-    let rows = status_facts(pipeline).into_iter().map(|fact| {
+    let rows = status_detail_lines(pipeline).into_iter().map(|fact| {
         let (about, text) = (Escaped(fact.about), render_message(&fact.text));
         format!("<tr><th scope=\"row\">{about}</th><td>{text}</td></tr>\n")
     });

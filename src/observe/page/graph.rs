@@ -60,7 +60,7 @@ const GRAPHS: [TrendGraph; 5] = [
         title: "Events per second",
         curves: &[area_curve("", |point| Some(point.published_per_second))],
         show: format_rate,
-        top: |highest| round_up(highest.max(1.0)),
+        top: |highest| round_up_to_axis_limit(highest.max(1.0)),
     },
     TrendGraph {
         title: "Latency",
@@ -95,12 +95,12 @@ const GRAPHS: [TrendGraph; 5] = [
             value: |point| Some(point.dead_letters as f32),
         }],
         show: |value| format_count(value as u64),
-        top: |highest| round_up(highest.max(1.0)),
+        top: |highest| round_up_to_axis_limit(highest.max(1.0)),
     },
 ];
 
 /// The next of 1, 2, 5, 10, 20 and so on.
-fn round_up(value: f64) -> f64 {
+fn round_up_to_axis_limit(value: f64) -> f64 {
     let power = 10_f64.powf(value.log10().floor());
     let mut steps = [1.0, 2.0, 5.0].into_iter().map(|step| step * power);
     steps.find(|top| *top >= value).unwrap_or(10.0 * power)
@@ -108,7 +108,10 @@ fn round_up(value: f64) -> f64 {
 
 fn round_up_seconds(seconds: f64) -> f64 {
     let unit = [3600.0, 60.0].into_iter().find(|unit| seconds > unit * 5.0 / 6.0);
-    unit.map_or_else(|| round_up(seconds), |unit| round_up(seconds / unit) * unit)
+    unit.map_or_else(
+        || round_up_to_axis_limit(seconds),
+        |unit| round_up_to_axis_limit(seconds / unit) * unit,
+    )
 }
 
 /// All graphs of a pipeline.
@@ -216,7 +219,7 @@ mod tests {
     #[test]
     fn an_axis_ends_at_a_round_value() {
         assert_eq!(
-            [1.0, 1.1, 3.0, 51.0, 200.0].map(round_up),
+            [1.0, 1.1, 3.0, 51.0, 200.0].map(round_up_to_axis_limit),
             [1.0, 2.0, 5.0, 100.0, 200.0]
         );
         assert_eq!(

@@ -77,7 +77,7 @@ impl Health {
 
     fn from_ready_report(pipeline: &PipelineReport, trend: &Trend) -> Self {
         let mut warnings: Vec<_> = pipeline
-            .suspect_target_lines()
+            .describe_sinks_refusing_all()
             .map(|line| ("sink fails", line))
             .collect();
         for sink in &pipeline.sinks {
@@ -85,10 +85,14 @@ impl Health {
             warnings.extend(cause.map(|cause| ("sink fails", cause)));
         }
         // These causes contain no number, so that the overview can show each cause once for all pipelines.
-        if let Some(cause) = pipeline.left_out_events_text() {
+        if let Some(cause) = pipeline.describe_events_left_out_by_config() {
             warnings.push(("left out", cause));
         }
-        warnings.extend(pipeline.kept_rows_text().map(|cause| ("kept rows", cause)));
+        warnings.extend(
+            pipeline
+                .describe_rows_kept_by_cleanup()
+                .map(|cause| ("kept rows", cause)),
+        );
         if pipeline.oldest_unpublished_seconds >= LATE_SECONDS {
             warnings.push(("late", "an event has waited for more than a minute".to_owned()));
         }

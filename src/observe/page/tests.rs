@@ -1,6 +1,6 @@
 use super::health::Urgency;
 use super::*;
-use crate::observe::facts::status_facts;
+use crate::observe::facts::status_detail_lines;
 use crate::observe::history::{STEP, TrendPoint};
 use crate::observe::ready::ReadyBounds;
 use crate::observe::report::tests::eventful;
@@ -84,7 +84,7 @@ fn the_details_show_status_lines_the_failing_stage_and_dead_letters() {
         .pipelines
         .remove(0);
     let page = page(vec![pipeline.clone()], &full_hour(), "");
-    for fact in status_facts(&pipeline) {
+    for fact in status_detail_lines(&pipeline) {
         let row = format!(
             "<th scope=\"row\">{}</th><td>{}</td>",
             fact.about,

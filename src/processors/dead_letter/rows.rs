@@ -202,7 +202,7 @@ impl RowShape {
             false => json::find_member(text, member),
         });
         let written: HashMap<String, &str> = object.and_then(parse_json_members).into_iter().flatten().collect();
-        let cell = |StoredColumn(name, kind, _): &StoredColumn| read_cell(written.get(name)?, *kind);
+        let cell = |StoredColumn(name, kind, _): &StoredColumn| parse_json_cell(written.get(name)?, *kind);
         self.columns
             .iter()
             .map(|column| cell(column).unwrap_or(Value::Absent))
@@ -222,20 +222,20 @@ fn parse_json_members(object: &str) -> Option<Vec<(String, &str)>> {
     found.ok().map(|()| members)
 }
 
-fn read_cell(written: &str, kind: ColumnKind) -> Option<Value> {
+fn parse_json_cell(written: &str, kind: ColumnKind) -> Option<Value> {
     let text = |text: &str| Some(Value::Text(Bytes::copy_from_slice(text.as_bytes())));
     match (kind, written) {
         (_, "null") => Some(Value::Null),
         (ColumnKind::Boolean, "true") => text("t"),
         (ColumnKind::Boolean, "false") => text("f"),
-        (ColumnKind::Binary, _) => read_bytes(written).map(Value::Bytes),
+        (ColumnKind::Binary, _) => parse_json_hex_bytes(written).map(Value::Bytes),
         (kind, _) if kind != ColumnKind::Json && written.starts_with('"') => text(&json::decode_string(written).ok()?),
         _ => text(written),
     }
 }
 
 /// Reads `"\\x…"`.
-fn read_bytes(written: &str) -> Option<Bytes> {
+fn parse_json_hex_bytes(written: &str) -> Option<Bytes> {
     let digits = written.strip_prefix(r#""\\x"#)?.strip_suffix('"')?.as_bytes();
     hex::decode(digits).map(Bytes::from)
 }
@@ -243,7 +243,7 @@ fn read_bytes(written: &str) -> Option<Bytes> {
 fn guessed_kind(written: &str) -> ColumnKind {
     match written {
         "true" | "false" => ColumnKind::Boolean,
-        _ if read_bytes(written).is_some() => ColumnKind::Binary,
+        _ if parse_json_hex_bytes(written).is_some() => ColumnKind::Binary,
         _ if written == "null" || written.starts_with('"') => ColumnKind::Text,
         _ if !json::is_number(written.as_bytes()) => ColumnKind::Json,
         _ if written.contains(['.', 'e', 'E']) => ColumnKind::Float,

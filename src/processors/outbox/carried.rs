@@ -27,7 +27,12 @@ impl Carried {
     ///
     /// An existing header is never replaced. If a JSON object has a name twice, the last value wins. Nested objects,
     /// lists and nulls are left out unless the settings keep them.
-    pub(super) fn push_members(self, headers: &mut Vec<Header>, field: Field<'_>, name: &str) -> Result<(), Problem> {
+    pub(super) fn push_members_as_headers(
+        self,
+        headers: &mut Vec<Header>,
+        field: Field<'_>,
+        name: &str,
+    ) -> Result<(), Problem> {
         let no_headers = || Problem::NoHeaders { field: name.to_owned() };
         let Some((text, event)) = field.raw_text().map_err(|_| no_headers())? else {
             return Ok(());
@@ -52,8 +57,8 @@ impl Carried {
                     continue;
                 }
                 match (value, value.text()) {
-                    (Field::Null, _) => self.push_text(headers, &member, value, None),
-                    (_, Ok(Some(text))) => self.push_text(headers, &member, value, Some(text)),
+                    (Field::Null, _) => self.push_text_as_header(headers, &member, value, None),
+                    (_, Ok(Some(text))) => self.push_text_as_header(headers, &member, value, Some(text)),
                     // Skip a member whose value has no text that a header could hold.
                     (_, Ok(None) | Err(_)) => {}
                 }
@@ -61,12 +66,12 @@ impl Carried {
             return Ok(());
         }
         for (member, value) in parse_hstore(text).ok_or_else(no_headers)? {
-            self.push_text(headers, &member, Field::Null, value.map(Text::Made));
+            self.push_text_as_header(headers, &member, Field::Null, value.map(Text::Made));
         }
         Ok(())
     }
 
-    fn push_text(self, headers: &mut Vec<Header>, name: &str, field: Field<'_>, text: Option<Text<'_>>) {
+    fn push_text_as_header(self, headers: &mut Vec<Header>, name: &str, field: Field<'_>, text: Option<Text<'_>>) {
         if text.is_some() || self.keeps_null {
             Self::push_header_if_absent(headers, name, connect::encode_header(self.form, field, text));
         }
@@ -227,7 +232,7 @@ mod tests {
             name: Arc::from("id"),
             value: None,
         }];
-        carried.push_members(&mut headers, Field::from_cell(&value, ColumnKind::Text), "h")?;
+        carried.push_members_as_headers(&mut headers, Field::from_cell(&value, ColumnKind::Text), "h")?;
         Ok(shown(headers.split_off(1)))
     }
 
@@ -315,7 +320,7 @@ mod tests {
             json_as: JsonAs::Value,
         };
         for field in [Field::Null, Field::Missing] {
-            assert_eq!(carried.push_members(&mut headers, field, "h"), Ok(()));
+            assert_eq!(carried.push_members_as_headers(&mut headers, field, "h"), Ok(()));
         }
         assert_eq!(headers, []);
     }

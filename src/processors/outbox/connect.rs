@@ -10,13 +10,13 @@ use crate::processors::field::{Field, Text};
 /// Encodes text as a JSON string.
 pub(super) fn encode_json_string(text: &str) -> Bytes {
     let mut out = Vec::with_capacity(text.len() + 2);
-    json::write_connect_string(&mut out, text);
+    json::write_kafka_connect_string(&mut out, text);
     Bytes::from(out)
 }
 
 /// Encodes a field's text as JSON. A number or a boolean stays unquoted.
 pub(super) fn encode_json_value(field: Field<'_>, text: Text<'_>) -> Bytes {
-    match field.is_plain_json() {
+    match field.is_number_or_boolean() {
         true => text.into_bytes(),
         false => encode_json_string(text.as_str()),
     }

@@ -31,7 +31,7 @@ enum KeySource {
 impl IdempotencyHeader {
     pub(super) fn new(config: &Config, names: &mut Names) -> Self {
         let key = match &config.key {
-            IdempotencyKey::Column(name) => KeySource::Field(names.register_field(name)),
+            IdempotencyKey::Column(name) => KeySource::Field(names.register_name_or_dotted_path(name)),
             IdempotencyKey::Sha256 { parts, separator } => KeySource::Digest {
                 parts: parts
                     .iter()

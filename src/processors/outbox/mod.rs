@@ -99,7 +99,9 @@ impl OutboxTarget {
             own,
             sink: SinkTopic::new(topic, sink.has_tables, names),
             sink_key: sink.naming.key,
-            column: config.topic_column().map(|name| names.register_field(name)),
+            column: config
+                .topic_column()
+                .map(|name| names.register_name_or_dotted_path(name)),
             default_topic: config.default_topic.clone(),
             strict: config.strict,
             names: TopicNames::for_sink(sink.naming),
@@ -158,27 +160,40 @@ impl<'a> OutboxChange<'a> {
 /// Registers the fields that `columns` names. Retry fields apply only to a sink that retries single events.
 fn register_columns(config: &pipeline::Outbox, sink: &SinkWishes<'_>, names: &mut Names) -> ColumnSlots {
     ColumnSlots {
-        payload: names.register_field(match sink.payload {
+        payload: names.register_name_or_dotted_path(match sink.payload {
             SinkPayload::Field(name) => name,
             SinkPayload::Usual | SinkPayload::Template(_) => &config.columns.payload,
         }),
-        aggregate_type: names.register_field(&config.columns.aggregate_type),
-        aggregate_id: names.register_field(&config.columns.aggregate_id),
-        event_type: names.register_field(&config.columns.event_type),
-        event_id: config.columns.event_id.name().map(|name| names.register_field(name)),
-        is_default_id: config.columns.event_id == EventIdField::Default,
-        timestamp: config
+        aggregate_type: names.register_name_or_dotted_path(&config.columns.aggregate_type),
+        aggregate_id: names.register_name_or_dotted_path(&config.columns.aggregate_id),
+        event_type: names.register_name_or_dotted_path(&config.columns.event_type),
+        event_id: config
             .columns
-            .timestamp
+            .event_id
+            .name()
+            .map(|name| names.register_name_or_dotted_path(name)),
+        is_default_id: config.columns.event_id == EventIdField::Default,
+        timestamp: config.columns.timestamp.as_ref().map(|column| {
+            (
+                names.register_name_or_dotted_path(&column.name),
+                config.timestamp_unit_and_zone(),
+            )
+        }),
+        partition: config
+            .columns
+            .partition
             .as_ref()
-            .map(|column| (names.register_field(&column.name), config.time_form())),
-        partition: config.columns.partition.as_ref().map(|name| names.register_field(name)),
-        headers: config.columns.headers.as_ref().map(|name| names.register_field(name)),
+            .map(|name| names.register_name_or_dotted_path(name)),
+        headers: config
+            .columns
+            .headers
+            .as_ref()
+            .map(|name| names.register_name_or_dotted_path(name)),
         trace: config
             .columns
             .trace
             .as_ref()
-            .map(|name| TraceColumn::new(names.register_field(name))),
+            .map(|name| TraceColumn::new(names.register_name_or_dotted_path(name))),
         retry: match sink.retries {
             true => RetrySlots::new(&config.columns.retry, names),
             false => RetrySlots::new(&pipeline::RetryColumns::default(), names),
@@ -188,11 +203,11 @@ fn register_columns(config: &pipeline::Outbox, sink: &SinkWishes<'_>, names: &mu
 
 /// An id that is derived from a position needs no scope.
 fn id_scope(scopes: &mut Option<IdScopes>, change: OutboxChange<'_>, texts: &Texts<'_>) -> Option<Arc<str>> {
-    scopes.as_mut()?.scope_for_id(change, texts.own_id()?)
+    scopes.as_mut()?.scope_for_id(change, texts.explicit_event_id()?)
 }
 
 /// `additional` pairs the name of each additional header with its field.
-fn header_layout(config: &pipeline::Outbox, additional: Vec<(Arc<str>, Slot)>) -> HeaderMapping {
+fn build_header_mapping(config: &pipeline::Outbox, additional: Vec<(Arc<str>, Slot)>) -> HeaderMapping {
     let name = |name: &Option<String>| name.as_deref().map(Arc::from);
     HeaderMapping {
         event_id: name(&config.header_names.event_id),
@@ -225,11 +240,11 @@ impl OutboxProcessor {
             .collect();
         let additional = config.additional_headers.iter();
         let additional = additional
-            .map(|(header, column)| (Arc::from(header.as_str()), names.register_field(column)))
+            .map(|(header, column)| (Arc::from(header.as_str()), names.register_name_or_dotted_path(column)))
             .collect();
         let own = match &config.topic {
             Some(TopicRule::Route(route)) => Some(OwnTopic::Route {
-                by: names.register_field(&route.by),
+                by: names.register_name_or_dotted_path(&route.by),
                 rewrite: route.rewrite().clone(),
             }),
             Some(TopicRule::Template(_)) | None => template.map(OwnTopic::Template),
@@ -239,7 +254,7 @@ impl OutboxProcessor {
             SinkPayload::Template(template) => Some(Compiled::new(template, |path| OutboxField::new(path, &mut names))),
             SinkPayload::Usual | SinkPayload::Field(_) => None,
         };
-        let headers = header_layout(config, additional);
+        let headers = build_header_mapping(config, additional);
         let idempotency = config
             .idempotency
             .as_ref()
@@ -293,12 +308,12 @@ impl OutboxProcessor {
     }
 
     /// The processor's id, and the outboxes whose events lacked the key's field since the last call.
-    pub(super) fn take_missing_keys(&mut self) -> (Arc<str>, Vec<UnknownColumn>) {
+    pub(super) fn take_missing_key_fields(&mut self) -> (Arc<str>, Vec<UnknownColumn>) {
         (Arc::clone(&self.id), self.missing_keys.take_unreported())
     }
 
     /// The processor's id, and the outboxes that gave one id to two events since the last call.
-    pub(super) fn take_shared_ids(&mut self) -> (&str, Vec<String>) {
+    pub(super) fn take_outboxes_with_duplicate_ids(&mut self) -> (&str, Vec<String>) {
         (
             &self.id,
             self.shared_ids
@@ -309,7 +324,7 @@ impl OutboxProcessor {
     }
 
     /// The event's id, if this processor made the record. The id is then the record's first header.
-    pub(super) fn record_event_id<'r>(&self, record: &'r Record) -> Option<&'r [u8]> {
+    pub(super) fn event_id_of_record<'r>(&self, record: &'r Record) -> Option<&'r [u8]> {
         let (names, header) = (&self.layout.headers, record.headers.first()?);
         let is_own = Arc::ptr_eq(names.event_id.as_ref()?, &header.name);
         let id = header.value.as_deref().filter(|_| is_own)?;
@@ -359,7 +374,7 @@ impl OutboxProcessor {
         let text = |slot| self.layout.field_text(&fields, slot);
         let texts = self.layout.read_standard_fields(change, text)?;
         if let Some(shared_ids) = &mut self.shared_ids {
-            shared_ids.sample_event_id(change, texts.own_id());
+            shared_ids.sample_event_id(change, texts.explicit_event_id());
         }
         if self.layout.strict {
             self.layout.require_standard_fields(&texts)?;
@@ -430,16 +445,16 @@ impl OutboxProcessor {
 
     /// The known parts of the record for an event that another processor rejected; `None` if this processor would not
     /// take the event.
-    pub(super) fn outline_if_matching(&mut self, event: &ChangeEvent) -> Option<Outline> {
+    pub(super) fn partial_record_if_matching(&mut self, event: &ChangeEvent) -> Option<Outline> {
         let change = self.matching_change(event)?;
         if let OutboxChange::Insert(row) = change {
             self.layout.names.resolve_columns(&row.table);
         }
-        Some(self.record_outline(event, change))
+        Some(self.partial_record(event, change))
     }
 
     /// The known parts of a record that could not be built. Fields without usable text are left out.
-    fn record_outline(&mut self, event: &ChangeEvent, change: OutboxChange<'_>) -> Outline {
+    fn partial_record(&mut self, event: &ChangeEvent, change: OutboxChange<'_>) -> Outline {
         let fields = self.layout.all_fields(change).unwrap_or(Fields::None);
         let facts = change.facts(&self.source_id);
         let text = |slot| Ok::<_, Infallible>(self.layout.field_text(&fields, slot).ok().flatten());
@@ -495,7 +510,7 @@ impl ProcessEvent for OutboxProcessor {
         match record {
             Ok(record) => Ok(Step::Done(Outcome::Publish(record))),
             Err(problem) => {
-                let outline = self.record_outline(&event, change);
+                let outline = self.partial_record(&event, change);
                 Err(ProcessError::new(event, problem, outline))
             }
         }

@@ -20,7 +20,11 @@ pub(super) struct RetrySlots([Option<Slot>; 4]);
 
 impl RetrySlots {
     pub(super) fn new(columns: &RetryColumns, names: &mut Names) -> Self {
-        Self(columns.names().map(|name| name.map(|name| names.register_field(name))))
+        Self(
+            columns
+                .names()
+                .map(|name| name.map(|name| names.register_name_or_dotted_path(name))),
+        )
     }
 }
 

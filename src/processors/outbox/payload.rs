@@ -33,11 +33,11 @@ impl PayloadForm {
     pub(super) fn new(config: &pipeline::Outbox, names: &mut Names) -> Self {
         let members = config.envelope_fields.iter().map(|(member, field)| {
             let mut name = Vec::new();
-            json::write_connect_string(&mut name, member);
+            json::write_kafka_connect_string(&mut name, member);
             name.push(b':');
             Member {
                 name,
-                slot: names.register_field(field),
+                slot: names.register_name_or_dotted_path(field),
                 field: field.clone(),
             }
         });
@@ -160,7 +160,7 @@ impl PayloadForm {
         let Some((written, _)) = payload.raw_text().map_err(|fault| not_text_error(name, fault))? else {
             return Ok(Bytes::from_static(b"null"));
         };
-        let expanded = |text: &str| json::expand_payload(text, self.left_out).map(Bytes::from);
+        let expanded = |text: &str| json::expand_like_debezium(text, self.left_out).map(Bytes::from);
         let Field::Json { .. } = payload else {
             return Ok(expanded(written).unwrap_or_else(|| connect::encode_json_string(written)));
         };
@@ -171,7 +171,7 @@ impl PayloadForm {
                 if let Some(json) = json::decode_string(written).ok().and_then(|text| expanded(&text)) {
                     return Ok(json);
                 }
-                json::rewrite_connect_string(&mut out, written);
+                json::reescape_like_kafka_connect(&mut out, written);
             }
             Some(b'{' | b'[') => return Ok(expanded(written).unwrap_or_else(|| connect::encode_json_string(written))),
             Some(b't' | b'f') => out.extend_from_slice(written.as_bytes()),

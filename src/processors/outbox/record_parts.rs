@@ -79,7 +79,7 @@ pub(super) struct Texts<'a> {
 
 impl Texts<'_> {
     /// `None` if the event's id is derived from its position.
-    pub(super) fn own_id(&self) -> Option<&str> {
+    pub(super) fn explicit_event_id(&self) -> Option<&str> {
         self.event_id.as_ref().map(|(_, id)| id.as_str())
     }
 
@@ -94,7 +94,7 @@ impl Texts<'_> {
         OutboxEvent {
             change,
             payload,
-            id: self.own_id(),
+            id: self.explicit_event_id(),
             event_type: self.event_type.as_ref().map(Text::as_str),
             aggregate_id: self.aggregate_id.as_ref().map(Text::as_str),
             time_us: timestamp_ms.map(|millis| millis.saturating_mul(1000)),
@@ -130,7 +130,7 @@ pub(super) fn register_required_fields(config: &pipeline::Outbox, names: &mut Na
         .chain(members)
         .chain(columns)
         .chain(idempotency)
-        .map(|(place, field)| (place, names.register_field(field)))
+        .map(|(place, field)| (place, names.register_name_or_dotted_path(field)))
         .collect()
 }
 
@@ -290,7 +290,7 @@ impl RecordMapping {
                 form: self.headers.form,
                 json_as: self.headers.json_as,
             };
-            carried.push_members(headers, fields.field(slot), self.names.name(slot))
+            carried.push_members_as_headers(headers, fields.field(slot), self.names.name(slot))
         })
     }
 
@@ -317,7 +317,9 @@ impl RecordMapping {
             }
         };
         Ok(About {
-            event_id: texts.own_id().map_or_else(|| event.position.to_string(), str::to_owned),
+            event_id: texts
+                .explicit_event_id()
+                .map_or_else(|| event.position.to_string(), str::to_owned),
             id_scope: None,
             event_type: owned(&texts.event_type),
             aggregate_type: owned(&texts.aggregate_type),
@@ -389,7 +391,7 @@ impl RecordMapping {
         let Some(text) = text else {
             return Bytes::from_static(b"null");
         };
-        if self.key.is_none() && fields.field(self.columns.aggregate_id).is_plain_json() {
+        if self.key.is_none() && fields.field(self.columns.aggregate_id).is_number_or_boolean() {
             return text;
         }
         connect::encode_json_string(&String::from_utf8_lossy(&text))

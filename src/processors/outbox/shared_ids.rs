@@ -34,12 +34,12 @@ impl SharedIds {
         if self.sampled < SAMPLE_OF_A_BATCH
             && let Some(id) = id
         {
-            self.check_for_shared_id(change, id);
+            self.check_for_duplicate_id(change, id);
         }
     }
 
     #[cold]
-    fn check_for_shared_id(&mut self, change: OutboxChange<'_>, id: &str) {
+    fn check_for_duplicate_id(&mut self, change: OutboxChange<'_>, id: &str) {
         self.sampled += 1;
         let (schema, name) = match change {
             OutboxChange::Message(message) => (None, &*message.prefix),

@@ -221,7 +221,7 @@ impl TableEvents {
     }
 
     /// The known parts of a record that could not be built.
-    pub(super) fn record_outline(&mut self, event: &ChangeEvent, change: &RowChange) -> Outline {
+    pub(super) fn partial_record(&mut self, event: &ChangeEvent, change: &RowChange) -> Outline {
         Outline {
             topic: self.resolve_topic(event, change).ok(),
             key: self.build_key(event, change).ok().flatten(),

@@ -92,7 +92,7 @@ fn an_outbox_update_follows_on_update_of_the_first_matching_processor() {
         let error = updated(name, Selection::Outbox).unwrap_err();
         assert_eq!(error.policy(&policies), policy);
         assert_eq!(
-            (error.policy_key(), error.skip_reason()),
+            (error.policy_config_key(), error.skip_reason()),
             ("on_update", SkipReason::OutboxUpdate)
         );
         let text = error.to_string();
@@ -105,7 +105,7 @@ fn an_outbox_update_follows_on_update_of_the_first_matching_processor() {
     }
     let error = updated("c", Selection::Table).unwrap_err();
     assert_eq!(
-        error.policy_key(),
+        error.policy_config_key(),
         "errors.invalid",
         "an ordinary table's, and without its row"
     );

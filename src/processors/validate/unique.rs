@@ -78,7 +78,7 @@ impl UniqueRule {
         };
         let digest = digest(payload);
         let mut digests = self.digests.lock().unwrap_or_else(PoisonError::into_inner);
-        if digests.first_seen_or_insert(key, digest) == digest {
+        if digests.first_seen_number_or_insert(key, digest) == digest {
             return Ok(());
         }
         self.seen.count += 1;

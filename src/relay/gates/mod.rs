@@ -68,20 +68,20 @@ impl Gates {
     /// Called when a processor drops the current event.
     pub(super) fn note_filtered_event(&mut self) {
         if let Some(receipts) = &mut self.receipts {
-            receipts.sign_skipped_receipt();
+            receipts.sign_receipt_of_skipped_event();
         }
     }
 
     /// Moves the window's watermark, and returns the progress that has passed the gates.
     pub(super) fn advance_watermark(&mut self, window: &mut InFlightWindow) -> Progress {
-        let progress = self.advance_through_audit(window);
+        let progress = self.advance_watermark_gated_by_audit(window);
         if let Some(receipts) = &mut self.receipts {
             receipts.sign_settled_receipts(window.first_unsettled_seq());
         }
         progress
     }
 
-    fn advance_through_audit(&mut self, window: &mut InFlightWindow) -> Progress {
+    fn advance_watermark_gated_by_audit(&mut self, window: &mut InFlightWindow) -> Progress {
         let mut progress = Progress::default();
         let Some(audit) = &mut self.audit else {
             window.advance_watermark(&mut progress);
@@ -125,7 +125,7 @@ impl Gates {
     }
 
     /// Number of entries that are not written yet.
-    pub(super) fn unwritten_count(&self) -> u64 {
+    pub(super) fn unwritten_audit_line_count(&self) -> u64 {
         self.audit.as_ref().map_or(0, AuditGate::unwritten_count)
     }
 

@@ -24,7 +24,7 @@ pub(super) struct ReceiptGate {
 
 impl ReceiptGate {
     pub(super) fn new(notes: Arc<DeliveryNotes>, acks: Acks) -> Self {
-        acks.take_dropped();
+        acks.take_dropped_as_duplicates();
         Self {
             notes,
             acks,
@@ -45,7 +45,7 @@ impl ReceiptGate {
                 self.in_flight.extend(receipt.map(|receipt| (sent.seq, receipt)));
             }
             News::GivenBack(seq) => self.current = self.withdraw_receipt(*seq),
-            News::Skipped(_) => self.sign_skipped_receipt(),
+            News::Skipped(_) => self.sign_receipt_of_skipped_event(),
             // A refused record is skipped by the file's policy, or its dead letter has all of it.
             News::Refused(_) => {}
             News::Taken(_)
@@ -58,7 +58,7 @@ impl ReceiptGate {
     }
 
     /// The pipeline file's own filter or policy has skipped the current event.
-    pub(super) fn sign_skipped_receipt(&mut self) {
+    pub(super) fn sign_receipt_of_skipped_event(&mut self) {
         self.notes.sign_receipts(self.current.take().into_iter());
     }
 
@@ -69,7 +69,7 @@ impl ReceiptGate {
 
     /// Signs the receipts of the records below `low`.
     pub(super) fn sign_settled_receipts(&mut self, low: Seq) {
-        for seq in self.acks.take_dropped() {
+        for seq in self.acks.take_dropped_as_duplicates() {
             self.withdraw_receipt(seq);
         }
         let settled = self.in_flight.partition_point(|(seq, _)| *seq < low);

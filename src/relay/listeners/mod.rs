@@ -42,7 +42,7 @@ impl Listeners {
         }
         all.push(Box::new(StatusUpdater::new(status, settings)));
         // After the status, so that a dead letter is already counted when the webhook is notified.
-        if let Some(notices) = status.notices() {
+        if let Some(notices) = status.dead_letter_notices() {
             all.push(Box::new(PendingNotices::new(notices)));
         }
         Self(all)

@@ -349,14 +349,14 @@ impl InFlightWindow {
     /// Waits for a report from the sink. With many records in flight it waits slightly longer, so that reports
     /// accumulate. Cancel safe.
     pub async fn wait_for_report(&self) {
-        if self.should_gather_reports() {
+        if self.should_batch_delivery_reports() {
             sleep(GATHER).await;
         }
         self.shared.changed.notified().await;
     }
 
     /// Whether enough records are in flight that the relay should let delivery reports accumulate.
-    pub fn should_gather_reports(&self) -> bool {
+    pub fn should_batch_delivery_reports(&self) -> bool {
         self.unacked_count() >= GATHERING
     }
 

@@ -361,7 +361,7 @@ impl<C: TargetClient> Dispatcher<C> {
         let (attempts, most) = (job.attempts, retry.max_attempts);
         let is_batch = job.items.len() > 1;
         job.reached += u32::from(
-            how.counts_toward_max_attempts(C::CAN_FAIL_ON_AN_EVENT) || (is_batch && how.counts_for_a_batch()),
+            how.counts_toward_max_attempts(C::CAN_FAIL_ON_AN_EVENT) || (is_batch && how.counts_toward_batch_attempts()),
         );
         // Limit a batch's attempts even if retries are unlimited, so that one bad event cannot block the others for
         // ever.

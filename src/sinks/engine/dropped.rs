@@ -28,7 +28,7 @@ impl DroppedRepeats {
         job.items
             .iter()
             .filter(|item| is_counted(&item.record))
-            .for_each(|item| acks.report_dropped(item.seq));
+            .for_each(|item| acks.report_dropped_as_duplicate(item.seq));
         // An earlier attempt may have reached the target although it failed.
         if job.attempts > 1 {
             return;
@@ -46,7 +46,7 @@ impl DroppedRepeats {
                 }
                 continue;
             }
-            acks.report_dropped(item.seq);
+            acks.report_dropped_as_duplicate(item.seq);
             let Some(spared) = self.warnings.throttle_line("dropped", Instant::now()) else {
                 continue;
             };

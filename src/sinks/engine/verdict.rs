@@ -159,7 +159,7 @@ impl Failed {
     }
 
     /// Whether the attempt counts against a batch. Its size may be the cause, and splitting it loses no event.
-    pub(super) fn counts_for_a_batch(self) -> bool {
+    pub(super) fn counts_toward_batch_attempts(self) -> bool {
         self.counts_toward_max_attempts(true) || self == Self::Away
     }
 

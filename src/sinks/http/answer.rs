@@ -12,7 +12,7 @@ use crate::sinks::engine::{AnswerVerdict, Failed};
 
 /// Turns the refusal for a 409 response into a retry, because an earlier request for the same event may still be
 /// running.
-pub(super) fn conflict_refusal_to_retry(
+pub(super) fn turn_409_refusal_into_retry(
     verdict: AnswerVerdict,
     host: &str,
     headers: &HeaderMap,

@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use reqwest::Url;
 
-use super::answer::{Rules, conflict_refusal_to_retry};
+use super::answer::{Rules, turn_409_refusal_into_retry};
 use super::client::RenewedClient;
 use super::request::{NotBatchable, RequestMaker};
 use crate::clients::http::read_body;
@@ -142,7 +142,7 @@ impl HttpTarget {
         let (status, headers) = (answer.status().as_u16(), answer.headers());
         let verdict = self.rules.classify_response(host, status, headers, &said, now);
         Ok(match (status, may_still_run) {
-            (409, true) => conflict_refusal_to_retry(verdict, host, headers, now),
+            (409, true) => turn_409_refusal_into_retry(verdict, host, headers, now),
             _ => verdict,
         })
     }

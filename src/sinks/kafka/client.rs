@@ -144,7 +144,7 @@ impl SinkContext {
         }
     }
 
-    pub(super) fn refusal(&self) -> Option<DeliveryError> {
+    pub(super) fn producer_failure(&self) -> Option<DeliveryError> {
         self.refusal.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -264,7 +264,7 @@ impl ClientContext for SinkContext {
             serde_json::from_slice::<ProducerStatistics>(json).unwrap_or_default(),
             Instant::now(),
         );
-        if statistics.is_logged_in() && self.refusal().is_none() {
+        if statistics.is_logged_in() && self.producer_failure().is_none() {
             self.status.record_access_success(Access::SinkLogin);
         }
         self.update_wait_state(|waiting| match statistics.longest_throttle_time() {

@@ -9,7 +9,7 @@ use crate::config;
 use crate::model::record::Record;
 
 use super::client::client_setting;
-use super::topics::batch_len;
+use super::topics::single_record_batch_len;
 
 /// The block sizes in which librdkafka compresses.
 const LZ4_BLOCK: usize = 64 * 1024;
@@ -44,7 +44,7 @@ impl Codec {
     /// librdkafka has other implementations of the codecs, so a tenth is added. It sends a batch uncompressed if that
     /// is smaller.
     pub(super) fn estimate_batch_len(self, record: &Record) -> u64 {
-        let plain = batch_len(record);
+        let plain = single_record_batch_len(record);
         let headers = record.headers.iter().flat_map(|header| {
             let name = Bytes::copy_from_slice(header.name.as_bytes());
             std::iter::once(name).chain(header.value.clone())

@@ -419,7 +419,7 @@ impl Sink for KafkaSink {
                 match result {
                     Ok(Ok(topic)) => self.store_topic_lookup(name, topic),
                     Ok(Err(error)) => {
-                        self.producer.context().set_obstacle(Some(error.into_obstacle()?));
+                        self.producer.context().set_obstacle(Some(error.into_reason_to_wait()?));
                         self.start_preparing_topic(name, RETRY);
                     }
                     Err(panic) => {

@@ -85,8 +85,8 @@ fn check_cluster(kafka: &config::Kafka, pipeline: &config::Pipeline, leads: bool
         findings.extend(super::risks::topic_risk_findings(topic, &settings));
         findings.extend(check_topic_replicas(&admin, &metadata, name));
     }
-    if routes_by_event(kafka, pipeline) {
-        findings.extend(check_other_topic_replicas(&admin, &metadata, &named));
+    if has_dynamic_topics(kafka, pipeline) {
+        findings.extend(check_replicas_of_unlisted_topics(&admin, &metadata, &named));
     }
     Ok(findings)
 }
@@ -114,7 +114,7 @@ fn check_topic_replicas(admin: &Admin, metadata: &Metadata, topic: &str) -> Opti
 }
 
 /// Looks for a lack of in-sync replicas in topics that the pipeline file does not name, but that an event may choose.
-fn check_other_topic_replicas(admin: &Admin, metadata: &Metadata, named: &[String]) -> Option<Finding> {
+fn check_replicas_of_unlisted_topics(admin: &Admin, metadata: &Metadata, named: &[String]) -> Option<Finding> {
     let degraded = metadata.topics().iter().filter(|topic| replicas::is_degraded(topic));
     let others = degraded.map(|topic| topic.name());
     let others = others.filter(|name| !name.starts_with("__") && !named.iter().any(|named| named == name));
@@ -127,7 +127,7 @@ fn check_other_topic_replicas(admin: &Admin, metadata: &Metadata, named: &[Strin
 }
 
 /// Whether events can choose topics that the file does not name.
-fn routes_by_event(kafka: &config::Kafka, pipeline: &config::Pipeline) -> bool {
+fn has_dynamic_topics(kafka: &config::Kafka, pipeline: &config::Pipeline) -> bool {
     let mut outboxes = pipeline.processors.iter().filter_map(config::Processor::as_outbox);
     kafka.topic.as_ref().is_some_and(|topic| !topic.is_constant())
         || outboxes.any(|outbox| {

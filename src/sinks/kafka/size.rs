@@ -10,7 +10,7 @@ use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use crate::model::record::Record;
 
 use super::KafkaSink;
-use super::topics::{Topic, batch_len};
+use super::topics::{Topic, single_record_batch_len};
 
 pub(super) enum SizeVerdict {
     /// The record may be sent. It has this many bytes before compression.
@@ -28,7 +28,7 @@ pub(super) enum Measurement {
 
 impl KafkaSink {
     pub(super) fn judge_size(&mut self, record: &Record, topic: Topic) -> SizeVerdict {
-        let plain = batch_len(record);
+        let plain = single_record_batch_len(record);
         let service = self.producer.context().asking.service();
         // Leave the decision to the broker if the batch is compressed or the topic's limit is unknown. An oversized
         // record fails alone, because batches of several records stay below the limit.

@@ -335,7 +335,7 @@ fn read_settings_or_defaults(admin: &Admin, name: &str, broker: i32) -> Result<K
 /// Size in bytes of a batch with only this record. The topic's limit must be at least this large.
 ///
 /// Kafka documentation, "Record Batch": 61 bytes of header, then each record with its lengths as zigzag varints.
-pub(super) fn batch_len(record: &Record) -> u64 {
+pub(super) fn single_record_batch_len(record: &Record) -> u64 {
     let part = |bytes: Option<usize>| bytes.map_or(1, |length| varint_len(length) + length);
     let headers: usize = record
         .headers
@@ -391,7 +391,7 @@ mod tests {
             about: None,
         };
         // 61 + length 1 + attributes 1 + time 1 + offset 1 + no key 1 + length 1 + value 5 + no headers 1
-        assert_eq!(batch_len(&record), 61 + 12);
+        assert_eq!(single_record_batch_len(&record), 61 + 12);
     }
 
     #[test]

@@ -63,7 +63,7 @@ pub(super) fn start(config: &QueueConfig, aged: &AgedStreams, acks: Acks, status
         QueueTarget::Redis(redis) => {
             let client = redis::RedisStreams::new(redis, aged.clone(), Arc::clone(&status));
             // A `MULTI` adds all entries of a stream or none, so it may have several of one key.
-            let settings = settings(BATCH_BYTES, client.batch_topics(), true);
+            let settings = settings(BATCH_BYTES, client.allowed_topics_per_batch(), true);
             EngineSink::start(client, settings, acks, status)
         }
     }

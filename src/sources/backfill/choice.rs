@@ -34,7 +34,7 @@ impl OldRows {
             (_, Some(resumed)) => resumed.scope.as_ref().map(|scope| scope.selected.union(&scope.earlier)),
             (Some(checkpoint), None) => checkpoint.read_by().map(|read_by| read_by.last_run_scope().clone()),
         };
-        let selected = plan.source.scope();
+        let selected = plan.source.selection_patterns();
         let earlier = earlier.filter(|earlier| selected.has_tables_beyond(earlier));
         Self {
             is_backfill_due: match plan.existing_rows_setting() {
@@ -61,7 +61,7 @@ impl OldRows {
     }
 
     /// Whether the pipeline file decides about this table's rows, so that PostgreSQL's source must not copy them.
-    pub(in crate::sources) fn needs_no_copy(&self, schema: &str, name: &str) -> bool {
+    pub(in crate::sources) fn is_backfilled_or_skipped(&self, schema: &str, name: &str) -> bool {
         let is_decided = self.is_backfill_due || self.plan.existing_rows_setting() == Some(ExistingRows::Skip);
         is_decided && self.is_new_table(NameCase::Sensitive, schema, name)
     }

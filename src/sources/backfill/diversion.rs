@@ -81,7 +81,7 @@ impl Diversion {
             confirmed,
             stop: stop.clone(),
             claim: Claim::Known {
-                shared: log.may_be_overtaken(),
+                shared: log.may_have_stale_checkpoint(),
             },
             view: log.view.clone(),
             diversion: None,

@@ -113,7 +113,7 @@ impl<'a> KeyPages<'a> {
         let mut keys = Vec::new();
         for group in groups {
             self.count += group.len() as u64;
-            self.add_group(group, is_exact, &mut keys)?;
+            self.add_unsent_keys_of_tied_rows(group, is_exact, &mut keys)?;
         }
         Ok(Some(keys))
     }
@@ -137,7 +137,7 @@ impl<'a> KeyPages<'a> {
     }
 
     /// Adds the rows of a group that are not done. `is_one_transaction` says that other transaction ids are savepoints.
-    fn add_group(
+    fn add_unsent_keys_of_tied_rows(
         &mut self,
         group: &mut [SortedRow],
         is_one_transaction: bool,

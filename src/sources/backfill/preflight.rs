@@ -104,7 +104,7 @@ async fn check_existing_rows(
 ) -> Option<Finding> {
     let (table, name) = (&stored.table, &stored.name);
     let is_new = old_rows.is_new_table(table.name_case, &table.schema, &table.name);
-    let is_copied = is_copied && !old_rows.needs_no_copy(&table.schema, &table.name);
+    let is_copied = is_copied && !old_rows.is_backfilled_or_skipped(&table.schema, &table.name);
     if !is_new && !is_copied {
         return None;
     }

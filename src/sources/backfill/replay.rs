@@ -36,7 +36,7 @@ pub(crate) struct RowReplay {
 }
 
 /// Whether the oldest row is whole half hours older than the first commit, give or take a minute.
-fn is_behind_commits(history: &OutboxHistory) -> bool {
+fn lag_suggests_time_zone_offset(history: &OutboxHistory) -> bool {
     let times = history
         .first_us
         .zip(history.oldest_row_us)
@@ -137,11 +137,13 @@ impl RowReplay {
             timeless,
             future,
             spent,
-            is_purged: self.is_purged(connection, table, fields, &earlier).await?,
+            is_purged: self
+                .may_have_purged_wanted_rows(connection, table, fields, &earlier)
+                .await?,
             has_changed_since_backfill: before_start > 0
                 && self.has_changed_since_backfill(connection, table, time).await?,
             lacks_zone: table.lacks_zone(time),
-            is_behind_commits: !self.past.wants_earlier && is_behind_commits(&history),
+            is_behind_commits: !self.past.wants_earlier && lag_suggests_time_zone_offset(&history),
         };
         let mut findings = self.tally.lock_findings();
         if before_start > 0 && history.backfilled.is_none() && self.past.table_added_us(&table.table).is_some() {
@@ -179,7 +181,7 @@ impl RowReplay {
     }
 
     /// Looks for a published row that is not younger than the wanted range. A purge takes the oldest rows first.
-    async fn is_purged(
+    async fn may_have_purged_wanted_rows(
         &self,
         connection: &mut TableConnection,
         table: &TableDescription,
@@ -227,7 +229,7 @@ impl RowReplay {
         // A table that was there from the start may have been renamed since, so the oldest row of all tables counts.
         let (oldest_us, first_us) = match added_us.is_some() && !run.is_at_outbox_limit() {
             true => (history.oldest_row_us, history.first_us),
-            false => (run.oldest_row_us, Some(run.log_since_us())),
+            false => (run.oldest_row_us, Some(run.commit_time_lower_bound_us())),
         };
         let or_start = |micros: Option<i64>| micros.map_or(started_us, |micros| micros.min(started_us));
         let backfill = self

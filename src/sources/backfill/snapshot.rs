@@ -30,7 +30,11 @@ impl BackfillPlan {
                 scope.is_none_or(|scope| scope.includes_table(NameCase::Sensitive, schema, name))
             })
         };
-        let hidden = connection.list_hidden_tables(seen).await?.into_iter().find(is_wanted);
+        let hidden = connection
+            .list_tables_hidden_from_user(seen)
+            .await?
+            .into_iter()
+            .find(is_wanted);
         Ok(hidden.map(|table| TableError::Hidden { table }))
     }
 }
@@ -46,7 +50,11 @@ impl Snapshot {
         }
         let seen = connection.list_tables().await?;
         let is_gone = |name: &str| {
-            let is_selected = |(schema, name)| plan.source.scope().has_table(NameCase::Insensitive, schema, name);
+            let is_selected = |(schema, name)| {
+                plan.source
+                    .selection_patterns()
+                    .has_table(NameCase::Insensitive, schema, name)
+            };
             name.split_once('.').is_some_and(is_selected) && !seen.iter().any(|table| *table.name == *name)
         };
         let gone = cursor

@@ -34,7 +34,7 @@ impl GiveUp {
             if word != OperatorWord::Nothing || context.status.snapshot().totals.accepted_gaps > 0 {
                 return tracing::warn!("`cleanup.delete_unpublished` gives up no rows at a start that accepts a gap");
             }
-            match Box::pin(note_all_rows(&context)).await {
+            match Box::pin(record_all_rows_as_given_up(&context)).await {
                 Ok(rows) => tracing::warn!(
                     rows,
                     "`cleanup.delete_unpublished` has given up the rows that are there now. Remedy: remove that key, \
@@ -59,7 +59,7 @@ impl GiveUp {
 }
 
 /// Leaves room for the notes of delivered rows. The rows that do not fit are counted as kept.
-async fn note_all_rows(context: &CleanupContext) -> Result<usize, SourceError> {
+async fn record_all_rows_as_given_up(context: &CleanupContext) -> Result<usize, SourceError> {
     let mut connection = TableConnection::connect(&context.source).await?;
     let (now_us, mut count) = (Timestamp::now().as_microsecond(), 0);
     for table in CleanedTable::load_all(&mut connection, &context.source, &context.cleanup)

@@ -64,7 +64,7 @@ impl Cleaner {
                 tables.collect::<Vec<_>>().join(", ")
             )
         });
-        let before = self.context.status.replace_kept_rows(Some(KeptRows {
+        let before = self.context.status.replace_kept_row_counts(Some(KeptRows {
             rows,
             text: text.clone(),
         }));

@@ -155,7 +155,7 @@ impl Cleaner {
         loop {
             if self.delivered_position().is_none() {
                 if matches!(self.context.status.state(), State::StandBy { .. }) {
-                    self.context.status.replace_kept_rows(None);
+                    self.context.status.replace_kept_row_counts(None);
                 }
                 sleep(SHORTEST_PAUSE).await;
                 continue;

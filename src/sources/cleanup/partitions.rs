@@ -31,7 +31,7 @@ impl Cleaner {
             Err(error) => return Err(error),
         };
         let mut has_detached = false;
-        let open = postgres.list_hidden_transactions().await?;
+        let open = postgres.list_transactions_of_unknown_age().await?;
         for mut partition in partitions {
             let awaited = self.awaited.entry(partition.name()).or_insert_with(|| open.clone());
             if partition.attachment == Attachment::Attached && awaited.iter().any(|id| open.contains(id)) {

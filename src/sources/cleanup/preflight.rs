@@ -18,7 +18,7 @@ pub(crate) async fn check_cleanup(pipeline: &Pipeline) -> Vec<Finding> {
     let checked = async {
         let mut connection = TableConnection::connect(&pipeline.source).await?;
         let mut findings =
-            Vec::from_iter(unawaited_sinks_warning(pipeline).map(|text| Finding::warning(SUBJECT, text)));
+            Vec::from_iter(sinks_may_miss_rows_warning(pipeline).map(|text| Finding::warning(SUBJECT, text)));
         findings.extend(local_dead_letters_finding(pipeline));
         for cleaned in CleanedTable::load_all(&mut connection, &pipeline.source, cleanup).await? {
             let cleaned = cleaned?;
@@ -53,7 +53,7 @@ fn local_dead_letters_finding(pipeline: &Pipeline) -> Option<Finding> {
 }
 
 /// Says which sinks may lack a deleted row; `None` if all have it.
-fn unawaited_sinks_warning(pipeline: &Pipeline) -> Option<String> {
+fn sinks_may_miss_rows_warning(pipeline: &Pipeline) -> Option<String> {
     const LIMIT: &str = "`tailpost replay --sink` can send a missed row only until `cleanup.after` is over";
     if let CommitPolicy::Quorum(size) = pipeline.commit_policy {
         return Some(format!("a row is deleted when {size} of the sinks have it: {LIMIT}"));

@@ -119,8 +119,9 @@ impl ReceiptMaker {
             .filter(|_| event.selection == Selection::Outbox)?;
         let known = self.tables.entry(Arc::as_ptr(table).addr()).or_insert_with(|| {
             let own = self.fields.fields_for_table(table);
-            let is_cleaned =
-                table.keyed && !self.fields.lacks_payload(table) && own.layout.is_none_or(layouts::may_delete_rows);
+            let is_cleaned = table.keyed
+                && !self.fields.lacks_payload_column(table)
+                && own.layout.is_none_or(layouts::may_delete_rows);
             ReceiptTable {
                 _description: Arc::clone(table),
                 columns: is_cleaned.then(|| PrintColumns::choose_for_new_prints(table, &self.fields, |_| true)),

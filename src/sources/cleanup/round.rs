@@ -47,7 +47,7 @@ struct OldRows<'a> {
 }
 
 impl NoteVisit<'_> {
-    fn keep_prints(&mut self, section: &NoteSection, prints: impl Iterator<Item = RowPrint>, wait: Duration) {
+    fn keep_prints_for_later(&mut self, section: &NoteSection, prints: impl Iterator<Item = RowPrint>, wait: Duration) {
         for print in prints {
             self.rest.add_row(&section.table, section.times, &print);
             self.wait = self.wait.min(wait);
@@ -139,7 +139,7 @@ impl Cleaner {
             {
                 continue;
             }
-            visit.keep_prints(section, section.row_prints(), 5 * self.pause);
+            visit.keep_prints_for_later(section, section.row_prints(), 5 * self.pause);
         }
         Ok(visit)
     }
@@ -150,7 +150,7 @@ impl Cleaner {
         let is_selected = |(schema, name)| {
             self.context
                 .source
-                .scope()
+                .selection_patterns()
                 .has_table(NameCase::Insensitive, schema, name)
         };
         let is_recent =
@@ -174,7 +174,7 @@ impl Cleaner {
         for keys in prints.chunks(KEYS_IN_QUERY) {
             found.extend(table.find_rows_by_key(connection, &columns, keys).await?);
             if has_detached.is_some_and(|has_detached| *has_detached || !found.is_empty()) {
-                visit.keep_prints(section, section.row_prints(), PARTITION_PAUSE);
+                visit.keep_prints_for_later(section, section.row_prints(), PARTITION_PAUSE);
                 return Ok(());
             }
         }
@@ -195,7 +195,7 @@ impl Cleaner {
             }
         }
         if times.committed_us > timestamp_ago(UNSEEN).as_microsecond() {
-            visit.keep_prints(section, unseen.into_iter(), UNSEEN / 2);
+            visit.keep_prints_for_later(section, unseen.into_iter(), UNSEEN / 2);
         }
         if !rows.is_empty() {
             visit.old.push(OldRows {

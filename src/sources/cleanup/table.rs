@@ -78,7 +78,7 @@ impl CleanedTable {
             let key = if cleanup.cascade {
                 None
             } else {
-                connection.find_cascading_key(&table).await?
+                connection.find_cascading_foreign_key(&table).await?
             };
             cleaned.push(match key {
                 Some(key) => Err(TableError::Cascades {

@@ -57,7 +57,7 @@ impl SourceMaker {
         };
         result.map_err(|error| {
             self.identity
-                .explain_ignored_flag(self.identity.explain_flag_effect_on_rows(error))
+                .explain_ignored_flag(self.identity.add_backfill_and_replay_hints(error))
         })
     }
 

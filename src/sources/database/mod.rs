@@ -24,7 +24,7 @@ pub(crate) use given_position::{
 };
 pub(crate) use maker::SourceMaker;
 pub(crate) use shown_position::position_facts;
-pub(crate) use visit::{VisitStart, config_for_visit, position_to_visit};
+pub(crate) use visit::{VisitStart, config_for_temporary_reader, start_position_for_temporary_reader};
 
 /// The findings of `tailpost check` about the database. `first_start` is `None` if the pipeline has a checkpoint.
 pub(crate) async fn preflight(
@@ -100,7 +100,7 @@ pub(crate) async fn find_kept_log(
                 KeptSpan::with_retention(checkpoint.read_by().and_then(|read_by| read_by.kept_log), keep, now_us);
             Ok(KeptLog {
                 start: VisitStart::ReplaySlot,
-                begins_us: span.kept_since_us(now_us).max(run.log_since_us()),
+                begins_us: span.kept_since_us(now_us).max(run.commit_time_lower_bound_us()),
                 cause: format!(
                     "the slot for replays has no older log (`replay.keep` is {})",
                     format_duration(keep)

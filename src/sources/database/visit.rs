@@ -18,7 +18,7 @@ pub(crate) enum VisitStart {
 }
 
 /// The settings for a visit. `command` becomes a part of the temporary slot's name.
-pub(crate) fn config_for_visit(mut source: SourceConfig, command: &str, start: &VisitStart) -> SourceConfig {
+pub(crate) fn config_for_temporary_reader(mut source: SourceConfig, command: &str, start: &VisitStart) -> SourceConfig {
     match &mut source {
         SourceConfig::Postgres(config) => {
             (config.slot_kind, config.start) = match start {
@@ -48,7 +48,7 @@ pub(crate) fn config_for_visit(mut source: SourceConfig, command: &str, start: &
 }
 
 /// The position from which a visit reads the unpublished events; `None` if the server knows that position.
-pub(crate) fn position_to_visit(source: &SourceConfig, checkpoint: Position) -> Option<Position> {
+pub(crate) fn start_position_for_temporary_reader(source: &SourceConfig, checkpoint: Position) -> Option<Position> {
     match source {
         // The slot may have passed the checkpoint that was read.
         SourceConfig::Postgres(_) => None,

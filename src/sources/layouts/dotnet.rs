@@ -32,7 +32,7 @@ pub(super) fn unpack_masstransit_row(
     let event_type = urn.strip_prefix("urn:message:").unwrap_or(urn);
     let mut headers = row.headers("Headers")?;
     for name in TableLayout::MASSTRANSIT_HEADERS {
-        headers.extend(guid_or_text(row, envelope, name).map(|text| (name.to_owned(), text.into())));
+        headers.extend(guid_column_as_text(row, envelope, name).map(|text| (name.to_owned(), text.into())));
     }
     // The dead letter of a scheduled message must say when it is due, because the clean-up deletes the row.
     headers.extend(
@@ -50,7 +50,7 @@ pub(super) fn unpack_masstransit_row(
         ..LibraryMessage::default()
     };
     if keeps_envelope {
-        let exchange = entity_name(envelope).unwrap_or_else(|| event_type.to_owned());
+        let exchange = destination_name(envelope).unwrap_or_else(|| event_type.to_owned());
         let properties = row.headers("Properties")?;
         message.key = header_text(&properties, "SQS-GroupId").or(message.key);
         // For RabbitMQ, a record's topic is its routing key.
@@ -67,7 +67,7 @@ pub(super) fn unpack_masstransit_row(
 }
 
 /// A column's text. MySQL's drivers store a binary GUID in several byte orders, so the envelope's text comes first.
-fn guid_or_text(row: LibraryRow<'_>, envelope: &str, name: &str) -> Option<String> {
+fn guid_column_as_text(row: LibraryRow<'_>, envelope: &str, name: &str) -> Option<String> {
     match row.row.values.get(find_column(row.table, name)?)? {
         Value::Bytes(bytes) if bytes.len() == 16 => json_string_member(envelope, name).or_else(|| {
             let digits = format!("{:032x}", u128::from_be_bytes(*bytes.first_chunk()?));
@@ -82,7 +82,7 @@ fn guid_or_text(row: LibraryRow<'_>, envelope: &str, name: &str) -> Option<Strin
 }
 
 /// The exchange, topic or queue to which MassTransit would send the message: the last part of its destination's address.
-fn entity_name(envelope: &str) -> Option<String> {
+fn destination_name(envelope: &str) -> Option<String> {
     let address = json_string_member(envelope, "destinationAddress")?;
     let (_, name) = address.split('?').next()?.rsplit_once('/')?;
     let name = percent_decode_str(name).decode_utf8().ok()?;

@@ -126,7 +126,7 @@ impl Unpacker {
             Err(error) => {
                 let reason = format!("{}{}`: {error}", TableLayout::MISFIT, known.layout.name());
                 if self.fields.has_masks() {
-                    keep_only_key(&mut event.change);
+                    clear_non_key_columns(&mut event.change);
                 }
                 // The row may be one that the library has still to deliver.
                 event.receipt = None;
@@ -183,9 +183,9 @@ impl Unpacker {
 }
 
 /// No mask can reach into a row that cannot be unpacked, so its dead letter gets only what finds the row in its table.
-fn keep_only_key(change: &mut Change) {
+fn clear_non_key_columns(change: &mut Change) {
     match change {
-        Change::Unreadable(unreadable) => keep_only_key(&mut unreadable.change),
+        Change::Unreadable(unreadable) => clear_non_key_columns(&mut unreadable.change),
         Change::Row(RowChange {
             table,
             after: Some(row),

@@ -56,7 +56,7 @@ pub fn read(
         assembler.apply_raw_event(event)?;
         // There is no server to ask, and the benchmark's application writes its own ids.
         if let Some(UnknownTable::Counter { name }) = assembler.unknown_table() {
-            assembler.apply_counter_answer(name.clone(), false)?;
+            assembler.apply_id_counter_restart_answer(name.clone(), false)?;
         }
         while assembler.process_next_part()? {}
         while let Some(batch) = assembler.is_batch_full().then(|| assembler.take_batch(false)).flatten() {

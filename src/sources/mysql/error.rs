@@ -344,7 +344,7 @@ impl MysqlError {
     /// Whether a login, a right or a certificate has failed.
     pub(in crate::sources) fn is_access_denied(&self) -> bool {
         match self {
-            Self::Client(error) => error.is_denial(),
+            Self::Client(error) => error.is_auth_or_tls_failure(),
             Self::NoServer { tried } => tried.iter().any(|tried| tried.error.is_access_denied()),
             _ => matches!(self, Self::MayNotReplicate { .. } | Self::ColumnsHidden { .. }),
         }
@@ -371,7 +371,7 @@ impl MysqlError {
     }
 
     /// Whether another instance may have taken over the pipeline. See
-    /// [`SourceError::may_be_overtaken`](crate::sources::SourceError::may_be_overtaken).
+    /// [`SourceError::may_indicate_takeover`](crate::sources::SourceError::may_be_overtaken).
     pub(in crate::sources) fn may_indicate_takeover(&self) -> bool {
         matches!(self, Self::InUse { .. } | Self::LockBusy { .. } | Self::LockLost { .. })
     }

@@ -108,7 +108,7 @@ impl MysqlSource {
             gtid_switch,
         } = session;
         self.report.update_comparison(&log.view, comparison);
-        let start = Position::Mysql(Box::new(position.clone().without_unconfirmed_offset()));
+        let start = Position::Mysql(Box::new(position.clone().rewind_unverified_offset()));
         let is_diverted = log.begin_stream(&start, word);
         if word == OperatorWord::AcceptGap {
             self.accepted.0.get_or_init(|| log_end.clone());
@@ -150,7 +150,7 @@ impl MysqlSource {
         let awaits_gtids = assembler.uses_file_position() && facts.flavor == Flavor::Mysql && gtid_switch.is_none();
         assembler.plan_gtid_switch(gtid_switch);
         if let Some(seeds) = seeds {
-            assembler.expect_nameless_maps(seeds);
+            assembler.expect_maps_without_column_names(seeds);
         }
         let (monitor, watched) = MysqlMonitor::new(
             held,
@@ -277,14 +277,16 @@ impl MysqlSource {
             .keep_alive_during(Box::pin(identity.apply_delete_unpublished(&terms)))
             .await?;
         let left_out;
-        (connection.position.read_by, left_out) = terms.report_and_finish(connection.gap.is_some(), &log.view);
+        (connection.position.read_by, left_out) =
+            terms.report_left_out_events_and_finish(connection.gap.is_some(), &log.view);
         Ok((connection, word, left_out))
     }
 }
 
 impl Source for MysqlSource {
     async fn run(self, log: &mut LogChannel) -> Result<(), SourceError> {
-        log.batches.reset_echo_filter(!self.config.state_tables.is_empty());
+        log.batches
+            .reset_checkpoint_echo_filter(!self.config.state_tables.is_empty());
         let result = match self.stream_binlog(None, log).await {
             // Some gaps in the binlog show only when the server refuses to stream. With `--accept-gap`, try once more.
             Err(SourceError::Mysql(refused @ (MysqlError::Purged { .. } | MysqlError::Ahead { .. })))
@@ -297,7 +299,7 @@ impl Source for MysqlSource {
         match result {
             // The lock is lost, so another instance may have taken over the in-flight records, and our start position
             // may be out of date.
-            Err(SourceError::Mysql(lost @ MysqlError::LockLost { .. })) if log.may_be_overtaken() => {
+            Err(SourceError::Mysql(lost @ MysqlError::LockLost { .. })) if log.may_have_stale_checkpoint() => {
                 Err(SourceError::TakenOver(Box::new(lost.into())))
             }
             result => result,

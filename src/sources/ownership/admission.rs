@@ -82,7 +82,7 @@ impl PipelineIdentity {
                 to_confirm: String::new(),
                 is_redirected: false,
                 gives_up_rows: false,
-                bare_ids: self.bare_ids(),
+                bare_ids: self.outbox_with_unprefixed_ids(),
             });
         };
         let earlier = checkpoint.map(Evidence::Checkpoint).or(runs.evidence());
@@ -105,14 +105,14 @@ impl PipelineIdentity {
             .zip(saved)
             .filter(|(_, saved)| word != OperatorWord::FromSlot && !saved.is_set_by_hand)
         {
-            refuse_foreign_evidence(&own, earlier, saved, &to_confirm)?;
+            check_evidence_is_of_this_pipeline(&own, earlier, saved, &to_confirm)?;
         }
         // `--from-slot` sets the position aside, but it does not confirm a narrower file.
         let continued = saved.or(before_rename.filter(|_| word == OperatorWord::FromSlot));
         let continued = continued.filter(|earlier| earlier.shares_events(&own)).unwrap_or(&own);
         let (left_out, is_redirected) = (
             continued.selected.difference(self.scope()),
-            !own.reaches_all_of(continued),
+            !own.covers_destinations_of(continued),
         );
         let is_told = self.has_told_destination.swap(is_redirected, Ordering::Relaxed);
         if is_redirected && !is_told && !home.only_checks {
@@ -158,7 +158,7 @@ impl PipelineIdentity {
                 && !saved
                     .or(before_rename)
                     .is_some_and(|saved| saved.has_given_up_rows || saved.is_set_by_hand),
-            bare_ids: self.bare_ids(),
+            bare_ids: self.outbox_with_unprefixed_ids(),
         })
     }
 
@@ -181,7 +181,7 @@ impl PipelineIdentity {
     }
 }
 
-fn refuse_foreign_evidence(
+fn check_evidence_is_of_this_pipeline(
     own: &ReadBy,
     earlier: Evidence<'_>,
     saved: &ReadBy,
@@ -217,9 +217,9 @@ fn refuse_foreign_evidence(
 
 impl Admission {
     /// Adds the state of PostgreSQL's publication to the facts for the connection's positions.
-    pub(in crate::sources) fn with_revision(mut self, revision: Option<PublicationRevision>) -> Self {
+    pub(in crate::sources) fn with_publication_revision(mut self, revision: Option<PublicationRevision>) -> Self {
         if let Some(read_by) = &mut self.read_by {
-            read_by.set_revision(revision);
+            read_by.set_publication_revision(revision);
         }
         self
     }
@@ -227,7 +227,7 @@ impl Admission {
     /// Reports what the pipeline file leaves out. Returns the facts for the connection's positions, and the patterns whose
     /// events must be counted as left out. `has_gap` says whether `--accept-gap` was needed for a gap in the log; the flag
     /// then does not also confirm the file.
-    pub(in crate::sources) fn report_and_finish(
+    pub(in crate::sources) fn report_left_out_events_and_finish(
         mut self,
         has_gap: bool,
         view: &SourceView,
@@ -247,7 +247,10 @@ impl Admission {
         let warning = self.narrowed_selection_warning();
         let has_left_out =
             self.has_narrowed_selection() && self.read_by.as_ref().is_some_and(|read_by| read_by.has_left_out);
-        if let (true, Some(warning)) = (view.set_left_out_warning(warning.clone(), has_left_out), warning) {
+        if let (true, Some(warning)) = (
+            view.set_narrowed_selection_warning(warning.clone(), has_left_out),
+            warning,
+        ) {
             tracing::warn!("{warning}");
         }
         let read_by = self.read_by.map(|read_by| ReadBy {

@@ -98,7 +98,7 @@ impl Badge {
     }
 
     /// Adds the locks that tell the same pipeline from a similar one.
-    pub(in crate::sources) fn with_details(self, name: &str, file: &ReadBy) -> Self {
+    pub(in crate::sources) fn with_pattern_and_destination_locks(self, name: &str, file: &ReadBy) -> Self {
         let (scope, database) = (&file.selected, file.implied_database().unwrap_or_default());
         let patterns = scope.prefixes.iter().chain(&scope.outboxes).chain(&scope.tables);
         let details: [BTreeSet<i64>; 2] = [
@@ -174,7 +174,7 @@ mod tests {
                 destinations: ["topic".to_owned()].into(),
                 ..ReadBy::default()
             };
-            Badge::new(name, &file.selected).with_details(name, &file)
+            Badge::new(name, &file.selected).with_pattern_and_destination_locks(name, &file)
         };
         let production = badge("orders", "shop.outbox");
         let holder = |name, pattern| seen(&production, &badge(name, pattern));

@@ -63,7 +63,7 @@ impl PipelineIdentity {
     }
 
     /// Leaves a note for later starts, unless this is only a check or a visit.
-    pub(in crate::sources) fn write_note(&self, kind: NoteKind, line: &str) {
+    pub(in crate::sources) fn write_note_for_later_starts(&self, kind: NoteKind, line: &str) {
         if let Some(home) = self.home.as_ref().filter(|home| !home.only_checks) {
             home.marks.state_note(kind).write(line);
         }

@@ -77,7 +77,7 @@ impl PipelineIdentity {
     /// The identity of a pipeline that runs from this file.
     pub(crate) fn for_run(marks: MarkSearch, file: PathBuf, flag: Option<GivenFlag>) -> Self {
         let flags = FlagHistory {
-            here: marks.flags_used_here(),
+            here: marks.recovery_flags_of_last_local_run(),
             removed: marks
                 .state_note(flag_removal_note_kind())
                 .read()
@@ -121,10 +121,10 @@ impl PipelineIdentity {
         Self {
             name,
             facts: ReadBy {
-                selected: pipeline.source.scope(),
+                selected: pipeline.source.selection_patterns(),
                 database: pipeline.source.mysql_database(),
                 destinations: pipeline.destination_hashes(),
-                servers: pipeline.server_hashes(),
+                servers: pipeline.broker_address_hashes(),
                 bare_ids: pipeline.source.outbox_with_bare_ids(),
                 has_given_up_rows: pipeline
                     .cleanup
@@ -141,7 +141,7 @@ impl PipelineIdentity {
         }
     }
 
-    pub(crate) fn with_give_up(self, give_up: Option<GiveUp>) -> Self {
+    pub(crate) fn with_delete_unpublished_trigger(self, give_up: Option<GiveUp>) -> Self {
         Self {
             give_up: Mutex::new(give_up),
             ..self
@@ -157,7 +157,7 @@ impl PipelineIdentity {
     }
 
     /// The checkpoint's choice of the outbox with bare ids, which the processors get through this cell.
-    pub(crate) fn bare_ids(&self) -> Arc<OnceLock<BareIds>> {
+    pub(crate) fn outbox_with_unprefixed_ids(&self) -> Arc<OnceLock<BareIds>> {
         Arc::clone(&self.bare_ids)
     }
 
@@ -174,7 +174,7 @@ impl PipelineIdentity {
     }
 
     pub(super) fn badge(&self) -> Badge {
-        Badge::new(&self.name, self.scope()).with_details(&self.name, &self.facts)
+        Badge::new(&self.name, self.scope()).with_pattern_and_destination_locks(&self.name, &self.facts)
     }
 
     /// Looks at a shared checkpoint before it is claimed, once in a run. A claim shuts out the pipeline that saves the
@@ -216,7 +216,9 @@ impl PipelineIdentity {
 
     /// Gets the start position as [`LogChannel::resolve_start_position`] does. Without one, searches for marks of earlier runs.
     pub(super) async fn load_start_position(&self, log: &mut LogChannel) -> Result<Beginning, SourceError> {
-        let beginning = self.find_beginning(log.resolve_start_position().await?).await;
+        let beginning = self
+            .position_or_earlier_marks(log.resolve_start_position().await?)
+            .await;
         for place in &beginning.marks.unread {
             tracing::warn!(
                 place,
@@ -226,7 +228,7 @@ impl PipelineIdentity {
         Ok(beginning)
     }
 
-    pub(crate) async fn find_beginning(&self, from: Option<Position>) -> Beginning {
+    pub(crate) async fn position_or_earlier_marks(&self, from: Option<Position>) -> Beginning {
         let marks = match (&from, &self.home) {
             (None, Some(home)) => Box::pin(home.marks.find_marks()).await,
             _ => Marks::default(),
@@ -235,7 +237,7 @@ impl PipelineIdentity {
     }
 
     /// Adds to a halt what the flags in its remedy mean for this pipeline's rows.
-    pub(crate) fn explain_flag_effect_on_rows(&self, error: SourceError) -> SourceError {
+    pub(crate) fn add_backfill_and_replay_hints(&self, error: SourceError) -> SourceError {
         let is_halt = error.recovery() == Recovery::Halt && !matches!(error, SourceError::Table(_));
         let Some(home) = self.home.as_ref().filter(|_| is_halt) else {
             return error;
@@ -259,7 +261,7 @@ impl PipelineIdentity {
         if text.len() > length {
             SourceError::Explained {
                 text,
-                may_be_overtaken: error.may_be_overtaken(),
+                may_be_overtaken: error.may_indicate_takeover(),
             }
         } else {
             error

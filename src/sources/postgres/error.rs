@@ -380,7 +380,7 @@ impl PostgresError {
 
     /// Makes a standby's error retryable if the primary may not have that error. A virtual address or a DNS name can
     /// briefly point to a standby.
-    pub(super) fn into_standby_error(self, address: String) -> Self {
+    pub(super) fn into_retryable_if_standby_specific(self, address: String) -> Self {
         let primary_may_do = match &self {
             Self::SlotLost { .. }
             | Self::SlotAndCheckpointLost { .. }
@@ -409,7 +409,7 @@ impl PostgresError {
         matches!(self, Self::OlderTimeline { .. }) || self.recovery() == Recovery::Retry
     }
 
-    /// See [`SourceError::may_be_overtaken`](crate::sources::SourceError::may_be_overtaken).
+    /// See [`SourceError::may_indicate_takeover`](crate::sources::SourceError::may_be_overtaken).
     pub(in crate::sources) fn may_indicate_takeover(&self) -> bool {
         match self {
             // Only another instance should use, advance or create this slot.

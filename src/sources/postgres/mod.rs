@@ -156,7 +156,7 @@ impl PostgresSource {
         let assembler =
             PgoutputAssembler::new(&database, selector.with_earlier_scope(&left_out), position).with_facts(facts);
         let stream = WalStream::new(link, assembler, lookups, state, self.config.max_message_bytes);
-        let stream = stream.with_old_event_warning(is_against_start.then_some(log_end));
+        let stream = stream.with_warning_for_events_before(is_against_start.then_some(log_end));
         let result = stream.run(log, observed, &options).await;
         stop_monitor.cancel();
         if let Err(error) = watching.await {
@@ -168,7 +168,8 @@ impl PostgresSource {
 
 impl Source for PostgresSource {
     async fn run(self, log: &mut LogChannel) -> Result<(), SourceError> {
-        log.batches.reset_echo_filter(!self.config.state_tables.is_empty());
+        log.batches
+            .reset_checkpoint_echo_filter(!self.config.state_tables.is_empty());
         self.stream_wal(log).await
     }
 }

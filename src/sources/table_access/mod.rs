@@ -112,10 +112,13 @@ impl TableConnection {
     }
 
     /// The tables that the pipeline file names in full, and that the DSN's user cannot see.
-    pub(super) async fn list_hidden_tables(&self, seen: &[TableDescription]) -> Result<Vec<String>, SourceError> {
+    pub(super) async fn list_tables_hidden_from_user(
+        &self,
+        seen: &[TableDescription],
+    ) -> Result<Vec<String>, SourceError> {
         match self {
             Self::Postgres(_) => Ok(Vec::new()),
-            Self::Mysql(connection) => Ok(connection.find_hidden_tables(seen).await?),
+            Self::Mysql(connection) => Ok(connection.find_inaccessible_tables(seen).await?),
         }
     }
 
@@ -167,7 +170,7 @@ impl TableConnection {
     pub(super) async fn release_table_locks(&mut self, table: &TableDescription) -> Result<(), SourceError> {
         match self {
             Self::Postgres(connection) => connection.release_table_locks(table).await,
-            Self::Mysql(connection) => connection.release_table(table).await,
+            Self::Mysql(connection) => connection.check_unchanged_and_unlock_table(table).await,
         }
     }
 
@@ -271,9 +274,12 @@ impl TableConnection {
     }
 
     /// A foreign key that passes a DELETE of the table's rows on, as `table.key`; `None` if the DSN's user sees none.
-    pub(super) async fn find_cascading_key(&mut self, table: &TableDescription) -> Result<Option<String>, SourceError> {
+    pub(super) async fn find_cascading_foreign_key(
+        &mut self,
+        table: &TableDescription,
+    ) -> Result<Option<String>, SourceError> {
         Ok(match self {
-            Self::Postgres(connection) => connection.find_cascading_key(table).await?,
+            Self::Postgres(connection) => connection.find_cascading_foreign_key(table).await?,
             Self::Mysql(connection) => connection.find_cascading_foreign_key(table).await?,
         })
     }

@@ -85,19 +85,19 @@ impl DispatchOrigin {
     /// Counts dropped records, and logs them at most once a minute.
     pub(crate) fn report_dropped(&self, count: u64, why: &str) {
         if let Some(records) = self.add_dropped(count, why, Instant::now()) {
-            self.log_loss(records, why);
+            self.log_dropped_records(records, why);
         }
     }
 
     /// Logs the dropped records that have not been logged yet. Called at shutdown.
-    pub(crate) fn log_remaining_loss(&self) {
+    pub(crate) fn log_remaining_dropped_records(&self) {
         let UnloggedLoss { count, why, .. } = mem::take(&mut *self.lock_unlogged_loss());
         if count > 0 {
-            self.log_loss(count, &why);
+            self.log_dropped_records(count, &why);
         }
     }
 
-    fn log_loss(&self, records: u64, why: &str) {
+    fn log_dropped_records(&self, records: u64, why: &str) {
         tracing::warn!(pipeline = %self.pipeline, records, why, "dispatch records are lost; the delivery of events is not affected");
     }
 }

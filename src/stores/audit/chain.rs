@@ -83,7 +83,7 @@ impl Head {
 
     /// Appends `seq`, `prev`, `hash` and a line break to the line that begins at `start` in `out`, and advances the
     /// head. The line must be a JSON object with at least one field and no closing brace.
-    pub(super) fn seal_line(&mut self, out: &mut Vec<u8>, start: usize) {
+    pub(super) fn finish_line_with_chain_fields(&mut self, out: &mut Vec<u8>, start: usize) {
         let seq = self.seq + 1;
         out.extend_from_slice(SEQ_MEMBER);
         out.extend_from_slice(seq.to_string().as_bytes());
@@ -154,7 +154,7 @@ mod tests {
     fn the_hash_of_a_line_covers_its_body_sequence_number_and_previous_hash() {
         let mut lines = b"{\"a\":1".to_vec();
         let mut head = Head::NONE;
-        head.seal_line(&mut lines, 0);
+        head.finish_line_with_chain_fields(&mut lines, 0);
         let text = String::from_utf8(lines.clone()).unwrap();
         let zeros = "0".repeat(64);
         let hashed = format!("{{\"a\":1,\"seq\":1,\"prev\":\"{zeros}\"");

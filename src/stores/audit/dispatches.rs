@@ -90,7 +90,7 @@ impl DispatchTarget for DispatchLines {
     fn write(&mut self, pipeline: &str, sink: &str, entries: &[AuditEntry]) -> io::Result<()> {
         self.lines.clear();
         for entry in entries.iter().filter(|entry| entry.outcome.needs_dispatch_record()) {
-            entry.write_dispatch(&mut self.lines, pipeline, sink);
+            entry.write_dispatch_record(&mut self.lines, pipeline, sink);
         }
         if self.lines.is_empty() {
             return Ok(());
@@ -108,7 +108,7 @@ impl DispatchTarget for DispatchLines {
                     Some(file) => file,
                     None => {
                         fs::create_dir_all(parent_folder(path))?;
-                        open_for_lines(OpenOptions::new().read(true).append(true).create(true).open(&*path)?)?
+                        ensure_trailing_newline(OpenOptions::new().read(true).append(true).create(true).open(&*path)?)?
                     }
                 };
                 // Append all lines in a single write, because `tailpost dlq replay` may append to the same file at the
@@ -123,7 +123,7 @@ impl DispatchTarget for DispatchLines {
 }
 
 /// Appends a line break if the file's last line was cut off.
-fn open_for_lines(mut file: File) -> io::Result<File> {
+fn ensure_trailing_newline(mut file: File) -> io::Result<File> {
     let length = file.metadata()?.len();
     let mut last = [b'\n'];
     if length > 0 {

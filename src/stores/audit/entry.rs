@@ -97,7 +97,7 @@ impl AuditEntry {
     }
 
     /// Appends the entry's dispatch record as one line of JSON.
-    pub(super) fn write_dispatch(&self, out: &mut Vec<u8>, pipeline: &str, sink: &str) {
+    pub(super) fn write_dispatch_record(&self, out: &mut Vec<u8>, pipeline: &str, sink: &str) {
         out.push(b'{');
         let mut object = Object { out, first: true };
         object.write_text_field("outbox_id", Some(&self.about.event_id));
@@ -233,7 +233,7 @@ pub(super) mod tests {
     #[test]
     fn a_dispatch_record_has_its_latency() {
         let mut line = Vec::new();
-        entry(3).write_dispatch(&mut line, "orders", "k1");
+        entry(3).write_dispatch_record(&mut line, "orders", "k1");
         assert_eq!(
             String::from_utf8(line).unwrap(),
             "{\"outbox_id\":\"e3\",\"pipeline_id\":\"orders\",\"event_name\":\"placed\",\"sink\":\"k1\",\"dispatch_status\":\"published\",\"reason\":null,\"attempt\":1,\"latency_ms\":250,\"duplicate_detected\":false,\"last_error\":null,\"time\":\"2023-11-14T22:13:20.250Z\"}\n"

@@ -143,7 +143,7 @@ mod tests {
         let mut head = Head::NONE;
         let line = |body: &String| {
             let mut line = format!("{{\"a\":{body:?}").into_bytes();
-            head.seal_line(&mut line, 0);
+            head.finish_line_with_chain_fields(&mut line, 0);
             line
         };
         bodies.iter().map(line).collect()
@@ -222,7 +222,7 @@ mod tests {
         let mut lines = chain(&words);
         let mut head = Head::NONE;
         lines[0] = b"{\"a\":\"x\"".to_vec();
-        head.seal_line(&mut lines[0], 0);
+        head.finish_line_with_chain_fields(&mut lines[0], 0);
         assert_eq!(fault(&lines), Some((1, "unlinked")));
     }
 
@@ -241,7 +241,7 @@ mod tests {
         let mut lines = chain(&["a", "b"].map(str::to_owned));
         let mut head = verified(&lines).last_valid_head();
         let mut opening = [CONTINUES, br#""l.1""#].concat();
-        head.seal_line(&mut opening, 0);
+        head.finish_line_with_chain_fields(&mut opening, 0);
         lines.push(opening);
         assert_eq!(fault(&lines), None);
         let verifier = verified(&lines[2..]);

@@ -138,7 +138,7 @@ impl FileStore {
     ///
     /// # Errors
     /// [`FileStoreError::SetAside`] if the rename fails.
-    pub fn set_aside(self) -> Result<PathBuf, FileStoreError> {
+    pub fn rename_file_as_moved(self) -> Result<PathBuf, FileStoreError> {
         let to = self.path.with_extension("json.moved");
         let renamed = fs::rename(&self.path, &to).and_then(|()| File::open(&self.folder)?.sync_all());
         match renamed {

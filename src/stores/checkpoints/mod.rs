@@ -145,7 +145,7 @@ impl CheckpointError {
     }
 
     /// Whether a login, a right or a certificate has failed.
-    pub(crate) fn is_denial(&self) -> bool {
+    pub(crate) fn is_auth_or_certificate_error(&self) -> bool {
         match self {
             Self::Kafka(KafkaStoreError::Refused { .. } | KafkaStoreError::Client { .. }) => true,
             Self::Shared(error @ SharedStoreError::Server(_)) => !error.can_heal(),
@@ -159,7 +159,7 @@ impl CheckpointError {
     }
 
     /// Whether the store could not be read at all, which says nothing about the checkpoint.
-    pub(crate) fn is_access_error(&self) -> bool {
+    pub(crate) fn is_store_inaccessible(&self) -> bool {
         let is_refused_start = matches!(self, Self::File(FileStoreError::Leftover { .. }));
         !is_refused_start && !self.is_content_error()
     }
@@ -170,7 +170,7 @@ impl CheckpointError {
             self,
             Self::Shared(SharedStoreError::Vanished { .. }) | Self::Kafka(KafkaStoreError::Vanished { .. })
         );
-        self.is_access_error() && !self.is_fenced() && !has_vanished
+        self.is_store_inaccessible() && !self.is_fenced() && !has_vanished
     }
 
     /// Whether the store is reachable but holds an unusable checkpoint. A new position can then be saved over it.

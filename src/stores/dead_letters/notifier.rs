@@ -41,7 +41,7 @@ impl Notifier {
     /// be set up; the pipeline runs anyway. Must be called within a runtime.
     pub(crate) fn start(pipeline: &Pipeline, status: &Arc<PipelineStatus>) -> Option<Self> {
         let notify = pipeline.dead_letter.as_ref()?.notify.as_ref()?;
-        let notices = status.notices()?;
+        let notices = status.dead_letter_notices()?;
         // The URL was already validated when the pipeline file was loaded.
         let url = parse_url(notify.webhook.expose_secret())?;
         let client = match http::builder().timeout(PATIENCE).build() {

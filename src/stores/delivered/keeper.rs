@@ -46,7 +46,7 @@ impl NoteKeeper {
     pub(super) async fn run(mut self, mut requests: mpsc::Receiver<NoteRequest>) {
         while let Some(request) = requests.recv().await {
             let begun = Instant::now();
-            let session = self.shared.lock_unwritten().take_new_session();
+            let session = self.shared.lock_unwritten().take_new_session_position();
             if let Some(at) = session {
                 self.book.begin_session(at);
             }

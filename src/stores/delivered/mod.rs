@@ -69,7 +69,7 @@ impl Unwritten {
         self.count() == 0 && self.new_session.is_none() && !self.is_beginning
     }
 
-    fn take_new_session(&mut self) -> Option<Option<String>> {
+    fn take_new_session_position(&mut self) -> Option<Option<String>> {
         self.is_beginning = self.new_session.is_some();
         self.new_session.take()
     }
@@ -259,7 +259,7 @@ mod tests {
         assert!(!must_wait());
         notes.begin_session(None);
         assert!(must_wait());
-        notes.lock_unwritten().take_new_session();
+        notes.lock_unwritten().take_new_session_position();
         assert!(must_wait());
     }
 }

@@ -123,7 +123,7 @@ impl MarkSearch {
     }
 
     /// The recovery flags of the last run with this state folder.
-    pub(crate) fn flags_used_here(&self) -> FlagUse {
+    pub(crate) fn recovery_flags_of_last_local_run(&self) -> FlagUse {
         let document = folder::try_read_checkpoint(&self.checkpoint_copy_path());
         let read_by = document.as_ref().and_then(|document| document.position.read_by());
         read_by.map(|read_by| read_by.flags).unwrap_or_default()

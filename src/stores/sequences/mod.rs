@@ -125,7 +125,7 @@ impl Sequences {
     ) -> Result<Numbers, SequenceStoreError> {
         let from = kept.saved.as_ref().map(position_to_json);
         let store = kept.ensure_store_open(&self.path)?;
-        let Some(mark) = store.read_mark(rule)? else {
+        let Some(mark) = store.read_rule_positions(rule)? else {
             return Ok(Numbers::new(max_aggregates));
         };
         let is_at = |position: Option<&String>| position.is_some() && position == from.as_ref();

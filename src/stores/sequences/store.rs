@@ -119,7 +119,7 @@ impl SequenceStore {
         }
     }
 
-    pub(super) fn read_mark(&self, rule: &RuleName) -> Result<Option<Mark>, SequenceStoreError> {
+    pub(super) fn read_rule_positions(&self, rule: &RuleName) -> Result<Option<Mark>, SequenceStoreError> {
         let sql =
             "SELECT last, through, position, position_before, refused FROM marks WHERE sink = ?1 AND processor = ?2";
         let mark = self

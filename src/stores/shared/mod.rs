@@ -250,7 +250,7 @@ pub(crate) async fn preflight(pipeline: &Pipeline) -> Vec<Finding> {
 }
 
 /// Logs the settings under which a store forgets. Only NATS has such settings of its own.
-pub(crate) async fn warn_of_risks(pipeline: Pipeline) {
+pub(crate) async fn warn_of_data_loss_settings(pipeline: Pipeline) {
     for (content, mut state) in configured_shared_stores(&pipeline) {
         if matches!(*state.place, SharedStorage::Nats { .. }) {
             state.risks(content).await.iter().flatten().for_each(Finding::log);

@@ -101,7 +101,7 @@ impl MysqlState {
     }
 
     /// The condition for this pipeline's rows of one kind.
-    fn own_rows_condition(&self, kind: &str) -> String {
+    fn pipeline_rows_condition(&self, kind: &str) -> String {
         format!("pipeline = {} AND kind = '{kind}'", self.pipeline)
     }
 
@@ -143,7 +143,7 @@ impl StateServer for MysqlState {
 
     async fn read(&mut self) -> Result<Option<String>, DeliveryError> {
         Ok(self
-            .select_column("document", self.own_rows_condition(CHECKPOINT))
+            .select_column("document", self.pipeline_rows_condition(CHECKPOINT))
             .await?
             .pop())
     }
@@ -160,7 +160,7 @@ impl StateServer for MysqlState {
         self.require_primary().await?;
         let owned = format!(
             "{} AND id = 0 AND owner = {}",
-            self.own_rows_condition(CHECKPOINT),
+            self.pipeline_rows_condition(CHECKPOINT),
             quote_string_literal(owner)
         );
         self.query(format!(
@@ -182,12 +182,14 @@ impl StateServer for MysqlState {
     }
 
     async fn document(&mut self, shelf: Shelf, id: i64) -> Result<Option<String>, DeliveryError> {
-        let condition = format!("{} AND id = {id}", self.own_rows_condition(shelf.name()));
+        let condition = format!("{} AND id = {id}", self.pipeline_rows_condition(shelf.name()));
         Ok(self.select_column("document", condition).await?.pop())
     }
 
     async fn ids(&mut self, shelf: Shelf) -> Result<Vec<i64>, DeliveryError> {
-        let ids = self.select_column("id", self.own_rows_condition(shelf.name())).await?;
+        let ids = self
+            .select_column("id", self.pipeline_rows_condition(shelf.name()))
+            .await?;
         let number = |id: &String| id.parse().map_err(|_| DeliveryError::refused(OTHER_TABLE.to_owned()));
         ids.iter().map(number).collect()
     }
@@ -198,7 +200,7 @@ impl StateServer for MysqlState {
         let sql = format!(
             "DELETE FROM {} WHERE {} AND id IN ({ids})",
             self.table,
-            self.own_rows_condition(shelf.name())
+            self.pipeline_rows_condition(shelf.name())
         );
         self.query(sql).await.map(drop)
     }

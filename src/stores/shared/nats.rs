@@ -12,7 +12,7 @@ use async_nats::jetstream::{self, ErrorCode};
 use futures_util::TryStreamExt;
 use serde::{Deserialize, Serialize};
 
-use super::nats_object::{FailedWrite, NewObject, chunk_subject, description_subject};
+use super::nats_object::{FailedWrite, NewObject, chunk_subject, metadata_subject};
 use super::{Shelf, StateServer, StoreContent};
 use crate::clients::nats::{NatsConnection, StreamSettings};
 use crate::config::{NatsBucket, NatsConfig};
@@ -431,8 +431,7 @@ impl StateServer for NatsState {
                     object => object.map_err(to_delivery_error)?,
                 };
                 // The library's delete writes a marker. A full server refuses that, and others keep it for ever.
-                self.purge_subject(description_subject(&self.bucket.name, &name))
-                    .await?;
+                self.purge_subject(metadata_subject(&self.bucket.name, &name)).await?;
                 self.purge_subject(chunk_subject(&self.bucket.name, &object.nuid))
                     .await?;
             }

@@ -14,7 +14,7 @@ use serde_json::json;
 use sha2::{Digest, Sha256};
 
 /// The subject of an object's description.
-pub(super) fn description_subject(bucket: &str, name: &str) -> String {
+pub(super) fn metadata_subject(bucket: &str, name: &str) -> String {
     format!("$O.{bucket}.M.{}", URL_SAFE.encode(name))
 }
 
@@ -56,10 +56,7 @@ impl NewObject<'_> {
         // This header removes the object's earlier description.
         let mut headers = HeaderMap::new();
         headers.insert("Nats-Rollup", "sub");
-        let (subject, description) = (
-            description_subject(self.bucket, self.name),
-            self.description_json(&write_id),
-        );
+        let (subject, description) = (metadata_subject(self.bucket, self.name), self.metadata_json(&write_id));
         let stored = async {
             jetstream
                 .publish_with_headers(subject, headers, description)
@@ -75,7 +72,7 @@ impl NewObject<'_> {
         })
     }
 
-    fn description_json(&self, write_id: &str) -> Bytes {
+    fn metadata_json(&self, write_id: &str) -> Bytes {
         let description = json!({
             "name": self.name,
             "bucket": self.bucket,

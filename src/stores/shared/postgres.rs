@@ -62,7 +62,7 @@ impl PostgresState {
     }
 
     /// The JSON document in characters that the database has.
-    fn escape_unless_utf8(&self, document: &str) -> String {
+    fn escape_json_for_database_encoding(&self, document: &str) -> String {
         if self.is_utf8 {
             return document.to_owned();
         }
@@ -167,7 +167,10 @@ impl StateServer for PostgresState {
             .query(
                 sql,
                 "checkpoint",
-                &[(&owner, Type::TEXT), (&self.escape_unless_utf8(document), Type::TEXT)],
+                &[
+                    (&owner, Type::TEXT),
+                    (&self.escape_json_for_database_encoding(document), Type::TEXT),
+                ],
             )
             .await?;
         Ok(rows.is_some_and(|rows| !rows.is_empty()))
@@ -178,7 +181,7 @@ impl StateServer for PostgresState {
                    ON CONFLICT (pipeline, kind, id) DO UPDATE SET document = excluded.document RETURNING <durable>";
         let (ids, texts): (Vec<i64>, Vec<String>) = documents
             .iter()
-            .map(|(id, text)| (*id, self.escape_unless_utf8(text)))
+            .map(|(id, text)| (*id, self.escape_json_for_database_encoding(text)))
             .unzip();
         self.query_creating_table(
             sql,

@@ -160,7 +160,7 @@ fn pipeline_for_replay(pipeline: Pipeline, request: &ReplayRequest) -> Pipeline 
         }
     }
     if request.to.is_some() {
-        pipeline.set_fallback_targets();
+        pipeline.set_dummy_destinations();
     }
     let has_holes = matches!(request.origin, ReplayOrigin::Rows { kept: Some(_), .. });
     for processor in &mut pipeline.processors {
@@ -207,7 +207,7 @@ impl Parts for ReplayParts {
     }
 
     fn chain(&self, pipeline: &Pipeline) -> Chain {
-        Chain::with_bare_ids(pipeline, Arc::clone(&self.bare_ids)).with_replay_filter(
+        Chain::with_unprefixed_ids(pipeline, Arc::clone(&self.bare_ids)).with_replay_filter(
             pipeline,
             &self.conditions,
             Arc::clone(&self.refused),

@@ -96,7 +96,7 @@ impl FileExchange {
                 () = sleep(pause) => LONGEST_PAUSE.min(2 * pause),
             };
             let round = spawn_blocking(move || {
-                self.run_round();
+                self.compare_files_with_members();
                 self
             });
             let Ok(exchange) = round.await else { return };
@@ -105,14 +105,14 @@ impl FileExchange {
     }
 
     /// Without an answer from Kafka, the last results stay. This call blocks.
-    fn run_round(&mut self) {
+    fn compare_files_with_members(&mut self) {
         let offered = self.link.offered.borrow().clone();
         // A machine without files has left the group.
         if offered.is_empty() {
             self.files.clear();
             self.link
                 .context
-                .change_share(|share| share.update_standings(BTreeMap::new(), Instant::now()));
+                .update_and_publish_share(|share| share.update_scope_comparisons(BTreeMap::new(), Instant::now()));
             return self.report_differences(&[]);
         }
         let Some((members, asked_at)) = self.fetch_stable_members() else {
@@ -123,13 +123,14 @@ impl FileExchange {
         if members.iter().all(|member| member.id != Some(self.machine)) {
             self.link
                 .context
-                .change_share(|share| share.stop_awaiting_comparison(asked_at));
+                .update_and_publish_share(|share| share.stop_awaiting_comparison(asked_at));
         } else if self.sync_announcements(&members).is_some() {
-            let standing = |(name, files): (&String, &KnownFiles)| (name.clone(), files.standing(Instant::now()));
+            let standing =
+                |(name, files): (&String, &KnownFiles)| (name.clone(), files.scope_comparison(Instant::now()));
             let standings: BTreeMap<String, Option<Standing>> = self.files.iter().map(standing).collect();
             self.link
                 .context
-                .change_share(|share| share.update_standings(standings, asked_at));
+                .update_and_publish_share(|share| share.update_scope_comparisons(standings, asked_at));
             self.report_differences(&members);
         }
         self.described = Some((members, asked_at));

@@ -143,7 +143,7 @@ impl KnownFiles {
     }
 
     /// `None` while an announcement that could change the standing is awaited.
-    pub(super) fn standing(&self, now: Instant) -> Option<Standing> {
+    pub(super) fn scope_comparison(&self, now: Instant) -> Option<Standing> {
         // The others cannot know that this machine's file is narrower. If it gave way, nobody would run the pipeline.
         if self.is_announcement_refused() || self.announces_without_patterns() {
             return Some(Standing {
@@ -223,14 +223,14 @@ mod tests {
         narrow.merge_announcements(overwritten.clone(), &both, now);
         wide.merge_announcements(overwritten, &both, now);
         assert!(!narrow.is_announcement_due() && wide.is_announcement_due());
-        assert_eq!(narrow.standing(now), None);
+        assert_eq!(narrow.scope_comparison(now), None);
 
         let stored = written(&mut wide);
         narrow.merge_announcements(stored.clone(), &both, now);
         wide.merge_announcements(stored, &both, now);
         assert!(!narrow.is_announcement_due() && !wide.is_announcement_due());
-        assert_eq!(narrow.standing(now).unwrap().rivals, [scope("a b")]);
-        assert!(wide.standing(now).unwrap().is_substitute);
+        assert_eq!(narrow.scope_comparison(now).unwrap().rivals, [scope("a b")]);
+        assert!(wide.scope_comparison(now).unwrap().is_substitute);
     }
 
     #[test]
@@ -241,10 +241,10 @@ mod tests {
         other.set_own_file(Some(&summary("a b")), 2);
         for stored in [written(&mut other), older, Announcements::new()] {
             own.merge_announcements(stored, &both, now);
-            assert_eq!(own.standing(now).unwrap().rivals, [scope("a b")]);
+            assert_eq!(own.scope_comparison(now).unwrap().rivals, [scope("a b")]);
         }
         own.merge_announcements(written(&mut other), &members(&[1]), now);
-        assert_eq!(own.standing(now), Some(Standing::default()));
+        assert_eq!(own.scope_comparison(now), Some(Standing::default()));
         assert_eq!(written(&mut own).len(), 1);
     }
 
@@ -252,10 +252,10 @@ mod tests {
     fn a_missing_announcement_is_awaited_for_a_limited_time_but_not_from_an_older_release() {
         let (mut own, start) = (machine(1, "a"), Instant::now());
         own.merge_announcements(Announcements::new(), &members(&[1, 0]), start);
-        assert!(own.standing(start).is_some());
+        assert!(own.scope_comparison(start).is_some());
         for (now, is_decided) in [(start, false), (start + AWAITED, true)] {
             own.merge_announcements(Announcements::new(), &members(&[1, 0, 2]), now);
-            assert_eq!(own.standing(now).is_some(), is_decided);
+            assert_eq!(own.scope_comparison(now).is_some(), is_decided);
         }
     }
 
@@ -267,7 +267,7 @@ mod tests {
         assert_eq!(written(&mut shortened)[&MachineId(1)].scope, None);
         for mut own in [refused, shortened] {
             own.merge_announcements(written(&mut machine(2, "*")), &members(&[1, 2, 3]), Instant::now());
-            assert_eq!(own.standing(Instant::now()), Some(Standing::default()));
+            assert_eq!(own.scope_comparison(Instant::now()), Some(Standing::default()));
         }
     }
 }

@@ -156,14 +156,14 @@ fn poll_until_stopped(
             outside_since = Instant::now();
         }
         // The share also changes with time.
-        context.change_share(|_| {});
+        context.update_and_publish_share(|_| {});
     }
 }
 
 /// Drops the consumer, which revokes its pipelines and leaves the group.
 fn leave_and_drop_consumer(mut consumer: Arc<MemberConsumer>) {
     // Kafka revokes only the pipelines that it has assigned.
-    let substituted = consumer.context().lock_share().substituted_pipelines();
+    let substituted = consumer.context().lock_share().pipelines_run_as_substitute();
     consumer.context().wait_until_ended(&substituted);
     // A consumer without an assignment closes without telling Kafka, so the others would wait for its session to end.
     if !consumer.context().lock_share().has_assignment() {
@@ -192,11 +192,11 @@ impl MemberContext {
     }
 
     /// Changes the share, and passes it on to the pipelines.
-    pub(super) fn change_share(&self, change: impl FnOnce(&mut MachineShare)) {
+    pub(super) fn update_and_publish_share(&self, change: impl FnOnce(&mut MachineShare)) {
         // Two threads call this. The lock is held to the end, so that an older share cannot overtake a newer one.
         let mut share = self.lock_share();
         change(&mut share);
-        let proposals = share.refresh_proposals(Instant::now());
+        let proposals = share.refresh_proposed_pipelines(Instant::now());
         if *self.told.borrow() != proposals {
             self.told.send_replace(proposals);
         }
@@ -272,7 +272,7 @@ impl ConsumerContext for MemberContext {
             self.state.send_modify(|state| state.is_member = false);
             consumer.incremental_unassign(&nothing)
         } else {
-            self.change_share(|share| share.revoke(&pipelines));
+            self.update_and_publish_share(|share| share.revoke(&pipelines));
             self.wait_until_ended(&pipelines);
             consumer.incremental_unassign(&nothing)
         };

@@ -61,7 +61,11 @@ impl MachineShare {
 
     /// Takes a comparison among the members that the group had at `asked_at`. A pipeline whose standing is `None` keeps
     /// its last standing.
-    pub(super) fn update_standings(&mut self, standings: BTreeMap<String, Option<Standing>>, asked_at: Instant) {
+    pub(super) fn update_scope_comparisons(
+        &mut self,
+        standings: BTreeMap<String, Option<Standing>>,
+        asked_at: Instant,
+    ) {
         self.standings.retain(|name, _| standings.contains_key(name));
         for (name, standing) in standings {
             let Some(standing) = standing else { continue };
@@ -82,23 +86,26 @@ impl MachineShare {
     }
 
     /// The pipelines that this machine runs as a substitute.
-    pub(super) fn substituted_pipelines(&self) -> PipelineNames {
+    pub(super) fn pipelines_run_as_substitute(&self) -> PipelineNames {
         let substituted = self.standings.iter().filter(|(_, standing)| standing.is_substitute);
         substituted.map(|(name, _)| name.clone()).collect()
     }
 
-    pub(super) fn refresh_proposals(&mut self, now: Instant) -> Proposals {
+    pub(super) fn refresh_proposed_pipelines(&mut self, now: Instant) -> Proposals {
         self.waiting.retain(|_, since| now < *since + LONGEST_COMPARISON);
-        let assigned = self.refresh_pipelines(now).into_iter();
+        let assigned = self.refresh_assigned_and_kept_pipelines(now).into_iter();
         let compared = assigned.filter(|name| !self.waiting.contains_key(name));
         let with_rivals = |name: String| {
             let rivals = self.standings.get(&name).map(|standing| standing.rivals.clone());
             (name, rivals.unwrap_or_default())
         };
-        compared.chain(self.substituted_pipelines()).map(with_rivals).collect()
+        compared
+            .chain(self.pipelines_run_as_substitute())
+            .map(with_rivals)
+            .collect()
     }
 
-    fn refresh_pipelines(&mut self, now: Instant) -> PipelineNames {
+    fn refresh_assigned_and_kept_pipelines(&mut self, now: Instant) -> PipelineNames {
         if self.kept_until.is_some_and(|until| until <= now) {
             self.kept.clear();
         }
@@ -121,16 +128,19 @@ mod tests {
         share.revoke(&names("d"));
         share.mark_assignment_lost(names("abc"));
         let back = start + 1000 * SETTLING;
-        assert_eq!(share.refresh_pipelines(back), names("abc"));
+        assert_eq!(share.refresh_assigned_and_kept_pipelines(back), names("abc"));
         share.assign(names(""), back);
         share.assign(names("abe"), back + SETTLING / 2);
         share.revoke(&names("b"));
-        assert_eq!(share.refresh_pipelines(back + SETTLING), names("ace"));
-        assert_eq!(share.refresh_pipelines(back + 2 * SETTLING), names("ae"));
+        assert_eq!(share.refresh_assigned_and_kept_pipelines(back + SETTLING), names("ace"));
+        assert_eq!(
+            share.refresh_assigned_and_kept_pipelines(back + 2 * SETTLING),
+            names("ae")
+        );
     }
 
     fn proposed(share: &mut MachineShare, now: Instant) -> String {
-        share.refresh_proposals(now).into_keys().collect()
+        share.refresh_proposed_pipelines(now).into_keys().collect()
     }
 
     #[test]
@@ -139,9 +149,9 @@ mod tests {
         let now = before + Duration::from_secs(1);
         let standings = || [("a".to_owned(), Some(Standing::default())), ("b".to_owned(), None)].into();
         share.assign(names("ab"), now);
-        share.update_standings(standings(), before);
+        share.update_scope_comparisons(standings(), before);
         assert_eq!(proposed(&mut share, now), "");
-        share.update_standings(standings(), now);
+        share.update_scope_comparisons(standings(), now);
         assert_eq!(proposed(&mut share, now), "a");
         assert_eq!(proposed(&mut share, now + LONGEST_COMPARISON), "ab");
     }
@@ -155,7 +165,7 @@ mod tests {
         };
         share.assign(names("a"), now);
         share.stop_awaiting_comparison(now);
-        share.update_standings([("b".to_owned(), Some(substitute))].into(), now);
+        share.update_scope_comparisons([("b".to_owned(), Some(substitute))].into(), now);
         share.mark_assignment_lost(names("a"));
         assert_eq!(proposed(&mut share, now), "ab");
         share.assign(names("abc"), now);

@@ -45,7 +45,7 @@ impl<T: HasNativeClient> TokenClient<T> {
         let feed = kafka.auth.as_ref().map(|login| {
             kafka
                 .memory
-                .with_shared_fact(|feeds| TokenFeed::find_or_start(feeds, &kafka.brokers, login))
+                .with_shared_cache(|feeds| TokenFeed::find_or_start(feeds, &kafka.brokers, login))
         });
         let client = match feed.as_deref().map(TokenFeed::lock_state) {
             Some(state) => {
@@ -104,7 +104,7 @@ pub(crate) fn uses_token_login(brokers: &Brokers) -> bool {
 }
 
 fn token_feeds_for(brokers: &Brokers) -> Vec<Arc<TokenFeed>> {
-    let feeds = brokers.memory.with_shared_fact(|TokenFeeds(feeds)| feeds.clone());
+    let feeds = brokers.memory.with_shared_cache(|TokenFeeds(feeds)| feeds.clone());
     let alive = feeds.iter().filter_map(Weak::upgrade);
     alive.filter(|feed| feed.brokers == **brokers).collect()
 }

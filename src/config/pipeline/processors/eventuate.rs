@@ -14,7 +14,7 @@ pub(in crate::config) fn adapt_wrapper_paths(processors: &mut [Processor]) {
         .collect();
     for processor in processors.iter_mut().filter(|_| are_eventuate.contains(&true)) {
         match processor {
-            Processor::Mask(mask) => add_unwrapped_rules(mask),
+            Processor::Mask(mask) => add_rules_without_wrapper_prefix(mask),
             _ if are_eventuate.contains(&false) => {}
             Processor::Filter(filter) => filter
                 .conditions
@@ -46,7 +46,7 @@ fn strip_wrapper_prefix(path: &mut Vec<String>) {
     }
 }
 
-fn add_unwrapped_rules(mask: &mut Mask) {
+fn add_rules_without_wrapper_prefix(mask: &mut Mask) {
     for MaskRule { path, action } in mask.rules.clone() {
         let text = path.to_string();
         let rest = text.strip_prefix("payload.").filter(|rest| {

@@ -11,7 +11,7 @@ use crate::config::error::FileProblem;
 use crate::config::key::{
     Section, Takes, ValueType, as_written, boolean, entries, filled, keys, list, mapping, patterns, scalar, words,
 };
-use crate::config::pipeline::template::note_unknown_source_field;
+use crate::config::pipeline::template::warn_of_unknown_source_field;
 use crate::config::reader::{FileField, FileReader, Read};
 use crate::config::shown::describe_value;
 use crate::config::syntax::pattern::OutboxPattern;
@@ -88,9 +88,9 @@ keys! {
     struct FilterKeys {
         id: String = processor_id_key("filter"),
         /// The tables that the filter applies to, each as `table` or `schema.table`. Changes of other tables pass.
-        tables: Vec<OutboxPattern> = patterns(OutboxPattern::parse).or_empty().default_text("all").only_tailpost(),
+        tables: Vec<OutboxPattern> = patterns(OutboxPattern::parse).or_empty().documented_default("all").only_tailpost(),
         /// The operations to keep: `insert`, `update`, `delete` or `truncate`.
-        ops: Option<Vec<Operation>> = operations_value().optional().default_text("all").only_tailpost(),
+        ops: Option<Vec<Operation>> = operations_value().optional().documented_default("all").only_tailpost(),
         /// The [tests](#filters) that a change must pass.
         conditions: Vec<Vec<Condition>> = conditions_value().or_empty().named("where").only_tailpost(),
         /// With `true`, the filter also applies to outbox events, if it comes before the outbox processor that takes
@@ -101,7 +101,7 @@ keys! {
             mapping(KeptTableKeys::section().build()).or_empty().named("tables").only_deltaforge(),
         /// The operations that a filter keeps.
         deltaforge_ops: Option<Vec<Operation>> =
-            deltaforge_operations_value().or_empty().named("ops").default_text("all").only_deltaforge(),
+            deltaforge_operations_value().or_empty().named("ops").documented_default("all").only_deltaforge(),
         /// The tests that a change must pass, like `where`.
         fields: Vec<Condition> =
             list("list of tests", mapping(PredicateKeys::section().then(build_predicate))).or_empty().only_deltaforge(),
@@ -116,11 +116,11 @@ keys! {
         /// Passes if the field equals the value.
         eq: Option<Test> = literal_value().map(|value| Test::OneOf(vec![value])).optional(),
         /// Passes if the field differs from the value, or is missing or null.
-        ne: Option<Test> = literal_value().map(|value| none_of_test(vec![value])).optional(),
+        ne: Option<Test> = literal_value().map(|value| none_of_or_missing(vec![value])).optional(),
         /// Passes if the field equals one of the values.
         one_of: Option<Test> = literal_list_value().map(Test::OneOf).optional().named("in"),
         /// Passes if the field equals none of the values, or is missing or null.
-        not_in: Option<Test> = literal_list_value().map(none_of_test).optional(),
+        not_in: Option<Test> = literal_list_value().map(none_of_or_missing).optional(),
         /// Passes if the field is greater than the value.
         gt: Option<Test> = comparison_test_value(Comparison::Greater).optional(),
         /// Passes if the field is greater than or equal to the value.
@@ -141,7 +141,7 @@ keys! {
     #[derive(Debug, Clone, Default)]
     pub struct KeptTables from KeptTableKeys {
         /// The tables to keep.
-        include: Vec<OutboxPattern> = patterns(OutboxPattern::parse).or_empty().default_text("all").only_deltaforge(),
+        include: Vec<OutboxPattern> = patterns(OutboxPattern::parse).or_empty().documented_default("all").only_deltaforge(),
         /// The tables to drop.
         exclude: Vec<OutboxPattern> = patterns(OutboxPattern::parse).or_empty().only_deltaforge(),
     }
@@ -150,7 +150,7 @@ keys! {
 keys! {
     struct PredicateKeys {
         /// The field of the new row to test.
-        path: Vec<String> = after_field_path_value().required().only_deltaforge(),
+        path: Vec<String> = new_row_field_path_value().required().only_deltaforge(),
         /// The test. `contains` and `changed` are refused.
         op: FilterPredicate = words(PREDICATES).expecting("`eq` or another test").required().only_deltaforge(),
         // Its type depends on `op`, so `build_predicate` reads it.
@@ -216,7 +216,7 @@ fn read_path(reader: &mut FileReader<'_>, field: &FileField<'_>, name: &str) -> 
     let path: Vec<String> = name.split('.').map(str::to_owned).collect();
     match path.iter().any(|name| name.is_empty() || name.trim() != name) {
         false => {
-            note_unknown_source_field(reader, field, &path);
+            warn_of_unknown_source_field(reader, field, &path);
             Ok(path)
         }
         true => Err(reader.refuse_key(
@@ -253,7 +253,7 @@ fn field_tests_value() -> ValueType<Vec<Test>> {
     })
 }
 
-fn none_of_test(of: Vec<Literal>) -> Test {
+fn none_of_or_missing(of: Vec<Literal>) -> Test {
     Test::NoneOf { of, or_missing: true }
 }
 
@@ -290,7 +290,7 @@ fn read_literal(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Lite
         "text, a whole number, true or false".to_owned(),
         describe_value(&field.node.value),
     );
-    Err(reader.report(
+    Err(reader.report_at_value(
         field,
         FileProblem::Unexpected {
             expected,
@@ -342,7 +342,7 @@ const PREDICATES: [(&str, FilterPredicate); 13] = [
     ("changed", FilterPredicate::NotHere("changed")),
 ];
 
-fn after_field_path_value() -> ValueType<Vec<String>> {
+fn new_row_field_path_value() -> ValueType<Vec<String>> {
     filled()
         .expecting("a field of the new row")
         .then(|reader, field, name| read_path(reader, field, &format!("after.{name}")))
@@ -364,13 +364,13 @@ fn build_predicate(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: Pre
             or_missing: false,
         }))?,
         FilterPredicate::In => read(literal_list_value().map(Test::OneOf))?,
-        FilterPredicate::NotIn => read(literal_list_value().map(none_of_test))?,
+        FilterPredicate::NotIn => read(literal_list_value().map(none_of_or_missing))?,
         FilterPredicate::Compares(order) => read(comparison_test_value(order))?,
         // In DeltaForge, the regular expression may match anywhere in the text.
         FilterPredicate::Matches => read(regex_test_value(route::compile_unanchored))?,
         FilterPredicate::NotHere(word) => {
             let what = format!("the test `{word}`");
-            return Err(reader.report(
+            return Err(reader.report_at_value(
                 keys.op.location().unwrap_or(whole),
                 FileProblem::NotSupported { what, remedy: None },
             ));

@@ -20,7 +20,7 @@ keys! {
         id: String = processor_id_key("mask"),
         /// The outboxes (message prefixes or tables) and ordinary tables whose events are masked. Other events pass
         /// unchanged.
-        tables: Vec<OutboxPattern> = patterns(OutboxPattern::parse).or_empty().default_text("all"),
+        tables: Vec<OutboxPattern> = patterns(OutboxPattern::parse).or_empty().documented_default("all"),
         // No two rules have the same path, and no rule points inside a value that another rule removes or replaces.
         /// Which values are [masked](#masking), and how.
         rules: Vec<MaskRule> = list("list of rules", mapping(MaskRuleKeys::section().then(build_rule)))
@@ -96,7 +96,7 @@ keys! {
         /// The replacement value, for `action: replace`.
         value: Option<MaskAction> = replacement_value().map(MaskAction::Replace).optional(),
         /// The secret key of the HMAC-SHA-256, such as `${MASK_KEY}`, for `action: hash`.
-        key: Option<MaskAction> = hash_key_value().map(MaskAction::Hash).optional(),
+        key: Option<MaskAction> = hash_secret_value().map(MaskAction::Hash).optional(),
         /// The number of digits to keep after the decimal point, for `action: round`.
         digits: Option<MaskAction> = integer(0..=30).map(MaskAction::Round).optional(),
     }
@@ -182,7 +182,7 @@ pub(crate) fn event_path_value() -> ValueType<EventPath> {
                 found: text.describe_for_error(),
                 remedy: Some(format!("{err}")),
             };
-            reader.report(field, problem)
+            reader.report_at_value(field, problem)
         })
     });
     path.expecting(PATH)
@@ -214,7 +214,7 @@ fn read_value(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<MaskVa
     })
 }
 
-fn hash_key_value() -> ValueType<SecretString> {
+fn hash_secret_value() -> ValueType<SecretString> {
     const EXPECTED: &str = "a secret key, such as `${MASK_KEY}`";
     secret(EXPECTED).then(|reader, field, key| {
         if key.is_empty() {
@@ -225,7 +225,7 @@ fn hash_key_value() -> ValueType<SecretString> {
                 "the key is shorter than {LEAST_KEY_BYTES} bytes: an attacker can find it by brute force, and then \
                  guess the masked values"
             );
-            reader.add_note(field, message);
+            reader.add_warning(field, message);
         }
         Ok(SecretString::from(key))
     })

@@ -106,7 +106,7 @@ fn record_processor_order(
             Processor::Filter(_) => continue,
             Processor::Outbox(outbox) => {
                 if let Some(earlier) = takes_all {
-                    reader.add_note(
+                    reader.add_warning(
                         &item,
                         format!(
                             "no event reaches this processor: processors[{earlier}] takes the events of every outbox"

@@ -53,13 +53,13 @@ pub(in crate::config) fn check_processor_order(
             );
             reader.refuse_value(&inspector.at, message);
         } else {
-            reader.add_note(&inspector.at, taken_first);
+            reader.add_warning(&inspector.at, taken_first);
         }
     }
 }
 
 /// Adds a note for each processor's `tables` pattern that certainly matches no outbox of the source.
-pub(in crate::config) fn note_unmatched_patterns(
+pub(in crate::config) fn warn_of_unmatched_patterns(
     reader: &mut FileReader<'_>,
     source: &SourceConfig,
     named: &[(KeyLocation, OutboxPattern)],
@@ -76,7 +76,7 @@ pub(in crate::config) fn note_unmatched_patterns(
                 "matches no outbox of the source, which has {}: events that no processor takes are unroutable",
                 known.join(", ")
             );
-            reader.add_note(field, message);
+            reader.add_warning(field, message);
         }
     }
 }

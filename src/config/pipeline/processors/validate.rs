@@ -85,7 +85,7 @@ keys! {
         id: String = processor_id_key("validate"),
         /// The outboxes (message prefixes or tables) and ordinary tables whose events are checked. Other events pass
         /// unchecked.
-        tables: Vec<OutboxPattern> = patterns(OutboxPattern::parse).or_empty().default_text("all"),
+        tables: Vec<OutboxPattern> = patterns(OutboxPattern::parse).or_empty().documented_default("all"),
         /// Where to find the JSON Schemas that payloads must [match](#validation).
         schemas: Option<SchemaStorage> = mapping(SchemaStorageKeys::section().then(choose_schema_storage)).optional(),
         /// The field with the event type. Needs `schemas` or `require`.
@@ -94,7 +94,7 @@ keys! {
         version: Option<Vec<String>> = field_path_value().optional(),
         /// The schema version to use if `version` is not set, or if its field is missing or null. Needs `schemas`.
         default_version: Option<String> =
-            filled().optional().default_text(format!("`{FOLDER_VERSION}` for a folder, `latest` for a registry")),
+            filled().optional().documented_default(format!("`{FOLDER_VERSION}` for a folder, `latest` for a registry")),
         /// The field with the payload. Needs `schemas`, `require` or `unique`.
         payload: Vec<String> = field_path_value().default("payload"),
         /// This key applies when no schema exists for an event's type and version. `reject` makes the event `invalid`,
@@ -130,7 +130,7 @@ keys! {
         /// The registry's `http` or `https` URL.
         url: Url = base_url_value("an http or https URL", USE_AUTH).required(),
         /// The subject of an event's schema, such as `${event_type}-value`.
-        subject: Option<Template> = template_value().optional().default_text("the event type"),
+        subject: Option<Template> = template_value().optional().documented_default("the event type"),
         auth: Option<HttpAuth> = http_auth_key(),
         tls: Ssl = tls_key(),
     }
@@ -144,7 +144,7 @@ keys! {
         event_types: Option<Vec<PrefixPattern>> = patterns(PrefixPattern::parse)
             .not_empty("at least one pattern")
             .optional()
-            .default_text("all events, including events without a type"),
+            .documented_default("all events, including events without a type"),
         /// The [paths](#masking) of the values in the payload that must exist and must not be null. With `[*]`, each
         /// item must have the value.
         paths: Vec<EventPath> =

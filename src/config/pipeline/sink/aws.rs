@@ -33,7 +33,7 @@ keys! {
         /// The service's URL, for a VPC endpoint or a compatible server.
         endpoint: Option<Url> = base_url_value("an http or https URL", "the URL contains credentials: remove them")
             .optional()
-            .default_text("`AWS_ENDPOINT_URL`, or the region's endpoint"),
+            .documented_default("`AWS_ENDPOINT_URL`, or the region's endpoint"),
         tls: Ssl = tls_key().meaning("Certificate files in PEM format, used for an `https` endpoint."),
         connect_timeout: Duration = super::sending::connect_timeout_key(),
         /// The size limit for a message with its attributes, and for a batch. A larger event is
@@ -61,7 +61,7 @@ impl AwsConfig {
 pub(super) fn sqs_section() -> Section<SinkConfig> {
     let account = account_id_value()
         .optional()
-        .default_text("the account of the credentials")
+        .documented_default("the account of the credentials")
         .named("account")
         .meaning("The account that owns the queues. With it, tailpost needs no permission for `sqs:GetQueueUrl`.");
     let sqs = AwsKeys::section(AwsService::Sqs, Section::from_key(account), "1MiB");

@@ -71,7 +71,7 @@ pub(super) fn client_conf_value() -> ValueType<Vec<(String, SecretString)>> {
     let linger = ValueType::new(scalar(), read_property)
         .optional()
         .named("linger.ms")
-        .default_text("5 ms while the source lags behind the database's log, else no wait")
+        .documented_default("5 ms while the source lags behind the database's log, else no wait")
         .meaning(
             "How long a record may wait to be batched with other records. If you set it, the value always applies.",
         );
@@ -107,7 +107,7 @@ fn read_properties(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<V
         .map(|(name, field)| {
             if let Some((_, ours)) = OURS.iter().find(|(property, _)| *property == name) {
                 let property = name.to_owned();
-                return Err(reader.report_key(&field, FileProblem::Clash { property, ours }));
+                return Err(reader.report_at_key(&field, FileProblem::Clash { property, ours }));
             }
             let value = match name {
                 "" => return Err(reader.refuse_key(&field, "expected a librdkafka property")),

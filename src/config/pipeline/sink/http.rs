@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::config::document::NodeValue;
 use crate::config::key::{Key, Section, ValueType, integer, keys, like, list, mapping, parsed, secret, size, words};
 use crate::config::pipeline::http_client::{USE_AUTH, headers_value, http_auth_key};
-use crate::config::pipeline::template::metadata_template_value;
+use crate::config::pipeline::template::template_with_metadata_value;
 use crate::config::pipeline::tls::tls_key;
 use crate::config::pipeline::{Envelope, HttpAuth, Ordering, Retry, SinkConfig, SinkPayload, Ssl};
 use crate::config::reader::{FileField, FileReader, Read};
@@ -24,7 +24,7 @@ keys! {
         id: String = super::sink_id_key(),
         /// The `http` or `https` URL that each event is sent to. Event fields may appear only after the host, and their
         /// values are percent-encoded.
-        url: Template = metadata_template_value().expecting(URL).then(check_url).required(),
+        url: Template = template_with_metadata_value().expecting(URL).then(check_url).required(),
         key: Option<Template> = super::key_template_key(),
         envelope: Envelope = super::envelope_key(),
         payload: SinkPayload = super::payload_section(),
@@ -131,13 +131,13 @@ keys! {
 
 pub(super) fn http_section() -> Section<SinkConfig> {
     HttpKeys::section()
-        .check(check_signature)
-        .check(check_statuses)
+        .check(refuse_signature_with_batch)
+        .check(check_status_lists_disjoint)
         .build()
         .map(|http| SinkConfig::Http(Box::new(http)))
 }
 
-fn check_signature(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut HttpKeys) {
+fn refuse_signature_with_batch(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut HttpKeys) {
     if let (Ok(Some(_)), Some(at)) = (&keys.batch.value, keys.signature.location()) {
         let message =
             "clashes with `batch`: a signature covers only one event and its id; remove `signature` or `batch`";
@@ -146,7 +146,7 @@ fn check_signature(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut Ht
 }
 
 /// Rejects a status that is in two of the lists `success`, `retry_on` and `halt_on`.
-fn check_statuses(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut HttpKeys) {
+fn check_status_lists_disjoint(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut HttpKeys) {
     let pairs = [
         ("success", &keys.success, &keys.retry_on),
         ("success", &keys.success, &keys.halt_on),
@@ -219,7 +219,7 @@ fn status_set_value() -> ValueType<StatusSet> {
 /// A list of statuses whose default is shown as it is written in YAML, without quotes.
 fn status_set_key(default: Value) -> Key<StatusSet> {
     let shown = format!("`{default}`").replace('"', "").replace(',', ", ");
-    status_set_value().default(default).default_text(shown)
+    status_set_value().default(default).documented_default(shown)
 }
 
 /// Standard Webhooks writes a secret as `whsec_` followed by base64. Any other text is used as raw bytes.

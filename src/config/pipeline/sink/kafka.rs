@@ -6,7 +6,7 @@ use super::client_conf::client_conf_value;
 use crate::config::error::FileProblem;
 use crate::config::key::{Key, Section, ValueType, boolean, checked, integer, keys, like, mapping, parsed, words};
 use crate::config::pipeline::login::{client_memory_section, kafka_login_key};
-use crate::config::pipeline::template::{metadata_topic_value, register_constant_topic};
+use crate::config::pipeline::template::{register_constant_topic, topic_with_metadata_value};
 use crate::config::pipeline::{Envelope, KafkaLogin, SinkConfig, SinkPayload, ignored_deltaforge_key};
 use crate::config::reader::{FileField, FileReader, Read};
 use crate::config::syntax::template::Template;
@@ -20,7 +20,7 @@ keys! {
         /// The Kafka brokers, as a comma-separated list of `host:port`.
         brokers: String = brokers_value().required(),
         // The topic template for events that have no topic of their own.
-        topic: Option<Template> = metadata_topic_value().then(register_constant_topic).optional().meaning(super::TOPIC),
+        topic: Option<Template> = topic_with_metadata_value().then(register_constant_topic).optional().meaning(super::TOPIC),
         key: Option<Template> = super::key_template_key(),
         envelope: Envelope = super::envelope_key(),
         payload: SinkPayload = super::payload_section(),
@@ -40,7 +40,7 @@ keys! {
         /// Kafka, as do `on_fenced` and `transaction.timeout.ms`.
         transactional_id: String = transactional_id_value()
             .or_else(|reader| format!("tailpost-{}", reader.facts.pipeline_name))
-            .default_text("`tailpost-` followed by the pipeline's name"),
+            .documented_default("`tailpost-` followed by the pipeline's name"),
         /// This key applies when another instance fences this instance twice in a row. `stand_by` waits and retries at
         /// long intervals. `stop` stops the pipeline.
         on_fenced: OnFenced = words([("stand_by", OnFenced::StandBy), ("stop", OnFenced::Stop)]).default("stand_by"),
@@ -98,7 +98,7 @@ pub(super) fn kafka_section() -> Section<SinkConfig> {
         })
         .check(check_login_conflicts)
         .build()
-        .with_checked_keys([encoding, ignored_deltaforge_key("send_timeout_secs")])
+        .with_validation_only_keys([encoding, ignored_deltaforge_key("send_timeout_secs")])
         .map(SinkConfig::Kafka)
 }
 
@@ -155,7 +155,7 @@ fn read_encoding(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<()>
         "json" => Ok(()),
         "avro" | "protobuf" => {
             let what = format!("encoding {}", text.describe_for_error());
-            Err(reader.report(
+            Err(reader.report_at_value(
                 field,
                 FileProblem::NotSupported {
                     what,

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use crate::config::key::{Section, file_path, keys};
-use crate::config::pipeline::template::metadata_topic_value;
+use crate::config::pipeline::template::topic_with_metadata_value;
 use crate::config::pipeline::{Envelope, SinkConfig, SinkPayload};
 use crate::config::syntax::template::Template;
 
@@ -13,7 +13,7 @@ keys! {
     pub struct Stdout from LinesKeys {
         id: String = super::sink_id_key(),
         // The topic template for events that have no topic of their own.
-        topic: Template = metadata_topic_value().default("events").meaning(super::TOPIC),
+        topic: Template = topic_with_metadata_value().default("events").meaning(super::TOPIC),
         key: Option<Template> = super::key_template_key(),
         envelope: Envelope = super::envelope_key(),
         payload: SinkPayload = super::payload_section(),

@@ -14,7 +14,7 @@ mod sending;
 
 use super::facts::SinkFacts;
 use super::required_config_section;
-use super::template::metadata_template_value;
+use super::template::template_with_metadata_value;
 use crate::config::key::{Choice, Key, KeyValue, Section, TypeKey, ValueType, boolean, filled, keys};
 use crate::config::pipeline::Envelope;
 use crate::config::reader::{KeyLocation, Read};
@@ -91,7 +91,7 @@ fn sink_id_key() -> Key<String> {
 
 /// The key `key`, which each sink type must declare.
 fn key_template_key() -> Key<Option<Template>> {
-    metadata_template_value()
+    template_with_metadata_value()
         .optional()
         .meaning("The key for records that have no key of their own.")
 }
@@ -108,7 +108,7 @@ keys! {
         payload_field: Option<String> = filled().optional(),
         /// A template for [this sink's record values](#a-payload-for-each-sink). It replaces the payload and the
         /// envelope.
-        payload_template: Option<Template> = metadata_template_value().optional(),
+        payload_template: Option<Template> = template_with_metadata_value().optional(),
     }
 }
 

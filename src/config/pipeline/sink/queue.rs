@@ -9,7 +9,7 @@ use secrecy::SecretString;
 
 use super::sending;
 use crate::config::key::{Key, Section, ValueType, checked, filled, integer, keys, like, secret};
-use crate::config::pipeline::template::metadata_template_value;
+use crate::config::pipeline::template::template_with_metadata_value;
 use crate::config::pipeline::tls::tls_key;
 use crate::config::pipeline::{
     AwsConfig, AwsService, Envelope, NatsConfig, Ordering, RabbitmqConfig, RedisConfig, Retry, SinkConfig, SinkPayload,
@@ -122,21 +122,21 @@ pub(super) fn queue_sink_section(
     topic: &'static str,
     sizes: RequestSizes,
 ) -> Section<SinkConfig> {
-    let topic = metadata_template_value().optional().named(topic).meaning(
+    let topic = template_with_metadata_value().optional().named(topic).meaning(
         "The [destination](queues.md#topics) for changes of ordinary tables, and for outbox events that have no topic \
          of their own.",
     );
     QueueKeys::section(target, topic, sizes)
         .check(check_exactly_once)
-        .check(check_aws_name)
+        .check(check_aws_queue_or_topic_name)
         .build()
         .map(|queue| SinkConfig::Queue(Box::new(queue)))
 }
 
 /// Rejects a queue or topic to which no event could be sent.
-fn check_aws_name(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut QueueKeys) {
+fn check_aws_queue_or_topic_name(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut QueueKeys) {
     if let (Ok(QueueTarget::Aws(_)), Ok(Some(topic))) = (&keys.target.value, &keys.topic.value) {
-        let is_name = AwsConfig::is_valid_target_name(&topic.render_with_field_value("a"));
+        let is_name = AwsConfig::is_valid_target_name(&topic.render_with_all_fields_as("a"));
         let message = format!(
             "is not valid in AWS: expected {}. Of a URL or an ARN, write only the last part, and set `region` and \
              `account`",

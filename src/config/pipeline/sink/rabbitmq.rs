@@ -2,7 +2,7 @@
 
 use super::queue::{self, RequestSizes, UrlForm};
 use crate::config::key::{Section, ValueType, boolean, checked, keys, like};
-use crate::config::pipeline::template::metadata_template_value;
+use crate::config::pipeline::template::template_with_metadata_value;
 use crate::config::pipeline::{QueueServers, QueueTarget, SinkConfig};
 use crate::config::syntax::template::{Part, Template};
 
@@ -28,7 +28,7 @@ keys! {
         // The template for the exchange, whose name has no slash.
         /// The exchange, which must exist. The default exchange delivers a message to the queue that its routing key
         /// names.
-        exchange: Template = exchange_value().or_else(|_| Template::empty()).default_text("the default exchange"),
+        exchange: Template = exchange_value().or_else(|_| Template::empty()).documented_default("the default exchange"),
         /// The content type of a message whose record has no header `content-type`.
         content_type: String = checked(like("text", "^.{1,255}$"), "a content type of 1 to 255 bytes", |text| {
             (1..=255).contains(&text.len())
@@ -45,7 +45,7 @@ pub(super) fn rabbitmq_section() -> Section<SinkConfig> {
 }
 
 fn exchange_value() -> ValueType<Template> {
-    metadata_template_value().then(|reader, field, template| {
+    template_with_metadata_value().then(|reader, field, template| {
         let has_slash = |part: &Part| matches!(part, Part::Literal(text) if text.contains('/'));
         match template.parts().iter().any(has_slash) {
             true => Err(reader.refuse_value(field, "the exchange's name has a slash: expected a name without `/`")),

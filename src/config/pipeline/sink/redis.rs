@@ -101,9 +101,9 @@ keys! {
 keys! {
     struct TrimKeys {
         /// Trims each stream to about this many entries (`MAXLEN ~`), whether or not they were read.
-        max_length: Option<u64> = integer(1..=1_000_000_000_000).optional().default_text("no limit"),
+        max_length: Option<u64> = integer(1..=1_000_000_000_000).optional().documented_default("no limit"),
         /// Trims the entries that are older than about this (`MINID ~`), whether or not they were read.
-        max_age: Option<Duration> = duration(SECOND..=3650 * DAY).optional().default_text("no limit"),
+        max_age: Option<Duration> = duration(SECOND..=3650 * DAY).optional().documented_default("no limit"),
     }
 }
 

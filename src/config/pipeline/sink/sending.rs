@@ -8,7 +8,7 @@ use crate::config::key::{
 };
 use crate::config::pipeline::Restart;
 use crate::config::pipeline::delivery::backoff_section;
-use crate::config::pipeline::template::metadata_template_value;
+use crate::config::pipeline::template::template_with_metadata_value;
 use crate::config::reader::{FileField, FileReader, Read};
 use crate::config::shown::describe_value;
 use crate::config::syntax::template::Template;
@@ -34,7 +34,7 @@ keys! {
         ordering: Ordering =
             words([("key", Ordering::Key), ("source", Ordering::Source), ("none", Ordering::Unordered)]).default("key"),
         /// Orders events by this text instead of the record's key. Needs `ordering: key`.
-        ordering_key: Option<Template> = metadata_template_value().optional(),
+        ordering_key: Option<Template> = template_with_metadata_value().optional(),
     }
 }
 
@@ -45,12 +45,12 @@ keys! {
         /// The number of attempts after which an event is [`rejected`](#specerrors).
         max_attempts: Option<u32> = max_attempts_value()
             .default(MAX_ATTEMPTS)
-            .default_text(format!("`{MAX_ATTEMPTS}`, or `unlimited` if `errors.rejected` is `halt`")),
+            .documented_default(format!("`{MAX_ATTEMPTS}`, or `unlimited` if `errors.rejected` is `halt`")),
         /// An attempt that takes longer than this is abandoned, and the event is sent again.
         attempt_timeout: Duration = duration(MILLISECOND..=HOUR).default("30s"),
         /// An event that the target has not accepted within this time is [`rejected`](#specerrors), even if the target
         /// is only unavailable.
-        give_up_after: Option<Duration> = duration(SECOND..=30 * DAY).optional().default_text("no limit"),
+        give_up_after: Option<Duration> = duration(SECOND..=30 * DAY).optional().documented_default("no limit"),
         delays: Restart = backoff_section("1s", "1m", [0.75, 1.25]),
     }
 }
@@ -67,7 +67,7 @@ pub(super) fn ordering_section() -> Section<Ordering> {
 }
 
 pub(super) fn retry_key() -> Key<Retry> {
-    let retry = mapping(retry_section()).or_defaults();
+    let retry = mapping(retry_section()).or_empty_mapping();
     retry.meaning("[How often and when](#http) a failed delivery is retried.")
 }
 

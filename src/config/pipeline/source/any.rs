@@ -42,7 +42,7 @@ impl SourceConfig {
     }
 
     /// The patterns that select the pipeline's events.
-    pub fn scope(&self) -> Scope {
+    pub fn selection_patterns(&self) -> Scope {
         let (prefixes, tables) = match self {
             Self::Postgres(postgres) => (postgres.outbox.prefixes.as_slice(), &postgres.tables),
             Self::Mysql(mysql) => (&[][..], &mysql.tables),

@@ -20,7 +20,7 @@ pub(super) fn narrow_to_listed_tables(outboxes: &mut Vec<NamePattern>, tables: &
 }
 
 /// Adds a note for each outbox pattern that selects more than `tables` lists.
-pub(super) fn note_wider_patterns(
+pub(super) fn warn_of_outboxes_beyond_tables(
     reader: &mut FileReader<'_>,
     at: &KeyLocation,
     outboxes: &[NamePattern],
@@ -29,6 +29,6 @@ pub(super) fn note_wider_patterns(
     let is_wider = |outbox: &&NamePattern| !tables.is_empty() && !tables.iter().any(|table| table.covers(outbox));
     for outbox in outboxes.iter().filter(is_wider) {
         let note = format!("tailpost reads all tables that `{outbox}` matches, but DeltaForge reads only `tables`");
-        reader.add_note(at, note);
+        reader.add_warning(at, note);
     }
 }

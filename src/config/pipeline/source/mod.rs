@@ -93,7 +93,7 @@ fn outbox_tables_key() -> Key<Vec<NamePattern>> {
 fn tables_key() -> Key<Vec<NamePattern>> {
     let tables = patterns(NamePattern::parse).then(|reader, field, tables| {
         if tables.is_empty() && reader.is_deltaforge() {
-            reader.add_note(
+            reader.add_warning(
                 field,
                 "an empty list means all tables in deltaforge/v1; write [\"*\"] to make that explicit",
             );
@@ -176,7 +176,7 @@ fn refuse_other_database_key(database: &'static str, name: &'static str, what: S
         None => Ok(()),
         Some(field) => {
             let what = what.clone();
-            Err(reader.report_key(&field, FileProblem::Belongs { what, database }))
+            Err(reader.report_at_key(&field, FileProblem::Belongs { what, database }))
         }
     })
 }
@@ -196,12 +196,12 @@ fn deltaforge_keys() -> [Key<()>; 2] {
 
 fn read_on_schema_drift(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<()> {
     if reader.read_keyword(field, &[("adapt", true), ("halt", false)])? {
-        reader.add_note(field, IGNORED);
+        reader.add_warning(field, IGNORED);
         return Ok(());
     }
     let what = "`on_schema_drift: halt`".to_owned();
     let remedy = Some("tailpost always adapts to table changes: write `adapt`".to_owned());
-    Err(reader.report(field, FileProblem::NotSupported { what, remedy }))
+    Err(reader.report_at_value(field, FileProblem::NotSupported { what, remedy }))
 }
 
 /// Reads DeltaForge's `snapshot`, which is a mode or a mapping with `mode`. Other keys are ignored, because they only
@@ -217,12 +217,12 @@ fn read_snapshot(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<()>
         None => true,
     };
     if never {
-        reader.add_note(field, IGNORED);
+        reader.add_warning(field, IGNORED);
         return Ok(());
     }
     let what = "a snapshot of the tables' rows".to_owned();
     let remedy = Some("write {mode: never}, or replace it by `start: {backfill: true}`".to_owned());
-    Err(reader.report(
+    Err(reader.report_at_value(
         mode.as_ref().unwrap_or(field),
         FileProblem::NotSupported { what, remedy },
     ))

@@ -26,7 +26,7 @@ keys! {
         id: String = super::source_id_key(),
         dsn: MysqlDsn = dsn_section(),
         // Tables whose INSERTs are outbox messages.
-        outbox: Vec<NamePattern> = outbox_value().or_defaults(),
+        outbox: Vec<NamePattern> = outbox_value().or_empty_mapping(),
         // Ordinary tables whose changes are published.
         tables: Vec<NamePattern> = super::tables_key(),
         start: MysqlStart = super::start_section(start_value),
@@ -38,7 +38,7 @@ keys! {
         /// readers in the replication topology.
         server_id: u32 = integer(1..=u32::MAX.into())
             .or_else(|reader| derived_server_id(&reader.facts.pipeline_name))
-            .default_text("a number from `1073741824` to `2147483647`, derived from `metadata.name`"),
+            .documented_default("a number from `1073741824` to `2147483647`, derived from `metadata.name`"),
         /// The `wsrep_node_name` of the only node to read from in a [Galera cluster](sources.md#clusters). Without this
         /// key, tailpost refuses to read a Galera node.
         galera_node: Option<String> = filled().optional(),
@@ -137,12 +137,14 @@ pub(super) fn mysql_section() -> Section<SourceConfig> {
             let at = keys.outbox.location().filter(|_| reader.is_deltaforge()).cloned();
             if let (Some(at), Ok(outbox), Ok(tables)) = (at, &mut keys.outbox.value, &keys.tables.value) {
                 keys.narrowed_outbox.value = Ok(listed_outboxes::narrow_to_listed_tables(outbox, tables));
-                listed_outboxes::note_wider_patterns(reader, &at, outbox, tables);
+                listed_outboxes::warn_of_outboxes_beyond_tables(reader, &at, outbox, tables);
             }
         })
         .build()
-        .with_checked_keys(deltaforge_keys())
-        .with_checked_keys(postgres_keys.map(|name| refuse_other_database_key("PostgreSQL", name, format!("`{name}`"))))
+        .with_validation_only_keys(deltaforge_keys())
+        .with_validation_only_keys(
+            postgres_keys.map(|name| refuse_other_database_key("PostgreSQL", name, format!("`{name}`"))),
+        )
         .map(|mysql| SourceConfig::Mysql(Box::new(mysql)))
 }
 
@@ -156,12 +158,12 @@ fn derived_server_id(pipeline: &str) -> u32 {
 
 fn outbox_value() -> ValueType<Vec<NamePattern>> {
     let prefixes = refuse_other_database_key("PostgreSQL", "prefixes", "`outbox.prefixes`".to_owned());
-    mapping(Section::from_key(super::outbox_tables_key()).with_checked_keys([prefixes]))
+    mapping(Section::from_key(super::outbox_tables_key()).with_validation_only_keys([prefixes]))
 }
 
 fn start_value() -> ValueType<MysqlStart> {
     let position = BinlogPositionKeys::section()
-        .with_checked_keys([refuse_other_database_key("PostgreSQL", "lsn", "`start.lsn`".to_owned())])
+        .with_validation_only_keys([refuse_other_database_key("PostgreSQL", "lsn", "`start.lsn`".to_owned())])
         .then(choose_position);
     let word = words([("earliest", MysqlStart::Earliest), ("latest", MysqlStart::Latest)]);
     word_or_position(

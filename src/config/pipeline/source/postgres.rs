@@ -22,7 +22,7 @@ keys! {
     pub struct Postgres from PostgresKeys {
         id: String = super::source_id_key(),
         dsn: PostgresDsn = dsn_section(),
-        outbox: OutboxSelection = mapping(OutboxSelectionKeys::section().build()).or_defaults(),
+        outbox: OutboxSelection = mapping(OutboxSelectionKeys::section().build()).or_empty_mapping(),
         // Ordinary tables whose changes are published.
         tables: Vec<NamePattern> = super::tables_key(),
         start: Start = super::start_section(start_value),
@@ -131,12 +131,12 @@ pub(super) fn postgres_section() -> Section<SourceConfig> {
             // DeltaForge has no outbox tables on PostgreSQL, so nothing is narrowed to match it.
             let at = keys.outbox.location().filter(|_| reader.is_deltaforge());
             if let (Some(at), Ok(outbox), Ok(tables)) = (at, &keys.outbox.value, &keys.tables.value) {
-                listed_outboxes::note_wider_patterns(reader, at, &outbox.tables, tables);
+                listed_outboxes::warn_of_outboxes_beyond_tables(reader, at, &outbox.tables, tables);
             }
         })
         .build()
-        .with_checked_keys(deltaforge_keys())
-        .with_checked_keys(
+        .with_validation_only_keys(deltaforge_keys())
+        .with_validation_only_keys(
             ["server_id", "galera_node"].map(|name| refuse_other_database_key("MySQL", name, format!("`{name}`"))),
         )
         .map(|postgres| SourceConfig::Postgres(Box::new(postgres)))
@@ -160,7 +160,7 @@ fn publication_name_value() -> ValueType<String> {
 fn start_value() -> ValueType<Start> {
     // `lsn` is reported as missing only if the mapping has no MySQL position either.
     let position = LsnKeys::section()
-        .with_checked_keys(
+        .with_validation_only_keys(
             ["gtid", "file", "pos"].map(|name| refuse_other_database_key("MySQL", name, format!("`start.{name}`"))),
         )
         .then(|reader, whole, keys| match (keys.lsn.value?, keys.backfill.value?) {

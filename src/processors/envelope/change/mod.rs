@@ -108,7 +108,7 @@ impl ChangeWriter {
     /// Builds a JSON object of the change's new row, or of the old row if there is no new row. Text that is not UTF-8
     /// is written as hexadecimal bytes.
     pub(in crate::processors) fn row_to_json_lenient(&mut self, event: &ChangeEvent, change: &RowChange) -> Bytes {
-        let text = self.table_text(event, &change.table);
+        let text = self.cached_table_json(event, &change.table);
         let (before, after) = (change.before.as_ref(), change.after.as_ref());
         let mut out = Vec::with_capacity(estimate_row_json_size(after.or(before)));
         let Ok(()) = text.write_row(&mut out, after.or(before), before, Unlogged::LeftOut, write_cell_or_hex);
@@ -123,7 +123,7 @@ impl ChangeWriter {
         write_cell: impl CellWriter<E>,
     ) -> Result<(), E> {
         let shape = self.shape;
-        let text = self.table_text(event, &change.table);
+        let text = self.cached_table_json(event, &change.table);
         let (before, after) = match change.operation {
             Operation::Truncate => (None, None),
             _ => (change.before.as_ref(), change.after.as_ref()),
@@ -139,7 +139,7 @@ impl ChangeWriter {
         text.write_row(out, after, before, of_new, write_cell)?;
         out.extend_from_slice(b",\"source\":");
         out.extend_from_slice(&text.source);
-        write_tail(out, shape, event, change.operation);
+        write_fields_after_table_name(out, shape, event, change.operation);
         if !noted.is_empty() {
             out.extend_from_slice(b",\"unchanged\":[");
             for (at, column) in noted.iter().enumerate() {
@@ -166,14 +166,14 @@ impl ChangeWriter {
         write_payload(out, payload)?;
         out.extend_from_slice(b",\"source\":");
         match change {
-            OutboxChange::Insert(row) => out.extend_from_slice(&self.table_text(event, &row.table).source),
+            OutboxChange::Insert(row) => out.extend_from_slice(&self.cached_table_json(event, &row.table).source),
             OutboxChange::Message(message) => {
-                write_source_head(out, self.shape, &self.name, &event.position);
+                write_common_source_fields(out, self.shape, &self.name, &event.position);
                 out.extend_from_slice(b",\"table\":");
                 json::write_string(out, &message.prefix);
             }
         }
-        write_tail(out, self.shape, event, Operation::Insert);
+        write_fields_after_table_name(out, self.shape, event, Operation::Insert);
         out.push(b'}');
         Ok(())
     }
@@ -183,14 +183,14 @@ impl ChangeWriter {
         let (Some(row), true) = (change.after.as_ref().or(change.before.as_ref()), change.table.keyed) else {
             return Ok(None);
         };
-        let text = self.table_text(event, &change.table);
+        let text = self.cached_table_json(event, &change.table);
         let mut out = Vec::with_capacity(64);
         let (old, is_key) = (change.before.as_ref(), |column: &Column| column.key);
         text.write_members(&mut out, row, old, is_key, Unlogged::LeftOut, write_cell_or_fail)?;
         Ok((out != b"{}").then(|| Bytes::from(out)))
     }
 
-    fn table_text(&mut self, event: &ChangeEvent, table: &Arc<Table>) -> &TableText {
+    fn cached_table_json(&mut self, event: &ChangeEvent, table: &Arc<Table>) -> &TableText {
         let known = self.table.take().filter(|known| Arc::ptr_eq(&known.table, table));
         self.table
             .insert(known.unwrap_or_else(|| TableText::new(self.shape, &self.name, &event.position, table)))
@@ -200,7 +200,7 @@ impl ChangeWriter {
 impl TableText {
     fn new(shape: ChangeShape, name: &[u8], position: &EventPosition, table: &Arc<Table>) -> Self {
         let mut source = Vec::new();
-        write_source_head(&mut source, shape, name, position);
+        write_common_source_fields(&mut source, shape, name, position);
         let schema = match position.database_kind() {
             DatabaseKind::Postgres => Some(("schema", &table.schema)),
             // In MySQL a schema is the same as a database, so `source` has no `schema` member.
@@ -302,7 +302,7 @@ fn estimate_row_json_size(row: Option<&Row>) -> usize {
 }
 
 /// Writes the first members of `source`, which all databases have in common.
-fn write_source_head(out: &mut Vec<u8>, shape: ChangeShape, name: &[u8], position: &EventPosition) {
+fn write_common_source_fields(out: &mut Vec<u8>, shape: ChangeShape, name: &[u8], position: &EventPosition) {
     out.extend_from_slice(b"{\"version\":");
     json::write_string(out, env!("CARGO_PKG_VERSION"));
     out.extend_from_slice(b",\"connector\":");
@@ -320,8 +320,8 @@ fn write_source_head(out: &mut Vec<u8>, shape: ChangeShape, name: &[u8], positio
 const READ: &str = "r";
 
 /// Writes the rest of `source` after the table's name, and then the members that follow `source`.
-fn write_tail(out: &mut Vec<u8>, shape: ChangeShape, event: &ChangeEvent, operation: Operation) {
-    match event.position.change_position() {
+fn write_fields_after_table_name(out: &mut Vec<u8>, shape: ChangeShape, event: &ChangeEvent, operation: Operation) {
+    match event.position.whole_change_position() {
         EventPosition::Postgres(position) => {
             write_lsn(out, shape, position);
             if shape == ChangeShape::Debezium {
@@ -372,7 +372,7 @@ fn write_lsn(out: &mut Vec<u8>, shape: ChangeShape, position: &PostgresEventPosi
         None => out.extend_from_slice(b"null"),
     }
     if shape == ChangeShape::Debezium {
-        write_sequence(out, position.last_event_end, Lsn(lsn));
+        write_debezium_sequence(out, position.last_event_end, Lsn(lsn));
         out.extend_from_slice(b",\"xmin\":null");
     }
 }
@@ -388,7 +388,7 @@ fn write_origin(out: &mut Vec<u8>, origin: Option<&ReplicationOrigin>) {
 }
 
 /// A JSON text in a JSON string: where the transaction ended that had events before this one, and where the change is.
-fn write_sequence(out: &mut Vec<u8>, Lsn(before): Lsn, Lsn(lsn): Lsn) {
+fn write_debezium_sequence(out: &mut Vec<u8>, Lsn(before): Lsn, Lsn(lsn): Lsn) {
     let mut digits = itoa::Buffer::new();
     out.extend_from_slice(b",\"sequence\":\"[");
     match before {

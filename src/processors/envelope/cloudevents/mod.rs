@@ -438,7 +438,7 @@ impl CloudEventWriter {
                 .map(AttributeText::Plain),
             time_us: outbox
                 .time_us
-                .or_else(|| created_us(event))
+                .or_else(|| row_created_at_us(event))
                 .unwrap_or(event.commit_time_us),
             content_type: is_json.map(|is_json| match is_json {
                 true => &self.content_types.json,
@@ -547,7 +547,7 @@ fn percent_encode(out: &mut String, character: char) {
 }
 
 /// The time of an outbox row, if it has an offset. Unlike the commit's time, a backfill and a replay from rows have it too.
-fn created_us(event: &ChangeEvent) -> Option<i64> {
+fn row_created_at_us(event: &ChangeEvent) -> Option<i64> {
     let (table, row) = event.change.inserted_row()?;
     let text = row.values.get(table.column_index(Table::CREATED_AT)?)?.bytes()?;
     Some(

@@ -56,7 +56,7 @@ pub(super) async fn watch_for_stalls(producer: Weak<Producer>, config: Arc<confi
         let stall = {
             let Some(producer) = producer.upgrade() else { return };
             let context = producer.context();
-            looks = match context.pulse.has_old_records() {
+            looks = match context.pulse.check_stall_or_swap_generations() {
                 true => looks.saturating_add(1),
                 false => 0,
             };

@@ -62,7 +62,7 @@ impl Pulse {
     }
 
     /// Whether a record from before the last swap still waits. If none does, the generations swap.
-    pub(crate) fn has_old_records(&self) -> bool {
+    pub(crate) fn check_stall_or_swap_generations(&self) -> bool {
         let old = self.old_generation();
         if old.outstanding.load(Ordering::Acquire) > 0 {
             return true;
@@ -95,16 +95,16 @@ mod tests {
         let pulse = Pulse::default();
         let stuck = pulse.track_record(0);
         pulse.note_large_record(stuck, 2_000_000);
-        assert!(!pulse.has_old_records());
+        assert!(!pulse.check_stall_or_swap_generations());
         for seq in 1..5 {
             let opaque = pulse.track_record(seq);
             assert_eq!((opaque & SEQ, pulse.outstanding_count()), (seq, 2));
             pulse.untrack_record(opaque);
-            assert!(pulse.has_old_records());
+            assert!(pulse.check_stall_or_swap_generations());
         }
         assert_eq!(pulse.largest_old_record_bytes(), 2_000_000);
         pulse.untrack_record(stuck);
-        assert!(!pulse.has_old_records() && !pulse.has_old_records());
+        assert!(!pulse.check_stall_or_swap_generations() && !pulse.check_stall_or_swap_generations());
         assert_eq!((pulse.outstanding_count(), pulse.largest_old_record_bytes()), (0, 0));
     }
 
@@ -113,7 +113,7 @@ mod tests {
         let pulse = Pulse::default();
         let mut before = pulse.track_record(0);
         for seq in 1..5 {
-            assert!(!pulse.has_old_records());
+            assert!(!pulse.check_stall_or_swap_generations());
             let next = pulse.track_record(seq);
             pulse.untrack_record(std::mem::replace(&mut before, next));
         }

@@ -25,7 +25,7 @@ impl TransactionBudget {
         }
     }
 
-    pub(crate) fn is_spent_by(&self, bytes: u64) -> bool {
+    pub(crate) fn is_exhausted_by(&self, bytes: u64) -> bool {
         bytes >= self.bytes.load(Ordering::Relaxed)
     }
 
@@ -33,7 +33,7 @@ impl TransactionBudget {
     pub(crate) fn adjust_after_commit(&self, bytes: u64, took: Duration) {
         if took > self.timeout / 4 {
             self.set_bytes(bytes / 2);
-        } else if self.is_spent_by(bytes) {
+        } else if self.is_exhausted_by(bytes) {
             self.set_bytes(bytes + bytes / 4);
         }
     }

@@ -132,7 +132,7 @@ impl Transactions {
 
     pub(crate) fn is_full(&self) -> bool {
         self.filled
-            .is_some_and(|(bytes, _)| self.positions.budget.is_spent_by(bytes))
+            .is_some_and(|(bytes, _)| self.positions.budget.is_exhausted_by(bytes))
     }
 
     /// Whether the transaction holds uncommitted records.
@@ -207,7 +207,7 @@ impl Transactions {
             let known = transaction::retry_until_outcome_known(
                 &is_over,
                 patience,
-                |timeout| match context.refusal() {
+                |timeout| match context.producer_failure() {
                     None => call.execute(&producer, timeout),
                     Some(refusal) => Err(TransactionError {
                         kind: TransactionErrorKind::Fatal,
@@ -261,7 +261,7 @@ impl Transactions {
                 acks.report_committed_through(last);
                 Ok(())
             }
-            (Ok(Err(error)), call) => match producer.context().refusal() {
+            (Ok(Err(error)), call) => match producer.context().producer_failure() {
                 Some(end) if end.kind == DeliveryErrorKind::Unavailable => {
                     Err(KafkaSinkError::Fatal { reason: end.text })
                 }

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use super::client::transaction_timeout;
 use super::{KafkaSink, RETRY};
 use crate::clients::kafka::checkpoint_topic::ensure_checkpoint_topic;
-use crate::clients::kafka::metadata::leave_configured_address;
+use crate::clients::kafka::metadata::switch_to_advertised_broker;
 use crate::config::CheckpointTopic;
 use crate::model::acks::Seq;
 use crate::model::delivery::DeliveryError;
@@ -46,7 +46,7 @@ impl KafkaSink {
         self.reports.handle_while_awaiting(ready).await?;
         let (producer, topic) = (Arc::clone(&self.producer), transactions.positions.topic.name.clone());
         let connected = tokio::task::spawn_blocking(move || {
-            leave_configured_address(|limit| {
+            switch_to_advertised_broker(|limit| {
                 producer
                     .context()
                     .asking
@@ -82,10 +82,10 @@ impl KafkaSink {
                 Ok(Err(error)) => error,
                 Err(panic) => crate::clients::kafka::metadata::unavailable_error(panic.to_string()).into(),
             };
-            if let Some(refusal) = context.refusal() {
+            if let Some(refusal) = context.producer_failure() {
                 return Err(refusal);
             }
-            context.set_obstacle(Some(error.into_obstacle()?));
+            context.set_obstacle(Some(error.into_reason_to_wait()?));
             sleep(RETRY).await;
         }
     }

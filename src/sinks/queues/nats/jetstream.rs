@@ -151,7 +151,7 @@ impl JetstreamClient {
         }
         self.refuse_oversized(job, answers).await;
         if let Some((record, Some(StreamAnswer::Clear(AnswerVerdict::Accepted)))) = job.records().zip(&*answers).next()
-            && self.lock_stream_sight().try_sample_subject(&record.topic)
+            && self.lock_stream_sight().try_sample_subject_for_lookup(&record.topic)
         {
             let found = self.look_up_streams([&*record.topic].into()).await;
             self.lock_stream_sight()

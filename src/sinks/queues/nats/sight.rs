@@ -16,7 +16,7 @@ pub(super) struct StreamSight {
 
 impl StreamSight {
     /// Whether to look up this subject, which a stream has just acknowledged.
-    pub(super) fn try_sample_subject(&mut self, subject: &Arc<str>) -> bool {
+    pub(super) fn try_sample_subject_for_lookup(&mut self, subject: &Arc<str>) -> bool {
         !self.is_settled && self.sampled.len() < MOST_SAMPLES && self.sampled.insert(Arc::clone(subject))
     }
 

@@ -95,7 +95,7 @@ impl RedisStreams {
     }
 
     /// In a cluster, all keys of a `MULTI` must have one slot.
-    pub(in crate::sinks::queues) fn batch_topics(&self) -> BatchTopics {
+    pub(in crate::sinks::queues) fn allowed_topics_per_batch(&self) -> BatchTopics {
         let config = &self.nodes.config;
         match config.topology {
             RedisTopology::Cluster if hash_tag(&config.prefix).is_none() => ONE_TOPIC,

@@ -104,15 +104,15 @@ impl BinlogAssembler {
         }
         let walk = Rows::new(plan, rows.head.kind, rows.body);
         let mut walk = walk.map_err(|source| self.unreadable_row_error(group, name, source))?;
-        let ahead = walk.skip_rows(group.processed_rows_ahead(name));
+        let ahead = walk.skip_rows(group.already_processed_rows_to_skip(name));
         let ahead = ahead.map_err(|source| self.unreadable_row_error(group, name, source))?;
         group.add_row_count(name, ahead);
         self.held.count_processed_earlier(ahead);
         let mut index = u32::try_from(ahead).unwrap_or(u32::MAX).saturating_add(first_index);
         let mut differences = 0_u64;
-        walk.enable_cell_salvage();
+        walk.enable_raw_bytes_fallback();
         while let Some(row) = walk.next() {
-            let flaws = walk.has_flaws().then(|| walk.take_flaws());
+            let flaws = walk.has_undecodable_cells().then(|| walk.take_cell_errors());
             if self.should_skip_partial_json(group, name, &row)? {
                 differences += 1;
                 group.add_row_count(name, 1);
@@ -183,7 +183,7 @@ impl BinlogAssembler {
         let (name, plan) = (&table.name, &table.plan);
         let operation = rows_kind_to_operation(rows.head.kind);
         group.has_outbox_update |= operation == Operation::Update;
-        if operation == Operation::Update && plan.may_have_named_period() {
+        if operation == Operation::Update && plan.may_have_custom_period_columns() {
             // MariaDB logs each history row right after the update of its row.
             let updates = Rows::new(plan, rows.head.kind, rows.body.clone());
             group.last_update = updates.ok().and_then(|updates| updates.last()?.ok()).map(Box::new);
@@ -195,7 +195,7 @@ impl BinlogAssembler {
                 self.skip_rows(group, name, count, reason);
                 Ok(())
             }
-            None => self.push_valueless_changes(group, name, count, operation, plan.table()),
+            None => self.push_changes_without_column_values(group, name, count, operation, plan.table()),
         }
     }
 
@@ -243,13 +243,13 @@ impl BinlogAssembler {
 
     /// Counts rows that produce no events as skipped.
     fn skip_rows(&mut self, group: &mut OpenTransaction, table: &Arc<str>, count: u64, reason: SkipReason) {
-        let ahead = group.processed_rows_ahead(table).min(count);
+        let ahead = group.already_processed_rows_to_skip(table).min(count);
         group.add_row_count(table, count);
         self.held.count_skipped(reason, count - ahead);
     }
 
     /// Emits one event without column values for each row, only to report that the row changed.
-    fn push_valueless_changes(
+    fn push_changes_without_column_values(
         &mut self,
         group: &mut OpenTransaction,
         name: &Arc<str>,
@@ -257,7 +257,7 @@ impl BinlogAssembler {
         operation: Operation,
         table: &Arc<Table>,
     ) -> Result<(), MysqlError> {
-        let ahead = group.processed_rows_ahead(name).min(count);
+        let ahead = group.already_processed_rows_to_skip(name).min(count);
         group.add_row_count(name, ahead);
         self.held.count_processed_earlier(ahead);
         for index in ahead..count {
@@ -356,7 +356,7 @@ impl BinlogAssembler {
             self.skip_rows(group, table, 1, reason);
             return true;
         }
-        if group.processed_rows_ahead(table) > 0 {
+        if group.already_processed_rows_to_skip(table) > 0 {
             group.add_row_count(table, 1);
             self.held.count_processed_earlier(1);
             return true;

@@ -33,7 +33,7 @@ pub(crate) enum UnknownTable {
     /// The table map has column names but lacks a type. Pass the lookup's result to [`BinlogAssembler::apply_table_description`].
     Types { id: u64, name: Arc<str> },
     /// The outbox's column `id` may be a counter that restarts. Pass the lookup's result to
-    /// [`BinlogAssembler::apply_counter_answer`].
+    /// [`BinlogAssembler::apply_id_counter_restart_answer`].
     Counter { name: Arc<str> },
     /// The table map has no column names. Pass the lookup's result to [`BinlogAssembler::apply_column_names`].
     Names {
@@ -51,13 +51,17 @@ impl BinlogAssembler {
     /// Stores a table's description from information_schema, then processes the rows that waited for it.
     pub(crate) fn apply_table_description(&mut self, id: u64, answer: TableAnswer) -> Result<(), MysqlError> {
         self.tables.store_schema_description(id, answer);
-        self.resume_rows()
+        self.process_waiting_rows_event()
     }
 
     /// Stores whether a table's column `id` restarts, then processes the rows that waited for the answer.
-    pub(crate) fn apply_counter_answer(&mut self, table: Arc<str>, id_restarts: bool) -> Result<(), MysqlError> {
-        self.tables.set_id_restarts(table, id_restarts);
-        self.resume_rows()
+    pub(crate) fn apply_id_counter_restart_answer(
+        &mut self,
+        table: Arc<str>,
+        id_restarts: bool,
+    ) -> Result<(), MysqlError> {
+        self.tables.set_whether_id_counter_restarts(table, id_restarts);
+        self.process_waiting_rows_event()
     }
 
     /// Stores the column names that were found for a table, then processes the rows that waited for them.
@@ -68,26 +72,26 @@ impl BinlogAssembler {
         // Do not save the columns of a reread transaction: they are older than the current position.
         if resolved.flaw.is_none() && self.group.as_ref().is_some_and(|group| !group.done) {
             self.history.track_table(asked.table.clone(), resolved.table);
-            self.save_columns();
+            self.store_table_columns_in_position();
         }
-        self.resume_rows()
+        self.process_waiting_rows_event()
     }
 
-    fn resume_rows(&mut self) -> Result<(), MysqlError> {
+    fn process_waiting_rows_event(&mut self) -> Result<(), MysqlError> {
         self.unknown_table = None;
         self.waiting.take().map_or(Ok(()), |rows| self.handle_rows_event(rows))
     }
 
     /// Tells the assembler that the server does not log column names.
-    pub(crate) fn expect_nameless_maps(&mut self, seeds: Vec<Seed>) {
+    pub(crate) fn expect_maps_without_column_names(&mut self, seeds: Vec<Seed>) {
         self.history.start_tracking_tables(seeds);
-        if self.history.adopt_due_seeds(&self.position.place) {
+        if self.history.apply_due_table_definitions(&self.position.place) {
             self.position.tables = self.history.tables_for_checkpoint();
         }
     }
 
     #[cold]
-    pub(super) fn save_columns(&mut self) {
+    pub(super) fn store_table_columns_in_position(&mut self) {
         self.position.tables = self.history.tables_for_checkpoint();
         self.moved = true;
     }
@@ -114,9 +118,9 @@ impl BinlogAssembler {
             {
                 self.former_outboxes.insert(to.clone(), from.clone());
             }
-            self.tables.forget_counters(&ddl);
+            self.tables.invalidate_id_restart_cache(&ddl);
             self.history.apply_ddl(&ddl, &self.place);
-            self.save_columns();
+            self.store_table_columns_in_position();
         }
     }
 

@@ -146,7 +146,7 @@ impl HeldEvents {
 
     /// Drops the buffered events without counting them as skipped. Returns the number of events that were already
     /// emitted.
-    pub(crate) fn discard_uncounted(&mut self) -> u64 {
+    pub(crate) fn discard_without_counting_skips(&mut self) -> u64 {
         std::mem::take(self).irrevocable_count()
     }
 }

@@ -268,7 +268,7 @@ impl BinlogAssembler {
         (self.events.len(), bytes)
     }
 
-    pub(super) fn take_table_news(&mut self) -> TableNews {
+    pub(super) fn take_ddl_and_rename_notices(&mut self) -> TableNews {
         mem::take(&mut self.news)
     }
 
@@ -348,7 +348,11 @@ impl BinlogAssembler {
     /// Decides from the first bytes of a large event whether to buffer all of it. Returns `false` for a rows event over
     /// the size limit and for a comment event over `max_comment` bytes. The caller passes such an event to
     /// [`Self::feed`] in pieces.
-    pub(super) fn decide_event_buffering(&mut self, head: &Bytes, max_comment: u64) -> Result<bool, MysqlError> {
+    pub(super) fn decide_whether_to_buffer_whole_event(
+        &mut self,
+        head: &Bytes,
+        max_comment: u64,
+    ) -> Result<bool, MysqlError> {
         let header = EventHeader::parse(head).map_err(|source| self.decode_error(source))?;
         let size = u64::from(header.size);
         let comment = matches!(header.kind, EventKind::ROWS_QUERY | EventKind::ANNOTATE_ROWS);

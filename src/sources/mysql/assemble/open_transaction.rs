@@ -93,18 +93,18 @@ impl OpenTransaction {
     }
 
     /// Returns how many of the table's next rows an earlier session already processed.
-    pub(crate) fn processed_rows_ahead(&self, table: &str) -> u64 {
+    pub(crate) fn already_processed_rows_to_skip(&self, table: &str) -> u64 {
         let seen = self.seen.0.get(table).copied().unwrap_or_default();
         let done = self.done_rows.0.get(table).copied().unwrap_or_default();
         done.saturating_sub(seen)
     }
 
     /// Whether any table has rows still to be read that an earlier session already processed.
-    pub(crate) fn has_processed_rows_ahead(&self) -> bool {
+    pub(crate) fn has_already_processed_rows_to_skip(&self) -> bool {
         self.done_rows
             .0
             .keys()
-            .any(|table| self.processed_rows_ahead(table) > 0)
+            .any(|table| self.already_processed_rows_to_skip(table) > 0)
     }
 
     /// Adds rows to a table's count and returns the number of the first added row, counting from 1.

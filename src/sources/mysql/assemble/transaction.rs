@@ -82,8 +82,8 @@ impl BinlogAssembler {
             return Err(self.unexpected_event_error(&found, "the end of the previous transaction first"));
         }
         // The server silently skips already processed transactions, so the read position may have jumped ahead.
-        if self.history.adopt_due_seeds(&beginning.start) {
-            self.save_columns();
+        if self.history.apply_due_table_definitions(&beginning.start) {
+            self.store_table_columns_in_position();
         }
         self.tables.clear_full_caches();
         self.group = Some(OpenTransaction::new(beginning, &self.position));
@@ -95,7 +95,7 @@ impl BinlogAssembler {
     pub(super) fn discard_open_transaction(&mut self) {
         let Some(group) = self.group.take() else { return };
         self.position.partial.retain(|partial| partial.transaction != group.id);
-        let published = self.held.discard_uncounted();
+        let published = self.held.discard_without_counting_skips();
         if published > 0 {
             tracing::error!(
                 transaction = %group.id,
@@ -146,7 +146,7 @@ impl BinlogAssembler {
         match undone {
             // An earlier session got past this rollback to a later row, which was emitted at the commit. So the undone
             // rows were never published.
-            Err(TooLate { emitted: 0, .. }) if group.has_processed_rows_ahead() => Ok(()),
+            Err(TooLate { emitted: 0, .. }) if group.has_already_processed_rows_to_skip() => Ok(()),
             Err(TooLate {
                 emitted,
                 processed_earlier,
@@ -204,8 +204,8 @@ impl BinlogAssembler {
         if self.position.place != self.place {
             self.position.place = self.place.clone();
         }
-        if self.history.adopt_due_seeds(&self.place) {
-            self.save_columns();
+        if self.history.apply_due_table_definitions(&self.place) {
+            self.store_table_columns_in_position();
         }
         if self.gtid_switch.is_some() {
             self.switch_to_gtids();

@@ -46,7 +46,7 @@ pub(crate) struct ClientSession {
 impl ClientSession {
     /// Reads one status variable of a QUERY event. A variable's length depends on its code, so parsing must stop at an
     /// unknown code.
-    fn read_variable(&mut self, rest: &mut &[u8]) -> Option<()> {
+    fn read_status_variable(&mut self, rest: &mut &[u8]) -> Option<()> {
         const ALTER_START: u8 = 2;
         const ALTER_COMMIT: u8 = 4;
         const ALTER_ROLLBACK: u8 = 8;
@@ -104,7 +104,7 @@ impl ClientSession {
 impl Query {
     pub(crate) fn session(&self) -> ClientSession {
         let (mut session, mut rest) = (ClientSession::default(), &self.variables[..]);
-        while session.read_variable(&mut rest).is_some() {}
+        while session.read_status_variable(&mut rest).is_some() {}
         session
     }
 

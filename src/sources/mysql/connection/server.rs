@@ -77,7 +77,7 @@ impl MysqlFacts {
         if variables.is_on("innodb_read_only") {
             return Err(MysqlError::ReadOnly);
         }
-        variables.check_binlog()?;
+        variables.check_file_binlog_enabled()?;
         let files = query_binlog_files(client).await?;
         let Some(oldest) = files.first() else {
             return Err(MysqlError::BinlogOff {
@@ -193,7 +193,10 @@ const WRONG_OFFSET: u16 = 1220;
 
 /// Fails if no event starts at this offset in MySQL's binlog. The server would otherwise report that only after the
 /// stream has started.
-pub(crate) async fn check_event_at(client: &mut MysqlClient, place: BinlogCoordinates) -> Result<(), MysqlError> {
+pub(crate) async fn check_event_starts_at(
+    client: &mut MysqlClient,
+    place: BinlogCoordinates,
+) -> Result<(), MysqlError> {
     let statement = format!(
         "SHOW BINLOG EVENTS IN {} FROM {} LIMIT 1",
         quote_literal(&place.file),
@@ -268,7 +271,7 @@ impl Variables {
     }
 
     /// Checks that the server writes a binlog of the kind that this source reads.
-    fn check_binlog(&self) -> Result<(), MysqlError> {
+    fn check_file_binlog_enabled(&self) -> Result<(), MysqlError> {
         let hosting = self.hosting();
         if !self.is_on("log_bin") {
             return Err(MysqlError::BinlogOff { hosting });
@@ -433,8 +436,9 @@ mod tests {
 
     #[test]
     fn a_binlog_stored_in_innodb_is_refused_with_an_error_that_names_the_setting() {
-        let with =
-            |engine| Variables::from_pairs(&[("log_bin", "ON"), ("binlog_storage_engine", engine)]).check_binlog();
+        let with = |engine| {
+            Variables::from_pairs(&[("log_bin", "ON"), ("binlog_storage_engine", engine)]).check_file_binlog_enabled()
+        };
         let error = with("innodb").unwrap_err().to_string();
         assert!(
             error.contains("`innodb`") && error.contains("unset binlog_storage_engine"),

@@ -53,7 +53,7 @@ impl From<KeptTable> for Sketch {
 }
 
 /// If the statement gives one table's columns to another table, returns the names of the source and the target.
-pub(super) fn column_source_and_target(ddl: &Ddl) -> Option<(String, &String)> {
+pub(super) fn source_and_target_tables(ddl: &Ddl) -> Option<(String, &String)> {
     match ddl {
         Ddl::Rename { from, to } => Some((from.clone(), to)),
         Ddl::CreateLike { table, source } => Some((source.clone(), table)),
@@ -83,7 +83,7 @@ pub(super) fn undo_statements(sketches: &mut BTreeMap<String, Sketch>, statement
             sketches.extend(before.map(|before| (table.clone(), before)));
             continue;
         }
-        let inherited = column_source_and_target(ddl).and_then(|(source, heir)| {
+        let inherited = source_and_target_tables(ddl).and_then(|(source, heir)| {
             let sketch = match ddl {
                 Ddl::Create { .. } if copied.remove(&source) => {
                     let mut created = BTreeMap::new();
@@ -184,7 +184,7 @@ impl Sketch {
     }
 
     /// Whether the place and type of every column are known.
-    pub(super) fn is_exact(&self) -> bool {
+    pub(super) fn are_columns_fully_known(&self) -> bool {
         self.doubt.is_none()
             && self
                 .all_columns()

@@ -35,7 +35,7 @@ pub(super) fn choose_columns(asked: &NamelessMap, kept: Option<KeptTable>, after
     }
     let kept = kept
         .filter(|kept| asked.map.may_match_all_columns(&kept.columns))
-        .map(|kept| add_implicit_facts(kept, asked, afterwards));
+        .map(|kept| fill_in_types_charsets_and_key(kept, asked, afterwards));
     let traced = afterwards
         .sketch
         .as_ref()
@@ -89,7 +89,7 @@ fn resolve_unlogged_alter(asked: &NamelessMap, kept: KeptTable, traced: Resolved
 
 /// Adds the facts that DDL does not state: a charset inherited from the schema, and a unique key that serves as the
 /// primary key.
-fn add_implicit_facts(mut kept: KeptTable, asked: &NamelessMap, afterwards: &Afterwards) -> KeptTable {
+fn fill_in_types_charsets_and_key(mut kept: KeptTable, asked: &NamelessMap, afterwards: &Afterwards) -> KeptTable {
     let sketch = afterwards.sketch.as_ref();
     let is_current = afterwards.row_time.is_some_and(Ordering::is_ge);
     let has_key = kept.columns.iter().any(|column| column.key);

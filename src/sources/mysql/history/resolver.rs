@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::backward::{Sketch, column_source_and_target, undo_statements};
+use super::backward::{Sketch, source_and_target_tables, undo_statements};
 use super::decide::{Afterwards, choose_columns};
 use super::log_reader::LogReader;
 use super::scan::Scan;
@@ -101,7 +101,7 @@ impl Resolver {
         let fits_exactly = afterwards
             .sketch
             .as_ref()
-            .is_some_and(|sketch| sketch.is_exact() && sketch.resolve_map_columns(&asked.map).is_some());
+            .is_some_and(|sketch| sketch.are_columns_fully_known() && sketch.resolve_map_columns(&asked.map).is_some());
         if kept.is_none() && !(fits_exactly && afterwards.row_time.is_none_or(Ordering::is_gt)) {
             let mut tables = self.replay_ddl(begin).await?;
             for (_, ddl) in scan.statements.iter().take(scan.ddl_count_before(asked)) {
@@ -133,7 +133,7 @@ impl Resolver {
             self.extend_scan(scan, snapshot.to).await?;
             let later = scan.statements.get(scan.ddl_count_before(asked)..).unwrap_or_default();
             let described = family.len();
-            for (source, heir) in later.iter().filter_map(|(_, ddl)| column_source_and_target(ddl)) {
+            for (source, heir) in later.iter().filter_map(|(_, ddl)| source_and_target_tables(ddl)) {
                 if family.contains(&source) {
                     family.insert(heir.clone());
                 }

@@ -34,15 +34,15 @@ impl CounterRestart {
 
 /// Whether the column [`Table::ID`] of this `schema.table` is a counter that restarts. False if the table is gone or
 /// hidden from the user. Uses a separate connection.
-pub(crate) async fn has_restarting_id(endpoint: &MysqlEndpoint, table: &str) -> Result<bool, MysqlError> {
+pub(crate) async fn id_auto_increment_restarts(endpoint: &MysqlEndpoint, table: &str) -> Result<bool, MysqlError> {
     let mut client = endpoint.connect().await?;
-    let restart = query_counter_restart(&mut client, table, Table::ID).await;
+    let restart = query_auto_increment_restart(&mut client, table, Table::ID).await;
     client.close().await;
     Ok(restart?.is_some())
 }
 
 /// `None` if the column is no counter, or a counter that never restarts.
-pub(crate) async fn query_counter_restart(
+pub(crate) async fn query_auto_increment_restart(
     client: &mut MysqlClient,
     table: &str,
     column: &str,

@@ -72,7 +72,7 @@ impl Lock {
     /// Takes the lock, which is held as long as the connection stays active.
     ///
     /// # Errors
-    /// The error of [`Self::query_busy_error`] if another connection holds the lock.
+    /// The error of [`Self::error_if_held_by_other`] if another connection holds the lock.
     pub(crate) async fn acquire(
         self,
         mut client: MysqlClient,
@@ -99,7 +99,9 @@ impl Lock {
         let statement = format!("SELECT GET_LOCK({name}, 1)");
         let rows = client.query(TAKING, &statement).await.map_err(explain_lock_denial)?;
         if rows.first().and_then(|row| row.first()).and_then(Option::as_deref) != Some("1") {
-            let busy = self.query_busy_error(&mut client, identity, has_checkpoint).await?;
+            let busy = self
+                .error_if_held_by_other(&mut client, identity, has_checkpoint)
+                .await?;
             return Err(busy.unwrap_or(MysqlError::InUse {
                 connection: "?".to_owned(),
             }));
@@ -127,7 +129,7 @@ impl Lock {
 
     /// The error for a lock that another connection holds; `None` if the lock is free. Only behind the same pipeline is it
     /// a reason to stand by. `has_checkpoint` says whether this pipeline has run before.
-    pub(crate) async fn query_busy_error(
+    pub(crate) async fn error_if_held_by_other(
         &self,
         client: &mut MysqlClient,
         identity: &PipelineIdentity,

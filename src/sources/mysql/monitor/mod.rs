@@ -129,7 +129,7 @@ impl MysqlMonitor {
         let wait_point = WaitPoint::from_variables(&Variables::from_show_statement(client, semi_sync::SETTINGS).await?);
         self.observed.send_modify(|observed| observed.wait_point = wait_point);
         if self.awaits_gtids
-            && let Some(switch) = query_gtid_switch(client).await?
+            && let Some(switch) = query_executed_gtids_and_log_end(client).await?
         {
             self.awaits_gtids = false;
             self.observed
@@ -156,7 +156,9 @@ impl MysqlMonitor {
 }
 
 /// Returns the server's executed GTIDs and the end of its binlog, or `None` if MySQL's `gtid_mode` is not ON.
-pub(super) async fn query_gtid_switch(client: &mut MysqlClient) -> Result<Option<GtidSwitch>, MysqlError> {
+pub(super) async fn query_executed_gtids_and_log_end(
+    client: &mut MysqlClient,
+) -> Result<Option<GtidSwitch>, MysqlError> {
     let rows = client
         .query(
             "read the server's GTIDs",
@@ -176,11 +178,11 @@ pub(super) async fn query_gtid_switch(client: &mut MysqlClient) -> Result<Option
 }
 
 impl Watched {
-    pub(super) fn wait_point(&self) -> Option<WaitPoint> {
+    pub(super) fn semi_sync_wait_point(&self) -> Option<WaitPoint> {
         self.news.borrow().wait_point
     }
 
-    pub(super) fn gtid_switch(&self) -> Option<GtidSwitch> {
+    pub(super) fn executed_gtids_and_log_end(&self) -> Option<GtidSwitch> {
         self.news.borrow().gtid_switch.clone()
     }
 

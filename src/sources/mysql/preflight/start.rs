@@ -10,7 +10,7 @@ use crate::sources::mysql::monitor::lock::Lock;
 use crate::sources::mysql::start::given_position::resolve_start_position;
 use crate::sources::mysql::start::identity::find_binlog_mismatch;
 use crate::sources::mysql::start::ownership::{BinlogClaimant, EarlierRun, first_start_notice};
-use crate::sources::mysql::start::setup::{plan_in_other_log, plan_start};
+use crate::sources::mysql::start::setup::{plan_start, plan_start_after_binlog_mismatch};
 use crate::sources::{Beginning, OperatorWord, Recovery};
 
 /// Adds the findings about where the pipeline would begin.
@@ -32,7 +32,7 @@ pub(super) async fn check_start_position(
     findings.extend(admission.terms.findings());
     // A server that refuses locks has its own finding.
     if let Ok(Some(error)) = Lock::for_pipeline(identity)
-        .query_busy_error(client, identity, from.is_some())
+        .error_if_held_by_other(client, identity, from.is_some())
         .await
     {
         match error.recovery() {
@@ -58,7 +58,7 @@ pub(super) async fn check_start_position(
         Some(LogPosition::Mysql(saved)) => {
             let facts = MysqlFacts::query(client).await?;
             match find_binlog_mismatch(endpoint, &facts, saved).await? {
-                Some(mismatch) => plan_in_other_log(saved, &facts, mismatch, None, word)?,
+                Some(mismatch) => plan_start_after_binlog_mismatch(saved, &facts, mismatch, None, word)?,
                 None => plan_start(Some(saved), &facts, &config.start, None, word, None)?,
             };
         }

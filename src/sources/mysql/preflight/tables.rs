@@ -55,7 +55,7 @@ pub(super) async fn check_table_selection(
             .outbox_fields
             .event_id_field(name_case, &table.schema, &table.name)
         {
-            findings.extend(check_restarting_id(client, table, id).await?);
+            findings.extend(check_id_auto_increment_restart(client, table, id).await?);
         }
     }
     findings.extend(comparison.into_findings(is_first_start));
@@ -177,13 +177,13 @@ fn outbox_engine_finding(table: &ListedTable) -> Finding {
 }
 
 /// `None` unless the outbox's column for the event id is a counter that restarts.
-async fn check_restarting_id(
+async fn check_id_auto_increment_restart(
     client: &mut MysqlClient,
     table: &ListedTable,
     id: &EventIdField,
 ) -> Result<Option<Finding>, MysqlError> {
     let Some(column) = id.name() else { return Ok(None) };
-    let restart = auto_increment::query_counter_restart(client, &table.full_name(), column).await?;
+    let restart = auto_increment::query_auto_increment_restart(client, &table.full_name(), column).await?;
     Ok(restart.map(|restart| {
         let subject = format!("event ids of {}", table.full_name());
         let found = format!(

@@ -54,7 +54,7 @@ pub(super) fn parse_into_columns(
             2 => parse_default_charset(value, "DEFAULT_CHARSET", columns, is_character)?,
             3 => parse_column_charsets(value, "COLUMN_CHARSET", columns, is_character)?,
             4 => parse_column_names(value, columns)?,
-            5 => parse_enum_or_set_members(value, "SET_STR_VALUE", 64, body, columns, is_set)?,
+            5 => parse_enum_or_set_members(value, "SET_STR_VALUE", 64, body, columns, has_set_type)?,
             6 => parse_enum_or_set_members(value, "ENUM_STR_VALUE", 65_535, body, columns, is_enum)?,
             8 | 9 => has_key |= parse_primary_key(value, field == 9, columns)?,
             10 => parse_default_charset(
@@ -70,7 +70,7 @@ pub(super) fn parse_into_columns(
     Ok(has_key)
 }
 
-fn is_set(column: &MapColumn) -> bool {
+fn has_set_type(column: &MapColumn) -> bool {
     matches!(column.kind, ColumnType::Set { .. })
 }
 

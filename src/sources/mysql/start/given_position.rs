@@ -9,7 +9,7 @@ use crate::config::{self, MysqlStart};
 use crate::model::position::{BinlogCoordinates, MysqlPosition};
 use crate::sources::OperatorWord;
 use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
-use crate::sources::mysql::connection::server::{Flavor, MysqlFacts, check_event_at, query_gtids_at};
+use crate::sources::mysql::connection::server::{Flavor, MysqlFacts, check_event_starts_at, query_gtids_at};
 use crate::sources::mysql::error::MysqlError;
 use crate::sources::mysql::history::log_reader::LogReader;
 
@@ -36,7 +36,7 @@ pub(crate) async fn resolve_start_position(
     };
     let plan = plan_start(None, &facts, &start, gtids.as_ref(), OperatorWord::Nothing, None)?;
     if let (Some(place), Flavor::Mysql) = (place, facts.flavor) {
-        check_event_at(&mut client, place).await?;
+        check_event_starts_at(&mut client, place).await?;
     }
     Ok(plan.position)
 }

@@ -114,7 +114,7 @@ pub(crate) async fn find_binlog_mismatch(
     let is_short = file_end.pos < place.pos;
     let found = match &saved.mark.last_file {
         Some(file) => {
-            find_mismatch_by_file_mark(
+            find_mismatch_in_last_read_file(
                 endpoint,
                 file,
                 saved.mark.last_transaction.as_ref().filter(|_| !is_short),
@@ -175,7 +175,7 @@ fn has_unpurged_gtids(server: &MysqlFacts, base: &MysqlBase) -> bool {
 }
 
 /// Checks the binlog file's creation time and the last transaction that was read against the values in the checkpoint.
-async fn find_mismatch_by_file_mark(
+async fn find_mismatch_in_last_read_file(
     endpoint: &MysqlEndpoint,
     file: &FileMark,
     last: Option<&LastTransaction>,

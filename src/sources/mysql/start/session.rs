@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::identity;
 use super::ownership::BinlogClaimant;
-use super::setup::{plan_in_other_log, plan_start};
+use super::setup::{plan_start, plan_start_after_binlog_mismatch};
 use crate::clients::mysql::MysqlClientError;
 use crate::clients::mysql::client::{MysqlClient, StartedDump};
 use crate::clients::password::MYSQL_ACCESS_DENIED;
@@ -18,7 +18,7 @@ use crate::sources::capture::CaptureComparison;
 use crate::sources::mysql::assemble::GtidSwitch;
 use crate::sources::mysql::connection::dump;
 use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
-use crate::sources::mysql::connection::server::{Flavor, MysqlFacts, check_event_at, query_gtids_at};
+use crate::sources::mysql::connection::server::{Flavor, MysqlFacts, check_event_starts_at, query_gtids_at};
 use crate::sources::mysql::error::MysqlError;
 use crate::sources::mysql::history::Seed;
 use crate::sources::mysql::history::schema::SchemaConnection;
@@ -89,7 +89,7 @@ pub(crate) async fn connect_and_lock(
     // If this instance finds no checkpoint at its take-over, it must not skip to the end of the binlog.
     let is_taken = matches!(held, Err(MysqlError::InUse { .. } | MysqlError::LockBusy { .. }));
     if is_taken && config.start == MysqlStart::Latest {
-        identity.write_note(NoteKind::StoodBy, "another instance of this pipeline has run");
+        identity.write_note_for_later_starts(NoteKind::StoodBy, "another instance of this pipeline has run");
     }
     Ok(Locked { held: held?, endpoint })
 }
@@ -136,23 +136,25 @@ pub(crate) async fn open_binlog_stream(
         _ => None,
     };
     let mut plan = match from.zip(mismatch) {
-        Some((saved, mismatch)) => plan_in_other_log(saved, &facts, mismatch, start_gtids.as_ref(), options.word)?,
+        Some((saved, mismatch)) => {
+            plan_start_after_binlog_mismatch(saved, &facts, mismatch, start_gtids.as_ref(), options.word)?
+        }
         None => plan_start(from, &facts, &config.start, start_gtids.as_ref(), options.word, refused)?,
     };
     plan.position.mark.galera_node = config.galera_node.as_deref().map(Into::into);
     let control = &mut held.client;
     if let (Some(place), Flavor::Mysql) = (start_place, facts.flavor) {
-        check_event_at(control, place).await?;
+        check_event_starts_at(control, place).await?;
     }
     let gtid_switch = match (&plan.position.base, facts.flavor) {
-        (MysqlBase::File(_), Flavor::Mysql) => monitor::query_gtid_switch(control).await?,
+        (MysqlBase::File(_), Flavor::Mysql) => monitor::query_executed_gtids_and_log_end(control).await?,
         _ => None,
     };
     let (comparison, tables) = coverage::check_selected_tables(control, config, &facts.variables).await?;
     let seeds = match facts.variables.logs_column_names() {
         true => None,
         false => Some(
-            held.keep_alive_during(query_seed_definitions(
+            held.keep_alive_during(query_missing_table_definitions(
                 &endpoint,
                 tables,
                 &plan.position,
@@ -186,7 +188,7 @@ pub(crate) async fn open_binlog_stream(
 }
 
 /// Queries the definitions of the selected tables whose columns are not in the position yet, outboxes first.
-async fn query_seed_definitions(
+async fn query_missing_table_definitions(
     endpoint: &MysqlEndpoint,
     mut tables: Vec<ListedTable>,
     position: &MysqlPosition,

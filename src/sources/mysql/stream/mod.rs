@@ -193,7 +193,9 @@ impl BinlogStream {
                     BinlogHandOver::Done => {}
                     BinlogHandOver::Stopped => break 'stream BinlogStreamEnd::Stopped,
                     BinlogHandOver::GivenUp { batch, error } => {
-                        return self.disconnect_until_room(batch, *error, log, &mut watched).await;
+                        return self
+                            .disconnect_then_hand_over_batch(batch, *error, log, &mut watched)
+                            .await;
                     }
                 }
             }
@@ -235,11 +237,11 @@ impl BinlogStream {
                 () = log.stop.cancelled() => break BinlogStreamEnd::Stopped,
                 () = watched.wait_for_observation() => {
                     watched.lock_view().is_certainly_held()?;
-                    self.assembler.plan_gtid_switch(watched.gtid_switch());
+                    self.assembler.plan_gtid_switch(watched.executed_gtids_and_log_end());
                 }
                 _ = self.timer.tick() => {
                     self.check_silence_timeout()?;
-                    self.check_progress(&watched, log)?;
+                    self.check_not_stalled(&watched, log)?;
                 }
                 read = read_from_socket(&mut self.transport, &mut self.buffer, &self.pace, log.batches.backlog_batch_bytes()) => {
                     self.heard = Instant::now();
@@ -273,7 +275,7 @@ impl BinlogStream {
     }
 
     fn report_table_changes(&mut self, log: &LogChannel, options: &BinlogStreamOptions) {
-        let news = self.assembler.take_table_news();
+        let news = self.assembler.take_ddl_and_rename_notices();
         if news.has_ddl {
             options.ddl_seen.notify_one();
         }
@@ -292,8 +294,8 @@ impl BinlogStream {
                 .assembler
                 .apply_table_description(id, schema::describe_table(&options.endpoint, &name).await?),
             UnknownTable::Counter { name } => {
-                let id_restarts = auto_increment::has_restarting_id(&options.endpoint, &name).await?;
-                self.assembler.apply_counter_answer(name, id_restarts)
+                let id_restarts = auto_increment::id_auto_increment_restarts(&options.endpoint, &name).await?;
+                self.assembler.apply_id_counter_restart_answer(name, id_restarts)
             }
             UnknownTable::Names { asked, kept } => self
                 .assembler
@@ -311,7 +313,10 @@ impl BinlogStream {
         options: &BinlogStreamOptions,
     ) -> Result<BinlogHandOver, MysqlError> {
         let (since, mut pause) = (Instant::now(), None);
-        while let Some(wait_point) = watched.wait_point().filter(|_| !self.gate.is_batch_committed(&batch)) {
+        while let Some(wait_point) = watched
+            .semi_sync_wait_point()
+            .filter(|_| !self.gate.is_batch_committed(&batch))
+        {
             if let Some(committed) = self.gate.split_off_committed(&mut batch) {
                 match self.hand_over_batch(committed, log, watched, options).await? {
                     BinlogHandOver::Done => {}
@@ -348,7 +353,7 @@ impl BinlogStream {
     }
 
     /// Fails if the server's binlog has kept growing while this stream received none of it.
-    fn check_progress(&mut self, watched: &Watched, log: &LogChannel) -> Result<(), MysqlError> {
+    fn check_not_stalled(&mut self, watched: &Watched, log: &LogChannel) -> Result<(), MysqlError> {
         // No progress is expected while the server still searches for the start position.
         if !self.begun {
             return Ok(());
@@ -415,7 +420,7 @@ impl BinlogStream {
 
     /// Closes the connection, then waits until the relay has room for the batch. An open connection would block the
     /// server's writes to us and keep it from purging binlog files.
-    async fn disconnect_until_room(
+    async fn disconnect_then_hand_over_batch(
         self,
         mut batch: Option<LogBatch>,
         error: MysqlError,

@@ -200,7 +200,7 @@ impl MysqlTables {
         }
     }
 
-    pub(in crate::sources) async fn find_hidden_tables(
+    pub(in crate::sources) async fn find_inaccessible_tables(
         &self,
         seen: &[TableDescription],
     ) -> Result<Vec<String>, MysqlError> {
@@ -300,7 +300,10 @@ impl MysqlTables {
         }))
     }
 
-    pub(in crate::sources) async fn release_table(&mut self, table: &TableDescription) -> Result<(), SourceError> {
+    pub(in crate::sources) async fn check_unchanged_and_unlock_table(
+        &mut self,
+        table: &TableDescription,
+    ) -> Result<(), SourceError> {
         if !self.swaps.is_table_unchanged(&mut self.client, table).await? {
             return Err(TableError::Rewritten {
                 table: table.name.to_string(),
@@ -311,7 +314,7 @@ impl MysqlTables {
         Ok(())
     }
 
-    /// `None` on MySQL, where [`Self::release_table`] is enough.
+    /// `None` on MySQL, where [`Self::check_unchanged_and_unlock_table`] is enough.
     pub(in crate::sources) async fn connect_lock_watch(
         &self,
         tables: &[&TableDescription],

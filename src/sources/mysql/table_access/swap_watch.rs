@@ -32,7 +32,7 @@ impl SwapWatch {
                 .await?;
             watch.prepared.push(Arc::clone(&table.name));
         }
-        watch.counters = watch.read_counters(client).await?;
+        watch.counters = watch.query_schema_change_counters(client).await?;
         Ok(watch)
     }
 
@@ -44,10 +44,13 @@ impl SwapWatch {
         if let Some(number) = self.prepared.iter().position(|name| *name == table.name) {
             client.query(ACTION, &format!("EXECUTE table{number}")).await?;
         }
-        Ok(self.read_counters(client).await? == self.counters)
+        Ok(self.query_schema_change_counters(client).await? == self.counters)
     }
 
-    async fn read_counters(&self, client: &mut MysqlClient) -> Result<Vec<Vec<Option<String>>>, MysqlError> {
+    async fn query_schema_change_counters(
+        &self,
+        client: &mut MysqlClient,
+    ) -> Result<Vec<Vec<Option<String>>>, MysqlError> {
         let statement = match self.prepared.is_empty() {
             true => "SHOW GLOBAL STATUS WHERE Variable_name IN ('Com_alter_table', 'Com_rename_table')",
             false => "SHOW SESSION STATUS LIKE 'Com_stmt_reprepare'",

@@ -83,7 +83,7 @@ impl Adoptions {
         }
     }
 
-    pub(super) fn record_verification(&mut self, is_genuine: bool) {
+    pub(super) fn record_marker_verification(&mut self, is_genuine: bool) {
         self.is_genuine = Some(is_genuine);
         if !is_genuine {
             tracing::warn!(
@@ -129,9 +129,9 @@ impl CopyInProgress {
 impl PgoutputAssembler {
     /// The LSN up to which this stream has received everything. A new stream can resume there.
     pub(crate) fn received_lsn(&self) -> Lsn {
-        self.adoptions
-            .reread
-            .map_or(self.base_lsn(), |reread| reread.min(self.base_lsn()))
+        self.adoptions.reread.map_or(self.fully_processed_lsn(), |reread| {
+            reread.min(self.fully_processed_lsn())
+        })
     }
 
     /// Whether a saved position lies on this stream's way. A position from before a promotion can be ahead of events that
@@ -342,7 +342,7 @@ impl PgoutputAssembler {
 
     /// Emits the held-back changes if the open transaction finishes adding a table. Called before each commit; `end` is
     /// the transaction's end.
-    pub(super) fn end_adoption_step(&mut self, end: Lsn) -> Result<(), PostgresError> {
+    pub(super) fn emit_held_changes_if_table_added(&mut self, end: Lsn) -> Result<(), PostgresError> {
         self.adoptions.is_genuine = None;
         self.adoptions.advance_reread_to(end);
         let (Some(relation), Some(unit)) = (self.adoptions.ending.take(), &self.unit) else {

@@ -39,7 +39,7 @@ use super::monitor::lookup::{Lookup, LookupAnswer};
 use super::pgoutput::encoding::{Encoding, Transcoded, Transcoder};
 use super::pgoutput::oversized::OversizedHead;
 use super::pgoutput::{LogicalMessage, decode};
-use super::publication::adoption::is_own_prefix;
+use super::publication::adoption::is_adoption_message_prefix;
 use super::start::recognition::{Recognised, Recognition, message_landmark};
 use super::stream::socket::BACKLOG_LAG;
 use crate::sources::capture::RenamedOutbox;
@@ -171,7 +171,7 @@ impl PgoutputAssembler {
                 .as_ref()
                 .is_some_and(|slot| slot.revision != Some(revision))
         {
-            Arc::make_mut(read_by).set_revision(Some(revision));
+            Arc::make_mut(read_by).set_publication_revision(Some(revision));
             self.moved = true;
         }
     }
@@ -204,7 +204,7 @@ impl PgoutputAssembler {
     }
 
     /// The LSN up to which all transactions are completely processed.
-    pub(super) fn base_lsn(&self) -> Lsn {
+    pub(super) fn fully_processed_lsn(&self) -> Lsn {
         self.position.base
     }
 
@@ -259,7 +259,7 @@ impl PgoutputAssembler {
             return Ok(());
         }
         if let Some(recognition) = &self.recognition
-            && recognition.check_at_lsn(end)? == Recognised::Yes
+            && recognition.observe_log_sent_up_to(end)? == Recognised::Yes
         {
             self.recognition = None;
         }
@@ -283,7 +283,7 @@ impl PgoutputAssembler {
     pub(super) fn apply_message(&mut self, start: Lsn, sent_us: i64, payload: &Bytes) -> Result<(), PostgresError> {
         self.read_bytes += payload.len();
         if self.transcoder.is_none() {
-            self.apply_utf8(start, sent_us, payload, payload)
+            self.apply_utf8_message(start, sent_us, payload, payload)
         } else {
             self.apply_transcoded(start, sent_us, payload)
         }
@@ -295,7 +295,7 @@ impl PgoutputAssembler {
             return Ok(());
         };
         let before = self.events.len();
-        self.apply_utf8(start, sent_us, &transcoded.payload, payload)?;
+        self.apply_utf8_message(start, sent_us, &transcoded.payload, payload)?;
         if let Some(event) = self.events.get_mut(before).filter(|_| transcoded.has_bad_content) {
             let reason = "the text of the message cannot be converted from the database's encoding to UTF-8. Remedy: fix the \
                  application that writes the message";
@@ -322,7 +322,13 @@ impl PgoutputAssembler {
     }
 
     /// `received` is the message as the server sent it.
-    fn apply_utf8(&mut self, start: Lsn, sent_us: i64, payload: &Bytes, received: &Bytes) -> Result<(), PostgresError> {
+    fn apply_utf8_message(
+        &mut self,
+        start: Lsn,
+        sent_us: i64,
+        payload: &Bytes,
+        received: &Bytes,
+    ) -> Result<(), PostgresError> {
         let message = decode(payload).map_err(|source| PostgresError::Decode { lsn: start, source })?;
         let parts = |operation, old, new| RowParts { operation, old, new };
         match message {
@@ -331,7 +337,7 @@ impl PgoutputAssembler {
                 lsn,
                 prefix,
                 content,
-            } if is_own_prefix(prefix) => {
+            } if is_adoption_message_prefix(prefix) => {
                 self.apply_adoption_message(lsn, prefix, &content)?;
                 self.deferred = self.lookup.is_some().then(|| (start, sent_us, received.clone()));
             }
@@ -407,7 +413,7 @@ impl PgoutputAssembler {
                     transcoder.cache_characters(characters);
                 }
             }
-            LookupAnswer::Adoption { is_genuine } => self.adoptions.record_verification(is_genuine),
+            LookupAnswer::Adoption { is_genuine } => self.adoptions.record_marker_verification(is_genuine),
         }
         match self.deferred.take() {
             Some((start, sent_us, payload)) => self.apply_message(start, sent_us, &payload),
@@ -447,7 +453,7 @@ impl PgoutputAssembler {
                         return Ok(());
                     }
                 };
-                if *transactional && is_own_prefix(prefix) {
+                if *transactional && is_adoption_message_prefix(prefix) {
                     return self.apply_oversized_copied_row(start, oversized);
                 }
                 let index = if *transactional {
@@ -536,7 +542,7 @@ impl PgoutputAssembler {
     }
 
     fn commit_transaction(&mut self, end: Lsn) -> Result<(), PostgresError> {
-        self.end_adoption_step(end)?;
+        self.emit_held_changes_if_table_added(end)?;
         let unit = self
             .unit
             .take()

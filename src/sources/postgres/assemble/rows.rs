@@ -28,7 +28,7 @@ impl RowParts {
         let before = self.old.as_ref().map(|old| old.to_row(table)).transpose();
         let after = self.new.as_ref().map(|new| new.to_row(table)).transpose();
         let (Ok(before), Ok(after)) = (before, after) else {
-            return self.salvage_change(table);
+            return self.decode_change_despite_bad_cells(table);
         };
         Ok(Change::Row(RowChange {
             operation: self.operation,
@@ -40,17 +40,17 @@ impl RowParts {
 
     /// Builds the change although a cell cannot be decoded. Only this event is marked as flawed; the stream continues.
     #[cold]
-    fn salvage_change(&self, table: &Arc<Table>) -> Result<Change, TupleError> {
+    fn decode_change_despite_bad_cells(&self, table: &Arc<Table>) -> Result<Change, TupleError> {
         let mut columns = Vec::new();
         let before = self
             .old
             .as_ref()
-            .map(|old| old.salvage_row(table, &mut columns))
+            .map(|old| old.to_row_keeping_invalid_text(table, &mut columns))
             .transpose()?;
         let after = self
             .new
             .as_ref()
-            .map(|new| new.salvage_row(table, &mut columns))
+            .map(|new| new.to_row_keeping_invalid_text(table, &mut columns))
             .transpose()?;
         let change = Change::Row(RowChange {
             operation: self.operation,

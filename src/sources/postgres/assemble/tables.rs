@@ -87,7 +87,7 @@ impl StreamTables {
     /// Takes the catalog's entry for the relation that was described last; `None` if it was dropped.
     pub(super) fn apply_catalog_entry(&mut self, id: u32, entry: Option<&CatalogEntry>) {
         if let Some(TableChoice::Unselected) = self.choices.get(&id)
-            && let Some((parent, choice)) = self.inherited_choice(id, entry)
+            && let Some((parent, choice)) = self.find_selected_ancestor(id, entry)
         {
             self.relations.rename_to_parent(id, &parent);
             self.choices.insert(id, choice);
@@ -110,7 +110,7 @@ impl StreamTables {
         self.selector.needs_outbox_keys() && self.relations.table(id).is_ok_and(|table| !table.keyed)
     }
 
-    fn inherited_choice(&self, id: u32, entry: Option<&CatalogEntry>) -> Option<(RelationName, TableChoice)> {
+    fn find_selected_ancestor(&self, id: u32, entry: Option<&CatalogEntry>) -> Option<(RelationName, TableChoice)> {
         let mut ancestors = entry
             .iter()
             .flat_map(|entry| &entry.ancestors)

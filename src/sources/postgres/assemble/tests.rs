@@ -138,7 +138,7 @@ fn feed(
     stop_after: usize,
     mut each: impl FnMut(&mut PgoutputAssembler),
 ) {
-    let asked = assembler.base_lsn();
+    let asked = assembler.fully_processed_lsn();
     let mut sent = 0;
     let mut apply = |assembler: &mut PgoutputAssembler, start: Lsn, payload: &Bytes| {
         sent += 1;
@@ -311,8 +311,8 @@ proptest! {
         let mut assembler = PgoutputAssembler::new("d", selector(), start());
         let mut base = Lsn::ZERO;
         feed(&mut assembler, &units, usize::MAX, |assembler| {
-            assert!(assembler.base_lsn() >= base);
-            base = assembler.base_lsn();
+            assert!(assembler.fully_processed_lsn() >= base);
+            base = assembler.fully_processed_lsn();
         });
         drain(&mut assembler, &mut all);
         let mut distinct = ids(&all);
@@ -332,7 +332,7 @@ fn a_keep_alive_inside_a_transaction_does_not_advance_the_position() {
     }];
     feed(&mut assembler, &units, 4, |_| {});
     assembler.apply_keep_alive(Lsn(50)).unwrap();
-    assert_eq!(assembler.base_lsn(), Lsn(1));
+    assert_eq!(assembler.fully_processed_lsn(), Lsn(1));
     assert_eq!(
         assembler.position().partial.map(|partial| partial.change),
         Some(Lsn(10))

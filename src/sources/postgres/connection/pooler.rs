@@ -22,7 +22,7 @@ const PROBES: usize = 10;
 ///
 /// # Errors
 /// [`PostgresError::SharedSession`]
-pub(crate) async fn check_own_session(
+pub(crate) async fn check_session_not_shared(
     control: &Control,
     dsn: &PostgresDsn,
     endpoint: &PostgresEndpoint,

@@ -119,7 +119,7 @@ impl<'a> ServerChoice<'a> {
         wal_level::check(&control, in_recovery)
             .await
             .map_err(|error| match in_recovery {
-                true => error.into_standby_error(endpoint.address()),
+                true => error.into_retryable_if_standby_specific(endpoint.address()),
                 false => error,
             })?;
         // Test the right to replicate by connecting, because managed services grant it in their own ways.

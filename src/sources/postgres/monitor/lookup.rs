@@ -84,7 +84,7 @@ impl LookupRequest {
                 .await
                 .map(|entry| LookupAnswer::Table(*relation, entry)),
             Lookup::Characters(wanted) => convert_characters(control, wanted).await.map(LookupAnswer::Characters),
-            Lookup::Adoption { xid } => journal::lists_transaction(control, publication, *xid)
+            Lookup::Adoption { xid } => journal::journal_lists_transaction(control, publication, *xid)
                 .await
                 .map(|is_genuine| LookupAnswer::Adoption { is_genuine }),
         };

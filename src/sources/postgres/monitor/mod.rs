@@ -168,7 +168,7 @@ impl PostgresMonitor {
                     }
                     return PostgresError::Client(PostgresClientError::Closed);
                 }
-                Ok(()) = stream.changed() => self.review_offered_position(&control, observed, &mut warned).await,
+                Ok(()) = stream.changed() => self.allow_confirm_unless_sync_standby(&control, observed, &mut warned).await,
                 request = asked.next_request() => {
                     let answered = request.query_and_answer(&control, &self.starter.config.publication).await;
                     answered.map_err(|(request, error)| {
@@ -190,7 +190,7 @@ impl PostgresMonitor {
 
     /// Allows the stream to confirm its offered position, unless the server would treat tailpost as a synchronous
     /// standby.
-    async fn review_offered_position(
+    async fn allow_confirm_unless_sync_standby(
         &self,
         control: &Control,
         observed: &watch::Sender<PostgresObservation>,

@@ -77,7 +77,7 @@ impl<'a> TableWatch<'a> {
         {
             tracing::warn!("{doubt}");
         }
-        let mut comparison = survey.capture_comparison();
+        let mut comparison = survey.table_and_publication_findings();
         let needs_adoption = survey.needs_adoption();
         if needs_adoption {
             comparison.faults.extend_from_slice(&self.obstacles.borrow());

@@ -83,7 +83,11 @@ impl Tuple {
     }
 
     /// Like [`Self::to_row`], but a cell that is no UTF-8 text keeps its bytes, and its column is added to `bad_columns`.
-    pub(crate) fn salvage_row(&self, table: &Table, bad_columns: &mut Vec<String>) -> Result<Row, TupleError> {
+    pub(crate) fn to_row_keeping_invalid_text(
+        &self,
+        table: &Table,
+        bad_columns: &mut Vec<String>,
+    ) -> Result<Row, TupleError> {
         self.build_row(table, |_| true, Some(bad_columns))
     }
 
@@ -169,11 +173,15 @@ impl OldTuple {
         }
     }
 
-    /// Converts the old tuple to a row and keeps undecodable cells as bytes, like [`Tuple::salvage_row`].
-    pub(crate) fn salvage_row(&self, table: &Table, bad_columns: &mut Vec<String>) -> Result<Row, TupleError> {
+    /// Converts the old tuple to a row and keeps undecodable cells as bytes, like [`Tuple::to_row_keeping_invalid_text`].
+    pub(crate) fn to_row_keeping_invalid_text(
+        &self,
+        table: &Table,
+        bad_columns: &mut Vec<String>,
+    ) -> Result<Row, TupleError> {
         match self {
             Self::Key(tuple) => tuple.build_row(table, |column| column.key, Some(bad_columns)),
-            Self::Full(tuple) => tuple.salvage_row(table, bad_columns),
+            Self::Full(tuple) => tuple.to_row_keeping_invalid_text(table, bad_columns),
         }
     }
 }

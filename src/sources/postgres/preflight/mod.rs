@@ -105,7 +105,7 @@ async fn check_server(
     };
     if control.is_pooled() {
         findings.push(
-            match pooler::check_own_session(&control, &config.dsn, endpoint, tls).await {
+            match pooler::check_session_not_shared(&control, &config.dsn, endpoint, tls).await {
                 Ok(()) => Finding::good(
                     "pooler",
                     "each connection through the pooler keeps its own server session",

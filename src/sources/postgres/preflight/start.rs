@@ -75,7 +75,7 @@ pub(super) async fn add_slot_findings(
             findings.extend(notice.map(|text| Finding::warning("checkpoint", text)));
         }
     }
-    if config.start == Start::Latest && !survey.can_keep_marks() {
+    if config.start == Start::Latest && !survey.can_record_slot_reader() {
         findings.extend(claimant.identity.checkpoint_loss_finding(from.is_some()));
     }
     // A running pipeline moves its slot past the checkpoint that was read a moment ago.

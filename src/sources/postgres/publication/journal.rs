@@ -73,7 +73,11 @@ impl AdoptionJournal {
 }
 
 /// Whether the adoption journal lists transaction `xid`. Waits until that transaction is visible.
-pub(crate) async fn lists_transaction(control: &Control, publication: &str, xid: u32) -> Result<bool, PostgresError> {
+pub(crate) async fn journal_lists_transaction(
+    control: &Control,
+    publication: &str,
+    xid: u32,
+) -> Result<bool, PostgresError> {
     const ACTION: &str = "wait for the end of a transaction";
     // The server streams a transaction a moment before other sessions can see its changes.
     let sql = "SELECT EXISTS (SELECT FROM pg_locks WHERE transactionid::text = $1)";

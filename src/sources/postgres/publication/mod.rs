@@ -88,7 +88,7 @@ pub(super) async fn ensure_publication<'a>(
 
 /// Adds the missing tables whose rows a backfill sends, or the pipeline file skips. The others are left to an adoption.
 /// Returns true if it added any.
-pub(super) async fn add_without_copy(
+pub(super) async fn add_tables_needing_no_copy(
     control: &Control,
     survey: &Survey<'_>,
     old_rows: &OldRows,
@@ -97,7 +97,7 @@ pub(super) async fn add_without_copy(
     tables.retain(|table| {
         table
             .selected_name(survey.selector)
-            .is_some_and(|name| old_rows.needs_no_copy(&name.schema, &name.name))
+            .is_some_and(|name| old_rows.is_backfilled_or_skipped(&name.schema, &name.name))
     });
     for table in &tables {
         control
@@ -163,7 +163,7 @@ pub(super) async fn check_publication(
              table's existing rows; rows that were deleted before that are lost",
         ));
     }
-    findings.extend(survey.compare_tables().into_findings(is_first_start));
+    findings.extend(survey.selected_table_findings().into_findings(is_first_start));
     Ok(findings)
 }
 

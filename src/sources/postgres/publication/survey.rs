@@ -73,8 +73,8 @@ impl<'a> Survey<'a> {
     }
 
     /// All findings about the tables and the publication, for a running pipeline to report.
-    pub(crate) fn capture_comparison(&self) -> CaptureComparison {
-        let mut comparison = self.compare_tables();
+    pub(crate) fn table_and_publication_findings(&self) -> CaptureComparison {
+        let mut comparison = self.selected_table_findings();
         comparison
             .faults
             .extend(self.publication_error().map(|error| error.to_string()));
@@ -161,7 +161,7 @@ impl<'a> Survey<'a> {
     }
 
     /// Whether the publication's comment can name the slot's reader, now or once tailpost has created the publication.
-    pub(in crate::sources::postgres) fn can_keep_marks(&self) -> bool {
+    pub(in crate::sources::postgres) fn can_record_slot_reader(&self) -> bool {
         self.may_alter_publication() || self.publication.is_none()
     }
 
@@ -249,7 +249,7 @@ impl<'a> Survey<'a> {
     }
 
     /// All findings about the selected tables, except [`Self::publication_error`].
-    pub(super) fn compare_tables(&self) -> CaptureComparison {
+    pub(super) fn selected_table_findings(&self) -> CaptureComparison {
         let mut comparison = CaptureComparison::default();
         for gap in self.capture_gaps() {
             match gap {

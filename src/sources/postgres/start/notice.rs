@@ -15,7 +15,7 @@ pub(crate) fn no_checkpoint_notice(
 ) -> Option<String> {
     let (name, publication) = (&config.slot, &config.publication);
     let Some(confirmed) = slot.and_then(|slot| slot.confirmed) else {
-        return (!survey.can_keep_marks()).then(|| {
+        return (!survey.can_record_slot_reader()).then(|| {
             format!(
                 "this is a first start, because there is no checkpoint and no slot `{name}`: the pipeline sends the log's \
                  events from now on. tailpost can leave no mark on publication `{publication}`, so only a checkpoint \

@@ -307,7 +307,7 @@ impl SlotClaimant<'_> {
             },
         };
         if !has_checkpoint {
-            self.identity.write_note(NoteKind::ForeignSlot, &slot);
+            self.identity.write_note_for_later_starts(NoteKind::ForeignSlot, &slot);
         }
         let own = self.identity.name().to_owned();
         Ok(Box::new(OwnershipError::SlotReadByOther { slot, own, other, pid }).into())

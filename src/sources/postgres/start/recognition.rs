@@ -52,7 +52,7 @@ impl Recognition {
     }
 
     /// The LSN up to which the log must be read for an answer.
-    pub(crate) fn read_until_lsn(&self) -> Lsn {
+    pub(crate) fn lsn_needed_to_decide(&self) -> Lsn {
         match self.landmark {
             Landmark::Transaction { commit, .. } => self.base.max(Lsn(commit.0 + 1)),
             _ => self.base,
@@ -92,7 +92,7 @@ impl Recognition {
     ///
     /// # Errors
     /// The log is another one.
-    pub(crate) fn check_at_lsn(&self, end: Lsn) -> Result<Recognised, PostgresError> {
+    pub(crate) fn observe_log_sent_up_to(&self, end: Lsn) -> Result<Recognised, PostgresError> {
         match (self.is_expected, self.landmark.is_after(end)) {
             (true, false) => Err(self.missing_landmark_error()),
             (false, _) if end >= self.base => Ok(Recognised::Yes),
@@ -152,7 +152,7 @@ mod tests {
             }
         }
         recognition
-            .check_at_lsn(recognition.read_until_lsn())
+            .observe_log_sent_up_to(recognition.lsn_needed_to_decide())
             .is_ok_and(|answer| answer == Recognised::Yes)
     }
 

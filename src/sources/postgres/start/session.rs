@@ -145,18 +145,23 @@ impl Opening<'_> {
         // Read the log's end again: before we locked the slot, another instance may have saved a position beyond the
         // old end.
         reached.starter.server.log_end = reached.control.query_log_end().await?;
-        let (link, start) = match self.admit_and_start_stream(&reached, replication, beginning).await {
+        let (link, start) = match self
+            .check_ownership_and_start_stream(&reached, replication, beginning)
+            .await
+        {
             Err(error @ SourceError::Postgres(PostgresError::SlotAhead { .. }))
                 if can_be_held && !reached.in_recovery =>
             {
                 return Err(error);
             }
             // The checkpoint was read without a lock on the slot, so another instance may have taken over.
-            Err(error) if lock_first && !holds && log.may_be_overtaken() && error.may_be_overtaken() => {
+            Err(error) if lock_first && !holds && log.may_have_stale_checkpoint() && error.may_indicate_takeover() => {
                 return Err(SourceError::TakenOver(Box::new(error)));
             }
             Err(SourceError::Postgres(error)) if reached.in_recovery => {
-                return Err(error.into_standby_error(reached.starter.endpoint.address()).into());
+                return Err(error
+                    .into_retryable_if_standby_specific(reached.starter.endpoint.address())
+                    .into());
             }
             settled => settled?,
         };
@@ -210,7 +215,7 @@ impl Opening<'_> {
         Ok(beginning)
     }
 
-    async fn admit_and_start_stream(
+    async fn check_ownership_and_start_stream(
         &self,
         reached: &ReachedServer,
         replication: Replication,
@@ -270,7 +275,7 @@ impl Opening<'_> {
             publication::ensure_publication(control, config, self.selector, may_create, options.again).await?;
         let doubt = survey.missed_rows_warning(admission.revision, admission.selected.as_ref());
         if let Some(old_rows) = old_rows
-            && publication::add_without_copy(control, &survey, &old_rows).await?
+            && publication::add_tables_needing_no_copy(control, &survey, &old_rows).await?
         {
             survey = Survey::read(control, config, self.selector).await?;
         }
@@ -321,10 +326,10 @@ impl Opening<'_> {
         for warning in notice.flatten().into_iter().chain(doubt) {
             tracing::warn!("{warning}");
         }
-        let terms = admission.terms.with_revision(survey.revision());
+        let terms = admission.terms.with_publication_revision(survey.revision());
         self.source.identity.apply_delete_unpublished(&terms).await;
         let left_out;
-        (position.read_by, left_out) = terms.report_and_finish(gap.is_some(), &self.view);
+        (position.read_by, left_out) = terms.report_left_out_events_and_finish(gap.is_some(), &self.view);
         self.register_as_slot_reader(reached, &survey, &position).await;
         if replay_slot::prepare_replay_slot(control, config).await && !is_first {
             self.view.record_replay_slot_created();
@@ -334,7 +339,7 @@ impl Opening<'_> {
         }
         self.source
             .report
-            .update_comparison(&self.view, survey.capture_comparison());
+            .update_comparison(&self.view, survey.table_and_publication_findings());
         let start = StreamStart {
             position,
             word,

@@ -58,7 +58,7 @@ pub(crate) async fn verify_same_log(
     config: &config::Postgres,
     mut recognition: Recognition,
 ) -> Result<(), PostgresError> {
-    let (start, end) = (recognition.stream_start(), recognition.read_until_lsn());
+    let (start, end) = (recognition.stream_start(), recognition.lsn_needed_to_decide());
     // The start of each transaction that is not empty, and each message outside a transaction. A replication origin is no
     // change. With SQL_ASCII the server converts no text, as in the stream.
     let landmarks = |changes: &str| {
@@ -81,7 +81,7 @@ pub(crate) async fn verify_same_log(
             return Ok(());
         }
     }
-    recognition.check_at_lsn(end).map(drop)
+    recognition.observe_log_sent_up_to(end).map(drop)
 }
 
 fn parse_landmark(message: &Bytes) -> Option<Landmark> {

@@ -69,7 +69,7 @@ impl Confirmations {
 impl WalStream {
     /// Asks the monitor for permission to confirm the saved position. The offer covers only whole transactions, never
     /// moves back, and never exceeds what this connection has received.
-    pub(super) fn offer_confirmation(&mut self, log: &LogChannel) {
+    pub(super) fn ask_permission_to_confirm(&mut self, log: &LogChannel) {
         let saved = log.confirmed.borrow();
         let Some(LogPosition::Postgres(saved)) = saved.as_ref().map(Position::log_position) else {
             return;
@@ -97,7 +97,9 @@ impl WalStream {
         let cleared = observed.borrow().cleared;
         if cleared > self.confirmations.confirmed {
             failpoint::hit("before_confirm");
-            self.link.send_status(self.assembler.base_lsn(), cleared, false).await?;
+            self.link
+                .send_status(self.assembler.fully_processed_lsn(), cleared, false)
+                .await?;
             failpoint::hit("after_confirm");
             self.confirmations.record_confirmed(cleared, log);
         }
@@ -149,7 +151,7 @@ impl WalStream {
         options: &WalStreamOptions,
     ) -> Result<(), PostgresError> {
         loop {
-            self.offer_confirmation(log);
+            self.ask_permission_to_confirm(log);
             self.confirm_allowed_position(log, observed).await?;
             tokio::select! {
                 biased; // the save that we wait for before the timer

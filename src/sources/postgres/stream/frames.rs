@@ -101,7 +101,9 @@ impl WalStream {
             ReplicationMessage::KeepAlive {
                 end, reply_requested, ..
             } => {
-                self.progressed |= self.progress.observe_keep_alive(end, self.assembler.base_lsn());
+                self.progressed |= self
+                    .progress
+                    .observe_keep_alive(end, self.assembler.fully_processed_lsn());
                 self.reply_due |= reply_requested;
                 self.assembler.apply_keep_alive(end)
             }

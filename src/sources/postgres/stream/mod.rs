@@ -73,7 +73,7 @@ pub(super) struct WalStream {
     progress: WalProgress,
     /// The time of the last monitor observation that was passed to `progress`.
     observed_at: Option<Instant>,
-    /// Whether the stream has made progress since the last call of `note_progress`.
+    /// Whether the stream has made progress since the last call of `report_stream_started_or_resumed`.
     progressed: bool,
     /// Whether the pipeline's status may currently report a stalled stream.
     troubled: bool,
@@ -133,7 +133,7 @@ impl WalStream {
     }
 
     /// Warns if there is an event before `end`, which `start: latest` would have skipped.
-    pub(super) fn with_old_event_warning(self, end: Option<Lsn>) -> Self {
+    pub(super) fn with_warning_for_events_before(self, end: Option<Lsn>) -> Self {
         Self {
             unwanted_before: end,
             ..self
@@ -156,7 +156,7 @@ impl WalStream {
                 self.link.close().await;
                 return Err(error);
             }
-            self.note_progress(log);
+            self.report_stream_started_or_resumed(log);
             if let Some(revision) = observed.borrow().revision {
                 self.assembler.record_publication_revision(revision);
             }
@@ -166,7 +166,10 @@ impl WalStream {
             if self.reply_due {
                 self.send_status(false).await?;
             }
-            let reached = self.is_announced && options.until.is_some_and(|until| self.assembler.base_lsn() >= until);
+            let reached = self.is_announced
+                && options
+                    .until
+                    .is_some_and(|until| self.assembler.fully_processed_lsn() >= until);
             let gathers = match (&parsed, reached) {
                 (Ok(false), false) => self.batch_deadline(),
                 _ => None,
@@ -174,7 +177,7 @@ impl WalStream {
             if gathers.is_none()
                 && let Some(batch) = self.assembler.take_batch()
             {
-                self.warn_of_old_events(&batch, options);
+                self.warn_if_start_latest_is_ignored(&batch, options);
                 match self.send_batch(batch, log, &mut observed, options).await? {
                     WalHandOver::Done => self.progress.reset_stall_timer(),
                     WalHandOver::Stopped => break WalStreamEnd::Stopped,
@@ -204,14 +207,14 @@ impl WalStream {
             tokio::select! {
                 biased; // the server's patience before more data
                 () = log.stop.cancelled() => break WalStreamEnd::Stopped,
-                Ok(()) = log.confirmed.changed() => self.offer_confirmation(log),
+                Ok(()) = log.confirmed.changed() => self.ask_permission_to_confirm(log),
                 Ok(()) = observed.changed() => {
                     fail_if_shutting_down(&observed)?;
                     self.confirm_allowed_position(log, &observed).await?;
                     let observed = observed.borrow();
                     // Only a new poll has a new log end. The monitor also signals when it merely allows a confirmation.
                     if mem::replace(&mut self.observed_at, observed.at) != observed.at {
-                        self.progressed |= self.progress.observe_log_end(observed.log_end, self.assembler.base_lsn());
+                        self.progressed |= self.progress.observe_log_end(observed.log_end, self.assembler.fully_processed_lsn());
                     }
                 }
                 _ = self.status_timer.tick() => self.run_periodic_checks(&observed, log, options).await?,
@@ -251,7 +254,7 @@ impl WalStream {
                     tracing::warn!("replication waits for a catalog query: the SQL connection to PostgreSQL is slow, or was \
                          lost and is reconnecting");
                 }
-                _ = self.status_timer.tick() => self.link.send_status(self.assembler.base_lsn(), Lsn::ZERO, false).await?,
+                _ = self.status_timer.tick() => self.link.send_status(self.assembler.fully_processed_lsn(), Lsn::ZERO, false).await?,
             }
         };
         self.assembler.apply_lookup_answer(found)?;
@@ -280,7 +283,7 @@ impl WalStream {
                 biased; // the stop, then room, which ends the wait; a status is written whole, never cancelled
                 () = log.stop.cancelled() => return Ok(WalHandOver::Stopped),
                 () = log.batches.send_batch(&mut batch) => return Ok(WalHandOver::Done),
-                Ok(()) = log.confirmed.changed() => self.offer_confirmation(log),
+                Ok(()) = log.confirmed.changed() => self.ask_permission_to_confirm(log),
                 Ok(()) = observed.changed() => {
                     fail_if_shutting_down(observed)?;
                     self.confirm_allowed_position(log, observed).await?;
@@ -329,7 +332,7 @@ impl WalStream {
         log: &LogChannel,
         options: &WalStreamOptions,
     ) -> Result<(), PostgresError> {
-        self.offer_confirmation(log);
+        self.ask_permission_to_confirm(log);
         self.confirm_allowed_position(log, observed).await?;
         self.confirmations.plan_restart(&observed.borrow());
         let silence = self.link.time_since_last_read();
@@ -338,7 +341,7 @@ impl WalStream {
         }
         let stalled = self.progress.stall_duration();
         if let Some(stalled) = stalled.filter(|stalled| *stalled >= options.progress_timeout) {
-            self.explain_stall(stalled, &observed.borrow(), log)?;
+            self.report_stall_reason_or_fail(stalled, &observed.borrow(), log)?;
         }
         // Request a keep-alive to learn how far the server has read. The server may stay silent while it has no events
         // for us.
@@ -352,7 +355,7 @@ impl WalStream {
     ///
     /// # Errors
     /// No reason was found, so reconnecting may help.
-    fn explain_stall(
+    fn report_stall_reason_or_fail(
         &mut self,
         stalled: Duration,
         observed: &PostgresObservation,
@@ -373,7 +376,7 @@ impl WalStream {
                 let error = PostgresError::NoProgress {
                     stalled,
                     log_end: observed.log_end,
-                    received: self.assembler.base_lsn(),
+                    received: self.assembler.fully_processed_lsn(),
                     pid: self.link.pid(),
                 };
                 log.view.set_trouble(Some(error.to_string()));
@@ -382,7 +385,7 @@ impl WalStream {
         }
     }
 
-    fn warn_of_old_events(&mut self, batch: &LogBatch, options: &WalStreamOptions) {
+    fn warn_if_start_latest_is_ignored(&mut self, batch: &LogBatch, options: &WalStreamOptions) {
         let Some((end, event)) = self.unwanted_before.zip(batch.events.first()) else {
             return;
         };
@@ -397,7 +400,7 @@ impl WalStream {
         }
     }
 
-    fn note_progress(&mut self, log: &LogChannel) {
+    fn report_stream_started_or_resumed(&mut self, log: &LogChannel) {
         if !self.is_announced && self.assembler.is_log_recognised() {
             self.is_announced = true;
             log.view.record_stream_start();

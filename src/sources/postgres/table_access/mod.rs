@@ -86,7 +86,7 @@ impl PostgresTables {
             .any(|name| tables.iter().any(|table| table.is_logged_as(name))))
     }
 
-    pub(in crate::sources) async fn find_cascading_key(
+    pub(in crate::sources) async fn find_cascading_foreign_key(
         &self,
         table: &TableDescription,
     ) -> Result<Option<String>, PostgresError> {
@@ -121,7 +121,7 @@ impl PostgresTables {
             .tables_awaiting_copy())
     }
 
-    async fn query_table_shape(&self, table: &TableDescription) -> Result<String, PostgresError> {
+    async fn query_storage_fingerprint(&self, table: &TableDescription) -> Result<String, PostgresError> {
         first_cell(&self.control.query_rows(READ, SHAPE, &[&table.quoted]).await?, READ)
     }
 
@@ -131,7 +131,7 @@ impl PostgresTables {
     ) -> Result<(), PostgresError> {
         for table in tables {
             self.shapes
-                .insert(Arc::clone(&table.name), self.query_table_shape(table).await?);
+                .insert(Arc::clone(&table.name), self.query_storage_fingerprint(table).await?);
         }
         self.begin_transaction("ISOLATION LEVEL REPEATABLE READ READ ONLY")
             .await?;
@@ -158,7 +158,7 @@ impl PostgresTables {
     }
 
     pub(in crate::sources) async fn release_table_locks(&self, table: &TableDescription) -> Result<(), SourceError> {
-        let is_same = self.shapes.get(&table.name) == Some(&self.query_table_shape(table).await?);
+        let is_same = self.shapes.get(&table.name) == Some(&self.query_storage_fingerprint(table).await?);
         self.control.execute(READ, "ROLLBACK TO unlocked").await?;
         let table = table.name.to_string();
         match is_same {

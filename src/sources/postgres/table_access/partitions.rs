@@ -141,7 +141,7 @@ impl PostgresTables {
     }
 
     /// The ids of the open transactions that may have begun at any time.
-    pub(in crate::sources) async fn list_hidden_transactions(&self) -> Result<Vec<String>, PostgresError> {
+    pub(in crate::sources) async fn list_transactions_of_unknown_age(&self) -> Result<Vec<String>, PostgresError> {
         first_cell(
             &self.control.query_rows(ACTION, HIDDEN_TRANSACTIONS, &[]).await?,
             ACTION,
@@ -199,7 +199,7 @@ impl PostgresTables {
         const ACTION: &str = "detach an old partition";
         let (control, starter, name) = (&self.control, &self.starter, partition.quoted());
         if control.is_pooled() {
-            pooler::check_own_session(control, &starter.config.dsn, &starter.endpoint, &starter.tls).await?;
+            pooler::check_session_not_shared(control, &starter.config.dsn, &starter.endpoint, &starter.tls).await?;
         }
         // With a foreign key, the server also locks the other table, whose writers would wait behind this statement.
         let sql = "SELECT EXISTS (SELECT FROM pg_constraint WHERE contype = 'f' AND $1::text::regclass IN (conrelid, confrelid))";

@@ -121,7 +121,7 @@ impl AuditLog {
             for entry in &entries[*done..] {
                 let start = lines.len();
                 write(&mut lines, entry);
-                head.seal_line(&mut lines, start);
+                head.finish_line_with_chain_fields(&mut lines, start);
                 count += 1;
                 if lines.len() as u64 >= room {
                     break;
@@ -335,7 +335,7 @@ fn open(path: &Path, last: Option<Head>) -> Result<OpenFile, AuditLogError> {
         is_suspect: false,
     };
     if size > 0 {
-        open.head = read_last_link(&mut open.file, size, path)?;
+        open.head = read_last_line_seq_and_hash(&mut open.file, size, path)?;
         return Ok(open);
     }
     let before = list_rotated_files(path).map_err(failed)?.pop();
@@ -344,7 +344,7 @@ fn open(path: &Path, last: Option<Head>) -> Result<OpenFile, AuditLogError> {
         (None, Some((_, file))) => {
             let mut full = File::open(file).map_err(failed)?;
             let size = complete_lines_len(&mut full).map_err(failed)?;
-            read_last_link(&mut full, size, file)?
+            read_last_line_seq_and_hash(&mut full, size, file)?
         }
         (None, None) => return Ok(open),
     };
@@ -357,7 +357,7 @@ fn open(path: &Path, last: Option<Head>) -> Result<OpenFile, AuditLogError> {
     line.extend_from_slice(b",\"time\":");
     write_json_string(&mut line, &rfc3339(std::time::SystemTime::now()));
     open.head = head;
-    open.head.seal_line(&mut line, 0);
+    open.head.finish_line_with_chain_fields(&mut line, 0);
     if let Err(source) = open.file.write_all(&line) {
         let _ = open.file.set_len(0);
         return Err(AuditLogError::Write {
@@ -370,7 +370,7 @@ fn open(path: &Path, last: Option<Head>) -> Result<OpenFile, AuditLogError> {
 }
 
 /// Reads the sequence number and hash of a file's last complete line, and verifies that hash.
-fn read_last_link(file: &mut File, size: u64, path: &Path) -> Result<Head, AuditLogError> {
+fn read_last_line_seq_and_hash(file: &mut File, size: u64, path: &Path) -> Result<Head, AuditLogError> {
     let damaged = || AuditLogError::Damaged { path: path.to_owned() };
     let failed = |source| AuditLogError::Open {
         path: path.to_owned(),

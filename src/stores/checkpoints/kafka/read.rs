@@ -24,7 +24,7 @@ use rdkafka::types::RDKafkaRespErr;
 use crate::clients::kafka::brokers::Brokers;
 use crate::clients::kafka::connection::{client_config, no_answer_message};
 use crate::clients::kafka::login::TokenClient;
-use crate::clients::kafka::metadata::leave_configured_address;
+use crate::clients::kafka::metadata::switch_to_advertised_broker;
 use crate::clients::kafka::remedies::{explain_client_error, refusal_remedy};
 use crate::clients::kafka::service::KafkaService;
 use crate::config;
@@ -191,7 +191,7 @@ fn create_consumer(kafka: &config::Kafka, topic: &str, isolation: &str) -> Resul
                 reason: explain_client_error(&error, kafka),
             })?;
     let made = TokenClient::new(made, kafka);
-    leave_configured_address(|limit| made.fetch_metadata(Some(topic), limit));
+    switch_to_advertised_broker(|limit| made.fetch_metadata(Some(topic), limit));
     CheckpointConsumer::new(made).ok_or_else(|| KafkaStoreError::Client {
         reason: "the consumer has no group id".to_owned(),
     })

@@ -15,7 +15,7 @@ use crate::clients::kafka::admin::Admin;
 use crate::clients::kafka::asking::Asking;
 use crate::clients::kafka::connection::{RENEWED, Trouble, client_config, no_answer_message};
 use crate::clients::kafka::login::TokenClient;
-use crate::clients::kafka::metadata::leave_configured_address;
+use crate::clients::kafka::metadata::switch_to_advertised_broker;
 use crate::clients::kafka::remedies::{explain_client_error, refusal_remedy};
 use crate::clients::kafka::replicas::explain_replica_shortage;
 use crate::clients::kafka::transaction::{
@@ -112,7 +112,7 @@ impl PositionWriter {
             pending: None,
         };
         let (asking, client) = (&writer.producer.context().asking, writer.producer.client());
-        leave_configured_address(|limit| asking.fetch_metadata(client, Some(topic), limit));
+        switch_to_advertised_broker(|limit| asking.fetch_metadata(client, Some(topic), limit));
         let known = writer.retry_until_outcome_known(PATIENCE, init);
         match known {
             Ok(()) => Ok(writer),

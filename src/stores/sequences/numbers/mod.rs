@@ -133,7 +133,7 @@ impl Numbers {
     /// Returns the first number that was seen with this name. If the name is new, `number` is remembered.
     ///
     /// An event gets the same answer after a restart, so events that are read again need no special handling.
-    pub(crate) fn first_seen_or_insert(&mut self, name: String, number: i64) -> i64 {
+    pub(crate) fn first_seen_number_or_insert(&mut self, name: String, number: i64) -> i64 {
         let first = self.highest.get(&name).copied();
         if first.is_none() {
             self.set_highest(name, number);

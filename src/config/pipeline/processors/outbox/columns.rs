@@ -20,10 +20,10 @@ keys! {
         event_type: String = filled().default("event_type"),
         /// The field with the event's own topic.
         topic: Option<String> =
-            filled().optional().default_text(format!("`{}`, or none with a `route`", Columns::TOPIC)),
+            filled().optional().documented_default(format!("`{}`, or none with a `route`", Columns::TOPIC)),
         /// The field with the [event id](#event-id). With `null`, each id is derived from the event's position in the
         /// log.
-        event_id: EventIdField = event_id_field_value().or_else(|_| EventIdField::Default).default_text("`id`, unless it is a counter that restarts"),
+        event_id: EventIdField = event_id_field_value().or_else(|_| EventIdField::Default).documented_default("`id`, unless it is a counter that restarts"),
         /// The field with the event's own time, which becomes the record's [timestamp](#timestamp). Write the field's
         /// name, or a mapping with `column` and `unit`.
         timestamp: Option<TimestampColumn> = timestamp_column_value().optional(),
@@ -111,7 +111,7 @@ keys! {
         /// The unit, if the field is a number that counts from 1970.
         unit: Option<TimeUnit> = words(TimeUnit::NAMED)
         .optional()
-        .default_text("guessed from the size of the number"),
+        .documented_default("guessed from the size of the number"),
     }
 }
 

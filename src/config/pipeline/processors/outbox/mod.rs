@@ -28,7 +28,7 @@ keys! {
     pub struct Outbox from OutboxKeys {
         id: String = processor_id_key("outbox"),
         /// The outboxes whose events this processor takes. Each is a message prefix, a table, or `schema.table`.
-        tables: Vec<OutboxPattern> = outbox_patterns_value().or_empty().default_text("all"),
+        tables: Vec<OutboxPattern> = outbox_patterns_value().or_empty().documented_default("all"),
         /// The [library](libraries.md) that made the outbox table. Its rows become events with the default fields, and
         /// `raw_payload` is `true` unless it is set. Cannot be combined with `columns`.
         layout: Option<TableLayout> = words(TableLayout::NAMED).optional(),
@@ -40,7 +40,7 @@ keys! {
         /// The zone in which the application writes times that have no offset, such as `Asia/Shanghai`. It applies to
         /// `columns.timestamp` and to the table's [time column](cleanup.md#the-time-column). Do not set it for MySQL's
         /// type `TIMESTAMP`, which tailpost always reads in UTC.
-        time_zone: Option<TimeZone> = time_zone_value().optional().default_text("UTC"),
+        time_zone: Option<TimeZone> = time_zone_value().optional().documented_default("UTC"),
         // The first choice for a record's topic. If it gives no topic, the event's topic field is tried, and then
         // `default_topic`.
         topic: Option<TopicRule> = topic::topic_rule_section(),
@@ -49,7 +49,7 @@ keys! {
         /// field, without a warning.
         default_topic: Option<String> = fixed_topic_value().optional(),
         /// The record's key.
-        key: Option<Template> = template_value().optional().default_text("the aggregate id"),
+        key: Option<Template> = template_value().optional().documented_default("the aggregate id"),
         /// How the key is encoded. With `json`, numbers and booleans are unquoted, other text is a JSON string, and a
         /// missing key is `null`.
         key_as: KeyAs = words([("text", KeyAs::Text), ("json", KeyAs::Json)]).default("text"),
@@ -58,9 +58,9 @@ keys! {
         /// With `true`, an empty aggregate id gives an empty key instead of no key. Cannot be combined with `key`.
         keep_empty_key: bool = boolean().default(false),
         /// The names of the event's fields, which are JSON members of a message or columns of a row.
-        columns: Columns = columns::columns_value().or_defaults(),
+        columns: Columns = columns::columns_value().or_empty_mapping(),
         /// Renames the four standard headers. `null` leaves a header out.
-        header_names: HeaderNames = headers::header_names_value().or_defaults(),
+        header_names: HeaderNames = headers::header_names_value().or_empty_mapping(),
         /// More headers, each with the field that fills it. A header is left out if its field is missing or null.
         additional_headers: Vec<(String, String)> = headers::additional_headers_value().or_empty(),
         // The settings of the idempotency header. `None` if records have no such header.
@@ -116,7 +116,7 @@ keys! {
 }
 
 impl Outbox {
-    pub fn time_form(&self) -> TimeForm {
+    pub fn timestamp_unit_and_zone(&self) -> TimeForm {
         TimeForm {
             unit: self.columns.timestamp.as_ref().and_then(|column| column.unit),
             zone: self.time_zone.clone(),
@@ -151,7 +151,7 @@ pub(crate) fn outbox_section() -> Section<Outbox> {
     OutboxKeys::section()
         .check(apply_layout)
         .check(check_key_combinations)
-        .check(record_file_facts)
+        .check(record_for_cross_key_checks)
         .build()
 }
 
@@ -212,7 +212,7 @@ fn check_key_combinations(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: 
     keys.payload_schema.refuse_unless(is_string, reader, message);
 }
 
-fn record_file_facts(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut OutboxKeys) {
+fn record_for_cross_key_checks(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut OutboxKeys) {
     let facts = &mut reader.facts;
     // The next processor may use the same header names.
     facts.taken_headers.clear();

@@ -168,7 +168,9 @@ impl Tables {
         let reason = self.selector.unselected_row_reason(name, rows_kind_to_operation(kind));
         let count = || {
             // The names do not matter for the size of a row, and the binlog may lack them.
-            let map = TableMap::parse(&table.body, self.flavor).ok()?.with_numbers_as_names();
+            let map = TableMap::parse(&table.body, self.flavor)
+                .ok()?
+                .with_indexes_as_column_names();
             count_rows(
                 &TablePlan::new(&map, Some(&map.guess_description(None).table)).ok()?,
                 kind,
@@ -244,7 +246,7 @@ impl Tables {
             described.draft = Some(draft);
             return Err(Missing::Counter);
         };
-        let plan = Arc::new(draft.with_id_restarts(id_restarts));
+        let plan = Arc::new(draft.with_id_auto_increment_restarts(id_restarts));
         described.plan = Some(Arc::clone(&plan));
         Ok(plan)
     }
@@ -332,12 +334,12 @@ impl Tables {
     }
 
     /// Stores whether a table's column `id` is a counter that restarts.
-    pub(crate) fn set_id_restarts(&mut self, table: Arc<str>, id_restarts: bool) {
+    pub(crate) fn set_whether_id_counter_restarts(&mut self, table: Arc<str>, id_restarts: bool) {
         self.id_restarts.insert(table, id_restarts);
     }
 
     /// Forgets the counters of the tables that this statement may have changed.
-    pub(crate) fn forget_counters(&mut self, ddl: &Ddl) {
+    pub(crate) fn invalidate_id_restart_cache(&mut self, ddl: &Ddl) {
         let case = self.name_case();
         self.id_restarts
             .retain(|table, _| !ddl.changes_table(&fold_name_case(table, case)));

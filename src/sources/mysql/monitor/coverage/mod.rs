@@ -112,9 +112,9 @@ pub(crate) async fn check_selected_tables(
         comparison
             .faults
             .extend(filters.exclusion_message(&table.schema, &table.name));
-        comparison.faults.extend(engine_fault(table, variables));
+        comparison.faults.extend(unreplicated_engine_message(table, variables));
         if table.selection == Some(Selection::Outbox) {
-            compare_columns(client, config, selector.name_case(), table, &mut comparison).await?;
+            record_missing_outbox_columns(client, config, selector.name_case(), table, &mut comparison).await?;
         }
     }
     filters.add_server_findings(&selector, variables, &mut comparison);
@@ -225,7 +225,7 @@ async fn explain_unmatched_pattern(
     Ok(())
 }
 
-async fn compare_columns(
+async fn record_missing_outbox_columns(
     client: &mut MysqlClient,
     config: &config::Mysql,
     name_case: NameCase,
@@ -254,7 +254,7 @@ async fn compare_columns(
 }
 
 /// Reports a table that does not use InnoDB on a cluster, because clusters replicate only InnoDB tables.
-fn engine_fault(table: &ListedTable, variables: &Variables) -> Option<String> {
+fn unreplicated_engine_message(table: &ListedTable, variables: &Variables) -> Option<String> {
     let engine = table.engine.as_deref().filter(|engine| *engine != "InnoDB")?;
     let effect = match variables.galera_node() {
         Some(_) => "Galera does not replicate: rows written on other nodes never arrive",

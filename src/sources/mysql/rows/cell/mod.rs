@@ -177,7 +177,12 @@ impl<'p> Printer<'p> {
     }
 
     #[cold]
-    pub(super) fn salvage_cell(&mut self, index: usize, raw: &[u8], error: CellError) -> Result<Value, CellError> {
+    pub(super) fn fall_back_to_raw_bytes(
+        &mut self,
+        index: usize,
+        raw: &[u8],
+        error: CellError,
+    ) -> Result<Value, CellError> {
         let Some(bad_cells) = &mut self.bad_cells else {
             return Err(error);
         };

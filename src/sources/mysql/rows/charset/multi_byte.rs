@@ -19,7 +19,7 @@ pub(super) struct Adapted {
 
 pub(super) static BIG5: Adapted = Adapted {
     standard: encoding_rs::BIG5,
-    character_len: two_byte_len,
+    character_len: double_byte_charset_char_len,
     own: big5_override,
 };
 pub(super) static EUCJPMS: Adapted = Adapted {
@@ -34,7 +34,7 @@ pub(super) static GB18030: Adapted = Adapted {
 };
 pub(super) static GB2312: Adapted = Adapted {
     standard: encoding_rs::GBK,
-    character_len: two_byte_len,
+    character_len: double_byte_charset_char_len,
     own: gb2312_override,
 };
 pub(super) static SJIS: Adapted = Adapted {
@@ -48,7 +48,10 @@ pub(super) static UJIS: Adapted = Adapted {
     own: ujis_override,
 };
 
-pub(super) fn decode_standard<'b>(standard: &'static Encoding, bytes: &'b [u8]) -> Result<Cow<'b, str>, usize> {
+pub(super) fn decode_without_overrides<'b>(
+    standard: &'static Encoding,
+    bytes: &'b [u8],
+) -> Result<Cow<'b, str>, usize> {
     standard
         .decode_without_bom_handling_and_without_replacement(bytes)
         .ok_or_else(|| first_error_offset(standard, bytes))
@@ -67,11 +70,12 @@ fn first_error_offset(standard: &'static Encoding, bytes: &[u8]) -> usize {
     }
 }
 
-pub(super) fn decode_adapted<'b>(adapted: &Adapted, bytes: &'b [u8]) -> Result<Cow<'b, str>, usize> {
+pub(super) fn decode_with_overrides<'b>(adapted: &Adapted, bytes: &'b [u8]) -> Result<Cow<'b, str>, usize> {
     // The bytes from `plain_at` to `at` contain no server-specific character, so the standard's decoder handles them.
     let (mut plain_at, mut at) = (0, 0);
     let plain = |from: usize, to: usize| {
-        decode_standard(adapted.standard, bytes.get(from..to).unwrap_or_default()).map_err(|wrong| from + wrong)
+        decode_without_overrides(adapted.standard, bytes.get(from..to).unwrap_or_default())
+            .map_err(|wrong| from + wrong)
     };
     let mut text = String::new();
     while let Some(rest @ [_, ..]) = bytes.get(at..) {
@@ -91,7 +95,7 @@ pub(super) fn decode_adapted<'b>(adapted: &Adapted, bytes: &'b [u8]) -> Result<C
     Ok(Cow::Owned(text))
 }
 
-fn two_byte_len(text: &[u8]) -> usize {
+fn double_byte_charset_char_len(text: &[u8]) -> usize {
     match text {
         [0x81..=0xFF, ..] => 2,
         _ => 1,

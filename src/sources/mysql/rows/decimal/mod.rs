@@ -47,11 +47,11 @@ pub(super) fn decimal_len(precision: u8, scale: u8) -> Result<usize, DecimalErro
     if precision == 0 || precision > MAX_PRECISION || scale > precision {
         return Err(DecimalError::Shape { precision, scale });
     }
-    Ok(part_len(precision - scale) + part_len(scale))
+    Ok(integer_or_fraction_byte_len(precision - scale) + integer_or_fraction_byte_len(scale))
 }
 
 /// The stored size in bytes of the digits on one side of the decimal point.
-fn part_len(digits: u8) -> usize {
+fn integer_or_fraction_byte_len(digits: u8) -> usize {
     let digits = usize::from(digits);
     digits / GROUP_DIGITS * group_len(GROUP_DIGITS) + group_len(digits % GROUP_DIGITS)
 }

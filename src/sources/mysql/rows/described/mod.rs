@@ -70,7 +70,7 @@ impl DescribedColumn {
     }
 
     /// Returns the parts of this description that are still valid for rows written before the column was redefined.
-    pub(super) fn without_redefined_facts(&self, column: &MapColumn) -> Self {
+    pub(super) fn before_redefinition(&self, column: &MapColumn) -> Self {
         let name = self.type_text().name;
         // Do not trust an integer, ENUM or SET type: a change of signedness or of the allowed strings leaves the cell
         // layout unchanged.
@@ -134,7 +134,7 @@ impl<'t> TypeText<'t> {
     }
 
     /// Recognizes UUID, INET4 and INET6, which the binlog shows as BINARY(4) or BINARY(16).
-    pub(super) fn hidden_type(self) -> Option<HiddenType> {
+    pub(super) fn uuid_or_inet_type(self) -> Option<HiddenType> {
         match self.name {
             "uuid" => Some(HiddenType::Uuid),
             "inet4" => Some(HiddenType::Inet4),

@@ -213,7 +213,7 @@ impl TablePlan {
         self
     }
 
-    pub(crate) fn with_id_restarts(mut self, id_restarts: bool) -> Self {
+    pub(crate) fn with_id_auto_increment_restarts(mut self, id_restarts: bool) -> Self {
         Arc::make_mut(&mut self.table).id_restarts = id_restarts;
         self
     }
@@ -226,7 +226,7 @@ impl TablePlan {
     }
 
     /// Whether the table may have system versioning with period columns under names of their own.
-    pub(crate) fn may_have_named_period(&self) -> bool {
+    pub(crate) fn may_have_custom_period_columns(&self) -> bool {
         self.row_end.is_none() && self.timestamps.len() >= 2
     }
 
@@ -438,7 +438,7 @@ impl Planner<'_> {
 
     /// Plans the decoding of a text or binary string column, whose cells have a length prefix.
     fn plan_string_cell(&self, facts: &ColumnFacts<'_>) -> Result<(CellPlan, ColumnKind), PlanError> {
-        let hidden = facts.described.and_then(|it| it.type_text().hidden_type());
+        let hidden = facts.described.and_then(|it| it.type_text().uuid_or_inet_type());
         if let (ColumnType::Char { bytes }, Some(hidden)) = (facts.mapped.kind, hidden) {
             let (format, kind) = match hidden {
                 HiddenType::Uuid => (TextFormat::Uuid, ColumnKind::Uuid),

@@ -179,7 +179,7 @@ impl TableMap {
     }
 
     /// Gives each column a name, for a plan that only measures rows.
-    pub(crate) fn with_numbers_as_names(mut self) -> Self {
+    pub(crate) fn with_indexes_as_column_names(mut self) -> Self {
         for (index, column) in self.columns.iter_mut().enumerate() {
             column.name = Some(index.to_string());
         }
@@ -211,7 +211,7 @@ impl TableMap {
     pub(crate) fn column_before_redefinition(&self, index: usize, column: &DescribedColumn) -> DescribedColumn {
         self.columns
             .get(index)
-            .map_or_else(|| column.clone(), |mapped| column.without_redefined_facts(mapped))
+            .map_or_else(|| column.clone(), |mapped| column.before_redefinition(mapped))
     }
 
     /// Whether all columns from `index` on can be MariaDB's hidden columns: the two for system versioning, and then one
@@ -293,7 +293,7 @@ impl TableMap {
         let retyped = hidden.filter_map(|(_, column)| {
             let named = |table: &DescribedTable| table.columns.iter().find(|it| it.name == column.name).cloned();
             let (before, now) = (named(before)?, named(now)?);
-            (before.type_text().hidden_type() != now.type_text().hidden_type()).then(|| RetypedColumn {
+            (before.type_text().uuid_or_inet_type() != now.type_text().uuid_or_inet_type()).then(|| RetypedColumn {
                 name: column.name.clone(),
                 before: before.column_type,
                 now: now.column_type,

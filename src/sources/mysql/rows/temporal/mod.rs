@@ -48,7 +48,7 @@ pub(super) fn write_date(raw: &[u8], out: &mut Vec<u8>) -> Result<(), TemporalEr
     if year > 9999 || month > 12 {
         return Err(TemporalError { kind: "DATE" });
     }
-    write_day(year, month, day, out);
+    write_year_month_day(year, month, day, out);
     Ok(())
 }
 
@@ -156,9 +156,9 @@ impl DateTime {
         if !(date && time) {
             return Err(TemporalError { kind });
         }
-        write_day(self.year, self.month, self.day, out);
+        write_year_month_day(self.year, self.month, self.day, out);
         out.push(b' ');
-        write_clock(self.hour, self.minute, self.second, out);
+        write_hour_minute_second(self.hour, self.minute, self.second, out);
         write_fraction(self.microsecond, digits, out);
         Ok(())
     }
@@ -172,13 +172,13 @@ impl Time {
         if self.negative {
             out.push(b'-');
         }
-        write_clock(self.hour, self.minute, self.second, out);
+        write_hour_minute_second(self.hour, self.minute, self.second, out);
         write_fraction(self.microsecond, digits, out);
         Ok(())
     }
 }
 
-fn write_day(year: u64, month: u64, day: u64, out: &mut Vec<u8>) {
+fn write_year_month_day(year: u64, month: u64, day: u64, out: &mut Vec<u8>) {
     write_padded(year, 4, out);
     out.push(b'-');
     write_padded(month, 2, out);
@@ -186,7 +186,7 @@ fn write_day(year: u64, month: u64, day: u64, out: &mut Vec<u8>) {
     write_padded(day, 2, out);
 }
 
-fn write_clock(hour: u64, minute: u64, second: u64, out: &mut Vec<u8>) {
+fn write_hour_minute_second(hour: u64, minute: u64, second: u64, out: &mut Vec<u8>) {
     write_padded(hour, if hour > 99 { 3 } else { 2 }, out);
     out.push(b':');
     write_padded(minute, 2, out);

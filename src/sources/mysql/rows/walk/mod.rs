@@ -139,18 +139,18 @@ impl<'p> Rows<'p> {
         })
     }
 
-    /// Makes cells that cannot be decoded keep their raw bytes instead of failing. [`Self::take_flaws`] then reports
+    /// Makes cells that cannot be decoded keep their raw bytes instead of failing. [`Self::take_cell_errors`] then reports
     /// them.
-    pub(crate) fn enable_cell_salvage(&mut self) {
+    pub(crate) fn enable_raw_bytes_fallback(&mut self) {
         self.printer.bad_cells = Some(Vec::new());
     }
 
-    pub(crate) fn has_flaws(&self) -> bool {
+    pub(crate) fn has_undecodable_cells(&self) -> bool {
         self.printer.bad_cells.as_ref().is_some_and(|cells| !cells.is_empty())
     }
 
     /// Returns the problems of the cells that could not be decoded since the last call.
-    pub(crate) fn take_flaws(&mut self) -> Vec<Flaw> {
+    pub(crate) fn take_cell_errors(&mut self) -> Vec<Flaw> {
         let bad_cells = self.printer.bad_cells.as_mut().map(mem::take).unwrap_or_default();
         let flaws = bad_cells.into_iter().map(|(index, error)| {
             let column = self.walk.column_name(index);
@@ -333,7 +333,7 @@ impl<'p> Walk<'p> {
                         continue;
                     }
                     Err(error) => printer
-                        .salvage_cell(index, raw, error)
+                        .fall_back_to_raw_bytes(index, raw, error)
                         .map_err(|source| self.cell_error(index, source)),
                 }
             };

@@ -42,7 +42,7 @@ struct ColumnAttributes {
     place: Option<ColumnPosition>,
 }
 
-pub(super) fn parse_definition(at: &mut Cursor<'_>, dialect: Dialect) -> Option<TableDefinition> {
+pub(super) fn parse_column_definition(at: &mut Cursor<'_>, dialect: Dialect) -> Option<TableDefinition> {
     let name = at.read_name()?;
     let is_national = at.accept("NATIONAL") || { *at }.accept_any(&["NCHAR", "NVARCHAR"]);
     let type_name = match SYNONYMS.iter().find(|(_, phrases)| at.accept_any(phrases)) {

@@ -335,12 +335,12 @@ impl Parser<'_> {
             let if_exists = condition(at);
             clauses.push(Clause::Redefine {
                 name: at.read_name()?,
-                definition: column::parse_definition(at, self.dialect)?,
+                definition: column::parse_column_definition(at, self.dialect)?,
                 if_exists,
             });
         } else if at.accept("MODIFY") {
             let if_exists = condition(at);
-            let definition = column::parse_definition(at, self.dialect)?;
+            let definition = column::parse_column_definition(at, self.dialect)?;
             clauses.push(Clause::Redefine {
                 name: definition.column.name.clone(),
                 definition,
@@ -377,7 +377,7 @@ impl Parser<'_> {
     ) -> Option<()> {
         if !starts_non_column_item(*at) {
             clauses.push(Clause::Add {
-                definition: column::parse_definition(at, self.dialect)?,
+                definition: column::parse_column_definition(at, self.dialect)?,
                 if_missing,
             });
         } else if at.skip_past("PRIMARY KEY").is_some() {

@@ -111,13 +111,13 @@ impl Statement {
                 }
                 // MariaDB executes the statement that follows SET STATEMENT or ANALYZE, so classify that statement.
                 b"SET" if scanner.accept("STATEMENT") => {
-                    if skip_settings(&mut scanner).is_some() {
+                    if skip_set_statement_variables(&mut scanner).is_some() {
                         continue;
                     }
                     return Ok(Self::unknown_change());
                 }
                 b"ANALYZE" if !scanner.accept_any(&["TABLE", "TABLES", "LOCAL", "NO_WRITE_TO_BINLOG"]) => {
-                    skip_format(&mut scanner);
+                    skip_analyze_format_clause(&mut scanner);
                     continue;
                 }
                 b"INSERT" => (Verb::Insert, read_insert_target(&mut scanner, schema)),
@@ -218,7 +218,7 @@ fn parse_xa(mut scanner: SqlScanner<'_>) -> Result<Statement, XidError> {
 }
 
 /// Skips the `name = value, ... FOR` part of SET STATEMENT. Returns `None` if its end cannot be found reliably.
-fn skip_settings(scanner: &mut SqlScanner<'_>) -> Option<()> {
+fn skip_set_statement_variables(scanner: &mut SqlScanner<'_>) -> Option<()> {
     loop {
         scanner.skip_parentheses()?;
         match scanner.read_token()? {
@@ -229,7 +229,7 @@ fn skip_settings(scanner: &mut SqlScanner<'_>) -> Option<()> {
 }
 
 /// Skips the optional `FORMAT = JSON` after ANALYZE.
-fn skip_format(scanner: &mut SqlScanner<'_>) {
+fn skip_analyze_format_clause(scanner: &mut SqlScanner<'_>) {
     if scanner.accept("FORMAT") {
         scanner.accept_symbol(b'=');
         scanner.read_word();

@@ -73,7 +73,7 @@ pub(crate) fn plan_start(
 ///
 /// # Errors
 /// Fails unless the operator accepted the gap.
-pub(crate) fn plan_in_other_log(
+pub(crate) fn plan_start_after_binlog_mismatch(
     saved: &MysqlPosition,
     server: &MysqlFacts,
     mismatch: BinlogMismatch,
@@ -172,7 +172,7 @@ fn resume_position(saved: &MysqlPosition, server: &MysqlFacts) -> Result<MysqlPo
                     MysqlBase::Gtids(_) => "MySQL's GTIDs",
                     _ => "MariaDB's GTIDs",
                 },
-                found: log_kind_text(found),
+                found: flavor_and_gtid_mode_text(found),
             };
             return refuse(error, earliest_base(server), server.binlog_start());
         }
@@ -337,7 +337,7 @@ fn first_start_position(
                 GtidStart::Mysql(_) => "GTID set of MySQL",
                 GtidStart::Mariadb(_) => "list of MariaDB's GTIDs",
             },
-            found: log_kind_text(found),
+            found: flavor_and_gtid_mode_text(found),
         }),
         (MysqlStart::File { file, position }, gtids) => {
             let place = BinlogCoordinates {
@@ -448,7 +448,7 @@ fn oldest_position_text(server: &MysqlFacts) -> String {
     }
 }
 
-fn log_kind_text(gtids: &LogGtids) -> &'static str {
+fn flavor_and_gtid_mode_text(gtids: &LogGtids) -> &'static str {
     match gtids {
         LogGtids::Mysql { .. } => "is MySQL with GTIDs",
         LogGtids::Mariadb { .. } => "is MariaDB",

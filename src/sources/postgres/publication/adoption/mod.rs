@@ -45,7 +45,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 /// A longer wait for open transactions makes the pipeline not ready.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-pub(crate) fn is_own_prefix(prefix: &str) -> bool {
+pub(crate) fn is_adoption_message_prefix(prefix: &str) -> bool {
     matches!(prefix, MARKER_PREFIX | ROW_PREFIX)
 }
 
@@ -173,7 +173,7 @@ impl Adopter<'_> {
         } = self.starter;
         let control = Control::connect(&config.dsn, endpoint, tls).await?;
         if control.is_pooled() {
-            pooler::check_own_session(&control, &config.dsn, endpoint, tls).await?;
+            pooler::check_session_not_shared(&control, &config.dsn, endpoint, tls).await?;
             control.configure_exclusive_session().await?;
         }
         // Pipelines that share a publication take turns. The lock ends with the connection.
@@ -255,7 +255,7 @@ impl Adopter<'_> {
         table: &PendingTable,
     ) -> Result<(), PostgresError> {
         const ACTION: &str = "finish adding a table to the publication";
-        clear_caches(control, self.publication()).await?;
+        invalidate_publication_cache(control, self.publication()).await?;
         let copied = async {
             let Some(copy) = copy::begin_table_copy(control, table.oid).await? else {
                 return Ok(None);
@@ -329,7 +329,7 @@ impl Adopter<'_> {
 
 /// PostgreSQL minor versions from before May 2025 can cache a table as "not published" while they decode a transaction that
 /// was open when it was added. Any change of the publication clears that cache.
-async fn clear_caches(control: &Control, publication: &str) -> Result<(), PostgresError> {
+async fn invalidate_publication_cache(control: &Control, publication: &str) -> Result<(), PostgresError> {
     let touch = format!(
         "ALTER PUBLICATION {} SET (publish_via_partition_root = true)",
         quote_identifier(publication)
@@ -360,7 +360,7 @@ pub(super) async fn wait_for_writers(
             xids.retain(|xid| open.contains(xid));
         }
     }
-    clear_caches(control, publication).await
+    invalidate_publication_cache(control, publication).await
 }
 
 /// The ids of the open transactions that may have written to the table or its partitions.
