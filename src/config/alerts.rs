@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn every_key_sets_its_threshold() {
+    fn every_key_of_the_alert_file_sets_its_threshold() {
         let file = load(
             "dead_letters: 5\nrestarts: off\npending_events: 1000\noldest_unpublished: 1h\nstalled: 30s\nlag: 2GiB\n\
              skipped: 7\nwebhook: ${HOOK}\n",

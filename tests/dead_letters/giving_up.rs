@@ -251,7 +251,7 @@ fn an_event_that_waits_for_kafka_is_given_up_with_exactly_once() {
 }
 
 #[test]
-fn a_record_that_the_kafka_client_holds_is_given_up_and_the_next_one_is_kept() {
+fn a_record_queued_in_the_kafka_client_is_given_up_and_the_next_one_is_delivered() {
     let broker = OwnServer::kafka(NO_ELECTION);
     let bed = Bed::with(Db::Postgres, None, Some(&broker));
     bed.kafka.create_topic(&bed.events(), 1, &[]);

@@ -230,7 +230,7 @@ fn alternative_router_options_tracing_and_tombstone_predicates_are_converted() {
 }
 
 #[test]
-fn convert_keeps_null_members_for_messages_and_drops_them_for_rows() {
+fn convert_keeps_null_json_fields_for_logical_messages_and_drops_them_for_rows() {
     let ended = with_options(serde_json::json!({
         "table.include.list": "public.outbox",
         "message.prefix.include.list": "outbox",

@@ -42,7 +42,7 @@ fn the_pos_field_is_the_binlog_position_of_the_rows_event(db: Db) {
 over_each!(the_pos_field_is_the_binlog_position_of_the_rows_event: mysql + mariadb);
 
 #[test]
-fn a_replicated_transaction_has_its_origin_and_the_next_one_has_none() {
+fn the_replication_origin_is_set_only_for_the_transaction_that_was_replicated() {
     let bed = TestBed::new();
     let mut relay = bed.relay(&with_envelope(OUTBOX));
     relay.start_ready();

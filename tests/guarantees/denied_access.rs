@@ -157,7 +157,7 @@ fn a_renewed_client_certificate_for_kafka_is_used_without_a_restart() {
 }
 
 #[test]
-fn the_clean_up_takes_a_rotated_password_while_the_stream_stays_open() {
+fn the_clean_up_uses_a_rotated_database_password_without_a_restart() {
     let (server, password) = (OwnServer::postgres(""), tempfile::NamedTempFile::new().unwrap());
     let bed = Bed::on(Db::Postgres, &server);
     bed.admin()

@@ -466,7 +466,7 @@ fn a_broker_that_is_away_at_the_start_is_waited_for_and_named() {
 }
 
 #[test]
-fn with_the_checkpoint_in_kafka_another_machine_continues_at_least_once() {
+fn without_exactly_once_another_machine_resumes_from_the_checkpoint_in_kafka() {
     let bed = Bed::new(Db::Mysql);
     let text = pipeline("", "").replace(", exactly_once: true", "");
     let mut first: Relay = bed.relay(&text);

@@ -199,12 +199,12 @@ fn a_broker_that_is_away_at_the_start_and_a_topic_that_nobody_makes_are_waited_f
 }
 
 #[test]
-fn a_cluster_that_names_no_broker_for_a_moment_is_found_again() {
+fn delivery_recovers_after_kafka_metadata_briefly_lists_no_broker() {
     nameless_for_a_moment("", "names no broker yet");
 }
 
 #[test]
-fn a_cluster_that_names_no_broker_for_a_moment_is_found_again_for_transactions() {
+fn exactly_once_delivery_recovers_after_kafka_metadata_briefly_lists_no_broker() {
     nameless_for_a_moment(", exactly_once: true", "Kafka");
 }
 

@@ -30,7 +30,7 @@ fn wait_stuck(relay: &Relay, load: &Load, events: u64) {
 }
 
 #[test]
-fn a_broker_frozen_for_longer_than_wal_sender_timeout_costs_no_connection() {
+fn the_source_stays_connected_while_a_broker_is_frozen_beyond_wal_sender_timeout() {
     let _alone = heavy();
     let broker = OwnServer::kafka(NO_ELECTION);
     let bed = TestBed::on(Postgres::shared(), &broker.brokers());
@@ -69,8 +69,8 @@ fn a_broker_frozen_for_longer_than_wal_sender_timeout_costs_no_connection() {
     committed.account(bed.reader(&["events"]).all()).assert_exact();
 }
 
-over_each!(a_broker_frozen_for_longer_than_net_write_timeout_costs_no_connection: mariadb, mysql);
-fn a_broker_frozen_for_longer_than_net_write_timeout_costs_no_connection(db: Db) {
+over_each!(the_source_stays_connected_while_a_broker_is_frozen_beyond_net_write_timeout: mariadb, mysql);
+fn the_source_stays_connected_while_a_broker_is_frozen_beyond_net_write_timeout(db: Db) {
     let _alone = heavy();
     let flavor = db.flavor().expect("a binlog");
     let (server, broker) = (

@@ -119,8 +119,8 @@ fn a_table_that_starts_or_stops_matching_the_selection_is_reported(db: Db) {
     relay.wait_not_captured(&[".renamed`"]);
 }
 
-over_each!(check_warns_of_cascades_if_the_binlog_lacks_them: mysql + mariadb);
-fn check_warns_of_cascades_if_the_binlog_lacks_them(db: Db) {
+over_each!(check_warns_if_foreign_key_cascades_are_not_written_to_the_binlog: mysql + mariadb);
+fn check_warns_if_foreign_key_cascades_are_not_written_to_the_binlog(db: Db) {
     let bed = MysqlBed::new(db.flavor().unwrap());
     bed.run("CREATE TABLE parent (id INT PRIMARY KEY); INSERT INTO parent VALUES (1), (2), (3), (4)");
     for (id, rule) in (1..).zip(["DELETE CASCADE", "DELETE SET NULL", "UPDATE CASCADE", "DELETE RESTRICT"]) {

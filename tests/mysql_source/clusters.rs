@@ -9,13 +9,13 @@ use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, DEADLINE, eventually};
 
 #[test]
-fn galera_is_read_on_one_named_node_only() {
+fn galera_is_streamed_only_from_the_configured_galera_node() {
     one_named_node("");
 }
 
 #[test]
 #[ignore = "make test-all"]
-fn galera_with_shared_gtids_is_read_on_one_named_node_only() {
+fn galera_with_shared_gtids_is_streamed_only_from_the_configured_galera_node() {
     one_named_node("--wsrep-gtid-mode=ON --wsrep-gtid-domain-id=7");
 }
 

@@ -196,7 +196,7 @@ fn an_identity_provider_that_is_away_for_longer_than_a_token_lives_only_delays_e
 
 #[test]
 #[ignore = "make test-all"]
-fn renewed_credentials_of_another_session_log_in_on_a_new_connection() {
+fn delivery_continues_when_renewed_aws_credentials_change_the_kafka_principal() {
     let cluster = Cluster::start();
     cluster.provider.server.behave(|request, count| {
         Answer::Full(

@@ -507,7 +507,7 @@ fn a_collector_of_logs_that_does_not_answer_does_not_hold_up_a_stop() {
 }
 
 #[test]
-fn logs_without_a_collector_are_refused_at_the_start() {
+fn run_exits_2_if_otlp_log_export_has_no_collector_configured() {
     let bed = Bed::new(Db::Postgres);
     let relay = bed.relay(&with_logs());
     let file = relay.pipeline_file();

@@ -178,7 +178,7 @@ fn watch_mode_retries_a_refused_start_but_a_halt_at_an_event_waits_for_a_reload(
 }
 
 #[test]
-fn an_optional_sink_waits_for_its_first_access_and_comes_back_after_a_halt() {
+fn an_optional_sink_retries_an_initial_401_and_sighup_restarts_it_after_a_halt() {
     let (bed, target) = (Bed::new(Db::Postgres), Target::new(|_, _| Answer::Status(401)));
     let file = target.pipeline(", required: false, halt_on: [401, 404]");
     let mut relay = bed.relay(&file.replace("sinks: [", "sinks: [{type: stdout, config: {id: out}}, "));

@@ -288,7 +288,7 @@ fn an_idle_checkpoint_ahead_of_the_new_primary_is_rewound_without_loss() {
 }
 
 #[test]
-fn a_server_that_waits_for_a_standby_is_named_as_the_reason_and_its_connection_kept() {
+fn a_wait_for_synchronized_standby_slots_is_reported_and_causes_no_reconnect() {
     let kind = std::env::var("TAILPOST_TEST_PG_FAILOVER_KIND").unwrap_or_else(|_| "pg17".to_owned());
     let server = OwnServer::start(&kind, &[]);
     let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));

@@ -100,7 +100,7 @@ fn refuses(relay: &mut Relay, texts: &[&str]) {
 }
 
 #[test]
-fn a_made_up_process_id_is_not_taken_for_another_instance() {
+fn a_poolers_fake_backend_pid_is_not_mistaken_for_another_instance() {
     let bed = TestBed::new();
     let mut relay = bed.relay(&shared_checkpoint(OUTBOX).replace("<dsn>", &disguise(&bed, true)));
     relay.checked(0, &["ok    pooler: "]);

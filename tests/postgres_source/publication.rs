@@ -51,7 +51,7 @@ fn partitions_that_are_listed_by_name_are_published() {
 }
 
 #[test]
-fn a_pattern_of_a_table_and_its_partitions_takes_rows_by_either_name() {
+fn a_wildcard_selects_partition_rows_with_or_without_publish_via_partition_root() {
     let bed = TestBed::new();
     let mut app = bed.app();
     app.batch_execute(PARTITIONED).unwrap();
@@ -76,7 +76,7 @@ fn a_pattern_of_a_table_and_its_partitions_takes_rows_by_either_name() {
 }
 
 #[test]
-fn a_partition_whose_rows_come_under_the_name_of_its_root_is_refused_by_that_name() {
+fn selecting_a_partition_published_via_its_root_halts_and_suggests_the_root_table() {
     let bed = TestBed::new();
     bed.app().batch_execute(PARTITIONED).unwrap();
     let publish = format!(
@@ -455,7 +455,7 @@ fn a_row_written_while_the_publication_was_missing_halts_in_any_server_locale() 
 }
 
 #[test]
-fn a_publication_from_before_version_18_no_longer_refuses_updates() {
+fn a_start_repairs_a_publication_that_blocks_updates_after_an_upgrade_to_postgres_18() {
     let server = OwnServer::start("pg18", &[]);
     let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));
     bed.run("CREATE TABLE t (id int PRIMARY KEY, twice int GENERATED ALWAYS AS (2 * id) STORED); ALTER TABLE t REPLICA IDENTITY FULL");

@@ -129,7 +129,7 @@ fn a_table_added_later_with_replica_identity_full_is_keyed_by_its_primary_key() 
 
 /// The catalog knows a table only as it is now.
 #[test]
-fn a_key_that_the_catalog_does_not_know_any_more_is_reported_once() {
+fn rows_whose_primary_key_was_since_renamed_or_dropped_get_no_key_and_one_warning() {
     let bed = TestBed::new();
     let mut app = bed.app();
     app.batch_execute(

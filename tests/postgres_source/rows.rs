@@ -270,7 +270,7 @@ fn each_operation_has_its_envelope_and_key() {
 }
 
 #[test]
-fn old_rows_and_keys_are_those_of_the_replica_identity() {
+fn the_before_image_and_the_record_key_follow_the_replica_identity() {
     let bed = TestBed::new();
     let rows = [
         "INSERT INTO <t> VALUES (1, 'a', 'x')",

@@ -164,7 +164,7 @@ fn on_update_halt_also_stops_at_an_oversized_or_statement_format_update() {
 }
 
 #[test]
-fn a_publication_that_was_made_for_inserts_is_reported_and_sees_no_updates() {
+fn on_update_is_reported_as_having_no_effect_with_an_insert_only_publication() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay("skip");
     relay.start();

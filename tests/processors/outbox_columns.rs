@@ -58,7 +58,7 @@ fn a_generated_key_column_that_the_log_lacks_is_named() {
 }
 
 #[test]
-fn a_field_name_with_dots_leads_into_json() {
+fn a_dotted_field_name_is_a_json_path_unless_a_field_has_that_exact_name() {
     let bed = TestBed::new();
     bed.run(r#"CREATE TABLE o (meta JSONB, "meta.own" TEXT, payload TEXT)"#);
     let pipeline = of_table(

@@ -86,8 +86,8 @@ fn each_almost_matching_prefix_and_the_first_non_transactional_message_warn_once
     assert_eq!(relay.count_log("writes non-transactional messages"), 1);
 }
 
-over_each!(a_deltaforge_file_reads_no_outbox_outside_its_tables: mysql, mariadb);
-fn a_deltaforge_file_reads_no_outbox_outside_its_tables(db: Db) {
+over_each!(a_deltaforge_pipeline_skips_an_outbox_that_its_tables_setting_does_not_list: mysql, mariadb);
+fn a_deltaforge_pipeline_skips_an_outbox_that_its_tables_setting_does_not_list(db: Db) {
     let (bed, other) = (Bed::new(db), Bed::new(db));
     let pipeline = ANY_OUTBOX.replace("tailpost/v1", "deltaforge/v1");
     let selection = "tables: [<name>.outbox], outbox: {tables: ['*.outbox']}";

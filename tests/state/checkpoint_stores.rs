@@ -389,7 +389,7 @@ fn a_checkpoint_topic_is_created_compacted_and_an_uncompacted_one_is_refused() {
 }
 
 #[test]
-fn a_save_whose_outcome_was_not_known_is_settled_before_the_next() {
+fn a_checkpoint_save_succeeds_after_an_earlier_save_with_an_unknown_outcome() {
     let broker = OwnServer::kafka("");
     let kafka = Kafka::new(&broker.brokers());
     let positions = Positions {

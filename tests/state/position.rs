@@ -387,7 +387,7 @@ impl Place {
 }
 
 #[test]
-fn a_refused_import_leaves_the_checkpoint_to_its_owner() {
+fn a_refused_import_does_not_change_the_owner_of_the_checkpoint() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(&format!("{ANY_OUTBOX}  checkpoint: {}\n", bed.state_table()));
     relay.run_once();

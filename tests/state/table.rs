@@ -18,7 +18,7 @@ fn check_fails_without_the_privilege_to_create_the_state_table() {
 }
 
 #[test]
-fn a_database_in_latin1_keeps_any_dead_letter() {
+fn a_latin1_state_table_stores_a_dead_letter_with_characters_outside_latin1() {
     let (bed, latin) = (Bed::new(Db::Postgres), Bed::Postgres(TestBed::in_encoding("LATIN1")));
     let target = Target::new(|_, _| Answer::Status(400));
     let mut relay = bed.relay(&format!(

@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_set_limits_and_switch_them_off() {
+    fn command_line_flags_override_or_disable_alert_thresholds() {
         let set = parse(&["--dead-letters", "off", "--stalled", "30s", "--lag", "64MiB"]).unwrap();
         let expected = Overrides {
             dead_letters: Some(Limit::Off),

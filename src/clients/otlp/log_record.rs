@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn dispatch_fields_become_log_record_attributes() {
+    fn the_fields_of_a_delivery_result_become_log_record_attributes() {
         let origin = DispatchOrigin::new("orders");
         let mut dead_letter = dispatch(&origin, "e2");
         dead_letter.event_name = None;

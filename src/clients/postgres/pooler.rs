@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_replication_refusal_is_attributed_to_the_pooler_only_if_it_names_no_routine() {
+    fn a_replication_refusal_is_blamed_on_the_pooler_only_if_its_routine_field_is_empty() {
         let error = |routine: &str| PostgresServerError {
             code: "08P01".to_owned(),
             message: "unsupported startup parameter: replication".to_owned(),

@@ -16,7 +16,7 @@ fn their_sink(line: &str) -> String {
 }
 
 #[test]
-fn keys_without_effect_are_accepted_and_noted_once() {
+fn deltaforge_keys_without_effect_are_accepted_with_one_warning_each() {
     for name in ["sharding", "connection_policy", "batch", "schema_sensing", "journal"] {
         let line = format!("  {name}: {{mode: all, deep: [1, {{x: y}}]}}\n");
         let text = theirs("spec:\n", &format!("spec:\n{line}"));
@@ -144,7 +144,7 @@ fn a_wrong_deltaforge_api_version_causes_no_unknown_key_violations() {
 }
 
 #[test]
-fn an_outbox_pattern_on_postgres_that_is_wider_than_the_tables_is_noted() {
+fn a_postgres_outbox_pattern_wider_than_the_tables_list_gives_a_warning() {
     let notes = notes(&theirs("prefixes: [outbox]", "tables: ['*.orders']"));
     assert!(
         matches!(&notes[..], [note] if note.contains("reads all tables that `*.orders` matches")),

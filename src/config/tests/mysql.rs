@@ -450,7 +450,7 @@ fn mysql_secrets_never_appear_in_errors_or_debug_output() {
 }
 
 #[test]
-fn an_outbox_pattern_of_a_deltaforge_file_selects_only_listed_tables_or_is_noted() {
+fn a_deltaforge_outbox_pattern_is_narrowed_to_the_tables_list_or_gives_a_warning() {
     for (tables, outbox, selected, note_count) in [
         ("shop.outbox", "*.outbox", "shop.outbox", 0),
         ("'shop.*'", "outbox", "shop.outbox", 0),

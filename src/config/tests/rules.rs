@@ -526,7 +526,7 @@ fn processors_are_optional_and_explicit_ids_must_be_unique() {
 }
 
 #[test]
-fn a_processor_after_a_catch_all_outbox_processor_is_noted_as_unreachable() {
+fn a_processor_after_a_catch_all_outbox_processor_gives_a_warning_that_it_is_unreachable() {
     let text = with("    - type: outbox\n", "    - {type: outbox}\n    - type: outbox\n");
     assert_eq!(
         notes(&text),

@@ -185,7 +185,7 @@ fn sink_settings_that_lose_events_or_have_no_effect_are_refused() {
 }
 
 #[test]
-fn a_deltaforge_commit_policy_with_a_single_sink_is_accepted_with_a_note() {
+fn a_deltaforge_commit_policy_with_a_single_sink_is_accepted_with_a_warning() {
     let policy = "  commit_policy: {mode: quorum, quorum: 1}\n";
     let text = file(&[("stdout", "id: a")], policy).replace("tailpost/v1", "deltaforge/v1");
     let noted = notes(&text);

@@ -222,7 +222,7 @@ fn topic_and_partition_settings_are_refused_with_an_http_sink() {
 
 /// A table may have a JSON column `source`; most likely a fact is meant.
 #[test]
-fn a_reference_to_an_unknown_source_field_is_noted() {
+fn an_unknown_source_metadata_field_in_a_template_or_filter_gives_a_warning() {
     let file = |sink: &str, condition: &str| {
         format!(
             "apiVersion: tailpost/v1\nkind: Pipeline\nmetadata: {{name: a}}\nspec:\n  source: {{type: postgres, config: {{id: s, \

@@ -98,7 +98,7 @@ fn kafka_checkpoint_topic_settings_are_read_and_validated() {
 }
 
 #[test]
-fn transaction_settings_are_refused_without_transactions() {
+fn transaction_settings_are_refused_without_exactly_once_or_a_kafka_checkpoint() {
     for key in [
         "transactional_id: x",
         "on_fenced: stop",

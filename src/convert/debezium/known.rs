@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn options_for_ordinary_tables_are_reported_if_there_are_such_tables() {
+    fn options_for_non_outbox_tables_are_reported_as_not_needed_unless_such_tables_are_captured() {
         let cases = [
             ("column.exclude.list", "public.customer.ssn", OptionFate::NotPossible),
             ("column.include.list", "public.customer.id", OptionFate::NotPossible),

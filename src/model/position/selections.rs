@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_that_was_put_back_is_neither_added_nor_dropped() {
+    fn a_removed_and_restored_pattern_counts_as_neither_added_nor_dropped() {
         let history = history(&["a b c", "a b c", "a", "a b d"]);
         let added = |name: &str| history.first_selected_us(|scope| scope.prefixes.contains(name), 9);
         assert_eq!(["a", "b", "d", "e"].map(added), [None, None, Some(3), Some(9)]);

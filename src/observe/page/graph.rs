@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_without_a_value_is_a_gap_in_the_line() {
+    fn a_point_without_a_value_is_drawn_as_a_gap_in_the_curve() {
         let places = [None, Some((1, 10)), Some((2, 100)), None, Some((4, 0))];
         assert_eq!(
             draw_curve(Stroke::Dashed, &places),

@@ -251,7 +251,7 @@ fn a_message_that_matches_no_processor_uses_its_position_as_event_id() {
 }
 
 #[test]
-fn an_outbox_row_is_dead_lettered_as_an_object_whatever_its_bytes() {
+fn an_outbox_row_is_dead_lettered_as_a_json_object_even_with_non_utf8_cells() {
     let not_text = || Value::Text(Bytes::from_static(b"a\xff"));
     let row = outbox_row(&[
         ("id", ColumnKind::Uuid, text("7f")),

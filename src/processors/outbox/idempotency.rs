@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_is_not_text_makes_the_event_invalid() {
+    fn invalid_unicode_in_the_idempotency_key_makes_the_event_invalid() {
         for config in [column("request"), sha256(&["${request}"], "|")] {
             let (_, error) = failed(only(config).process(message(r#"{"request": "\ud800", "payload": 1}"#)));
             assert!(error.contains("`request` is not valid text"), "{error}");

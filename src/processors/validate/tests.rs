@@ -202,7 +202,7 @@ fn an_event_without_a_schema_follows_the_missing_schema_policy() {
 }
 
 #[test]
-fn a_payload_of_a_column_is_read_whatever_its_type() {
+fn a_payload_is_validated_as_json_in_json_text_and_binary_columns() {
     let config = with_schemas(OnMissingSchema::Reject);
     let row = |kind, payload| {
         outbox_row(&[

@@ -260,7 +260,7 @@ async fn shutdown_keeps_prepared_audit_lines_only_if_the_commit_outcome_is_unkno
 }
 
 #[tokio::test]
-async fn committed_events_count_if_the_sink_fails_before_their_audit_lines() {
+async fn committed_events_count_as_published_if_the_sink_fails_before_audit_lines_are_written() {
     let full = |folder: &Path| std::os::unix::fs::symlink("/dev/full", folder.join("l.jsonl")).unwrap();
     let audited = Audited::committing(full).await;
     let script = Arc::clone(&audited.bench.sink.0);

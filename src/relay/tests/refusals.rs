@@ -54,7 +54,7 @@ async fn a_search_for_a_refused_record_among_many_sends_records_in_groups() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_relay_waits_for_the_refusal_if_the_sink_breaks_first() {
+async fn a_refusal_reported_after_a_fatal_sink_error_still_starts_a_search_for_the_record() {
     let script = Script {
         not_ready: vec!["3".to_owned()],
         ready: [Err(SinkError::Kafka(KafkaSinkError::Fatal {

@@ -137,7 +137,7 @@ async fn a_position_without_records_is_committed_no_more_than_once_a_second() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn earlier_records_are_committed_before_a_slow_record() {
+async fn earlier_records_are_committed_first_if_the_sink_asks_for_a_commit_before_a_record() {
     let mut script = committing();
     script.commit_first.push("3".to_owned());
     let mut bench = start("", 0, script);

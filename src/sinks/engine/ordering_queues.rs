@@ -443,7 +443,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn each_key_keeps_its_order_and_drains_for_any_answers(
+        fn all_records_are_settled_in_order_per_key_whatever_the_target_answers(
             keys in prop::collection::vec((prop::option::of(0u8..3), 0u8..2), 1..40),
             events in 1usize..5,
             steps in prop::collection::vec((0u8..4, any::<usize>()), 0..200),

@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lost_records_are_reported_once_a_minute() {
+    fn dropped_dispatch_records_are_logged_at_most_once_a_minute() {
         let origin = DispatchOrigin::new("orders");
         let start = Instant::now();
         let add = |count, seconds| origin.add_dropped(count, "full", start + Duration::from_secs(seconds));

@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_time_in_the_future_gives_a_wait_of_zero() {
+    fn the_time_since_a_commit_in_the_future_is_zero() {
         let now = UNIX_EPOCH + Duration::from_secs(2);
         assert_eq!(time_since_commit(500_000, now), Duration::from_millis(1500));
         assert_eq!(time_since_commit(3_000_000, now), Duration::ZERO);

@@ -223,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_notification_counts_the_unlisted_dead_letters() {
+    fn a_webhook_body_counts_the_dead_letters_that_it_does_not_list() {
         let unreported = UnreportedDeadLetters {
             letters: Vec::new(),
             reasons: [("permanent_failure", 1), ("poison_message", 2)].into(),

@@ -86,7 +86,7 @@ fn the_pipeline_waits_while_an_older_tailpost_version_holds_its_lock(db: Db) {
 }
 
 #[test]
-fn two_files_in_one_folder_cannot_have_one_slot() {
+fn validate_refuses_two_pipeline_files_in_one_folder_with_the_same_slot() {
     let bed = Bed::new(Db::Postgres);
     let relay = bed.relay("").with_folder();
     relay.write_file("a", &bed.fill(ANY_OUTBOX));
@@ -173,7 +173,7 @@ fn a_changed_slot_halts_with_both_names_and_its_remedy_loses_nothing() {
 }
 
 #[test]
-fn a_renamed_database_is_the_same_database() {
+fn the_pipeline_resumes_after_its_database_is_renamed() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(ANY_OUTBOX);
     deliver(&bed, &mut relay, 1..=1);
@@ -235,8 +235,8 @@ fn same_named_pipelines_with_disjoint_patterns_do_not_stand_by_for_each_other(db
     assert_eq!(second.count_log("standing by"), 0);
 }
 
-over_each!(a_file_with_another_topic_is_warned_before_it_takes_the_checkpoint_over);
-fn a_file_with_another_topic_is_warned_before_it_takes_the_checkpoint_over(db: Db) {
+over_each!(an_instance_with_another_topic_warns_before_it_takes_the_checkpoint_over);
+fn an_instance_with_another_topic_warns_before_it_takes_the_checkpoint_over(db: Db) {
     const WARNING: &str = "has sent its events to other topics";
     let bed = Bed::new(db);
     let pipeline = format!("{ANY_OUTBOX}{IN_KAFKA}");
@@ -340,7 +340,7 @@ fn a_stand_by_without_the_checkpoint_does_not_take_over_at_the_end_of_the_binlog
 }
 
 #[test]
-fn a_file_without_an_earlier_sink_or_server_gets_a_warning_and_an_added_sink_gets_none() {
+fn removing_a_sink_or_changing_its_address_warns_but_adding_a_sink_does_not() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(ANY_OUTBOX);
     relay.run_once();
@@ -360,7 +360,7 @@ fn a_file_without_an_earlier_sink_or_server_gets_a_warning_and_an_added_sink_get
 }
 
 #[test]
-fn a_stand_by_whose_shared_checkpoint_is_lost_makes_no_first_start() {
+fn a_stand_by_halts_at_take_over_if_the_shared_checkpoint_is_lost() {
     let (bed, redis) = (Bed::new(Db::Mysql), Redis::start("redis", ""));
     let pipeline = queues::pipeline(redis.sink(), "orders", QUICK, "  checkpoint: {type: redis}\n");
     let [mut active, mut other] = [(); 2].map(|()| bed.relay(&at_latest(&bed, &pipeline)));
@@ -374,7 +374,7 @@ fn a_stand_by_whose_shared_checkpoint_is_lost_makes_no_first_start() {
 }
 
 #[test]
-fn the_halt_for_a_checkpoint_of_other_events_does_not_suggest_using_its_slot() {
+fn the_halt_for_a_changed_slot_and_selection_does_not_suggest_the_old_slot() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(crate::support::OUTBOX);
     relay.run_once();

@@ -67,7 +67,7 @@ fn a_table_readded_to_the_publication_is_reported_but_an_auto_added_table_is_not
 }
 
 #[test]
-fn another_table_in_the_publication_does_not_hide_a_changed_option() {
+fn check_reports_a_changed_publication_option_even_if_a_table_was_added_too() {
     let bed = Bed::new(Db::Postgres);
     make_table(&bed);
     let mut relay = bed.relay(&for_table());

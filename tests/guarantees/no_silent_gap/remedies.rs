@@ -74,7 +74,7 @@ fn the_rows_of_an_accepted_gap_can_be_replayed(db: Db) {
 }
 
 #[test]
-fn a_slot_that_is_ahead_of_a_restored_state_folder_is_read_with_the_newer_folder() {
+fn a_checkpoint_behind_its_slot_halts_until_the_newer_checkpoint_is_put_back() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(ANY_OUTBOX);
     deliver(&bed, &mut relay, 1..=1);

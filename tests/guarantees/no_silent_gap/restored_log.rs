@@ -116,7 +116,7 @@ fn a_pipeline_that_began_at_its_slot_notices_a_restore() {
 }
 
 #[test]
-fn a_restore_is_noticed_although_the_file_names_another_publication() {
+fn a_database_restore_halts_even_if_the_pipeline_switches_to_another_publication() {
     let server = OwnServer::postgres("");
     let bed = Bed::on(Db::Postgres, &server);
     as_admin(&bed, "CREATE PUBLICATION another");

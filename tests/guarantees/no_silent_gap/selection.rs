@@ -83,8 +83,8 @@ fn a_wholly_different_selection_halts_and_its_remedy_keeps_the_position(db: Db) 
     assert_eq!(bed.values(3), ["1", "2", "3"]);
 }
 
-over_each!(a_checkpoint_of_an_earlier_version_continues_and_gains_its_owner: postgres + mysql, mariadb);
-fn a_checkpoint_of_an_earlier_version_continues_and_gains_its_owner(db: Db) {
+over_each!(a_checkpoint_of_an_earlier_version_is_resumed_and_then_records_the_selection: postgres + mysql, mariadb);
+fn a_checkpoint_of_an_earlier_version_is_resumed_and_then_records_the_selection(db: Db) {
     let bed = bed_with_more_outboxes(db);
     let mut relay = bed.relay(&selecting(&bed, &["outbox"]));
     deliver(&bed, &mut relay, 1..=1);

@@ -78,8 +78,8 @@ fn after_random_alters_each_row_has_the_columns_it_was_written_with(db: Db) {
     }
 }
 
-over_each!(without_the_create_statement_a_row_is_right_or_invalid: mariadb, mysql);
-fn without_the_create_statement_a_row_is_right_or_invalid(db: Db) {
+over_each!(without_the_create_statement_each_row_is_decoded_correctly_or_dead_lettered: mariadb, mysql);
+fn without_the_create_statement_each_row_is_decoded_correctly_or_dead_lettered(db: Db) {
     let Outbox { bed, .. } = &Outbox::new(db);
     let tables: Vec<_> = (0..15).map(|number| format!("t{number}")).collect();
     tables.iter().for_each(|table| create(bed, table));

@@ -201,7 +201,7 @@ fn a_system_versioned_tables_changes_arrive_as_they_were_logged() {
 }
 
 /// The update gives one record with the new key. The old key is in its `before` row.
-fn an_update_of_the_key_is_one_change(db: Db) {
+fn a_primary_key_update_gives_one_record_with_the_new_key(db: Db) {
     let bed = bed(db);
     run(
         &bed,
@@ -216,7 +216,7 @@ fn an_update_of_the_key_is_one_change(db: Db) {
     );
 }
 
-over_each!(an_update_of_the_key_is_one_change: mysql, mariadb);
+over_each!(a_primary_key_update_gives_one_record_with_the_new_key: mysql, mariadb);
 
 fn dropping_or_truncating_a_partition_emits_no_event(db: Db) {
     let bed = bed(db);

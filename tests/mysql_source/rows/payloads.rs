@@ -242,7 +242,7 @@ fn mariadb_uuid_and_inet6_columns_are_published_as_text() {
 }
 
 /// Columns that an INSERT need not name, and whose values the server supplies.
-fn generated_and_invisible_columns_are_fields_as_others_are(db: Db) {
+fn generated_and_invisible_columns_can_supply_the_key_headers_and_payload(db: Db) {
     let bed = bed(db);
     if version(&bed) < 80_023 {
         return; // no invisible columns
@@ -260,4 +260,4 @@ fn generated_and_invisible_columns_are_fields_as_others_are(db: Db) {
     assert_eq!(records[0].key_text(), Some("unseen"));
 }
 
-over_each!(generated_and_invisible_columns_are_fields_as_others_are: mysql, mariadb);
+over_each!(generated_and_invisible_columns_can_supply_the_key_headers_and_payload: mysql, mariadb);

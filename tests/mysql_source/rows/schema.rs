@@ -416,7 +416,7 @@ fn a_dropped_column_arrives_as_bytes_with_a_warning() {
 
 /// Another format would be another key, which goes to another partition.
 #[test]
-fn a_key_whose_type_is_no_longer_known_halts() {
+fn a_key_column_whose_type_is_unknown_after_an_alter_halts_until_the_gap_is_accepted() {
     for (change, behind) in [
         ("ALTER TABLE t RENAME COLUMN id TO ident", "INSERT INTO t VALUES"),
         ("ALTER TABLE t MODIFY id VARCHAR(36)", "INSERT INTO t VALUES"),
@@ -520,7 +520,7 @@ fn a_uuid_key_of_a_table_that_the_user_cannot_see_halts_until_access_is_granted(
 
 /// In the log, the column looks unchanged.
 #[test]
-fn a_new_type_of_the_same_width_halts_once_for_a_key_and_warns_for_other_columns() {
+fn a_same_width_type_change_halts_once_for_a_key_column_and_warns_for_other_columns() {
     let bed = bed(Db::Mariadb);
     run(&bed, "CREATE TABLE t (id UUID PRIMARY KEY, other UUID)");
     let mut live = bed.relay(&only("t"));

@@ -54,7 +54,7 @@ fn a_backfill_is_not_reported_complete_if_unacknowledged_rows_were_deleted() {
 }
 
 #[test]
-fn a_key_whose_operators_are_outside_the_search_path_loses_no_row() {
+fn a_backfill_loses_no_row_if_the_primary_key_type_is_outside_the_search_path() {
     let bed = kept_rows::bed(Db::Postgres);
     bed.admin()
         .run("CREATE SCHEMA more; GRANT USAGE ON SCHEMA more TO PUBLIC; CREATE EXTENSION citext SCHEMA more");
@@ -69,7 +69,7 @@ fn a_key_whose_operators_are_outside_the_search_path_loses_no_row() {
 }
 
 #[test]
-fn a_large_json_payload_does_not_go_through_the_sort_buffer() {
+fn a_backfill_delivers_a_json_payload_larger_than_the_sort_buffer() {
     let bed = kept_rows::bed(Db::Mysql);
     let mut app = bed.app();
     kept_rows::insert(&mut app, 0..300);
@@ -129,7 +129,7 @@ fn row_level_security_is_named_with_its_remedy() {
 }
 
 #[test]
-fn a_masked_key_is_not_in_the_checkpoint_and_the_backfill_resumes() {
+fn a_backfill_resumes_without_saving_masked_primary_key_values_in_the_checkpoint() {
     let bed = Bed::new(Db::Postgres);
     bed.app()
         .run("CREATE TABLE users AS SELECT n || '@example.org' AS email FROM generate_series(1, 1000) n");

@@ -230,7 +230,7 @@ fn a_migration_does_not_wait_for_the_snapshot_and_loses_no_row(db: Db) {
 }
 
 #[test]
-fn a_stuck_target_ends_the_snapshot_and_the_status_shows_the_progress() {
+fn a_stalled_backfill_releases_its_snapshot_then_resumes_and_reports_rows_done() {
     let (bed, target, mut relay) = held(Db::Postgres, ", stall_timeout: 1s");
     let Bed::Postgres(postgres) = &bed else {
         panic!("PostgreSQL")

@@ -16,8 +16,8 @@ fn assert_keeps(bed: &Bed, relay: &Relay, rows: u64) {
     assert_eq!(kept_rows::count(&mut bed.app(), "events"), rows);
 }
 
-over_each!(the_alert_names_the_commands_that_send_and_delete_older_rows: postgres + mysql, mariadb);
-fn the_alert_names_the_commands_that_send_and_delete_older_rows(db: Db) {
+over_each!(undelivered_old_rows_raise_an_alert_and_can_be_replayed_and_then_deleted: postgres + mysql, mariadb);
+fn undelivered_old_rows_raise_an_alert_and_can_be_replayed_and_then_deleted(db: Db) {
     let bed = bed(db);
     kept_rows::insert(&mut bed.app(), 0..30);
     bed.app().run("ALTER TABLE events DROP COLUMN created_at");
@@ -149,7 +149,7 @@ fn the_delete_unpublished_setting_does_not_apply_again_after_position_set() {
 }
 
 #[test]
-fn a_row_stays_if_it_was_refused_or_filtered_without_a_column_that_the_log_lacks() {
+fn a_refused_or_filtered_row_is_not_deleted_if_the_publication_omits_a_needed_column() {
     for (more, processor) in [
         ("", ""),
         (", payload", "{type: validate, require_fields: [created_at]}, "),

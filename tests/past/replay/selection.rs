@@ -52,8 +52,8 @@ fn the_where_flag_selects_events_by_a_masked_field_or_a_derived_id() {
     }
 }
 
-over_each!(a_cloud_event_from_rows_equals_the_original);
-fn a_cloud_event_from_rows_equals_the_original(db: Db) {
+over_each!(a_cloud_event_replayed_from_rows_equals_the_original);
+fn a_cloud_event_replayed_from_rows_equals_the_original(db: Db) {
     let bed = kept_rows::bed(db);
     let own_time = if db == Db::Postgres {
         ""
@@ -71,7 +71,7 @@ fn a_cloud_event_from_rows_equals_the_original(db: Db) {
 }
 
 #[test]
-fn a_lower_sequence_number_of_mariadb_hides_no_event() {
+fn a_replay_finds_all_events_although_a_mariadb_gtid_sequence_number_goes_back() {
     let server = OwnServer::of(Db::Mariadb, "--gtid-strict-mode=0");
     let bed = kept_rows::with_table(Bed::on(Db::Mariadb, &server));
     let (mut relay, mut admin) = (kept_rows::relay(&bed, "latest", ""), bed.admin());
@@ -85,7 +85,7 @@ fn a_lower_sequence_number_of_mariadb_hides_no_event() {
 }
 
 #[test]
-fn a_replay_into_the_pipelines_own_file_says_what_to_do() {
+fn a_replay_into_a_file_sink_in_use_fails_and_says_to_stop_the_pipeline() {
     let (bed, folder) = (kept_rows::bed(Db::Postgres), tempfile::tempdir().unwrap());
     let file = format!("type: file, config: {{id: f, path: {}/out}}", folder.path().display());
     let mut relay = bed.relay(

@@ -218,7 +218,7 @@ fn a_kill_between_the_messages_of_one_row_loses_and_doubles_none() {
 }
 
 #[test]
-fn a_row_or_a_table_that_does_not_fit_its_layout_is_named() {
+fn a_layout_mismatch_fails_check_for_a_table_and_halts_the_pipeline_for_a_row() {
     let bed = Bed::new(Db::Postgres);
     let (pipeline, second_row) = libraries(Db::Postgres)[2].prepare(&bed);
     let other = bed.relay(&pipeline.replace("layout: cap", "layout: wolverine"));

@@ -29,7 +29,7 @@ fn a_mask_reaches_inside_the_wrapper_of_eventuate() {
 }
 
 #[test]
-fn a_scheduled_message_is_masked_in_its_dead_letter_and_can_be_sent() {
+fn a_scheduled_message_is_dead_lettered_masked_and_can_be_replayed() {
     let bed = Bed::new(Db::Postgres);
     let (pipeline, second_row) = libraries(Db::Postgres)[2].prepare(&bed);
     let mut relay = bed.relay(&(masking(&pipeline, "payload.TotalCents") + DEAD_LETTERS));

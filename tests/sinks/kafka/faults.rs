@@ -70,7 +70,7 @@ fn an_event_may_name_a_partition_that_was_just_added() {
 }
 
 #[test]
-fn a_compacted_topic_is_warned_of_and_a_missing_key_is_named() {
+fn a_compacted_topic_causes_a_warning_and_a_record_without_a_key_is_dead_lettered() {
     let bed = Bed::new(Db::Postgres);
     bed.kafka
         .create_topic(&bed.events(), 1, &[("cleanup.policy", "compact")]);

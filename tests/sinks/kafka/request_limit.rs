@@ -114,7 +114,7 @@ fn every_record_near_the_limit_is_settled_with_every_codec() {
 
 #[test]
 #[ignore = "make test-all"]
-fn an_outage_costs_no_large_event_but_a_lowered_limit_is_noticed() {
+fn after_an_outage_a_large_event_is_dead_lettered_only_if_the_request_limit_was_lowered() {
     let roomy = "message.max.bytes=5000000";
     let mut broker = OwnServer::kafka(roomy);
     let bed = Bed::with(Db::Postgres, None, Some(&broker));
@@ -137,7 +137,7 @@ fn an_outage_costs_no_large_event_but_a_lowered_limit_is_noticed() {
 
 #[test]
 #[ignore = "make test-all"]
-fn a_hidden_request_limit_is_suspected_and_loses_no_event() {
+fn a_proxys_request_size_limit_is_reported_as_the_likely_cause_and_loses_no_event() {
     let proxy = BrokerProxy::new();
     let broker = OwnServer::kafka(&format!(
         "message.max.bytes=5000000 advertised.listeners=PLAINTEXT://{}",

@@ -114,7 +114,7 @@ fn with_policy_skip_or_halt_an_event_waits_for_its_unknown_topic() {
 }
 
 #[test]
-fn an_event_whose_topic_collides_with_another_is_dead_lettered() {
+fn an_event_whose_topic_name_collides_by_dot_or_underscore_is_dead_lettered() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(&pipeline(", create_topics: {partitions: 1, replication_factor: 1}", ""));
     relay.start_ready();

@@ -106,7 +106,7 @@ fn is_signed_by(request: &Request, key: &str) -> bool {
 }
 
 #[test]
-fn a_failing_sts_is_waited_for_and_no_other_identity_signs() {
+fn a_failing_sts_is_waited_for_without_a_fallback_to_other_credentials() {
     let (bed, aws, token) = (
         Bed::new(Db::Postgres),
         AwsMock::start("sqs"),

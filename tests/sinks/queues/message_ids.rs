@@ -78,14 +78,14 @@ fn every_event_of_tables_that_number_from_one_arrives(db: Db, queue: &dyn Queue)
     assert_eq!(ids(&queue.read(&topic)), expected(&bed, &all));
 }
 
-over_each!(jetstream_stores_every_event_of_tables_that_number_from_one);
-fn jetstream_stores_every_event_of_tables_that_number_from_one(db: Db) {
+over_each!(jetstream_stores_every_event_of_tables_with_overlapping_ids);
+fn jetstream_stores_every_event_of_tables_with_overlapping_ids(db: Db) {
     every_event_of_tables_that_number_from_one_arrives(db, &Nats::start(""));
 }
 
 #[test]
 #[ignore = "make test-all"]
-fn fifo_queues_and_topics_store_every_event_of_tables_that_number_from_one() {
+fn fifo_queues_and_topics_store_every_event_of_tables_with_overlapping_ids() {
     for service in ["sqs", "sns"] {
         every_event_of_tables_that_number_from_one_arrives(Db::Postgres, &Aws::start(service));
     }
@@ -190,7 +190,7 @@ fn events_dropped_as_duplicates_are_counted_and_warn_only_if_never_sent_before()
 }
 
 #[test]
-fn an_id_that_is_used_again_after_a_clean_stop_or_an_accepted_gap_gets_the_warning() {
+fn an_id_reused_after_a_clean_stop_or_an_accepted_gap_warns_of_a_dropped_event() {
     let (bed, nats) = (bed(Db::Postgres), Nats::start(""));
     let mut relay = relay(
         &bed,
@@ -217,7 +217,7 @@ fn an_id_that_is_used_again_after_a_clean_stop_or_an_accepted_gap_gets_the_warni
 }
 
 #[test]
-fn a_row_whose_number_was_dropped_as_a_repeat_after_a_kill_is_not_cleaned_up() {
+fn a_row_with_a_reused_id_dropped_as_a_duplicate_after_a_kill_is_not_cleaned_up() {
     let (bed, nats) = (bed(Db::Postgres), Nats::start(""));
     let mut relay = relay(
         &bed,

@@ -167,7 +167,7 @@ fn a_stream_behind_a_leaf_node_is_waited_for() {
 }
 
 #[test]
-fn core_nats_counts_no_refused_message_whose_subject_the_server_maps() {
+fn core_nats_does_not_count_a_message_mapped_to_a_forbidden_subject_as_published() {
     let nats = Nats::start(&format!("mappings: {{old: closed}}\n{}", users(&["open"])));
     let bed = Bed::new(Db::Postgres);
     let mut relay = relay(&bed, &nats, "open", &format!("{AS_RELAY}{QUICK}, jetstream: false"), "");
@@ -184,7 +184,7 @@ fn core_nats_counts_no_refused_message_whose_subject_the_server_maps() {
 }
 
 #[test]
-fn a_server_without_a_way_to_the_stream_is_left_for_another() {
+fn the_sink_switches_to_another_server_if_the_first_cannot_reach_the_stream() {
     let (bed, [alone, other]) = (
         Bed::new(Db::Postgres),
         [(); 2].map(|()| Nats::start(&users(&["orders"]))),

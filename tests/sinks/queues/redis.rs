@@ -6,7 +6,7 @@ use crate::support::queues::{QUICK, Queue, pipeline, relay};
 use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, eventually};
 
 #[test]
-fn an_entry_has_its_fields_and_a_key_of_another_type_refuses_only_its_own_events() {
+fn stream_entries_have_their_fields_and_only_wrongtype_events_are_dead_lettered() {
     let (bed, redis) = (Bed::new(Db::Postgres), Redis::start("valkey", ""));
     redis.run::<()>(&["SET", "shop:taken", "1"]);
     let mut relay = relay(
@@ -32,7 +32,7 @@ fn an_entry_has_its_fields_and_a_key_of_another_type_refuses_only_its_own_events
 }
 
 #[test]
-fn a_transaction_that_is_sent_in_parts_refuses_only_the_events_of_a_key_of_another_type() {
+fn in_a_transaction_sent_in_parts_only_the_wrongtype_event_is_dead_lettered() {
     for keys in ["", ", exactly_once: true"] {
         let (bed, redis) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
         redis.run::<()>(&["SET", "taken", "1"]);

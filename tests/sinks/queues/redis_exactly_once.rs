@@ -104,7 +104,7 @@ fn the_session_continues_when_redis_closes_the_idle_lookup_connection() {
 }
 
 #[test]
-fn an_instance_that_has_lost_the_checkpoint_writes_nothing_more() {
+fn a_fenced_instance_reclaims_the_checkpoint_and_writes_no_duplicate() {
     let (bed, redis) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
     let mut relay = relay(&bed, &redis, "orders", EXACTLY_ONCE, RESTART);
     relay.start_ready();

@@ -102,7 +102,7 @@ fn a_planned_fail_over_and_back_loses_nothing() {
 }
 
 #[test]
-fn an_announced_address_may_have_the_certificate_of_the_configured_name() {
+fn a_cluster_node_is_trusted_with_a_certificate_for_the_configured_host() {
     // The certificate is for localhost and 127.0.0.1.
     let options = "--cluster-enabled yes --tls-cluster yes --bind 127.0.0.1 127.0.0.2 --cluster-announce-ip 127.0.0.2";
     let (bed, node) = (Bed::new(Db::Postgres), Redis::start("redis", options));
@@ -119,7 +119,7 @@ fn an_announced_address_may_have_the_certificate_of_the_configured_name() {
 }
 
 #[test]
-fn a_write_does_not_count_while_a_replica_lacks_it_or_no_sentinel_answers() {
+fn a_write_is_not_acknowledged_while_a_replica_lacks_it_or_no_sentinel_answers() {
     let (bed, primary) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
     let (replica, sentinel) = (Redis::replica_of(&primary), Redis::sentinel_of(&primary));
     let mut relay = started_through(&sentinel, &bed);
@@ -174,7 +174,7 @@ fn a_forbidden_stream_is_named_and_holds_only_its_own_events_back() {
 }
 
 #[test]
-fn a_certificate_that_is_no_longer_trusted_raises_the_alert() {
+fn a_certificate_that_is_no_longer_trusted_raises_the_denied_alert() {
     let (bed, redis, ca) = (
         Bed::new(Db::Postgres),
         Redis::start("redis", ""),

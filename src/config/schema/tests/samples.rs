@@ -116,7 +116,7 @@ fn omitting_a_key_equals_setting_its_documented_default() {
 }
 
 #[test]
-fn a_key_of_another_type_or_version_is_refused_by_name() {
+fn a_key_that_belongs_to_another_section_type_or_api_version_is_refused_by_name() {
     let all = walk::all();
     let everywhere = names(&all);
     let mut faults = BTreeSet::new();

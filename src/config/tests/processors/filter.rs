@@ -207,7 +207,7 @@ fn processor_ids_must_be_unique_across_processor_types() {
 }
 
 #[test]
-fn a_filter_does_not_count_as_an_outbox_processor() {
+fn an_outbox_with_only_a_filter_gives_a_warning_about_the_missing_outbox_processor() {
     let text = ours("ops: [insert]").replace("tables: [orders]", "tables: [orders], outbox: {prefixes: [a]}");
     let all = notes(&text);
     assert_eq!(all.len(), 1, "{all:#?}");
@@ -220,7 +220,7 @@ fn a_filter_does_not_count_as_an_outbox_processor() {
 }
 
 #[test]
-fn a_deltaforge_filter_is_read_with_its_own_keys() {
+fn a_filter_in_deltaforge_syntax_is_read_into_operations_tables_and_conditions() {
     let keys = "id: only-active\nops: [create, update, read]\ntables: {include: [shop.orders], exclude: ['*.tmp']}\nmatch: any\nfields:\n\
                 - {path: status, op: eq, value: active}\n- {path: a.b, op: ne, value: 1}\n- {path: c, op: exists}\n\
                 - {path: c, op: not_exists, value: 5}\n- {path: d, op: in, value: [x, y]}\n- {path: d, op: not_in, value: [x]}\n\

@@ -196,7 +196,7 @@ fn a_mask_rule_shadowed_by_another_rule_is_refused() {
 }
 
 #[test]
-fn a_short_hash_key_gives_a_warning_that_hides_the_key() {
+fn a_short_hash_secret_gives_a_warning_that_does_not_show_the_secret() {
     let text = with_rules(&["path: a, action: hash, key: hunter2"]);
     let notes = notes(&text);
     assert_eq!(notes.len(), 1);

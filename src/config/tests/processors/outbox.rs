@@ -87,7 +87,7 @@ fn invalid_route_settings_are_refused() {
 }
 
 #[test]
-fn header_key_and_payload_format_settings_are_read() {
+fn settings_for_headers_record_key_and_payload_format_are_read() {
     let keys = "header_names: {event_id: id, aggregate_type: null}\nadditional_headers: {df-aggregate-type: t}\non_missing: \
                 reject\non_null: keep\nkey_as: json\nkeep_empty_key: true\nraw_payload: true\npayload_as: \
                 json_string\ntombstone_on_empty: true";

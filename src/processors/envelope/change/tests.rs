@@ -20,7 +20,7 @@ fn source(table: &str) -> String {
 }
 
 #[test]
-fn cells_are_typed_and_keep_their_text() {
+fn cells_are_written_as_json_by_column_type_without_reformatting() {
     let bytes = Value::Bytes(Bytes::from_static(b"\x00\xff"));
     let cells = [
         (
@@ -140,7 +140,7 @@ fn unchanged_cells_come_from_the_old_row_or_are_listed_as_unchanged() {
 }
 
 #[test]
-fn text_that_is_not_utf8_is_invalid() {
+fn a_non_utf8_text_cell_makes_the_event_invalid() {
     let table = table("orders", &[("note", ColumnKind::Text)]);
     let cell = Value::Text(Bytes::from_static(b"secret\xff"));
     let event = row(Selection::Table, Operation::Insert, &table, None, Some(vec![cell]));

@@ -54,7 +54,7 @@ fn action() -> impl Strategy<Value = MaskAction> {
 proptest! {
     /// Covers messages, text columns and JSON columns.
     #[test]
-    fn no_masked_value_is_left_and_json_stays_json(document in document(), one in action(), other in action(), in_row: bool) {
+    fn masking_removes_every_secret_and_keeps_the_json_valid(document in document(), one in action(), other in action(), in_row: bool) {
         let masked = if in_row {
             let config = mask(vec![rule("doc.a.s", one), rule("doc.b[*].s", other)]);
             let cell = text(&document);

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn keys_are_text_of_the_template_or_of_the_aggregate_id() {
+fn the_record_key_comes_from_a_key_template_or_the_aggregate_id() {
     let key = |template_text: Option<&str>, sink_key: Option<&str>, content: &'static str| {
         let config = Config {
             key: template_text.map(template),

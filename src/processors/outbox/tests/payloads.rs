@@ -178,7 +178,7 @@ fn enveloped_payloads_are_json_or_become_a_json_string() {
 }
 
 #[test]
-fn bytes_that_an_envelope_cannot_hold_are_invalid() {
+fn a_non_utf8_payload_in_an_envelope_makes_the_event_invalid() {
     let config = || Config {
         raw_payload: false,
         ..outbox()

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_field_without_text_fails_the_topic_template() {
+fn a_topic_template_with_a_missing_empty_or_non_scalar_field_uses_the_fallback_topic() {
     for value in ["null", "\"\"", "{}", "[]", "{\"a\":1}"] {
         let content = format!("{{\"payload\":1,\"aggregate_type\":{value},\"topic\":\"own\"}}");
         assert_eq!(
@@ -82,7 +82,7 @@ fn topic_precedence_is_template_then_column_then_default_then_sink() {
 
 /// Those topics hold row changes in the sink's envelope.
 #[test]
-fn an_outbox_event_never_goes_to_a_topic_that_is_made_for_tables() {
+fn an_outbox_event_never_falls_back_to_the_sink_topic_for_table_changes() {
     let without_topic = || Config {
         default_topic: None,
         ..outbox()
@@ -249,7 +249,7 @@ fn a_route_overrides_the_topic_column_and_accepts_an_empty_field() {
 }
 
 #[test]
-fn an_event_outside_the_route_has_a_topic_only_if_the_processor_names_one() {
+fn an_event_not_matching_the_route_fails_unless_the_processor_has_a_fallback_topic() {
     let topic = |change: fn(&mut Config), event_type: &str| {
         let mut config = with_route("x", "y");
         change(&mut config);

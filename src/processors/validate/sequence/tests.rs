@@ -107,7 +107,7 @@ fn long_aggregate_ids_with_a_common_prefix_are_tracked_separately() {
 }
 
 #[test]
-fn an_event_refused_for_another_reason_leaves_no_gap() {
+fn an_event_refused_by_another_rule_causes_no_sequence_gap() {
     let mut validate = validate([OnFault::Halt; 3], &["label"]);
     let event = |number: i64, label: &str| format!(r#"{{"kind": "order", "id": 1, "no": {number}, "label": {label}}}"#);
     assert_eq!(refusal(&mut validate, &event(1, "1")), None);

@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn the_readme_examples_decode_to_their_documented_values() {
+    fn documented_varint_examples_decode_to_their_documented_values() {
         assert_eq!(read(&[0b1111_1011, 0xFF, 0b0000_0111], read_unsigned), Some(65_535));
         assert_eq!(read(&[0b1111_0011, 0xFF, 0b0000_1111], read_signed), Some(65_535));
         assert_eq!(read(&[0b1110_1011, 0xFF, 0b0000_1111], read_signed), Some(-65_535));

@@ -185,7 +185,7 @@ mod tests {
 
     /// These servers cannot be started in the tests; the values are those that their documentation describes.
     #[test]
-    fn a_percona_cluster_node_is_refused_and_an_aurora_reader_is_no_writer() {
+    fn a_percona_cluster_node_is_refused_and_an_aurora_reader_counts_as_read_only() {
         let server = Variables::from_pairs;
         let percona = server(&[
             ("wsrep_provider", "/usr/lib/galera4/libgalera_smm.so"),

@@ -61,7 +61,7 @@ mod tests {
 
     /// These services cannot be started in the tests; the marks are those that their users report.
     #[test]
-    fn each_service_is_recognised_and_gets_remedies_that_it_allows() {
+    fn each_managed_service_is_detected_and_gets_service_specific_remedies() {
         for (mark, binlog_on, setting, retention) in [
             (
                 ("aurora_version", "3.08.0"),

@@ -124,7 +124,7 @@ fn a_table_is_forgotten_when_ddl_leaves_its_columns_unknown() {
 }
 
 #[test]
-fn a_position_keeps_a_bounded_number_of_tables_and_the_outbox_among_them() {
+fn a_checkpoint_holds_a_bounded_number_of_table_definitions_including_the_outbox() {
     let pattern = |text| vec![NamePattern::parse(text).unwrap()];
     let mut tracker = Tracker::new(
         Selector::from_patterns(Vec::new(), pattern("s.t"), pattern("s.a*")),

@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_of_the_pooler_halts_and_a_full_pooler_is_waited_for() {
+    fn a_login_refused_by_the_pooler_halts_but_a_full_pooler_is_retried() {
         for (message, expected) in [
             ("unsupported startup parameter in options: work_mem", Recovery::Halt),
             ("SASL authentication failed", Recovery::Halt),

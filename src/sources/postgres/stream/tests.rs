@@ -211,7 +211,7 @@ async fn a_stuck_sink_closes_the_connection_after_stall_timeout_without_losing_e
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_endangered_slot_ends_the_stream_while_the_batch_channel_is_full() {
+async fn a_slot_about_to_lose_its_wal_ends_the_stream_while_the_batch_channel_is_full() {
     let mut peer = start(1);
     peer.server.write_all(&message(50, "outbox", b"{}")).await.unwrap();
     for _ in 0..6 {

@@ -203,7 +203,7 @@ fn the_reader_keeps_failing_after_its_first_error() {
 }
 
 #[test]
-fn an_oversized_event_is_reported_with_its_head_and_reading_continues() {
+fn an_oversized_event_is_reported_with_its_first_bytes_and_reading_continues() {
     let [before, long, behind] = [query(10), query(CHUNK_LEN + 5_000), query(20)];
     let bytes = [before.clone(), long.clone(), behind.clone()].concat();
     let header = EventHeader::parse(&long).unwrap();

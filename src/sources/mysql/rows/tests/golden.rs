@@ -481,7 +481,7 @@ fn a_partial_json_update_fails_to_decode_but_its_row_can_be_counted() {
 
 /// One event has three kinds of rows: with a whole document, with an unchanged document, and with a diff.
 #[test]
-fn the_other_rows_of_an_event_with_json_diffs_are_read() {
+fn rows_without_a_json_diff_are_decoded_even_if_another_row_of_the_event_has_one() {
     let updates = golden("partial-json.mysql").planned();
     let (_, plan, kind, body) = &updates[0];
     let columns = b"\x02\xff\xff".as_slice();

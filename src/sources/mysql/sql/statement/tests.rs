@@ -341,7 +341,7 @@ fn ddl_and_administrative_statements_are_not_classified_as_row_changes() {
 }
 
 #[test]
-fn a_verb_that_is_not_known_counts_as_a_change() {
+fn a_statement_with_an_unknown_first_keyword_is_classified_as_a_write() {
     assert_all(
         &[
             "MERGE INTO outbox USING a",

@@ -326,7 +326,7 @@ fn a_replaced_primary_is_refused_even_with_the_accept_gap_flag() {
 }
 
 #[test]
-fn a_slot_made_by_hand_after_a_promotion_is_ahead_of_the_checkpoint() {
+fn a_slot_recreated_ahead_of_the_checkpoint_after_a_promotion_halts() {
     let by_hand = SlotFacts {
         confirmed: Some(Lsn(300)),
         ..slot()
