@@ -24,7 +24,7 @@ pub struct ProcessError {
     pub problem: Box<Problem>,
     /// The failed event. A dead letter is built from this event and from `outline`.
     pub change: Box<ChangeEvent>,
-    pub outline: Box<Outline>,
+    pub outline: Box<PartialRecord>,
     pub(super) progress: Box<ChainProgress>,
 }
 
@@ -47,7 +47,7 @@ pub(super) struct MaskFailure {
 
 /// The parts of a record that could be determined, although the whole record could not be built.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Outline {
+pub struct PartialRecord {
     pub topic: Option<Arc<str>>,
     pub key: Option<Bytes>,
     pub headers: Vec<Header>,
@@ -55,7 +55,7 @@ pub struct Outline {
 }
 
 impl ProcessError {
-    pub(super) fn new(event: ChangeEvent, problem: Problem, outline: Outline) -> Self {
+    pub(super) fn new(event: ChangeEvent, problem: Problem, outline: PartialRecord) -> Self {
         let outbox = match event.selection {
             Selection::Outbox => "outbox ",
             Selection::Table => "",

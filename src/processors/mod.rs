@@ -29,7 +29,7 @@ use std::sync::{Arc, OnceLock};
 
 pub(crate) use dead_letter::Revived;
 pub use dead_letter::{DeadLetterError, DeadLetters};
-pub use error::{ErrorKind, Outline, Problem, ProcessError, Remedy, TopicRemedy};
+pub use error::{ErrorKind, PartialRecord, Problem, ProcessError, Remedy, TopicRemedy};
 pub use outbox::OutboxProcessor;
 pub(crate) use replay_filter::RefusedEvents;
 pub(crate) use unknown::UnknownColumn;
@@ -113,7 +113,7 @@ impl AnyProcessor {
 
     /// The known parts of the record that this processor would have built, for an event that failed earlier in the
     /// chain. `None` if this processor would not have taken the event.
-    fn partial_record(&mut self, event: &ChangeEvent) -> Option<Outline> {
+    fn partial_record(&mut self, event: &ChangeEvent) -> Option<PartialRecord> {
         match self {
             Self::Outbox(outbox) => outbox.partial_record_if_matching(event),
             Self::Filter(_) | Self::Mask(_) | Self::Validate(_) => None,
@@ -516,11 +516,11 @@ impl Chain {
         error
     }
 
-    fn default_partial_record(&mut self, event: &ChangeEvent) -> Outline {
+    fn default_partial_record(&mut self, event: &ChangeEvent) -> PartialRecord {
         match (&event.change, event.selection) {
             (Change::Row(row), Selection::Table) => self.tables.partial_record(event, row),
             // Only an outbox processor knows which fields an outbox event has.
-            _ => Outline::default(),
+            _ => PartialRecord::default(),
         }
     }
 

@@ -24,7 +24,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use secrecy::ExposeSecret;
 use sha2::Sha256;
 
-use super::error::{MaskFailure, Outline, Problem};
+use super::error::{MaskFailure, PartialRecord, Problem};
 use super::field::{Field, Names, Slot};
 use super::subject::Subject;
 use super::unknown::{UnknownColumn, UnknownColumns};
@@ -453,7 +453,7 @@ impl ProcessEvent for MaskProcessor {
         match problem {
             None => Ok(Step::Pass(event)),
             Some(problem) => {
-                let mut error = ProcessError::new(event, problem, Outline::default());
+                let mut error = ProcessError::new(event, problem, PartialRecord::default());
                 error.progress.mask = MaskFailure { has_changed, ..failure };
                 Err(error)
             }

@@ -27,7 +27,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use super::envelope::EnvelopeWriter;
-use super::error::{Outline, Problem, ProcessError};
+use super::error::{PartialRecord, Problem, ProcessError};
 use super::field::{Fields, Names, Slot};
 use super::field_lookup::{ChangeFacts, OutboxField};
 use super::routing::exchange::ExchangeTemplate;
@@ -445,7 +445,7 @@ impl OutboxProcessor {
 
     /// The known parts of the record for an event that another processor rejected; `None` if this processor would not
     /// take the event.
-    pub(super) fn partial_record_if_matching(&mut self, event: &ChangeEvent) -> Option<Outline> {
+    pub(super) fn partial_record_if_matching(&mut self, event: &ChangeEvent) -> Option<PartialRecord> {
         let change = self.matching_change(event)?;
         if let OutboxChange::Insert(row) = change {
             self.layout.names.resolve_columns(&row.table);
@@ -454,7 +454,7 @@ impl OutboxProcessor {
     }
 
     /// The known parts of a record that could not be built. Fields without usable text are left out.
-    fn partial_record(&mut self, event: &ChangeEvent, change: OutboxChange<'_>) -> Outline {
+    fn partial_record(&mut self, event: &ChangeEvent, change: OutboxChange<'_>) -> PartialRecord {
         let fields = self.layout.all_fields(change).unwrap_or(Fields::None);
         let facts = change.facts(&self.source_id);
         let text = |slot| Ok::<_, Infallible>(self.layout.field_text(&fields, slot).ok().flatten());
@@ -473,7 +473,7 @@ impl OutboxProcessor {
         // Ignore errors here: one of these headers may be the reason why the record failed.
         let _ = self.layout.push_idempotency_header(&fields, &mut headers);
         let _ = self.layout.push_event_headers(&fields, &mut headers);
-        Outline {
+        PartialRecord {
             topic: self.target.resolve_destination(&fields, facts, &self.layout.names).ok(),
             key: self.layout.build_key(&fields, facts, aggregate_id).ok().flatten(),
             headers,
@@ -491,7 +491,7 @@ impl ProcessEvent for OutboxProcessor {
                 OnUpdate::Skip => Ok(Step::Done(Outcome::Skip(SkipReason::OutboxUpdate))),
                 on_update => {
                     let problem = Problem::Updated { on_update };
-                    Err(ProcessError::new(event, problem, Outline::default()))
+                    Err(ProcessError::new(event, problem, PartialRecord::default()))
                 }
             };
         }

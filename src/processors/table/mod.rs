@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::envelope::EnvelopeWriter;
-use super::error::{ErrorKind, Outline, Problem, Remedy};
+use super::error::{ErrorKind, PartialRecord, Problem, Remedy};
 use super::field::{Field, Names};
 use super::field_lookup::{FieldLookup, FoundField, RowField};
 use super::routing::exchange::ExchangeTemplate;
@@ -221,8 +221,8 @@ impl TableEvents {
     }
 
     /// The known parts of a record that could not be built.
-    pub(super) fn partial_record(&mut self, event: &ChangeEvent, change: &RowChange) -> Outline {
-        Outline {
+    pub(super) fn partial_record(&mut self, event: &ChangeEvent, change: &RowChange) -> PartialRecord {
+        PartialRecord {
             topic: self.resolve_topic(event, change).ok(),
             key: self.build_key(event, change).ok().flatten(),
             headers: Vec::new(),

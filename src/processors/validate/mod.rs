@@ -19,7 +19,7 @@ use std::sync::Arc;
 use jsonschema::Validator;
 use serde_json::Value;
 
-use super::error::{Outline, Problem};
+use super::error::{PartialRecord, Problem};
 use super::field::{Field, FieldPath, Fields, Names, Text};
 use super::subject::Subject;
 use super::{ProcessError, ProcessEvent, Step};
@@ -471,7 +471,7 @@ impl ProcessEvent for ValidateProcessor {
             Err(NotPassed::Waits) => Ok(Step::Wait(event)),
             Err(NotPassed::Refused(problem)) => {
                 self.refused += 1;
-                Err(ProcessError::new(event, problem, Outline::default()))
+                Err(ProcessError::new(event, problem, PartialRecord::default()))
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Applies DDL statements to the known columns of tables.
 
 use crate::model::position::{CheckpointTables, DescribedColumn, KeptTable};
-use crate::sources::mysql::sql::ddl::{Clause, ColumnPosition, Ddl, TableDefinition};
+use crate::sources::mysql::sql::ddl::{Clause, ColumnPosition, Ddl, ParsedColumn};
 
 /// Applies one DDL statement to the known tables. Removes a table if its new columns cannot be determined.
 pub(super) fn apply_ddl(tables: &mut CheckpointTables, ddl: &Ddl) {
@@ -27,7 +27,7 @@ pub(super) fn apply_ddl(tables: &mut CheckpointTables, ddl: &Ddl) {
 fn table_after_alter(before: &KeptTable, clauses: &[Clause]) -> Option<KeptTable> {
     // A new default charset applies to all clauses, wherever it appears in the statement.
     let charset = clauses.iter().rev().find_map(new_charset).or(before.charset.as_ref());
-    let defined = |definition: &TableDefinition| column_with_default_charset(definition, charset.map(String::as_str));
+    let defined = |definition: &ParsedColumn| column_with_default_charset(definition, charset.map(String::as_str));
     let keeps_key = !clauses.contains(&Clause::DropPrimaryKey);
     let mut slots: Vec<_> = before
         .columns
@@ -111,7 +111,7 @@ fn new_charset(clause: &Clause) -> Option<&String> {
 }
 
 /// Returns the column of a definition. A text column without its own charset gets the table's default charset.
-fn column_with_default_charset(definition: &TableDefinition, default_charset: Option<&str>) -> DescribedColumn {
+fn column_with_default_charset(definition: &ParsedColumn, default_charset: Option<&str>) -> DescribedColumn {
     let mut column = definition.column.clone();
     if column.lacks_charset() && !column.lacks_type() && default_charset.is_some() {
         column.charset = default_charset.map(str::to_owned);

@@ -1,7 +1,7 @@
 //! Parses a column definition into the form that information_schema would show.
 
 use super::tokens::{Cursor, DdlToken};
-use super::{ColumnPosition, Dialect, TableDefinition};
+use super::{ColumnPosition, Dialect, ParsedColumn};
 use crate::model::position::DescribedColumn;
 use crate::sources::mysql::rows::Charset;
 
@@ -42,7 +42,7 @@ struct ColumnAttributes {
     place: Option<ColumnPosition>,
 }
 
-pub(super) fn parse_column_definition(at: &mut Cursor<'_>, dialect: Dialect) -> Option<TableDefinition> {
+pub(super) fn parse_column_definition(at: &mut Cursor<'_>, dialect: Dialect) -> Option<ParsedColumn> {
     let name = at.read_name()?;
     let is_national = at.accept("NATIONAL") || { *at }.accept_any(&["NCHAR", "NVARCHAR"]);
     let type_name = match SYNONYMS.iter().find(|(_, phrases)| at.accept_any(phrases)) {
@@ -80,7 +80,7 @@ pub(super) fn parse_column_definition(at: &mut Cursor<'_>, dialect: Dialect) -> 
         None => DescribedColumn::untyped(name),
     };
     column.key = attributes.is_key;
-    Some(TableDefinition {
+    Some(ParsedColumn {
         column,
         place: attributes.place,
     })

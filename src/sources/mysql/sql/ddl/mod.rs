@@ -52,7 +52,7 @@ pub(crate) enum Ddl {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Clause {
     Add {
-        definition: TableDefinition,
+        definition: ParsedColumn,
         if_missing: bool,
     },
     Drop {
@@ -62,7 +62,7 @@ pub(crate) enum Clause {
     /// A CHANGE or MODIFY clause, which replaces a column's definition.
     Redefine {
         name: String,
-        definition: TableDefinition,
+        definition: ParsedColumn,
         if_exists: bool,
     },
     Rename {
@@ -77,7 +77,7 @@ pub(crate) enum Clause {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct TableDefinition {
+pub(crate) struct ParsedColumn {
     /// The defined column. If its charset is unknown, the table's default charset applies.
     pub(crate) column: DescribedColumn,
     pub(crate) place: Option<ColumnPosition>,
