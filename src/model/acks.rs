@@ -161,7 +161,7 @@ impl Acks {
         }
     }
 
-    /// Takes the reports of [`Self::dropped`]. They are collected from the first call on.
+    /// Takes the reports of [`Self::report_dropped_as_duplicate`]. They are collected from the first call on.
     pub(crate) fn take_dropped_as_duplicates(&self) -> Vec<Seq> {
         let mut dropped = self.0.dropped.lock().unwrap_or_else(PoisonError::into_inner);
         dropped.replace(Vec::new()).unwrap_or_default()

@@ -225,7 +225,7 @@ impl Names {
         slot
     }
 
-    /// Like [`Self::slot`], but a name with dots may also be a path into a JSON field.
+    /// Like [`Self::register_name`], but a name with dots may also be a path into a JSON field.
     pub(super) fn register_name_or_dotted_path(&mut self, name: &str) -> Slot {
         let slot = self.register_name(name);
         if name.contains('.') {

@@ -80,7 +80,7 @@ pub trait ExactlyOnce: Send {
 
     /// Starts to commit the records taken since the last commit, together with the position after them. The relay sends
     /// nothing until [`Sink::ready`] returns. The sink acknowledges `seq` like a record, and reports the commit through
-    /// [`Acks::report_committed_through`](crate::model::acks::Acks::committed_through).
+    /// [`Acks::report_committed_through`](crate::model::acks::Acks::report_committed_through).
     fn commit(&mut self, seq: Seq, position: &Position);
 }
 

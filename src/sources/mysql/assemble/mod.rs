@@ -347,7 +347,7 @@ impl BinlogAssembler {
 
     /// Decides from the first bytes of a large event whether to buffer all of it. Returns `false` for a rows event over
     /// the size limit and for a comment event over `max_comment` bytes. The caller passes such an event to
-    /// [`Self::feed`] in pieces.
+    /// [`Self::feed_large_event`] in pieces.
     pub(super) fn decide_whether_to_buffer_whole_event(
         &mut self,
         head: &Bytes,

@@ -32,7 +32,7 @@ use crate::model::position::{BinlogCoordinates, DescribedColumn, KeptTable};
 /// A table description (table map) without column names, and its position in the binlog.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct NamelessMap {
-    /// The table's name as `schema.table`, normalized by [`ddl::fold_name_case`](super::sql::ddl::folded).
+    /// The table's name as `schema.table`, normalized by [`ddl::fold_name_case`](super::sql::ddl::fold_name_case).
     pub(super) table: String,
     pub(super) id: u64,
     pub(super) map: TableMap,

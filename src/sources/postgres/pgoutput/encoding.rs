@@ -106,7 +106,7 @@ impl Transcoder {
     /// Converts a message's prefix.
     ///
     /// # Errors
-    /// Returns the unknown characters, like [`Self::message`].
+    /// Returns the unknown characters, like [`Self::transcode_message`].
     pub(crate) fn transcode_prefix(&mut self, prefix: &[u8]) -> Result<String, Vec<Character>> {
         let prefix = self.transcode_name(prefix);
         self.fail_on_unknown_characters(prefix)

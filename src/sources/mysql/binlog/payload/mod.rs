@@ -106,7 +106,7 @@ pub(crate) struct OversizedEvent {
     /// The event's header, whose [`size`](Header::size) is the event's full length.
     pub header: EventHeader,
     /// The first [`HEAD_LEN`](Self::HEAD_LEN) bytes after the event's header, which is enough for
-    /// [`begin_large_rows`](super::EventDecoder::large_rows).
+    /// [`begin_large_rows`](super::EventDecoder::begin_large_rows).
     pub head: Bytes,
 }
 

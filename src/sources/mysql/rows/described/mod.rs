@@ -52,7 +52,7 @@ impl DescribedColumn {
             && text.matches_binlog_type(column.kind, self.charset.as_deref())
     }
 
-    /// A lenient form of [`Self::fits`] for a description that was derived from DDL. Such a description may lack the
+    /// A lenient form of [`Self::matches_map_column`] for a description that was derived from DDL. Such a description may lack the
     /// type or the character set, and the server may have chosen another size for a TEXT column.
     pub(super) fn may_match_map_column(&self, column: &MapColumn) -> bool {
         let text = self.type_text();
