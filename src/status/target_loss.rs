@@ -21,6 +21,21 @@ impl PipelineStatus {
         self.lock_fields().target_loss.get_or_insert(text);
     }
 
+    /// Keeps the losses of an earlier run. An edit or a new secret does not say that the events were sent again.
+    pub(crate) fn inherit_target_losses(&self, earlier: &Self) {
+        for earlier in earlier.sink_statuses() {
+            if let Some(status) = self.sink_statuses().find(|status| status.sink == earlier.sink) {
+                status.lock_fields().target_loss = earlier.lock_fields().target_loss.clone();
+            }
+        }
+    }
+
+    pub(crate) fn clear_target_losses(&self) {
+        for status in self.sink_statuses() {
+            status.lock_fields().target_loss = None;
+        }
+    }
+
     /// `None` if no event is in flight.
     pub(crate) fn oldest_commit_in_flight(&self) -> Option<Timestamp> {
         Timestamp::from_microsecond(self.oldest_us.load(Ordering::Relaxed)).ok()

@@ -83,9 +83,10 @@ impl RunningPipeline {
         self.has_failed = true;
     }
 
-    /// Takes over what outlasts a run: a pause and, if the file's text is the same, the counts and what has worked.
+    /// Takes over what outlasts a run: a pause, a loss and, if the file's text is the same, the counts and what has worked.
     fn inherit_state(&mut self, earlier: &Self) {
         self.status.set_paused(*earlier.status.subscribe_to_pause().borrow());
+        self.status.inherit_target_losses(&earlier.status);
         if self.file.digest == earlier.file.digest {
             self.status.inherit_from_earlier_run(&earlier.status);
             self.restart = RestartPlan::new(Some(&earlier.restart));
@@ -281,6 +282,9 @@ impl RunningPipelines {
             });
         }
         for pipeline in self.pipelines.iter_mut().filter(|pipeline| !pipeline.is_outdated) {
+            if is_asked_for {
+                pipeline.status.clear_target_losses();
+            }
             if wanted.iter().all(|file| file.inputs != pipeline.file.inputs) {
                 let name = &pipeline.status.name;
                 tracing::info!(name, "stopping a pipeline whose file was changed or removed");

@@ -34,7 +34,7 @@ impl ReplicationInfo {
 #[derive(Debug)]
 pub(super) struct UncopiedWrites {
     pub(super) server: HostPort,
-    /// A time before the commit of each of their events.
+    /// A time before the commit of each of their events. An earlier run may have made such writes too.
     since: Timestamp,
     /// The server's replication id and offset after the last of these writes.
     history: String,
@@ -69,9 +69,11 @@ impl UncopiedWrites {
         let Self { server, since, .. } = self;
         status.report_data_lost_by_target(format!(
             "Redis {primary} was promoted before it had caught up, so events that {server} has acknowledged may be \
-             missing; delivery goes on, and the clean-up waits. Remedy: run `tailpost replay` with `--since {since:.0}` \
-             or an earlier time, and then `tailpost reload`; to prevent this, set `wait_for_replicas` to the number of \
-             all replicas"
-));
+             missing; delivery goes on, and the clean-up waits. Remedy: run `tailpost replay` with `--sink {}` and a \
+             `--since` from before that replica fell behind and before the transactions of that moment began, at the \
+             latest `--since {since:.0}`; then run `tailpost reload`. To prevent this, set `wait_for_replicas` to the \
+             number of all replicas",
+            status.sink
+        ));
     }
 }

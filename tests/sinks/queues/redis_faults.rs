@@ -201,7 +201,15 @@ fn fail_over_to_a_returned_replica(has_caught_up: bool) {
     const LOSS: &str = "was promoted before it had caught up";
     let (bed, old) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
     let (new, sentinel) = (Redis::replica_of(&old), Redis::sentinel_of(&old));
-    let mut relay = started_through(&sentinel, &bed);
+    let mut relay = relay(
+        &bed,
+        &sentinel,
+        "orders",
+        &format!("{QUICK}, sentinel: {{master: main}}"),
+        "",
+    );
+    relay.start_with(&["--watch"]);
+    relay.wait_ready();
     relay.expect_error(LOSS);
     new.crash();
     bed.app().emit(&event("orders", "7", "1"));
@@ -227,6 +235,11 @@ fn fail_over_to_a_returned_replica(has_caught_up: bool) {
         let alert = relay.wait_alert("failed");
         let since = alert.split("--since ").nth(1).unwrap().split('`').next().unwrap();
         assert!(since.parse::<jiff::Timestamp>().unwrap() < committed, "{alert}");
+        assert!(alert.contains("`--sink "), "{alert}");
+        relay.rewrite(&(std::fs::read_to_string(relay.pipeline_file()).unwrap() + "# an edit\n"));
+        eventually(DEADLINE, "the edited pipeline reads", || {
+            relay.count_log(": streaming") == 2
+        });
         relay.wait_not_ready(LOSS);
         assert_eq!(
             crate::support::cli::tailpost(["reload", "--http", &relay.http()]).code,
