@@ -200,7 +200,7 @@ impl NatsState {
             }
             return Err(to_delivery_error(format!(
                 "its object store does not take `{name}`: {error}. Remedy: if it is full, raise `max_bytes` of the stream \
-                 `OBJ_{bucket}` or the account's limit, or make room with `tailpost dlq export` and `tailpost dlq purge`"
+                 `OBJ_{bucket}` or the account's limit, or purge dead letters that you no longer need"
             )));
         }
         match earlier {
