@@ -42,6 +42,7 @@ use trace::tracer::Tracer;
 pub(crate) use self::access::Access;
 pub use self::snapshot::{SinkSnapshot, Snapshot};
 pub use self::stock::{DeadLetterCounts, KeptRows, OutboxSize};
+pub(crate) use self::target_loss::UncopiedWrites;
 pub use self::totals::Totals;
 pub use self::waiting::{FailedAttempts, GiveUpRequest, NotGivenUp, OldestEvent, WaitingEvent};
 pub use crate::status::source_view::{RetainedLog, SourceView};
@@ -98,6 +99,7 @@ pub(crate) struct StatusFields {
     has_sink_failed: bool,
     /// Why the target may have lost events that it had acknowledged.
     target_loss: Option<String>,
+    uncopied_writes: Option<UncopiedWrites>,
     checkpoint_trouble: Option<String>,
     audit_trouble: Option<String>,
     /// Why a schema registry does not answer.
@@ -230,6 +232,7 @@ impl PipelineStatus {
                 sink_gone: None,
                 has_sink_failed: false,
                 target_loss: None,
+                uncopied_writes: None,
                 checkpoint_trouble: None,
                 audit_trouble: None,
                 registry_trouble: None,
@@ -485,7 +488,7 @@ impl PipelineStatus {
     }
 
     pub(crate) fn has_failed_sink(&self) -> bool {
-        self.sink_statuses().any(|sink| sink.lock_fields().needs_reload())
+        self.sink_statuses().any(|sink| sink.lock_fields().has_sink_failed)
     }
 
     /// Records how many bytes of log the server keeps for replays.

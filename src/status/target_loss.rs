@@ -6,6 +6,17 @@ use jiff::Timestamp;
 
 use super::{PipelineStatus, StatusFields};
 
+/// The writes that were acknowledged since all replicas last had a write.
+#[derive(Debug, Clone)]
+pub(crate) struct UncopiedWrites {
+    pub(crate) server: String,
+    /// A time before the commit of each of their events. An earlier process may have made such writes too.
+    pub(crate) since: Timestamp,
+    /// The server's replication id and offset after the last of these writes.
+    pub(crate) history: String,
+    pub(crate) offset: i64,
+}
+
 impl StatusFields {
     /// Whether the sink has a fault that only `tailpost reload` or a restart ends.
     pub(super) fn needs_reload(&self) -> bool {
@@ -24,10 +35,16 @@ impl PipelineStatus {
     /// Keeps the losses of an earlier run. An edit or a new secret does not say that the events were sent again.
     pub(crate) fn inherit_target_losses(&self, earlier: &Self) {
         for earlier in earlier.sink_statuses() {
-            if let Some(status) = self.sink_statuses().find(|status| status.sink == earlier.sink) {
-                status.lock_fields().target_loss = earlier.lock_fields().target_loss.clone();
-            }
+            // A sink that was renamed or removed leaves its loss to the leading sink.
+            let same = self.sink_statuses().find(|status| status.sink == earlier.sink);
+            let (mut fields, earlier) = (same.unwrap_or(self).lock_fields(), earlier.lock_fields());
+            fields.target_loss = fields.target_loss.take().or(earlier.target_loss.clone());
+            fields.uncopied_writes = fields.uncopied_writes.take().or(earlier.uncopied_writes.clone());
         }
+    }
+
+    pub(crate) fn update_uncopied_writes<T>(&self, update: impl FnOnce(&mut Option<UncopiedWrites>) -> T) -> T {
+        update(&mut self.lock_fields().uncopied_writes)
     }
 
     pub(crate) fn clear_target_losses(&self) {

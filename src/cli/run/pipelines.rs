@@ -274,6 +274,7 @@ impl RunningPipelines {
         }
         self.roster
             .send_modify(|roster| roster.invalid_files.clone_from(&invalid));
+        let clears_losses = is_asked_for && invalid.is_empty();
         if let Some(answer) = answer {
             // The operator may have stopped waiting.
             let _ = answer.send(ReloadReport {
@@ -282,7 +283,7 @@ impl RunningPipelines {
             });
         }
         for pipeline in self.pipelines.iter_mut().filter(|pipeline| !pipeline.is_outdated) {
-            if is_asked_for {
+            if clears_losses {
                 pipeline.status.clear_target_losses();
             }
             if wanted.iter().all(|file| file.inputs != pipeline.file.inputs) {

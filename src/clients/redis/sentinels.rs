@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::connection::{RedisConnection, RedisLogin};
 use super::failure::RedisFailure;
 use super::nodes::parse_node_address;
-use super::uncopied::{ReplicationInfo, UncopiedWrites};
+use super::uncopied::{ReplicationInfo, report_missing_writes, track_uncopied_write};
 use crate::clients::tls;
 use crate::config::{HostPort, QueueServers, RedisSentinel};
 use crate::model::delivery::DeliveryError;
@@ -35,7 +35,6 @@ pub(super) struct Sentinels {
     links: Mutex<HashMap<HostPort, SentinelLink>>,
     /// The last number of replicas, and the time until which a missing one may be promoted without our knowledge.
     replicas: Mutex<(usize, Instant)>,
-    uncopied: Mutex<Option<UncopiedWrites>>,
     /// Where a loss is reported; `None` if nobody looks for one.
     status: Option<Arc<PipelineStatus>>,
 }
@@ -70,7 +69,6 @@ impl Sentinels {
             settings: settings.clone(),
             links: Mutex::default(),
             replicas: Mutex::new((0, Instant::now())),
-            uncopied: Mutex::default(),
             status,
         })
     }
@@ -111,13 +109,8 @@ impl Sentinels {
         if views.iter().all(|view| view.primary != *server) {
             return Err(failover_error(server));
         }
-        let uncopied = self
-            .uncopied
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take_if(|writes| writes.server != *server);
-        if let (Some(writes), Some(status)) = (uncopied, &self.status) {
-            writes.report_if_missing(server, info, status);
+        if let Some(status) = &self.status {
+            report_missing_writes(status, server, info);
         }
         if let Some(replicas) = views.iter().find_map(|view| view.missed_replicas.as_ref()) {
             return Err(RedisFailure::missing_replicas(DeliveryError::unavailable(format!(
@@ -130,10 +123,10 @@ impl Sentinels {
 
     /// Notes a write that is about to be acknowledged.
     pub(super) fn track_write(&self, server: &HostPort, info: &ReplicationInfo, is_on_all_replicas: bool) {
-        let mut uncopied = self.uncopied.lock().unwrap_or_else(PoisonError::into_inner);
-        let earlier = uncopied.take();
-        if !is_on_all_replicas && let Some(status) = &self.status {
-            *uncopied = UncopiedWrites::with_added_write(earlier, server, info, status);
+        match &self.status {
+            Some(status) if is_on_all_replicas => status.update_uncopied_writes(|writes| *writes = None),
+            Some(status) => track_uncopied_write(status, server, info),
+            None => {}
         }
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 
 use crate::config::HostPort;
-use crate::status::PipelineStatus;
+use crate::status::{PipelineStatus, UncopiedWrites};
 
 /// The answer to `INFO replication`.
 pub(super) struct ReplicationInfo(pub(super) String);
@@ -30,50 +30,47 @@ impl ReplicationInfo {
     }
 }
 
-/// The writes that were acknowledged since all replicas last had a write.
-#[derive(Debug)]
-pub(super) struct UncopiedWrites {
-    pub(super) server: HostPort,
-    /// A time before the commit of each of their events. An earlier run may have made such writes too.
-    since: Timestamp,
-    /// The server's replication id and offset after the last of these writes.
-    history: String,
-    offset: i64,
+/// Notes a write that is about to be acknowledged, and that some replica lacks. `info` is from after the write.
+pub(super) fn track_uncopied_write(status: &PipelineStatus, server: &HostPort, info: &ReplicationInfo) {
+    let Some((history, offset)) = info.field("master_replid").zip(info.offset("master_repl_offset")) else {
+        return;
+    };
+    let committed = status.oldest_commit_in_flight().unwrap_or_else(Timestamp::now);
+    // A row's own time is a little before its commit.
+    let since = committed.saturating_sub(Duration::from_secs(1)).unwrap_or(committed);
+    status.update_uncopied_writes(|writes| {
+        let since = writes.as_ref().map_or(since, |earlier| earlier.since.min(since));
+        *writes = Some(UncopiedWrites {
+            server: server.to_string(),
+            since,
+            history: history.to_owned(),
+            offset,
+        });
+    });
 }
 
-impl UncopiedWrites {
-    /// Adds a write to the `earlier` ones. `info` is from after the write.
-    pub(super) fn with_added_write(
-        earlier: Option<Self>,
-        server: &HostPort,
-        info: &ReplicationInfo,
-        status: &PipelineStatus,
-    ) -> Option<Self> {
-        let committed = status.oldest_commit_in_flight().unwrap_or_else(Timestamp::now);
-        // A row's own time is a little before its commit.
-        let since = committed.saturating_sub(Duration::from_secs(1)).unwrap_or(committed);
-        Some(Self {
-            server: server.clone(),
-            since: earlier.map_or(since, |earlier| earlier.since.min(since)),
-            history: info.field("master_replid")?.to_owned(),
-            offset: info.offset("master_repl_offset")?,
-        })
+/// Reports a loss if this primary is new, and lacked some of the tracked writes when it was promoted.
+pub(super) fn report_missing_writes(status: &PipelineStatus, primary: &HostPort, info: &ReplicationInfo) {
+    let on_old_primary =
+        status.update_uncopied_writes(|writes| writes.take_if(|writes| writes.server != primary.to_string()));
+    let Some(UncopiedWrites {
+        server,
+        since,
+        history,
+        offset,
+    }) = on_old_primary
+    else {
+        return;
+    };
+    if info.field("master_replid2") == Some(&history) && info.offset("second_repl_offset") > Some(offset) {
+        return;
     }
-
-    /// Reports a loss, unless the new primary had all these writes when it was promoted.
-    pub(super) fn report_if_missing(&self, primary: &HostPort, info: &ReplicationInfo, status: &PipelineStatus) {
-        if info.field("master_replid2") == Some(&self.history) && info.offset("second_repl_offset") > Some(self.offset)
-        {
-            return;
-        }
-        let Self { server, since, .. } = self;
-        status.report_data_lost_by_target(format!(
-            "Redis {primary} was promoted before it had caught up, so events that {server} has acknowledged may be \
-             missing; delivery goes on, and the clean-up waits. Remedy: run `tailpost replay` with `--sink {}` and a \
-             `--since` from before that replica fell behind and before the transactions of that moment began, at the \
-             latest `--since {since:.0}`; then run `tailpost reload`. To prevent this, set `wait_for_replicas` to the \
-             number of all replicas",
-            status.sink
-        ));
-    }
+    status.report_data_lost_by_target(format!(
+        "Redis {primary} was promoted before it had caught up, so events that {server} has acknowledged may be \
+         missing; delivery goes on, and the clean-up waits. Remedy: run `tailpost replay` with `--sink {}` and a \
+         `--since` from before that replica fell behind and before the transactions of that moment began, at the \
+         latest `--since {since:.0}`; then run `tailpost reload`. To prevent this, set `wait_for_replicas` to the \
+         number of all replicas",
+        status.sink
+    ));
 }

@@ -215,6 +215,15 @@ fn fail_over_to_a_returned_replica(has_caught_up: bool) {
     bed.app().emit(&event("orders", "7", "1"));
     let committed = jiff::Timestamp::now();
     relay.wait_published(1);
+    let file = std::fs::read_to_string(relay.pipeline_file()).unwrap();
+    let edit = |relay: &mut Relay, text: String| {
+        let starts = relay.count_log(": streaming");
+        relay.rewrite(&text);
+        eventually(DEADLINE, "the edited pipeline reads", || {
+            relay.count_log(": streaming") > starts
+        });
+    };
+    edit(&mut relay, format!("{file}# an edit\n"));
     if !has_caught_up {
         old.run::<()>(&["ACL", "SETUSER", "default", "-psync", "-sync"]);
     }
@@ -228,7 +237,8 @@ fn fail_over_to_a_returned_replica(has_caught_up: bool) {
     });
     old.crash();
     bed.app().emit(&event("orders", "7", "2"));
-    relay.wait_published(2);
+    // An edit starts the counts again.
+    relay.wait_published(1);
     assert_eq!(values(&new.read("orders"))[0] == "1", has_caught_up);
     assert_eq!(relay.count_log(LOSS), usize::from(!has_caught_up));
     if !has_caught_up {
@@ -236,10 +246,17 @@ fn fail_over_to_a_returned_replica(has_caught_up: bool) {
         let since = alert.split("--since ").nth(1).unwrap().split('`').next().unwrap();
         assert!(since.parse::<jiff::Timestamp>().unwrap() < committed, "{alert}");
         assert!(alert.contains("`--sink "), "{alert}");
-        relay.rewrite(&(std::fs::read_to_string(relay.pipeline_file()).unwrap() + "# an edit\n"));
-        eventually(DEADLINE, "the edited pipeline reads", || {
-            relay.count_log(": streaming") == 2
-        });
+        relay.expect_error("its change has no effect");
+        relay.rewrite("spec: 7");
+        assert_eq!(
+            crate::support::cli::tailpost(["reload", "--http", &relay.http()]).code,
+            2
+        );
+        let (before_sinks, sinks) = file.split_once("sinks:").unwrap();
+        edit(
+            &mut relay,
+            format!("{before_sinks}sinks:{}", sinks.replacen("id: ", "id: renamed-", 1)),
+        );
         relay.wait_not_ready(LOSS);
         assert_eq!(
             crate::support::cli::tailpost(["reload", "--http", &relay.http()]).code,
