@@ -136,8 +136,9 @@ fn delivery_continues_if_cleanup_notes_cannot_be_written_or_reach_their_size_lim
     relay.stop();
     std::fs::remove_file(&folder).unwrap();
     relay.start_ready();
-    for first in [3, 10_003] {
-        kept_rows::insert(&mut bed.app(), first..first + 10_000);
+    // The last note may pass the limit, and holds at most the rows of one step.
+    for first in (3..20_003).step_by(2500) {
+        kept_rows::insert(&mut bed.app(), first..first + 2500);
         bed.wait_done_to_the_end(&relay);
     }
     relay.wait_log("have reached `cleanup.max_notes_bytes`");
