@@ -137,9 +137,10 @@ fn status_shows_the_waiting_events_while_the_broker_is_down() {
     relay.wait_not_ready("no Kafka broker answers");
     let shown = found(DEADLINE, "the event is read", || {
         let shown = pipeline(&relay);
-        (shown["states"]["claimed"] == 1).then_some(shown)
+        // The status reads the age before the counts, so the event can arrive in between.
+        let has_age = shown["oldest_unpublished_seconds"].as_f64().unwrap() > 0.0;
+        (shown["states"]["claimed"] == 1 && has_age).then_some(shown)
     });
-    assert!(shown["oldest_unpublished_seconds"].as_f64().unwrap() > 0.0);
     let parts = shown["not_ready"].as_array().unwrap().iter();
     assert!(parts.map(|part| &part["part"]).any(|part| part == "sink"), "{shown:#}");
     let text = status(&relay, &[]);
