@@ -63,7 +63,7 @@ test: check ## run check, then test each behaviour once on real servers, then ru
 	tools/servers.sh with pg mysql mariadb kafka -- $(MAKE) --no-print-directory servers-test
 
 # Tests spend most of their time waiting for servers, so run more tests at once than there are cores.
-TEST_THREADS ?= 8
+TEST_THREADS ?= 6
 
 # The demo runs the binary that the tests built. A separate build would compile again, because the tests' dependencies enable
 # more features, in this crate (failpoints) and in others.
