@@ -65,7 +65,7 @@ pub struct RunOptions {
     pub once: bool,
     /// The recovery flag on the command line.
     pub flag: Option<GivenFlag>,
-    /// What that flag asks of this start. Once a pipeline has read the log, its later starts get no word.
+    /// The recovery flag that applies to this start. It is `Nothing` once an earlier start in this process has read the log.
     pub word: OperatorWord,
     /// The names of all pipelines that the process has files for.
     pub neighbours: Arc<[String]>,

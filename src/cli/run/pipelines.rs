@@ -67,7 +67,7 @@ struct RunningPipeline {
     task: Option<task::Id>,
     has_failed: bool,
     restart: RestartPlan,
-    /// What `--accept-gap` or `--from-slot` asks of this start.
+    /// The recovery flag that applies to this start: `--accept-gap`, `--from-slot` or none.
     word: OperatorWord,
 }
 
