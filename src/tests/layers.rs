@@ -107,8 +107,7 @@ fn each_module_imports_only_from_the_layers_below() {
 
 #[test]
 fn an_import_from_a_higher_or_the_same_layer_is_a_violation() {
-    let text =
-        "use crate::model::Record;\nuse crate::relay::Relay;\nlet a = crate::sources::f();\nuse crate::sinks::Sink;";
+    let text = "use crate::model::Record;\nuse crate::relay::Relay;\nlet a = super::super::sources::f();\nuse crate::sinks::Sink;";
     assert_eq!(
         violations("sinks", 2, "a.rs", text),
         [
