@@ -85,13 +85,13 @@ fn jsonb_document() -> Vec<u8> {
 fn json(criterion: &mut Criterion) {
     let message = input::message(7);
     criterion.bench_function("JSON field split", |bench| {
-        bench.iter(|| processors::bench::split(black_box(&message)).expect("an object"));
+        bench.iter(|| processors::bench::count_json_members(black_box(&message)).expect("an object"));
     });
     let (document, mut text) = (jsonb_document(), Vec::new());
     criterion.bench_function("JSONB text", |bench| {
         bench.iter(|| {
             text.clear();
-            mysql::bench::json_text(black_box(&document), &mut text).expect("a document");
+            mysql::bench::write_binary_json_as_text(black_box(&document), &mut text).expect("a document");
         });
     });
 }
@@ -181,7 +181,7 @@ fn enqueue(criterion: &mut Criterion) {
                 queue.send(record).expect("room in the queue");
             }
         };
-        bench.iter_batched(|| queue.empty(), send, BatchSize::PerIteration);
+        bench.iter_batched(|| queue.clear(), send, BatchSize::PerIteration);
     });
     group.finish();
 }

@@ -87,13 +87,13 @@ impl CleanupArguments {
         if let Some(unknown) = self.tables.iter().find(|table| !sweep.has_table(table)) {
             return Err(CleanupError::NoTable(unknown.clone()));
         }
-        if let Some(table) = sweep.table_that_may_backfill(&checkpoint) {
+        if let Some(table) = sweep.find_table_that_may_be_backfilled(&checkpoint) {
             return Err(CleanupError::NewTable(table.to_owned()));
         }
         unpublished::read_batches_to_log_end(pipeline, checkpoint, |batch| sweep.exclude_batch_rows(&batch))
             .await
             .map_err(CleanupError::Log)?;
-        let counts = sweep.count_unnoted_rows().await?;
+        let counts = sweep.count_rows_without_delivery_note().await?;
         for (table, rows) in &counts {
             print_or_report_error(format!("{table}: {rows} old rows have no note of their delivery\n"));
         }

@@ -32,7 +32,7 @@ impl QueueServers {
     }
 
     /// Notes whether the first server that answers may be unfit. Each connection then begins with a random one.
-    pub(crate) fn set_random_first_server(&self, is_in_doubt: bool) {
+    pub(crate) fn set_randomize_first_server(&self, is_in_doubt: bool) {
         self.memory
             .with_own_cache(|learnt: &mut LearntServers| learnt.is_order_in_doubt = is_in_doubt);
     }

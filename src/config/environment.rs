@@ -11,7 +11,7 @@ pub trait Environment {
     fn variable(&self, name: &str) -> Option<String>;
 
     /// Is told of each file or folder that the pipeline file refers to, before it is read.
-    fn will_read(&self, _: &Path) {}
+    fn track_input_path(&self, _: &Path) {}
 
     /// A new handle for the settings of one server or login.
     fn client_memory(&self) -> ClientMemory {

@@ -31,7 +31,7 @@ impl ConfigErrors {
 
 impl ConfigError {
     /// Builds an error about a whole file or folder, without a line number.
-    pub(super) fn for_whole_path(path: &Path, problem: FileProblem) -> Self {
+    pub(super) fn without_line_number(path: &Path, problem: FileProblem) -> Self {
         let violation = Violation {
             file: path.to_owned(),
             place: None,

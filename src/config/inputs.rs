@@ -95,7 +95,7 @@ impl Environment for NotingEnvironment<'_> {
         self.memory.clone_shared_cache_only()
     }
 
-    fn will_read(&self, path: &Path) {
+    fn track_input_path(&self, path: &Path) {
         self.inputs.borrow_mut().add_and_hash(path);
     }
 }

@@ -114,8 +114,8 @@ pub(crate) fn find_violations(text: &str, environment: &impl Environment) -> Vec
 
 fn read_text(path: &Path) -> Result<String, ConfigError> {
     let bytes = read_file(path)
-        .map_err(|err| ConfigError::for_whole_path(path, FileProblem::Unreadable { kind: err.kind() }))?;
-    String::from_utf8(bytes).map_err(|_| ConfigError::for_whole_path(path, FileProblem::NotUtf8))
+        .map_err(|err| ConfigError::without_line_number(path, FileProblem::Unreadable { kind: err.kind() }))?;
+    String::from_utf8(bytes).map_err(|_| ConfigError::without_line_number(path, FileProblem::NotUtf8))
 }
 
 /// Strips the byte order mark that some editors write. The YAML library would treat the mark as content.
@@ -125,7 +125,7 @@ fn strip_byte_order_mark(text: &str) -> &str {
 
 fn parse(path: &Path, text: &str) -> Result<document::Node, ConfigError> {
     document::parse(text).map_err(|unreadable| {
-        let mut error = ConfigError::for_whole_path(path, unreadable.problem);
+        let mut error = ConfigError::without_line_number(path, unreadable.problem);
         error
             .violations
             .iter_mut()
@@ -154,7 +154,7 @@ pub fn load_all(paths: &[PathBuf], environment: &impl Environment) -> Result<Vec
                     }
                 }
             }
-            Err(problem) => errors.push(ConfigError::for_whole_path(path, problem)),
+            Err(problem) => errors.push(ConfigError::without_line_number(path, problem)),
         }
     }
     errors.extend(find_conflicts(&loaded));

@@ -110,7 +110,7 @@ impl PipelineFiles {
                 Ok(listed) => files.extend(listed),
                 // Removing the last file stops the last pipeline.
                 Err(FileProblem::EmptyFolder) => {}
-                Err(problem) => errors.push(ConfigError::for_whole_path(path, problem)),
+                Err(problem) => errors.push(ConfigError::without_line_number(path, problem)),
             }
         }
         // A file may be named and also lie in a named folder.
@@ -140,7 +140,7 @@ pub(super) fn load_tracking_inputs(
         inputs: RefCell::default(),
         memory,
     };
-    environment.will_read(path);
+    environment.track_input_path(path);
     let result = load(path, &environment);
     let inputs = environment.inputs.into_inner();
     let result = result.map(|file| Loaded {

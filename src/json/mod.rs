@@ -15,7 +15,7 @@ use scan::{JsonScanner, Written};
 pub(crate) use compact::compact;
 pub(crate) use edit::{EditVerdict, JsonLookup, NotJson, edit_at_paths};
 pub(crate) use expand::{expand_like_debezium, write_number};
-pub(crate) use scan::plain_prefix_len;
+pub(crate) use scan::unescaped_prefix_len;
 
 /// The error for text that is not exactly one JSON object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -178,7 +178,7 @@ impl<'a> JsonScanner<'a> {
     fn scan_string_rest(&mut self) -> Option<bool> {
         let mut has_escapes = false;
         loop {
-            self.at += plain_prefix_len(self.remaining_bytes());
+            self.at += unescaped_prefix_len(self.remaining_bytes());
             match self.next_byte()? {
                 b'"' => return Some(has_escapes),
                 b'\\' => {
@@ -203,7 +203,7 @@ impl<'a> JsonScanner<'a> {
 
 /// The number of leading bytes before the first quote, backslash or control character.
 #[inline]
-pub(crate) fn plain_prefix_len(bytes: &[u8]) -> usize {
+pub(crate) fn unescaped_prefix_len(bytes: &[u8]) -> usize {
     const ONES: u64 = u64::from_le_bytes([1; 8]);
     const HIGH_BITS: u64 = ONES << 7;
     // Test eight bytes at once. The result has the high bit set in each byte below `limit`, which must be at most 0x80.
@@ -340,7 +340,7 @@ mod tests {
         #[test]
         fn the_plain_prefix_ends_at_the_first_quote_backslash_or_control_byte(text in any::<Vec<u8>>()) {
             let plain = text.iter().take_while(|byte| **byte >= 0x20 && **byte != b'"' && **byte != b'\\');
-            prop_assert_eq!(plain_prefix_len(&text), plain.count());
+            prop_assert_eq!(unescaped_prefix_len(&text), plain.count());
         }
     }
 }

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn client_memory_for_other_settings_keeps_only_the_shared_values() {
+    fn clone_shared_cache_only_keeps_the_shared_cache_and_starts_an_empty_own_cache() {
         let count = |count: &mut u32| std::mem::replace(count, *count + 1);
         let first = ClientMemory::default();
         let handles = [

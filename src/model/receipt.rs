@@ -116,7 +116,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_stored_checksum_covers_each_cell_and_a_zero_after_it(cells in vec(vec(any::<u8>(), 0..1500), 1..5)) {
+        fn the_row_checksum_is_the_crc32_of_its_zero_terminated_cells(cells in vec(vec(any::<u8>(), 0..1500), 1..5)) {
             let values: Vec<_> = cells.iter().map(|cell| Value::Bytes(cell.clone().into())).collect();
             let print = RowPrint::new(&values, &[], &Vec::from_iter(0..cells.len())).unwrap();
             let expected = crc32fast::hash(&[cells.join(&0), vec![0]].concat());

@@ -16,7 +16,7 @@ pub(super) struct Fact {
 }
 
 /// One line with the pipeline's state and the time at which it began. `now` is in seconds since 1970.
-pub(super) fn headline(pipeline: &PipelineReport, now: u64) -> String {
+pub(super) fn describe_state_and_age(pipeline: &PipelineReport, now: u64) -> String {
     let state = pipeline.source.name().replace('_', " ");
     let (since, age) = (
         format_utc_time(pipeline.since),
@@ -62,7 +62,7 @@ pub(super) fn status_detail_lines(pipeline: &PipelineReport) -> Vec<Fact> {
     say("left out", p.left_out.clone());
     say("kept rows", p.describe_rows_kept_by_cleanup());
     let oldest = match p.oldest_unpublished_seconds {
-        seconds if seconds > 0.0 => format!("{} old", seconds_text(seconds)),
+        seconds if seconds > 0.0 => format!("{} old", format_seconds(seconds)),
         _ => "none".to_owned(),
     };
     say("oldest unpublished", Some(oldest));
@@ -70,9 +70,9 @@ pub(super) fn status_detail_lines(pipeline: &PipelineReport) -> Vec<Fact> {
     let bytes = p.lag_bytes.map_or("not known yet".to_owned(), |bytes| {
         format!("{} of log", format_size(bytes))
     });
-    let seconds = (p.lag_seconds > 0.0).then(|| format!("; oldest event in flight: {}", seconds_text(p.lag_seconds)));
+    let seconds = (p.lag_seconds > 0.0).then(|| format!("; oldest event in flight: {}", format_seconds(p.lag_seconds)));
     say("lag", Some(bytes + &seconds.unwrap_or_default()));
-    let stalled = (p.stalled_seconds >= 1.0).then(|| format!("no progress for {}", seconds_text(p.stalled_seconds)));
+    let stalled = (p.stalled_seconds >= 1.0).then(|| format!("no progress for {}", format_seconds(p.stalled_seconds)));
     say("stalled", stalled);
     for (about, place) in [
         ("read", &p.positions.read),
@@ -81,7 +81,7 @@ pub(super) fn status_detail_lines(pipeline: &PipelineReport) -> Vec<Fact> {
         ("confirmed", &p.positions.confirmed),
     ] {
         let age = p.checkpoint_age_seconds.filter(|_| about == "saved");
-        let age = age.map(|age| format!(" ({} ago)", seconds_text(age)));
+        let age = age.map(|age| format!(" ({} ago)", format_seconds(age)));
         say(about, place.clone().map(|place| place + &age.unwrap_or_default()));
     }
     if p.sinks.len() > 1 {
@@ -137,7 +137,7 @@ fn describe_sink(sink: &SinkReport) -> String {
     if sink.oldest_unpublished_seconds > 0.0 {
         add(format!(
             ", oldest in flight {}",
-            seconds_text(sink.oldest_unpublished_seconds)
+            format_seconds(sink.oldest_unpublished_seconds)
         ));
     }
     if let Some(trouble) = &sink.trouble {
@@ -160,7 +160,7 @@ fn describe_next_retry(p: &PipelineReport) -> Option<String> {
             "attempt {} of the {} in {}, at {}",
             retry.attempt,
             retry.part.name(),
-            seconds_text(retry.next_in_seconds),
+            format_seconds(retry.next_in_seconds),
             format_utc_time(retry.next_at)
         ));
     };
@@ -176,7 +176,7 @@ fn describe_retries(retry: &SinkRetryReport) -> String {
     };
     let at = format_utc_time(retry.next_at);
     let next = match retry.next_in_seconds {
-        seconds if seconds > 0.0 => format!("in {}, at {at}", seconds_text(seconds)),
+        seconds if seconds > 0.0 => format!("in {}, at {at}", format_seconds(seconds)),
         _ => format!("due since {at}"),
     };
     format!("tried {times}, next attempt {next}; blocked keys: {}", retry.keys)
@@ -258,7 +258,7 @@ pub(super) fn format_utc_time(unix_seconds: u64) -> String {
     }
 }
 
-fn seconds_text(seconds: f64) -> String {
+fn format_seconds(seconds: f64) -> String {
     match Duration::try_from_secs_f64(seconds) {
         Ok(duration) if duration < Duration::from_secs(60) => format!("{seconds:.1} s"),
         Ok(duration) => format_age(duration.as_secs()),
@@ -338,7 +338,7 @@ mod tests {
             assert_eq!(format_age(seconds), text);
         }
         assert_eq!(
-            (seconds_text(0.25), seconds_text(90.5)),
+            (format_seconds(0.25), format_seconds(90.5)),
             ("0.2 s".into(), "1 min 30 s".into())
         );
         for (bytes, text) in [

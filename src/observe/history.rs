@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn points_are_bounded_by_their_number_and_by_their_age() {
+    fn trend_points_beyond_the_count_or_age_limit_are_dropped() {
         let (mut snapshot, begin, mut trend) = (eventful().snapshot(), Instant::now(), Trend::default());
         for step in 0..=1000 {
             snapshot.dead_lettered = [("poison_message", u64::from(step))].into();

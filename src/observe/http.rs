@@ -201,7 +201,7 @@ async fn give_up_event(
     }
     let roster = endpoints.roster();
     let Some(pipeline) = roster.pipelines.iter().find(|status| status.name == name) else {
-        return no_such_pipeline(&roster, &name);
+        return pipeline_not_found_response(&roster, &name);
     };
     let given_up = give_up::request_give_up(pipeline, &request).await;
     for event in given_up.iter().flatten() {
@@ -210,7 +210,7 @@ async fn give_up_event(
     given_up.map(Json).into_response()
 }
 
-fn no_such_pipeline(roster: &Roster, name: &str) -> Response {
+fn pipeline_not_found_response(roster: &Roster, name: &str) -> Response {
     let names: Vec<&str> = roster.pipelines.iter().map(|status| status.name.as_str()).collect();
     let text = format!(
         "there is no pipeline `{name}`; the pipelines are: {}\n",
@@ -236,7 +236,7 @@ fn pause_or_resume(
         .filter(|status| name.is_none_or(|name| status.name == name))
         .peekable();
     if let (Some(name), None) = (name, chosen.peek()) {
-        return no_such_pipeline(&roster, name);
+        return pipeline_not_found_response(&roster, name);
     }
     let (ended, running): (Vec<_>, Vec<_>) = chosen.partition(|status| status.has_ended_permanently());
     if let (Some(name), Some(_)) = (name, ended.first()) {

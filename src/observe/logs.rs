@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_filter_for_the_relay_covers_the_supervisor_and_keeps_its_exceptions() {
+    fn relay_log_filter_directives_also_apply_to_the_supervisor_modules() {
         let filter = with_current_module_names("tailpost::relay::saver=off,tailpost::relay=debug");
         let targets: tracing_subscriber::filter::Targets = filter.parse().unwrap();
         assert!(targets.would_enable("tailpost::supervisor::session", &tracing::Level::DEBUG));

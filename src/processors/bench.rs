@@ -6,7 +6,7 @@ use crate::config::syntax::template::Template;
 use crate::json;
 
 /// Splits a JSON object into its members, and returns their number.
-pub fn split(text: &str) -> Option<usize> {
+pub fn count_json_members(text: &str) -> Option<usize> {
     let mut count = 0;
     json::for_each_member(text, |_, _| count += 1).ok()?;
     Some(count)

@@ -383,7 +383,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Whether the path starts at a column whose value the log does not contain.
-    pub(super) fn is_unlogged(&self, path: &FieldPath) -> bool {
+    pub(super) fn is_missing_from_log(&self, path: &FieldPath) -> bool {
         let Self::Cells { names, row, old, .. } = self else {
             return false;
         };

@@ -256,7 +256,7 @@ fn find_cell<'a>(names: &'a Names, change: &'a RowChange, path: &FieldPath, side
     };
     let fields = names.row_fields(&change.table, row, old);
     match fields.field_at_path(path) {
-        Field::Missing if fields.is_unlogged(path) => FoundField::NotLogged,
+        Field::Missing if fields.is_missing_from_log(path) => FoundField::NotLogged,
         field => FoundField::Field(field),
     }
 }

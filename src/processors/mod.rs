@@ -481,7 +481,7 @@ impl Chain {
             self.pass_to_replay_filter(&event);
             return self.process_unreadable(event, &unreadable.flaws);
         }
-        self.default_outcome(&event).map_err(|problem| {
+        self.process_unclaimed_event(&event).map_err(|problem| {
             let outline = self.default_partial_record(&event);
             ProcessError::new(event, problem, outline)
         })
@@ -524,7 +524,7 @@ impl Chain {
         }
     }
 
-    fn default_outcome(&mut self, event: &ChangeEvent) -> Result<Outcome, Problem> {
+    fn process_unclaimed_event(&mut self, event: &ChangeEvent) -> Result<Outcome, Problem> {
         match (&event.change, event.selection) {
             (Change::Oversized(oversized), _) => Err(Problem::Oversized {
                 name: oversized.origin.name().to_owned(),

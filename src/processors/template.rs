@@ -132,7 +132,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_placeholder_becomes_its_text(parts in prop::collection::vec(("[a-z .-]{0,4}", "[a-z]{1,4}", "\\PC{1,5}"), 0..6)) {
+        fn rendering_replaces_each_placeholder_with_its_value(parts in prop::collection::vec(("[a-z .-]{0,4}", "[a-z]{1,4}", "\\PC{1,5}"), 0..6)) {
             let text: String = parts.iter().map(|(before, name, _)| format!("{before}${{{name}}}")).collect();
             let mut values = parts.iter().map(|(_, _, value)| value.clone());
             let mut out = String::new();

@@ -47,7 +47,7 @@ impl Failures {
 
     /// Takes the most severe failure, once all `unacked` records have failed or the wait for them is over. Any of the
     /// remaining reports may identify the refused record.
-    pub(super) fn take_worst(&mut self, unacked: usize) -> Option<Failure> {
+    pub(super) fn take_most_severe_if_due(&mut self, unacked: usize) -> Option<Failure> {
         let waits = self.deliveries < unacked && Instant::now() < self.decide_at?;
         self.worst.take_if(|_| !waits)
     }

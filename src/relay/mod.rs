@@ -162,7 +162,7 @@ impl<S: Sink> Relay<S> {
             is_only_sink: parts.is_only_sink,
             acks_in_any_order: parts.acks_in_any_order,
         };
-        let longest_open = sink.exactly_once().map(|sink| sink.longest_open());
+        let longest_open = sink.exactly_once().map(|sink| sink.max_commit_delay());
         Self {
             intake: Intake::default(),
             gates: Gates::new(parts.port, parts.chain.sequences(), parts.notes, &window),

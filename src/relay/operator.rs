@@ -82,7 +82,7 @@ impl<S: Sink> Relay<S> {
     }
 
     /// Updates the oldest waiting event in the status.
-    pub(super) fn report_oldest_waiting(&mut self) {
+    pub(super) fn report_oldest_waiting_event(&mut self) {
         let low = self.window.first_unsettled_seq();
         let oldest = match self.operator.oldest {
             Some((first, since)) if first == low => (self.last_turn.duration_since(since) >= NAMED_AFTER)

@@ -269,7 +269,7 @@ impl<S: Sink> Relay<S> {
     /// Stops taking events. The relay still waits for the records in flight, and saves the position before the failed
     /// event.
     fn halt(&mut self, halt: HaltError) {
-        self.processing.report_findings();
+        self.processing.report_processor_faults();
         self.processing.chain.discard_waiting_event();
         self.unsent = None;
         if let Some(point) = self.intake.take_resume_point_before_current() {

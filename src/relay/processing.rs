@@ -63,7 +63,7 @@ impl Processing {
     }
 
     /// Counts and logs the faults that the processors have noticed since the last call.
-    pub(super) fn report_findings(&mut self) {
+    pub(super) fn report_processor_faults(&mut self) {
         self.report_sequence_faults();
         self.report_key_conflicts();
         self.report_unknown_columns();

@@ -25,10 +25,10 @@ impl<S: Sink> Relay<S> {
     /// Acts on all reports since the last call. Returns `Some` if the relay must end.
     pub(super) fn handle_sink_reports(&mut self, acked: &watch::Sender<Option<Position>>) -> Option<RelayEnd> {
         poll_reports_once(&mut self.sink);
-        self.move_watermark(acked);
+        self.advance_and_publish_watermark(acked);
         self.begin_commit_if_gates_ready();
         for seq in self.policy.replaced.extract_if(.., |seq| self.window.is_settled(*seq)) {
-            self.sink.release(seq);
+            self.sink.release_refused_record(seq);
         }
         for refused in self.window.take_refused_records() {
             if let Some(halt) = self.settle_refused(refused) {
@@ -39,7 +39,7 @@ impl<S: Sink> Relay<S> {
             self.search.note_nothing_in_flight();
         }
         self.sent.forget_before(self.window.first_unsettled_seq());
-        self.report_oldest_waiting();
+        self.report_oldest_waiting_event();
         let failures = self.window.take_failures();
         if !failures.is_empty() {
             self.broadcast_news(&News::Failed(&failures));
@@ -48,13 +48,13 @@ impl<S: Sink> Relay<S> {
         if !self.failures.has_any() {
             return self.answer_give_up_requests();
         }
-        let Failure { seq, error } = self.failures.take_worst(self.window.unacked_count())?;
+        let Failure { seq, error } = self.failures.take_most_severe_if_due(self.window.unacked_count())?;
         let of_event = seq.is_some_and(|seq| self.window.fate(seq) != Some(Fate::Position));
         Some(self.end_after_delivery_error(error, of_event))
     }
 
     /// Moves the watermark past the settled events and publishes the position that it reached.
-    fn move_watermark(&mut self, acked: &watch::Sender<Option<Position>>) {
+    fn advance_and_publish_watermark(&mut self, acked: &watch::Sender<Option<Position>>) {
         let progress = self.gates.advance_watermark(&mut self.window);
         // Only another sink can hold the checkpoint further back than this relay's last boundary.
         if let (false, Some(last)) = (
@@ -132,7 +132,7 @@ impl<S: Sink> Relay<S> {
                     attempts,
                     error: &error,
                 });
-                self.sink.release(seq);
+                self.sink.release_refused_record(seq);
                 self.window.acks().report_acked(seq);
             }
             (ErrorPolicy::Halt | ErrorPolicy::DeadLetter, ..) => return Some(HaltError::Rejected { at, error }),

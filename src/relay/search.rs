@@ -242,7 +242,7 @@ impl Search {
         }
     }
 
-    fn store_state_with_culprit(&mut self, mut search_state: SearchState, culprit: Culprit) {
+    fn store_state_with_refused_event(&mut self, mut search_state: SearchState, culprit: Culprit) {
         let text = culprit.at.to_string();
         search_state.culprits.retain(|known| known.at.to_string() != text);
         search_state.culprits.push(culprit);
@@ -344,7 +344,7 @@ impl<S: Sink> Relay<S> {
                 let mut search_state = self.search.build_next_session_state(&self.window, reached, true);
                 search_state.suspects += rest;
                 self.search
-                    .store_state_with_culprit(search_state, Culprit { at, refusals });
+                    .store_state_with_refused_event(search_state, Culprit { at, refusals });
             }
             _ => {
                 self.search.search_state = Some(self.search.build_next_session_state(&self.window, reached, by_record))
@@ -357,7 +357,7 @@ impl<S: Sink> Relay<S> {
     pub(super) fn remember_refused_event(&mut self, culprit: Culprit) {
         let reached = self.take_session_progress();
         let search_state = self.search.build_next_session_state(&self.window, reached, false);
-        self.search.store_state_with_culprit(search_state, culprit);
+        self.search.store_state_with_refused_event(search_state, culprit);
     }
 
     pub(super) fn take_session_progress(&mut self) -> SessionProgress {

@@ -126,7 +126,7 @@ impl<S: Sink> Relay<S> {
             transaction.note_record_taken(commit_time_us);
         }
         if grouping.is_part_of_search() {
-            self.note_sent_in_search(grouping, fate, refusals);
+            self.note_record_sent_during_search(grouping, fate, refusals);
         } else if refusals.iter().any(|refusal| refusal.error.is_given_up()) {
             // The checkpoint passes the event even while the rest of its batch waits.
             self.mark_boundary_after_current();
@@ -181,7 +181,7 @@ impl<S: Sink> Relay<S> {
         }
     }
 
-    fn note_sent_in_search(&mut self, grouping: Grouping, fate: Fate, refusals: Vec<Refusal>) {
+    fn note_record_sent_during_search(&mut self, grouping: Grouping, fate: Fate, refusals: Vec<Refusal>) {
         self.search
             .note_record_sent(grouping, self.intake.current_position().cloned(), fate, refusals);
         // Mark a boundary after each record, so that records before the refused one are not sent again. A transactional
@@ -199,7 +199,7 @@ impl<S: Sink> Relay<S> {
         let next = self.window.next_seq();
         self.broadcast_news(&News::BatchHandled { next });
         self.mark_boundary(end);
-        self.processing.report_findings();
+        self.processing.report_processor_faults();
         self.processing.report_processor_counts();
         true
     }

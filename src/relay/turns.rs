@@ -14,7 +14,7 @@ use crate::model::batch::LogBatch;
 use crate::model::delivery::DeliveryError;
 use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
-use crate::model::time::timer::until;
+use crate::model::time::timer::sleep_until_or_forever;
 use crate::sinks::{Sink, SinkError};
 use crate::status::State;
 
@@ -167,7 +167,7 @@ impl<S: Sink> Relay<S> {
         let needs_schema = !is_halted && self.processing.needs_schema();
         tokio::select! {
             biased; // handle acknowledgements first, because they make room for the next batch
-            () = self.window.wait_for_report() => {}
+            () = self.window.wait_for_delivery_report() => {}
             batch = around.batches.recv(), if wants_batch => match batch {
                 Some(batch) => self.begin_batch(batch),
                 None => around.source_ended = true,
@@ -184,10 +184,10 @@ impl<S: Sink> Relay<S> {
             () = around.stop.cancelled(), if drain_until.is_none() => {}
             Ok(()) = self.operator.pauses.changed() => {}
             () = around.abandon.cancelled() => {}
-            () = until(commit_at), if commit_at.is_some() => {}
+            () = sleep_until_or_forever(commit_at), if commit_at.is_some() => {}
             () = sleep_until(self.last_turn + HEARTBEAT) => {}
-            () = until(decide_at), if decide_at.is_some() => {}
-            () = until(drain_until), if drain_until.is_some() => {
+            () = sleep_until_or_forever(decide_at), if decide_at.is_some() => {}
+            () = sleep_until_or_forever(drain_until), if drain_until.is_some() => {
                 tracing::warn!(
                     in_flight = self.window.event_count(),
                     "drain_timeout expired; unacknowledged events are sent again at the next start"
@@ -215,7 +215,7 @@ impl<S: Sink> Relay<S> {
             }
             // Wait for the sink's reports on the records in flight: the failed record may not be reported yet, and it
             // decides how to continue. A fenced sink needs no wait, because no record is at fault.
-            error if error.can_heal() && !error.is_fenced() && self.window.event_count() > 0 => {
+            error if error.is_transient() && !error.is_fenced() && self.window.event_count() > 0 => {
                 self.window
                     .acks()
                     .report_sink_broken(DeliveryError::unavailable(match error {
@@ -270,6 +270,6 @@ async fn wait_for_ready_or_report(sink: &mut impl Sink, busy: bool, gather: bool
     if gather {
         sleep(GATHER).await;
     }
-    sink.report().await;
+    sink.poll_reports().await;
     Ok(())
 }

@@ -163,16 +163,16 @@ impl Sink for AnySink {
         with_target!(&mut self.target, sink => sink.ready().await)
     }
 
-    async fn report(&mut self) {
-        with_target!(&mut self.target, sink => sink.report().await);
+    async fn poll_reports(&mut self) {
+        with_target!(&mut self.target, sink => sink.poll_reports().await);
     }
 
     fn flush(&mut self) {
         with_target!(&mut self.target, sink => sink.flush());
     }
 
-    fn release(&mut self, seq: Seq) {
-        with_target!(&mut self.target, sink => sink.release(seq));
+    fn release_refused_record(&mut self, seq: Seq) {
+        with_target!(&mut self.target, sink => sink.release_refused_record(seq));
     }
 
     fn withdraw(&mut self, seq: Seq) -> bool {

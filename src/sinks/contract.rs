@@ -20,7 +20,7 @@ use super::SinkError;
 /// The sink reports everything that it took exactly once to its [`Acks`](crate::model::acks::Acks):
 /// - *acknowledged*: the target has it durably. A missing report never counts as an acknowledgement.
 /// - *refused*: the target will never accept this one record. Later records with the same ordering key wait for
-///   [`Sink::release`], and all others continue.
+///   [`Sink::release_refused_record`], and all others continue.
 /// - *failed*: the records in flight may be lost, and the culprit is unknown. The session ends.
 pub trait Sink: Send + 'static {
     /// Takes a record or a dead letter for delivery. Must not block.
@@ -38,7 +38,7 @@ pub trait Sink: Send + 'static {
     }
 
     /// For a sink whose client must be polled: reports the results that have arrived, then waits for more. Cancel safe.
-    fn report(&mut self) -> impl Future<Output = ()> + Send {
+    fn poll_reports(&mut self) -> impl Future<Output = ()> + Send {
         future::pending()
     }
 
@@ -46,7 +46,7 @@ pub trait Sink: Send + 'static {
     fn flush(&mut self) {}
 
     /// Tells the sink that the refused record `seq` is skipped, or that its dead letter is stored.
-    fn release(&mut self, _seq: Seq) {}
+    fn release_refused_record(&mut self, _seq: Seq) {}
 
     /// Stops trying this record and reports it as refused, unless the target accepts it first. Returns false if the
     /// sink cannot take one record back.
@@ -76,7 +76,7 @@ pub trait ExactlyOnce: Send {
     fn fence(&mut self) -> Fencing<'_>;
 
     /// The longest time that a record may wait for its commit.
-    fn longest_open(&self) -> Duration;
+    fn max_commit_delay(&self) -> Duration;
 
     /// Starts to commit the records taken since the last commit, together with the position after them. The relay sends
     /// nothing until [`Sink::ready`] returns. The sink acknowledges `seq` like a record, and reports the commit through
@@ -130,5 +130,5 @@ pub(crate) fn send_as_record(
 
 /// Lets the sink report the results that have arrived, without waiting for more.
 pub(crate) fn poll_reports_once(sink: &mut impl Sink) {
-    let _ = pin!(sink.report()).poll(&mut Context::from_waker(Waker::noop()));
+    let _ = pin!(sink.poll_reports()).poll(&mut Context::from_waker(Waker::noop()));
 }

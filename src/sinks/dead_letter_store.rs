@@ -60,7 +60,7 @@ impl Medium<DeadLetter> for DeadLetterMedium {
     fn write(&mut self, dead_letters: &[DeadLetter]) -> Result<(), DeliveryError> {
         let letters: Vec<StoredDeadLetter> = dead_letters.iter().map(StoredDeadLetter::from).collect();
         match self {
-            Self::File(store) => store.insert(&letters).map_err(|error| match error.can_heal() {
+            Self::File(store) => store.insert(&letters).map_err(|error| match error.is_transient() {
                 true => DeliveryError::unavailable(error_chain(&error)),
                 false => DeliveryError::fatal(error_chain(&error)),
             }),

@@ -72,7 +72,7 @@ pub struct LinesError {
 impl LinesError {
     /// Whether a retry can succeed without an operator. True for a full disk; false for missing permissions or a wrong
     /// path.
-    pub fn can_heal(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         matches!(
             self.source.kind(),
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::Interrupted
@@ -220,7 +220,7 @@ mod tests {
     #[test]
     fn a_path_in_a_missing_folder_is_a_permanent_error() {
         let error = FileLines::open(Path::new("/nowhere/events.jsonl")).unwrap_err();
-        assert!(!error.can_heal());
+        assert!(!error.is_transient());
         assert_eq!(error.to_string(), "cannot open `/nowhere/events.jsonl` to append lines");
     }
 }

@@ -63,7 +63,7 @@ impl SinkError {
     /// Whether a login, a right or a certificate has failed.
     pub(crate) fn is_access_denied(&self) -> bool {
         match self {
-            Self::Kafka(error) => !error.can_heal(),
+            Self::Kafka(error) => !error.is_transient(),
             Self::Delivery(error) => error.kind == DeliveryErrorKind::Refused,
             Self::Of { source, .. } => source.is_access_denied(),
             Self::Http(_) => true,
@@ -81,19 +81,19 @@ impl SinkError {
     }
 
     /// Whether recreating the sink can fix the error without an operator.
-    pub fn can_heal(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         match self {
-            Self::Kafka(error) => error.can_heal(),
+            Self::Kafka(error) => error.is_transient(),
             Self::Delivery(error) => !matches!(
                 error.kind,
                 DeliveryErrorKind::Refused | DeliveryErrorKind::Fatal | DeliveryErrorKind::PartlyWritten
             ),
-            Self::Of { source, .. } => source.can_heal(),
+            Self::Of { source, .. } => source.is_transient(),
             Self::Denied { .. } => true,
             // The HTTP client's setup failed, for example on a certificate file. An operator must fix that.
             Self::Http(_) => false,
-            Self::Lines(error) => error.can_heal(),
-            Self::DeadLetterStore(error) => error.can_heal(),
+            Self::Lines(error) => error.is_transient(),
+            Self::DeadLetterStore(error) => error.is_transient(),
         }
     }
 }

@@ -135,7 +135,9 @@ impl BatchSender {
         self.chronicle.observe_batch(batch);
         self.chronicle.add_run_history_to_position(
             batch,
-            self.status.as_ref().map_or(0, |status| status.replay_slot_made_us()),
+            self.status
+                .as_ref()
+                .map_or(0, |status| status.replay_slot_created_at_us()),
         );
         if let Some(receipts) = &mut self.receipts {
             receipts.attach_receipts(batch);

@@ -70,12 +70,12 @@ impl ReadShare {
     pub(super) fn observe_batch(&mut self, batch: &LogBatch) {
         let bytes = || batch.events.iter().map(ChangeEvent::byte_len).sum::<usize>();
         if !batch.events.is_empty() && (batch.more_follows || bytes() >= SMALL_READ / 4) {
-            self.note_busy();
+            self.mark_busy_and_adapt_read_size();
         }
     }
 
     /// Counts this source as busy, and adapts its size.
-    fn note_busy(&mut self) {
+    fn mark_busy_and_adapt_read_size(&mut self) {
         let mut busy = self.all.0.lock().unwrap_or_else(PoisonError::into_inner);
         let age = busy.since.elapsed();
         if age >= PERIOD {
@@ -100,12 +100,12 @@ mod tests {
     async fn reads_shrink_while_many_sources_are_busy_and_grow_when_the_others_stop() {
         let all = ReadAhead::default();
         let mut shares: Vec<ReadShare> = (0..100).map(|_| ReadShare::from_read_ahead(all.clone())).collect();
-        shares.iter_mut().for_each(ReadShare::note_busy);
+        shares.iter_mut().for_each(ReadShare::mark_busy_and_adapt_read_size);
         let sizes = [0, 3, 7, 99].map(|at| shares[at].read_size_bytes());
         assert_eq!(sizes, [LARGE_READ, LARGE_READ, LARGE_READ / 2, SMALL_READ]);
         let mut alone = Vec::new();
         for _ in 0..3 {
-            shares[0].note_busy();
+            shares[0].mark_busy_and_adapt_read_size();
             alone.push(shares[0].read_size_bytes());
             tokio::time::advance(PERIOD).await;
         }

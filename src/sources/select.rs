@@ -130,7 +130,7 @@ impl Selector {
 
     /// The reason to skip this change of an outbox row; `None` if it must be emitted. An UPDATE that `on_update`
     /// reports is emitted as an event without row data.
-    pub(super) fn skip_reason(&self, operation: Operation) -> Option<SkipReason> {
+    pub(super) fn outbox_operation_skip_reason(&self, operation: Operation) -> Option<SkipReason> {
         match (operation, self.on_update) {
             (Operation::Update, OnUpdate::Warn | OnUpdate::Halt) => None,
             _ => SkipReason::for_outbox_operation(operation),
@@ -149,7 +149,9 @@ impl Selector {
 
     /// The pattern that a foreign prefix was probably meant to match.
     pub(super) fn nearly_matching_pattern(&self, prefix: &str) -> Option<&PrefixPattern> {
-        self.prefixes.iter().find(|pattern| pattern.nearly_matches(prefix))
+        self.prefixes
+            .iter()
+            .find(|pattern| pattern.is_likely_misspelled_as(prefix))
     }
 
     /// Whether the table is an outbox or an ordinary table; `None` if it is not selected. A table in both lists is an
@@ -183,7 +185,7 @@ impl Selector {
     }
 
     /// Whether a pattern can match tables of this schema.
-    pub(super) fn has_schema(&self, schema: &str) -> bool {
+    pub(super) fn may_select_tables_in_schema(&self, schema: &str) -> bool {
         self.table_patterns()
             .any(|pattern| pattern.matches_schema(self.name_case, schema))
     }

@@ -286,7 +286,7 @@ impl PipelineStatus {
     }
 
     /// The statuses of the sinks after the leading sink, in the order of the pipeline file.
-    pub fn further_sinks(&self) -> &[Arc<Self>] {
+    pub fn non_leading_sinks(&self) -> &[Arc<Self>] {
         &self.further
     }
 
@@ -502,7 +502,7 @@ impl PipelineStatus {
             .store(jiff::Timestamp::now().as_microsecond(), Ordering::Relaxed);
     }
 
-    pub(crate) fn replay_slot_made_us(&self) -> i64 {
+    pub(crate) fn replay_slot_created_at_us(&self) -> i64 {
         self.replay_slot_made_us.load(Ordering::Relaxed)
     }
 

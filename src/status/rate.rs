@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_count_is_forgotten_one_slot_after_its_window() {
+    fn a_count_expires_once_its_time_bucket_leaves_the_window() {
         let begun = Instant::now();
         let at = |seconds| begun + Duration::from_secs(seconds);
         let mut rate = Rate::with_window(Duration::from_secs(120), begun);

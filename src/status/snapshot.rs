@@ -182,7 +182,7 @@ impl PipelineStatus {
     }
 
     /// Describes the sink problems that keep the pipeline's position from advancing.
-    fn trouble_of_sinks(&self, sinks: &[SinkSnapshot], max_attempts: Option<u32>) -> Option<String> {
+    fn describe_blocking_sink_problems(&self, sinks: &[SinkSnapshot], max_attempts: Option<u32>) -> Option<String> {
         let told = |sink: &SinkSnapshot| {
             let trouble = sink
                 .trouble
@@ -246,7 +246,7 @@ impl PipelineStatus {
             .find_map(|(_, inner)| inner.registry_trouble.clone());
         let all_sinks = SumOfSinks::from_sinks(all().map(|(_, inner)| inner));
         drop(further);
-        let trouble_of_sinks = self.trouble_of_sinks(&sinks, max_attempts);
+        let trouble_of_sinks = self.describe_blocking_sink_problems(&sinks, max_attempts);
         let (state, since) = inner.displayed_state();
         if state.is_stopped_or_failed() {
             stalled = Duration::ZERO;

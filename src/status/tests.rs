@@ -13,7 +13,7 @@ fn waiting(reason: &str) -> State {
 }
 
 #[test]
-fn paused_is_shown_over_running_states_but_not_over_draining_or_stopped() {
+fn the_paused_state_overrides_running_states_but_not_draining_or_stopped() {
     let status = status();
     assert!(status.set_paused(true));
     assert!(!status.set_paused(true), "it is paused already");
@@ -107,18 +107,18 @@ fn readiness_and_lag_follow_the_best_sinks_that_form_a_quorum() {
     status.enter_state(State::Streaming);
     status.set_sink_trouble(Some("gone".to_owned()));
     status.set_in_flight(5, 50, Some(0));
-    status.further_sinks()[0].set_in_flight(2, 20, Some(i64::MAX));
+    status.non_leading_sinks()[0].set_in_flight(2, 20, Some(i64::MAX));
     let snapshot = status.snapshot();
     assert_eq!(snapshot.ready, Ok(()));
     assert_eq!((snapshot.in_flight_records, snapshot.in_flight_bytes), (2, 20));
     assert_eq!(snapshot.lag_seconds, 0.0);
-    status.further_sinks()[1].set_sink_down_reason(Some("full".to_owned()));
+    status.non_leading_sinks()[1].set_sink_down_reason(Some("full".to_owned()));
     let reason = status.snapshot().ready.unwrap_err();
     assert!(
         reason.ends_with("`commit_policy` needs 2 working sinks, but has only 1: sink `a`: gone; sink `c`: full"),
         "{reason}"
     );
-    status.further_sinks()[1].set_in_flight(1, 10, Some(0));
+    status.non_leading_sinks()[1].set_in_flight(1, 10, Some(0));
     assert!(status.snapshot().lag_seconds > 0.0);
 }
 
@@ -136,7 +136,7 @@ fn recent_dead_letters_are_summed_over_all_sinks() {
     assert_eq!(status.snapshot().dead_letters_of_late, 0, "nobody asked");
     status.start_counting_recent_dead_letters(Duration::from_secs(3600));
     status.record_settled(&dead_lettered(1));
-    status.further_sinks()[1].record_settled(&dead_lettered(2));
+    status.non_leading_sinks()[1].record_settled(&dead_lettered(2));
     assert_eq!(status.snapshot().dead_letters_of_late, 3);
 }
 
@@ -150,7 +150,7 @@ fn a_retry_is_shown_for_its_sink_and_cleared_when_the_sink_is_gone() {
         is_reached: true,
         is_denied: false,
     };
-    let further = &status.further_sinks()[0];
+    let further = &status.non_leading_sinks()[0];
     further.record_failed_delivery(Some((retry, "answers 500")), "answers 500");
     let of_sinks = || {
         status
@@ -161,7 +161,7 @@ fn a_retry_is_shown_for_its_sink_and_cleared_when_the_sink_is_gone() {
             .collect::<Vec<_>>()
     };
     assert_eq!(of_sinks(), [None, Some(retry), None]);
-    status.further_sinks()[0].set_sink_down_reason(Some("forbidden".to_owned()));
+    status.non_leading_sinks()[0].set_sink_down_reason(Some("forbidden".to_owned()));
     assert_eq!(of_sinks(), [None; 3]);
 }
 

@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_event_published_out_of_order_counts_at_once_and_not_again_in_the_next_session() {
+    fn an_event_published_out_of_order_is_counted_immediately_and_not_again_after_a_restart() {
         let mut totals = Totals {
             received: 101,
             ..Totals::default()

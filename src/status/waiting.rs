@@ -111,7 +111,7 @@ impl PipelineStatus {
     }
 
     /// Asks the relay of this sink to give an event up. Dropping the receiver withdraws the request.
-    pub fn ask_to_give_up(&self, event: &str) -> oneshot::Receiver<Result<WaitingEvent, NotGivenUp>> {
+    pub fn ask_relay_to_give_up_event(&self, event: &str) -> oneshot::Receiver<Result<WaitingEvent, NotGivenUp>> {
         let (answer, answered) = oneshot::channel();
         let mut requests = self.give_ups.lock();
         requests.retain(|request| !request.answer.is_closed());

@@ -30,7 +30,7 @@ impl<P: Parts> Supervisor<P> {
             return;
         };
         tracing::info!(position = %from, "checkpoint read");
-        if store.gap_accepted() {
+        if store.take_gap_accepted() {
             tracing::warn!(position = %from, "the position was set by hand; events before it may be missing or delivered twice");
             self.status.update_totals(|totals| totals.accepted_gaps += 1);
         }
@@ -52,7 +52,7 @@ impl<P: Parts> Supervisor<P> {
             if let Some(sink) = leading.and_then(Sink::exactly_once) {
                 sink.fence()
                     .await
-                    .map_err(|error| self.sinks[0].classify_denial(error, Access::SinkTransactions))?;
+                    .map_err(|error| self.sinks[0].make_denial_retryable_if_allowed(error, Access::SinkTransactions))?;
                 self.status.record_access_success(Access::SinkTransactions);
                 self.status.record_access_success(Access::SinkLogin);
             }

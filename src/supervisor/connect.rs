@@ -59,7 +59,7 @@ impl<P: Parts> SourceConnector<P> {
             let streams = self.status.stream_start_count();
             // Read this flag before connecting, because the first connection makes the claim and so changes it.
             let claimed = log.may_have_stale_checkpoint();
-            let result = self.parts.source(options, &mut log).await;
+            let result = self.parts.run_source(options, &mut log).await;
             if self.status.stream_start_count() > streams {
                 // The operator's option, such as `--accept-gap`, applies to one start only, and that start has now
                 // succeeded.
@@ -97,7 +97,7 @@ impl<P: Parts> SourceConnector<P> {
             };
             match error.recovery() {
                 Recovery::StandBy => enter_stand_by(&self.status, reason),
-                Recovery::WaitForReader => report_waiting_for_reader(&self.status, reason),
+                Recovery::WaitForReader => enter_waiting_for_other_reader(&self.status, reason),
                 _ => report_restart(&self.status, PipelinePart::Source, &reason, wait),
             }
             tokio::select! {
@@ -127,7 +127,7 @@ pub(super) fn enter_stand_by(status: &PipelineStatus, reason: String) {
 }
 
 /// Enters the waiting state, and logs it only if the state or its reason is new.
-fn report_waiting_for_reader(status: &PipelineStatus, reason: String) {
+fn enter_waiting_for_other_reader(status: &PipelineStatus, reason: String) {
     let state = State::Waiting { reason: reason.clone() };
     if status.state() != state {
         tracing::warn!(reason, "waiting for another reader to end");
@@ -191,15 +191,15 @@ mod tests {
         type Store = FileStore;
         type Sink = KafkaSink;
 
-        fn store(&self) -> Result<FileStore, CheckpointError> {
+        fn open_checkpoint_store(&self) -> Result<FileStore, CheckpointError> {
             panic!("a connector opens no store")
         }
 
-        fn sink(&self, _sink_index: SinkIndex, _acks: Acks) -> Result<KafkaSink, SinkError> {
+        fn create_sink(&self, _sink_index: SinkIndex, _acks: Acks) -> Result<KafkaSink, SinkError> {
             panic!("a connector makes no sink")
         }
 
-        async fn source(&self, _options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {
+        async fn run_source(&self, _options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {
             let next = self.0.lock().unwrap().pop_front().expect("another connection");
             match next {
                 Connection::Fails(error) => Err(error),

@@ -60,10 +60,10 @@ pub(super) enum SessionError {
 }
 
 impl SessionError {
-    pub(super) fn can_heal(&self) -> bool {
+    pub(super) fn is_transient(&self) -> bool {
         match self {
-            Self::Sink(error) => error.can_heal(),
-            Self::Checkpoint(error) => error.can_heal() || error.is_fenced(),
+            Self::Sink(error) => error.is_transient(),
+            Self::Checkpoint(error) => error.is_transient() || error.is_fenced(),
             Self::Source(_) | Self::Suspended { .. } | Self::NoQuorum { .. } => true,
         }
     }
@@ -72,7 +72,7 @@ impl SessionError {
     /// another instance will send the remaining events. A checkpoint that cannot be saved needs an operator.
     pub(super) fn allows_clean_stop(&self) -> bool {
         match self {
-            Self::Sink(error) => error.can_heal(),
+            Self::Sink(error) => error.is_transient(),
             Self::Checkpoint(error) => error.is_fenced(),
             Self::Source(_) | Self::Suspended { .. } | Self::NoQuorum { .. } => true,
         }

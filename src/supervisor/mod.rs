@@ -120,7 +120,7 @@ pub async fn run(
     match &result {
         Ok(()) => {
             if let Some(clean_stop) = clean_stop {
-                clean_stop.record_if_drained(&status);
+                clean_stop.record_if_nothing_in_flight(&status);
             }
             status.enter_state(State::Stopped);
             tracing::info!("pipeline stopped");
@@ -220,13 +220,13 @@ impl<P: Parts> Supervisor<P> {
             SessionError::Checkpoint(error) if error.is_auth_or_certificate_error() => self
                 .status
                 .record_access_denial(Access::Checkpoint, &error_chain(error)),
-            error => error.can_heal(),
+            error => error.is_transient(),
         }
     }
 
     /// Opens the checkpoint store. A shared checkpoint is read later, by the claim of each session.
     async fn open_store(&self) -> Result<SessionCarryOver<P::Store>, PipelineError> {
-        let mut store = self.parts.store()?;
+        let mut store = self.parts.open_checkpoint_store()?;
         if !self.pipeline.labels.is_empty() || !self.pipeline.annotations.is_empty() {
             let (labels, annotations) = (&self.pipeline.labels, &self.pipeline.annotations);
             tracing::info!(?labels, ?annotations, "pipeline starting");
@@ -242,7 +242,7 @@ impl<P: Parts> Supervisor<P> {
             store,
             from,
             word: self.word,
-            search_state: self.empty_refused_record_searches(),
+            search_state: self.initial_search_states(),
             unsettled: None,
         })
     }
@@ -255,7 +255,7 @@ impl<P: Parts> Supervisor<P> {
         }
     }
 
-    pub(crate) fn empty_refused_record_searches(&self) -> Vec<SearchState> {
+    pub(crate) fn initial_search_states(&self) -> Vec<SearchState> {
         self.sinks.iter().map(|_| SearchState::default()).collect()
     }
 

@@ -61,7 +61,7 @@ impl<P: Parts> OptionalSink<P> {
             let Err(error) = self.create_and_run_relay(&mut batches, &acked, &stop, &abandon).await else {
                 break None;
             };
-            if !error.can_heal() {
+            if !error.is_transient() {
                 break Some(error);
             }
             // Count the events in flight as lost. They may have arrived, but there is no way to find out.
@@ -140,8 +140,11 @@ impl<P: Parts> OptionalSink<P> {
     ) -> Result<(), OptionalSinkError> {
         let pipeline = &self.configured.pipeline;
         let window = InFlightWindow::new(WindowLimits::from_delivery(&pipeline.delivery, false));
-        let sink = self.parts.sink(self.sink_index, window.acks());
-        let sink = sink.map_err(|error| self.configured.classify_denial(error, Access::SinkLogin))?;
+        let sink = self.parts.create_sink(self.sink_index, window.acks());
+        let sink = sink.map_err(|error| {
+            self.configured
+                .make_denial_retryable_if_allowed(error, Access::SinkLogin)
+        })?;
         self.configured.status.set_sink_down_reason(None);
         let search_state = mem::take(&mut self.first_search);
         let parts = self.configured.relay_parts(
@@ -162,7 +165,7 @@ impl<P: Parts> OptionalSink<P> {
         }
         match end {
             RelayEnd::Drained | RelayEnd::Abandoned => Ok(()),
-            RelayEnd::SinkFailed(error) => Err(self.configured.classify_runtime_denial(error).into()),
+            RelayEnd::SinkFailed(error) => Err(self.configured.make_runtime_denial_retryable_if_allowed(error).into()),
             RelayEnd::Halted(halt) => Err(OptionalSinkError::Halted(halt)),
             RelayEnd::Suspended { seconds } => Err(OptionalSinkError::Suspended { seconds }),
         }
@@ -182,9 +185,9 @@ pub(super) enum OptionalSinkError {
 }
 
 impl OptionalSinkError {
-    fn can_heal(&self) -> bool {
+    fn is_transient(&self) -> bool {
         match self {
-            Self::Sink(error) => error.can_heal(),
+            Self::Sink(error) => error.is_transient(),
             Self::Halted(_) | Self::Suspended { .. } => false,
         }
     }

@@ -28,13 +28,13 @@ pub(crate) trait Parts: Send + Sync + 'static {
     type Sink: Sink;
 
     /// Opens the checkpoint store. Called once per run of the pipeline.
-    fn store(&self) -> Result<Self::Store, CheckpointError>;
+    fn open_checkpoint_store(&self) -> Result<Self::Store, CheckpointError>;
 
     /// Called when a session starts, with the checkpoint that it starts from.
-    fn begin(&self, _from: Option<&Position>) {}
+    fn begin_session(&self, _from: Option<&Position>) {}
 
     /// The notes of delivered rows; `None` if nothing is cleaned up.
-    fn notes(&self) -> Option<Arc<DeliveryNotes>> {
+    fn delivery_notes(&self) -> Option<Arc<DeliveryNotes>> {
         None
     }
 
@@ -44,15 +44,15 @@ pub(crate) trait Parts: Send + Sync + 'static {
     }
 
     /// Creates the chain of processors for this pipeline's sink.
-    fn chain(&self, pipeline: &Pipeline) -> Chain {
+    fn create_processor_chain(&self, pipeline: &Pipeline) -> Chain {
         Chain::new(pipeline)
     }
 
     /// Creates the sink with this index. The sink reports its deliveries to `acks`.
-    fn sink(&self, sink_index: SinkIndex, acks: Acks) -> Result<Self::Sink, SinkError>;
+    fn create_sink(&self, sink_index: SinkIndex, acks: Acks) -> Result<Self::Sink, SinkError>;
 
     /// Runs the source for the duration of one database connection.
-    fn source(
+    fn run_source(
         &self,
         options: SourceOptions,
         log: &mut LogChannel,
@@ -116,19 +116,19 @@ impl Parts for PipelineParts {
     type Store = WithSequences<WithNotes<WithCopy<Store>>>;
     type Sink = AnySink;
 
-    fn store(&self) -> Result<Self::Store, CheckpointError> {
+    fn open_checkpoint_store(&self) -> Result<Self::Store, CheckpointError> {
         let store = Store::open(&self.pipeline, &self.state_dir)?;
         let store = WithCopy::new(store, &self.pipeline, &self.state_dir);
         let store = WithNotes {
             store,
-            notes: self.notes(),
+            notes: self.delivery_notes(),
         };
         // With exactly-once delivery, the relay writes the sequence numbers itself before the sink commits.
         let sequences = self.sequences.clone().filter(|_| !self.pipeline.sink.is_exactly_once());
         Ok(WithSequences { store, sequences })
     }
 
-    fn begin(&self, from: Option<&Position>) {
+    fn begin_session(&self, from: Option<&Position>) {
         if let Some(sequences) = &self.sequences {
             sequences.begin_session(from);
         }
@@ -137,7 +137,7 @@ impl Parts for PipelineParts {
         }
     }
 
-    fn notes(&self) -> Option<Arc<DeliveryNotes>> {
+    fn delivery_notes(&self) -> Option<Arc<DeliveryNotes>> {
         self.notes.clone()
     }
 
@@ -145,7 +145,7 @@ impl Parts for PipelineParts {
         self.read_ahead.clone()
     }
 
-    fn chain(&self, pipeline: &Pipeline) -> Chain {
+    fn create_processor_chain(&self, pipeline: &Pipeline) -> Chain {
         let mut chain = Chain::with_unprefixed_ids(pipeline, self.source.identity().outbox_with_unprefixed_ids());
         if let Some(sequences) = &self.sequences {
             chain.load_sequences(Arc::clone(sequences), pipeline.sink.id());
@@ -153,12 +153,12 @@ impl Parts for PipelineParts {
         chain
     }
 
-    fn sink(&self, sink_index: SinkIndex, acks: Acks) -> Result<AnySink, SinkError> {
+    fn create_sink(&self, sink_index: SinkIndex, acks: Acks) -> Result<AnySink, SinkError> {
         let (sink, status) = &self.sinks[sink_index];
         sink.create_sink(acks, status)
     }
 
-    async fn source(&self, options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {
+    async fn run_source(&self, options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {
         self.source.run(options, log).await
     }
 }

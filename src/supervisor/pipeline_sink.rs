@@ -31,7 +31,7 @@ impl PipelineSink {
         let counted = pipeline.commit_policy == CommitPolicy::Required;
         let required = pipeline.further_sinks.iter().map(|further| further.required);
         let required = std::iter::once(true).chain(required);
-        let statuses = std::iter::once(status).chain(status.further_sinks()).cloned();
+        let statuses = std::iter::once(status).chain(status.non_leading_sinks()).cloned();
         let parts = pipeline.single_sink_pipelines().zip(statuses).zip(required);
         let sinks = parts.map(|((pipeline, status), required)| Self {
             pipeline,
@@ -43,7 +43,7 @@ impl PipelineSink {
     }
 
     /// Makes a refusal of this access a passing failure, if the pipeline waits for it.
-    pub(super) fn classify_denial(&self, error: SinkError, access: Access) -> SinkError {
+    pub(super) fn make_denial_retryable_if_allowed(&self, error: SinkError, access: Access) -> SinkError {
         let reason = error_chain(&error);
         match error.is_access_denied() && self.status.record_access_denial(access, &reason) {
             true => SinkError::Denied { reason },
@@ -51,10 +51,10 @@ impl PipelineSink {
         }
     }
 
-    /// Like [`Self::classify_denial`], for a sink that was running.
-    pub(super) fn classify_runtime_denial(&self, error: SinkError) -> SinkError {
+    /// Like [`Self::make_denial_retryable_if_allowed`], for a sink that was running.
+    pub(super) fn make_runtime_denial_retryable_if_allowed(&self, error: SinkError) -> SinkError {
         let is_of_login = self.status.is_denied(Access::SinkLogin) || self.status.snapshot().totals.in_flight() == 0;
-        self.classify_denial(
+        self.make_denial_retryable_if_allowed(
             error,
             if is_of_login {
                 Access::SinkLogin
@@ -76,11 +76,11 @@ impl PipelineSink {
     ) -> RelayParts<P::Sink> {
         let pipeline = &self.pipeline;
         RelayParts {
-            chain: parts.chain(pipeline),
+            chain: parts.create_processor_chain(pipeline),
             dead_letters: DeadLetters::new(pipeline),
             sink,
             port: journal.open_port(pipeline.sink.id(), window.acks()),
-            notes: parts.notes().filter(|_| self.is_counted),
+            notes: parts.delivery_notes().filter(|_| self.is_counted),
             window,
             policies: pipeline.errors,
             delivery: pipeline.delivery,

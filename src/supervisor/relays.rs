@@ -19,7 +19,7 @@ use super::sink_progress::SinkIndex;
 use crate::config::CommitPolicy;
 use crate::model::batch::LogBatch;
 use crate::model::position::Position;
-use crate::model::time::timer::until;
+use crate::model::time::timer::sleep_until_or_forever;
 use crate::relay::{Ended, Relay, RelayEnd, RelayParts, SearchState};
 
 /// The longest time that a stopping pipeline waits for its optional sinks.
@@ -194,7 +194,7 @@ impl Relays {
                     is_quorum_lost = true;
                     stop.cancel();
                 }
-                () = until(patience), if patience.is_some() => {
+                () = sleep_until_or_forever(patience), if patience.is_some() => {
                     // Keep waiting while a batch still lacks its quorum. On a stop, each relay applies the drain
                     // timeout itself.
                     if !self.junction.as_ref().is_some_and(|junction| junction.has_pending_batches()) {

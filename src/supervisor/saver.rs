@@ -71,7 +71,7 @@ pub(super) async fn run<S: CheckpointStore>(
                     let is_denied = error.is_auth_or_certificate_error()
                         && !error.needs_new_client()
                         && status.record_access_denial(Access::Checkpoint, &text);
-                    if !(error.can_heal() || is_denied) || last_tries >= LAST_TRIES {
+                    if !(error.is_transient() || is_denied) || last_tries >= LAST_TRIES {
                         return (store, Err(error));
                     }
                     if tries == 1 {

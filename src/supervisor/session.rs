@@ -74,7 +74,7 @@ impl<P: Parts> Supervisor<P> {
     ) -> Result<(SessionCarryOver<P::Store>, Option<SessionError>), PipelineError> {
         let mut required = match self.create_required_sinks().await {
             Ok(required) => required,
-            Err(error) if error.can_heal() => return Ok((carry_over, Some(error.into()))),
+            Err(error) if error.is_transient() => return Ok((carry_over, Some(error.into()))),
             Err(error) => return Err(error.into()),
         };
         let signals = SessionSignals {
@@ -101,7 +101,7 @@ impl<P: Parts> Supervisor<P> {
                 }
             }
         }
-        self.parts.begin(carry_over.from.as_ref());
+        self.parts.begin_session(carry_over.from.as_ref());
         let (acked, to_save) = watch::channel(None);
         let last_acked = acked.subscribe();
         let saver = self.start_saver(carry_over.store, to_save, source.confirmed, &signals);
@@ -123,7 +123,7 @@ impl<P: Parts> Supervisor<P> {
             store,
             from: last_acked.borrow().clone().or(carry_over.from),
             word,
-            search_state: self.empty_refused_record_searches(),
+            search_state: self.initial_search_states(),
             unsettled: None,
         };
         self.carry_over_relay_state(&mut ends, &mut next);
@@ -247,15 +247,17 @@ impl<P: Parts> Supervisor<P> {
             Ok(()) => None,
             Err(error) if error.is_fenced() => return Ok(Some(error.into())),
             // The next session retries the save, and keeps this session's position and search state.
-            Err(error) if error.can_heal() || error.is_auth_or_certificate_error() => Some(SessionError::from(error)),
+            Err(error) if error.is_transient() || error.is_auth_or_certificate_error() => {
+                Some(SessionError::from(error))
+            }
             Err(error) => return Err(error.into()),
         };
         let mut failed = Vec::new();
         for (sink_index, ended) in ends.required {
             match ended.end {
-                RelayEnd::Halted(halt) => return Err(self.halt_with_sink_name(sink_index, halt).into()),
+                RelayEnd::Halted(halt) => return Err(self.halt_error_with_sink_name(sink_index, halt).into()),
                 RelayEnd::SinkFailed(error) => {
-                    let error = self.sinks[sink_index].classify_runtime_denial(error);
+                    let error = self.sinks[sink_index].make_runtime_denial_retryable_if_allowed(error);
                     failed.push(SessionError::from(self.error_with_sink_name(sink_index, error)));
                 }
                 RelayEnd::Suspended { seconds } => failed.push(SessionError::Suspended { seconds }),
@@ -269,7 +271,7 @@ impl<P: Parts> Supervisor<P> {
         // Prefer an error that a restart cannot fix.
         let mut worst = unsaved;
         for error in failed {
-            if worst.as_ref().is_none_or(SessionError::can_heal) {
+            if worst.as_ref().is_none_or(SessionError::is_transient) {
                 worst = Some(error);
             }
         }
@@ -281,7 +283,7 @@ impl<P: Parts> Supervisor<P> {
                     worst = worst.or(Some(SessionError::Suspended { seconds }))
                 }
                 Some(OptionalSinkError::Halted(halt)) if given_up > spare => {
-                    return Err(self.halt_with_sink_name(sink_index, halt).into());
+                    return Err(self.halt_error_with_sink_name(sink_index, halt).into());
                 }
                 Some(OptionalSinkError::Sink(error)) if given_up > spare => {
                     return Err(self.error_with_sink_name(sink_index, error).into());
@@ -302,7 +304,7 @@ impl<P: Parts> Supervisor<P> {
         several.then(|| self.sinks[sink_index].pipeline.sink.id().to_owned())
     }
 
-    fn halt_with_sink_name(&self, sink_index: SinkIndex, halt: HaltError) -> HaltError {
+    fn halt_error_with_sink_name(&self, sink_index: SinkIndex, halt: HaltError) -> HaltError {
         match self.sink_name_for_errors(sink_index) {
             None => halt,
             Some(id) => HaltError::Of {
@@ -335,7 +337,7 @@ impl<P: Parts> Supervisor<P> {
             let window = InFlightWindow::new(WindowLimits::from_delivery(&self.pipeline.delivery, commits));
             let made_here = self
                 .sink_span(configured)
-                .in_scope(|| self.parts.sink(sink_index, window.acks()));
+                .in_scope(|| self.parts.create_sink(sink_index, window.acks()));
             match made_here {
                 Ok(sink) => made.push(RequiredSink {
                     sink_index,
@@ -344,9 +346,10 @@ impl<P: Parts> Supervisor<P> {
                 }),
                 Err(error) => {
                     close_sinks(made).await;
-                    return Err(
-                        self.error_with_sink_name(sink_index, configured.classify_denial(error, Access::SinkLogin))
-                    );
+                    return Err(self.error_with_sink_name(
+                        sink_index,
+                        configured.make_denial_retryable_if_allowed(error, Access::SinkLogin),
+                    ));
                 }
             }
         }

@@ -115,15 +115,15 @@ impl Parts for TailParts {
     type Store = Nowhere;
     type Sink = AnySink;
 
-    fn store(&self) -> Result<Nowhere, CheckpointError> {
+    fn open_checkpoint_store(&self) -> Result<Nowhere, CheckpointError> {
         Ok(Nowhere(None))
     }
 
-    fn sink(&self, _sink_index: SinkIndex, acks: Acks) -> Result<AnySink, SinkError> {
+    fn create_sink(&self, _sink_index: SinkIndex, acks: Acks) -> Result<AnySink, SinkError> {
         self.sink.create_sink(acks, &self.status)
     }
 
-    async fn source(&self, options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {
+    async fn run_source(&self, options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {
         self.source.run(options, log).await
     }
 }

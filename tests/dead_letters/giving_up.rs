@@ -136,8 +136,8 @@ fn give_up(bed: &Bed, relay: &Relay, words: &[&str]) -> Ended {
     tailpost([&["give-up", "--http", &relay.http(), &bed.name], words].concat())
 }
 
-over_each!(an_operator_finds_the_oldest_event_and_gives_it_up);
-fn an_operator_finds_the_oldest_event_and_gives_it_up(db: Db) {
+over_each!(status_shows_the_oldest_event_and_give_up_dead_letters_it);
+fn status_shows_the_oldest_event_and_give_up_dead_letters_it(db: Db) {
     let bed = Bed::new(db);
     let target = Target::new(|request, _| Answer::Status(if request.text() == "1" { 500 } else { 200 }));
     let pipeline = to_http(&target, "", "base_delay: 1h, max_delay: 1h") + "  errors: {rejected: halt}\n";

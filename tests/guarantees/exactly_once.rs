@@ -383,7 +383,7 @@ fn a_record_over_the_topics_limit_among_others_is_found_and_skipped(db: Db) {
 }
 
 #[test]
-fn a_topic_with_a_smaller_limit_in_the_middle_of_a_transaction_loses_and_doubles_nothing() {
+fn topics_with_different_size_limits_in_one_transaction_get_each_event_once() {
     let bed = Bed::new(Db::Postgres);
     bed.kafka.create_topic(&bed.events(), 1, &[]);
     let topics = ["events", "smaller", "smallest"];

@@ -267,7 +267,7 @@ fn while_kafka_is_away_each_machine_keeps_its_pipelines() {
 
 #[test]
 #[ignore = "make test-all"]
-fn a_pipeline_without_a_control_topic_is_reported_and_holds_no_other_back() {
+fn an_inaccessible_control_topic_is_reported_and_blocks_no_other_pipeline() {
     let broker = OwnServer::kafka(AUTHORIZER);
     let bed = Bed::with(Db::Mysql, None, Some(&broker));
     let topic = format!("tailpost-group.{0}.{0}-p1", bed.name);
@@ -292,7 +292,7 @@ fn a_pipeline_without_a_control_topic_is_reported_and_holds_no_other_back() {
 }
 
 #[test]
-fn check_names_local_state_and_run_refuses_a_pipeline_unfit_for_a_group() {
+fn in_a_group_check_warns_of_local_state_and_run_refuses_unsupported_pipelines() {
     let bed = Bed::new(Db::Postgres);
     let local = "  dead_letter: {type: sqlite, config: {path: dead.sqlite}}\n  audit: {path: audit.jsonl}\n";
     let machine = Machine::new(&bed, "a", &[]);

@@ -157,7 +157,7 @@ fn after_file_edits_a_pipeline_moves_to_the_machine_that_selects_more_events() {
 /// brokers of a cloud service have.
 #[test]
 #[ignore = "make test-all"]
-fn of_two_machines_joining_together_the_one_selecting_less_waits_until_the_other_dies() {
+fn if_two_machines_join_at_once_the_one_selecting_fewer_events_waits_until_the_other_dies() {
     let broker = OwnServer::kafka("group.initial.rebalance.delay.ms=5000 broker.rack=zone-a");
     let (bed, names) = (Bed::with(Db::Postgres, None, Some(&broker)), ["x", "y"]);
     create_topics(&bed, &names);

@@ -70,7 +70,7 @@ fn draining_a_large_backlog_takes_little_memory(db: Db) {
 
 #[test]
 #[ignore = "make test-all"]
-fn a_gigabyte_that_waits_for_a_broker_takes_little_memory() {
+fn a_gigabyte_backlog_during_a_broker_outage_takes_little_memory() {
     let _alone = heavy();
     let (server, broker) = (OwnServer::postgres(""), OwnServer::kafka(""));
     let bed = Bed::with(Db::Postgres, Some(&server), Some(&broker));

@@ -109,8 +109,8 @@ fn a_server_that_crashes_or_is_restarted_under_load_loses_and_doubles_nothing(db
     committed.account(bed.reader(&["events"]).all()).assert_exact();
 }
 
-over_each!(a_broker_that_is_frozen_beyond_timeouts_and_one_that_crashes_lose_nothing);
-fn a_broker_that_is_frozen_beyond_timeouts_and_one_that_crashes_lose_nothing(db: Db) {
+over_each!(a_long_broker_freeze_and_a_broker_crash_lose_no_event);
+fn a_long_broker_freeze_and_a_broker_crash_lose_no_event(db: Db) {
     let _alone = heavy();
     let broker = OwnServer::kafka("");
     let bed = Bed::with(db, None, Some(&broker));
@@ -159,7 +159,7 @@ fn a_broker_that_is_frozen_beyond_timeouts_and_one_that_crashes_lose_nothing(db:
 }
 
 #[test]
-fn a_broker_that_is_away_at_the_start_and_a_topic_that_nobody_makes_are_waited_for() {
+fn delivery_waits_for_a_broker_that_is_down_at_the_start_and_for_a_missing_topic() {
     let broker = OwnServer::kafka("auto.create.topics.enable=false");
     let bed = TestBed::on(Postgres::shared(), &broker.brokers());
     broker.down();
@@ -333,8 +333,8 @@ fn a_server_that_is_away_at_the_start_is_waited_for(db: Db) {
     publish(&bed, &mut relay, 1);
 }
 
-over_each!(a_silent_server_is_noticed_and_read_again_when_it_wakes);
-fn a_silent_server_is_noticed_and_read_again_when_it_wakes(db: Db) {
+over_each!(a_frozen_database_times_out_and_delivery_resumes_when_it_recovers);
+fn a_frozen_database_times_out_and_delivery_resumes_when_it_recovers(db: Db) {
     let server = OwnServer::of(db, "");
     let bed = Bed::on(db, &server);
     let mut relay = bed.relay(ANY_OUTBOX);

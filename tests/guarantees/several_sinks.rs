@@ -276,8 +276,8 @@ fn a_dead_letter_names_its_sink_and_is_replayed_only_to_that_sink() {
     assert_eq!(lines(&relay), texts(1..=3));
 }
 
-over_each!(records_that_one_sink_refuses_are_found_in_the_middle_of_a_batch: postgres, mysql);
-fn records_that_one_sink_refuses_are_found_in_the_middle_of_a_batch(db: Db) {
+over_each!(records_that_one_sink_refuses_mid_batch_are_dead_lettered_and_reach_the_other_sinks: postgres, mysql);
+fn records_that_one_sink_refuses_mid_batch_are_dead_lettered_and_reach_the_other_sinks(db: Db) {
     let broker = OwnServer::kafka(acl::AUTHORIZER);
     let bed = Bed::with(db, None, Some(&broker));
     let target = Target::new(|_, _| Answer::Status(200));

@@ -30,7 +30,7 @@ fn waiting_commits(bed: &TestBed) -> i64 {
 }
 
 #[test]
-fn postgres_never_takes_tailpost_for_its_standby_and_the_slot_moves_on() {
+fn tailpost_never_acts_as_a_synchronous_standby_and_its_slot_still_advances() {
     // Only the application's commit below asks for a standby, so that a failing test can clean up.
     let server = OwnServer::postgres("-c max_slot_wal_keep_size=64MB -c synchronous_commit=local");
     let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));

@@ -23,8 +23,8 @@ pub fn assert_not_captured(relay: &mut Relay, texts: &[&str]) {
     relay.stop();
 }
 
-over_each!(a_replica_that_does_not_log_or_leaves_the_table_out_is_not_ready: mariadb, mysql);
-fn a_replica_that_does_not_log_or_leaves_the_table_out_is_not_ready(db: Db) {
+over_each!(readiness_fails_on_a_replica_that_does_not_log_updates_or_filters_out_the_outbox: mariadb, mysql);
+fn readiness_fails_on_a_replica_that_does_not_log_updates_or_filters_out_the_outbox(db: Db) {
     let flavor = db.flavor().unwrap();
     let primary = OwnServer::mysql(flavor, "");
     let mut replica = OwnServer::mysql(flavor, "--server-id=2 --log-slave-updates=OFF");
@@ -144,7 +144,7 @@ fn check_warns_if_foreign_key_cascades_are_not_written_to_the_binlog(db: Db) {
 }
 
 #[test]
-fn a_table_that_is_being_altered_is_not_called_missing() {
+fn check_does_not_report_a_table_as_missing_during_an_alter() {
     let server = OwnServer::mysql(Flavor::Mariadb, "");
     let bed = MysqlBed::on(Flavor::Mariadb, &server);
     let relay = bed.relay(&ANY_OUTBOX.replace(

@@ -201,7 +201,7 @@ fn changing_the_global_binlog_format_does_not_stop_a_running_pipeline(db: Db) {
 over_each!(changing_the_global_binlog_format_does_not_stop_a_running_pipeline: mariadb, mysql);
 
 #[test]
-fn a_binlog_that_never_expires_and_a_role_that_is_not_active_are_named() {
+fn check_reports_an_inactive_role_and_a_binlog_that_never_expires() {
     let (bed, _server) = Binlog::Gtids.own_with("--binlog-expire-logs-auto-purge=OFF");
     bed.run(
         "CREATE ROLE reader; GRANT SELECT, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO reader; \

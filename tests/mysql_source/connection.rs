@@ -291,7 +291,7 @@ fn an_uncached_password_is_sent_over_tls_or_with_the_public_key() {
     }
 }
 
-fn a_user_without_a_right_is_refused_with_the_right_named(db: Db) {
+fn a_user_that_lacks_a_privilege_is_refused_and_the_error_names_the_grant(db: Db) {
     let door = Door::open(db, "");
     let monitor = match db.flavor() {
         Some(Flavor::Mariadb) => "BINLOG MONITOR",
@@ -322,7 +322,7 @@ fn a_user_without_a_right_is_refused_with_the_right_named(db: Db) {
         door.lets_in(&dsn, true);
     }
 }
-over_each!(a_user_without_a_right_is_refused_with_the_right_named: mariadb, mysql);
+over_each!(a_user_that_lacks_a_privilege_is_refused_and_the_error_names_the_grant: mariadb, mysql);
 
 fn each_tls_version_delivers_large_rows_without_a_reconnect(db: Db) {
     for version in ["TLSv1.2", "TLSv1.3"] {

@@ -150,8 +150,8 @@ fn emit(bed: &MysqlBed, payload: &str) {
     bed.door.open().unwrap().emit(&Event::of(payload));
 }
 
-over_each!(a_primary_that_dies_under_load_is_followed_by_its_replica_and_each_event_comes_once: mysql, mariadb);
-fn a_primary_that_dies_under_load_is_followed_by_its_replica_and_each_event_comes_once(db: Db) {
+over_each!(failover_to_a_replica_under_load_delivers_each_event_once: mysql, mariadb);
+fn failover_to_a_replica_under_load_delivers_each_event_once(db: Db) {
     let pair = Pair::new(db);
     let bed = &pair.bed;
     let to_primary = format!("127.0.0.1:{}", pair.primary_port());
@@ -319,8 +319,8 @@ fn last_of(gtids: &Gtids) -> String {
 }
 
 // The relay compares the last transaction's time on the replica, and this transaction's events have different times.
-over_each!(a_semi_synchronous_replica_is_followed_after_a_long_transaction: mariadb, mysql);
-fn a_semi_synchronous_replica_is_followed_after_a_long_transaction(db: Db) {
+over_each!(delivery_resumes_on_a_promoted_semi_synchronous_replica_after_a_long_transaction: mariadb, mysql);
+fn delivery_resumes_on_a_promoted_semi_synchronous_replica_after_a_long_transaction(db: Db) {
     let pair = Pair::new(db);
     let (replica, primary) = match db {
         Db::Mysql => (

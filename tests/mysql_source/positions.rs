@@ -261,7 +261,7 @@ fn delivery_continues_from_binlog_file_999999_to_1000000(binlog: Binlog) {
 }
 
 /// The outbox is idle while another table is written. The position still advances, so the old files are not needed.
-fn a_quiet_outbox_lets_the_log_be_purged(binlog: Binlog) {
+fn the_checkpoint_of_an_idle_outbox_advances_so_old_binlogs_can_be_purged(binlog: Binlog) {
     let (bed, _server) = binlog.own();
     let mut relay = starting(&bed, "latest", "events");
     relay.start();
@@ -388,7 +388,7 @@ fn each_mariadb_gtid_domain_resumes_from_its_own_position() {
 
 /// gtid_mode is turned on step by step, and the pipeline is killed right after the last step.
 #[test]
-fn a_position_by_file_continues_while_gtids_are_turned_on() {
+fn turning_gtids_on_under_a_running_pipeline_delivers_each_event_once() {
     let (bed, _server) = Binlog::Files.own();
     let mut relay = starting(&bed, "latest", "events");
     relay.start();
@@ -420,12 +420,12 @@ over_each_binlog!(a_start_position_that_the_server_lacks_is_refused_with_the_rea
 over_each_binlog!(a_start_position_inside_a_binlog_event_is_refused: files, gtids, mariadb);
 over_each_binlog!(transactions_purged_before_the_first_start_are_not_a_gap);
 over_each_binlog!(delivery_continues_from_binlog_file_999999_to_1000000: files, gtids, mariadb);
-over_each_binlog!(a_quiet_outbox_lets_the_log_be_purged);
+over_each_binlog!(the_checkpoint_of_an_idle_outbox_advances_so_old_binlogs_can_be_purged);
 over_each_binlog!(the_start_setting_applies_again_after_the_state_folder_is_lost);
 
 /// Two pipelines use the same server_id. The first reports the conflict and does not reconnect.
 #[test]
-fn two_readers_of_one_server_id_do_not_evict_each_other_for_ever() {
+fn a_pipeline_evicted_by_a_duplicate_server_id_halts_instead_of_reconnecting() {
     for binlog in [Binlog::Gtids, Binlog::Mariadb] {
         let (bed, _server) = binlog.own();
         let with_id = ANY_OUTBOX.replace("<source>", "<source>, server_id: 77");

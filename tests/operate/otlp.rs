@@ -235,7 +235,7 @@ fn the_span_of_a_refused_event_has_an_error_status_and_type() {
 }
 
 #[test]
-fn a_collector_that_is_away_holds_back_nothing() {
+fn an_unreachable_trace_collector_does_not_block_delivery() {
     let bed = TestBed::new();
     let mut relay = to_kafka(&bed);
     start(&mut relay, &format!("http://{}", free_address()));
@@ -345,7 +345,7 @@ fn each_delivery_is_exported_as_an_otlp_log_record(db: Db) {
 }
 
 #[test]
-fn attempts_that_fail_and_replays_are_log_records() {
+fn failed_attempts_and_replays_are_exported_as_otlp_log_records() {
     let bed = Bed::new(Db::Postgres);
     let collector = Target::new(|_, _| Answer::Status(200));
     let target = Target::new(|request, attempt| match (request.text(), attempt) {
@@ -416,8 +416,8 @@ fn attempts_that_fail_and_replays_are_log_records() {
     assert_eq!(found, expected);
 }
 
-over_each!(a_collector_of_logs_that_is_away_holds_back_nothing: postgres, mysql);
-fn a_collector_of_logs_that_is_away_holds_back_nothing(db: Db) {
+over_each!(an_unreachable_log_collector_does_not_block_delivery: postgres, mysql);
+fn an_unreachable_log_collector_does_not_block_delivery(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(&with_logs());
     let collector = free_address();

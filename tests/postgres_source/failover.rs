@@ -124,7 +124,7 @@ fn write_until_the_end(url: &str, connection: u64) -> JoinHandle<u64> {
 }
 
 #[test]
-fn a_promotion_under_load_loses_and_doubles_nothing_where_the_slot_was_kept_in_step() {
+fn a_promotion_under_load_with_a_synchronised_slot_delivers_each_event_once() {
     let pair = Pair::in_step();
     let bed = &pair.bed;
     bed.app()
@@ -343,7 +343,7 @@ fn a_frozen_walsender_is_reported_and_the_pipeline_reconnects() {
 }
 
 #[test]
-fn an_address_that_leads_to_a_standby_for_a_while_is_waited_out() {
+fn the_pipeline_waits_while_the_database_address_points_to_a_standby() {
     let primary = OwnServer::postgres("");
     let bed = TestBed::on(primary.addresses(), &variable("TAILPOST_TEST_KAFKA"));
     let standby = OwnServer::standby_of(&primary, "");

@@ -55,7 +55,7 @@ fn rows_of_child_tables_arrive_as_rows_of_the_parent_table() {
 }
 
 #[test]
-fn a_replaced_outbox_is_added_and_its_rows_arrive() {
+fn a_replaced_outbox_is_added_to_the_publication_and_its_rows_arrive() {
     let bed = TestBed::new();
     let mut relay = started(&bed);
     relay.checked(0, &["rows that were deleted before that are lost"]);
@@ -104,7 +104,7 @@ fn a_table_that_is_written_to_while_it_is_added_gives_each_row_once_and_in_order
 }
 
 #[test]
-fn an_open_transaction_and_a_restart_cost_a_new_table_no_row() {
+fn a_new_table_loses_no_row_despite_an_open_transaction_and_a_restart() {
     let bed = TestBed::new();
     let mut relay = started(&bed);
     relay.stop();

@@ -118,7 +118,7 @@ fn a_pooler_that_drops_the_replication_parameter_is_named_in_the_error() {
 
 #[test]
 #[ignore = "make test-all"]
-fn pgbouncer_carries_a_pipeline_in_session_and_in_transaction_mode() {
+fn a_pipeline_runs_through_pgbouncer_in_session_and_in_transaction_mode() {
     for (mode, finding) in [("session", "ok    pooler: "), ("transaction", "warn  pooler: ")] {
         let bed = TestBed::new();
         let limit = format!("ALTER ROLE repl IN DATABASE {} SET lock_timeout = '77s'", bed.name);

@@ -359,7 +359,7 @@ fn a_publication_that_lacks_a_listed_table_halts_with_the_statement_that_mends_i
 /// Before PostgreSQL 18, old rows have no generated columns. Later versions refuse UPDATEs if the publication lacks
 /// such a key column.
 #[test]
-fn a_generated_column_in_the_primary_key_keeps_no_application_from_its_updates() {
+fn publishing_a_table_with_a_generated_primary_key_does_not_block_its_updates() {
     let bed = TestBed::new();
     let mut app = bed.app();
     app.batch_execute("CREATE TABLE t (a INT, s INT GENERATED ALWAYS AS (a * 2) STORED PRIMARY KEY)")
@@ -412,7 +412,7 @@ fn an_older_unrelated_slot_causes_no_warning_that_the_publication_is_too_new() {
 }
 
 #[test]
-fn no_publication_is_made_that_would_refuse_the_applications_updates() {
+fn no_publication_is_created_for_a_table_without_a_replica_identity() {
     for (tables, named) in [
         ("CREATE TABLE t (id INT PRIMARY KEY DEFERRABLE)", r#""t""#),
         (

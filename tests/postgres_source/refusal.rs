@@ -56,7 +56,7 @@ fn a_slot_that_cannot_be_read_ends_the_pipeline() {
 }
 
 #[test]
-fn a_missing_object_that_may_not_be_created_ends_the_pipeline() {
+fn with_create_false_a_missing_publication_or_slot_halts_the_pipeline() {
     let bed = TestBed::new();
     let pipeline = OUTBOX.replace("slot: <slot>", "slot: <slot>, create: false");
     refused(

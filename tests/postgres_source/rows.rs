@@ -174,7 +174,7 @@ fn expected(kind: &str, text: Option<&str>) -> String {
 }
 
 #[test]
-fn every_cell_is_what_the_server_prints() {
+fn every_column_type_arrives_as_the_server_prints_it() {
     let bed = TestBed::new();
     let columns: Vec<String> = CELLS
         .iter()
@@ -317,7 +317,7 @@ fn the_before_image_and_the_record_key_follow_the_replica_identity() {
 }
 
 #[test]
-fn a_large_value_that_an_update_left_alone_is_named_as_unchanged() {
+fn a_toasted_value_untouched_by_an_update_is_listed_as_unchanged() {
     let bed = TestBed::new();
     let large = "x".repeat(20_000);
     let envelopes = relayed(
@@ -353,7 +353,7 @@ fn a_large_value_that_an_update_left_alone_is_named_as_unchanged() {
 }
 
 #[test]
-fn a_column_added_in_mid_stream_is_there_from_the_next_row_on() {
+fn a_column_added_while_streaming_appears_in_later_rows() {
     let bed = TestBed::new();
     let envelopes = relayed(
         &bed,
@@ -462,7 +462,7 @@ fn names_that_need_quotes_work_everywhere() {
 
 /// PostgreSQL before 18 never sends generated columns. From 18 on, the publication decides.
 #[test]
-fn a_generated_column_is_there_where_the_publication_has_it() {
+fn a_generated_column_is_sent_only_if_the_publication_includes_it() {
     let bed = TestBed::new();
     let mut app = bed.app();
     app.batch_execute(

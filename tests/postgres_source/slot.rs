@@ -83,7 +83,7 @@ fn an_invalidated_slot_ends_the_pipeline_until_the_gap_is_accepted() {
 }
 
 #[test]
-fn a_stuck_sink_neither_costs_the_slot_nor_hangs_the_checkpointer() {
+fn with_a_stuck_sink_the_source_disconnects_before_its_slot_is_invalidated() {
     let server = short_of_space();
     let broker = OwnServer::kafka(NO_ELECTION);
     let bed = TestBed::on(server.addresses(), &broker.brokers());

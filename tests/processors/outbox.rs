@@ -63,7 +63,7 @@ fn payloads_arrive_byte_for_byte() {
 }
 
 #[test]
-fn messages_that_are_no_json_object_are_all_payload_whatever_their_bytes() {
+fn a_message_that_is_not_a_json_object_is_sent_unchanged_as_the_payload() {
     let bed = TestBed::new();
     let mut relay = started(&bed, OUTBOX);
     let every_byte: Vec<u8> = (0..=255).collect();

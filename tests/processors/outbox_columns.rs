@@ -8,8 +8,8 @@ fn of_table(processor: &str) -> String {
         .replace("raw_payload", &format!("{processor} raw_payload"))
 }
 
-over_each!(a_missing_key_column_is_named_with_the_setting_that_mends_it: postgres + mysql, mariadb);
-fn a_missing_key_column_is_named_with_the_setting_that_mends_it(db: Db) {
+over_each!(a_missing_key_column_is_reported_with_the_setting_that_fixes_it: postgres + mysql, mariadb);
+fn a_missing_key_column_is_reported_with_the_setting_that_fixes_it(db: Db) {
     let bed = Bed::new(db);
     bed.app().run("CREATE TABLE o (aggregateid VARCHAR(9), payload TEXT)");
     let mut relay = bed.relay(&of_table(""));
@@ -43,7 +43,7 @@ fn a_message_without_its_key_field_is_reported_once() {
 }
 
 #[test]
-fn a_generated_key_column_that_the_log_lacks_is_named() {
+fn check_fails_for_a_generated_key_column_that_is_not_replicated() {
     let bed = TestBed::new();
     let version: i32 = bed
         .app()

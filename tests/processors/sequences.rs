@@ -169,7 +169,7 @@ fn an_idempotency_key_with_another_payload_is_refused_also_after_a_restart(db: D
 }
 
 #[test]
-fn an_idempotency_key_with_another_payload_is_reported_or_halts() {
+fn an_idempotency_key_conflict_warns_or_halts_as_configured() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(&unique("warn"));
     relay.start_ready();

@@ -162,7 +162,7 @@ fn refuses(shelf: &Shelf, value: &[u8], texts: &[&str]) {
     save(&runtime, &mut store, 1);
     shelf.put("p", value);
     let error = runtime.block_on(store.load()).unwrap_err();
-    assert!(!error.can_heal(), "{error}");
+    assert!(!error.is_transient(), "{error}");
     let text = error.to_string();
     let place = match shelf {
         Shelf::File(_) => "p.json`",
@@ -267,7 +267,7 @@ fn reading_a_checkpoint_waits_for_the_open_transaction_of_another_pipeline() {
     save(&runtime, &mut store, 2);
     let error = positions.saved("p").unwrap_err();
     assert!(
-        error.can_heal() && error.to_string().contains("a transaction is open"),
+        error.is_transient() && error.to_string().contains("a transaction is open"),
         "{error}"
     );
     neighbour.abort_transaction(ANSWER).unwrap();
@@ -293,7 +293,7 @@ fn a_checkpoint_that_disappears_is_an_error_and_not_a_first_start() {
         load(&runtime, &mut Store::Kafka(positions.store("q", WrittenBy::Own)));
         let error = runtime.block_on(store.load()).unwrap_err();
         assert!(
-            !error.can_heal()
+            !error.is_transient()
                 && error
                     .to_string()
                     .contains("holds no checkpoint of pipeline `p` any more"),
@@ -328,7 +328,7 @@ fn a_leaderless_partition_is_a_retryable_error_and_not_a_missing_checkpoint() {
         shelf.positions().saved("p").unwrap_err(),
     ] {
         assert!(
-            error.can_heal() && error.to_string().contains("its partition has no leader"),
+            error.is_transient() && error.to_string().contains("its partition has no leader"),
             "{error}"
         );
     }
@@ -338,7 +338,7 @@ fn a_leaderless_partition_is_a_retryable_error_and_not_a_missing_checkpoint() {
 }
 
 #[test]
-fn a_partition_that_seems_to_end_early_is_read_to_its_end() {
+fn a_kafka_checkpoint_is_found_despite_a_premature_end_of_partition() {
     let runtime = runtime();
     let (_broker, proxy, shelf) = behind_a_proxy(&runtime);
     proxy.end_early();
@@ -355,7 +355,7 @@ fn a_checkpoint_topic_is_created_compacted_and_an_uncompacted_one_is_refused() {
         .block_on(positions.store_by("p", WrittenBy::Own, false).load())
         .unwrap_err();
     assert!(
-        error.can_heal()
+        error.is_transient()
             && error
                 .to_string()
                 .contains("does not exist. Remedy: create it with cleanup.policy=compact"),
@@ -375,7 +375,7 @@ fn a_checkpoint_topic_is_created_compacted_and_an_uncompacted_one_is_refused() {
         .create_topic(&positions.topic, 1, &[("cleanup.policy", "delete")]);
     let error = runtime.block_on(other.open("p").unwrap().load()).unwrap_err();
     assert!(
-        !error.can_heal()
+        !error.is_transient()
             && error
                 .to_string()
                 .contains("has cleanup.policy=delete, expected compact"),
@@ -403,7 +403,7 @@ fn a_checkpoint_save_succeeds_after_an_earlier_save_with_an_unknown_outcome() {
     let frozen = broker.freeze();
     let error = runtime.block_on(store.save(&at(2))).unwrap_err();
     assert!(
-        error.can_heal() && matches!(error, CheckpointError::Kafka(KafkaStoreError::Unavailable { .. })),
+        error.is_transient() && matches!(error, CheckpointError::Kafka(KafkaStoreError::Unavailable { .. })),
         "{error}"
     );
     frozen.thaw();
@@ -411,7 +411,7 @@ fn a_checkpoint_save_succeeds_after_an_earlier_save_with_an_unknown_outcome() {
     // save as the saver does.
     eventually(DEADLINE, "the next is saved", || {
         let saved = runtime.block_on(store.save(&at(3)));
-        saved.map_err(|error| assert!(error.can_heal(), "{error}")).is_ok()
+        saved.map_err(|error| assert!(error.is_transient(), "{error}")).is_ok()
     });
     let saved = found(DEADLINE, "a position that can be read", || positions.saved("p").ok());
     assert_eq!(saved, Some(at(3)));

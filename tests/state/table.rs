@@ -34,7 +34,7 @@ fn a_latin1_state_table_stores_a_dead_letter_with_characters_outside_latin1() {
 
 #[test]
 #[ignore = "make test-all"]
-fn a_host_whose_storage_is_read_only_is_passed_over() {
+fn the_state_table_store_skips_a_host_with_innodb_read_only() {
     let (bed, mut reader) = (Bed::new(Db::Mariadb), OwnServer::mysql(Flavor::Mariadb, ""));
     reader.client(&["-e", &format!("CREATE DATABASE {}", bed.name)]);
     reader.restart_with("--innodb-read-only");

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_first_delivery_behind_a_later_one_is_out_of_order() {
+    fn an_event_that_first_arrives_after_a_later_event_of_its_key_is_out_of_order() {
         let found = verdict(3, &[("a", 1, "1"), ("a", 3, "3"), ("a", 2, "2")]);
         let expected = CountVerdict {
             arrived: 3,

@@ -144,7 +144,7 @@ impl DemoStage {
         page.print_heading("2. Commit one order, roll back another")?;
         page.print_code(self.script.committed)?;
         application.execute("commit an order", self.script.committed).await?;
-        print_arrival(page, &self.expect_arrival(PLACED).await?)?;
+        print_arrival(page, &self.expect_record_on_topic(PLACED).await?)?;
         page.print_code(self.script.rolled_back)?;
         application
             .execute("roll back an order", self.script.rolled_back)
@@ -153,7 +153,7 @@ impl DemoStage {
         page.print_blank_line()?;
         page.print_code(self.script.payment)?;
         application.execute("commit a payment", self.script.payment).await?;
-        print_arrival(page, &self.expect_arrival(PAID).await?)?;
+        print_arrival(page, &self.expect_record_on_topic(PAID).await?)?;
         page.print_text("The payload has exactly the bytes that the application wrote.")?;
         let confirmed = self.wait_until_confirmed(application).await?;
         page.print_text("Kafka acknowledged both records, and tailpost saved its checkpoint.")?;
@@ -175,7 +175,7 @@ impl DemoStage {
         let confirmed = wait::poll_until_some(
             "the relay to confirm its position to the database",
             CONFIRMED,
-            async || application.message_if_confirmed_up_to(end).await,
+            async || application.poll_confirmation_message(end).await,
         )
         .await;
         confirmed.map_err(|error| self.add_error_context(error))
@@ -189,7 +189,7 @@ impl DemoStage {
         }
     }
 
-    async fn expect_arrival(&mut self, topic: &str) -> Result<Arrival, DemoError> {
+    async fn expect_record_on_topic(&mut self, topic: &str) -> Result<Arrival, DemoError> {
         let arrival = self.wait_for_record("a record to arrive in Kafka").await?;
         if arrival.topic == topic {
             Ok(arrival)

@@ -83,7 +83,7 @@ impl<'p> OpenedDeadLetters<'p> {
     }
 
     /// Names the other pipelines that have dead letters here, so that those of a renamed pipeline are not forgotten.
-    pub(super) fn report_other_pipelines(&self) {
+    pub(super) fn report_dead_letters_of_other_pipelines(&self) {
         if !self.others.is_empty() {
             let names = self.others.iter().map(|name| format!("`{}`", name.escape_debug()));
             let (place, names) = (self.store.display_name(), names.collect::<Vec<_>>().join(", "));

@@ -172,7 +172,7 @@ async fn run_subcommand(pipeline: &Pipeline, command: &DlqCommand) -> Result<Exi
                 true => print(&[shown::to_json_array(&letters)?, b"\n".to_vec()].concat())?,
                 false => print(shown::format_table(&letters).as_bytes())?,
             }
-            stored.report_other_pipelines();
+            stored.report_dead_letters_of_other_pipelines();
         }
         DlqCommand::Show(arguments) => {
             let listed = stored.read_by_id(arguments.id).await?;

@@ -129,8 +129,8 @@ impl Session {
                 return Ok(ReplayDelivery::Acked);
             }
             tokio::select! {
-                () = self.window.wait_for_report() => {}
-                () = self.sink.report() => {}
+                () = self.window.wait_for_delivery_report() => {}
+                () = self.sink.poll_reports() => {}
             }
         }
     }

@@ -203,7 +203,7 @@ async fn import_checkpoint(stored: &StoredPosition<'_>, arguments: &ImportArgume
         free(&Saved::Position(Box::new(saved)), stored.describe_store())?;
     }
     let chosen = |saved: &Saved| {
-        free(saved, stored.describe_store()).map(|()| saved.carry_over_has_given_up_rows(position.clone()))
+        free(saved, stored.describe_store()).map(|()| saved.carry_over_given_up_rows_flag(position.clone()))
     };
     let (saved, position) = stored.replace_position(chosen, Change::Import).await?;
     print_change(stored, &saved, &position)?;

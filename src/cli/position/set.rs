@@ -97,7 +97,7 @@ impl NamedPosition {
 /// Keeps an unfinished backfill, and the old checkpoint's facts about the pipeline. The operator names only a place in the log.
 fn carry_over_saved_state(position: Position, saved: &Saved) -> Position {
     let Saved::Position(saved) = saved else { return position };
-    let mut position = database::keep_last_event(position, Some(saved));
+    let mut position = database::carry_over_last_event_end(position, Some(saved));
     *position.read_by_mut() = saved.read_by().cloned();
     if let Some(read_by) = position.read_by_mut().as_mut().map(Arc::make_mut) {
         read_by.is_set_by_hand = true;

@@ -15,7 +15,7 @@ use crate::clients::kafka::group::GroupLink;
 use crate::clients::otlp::{DispatchExporters, Exporter, OtlpError};
 use crate::config::{CommitPolicy, Loaded};
 use crate::model::report::error_text::error_chain;
-use crate::model::time::timer::until;
+use crate::model::time::timer::sleep_until_or_forever;
 use crate::observe::ready::MaxDeadLetters;
 use crate::observe::roster::{InvalidFile, ReloadReport, Roster};
 use crate::sources::OperatorWord;
@@ -166,12 +166,12 @@ impl RunningPipelines {
             let restart = self.pipelines.iter().filter_map(|pipeline| pipeline.restart.due).min();
             tokio::select! {
                 Some(ended) = self.tasks.join_next_with_id() => self.handle_task_end(ended),
-                () = until(restart) => self.mark_due_pipelines_for_restart(),
-                Some(reloaded) = reloads.recv(), if !self.options.once => self.stop_outdated(reloaded),
+                () = sleep_until_or_forever(restart) => self.mark_due_pipelines_for_restart(),
+                Some(reloaded) = reloads.recv(), if !self.options.once => self.stop_outdated_pipelines(reloaded),
                 Some(()) = wait_for_reassignment(&mut self.group) => self.stop_reassigned_pipelines(),
                 () = self.stop.cancelled(), if self.tasks.is_empty() => {}
             }
-            self.start_pending();
+            self.start_pending_pipelines();
             if let Some(group) = &self.group {
                 let running = self.pipelines.iter().filter(|pipeline| pipeline.task.is_some());
                 let running = running.map(|pipeline| pipeline.status.name.clone());
@@ -247,7 +247,7 @@ impl RunningPipelines {
         }
     }
 
-    fn stop_outdated(&mut self, reloaded: Reloaded) {
+    fn stop_outdated_pipelines(&mut self, reloaded: Reloaded) {
         let Reloaded {
             mut wanted,
             mut invalid,
@@ -337,7 +337,7 @@ impl RunningPipelines {
     }
 
     /// Starts the missing pipelines once all outdated ones have ended. A new one may need any old one's slot or files.
-    fn start_pending(&mut self) {
+    fn start_pending_pipelines(&mut self) {
         let is_ending = |pipeline: &RunningPipeline| pipeline.is_outdated && pipeline.task.is_some();
         if self.stop.is_cancelled() || self.pipelines.iter().any(is_ending) {
             return;

@@ -123,7 +123,7 @@ impl CredentialSources<'_> {
             // A profile may be its own source, if it has keys.
             let is_source = !roles.is_empty() && profile.get("aws_access_key_id").is_some();
             let Some(role) = profile.get("role_arn").filter(|_| !is_source) else {
-                match self.fetch_without_role(&profile).await? {
+                match self.fetch_without_assuming_role(&profile).await? {
                     Some(credential) => break credential,
                     None if roles.is_empty() => return Ok(None),
                     None => return Err(format!("the source profile `{name}` has none")),
@@ -156,7 +156,7 @@ impl CredentialSources<'_> {
         Ok(Some(credential))
     }
 
-    async fn fetch_without_role(&self, profile: &Profile) -> Result<Option<Credential>, String> {
+    async fn fetch_without_assuming_role(&self, profile: &Profile) -> Result<Option<Credential>, String> {
         let (name, source) = (profile.name(), &format!("profile `{}`", profile.name()));
         let has = |key| profile.get(key).is_some();
         Ok(Some(if has("aws_access_key_id") {

@@ -62,7 +62,7 @@ impl MysqlClientError {
     }
 
     /// Whether the error may end by itself.
-    pub(crate) fn can_heal(&self) -> bool {
+    pub(crate) fn is_transient(&self) -> bool {
         match self {
             Self::ConnectTimeout { .. }
             | Self::Password(_)
@@ -71,7 +71,7 @@ impl MysqlClientError {
             | Self::Closed
             | Self::Silent { .. } => true,
             Self::Tls { source, .. } => !is_tls_protocol_error(source),
-            Self::Server { source, .. } => source.can_heal(),
+            Self::Server { source, .. } => source.is_transient(),
             _ => false,
         }
     }

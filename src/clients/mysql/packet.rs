@@ -119,7 +119,7 @@ impl MysqlServerError {
 
     /// Whether a retry can help: the server is starting, stopping or overloaded, or it lost the connection. The codes
     /// are from MySQL's error reference.
-    pub(crate) fn can_heal(&self) -> bool {
+    pub(crate) fn is_transient(&self) -> bool {
         matches!(
             self.code,
             1040 | 1041 | 1053 | 1080 | 1135 | 1152 | 1158
@@ -209,7 +209,7 @@ mod tests {
         assert!(error.to_string().contains("check the user and password"), "{error}");
         let error = MysqlServerError::parse(&Bytes::from_static(b"\xff\x10\x04Too many connections")).unwrap();
         assert_eq!((error.code, error.message.as_str()), (1040, "Too many connections"));
-        assert!(error.can_heal());
+        assert!(error.is_transient());
     }
 
     proptest! {

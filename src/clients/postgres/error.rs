@@ -86,7 +86,7 @@ impl PostgresClientError {
     }
 
     /// Whether the error may end by itself.
-    pub(crate) fn can_heal(&self) -> bool {
+    pub(crate) fn is_transient(&self) -> bool {
         match self {
             Self::ConnectTimeout { .. }
             | Self::Connect { .. }
@@ -95,7 +95,7 @@ impl PostgresClientError {
             | Self::Io { .. }
             | Self::Closed => true,
             Self::Tls { source, .. } => !is_tls_protocol_error(source),
-            Self::Server { source, .. } => source.can_heal(),
+            Self::Server { source, .. } => source.is_transient(),
             _ => false,
         }
     }
@@ -197,7 +197,7 @@ impl PostgresServerError {
 
     /// Classifies the error by SQLSTATE (PostgreSQL documentation, appendix A). Connection errors, shutdowns, exhausted
     /// resources and a slot in use are temporary. Most other errors need an operator.
-    fn can_heal(&self) -> bool {
+    fn is_transient(&self) -> bool {
         match self.code.as_str() {
             "55006" => true,
             "57014" | "55P03" | "57P01" | "57P02" | "57P03" | "53300" | "53200" | "53100" | "58030" | "40001"

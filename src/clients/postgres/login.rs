@@ -75,7 +75,7 @@ pub(crate) async fn connect(
             (Err(PostgresClientError::Server { source, .. }), Some(auth))
                 if source.code == "28P01" || source.message.contains("PAM") =>
             {
-                Err(PasswordError::handle_refusal(auth, &source.message).into())
+                Err(PasswordError::handle_rejected_password(auth, &source.message).into())
             }
             (Err(error), _) => Err(add_address_to_error(error, endpoint.address(), kind)),
         }
@@ -211,7 +211,7 @@ async fn authenticate_scram(
     password: &[u8],
     dsn: &PostgresDsn,
 ) -> Result<(), PostgresClientError> {
-    let binding = choose_binding(
+    let binding = choose_channel_binding(
         offer,
         server_certificate_hash(&backend.transport),
         dsn.config.get_channel_binding(),
@@ -255,7 +255,7 @@ fn missing_scram_proof_error() -> PostgresClientError {
     ScramError::NoProof.into()
 }
 
-fn choose_binding(
+fn choose_channel_binding(
     offer: &AuthenticationSaslBody,
     end_point: Option<Vec<u8>>,
     wanted: ChannelBinding,

@@ -36,11 +36,11 @@ type Primary = (HostPort, Vec<RangeInclusive<u16>>);
 
 impl RedisNodes {
     pub(crate) fn new(config: RedisConfig) -> Self {
-        Self::reporting_losses_to(None, config)
+        Self::with_lost_write_reporting(None, config)
     }
 
     /// Tells `status` if the sentinels promote a replica that lacks acknowledged writes.
-    pub(crate) fn reporting_losses_to(status: Option<Arc<PipelineStatus>>, config: RedisConfig) -> Self {
+    pub(crate) fn with_lost_write_reporting(status: Option<Arc<PipelineStatus>>, config: RedisConfig) -> Self {
         let sentinels = match &config.topology {
             RedisTopology::Sentinel(settings) => Some(Sentinels::new(&config.servers, settings, status)),
             RedisTopology::Single | RedisTopology::Cluster => None,

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::connection::{RedisConnection, RedisLogin};
 use super::failure::RedisFailure;
 use super::nodes::parse_node_address;
-use super::uncopied::{ReplicationInfo, report_missing_writes, track_uncopied_write};
+use super::uncopied::{ReplicationInfo, report_missing_writes, track_unreplicated_write};
 use crate::clients::tls;
 use crate::config::{HostPort, QueueServers, RedisSentinel};
 use crate::model::delivery::DeliveryError;
@@ -74,7 +74,7 @@ impl Sentinels {
     }
 
     /// Waits a moment if a replica has left. A sentinel that does not answer us may have promoted it.
-    async fn wait_if_replica_left(&self, count: usize) {
+    async fn pause_if_replica_count_dropped(&self, count: usize) {
         let sure_at = {
             let (known, sure_at) = &mut *self.replicas.lock().unwrap_or_else(PoisonError::into_inner);
             if count < std::mem::replace(known, count) {
@@ -104,7 +104,7 @@ impl Sentinels {
         info: &ReplicationInfo,
     ) -> Result<bool, RedisFailure> {
         let copies = info.connected_replicas();
-        self.wait_if_replica_left(copies.unwrap_or(0)).await;
+        self.pause_if_replica_count_dropped(copies.unwrap_or(0)).await;
         let views = self.fetch_newest_views(server, copies).await?;
         if views.iter().all(|view| view.primary != *server) {
             return Err(failover_error(server));
@@ -125,7 +125,7 @@ impl Sentinels {
     pub(super) fn track_write(&self, server: &HostPort, info: &ReplicationInfo, is_on_all_replicas: bool) {
         match &self.status {
             Some(status) if is_on_all_replicas => status.update_uncopied_writes(|writes| *writes = None),
-            Some(status) => track_uncopied_write(status, server, info),
+            Some(status) => track_unreplicated_write(status, server, info),
             None => {}
         }
     }

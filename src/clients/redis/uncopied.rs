@@ -31,7 +31,7 @@ impl ReplicationInfo {
 }
 
 /// Notes a write that is about to be acknowledged, and that some replica lacks. `info` is from after the write.
-pub(super) fn track_uncopied_write(status: &PipelineStatus, server: &HostPort, info: &ReplicationInfo) {
+pub(super) fn track_unreplicated_write(status: &PipelineStatus, server: &HostPort, info: &ReplicationInfo) {
     let Some((history, offset)) = info.field("master_replid").zip(info.offset("master_repl_offset")) else {
         return;
     };

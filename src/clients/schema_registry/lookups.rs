@@ -142,7 +142,7 @@ impl SchemaLookups {
                 {
                     error
                 }
-                Err(error) if !error.can_heal() => return Err(error),
+                Err(error) if !error.is_transient() => return Err(error),
                 Err(error) => error,
             };
             // A new client reads renewed certificate files.

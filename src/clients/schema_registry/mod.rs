@@ -51,7 +51,7 @@ pub enum RegistryError {
 
 impl RegistryError {
     /// Whether the error may go away without a person's action.
-    pub fn can_heal(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         match self {
             Self::Unreachable { .. } | Self::Foreign { .. } => true,
             Self::Refused { .. } | Self::NoJson { .. } | Self::SetUp { .. } => false,

@@ -97,7 +97,7 @@ fn split_hosts_and_ports(authority: &str, shape: impl Fn() -> DsnError) -> Resul
 
 /// Splits `name=value` pairs that are separated by spaces. A value in single quotes may contain spaces. A backslash
 /// escapes the next character.
-pub(super) fn parse_pair_settings(text: &str, expected: &'static str) -> Result<Vec<Setting>, DsnError> {
+pub(super) fn parse_key_value_settings(text: &str, expected: &'static str) -> Result<Vec<Setting>, DsnError> {
     let shape = || DsnError::Shape { expected };
     let mut settings = Vec::new();
     let mut rest = text.trim_start();

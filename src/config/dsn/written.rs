@@ -1,6 +1,6 @@
 //! Splits a DSN as it is written in the pipeline file, with its `${...}` placeholders still unresolved.
 
-use super::syntax::{Setting, parse_pair_settings, parse_url_settings};
+use super::syntax::{Setting, parse_key_value_settings, parse_url_settings};
 use crate::config::syntax::placeholder::{Segment, split_into_segments};
 
 /// Characters that enclose a placeholder's number while the DSN is split. They are not separators in any DSN.
@@ -29,7 +29,7 @@ pub(crate) fn unexpanded_settings(dsn: &str) -> Option<Vec<(String, String)>> {
     };
     let (scheme, settings) = match marked.split_once("://") {
         Some((scheme, rest)) => (Some(scheme), parse_url_settings(rest, "").ok()?),
-        None => (None, parse_pair_settings(&marked, "").ok()?),
+        None => (None, parse_key_value_settings(&marked, "").ok()?),
     };
     let settings = settings.into_iter().map(|Setting { name, value, .. }| {
         let value = String::from_utf8(value).ok()?;

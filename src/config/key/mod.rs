@@ -138,7 +138,7 @@ impl<T> Key<T> {
 }
 
 impl<T> SectionPart<T> for Key<T> {
-    fn declared(mut self, name: &'static str, meaning: &'static str) -> Self {
+    fn with_name_and_doc(mut self, name: &'static str, meaning: &'static str) -> Self {
         if self.description.name.is_empty() {
             self.description.name = name;
         }

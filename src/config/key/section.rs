@@ -42,7 +42,7 @@ macro_rules! keys {
                 use $crate::config::key::{Section, SectionPart};
                 // One statement for all parts, so that a field's name cannot hide a function that a later part calls.
                 let ($($field,)*) =
-                    ($(SectionPart::<$Type>::declared($part, stringify!($field), concat!($($text),*)),)*);
+                    ($(SectionPart::<$Type>::with_name_and_doc($part, stringify!($field), concat!($($text),*)),)*);
                 Section::new([$($field.descriptions()),*].concat(), move |reader, mapping| {
                     Ok(Self { $($field: $field.read(reader, mapping),)* })
                 })
@@ -86,7 +86,7 @@ pub(in crate::config) trait Build {
 /// One key, or several keys that together give one value.
 pub(in crate::config) trait SectionPart<T>: Sized {
     /// Applies the field's name and doc comment from [`keys!`].
-    fn declared(self, name: &'static str, meaning: &'static str) -> Self;
+    fn with_name_and_doc(self, name: &'static str, meaning: &'static str) -> Self;
 
     fn descriptions(&self) -> Vec<KeyDescription>;
 
@@ -219,7 +219,7 @@ impl<T: 'static> Section<T> {
 
 impl<T> SectionPart<T> for Section<T> {
     /// The keys of a section already have their names and texts.
-    fn declared(self, _name: &'static str, _meaning: &'static str) -> Self {
+    fn with_name_and_doc(self, _name: &'static str, _meaning: &'static str) -> Self {
         self
     }
 

@@ -55,7 +55,7 @@ impl<T: 'static> ValueType<T> {
     }
 
     /// Reads the value with another function, which gets this type to call.
-    pub(in crate::config) fn wrap<U: 'static>(
+    pub(in crate::config) fn wrap_reader<U: 'static>(
         self,
         read: impl Fn(&mut FileReader<'_>, &FileField<'_>, &Self) -> Read<U> + 'static,
     ) -> ValueType<U> {
@@ -71,7 +71,7 @@ impl<T: 'static> ValueType<T> {
         self,
         convert: impl Fn(&mut FileReader<'_>, &FileField<'_>, T) -> Read<U> + 'static,
     ) -> ValueType<U> {
-        self.wrap(move |reader, field, inner| {
+        self.wrap_reader(move |reader, field, inner| {
             let value = inner.read(reader, field)?;
             convert(reader, field, value)
         })
@@ -158,7 +158,9 @@ pub(in crate::config) fn size(range: RangeInclusive<u64>) -> ValueType<u64> {
 }
 
 /// One of these words, each with the value that it stands for.
-pub(in crate::config) fn words<T: Clone + 'static, const N: usize>(words: [(&'static str, T); N]) -> ValueType<T> {
+pub(in crate::config) fn keyword_enum<T: Clone + 'static, const N: usize>(
+    words: [(&'static str, T); N],
+) -> ValueType<T> {
     let takes = Takes::Word(words.iter().map(|(word, _)| *word).collect());
     ValueType::new(takes, move |reader, field| reader.read_keyword(field, &words))
 }
@@ -171,14 +173,14 @@ pub(in crate::config) fn text() -> ValueType<String> {
 }
 
 /// A text that is not empty.
-pub(in crate::config) fn filled() -> ValueType<String> {
+pub(in crate::config) fn non_empty_text() -> ValueType<String> {
     ValueType::new(Takes::Text(Form::Filled), |reader, field| {
         reader.read_non_empty_text(field)
     })
 }
 
 pub(in crate::config) fn file_path() -> ValueType<PathBuf> {
-    filled().map(PathBuf::from)
+    non_empty_text().map(PathBuf::from)
 }
 
 /// A text that never appears in a message. `expected` describes the value for error messages.
@@ -190,7 +192,7 @@ pub(in crate::config) fn secret(expected: &'static str) -> ValueType<String> {
 }
 
 /// A text whose placeholders are not expanded, such as a regular expression, in which `$` has its own meaning.
-pub(in crate::config) fn as_written() -> ValueType<String> {
+pub(in crate::config) fn unexpanded_text() -> ValueType<String> {
     ValueType::new(Takes::Text(Form::Any), |reader, field| {
         Ok(reader.read_unexpanded_text(field)?.to_owned())
     })
@@ -198,12 +200,12 @@ pub(in crate::config) fn as_written() -> ValueType<String> {
 
 /// Describes a text format by its name in the reference, and by a regular expression with which editors find typos. The
 /// expression must match every valid text.
-pub(in crate::config) fn like(name: &'static str, pattern: &'static str) -> Takes {
+pub(in crate::config) fn text_format(name: &'static str, pattern: &'static str) -> Takes {
     Takes::Text(Form::Like(name, pattern))
 }
 
 /// A text that `parse` converts. If `parse` returns `None`, the error message says that `expected` was expected.
-pub(in crate::config) fn parsed<T: 'static>(
+pub(in crate::config) fn parsed_text<T: 'static>(
     takes: Takes,
     expected: &'static str,
     parse: impl Fn(&str) -> Option<T> + 'static,
@@ -215,18 +217,18 @@ pub(in crate::config) fn parsed<T: 'static>(
     parsed.expecting(expected)
 }
 
-/// Like [`parsed`], for a text that is only checked.
-pub(in crate::config) fn checked(
+/// Like [`parsed_text`], for a text that is only checked.
+pub(in crate::config) fn validated_text(
     takes: Takes,
     expected: &'static str,
     is_valid: fn(&str) -> bool,
 ) -> ValueType<String> {
-    parsed(takes, expected, move |text| is_valid(text).then(|| text.to_owned()))
+    parsed_text(takes, expected, move |text| is_valid(text).then(|| text.to_owned()))
 }
 
 /// A list of name patterns.
 pub(in crate::config) fn patterns<P: 'static>(parse: fn(&str) -> Result<P, PatternError>) -> ValueType<Vec<P>> {
-    let pattern = ValueType::new(like("pattern", "."), move |reader, field| {
+    let pattern = ValueType::new(text_format("pattern", "."), move |reader, field| {
         let text = reader.read_text(field)?;
         parse(&text.value).map_err(|err| reader.report_unexpected(field, err.to_string(), text.describe_for_error()))
     });
@@ -242,37 +244,47 @@ pub(in crate::config) fn list<T: 'static>(name: &'static str, item: ValueType<T>
     });
     let list = ValueType::new(takes, move |reader, field| {
         let fields = reader.read_list(field)?;
-        read_all(fields.iter().map(|field| item.read(reader, field)))
+        collect_without_short_circuit(fields.iter().map(|field| item.read(reader, field)))
     });
     list.expecting(format!("a {name}"))
 }
 
 /// A mapping whose keys the user chooses. `read` reads one entry, and gets the entry's key and the type of the values.
 /// `name` is the name of the mapping's type in the reference.
-pub(in crate::config) fn entries<V: 'static, T: 'static>(
+pub(in crate::config) fn free_form_mapping_with<V: 'static, T: 'static>(
     name: &'static str,
     values: ValueType<V>,
     read: impl Fn(&mut FileReader<'_>, &FileField<'_>, &str, &ValueType<V>) -> Read<T> + 'static,
 ) -> ValueType<Vec<T>> {
-    ValueType::new(open(name, values.takes.clone(), Vec::new()), move |reader, field| {
-        let mut mapping = reader.read_mapping(field)?;
-        read_all(
-            mapping
-                .take_all()
-                .map(|(name, field)| read(reader, &field, name, &values)),
-        )
-    })
+    ValueType::new(
+        describe_free_form_mapping(name, values.takes.clone(), Vec::new()),
+        move |reader, field| {
+            let mut mapping = reader.read_mapping(field)?;
+            collect_without_short_circuit(
+                mapping
+                    .take_all()
+                    .map(|(name, field)| read(reader, &field, name, &values)),
+            )
+        },
+    )
 }
 
-/// Like [`entries`], for a mapping in which every key is allowed.
-pub(in crate::config) fn pairs<V: 'static>(name: &'static str, values: ValueType<V>) -> ValueType<Vec<(String, V)>> {
-    entries(name, values, |reader, field, name, values| {
+/// Like [`free_form_mapping_with`], for a mapping in which every key is allowed.
+pub(in crate::config) fn free_form_mapping<V: 'static>(
+    name: &'static str,
+    values: ValueType<V>,
+) -> ValueType<Vec<(String, V)>> {
+    free_form_mapping_with(name, values, |reader, field, name, values| {
         Ok((name.to_owned(), values.read(reader, field)?))
     })
 }
 
 /// Describes a mapping whose keys the user chooses. The keys in `known` have their own row in the reference.
-pub(in crate::config) fn open(name: &'static str, values: Takes, known: Vec<KeyDescription>) -> Takes {
+pub(in crate::config) fn describe_free_form_mapping(
+    name: &'static str,
+    values: Takes,
+    known: Vec<KeyDescription>,
+) -> Takes {
     let values = Box::new(values);
     Takes::Open(OpenMapping { name, values, known })
 }
@@ -287,7 +299,7 @@ pub(in crate::config) fn scalar() -> Takes {
 }
 
 /// Collects values. Unlike `collect`, this continues after an invalid value, so that all violations are reported.
-pub(in crate::config) fn read_all<T>(values: impl Iterator<Item = Read<T>>) -> Read<Vec<T>> {
+pub(in crate::config) fn collect_without_short_circuit<T>(values: impl Iterator<Item = Read<T>>) -> Read<Vec<T>> {
     let values: Vec<Read<T>> = values.collect();
     values.into_iter().collect()
 }

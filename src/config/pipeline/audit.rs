@@ -10,7 +10,8 @@ use super::required_config_section;
 use super::template::template_with_metadata_value;
 use crate::config::error::FileProblem;
 use crate::config::key::{
-    Choice, Section, TypeKey, ValueType, constant_section, file_path, filled, integer, keys, mapping, pairs, size,
+    Choice, Section, TypeKey, ValueType, constant_section, file_path, free_form_mapping, integer, keys, mapping,
+    non_empty_text, size,
 };
 use crate::config::reader::{FileField, FileReader};
 use crate::config::shown::quote_or_redact;
@@ -25,7 +26,7 @@ keys! {
         path: PathBuf = file_path().expecting("the path of the file to append lines to").required(),
         /// Additional members of each line, filled from the event's columns or message members as in a processor's
         /// templates. A member is null if its field has no text.
-        fields: Vec<(String, Template)> = pairs("`{name: template}`", template_with_metadata_value()).or_empty(),
+        fields: Vec<(String, Template)> = free_form_mapping("`{name: template}`", template_with_metadata_value()).or_empty(),
         /// Renames the standard members of each line.
         names: AuditNames = audit_names_value().or_empty_mapping(),
         /// The size at which the file is rotated. The full file is renamed to `PATH.000001`, `PATH.000002` and so on.
@@ -61,25 +62,25 @@ keys! {
     #[derive(Debug, Clone, PartialEq, Eq)]
     pub struct AuditNames from AuditNameKeys {
         /// The name of the member with the event's id.
-        outbox_id: String = member_name_value().default("outbox_id"),
+        outbox_id: String = audit_field_name_value().default("outbox_id"),
         /// The name of the member with the event's type.
-        event_name: String = member_name_value().default("event_name"),
+        event_name: String = audit_field_name_value().default("event_name"),
         /// The name of the member with the sink's id.
-        sink: String = member_name_value().default("sink"),
+        sink: String = audit_field_name_value().default("sink"),
         /// The name of the member with the outcome: `published`, `dead_letter` or `skipped`.
-        status: String = member_name_value().default("status"),
+        status: String = audit_field_name_value().default("status"),
         /// The name of the member that says why the event was dead-lettered or skipped.
-        reason: String = member_name_value().default("reason"),
+        reason: String = audit_field_name_value().default("reason"),
         /// The name of the member with the number of delivery attempts.
-        attempt: String = member_name_value().default("attempt"),
+        attempt: String = audit_field_name_value().default("attempt"),
         /// The name of the member with the error of the last failed attempt.
-        last_error: String = member_name_value().default("last_error"),
+        last_error: String = audit_field_name_value().default("last_error"),
         /// The name of the member with the event's position in the database's log.
-        position: String = member_name_value().default("position"),
+        position: String = audit_field_name_value().default("position"),
         /// The name of the member that says whether the event already had an outcome before.
-        duplicate: String = member_name_value().default("duplicate"),
+        duplicate: String = audit_field_name_value().default("duplicate"),
         /// The name of the member with the time of the outcome.
-        time: String = member_name_value().default("time"),
+        time: String = audit_field_name_value().default("time"),
     }
 }
 
@@ -128,7 +129,7 @@ pub(super) fn audit_value() -> ValueType<Audit> {
 fn check_field_names(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: &mut AuditKeys) {
     let names = keys.names.value.clone().unwrap_or_default();
     for (name, field) in whole.child("fields").iter().flat_map(FileField::entries) {
-        if is_hash_chain_member(name) || names.all_names().contains(&name) {
+        if is_reserved_for_hash_chain(name) || names.all_names().contains(&name) {
             let message = format!(
                 "each line of the audit log already has a member `{name}`: choose another name, or rename that member \
                  in `names`"
@@ -139,12 +140,12 @@ fn check_field_names(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: &
 }
 
 /// Whether the audit log reserves this member name for its hash chain.
-fn is_hash_chain_member(name: &str) -> bool {
+fn is_reserved_for_hash_chain(name: &str) -> bool {
     LINK_NAMES.contains(&name) || name == CONTINUES
 }
 
-fn member_name_value() -> ValueType<String> {
-    filled().then(|reader, field, name| match is_hash_chain_member(&name) {
+fn audit_field_name_value() -> ValueType<String> {
+    non_empty_text().then(|reader, field, name| match is_reserved_for_hash_chain(&name) {
         true => Err(reader.refuse_value(
             field,
             format!("`{name}` is reserved for the hash chain of the audit log: choose another name"),

@@ -4,7 +4,8 @@ use serde_json::Value;
 
 use crate::config::document::NodeValue;
 use crate::config::key::{
-    Choice, Section, Takes, TypeKey, ValueType, checked, constant_section, is_mapping, is_text, keys, text, words,
+    Choice, Section, Takes, TypeKey, ValueType, constant_section, is_mapping, is_text, keys, keyword_enum, text,
+    validated_text,
 };
 use crate::config::reader::{FileReader, KeyLocation};
 use crate::config::shown::describe_value;
@@ -60,13 +61,13 @@ keys! {
         /// In the `structured` mode, the record's value is the whole CloudEvent as a JSON object. In the `binary` mode,
         /// the attributes are headers, and the value is unchanged.
         mode: CloudEventsMode =
-            words([("structured", CloudEventsMode::Structured), ("binary", CloudEventsMode::Binary)])
+            keyword_enum([("structured", CloudEventsMode::Structured), ("binary", CloudEventsMode::Binary)])
                 .default("structured"),
         /// The prefix of the `type` attribute, such as `com.example`.
         type_prefix: Option<String> =
-            checked(text().takes, TYPE_PREFIX, is_type_prefix).optional().documented_default(BY_EVENT),
+            validated_text(text().takes, TYPE_PREFIX, is_type_prefix).optional().documented_default(BY_EVENT),
         /// The `source` attribute of all events, a URI reference.
-        source: Option<String> = checked(text().takes, SOURCE, is_uri_reference).optional().documented_default(BY_EVENT),
+        source: Option<String> = validated_text(text().takes, SOURCE, is_uri_reference).optional().documented_default(BY_EVENT),
         change_types: ChangeTypes = change_types_section(),
     }
 }
@@ -110,7 +111,7 @@ fn debezium_schema_value() -> ValueType<DebeziumSchema> {
         NodeValue::Null => Ok(DebeziumSchema::Null),
         value => Err(reader.report_unexpected(field, "`omit`, or null", describe_value(value))),
     });
-    words([("omit", DebeziumSchema::Omit)]).or(null, |value| !is_text(value))
+    keyword_enum([("omit", DebeziumSchema::Omit)]).or(null, |value| !is_text(value))
 }
 
 const TYPE_PREFIX: &str =

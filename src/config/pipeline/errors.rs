@@ -8,10 +8,10 @@ use secrecy::SecretString;
 
 use super::http_client::headers_value;
 use super::shared;
-use super::template::fixed_topic_value;
+use super::template::registered_topic_name_value;
 use crate::config::key::{
-    Choice, DAY, HOUR, Key, KeyValue, SECOND, Section, TypeKey, ValueType, duration, file_path, keys, mapping, secret,
-    words,
+    Choice, DAY, HOUR, Key, KeyValue, SECOND, Section, TypeKey, ValueType, duration, file_path, keys, keyword_enum,
+    mapping, secret,
 };
 use crate::config::pipeline::SharedStorage;
 use crate::config::reader::{FileReader, Read};
@@ -102,14 +102,14 @@ keys! {
         /// event's content. `halt` stops the pipeline. `stub` stores the dead letter without its value, and adds the
         /// value's size and, if known, its hash.
         oversized: OversizedDeadLetter =
-            words([("halt", OversizedDeadLetter::Halt), ("stub", OversizedDeadLetter::Stub)]).default("halt"),
+            keyword_enum([("halt", OversizedDeadLetter::Halt), ("stub", OversizedDeadLetter::Stub)]).default("halt"),
     }
 }
 
 keys! {
     struct DeadLetterTopicKeys {
         /// The topic for dead letters, in the sink's cluster. It must not be the checkpoint topic.
-        topic: String = fixed_topic_value().expecting("the topic for dead letters").required(),
+        topic: String = registered_topic_name_value().expecting("the topic for dead letters").required(),
     }
 }
 
@@ -159,7 +159,7 @@ fn error_policy_key() -> Key<Option<ErrorPolicy>> {
         ("dead_letter", ErrorPolicy::DeadLetter),
         ("skip", ErrorPolicy::Skip),
     ];
-    words(policies)
+    keyword_enum(policies)
         .optional()
         .documented_default("`dead_letter` if `spec.dead_letter` is set, else `halt`")
 }

@@ -4,7 +4,7 @@ use reqwest::Url;
 use reqwest::header::{HeaderName, HeaderValue};
 use secrecy::SecretString;
 
-use crate::config::key::{Choice, Key, TypeKey, ValueType, entries, filled, keys, secret};
+use crate::config::key::{Choice, Key, TypeKey, ValueType, free_form_mapping_with, keys, non_empty_text, secret};
 use crate::config::syntax::url::parse_url;
 
 /// How HTTP requests authenticate, apart from a client certificate.
@@ -51,7 +51,7 @@ pub(super) fn http_auth_key() -> Key<Option<HttpAuth>> {
 
 fn username_value() -> ValueType<String> {
     const USERNAME: &str = "text without a colon";
-    filled()
+    non_empty_text()
         .expecting(USERNAME)
         .then(|reader, field, name| match name.contains(':') {
             true => Err(reader.report_unexpected(field, USERNAME, "text with a colon".to_owned())),
@@ -86,7 +86,7 @@ pub(crate) const RESERVED_HEADERS: [&str; 9] = [
 
 /// The headers to send with each request. Their values can be secrets.
 pub(super) fn headers_value() -> ValueType<Vec<(String, SecretString)>> {
-    entries("`{header: text}`", secret("text"), |reader, field, name, values| {
+    free_form_mapping_with("`{header: text}`", secret("text"), |reader, field, name, values| {
         let Ok(name) = HeaderName::from_bytes(name.as_bytes()) else {
             return Err(reader.refuse_value(field, "the name is not a valid HTTP header name"));
         };
@@ -109,7 +109,7 @@ pub(super) const USE_AUTH: &str = "the URL contains credentials: use `auth` inst
 
 /// A URL without credentials, query or fragment. `if_credentials` is the message for a URL that has credentials.
 pub(super) fn base_url_value(expected: &'static str, if_credentials: &'static str) -> ValueType<Url> {
-    filled()
+    non_empty_text()
         .expecting(expected)
         .then(move |reader, field, text| match parse_url(&text) {
             Some(url) if !url.username().is_empty() || url.password().is_some() => {

@@ -11,8 +11,8 @@ use super::http_client::base_url_value;
 use super::tls::tls_key;
 use crate::config::dsn::{MysqlDsn, PostgresDsn};
 use crate::config::key::{
-    Choice, HOUR, Key, SECOND, Section, TypeKey, ValueType, checked, duration, entries, file_path, filled, keys, like,
-    list, pairs, secret, text,
+    Choice, HOUR, Key, SECOND, Section, TypeKey, ValueType, duration, file_path, free_form_mapping,
+    free_form_mapping_with, keys, list, non_empty_text, secret, text, text_format, validated_text,
 };
 use crate::config::pipeline::Ssl;
 use crate::model::client_memory::ClientMemory;
@@ -24,7 +24,7 @@ keys! {
         /// The AWS region.
         region: Option<String> = aws_region_value().optional().documented_default("`AWS_REGION`, or the profile's region"),
         /// The profile in the AWS configuration files. See [credentials](logins.md#aws-credentials).
-        profile: Option<String> = filled().optional().documented_default("`AWS_PROFILE`, or `default`"),
+        profile: Option<String> = non_empty_text().optional().documented_default("`AWS_PROFILE`, or `default`"),
         memory: ClientMemory = client_memory_section(),
     }
 }
@@ -76,10 +76,14 @@ pub(super) fn client_memory_section() -> Section<ClientMemory> {
 }
 
 fn aws_region_value() -> ValueType<String> {
-    checked(like("text", "^[a-z0-9-]+$"), "a region such as `eu-west-1`", |name| {
-        let is_allowed = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
-        !name.is_empty() && name.bytes().all(is_allowed)
-    })
+    validated_text(
+        text_format("text", "^[a-z0-9-]+$"),
+        "a region such as `eu-west-1`",
+        |name| {
+            let is_allowed = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
+            !name.is_empty() && name.bytes().all(is_allowed)
+        },
+    )
 }
 
 keys! {
@@ -165,13 +169,13 @@ keys! {
         /// The identity provider's token endpoint.
         token_url: Url = base_url_value("an http or https URL", "the URL contains credentials: use `client_secret`").required(),
         /// The client's id.
-        client_id: String = filled().required(),
+        client_id: String = non_empty_text().required(),
         /// The client's secret. Take it from the environment or a file.
         client_secret: SecretString = secret("text").map(SecretString::from).expecting("the secret").required(),
         /// The scopes to ask for, separated by spaces.
-        scope: Option<String> = filled().optional(),
+        scope: Option<String> = non_empty_text().optional(),
         /// More parameters of the request for a token, such as `audience`.
-        parameters: Vec<(String, String)> = pairs("`{name: text}`", text()).or_empty(),
+        parameters: Vec<(String, String)> = free_form_mapping("`{name: text}`", text()).or_empty(),
         /// SASL extensions for the brokers, such as Confluent Cloud's `logicalCluster` and `identityPoolId`.
         extensions: Vec<(String, String)> = sasl_extensions_value().or_empty(),
         tls: Ssl = tls_key().meaning("Certificate files in PEM format, used if `token_url` is an `https` URL."),
@@ -189,7 +193,7 @@ impl PartialEq for OauthClient {
 
 /// RFC 7628 sets these rules.
 fn sasl_extensions_value() -> ValueType<Vec<(String, String)>> {
-    entries("`{name: text}`", filled(), |reader, field, name, values| {
+    free_form_mapping_with("`{name: text}`", non_empty_text(), |reader, field, name, values| {
         let value = values.read(reader, field)?;
         let is_name = !["", "auth"].contains(&name) && name.bytes().all(|byte| byte.is_ascii_alphabetic());
         match is_name && value.bytes().all(|byte| matches!(byte, b' '..=b'~')) {

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use crate::config::key::{
-    DAY, KeyValue, SECOND, ValueType, boolean, duration, filled, integer, is_mapping, keys, list, mapping, patterns,
-    size, words,
+    DAY, KeyValue, SECOND, ValueType, boolean, duration, integer, is_mapping, keys, keyword_enum, list, mapping,
+    non_empty_text, patterns, size,
 };
 use crate::config::pipeline::{Postgres, SourceConfig, TimeUnit};
 use crate::config::reader::{FileReader, Read};
@@ -27,9 +27,9 @@ keys! {
         /// The tables to backfill, among those that the source selects.
         tables: Vec<NamePattern> = patterns(NamePattern::parse).or_empty().documented_default("all"),
         /// An SQL condition that a row must meet, such as `sent_at IS NULL`. It does not apply to the log.
-        condition: Option<String> = filled().optional().named("where"),
+        condition: Option<String> = non_empty_text().optional().named("where"),
         /// The columns that give the order of the rows. The primary key follows them.
-        order_by: Vec<String> = list("list of columns", filled())
+        order_by: Vec<String> = list("list of columns", non_empty_text())
             .or_empty()
             .documented_default("[see Order](backfill.md#order)"),
     }
@@ -50,9 +50,9 @@ keys! {
         /// How long a delivered row is kept, by its time column or else by its commit.
         after: Duration = duration(Duration::ZERO..=LONGEST).required(),
         /// The column with a row's time.
-        column: Option<String> = filled().optional().documented_default("[the time column](cleanup.md#the-time-column)"),
+        column: Option<String> = non_empty_text().optional().documented_default("[the time column](cleanup.md#the-time-column)"),
         /// The unit of that column, if it is an integer that counts from 1970. `drop_partitions` needs it for such a column.
-        unit: Option<TimeUnit> = words(TimeUnit::NAMED).optional().documented_default("guessed from the size of the number"),
+        unit: Option<TimeUnit> = keyword_enum(TimeUnit::NAMED).optional().documented_default("guessed from the size of the number"),
         /// The most rows that one statement deletes.
         batch_size: u32 = integer(1..=10_000).default(500),
         /// The most rows that are deleted in a second.
@@ -88,7 +88,7 @@ pub(super) fn backfill_value() -> ValueType<()> {
 }
 
 pub(super) fn existing_rows_value() -> ValueType<ExistingRows> {
-    words([("publish", ExistingRows::Publish), ("skip", ExistingRows::Skip)])
+    keyword_enum([("publish", ExistingRows::Publish), ("skip", ExistingRows::Skip)])
 }
 
 pub(super) fn replay_value() -> ValueType<Duration> {

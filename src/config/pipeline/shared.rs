@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::source::{mysql_dsn, postgres_dsn};
 use crate::config::dsn::{MysqlDsn, PostgresDsn};
-use crate::config::key::{Key, Section, checked, constant_section, integer, keys, like, parsed};
+use crate::config::key::{Key, Section, constant_section, integer, keys, parsed_text, text_format, validated_text};
 use crate::config::pipeline::{NatsConfig, QueueTarget, RedisConfig, SinkConfig};
 use crate::config::reader::{FileField, FileReader, Read};
 
@@ -111,7 +111,7 @@ keys! {
     pub struct NatsBucket from BucketKeys {
         /// The bucket on the servers of the first sink of type `nats`. tailpost creates it if it is missing. Any number
         /// of pipelines can share it.
-        name: String = checked(like("text", "^[a-zA-Z0-9_-]{1,200}$"), BUCKET, is_valid_bucket_name)
+        name: String = validated_text(text_format("text", "^[a-zA-Z0-9_-]{1,200}$"), BUCKET, is_valid_bucket_name)
             .default("tailpost")
             .named("bucket"),
         /// The number of copies of a bucket that tailpost creates.
@@ -193,8 +193,8 @@ fn find_queue_target(reader: &mut FileReader<'_>, whole: &FileField<'_>, kind: &
 
 fn state_table_key() -> Key<StateTable> {
     const EXPECTED: &str = "`table` or `schema.table`, each of 1 to 63 characters from a-z, 0-9 and `_`";
-    let table = parsed(
-        like("text", r"^([a-z0-9_]{1,63}\.)?[a-z0-9_]{1,63}$"),
+    let table = parsed_text(
+        text_format("text", r"^([a-z0-9_]{1,63}\.)?[a-z0-9_]{1,63}$"),
         EXPECTED,
         |text| {
             let (schema, name) = text

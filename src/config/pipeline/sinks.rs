@@ -3,7 +3,7 @@
 
 use super::sink::{SinkKind, SinkReading, sink_value};
 use crate::config::document::NodeValue;
-use crate::config::key::{Section, ValueType, integer, keys, list, mapping, words};
+use crate::config::key::{Section, ValueType, integer, keys, keyword_enum, list, mapping};
 use crate::config::pipeline::{QueueTarget, SinkConfig};
 use crate::config::reader::{FileField, FileReader, Read};
 
@@ -41,7 +41,7 @@ keys! {
     struct CommitPolicyKeys {
         /// `all` waits for every sink. `required` waits for every sink without `required: false`. `quorum` waits for
         /// any `quorum` sinks.
-        mode: Mode = words([("all", Mode::All), ("required", Mode::Required), ("quorum", Mode::Quorum(0))]).required(),
+        mode: Mode = keyword_enum([("all", Mode::All), ("required", Mode::Required), ("quorum", Mode::Quorum(0))]).required(),
         /// The number of sinks that must acknowledge an event, at most the number of sinks. Needs `mode: quorum`.
         quorum: Option<usize> = integer(1..=MOST_SINKS.into()).optional(),
     }
@@ -90,7 +90,7 @@ fn sink_list_value() -> ValueType<Vec<SinkReading>> {
     list("list of mappings", sink_value())
         .documented_length(1..=MOST_SINKS.into())
         .expecting("a list of sinks")
-        .wrap(|reader, field, sinks| {
+        .wrap_reader(|reader, field, sinks| {
             if let NodeValue::List(items) = &field.node.value {
                 reader.facts.sink_count = Some(items.len());
             }
@@ -101,7 +101,7 @@ fn sink_list_value() -> ValueType<Vec<SinkReading>> {
 fn choose_leading_sink(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: SinksKeys) -> Read<SinksReading> {
     let at = keys.sinks.location().unwrap_or(whole).clone();
     let mut sinks = keys.sinks.value?;
-    check_ids(reader, &sinks);
+    check_sink_ids_and_outputs_unique(reader, &sinks);
     let policy = keys
         .commit_policy
         .value
@@ -124,13 +124,13 @@ fn choose_leading_sink(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys:
         further: sinks,
         policy,
     };
-    check_transactions(reader, &reading);
+    check_transaction_settings(reader, &reading);
     Ok(reading)
 }
 
 /// The commit policy. Its keys are read only if there are several sinks.
 fn commit_policy_value() -> ValueType<Mode> {
-    mapping(CommitPolicyKeys::section()).wrap(|reader, field, policy| {
+    mapping(CommitPolicyKeys::section()).wrap_reader(|reader, field, policy| {
         match reader.facts.sink_count {
             None => {}
             Some(0 | 1) if reader.is_deltaforge() => {
@@ -171,7 +171,7 @@ fn resolve_quorum(
     }
 }
 
-fn check_ids(reader: &mut FileReader<'_>, sinks: &[SinkReading]) {
+fn check_sink_ids_and_outputs_unique(reader: &mut FileReader<'_>, sinks: &[SinkReading]) {
     let id = |sink: &SinkReading| sink.sink.as_ref().ok().map(|sink| sink.id().to_owned());
     for (index, second) in sinks.iter().enumerate() {
         let Some(second_id) = id(second) else { continue };
@@ -184,7 +184,7 @@ fn check_ids(reader: &mut FileReader<'_>, sinks: &[SinkReading]) {
             let message = format!("an earlier sink also writes to {place}: only one sink may write there");
             reader.refuse_value(&second.at, message);
         }
-        if before.iter().any(|first| share_message_ids(first, second)) {
+        if before.iter().any(|first| may_send_same_jetstream_ids(first, second)) {
             let message = "an earlier sink sends the same message ids to the same servers, and a stream drops a message \
                            whose id it has seen: give each sink its own `id_prefix` or `stream`";
             reader.refuse_value(&second.at, message);
@@ -193,7 +193,7 @@ fn check_ids(reader: &mut FileReader<'_>, sinks: &[SinkReading]) {
 }
 
 /// Whether two sinks may send messages with the same id to one JetStream stream.
-fn share_message_ids(first: &SinkReading, second: &SinkReading) -> bool {
+fn may_send_same_jetstream_ids(first: &SinkReading, second: &SinkReading) -> bool {
     let targets = [first, second].map(|sink| sink.sink.as_ref().ok().and_then(SinkConfig::queue_target));
     let [Some(QueueTarget::Nats(first)), Some(QueueTarget::Nats(second))] = targets else {
         return false;
@@ -251,7 +251,7 @@ fn resolve_commit_policy(reader: &mut FileReader<'_>, mode: Mode, sinks: &[SinkR
 
 /// Checks the transaction settings of all sinks. With `exactly_once`, the checkpoint is part of the leading sink's
 /// transactions, so it cannot wait for another sink.
-fn check_transactions(reader: &mut FileReader<'_>, sinks: &SinksReading) {
+fn check_transaction_settings(reader: &mut FileReader<'_>, sinks: &SinksReading) {
     for sink in &sinks.further {
         if matches!(sink.facts.exactly_once, Ok(true)) {
             let message = "only the first required sink of type `kafka` or `redis` can have `exactly_once: true`, \

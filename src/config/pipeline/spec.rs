@@ -110,7 +110,7 @@ fn build_spec(reader: &mut FileReader<'_>, keys: SpecKeys) -> Read<Spec> {
     };
     let (source_at, dispatches_at) = (keys.source.location().cloned(), keys.dispatches.location().cloned());
     let (mut source, mut processors) = (keys.source.value?, keys.processors.value?);
-    processors::eventuate::adapt_wrapper_paths(&mut processors);
+    processors::eventuate::adapt_field_paths_to_eventuate(&mut processors);
     reconcile_processors_with_source(reader, &mut source)?;
     let backfill = past::resolve_backfill(reader, &source, &keys.existing_rows);
     let replay = past::apply_replay_retention(reader, keys.replay, &mut source);

@@ -1,7 +1,7 @@
 //! The value types for templates and topic names.
 
 use crate::config::error::FileProblem;
-use crate::config::key::{Takes, ValueType, checked, like};
+use crate::config::key::{Takes, ValueType, text_format, validated_text};
 use crate::config::reader::{FileField, FileReader, Read};
 use crate::config::shown::describe_value;
 use crate::config::suggest::closest_match;
@@ -122,19 +122,23 @@ fn is_valid_topic_fragment(text: &str) -> bool {
 }
 
 pub(super) fn topic_name_value() -> ValueType<String> {
-    checked(like("topic", "^[a-zA-Z0-9._-]{1,249}$"), TOPIC, is_valid_topic_name)
+    validated_text(
+        text_format("topic", "^[a-zA-Z0-9._-]{1,249}$"),
+        TOPIC,
+        is_valid_topic_name,
+    )
 }
 
 /// The name of a topic for events or dead letters. It is recorded, so that it can be compared with the checkpoint
 /// topic.
-pub(super) fn fixed_topic_value() -> ValueType<String> {
+pub(super) fn registered_topic_name_value() -> ValueType<String> {
     topic_name_value().then(|reader, field, name| {
         reader.facts.topics.push((name.clone(), field.at.clone()));
         Ok(name)
     })
 }
 
-/// Records the topic of a template like [`fixed_topic_value`] does, if the topic does not depend on the event.
+/// Records the topic of a template like [`registered_topic_name_value`] does, if the topic does not depend on the event.
 pub(super) fn register_constant_topic(
     reader: &mut FileReader<'_>,
     field: &FileField<'_>,

@@ -7,7 +7,8 @@ use crate::config::document::{Node, NodeValue};
 use crate::config::error::FileProblem;
 use crate::config::key::description::KeyDescription;
 use crate::config::key::{
-    Key, Section, SectionPart, Takes, ValueType, checked, filled, keys, like, mapping, pairs, text, words,
+    Key, Section, SectionPart, Takes, ValueType, free_form_mapping, keys, keyword_enum, mapping, non_empty_text, text,
+    text_format, validated_text,
 };
 use crate::config::pipeline::Pipeline;
 use crate::config::reader::{ApiVersion, FileField, FileReader, Read};
@@ -17,7 +18,7 @@ keys! {
         /// The format of the file. With `deltaforge/v1`, tailpost reads a file that was written for DeltaForge.
         api_version: () = api_version_value().required().named("apiVersion"),
         /// The kind of the file. It is always `Pipeline`.
-        kind: () = words([("Pipeline", ())]).required(),
+        kind: () = keyword_enum([("Pipeline", ())]).required(),
         /// The pipeline's [name and labels](#metadata).
         metadata: Metadata = mapping(MetadataKeys::section().build()).expecting("a mapping with a name").required(),
         /// The pipeline's [source, processors, sinks and other settings](#spec).
@@ -31,7 +32,7 @@ keys! {
         /// Two pipelines with the same name are refused.
         name: String = pipeline_name_value().required(),
         /// The owner of the pipeline. It appears in each log line and in the metric `tailpost_pipeline_info`.
-        tenant: Option<String> = filled().optional(),
+        tenant: Option<String> = non_empty_text().optional(),
         /// Names and values of your choice. They appear in the first log line and in the metrics.
         labels: BTreeMap<String, String> = text_map_value().or_empty(),
         /// More names and values of your choice. They appear in the same places as `labels`.
@@ -84,11 +85,11 @@ pub(in crate::config) fn read_pipeline(reader: &mut FileReader<'_>, root: &Node)
 
 /// Sets the format in which the rest of the file is read.
 fn api_version_value() -> ValueType<()> {
-    let versions = words([
+    let versions = keyword_enum([
         ("tailpost/v1", ApiVersion::Tailpost),
         ("deltaforge/v1", ApiVersion::DeltaForge),
     ]);
-    let version = versions.wrap(|reader, field, versions| {
+    let version = versions.wrap_reader(|reader, field, versions| {
         // Read the file as DeltaForge's even if its DeltaForge version is wrong, so that its keys are not all reported
         // as unknown.
         if matches!(&field.node.value, NodeValue::Text(text) if text.starts_with("deltaforge")) {
@@ -103,7 +104,7 @@ fn api_version_value() -> ValueType<()> {
 fn pipeline_name_value() -> ValueType<String> {
     const NAME: &str =
         "a name of at most 63 characters from a-z, 0-9, `.`, `_` and `-` that begins with a letter or digit";
-    let name = checked(like("name", "^[a-z0-9][a-z0-9._-]{0,62}$"), NAME, |name| {
+    let name = validated_text(text_format("name", "^[a-z0-9][a-z0-9._-]{0,62}$"), NAME, |name| {
         let plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
         name.len() <= 63
             && name.bytes().next().is_some_and(plain)
@@ -117,7 +118,7 @@ fn pipeline_name_value() -> ValueType<String> {
 }
 
 fn text_map_value() -> ValueType<BTreeMap<String, String>> {
-    pairs("`{name: text}`", text()).map(BTreeMap::from_iter)
+    free_form_mapping("`{name: text}`", text()).map(BTreeMap::from_iter)
 }
 
 /// A section whose only key is a required `config` mapping. `expected` describes that mapping for error messages.

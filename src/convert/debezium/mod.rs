@@ -202,7 +202,7 @@ fn build_pipeline(
         Some(queue) => queue,
         None => sink::build_kafka_sink(work, ordinary),
     };
-    report_general_options(work);
+    report_error_and_context_header_options(work);
     let mut spec = YamlMapping::default();
     spec.set("source", YamlNode::Mapping(source), "");
     spec.set("processors", YamlNode::List(processors), "");
@@ -458,7 +458,7 @@ fn convert_message_decoder(work: &mut ConversionState, mut decoder: Transform) -
 }
 
 /// Reports on error handling and on Debezium's context headers, which concern every connector.
-fn report_general_options(work: &mut ConversionState) {
+fn report_error_and_context_header_options(work: &mut ConversionState) {
     let tolerance = work.take_option("errors.tolerance");
     match tolerance {
         Some(given) if given.value_eq_ignore_case("all") => work.report_difference(

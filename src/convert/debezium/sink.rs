@@ -232,7 +232,7 @@ fn build_client_conf(work: &mut ConversionState) -> YamlMapping {
         } else if let Some((_, why)) = NOT_NEEDED.iter().find(|(names, _)| names.contains(&name.as_str())) {
             work.report_not_needed(&given.option, why);
         } else {
-            convert_other_property(work, &mut conf, name, given, &truststore, &keystore);
+            convert_unmapped_producer_property(work, &mut conf, name, given, &truststore, &keystore);
         }
     }
     set_confluent_cloud_credentials(work, &mut conf);
@@ -264,7 +264,7 @@ fn ssl_store_type(producer: &[(String, GivenOption)], store: &str) -> String {
     given.map_or("JKS".to_owned(), |(_, given)| given.value.to_ascii_uppercase())
 }
 
-fn convert_other_property(
+fn convert_unmapped_producer_property(
     work: &mut ConversionState,
     conf: &mut YamlMapping,
     name: &str,

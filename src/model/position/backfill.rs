@@ -84,20 +84,20 @@ pub struct TiedRows {
 }
 
 impl TiedRows {
-    pub(crate) fn done_identities(&self) -> &[[u8; 8]] {
+    pub(crate) fn finished_row_identities(&self) -> &[[u8; 8]] {
         &self.group[..self.count]
     }
 }
 
 impl PartialEq for TiedRows {
     fn eq(&self, other: &Self) -> bool {
-        self.done_identities() == other.done_identities()
+        self.finished_row_identities() == other.finished_row_identities()
     }
 }
 
 impl From<TiedRows> for String {
     fn from(rows: TiedRows) -> Self {
-        STANDARD.encode(rows.done_identities().as_flattened())
+        STANDARD.encode(rows.finished_row_identities().as_flattened())
     }
 }
 

@@ -96,7 +96,7 @@ impl ReadBy {
         }
     }
 
-    pub fn shares_events(&self, other: &Self) -> bool {
+    pub fn has_overlapping_scope(&self, other: &Self) -> bool {
         self.differing_databases(other).is_none() && self.selected.overlaps(&other.selected)
     }
 

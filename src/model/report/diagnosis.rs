@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_further_cause_goes_before_the_remedy() {
+    fn an_appended_cause_is_inserted_before_the_remedy() {
         let whole = Diagnosis::from_message("cannot save `a`. Remedy: make room: any will do")
             .joined_with(": ", "No space left");
         assert_eq!(whole.cause, "cannot save `a`: No space left");

@@ -17,7 +17,7 @@ pub(crate) struct Date {
 impl Date {
     /// The day that lies this many days after 1970-01-01, or the last day of the year 9999.
     pub(crate) fn from_unix_days(days: u64) -> Self {
-        let date = date_time(days.saturating_mul(86_400)).date();
+        let date = date_time_from_unix_seconds(days.saturating_mul(86_400)).date();
         Self {
             year: date.year().unsigned_abs().into(),
             month: date.month().unsigned_abs().into(),
@@ -33,16 +33,24 @@ const LAST_SECOND: u64 = 253_402_300_799;
 /// start of 1970.
 pub(crate) fn rfc3339(moment: SystemTime) -> String {
     let since = moment.duration_since(UNIX_EPOCH).unwrap_or_default();
-    format!("{}.{:03}Z", date_time(since.as_secs()), since.subsec_millis())
+    format!(
+        "{}.{:03}Z",
+        date_time_from_unix_seconds(since.as_secs()),
+        since.subsec_millis()
+    )
 }
 
 /// Formats microseconds since 1970 as RFC 3339 in UTC, with six decimal places.
 pub(crate) fn rfc3339_micros(micros: i64) -> String {
     let micros = u64::try_from(micros).unwrap_or_default();
-    format!("{}.{:06}Z", date_time(micros / 1_000_000), micros % 1_000_000)
+    format!(
+        "{}.{:06}Z",
+        date_time_from_unix_seconds(micros / 1_000_000),
+        micros % 1_000_000
+    )
 }
 
-fn date_time(seconds: u64) -> DateTime {
+fn date_time_from_unix_seconds(seconds: u64) -> DateTime {
     let since = SignedDuration::from_secs(i64::try_from(seconds.min(LAST_SECOND)).unwrap_or(0));
     DateTime::constant(1970, 1, 1, 0, 0, 0, 0).saturating_add(since)
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 /// Waits until `moment`, or forever if it is `None`.
-pub(crate) async fn until(moment: Option<Instant>) {
+pub(crate) async fn sleep_until_or_forever(moment: Option<Instant>) {
     match moment {
         Some(moment) => sleep_until(moment).await,
         None => std::future::pending().await,

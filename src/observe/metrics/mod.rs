@@ -137,7 +137,7 @@ impl Collector for PipelineCollector {
             write_metric(metric, family, &readings)
         })?;
         if let Some(group) = self.0.group_view() {
-            write_group(&mut encoder, &group)?;
+            write_group_metrics(&mut encoder, &group)?;
         }
         // One file can have several errors, and Prometheus rejects a scrape that has a sample twice.
         let invalid: BTreeSet<&str> = self.0.invalid_files.iter().map(|file| file.path.as_str()).collect();
@@ -152,7 +152,7 @@ impl Collector for PipelineCollector {
     }
 }
 
-fn write_group(encoder: &mut DescriptorEncoder<'_>, group: &GroupView) -> fmt::Result {
+fn write_group_metrics(encoder: &mut DescriptorEncoder<'_>, group: &GroupView) -> fmt::Result {
     let (is_ready, members) = (group.not_ready_because.is_none(), group.members.len() as u64);
     for (name, help, value) in [
         (

@@ -7,14 +7,14 @@ use super::figures::format_count;
 use super::html::{Escaped, render_message};
 use super::{PipelineView, flow, graph, remedy};
 use crate::model::dead_letter::DeadLetterReason;
-use crate::observe::facts::{format_age, headline, status_detail_lines};
+use crate::observe::facts::{describe_state_and_age, format_age, status_detail_lines};
 use crate::observe::report::PipelineReport;
 
 /// `now` is in seconds since 1970.
 pub(super) fn render(view: &PipelineView<'_>, now: u64) -> String {
     let (pipeline, health) = (view.report, &view.health);
     let (name, class, badge) = (Escaped(&pipeline.name), health.level.css_class(), health.badge_html());
-    let headline = headline(pipeline, now);
+    let headline = describe_state_and_age(pipeline, now);
     let causes: String = health.causes.iter().map(|cause| remedy::render(cause)).collect();
     let alarm = match causes.is_empty() {
         true => causes,

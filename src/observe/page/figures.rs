@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_short_and_have_their_units() {
+    fn counts_durations_and_sizes_are_formatted_in_human_readable_form() {
         assert_eq!(
             [0, 999, 1000, 1_020_003].map(format_count),
             ["0", "999", "1,000", "1,020,003"]

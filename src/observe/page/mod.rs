@@ -59,7 +59,7 @@ pub(super) fn render(report: &Report, trends: &[Trend], query: PageQuery<'_>) ->
         ("refresh", refresh.to_owned()),
         ("home", query.link_to(None)),
         ("summary", overview::render_summary(&views)),
-        ("main", main(report, &views, query)),
+        ("main", render_main_content(report, &views, query)),
         ("version", Escaped(&report.version).to_string()),
         ("now", format_utc_time(report.now)),
         (
@@ -71,7 +71,7 @@ pub(super) fn render(report: &Report, trends: &[Trend], query: PageQuery<'_>) ->
 }
 
 /// The details of the pipeline that was asked for; else the overview, and the details of the first few pipelines.
-fn main(report: &Report, views: &[PipelineView<'_>], query: PageQuery<'_>) -> String {
+fn render_main_content(report: &Report, views: &[PipelineView<'_>], query: PageQuery<'_>) -> String {
     if let Some(view) = views.iter().find(|view| query.pipeline == Some(&view.report.name)) {
         let back = format!(r#"<nav><a href="{}">← All pipelines</a></nav>"#, query.link_to(None));
         return back + &details::render(view, report.now);

@@ -180,7 +180,7 @@ fn an_event_left_out_by_the_config_shows_a_warning_with_its_remedy() {
 }
 
 #[test]
-fn troubled_pipelines_come_first_and_a_shared_cause_is_told_once() {
+fn unhealthy_pipelines_are_listed_first_and_a_shared_cause_is_shown_once() {
     let mut pipelines: Vec<_> = ["a", "b", "c"].map(|name| streaming(name, |_| {})).into();
     pipelines.extend([stuck("z", "no broker"), stuck("y", "no broker"), stuck("x", "no disk")]);
     let page = page(pipelines, &Trend::default(), "");

@@ -298,7 +298,7 @@ fn an_ordinary_row_is_dead_lettered_in_its_envelope() {
 }
 
 #[test]
-fn an_error_quotes_nothing_of_the_event_and_is_bounded() {
+fn the_error_header_omits_event_content_and_is_truncated_to_1_kib() {
     let config = pipeline::Outbox {
         topic: Some(rule("${event_type}")),
         ..outbox()

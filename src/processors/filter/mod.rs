@@ -94,7 +94,7 @@ impl FilterProcessor {
     }
 
     /// The change that the filter must test; `None` if the filter does not apply to this event.
-    fn change_to_test<'a>(&self, event: &'a ChangeEvent) -> Option<Subject<'a>> {
+    fn change_if_applicable<'a>(&self, event: &'a ChangeEvent) -> Option<Subject<'a>> {
         let subject = Subject::from_event(event)?;
         if event.selection == Selection::Outbox && !self.outboxes {
             return None;
@@ -103,11 +103,11 @@ impl FilterProcessor {
     }
 
     pub(super) fn applies_to(&self, event: &ChangeEvent) -> bool {
-        self.change_to_test(event).is_some()
+        self.change_if_applicable(event).is_some()
     }
 
     pub(super) fn keeps_event(&mut self, event: &ChangeEvent) -> bool {
-        let Some(subject) = self.change_to_test(event) else {
+        let Some(subject) = self.change_if_applicable(event) else {
             return true;
         };
         let KeptTables { include, exclude } = &self.kept_tables;
@@ -125,7 +125,7 @@ impl FilterProcessor {
         else {
             return false;
         };
-        let needed = self.conditions.iter().filter(|it| !passes_without_value(&it.test));
+        let needed = self.conditions.iter().filter(|it| !passes_for_missing_field(&it.test));
         self.names.is_resolved_for(table)
             && needed
                 .filter_map(|it| it.place.column())
@@ -144,7 +144,7 @@ impl FilterProcessor {
                     let is_of_table = !self.tables.is_empty();
                     let asked = self.conditions.iter().filter(|it| !is_absence_test(&it.test));
                     let asked = asked.filter_map(|it| {
-                        let is_meant = is_of_table || !passes_without_value(&it.test);
+                        let is_meant = is_of_table || !passes_for_missing_field(&it.test);
                         Some((it.place.column()?, it.name.as_str(), is_meant))
                     });
                     self.unknown.record_missing_columns(&self.names, &row.table, asked);
@@ -177,7 +177,7 @@ impl ProcessEvent for FilterProcessor {
 }
 
 /// Whether the test passes for a missing field, so that a missing column causes no rows to be dropped.
-fn passes_without_value(test: &Test) -> bool {
+fn passes_for_missing_field(test: &Test) -> bool {
     evaluate_test(test, FoundField::Field(Field::Missing)) == Some(true)
 }
 

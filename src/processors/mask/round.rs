@@ -30,7 +30,7 @@ pub(super) fn round_decimal(text: &str, digits: u32) -> Option<Rounded> {
     let kept = all.len().checked_sub(surplus);
     let mut units = all.get(..kept.unwrap_or(0)).unwrap_or_default().to_vec();
     if kept.and_then(|kept| all.get(kept)).is_some_and(|digit| *digit >= b'5') {
-        add_one(&mut units);
+        increment_decimal_digits(&mut units);
     }
     Some(Rounded::Text(format_decimal(sign, &units, digits as usize)))
 }
@@ -42,7 +42,7 @@ pub(super) enum Rounded {
     Text(String),
 }
 
-fn add_one(digits: &mut Vec<u8>) {
+fn increment_decimal_digits(digits: &mut Vec<u8>) {
     for digit in digits.iter_mut().rev() {
         if *digit < b'9' {
             *digit += 1;

@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn members_of_an_object_are_headers() {
+    fn scalar_members_of_a_json_object_become_headers() {
         let object = r#" {"a": "x\n\u00e9", "b": 1.50, "c": true, "n": null, "o": {}, "l": [], "\u0064": "", "id": "own", "": 1} "#;
         let expected = pairs(&[
             ("a", Some("x\né")),
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_of_two_members_with_one_name_counts() {
+    fn a_duplicate_json_member_uses_its_last_value_as_the_header() {
         let one_and_two = Ok(pairs(&[("a", Some("2")), ("b", Some("1"))]));
         assert_eq!(members(r#"{"a": 1, "b": 1, "\u0061": 2}"#, false), one_and_two);
         for (last, keeps_null, expected) in [

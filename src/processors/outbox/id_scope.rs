@@ -44,7 +44,7 @@ impl IdScopes {
                 self.last.get_or_insert_with(described).1.as_ref()
             }
         };
-        scope.filter(|_| !is_unique_everywhere(own_id)).cloned()
+        scope.filter(|_| !is_globally_unique_id(own_id)).cloned()
     }
 }
 
@@ -60,7 +60,7 @@ fn table_id_scope(table: &Table, bare: &BareIds) -> Option<Arc<str>> {
 
 /// Whether the id contains a UUID, or is a UUID without dashes or a ULID. Targets remember the ids, so this rule must
 /// never change.
-fn is_unique_everywhere(id: &str) -> bool {
+fn is_globally_unique_id(id: &str) -> bool {
     let is_uuid = |text: &[u8]| {
         text.iter().enumerate().all(|(at, byte)| match at {
             8 | 13 | 18 | 23 => *byte == b'-',
@@ -89,7 +89,7 @@ mod tests {
             "3e11fa4771ca11e19e33c80aa9429562",
             "01JD3M8Q5V7W9X2Y4Z6A8B0C1D",
         ] {
-            assert!(is_unique_everywhere(id), "{id}");
+            assert!(is_globally_unique_id(id), "{id}");
         }
         for id in [
             "1",
@@ -98,7 +98,7 @@ mod tests {
             &format!("{:032}", 1),
             &format!("INV{:023}", 1),
         ] {
-            assert!(!is_unique_everywhere(id), "{id}");
+            assert!(!is_globally_unique_id(id), "{id}");
         }
     }
 }

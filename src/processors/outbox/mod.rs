@@ -414,7 +414,7 @@ impl OutboxProcessor {
             headers.append(&mut beside);
         }
         self.layout.push_idempotency_header(&fields, &mut headers)?;
-        self.layout.push_event_headers(&fields, &mut headers)?;
+        self.layout.push_trace_and_custom_headers(&fields, &mut headers)?;
         let key = self.layout.build_key(&fields, facts, aggregate_id)?;
         if key.is_none() {
             self.missing_keys.record_keyless_event(change, &self.layout, &fields);
@@ -472,7 +472,7 @@ impl OutboxProcessor {
         let Ok((mut headers, aggregate_id)) = self.layout.build_headers(event, &fields, texts, text);
         // Ignore errors here: one of these headers may be the reason why the record failed.
         let _ = self.layout.push_idempotency_header(&fields, &mut headers);
-        let _ = self.layout.push_event_headers(&fields, &mut headers);
+        let _ = self.layout.push_trace_and_custom_headers(&fields, &mut headers);
         PartialRecord {
             topic: self.target.resolve_destination(&fields, facts, &self.layout.names).ok(),
             key: self.layout.build_key(&fields, facts, aggregate_id).ok().flatten(),

@@ -77,7 +77,7 @@ impl PayloadForm {
             // A binary payload never counts as empty. In Protobuf, for example, zero bytes are a valid message with
             // default values.
             _ if matches!(payload, Field::Binary(_)) => return Ok(false),
-            PayloadAs::JsonString | PayloadAs::Expanded if is_string_member(payload) => {
+            PayloadAs::JsonString | PayloadAs::Expanded if is_json_string_in_message(payload) => {
                 payload.text().ok().flatten().map(Text::into_bytes).or(payload.bytes())
             }
             _ => self.encode_as_text(payload, name)?,
@@ -151,7 +151,7 @@ impl PayloadForm {
     fn encode_as_json_string(&self, payload: Field<'_>, name: &str) -> Result<Bytes, Problem> {
         match payload.bytes() {
             None => Ok(Bytes::from_static(b"null")),
-            Some(bytes) if is_string_member(payload) => Ok(bytes),
+            Some(bytes) if is_json_string_in_message(payload) => Ok(bytes),
             Some(bytes) => quote_as_json_string(&bytes, name),
         }
     }
@@ -183,7 +183,7 @@ impl PayloadForm {
 
 /// Whether the payload is a message's member that is already a JSON string. A cell's text, in contrast, must still be
 /// quoted.
-fn is_string_member(payload: Field<'_>) -> bool {
+fn is_json_string_in_message(payload: Field<'_>) -> bool {
     matches!(payload, Field::Json { .. }) && payload.is_json_string()
 }
 

@@ -277,7 +277,11 @@ impl RecordMapping {
     }
 
     /// Adds the headers from the event's trace field and headers field.
-    pub(super) fn push_event_headers(&self, fields: &Fields<'_>, headers: &mut Vec<Header>) -> Result<(), Problem> {
+    pub(super) fn push_trace_and_custom_headers(
+        &self,
+        fields: &Fields<'_>,
+        headers: &mut Vec<Header>,
+    ) -> Result<(), Problem> {
         if let Some(trace) = &self.columns.trace
             && let Ok(Some(text)) = fields.field(trace.slot).text()
         {

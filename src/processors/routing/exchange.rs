@@ -30,7 +30,7 @@ impl<F> ExchangeTemplate<F> {
         routing_key: &str,
         mut text: impl FnMut(&F, &str) -> Result<Option<Text<'a>>, Problem>,
     ) -> Result<Arc<str>, Problem> {
-        let draft = self.names.start_draft();
+        let draft = self.names.cleared_name_buffer();
         // A slash in the exchange's name would move a part of that name into the routing key.
         let usable = |place, name| Ok(text(place, name)?.filter(|text| !text.as_str().contains('/')));
         if let Rendering::Lacks(field) = self.template.render(draft, usable)? {
@@ -40,6 +40,6 @@ impl<F> ExchangeTemplate<F> {
         }
         draft.push('/');
         draft.push_str(routing_key);
-        Ok(self.names.finish_unchecked())
+        Ok(self.names.finish_unvalidated_name())
     }
 }

@@ -127,14 +127,16 @@ impl TopicCascade {
         facts: ChangeFacts<'a>,
         columns: &Names,
     ) -> Result<Arc<str>, Problem> {
-        let step = self.draft_topic(fields, facts, columns)?;
-        self.names.finish_checked().map_err(|fault| Problem::IllegalTopic {
-            origin: self.describe_origin(step, columns),
-            fault,
-        })
+        let step = self.write_topic_to_buffer(fields, facts, columns)?;
+        self.names
+            .finish_validated_name()
+            .map_err(|fault| Problem::IllegalTopic {
+                origin: self.describe_origin(step, columns),
+                fault,
+            })
     }
 
-    fn draft_topic<'a>(
+    fn write_topic_to_buffer<'a>(
         &mut self,
         fields: &Fields<'a>,
         facts: ChangeFacts<'a>,
@@ -142,12 +144,12 @@ impl TopicCascade {
     ) -> Result<TopicStep, Problem> {
         let lack = match &self.own {
             None => Lack::Nothing,
-            Some(own) => match own.append_topic(fields, columns, self.names.start_draft())? {
+            Some(own) => match own.append_topic(fields, columns, self.names.cleared_name_buffer())? {
                 None => return Ok(TopicStep::Own),
                 Some(lack) => lack,
             },
         };
-        let draft = self.names.start_draft();
+        let draft = self.names.cleared_name_buffer();
         if let Some(column) = self.column
             && let Some(topic) = field_text_or_error(fields.field(column), columns.name(column))?
         {
@@ -267,21 +269,21 @@ impl TopicNames {
     }
 
     /// Clears and returns the buffer in which the caller writes a topic name for [`Self::name`].
-    pub(crate) fn start_draft(&mut self) -> &mut String {
+    pub(crate) fn cleared_name_buffer(&mut self) -> &mut String {
         self.draft.clear();
         &mut self.draft
     }
 
     /// Returns the drafted topic name if it is allowed.
-    pub(crate) fn finish_checked(&mut self) -> Result<Arc<str>, TopicFault> {
+    pub(crate) fn finish_validated_name(&mut self) -> Result<Arc<str>, TopicFault> {
         if self.last.as_ref().is_none_or(|last| **last != *self.draft) && !self.allows_all {
             validate_topic_name(&self.draft)?;
         }
-        Ok(self.finish_unchecked())
+        Ok(self.finish_unvalidated_name())
     }
 
     /// Returns the drafted text without checking that it is a valid topic name.
-    pub(crate) fn finish_unchecked(&mut self) -> Arc<str> {
+    pub(crate) fn finish_unvalidated_name(&mut self) -> Arc<str> {
         if let Some(last) = self.last.as_ref().filter(|last| ***last == *self.draft) {
             return Arc::clone(last);
         }
@@ -310,8 +312,8 @@ mod tests {
 
     fn name(text: &str) -> Result<Arc<str>, TopicFault> {
         let mut names = TopicNames::default();
-        names.start_draft().push_str(text);
-        names.finish_checked()
+        names.cleared_name_buffer().push_str(text);
+        names.finish_validated_name()
     }
 
     #[test]
@@ -332,8 +334,8 @@ mod tests {
     fn consecutive_equal_topic_names_share_one_allocation() {
         let mut names = TopicNames::default();
         let mut next = |text: &str| {
-            names.start_draft().push_str(text);
-            names.finish_checked()
+            names.cleared_name_buffer().push_str(text);
+            names.finish_validated_name()
         };
         let (first, again) = (next("a").unwrap(), next("a").unwrap());
         assert!(Arc::ptr_eq(&first, &again));

@@ -31,7 +31,7 @@ impl<F> UrlTemplate<F> {
         &mut self,
         mut text: impl FnMut(&F, &str) -> Result<Option<Text<'a>>, Problem>,
     ) -> Result<Arc<str>, Problem> {
-        let draft = self.texts.start_draft();
+        let draft = self.texts.cleared_name_buffer();
         let rendering = self.template.render(draft, |place, name| match text(place, name)? {
             // Refuse `.` and `..`: they would change the URL's path even if they were percent-encoded.
             Some(text) if matches!(text.as_str(), "." | "..") => Err(Problem::IllegalUrl { field: name.to_owned() }),
@@ -39,7 +39,7 @@ impl<F> UrlTemplate<F> {
             None => Ok(None),
         })?;
         match rendering {
-            Rendering::Whole => Ok(self.texts.finish_unchecked()),
+            Rendering::Whole => Ok(self.texts.finish_unvalidated_name()),
             Rendering::Lacks(name) => Err(Problem::NoUrl { field: name.to_owned() }),
         }
     }

@@ -262,13 +262,13 @@ impl TableEvents {
             tried: format!("the sink has no `{key}`"),
             remedy: Remedy::SetTopic(key),
         })?;
-        if let Rendering::Lacks(name) = template.render(names.start_draft(), text)? {
+        if let Rendering::Lacks(name) = template.render(names.cleared_name_buffer(), text)? {
             return Err(Problem::NoTableTopic {
                 tried: format!("the sink's `{key}` finds no text in `{name}`"),
                 remedy,
             });
         }
-        let topic = names.finish_checked().map_err(|fault| Problem::IllegalTopic {
+        let topic = names.finish_validated_name().map_err(|fault| Problem::IllegalTopic {
             origin: format!("the sink's `topic: {}`", template.source_text()),
             fault,
         })?;

@@ -50,7 +50,7 @@ fn key(template: Option<&str>, event: ChangeEvent) -> Option<String> {
 }
 
 #[test]
-fn topics_come_from_the_change_and_its_row() {
+fn a_topic_template_resolves_source_metadata_the_operation_and_row_columns() {
     assert_eq!(
         topic(
             "${source.name}.${source.db}.${source.schema}.${source.table}.${op}",

@@ -180,6 +180,6 @@ fn a_non_transactional_message_uses_its_lsn_as_event_id() {
 }
 
 #[test]
-fn an_error_is_small_enough_for_the_hot_path() {
+fn a_processing_result_takes_at_most_160_bytes() {
     assert!(size_of::<Result<Outcome, ProcessError>>() <= 160);
 }

@@ -301,7 +301,7 @@ impl Demands {
         };
         match checked {
             Err(NotPassed::Refused(problem))
-                if problem.is_schema_problem() && registry.request_again_if_changeable() =>
+                if problem.is_schema_problem() && registry.refresh_last_schema_if_changeable() =>
             {
                 Err(NotPassed::Waits)
             }
@@ -318,7 +318,7 @@ impl Demands {
         if self.schemas.is_none() && self.require.is_empty() {
             return Ok(());
         }
-        if self.has_unlogged_input(fields) {
+        if self.needs_field_missing_from_log(fields) {
             return Ok(());
         }
         let event_type = field_text(fields, &self.event_type);
@@ -352,17 +352,17 @@ impl Demands {
     }
 
     /// Whether the log lacks the payload, or a field that is needed to choose its schema.
-    fn has_unlogged_input(&self, fields: &Fields<'_>) -> bool {
+    fn needs_field_missing_from_log(&self, fields: &Fields<'_>) -> bool {
         let version = self.schemas.as_ref().and_then(|schemas| schemas.version.as_ref());
         let of_subject = self.registry().map_or(&[][..], RegistrySchemas::subject_fields);
         let needed = [&self.event_type, &self.payload].into_iter().chain(version);
-        needed.chain(of_subject).any(|path| fields.is_unlogged(path))
+        needed.chain(of_subject).any(|path| fields.is_missing_from_log(path))
     }
 
     fn check_fields(&self, fields: &Fields<'_>) -> Result<(), Problem> {
         let is_missing = |path: &FieldPath| {
             let field = fields.field_at_path(path);
-            (field == Field::Missing || field.is_null()) && !fields.is_unlogged(path)
+            (field == Field::Missing || field.is_null()) && !fields.is_missing_from_log(path)
         };
         let missing = self.fields.iter().filter(|(_, path)| is_missing(path));
         let missing: Vec<String> = missing.map(|(name, _)| format!("`{name}`")).collect();

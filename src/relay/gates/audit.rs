@@ -72,7 +72,7 @@ impl AuditGate {
         match news {
             News::Taken(batch) => self.end = Some(batch.end.clone()),
             News::Sent(sent) => self.on_sent(sent),
-            News::GivenBack(seq) => self.on_given_back(*seq),
+            News::GivenBack(seq) => self.on_record_not_taken(*seq),
             News::Skipped(skipped) => self.on_skipped(skipped),
             News::Refused(refused) => self.on_refused(refused),
             News::Failed(failures) => {
@@ -105,7 +105,7 @@ impl AuditGate {
         });
     }
 
-    fn on_given_back(&mut self, seq: Seq) {
+    fn on_record_not_taken(&mut self, seq: Seq) {
         if self
             .drafts
             .back()

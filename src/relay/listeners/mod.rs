@@ -17,7 +17,7 @@ use status::StatusUpdater;
 
 pub(super) trait Listener: fmt::Debug + Send {
     /// Runs on the relay's task, for some kinds of news once per event. It must be quick and must not block.
-    fn hear(&mut self, news: &News<'_>);
+    fn handle_news(&mut self, news: &News<'_>);
 }
 
 /// The listeners of one relay. A feature that is off has no listener.
@@ -50,7 +50,7 @@ impl Listeners {
 
     pub(super) fn broadcast_news(&mut self, news: &News<'_>) {
         for listener in &mut self.0 {
-            listener.hear(news);
+            listener.handle_news(news);
         }
     }
 }

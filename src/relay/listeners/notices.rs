@@ -34,7 +34,7 @@ impl PendingNotices {
         }
     }
 
-    fn report_settled(&mut self, progress: &Progress) {
+    fn report_settled_dead_letters(&mut self, progress: &Progress) {
         if progress.settled.dead_lettered.is_empty() {
             return;
         }
@@ -45,7 +45,7 @@ impl PendingNotices {
 }
 
 impl Listener for PendingNotices {
-    fn hear(&mut self, news: &News<'_>) {
+    fn handle_news(&mut self, news: &News<'_>) {
         match news {
             News::Sent(sent) => {
                 if let Outgoing::DeadLetter(dead_letter) = sent.outgoing {
@@ -58,7 +58,7 @@ impl Listener for PendingNotices {
                     self.add_dead_letter(refused.seq, dead_letter);
                 }
             }
-            News::Reached(reached) => self.report_settled(reached.progress),
+            News::Reached(reached) => self.report_settled_dead_letters(reached.progress),
             _ => {}
         }
     }

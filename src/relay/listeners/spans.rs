@@ -45,7 +45,7 @@ struct OpenSend {
 }
 
 impl Listener for Spans {
-    fn hear(&mut self, news: &News<'_>) {
+    fn handle_news(&mut self, news: &News<'_>) {
         match news {
             News::Taken(batch) => self.start_batch_span(batch),
             News::BatchHandled { next } => self.note_batch_handled(*next),

@@ -47,7 +47,7 @@ impl StatusUpdater {
 }
 
 impl Listener for StatusUpdater {
-    fn hear(&mut self, news: &News<'_>) {
+    fn handle_news(&mut self, news: &News<'_>) {
         match news {
             News::Taken(batch) => self.count_received_batch(batch),
             News::Rejected => self.status.update_totals(|totals| totals.failed += 1),

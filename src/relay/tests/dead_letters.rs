@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn a_dead_letter_takes_the_place_of_its_event_and_is_waited_for() {
+async fn a_dead_letter_is_sent_in_event_order_and_the_position_waits_for_its_ack() {
     let script = Script {
         rejected: vec![("4".to_owned(), RecordFault::TooLarge)],
         ..Script::default()
@@ -89,7 +89,7 @@ async fn a_record_that_was_refused_in_its_batch_is_dead_lettered_and_the_others_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dead_letter_that_was_refused_halts_and_is_not_sent_for_ever() {
+async fn a_refused_dead_letter_halts_the_relay_instead_of_being_retried_forever() {
     let (sessions, end) = sessions(DEAD_LETTERS, OversizedDeadLetter::Halt, false, &["2", "letter 2"]).await;
     let error = halted(end);
     assert!(

@@ -57,7 +57,7 @@ impl ExactlyOnce for ScriptedSink {
         Box::pin(std::future::ready(Ok(())))
     }
 
-    fn longest_open(&self) -> Duration {
+    fn max_commit_delay(&self) -> Duration {
         Duration::from_secs(30)
     }
 

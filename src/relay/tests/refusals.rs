@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn a_refused_batch_is_sent_singly_from_the_last_boundary_on() {
+async fn a_refused_batch_starts_a_search_among_all_records_since_the_last_boundary() {
     let bench = start("", 0, Script::default());
     bench.give(batch(1..=4, None)).await;
     bench.sent(4).await;

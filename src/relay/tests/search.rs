@@ -216,7 +216,7 @@ proptest! {
 }
 
 #[test]
-fn a_refused_record_near_the_end_of_the_search_range_takes_four_sessions() {
+fn finding_a_refused_record_near_the_end_of_the_search_range_takes_four_sessions() {
     // Event 98 fails in a request of 20 records that ends at event 100. The search covers the 70 events after the first
     // batch.
     let run = Run {

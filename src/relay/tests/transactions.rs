@@ -155,7 +155,7 @@ async fn earlier_records_are_committed_first_if_the_sink_asks_for_a_commit_befor
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_record_that_takes_long_waits_for_the_batches_before_it_to_be_committed() {
+async fn a_record_that_needs_a_commit_first_is_sent_after_earlier_batches_are_committed() {
     let mut script = committing();
     script.commit_first.push("2".to_owned());
     let bench = start("", 0, script);
@@ -193,7 +193,7 @@ async fn a_fenced_sink_ends_the_session_with_a_fenced_error() {
     let RelayEnd::SinkFailed(error) = bench.relay.await.unwrap().end else {
         panic!("the sink failed")
     };
-    assert!(error.is_fenced() && error.can_heal(), "{error}");
+    assert!(error.is_fenced() && error.is_transient(), "{error}");
 }
 
 #[tokio::test(start_paused = true)]

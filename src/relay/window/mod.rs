@@ -348,7 +348,7 @@ impl InFlightWindow {
 
     /// Waits for a report from the sink. With many records in flight it waits slightly longer, so that reports
     /// accumulate. Cancel safe.
-    pub async fn wait_for_report(&self) {
+    pub async fn wait_for_delivery_report(&self) {
         if self.should_batch_delivery_reports() {
             sleep(GATHER).await;
         }

@@ -152,7 +152,7 @@ async fn an_ack_wakes_the_relay_at_once_unless_many_records_are_in_flight() {
     async fn is_heard(window: &InFlightWindow) -> bool {
         tokio::select! {
             biased; // a change that is already pending counts as immediate
-            () = window.wait_for_report() => true,
+            () = window.wait_for_delivery_report() => true,
             () = std::future::ready(()) => false,
         }
     }
@@ -167,7 +167,7 @@ async fn an_ack_wakes_the_relay_at_once_unless_many_records_are_in_flight() {
     }
     acks.report_acked(Seq(1));
     assert!(!is_heard(&window).await);
-    window.wait_for_report().await;
+    window.wait_for_delivery_report().await;
     advanced(&mut window);
     assert_eq!(window.event_count(), GATHERING - 1);
 }

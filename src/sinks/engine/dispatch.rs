@@ -23,7 +23,7 @@ use crate::model::acks::{Acks, Refused, Seq};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use crate::model::report::diagnosis::Diagnosis;
 use crate::model::report::error_text::one_line_excerpt;
-use crate::model::time::timer::until;
+use crate::model::time::timer::sleep_until_or_forever;
 use crate::status::{Access, PipelineStatus};
 
 /// If attempts are unlimited, a failing batch is split into single events after this many attempts.
@@ -137,7 +137,7 @@ impl<C: TargetClient> Dispatcher<C> {
                     return Err(DispatchEnd);
                 }
             },
-            () = until(next) => {}
+            () = sleep_until_or_forever(next) => {}
         }
         Ok(())
     }
@@ -145,7 +145,7 @@ impl<C: TargetClient> Dispatcher<C> {
     fn handle_command(&mut self, given: DispatchCommand) {
         let seq = match given {
             DispatchCommand::Item(mut item) => {
-                item.bytes = self.target.bytes_of(&item.record);
+                item.bytes = self.target.record_size_in_request(&item.record);
                 return self.queues.push(item);
             }
             DispatchCommand::Withdrawn(seq) => return self.withdraw_record(seq),
@@ -312,7 +312,8 @@ impl<C: TargetClient> Dispatcher<C> {
             AnswerVerdict::Later { .. } => {}
             AnswerVerdict::Accepted | AnswerVerdict::Repeat => {
                 if verdict == AnswerVerdict::Repeat {
-                    self.dropped.report_dropped_job(&job, &self.status, &self.acks);
+                    self.dropped
+                        .report_job_dropped_as_duplicate(&job, &self.status, &self.acks);
                 }
                 self.hold.reset_backoff();
                 self.status.record_access_success(Access::SinkWrite);
@@ -443,7 +444,7 @@ async fn attempt_with_timeout(client: Arc<impl TargetClient>, job: Job, limit: D
     let verdicts = timeout(limit, client.attempt(&job)).await.unwrap_or_else(|_| {
         let why = format!(
             "{} did not answer within {limit:?} (`retry.attempt_timeout`); it may have processed the request anyway",
-            client.name(&job)
+            client.target_name(&job)
         );
         Verdicts::All(AnswerVerdict::retry_later(Failed::TimedOut, why))
     });
@@ -472,7 +473,7 @@ mod tests {
     use crate::sinks::engine::tests::{Scripted, settings, window_and_status};
 
     #[tokio::test(start_paused = true)]
-    async fn a_due_retry_waits_for_room_without_polling() {
+    async fn a_due_retry_waits_at_the_concurrency_limit_without_busy_looping() {
         let (window, status) = window_and_status();
         let client = Scripted::new(|_| AnswerVerdict::Accepted);
         let settings = EngineSettings {

@@ -16,7 +16,7 @@ pub(super) struct DroppedRepeats {
 
 impl DroppedRepeats {
     /// Notes that the target dropped all records of this job.
-    pub(super) fn report_dropped_job(&mut self, job: &Job, status: &PipelineStatus, acks: &Acks) {
+    pub(super) fn report_job_dropped_as_duplicate(&mut self, job: &Job, status: &PipelineStatus, acks: &Acks) {
         status.update_totals(|totals| totals.dropped_repeats += job.items.len() as u64);
         // A counter can give two events one id, so such a row must stay even if it may have been sent before.
         let is_counted = |record: &Record| {

@@ -50,10 +50,10 @@ pub(super) trait TargetClient: Send + Sync + 'static {
     fn attempt(&self, job: &Job) -> impl Future<Output = Verdicts> + Send;
 
     /// The target's name in messages about this job.
-    fn name(&self, job: &Job) -> String;
+    fn target_name(&self, job: &Job) -> String;
 
     /// Returns the record's size in a request. It counts towards [`BatchLimits::bytes`].
-    fn bytes_of(&self, record: &Record) -> u64 {
+    fn record_size_in_request(&self, record: &Record) -> u64 {
         record.byte_len() as u64
     }
 
@@ -112,7 +112,7 @@ impl Sink for EngineSink {
         Ok(())
     }
 
-    fn release(&mut self, seq: Seq) {
+    fn release_refused_record(&mut self, seq: Seq) {
         let _ = self.given.send(DispatchCommand::Released(seq));
     }
 

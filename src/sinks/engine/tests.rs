@@ -39,7 +39,7 @@ impl TargetClient for Scripted {
         Verdicts::Each(job.records().map(judge).collect())
     }
 
-    fn name(&self, _: &Job) -> String {
+    fn target_name(&self, _: &Job) -> String {
         "the target".to_owned()
     }
 }
@@ -119,7 +119,7 @@ async fn a_failed_record_of_a_batch_holds_back_its_own_key_and_the_others_are_se
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_record_of_a_batch_has_its_own_fault_and_attempts() {
+async fn each_failed_record_of_a_batch_reports_its_own_error_and_attempt_count() {
     let client = Scripted::new(|name| match name {
         "a1" => AnswerVerdict::refused(RecordFault::TooLarge, "too large".to_owned()),
         "b1" | "c1" => AnswerVerdict::retry_later(Failed::Missing, "no queue".to_owned()),

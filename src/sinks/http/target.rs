@@ -41,12 +41,12 @@ impl TargetClient for HttpTarget {
         Verdicts::All(self.deliver_job(job).await)
     }
 
-    fn name(&self, job: &Job) -> String {
+    fn target_name(&self, job: &Job) -> String {
         let url = job.records().next().and_then(|record| Url::parse(&record.topic).ok());
         url.map(|url| url.origin().ascii_serialization()).unwrap_or_default()
     }
 
-    fn bytes_of(&self, record: &Record) -> u64 {
+    fn record_size_in_request(&self, record: &Record) -> u64 {
         record.value.as_ref().map_or(0, |value| value.len() as u64)
     }
 

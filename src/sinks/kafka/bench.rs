@@ -48,7 +48,7 @@ impl Queue {
     }
 
     /// Drops all queued records.
-    pub fn empty(&self) {
+    pub fn clear(&self) {
         self.0.purge(PurgeConfig::default().queue());
         while self.0.in_flight_count() > 0 {
             self.0.poll(Duration::ZERO);

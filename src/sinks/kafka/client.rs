@@ -82,7 +82,7 @@ pub(super) fn producer_config(
             (max_events.saturating_mul(2)).clamp(1000, 2_147_483_647).to_string(),
         )
         .set("queue.buffering.max.kbytes", "2147483647");
-    if !is_linger_given(kafka) {
+    if !is_linger_configured(kafka) {
         // Records wait this long only during a backlog. Otherwise they leave at once: see the module `linger`.
         client.set("linger.ms", "5");
     }
@@ -99,7 +99,7 @@ pub(super) fn producer_config(
 }
 
 /// Whether `client_conf` sets how long records wait to fill a batch.
-pub(super) fn is_linger_given(kafka: &config::Kafka) -> bool {
+pub(super) fn is_linger_configured(kafka: &config::Kafka) -> bool {
     client_setting(kafka, &["linger.ms", "queue.buffering.max.ms"]).is_some()
 }
 
@@ -157,7 +157,7 @@ impl SinkContext {
     }
 
     /// Remembers a topic that records or checkpoints are sent to, for the diagnosis of stalls.
-    pub(super) fn note_topic(&self, topic: &Arc<str>) {
+    pub(super) fn remember_destination_topic(&self, topic: &Arc<str>) {
         self.status.record_access_success(Access::SinkLogin);
         self.lock_destinations().topics.insert(Arc::clone(topic));
     }

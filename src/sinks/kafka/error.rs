@@ -37,7 +37,7 @@ pub enum KafkaSinkError {
 }
 
 impl KafkaSinkError {
-    pub(in crate::sinks) fn can_heal(&self) -> bool {
+    pub(in crate::sinks) fn is_transient(&self) -> bool {
         match self {
             Self::Fatal { .. }
             | Self::Fenced { .. }

@@ -151,7 +151,7 @@ impl KafkaSink {
             config: Arc::clone(&config),
         };
         let batch_size = wanted_batch_size(&config).min(batch_limit.load(Ordering::Relaxed));
-        let has_fixed_linger = transactions.is_some() || client::is_linger_given(&config);
+        let has_fixed_linger = transactions.is_some() || client::is_linger_configured(&config);
         let (producer, reports) = settings.create_producer(batch_size)?;
         let admin = AdminOnDemand::new(&config);
         let probe = settings.spawn_broker_probe(&producer, &admin);
@@ -191,7 +191,7 @@ impl KafkaSink {
         }
         let now_ms = timestamps::now_ms();
         let topic = self.topics.get_mut(&record.topic);
-        let Some(topic) = topic.filter(|topic| !topic.timestamps.is_stale_for(record, now_ms)) else {
+        let Some(topic) = topic.filter(|topic| !topic.timestamps.needs_refresh_for_record(record, now_ms)) else {
             if self.preparing.is_none() {
                 self.start_preparing_topic(Arc::clone(&record.topic), Duration::ZERO);
             }
@@ -202,9 +202,9 @@ impl KafkaSink {
             .replace_if_out_of_range(record, now_ms, &self.timestamp_field);
         let topic = *topic;
         if topic.needs_key && record.key.is_none() {
-            return Err(self.reject_after_lookup(record, error::missing_key_error(&record.topic)));
+            return Err(self.recheck_topic_or_reject(record, error::missing_key_error(&record.topic)));
         }
-        let size = match self.judge_size(record, topic) {
+        let size = match self.check_record_size(record, topic) {
             SizeVerdict::Fits(size) => size,
             SizeVerdict::Later => return Err(self.defer_record()),
             SizeVerdict::TooLarge(error) => return Err(NotTaken::Rejected(error)),
@@ -236,7 +236,7 @@ impl KafkaSink {
         }
         let error = context.delivery_error(&error, &record.topic);
         match error.kind {
-            DeliveryErrorKind::Record(_) => Err(self.reject_after_lookup(record, error)),
+            DeliveryErrorKind::Record(_) => Err(self.recheck_topic_or_reject(record, error)),
             DeliveryErrorKind::Unavailable | DeliveryErrorKind::Fenced => {
                 // Either the topic is gone, or the producer or its transaction failed, which the next commit reports.
                 // Look the topic up again.
@@ -253,7 +253,7 @@ impl KafkaSink {
     }
 
     /// Rejects a record only by new facts about its topic, which may have got partitions or other settings.
-    fn reject_after_lookup(&mut self, record: &Record, error: DeliveryError) -> NotTaken {
+    fn recheck_topic_or_reject(&mut self, record: &Record, error: DeliveryError) -> NotTaken {
         self.is_rechecked = !self.is_rechecked;
         if !self.is_rechecked {
             return NotTaken::Rejected(error);
@@ -285,7 +285,7 @@ impl KafkaSink {
     fn store_topic_lookup(&mut self, name: Arc<str>, topic: Topic) {
         let context = self.producer.context();
         context.set_obstacle(None);
-        context.note_topic(&name);
+        context.remember_destination_topic(&name);
         context.note_request_limit(topic.request_limit);
         let largest_batch = topic.limit.min(topic.request_room);
         if largest_batch < self.batch_size {
@@ -394,7 +394,7 @@ impl Sink for KafkaSink {
         }
     }
 
-    async fn report(&mut self) {
+    async fn poll_reports(&mut self) {
         self.reports.handle_pending();
         self.reports.wait_for_signal().await;
     }
@@ -411,7 +411,7 @@ impl Sink for KafkaSink {
             if let Some(error) = self.refused.take() {
                 return Err(error.into());
             }
-            self.wait_for_measurement().await;
+            self.wait_for_compressed_size().await;
             if let Some(Preparing { name, task }) = &mut self.preparing {
                 let name = Arc::clone(name);
                 let result = self.reports.handle_while_awaiting(task).await;

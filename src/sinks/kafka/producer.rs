@@ -83,7 +83,7 @@ async fn probe_brokers(producer: Weak<Producer>, pulse: Arc<Pulse>) {
     loop {
         sleep(RETRY).await;
         let doubted = pulse.doubted.swap(false, Ordering::Relaxed);
-        let is_silent = silence.restart_if_period_elapsed(&pulse, Instant::now());
+        let is_silent = silence.poll_delivery_report_timeout(&pulse, Instant::now());
         // Clear the flag before the request, so that a failure during the request is not lost.
         let unreachable = pulse.unreachable.swap(false, Ordering::Relaxed);
         if !unreachable && !doubted && !is_silent {
@@ -117,7 +117,7 @@ struct Silence {
 
 impl Silence {
     /// Returns true once for each period of [`SILENCE`] without a delivery report.
-    fn restart_if_period_elapsed(&mut self, pulse: &Pulse, now: Instant) -> bool {
+    fn poll_delivery_report_timeout(&mut self, pulse: &Pulse, now: Instant) -> bool {
         let reports = pulse.reports.load(Ordering::Relaxed);
         if reports != self.reports || pulse.outstanding_count() == 0 {
             *self = Self { reports, since: None };

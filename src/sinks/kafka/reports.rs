@@ -146,7 +146,7 @@ mod tests {
         let window = window();
         let (producer, reports) = settings(&window).create_producer(1_000_000).unwrap();
         drop_one(&producer, 0);
-        reports.handle_while_awaiting(window.wait_for_report()).await;
+        reports.handle_while_awaiting(window.wait_for_delivery_report()).await;
         assert_eq!(window.take_failures().len(), 1);
     }
 }

@@ -17,7 +17,7 @@ const FRAME: u64 = 64;
 
 /// Reads the brokers' request limit in bytes; `None` if the broker does not tell. This call blocks.
 pub(super) fn read_request_limit(admin: &Admin, kafka: &config::Kafka, broker: i32) -> Option<u64> {
-    documented_limit(admin.service(), client_setting(kafka, &["message.max.bytes"])).or_else(|| {
+    documented_request_limit(admin.service(), client_setting(kafka, &["message.max.bytes"])).or_else(|| {
         let settings = fetch_settings(admin, SettingsOf::Broker, broker);
         let settings = settings.inspect_err(|code| tracing::debug!(%code, "cannot read the broker's request limit"));
         settings.ok()?.numeric_value("socket.request.max.bytes")
@@ -25,7 +25,7 @@ pub(super) fn read_request_limit(admin: &Admin, kafka: &config::Kafka, broker: i
 }
 
 /// The limit of a service that cannot be asked. `stated` overrides it, for a tier that takes more.
-fn documented_limit(service: KafkaService, stated: Option<&str>) -> Option<u64> {
+fn documented_request_limit(service: KafkaService, stated: Option<&str>) -> Option<u64> {
     let stated = stated.and_then(|bytes| bytes.parse().ok());
     (service == KafkaService::EventHubs).then(|| stated.unwrap_or(EVENT_HUBS))
 }
@@ -43,11 +43,11 @@ mod tests {
 
     #[test]
     fn only_event_hubs_uses_a_documented_request_limit() {
-        assert_eq!(documented_limit(KafkaService::EventHubs, None), Some(1_046_528));
+        assert_eq!(documented_request_limit(KafkaService::EventHubs, None), Some(1_046_528));
         assert_eq!(
-            documented_limit(KafkaService::EventHubs, Some("20000000")),
+            documented_request_limit(KafkaService::EventHubs, Some("20000000")),
             Some(20_000_000)
         );
-        assert_eq!(documented_limit(KafkaService::Msk, Some("20000000")), None);
+        assert_eq!(documented_request_limit(KafkaService::Msk, Some("20000000")), None);
     }
 }

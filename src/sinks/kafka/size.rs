@@ -27,7 +27,7 @@ pub(super) enum Measurement {
 }
 
 impl KafkaSink {
-    pub(super) fn judge_size(&mut self, record: &Record, topic: Topic) -> SizeVerdict {
+    pub(super) fn check_record_size(&mut self, record: &Record, topic: Topic) -> SizeVerdict {
         let plain = single_record_batch_len(record);
         let service = self.producer.context().asking.service();
         // Leave the decision to the broker if the batch is compressed or the topic's limit is unknown. An oversized
@@ -84,7 +84,7 @@ impl KafkaSink {
     }
 
     /// Waits until a running measurement is done. Cancel safe.
-    pub(super) async fn wait_for_measurement(&mut self) {
+    pub(super) async fn wait_for_compressed_size(&mut self) {
         if let Some(Measurement::Running { plain, task }) = &mut self.measurement {
             let plain = *plain;
             let compressed = self.reports.handle_while_awaiting(task).await.unwrap_or(plain);

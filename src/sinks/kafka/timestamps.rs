@@ -66,7 +66,7 @@ impl TimestampRange {
     }
 
     /// Whether the topic's settings must be read again before this record is sent.
-    pub(super) fn is_stale_for(&self, record: &Record, now_ms: i64) -> bool {
+    pub(super) fn needs_refresh_for_record(&self, record: &Record, now_ms: i64) -> bool {
         now_ms.saturating_sub(record.timestamp_ms) > LATE_MS && now_ms - self.read_at_ms > SETTINGS_VALID_MS
     }
 
@@ -172,8 +172,8 @@ mod tests {
 
     #[test]
     fn cached_timestamp_limits_are_stale_only_when_old_and_a_record_is_late() {
-        assert!(!range(&[]).is_stale_for(&record(DAY), NOW));
-        assert!(range(&[]).is_stale_for(&record(0), NOW + DAY));
-        assert!(!range(&[]).is_stale_for(&record(-DAY), NOW + DAY));
+        assert!(!range(&[]).needs_refresh_for_record(&record(DAY), NOW));
+        assert!(range(&[]).needs_refresh_for_record(&record(0), NOW + DAY));
+        assert!(!range(&[]).needs_refresh_for_record(&record(-DAY), NOW + DAY));
     }
 }

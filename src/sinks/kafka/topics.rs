@@ -365,7 +365,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn varints_grow_at_the_zigzag_bounds() {
+    fn varint_length_matches_zigzag_encoding_at_each_size_boundary() {
         for (value, length) in [
             (0, 1),
             (63, 1),

@@ -58,7 +58,7 @@ impl<'a> KeyPages<'a> {
         let done = planned
             .tied
             .iter()
-            .flat_map(TiedRows::done_identities)
+            .flat_map(TiedRows::finished_row_identities)
             .copied()
             .collect();
         Self {

@@ -61,13 +61,13 @@ impl RowReplay {
             .run
             .outboxes
             .iter()
-            .filter(|(_, history)| self.wants_rows_of(history));
+            .filter(|(_, history)| self.overlaps_outbox_history(history));
         let lost = wanted.filter(|(name, _)| !tables.iter().any(|table| table.is_logged_as(name)));
         self.tally.lock_findings().lost_tables = lost.map(|(name, _)| name.clone()).collect();
     }
 
     /// Whether the range overlaps the time of an outbox's rows. False for all kept rows, which have no range.
-    fn wants_rows_of(&self, history: &OutboxHistory) -> bool {
+    fn overlaps_outbox_history(&self, history: &OutboxHistory) -> bool {
         self.times
             .since
             .is_some_and(|since| since.as_microsecond() < history.until_us)
@@ -107,7 +107,7 @@ impl RowReplay {
         let (in_range, now) = (table.time_condition(time, self.times), Timestamp::now());
         let (history, earlier) = (
             self.table_history(table),
-            self.before_start_condition(table, fields, time),
+            self.unpublished_old_rows_condition(table, fields, time),
         );
         let future = TimeRange {
             since: Some(self.times.until.max(now + CLOCK_SKEW)),
@@ -142,7 +142,7 @@ impl RowReplay {
                 .await?,
             has_changed_since_backfill: before_start > 0
                 && self.has_changed_since_backfill(connection, table, time).await?,
-            lacks_zone: table.lacks_zone(time),
+            lacks_zone: table.lacks_time_zone(time),
             is_behind_commits: !self.past.wants_earlier && lag_suggests_time_zone_offset(&history),
         };
         let mut findings = self.tally.lock_findings();
@@ -188,7 +188,8 @@ impl RowReplay {
         fields: &TableFields<'_>,
         unpublished: &str,
     ) -> Result<bool, SourceError> {
-        let history = Some(self.table_history(table)).filter(|history| !self.is_cleaned && self.wants_rows_of(history));
+        let history =
+            Some(self.table_history(table)).filter(|history| !self.is_cleaned && self.overlaps_outbox_history(history));
         let oldest = history.and_then(|history| Timestamp::from_microsecond(history.oldest_row_us?).ok());
         let (Some(oldest), Ok(time)) = (
             oldest,
@@ -216,7 +217,12 @@ impl RowReplay {
     }
 
     /// The SQL condition for the rows from before the table's selection that the pipeline did not publish.
-    fn before_start_condition(&self, table: &TableDescription, fields: &TableFields<'_>, time: &TimeColumn) -> String {
+    fn unpublished_old_rows_condition(
+        &self,
+        table: &TableDescription,
+        fields: &TableFields<'_>,
+        time: &TimeColumn,
+    ) -> String {
         let (run, history, added_us) = (
             &self.past.run,
             self.table_history(table),

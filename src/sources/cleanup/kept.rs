@@ -40,7 +40,7 @@ impl Cleaner {
                 return Ok(());
             }
             unnoted.latest_us = unnoted.latest_us.max(until.as_microsecond());
-            unnoted.remove_noted_rows(&self.context.notes).await?;
+            unnoted.exclude_rows_with_delivery_note(&self.context.notes).await?;
         }
         let counts = old_rows.iter().enumerate().map(|(at, old)| match *old > MOST_COMPARED {
             true => unnoted.counts[at].max(old.saturating_sub(unnoted.noted[at])),
@@ -118,7 +118,7 @@ impl Sweep {
     }
 
     /// A table whose old rows the pipeline may still publish, although the log does not have them.
-    pub(crate) fn table_that_may_backfill(&self, checkpoint: &Position) -> Option<&str> {
+    pub(crate) fn find_table_that_may_be_backfilled(&self, checkpoint: &Position) -> Option<&str> {
         let is_new = |TableDescription { table, name, .. }: &&TableDescription| {
             let is_unknown = |read_by: &ReadBy| {
                 !read_by
@@ -143,8 +143,8 @@ impl Sweep {
     }
 
     /// Each table that has rows without a note, with their number.
-    pub(crate) async fn count_unnoted_rows(&mut self) -> Result<Vec<(Arc<str>, u64)>, SourceError> {
-        self.rows.remove_noted_rows(&self.context.notes).await?;
+    pub(crate) async fn count_rows_without_delivery_note(&mut self) -> Result<Vec<(Arc<str>, u64)>, SourceError> {
+        self.rows.exclude_rows_with_delivery_note(&self.context.notes).await?;
         Ok(nonzero_counts_by_table(
             &self.rows.tables,
             self.rows.counts.iter().copied(),
@@ -188,7 +188,7 @@ impl KeptRowSet {
         // Nothing is deleted here.
         (context.cleanup.cascade, context.cleanup.on_replica) = (true, true);
         let mut sweep = Sweep::scan_old_rows(context, |_| true).await?;
-        sweep.count_unnoted_rows().await?;
+        sweep.count_rows_without_delivery_note().await?;
         sweep.connection.close().await;
         Ok(Self(Mutex::new(sweep.rows)))
     }

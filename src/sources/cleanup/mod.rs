@@ -212,7 +212,7 @@ impl Cleaner {
             .flat_map(|table| table.inspect_err(|error| self.remember_failure(error)))
             .collect();
         if self.context.cleanup.drop_partitions && self.next_partitions <= Instant::now() {
-            let begun = self.begin_scan();
+            let begun = self.start_scan_timer();
             for table in &tables {
                 if let Err(error) = self.drop_partitions(connection, table).await {
                     self.remember_failure(&error);
@@ -222,7 +222,7 @@ impl Cleaner {
         }
         let has_more = self.delete_due_rows(connection, &tables, due).await?;
         if self.next_count <= Instant::now() {
-            let begun = self.begin_scan();
+            let begun = self.start_scan_timer();
             let counted = self.count_kept_rows(connection, &tables).await;
             self.next_count = self.next_scan_at(begun).max(Instant::now() + 5 * self.pause);
             counted?;
@@ -230,7 +230,7 @@ impl Cleaner {
         Ok(has_more)
     }
 
-    fn begin_scan(&mut self) -> Instant {
+    fn start_scan_timer(&mut self) -> Instant {
         self.waited = Duration::ZERO;
         Instant::now()
     }

@@ -72,7 +72,9 @@ impl Cleaner {
         let name = partition.name();
         if partition.attachment == Attachment::Attached {
             let old_us = timestamp_ago(self.context.cleanup.after).as_microsecond();
-            let rows = self.find_unnoted_rows(connection, cleaned, partition).await?;
+            let rows = self
+                .find_rows_without_delivery_note(connection, cleaned, partition)
+                .await?;
             if rows.is_none_or(|rows| rows.counts != [0] || rows.last_commit_us > old_us) {
                 return Ok(false);
             }
@@ -94,7 +96,9 @@ impl Cleaner {
         };
         let digest = postgres.query_partition_digest(partition).await?;
         // A row with an old time may have come just before the detach.
-        let rows = self.find_unnoted_rows(connection, cleaned, partition).await?;
+        let rows = self
+            .find_rows_without_delivery_note(connection, cleaned, partition)
+            .await?;
         let (Some(rows), Some(postgres)) = (rows.map(|rows| rows.counts[0]), connection.as_postgres()) else {
             return Ok(false);
         };
@@ -118,7 +122,7 @@ impl Cleaner {
     }
 
     /// `None` if the pipeline is no longer ready.
-    async fn find_unnoted_rows(
+    async fn find_rows_without_delivery_note(
         &mut self,
         connection: &mut TableConnection,
         cleaned: &CleanedTable,
@@ -131,7 +135,7 @@ impl Cleaner {
         if !self.has_caught_up(connection).await? {
             return Ok(None);
         }
-        rows.remove_noted_rows(&self.context.notes).await?;
+        rows.exclude_rows_with_delivery_note(&self.context.notes).await?;
         Ok(Some(rows))
     }
 }

@@ -80,7 +80,7 @@ async fn check_table(
         None if cleanup.after.is_zero() => String::new(),
         None => " by the time of their commit".to_owned(),
     };
-    if cleaned.time.as_ref().is_some_and(|time| table.lacks_zone(time)) {
+    if cleaned.time.as_ref().is_some_and(|time| table.lacks_time_zone(time)) {
         by.push_str(", read as UTC without `time_zone`");
     }
     let mut text = format!("delivered rows of `{}` are deleted{by}", table.name);

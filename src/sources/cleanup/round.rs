@@ -122,7 +122,7 @@ impl Cleaner {
             visit.rows += section.row_prints().count();
             let table = table_index(tables, &section.table.name).map(|at| &tables[at]);
             if table.is_none() && connection.as_postgres().is_none() {
-                self.note_missing_table(section);
+                self.remember_missing_table_error(section);
             }
             let columns =
                 table.and_then(|table| PrintColumns::find_for_stored_prints(&table.table.table, &section.table));
@@ -145,7 +145,7 @@ impl Cleaner {
     }
 
     /// MySQL and MariaDB list no table on which the user has no right. A dropped table is reported only for a short time.
-    fn note_missing_table(&mut self, section: &NoteSection) {
+    fn remember_missing_table_error(&mut self, section: &NoteSection) {
         let table = section.table.name.clone();
         let is_selected = |(schema, name)| {
             self.context

@@ -86,7 +86,7 @@ pub(crate) fn require_same_database(source: &SourceConfig, position: &Position) 
 
 /// Keeps the end of the last published event from the old checkpoint, if that is in the same log and before the new
 /// position. After a PostgreSQL fail-over, the new server's log must reach that event.
-pub(crate) fn keep_last_event(position: Position, saved: Option<&Position>) -> Position {
+pub(crate) fn carry_over_last_event_end(position: Position, saved: Option<&Position>) -> Position {
     let Position::Postgres(mut position) = position else {
         return position;
     };
@@ -117,11 +117,13 @@ mod tests {
 
     #[test]
     fn a_given_position_keeps_the_saved_last_event_if_earlier_and_on_the_same_server() {
-        let last_event =
-            |saved: Option<Position>| match keep_last_event(Position::Postgres(at(1, 100, 100)), saved.as_ref()) {
-                Position::Postgres(position) => (position.base.0, position.last_event_end.0),
-                position => panic!("{position}"),
-            };
+        let last_event = |saved: Option<Position>| match carry_over_last_event_end(
+            Position::Postgres(at(1, 100, 100)),
+            saved.as_ref(),
+        ) {
+            Position::Postgres(position) => (position.base.0, position.last_event_end.0),
+            position => panic!("{position}"),
+        };
         let saved = |position| Some(Position::Postgres(position));
         assert_eq!(last_event(saved(at(1, 90, 60))), (100, 60));
         assert_eq!(last_event(saved(at(1, 200, 150))), (100, 100));

@@ -29,13 +29,13 @@ pub(super) fn unpack_eventuate_row(row: LibraryRow<'_>) -> Result<Option<Library
 }
 
 /// Spring Modulith and Namastack write one row for each listener of an event. Only one of them stands for tailpost.
-fn is_for_tailpost(listener: &str) -> bool {
+fn is_tailpost_listener(listener: &str) -> bool {
     listener.to_ascii_lowercase().contains("tailpost")
 }
 
 /// A row of `event_publication`. `None` for the row of another listener.
 pub(super) fn unpack_spring_modulith_row(row: LibraryRow<'_>) -> Result<Option<LibraryMessage>, LayoutError> {
-    if !is_for_tailpost(row.required_text("listener_id")?) {
+    if !is_tailpost_listener(row.required_text("listener_id")?) {
         return Ok(None);
     }
     let class = row.required_text("event_type")?;
@@ -52,7 +52,7 @@ pub(super) fn unpack_spring_modulith_row(row: LibraryRow<'_>) -> Result<Option<L
 
 /// A row of `outbox_record`. `None` for the row of another handler.
 pub(super) fn unpack_namastack_row(row: LibraryRow<'_>) -> Result<Option<LibraryMessage>, LayoutError> {
-    if !is_for_tailpost(row.required_text("handler_id")?) {
+    if !is_tailpost_listener(row.required_text("handler_id")?) {
         return Ok(None);
     }
     let class = row.required_text("record_type")?;

@@ -40,7 +40,7 @@ fn unpacked(layout: TableLayout, cells: &Cells<'_>) -> Result<Vec<LibraryMessage
 }
 
 #[test]
-fn rows_that_the_library_delivers_itself_give_no_message() {
+fn rows_that_the_outbox_library_delivers_itself_unpack_to_no_messages() {
     let cases: [(TableLayout, &Cells<'_>); 6] = [
         (TableLayout::MassTransit, &[("inbox_message_id", b"1"), ("body", b"{}")]),
         (TableLayout::Wolverine, &[("destination", b"rabbitmq://queue/a")]),

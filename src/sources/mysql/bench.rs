@@ -17,7 +17,7 @@ use crate::sources::select::Selector;
 ///
 /// # Errors
 /// The bytes are not a valid document.
-pub fn json_text(document: &[u8], out: &mut Vec<u8>) -> Result<(), JsonbError> {
+pub fn write_binary_json_as_text(document: &[u8], out: &mut Vec<u8>) -> Result<(), JsonbError> {
     render_json(document, out)
 }
 
@@ -55,10 +55,10 @@ pub fn read(
     for event in events {
         assembler.apply_raw_event(event)?;
         // There is no server to ask, and the benchmark's application writes its own ids.
-        if let Some(UnknownTable::Counter { name }) = assembler.unknown_table() {
+        if let Some(UnknownTable::Counter { name }) = assembler.table_awaiting_lookup() {
             assembler.apply_id_counter_restart_answer(name.clone(), false)?;
         }
-        while assembler.process_next_part()? {}
+        while assembler.advance_large_or_compressed_event()? {}
         while let Some(batch) = assembler.is_batch_full().then(|| assembler.take_batch(false)).flatten() {
             hand_over(batch);
         }

@@ -61,14 +61,14 @@ pub enum MysqlError {
     #[error(
         "binlog_format is `{found}`, expected `ROW`. Remedy: {}; the change applies only to new connections of the \
          application",
-        managed::set_global_remedy(*hosting, "binlog_format", "'ROW'")
+        managed::global_variable_remedy(*hosting, "binlog_format", "'ROW'")
     )]
     BinlogFormat { found: String, hosting: Hosting },
     #[error(
         "binlog_row_image is `{found}`, expected `FULL`: the binlog omits columns that an INSERT leaves at their \
          default, so an outbox event could lack columns. Remedy: {}; the change applies only to new connections of the \
          application",
-        managed::set_global_remedy(*hosting, "binlog_row_image", "'FULL'")
+        managed::global_variable_remedy(*hosting, "binlog_row_image", "'FULL'")
     )]
     RowImage { found: String, hosting: Hosting },
 
@@ -328,7 +328,7 @@ impl MysqlError {
             Self::NoServer { tried } if tried.iter().all(|tried| tried.error.recovery() == Recovery::Halt) => {
                 Recovery::Halt
             }
-            Self::Client(error) if error.can_heal() => Recovery::Retry,
+            Self::Client(error) if error.is_transient() => Recovery::Retry,
             Self::ReadOnly
             | Self::OtherNode { .. }
             | Self::NoServer { .. }

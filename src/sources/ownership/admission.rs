@@ -109,7 +109,9 @@ impl PipelineIdentity {
         }
         // `--from-slot` sets the position aside, but it does not confirm a narrower file.
         let continued = saved.or(before_rename.filter(|_| word == OperatorWord::FromSlot));
-        let continued = continued.filter(|earlier| earlier.shares_events(&own)).unwrap_or(&own);
+        let continued = continued
+            .filter(|earlier| earlier.has_overlapping_scope(&own))
+            .unwrap_or(&own);
         let (left_out, is_redirected) = (
             continued.selected.difference(self.scope()),
             !own.covers_destinations_of(continued),

@@ -34,11 +34,12 @@ impl PipelineIdentity {
             let slots = read_by.slot.as_ref().zip(slot);
             slots.map(|(saved, own)| is_same(saved, own))
         };
-        let fits =
-            |read_by: &ReadBy| has_slot(read_by, SlotIdentity::is_same) != Some(false) && read_by.shares_events(own);
+        let fits = |read_by: &ReadBy| {
+            has_slot(read_by, SlotIdentity::is_same) != Some(false) && read_by.has_overlapping_scope(own)
+        };
         let is_alike = |read_by: &ReadBy| {
             has_slot(read_by, SlotIdentity::is_same_database) != Some(false)
-                && read_by.shares_events(own)
+                && read_by.has_overlapping_scope(own)
                 && read_by.shares_destination(own)
         };
         marks.sort_by_key(|mark| Reverse(mark.position().map(Position::log_coordinates)));

@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_without_the_flag_on_another_machine_does_not_rearm_it_here() {
+    fn a_used_recovery_flag_stays_used_after_another_machine_starts_without_it() {
         let (_, here) = FlagHistory::default().evaluate_flag(accept_gap(None));
         let (_, elsewhere) = after(here).evaluate_flag(None);
         let history = FlagHistory {

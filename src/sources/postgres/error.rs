@@ -329,7 +329,7 @@ impl PostgresError {
     pub fn recovery(&self) -> Recovery {
         match self {
             Self::Client(_) if self.is_slot_in_use() => Recovery::StandBy,
-            Self::Client(error) if error.can_heal() => Recovery::Retry,
+            Self::Client(error) if error.is_transient() => Recovery::Retry,
             Self::ShuttingDown
             | Self::Silent { .. }
             | Self::NoProgress { .. }
@@ -405,7 +405,7 @@ impl PostgresError {
     }
 
     /// Whether another server in the DSN may work despite this error.
-    pub(super) fn concerns_one_server(&self) -> bool {
+    pub(super) fn may_succeed_on_another_server(&self) -> bool {
         matches!(self, Self::OlderTimeline { .. }) || self.recovery() == Recovery::Retry
     }
 

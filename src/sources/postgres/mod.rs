@@ -153,8 +153,8 @@ impl PostgresSource {
             report: self.report.clone(),
             starter: (!self.config.slot_kind.is_temporary()).then_some(starter),
         };
-        let assembler =
-            PgoutputAssembler::new(&database, selector.with_earlier_scope(&left_out), position).with_facts(facts);
+        let assembler = PgoutputAssembler::new(&database, selector.with_earlier_scope(&left_out), position)
+            .with_database_facts(facts);
         let stream = WalStream::new(link, assembler, lookups, state, self.config.max_message_bytes);
         let stream = stream.with_warning_for_events_before(is_against_start.then_some(log_end));
         let result = stream.run(log, observed, &options).await;

@@ -200,7 +200,7 @@ fn rows(relations: &mut Relations, payload: &Bytes) -> Vec<Result<Row, TupleErro
 }
 
 #[test]
-fn tuples_become_rows_of_the_tables_described_before_them() {
+fn text_tuples_convert_to_rows_and_binary_tuples_are_errors() {
     let mut row_count = 0;
     for Stream { file, command, lines } in plain_streams() {
         let mut relations = Relations::new("db".to_owned());

@@ -89,7 +89,7 @@ impl TableDescription {
     }
 
     /// Whether the column's times have no zone, and the pipeline file names none.
-    pub(in crate::sources) fn lacks_zone(&self, time: &TimeColumn) -> bool {
+    pub(in crate::sources) fn lacks_time_zone(&self, time: &TimeColumn) -> bool {
         matches!(self.columns[time.at].usable_as, ColumnUse::LocalTime | ColumnUse::Date) && time.form.zone.is_none()
     }
 

@@ -110,8 +110,8 @@ pub(super) struct ChainLink {
 impl ChainLink {
     /// Parses a line that has no line break. Returns `None` if it is not a line of an audit log.
     pub(super) fn parse(line: &[u8]) -> Option<Self> {
-        let (sealed, hash) = take_hash(line.strip_suffix(b"\"}")?, HASH_MEMBER)?;
-        let (before, prev) = take_hash(sealed.strip_suffix(b"\"")?, PREV_MEMBER)?;
+        let (sealed, hash) = split_off_trailing_hash(line.strip_suffix(b"\"}")?, HASH_MEMBER)?;
+        let (before, prev) = split_off_trailing_hash(sealed.strip_suffix(b"\"")?, PREV_MEMBER)?;
         let digits = before.iter().rev().take_while(|byte| byte.is_ascii_digit()).count();
         let (before, seq) = before.split_at(before.len() - digits);
         // Reject leading zeros in `seq`: a different spelling of the number means that the line was changed.
@@ -135,7 +135,7 @@ pub(super) fn strip_chain_fields(line: &[u8]) -> &[u8] {
 }
 
 /// Splits a hash and its field name off the end of `text`. Rejects upper-case hex digits, which tailpost never writes.
-fn take_hash<'a>(text: &'a [u8], member: &[u8]) -> Option<(&'a [u8], Hash)> {
+fn split_off_trailing_hash<'a>(text: &'a [u8], member: &[u8]) -> Option<(&'a [u8], Hash)> {
     let (before, digits) = text.split_at_checked(text.len().checked_sub(DIGITS)?)?;
     if digits.iter().any(u8::is_ascii_uppercase) {
         return None;

@@ -54,7 +54,7 @@ pub enum FileStoreError {
 }
 
 impl FileStoreError {
-    pub(super) fn can_heal(&self) -> bool {
+    pub(super) fn is_transient(&self) -> bool {
         matches!(self, Self::Save { .. })
     }
 
@@ -237,7 +237,7 @@ impl CheckpointStore for FileStore {
         Ok(self.save_document(self.heading.build_document(position)).await?)
     }
 
-    fn gap_accepted(&mut self) -> bool {
+    fn take_gap_accepted(&mut self) -> bool {
         self.gap.take_unreported()
     }
 }

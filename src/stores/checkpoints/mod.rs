@@ -49,7 +49,7 @@ pub trait CheckpointStore: Send + 'static {
 
     /// Whether an operator set the last loaded position by hand, accepting that earlier events may be missing. Returns
     /// `true` only once for that position.
-    fn gap_accepted(&mut self) -> bool {
+    fn take_gap_accepted(&mut self) -> bool {
         false
     }
 }
@@ -135,11 +135,11 @@ pub enum CheckpointError {
 
 impl CheckpointError {
     /// Whether a later retry may succeed, for example after a full disk has been cleared.
-    pub fn can_heal(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         match self {
-            Self::File(error) => error.can_heal(),
-            Self::Kafka(error) => error.can_heal(),
-            Self::Shared(error) => error.can_heal(),
+            Self::File(error) => error.is_transient(),
+            Self::Kafka(error) => error.is_transient(),
+            Self::Shared(error) => error.is_transient(),
             Self::Audit(_) => true,
         }
     }
@@ -148,7 +148,7 @@ impl CheckpointError {
     pub(crate) fn is_auth_or_certificate_error(&self) -> bool {
         match self {
             Self::Kafka(KafkaStoreError::Refused { .. } | KafkaStoreError::Client { .. }) => true,
-            Self::Shared(error @ SharedStoreError::Server(_)) => !error.can_heal(),
+            Self::Shared(error @ SharedStoreError::Server(_)) => !error.is_transient(),
             _ => self.needs_new_client(),
         }
     }
@@ -274,11 +274,11 @@ impl CheckpointStore for Store {
         }
     }
 
-    fn gap_accepted(&mut self) -> bool {
+    fn take_gap_accepted(&mut self) -> bool {
         match self {
-            Self::File(store) => store.gap_accepted(),
-            Self::Kafka(store) => store.gap_accepted(),
-            Self::Shared(store) => store.gap_accepted(),
+            Self::File(store) => store.take_gap_accepted(),
+            Self::Kafka(store) => store.take_gap_accepted(),
+            Self::Shared(store) => store.take_gap_accepted(),
         }
     }
 }

@@ -41,7 +41,7 @@ pub enum SharedStoreError {
 }
 
 impl SharedStoreError {
-    pub(super) fn can_heal(&self) -> bool {
+    pub(super) fn is_transient(&self) -> bool {
         matches!(self, Self::Server(error) if error.kind == DeliveryErrorKind::Unavailable)
     }
 }
@@ -154,7 +154,7 @@ impl CheckpointStore for SharedStore {
         Ok(self.save_document(self.heading.build_document(position)).await?)
     }
 
-    fn gap_accepted(&mut self) -> bool {
+    fn take_gap_accepted(&mut self) -> bool {
         self.gap.take_unreported()
     }
 }

@@ -92,7 +92,7 @@ impl SharedDeadLetters {
     async fn find_usable_id(&mut self, letter: &StoredDeadLetter) -> Result<Option<i64>, DeliveryError> {
         let mut id = stable_id(letter);
         loop {
-            let text = self.0.document(Shelf::DeadLetters, id).await?;
+            let text = self.0.read_document(Shelf::DeadLetters, id).await?;
             let earlier = text.and_then(|text| serde_json::from_str::<DeadLetterDocument>(&text).ok());
             match earlier.map(StoredDeadLetter::from) {
                 Some(earlier) if letter.is_other_event(&earlier) => id = id.wrapping_add(1) & i64::MAX,
@@ -108,8 +108,8 @@ impl SharedDeadLetters {
     }
 
     pub(crate) async fn count(&mut self) -> Result<DeadLetterCounts, DeliveryError> {
-        let replayed: HashSet<i64> = self.0.ids(Shelf::Replayed).await?.into_iter().collect();
-        let all = self.0.ids(Shelf::DeadLetters).await?;
+        let replayed: HashSet<i64> = self.0.list_ids(Shelf::Replayed).await?.into_iter().collect();
+        let all = self.0.list_ids(Shelf::DeadLetters).await?;
         let replayed = all.iter().filter(|id| replayed.contains(id)).count() as u64;
         let open = all.len() as u64 - replayed;
         Ok(DeadLetterCounts { open, replayed })
@@ -122,10 +122,10 @@ impl SharedDeadLetters {
     ) -> Result<Vec<ListedDeadLetter>, DeliveryError> {
         let mut replays = BTreeMap::new();
         for shelf in [Shelf::FailedReplays, Shelf::Replayed] {
-            replays.extend(self.0.ids(shelf).await?.into_iter().map(|id| (id, shelf)));
+            replays.extend(self.0.list_ids(shelf).await?.into_iter().map(|id| (id, shelf)));
         }
         let mut listed = BTreeMap::new();
-        for id in self.0.ids(Shelf::DeadLetters).await? {
+        for id in self.0.list_ids(Shelf::DeadLetters).await? {
             // A purge may have removed it meanwhile.
             let Some(document) = self.read_document::<DeadLetterDocument>(Shelf::DeadLetters, id).await? else {
                 continue;
@@ -177,7 +177,7 @@ impl SharedDeadLetters {
     }
 
     async fn read_document<T: DeserializeOwned>(&mut self, shelf: Shelf, id: i64) -> Result<Option<T>, DeliveryError> {
-        let text = self.0.document(shelf, id).await?;
+        let text = self.0.read_document(shelf, id).await?;
         // The parser's message can quote the payload.
         let parsed = text.map(|text| serde_json::from_str(&text)).transpose();
         parsed.map_err(|_| self.unreadable_error(id, "it has another format"))

@@ -88,7 +88,7 @@ pub enum DeadLetterStoreError {
 
 impl DeadLetterStoreError {
     /// Whether a later retry may succeed without an operator's action.
-    pub fn can_heal(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         let Self::Sqlite { source, .. } = self else {
             return false;
         };
@@ -603,7 +603,7 @@ mod tests {
         .unwrap();
         let error = DeadLetterStore::open_existing(&path).unwrap_err();
         assert!(
-            matches!(error, DeadLetterStoreError::Sqlite { .. }) && !error.can_heal(),
+            matches!(error, DeadLetterStoreError::Sqlite { .. }) && !error.is_transient(),
             "{error:?}"
         );
     }

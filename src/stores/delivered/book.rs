@@ -98,7 +98,7 @@ impl NoteBook {
         for at in 0..self.places.len() {
             if !self.places[at].is_listed && self.places[at].rests_until <= Instant::now() {
                 let listed = self.load_ids_from_storage(at).await;
-                self.places[at].is_listed = self.check_result_or_back_off(at, listed);
+                self.places[at].is_listed = self.back_off_storage_on_error(at, listed);
             }
         }
     }
@@ -124,7 +124,7 @@ impl NoteBook {
         Ok(())
     }
 
-    fn check_result_or_back_off(&mut self, at: usize, result: Result<(), DeliveryError>) -> bool {
+    fn back_off_storage_on_error(&mut self, at: usize, result: Result<(), DeliveryError>) -> bool {
         let Err(error) = result else { return true };
         self.places[at].rests_until = Instant::now() + RETRY;
         self.failure = Some(error);
@@ -208,7 +208,7 @@ impl NoteBook {
             }
             _ => used.place.put(id, text.to_owned()).await,
         };
-        self.check_result_or_back_off(at, written)
+        self.back_off_storage_on_error(at, written)
     }
 
     /// A missing or damaged note has no rows. The note takes no further rows afterwards.

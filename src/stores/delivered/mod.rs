@@ -225,7 +225,7 @@ pub(crate) async fn preflight(pipeline: &Pipeline) -> Option<Finding> {
         state.read().await.ok()?;
         // No note has the number 0.
         let error = state
-            .ids(Shelf::DeliveredRows)
+            .list_ids(Shelf::DeliveredRows)
             .await
             .and(state.remove(Shelf::DeliveredRows, &[0]).await)
             .err()?;

@@ -39,7 +39,7 @@ impl NoteStorage {
                 };
                 run_in_folder(folder, list).await?
             }
-            Self::Shared(state) => state.ids(Shelf::DeliveredRows).await?,
+            Self::Shared(state) => state.list_ids(Shelf::DeliveredRows).await?,
             Self::Topic(topic) => topic.list_ids().await?,
         };
         Ok(ids.into_iter().map(NoteId).collect())
@@ -53,7 +53,7 @@ impl NoteStorage {
                 });
                 Ok(read.await?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
             }
-            Self::Shared(state) => state.document(Shelf::DeliveredRows, id).await,
+            Self::Shared(state) => state.read_document(Shelf::DeliveredRows, id).await,
             Self::Topic(topic) => topic.read(id).await,
         }
     }

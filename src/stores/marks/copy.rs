@@ -43,7 +43,7 @@ impl<S> WithCopy<S> {
         }
     }
 
-    fn is_due(&self, position: &Position) -> bool {
+    fn is_copy_due(&self, position: &Position) -> bool {
         self.written.as_ref().is_none_or(|(written, at)| {
             at.elapsed() >= INTERVAL
                 || written.read_by() != position.read_by()
@@ -87,7 +87,7 @@ impl<S: CheckpointStore> CheckpointStore for WithCopy<S> {
 
     async fn save(&mut self, position: &Position) -> Result<(), CheckpointError> {
         self.latest = Some(position.clone());
-        if self.is_due(position) {
+        if self.is_copy_due(position) {
             self.write(position.clone(), false).await;
         }
         self.store.save(position).await
@@ -99,7 +99,7 @@ impl<S: CheckpointStore> CheckpointStore for WithCopy<S> {
         }
     }
 
-    fn gap_accepted(&mut self) -> bool {
-        self.store.gap_accepted()
+    fn take_gap_accepted(&mut self) -> bool {
+        self.store.take_gap_accepted()
     }
 }

@@ -120,7 +120,9 @@ impl SearchedStore {
                 Vec::from_iter(document.transpose().map_err(|error| error.to_string())?)
             }
             Self::Own(store) => {
-                let texts = SharedState::new(store, &pipeline.name).read_others().await;
+                let texts = SharedState::new(store, &pipeline.name)
+                    .read_other_pipelines_checkpoints()
+                    .await;
                 let texts = texts.map_err(|error| error.text)?.into_iter();
                 texts.filter_map(|text| Document::parse(text.as_bytes()).ok()).collect()
             }

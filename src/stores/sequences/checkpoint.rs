@@ -43,7 +43,7 @@ impl<S: CheckpointStore> CheckpointStore for WithSequences<S> {
         self.store.flush().await;
     }
 
-    fn gap_accepted(&mut self) -> bool {
-        self.store.gap_accepted()
+    fn take_gap_accepted(&mut self) -> bool {
+        self.store.take_gap_accepted()
     }
 }

@@ -78,7 +78,7 @@ pub(crate) fn new_owner_id() -> String {
 /// A connection to one kind of server, for one pipeline. Only `claim` and `put` create a missing table or bucket.
 trait StateServer {
     /// The settings under which the server forgets this content, or keeps it for ever.
-    async fn risks(&mut self, _content: StoreContent) -> Result<Vec<Finding>, DeliveryError> {
+    async fn check_retention_settings(&mut self, _content: StoreContent) -> Result<Vec<Finding>, DeliveryError> {
         Ok(Vec::new())
     }
 
@@ -91,13 +91,13 @@ trait StateServer {
     async fn claim(&mut self, owner: &str) -> Result<Option<String>, DeliveryError>;
     async fn read(&mut self) -> Result<Option<String>, DeliveryError>;
     /// The checkpoints of the other pipelines in the same store.
-    async fn read_others(&mut self) -> Result<Vec<String>, DeliveryError>;
+    async fn read_other_pipelines_checkpoints(&mut self) -> Result<Vec<String>, DeliveryError>;
     /// Saves the checkpoint durably. Returns false, and changes nothing, if `owner` is not its owner.
     async fn save(&mut self, owner: &str, document: &str) -> Result<bool, DeliveryError>;
     /// Adds or replaces documents durably.
     async fn put(&mut self, shelf: Shelf, documents: &[(i64, String)]) -> Result<(), DeliveryError>;
-    async fn document(&mut self, shelf: Shelf, id: i64) -> Result<Option<String>, DeliveryError>;
-    async fn ids(&mut self, shelf: Shelf) -> Result<Vec<i64>, DeliveryError>;
+    async fn read_document(&mut self, shelf: Shelf, id: i64) -> Result<Option<String>, DeliveryError>;
+    async fn list_ids(&mut self, shelf: Shelf) -> Result<Vec<i64>, DeliveryError>;
     async fn remove(&mut self, shelf: Shelf, ids: &[i64]) -> Result<(), DeliveryError>;
 
     /// The room that the shelf's server has left, in bytes; `None` if it tells no limit.
@@ -184,14 +184,14 @@ impl SharedState {
     }
 
     operation!(check_rights() -> ());
-    operation!(risks(content: StoreContent) -> Vec<Finding>);
+    operation!(check_retention_settings(content: StoreContent) -> Vec<Finding>);
     operation!(claim(owner: &str) -> Option<String>);
     operation!(read() -> Option<String>);
-    operation!(read_others() -> Vec<String>);
+    operation!(read_other_pipelines_checkpoints() -> Vec<String>);
     operation!(save(owner: &str, document: &str) -> bool);
     operation!(put(shelf: Shelf, documents: &[(i64, String)]) -> ());
-    operation!(document(shelf: Shelf, id: i64) -> Option<String>);
-    operation!(ids(shelf: Shelf) -> Vec<i64>);
+    operation!(read_document(shelf: Shelf, id: i64) -> Option<String>);
+    operation!(list_ids(shelf: Shelf) -> Vec<i64>);
     operation!(remove(shelf: Shelf, ids: &[i64]) -> ());
     operation!(free_bytes(shelf: Shelf) -> Option<u64>);
 
@@ -233,7 +233,7 @@ pub(crate) async fn preflight(pipeline: &Pipeline) -> Vec<Finding> {
             // Nobody is the owner under this name, so the save changes nothing.
             state.save("check", "").await?;
             state.check_rights().await?;
-            state.risks(content).await
+            state.check_retention_settings(content).await
         };
         match checking.await {
             Ok(risks) => {
@@ -253,7 +253,12 @@ pub(crate) async fn preflight(pipeline: &Pipeline) -> Vec<Finding> {
 pub(crate) async fn warn_of_data_loss_settings(pipeline: Pipeline) {
     for (content, mut state) in configured_shared_stores(&pipeline) {
         if matches!(*state.place, SharedStorage::Nats { .. }) {
-            state.risks(content).await.iter().flatten().for_each(Finding::log);
+            state
+                .check_retention_settings(content)
+                .await
+                .iter()
+                .flatten()
+                .for_each(Finding::log);
         }
     }
 }

@@ -51,7 +51,7 @@ impl MysqlState {
                     });
                 }
                 Ok(None) => {}
-                Err(error) if error.can_heal() => last = DeliveryError::unavailable(error_chain(&error)),
+                Err(error) if error.is_transient() => last = DeliveryError::unavailable(error_chain(&error)),
                 Err(error) => last = DeliveryError::refused(error_chain(&error)),
             }
         }
@@ -112,7 +112,7 @@ impl MysqlState {
 }
 
 impl StateServer for MysqlState {
-    async fn risks(&mut self, content: StoreContent) -> Result<Vec<Finding>, DeliveryError> {
+    async fn check_retention_settings(&mut self, content: StoreContent) -> Result<Vec<Finding>, DeliveryError> {
         match self
             .query(dry_run_sql(format!("DELETE FROM {} WHERE FALSE", self.table)))
             .await
@@ -148,7 +148,7 @@ impl StateServer for MysqlState {
             .pop())
     }
 
-    async fn read_others(&mut self) -> Result<Vec<String>, DeliveryError> {
+    async fn read_other_pipelines_checkpoints(&mut self) -> Result<Vec<String>, DeliveryError> {
         self.select_column(
             "document",
             format!("pipeline <> {} AND kind = '{CHECKPOINT}'", self.pipeline),
@@ -181,12 +181,12 @@ impl StateServer for MysqlState {
         Ok(())
     }
 
-    async fn document(&mut self, shelf: Shelf, id: i64) -> Result<Option<String>, DeliveryError> {
+    async fn read_document(&mut self, shelf: Shelf, id: i64) -> Result<Option<String>, DeliveryError> {
         let condition = format!("{} AND id = {id}", self.pipeline_rows_condition(shelf.name()));
         Ok(self.select_column("document", condition).await?.pop())
     }
 
-    async fn ids(&mut self, shelf: Shelf) -> Result<Vec<i64>, DeliveryError> {
+    async fn list_ids(&mut self, shelf: Shelf) -> Result<Vec<i64>, DeliveryError> {
         let ids = self
             .select_column("id", self.pipeline_rows_condition(shelf.name()))
             .await?;

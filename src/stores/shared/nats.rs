@@ -257,7 +257,7 @@ impl NatsState {
 }
 
 impl StateServer for NatsState {
-    async fn risks(&mut self, content: StoreContent) -> Result<Vec<Finding>, DeliveryError> {
+    async fn check_retention_settings(&mut self, content: StoreContent) -> Result<Vec<Finding>, DeliveryError> {
         let (kind, what) = (
             if content == StoreContent::Checkpoint {
                 "KV"
@@ -311,7 +311,7 @@ impl StateServer for NatsState {
         .await
     }
 
-    async fn read_others(&mut self) -> Result<Vec<String>, DeliveryError> {
+    async fn read_other_pipelines_checkpoints(&mut self) -> Result<Vec<String>, DeliveryError> {
         self.run_while_connected(async {
             let mut documents = Vec::new();
             if let Some(keys) = self.open_kv_store(false).await? {
@@ -357,7 +357,7 @@ impl StateServer for NatsState {
         .await
     }
 
-    async fn document(&mut self, shelf: Shelf, id: i64) -> Result<Option<String>, DeliveryError> {
+    async fn read_document(&mut self, shelf: Shelf, id: i64) -> Result<Option<String>, DeliveryError> {
         self.run_while_connected(async {
             let Some(objects) = self.open_object_store(false).await? else {
                 return Ok(None);
@@ -401,7 +401,7 @@ impl StateServer for NatsState {
             .map(|limit| limit.unsigned_abs().saturating_sub(used)))
     }
 
-    async fn ids(&mut self, shelf: Shelf) -> Result<Vec<i64>, DeliveryError> {
+    async fn list_ids(&mut self, shelf: Shelf) -> Result<Vec<i64>, DeliveryError> {
         self.run_while_connected(async {
             let Some(objects) = self.open_object_store(false).await? else {
                 return Ok(Vec::new());

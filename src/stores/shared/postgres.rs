@@ -112,7 +112,7 @@ impl PostgresState {
 }
 
 impl StateServer for PostgresState {
-    async fn risks(&mut self, content: StoreContent) -> Result<Vec<Finding>, DeliveryError> {
+    async fn check_retention_settings(&mut self, content: StoreContent) -> Result<Vec<Finding>, DeliveryError> {
         let sql = "SELECT WHERE NOT has_table_privilege(to_regclass($1), 'DELETE')";
         let rows = self
             .client
@@ -155,7 +155,7 @@ impl StateServer for PostgresState {
         self.select_document("checkpoint", 0).await
     }
 
-    async fn read_others(&mut self) -> Result<Vec<String>, DeliveryError> {
+    async fn read_other_pipelines_checkpoints(&mut self) -> Result<Vec<String>, DeliveryError> {
         let sql = "SELECT document FROM <table> WHERE pipeline <> $1 AND kind = $2 AND document IS NOT NULL";
         first_column_values(self.query(sql, "checkpoint", &[]).await?)
     }
@@ -192,11 +192,11 @@ impl StateServer for PostgresState {
         .map(drop)
     }
 
-    async fn document(&mut self, shelf: Shelf, id: i64) -> Result<Option<String>, DeliveryError> {
+    async fn read_document(&mut self, shelf: Shelf, id: i64) -> Result<Option<String>, DeliveryError> {
         self.select_document(shelf.name(), id).await
     }
 
-    async fn ids(&mut self, shelf: Shelf) -> Result<Vec<i64>, DeliveryError> {
+    async fn list_ids(&mut self, shelf: Shelf) -> Result<Vec<i64>, DeliveryError> {
         let sql = "SELECT id FROM <table> WHERE pipeline = $1 AND kind = $2";
         first_column_values(self.query(sql, shelf.name(), &[]).await?)
     }
@@ -224,7 +224,7 @@ async fn connect_to_primary(dsn: &PostgresDsn) -> Result<Backend, DeliveryError>
         match writable.await {
             Ok(Some(backend)) => return Ok(backend),
             Ok(None) => {}
-            Err(error) if error.can_heal() => last = error_chain(&error),
+            Err(error) if error.is_transient() => last = error_chain(&error),
             Err(error) => return Err(DeliveryError::refused(error_chain(&error))),
         }
     }

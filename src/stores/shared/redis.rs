@@ -161,7 +161,7 @@ impl StateServer for RedisState {
     }
 
     /// In a cluster, this scans only the node of the pipeline's own key.
-    async fn read_others(&mut self) -> Result<Vec<String>, DeliveryError> {
+    async fn read_other_pipelines_checkpoints(&mut self) -> Result<Vec<String>, DeliveryError> {
         let own = &self.checkpoint.key;
         let connection = ensure_connection(&mut self.connections, &self.nodes, own).await?;
         let (mut cursor, mut documents) = ("0".to_owned(), Vec::new());
@@ -215,7 +215,7 @@ impl StateServer for RedisState {
         self.run_hash_command("HSET", shelf.name(), fields).await.map(drop)
     }
 
-    async fn document(&mut self, shelf: Shelf, id: i64) -> Result<Option<String>, DeliveryError> {
+    async fn read_document(&mut self, shelf: Shelf, id: i64) -> Result<Option<String>, DeliveryError> {
         let mut document = Vec::new();
         loop {
             let field = hash_field_name(id, document.len() / PIECE_BYTES);
@@ -243,7 +243,7 @@ impl StateServer for RedisState {
             .map(|(limit, used)| limit.saturating_sub(used)))
     }
 
-    async fn ids(&mut self, shelf: Shelf) -> Result<Vec<i64>, DeliveryError> {
+    async fn list_ids(&mut self, shelf: Shelf) -> Result<Vec<i64>, DeliveryError> {
         let fields = self.run_hash_command("HKEYS", shelf.name(), None::<&str>).await?;
         let fields = fields.as_sequence().unwrap_or_default().iter();
         Ok(fields.filter_map(|field| reply_text(field)?.parse().ok()).collect())

@@ -202,11 +202,11 @@ impl Parts for ReplayParts {
     type Store = Nowhere;
     type Sink = ReplaySink;
 
-    fn store(&self) -> Result<Nowhere, CheckpointError> {
+    fn open_checkpoint_store(&self) -> Result<Nowhere, CheckpointError> {
         Ok(Nowhere(self.from.clone()))
     }
 
-    fn chain(&self, pipeline: &Pipeline) -> Chain {
+    fn create_processor_chain(&self, pipeline: &Pipeline) -> Chain {
         Chain::with_unprefixed_ids(pipeline, Arc::clone(&self.bare_ids)).with_replay_filter(
             pipeline,
             &self.conditions,
@@ -214,14 +214,14 @@ impl Parts for ReplayParts {
         )
     }
 
-    fn sink(&self, _sink_index: SinkIndex, acks: Acks) -> Result<ReplaySink, SinkError> {
+    fn create_sink(&self, _sink_index: SinkIndex, acks: Acks) -> Result<ReplaySink, SinkError> {
         Ok(match &self.sink {
             Some(sink) => ReplaySink::Sending(Box::new(sink.create_sink(acks, &self.status)?), self.mark.clone()),
             None => ReplaySink::Counting(acks),
         })
     }
 
-    async fn source(&self, options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {
+    async fn run_source(&self, options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {
         log.batches.init_replay_filter(self.filter.as_ref());
         self.source.run(options, log).await
     }

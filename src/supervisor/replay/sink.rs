@@ -78,9 +78,9 @@ impl Sink for ReplaySink {
         }
     }
 
-    async fn report(&mut self) {
+    async fn poll_reports(&mut self) {
         match self.target() {
-            Some(sink) => sink.report().await,
+            Some(sink) => sink.poll_reports().await,
             None => std::future::pending().await,
         }
     }
@@ -91,9 +91,9 @@ impl Sink for ReplaySink {
         }
     }
 
-    fn release(&mut self, seq: Seq) {
+    fn release_refused_record(&mut self, seq: Seq) {
         if let Some(sink) = self.target() {
-            sink.release(seq);
+            sink.release_refused_record(seq);
         }
     }
 

@@ -38,7 +38,7 @@ fn with_start_latest_a_lost_state_folder_still_reads_the_slot() {
 }
 
 #[test]
-fn a_halt_for_a_lost_slot_holds_although_the_state_folder_is_lost_too() {
+fn a_lost_slot_halts_even_if_the_state_folder_is_lost_too() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(ANY_OUTBOX);
     deliver(&bed, &mut relay, 1..=1);
@@ -58,7 +58,7 @@ fn a_halt_for_a_lost_slot_holds_although_the_state_folder_is_lost_too() {
 }
 
 #[test]
-fn a_checkpoint_that_redis_has_lost_is_continued_from_the_state_folder() {
+fn a_checkpoint_lost_from_redis_is_recovered_from_the_state_folder() {
     let (bed, redis) = (Bed::new(Db::Mysql), Redis::start("redis", ""));
     let stream = redis.create(&bed.name);
     let mut relay = queues::relay(&bed, &redis, &stream, "", "  checkpoint: {type: redis}\n");
@@ -213,7 +213,7 @@ fn a_store_that_cannot_be_read_only_warns_at_a_first_start() {
 }
 
 #[test]
-fn a_halt_for_an_advanced_slot_holds_although_the_checkpoint_is_deleted() {
+fn an_advanced_slot_halts_even_if_the_checkpoint_is_deleted() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(&at_latest(&bed, ANY_OUTBOX));
     deliver(&bed, &mut relay, 1..=1);

@@ -25,8 +25,8 @@ fn postgres(bed: &Bed) -> &TestBed {
     bed
 }
 
-over_each!(staging_under_the_name_of_production_halts_and_leaves_production_alone: postgres + mysql, mariadb);
-fn staging_under_the_name_of_production_halts_and_leaves_production_alone(db: Db) {
+over_each!(a_same_named_pipeline_on_another_database_halts_without_fencing_the_original: postgres + mysql, mariadb);
+fn a_same_named_pipeline_on_another_database_halts_without_fencing_the_original(db: Db) {
     let (production, staging) = (Bed::new(db), Bed::new(db));
     let pipeline = format!("{ANY_OUTBOX}{IN_KAFKA}").replace("'<brokers>'", "'<brokers>', exactly_once: true");
     let mut first = production.relay(&pipeline);
@@ -123,7 +123,7 @@ fn a_copied_file_with_the_same_slot_halts_whether_or_not_the_owner_runs() {
 }
 
 #[test]
-fn with_an_administrators_publication_the_checkpoint_topic_shows_whose_slot_it_is() {
+fn a_copied_pipeline_halts_if_only_the_checkpoint_topic_names_the_slot_owner() {
     let bed = Bed::new(Db::Postgres);
     let statement = bed.fill("CREATE PUBLICATION <publication>");
     postgres(&bed).admin().batch_execute(&statement).unwrap();
@@ -195,8 +195,8 @@ fn the_pipeline_resumes_after_its_database_is_renamed() {
     assert_eq!((code, bed.values(2)), (0, vec!["1".to_owned(), "2".to_owned()]));
 }
 
-over_each!(a_second_pipeline_for_the_same_events_and_another_topic_is_a_first_start: postgres + mysql, mariadb);
-fn a_second_pipeline_for_the_same_events_and_another_topic_is_a_first_start(db: Db) {
+over_each!(a_second_pipeline_for_the_same_events_and_another_topic_starts_without_a_halt: postgres + mysql, mariadb);
+fn a_second_pipeline_for_the_same_events_and_another_topic_starts_without_a_halt(db: Db) {
     let bed = bed_with_more_outboxes(db);
     let mut relay = bed.relay(ANY_OUTBOX);
     deliver(&bed, &mut relay, 1..=1);
@@ -281,7 +281,7 @@ fn the_from_slot_flag_after_a_rename_does_not_confirm_a_reduced_selection() {
 }
 
 #[test]
-fn with_an_administrators_publication_each_shared_store_shows_whose_slot_it_is() {
+fn a_copied_pipeline_halts_if_only_a_shared_store_names_the_slot_owner() {
     let nats = Nats::start("");
     let in_table = format!("{ANY_OUTBOX}  checkpoint: {{type: postgres, config: {{dsn: '<dsn>'}}}}\n");
     let in_bucket = queues::pipeline(
@@ -321,8 +321,8 @@ fn with_an_admin_publication_a_copied_pipeline_still_halts_after_the_slot_owner_
     assert_arrived(&bed, 1..=2);
 }
 
-over_each!(a_stand_by_without_the_checkpoint_does_not_take_over_at_the_end_of_the_binlog: mariadb, mysql);
-fn a_stand_by_without_the_checkpoint_does_not_take_over_at_the_end_of_the_binlog(db: Db) {
+over_each!(a_stand_by_without_the_checkpoint_halts_instead_of_skipping_to_the_binlog_end: mariadb, mysql);
+fn a_stand_by_without_the_checkpoint_halts_instead_of_skipping_to_the_binlog_end(db: Db) {
     let bed = Bed::new(db);
     let [mut active, mut other] = [(); 2].map(|()| bed.relay(&at_latest(&bed, ANY_OUTBOX)));
     active.run_once();

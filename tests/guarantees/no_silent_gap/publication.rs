@@ -6,7 +6,7 @@ use crate::support::{Bed, DEADLINE, Db, eventually};
 const DOUBT: &str = "so events may be missing";
 
 #[test]
-fn a_publication_that_was_changed_and_put_back_is_reported_once_and_the_remedy_sends_the_rows() {
+fn a_reverted_publication_change_warns_once_and_a_replay_sends_the_missed_rows() {
     let bed = Bed::new(Db::Postgres);
     make_table(&bed);
     as_admin(

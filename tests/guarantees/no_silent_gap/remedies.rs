@@ -23,7 +23,7 @@ fn assert_comes_first(line: &str, first: &str) {
 }
 
 #[test]
-fn a_lost_slot_is_copied_back_from_the_slot_for_replays() {
+fn restoring_a_lost_slot_from_the_replay_slot_loses_no_event() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(&format!("{ANY_OUTBOX}  replay: {{keep: 1h}}\n"));
     deliver(&bed, &mut relay, 1..=2);
@@ -132,8 +132,8 @@ fn loses_its_publication(pipeline: &str) {
     assert_arrived(&bed, [1, 2, 4]);
 }
 
-over_each!(a_damaged_checkpoint_file_or_a_changed_source_id_continues_from_the_copy: postgres + mysql, mariadb);
-fn a_damaged_checkpoint_file_or_a_changed_source_id_continues_from_the_copy(db: Db) {
+over_each!(after_a_damaged_or_foreign_checkpoint_is_removed_the_pipeline_resumes_from_its_copy: postgres + mysql, mariadb);
+fn after_a_damaged_or_foreign_checkpoint_is_removed_the_pipeline_resumes_from_its_copy(db: Db) {
     let bed = Bed::new(db);
     let pipeline = at_latest(&bed, ANY_OUTBOX);
     let mut relay = bed.relay(&pipeline);

@@ -10,8 +10,8 @@ fn no_warning(log: &str) -> bool {
     !log.lines().any(|line| line.split_whitespace().nth(1) == Some("WARN"))
 }
 
-over_each!(a_restored_server_halts_however_long_the_application_has_written_to_it: postgres + mariadb, mysql);
-fn a_restored_server_halts_however_long_the_application_has_written_to_it(db: Db) {
+over_each!(a_database_restore_halts_even_after_the_log_grows_past_the_checkpoint: postgres + mariadb, mysql);
+fn a_database_restore_halts_even_after_the_log_grows_past_the_checkpoint(db: Db) {
     let server = OwnServer::of(db, "");
     let bed = Bed::on(db, &server);
     let mut relay = bed.relay(ANY_OUTBOX);
@@ -98,7 +98,7 @@ fn a_slot_rewound_by_a_server_crash_causes_no_warning_and_no_duplicates() {
 }
 
 #[test]
-fn a_pipeline_that_began_at_its_slot_notices_a_restore() {
+fn a_database_restore_halts_a_pipeline_that_resumed_from_its_slot_without_a_checkpoint() {
     let server = OwnServer::postgres("");
     let bed = Bed::on(Db::Postgres, &server);
     let mut relay = bed.relay(ANY_OUTBOX);
@@ -148,7 +148,7 @@ fn set_slot_back_after(bed: &Bed, work: impl FnOnce()) {
 }
 
 #[test]
-fn a_slot_that_goes_back_does_not_repeat_the_events_of_its_earlier_reader() {
+fn a_rewound_slot_does_not_repeat_the_events_of_its_earlier_reader() {
     takes_over_and_goes_back("SELECT pg_logical_emit_message(false, 'heartbeat', ''); CREATE TABLE flushes ()");
     takes_over_and_goes_back(
         "DROP PUBLICATION <publication>; CREATE TABLE t AS SELECT 1; CREATE PUBLICATION <publication>",

@@ -115,8 +115,8 @@ fn migrations(db: Db) -> Vec<&'static str> {
     statements
 }
 
-over_each!(rows_survive_alters_before_the_first_start_while_stopped_and_while_lagging: mysql + mariadb);
-fn rows_survive_alters_before_the_first_start_while_stopped_and_while_lagging(db: Db) {
+over_each!(all_rows_arrive_despite_alters_before_the_first_start_while_stopped_or_while_lagging: mysql + mariadb);
+fn all_rows_arrive_despite_alters_before_the_first_start_while_stopped_or_while_lagging(db: Db) {
     let mut outbox = Outbox::new(db);
     let mut relay = outbox.bed.relay(ANY_OUTBOX);
     outbox.write_around(&migrations(db));
@@ -142,8 +142,8 @@ fn rows_survive_alters_before_the_first_start_while_stopped_and_while_lagging(db
     );
 }
 
-over_each!(alters_while_the_target_is_away_survive_a_crash: mariadb, mysql);
-fn alters_while_the_target_is_away_survive_a_crash(db: Db) {
+over_each!(all_rows_arrive_after_alters_and_a_crash_during_a_target_outage: mariadb, mysql);
+fn all_rows_arrive_after_alters_and_a_crash_during_a_target_outage(db: Db) {
     let mut outbox = Outbox::new(db);
     purge_all(&outbox.bed);
     let mut relay = outbox.bed.relay(ANY_OUTBOX);
@@ -299,7 +299,7 @@ fn ordinary(bed: &MysqlBed) -> Relay {
 
 #[test]
 #[ignore = "make test-all"]
-fn check_says_that_it_has_not_searched_more_than_20000_table_maps() {
+fn check_reports_too_many_table_versions_above_20000_table_maps() {
     let outbox = Outbox::new(Db::Mariadb);
     // A table gets a new id each time it is opened.
     outbox.bed.run(

@@ -180,7 +180,7 @@ fn binary_ids_and_keys_become_a_uuid_if_16_bytes_long_and_hex_otherwise(db: Db) 
 
 over_each!(binary_ids_and_keys_become_a_uuid_if_16_bytes_long_and_hex_otherwise: mysql, mariadb);
 
-fn numbers_and_other_cells_are_exact_in_keys_and_headers(db: Db) {
+fn non_text_columns_keep_their_exact_values_in_keys_and_headers(db: Db) {
     let pipeline = OUTBOXES.replace(
         "raw_payload: true",
         "raw_payload: true, key: '${aggregate_id}/${amount}', additional_headers: {amount: amount, at: at, half: half, flags: flags, bits: bits, document: document}",
@@ -220,7 +220,7 @@ fn numbers_and_other_cells_are_exact_in_keys_and_headers(db: Db) {
     assert_eq!(keys(&records), [Some("18446744073709551615/-0.05")]);
 }
 
-over_each!(numbers_and_other_cells_are_exact_in_keys_and_headers: mysql, mariadb);
+over_each!(non_text_columns_keep_their_exact_values_in_keys_and_headers: mysql, mariadb);
 
 #[test]
 fn mariadb_uuid_and_inet6_columns_are_published_as_text() {

@@ -95,7 +95,7 @@ fn alterations() -> Vec<(&'static str, Option<(&'static str, Value)>)> {
 }
 
 /// Checked both while the table changes, and later, when it has a different definition.
-fn a_row_is_read_by_the_columns_that_its_table_had_then(db: Db) {
+fn a_row_is_decoded_with_the_columns_it_was_written_with(db: Db) {
     let bed = bed(db);
     let pipeline = TABLES.replace("<schema>.*", "<schema>.t");
     let mut live = bed.relay(&pipeline);
@@ -128,7 +128,7 @@ fn a_row_is_read_by_the_columns_that_its_table_had_then(db: Db) {
     assert_eq!(keys(records), expected_keys, "afterwards");
 }
 
-over_each!(a_row_is_read_by_the_columns_that_its_table_had_then: mysql, mariadb);
+over_each!(a_row_is_decoded_with_the_columns_it_was_written_with: mysql, mariadb);
 
 fn an_update_after_an_alter_has_the_new_columns_on_both_sides(db: Db) {
     let bed = bed(db);

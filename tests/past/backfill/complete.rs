@@ -120,7 +120,7 @@ fn sql_select_limit_does_not_truncate_a_backfill() {
 }
 
 #[test]
-fn row_level_security_is_named_with_its_remedy() {
+fn check_fails_for_row_level_security_and_suggests_bypassrls() {
     let bed = kept_rows::bed(Db::Postgres);
     bed.app()
         .run("ALTER TABLE events ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY");
@@ -177,8 +177,8 @@ fn removing_the_where_filter_during_a_backfill_halts_until_the_backfill_starts_o
     relay.wait_published(600);
 }
 
-over_each!(a_byte_that_is_no_character_is_not_sent_as_a_question_mark: mysql + mariadb);
-fn a_byte_that_is_no_character_is_not_sent_as_a_question_mark(db: Db) {
+over_each!(a_backfill_rejects_a_row_with_a_byte_that_is_invalid_in_its_charset: mysql + mariadb);
+fn a_backfill_rejects_a_row_with_a_byte_that_is_invalid_in_its_charset(db: Db) {
     let bed = kept_rows::bed(db);
     bed.app().run("ALTER TABLE events MODIFY payload text CHARSET cp1250");
     bed.app()

@@ -82,7 +82,7 @@ fn with_exactly_once_kills_during_a_backfill_cause_no_duplicates(db: Db) {
 
 #[test]
 #[ignore = "make test-all"]
-fn a_million_rows_survive_three_kills() {
+fn a_backfill_of_a_million_rows_loses_none_despite_three_kills() {
     for db in [Db::Postgres, Db::Mysql, Db::Mariadb] {
         killed_three_times(db, 1_000_000, false);
         killed_three_times(db, 1_000_000, true);
@@ -251,7 +251,7 @@ fn a_stalled_backfill_releases_its_snapshot_then_resumes_and_reports_rows_done()
 }
 
 #[test]
-fn a_backfill_is_given_up_only_by_the_operator() {
+fn disabling_an_unfinished_backfill_halts_until_the_gap_is_accepted() {
     let (bed, _target, mut relay) = held(Db::Postgres, ", drain_timeout: 0s");
     found(DEADLINE, "a saved position", || rows_done(&relay));
     relay.stop();

@@ -14,7 +14,7 @@ fn bed_with_key(db: Db, key_type: &str) -> Bed {
 }
 
 #[test]
-fn the_events_of_one_transaction_come_as_written_also_after_a_kill_among_them() {
+fn a_backfill_keeps_the_insert_order_within_a_transaction_despite_a_kill() {
     let bed = bed_with_key(Db::Postgres, "uuid");
     let mut app = bed.app();
     for first in (0..300).step_by(100) {

@@ -26,8 +26,8 @@ fn a_cascading_foreign_key_blocks_the_clean_up_unless_cascade_is_enabled(db: Db)
     kept_rows::wait_rows(&bed, "jobs", 0);
 }
 
-over_each!(a_row_that_a_foreign_key_or_a_trigger_keeps_holds_back_no_other: postgres + mysql, mariadb);
-fn a_row_that_a_foreign_key_or_a_trigger_keeps_holds_back_no_other(db: Db) {
+over_each!(the_clean_up_continues_past_a_row_protected_by_a_foreign_key_or_a_trigger: postgres + mysql, mariadb);
+fn the_clean_up_continues_past_a_row_protected_by_a_foreign_key_or_a_trigger(db: Db) {
     let bed = bed(db);
     kept_rows::insert(&mut bed.app(), 0..1200);
     bed.app()
@@ -79,7 +79,7 @@ fn the_clean_up_never_makes_the_application_a_deadlock_victim(db: Db) {
 }
 
 #[test]
-fn a_table_that_the_user_cannot_see_is_reported_and_empties_after_the_grant() {
+fn a_table_that_the_user_cannot_see_is_reported_and_cleaned_up_after_the_grant() {
     let server = OwnServer::of(Db::Mariadb, "");
     let bed = kept_rows::with_table(Bed::on(Db::Mariadb, &server));
     let mut admin = bed.admin();

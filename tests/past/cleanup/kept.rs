@@ -48,8 +48,8 @@ fn undelivered_old_rows_raise_an_alert_and_can_be_replayed_and_then_deleted(db: 
     );
 }
 
-over_each!(a_row_from_outside_the_log_stays_even_with_the_key_of_a_delivered_row: postgres + mariadb, mysql);
-fn a_row_from_outside_the_log_stays_even_with_the_key_of_a_delivered_row(db: Db) {
+over_each!(an_unlogged_row_is_not_deleted_even_with_the_key_of_a_delivered_row: postgres + mariadb, mysql);
+fn an_unlogged_row_is_not_deleted_even_with_the_key_of_a_delivered_row(db: Db) {
     let bed = bed(db);
     let mut relay = kept_rows::relay(&bed, "", AT_ONCE);
     relay.run_once();

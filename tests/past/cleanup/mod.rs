@@ -135,7 +135,7 @@ fn nothing_is_deleted_on_a_replica_unless_the_file_allows_it(db: Db) {
 }
 
 #[test]
-fn a_row_waits_for_a_second_sink_unless_that_sink_is_optional() {
+fn the_clean_up_waits_for_a_required_second_sink_and_check_warns_of_an_optional_one() {
     let (bed, target) = (bed(Db::Postgres), Target::new(|_, _| Answer::Hold));
     let with_second_sink = |is_required: bool| {
         let sink = format!(

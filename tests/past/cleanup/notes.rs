@@ -88,8 +88,8 @@ fn the_next_machine_of_a_group_deletes_rows_by_the_cleanup_notes_in_kafka() {
     kept_rows::account(500, bed.reader(&["events"]).all()).assert_exact();
 }
 
-over_each!(new_pods_empty_the_table_after_kills_around_an_exactly_once_commit: mysql, postgres, mariadb);
-fn new_pods_empty_the_table_after_kills_around_an_exactly_once_commit(db: Db) {
+over_each!(a_new_instance_deletes_all_delivered_rows_after_kills_around_an_exactly_once_commit: mysql, postgres, mariadb);
+fn a_new_instance_deletes_all_delivered_rows_after_kills_around_an_exactly_once_commit(db: Db) {
     let bed = bed(db);
     let new_pod = || bed.relay(&kept_rows::exactly_once(&kept_rows::pipeline(&bed, "", AT_ONCE)));
     for (first, failpoint) in [(0, "after_commit:3"), (2_000, "send:700")] {
@@ -178,7 +178,7 @@ fn cleanup_notes_that_cannot_be_removed_are_reported_and_rows_are_still_deleted(
 }
 
 #[test]
-fn cleanup_notes_leave_room_for_the_events_on_their_server() {
+fn cleanup_notes_do_not_use_up_the_storage_that_the_target_needs_for_events() {
     let servers: [&dyn Queue; 2] = [
         &Redis::start("redis", "--maxmemory 3mb"),
         &limited_nats("max_file: 2MB"),
@@ -201,7 +201,7 @@ fn cleanup_notes_leave_room_for_the_events_on_their_server() {
 }
 
 #[test]
-fn a_full_account_of_nats_is_waited_for_and_costs_no_row() {
+fn undelivered_rows_are_not_deleted_while_the_nats_account_is_full() {
     let (nats, bed) = (limited_nats("max_file: 5KB"), bed(Db::Postgres));
     let mut relay = bed.relay(&kept_in(&nats, &bed).replace("checkpoint: {type: nats}", "errors: {rejected: skip}"));
     relay.start_ready();

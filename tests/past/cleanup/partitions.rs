@@ -97,7 +97,7 @@ fn a_partition_drop_times_out_on_a_foreign_key_lock_and_succeeds_after_a_restart
 }
 
 #[test]
-fn a_partition_waits_for_the_open_transaction_of_another_role() {
+fn a_partition_drop_waits_for_the_open_transaction_of_another_role() {
     let bed = partitioned("timestamptz", &["MINVALUE", "'2020-01-01'", "MAXVALUE"]);
     let (mut relay, mut other) = (kept_rows::relay(&bed, "", DROPPING), bed.admin());
     other.begin();

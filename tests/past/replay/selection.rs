@@ -5,8 +5,8 @@ use crate::support::beds::kept_rows;
 use crate::support::server::OwnServer;
 use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, eventually, over_each};
 
-over_each!(refused_events_and_those_before_the_first_start_are_left_out: postgres + mysql, mariadb);
-fn refused_events_and_those_before_the_first_start_are_left_out(db: Db) {
+over_each!(a_replay_omits_dead_letters_and_by_default_events_before_the_first_start: postgres + mysql, mariadb);
+fn a_replay_omits_dead_letters_and_by_default_events_before_the_first_start(db: Db) {
     let bed = kept_rows::bed(db);
     let mut app = bed.app();
     app.run("ALTER TABLE events ADD number int");

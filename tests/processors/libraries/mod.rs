@@ -153,8 +153,8 @@ pub(crate) fn pipeline_of(bed: &Bed, library: &str, table: &str) -> String {
         .replace("LAYOUT", layout)
 }
 
-over_each!(each_layout_gives_the_records_of_its_library: postgres + mysql, mariadb);
-fn each_layout_gives_the_records_of_its_library(db: Db) {
+over_each!(each_library_layout_gives_the_expected_id_topic_key_and_payload: postgres + mysql, mariadb);
+fn each_library_layout_gives_the_expected_id_topic_key_and_payload(db: Db) {
     for library in &libraries(db) {
         let bed = Bed::new(db);
         let (pipeline, second_row) = library.prepare(&bed);

@@ -13,7 +13,7 @@ fn masking(pipeline: &str, path: &str) -> String {
 }
 
 #[test]
-fn a_mask_reaches_inside_the_wrapper_of_eventuate() {
+fn masking_applies_to_the_payload_nested_in_an_eventuate_wrapper() {
     for path in ["payload.totalCents", "payload.payload.totalCents"] {
         let bed = Bed::new(Db::Postgres);
         let (pipeline, _) = libraries(Db::Postgres)[4].prepare(&bed);
@@ -159,7 +159,7 @@ fn the_masstransit_envelope_has_masked_addresses_and_keeps_the_json_types_of_hea
 }
 
 #[test]
-fn masstransits_due_time_and_fifo_group_survive_a_dead_letter() {
+fn a_masstransit_dead_letter_keeps_its_enqueue_time_and_fifo_group() {
     let bed = Bed::new(Db::Postgres);
     let relay = enveloped(
         &bed,

@@ -38,8 +38,8 @@ fn bodies(requests: &[Request]) -> Vec<&str> {
     requests.iter().map(Request::text).collect()
 }
 
-over_each!(an_event_is_a_request_with_its_own_headers_and_bytes);
-fn an_event_is_a_request_with_its_own_headers_and_bytes(db: Db) {
+over_each!(an_event_is_posted_with_its_headers_and_unchanged_payload);
+fn an_event_is_posted_with_its_headers_and_unchanged_payload(db: Db) {
     let bed = Bed::new(db);
     let target = Target::new(|_, _| Answer::Status(200));
     let http = "headers: {x-from: tailpost}, auth: {type: bearer, token: s3cret}, signature: {secrets: [sixteen-bytes-at-least]}";
@@ -220,7 +220,7 @@ fn without_a_dead_letter_store_the_pipeline_halts_at_a_refused_event(db: Db) {
 }
 
 #[test]
-fn a_target_that_forbids_everything_ends_the_pipeline_and_says_what_to_correct() {
+fn a_target_that_always_answers_401_halts_the_pipeline_with_a_remedy() {
     let bed = Bed::new(Db::Postgres);
     let target = Target::new(|_, _| Answer::Status(401));
     let mut relay = relay(&bed, &target, "ordering: none", LETTERS);
@@ -335,7 +335,7 @@ fn one_bad_event(status: u16, reason: &str, tries: usize) {
 const TWO_QUICK_ATTEMPTS: &str = "retry: {max_attempts: 2, base_delay: 1ms, max_delay: 1ms}";
 
 #[test]
-fn a_target_that_is_away_or_overloaded_costs_no_event() {
+fn statuses_429_and_502_to_504_are_retried_beyond_the_retry_limit() {
     let bed = Bed::new(Db::Postgres);
     let target = Target::new(|_, count| Answer::Status(*[502, 503, 504, 429].get(count / 3).unwrap_or(&200)));
     let mut relay = relay(&bed, &target, TWO_QUICK_ATTEMPTS, LETTERS);
@@ -361,7 +361,7 @@ fn retry_after_holds_back_every_key() {
 }
 
 #[test]
-fn an_event_that_always_gets_503_does_not_keep_other_keys_out() {
+fn an_event_that_always_gets_503_does_not_block_other_keys() {
     let bed = Bed::new(Db::Postgres);
     let target = Target::new(|request, _| Answer::Status(if request.text() == "1" { 503 } else { 200 }));
     let _relay = relay(

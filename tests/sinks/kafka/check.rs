@@ -6,7 +6,7 @@ use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, DEADLINE, Emit, TestBed, eventually};
 
 #[test]
-fn settings_that_end_a_run_fail_the_check() {
+fn invalid_kafka_client_settings_fail_both_check_and_run() {
     let bed = TestBed::new();
     for (conf, cause) in [
         (

@@ -20,7 +20,7 @@ fn assert_replaced(record: &Record, original_ms: i64, sent_after_ms: i64) {
 }
 
 #[test]
-fn an_event_older_than_half_the_retention_gets_the_time_of_sending() {
+fn an_event_older_than_half_the_retention_is_timestamped_with_the_send_time() {
     let bed = MysqlBed::new(Flavor::Mariadb);
     bed.kafka
         .create_topic(&bed.events(), 1, &[("retention.ms", &(10 * HOUR_MS).to_string())]);
@@ -70,7 +70,7 @@ fn timestamps_that_the_broker_refuses_are_replaced_and_their_field_is_logged() {
 }
 
 #[test]
-fn an_old_dead_letter_and_its_replay_get_the_time_of_sending() {
+fn an_old_dead_letter_and_its_replay_are_timestamped_with_the_send_time() {
     let bed = MysqlBed::new(Flavor::Mariadb);
     bed.kafka
         .create_topic(&bed.events(), 1, &[("max.message.bytes", "1000")]);

@@ -42,7 +42,7 @@ macro_rules! of_target {
 
             #[test]
             #[ignore = "make test-all"]
-            fn faults_of_a_minute_lose_nothing() {
+            fn target_outages_of_a_minute_lose_no_event() {
                 a_target_that_crashes_freezes_and_refuses_loses_nothing(&$queue, Db::Mysql, MINUTE);
             }
         }

@@ -20,7 +20,7 @@ fn with_account(limits: &str) -> Nats {
 }
 
 #[test]
-fn check_and_the_start_warn_of_a_stream_that_acknowledges_and_drops() {
+fn check_and_run_warn_of_a_stream_that_can_discard_acknowledged_messages() {
     let nats = Nats::start("");
     for (settings, warning) in [
         (json!({"retention": "interest"}), "`retention: interest`"),
@@ -36,7 +36,7 @@ fn check_and_the_start_warn_of_a_stream_that_acknowledges_and_drops() {
 }
 
 #[test]
-fn check_refuses_a_bucket_that_forgets_the_checkpoint() {
+fn check_refuses_an_in_memory_checkpoint_bucket_with_a_ttl() {
     let (bed, nats) = (Bed::new(Db::Postgres), Nats::start(""));
     let mut bucket = json!({"subjects": ["$KV.tailpost.>"], "max_msgs_per_subject": 1, "storage": "memory"});
     bucket["max_age"] = 5_000_000_000_u64.into();
@@ -45,7 +45,7 @@ fn check_refuses_a_bucket_that_forgets_the_checkpoint() {
 }
 
 #[test]
-fn a_full_account_is_waited_for() {
+fn delivery_waits_while_the_account_storage_is_full() {
     let (bed, nats) = (Bed::new(Db::Postgres), with_account("max_file: 100KB"));
     let mut relay = relay(
         &bed,
@@ -149,7 +149,7 @@ fn a_publish_only_user_fails_over_when_the_only_configured_server_crashes() {
 }
 
 #[test]
-fn a_stream_behind_a_leaf_node_is_waited_for() {
+fn delivery_through_a_leaf_node_waits_while_the_hub_is_down() {
     let (bed, address) = (Bed::new(Db::Postgres), crate::support::relay::free_address());
     let hub = Nats::start(&format!("server_name: hub\nleafnodes {{ listen: \"{address}\" }}"));
     let leaf = Nats::start(&format!(
@@ -238,7 +238,7 @@ fn a_dead_letter_that_does_not_fit_at_first_leaves_no_chunks_behind() {
 }
 
 #[test]
-fn a_burst_of_dead_letters_passes_through_a_small_store_that_is_purged() {
+fn dead_lettering_waits_while_the_store_is_full_and_resumes_after_a_purge() {
     let (bed, nats) = (Bed::new(Db::Postgres), Nats::start(""));
     nats.create_with("orders", json!({"max_msg_size": 1000}));
     let store =

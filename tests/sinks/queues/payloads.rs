@@ -21,7 +21,7 @@ spec:
 "#;
 
 #[test]
-fn each_sink_sends_its_own_field_or_template() {
+fn each_sink_builds_its_payload_from_its_own_field_or_template() {
     let bed = Bed::new(Db::Postgres);
     let [search, graph] = [(); 2].map(|()| Target::new(|_, _| Answer::Status(200)));
     let pipeline = format!("{PIPELINE}{DEAD_LETTERS}").replace("<search>", &search.url());

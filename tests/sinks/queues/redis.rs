@@ -156,7 +156,7 @@ pub fn cluster() -> [Redis; 4] {
 }
 
 #[test]
-fn a_cluster_whose_only_configured_node_hangs_is_followed_to_the_new_primary() {
+fn the_sink_fails_over_when_the_only_configured_cluster_node_hangs() {
     let (bed, nodes) = (Bed::new(Db::Postgres), cluster());
     // These streams have the slots 3300, 7365 and 15495, one on each primary.
     let streams = ["b", "c", "a"];

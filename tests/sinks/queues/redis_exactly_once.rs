@@ -12,8 +12,8 @@ use crate::support::{Bed, DEADLINE, Db, eventually, heavy, over_each};
 const EXACTLY_ONCE: &str = ", exactly_once: true";
 const RESTART: &str = "  restart: {base_delay: 100ms, max_delay: 1s}\n";
 
-over_each!(nothing_comes_twice_through_kills_a_take_over_and_a_fail_over);
-fn nothing_comes_twice_through_kills_a_take_over_and_a_fail_over(db: Db) {
+over_each!(each_event_arrives_once_despite_kills_a_take_over_and_a_fail_over);
+fn each_event_arrives_once_despite_kills_a_take_over_and_a_fail_over(db: Db) {
     const KILLS: u64 = 20;
     const SHARE: u64 = 1000;
     let _alone = heavy();
@@ -123,7 +123,7 @@ fn a_fenced_instance_reclaims_the_checkpoint_and_writes_no_duplicate() {
 }
 
 #[test]
-fn an_entry_that_cannot_be_added_is_never_passed_silently() {
+fn an_entry_that_redis_refuses_is_dead_lettered_or_halts_the_pipeline() {
     let (bed, redis) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
     redis.run::<()>(&["SET", "taken", "1"]);
     let mut relay = relay(
@@ -172,7 +172,7 @@ fn an_entry_that_cannot_be_added_is_never_passed_silently() {
 
 #[test]
 #[ignore = "make test-all"]
-fn a_cluster_takes_transactions_under_one_hash_tag() {
+fn exactly_once_delivers_to_a_cluster_if_the_streams_share_a_hash_tag() {
     let (bed, nodes) = (Bed::new(Db::Postgres), super::redis::cluster());
     let keys = format!("{EXACTLY_ONCE}, cluster: true, wait_for_replicas: 1, prefix: '{{b}}:'");
     let mut relay = bed.relay(&pipeline(nodes[2].sink(), "orders", &keys, ""));

@@ -11,7 +11,7 @@ use crate::support::relay::Relay;
 use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, eventually};
 
 #[test]
-fn a_server_without_room_for_a_client_is_waited_for() {
+fn delivery_waits_while_the_server_is_at_maxclients() {
     let (bed, redis) = (
         Bed::new(Db::Postgres),
         Redis::start("redis", "--maxclients 10 --requirepass s3cret"),

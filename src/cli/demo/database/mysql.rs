@@ -25,7 +25,7 @@ pub(super) static WANTED: WantedPrograms = WantedPrograms {
               macOS: brew install mysql); on Debian, run `tools/servers.sh bin mysql` instead",
     oldest: (8, 0),
     candidates: candidate_folders,
-    at: |folder| find_programs_near(folder, "mysqld", |said| !said.contains("MariaDB")),
+    at: |folder| find_server_in_folder_or_siblings(folder, "mysqld", |said| !said.contains("MariaDB")),
 };
 
 /// How the demo finds MariaDB's executables.
@@ -38,7 +38,7 @@ pub(super) static WANTED_MARIADB: WantedPrograms = WantedPrograms {
     oldest: (10, 6),
     candidates: candidate_folders,
     at: |folder| {
-        find_programs_near(folder, "mariadbd", |said| said.contains("MariaDB"))
+        find_server_in_folder_or_siblings(folder, "mariadbd", |said| said.contains("MariaDB"))
             .filter(|programs| find_install_db_script(&programs.base_dir()).is_some())
     },
 };
@@ -74,7 +74,7 @@ fn candidate_folders() -> Vec<PathBuf> {
 }
 
 /// Looks for the server's executable in `folder`, and in the `sbin` and `libexec` folders next to it.
-fn find_programs_near(folder: &Path, name: &str, is_it: impl Fn(&str) -> bool) -> Option<Programs> {
+fn find_server_in_folder_or_siblings(folder: &Path, name: &str, is_it: impl Fn(&str) -> bool) -> Option<Programs> {
     let folder = folder.canonicalize().ok()?;
     let home = folder.parent()?;
     let folders = [folder.clone(), home.join("sbin"), home.join("libexec")];

@@ -138,7 +138,7 @@ pub(super) async fn fetch_log_end(client: &Client) -> Result<LogCoordinates, Dem
 }
 
 /// Returns a sentence about the slot's confirmed position once that has reached `place`, and `None` until then.
-pub(super) async fn message_if_confirmed_up_to(
+pub(super) async fn poll_confirmation_message(
     client: &Client,
     place: LogCoordinates,
 ) -> Result<Option<String>, DemoError> {

@@ -156,7 +156,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_assigned_machine_yields_only_to_the_machine_with_the_widest_superset_of_its_scope() {
+    fn the_substitute_is_the_machine_with_the_widest_strict_superset_of_the_scope() {
         let chosen = |files: &[&str]| choose_substitute("p", MachineId(0), &announcements(files)).map(|id| id.0);
         assert_eq!(chosen(&["a", "a b", "a b c", "d"]), Some(2));
         assert_eq!(chosen(&["ab", "a*"]), Some(1));

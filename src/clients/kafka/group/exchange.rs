@@ -224,13 +224,13 @@ impl FileExchange {
         let is_due = |files: &KnownFiles| files.is_announcement_due() || (retries && files.is_announcement_refused());
         let mut texts = BTreeMap::new();
         for (name, files) in self.files.iter_mut().filter(|(_, files)| is_due(files)) {
-            let was_shortened = files.announces_without_patterns();
+            let was_shortened = files.announcement_omits_scope();
             let Some(text) = files.encode_announcements() else {
                 files.mark_announcement_refused();
                 *refusal = Some("the announcements of all machines are too long. Remedy: split the group".to_owned());
                 continue;
             };
-            if files.announces_without_patterns() && !was_shortened {
+            if files.announcement_omits_scope() && !was_shortened {
                 tracing::warn!(
                     name,
                     "the pipeline file has too many patterns for the group to compare, so a file that selects less may \

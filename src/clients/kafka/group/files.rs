@@ -115,7 +115,7 @@ impl KnownFiles {
     }
 
     /// Whether this machine announces its file without the patterns.
-    pub(super) fn announces_without_patterns(&self) -> bool {
+    pub(super) fn announcement_omits_scope(&self) -> bool {
         self.own.as_ref().is_some_and(|own| own.announcement.scope.is_none())
     }
 
@@ -145,7 +145,7 @@ impl KnownFiles {
     /// `None` while an announcement that could change the standing is awaited.
     pub(super) fn scope_comparison(&self, now: Instant) -> Option<Standing> {
         // The others cannot know that this machine's file is narrower. If it gave way, nobody would run the pipeline.
-        if self.is_announcement_refused() || self.announces_without_patterns() {
+        if self.is_announcement_refused() || self.announcement_omits_scope() {
             return Some(Standing {
                 rivals: Vec::new(),
                 is_substitute: self.substitute == Some(self.machine),

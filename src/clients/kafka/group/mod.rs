@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_control_topic_belongs_to_one_group_and_one_pipeline() {
+    fn a_control_topic_name_maps_back_to_its_pipeline_only_in_its_own_group() {
         let [shop, shops] = ["shop", "shops"].map(|name| name.parse::<GroupName>().unwrap());
         assert_eq!(shop.control_topic("eu.orders"), "tailpost-group.shop.eu.orders");
         assert_eq!(

@@ -75,7 +75,7 @@ impl MysqlClient {
             &dsn.auth,
         ) {
             (Ok(Err(MysqlClientError::Server { source, .. })), Some(auth)) if source.code == MYSQL_ACCESS_DENIED => {
-                Err(PasswordError::handle_refusal(auth, &source.message).into())
+                Err(PasswordError::handle_rejected_password(auth, &source.message).into())
             }
             (Ok(result), _) => result,
             (Err(_), _) => Err(MysqlClientError::ConnectTimeout {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio_postgres::Config;
 use tokio_postgres::config::{ChannelBinding, Host, LoadBalanceHosts, TargetSessionAttrs};
 
-use super::syntax::{Setting, format_url_host, parse_pair_settings, parse_url_settings, percent_encode};
+use super::syntax::{Setting, format_url_host, parse_key_value_settings, parse_url_settings, percent_encode};
 use super::{DsnError, parse_keyword, require_non_empty, require_readable_file};
 use crate::config::pipeline::{Ssl, SslMode};
 use crate::config::suggest::closest_match;
@@ -453,7 +453,7 @@ fn parse_settings(text: &str) -> Result<Vec<Setting>, DsnError> {
         None if text.find("://").is_some_and(|at| !text[..at].contains(['=', ' '])) => Err(DsnError::Scheme {
             expected: "`postgres://` or `postgresql://`",
         }),
-        None => parse_pair_settings(text, SHAPE),
+        None => parse_key_value_settings(text, SHAPE),
     }
 }
 

@@ -7,7 +7,7 @@ const MEMBERS: [&str; 2] = ["payload", TableLayout::HEADERS];
 
 /// Changes the filters and validations only if every outbox is Eventuate's. Masks get a second rule, because the event
 /// itself may have such a member.
-pub(in crate::config) fn adapt_wrapper_paths(processors: &mut [Processor]) {
+pub(in crate::config) fn adapt_field_paths_to_eventuate(processors: &mut [Processor]) {
     let outboxes = processors.iter().filter_map(Processor::as_outbox);
     let are_eventuate: Vec<bool> = outboxes
         .map(|outbox| outbox.layout == Some(TableLayout::Eventuate))

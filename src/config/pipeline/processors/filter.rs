@@ -5,11 +5,12 @@
 
 use regex::Regex;
 
-use super::{check_id, processor_id_key};
+use super::{check_processor_id_unique, processor_id_key};
 use crate::config::document::NodeValue;
 use crate::config::error::FileProblem;
 use crate::config::key::{
-    Section, Takes, ValueType, as_written, boolean, entries, filled, keys, list, mapping, patterns, scalar, words,
+    Section, Takes, ValueType, boolean, free_form_mapping_with, keys, keyword_enum, list, mapping, non_empty_text,
+    patterns, scalar, unexpanded_text,
 };
 use crate::config::pipeline::template::warn_of_unknown_source_field;
 use crate::config::reader::{FileField, FileReader, Read};
@@ -107,7 +108,7 @@ keys! {
             list("list of tests", mapping(PredicateKeys::section().then(build_predicate))).or_empty().only_deltaforge(),
         /// Whether a change must pass all tests in `fields`, or at least one.
         demand: Demand =
-            words([("all", Demand::All), ("any", Demand::Any)]).default("all").named("match").only_deltaforge(),
+            keyword_enum([("all", Demand::All), ("any", Demand::Any)]).default("all").named("match").only_deltaforge(),
     }
 }
 
@@ -116,11 +117,11 @@ keys! {
         /// Passes if the field equals the value.
         eq: Option<Test> = literal_value().map(|value| Test::OneOf(vec![value])).optional(),
         /// Passes if the field differs from the value, or is missing or null.
-        ne: Option<Test> = literal_value().map(|value| none_of_or_missing(vec![value])).optional(),
+        ne: Option<Test> = literal_value().map(|value| not_in_list_or_missing_test(vec![value])).optional(),
         /// Passes if the field equals one of the values.
         one_of: Option<Test> = literal_list_value().map(Test::OneOf).optional().named("in"),
         /// Passes if the field equals none of the values, or is missing or null.
-        not_in: Option<Test> = literal_list_value().map(none_of_or_missing).optional(),
+        not_in: Option<Test> = literal_list_value().map(not_in_list_or_missing_test).optional(),
         /// Passes if the field is greater than the value.
         gt: Option<Test> = comparison_test_value(Comparison::Greater).optional(),
         /// Passes if the field is greater than or equal to the value.
@@ -152,7 +153,7 @@ keys! {
         /// The field of the new row to test.
         path: Vec<String> = new_row_field_path_value().required().only_deltaforge(),
         /// The test. `contains` and `changed` are refused.
-        op: FilterPredicate = words(PREDICATES).expecting("`eq` or another test").required().only_deltaforge(),
+        op: FilterPredicate = keyword_enum(PREDICATES).expecting("`eq` or another test").required().only_deltaforge(),
         // Its type depends on `op`, so `build_predicate` reads it.
         /// The value that the field is compared with.
         value: () = ValueType::new(Takes::Either(vec![literal_value().takes, literal_list_value().takes]), |_, _| Ok(()))
@@ -166,7 +167,7 @@ pub(crate) fn filter_section() -> Section<Filter> {
 }
 
 fn build_filter(reader: &mut FileReader<'_>, whole: &FileField<'_>, mut keys: FilterKeys) -> Read<Filter> {
-    check_id(reader, &mut keys.id);
+    check_processor_id_unique(reader, &mut keys.id);
     let is_deltaforge = reader.is_deltaforge();
     if !is_deltaforge && !keys.ops.is_set() && keys.conditions.value.as_ref().is_ok_and(Vec::is_empty) {
         let message = "the filter has no condition and would keep every event: expected `ops`, `where` or both";
@@ -185,7 +186,7 @@ fn build_filter(reader: &mut FileReader<'_>, whole: &FileField<'_>, mut keys: Fi
 }
 
 fn operations_value() -> ValueType<Vec<Operation>> {
-    let operation = words([
+    let operation = keyword_enum([
         ("insert", Operation::Insert),
         ("update", Operation::Update),
         ("delete", Operation::Delete),
@@ -196,7 +197,7 @@ fn operations_value() -> ValueType<Vec<Operation>> {
 
 /// The `where` mapping, which lists the tests that each field must pass. Gives one list for each field.
 fn conditions_value() -> ValueType<Vec<Vec<Condition>>> {
-    entries(
+    free_form_mapping_with(
         "`{field: {test: value}}`",
         field_tests_value(),
         |reader, field, name, tests| {
@@ -228,7 +229,7 @@ fn read_path(reader: &mut FileReader<'_>, field: &FileField<'_>, name: &str) -> 
 
 fn field_tests_value() -> ValueType<Vec<Test>> {
     const TESTS: &str = "a test such as {eq: placed} (one of eq, ne, in, not_in, exists, regex, gt, gte, lt, lte)";
-    mapping(TestKeys::section()).wrap(|reader, field, tests| {
+    mapping(TestKeys::section()).wrap_reader(|reader, field, tests| {
         let keys = match &field.node.value {
             NodeValue::Mapping(pairs) if pairs.is_empty() => {
                 Err(reader.report_unexpected(field, TESTS, "an empty mapping".to_owned()))
@@ -253,7 +254,7 @@ fn field_tests_value() -> ValueType<Vec<Test>> {
     })
 }
 
-fn none_of_or_missing(of: Vec<Literal>) -> Test {
+fn not_in_list_or_missing_test(of: Vec<Literal>) -> Test {
     Test::NoneOf { of, or_missing: true }
 }
 
@@ -262,7 +263,7 @@ fn comparison_test_value(order: Comparison) -> ValueType<Test> {
 }
 
 fn regex_test_value(compile: fn(&str) -> Result<regex::Regex, route::RewriteError>) -> ValueType<Test> {
-    as_written().then(move |reader, field, source| {
+    unexpanded_text().then(move |reader, field, source| {
         compile(&source)
             .map(Test::Matches)
             .map_err(|err| reader.refuse_value(field, err.to_string()))
@@ -303,7 +304,7 @@ fn read_literal(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Lite
 /// The `ops` of a DeltaForge filter. An empty list gives `None`, which means all operations. `read` matches nothing,
 /// because a backfilled row counts as an insert.
 fn deltaforge_operations_value() -> ValueType<Option<Vec<Operation>>> {
-    let operation = words([
+    let operation = keyword_enum([
         ("create", Some(Operation::Insert)),
         ("update", Some(Operation::Update)),
         ("delete", Some(Operation::Delete)),
@@ -343,7 +344,7 @@ const PREDICATES: [(&str, FilterPredicate); 13] = [
 ];
 
 fn new_row_field_path_value() -> ValueType<Vec<String>> {
-    filled()
+    non_empty_text()
         .expecting("a field of the new row")
         .then(|reader, field, name| read_path(reader, field, &format!("after.{name}")))
 }
@@ -364,7 +365,7 @@ fn build_predicate(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: Pre
             or_missing: false,
         }))?,
         FilterPredicate::In => read(literal_list_value().map(Test::OneOf))?,
-        FilterPredicate::NotIn => read(literal_list_value().map(none_of_or_missing))?,
+        FilterPredicate::NotIn => read(literal_list_value().map(not_in_list_or_missing_test))?,
         FilterPredicate::Compares(order) => read(comparison_test_value(order))?,
         // In DeltaForge, the regular expression may match anywhere in the text.
         FilterPredicate::Matches => read(regex_test_value(route::compile_unanchored))?,

@@ -88,9 +88,9 @@ pub fn find_column(table: &Table, name: &str) -> Option<usize> {
 
 /// Whether two names mean the same column of a library's table. Naming conventions change the case and add underscores.
 pub fn is_same_column(one: &str, other: &str) -> bool {
-    fn normalized_bytes(name: &str) -> impl Iterator<Item = u8> {
+    fn lowercase_without_underscores(name: &str) -> impl Iterator<Item = u8> {
         let letters = name.bytes().filter(|byte| *byte != b'_');
         letters.map(|byte| byte.to_ascii_lowercase())
     }
-    normalized_bytes(one).eq(normalized_bytes(other))
+    lowercase_without_underscores(one).eq(lowercase_without_underscores(other))
 }

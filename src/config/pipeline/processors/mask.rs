@@ -2,11 +2,12 @@
 
 use secrecy::SecretString;
 
-use super::{check_id, processor_id_key};
+use super::{check_processor_id_unique, processor_id_key};
 use crate::config::document::NodeValue;
 use crate::config::error::FileProblem;
 use crate::config::key::{
-    KeyValue, Section, Takes, ValueType, integer, keys, like, list, mapping, patterns, secret, text, words,
+    KeyValue, Section, Takes, ValueType, integer, keys, keyword_enum, list, mapping, patterns, secret, text,
+    text_format,
 };
 use crate::config::reader::{FileField, FileReader, Read};
 use crate::config::shown::describe_value;
@@ -25,13 +26,13 @@ keys! {
         /// Which values are [masked](#masking), and how.
         rules: Vec<MaskRule> = list("list of rules", mapping(MaskRuleKeys::section().then(build_rule)))
             .not_empty("at least one rule")
-            .then(check_overlaps)
+            .then(refuse_shadowed_rules)
             .expecting("a list of rules such as {path: payload.email, action: remove}")
             .required(),
         /// This key applies when a rule does not fit a value, for example when `round` gets a text. `reject` makes the
         /// event `invalid`. `ignore` leaves the value unmasked.
         on_mismatch: OnMismatch =
-            words([("reject", OnMismatch::Reject), ("ignore", OnMismatch::Ignore)]).default("reject"),
+            keyword_enum([("reject", OnMismatch::Reject), ("ignore", OnMismatch::Ignore)]).default("reject"),
     }
 }
 
@@ -86,7 +87,7 @@ keys! {
         path: EventPath = event_path_value().required(),
         /// How the value is masked. `remove` deletes a member, or sets a column to null. `replace` needs `value`,
         /// `hash` needs `key`, and `round` needs `digits`.
-        action: ActionKind = words([
+        action: ActionKind = keyword_enum([
             ("remove", ActionKind::Remove),
             ("replace", ActionKind::Replace),
             ("hash", ActionKind::Hash),
@@ -117,12 +118,16 @@ const LEAST_KEY_BYTES: usize = 16;
 
 pub(crate) fn mask_section() -> Section<Mask> {
     MaskKeys::section()
-        .check(|reader, _, keys| check_id(reader, &mut keys.id))
+        .check(|reader, _, keys| check_processor_id_unique(reader, &mut keys.id))
         .build()
 }
 
 /// Rejects rules that can never be applied, because another rule always comes first.
-fn check_overlaps(reader: &mut FileReader<'_>, field: &FileField<'_>, rules: Vec<MaskRule>) -> Read<Vec<MaskRule>> {
+fn refuse_shadowed_rules(
+    reader: &mut FileReader<'_>,
+    field: &FileField<'_>,
+    rules: Vec<MaskRule>,
+) -> Read<Vec<MaskRule>> {
     let items = reader.read_list(field)?;
     let mut result = Ok(());
     for (index, (item, rule)) in items.iter().zip(&rules).enumerate() {
@@ -174,7 +179,7 @@ fn build_rule(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: MaskRule
 /// A path to a value inside an event or its payload.
 pub(crate) fn event_path_value() -> ValueType<EventPath> {
     const PATH: &str = "a path such as `payload.customer.email` or `payload.items[*].price`";
-    let path = ValueType::new(like("path", "."), |reader, field| {
+    let path = ValueType::new(text_format("path", "."), |reader, field| {
         let text = reader.read_text(field)?;
         EventPath::parse(&text.value).map_err(|err| {
             let problem = FileProblem::Unexpected {

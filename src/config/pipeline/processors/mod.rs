@@ -8,7 +8,7 @@ pub(super) mod order;
 mod outbox;
 mod validate;
 
-use crate::config::key::{Choice, Key, KeyValue, TypeKey, ValueType, filled, list};
+use crate::config::key::{Choice, Key, KeyValue, TypeKey, ValueType, list, non_empty_text};
 use crate::config::reader::{FileField, FileReader, Read};
 use crate::config::syntax::pattern::OutboxPattern;
 use order::Inspector;
@@ -73,13 +73,13 @@ pub(super) fn processors_value() -> ValueType<Vec<Processor>> {
 
 /// The key `id` of a processor.
 pub(super) fn processor_id_key(default: &str) -> Key<String> {
-    filled()
+    non_empty_text()
         .default(default)
         .meaning("The processor's name in metrics. Two processors must not set the same id.")
 }
 
 /// Rejects an id that another processor also sets. Processors with the default id share that id in metrics.
-pub(super) fn check_id(reader: &mut FileReader<'_>, id: &mut KeyValue<String>) {
+pub(super) fn check_processor_id_unique(reader: &mut FileReader<'_>, id: &mut KeyValue<String>) {
     if let (Ok(name), true) = (&id.value, id.is_set()) {
         let is_new = reader.facts.processor_ids.insert(name.clone());
         id.refuse_unless(

@@ -70,7 +70,7 @@ pub(in crate::config) fn warn_of_unmatched_patterns(
         .map(|outbox| format!("`{}`", outbox.pattern.as_str()))
         .collect();
     for (field, pattern) in named {
-        let is_other = |outbox: &Selected| is_overlap_certain(pattern, outbox) && !patterns_overlap(pattern, outbox);
+        let is_other = |outbox: &Selected| can_decide_overlap(pattern, outbox) && !patterns_overlap(pattern, outbox);
         if !outboxes.is_empty() && outboxes.iter().all(is_other) {
             let message = format!(
                 "matches no outbox of the source, which has {}: events that no processor takes are unroutable",
@@ -83,7 +83,7 @@ pub(in crate::config) fn warn_of_unmatched_patterns(
 
 /// Whether the result of [`patterns_overlap`] is certain. It is certain for two plain names, and for a name and a wildcard
 /// pattern that both have or both lack a schema.
-fn is_overlap_certain(pattern: &OutboxPattern, outbox: &Selected) -> bool {
+fn can_decide_overlap(pattern: &OutboxPattern, outbox: &Selected) -> bool {
     let has_dot = |pattern: &OutboxPattern| pattern.as_str().contains('.');
     match (pattern.is_literal(), outbox.pattern.is_literal()) {
         (true, true) => true,

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use reqwest::Url;
 
 use super::mask::event_path_value;
-use super::{check_id, processor_id_key};
-use crate::config::key::{Key, Section, ValueType, filled, integer, keys, list, mapping, patterns, words};
+use super::{check_processor_id_unique, processor_id_key};
+use crate::config::key::{
+    Key, Section, ValueType, integer, keys, keyword_enum, list, mapping, non_empty_text, patterns,
+};
 use crate::config::payload_schemas::PayloadSchemas;
 use crate::config::pipeline::http_client::{USE_AUTH, base_url_value, http_auth_key};
 use crate::config::pipeline::template::template_value;
@@ -94,13 +96,13 @@ keys! {
         version: Option<Vec<String>> = field_path_value().optional(),
         /// The schema version to use if `version` is not set, or if its field is missing or null. Needs `schemas`.
         default_version: Option<String> =
-            filled().optional().documented_default(format!("`{FOLDER_VERSION}` for a folder, `latest` for a registry")),
+            non_empty_text().optional().documented_default(format!("`{FOLDER_VERSION}` for a folder, `latest` for a registry")),
         /// The field with the payload. Needs `schemas`, `require` or `unique`.
         payload: Vec<String> = field_path_value().default("payload"),
         /// This key applies when no schema exists for an event's type and version. `reject` makes the event `invalid`,
         /// and `allow` lets it pass. Needs `schemas`.
         on_missing_schema: OnMissingSchema =
-            words([("reject", OnMissingSchema::Reject), ("allow", OnMissingSchema::Allow)]).default("reject"),
+            keyword_enum([("reject", OnMissingSchema::Reject), ("allow", OnMissingSchema::Allow)]).default("reject"),
         /// Values that payloads must contain.
         require: Vec<Requirement> =
             list("list of requirements", mapping(RequirementKeys::section().build())).not_empty(ITEMS).or_empty(),
@@ -117,7 +119,7 @@ keys! {
     struct SchemaStorageKeys {
         /// A folder with one JSON Schema per file, named `<event type>/<version>.json`. A relative path starts at the
         /// folder of the pipeline file.
-        folder: Option<PayloadSchemas> = filled().then(load_folder).optional(),
+        folder: Option<PayloadSchemas> = non_empty_text().then(load_schema_folder).optional(),
         /// A schema registry with [Confluent's API](#schemas-from-a-registry). Use it instead of `folder`.
         registry: Option<SchemaRegistry> = mapping(RegistryKeys::section().build()).optional(),
     }
@@ -197,7 +199,7 @@ pub(crate) fn validate_processor_section() -> Section<Validate> {
 /// Rejects keys that have no effect without another key.
 fn check_key_combinations(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut ValidateKeys) {
     let needs = |other: &str| format!("has no effect without {other}");
-    check_id(reader, &mut keys.id);
+    check_processor_id_unique(reader, &mut keys.id);
     if let (Ok(Some(SchemaStorage::Registry(_))), Ok(Some(version)), Some(at)) = (
         &keys.schemas.value,
         &keys.default_version.value,
@@ -272,9 +274,9 @@ fn choose_schema_storage(
 }
 
 /// Loads and compiles the schemas in a folder. Each invalid file is reported as a violation.
-fn load_folder(reader: &mut FileReader<'_>, field: &FileField<'_>, folder: String) -> Read<PayloadSchemas> {
+fn load_schema_folder(reader: &mut FileReader<'_>, field: &FileField<'_>, folder: String) -> Read<PayloadSchemas> {
     let folder = reader.folder.join(folder);
-    reader.environment.will_read(&folder);
+    reader.environment.track_input_path(&folder);
     PayloadSchemas::read(&folder).map_err(|faults| {
         let mut reported = None;
         for fault in faults {
@@ -286,7 +288,7 @@ fn load_folder(reader: &mut FileReader<'_>, field: &FileField<'_>, folder: Strin
 
 /// The action for an event that breaks the rule `sequence` or `unique`.
 fn fault_action_key() -> Key<OnFault> {
-    let action = words([
+    let action = keyword_enum([
         ("ignore", OnFault::Ignore),
         ("warn", OnFault::Warn),
         ("dead_letter", OnFault::DeadLetter),
@@ -312,7 +314,7 @@ fn field_paths_value() -> ValueType<Vec<Vec<String>>> {
 
 /// The dotted path of an event field: a member or column, or a member nested inside one.
 fn field_path_value() -> ValueType<Vec<String>> {
-    filled().then(|reader, field, text| {
+    non_empty_text().then(|reader, field, text| {
         let path: Vec<String> = text.split('.').map(str::to_owned).collect();
         match path.iter().any(|name| name.is_empty() || name.trim() != name) {
             false => Ok(path),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use reqwest::Url;
 
 use super::queue::{self, RequestSizes};
-use crate::config::key::{Key, Section, ValueType, checked, constant_section, keys, like, size};
+use crate::config::key::{Key, Section, ValueType, constant_section, keys, size, text_format, validated_text};
 use crate::config::pipeline::http_client::base_url_value;
 use crate::config::pipeline::login::aws_identity_section;
 use crate::config::pipeline::tls::tls_key;
@@ -78,8 +78,8 @@ pub(super) fn sns_section() -> Section<SinkConfig> {
 }
 
 fn account_id_value() -> ValueType<String> {
-    checked(
-        like("text", "^[0-9]{12}$"),
+    validated_text(
+        text_format("text", "^[0-9]{12}$"),
         "an account id of 12 digits, in quotes",
         |id| id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_digit()),
     )

@@ -7,7 +7,7 @@ use secrecy::{ExposeSecret, SecretString};
 
 use crate::config::document::NodeValue;
 use crate::config::error::FileProblem;
-use crate::config::key::{SectionPart, Takes, ValueType, like, open, scalar};
+use crate::config::key::{SectionPart, Takes, ValueType, describe_free_form_mapping, scalar, text_format};
 use crate::config::pipeline::facts::TRANSACTION_TIMEOUT_MS;
 use crate::config::reader::{FileField, FileReader, Read};
 
@@ -83,13 +83,16 @@ pub(super) fn client_conf_value() -> ValueType<Vec<(String, SecretString)>> {
              `transaction.max.timeout.ms`, which is 15 minutes by default.",
         );
     let known = [linger.descriptions(), timeout.descriptions()].concat();
-    ValueType::new(open("`{property: value}`", scalar(), known), read_properties)
+    ValueType::new(
+        describe_free_form_mapping("`{property: value}`", scalar(), known),
+        read_properties,
+    )
 }
 
 fn transaction_timeout_value() -> ValueType<String> {
     let takes = Takes::Either(vec![
         Takes::Integer(TRANSACTION_TIMEOUT_RANGE),
-        like("text", "^[0-9]+$"),
+        text_format("text", "^[0-9]+$"),
     ]);
     ValueType::new(takes, |reader, field| {
         reader.facts.sink.transaction_keys.push(field.at.clone());

@@ -8,7 +8,9 @@ use secrecy::SecretString;
 use serde_json::{Value, json};
 
 use crate::config::document::NodeValue;
-use crate::config::key::{Key, Section, ValueType, integer, keys, like, list, mapping, parsed, secret, size, words};
+use crate::config::key::{
+    Key, Section, ValueType, integer, keys, keyword_enum, list, mapping, parsed_text, secret, size, text_format,
+};
 use crate::config::pipeline::http_client::{USE_AUTH, headers_value, http_auth_key};
 use crate::config::pipeline::template::template_with_metadata_value;
 use crate::config::pipeline::tls::tls_key;
@@ -30,7 +32,7 @@ keys! {
         payload: SinkPayload = super::payload_section(),
         /// The HTTP method of each request.
         method: Method =
-            words([("POST", Method::Post), ("PUT", Method::Put), ("PATCH", Method::Patch)]).default("POST"),
+            keyword_enum([("POST", Method::Post), ("PUT", Method::Put), ("PATCH", Method::Patch)]).default("POST"),
         /// Headers to send with each request. They replace an event's headers of the same name.
         headers: Vec<(String, SecretString)> = headers_value().or_empty(),
         auth: Option<HttpAuth> = http_auth_key(),
@@ -38,7 +40,7 @@ keys! {
         tls: Ssl = tls_key(),
         /// With `payload`, the body is the record's value, and the record's headers become request headers. With
         /// `envelope`, the body is a JSON object with `key`, `timestamp_ms`, `headers` and `value`.
-        body: Body = words([("payload", Body::Payload), ("envelope", Body::Envelope)]).default("payload"),
+        body: Body = keyword_enum([("payload", Body::Payload), ("envelope", Body::Envelope)]).default("payload"),
         /// Sends [several events](#http) in one request.
         batch: Option<HttpBatch> = mapping(BatchKeys::section().build()).optional(),
         /// The maximum number of concurrent requests. Requests with the same ordering key never run concurrently.
@@ -114,7 +116,7 @@ keys! {
         max_bytes: u64 = size(1..=1 << 30).default("1MiB"),
         /// The format of the body: `array` is a JSON array, and `ndjson` has one JSON value per line.
         form: BatchForm =
-            words([("array", BatchForm::Array), ("ndjson", BatchForm::Lines)]).default("array").named("as"),
+            keyword_enum([("array", BatchForm::Array), ("ndjson", BatchForm::Lines)]).default("array").named("as"),
     }
 }
 
@@ -203,7 +205,7 @@ fn check_url(reader: &mut FileReader<'_>, field: &FileField<'_>, template: Templ
 /// A list of HTTP statuses and status classes, such as `[200, 2xx]`.
 fn status_set_value() -> ValueType<StatusSet> {
     const STATUS: &str = "a status from 100 to 599, or a status class such as 2xx";
-    let text = parsed(like("text", "^([1-5]xx|[1-5][0-9][0-9])$"), STATUS, |text| {
+    let text = parsed_text(text_format("text", "^([1-5]xx|[1-5][0-9][0-9])$"), STATUS, |text| {
         let hundred = text.strip_suffix("xx").and_then(|digit| digit.parse::<u16>().ok());
         match (hundred, text.parse::<u16>()) {
             (Some(hundred @ 1..=5), _) => Some((hundred * 100, hundred * 100 + 99)),

@@ -4,7 +4,9 @@ use secrecy::{ExposeSecret, SecretString};
 
 use super::client_conf::client_conf_value;
 use crate::config::error::FileProblem;
-use crate::config::key::{Key, Section, ValueType, boolean, checked, integer, keys, like, mapping, parsed, words};
+use crate::config::key::{
+    Key, Section, ValueType, boolean, integer, keys, keyword_enum, mapping, parsed_text, text_format, validated_text,
+};
 use crate::config::pipeline::login::{client_memory_section, kafka_login_key};
 use crate::config::pipeline::template::{register_constant_topic, topic_with_metadata_value};
 use crate::config::pipeline::{Envelope, KafkaLogin, SinkConfig, SinkPayload, ignored_deltaforge_key};
@@ -43,7 +45,7 @@ keys! {
             .documented_default("`tailpost-` followed by the pipeline's name"),
         /// This key applies when another instance fences this instance twice in a row. `stand_by` waits and retries at
         /// long intervals. `stop` stops the pipeline.
-        on_fenced: OnFenced = words([("stand_by", OnFenced::StandBy), ("stop", OnFenced::Stop)]).default("stand_by"),
+        on_fenced: OnFenced = keyword_enum([("stand_by", OnFenced::StandBy), ("stop", OnFenced::Stop)]).default("stand_by"),
         memory: ClientMemory = client_memory_section(),
     }
 }
@@ -84,7 +86,7 @@ keys! {
 }
 
 pub(super) fn kafka_section() -> Section<SinkConfig> {
-    let encoding = ValueType::new(like("`json`", "^json$"), read_encoding)
+    let encoding = ValueType::new(text_format("`json`", "^json$"), read_encoding)
         .or_empty()
         .named("encoding")
         .meaning("Has no effect, because tailpost always writes JSON.")
@@ -118,15 +120,15 @@ fn check_login_conflicts(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &
 /// readable.
 fn transactional_id_value() -> ValueType<String> {
     const EXPECTED: &str = "a transactional id of 1 to 200 characters, none of them a control character";
-    checked(like("text", r"^[^\x00-\x1f\x7f]{1,200}$"), EXPECTED, |id| {
+    validated_text(text_format("text", r"^[^\x00-\x1f\x7f]{1,200}$"), EXPECTED, |id| {
         (1..=200).contains(&id.chars().count()) && !id.contains(char::is_control)
     })
 }
 
 /// The list of brokers. The spaces around commas are removed, to get librdkafka's format.
 fn brokers_value() -> ValueType<String> {
-    let takes = like("text", r"^\s*\S+:[0-9]+\s*(,\s*\S+:[0-9]+\s*)*$");
-    parsed(takes, "`host:port`, comma separated", |text| {
+    let takes = text_format("text", r"^\s*\S+:[0-9]+\s*(,\s*\S+:[0-9]+\s*)*$");
+    parsed_text(takes, "`host:port`, comma separated", |text| {
         let brokers: Vec<&str> = text.split(',').map(str::trim).collect();
         brokers
             .iter()

@@ -15,7 +15,7 @@ mod sending;
 use super::facts::SinkFacts;
 use super::required_config_section;
 use super::template::template_with_metadata_value;
-use crate::config::key::{Choice, Key, KeyValue, Section, TypeKey, ValueType, boolean, filled, keys};
+use crate::config::key::{Choice, Key, KeyValue, Section, TypeKey, ValueType, boolean, keys, non_empty_text};
 use crate::config::pipeline::Envelope;
 use crate::config::reader::{KeyLocation, Read};
 use crate::config::syntax::template::Template;
@@ -83,7 +83,7 @@ keys! {
 
 /// The key `id`, which each sink type must declare.
 fn sink_id_key() -> Key<String> {
-    filled()
+    non_empty_text()
         .expecting("a name for the sink")
         .required()
         .meaning("The sink's name in metrics and logs.")
@@ -105,7 +105,7 @@ fn envelope_key() -> Key<Envelope> {
 keys! {
     struct PayloadKeys {
         /// The field that [this sink sends](#a-payload-for-each-sink) instead of the usual payload.
-        payload_field: Option<String> = filled().optional(),
+        payload_field: Option<String> = non_empty_text().optional(),
         /// A template for [this sink's record values](#a-payload-for-each-sink). It replaces the payload and the
         /// envelope.
         payload_template: Option<Template> = template_with_metadata_value().optional(),

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use secrecy::SecretString;
 
 use super::queue::{self, RequestSizes, UrlForm};
-use crate::config::key::{Section, boolean, checked, file_path, keys, like, secret};
+use crate::config::key::{Section, boolean, file_path, keys, secret, text_format, validated_text};
 use crate::config::pipeline::{QueueServers, QueueTarget, SinkConfig};
 use crate::config::reader::{FileField, FileReader, Read};
 
@@ -42,7 +42,7 @@ keys! {
         /// [lost](queues.md#guarantees) if no subscriber is connected.
         jetstream: bool = boolean().default(true),
         /// The stream that must store the messages. If another stream has the subject, the server refuses the message.
-        stream: Option<String> = checked(like("text", r"^[^\s.*>/\\]+$"), STREAM, is_valid_stream_name).optional(),
+        stream: Option<String> = validated_text(text_format("text", r"^[^\s.*>/\\]+$"), STREAM, is_valid_stream_name).optional(),
         // The text before the event's id in `Nats-Msg-Id`.
         id_prefix: String = queue::id_prefix_key(),
     }

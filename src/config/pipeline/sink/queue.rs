@@ -8,7 +8,7 @@ use reqwest::Url;
 use secrecy::SecretString;
 
 use super::sending;
-use crate::config::key::{Key, Section, ValueType, checked, filled, integer, keys, like, secret};
+use crate::config::key::{Key, Section, ValueType, integer, keys, non_empty_text, secret, text_format, validated_text};
 use crate::config::pipeline::template::template_with_metadata_value;
 use crate::config::pipeline::tls::tls_key;
 use crate::config::pipeline::{
@@ -162,7 +162,7 @@ fn check_exactly_once(reader: &mut FileReader<'_>, whole: &FileField<'_>, _: &mu
 pub(super) fn id_prefix_key() -> Key<String> {
     const EXPECTED: &str = "at most 32 printable ASCII characters, without spaces";
     let is_prefix = |text: &str| text.len() <= 32 && text.bytes().all(|byte| byte.is_ascii_graphic());
-    checked(like("text", "^[!-~]{0,32}$"), EXPECTED, is_prefix)
+    validated_text(text_format("text", "^[!-~]{0,32}$"), EXPECTED, is_prefix)
         .or_empty()
         .meaning(
             "A text before the event's id in the id by which the target [drops repeats](queues.md#repeats). Set it if \
@@ -186,7 +186,7 @@ keys! {
     struct ServerKeys(form: UrlForm) {
         url: ServerUrls = server_urls_value(form).required().meaning(form.meaning),
         /// The user name, if `url` has none.
-        username: Option<String> = filled().optional(),
+        username: Option<String> = non_empty_text().optional(),
         /// The password, if `url` has none. Take it from the environment or a file.
         password: Option<SecretString> = secret("text").map(SecretString::from).optional(),
         tls: Ssl = tls_key().meaning("Certificate files in PEM format. Needs a `url` with the scheme for TLS."),

@@ -1,7 +1,7 @@
 //! The settings of a sink of type `rabbitmq`.
 
 use super::queue::{self, RequestSizes, UrlForm};
-use crate::config::key::{Section, ValueType, boolean, checked, keys, like};
+use crate::config::key::{Section, ValueType, boolean, keys, text_format, validated_text};
 use crate::config::pipeline::template::template_with_metadata_value;
 use crate::config::pipeline::{QueueServers, QueueTarget, SinkConfig};
 use crate::config::syntax::template::{Part, Template};
@@ -30,7 +30,7 @@ keys! {
         /// names.
         exchange: Template = exchange_value().or_else(|_| Template::empty()).documented_default("the default exchange"),
         /// The content type of a message whose record has no header `content-type`.
-        content_type: String = checked(like("text", "^.{1,255}$"), "a content type of 1 to 255 bytes", |text| {
+        content_type: String = validated_text(text_format("text", "^.{1,255}$"), "a content type of 1 to 255 bytes", |text| {
             (1..=255).contains(&text.len())
         })
         .default("application/json"),

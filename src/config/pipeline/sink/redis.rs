@@ -6,7 +6,7 @@ use secrecy::SecretString;
 
 use super::queue::{self, RequestSizes, UrlForm};
 use crate::config::key::{
-    DAY, SECOND, Section, boolean, duration, filled, integer, keys, mapping, secret, text, words,
+    DAY, SECOND, Section, boolean, duration, integer, keys, keyword_enum, mapping, non_empty_text, secret, text,
 };
 use crate::config::pipeline::{QueueServers, QueueTarget, SinkConfig};
 use crate::config::reader::{FileField, FileReader};
@@ -68,7 +68,7 @@ keys! {
         prefix: String = text().or_empty(),
         /// With `fields`, an entry has the fields `key` and `value`, and one field for each header. With `compact`, it
         /// has one field, whose name is the record's key, as with Debezium Server.
-        entry: RedisEntry = words([("fields", RedisEntry::Fields), ("compact", RedisEntry::Compact)]).default("fields"),
+        entry: RedisEntry = keyword_enum([("fields", RedisEntry::Fields), ("compact", RedisEntry::Compact)]).default("fields"),
         trim: Option<RedisTrim> = trim_section(),
         wait: RedisWait = WaitKeys::section().build(),
         /// With `true`, the records and the checkpoint are written in one `MULTI`. See [exactly
@@ -90,9 +90,9 @@ keys! {
     #[derive(Debug, Clone)]
     pub struct RedisSentinel from SentinelKeys {
         /// The name under which the sentinels monitor the primary.
-        master: String = filled().expecting("the primary's name in the sentinels").required(),
+        master: String = non_empty_text().expecting("the primary's name in the sentinels").required(),
         /// The user name for the sentinels. The sink's own user name is for the primary.
-        username: Option<String> = filled().optional(),
+        username: Option<String> = non_empty_text().optional(),
         /// The password for the sentinels.
         password: Option<SecretString> = secret("text").map(SecretString::from).optional(),
     }
@@ -120,7 +120,9 @@ keys! {
 }
 
 pub(super) fn redis_section() -> Section<SinkConfig> {
-    let redis = RedisKeys::section().check(check_servers).check(check_exactly_once);
+    let redis = RedisKeys::section()
+        .check(check_urls_match_topology)
+        .check(check_exactly_once);
     queue::queue_sink_section(redis.build().map(QueueTarget::Redis), "stream", SIZES)
 }
 
@@ -146,7 +148,7 @@ fn trim_section() -> Section<Option<RedisTrim>> {
     })
 }
 
-fn check_servers(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: &mut RedisKeys) {
+fn check_urls_match_topology(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: &mut RedisKeys) {
     let (Ok(servers), Ok(topology), Some(url)) = (&keys.servers.value, &keys.topology.value, whole.child("url")) else {
         return;
     };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::config::document::NodeValue;
 use crate::config::key::{
-    DAY, HOUR, Key, MILLISECOND, SECOND, Section, ValueType, duration, integer, keys, mapping, words,
+    DAY, HOUR, Key, MILLISECOND, SECOND, Section, ValueType, duration, integer, keys, keyword_enum, mapping,
 };
 use crate::config::pipeline::Restart;
 use crate::config::pipeline::delivery::backoff_section;
@@ -32,7 +32,7 @@ keys! {
         /// [Which events stay in order](#http): events with the same record key (`key`), all events (`source`), or no
         /// events (`none`).
         ordering: Ordering =
-            words([("key", Ordering::Key), ("source", Ordering::Source), ("none", Ordering::Unordered)]).default("key"),
+            keyword_enum([("key", Ordering::Key), ("source", Ordering::Source), ("none", Ordering::Unordered)]).default("key"),
         /// Orders events by this text instead of the record's key. Needs `ordering: key`.
         ordering_key: Option<Template> = template_with_metadata_value().optional(),
     }
@@ -90,7 +90,7 @@ fn retry_section() -> Section<Retry> {
 /// A number of attempts, or `None` for `unlimited`.
 fn max_attempts_value() -> ValueType<Option<u32>> {
     const ATTEMPTS: &str = "a whole number, 1 or more, or `unlimited`";
-    let unlimited = words([("unlimited", None)]).wrap(|reader, field, word| match &field.node.value {
+    let unlimited = keyword_enum([("unlimited", None)]).wrap_reader(|reader, field, word| match &field.node.value {
         NodeValue::Text(text) if text == "unlimited" => word.read(reader, field),
         value => Err(reader.report_unexpected(field, ATTEMPTS, describe_value(value))),
     });

@@ -20,7 +20,7 @@ pub(super) fn narrow_to_listed_tables(outboxes: &mut Vec<NamePattern>, tables: &
 }
 
 /// Adds a note for each outbox pattern that selects more than `tables` lists.
-pub(super) fn warn_of_outboxes_beyond_tables(
+pub(super) fn warn_of_outboxes_not_in_tables(
     reader: &mut FileReader<'_>,
     at: &KeyLocation,
     outboxes: &[NamePattern],

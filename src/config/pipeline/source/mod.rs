@@ -10,7 +10,8 @@ use crate::config::document::NodeValue;
 use crate::config::dsn::DsnError;
 use crate::config::error::FileProblem;
 use crate::config::key::{
-    Choice, Key, Section, SectionPart, Takes, TypeKey, ValueType, filled, is_mapping, is_text, patterns, secret, size,
+    Choice, Key, Section, SectionPart, Takes, TypeKey, ValueType, is_mapping, is_text, non_empty_text, patterns,
+    secret, size,
 };
 use crate::config::reader::{FileField, FileReader, Read, Reported};
 use crate::config::syntax::pattern::NamePattern;
@@ -63,7 +64,10 @@ fn guess_database(source: &FileField<'_>) -> Option<&'static str> {
 
 fn source_id_key() -> Key<String> {
     let meaning = "The source's name in the checkpoint, and in `source.name` of an envelope.";
-    filled().expecting("a name for the source").required().meaning(meaning)
+    non_empty_text()
+        .expecting("a name for the source")
+        .required()
+        .meaning(meaning)
 }
 
 fn dsn_key<D: 'static>(expected: &'static str, parse: fn(&str) -> Result<D, Vec<DsnError>>) -> Key<D> {
@@ -156,8 +160,12 @@ fn backfill_key() -> Key<Option<()>> {
 const BACKFILL_ALONE: &str = "`backfill` cannot be combined with a position: set only one of the two";
 
 /// A start position, which is a word or a mapping. `expected` describes both forms for error messages.
-fn word_or_position<T: 'static>(word: ValueType<T>, position: ValueType<T>, expected: &'static str) -> ValueType<T> {
-    word.or(position, is_mapping).wrap(move |reader, field, either| {
+fn keyword_or_position_value<T: 'static>(
+    word: ValueType<T>,
+    position: ValueType<T>,
+    expected: &'static str,
+) -> ValueType<T> {
+    word.or(position, is_mapping).wrap_reader(move |reader, field, either| {
         match is_text(&field.node.value) || is_mapping(&field.node.value) {
             true => either.read(reader, field),
             false => Err(reader.report_wrong_type(field, expected)),
@@ -183,7 +191,7 @@ fn refuse_other_database_key(database: &'static str, name: &'static str, what: S
 
 /// DeltaForge's `snapshot` and `on_schema_drift`. They are accepted only if they ask for what tailpost does anyway.
 fn deltaforge_keys() -> [Key<()>; 2] {
-    let snapshot = ValueType::new(Takes::Anything, read_snapshot)
+    let snapshot = ValueType::new(Takes::Anything, read_deltaforge_snapshot)
         .or_empty()
         .named("snapshot")
         .meaning("Has no effect if the value, or its `mode`, is `never`. Other modes are refused.");
@@ -206,7 +214,7 @@ fn read_on_schema_drift(reader: &mut FileReader<'_>, field: &FileField<'_>) -> R
 
 /// Reads DeltaForge's `snapshot`, which is a mode or a mapping with `mode`. Other keys are ignored, because they only
 /// tune a snapshot.
-fn read_snapshot(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<()> {
+fn read_deltaforge_snapshot(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<()> {
     let mode = match &field.node.value {
         NodeValue::Mapping(_) => reader.read_mapping(field)?.take("mode"),
         _ => Some(field.clone()),

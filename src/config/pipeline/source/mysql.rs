@@ -5,14 +5,14 @@ use std::str::FromStr;
 use sha2::{Digest, Sha256};
 
 use super::{
-    BACKFILL_ALONE, deltaforge_keys, listed_outboxes, refuse_other_database_key, report_nothing_to_publish,
-    word_or_position,
+    BACKFILL_ALONE, deltaforge_keys, keyword_or_position_value, listed_outboxes, refuse_other_database_key,
+    report_nothing_to_publish,
 };
 use crate::config::OutboxFields;
 use crate::config::dsn::MysqlDsn;
 use crate::config::key::{
-    Section, ValueType, checked, constant_section, filled, integer, keys, like, mapping, mapping_of_alternatives,
-    parsed, words,
+    Section, ValueType, constant_section, integer, keys, keyword_enum, mapping, mapping_of_alternatives,
+    non_empty_text, parsed_text, text_format, validated_text,
 };
 use crate::config::pipeline::{OnUpdate, SourceConfig, StateTable};
 use crate::config::reader::{FileField, FileReader, Read};
@@ -41,7 +41,7 @@ keys! {
             .documented_default("a number from `1073741824` to `2147483647`, derived from `metadata.name`"),
         /// The `wsrep_node_name` of the only node to read from in a [Galera cluster](sources.md#clusters). Without this
         /// key, tailpost refuses to read a Galera node.
-        galera_node: Option<String> = filled().optional(),
+        galera_node: Option<String> = non_empty_text().optional(),
         // The patterns of a DeltaForge file's `outbox.tables` that are wider than `tables`. They select nothing;
         // `outbox` has their parts that `tables` lists.
         narrowed_outbox: Vec<NamePattern> = constant_section(Vec::new()),
@@ -106,9 +106,9 @@ keys! {
         /// Start after these GTIDs: a MySQL GTID set such as `3e11fa47-71ca-11e1-9e33-c80aa9429562:1-5`, or MariaDB
         /// GTIDs such as `0-1-100`. Set either `gtid` or `file`.
         gtid: Option<GtidStart> =
-            parsed(like("GTIDs", "[0-9]"), GtidStart::EXPECTED, |text| text.parse().ok()).optional(),
+            parsed_text(text_format("GTIDs", "[0-9]"), GtidStart::EXPECTED, |text| text.parse().ok()).optional(),
         /// Start in this binlog file, such as `binlog.000123`. Set either `gtid` or `file`.
-        file: Option<String> = checked(like("file name", r"\.[0-9]{6,10}$"), BINLOG_FILE, is_binlog_file).optional(),
+        file: Option<String> = validated_text(text_format("file name", r"\.[0-9]{6,10}$"), BINLOG_FILE, is_binlog_file).optional(),
         // COM_BINLOG_DUMP has four bytes for the offset.
         /// The offset in `file` at which a binlog event begins. The default is the file's first event.
         pos: u64 = integer(4..=u32::MAX.into()).default(4),
@@ -137,7 +137,7 @@ pub(super) fn mysql_section() -> Section<SourceConfig> {
             let at = keys.outbox.location().filter(|_| reader.is_deltaforge()).cloned();
             if let (Some(at), Ok(outbox), Ok(tables)) = (at, &mut keys.outbox.value, &keys.tables.value) {
                 keys.narrowed_outbox.value = Ok(listed_outboxes::narrow_to_listed_tables(outbox, tables));
-                listed_outboxes::warn_of_outboxes_beyond_tables(reader, &at, outbox, tables);
+                listed_outboxes::warn_of_outboxes_not_in_tables(reader, &at, outbox, tables);
             }
         })
         .build()
@@ -164,9 +164,9 @@ fn outbox_value() -> ValueType<Vec<NamePattern>> {
 fn start_value() -> ValueType<MysqlStart> {
     let position = BinlogPositionKeys::section()
         .with_validation_only_keys([refuse_other_database_key("PostgreSQL", "lsn", "`start.lsn`".to_owned())])
-        .then(choose_position);
-    let word = words([("earliest", MysqlStart::Earliest), ("latest", MysqlStart::Latest)]);
-    word_or_position(
+        .then(build_start_position);
+    let word = keyword_enum([("earliest", MysqlStart::Earliest), ("latest", MysqlStart::Latest)]);
+    keyword_or_position_value(
         word,
         mapping_of_alternatives(&["gtid", "file", "backfill"], position),
         START,
@@ -174,7 +174,11 @@ fn start_value() -> ValueType<MysqlStart> {
 }
 
 /// A start position is either a GTID set, or a binlog file with an offset.
-fn choose_position(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: BinlogPositionKeys) -> Read<MysqlStart> {
+fn build_start_position(
+    reader: &mut FileReader<'_>,
+    whole: &FileField<'_>,
+    keys: BinlogPositionKeys,
+) -> Read<MysqlStart> {
     if keys.backfill.value?.is_some() {
         return match keys.gtid.is_set() || keys.file.is_set() || keys.pos.is_set() {
             true => Err(reader.refuse_value(whole, BACKFILL_ALONE)),

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use super::{
-    BACKFILL_ALONE, deltaforge_keys, listed_outboxes, refuse_other_database_key, report_nothing_to_publish,
-    word_or_position,
+    BACKFILL_ALONE, deltaforge_keys, keyword_or_position_value, listed_outboxes, refuse_other_database_key,
+    report_nothing_to_publish,
 };
 use crate::config::OutboxFields;
 use crate::config::dsn::PostgresDsn;
 use crate::config::key::{
-    Section, ValueType, boolean, checked, constant_section, keys, like, mapping, mapping_of_alternatives, parsed,
-    patterns, words,
+    Section, ValueType, boolean, constant_section, keys, keyword_enum, mapping, mapping_of_alternatives, parsed_text,
+    patterns, text_format, validated_text,
 };
 use crate::config::pipeline::{OnUpdate, SourceConfig, StateTable};
 use crate::config::syntax::pattern::{NamePattern, PrefixPattern};
@@ -131,7 +131,7 @@ pub(super) fn postgres_section() -> Section<SourceConfig> {
             // DeltaForge has no outbox tables on PostgreSQL, so nothing is narrowed to match it.
             let at = keys.outbox.location().filter(|_| reader.is_deltaforge());
             if let (Some(at), Ok(outbox), Ok(tables)) = (at, &keys.outbox.value, &keys.tables.value) {
-                listed_outboxes::warn_of_outboxes_beyond_tables(reader, at, &outbox.tables, tables);
+                listed_outboxes::warn_of_outboxes_not_in_tables(reader, at, &outbox.tables, tables);
             }
         })
         .build()
@@ -144,7 +144,7 @@ pub(super) fn postgres_section() -> Section<SourceConfig> {
 
 fn slot_name_value() -> ValueType<String> {
     const SLOT: &str = "a slot name of a-z, 0-9 and `_`, 1 to 63 characters";
-    checked(like("name", "^[a-z0-9_]{1,63}$"), SLOT, |name| {
+    validated_text(text_format("name", "^[a-z0-9_]{1,63}$"), SLOT, |name| {
         let legal = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
         (1..=Postgres::LONGEST_SLOT).contains(&name.len()) && name.bytes().all(legal)
     })
@@ -152,7 +152,7 @@ fn slot_name_value() -> ValueType<String> {
 
 fn publication_name_value() -> ValueType<String> {
     const PUBLICATION: &str = "a publication name of 1 to 63 bytes";
-    checked(like("name", r"^[\s\S]{1,63}$"), PUBLICATION, |name| {
+    validated_text(text_format("name", r"^[\s\S]{1,63}$"), PUBLICATION, |name| {
         (1..=63).contains(&name.len()) && !name.contains('\0')
     })
 }
@@ -170,14 +170,14 @@ fn start_value() -> ValueType<Start> {
             (Some(_), Some(())) => Err(reader.refuse_value(whole, BACKFILL_ALONE)),
             (None, None) => Err(reader.report_missing_key(whole, "lsn", LSN)),
         });
-    let word = words([("earliest", Start::Earliest), ("latest", Start::Latest)]);
-    word_or_position(word, mapping_of_alternatives(&["lsn", "backfill"], position), START)
+    let word = keyword_enum([("earliest", Start::Earliest), ("latest", Start::Latest)]);
+    keyword_or_position_value(word, mapping_of_alternatives(&["lsn", "backfill"], position), START)
 }
 
 const LSN: &str = "an LSN such as 16/B374D848, other than 0/0";
 
 fn lsn_value() -> ValueType<Lsn> {
-    parsed(like("LSN", "^[0-9A-Fa-f]{1,8}/[0-9A-Fa-f]{1,8}$"), LSN, |text| {
+    parsed_text(text_format("LSN", "^[0-9A-Fa-f]{1,8}/[0-9A-Fa-f]{1,8}$"), LSN, |text| {
         text.parse().ok().filter(|lsn| *lsn != Lsn::default())
     })
 }

@@ -44,7 +44,7 @@ impl PrefixPattern {
 
     /// Whether a prefix that the pattern does not match was probably meant to match. Such a prefix differs by case,
     /// punctuation or a typing mistake, or has a further word after a pattern without wildcards.
-    pub fn nearly_matches(&self, prefix: &str) -> bool {
+    pub fn is_likely_misspelled_as(&self, prefix: &str) -> bool {
         let is_near = |text: &str, wanted: &str| !wanted.is_empty() && closest_match(text, [wanted]).is_some();
         let text = self.as_str();
         match text.split_once(['*', '%', '?']) {
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_with_a_small_mistake_nearly_matches() {
+    fn a_misspelt_prefix_is_a_near_match_and_an_unrelated_prefix_is_not() {
         for (pattern, near, far) in [
             (
                 "outbox",
@@ -266,7 +266,7 @@ mod tests {
             let pattern = PrefixPattern::parse(pattern).unwrap();
             for prefix in near.iter().chain(far) {
                 assert_eq!(
-                    pattern.nearly_matches(prefix),
+                    pattern.is_likely_misspelled_as(prefix),
                     near.contains(prefix),
                     "{pattern} {prefix:?}"
                 );

@@ -165,7 +165,7 @@ fn a_non_transactional_event_has_no_transaction() {
 }
 
 #[test]
-fn another_table_of_the_same_name_gets_its_own_columns() {
+fn the_envelope_uses_the_new_column_names_after_a_table_definition_changes() {
     let mut chain = chain(vec![], &sink(Some("t"), None));
     for columns in [["id", "a"], ["id", "b"]] {
         let table = table("orders", &columns.map(|name| (name, ColumnKind::Text)));

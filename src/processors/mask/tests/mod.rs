@@ -303,7 +303,7 @@ fn only_events_of_the_configured_tables_are_masked() {
 }
 
 #[test]
-fn outbox_non_inserts_truncates_and_oversized_events_pass_the_mask() {
+fn masking_accepts_outbox_updates_and_deletes_truncates_and_oversized_events() {
     let config = mask(vec![rule("payload.a", MaskAction::Remove)]);
     let table = table("orders_outbox", &[("payload", ColumnKind::Text)]);
     let no_json = || Some(vec![text("no json")]);
@@ -423,7 +423,7 @@ fn invalid_json_rejects_its_event_despite_on_mismatch() {
 }
 
 #[test]
-fn a_rejected_event_is_masked_as_far_as_it_can_be() {
+fn a_rejected_event_is_still_masked_by_every_applicable_rule() {
     let rules = || {
         vec![
             rule("payload.total", MaskAction::Round(1)),

@@ -44,7 +44,7 @@ fn a_message_becomes_a_record() {
 }
 
 #[test]
-fn an_event_id_is_the_field_or_comes_from_the_position() {
+fn the_event_id_comes_from_the_id_field_or_else_the_log_position() {
     let id = |value: &str| {
         let record = process(outbox(), &format!("{{\"payload\":1,\"id\":{value}}}"));
         header(&record, "df-event-id").map(str::to_owned)

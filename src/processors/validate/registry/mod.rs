@@ -124,7 +124,7 @@ impl RegistrySchemas {
 
     /// Called before an event is rejected. If the cached answer that was used may have changed, requests it again and
     /// returns true: the event must then wait.
-    pub(super) fn request_again_if_changeable(&mut self) -> bool {
+    pub(super) fn refresh_last_schema_if_changeable(&mut self) -> bool {
         let Some(id) = self.last.take().filter(|_| !self.is_answered) else {
             return false;
         };

@@ -166,7 +166,7 @@ fn the_registry_subject_is_rendered_from_event_fields() {
 }
 
 #[test]
-fn an_event_without_a_schema_does_not_wait_for_the_schema_of_the_event_before() {
+fn an_invalid_schema_version_does_not_refetch_the_schema_of_the_previous_event() {
     let mut validate = validate(None, OnMissingSchema::Reject);
     let first = vec![("paid/latest", Known::Nothing, only(1, 7))];
     assert_eq!(process(&mut validate, "null", 7, first), Ok(()));

@@ -106,7 +106,7 @@ pub(crate) fn fetch_cluster_metadata(kafka: &config::Kafka, patience: Duration) 
 
 /// Fails if there are advertised addresses, and none accepts a connection.
 fn check_advertised_addresses(mut advertised: Vec<String>, brokers: &str) -> Result<(), Unreached> {
-    if advertised.is_empty() || advertised.iter().any(|address| takes_connections(address)) {
+    if advertised.is_empty() || advertised.iter().any(|address| accepts_tcp_connections(address)) {
         return Ok(());
     }
     advertised.sort();
@@ -118,7 +118,7 @@ fn check_advertised_addresses(mut advertised: Vec<String>, brokers: &str) -> Res
     )))
 }
 
-fn takes_connections(address: &str) -> bool {
+fn accepts_tcp_connections(address: &str) -> bool {
     let mut addresses = address.to_socket_addrs().into_iter().flatten();
     addresses.any(|address| TcpStream::connect_timeout(&address, CONNECT).is_ok())
 }

@@ -25,7 +25,7 @@ impl ExactlyOnce for KafkaSink {
     }
 
     /// Half of the transaction timeout. The other half is left for the commit itself.
-    fn longest_open(&self) -> Duration {
+    fn max_commit_delay(&self) -> Duration {
         transaction_timeout(&self.settings.config) / 2
     }
 
@@ -75,7 +75,7 @@ impl KafkaSink {
             let error = match looked.await {
                 Ok(Ok(service)) => {
                     context.asking.set_service(service);
-                    context.note_topic(&Arc::from(topic.name.as_str()));
+                    context.remember_destination_topic(&Arc::from(topic.name.as_str()));
                     context.set_obstacle(None);
                     return Ok(());
                 }

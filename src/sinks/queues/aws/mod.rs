@@ -85,11 +85,11 @@ impl TargetClient for AwsSender {
         }
     }
 
-    fn name(&self, job: &Job) -> String {
+    fn target_name(&self, job: &Job) -> String {
         self.describe_destination(job.records().next().map_or("", |record| &record.topic))
     }
 
-    fn bytes_of(&self, record: &Record) -> u64 {
+    fn record_size_in_request(&self, record: &Record) -> u64 {
         entry::max_entry_bytes(record)
     }
 }

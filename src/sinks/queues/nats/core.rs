@@ -58,7 +58,7 @@ impl TargetClient for CoreClient {
         Verdicts::Each(verdicts)
     }
 
-    fn name(&self, _: &Job) -> String {
+    fn target_name(&self, _: &Job) -> String {
         self.name.clone()
     }
 }

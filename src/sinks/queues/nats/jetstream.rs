@@ -64,7 +64,7 @@ impl TargetClient for JetstreamClient {
             .iter()
             .all(|answer| matches!(answer, None | Some(StreamAnswer::NoStream)))
             && lookups.values().all(Result::is_err);
-        self.config.servers.set_random_first_server(may_be_cut_off);
+        self.config.servers.set_randomize_first_server(may_be_cut_off);
         // The library would remember an unanswered request for as long as its connection lives.
         if !may_be_cut_off && answers.iter().all(Option::is_some) {
             connection.keep_connection();
@@ -80,7 +80,7 @@ impl TargetClient for JetstreamClient {
         Verdicts::Each(job.records().zip(answers).map(verdict).collect())
     }
 
-    fn name(&self, _: &Job) -> String {
+    fn target_name(&self, _: &Job) -> String {
         self.name.clone()
     }
 }

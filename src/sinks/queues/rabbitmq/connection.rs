@@ -35,7 +35,7 @@ impl AmqpConnection {
         let mut failure = DeliveryError::unavailable(String::new());
         for address in &servers.known_addresses() {
             // Silent servers can use up the whole attempt, which is then cancelled.
-            servers.set_random_first_server(true);
+            servers.set_randomize_first_server(true);
             let opening = Box::pin(open_connection(build_uri(servers, address), tls.clone()));
             let timed_out =
                 |_| Err(io::Error::new(io::ErrorKind::TimedOut, "no answer within `connect_timeout`").into());
@@ -44,7 +44,7 @@ impl AmqpConnection {
                 .unwrap_or_else(timed_out)
             {
                 Ok(connection) => {
-                    servers.set_random_first_server(false);
+                    servers.set_randomize_first_server(false);
                     return Ok(Self::new(connection));
                 }
                 Err(error) => failure = connect_failure(address, &error),

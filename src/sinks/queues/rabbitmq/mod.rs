@@ -72,7 +72,7 @@ impl TargetClient for RabbitmqClient {
         verdicts
     }
 
-    fn name(&self, _: &Job) -> String {
+    fn target_name(&self, _: &Job) -> String {
         self.name.clone()
     }
 }

@@ -80,7 +80,7 @@ impl TargetClient for RedisStreams {
         }
     }
 
-    fn name(&self, _: &Job) -> String {
+    fn target_name(&self, _: &Job) -> String {
         format!("Redis {}", self.nodes.config.servers)
     }
 }
@@ -89,7 +89,7 @@ impl RedisStreams {
     pub(in crate::sinks::queues) fn new(config: &RedisConfig, aged: AgedStreams, status: Arc<PipelineStatus>) -> Self {
         Self {
             aged,
-            nodes: RedisNodes::reporting_losses_to(Some(status), config.clone()),
+            nodes: RedisNodes::with_lost_write_reporting(Some(status), config.clone()),
             idle: Mutex::default(),
         }
     }

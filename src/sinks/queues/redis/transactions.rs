@@ -220,7 +220,7 @@ impl ExactlyOnce for RedisTransactions {
     }
 
     /// Redis has no time limit for an open transaction.
-    fn longest_open(&self) -> Duration {
+    fn max_commit_delay(&self) -> Duration {
         Duration::MAX
     }
 

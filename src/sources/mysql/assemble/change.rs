@@ -107,7 +107,7 @@ impl BinlogAssembler {
         let ahead = walk.skip_rows(group.already_processed_rows_to_skip(name));
         let ahead = ahead.map_err(|source| self.unreadable_row_error(group, name, source))?;
         group.add_row_count(name, ahead);
-        self.held.count_processed_earlier(ahead);
+        self.held.count_already_processed_rows(ahead);
         let mut index = u32::try_from(ahead).unwrap_or(u32::MAX).saturating_add(first_index);
         let mut differences = 0_u64;
         walk.enable_raw_bytes_fallback();
@@ -190,7 +190,7 @@ impl BinlogAssembler {
         }
         let count = count_rows(plan, rows.head.kind, &rows.body);
         let count = count.map_err(|source| self.unreadable_row_error(group, name, source))?;
-        match self.tables.skip_reason(operation) {
+        match self.tables.outbox_operation_skip_reason(operation) {
             Some(reason) => {
                 self.skip_rows(group, name, count, reason);
                 Ok(())
@@ -259,7 +259,7 @@ impl BinlogAssembler {
     ) -> Result<(), MysqlError> {
         let ahead = group.already_processed_rows_to_skip(name).min(count);
         group.add_row_count(name, ahead);
-        self.held.count_processed_earlier(ahead);
+        self.held.count_already_processed_rows(ahead);
         for index in ahead..count {
             let index = u32::try_from(index).unwrap_or(u32::MAX);
             self.push_change(
@@ -316,7 +316,7 @@ impl BinlogAssembler {
             tracing::warn!(xid = %xid, transaction = %group.id, "skipped the rows of an XA transaction because of --accept-gap: the transaction is too large to \
                  buffer");
         } else if self.held.bytes() > self.options.max_held_bytes || self.held.has_emitted() {
-            self.count_held_bytes();
+            self.add_held_bytes_to_batch_size();
             self.held.emit(&mut self.events, &mut self.skipped);
         }
         Ok(())
@@ -352,13 +352,13 @@ impl BinlogAssembler {
         selection: Selection,
         operation: Operation,
     ) -> bool {
-        if let (Selection::Outbox, Some(reason)) = (selection, self.tables.skip_reason(operation)) {
+        if let (Selection::Outbox, Some(reason)) = (selection, self.tables.outbox_operation_skip_reason(operation)) {
             self.skip_rows(group, table, 1, reason);
             return true;
         }
         if group.already_processed_rows_to_skip(table) > 0 {
             group.add_row_count(table, 1);
-            self.held.count_processed_earlier(1);
+            self.held.count_already_processed_rows(1);
             return true;
         }
         false
@@ -386,10 +386,12 @@ impl BinlogAssembler {
         let selected = target.and_then(|table| Some((table, self.tables.selection_of_name(table)?)));
         match (selected, verb) {
             // Only INSERTs into an outbox produce events, so an UPDATE or DELETE without rows loses nothing.
-            (Some((table, Selection::Outbox)), Verb::Update) => match self.tables.skip_reason(Operation::Update) {
-                Some(reason) => self.held.count_skipped(reason, 1),
-                None => return self.push_change_without_rows(group, Selection::Outbox, table, Operation::Update),
-            },
+            (Some((table, Selection::Outbox)), Verb::Update) => {
+                match self.tables.outbox_operation_skip_reason(Operation::Update) {
+                    Some(reason) => self.held.count_skipped(reason, 1),
+                    None => return self.push_change_without_rows(group, Selection::Outbox, table, Operation::Update),
+                }
+            }
             (Some((_, Selection::Outbox)), Verb::Delete) => self.held.count_skipped(SkipReason::OutboxDelete, 1),
             (Some((table, _)), verb) => {
                 if !self.is_gap_accepted() {

@@ -44,7 +44,7 @@ pub(crate) enum UnknownTable {
 
 impl BinlogAssembler {
     /// Returns the table whose columns the caller must look up before it applies the next binlog event.
-    pub(crate) fn unknown_table(&self) -> Option<&UnknownTable> {
+    pub(crate) fn table_awaiting_lookup(&self) -> Option<&UnknownTable> {
         self.unknown_table.as_ref()
     }
 
@@ -125,7 +125,7 @@ impl BinlogAssembler {
     }
 
     /// Returns the table of a rows event with its decoding plan. Returns `None` if the rows are not needed, or if the
-    /// table must be looked up first (see [`Self::unknown_table`]). `body` is `None` if the rows are too large to keep.
+    /// table must be looked up first (see [`Self::table_awaiting_lookup`]). `body` is `None` if the rows are too large to keep.
     #[inline]
     pub(super) fn resolve_planned_table(
         &mut self,

@@ -51,7 +51,7 @@ impl HeldEvents {
     }
 
     /// Counts rows that an earlier session already processed.
-    pub(crate) fn count_processed_earlier(&mut self, rows: u64) {
+    pub(crate) fn count_already_processed_rows(&mut self, rows: u64) {
         self.processed_earlier += rows;
     }
 
@@ -93,7 +93,7 @@ impl HeldEvents {
     }
 
     pub(crate) fn add_savepoint(&mut self, name: String) {
-        let before = self.irrevocable_count() + self.events.len() as u64;
+        let before = self.emitted_or_processed_count() + self.events.len() as u64;
         // Reusing a savepoint name replaces the earlier savepoint.
         self.savepoints.retain(|(known, _)| *known != name);
         self.savepoints.push((name, before));
@@ -122,7 +122,7 @@ impl HeldEvents {
     }
 
     fn discard_after(&mut self, before: u64) -> Result<(), TooLate> {
-        let out_of_reach = self.irrevocable_count();
+        let out_of_reach = self.emitted_or_processed_count();
         let kept = usize::try_from(before.saturating_sub(out_of_reach)).unwrap_or(usize::MAX);
         let discarded = self.events.len().saturating_sub(kept);
         self.events.truncate(kept);
@@ -140,13 +140,13 @@ impl HeldEvents {
         }
     }
 
-    fn irrevocable_count(&self) -> u64 {
+    fn emitted_or_processed_count(&self) -> u64 {
         self.processed_earlier + self.emitted
     }
 
     /// Drops the buffered events without counting them as skipped. Returns the number of events that were already
     /// emitted.
     pub(crate) fn discard_without_counting_skips(&mut self) -> u64 {
-        std::mem::take(self).irrevocable_count()
+        std::mem::take(self).emitted_or_processed_count()
     }
 }

@@ -198,7 +198,7 @@ impl BinlogAssembler {
 
     /// Whether the server has accepted the start position and sent its format description.
     pub(super) fn has_stream_begun(&self) -> bool {
-        self.decoder.has_format()
+        self.decoder.has_format_description()
     }
 
     /// Number of binlog bytes read so far, counted after decompression.
@@ -274,7 +274,7 @@ impl BinlogAssembler {
 
     /// Processes the next part of an oversized event or a compressed transaction. Returns `false` if more data from the
     /// server is needed.
-    pub(super) fn process_next_part(&mut self) -> Result<bool, MysqlError> {
+    pub(super) fn advance_large_or_compressed_event(&mut self) -> Result<bool, MysqlError> {
         if self.large.is_some() {
             return self.advance_large_event();
         }

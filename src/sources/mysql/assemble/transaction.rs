@@ -119,7 +119,7 @@ impl BinlogAssembler {
 
     /// Ends a committed transaction and emits its buffered events.
     pub(super) fn commit_transaction(&mut self, group: OpenTransaction) {
-        self.count_held_bytes();
+        self.add_held_bytes_to_batch_size();
         self.held.commit(&mut self.events, &mut self.skipped);
         self.mark_transaction_processed(&group);
     }
@@ -160,7 +160,7 @@ impl BinlogAssembler {
     }
 
     /// Adds the size of the open transaction's buffered events to the size of the next batch.
-    pub(super) fn count_held_bytes(&mut self) {
+    pub(super) fn add_held_bytes_to_batch_size(&mut self) {
         self.kept_bytes += self.held.bytes();
         self.moved = true;
     }

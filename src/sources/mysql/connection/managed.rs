@@ -22,7 +22,7 @@ pub(crate) fn detect_hosting(variables: &Variables) -> Hosting {
 }
 
 /// Returns the advice for changing a setting on the running server. `value` must be in SQL syntax.
-pub(crate) fn set_global_remedy(hosting: Hosting, name: &str, value: &str) -> String {
+pub(crate) fn global_variable_remedy(hosting: Hosting, name: &str, value: &str) -> String {
     let setting = format!("{name} = {value}");
     hosting.remedy(&format!("set {setting}"), &format!("SET GLOBAL {setting}"))
 }

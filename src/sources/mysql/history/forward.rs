@@ -26,7 +26,11 @@ pub(super) fn apply_ddl(tables: &mut CheckpointTables, ddl: &Ddl) {
 /// server, applies drops and changes first, using the old names. Additions and moves follow, using the new names.
 fn table_after_alter(before: &KeptTable, clauses: &[Clause]) -> Option<KeptTable> {
     // A new default charset applies to all clauses, wherever it appears in the statement.
-    let charset = clauses.iter().rev().find_map(new_charset).or(before.charset.as_ref());
+    let charset = clauses
+        .iter()
+        .rev()
+        .find_map(default_charset_set_by)
+        .or(before.charset.as_ref());
     let defined = |definition: &ParsedColumn| column_with_default_charset(definition, charset.map(String::as_str));
     let keeps_key = !clauses.contains(&Clause::DropPrimaryKey);
     let mut slots: Vec<_> = before
@@ -103,7 +107,7 @@ fn table_after_alter(before: &KeptTable, clauses: &[Clause]) -> Option<KeptTable
 }
 
 /// Returns the table's default charset after the clause, or `None` if the clause does not set it.
-fn new_charset(clause: &Clause) -> Option<&String> {
+fn default_charset_set_by(clause: &Clause) -> Option<&String> {
     match clause {
         Clause::DefaultCharset(charset) | Clause::ConvertTo(charset) => Some(charset),
         _ => None,

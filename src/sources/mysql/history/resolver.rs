@@ -73,7 +73,7 @@ impl Resolver {
                         table: asked.table.clone(),
                     });
                 }
-                None => self.trace_columns(asked, kept).await?,
+                None => self.infer_columns_from_ddl_history(asked, kept).await?,
             };
         resolved.table.read_as = Some(TableId {
             file: asked.start.file_number(),
@@ -82,7 +82,7 @@ impl Resolver {
         Ok(resolved)
     }
 
-    async fn trace_columns(
+    async fn infer_columns_from_ddl_history(
         &mut self,
         asked: &NamelessMap,
         mut kept: Option<KeptTable>,

@@ -67,7 +67,7 @@ impl Scan {
                 BinlogEvent::Query(query)
                     if matches!(Statement::parse(&query.text, &query.schema), Ok(Statement::Other)) =>
                 {
-                    let is_near = |table: &&str| selector.has_schema(split_schema_and_table(table).0);
+                    let is_near = |table: &&str| selector.may_select_tables_in_schema(split_schema_and_table(table).0);
                     let all = Ddl::parse_query_event(&header, &query, dialect).into_iter();
                     let near =
                         all.filter(|ddl| matches!(ddl, Ddl::DropSchema { .. }) || ddl.tables().iter().any(is_near));

@@ -175,7 +175,7 @@ pub(crate) async fn probe_table_access(client: &mut MysqlClient, table: &str) ->
     match client.query("check whether a table exists", &statement).await {
         Ok(_) => Ok(None),
         Err(MysqlClientError::Server { source, .. }) if NOT_THERE.contains(&source.code) => Ok(Some(Presence::Gone)),
-        Err(MysqlClientError::Server { source, .. }) if !source.can_heal() => Ok(Some(Presence::Hidden)),
+        Err(MysqlClientError::Server { source, .. }) if !source.is_transient() => Ok(Some(Presence::Hidden)),
         Err(error) => Err(error.into()),
     }
 }

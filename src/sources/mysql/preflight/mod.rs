@@ -118,7 +118,7 @@ async fn check_failover_servers(
                 format!(
                     "this server also accepts writes, so the order of the servers in the DSN decides which server \
                      tailpost reads; on the server that is the replica, {}",
-                    managed::set_global_remedy(facts.variables.hosting(), "read_only", "ON")
+                    managed::global_variable_remedy(facts.variables.hosting(), "read_only", "ON")
                 ),
             ),
             Ok((false, facts)) if facts.gtids == LogGtids::Off => Finding::warning(
@@ -197,7 +197,7 @@ async fn check_server_id_conflict(
 
 fn check_binlog_format(config: &config::Mysql, facts: &MysqlFacts, findings: &mut Vec<Finding>) {
     let hosting = facts.variables.hosting();
-    let set = |name, value| managed::set_global_remedy(hosting, name, value);
+    let set = |name, value| managed::global_variable_remedy(hosting, name, value);
     let setting = |name: &str| facts.variables.get(name).unwrap_or_default();
     findings.push(match setting("binlog_format") {
         "ROW" | "" => Finding::good(
@@ -280,7 +280,7 @@ fn check_fragment_threshold(variables: &Variables) -> Option<Finding> {
         .parse::<u64>()
         .ok()
         .filter(|bytes| *bytes < DEFAULT)?;
-    let remedy = managed::set_global_remedy(variables.hosting(), SETTING, &DEFAULT.to_string());
+    let remedy = managed::global_variable_remedy(variables.hosting(), SETTING, &DEFAULT.to_string());
     let text = format!(
         "{bytes}: the server splits rows above this size into fragments, and a fragment from any table halts the \
          pipeline. Remedy: {remedy}"

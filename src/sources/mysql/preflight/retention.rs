@@ -34,7 +34,7 @@ async fn check_rds_retention(client: &mut MysqlClient) -> Result<Finding, MysqlE
     let statement = format!("SELECT value FROM mysql.rds_configuration WHERE name = '{SUBJECT}'");
     let warning = |text: &str| Finding::warning(SUBJECT, format!("{text}. Remedy: {SET_RDS_RETENTION}"));
     let rows = match client.query("read the binlog retention setting", &statement).await {
-        Err(MysqlClientError::Server { source, .. }) if !source.can_heal() => {
+        Err(MysqlClientError::Server { source, .. }) if !source.is_transient() => {
             return Ok(warning(
                 "unknown, because the DSN's user lacks SELECT on mysql.rds_configuration; by default the service \
                  removes binlog files as soon as it can",

@@ -78,7 +78,7 @@ pub(super) async fn check_table_selection(
 async fn has_cascading_foreign_key(client: &mut MysqlClient, table: &str) -> Result<bool, MysqlError> {
     let statement = format!("SHOW CREATE TABLE {}", quoted_table(table));
     let rows = match client.query("read a table's definition", &statement).await {
-        Err(MysqlClientError::Server { source, .. }) if !source.can_heal() => return Ok(false),
+        Err(MysqlClientError::Server { source, .. }) if !source.is_transient() => return Ok(false),
         rows => rows?,
     };
     let mut lines = rows.iter().flatten().flatten().flat_map(|text| text.lines());

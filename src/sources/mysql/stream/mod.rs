@@ -212,7 +212,7 @@ impl BinlogStream {
                 }
                 parsed => parsed?,
             };
-            if let Some(table) = self.assembler.unknown_table().cloned() {
+            if let Some(table) = self.assembler.table_awaiting_lookup().cloned() {
                 tokio::select! {
                     biased; // a stop cancels the table lookup; the next start reads the rows again
                     () = log.stop.cancelled() => break BinlogStreamEnd::Stopped,

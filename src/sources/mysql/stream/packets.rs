@@ -17,10 +17,10 @@ impl BinlogStream {
         loop {
             let full = self.assembler.is_batch_full();
             let read = self.assembler.bytes_read().wrapping_sub(before);
-            if full || read >= TURN_BYTES || self.assembler.unknown_table().is_some() {
+            if full || read >= TURN_BYTES || self.assembler.table_awaiting_lookup().is_some() {
                 return Ok(true);
             }
-            if self.assembler.process_next_part()? {
+            if self.assembler.advance_large_or_compressed_event()? {
                 continue;
             }
             let goes_on = match self.large.is_some() {

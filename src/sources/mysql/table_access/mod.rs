@@ -224,7 +224,7 @@ impl MysqlTables {
     /// The binlog has the rows of an XA transaction at its XA PREPARE, and a snapshot only after its commit.
     pub(in crate::sources) async fn wait_for_prepared_transactions(&mut self) -> Result<(), MysqlError> {
         let mut awaited = match self.list_prepared_transactions().await {
-            Err(MysqlError::Client(MysqlClientError::Server { source, .. })) if !source.can_heal() => {
+            Err(MysqlError::Client(MysqlClientError::Server { source, .. })) if !source.is_transient() => {
                 if has_run_xa_transactions(&mut self.client).await? {
                     tracing::warn!(
                         "the server runs XA transactions, and the backfill cannot wait for the prepared ones, so their \

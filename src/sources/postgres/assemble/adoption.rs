@@ -77,7 +77,7 @@ impl Adoptions {
         !self.pending.is_empty() && self.pending.get(&relation).is_some_and(Option::is_some)
     }
 
-    pub(super) fn advance_reread_to(&mut self, end: Lsn) {
+    pub(super) fn advance_reread_lsn(&mut self, end: Lsn) {
         if let Some(reread) = &mut self.reread {
             *reread = end.max(*reread);
         }
@@ -137,7 +137,7 @@ impl PgoutputAssembler {
     /// Whether a saved position lies on this stream's way. A position from before a promotion can be ahead of events that
     /// are not delivered yet.
     pub(crate) fn shares_history_with(&self, saved: &PostgresPosition) -> bool {
-        self.is_log_recognised() && saved.timeline == self.position.timeline
+        self.is_same_log_verified() && saved.timeline == self.position.timeline
     }
 
     /// The furthest position that may be confirmed when the checkpoint is at `saved`.
@@ -344,7 +344,7 @@ impl PgoutputAssembler {
     /// the transaction's end.
     pub(super) fn emit_held_changes_if_table_added(&mut self, end: Lsn) -> Result<(), PostgresError> {
         self.adoptions.is_genuine = None;
-        self.adoptions.advance_reread_to(end);
+        self.adoptions.advance_reread_lsn(end);
         let (Some(relation), Some(unit)) = (self.adoptions.ending.take(), &self.unit) else {
             return Ok(());
         };

@@ -139,7 +139,7 @@ impl PgoutputAssembler {
         }
     }
 
-    pub(super) fn with_facts(mut self, facts: DatabaseFacts) -> Self {
+    pub(super) fn with_database_facts(mut self, facts: DatabaseFacts) -> Self {
         self.transcoder = Transcoder::new(facts.encoding);
         self.tables.known = facts.tables;
         self.adoptions = Adoptions::new(facts.publication, facts.rereads);
@@ -148,7 +148,7 @@ impl PgoutputAssembler {
     }
 
     /// Whether the log before the start position is known to be the one that was read. Until then there is no batch.
-    pub(super) fn is_log_recognised(&self) -> bool {
+    pub(super) fn is_same_log_verified(&self) -> bool {
         self.recognition.is_none()
     }
 
@@ -223,12 +223,12 @@ impl PgoutputAssembler {
 
     /// Whether there are new events or a new position since the last batch.
     pub(super) fn has_batch(&self) -> bool {
-        self.moved && self.is_log_recognised()
+        self.moved && self.is_same_log_verified()
     }
 
     /// Takes the events and the position gathered since the last batch; `None` if nothing changed.
     pub(super) fn take_batch(&mut self) -> Option<LogBatch> {
-        if !self.is_log_recognised() || !mem::take(&mut self.moved) {
+        if !self.is_same_log_verified() || !mem::take(&mut self.moved) {
             return None;
         }
         // The next batch probably has as many events, and growing a vector copies it.
@@ -263,8 +263,8 @@ impl PgoutputAssembler {
         {
             self.recognition = None;
         }
-        self.adoptions.advance_reread_to(end);
-        if end <= self.position.base || !self.is_log_recognised() {
+        self.adoptions.advance_reread_lsn(end);
+        if end <= self.position.base || !self.is_same_log_verified() {
             return Ok(());
         }
         self.position.base = end;

@@ -129,7 +129,7 @@ impl PgoutputAssembler {
             }
         };
         if selection == Selection::Outbox {
-            if let Some(reason) = self.selector.skip_reason(operation) {
+            if let Some(reason) = self.selector.outbox_operation_skip_reason(operation) {
                 return Ok(RowOutcome::Skip(reason));
             }
             if operation == Operation::Update {

@@ -90,7 +90,7 @@ impl<'a> ServerChoice<'a> {
 
     /// Records the error of one server. Returns the error if no other server may be tried.
     pub(crate) fn skip_server(&mut self, error: PostgresError) -> Result<(), PostgresError> {
-        if !(self.several && error.concerns_one_server()) {
+        if !(self.several && error.may_succeed_on_another_server()) {
             return Err(error);
         }
         tracing::debug!(error = %error_chain(&error), "cannot use this PostgreSQL server; trying the next server in the DSN");

@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn claimed_lengths_and_counts_are_checked_before_use() {
+    fn a_length_or_count_beyond_the_payload_gives_a_truncation_error() {
         assert_eq!(
             error(b"M\0\0\0\0\0\0\0\0\0p\0\xFF\xFF\xFF\xFFabc"),
             "pgoutput message `M` is truncated in its content: found 3 bytes, expected 4294967295",

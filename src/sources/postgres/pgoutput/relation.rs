@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn relation_without_a_description_is_an_error() {
+    fn looking_up_a_table_before_its_relation_message_is_an_error() {
         let error = relations().table(16_920).unwrap_err();
         assert_eq!(
             error.to_string(),

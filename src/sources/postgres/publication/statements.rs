@@ -64,7 +64,7 @@ impl Survey<'_> {
         let mut added = Vec::new();
         let mut asks_root = false;
         for table in missing {
-            if let Some(above) = self.published_root(table) {
+            if let Some(above) = self.published_ancestor(table) {
                 steps.push(format!(
                     "rows of {} arrive under the name of {}: list that table in the pipeline file instead",
                     table.name.quoted(),

@@ -150,7 +150,7 @@ impl<'a> Survey<'a> {
     fn can_add(&self, table: &TableFacts) -> bool {
         self.may_alter_publication()
             && table.owned
-            && self.published_root(table).is_none()
+            && self.published_ancestor(table).is_none()
             && !self.has_published_partitions(table)
             && self.check_replica_identity(&[table]).is_ok()
     }
@@ -170,7 +170,7 @@ impl<'a> Survey<'a> {
     }
 
     /// The published ancestor under whose name this partition's rows arrive, if there is one.
-    pub(super) fn published_root<'t>(&self, table: &'t TableFacts) -> Option<&'t RelationName> {
+    pub(super) fn published_ancestor<'t>(&self, table: &'t TableFacts) -> Option<&'t RelationName> {
         table
             .ancestors
             .iter()

@@ -134,7 +134,9 @@ impl Opening<'_> {
         let holds = lock_first && can_be_held && self.is_slot_readable(&reached).await?;
         let (beginning, replication) = if holds {
             let mut link = self.start_stream(&reached, client, Lsn::ZERO, has_checkpoint).await?;
-            let beginning = self.await_start_holding_slot(&mut reached, &mut link, log).await?;
+            let beginning = self
+                .await_start_position_with_slot_locked(&mut reached, &mut link, log)
+                .await?;
             (beginning, Replication::Holding(link))
         } else {
             (
@@ -186,7 +188,7 @@ impl Opening<'_> {
     }
 
     /// Gets the start position while `link` locks the slot, and then reads the slot again.
-    async fn await_start_holding_slot(
+    async fn await_start_position_with_slot_locked(
         &self,
         reached: &mut ReachedServer,
         link: &mut StreamLink,

@@ -47,7 +47,7 @@ impl Confirmations {
         Some(self.state.borrow().offered).filter(|offered| *offered > self.confirmed)
     }
 
-    pub(super) fn plan_restart(&mut self, observed: &PostgresObservation) {
+    pub(super) fn update_restart_due(&mut self, observed: &PostgresObservation) {
         let confirmed = self.confirmed.max(observed.slot_confirmed);
         self.is_restart_due = self.pending_lsn().is_some_and(|offered| {
             let unconfirmed = Unconfirmed {
@@ -56,7 +56,7 @@ impl Confirmations {
                 reread_bytes: confirmed.0.saturating_sub(observed.slot_restart.0),
                 slot_limit: observed.slot_limit,
             };
-            unconfirmed.is_worth_a_new_stream()
+            unconfirmed.justifies_stream_restart()
         });
     }
 

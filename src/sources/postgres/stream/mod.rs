@@ -21,7 +21,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep};
 
 use crate::model::batch::LogBatch;
 use crate::model::position::{EventPosition, Lsn};
-use crate::model::time::timer::until;
+use crate::model::time::timer::sleep_until_or_forever;
 use crate::sources::{CaptureReport, LogChannel};
 
 use self::confirm::Confirmations;
@@ -182,7 +182,7 @@ impl WalStream {
                     WalHandOver::Done => self.progress.reset_stall_timer(),
                     WalHandOver::Stopped => break WalStreamEnd::Stopped,
                     WalHandOver::GivenUp { batch, error } => {
-                        return self.disconnect_until_room(batch, *error, log).await;
+                        return self.disconnect_then_send_batch(batch, *error, log).await;
                     }
                 }
                 self.handed = Instant::now();
@@ -218,7 +218,7 @@ impl WalStream {
                     }
                 }
                 _ = self.status_timer.tick() => self.run_periodic_checks(&observed, log, options).await?,
-                () = until(gathers), if gathers.is_some() => {}
+                () = sleep_until_or_forever(gathers), if gathers.is_some() => {}
                 read = self.link.read(self.discard, self.assembler.lag(), log.batches.backlog_batch_bytes()) => {
                     read?;
                     self.progressed |= self.is_reading_data_frame();
@@ -309,7 +309,7 @@ impl WalStream {
 
     /// Closes the connection, then waits for room for the batch. An unread socket would block the server's checkpointer
     /// when the server must invalidate the slot.
-    async fn disconnect_until_room(
+    async fn disconnect_then_send_batch(
         self,
         mut batch: Option<LogBatch>,
         error: PostgresError,
@@ -334,7 +334,7 @@ impl WalStream {
     ) -> Result<(), PostgresError> {
         self.ask_permission_to_confirm(log);
         self.confirm_allowed_position(log, observed).await?;
-        self.confirmations.plan_restart(&observed.borrow());
+        self.confirmations.update_restart_due(&observed.borrow());
         let silence = self.link.time_since_last_read();
         if silence >= SILENCE * 3 && !observed.borrow().is_walsender_alive(self.link.pid()) {
             return Err(PostgresError::Silent { silence });
@@ -345,7 +345,7 @@ impl WalStream {
         }
         // Request a keep-alive to learn how far the server has read. The server may stay silent while it has no events
         // for us.
-        let ask = !self.assembler.is_log_recognised()
+        let ask = !self.assembler.is_same_log_verified()
             || silence >= SILENCE
             || stalled.is_some_and(|stalled| stalled >= STATUS_INTERVAL);
         self.send_status(ask).await
@@ -401,7 +401,7 @@ impl WalStream {
     }
 
     fn report_stream_started_or_resumed(&mut self, log: &LogChannel) {
-        if !self.is_announced && self.assembler.is_log_recognised() {
+        if !self.is_announced && self.assembler.is_same_log_verified() {
             self.is_announced = true;
             log.view.record_stream_start();
         }

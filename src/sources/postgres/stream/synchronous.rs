@@ -57,7 +57,7 @@ pub(crate) struct Unconfirmed {
 }
 
 impl Unconfirmed {
-    pub(crate) fn is_worth_a_new_stream(self) -> bool {
+    pub(crate) fn justifies_stream_restart(self) -> bool {
         let much = RESTART_BYTES
             .max(self.reread_bytes / 2)
             .min(self.slot_limit.map_or(u64::MAX, |limit| limit / 8));
@@ -98,7 +98,7 @@ mod tests {
                 reread_bytes: reread_mib << 20,
                 slot_limit: limit_mib.map(|mib| mib << 20),
             };
-            assert_eq!(unconfirmed.is_worth_a_new_stream(), expected, "{unconfirmed:?}");
+            assert_eq!(unconfirmed.justifies_stream_restart(), expected, "{unconfirmed:?}");
         }
     }
 }

@@ -478,7 +478,7 @@ async fn the_stream_stays_open_while_the_walsender_advances_or_is_busy() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_held_back_walsender_stays_connected_and_fails_readiness_until_data_arrives() {
+async fn a_walsender_waiting_for_a_standby_stays_connected_and_fails_readiness_until_data_arrives() {
     let mut peer = start(4).opened().await;
     let held_back = Walsender::HeldBack("a standby is away".to_owned());
     peer.seconds(300, &held_back, |_| Some(keep_alive(1, false))).await;

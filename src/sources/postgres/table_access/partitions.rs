@@ -96,7 +96,7 @@ impl PostgresTables {
         }
         let now_us = first_cell(&self.control.query_rows(ACTION, EARLIEST_NOW, &[]).await?, ACTION)?;
         let until = until.min(Timestamp::from_microsecond(now_us).unwrap_or(until));
-        let until = if table.lacks_zone(time) {
+        let until = if table.lacks_time_zone(time) {
             until - WESTMOST
         } else {
             until

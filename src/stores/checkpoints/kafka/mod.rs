@@ -87,7 +87,7 @@ pub enum KafkaStoreError {
 }
 
 impl KafkaStoreError {
-    pub(super) fn can_heal(&self) -> bool {
+    pub(super) fn is_transient(&self) -> bool {
         match self {
             Self::Unavailable { .. } | Self::HeldBack { .. } | Self::Leaderless { .. } => true,
             Self::Client { .. }
@@ -254,7 +254,7 @@ impl CheckpointStore for KafkaStore {
         Ok(self.save_document(self.heading.build_document(position)).await?)
     }
 
-    fn gap_accepted(&mut self) -> bool {
+    fn take_gap_accepted(&mut self) -> bool {
         self.gap.take_unreported()
     }
 }

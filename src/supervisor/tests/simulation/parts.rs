@@ -70,7 +70,7 @@ impl Parts for SimulatedParts {
     type Store = SimulatedStore;
     type Sink = SimulatedSink;
 
-    fn store(&self) -> Result<SimulatedStore, CheckpointError> {
+    fn open_checkpoint_store(&self) -> Result<SimulatedStore, CheckpointError> {
         Ok(SimulatedStore {
             place: self.place.clone(),
             mode: self.mode,
@@ -78,7 +78,7 @@ impl Parts for SimulatedParts {
         })
     }
 
-    fn sink(&self, _sink_index: SinkIndex, acks: Acks) -> Result<SimulatedSink, SinkError> {
+    fn create_sink(&self, _sink_index: SinkIndex, acks: Acks) -> Result<SimulatedSink, SinkError> {
         let (producer, ready) = self.place.world().new_producer(self.place.process, acks);
         Ok(SimulatedSink {
             place: self.place.clone(),
@@ -88,7 +88,7 @@ impl Parts for SimulatedParts {
         })
     }
 
-    async fn source(&self, options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {
+    async fn run_source(&self, options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {
         Connection::run(self.place.clone(), options, log).await
     }
 }
@@ -197,7 +197,7 @@ impl ExactlyOnce for SimulatedSink {
         Box::pin(self.claim())
     }
 
-    fn longest_open(&self) -> Duration {
+    fn max_commit_delay(&self) -> Duration {
         COMMITS_WITHIN
     }
 

@@ -2,7 +2,7 @@
 
 use super::headers::reserve_trace_headers;
 use crate::config::document::NodeValue;
-use crate::config::key::{Takes, ValueType, filled, is_text, keys, mapping, words};
+use crate::config::key::{Takes, ValueType, is_text, keys, keyword_enum, mapping, non_empty_text};
 use crate::config::pipeline::TimeUnit;
 use crate::model::row::Table;
 
@@ -11,16 +11,16 @@ keys! {
     #[derive(Debug, Clone, PartialEq, Eq)]
     pub struct Columns from ColumnKeys {
         /// The field with the payload.
-        payload: String = filled().default("payload"),
+        payload: String = non_empty_text().default("payload"),
         /// The field with the aggregate type.
-        aggregate_type: String = filled().default("aggregate_type"),
+        aggregate_type: String = non_empty_text().default("aggregate_type"),
         /// The field with the aggregate id.
-        aggregate_id: String = filled().default("aggregate_id"),
+        aggregate_id: String = non_empty_text().default("aggregate_id"),
         /// The field with the event type.
-        event_type: String = filled().default("event_type"),
+        event_type: String = non_empty_text().default("event_type"),
         /// The field with the event's own topic.
         topic: Option<String> =
-            filled().optional().documented_default(format!("`{}`, or none with a `route`", Columns::TOPIC)),
+            non_empty_text().optional().documented_default(format!("`{}`, or none with a `route`", Columns::TOPIC)),
         /// The field with the [event id](#event-id). With `null`, each id is derived from the event's position in the
         /// log.
         event_id: EventIdField = event_id_field_value().or_else(|_| EventIdField::Default).documented_default("`id`, unless it is a counter that restarts"),
@@ -29,16 +29,16 @@ keys! {
         timestamp: Option<TimestampColumn> = timestamp_column_value().optional(),
         /// The field with the record's partition number. If the field is missing or null, the key decides the
         /// partition. The event is `rejected` if the topic has no such partition.
-        partition: Option<String> = filled().optional(),
+        partition: Option<String> = non_empty_text().optional(),
         /// The field with more headers, as a JSON object or an `hstore`. Its members become text headers after all
         /// other headers. A member is left out if its name is already in use. Objects and lists are left out
         /// unless `json_as` says otherwise, and `on_null` decides about nulls. If a name occurs twice, the last value
         /// counts, whatever the column's type.
-        headers: Option<String> = filled().optional(),
+        headers: Option<String> = non_empty_text().optional(),
         /// The field with the trace context: a W3C `traceparent`, or Java properties with `traceparent` and
         /// `tracestate`, as in Debezium's `tracingspancontext`. They become headers with these names. Other text is
         /// ignored.
-        trace: Option<String> = filled().optional(),
+        trace: Option<String> = non_empty_text().optional(),
         retry: RetryColumns = RetryColumnKeys::section().build(),
     }
 }
@@ -76,13 +76,13 @@ keys! {
     #[derive(Debug, Clone, Default, PartialEq, Eq)]
     pub struct RetryColumns from RetryColumnKeys {
         /// The field that [overrides](#retry-settings-of-an-event) the sink's `retry.max_attempts` for its event.
-        max_attempts: Option<String> = filled().optional(),
+        max_attempts: Option<String> = non_empty_text().optional(),
         /// The field that overrides `retry.base_delay` for its event, in milliseconds.
-        base_delay_ms: Option<String> = filled().optional(),
+        base_delay_ms: Option<String> = non_empty_text().optional(),
         /// The field that overrides `retry.max_delay` for its event, in milliseconds.
-        max_delay_ms: Option<String> = filled().optional(),
+        max_delay_ms: Option<String> = non_empty_text().optional(),
         /// The field that overrides `retry.multiplier` for its event.
-        backoff_multiplier: Option<String> = filled().optional(),
+        backoff_multiplier: Option<String> = non_empty_text().optional(),
     }
 }
 
@@ -107,9 +107,9 @@ keys! {
     #[derive(Debug, Clone, PartialEq, Eq)]
     pub struct TimestampColumn from TimestampKeys {
         /// The field with the event's time.
-        name: String = filled().expecting("the name of the field with the event's time").required().named("column"),
+        name: String = non_empty_text().expecting("the name of the field with the event's time").required().named("column"),
         /// The unit, if the field is a number that counts from 1970.
-        unit: Option<TimeUnit> = words(TimeUnit::NAMED)
+        unit: Option<TimeUnit> = keyword_enum(TimeUnit::NAMED)
         .optional()
         .documented_default("guessed from the size of the number"),
     }
@@ -136,12 +136,12 @@ pub(super) fn columns_value() -> ValueType<Columns> {
 
 fn event_id_field_value() -> ValueType<EventIdField> {
     let null = ValueType::new(Takes::Null, |_, _| Ok(EventIdField::None));
-    let name = filled().map(EventIdField::Named);
+    let name = non_empty_text().map(EventIdField::Named);
     name.or(null, |value| matches!(value, NodeValue::Null))
 }
 
 fn timestamp_column_value() -> ValueType<TimestampColumn> {
-    let name = filled().map(|name| TimestampColumn { name, unit: None });
+    let name = non_empty_text().map(|name| TimestampColumn { name, unit: None });
     name.or(mapping(TimestampKeys::section().build()), |value| !is_text(value))
 }
 

@@ -3,7 +3,9 @@
 use std::collections::HashSet;
 
 use crate::config::document::NodeValue;
-use crate::config::key::{Section, Takes, ValueType, entries, filled, is_text, keys, list, mapping, text};
+use crate::config::key::{
+    Section, Takes, ValueType, free_form_mapping_with, is_text, keys, list, mapping, non_empty_text, text,
+};
 use crate::config::pipeline::template::template_value;
 use crate::config::pipeline::{Columns, FileFacts};
 use crate::config::reader::{FileField, FileReader, KeyLocation, Read};
@@ -71,7 +73,7 @@ keys! {
         /// has the value, or a mapping with the texts to hash. The header is left out if one of its fields has no text.
         idempotency_key: Option<IdempotencyKey> = idempotency_key_value().optional(),
         /// The name of the header that `idempotency_key` adds.
-        idempotency_header: String = filled().default("idempotency-key"),
+        idempotency_header: String = non_empty_text().default("idempotency-key"),
     }
 }
 
@@ -126,7 +128,7 @@ pub(super) fn header_names_value() -> ValueType<HeaderNames> {
 
 /// The name of a standard header. A null disables that header.
 fn header_name_value() -> ValueType<Option<String>> {
-    let name = filled().then(
+    let name = non_empty_text().then(
         |reader, field, name| match header_conflict_message(&reader.facts, &name) {
             Some(message) => Err(reader.refuse_value(field, message)),
             None => Ok(Some(name)),
@@ -143,7 +145,7 @@ impl Default for HeaderNames {
 }
 
 pub(super) fn additional_headers_value() -> ValueType<Vec<(String, String)>> {
-    let headers = entries("`{header: column}`", filled(), |reader, field, name, values| {
+    let headers = free_form_mapping_with("`{header: column}`", non_empty_text(), |reader, field, name, values| {
         let column = values.read(reader, field);
         let empty = name.is_empty().then_some("expected a header name that is not empty");
         match empty.or(header_conflict_message(&reader.facts, name)) {
@@ -186,7 +188,7 @@ fn idempotency_key_value() -> ValueType<IdempotencyKey> {
         let (parts, separator) = (keys.sha256.value?, keys.separator.value?);
         Ok(IdempotencyKey::Sha256 { parts, separator })
     });
-    filled()
+    non_empty_text()
         .map(IdempotencyKey::Column)
         .or(mapping(hash), |value| !is_text(value))
 }

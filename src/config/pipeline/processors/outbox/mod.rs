@@ -8,10 +8,13 @@ mod topic;
 use jiff::tz::TimeZone;
 use serde::Deserialize;
 
-use super::{check_id, processor_id_key};
-use crate::config::key::{Section, ValueType, boolean, checked, entries, filled, keys, like, list, patterns, words};
+use super::{check_processor_id_unique, processor_id_key};
+use crate::config::key::{
+    Section, ValueType, boolean, free_form_mapping_with, keys, keyword_enum, list, non_empty_text, patterns,
+    text_format, validated_text,
+};
 use crate::config::pipeline::TableLayout;
-use crate::config::pipeline::template::{fixed_topic_value, template_value};
+use crate::config::pipeline::template::{registered_topic_name_value, template_value};
 use crate::config::reader::{FileField, FileReader};
 use crate::config::syntax::pattern::OutboxPattern;
 use crate::config::syntax::template::Template;
@@ -31,12 +34,12 @@ keys! {
         tables: Vec<OutboxPattern> = outbox_patterns_value().or_empty().documented_default("all"),
         /// The [library](libraries.md) that made the outbox table. Its rows become events with the default fields, and
         /// `raw_payload` is `true` unless it is set. Cannot be combined with `columns`.
-        layout: Option<TableLayout> = words(TableLayout::NAMED).optional(),
+        layout: Option<TableLayout> = keyword_enum(TableLayout::NAMED).optional(),
         /// With `true` and `layout: masstransit`, a record has the envelope, content type and destination that
         /// [MassTransit's own consumers](libraries.md#masstransit) expect.
         keep_envelope: bool = boolean().default(false),
         /// With `layout: wolverine`: the names of the further Kafka brokers whose messages tailpost publishes too.
-        named_brokers: Vec<String> = list("list of names", filled()).or_empty(),
+        named_brokers: Vec<String> = list("list of names", non_empty_text()).or_empty(),
         /// The zone in which the application writes times that have no offset, such as `Asia/Shanghai`. It applies to
         /// `columns.timestamp` and to the table's [time column](cleanup.md#the-time-column). Do not set it for MySQL's
         /// type `TIMESTAMP`, which tailpost always reads in UTC.
@@ -47,12 +50,12 @@ keys! {
         // Always a valid topic name.
         /// The topic for events whose fields do not give a topic. It also takes the events of a `topic` with a misspelt
         /// field, without a warning.
-        default_topic: Option<String> = fixed_topic_value().optional(),
+        default_topic: Option<String> = registered_topic_name_value().optional(),
         /// The record's key.
         key: Option<Template> = template_value().optional().documented_default("the aggregate id"),
         /// How the key is encoded. With `json`, numbers and booleans are unquoted, other text is a JSON string, and a
         /// missing key is `null`.
-        key_as: KeyAs = words([("text", KeyAs::Text), ("json", KeyAs::Json)]).default("text"),
+        key_as: KeyAs = keyword_enum([("text", KeyAs::Text), ("json", KeyAs::Json)]).default("text"),
         /// A Kafka Connect schema for the key. The key becomes `{"schema":…,"payload":…}`. Needs `key_as: json`.
         key_schema: Option<String> = connect_schema_value().optional(),
         /// With `true`, an empty aggregate id gives an empty key instead of no key. Cannot be combined with `key`.
@@ -67,17 +70,17 @@ keys! {
         idempotency: Option<Idempotency> = headers::idempotency_section(),
         /// How all header values are encoded, including those from `columns.headers` and `columns.trace`. With `json`,
         /// numbers and booleans are unquoted, other text is a JSON string, and a null that `on_null` keeps is `null`.
-        headers_as: HeadersAs = words([("text", HeadersAs::Text), ("json", HeadersAs::Json)]).default("text"),
+        headers_as: HeadersAs = keyword_enum([("text", HeadersAs::Text), ("json", HeadersAs::Json)]).default("text"),
         /// [How JSON values are written](#json-as) in `additional_headers`, `columns.headers` and `envelope_fields`.
         json_as: JsonAs =
-            words([("value", JsonAs::Value), ("text", JsonAs::Text), ("compact", JsonAs::Compact)]).default("value"),
+            keyword_enum([("value", JsonAs::Value), ("text", JsonAs::Text), ("compact", JsonAs::Compact)]).default("value"),
         /// With `reject`, an event is `invalid` if it lacks a field that `additional_headers`, `envelope_fields`,
         /// `columns.timestamp`, `columns.partition`, `columns.headers` or `idempotency_key` names. A null field does
         /// not count as missing.
-        on_missing: OnMissing = words([("skip", OnMissing::Skip), ("reject", OnMissing::Reject)]).default("skip"),
+        on_missing: OnMissing = keyword_enum([("skip", OnMissing::Skip), ("reject", OnMissing::Reject)]).default("skip"),
         /// This key applies when the field of an additional header is null. `skip` leaves the header out, and `keep`
         /// sends it with a null value.
-        on_null: OnNull = words([("skip", OnNull::Skip), ("keep", OnNull::Keep)]).default("skip"),
+        on_null: OnNull = keyword_enum([("skip", OnNull::Skip), ("keep", OnNull::Keep)]).default("skip"),
         /// With `true`, the record's value is the payload's bytes. With `false`, the value is the sink's envelope, with
         /// the payload in `after`.
         raw_payload: bool = boolean().default(false),
@@ -86,7 +89,7 @@ keys! {
         /// writes a null payload as `null`. `compact` removes the whitespace from the JSON of a message or a JSON
         /// column (not in MariaDB, where JSON is a `LONGTEXT`). `text` and `compact` leave other payloads unchanged.
         /// `expanded` [rewrites objects](#expanded) as Kafka Connect does.
-        payload_as: PayloadAs = words([
+        payload_as: PayloadAs = keyword_enum([
             ("raw", PayloadAs::Raw),
             ("text", PayloadAs::Text),
             ("json_string", PayloadAs::JsonString),
@@ -111,7 +114,7 @@ keys! {
         /// This key applies to an [UPDATE](#update) of an outbox row, which is not an event. `skip` counts the update,
         /// and `warn` also logs a warning. `halt` stops the pipeline, regardless of `spec.errors`.
         on_update: OnUpdate =
-            words([("skip", OnUpdate::Skip), ("warn", OnUpdate::Warn), ("halt", OnUpdate::Halt)]).default("skip"),
+            keyword_enum([("skip", OnUpdate::Skip), ("warn", OnUpdate::Warn), ("halt", OnUpdate::Halt)]).default("skip"),
     }
 }
 
@@ -156,7 +159,7 @@ pub(crate) fn outbox_section() -> Section<Outbox> {
 }
 
 fn time_zone_value() -> ValueType<TimeZone> {
-    filled().then(|reader, field, name| {
+    non_empty_text().then(|reader, field, name| {
         TimeZone::get(&name)
             .map_err(|_| reader.refuse_value(field, "expected the name of a time zone, such as `Europe/Berlin`"))
     })
@@ -189,7 +192,7 @@ fn apply_layout(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut Outbo
 /// Rejects keys that have no effect with the values of the other keys.
 fn check_key_combinations(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut OutboxKeys) {
     const NEEDS_RAW: &str = "has no effect without `raw_payload: true`";
-    check_id(reader, &mut keys.id);
+    check_processor_id_unique(reader, &mut keys.id);
     let is_json = matches!(keys.key_as.value, Ok(KeyAs::Json) | Err(_));
     keys.key_schema
         .refuse_unless(is_json, reader, "has no effect without `key_as: json`");
@@ -249,13 +252,13 @@ fn connect_schema_value() -> ValueType<String> {
         #[serde(rename = "type")]
         _kind: String,
     }
-    checked(like("JSON of a Connect schema", r"^\s*\{"), SCHEMA, |text| {
+    validated_text(text_format("JSON of a Connect schema", r"^\s*\{"), SCHEMA, |text| {
         serde_json::from_str::<ConnectSchemaKeys>(text).is_ok()
     })
 }
 
 fn envelope_fields_value() -> ValueType<Vec<(String, String)>> {
-    entries("`{name: column}`", filled(), |reader, field, name, values| {
+    free_form_mapping_with("`{name: column}`", non_empty_text(), |reader, field, name, values| {
         let column = values.read(reader, field);
         match name {
             "payload" => Err(reader.refuse_key(

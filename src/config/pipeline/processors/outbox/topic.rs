@@ -1,6 +1,6 @@
 //! The keys `topic` and `route` of an `outbox` processor.
 
-use crate::config::key::{Section, ValueType, as_written, filled, keys, like, mapping};
+use crate::config::key::{Section, ValueType, keys, mapping, non_empty_text, text_format, unexpanded_text};
 use crate::config::pipeline::template::{register_constant_topic, topic_template_value};
 use crate::config::reader::{FileField, FileReader, Read};
 use crate::config::syntax::route::{Rewrite, Route};
@@ -34,10 +34,10 @@ keys! {
 keys! {
     struct RouteKeys {
         /// The field that the expression is matched against.
-        by: String = filled().expecting("the name of the field to match").required(),
+        by: String = non_empty_text().expecting("the name of the field to match").required(),
         /// The regular expression. It must match the field's whole text. Placeholders in it are not expanded.
         regex: String =
-            as_written().documented_as(like("regular expression", "")).expecting("a regular expression").required(),
+            unexpanded_text().documented_as(text_format("regular expression", "")).expecting("a regular expression").required(),
         /// The topic. It can contain the expression's groups as `${name}` or `${1}`.
         replacement: Template = replacement_value().required(),
     }
@@ -63,7 +63,7 @@ fn build_route(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: RouteKe
 
 /// A topic template with regex groups. Java's `$1` syntax is rejected, because it would be taken as literal text.
 fn replacement_value() -> ValueType<Template> {
-    let replacement = topic_template_value().wrap(|reader, field, template| {
+    let replacement = topic_template_value().wrap_reader(|reader, field, template| {
         match find_java_group_reference(reader.read_unexpanded_text(field)?) {
             Some(digit) => Err(reader.refuse_value(
                 field,

@@ -274,7 +274,7 @@ fn decoding_a_malformed_gtid_set_names_the_fault() {
 }
 
 #[test]
-fn the_next_transaction_extends_its_interval() {
+fn inserting_an_adjacent_gtid_extends_or_merges_intervals() {
     let mut executed = set(&format!("{A}:1-3:5-6,{B}:1-3"));
     for (added, expected) in [
         (format!("{A}:4"), format!("{A}:1-6,{B}:1-3")),
@@ -290,7 +290,7 @@ fn the_next_transaction_extends_its_interval() {
 }
 
 #[test]
-fn a_removed_transaction_leaves_a_hole() {
+fn removing_a_gtid_splits_shrinks_or_drops_its_interval() {
     let mut executed = set(&format!("{A}:1-5:8:blue:3"));
     for (removed, expected) in [
         (format!("{A}:3"), format!("{A}:1-2:4-5:8:blue:3")),

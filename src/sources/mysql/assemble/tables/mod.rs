@@ -152,8 +152,8 @@ impl Tables {
     }
 
     /// Returns the reason to skip this operation on an outbox row, or `None` if it must be emitted.
-    pub(crate) fn skip_reason(&self, operation: Operation) -> Option<SkipReason> {
-        self.selector.skip_reason(operation)
+    pub(crate) fn outbox_operation_skip_reason(&self, operation: Operation) -> Option<SkipReason> {
+        self.selector.outbox_operation_skip_reason(operation)
     }
 
     /// Returns the reason to skip a rows event of a table that is not selected, and the number to count. Only rows that the
@@ -193,7 +193,7 @@ impl Tables {
         let name: Arc<str> = format!("{schema}.{table}").into();
         let selection = self.selection(schema, table);
         if selection.is_none() && self.selector.is_unlisted_outbox(schema, table) {
-            self.warn_of_unlisted(&name);
+            self.warn_of_unlisted_table(&name);
         }
         let described = LoggedTable {
             // Copy the bytes, because a slice would keep the whole read buffer alive.
@@ -210,7 +210,7 @@ impl Tables {
     }
 
     #[cold]
-    fn warn_of_unlisted(&mut self, table: &Arc<str>) {
+    fn warn_of_unlisted_table(&mut self, table: &Arc<str>) {
         if self.unlisted.len() < MAX_UNLISTED && self.unlisted.insert(Arc::clone(table)) {
             tracing::warn!(
                 %table,
@@ -234,7 +234,7 @@ impl Tables {
 
     #[cold]
     fn build_plan(&mut self, id: u64) -> Result<Arc<TablePlan>, Missing> {
-        let draft = self.take_draft_plan(id)?;
+        let draft = self.take_or_build_draft_plan(id)?;
         let described = self.by_id.get_mut(&id).ok_or(Missing::Description)?;
         let may_count =
             described.selection == Some(Selection::Outbox) && self.selector.may_have_counter_ids(draft.table());
@@ -252,7 +252,7 @@ impl Tables {
     }
 
     /// Returns the table's draft of a plan, which is built if there is none.
-    fn take_draft_plan(&mut self, id: u64) -> Result<TablePlan, Missing> {
+    fn take_or_build_draft_plan(&mut self, id: u64) -> Result<TablePlan, Missing> {
         let described = self.by_id.get_mut(&id).ok_or(Missing::Description)?;
         if let Some(draft) = described.draft.take() {
             return Ok(draft);

@@ -36,7 +36,7 @@ fn assembler(from: &MysqlPosition, options: AssemblerOptions) -> BinlogAssembler
 /// Applies one event in the same way as the stream does.
 fn apply(assembler: &mut BinlogAssembler, event: Bytes) -> Result<(), MysqlError> {
     assembler.apply_raw_event(event)?;
-    while assembler.process_next_part()? {}
+    while assembler.advance_large_or_compressed_event()? {}
     Ok(())
 }
 

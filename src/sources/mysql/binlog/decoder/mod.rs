@@ -73,7 +73,7 @@ impl EventDecoder {
     }
 
     /// Whether the decoder has received a FORMAT_DESCRIPTION event yet.
-    pub(crate) fn has_format(&self) -> bool {
+    pub(crate) fn has_format_description(&self) -> bool {
         self.format.is_some()
     }
 

@@ -155,7 +155,7 @@ fn an_artificial_mariadb_gtid_list_decodes_with_or_without_a_checksum() {
 }
 
 #[test]
-fn a_real_rotate_must_have_the_checksum_of_its_file() {
+fn a_non_artificial_rotate_event_needs_a_checksum_if_its_binlog_uses_checksums() {
     let mut decoder = sample::decoder(&format_data("8.4.0", &post_header_lens(), 1));
     let data = [&4_u64.to_le_bytes(), b"binlog.000007".as_slice()].concat();
     let rotate = Sample::new(EventKind::ROTATE, data);
@@ -165,7 +165,7 @@ fn a_real_rotate_must_have_the_checksum_of_its_file() {
 }
 
 #[test]
-fn nothing_is_decoded_before_its_format_is_known() {
+fn an_event_before_the_format_description_is_an_error() {
     for kind in [
         EventKind::XID,
         EventKind::WRITE_ROWS,

@@ -114,7 +114,7 @@ impl Filters {
             comparison.warnings.push(format!(
                 "binlog_do_db is set, so the server does not log an ALTER TABLE from a session with another default \
                  database, and rows written before or after such a statement can become invalid events. Remedy: {}",
-                managed::set_global_remedy(self.hosting, "binlog_row_metadata", "'FULL'")
+                managed::global_variable_remedy(self.hosting, "binlog_row_metadata", "'FULL'")
             ));
         }
     }
@@ -177,7 +177,7 @@ pub(crate) async fn query_first_supported(
             .query_as_maps("read the server's binlog and replication filters", statement)
             .await
         {
-            Err(MysqlClientError::Server { source, .. }) if !source.can_heal() => {}
+            Err(MysqlClientError::Server { source, .. }) if !source.is_transient() => {}
             rows => return Ok(rows?.into_iter().map(Variables::from).collect()),
         }
     }

@@ -127,7 +127,7 @@ fn text_that_mixes_server_specific_and_standard_characters_is_decoded() {
 }
 
 #[test]
-fn unicode_is_decoded_without_a_byte_order_mark() {
+fn unicode_charsets_are_decoded_and_a_byte_order_mark_is_kept_as_a_character() {
     let cases = [
         ("ucs2", b"\0a\x26\x03".as_slice(), "a☃"),
         ("utf16", b"\xFE\xFF\0a\xD8\x3D\xDE\0", "\u{FEFF}a😀"),

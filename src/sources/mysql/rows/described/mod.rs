@@ -203,7 +203,7 @@ impl<'t> TypeText<'t> {
             }
             ColumnType::Set { bytes } => {
                 let count = self.enum_or_set_members().map(|strings| strings.len());
-                name == "set" && count.is_some_and(|count| usize::from(bytes) == set_column_bytes(count))
+                name == "set" && count.is_some_and(|count| usize::from(bytes) == byte_len_of_set_column(count))
             }
             ColumnType::Json { .. } => name == "json",
             ColumnType::Geometry { .. } => GEOMETRIES.contains(&name),
@@ -270,7 +270,7 @@ fn max_bytes_per_char(charset: &str) -> u32 {
 
 /// The size in bytes of a SET with `count` strings. Each string takes one bit, and sizes above four bytes are rounded
 /// up to eight.
-fn set_column_bytes(count: usize) -> usize {
+fn byte_len_of_set_column(count: usize) -> usize {
     match count.div_ceil(8) {
         bytes @ ..=4 => bytes,
         _ => 8,

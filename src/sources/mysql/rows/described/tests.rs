@@ -201,7 +201,7 @@ fn a_column_matches_only_if_the_logged_sign_charset_and_member_count_agree() {
 #[test]
 fn a_set_column_takes_1_to_4_or_8_bytes_depending_on_its_member_count() {
     for (count, bytes) in [(1, 1), (8, 1), (9, 2), (17, 3), (25, 4), (32, 4), (33, 8), (64, 8)] {
-        assert_eq!(set_column_bytes(count), bytes);
+        assert_eq!(byte_len_of_set_column(count), bytes);
     }
 }
 

@@ -17,7 +17,7 @@ mod tests;
 pub use opaque::OpaqueError;
 
 use super::float;
-use crate::json::plain_prefix_len;
+use crate::json::unescaped_prefix_len;
 
 /// The maximum nesting depth of a JSON document that MySQL accepts (`JSON_DOCUMENT_MAX_DEPTH`).
 const MAX_DEPTH: usize = 100;
@@ -151,7 +151,7 @@ trait Format {
     const WORD_LEN: usize;
 
     /// Reads a count, size or offset from the start of `bytes`.
-    fn word(bytes: &[u8]) -> Option<usize>;
+    fn read_offset_or_size(bytes: &[u8]) -> Option<usize>;
 
     /// Whether a scalar of this type is stored directly in its value entry, instead of at an offset.
     fn is_inlined(tag: u8) -> bool;
@@ -162,7 +162,7 @@ struct Small;
 impl Format for Small {
     const WORD_LEN: usize = 2;
 
-    fn word(bytes: &[u8]) -> Option<usize> {
+    fn read_offset_or_size(bytes: &[u8]) -> Option<usize> {
         bytes.first_chunk().copied().map(u16::from_le_bytes).map(usize::from)
     }
 
@@ -176,7 +176,7 @@ struct LargeValue;
 impl Format for LargeValue {
     const WORD_LEN: usize = 4;
 
-    fn word(bytes: &[u8]) -> Option<usize> {
+    fn read_offset_or_size(bytes: &[u8]) -> Option<usize> {
         let word = bytes.first_chunk().copied().map(u32::from_le_bytes)?;
         usize::try_from(word).ok()
     }
@@ -201,8 +201,12 @@ impl<'d> JsonbContainer<'d> {
         const PART: &str = "array or object";
         let counts_len = 2 * F::WORD_LEN;
         let short = || span.too_short_error(PART, counts_len);
-        let count = F::word(span.bytes).ok_or_else(short)?;
-        let size = span.bytes.get(F::WORD_LEN..).and_then(F::word).ok_or_else(short)?;
+        let count = F::read_offset_or_size(span.bytes).ok_or_else(short)?;
+        let size = span
+            .bytes
+            .get(F::WORD_LEN..)
+            .and_then(F::read_offset_or_size)
+            .ok_or_else(short)?;
         let body = DocumentSlice {
             bytes: span.first_bytes(size, PART)?,
             at: span.at,
@@ -321,8 +325,11 @@ impl Renderer<'_> {
     }
 
     fn write_key<F: Format>(&mut self, object: &JsonbContainer<'_>, entry: &[u8]) -> Result<(), JsonbError> {
-        let place = F::word(entry).unwrap_or_default();
-        let len = entry.get(F::WORD_LEN..).and_then(Small::word).unwrap_or_default();
+        let place = F::read_offset_or_size(entry).unwrap_or_default();
+        let len = entry
+            .get(F::WORD_LEN..)
+            .and_then(Small::read_offset_or_size)
+            .unwrap_or_default();
         let span = object.slice_at(place, "key")?;
         let key = span.first_bytes(len, "key")?;
         self.count_as_read(len, span)?;
@@ -339,7 +346,7 @@ impl Renderer<'_> {
             let at = container.body.at;
             return self.write_scalar(tag, DocumentSlice { bytes, at }).map(|_| ());
         }
-        let place = F::word(bytes).unwrap_or_default();
+        let place = F::read_offset_or_size(bytes).unwrap_or_default();
         self.write_value(tag, container.slice_at(place, "value")?)
     }
 
@@ -454,7 +461,7 @@ fn write_quoted(text: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
     let mut rest = text;
     loop {
-        let (plain, behind) = rest.split_at(plain_prefix_len(rest));
+        let (plain, behind) = rest.split_at(unescaped_prefix_len(rest));
         out.extend_from_slice(plain);
         let Some((&special, behind)) = behind.split_first() else {
             break;

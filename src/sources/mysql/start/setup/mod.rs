@@ -165,7 +165,7 @@ fn resume_position(saved: &MysqlPosition, server: &MysqlFacts) -> Result<MysqlPo
                 );
             }
         }
-        (MysqlBase::File(_), _) => return resume_by_file(saved, server),
+        (MysqlBase::File(_), _) => return resume_position_by_binlog_file(saved, server),
         (MysqlBase::Gtids(_) | MysqlBase::Mariadb(_), found) => {
             let error = MysqlError::OtherKind {
                 saved: match saved.base {
@@ -208,7 +208,7 @@ fn adapt_position_to_server(server: &MysqlFacts, saved: &MysqlPosition) -> Mysql
     }
 }
 
-fn resume_by_file(saved: &MysqlPosition, server: &MysqlFacts) -> Result<MysqlPosition, StartRefusal> {
+fn resume_position_by_binlog_file(saved: &MysqlPosition, server: &MysqlFacts) -> Result<MysqlPosition, StartRefusal> {
     let (_, begin) = saved.stream_start();
     let error = if !saved.server.is_same(&server.identity) {
         MysqlError::OtherServer {

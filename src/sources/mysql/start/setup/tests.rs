@@ -412,7 +412,7 @@ fn the_from_slot_flag_ignores_the_checkpoint_and_starts_at_the_oldest_binlog() {
 }
 
 #[test]
-fn a_mariadb_with_no_gtid_from_the_checkpointed_server_is_read_from_its_start() {
+fn an_unrelated_mariadb_is_refused_or_read_from_its_start_if_the_gap_is_accepted() {
     let server = mariadb("0-2-3", "0-2-9");
     let saved = saved(
         &server,

@@ -33,7 +33,7 @@ pub(super) async fn begin_table_copy(control: &Control, relation: u32) -> Result
         }
         control.execute(ACTION, "ROLLBACK").await?;
     };
-    check_size(control, relation).await?;
+    check_table_size_for_copy(control, relation).await?;
     let (columns, serial) = query_columns(control, relation).await?;
     // The commit order of existing rows is unknown. Approximate it by a sequence column or, without one, by transaction
     // id.
@@ -68,7 +68,7 @@ async fn query_table_name(control: &Control, relation: u32) -> Result<Option<Str
     first_cell(&control.query_rows(ACTION, sql, &[&relation]).await?, ACTION)
 }
 
-async fn check_size(control: &Control, relation: u32) -> Result<(), PostgresError> {
+async fn check_table_size_for_copy(control: &Control, relation: u32) -> Result<(), PostgresError> {
     let sql =
         "SELECT coalesce(sum(pg_table_size(relid)), pg_table_size($1::oid))::bigint FROM pg_partition_tree($1::oid)";
     let bytes = first_cell::<i64>(&control.query_rows(ACTION, sql, &[&relation]).await?, ACTION)?.unsigned_abs();

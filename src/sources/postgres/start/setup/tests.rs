@@ -70,7 +70,7 @@ fn base_of(plan: Result<PostgresStartPlan, PostgresError>) -> (u64, bool) {
 }
 
 #[test]
-fn the_checkpoint_wins_over_a_slot_that_is_behind_it() {
+fn reading_starts_at_the_checkpoint_if_the_slot_is_behind_it() {
     assert_eq!(
         base_of(plan_start(
             Some(&saved(150)),
@@ -242,7 +242,7 @@ fn synced(change: fn(&mut SlotFacts)) -> SlotFacts {
 }
 
 #[test]
-fn a_promotion_with_a_synchronised_slot_goes_on_on_the_new_timeline() {
+fn after_a_promotion_a_synchronised_slot_resumes_on_the_new_timeline() {
     let plan = plan_start(
         Some(&saved(150)),
         &promoted(200),
@@ -312,7 +312,7 @@ fn a_replaced_primary_is_refused_even_with_the_accept_gap_flag() {
     for word in [OperatorWord::Nothing, OperatorWord::AcceptGap] {
         let error = plan_start(Some(&ahead), &server(), Some(&slot()), wanted(word)).expect_err("an old primary");
         assert!(matches!(error, PostgresError::OlderTimeline { .. }), "{error}");
-        assert!(error.concerns_one_server());
+        assert!(error.may_succeed_on_another_server());
     }
     assert_eq!(
         base_of(plan_start(
