@@ -11,9 +11,9 @@ use secrecy::{ExposeSecret, SecretString};
 use tokio::time::timeout;
 
 use super::failure::RedisFailure;
+use super::info::ServerInfo;
 use super::sentinels::Sentinels;
 use super::socket::RedisSocket;
-use super::uncopied::ReplicationInfo;
 use super::wire::{PackedAnswer, PackedCommands};
 use crate::config::{HostPort, RedisWait};
 use crate::model::delivery::DeliveryError;
@@ -129,9 +129,9 @@ impl RedisConnection {
     }
 
     /// One section of `INFO`; empty if the user may not read it.
-    pub(crate) async fn fetch_info(&mut self, section: &str) -> Result<String, RedisFailure> {
+    pub(crate) async fn fetch_info(&mut self, section: &str) -> Result<ServerInfo, RedisFailure> {
         let answer = self.run_command_if_allowed(redis::cmd("INFO").arg(section)).await?;
-        Ok(answer.as_ref().and_then(reply_text).unwrap_or_default())
+        Ok(ServerInfo(answer.as_ref().and_then(reply_text).unwrap_or_default()))
     }
 
     /// A setting of the server; `None` if the server does not show it, as many managed services do not.
@@ -244,8 +244,8 @@ impl RedisConnection {
     }
 
     /// A user without the rights for this does not wait, and `check` warns of that.
-    async fn wait_for_connected_replicas(&mut self) -> Result<ReplicationInfo, RedisFailure> {
-        let info = ReplicationInfo(self.fetch_info("replication").await?);
+    async fn wait_for_connected_replicas(&mut self) -> Result<ServerInfo, RedisFailure> {
+        let info = self.fetch_info("replication").await?;
         let connected = info.connected_replicas().unwrap_or(0);
         if connected > 0
             && let Some(Value::Int(copies)) = self

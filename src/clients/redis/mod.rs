@@ -5,6 +5,7 @@
 
 mod connection;
 mod failure;
+mod info;
 mod nodes;
 mod sentinels;
 mod socket;

@@ -12,8 +12,9 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::connection::{RedisConnection, RedisLogin};
 use super::failure::RedisFailure;
+use super::info::ServerInfo;
 use super::nodes::parse_node_address;
-use super::uncopied::{ReplicationInfo, report_missing_writes, track_unreplicated_write};
+use super::uncopied::{report_missing_writes, track_unreplicated_write};
 use crate::clients::tls;
 use crate::config::{HostPort, QueueServers, RedisSentinel};
 use crate::model::delivery::DeliveryError;
@@ -101,7 +102,7 @@ impl Sentinels {
     pub(super) async fn check_write_survives_failover(
         &self,
         server: &HostPort,
-        info: &ReplicationInfo,
+        info: &ServerInfo,
     ) -> Result<bool, RedisFailure> {
         let copies = info.connected_replicas();
         self.pause_if_replica_count_dropped(copies.unwrap_or(0)).await;
@@ -122,7 +123,7 @@ impl Sentinels {
     }
 
     /// Notes a write that is about to be acknowledged.
-    pub(super) fn track_write(&self, server: &HostPort, info: &ReplicationInfo, is_on_all_replicas: bool) {
+    pub(super) fn track_write(&self, server: &HostPort, info: &ServerInfo, is_on_all_replicas: bool) {
         match &self.status {
             Some(status) if is_on_all_replicas => status.update_uncopied_writes(|writes| *writes = None),
             Some(status) => track_unreplicated_write(status, server, info),

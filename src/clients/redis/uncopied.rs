@@ -7,32 +7,16 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
+use super::info::ServerInfo;
 use crate::config::HostPort;
 use crate::status::{PipelineStatus, UncopiedWrites};
 
-/// The answer to `INFO replication`.
-pub(super) struct ReplicationInfo(pub(super) String);
-
-impl ReplicationInfo {
-    fn field(&self, name: &str) -> Option<&str> {
-        self.0
-            .lines()
-            .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
-    }
-
-    fn offset(&self, name: &str) -> Option<i64> {
-        self.field(name)?.parse().ok()
-    }
-
-    /// The number of replicas that follow the server; `None` if the user may not ask.
-    pub(super) fn connected_replicas(&self) -> Option<usize> {
-        (!self.0.is_empty()).then(|| self.0.matches("state=online").count())
-    }
-}
-
 /// Notes a write that is about to be acknowledged, and that some replica lacks. `info` is from after the write.
-pub(super) fn track_unreplicated_write(status: &PipelineStatus, server: &HostPort, info: &ReplicationInfo) {
-    let Some((history, offset)) = info.field("master_replid").zip(info.offset("master_repl_offset")) else {
+pub(super) fn track_unreplicated_write(status: &PipelineStatus, server: &HostPort, info: &ServerInfo) {
+    let Some((history, offset)) = info
+        .text_field("master_replid")
+        .zip(info.numeric_field("master_repl_offset"))
+    else {
         return;
     };
     let committed = status.oldest_commit_in_flight().unwrap_or_else(Timestamp::now);
@@ -50,7 +34,7 @@ pub(super) fn track_unreplicated_write(status: &PipelineStatus, server: &HostPor
 }
 
 /// Reports a loss if this primary is new, and lacked some of the tracked writes when it was promoted.
-pub(super) fn report_missing_writes(status: &PipelineStatus, primary: &HostPort, info: &ReplicationInfo) {
+pub(super) fn report_missing_writes(status: &PipelineStatus, primary: &HostPort, info: &ServerInfo) {
     let on_old_primary =
         status.update_uncopied_writes(|writes| writes.take_if(|writes| writes.server != primary.to_string()));
     let Some(UncopiedWrites {
@@ -62,7 +46,7 @@ pub(super) fn report_missing_writes(status: &PipelineStatus, primary: &HostPort,
     else {
         return;
     };
-    if info.field("master_replid2") == Some(&history) && info.offset("second_repl_offset") > Some(offset) {
+    if info.text_field("master_replid2") == Some(&history) && info.numeric_field("second_repl_offset") > Some(offset) {
         return;
     }
     status.report_data_lost_by_target(format!(

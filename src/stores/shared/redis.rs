@@ -233,13 +233,9 @@ impl StateServer for RedisState {
         let key = state_hash_key(&self.nodes.config, &self.pipeline, shelf.name());
         let connection = ensure_connection(&mut self.connections, &self.nodes, &key).await?;
         let info = connection.fetch_info("memory").await?;
-        let number = |name: &str| {
-            info.lines()
-                .find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok())
-        };
-        let limit = number("maxmemory:").filter(|limit| *limit > 0);
+        let limit = info.numeric_field::<u64>("maxmemory").filter(|limit| *limit > 0);
         Ok(limit
-            .zip(number("used_memory:"))
+            .zip(info.numeric_field("used_memory"))
             .map(|(limit, used)| limit.saturating_sub(used)))
     }
 

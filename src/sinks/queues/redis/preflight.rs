@@ -58,13 +58,12 @@ async fn check_server(connection: &mut RedisConnection, config: &RedisConfig) ->
     let mut findings = vec![Finding::good(&name, "accepts the login")];
     trim::check_version(connection, config).await?;
     let info = connection.fetch_info("default").await?;
-    let fact = |name: &str| info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-    let replicas = fact("connected_slaves").and_then(|count| count.parse::<u32>().ok());
+    let replicas = info.numeric_field::<u32>("connected_slaves");
     let mut bad = |text: String| findings.push(Finding::bad(&name, text));
-    if fact("role") == Some("slave") {
+    if info.text_field("role") == Some("slave") {
         bad("is a replica, expected the primary. Remedy: correct `url` of the sink".to_owned());
     }
-    if fact("cluster_enabled") == Some("1") && !matches!(config.topology, RedisTopology::Cluster) {
+    if info.text_field("cluster_enabled") == Some("1") && !matches!(config.topology, RedisTopology::Cluster) {
         bad("is a node of a cluster. Remedy: set `cluster: true` in the sink".to_owned());
     }
     if let Some(replicas) = replicas.filter(|replicas| *replicas < config.wait.replicas) {
@@ -73,7 +72,7 @@ async fn check_server(connection: &mut RedisConnection, config: &RedisConfig) ->
             "has {replicas} replicas, expected {wanted}. Remedy: start them, or lower `wait_for_replicas`"
         ));
     }
-    let has_no_file = fact("aof_enabled") == Some("0");
+    let has_no_file = info.text_field("aof_enabled") == Some("0");
     if has_no_file && config.wait.fsync {
         bad("has no append-only file, which `wait_for_fsync` needs. Remedy: set `appendonly yes`".to_owned());
     }
@@ -97,7 +96,7 @@ async fn check_server(connection: &mut RedisConnection, config: &RedisConfig) ->
         );
     }
     if matches!(config.topology, RedisTopology::Sentinel(_))
-        && (info.is_empty()
+        && (info.is_forbidden()
             || connection
                 .run_command_if_allowed(redis::cmd("WAIT").arg(0).arg(1))
                 .await?
@@ -111,7 +110,11 @@ async fn check_server(connection: &mut RedisConnection, config: &RedisConfig) ->
              backlog of a consumer",
         );
     }
-    if fact("maxmemory_policy").is_some_and(|policy| policy.starts_with("allkeys")) && fact("maxmemory") != Some("0") {
+    if info
+        .text_field("maxmemory_policy")
+        .is_some_and(|policy| policy.starts_with("allkeys"))
+        && info.text_field("maxmemory") != Some("0")
+    {
         warn("may evict whole streams when its memory is full. Remedy: set `maxmemory-policy noeviction`");
     }
     Ok(findings)

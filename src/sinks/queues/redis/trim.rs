@@ -71,10 +71,7 @@ pub(super) async fn check_version(connection: &mut RedisConnection, config: &Red
         return Ok(());
     }
     let info = connection.fetch_info("server").await?;
-    let version = info
-        .lines()
-        .find_map(|line| line.strip_prefix("redis_version:"))
-        .unwrap_or_default();
+    let version = info.text_field("redis_version").unwrap_or_default();
     let mut numbers = version.split('.').map_while(|number| number.parse::<u32>().ok());
     match numbers
         .next()
