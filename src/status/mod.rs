@@ -42,7 +42,7 @@ use trace::tracer::Tracer;
 pub(crate) use self::access::Access;
 pub use self::snapshot::{SinkSnapshot, Snapshot};
 pub use self::stock::{DeadLetterCounts, KeptRows, OutboxSize};
-pub(crate) use self::target_loss::UncopiedWrites;
+pub(crate) use self::target_loss::{TargetLoss, UncopiedWrites};
 pub use self::totals::Totals;
 pub use self::waiting::{FailedAttempts, GiveUpRequest, NotGivenUp, OldestEvent, WaitingEvent};
 pub use crate::status::source_view::{RetainedLog, SourceView};
@@ -97,8 +97,7 @@ pub(crate) struct StatusFields {
     sink_gone: Option<String>,
     /// Whether that sink has ended for good.
     has_sink_failed: bool,
-    /// Why the target may have lost events that it had acknowledged.
-    target_loss: Option<String>,
+    target_loss: Option<TargetLoss>,
     uncopied_writes: Option<UncopiedWrites>,
     checkpoint_trouble: Option<String>,
     audit_trouble: Option<String>,

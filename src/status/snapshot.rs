@@ -136,11 +136,8 @@ impl PipelineStatus {
         let other_trouble = inner.sink_gone.as_ref().or(denied).or(inner.sink_trouble.as_ref());
         // A sink that has ended retries nothing.
         let retry = inner.sink_retry.as_ref().filter(|_| inner.sink_gone.is_none());
-        let trouble = inner
-            .target_loss
-            .as_ref()
-            .or(other_trouble)
-            .or(retry.map(|(_, reason)| reason));
+        let loss = inner.target_loss.as_ref().map(|loss| self.describe_target_loss(loss));
+        let trouble = loss.as_ref().or(other_trouble).or(retry.map(|(_, reason)| reason));
         SinkSnapshot {
             oldest_event: self.oldest_event(inner, other_trouble.map(String::as_str)),
             id: self.sink.clone(),

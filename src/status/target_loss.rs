@@ -17,6 +17,13 @@ pub(crate) struct UncopiedWrites {
     pub(crate) offset: i64,
 }
 
+/// A fail-over to a replica that lacked acknowledged writes.
+#[derive(Debug, Clone)]
+pub(crate) struct TargetLoss {
+    pub(crate) new_primary: String,
+    pub(crate) writes: UncopiedWrites,
+}
+
 impl StatusFields {
     /// Whether the sink has a fault that only `tailpost reload` or a restart ends.
     pub(super) fn needs_reload(&self) -> bool {
@@ -26,18 +33,38 @@ impl StatusFields {
 
 impl PipelineStatus {
     /// Raises the alert `failed`. The pipeline of a required sink is then not ready, so its clean-up deletes nothing.
-    pub(crate) fn report_data_lost_by_target(&self, text: String) {
-        tracing::error!(name = self.name, sink = self.sink, "{text}");
+    pub(crate) fn report_data_lost_by_target(&self, loss: TargetLoss) {
+        tracing::error!(
+            name = self.name,
+            sink = self.sink,
+            "{}",
+            self.describe_target_loss(&loss)
+        );
         // The first loss reaches furthest back.
-        self.lock_fields().target_loss.get_or_insert(text);
+        self.lock_fields().target_loss.get_or_insert(loss);
+    }
+
+    /// The text is built when it is shown, because an edit can rename the sink.
+    pub(super) fn describe_target_loss(&self, TargetLoss { new_primary, writes }: &TargetLoss) -> String {
+        let (UncopiedWrites { server, since, .. }, sink) = (writes, &self.sink);
+        let cleanup = if self.required { ", and the clean-up waits" } else { "" };
+        format!(
+            "Redis {new_primary} was promoted before it had caught up, so events that {server} has acknowledged may be \
+             missing; delivery goes on{cleanup}. Remedy: run `tailpost replay` with `--sink {sink}` and a `--since` \
+             from before that replica fell behind and before the transactions of that moment began, at the latest \
+             `--since {since:.0}`; then run `tailpost reload`. To prevent this, set `wait_for_replicas` to the number \
+             of all replicas"
+        )
     }
 
     /// Keeps the losses of an earlier run. An edit or a new secret does not say that the events were sent again.
     pub(crate) fn inherit_target_losses(&self, earlier: &Self) {
+        let is_new = |status: &&Self| earlier.sink_statuses().all(|old| old.sink != status.sink);
         for earlier in earlier.sink_statuses() {
-            // A sink that was renamed or removed leaves its loss to the leading sink.
             let same = self.sink_statuses().find(|status| status.sink == earlier.sink);
-            let (mut fields, earlier) = (same.unwrap_or(self).lock_fields(), earlier.lock_fields());
+            // A renamed sink has an id that is new. A removed sink leaves its loss to the leading sink.
+            let heir = same.or_else(|| self.sink_statuses().find(is_new)).unwrap_or(self);
+            let (mut fields, earlier) = (heir.lock_fields(), earlier.lock_fields());
             fields.target_loss = fields.target_loss.take().or(earlier.target_loss.clone());
             fields.uncopied_writes = fields.uncopied_writes.take().or(earlier.uncopied_writes.clone());
         }

@@ -9,7 +9,7 @@ use jiff::Timestamp;
 
 use super::info::ServerInfo;
 use crate::config::HostPort;
-use crate::status::{PipelineStatus, UncopiedWrites};
+use crate::status::{PipelineStatus, TargetLoss, UncopiedWrites};
 
 /// Notes a write that is about to be acknowledged, and that some replica lacks. `info` is from after the write.
 pub(super) fn track_unreplicated_write(status: &PipelineStatus, server: &HostPort, info: &ServerInfo) {
@@ -37,24 +37,11 @@ pub(super) fn track_unreplicated_write(status: &PipelineStatus, server: &HostPor
 pub(super) fn report_missing_writes(status: &PipelineStatus, primary: &HostPort, info: &ServerInfo) {
     let on_old_primary =
         status.update_uncopied_writes(|writes| writes.take_if(|writes| writes.server != primary.to_string()));
-    let Some(UncopiedWrites {
-        server,
-        since,
-        history,
-        offset,
-    }) = on_old_primary
-    else {
-        return;
-    };
-    if info.text_field("master_replid2") == Some(&history) && info.numeric_field("second_repl_offset") > Some(offset) {
-        return;
+    let Some(writes) = on_old_primary else { return };
+    let has_caught_up = info.text_field("master_replid2") == Some(&writes.history)
+        && info.numeric_field("second_repl_offset") > Some(writes.offset);
+    if !has_caught_up {
+        let new_primary = primary.to_string();
+        status.report_data_lost_by_target(TargetLoss { new_primary, writes });
     }
-    status.report_data_lost_by_target(format!(
-        "Redis {primary} was promoted before it had caught up, so events that {server} has acknowledged may be \
-         missing; delivery goes on, and the clean-up waits. Remedy: run `tailpost replay` with `--sink {}` and a \
-         `--since` from before that replica fell behind and before the transactions of that moment began, at the \
-         latest `--since {since:.0}`; then run `tailpost reload`. To prevent this, set `wait_for_replicas` to the \
-         number of all replicas",
-        status.sink
-    ));
 }

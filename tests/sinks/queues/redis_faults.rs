@@ -257,7 +257,7 @@ fn fail_over_to_a_returned_replica(has_caught_up: bool) {
             &mut relay,
             format!("{before_sinks}sinks:{}", sinks.replacen("id: ", "id: renamed-", 1)),
         );
-        relay.wait_not_ready(LOSS);
+        relay.wait_not_ready("`--sink renamed-");
         assert_eq!(
             crate::support::cli::tailpost(["reload", "--http", &relay.http()]).code,
             0
