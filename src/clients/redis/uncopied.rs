@@ -22,6 +22,16 @@ pub(super) fn track_unreplicated_write(status: &PipelineStatus, server: &HostPor
     let committed = status.oldest_commit_in_flight().unwrap_or_else(Timestamp::now);
     // A row's own time is a little before its commit.
     let since = committed.saturating_sub(Duration::from_secs(1)).unwrap_or(committed);
+    if status.update_uncopied_writes(|writes| writes.is_none()) {
+        // A restart forgets these writes, so the log must have the time for a replay.
+        tracing::warn!(
+            name = status.name,
+            sink = status.sink,
+            "a replica of Redis {server} is stopped or hidden, and lacks the events since {since:.0} or earlier. A \
+             fail-over to it loses them. Remedy: let it reach `master_link_status:up` before a fail-over, or set \
+             `wait_for_replicas` to the number of all replicas"
+        );
+    }
     status.update_uncopied_writes(|writes| {
         let since = writes.as_ref().map_or(since, |earlier| earlier.since.min(since));
         *writes = Some(UncopiedWrites {

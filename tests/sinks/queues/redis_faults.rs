@@ -215,6 +215,7 @@ fn fail_over_to_a_returned_replica(has_caught_up: bool) {
     bed.app().emit(&event("orders", "7", "1"));
     let committed = jiff::Timestamp::now();
     relay.wait_published(1);
+    relay.wait_log("is stopped or hidden, and lacks the events since");
     let file = std::fs::read_to_string(relay.pipeline_file()).unwrap();
     let edit = |relay: &mut Relay, text: String| {
         let starts = relay.count_log(": streaming");
