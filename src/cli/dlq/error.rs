@@ -73,7 +73,9 @@ pub(in crate::cli) enum DlqError {
     Schema { id: DeadLetterId, why: String },
     #[error("cannot replay dead letter {id}")]
     Sink { id: DeadLetterId, source: SinkError },
-    #[error("dead letter {id} was replayed, but the outcome cannot be recorded in topic `{topic}`: {why}")]
+    #[error("dead letter {id} was published, but the store still lists it as open, so the next replay repeats it")]
+    Unmarked { id: DeadLetterId, source: Box<Self> },
+    #[error("the outcome for dead letter {id} cannot be recorded in topic `{topic}`: {why}")]
     Mark {
         id: DeadLetterId,
         topic: String,

@@ -120,8 +120,8 @@ pub(super) async fn run(
     let mut result = Ok(());
     for ListedDeadLetter { id, letter, .. } in &letters {
         result = replayer.replay_dead_letter(*id, letter).await;
-        if result.is_err() {
-            replayer.counts.failed += 1;
+        if let Err(error) = &result {
+            replayer.counts.failed += usize::from(!matches!(error, DlqError::Unmarked { .. }));
             break;
         }
     }
@@ -255,17 +255,22 @@ impl<'a, 'p> Replayer<'a, 'p> {
             ReplayDelivery::Refused(error) => Some(error.text),
             ReplayDelivery::NoAnswer => return Err(DlqError::NoAnswer { id, patience }),
         };
-        store_replay_outcome(self.stored, sender, id, now, why.as_deref()).await?;
+        let marked = store_replay_outcome(self.stored, sender, id, now, why.as_deref()).await;
         if let Some(dispatches) = &mut self.dispatches
             && let Err(error) = dispatches.write(&letter.sink, replay_audit_entry(letter, &record, why.clone()))
         {
             complain!("cannot write the dispatch record of dead letter {id}: {error}");
         }
         if let Some(why) = why {
+            marked?;
             return self.report_failed(id, &why);
         }
         self.counts.published += 1;
-        self.print_progress(format!("{id}\tpublished to {}\n", record.topic))
+        self.print_progress(format!("{id}\tpublished to {}\n", record.topic))?;
+        marked.map_err(|error| DlqError::Unmarked {
+            id,
+            source: Box::new(error),
+        })
     }
 
     fn report_failed(&mut self, id: DeadLetterId, why: &str) -> Result<(), DlqError> {

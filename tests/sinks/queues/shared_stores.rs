@@ -139,3 +139,24 @@ fn saving_a_checkpoint_in_the_source_database_does_not_trigger_another_save(db: 
     eventually(DEADLINE, "the next save", || Some(&saved(&relay)) != seen.last());
     server.down();
 }
+
+#[test]
+fn a_replay_counts_an_event_as_published_although_the_store_refuses_its_mark() {
+    let (bed, redis) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
+    let mut relay = relay(&bed, &redis, "orders", "", "  dead_letter: {type: redis}\n");
+    redis.run::<()>(&["SET", "orders", "no stream"]);
+    relay.start_ready();
+    bed.app().emit(&event("orders", "7", "1"));
+    relay.wait_settled(1);
+    relay.stop();
+    redis.run::<()>(&["DEL", "orders"]);
+    redis.run::<()>(&["ACL", "SETUSER", "default", "-hset"]);
+    let ended = relay.command(&["dlq", "replay"], &["--all"]);
+    assert!(ended.stdout.contains("1 published, 0 failed"), "{}", ended.stdout);
+    assert!(
+        ended.code == 1 && ended.stderr.contains("still lists it as open"),
+        "{}",
+        ended.stderr
+    );
+    assert_eq!(values(&redis.read("orders")), ["1"]);
+}
