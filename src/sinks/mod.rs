@@ -119,14 +119,14 @@ pub async fn preflight(pipeline: &Pipeline) -> Vec<Finding> {
     findings
 }
 
-/// Logs the warnings of `tailpost check` about queues. The Kafka sink warns when it looks a topic up.
+/// Logs the warnings of `tailpost check` about the sinks. The Kafka sink warns of a topic at its first record.
 pub(crate) async fn warn_of_risks(pipeline: Pipeline) {
     for pipeline in Vec::from_iter(pipeline.single_sink_pipelines()) {
-        if let config::SinkConfig::Queue(queue) = &pipeline.sink {
-            queues::check_risks(queue, &pipeline)
-                .await
-                .iter()
-                .for_each(Finding::log);
-        }
+        let findings = match &pipeline.sink {
+            config::SinkConfig::Queue(queue) => queues::check_risks(queue, &pipeline).await,
+            config::SinkConfig::Kafka(kafka) => Vec::from_iter(kafka::limited_requests_warning(kafka)),
+            _ => Vec::new(),
+        };
+        findings.iter().for_each(Finding::log);
     }
 }

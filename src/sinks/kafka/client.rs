@@ -13,11 +13,11 @@ use secrecy::ExposeSecret;
 
 use super::diagnosis::Destinations;
 use super::diagnosis::pulse::{POSITION, Pulse, SEQ};
-use super::diagnosis::statistics::{self, ProducerStatistics};
 use super::error::{checkpoint_delivery_error, delivery_error, missing_key_error, unknown_partition_error};
 use crate::clients::kafka::asking::Asking;
 use crate::clients::kafka::connection::{Trouble, client_config};
 use crate::clients::kafka::metadata::unavailable_error;
+use crate::clients::kafka::native::tuning::ThrottleListener;
 use crate::clients::kafka::obstacle::{KafkaWait, Obstacle, throttled_message};
 use crate::config;
 use crate::model::acks::{Acks, Seq};
@@ -28,6 +28,9 @@ use crate::status::{Access, PipelineStatus};
 pub(super) const DEFAULT_BATCH_SIZE: u64 = 1_000_000;
 /// librdkafka's default for `transaction.timeout.ms`.
 const DEFAULT_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A quota explains silent brokers for this long after the wait that it imposed.
+const THROTTLE_MEMORY: Duration = Duration::from_secs(10);
 
 /// The value that `client_conf` has for a property, under any of its names.
 pub(super) fn client_setting<'a>(kafka: &'a config::Kafka, names: &[&str]) -> Option<&'a str> {
@@ -86,7 +89,6 @@ pub(super) fn producer_config(
         // Records wait this long only during a backlog. Otherwise they leave at once: see the module `linger`.
         client.set("linger.ms", "5");
     }
-    client.set("statistics.interval.ms", statistics::INTERVAL.as_millis().to_string());
     if !given("message.max.bytes") {
         // Lift the client's size limit. The sink checks each record against its topic's limit before sending.
         client.set("message.max.bytes", "1000000000");
@@ -191,6 +193,17 @@ impl SinkContext {
         self.acks.report_sink_broken(error);
     }
 
+    pub(super) fn note_accepted_login(&self) {
+        if self.producer_failure().is_none() {
+            self.status.record_access_success(Access::SinkLogin);
+        }
+    }
+
+    /// Also renews the text of the wait, which changes when a token expires.
+    pub(super) fn forget_ended_throttling(&self) {
+        self.update_wait_state(|waiting| _ = waiting.throttled_until.take_if(|until| *until < Instant::now()));
+    }
+
     pub(super) fn obstacle(&self) -> Option<Obstacle> {
         self.lock_wait_state().obstacle.clone()
     }
@@ -243,6 +256,28 @@ impl SinkContext {
     }
 }
 
+impl ThrottleListener for SinkContext {
+    fn note_throttle_time(&self, delay: Duration) {
+        self.update_wait_state(|waiting| {
+            if waiting
+                .throttled_until
+                .replace(Instant::now() + delay + THROTTLE_MEMORY)
+                .is_none()
+            {
+                let (pipeline, sink) = (&self.status.name, &self.status.sink);
+                let error = throttled_message(self.asking.brokers());
+                tracing::warn!(
+                    pipeline,
+                    sink,
+                    error,
+                    delay_ms = delay.as_millis(),
+                    "the delivery is slowed down"
+                );
+            }
+        });
+    }
+}
+
 impl ClientContext for SinkContext {
     fn log(&self, level: RDKafkaLogLevel, facility: &str, message: &str) {
         use RDKafkaLogLevel as Level;
@@ -259,38 +294,8 @@ impl ClientContext for SinkContext {
         }
     }
 
-    fn stats_raw(&self, json: &[u8]) {
-        let (statistics, now) = (
-            serde_json::from_slice::<ProducerStatistics>(json).unwrap_or_default(),
-            Instant::now(),
-        );
-        if statistics.is_logged_in() && self.producer_failure().is_none() {
-            self.status.record_access_success(Access::SinkLogin);
-        }
-        self.update_wait_state(|waiting| match statistics.longest_throttle_time() {
-            Some(delay) => {
-                if waiting
-                    .throttled_until
-                    .replace(now + delay + 2 * statistics::INTERVAL)
-                    .is_none()
-                {
-                    let (pipeline, sink, error) = (
-                        &self.status.name,
-                        &self.status.sink,
-                        throttled_message(self.asking.brokers()),
-                    );
-                    tracing::warn!(
-                        pipeline,
-                        sink,
-                        error,
-                        delay_ms = delay.as_millis(),
-                        "the delivery is slowed down"
-                    );
-                }
-            }
-            None => _ = waiting.throttled_until.take_if(|until| *until < now),
-        });
-    }
+    /// `client_conf` can ask for statistics. By default they would fill the log.
+    fn stats_raw(&self, _json: &[u8]) {}
 
     fn error(&self, error: KafkaError, reason: &str) {
         match error.rdkafka_error_code() {

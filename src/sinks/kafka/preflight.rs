@@ -60,6 +60,7 @@ fn check_cluster(kafka: &config::Kafka, pipeline: &config::Pipeline, leads: bool
             service.unwrap_or_default()
         ),
     )];
+    findings.extend(super::limited_requests_warning(kafka));
     if leads && let config::Checkpoint::Kafka(topic) = &pipeline.checkpoint {
         if let Err(error) = checkpoint_topic::validate_checkpoint_topic(&admin, topic) {
             findings.push(Finding::bad("checkpoint", error.text));

@@ -11,11 +11,13 @@ use tokio::time::{Instant, sleep};
 use super::client::{SinkContext, producer_config};
 use super::diagnosis::pulse::Pulse;
 use super::error::{KafkaSinkError, client_error};
+use super::pipelining::raised_request_limits;
 use super::reports::Reports;
 use super::{RETRY, diagnosis};
 use crate::clients::kafka::admin::AdminOnDemand;
 use crate::clients::kafka::asking::Asking;
 use crate::clients::kafka::login::TokenClient;
+use crate::clients::kafka::native::tuning::create_tuned_producer;
 use crate::clients::kafka::obstacle::Obstacle;
 use crate::config;
 use crate::model::acks::Acks;
@@ -55,8 +57,8 @@ impl ProducerSettings {
             self.transactional,
             self.names_partitions,
         );
-        let producer = producer_config(&self.config, self.max_events, batch_size, self.transactional)
-            .create_with_context(context)
+        let config = producer_config(&self.config, self.max_events, batch_size, self.transactional);
+        let producer = create_tuned_producer(config, raised_request_limits(&self.config), context)
             .map_err(|error| client_error(&error, &self.config))?;
         let producer: SharedProducer = Arc::new(TokenClient::new(producer, &self.config));
         let reports = Reports::attach_to_producer(&producer).map_err(|error| KafkaSinkError::Client {

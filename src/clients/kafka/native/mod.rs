@@ -9,3 +9,4 @@ pub(crate) mod creation;
 pub(crate) mod polling;
 pub(crate) mod queue;
 pub(crate) mod token;
+pub(crate) mod tuning;

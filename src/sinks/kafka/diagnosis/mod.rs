@@ -2,7 +2,6 @@
 
 pub(super) mod pulse;
 pub(super) mod reachability;
-pub(super) mod statistics;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -56,6 +55,11 @@ pub(super) async fn watch_for_stalls(producer: Weak<Producer>, config: Arc<confi
         let stall = {
             let Some(producer) = producer.upgrade() else { return };
             let context = producer.context();
+            context.forget_ended_throttling();
+            // Only a broker that has accepted the login tells the cluster's id.
+            if producer.client().fetch_cluster_id(Duration::ZERO).is_some() {
+                context.note_accepted_login();
+            }
             looks = match context.pulse.check_stall_or_swap_generations() {
                 true => looks.saturating_add(1),
                 false => 0,

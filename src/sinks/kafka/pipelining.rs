@@ -1,0 +1,47 @@
+//! Lets many requests wait for their answers on one connection.
+//!
+//! librdkafka puts one partition into each request. Kafka keeps the order of up to five requests for each partition, but
+//! librdkafka also limits each connection to five. A broker would then get only five partitions in each round trip.
+//! librdkafka counts a partition's requests separately (`rd_kafka_toppar_producer_serve`), so that limit stays.
+
+use std::ffi::CStr;
+
+use super::client::client_setting;
+use crate::clients::kafka::connection::client_config;
+use crate::clients::kafka::native::tuning::needs_brokers_at_creation;
+use crate::config;
+use crate::model::report::finding::Finding;
+
+const RAISED_LIMITS: [(&CStr, &CStr); 2] = [
+    (c"max.in.flight.requests.per.connection", c"1000"),
+    // With the default, librdkafka walks through all partitions again for each single request.
+    (c"queue.buffering.backpressure.threshold", c"1000"),
+];
+
+/// The settings that replace librdkafka's limits; empty if `client_conf` needs those limits.
+pub(super) fn raised_request_limits(kafka: &config::Kafka) -> &'static [(&'static CStr, &'static CStr)] {
+    match property_that_limits_requests(kafka) {
+        None => &RAISED_LIMITS,
+        Some(_) => &[],
+    }
+}
+
+pub(crate) fn limited_requests_warning(kafka: &config::Kafka) -> Option<Finding> {
+    let text = format!(
+        "`{}` limits each broker to at most five partitions in each round trip, which is slow with many partitions. \
+         Remedy: remove that property; the order of a key does not need it",
+        property_that_limits_requests(kafka)?
+    );
+    Some(Finding::warning(format!("client_conf of sink {}", kafka.id), text))
+}
+
+fn property_that_limits_requests(kafka: &config::Kafka) -> Option<&'static str> {
+    [
+        "max.in.flight",
+        "max.in.flight.requests.per.connection",
+        "queue.buffering.backpressure.threshold",
+    ]
+    .into_iter()
+    .find(|name| client_setting(kafka, &[name]).is_some())
+    .or_else(|| needs_brokers_at_creation(&client_config(kafka)).then_some("client.dns.lookup"))
+}
