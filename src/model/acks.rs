@@ -91,6 +91,10 @@ impl AckBoard {
         (&self.done[(bit / 64) as usize], 1 << (bit % 64))
     }
 
+    pub(crate) fn take_failures(&self) -> Vec<Failure> {
+        std::mem::take(&mut self.failures.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
     fn wake_unless_pending(&self) {
         if !self.wake_pending.swap(true, Ordering::AcqRel) {
             self.changed.notify_one();

@@ -394,6 +394,12 @@ impl Chain {
         self.apply_replay_filter(result)
     }
 
+    /// The topic that an event will probably get. It ignores filters and masks, and counts nothing.
+    pub(crate) fn predict_topic(&mut self, event: &ChangeEvent) -> Option<Arc<str>> {
+        let of_outbox = self.links.iter_mut().find_map(|link| link.partial_record(event));
+        of_outbox.unwrap_or_else(|| self.default_partial_record(event)).topic
+    }
+
     /// The id of the event from which this chain built the record. Empty if the record does not carry the id.
     pub(crate) fn event_id<'r>(&self, record: &'r Record) -> &'r [u8] {
         if let Some(about) = &record.about {

@@ -1,6 +1,6 @@
 //! The batch that the relay has taken from the source, and the relay's position inside it.
 
-use std::collections::VecDeque;
+use std::collections::{VecDeque, vec_deque};
 use std::mem;
 
 use crate::model::batch::LogBatch;
@@ -53,6 +53,10 @@ impl Intake {
 
     pub(super) fn peek(&self) -> Option<&ChangeEvent> {
         self.events.front()
+    }
+
+    pub(super) fn unprocessed_events(&self) -> vec_deque::Iter<'_, ChangeEvent> {
+        self.events.iter()
     }
 
     /// Takes the next event of the batch, which becomes the current event.

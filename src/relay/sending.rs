@@ -161,6 +161,12 @@ impl<S: Sink> Relay<S> {
         let seq = self.window.next_seq();
         self.sent.forget_if_last(seq);
         self.broadcast_news(&News::GivenBack(seq));
+        let chain = &mut self.processing.chain;
+        let mut upcoming = self
+            .intake
+            .unprocessed_events()
+            .filter_map(|event| chain.predict_topic(event));
+        self.sink.prepare_upcoming_topics(&mut upcoming);
         match reason {
             NotTaken::NoRoom => {
                 self.unsent = Some(unsent);

@@ -159,6 +159,10 @@ impl Sink for AnySink {
         }
     }
 
+    fn prepare_upcoming_topics(&mut self, topics: &mut dyn Iterator<Item = Arc<str>>) {
+        with_target!(&mut self.target, sink => sink.prepare_upcoming_topics(topics));
+    }
+
     async fn ready(&mut self) -> Result<(), SinkError> {
         with_target!(&mut self.target, sink => sink.ready().await)
     }

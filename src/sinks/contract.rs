@@ -2,6 +2,7 @@
 
 use std::future::{self, Future};
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::task::{Context, Waker};
 use std::time::Duration;
 
@@ -28,6 +29,10 @@ pub trait Sink: Send + 'static {
     /// # Errors
     /// The sink gives it back, because there is no room now or because the target will never accept it.
     fn send(&mut self, seq: Seq, outgoing: Outgoing) -> Result<(), GivenBack>;
+
+    /// Offers the likely topics of the next records, after the sink gave a record back. They are computed only as far
+    /// as the sink reads them.
+    fn prepare_upcoming_topics(&mut self, _topics: &mut dyn Iterator<Item = Arc<str>>) {}
 
     /// Waits until there is room again, after the sink gave something back or began a commit. Cancel safe.
     ///

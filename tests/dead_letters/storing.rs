@@ -335,11 +335,20 @@ fn refused_in_batches(bed: &Bed, relay: &mut Relay, meanwhile: impl FnOnce(), cu
 const GATHERING: &str = "linger.ms: 5";
 
 #[test]
-fn a_compressed_record_that_is_too_large_is_found_and_dead_lettered() {
+fn compressed_records_that_are_too_large_are_dead_lettered_without_a_restart() {
     let bed = Bed::new(Db::Postgres);
     let pipeline = pipeline(&bed, "halt", &format!("{GATHERING}, compression.type: lz4"));
     let mut relay = started(&bed, [TOPIC_LIMIT, ROOMY], &pipeline);
-    refused_in_batches(&bed, &mut relay, || (), too_large, ["too_large", "2"]);
+    write(
+        &bed,
+        &[good(0), too_large(), too_large(), good(1), too_large(), good(2)],
+    );
+    relay.wait_settled(6);
+    assert_eq!(bed.values(3), ["0", "1", "2"]);
+    for letter in letters(&bed, 3) {
+        assert_common(&bed, &letter, ["permanent_failure", "too_large", "1"]);
+    }
+    assert_eq!(relay.metric("tailpost_restarts_total", &[]), 0.0);
 }
 
 over_each!(a_record_that_is_too_large_since_its_topic_was_altered_is_found_and_dead_lettered: postgres, mysql);
@@ -358,14 +367,17 @@ fn a_record_that_is_too_large_since_its_topic_was_altered_is_found_and_dead_lett
 fn a_record_that_the_broker_refuses_is_found_and_dead_lettered() {
     let broker = OwnServer::kafka(AUTHORIZER);
     let bed = Bed::with(Db::Postgres, None, Some(&broker));
-    let pipeline = pipeline(&bed, "halt", GATHERING).replace("strict: true", "strict: false");
-    acl::create_secretly_compacted(&bed.kafka, &bed.events());
+    let pipeline = pipeline(&bed, "halt", &format!("{GATHERING}, batch.num.messages: 100"));
+    acl::create_with_hidden_setting(
+        &bed.kafka,
+        &bed.events(),
+        ("max.message.bytes", &TOPIC_LIMIT.to_string()),
+    );
     bed.kafka.create_topic(&bed.topic("dead"), 1, &[]);
     let mut relay = bed.relay(&pipeline);
     relay.start();
     relay.wait_ready();
-    let without_key = || Event::of(r#""cell-1""#).event_type("events");
-    refused_in_batches(&bed, &mut relay, || (), without_key, ["refused", "2"]);
+    refused_in_batches(&bed, &mut relay, || (), too_large, ["too_large", "2"]);
 }
 
 fn a_partition_that_is_missing_is_dead_lettered(exactly_once: bool) {

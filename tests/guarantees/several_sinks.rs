@@ -281,12 +281,12 @@ fn records_that_one_sink_refuses_mid_batch_are_dead_lettered_and_reach_the_other
     let broker = OwnServer::kafka(acl::AUTHORIZER);
     let bed = Bed::with(db, None, Some(&broker));
     let target = Target::new(|_, _| Answer::Status(200));
-    acl::create_secretly_compacted(&bed.kafka, &bed.topic("compacted"));
+    acl::create_with_hidden_setting(&bed.kafka, &bed.topic("small"), ("max.message.bytes", "200000"));
     let dead_letter = "  dead_letter: {type: sqlite, config: {path: dead.sqlite}}\n";
-    let pipeline = format!("{PIPELINE}{dead_letter}").replace("<topic>", &bed.topic("compacted"));
+    let pipeline = format!("{PIPELINE}{dead_letter}").replace("<topic>", &bed.topic("small"));
     let mut relay = relay_of(&pipeline, &bed, &target, ["", ", concurrency: 50", ""]);
     let event = |number: u32| match number {
-        700 | 720 => Event::of(number.to_string()),
+        700 | 720 => Event::of(format!("\"{}\"", number.to_string().repeat(70_000))).key("k"),
         number => Event::of(number.to_string()).key("k"),
     };
     // Save a position first, so that the search does not cover earlier events.

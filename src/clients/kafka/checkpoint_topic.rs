@@ -124,7 +124,7 @@ fn create_checkpoint_topic(admin: &Admin, topic: &CheckpointTopic, creation: Cre
             replication_factor: topic.replication_factor,
             settings,
         };
-        create_topic(admin, wanted, creation)
+        create_topic(admin.client.inner(), wanted, creation)
     });
     let error = match created {
         Ok(_) if creation == Creation::Trial => return Ok(()),

@@ -3,12 +3,31 @@
 use std::time::Duration;
 
 use rdkafka::error::KafkaResult;
-use rdkafka::metadata::{Metadata, MetadataBroker};
+use rdkafka::metadata::{Metadata, MetadataBroker, MetadataTopic};
 
 use crate::clients::kafka::brokers::Brokers;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 
 pub(crate) const REQUEST: Duration = Duration::from_secs(10);
+
+/// The partitions of a topic.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct TopicShape {
+    pub(crate) partitions: usize,
+    pub(crate) is_replicated: bool,
+}
+
+impl From<&MetadataTopic> for TopicShape {
+    fn from(topic: &MetadataTopic) -> Self {
+        Self {
+            partitions: topic.partitions().len(),
+            is_replicated: topic
+                .partitions()
+                .iter()
+                .any(|partition| partition.replicas().len() > 1),
+        }
+    }
+}
 
 /// Repeats a new client's metadata request until an advertised broker answers it. This call blocks.
 ///

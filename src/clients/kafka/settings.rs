@@ -3,12 +3,10 @@
 use std::collections::HashMap;
 use std::str::FromStr;
 
-use rdkafka::admin::{AdminOptions, ConfigResource, ResourceSpecifier};
-use rdkafka::error::{KafkaError, RDKafkaErrorCode};
-use tokio::runtime::Handle;
+use rdkafka::error::RDKafkaErrorCode;
 
 use super::admin::Admin;
-use super::metadata::REQUEST;
+use super::native::describe::{request_broker_settings, request_topic_settings};
 
 /// The topic or broker whose settings are read.
 #[derive(Debug, Clone, Copy)]
@@ -21,13 +19,6 @@ pub(crate) enum SettingsOf<'a> {
 /// The settings of a topic or a broker, by name.
 #[derive(Debug, Default)]
 pub(crate) struct KafkaSettings(pub(crate) HashMap<String, String>);
-
-impl From<ConfigResource> for KafkaSettings {
-    fn from(resource: ConfigResource) -> Self {
-        let entries = resource.entries.into_iter();
-        Self(entries.filter_map(|entry| Some((entry.name, entry.value?))).collect())
-    }
-}
 
 impl KafkaSettings {
     pub(crate) fn text_value(&self, name: &str) -> Option<&str> {
@@ -48,35 +39,15 @@ impl KafkaSettings {
 /// Asks `broker` for the settings of a topic, or for its own. This call blocks.
 ///
 /// # Errors
-/// Returns the broker's error code. The `rdkafka` crate turns a refusal into an empty list, which is reported here as a
-/// missing permission.
+/// Returns the broker's error code. Any refusal is reported as a missing permission.
 pub(crate) fn fetch_settings(
     admin: &Admin,
     of: SettingsOf<'_>,
     broker: i32,
 ) -> Result<KafkaSettings, RDKafkaErrorCode> {
-    let (resource, refusal) = match of {
-        SettingsOf::Topic(name) => (
-            ResourceSpecifier::Topic(name),
-            RDKafkaErrorCode::TopicAuthorizationFailed,
-        ),
-        SettingsOf::Broker => (
-            ResourceSpecifier::Broker(broker),
-            RDKafkaErrorCode::ClusterAuthorizationFailed,
-        ),
+    let pending = match of {
+        SettingsOf::Topic(name) => request_topic_settings(admin.client.inner(), broker, &[name]),
+        SettingsOf::Broker => request_broker_settings(admin.client.inner(), broker),
     };
-    let options = AdminOptions::new()
-        .request_timeout(Some(REQUEST))
-        .broker_id(Some(broker));
-    let results = Handle::current()
-        .block_on(admin.client.describe_configs([&resource], &options))
-        .map_err(|error| match error {
-            KafkaError::AdminOp(code) => code,
-            other => other.rdkafka_error_code().unwrap_or(RDKafkaErrorCode::Unknown),
-        })?;
-    let described = results.into_iter().next().ok_or(RDKafkaErrorCode::Unknown)??;
-    match described.entries.is_empty() {
-        true => Err(refusal),
-        false => Ok(described.into()),
-    }
+    pending.wait_for_only_answer()
 }

@@ -328,7 +328,7 @@ impl InFlightWindow {
 
     /// Takes the failures that the sink has reported since the last call, in no particular order.
     pub fn take_failures(&self) -> Vec<Failure> {
-        mem::take(&mut *self.shared.failures.lock().unwrap_or_else(PoisonError::into_inner))
+        self.shared.take_failures()
     }
 
     /// Takes the records that the target has refused since the last call, in no particular order.

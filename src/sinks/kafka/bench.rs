@@ -1,6 +1,7 @@
 //! Lets `benches/micro` measure the cost of a record for the sending thread. Needs the feature `bench`, which is off in
 //! releases.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use rdkafka::ClientContext;
@@ -8,6 +9,7 @@ use rdkafka::config::{ClientConfig, FromClientConfigAndContext};
 use rdkafka::error::KafkaError;
 use rdkafka::producer::{BaseProducer, DeliveryResult, Producer, ProducerContext, PurgeConfig};
 
+use crate::clients::kafka::native::topic_handle::TopicHandle;
 use crate::model::record::Record;
 
 struct Context;
@@ -23,7 +25,10 @@ impl ProducerContext for Context {
 }
 
 /// The queue of a producer that has no broker.
-pub struct Queue(BaseProducer<Context>);
+pub struct Queue {
+    producer: Arc<BaseProducer<Context>>,
+    topic: TopicHandle,
+}
 
 impl Queue {
     /// Creates a queue that holds at most `records` records.
@@ -36,22 +41,22 @@ impl Queue {
             .set("bootstrap.servers", "127.0.0.1:1")
             .set("queue.buffering.max.messages", records.to_string())
             .set("log_level", "0");
-        BaseProducer::from_config_and_context(&config, Context).map(Self)
+        let producer = Arc::new(BaseProducer::from_config_and_context(&config, Context)?);
+        let topic = TopicHandle::new(&Arc::new(Arc::clone(&producer)), "events")?;
+        Ok(Self { producer, topic })
     }
 
     /// # Errors
     /// The queue is full.
     pub fn send(&self, record: &Record) -> Result<(), KafkaError> {
-        self.0
-            .send(super::to_kafka_message(record, 0))
-            .map_err(|(error, _)| error)
+        self.topic.send(record, 0)
     }
 
     /// Drops all queued records.
     pub fn clear(&self) {
-        self.0.purge(PurgeConfig::default().queue());
-        while self.0.in_flight_count() > 0 {
-            self.0.poll(Duration::ZERO);
+        self.producer.purge(PurgeConfig::default().queue());
+        while self.producer.in_flight_count() > 0 {
+            self.producer.poll(Duration::ZERO);
         }
     }
 }

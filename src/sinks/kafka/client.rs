@@ -1,7 +1,7 @@
 //! The producer's settings, and the callbacks that librdkafka calls.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use rdkafka::ClientContext;
@@ -12,7 +12,7 @@ use rdkafka::producer::{DeliveryResult, ProducerContext};
 use secrecy::ExposeSecret;
 
 use super::diagnosis::Destinations;
-use super::diagnosis::pulse::{POSITION, Pulse, SEQ};
+use super::diagnosis::pulse::{FIRST, POSITION, Pulse, SEQ};
 use super::error::{checkpoint_delivery_error, delivery_error, missing_key_error, unknown_partition_error};
 use crate::clients::kafka::asking::Asking;
 use crate::clients::kafka::connection::{Trouble, client_config};
@@ -120,6 +120,10 @@ pub(super) struct SinkContext {
     /// Set when a record was reported as delivered but may not have been written. Its transaction must not be
     /// committed.
     pub(super) unwritten: AtomicBool,
+    /// The failure of the first record that was not delivered.
+    record_failure: OnceLock<DeliveryError>,
+    /// The sequence numbers of first records whose reports have arrived: see the module `first_records`.
+    reported_first_records: Mutex<Vec<usize>>,
     /// Why the producer must not be used any more, such as a refused login.
     refusal: Mutex<Option<DeliveryError>>,
 }
@@ -142,12 +146,46 @@ impl SinkContext {
             transactional,
             names_partitions,
             unwritten: AtomicBool::new(false),
+            record_failure: OnceLock::new(),
+            reported_first_records: Mutex::default(),
             refusal: Mutex::new(None),
         }
     }
 
     pub(super) fn producer_failure(&self) -> Option<DeliveryError> {
         self.refusal.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Counts a record that is about to be sent, and returns its opaque value. That has the size of a pointer, so on a
+    /// 32-bit machine only 29 bits of the sequence number fit.
+    pub(super) fn track_record_of_size(&self, seq: u64, bytes: u64) -> usize {
+        let opaque = self.pulse.track_record(seq as usize);
+        if bytes > DEFAULT_BATCH_SIZE {
+            self.pulse.note_large_record(opaque, bytes);
+        }
+        opaque
+    }
+
+    pub(super) fn report_failed_record(&self, opaque: usize, error: DeliveryError) {
+        self.record_failure.get_or_init(|| error.clone());
+        self.acks.report_failed(Seq((opaque & SEQ) as u64), error);
+    }
+
+    /// Fails once a record has failed. The error blames no record, because it is for the records that follow.
+    pub(super) fn check_no_record_failed(&self) -> Result<(), DeliveryError> {
+        self.record_failure
+            .get()
+            .map_or(Ok(()), |error| Err(unavailable_error(error.text.clone())))
+    }
+
+    pub(super) fn take_reported_first_records(&self) -> Vec<usize> {
+        std::mem::take(&mut self.lock_reported_first_records())
+    }
+
+    fn lock_reported_first_records(&self) -> MutexGuard<'_, Vec<usize>> {
+        self.reported_first_records
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Converts librdkafka's error for a record that was not delivered.
@@ -158,10 +196,10 @@ impl SinkContext {
         }
     }
 
-    /// Remembers a topic that records or checkpoints are sent to, for the diagnosis of stalls.
-    pub(super) fn remember_destination_topic(&self, topic: &Arc<str>) {
+    /// Remembers a topic that records or checkpoints are sent to, for the diagnosis of stalls. Returns whether it is new.
+    pub(super) fn remember_destination_topic(&self, topic: &Arc<str>) -> bool {
         self.status.record_access_success(Access::SinkLogin);
-        self.lock_destinations().topics.insert(Arc::clone(topic));
+        self.lock_destinations().topics.insert(Arc::clone(topic))
     }
 
     /// Remembers the request limit that a topic's records are checked against; `None` means no limit.
@@ -345,15 +383,17 @@ impl ProducerContext for SinkContext {
     fn delivery(&self, result: &DeliveryResult<'_>, opaque: usize) {
         self.pulse.reports.fetch_add(1, Ordering::Relaxed);
         self.pulse.untrack_record(opaque);
-        let seq = Seq((opaque & SEQ) as u64);
+        if opaque & FIRST != 0 {
+            self.lock_reported_first_records().push(opaque & SEQ);
+        }
         match result {
-            // Without an offset, librdkafka only assumes that the record was written: see `without_offset`.
+            // Without an offset, librdkafka only assumes that the record was written: see `missing_offset_error`.
             Ok(message) if message.offset() < 0 => {
                 self.unwritten.store(true, Ordering::Release);
-                self.acks.report_failed(seq, missing_offset_error(message.topic()));
+                self.report_failed_record(opaque, missing_offset_error(message.topic()));
             }
             Ok(_) => {
-                self.acks.report_acked(seq);
+                self.acks.report_acked(Seq((opaque & SEQ) as u64));
                 let unreachable = &self.pulse.unreachable;
                 if unreachable.load(Ordering::Relaxed) && unreachable.swap(false, Ordering::Relaxed) {
                     self.set_obstacle(None);
@@ -362,8 +402,8 @@ impl ProducerContext for SinkContext {
             // The record failed because its transaction failed. The next commit reports the real cause.
             Err((error, _)) if self.transactional && is_caused_by_other_failure(error) => {}
             Err((error, message)) if opaque & POSITION != 0 => {
-                self.acks.report_failed(
-                    seq,
+                self.report_failed_record(
+                    opaque,
                     checkpoint_delivery_error(error, message.topic(), self.asking.service()),
                 );
             }
@@ -371,11 +411,9 @@ impl ProducerContext for SinkContext {
             Err((KafkaError::MessageProduction(RDKafkaErrorCode::InvalidRecord), message))
                 if message.key().is_none() =>
             {
-                self.acks.report_failed(seq, missing_key_error(message.topic()))
+                self.report_failed_record(opaque, missing_key_error(message.topic()))
             }
-            Err((error, message)) => self
-                .acks
-                .report_failed(seq, self.delivery_error(error, message.topic())),
+            Err((error, message)) => self.report_failed_record(opaque, self.delivery_error(error, message.topic())),
         }
     }
 }

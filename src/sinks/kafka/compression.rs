@@ -9,7 +9,7 @@ use crate::config;
 use crate::model::record::Record;
 
 use super::client::client_setting;
-use super::topics::single_record_batch_len;
+use super::size::single_record_batch_len;
 
 /// The block sizes in which librdkafka compresses.
 const LZ4_BLOCK: usize = 64 * 1024;
@@ -55,6 +55,15 @@ impl Codec {
         match self.compressed_len(&content) {
             Ok(length) => plain.min(framing + (length + length / 10) as u64),
             Err(_) => plain,
+        }
+    }
+
+    /// A size that librdkafka's batch cannot be below, given the result of [`Self::estimate_batch_len`].
+    pub(super) fn smallest_possible_batch_len(self, estimate: u64) -> u64 {
+        match self {
+            // librdkafka uses the same library for this codec.
+            Self::Zstd { .. } => estimate / 6 * 5,
+            Self::Gzip { .. } | Self::Snappy | Self::Lz4 => estimate / 4,
         }
     }
 

@@ -2,77 +2,129 @@
 //!
 //! A broker keeps a producer's batches in order by their sequence numbers, but accepts any number from a producer that
 //! has not written to the partition yet. If the broker refused the first batch, the second one would overtake it.
+//! The partition's next records wait in the sink, and other partitions go on.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use rdkafka::error::KafkaError;
+
+use super::client::SinkContext;
+use super::diagnosis::pulse::{FIRST, SEQ};
 use crate::clients::kafka::native::calls::partition_for_key;
+use crate::clients::kafka::native::topic_handle::TopicHandle;
+use crate::model::delivery::DeliveryError;
 use crate::model::record::Record;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PartitionUse {
     Unused,
-    FirstInFlight,
+    FirstSent { seq: usize },
     Written,
 }
 
-/// The partitions that one producer has written to.
-#[derive(Debug, Default)]
-pub(super) struct FirstRecords {
-    /// Only the topics that have a partition which is not written yet.
-    topics: HashMap<Arc<str>, Vec<PartitionUse>>,
-    /// The number of partitions of every known topic.
-    counts: HashMap<Arc<str>, usize>,
+/// One producer's way to one topic.
+pub(super) struct TopicWriter {
+    handle: Arc<TopicHandle>,
+    partitions: Vec<PartitionUse>,
+    /// The number of partitions that are not known to be written.
+    unwritten: usize,
 }
 
-impl FirstRecords {
-    pub(super) fn set_partition_count(&mut self, topic: &Arc<str>, partitions: usize) {
-        if self.counts.insert(Arc::clone(topic), partitions) != Some(partitions) {
-            self.topics
-                .insert(Arc::clone(topic), vec![PartitionUse::Unused; partitions]);
+/// The records that wait for the first record of their partition, by its sequence number. The in-flight window bounds them.
+#[derive(Default)]
+pub(super) struct HeldRecords(Mutex<HashMap<usize, HeldPartition>>);
+
+struct HeldPartition {
+    handle: Arc<TopicHandle>,
+    /// Each record with its opaque value.
+    records: Vec<(Record, usize)>,
+}
+
+impl TopicWriter {
+    pub(super) fn new(handle: TopicHandle, partitions: usize) -> Self {
+        Self {
+            handle: Arc::new(handle),
+            partitions: vec![PartitionUse::Unused; partitions],
+            unwritten: partitions,
         }
     }
 
-    /// Starts again, for a new producer.
-    pub(super) fn reset(&mut self) {
-        for (topic, partitions) in std::mem::take(&mut self.counts) {
-            self.set_partition_count(&topic, partitions);
-        }
+    pub(super) fn add_new_partitions(&mut self, total: usize) {
+        self.partitions.resize(total, PartitionUse::Unused);
+        self.unwritten = self
+            .partitions
+            .iter()
+            .filter(|used| **used != PartitionUse::Written)
+            .count();
     }
 
-    /// Whether the first record of this record's partition may still be in flight.
-    pub(super) fn must_hold_back(&mut self, record: &Record) -> bool {
-        self.partition_use_mut(record)
-            .is_some_and(|used| *used == PartitionUse::FirstInFlight)
-    }
-
-    pub(super) fn note_record_sent(&mut self, record: &Record) {
-        if let Some(used @ PartitionUse::Unused) = self.partition_use_mut(record) {
-            *used = PartitionUse::FirstInFlight;
-        }
-    }
-
-    /// Called when no record is in flight. A record that failed ends the session, so all others are written.
-    pub(super) fn note_all_reported(&mut self) {
-        self.topics.retain(|_, partitions| {
-            for used in partitions
-                .iter_mut()
-                .filter(|used| **used == PartitionUse::FirstInFlight)
-            {
-                *used = PartitionUse::Written;
+    /// Gives the record to the producer, or keeps a copy in `held`. With `None`, no record is held back.
+    pub(super) fn send_or_hold(
+        &mut self,
+        record: &Record,
+        opaque: usize,
+        held: Option<&HeldRecords>,
+    ) -> Result<(), KafkaError> {
+        if self.unwritten > 0
+            && let Some(held) = held
+            && let Some(used) = self
+                .partition_index(record)
+                .and_then(|index| self.partitions.get_mut(index))
+        {
+            match *used {
+                PartitionUse::Written => {}
+                PartitionUse::Unused => {
+                    self.handle.send(record, opaque | FIRST)?;
+                    let (seq, handle, records) = (opaque & SEQ, Arc::clone(&self.handle), Vec::new());
+                    held.lock().insert(seq, HeldPartition { handle, records });
+                    *used = PartitionUse::FirstSent { seq };
+                    return Ok(());
+                }
+                PartitionUse::FirstSent { seq } => {
+                    if let Some(waiting) = held.lock().get_mut(&seq) {
+                        waiting.records.push((record.clone(), opaque));
+                        return Ok(());
+                    }
+                    // A first record that failed has ended the session, so this one is written.
+                    *used = PartitionUse::Written;
+                    self.unwritten -= 1;
+                }
             }
-            partitions.contains(&PartitionUse::Unused)
-        });
+        }
+        self.handle.send(record, opaque)
     }
 
-    /// `None` if the whole topic is written, or the record goes to a random partition.
-    fn partition_use_mut(&mut self, record: &Record) -> Option<&mut PartitionUse> {
-        let partitions = self.topics.get_mut(&record.topic)?;
-        let index = match record.partition {
-            Some(named) => usize::try_from(named).ok()?,
-            None if partitions.len() == 1 => 0,
-            None => partition_for_key(record.key.as_ref()?, partitions.len())?,
-        };
-        partitions.get_mut(index)
+    /// `None` if the record goes to a random partition.
+    fn partition_index(&self, record: &Record) -> Option<usize> {
+        match record.partition {
+            Some(named) => usize::try_from(named).ok(),
+            None if self.partitions.len() == 1 => Some(0),
+            None => partition_for_key(record.key.as_ref()?, self.partitions.len()),
+        }
+    }
+}
+
+impl HeldRecords {
+    fn lock(&self) -> MutexGuard<'_, HashMap<usize, HeldPartition>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sends the records whose first record is reported. After any failure they fail too, so that none overtakes.
+    pub(super) fn release_after_first_reports(&self, context: &SinkContext) {
+        let reported = context.take_reported_first_records().into_iter();
+        for HeldPartition { handle, records } in reported.filter_map(|seq| self.lock().remove(&seq)) {
+            for (record, opaque) in records {
+                let sent: Result<(), DeliveryError> = context.check_no_record_failed().and_then(|()| {
+                    handle
+                        .send(&record, opaque)
+                        .map_err(|error| context.delivery_error(&error, &record.topic))
+                });
+                if let Err(error) = sent {
+                    context.pulse.untrack_record(opaque);
+                    context.report_failed_record(opaque, error);
+                }
+            }
+        }
     }
 }

@@ -7,7 +7,7 @@ use super::client::transaction_timeout;
 use super::exactly_once::budget::TransactionBudget;
 use crate::config;
 use crate::config::{Checkpoint, ErrorPolicy, Pipeline, Processor};
-use crate::sinks::kafka::{KafkaSinkParts, PositionTarget, UnknownTopics};
+use crate::sinks::kafka::{KafkaSinkParts, PositionTarget, RememberedTopics, UnknownTopics};
 use crate::stores::checkpoints::Heading;
 
 /// Builds the settings of a `kafka` sink, which all sessions of the pipeline share.
@@ -27,6 +27,7 @@ pub(crate) fn kafka_parts(pipeline: &Pipeline, kafka: &config::Kafka) -> KafkaSi
         names_partitions: pipeline.processors.iter().any(has_partition_column),
         timestamp_field: describe_timestamp_origin(pipeline),
         batch_limit: Arc::new(AtomicU64::new(u64::MAX)),
+        remembered_topics: RememberedTopics::default(),
     }
 }
 

@@ -9,7 +9,8 @@ use super::client::{producer_config, transaction_timeout, wanted_batch_size};
 use super::diagnosis::reachability;
 use super::error::client_error;
 use super::request_limit;
-use super::topics;
+use super::topics::creation::{create_event_topic, creation_failure};
+use super::topics::risks::topic_risk_findings;
 use crate::clients::kafka::admin::Admin;
 use crate::clients::kafka::metadata::{REQUEST, first_broker_id};
 use crate::clients::kafka::native::creation::Creation;
@@ -83,7 +84,7 @@ fn check_cluster(kafka: &config::Kafka, pipeline: &config::Pipeline, leads: bool
         let limit = limit.map(|bytes| format!(", records up to {} bytes", bytes.min(room)));
         let text = format!("{} partitions{}", topic.partitions().len(), limit.unwrap_or_default());
         findings.push(Finding::good(format!("topic {name}"), text));
-        findings.extend(super::risks::topic_risk_findings(topic, &settings));
+        findings.extend(topic_risk_findings(name, topic.into(), &settings));
         findings.extend(check_topic_replicas(&admin, &metadata, name));
     }
     if has_dynamic_topics(kafka, pipeline) {
@@ -100,9 +101,9 @@ fn check_missing_topic(admin: &Admin, kafka: &config::Kafka, name: &str) -> Find
             format!("does not exist. Remedy: {}", admin.service().missing_topic_remedy()),
         );
     };
-    match topics::create_event_topic(admin, name, wanted, Creation::Trial) {
+    match create_event_topic(admin.client.inner(), name, wanted, Creation::Trial) {
         Ok(()) => Finding::good(subject, "does not exist; it is created when the first event comes"),
-        Err(error) => Finding::bad(subject, topics::creation_failure(name, &error).text),
+        Err(error) => Finding::bad(subject, creation_failure(name, &error).text),
     }
 }
 

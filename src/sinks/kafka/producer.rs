@@ -34,11 +34,14 @@ pub(super) type Producer = TokenClient<BaseProducer<SinkContext>>;
 pub(super) type SharedProducer = Arc<Producer>;
 
 /// The settings that all producers of one sink share.
+#[derive(Clone)]
 pub(super) struct ProducerSettings {
     pub(super) config: Arc<config::Kafka>,
     pub(super) max_events: usize,
     /// Whether records travel in transactions.
     pub(super) transactional: bool,
+    /// Whether the producer goes on after a refused record. That keeps the order only with one record in flight.
+    pub(super) survives_refusals: bool,
     pub(super) names_partitions: bool,
     pub(super) acks: Acks,
     pub(super) status: Arc<PipelineStatus>,
@@ -57,7 +60,13 @@ impl ProducerSettings {
             self.transactional,
             self.names_partitions,
         );
-        let config = producer_config(&self.config, self.max_events, batch_size, self.transactional);
+        let mut config = producer_config(&self.config, self.max_events, batch_size, self.transactional);
+        if self.survives_refusals {
+            config
+                .set("enable.gapless.guarantee", "false")
+                .remove("queue.buffering.max.ms")
+                .set("linger.ms", "0");
+        }
         let producer = create_tuned_producer(config, raised_request_limits(&self.config), context)
             .map_err(|error| client_error(&error, &self.config))?;
         let producer: SharedProducer = Arc::new(TokenClient::new(producer, &self.config));

@@ -11,6 +11,7 @@ use std::time::Duration;
 use rdkafka::producer::Producer as _;
 use tokio::net::unix::pipe;
 
+use super::first_records::HeldRecords;
 use super::producer::SharedProducer;
 use crate::clients::kafka::native::queue::{Queue, SignallingQueue};
 
@@ -20,6 +21,7 @@ pub(super) struct Reports {
     signalling: SignallingQueue,
     producer: SharedProducer,
     arrived: pipe::Receiver,
+    pub(super) held: HeldRecords,
 }
 
 impl Reports {
@@ -33,6 +35,7 @@ impl Reports {
             signalling: SignallingQueue::new(Queue::main(producer.client()), wakes),
             producer: SharedProducer::clone(producer),
             arrived,
+            held: HeldRecords::default(),
         };
         // librdkafka signals only a report that enters an empty queue, so empty the queue now.
         reports.handle_pending();
@@ -45,6 +48,7 @@ impl Reports {
         while !self.signalling.queue.is_empty() {
             self.producer.poll(Duration::ZERO);
         }
+        self.held.release_after_first_reports(self.producer.context());
     }
 
     /// Waits until librdkafka signals new reports. Cancel safe.
@@ -116,6 +120,7 @@ mod tests {
             config: Arc::new(kafka),
             max_events: 100,
             transactional: false,
+            survives_refusals: false,
             names_partitions: false,
             acks: window.acks(),
             status,

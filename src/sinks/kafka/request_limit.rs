@@ -8,7 +8,7 @@ use crate::config;
 use super::client::client_setting;
 use crate::clients::kafka::admin::Admin;
 use crate::clients::kafka::service::KafkaService;
-use crate::clients::kafka::settings::{SettingsOf, fetch_settings};
+use crate::clients::kafka::settings::{KafkaSettings, SettingsOf, fetch_settings};
 
 /// The request limit in bytes that Azure Event Hubs documents. Its broker settings cannot be queried.
 const EVENT_HUBS: u64 = 1_046_528;
@@ -17,11 +17,19 @@ const FRAME: u64 = 64;
 
 /// Reads the brokers' request limit in bytes; `None` if the broker does not tell. This call blocks.
 pub(super) fn read_request_limit(admin: &Admin, kafka: &config::Kafka, broker: i32) -> Option<u64> {
-    documented_request_limit(admin.service(), client_setting(kafka, &["message.max.bytes"])).or_else(|| {
-        let settings = fetch_settings(admin, SettingsOf::Broker, broker);
-        let settings = settings.inspect_err(|code| tracing::debug!(%code, "cannot read the broker's request limit"));
-        settings.ok()?.numeric_value("socket.request.max.bytes")
+    find_request_limit(admin.service(), kafka, || {
+        fetch_settings(admin, SettingsOf::Broker, broker).unwrap_or_default()
     })
+}
+
+/// Like [`read_request_limit`]. It calls `broker_settings` only for a service that can be asked.
+pub(super) fn find_request_limit(
+    service: KafkaService,
+    kafka: &config::Kafka,
+    broker_settings: impl FnOnce() -> KafkaSettings,
+) -> Option<u64> {
+    documented_request_limit(service, client_setting(kafka, &["message.max.bytes"]))
+        .or_else(|| broker_settings().numeric_value("socket.request.max.bytes"))
 }
 
 /// The limit of a service that cannot be asked. `stated` overrides it, for a tier that takes more.

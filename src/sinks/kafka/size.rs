@@ -1,94 +1,196 @@
-//! Decides before a record is sent whether its topic and the brokers take its size.
+//! Decides before a record is sent whether its topic and the brokers take its size. One record over the limit would fail
+//! every record in its batch.
 
-use std::sync::Arc;
-use std::time::Duration;
-
-use rdkafka::producer::Producer as _;
 use tokio::task::JoinHandle;
 
+use super::client::{SinkContext, client_setting};
+use super::compression::Codec;
+use super::topics::limits::TopicLimits;
+use crate::config;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use crate::model::record::Record;
 
-use super::KafkaSink;
-use super::topics::{Topic, single_record_batch_len};
+/// A record up to this size is compressed on the relay's own task. Waiting for a thread would end a transaction.
+const QUICK_TO_COMPRESS: u64 = 128 << 10;
 
 pub(super) enum SizeVerdict {
-    /// The record may be sent. It has this many bytes before compression.
-    Fits(u64),
-    /// The sink must first measure the record or look its topic up. The record is offered again afterwards.
+    Fits,
+    /// The sink must first measure the record. The record is offered again afterwards.
     Later,
+    /// Only the broker can tell.
+    Doubtful,
     TooLarge(DeliveryError),
 }
 
 /// The measurement of the compressed size of a record that `send` handed back.
-pub(super) enum Measurement {
+enum Measurement {
     Running { plain: u64, task: JoinHandle<u64> },
     Done { plain: u64, compressed: u64 },
 }
 
-impl KafkaSink {
-    pub(super) fn check_record_size(&mut self, record: &Record, topic: Topic) -> SizeVerdict {
-        let plain = single_record_batch_len(record);
-        let service = self.producer.context().asking.service();
-        // Leave the decision to the broker if the batch is compressed or the topic's limit is unknown. An oversized
-        // record fails alone, because batches of several records stay below the limit.
-        let text = if self.codec.is_none() && !topic.is_limit_assumed && plain > topic.limit {
+pub(super) struct SizeChecker {
+    /// `None` if the producer does not compress.
+    codec: Option<Codec>,
+    /// The limit that `client_conf` gives librdkafka itself.
+    client_limit: u64,
+    measurement: Option<Measurement>,
+}
+
+impl SizeChecker {
+    pub(super) fn new(kafka: &config::Kafka) -> Self {
+        let client_limit = client_setting(kafka, &["message.max.bytes"]).and_then(|bytes| bytes.parse().ok());
+        Self {
+            codec: Codec::from_config(kafka),
+            client_limit: client_limit.unwrap_or(u64::MAX),
+            measurement: None,
+        }
+    }
+
+    pub(super) fn is_compressed(&self) -> bool {
+        self.codec.is_some()
+    }
+
+    /// `plain` is the record's [`single_record_batch_len`].
+    pub(super) fn check_record_size(
+        &mut self,
+        record: &Record,
+        plain: u64,
+        topic: &TopicLimits,
+        context: &SinkContext,
+    ) -> SizeVerdict {
+        let unless_over = |limit, size| {
+            if size > limit || plain > self.client_limit {
+                SizeVerdict::Doubtful
+            } else {
+                SizeVerdict::Fits
+            }
+        };
+        if plain <= topic.limit.min(topic.request_room) {
+            return unless_over(topic.limit, plain);
+        }
+        let (smallest, largest, size) = match self.codec {
+            None => (plain, plain, format!("{plain} bytes")),
+            Some(codec) => {
+                let Some(largest) = measure_compressed_size(&mut self.measurement, codec, record, plain) else {
+                    return SizeVerdict::Later;
+                };
+                (
+                    codec.smallest_possible_batch_len(largest),
+                    largest,
+                    format!("{plain} bytes (up to {largest} when compressed)"),
+                )
+            }
+        };
+        let (service, name) = (context.asking.service(), &record.topic);
+        let text = if !topic.is_limit_assumed && smallest > topic.limit {
             format!(
-                "a record of {plain} bytes for topic `{}` is over its max.message.bytes of {}. Remedy: {}, or make \
-                 the payload smaller",
-                record.topic,
+                "a record of {size} for topic `{name}` is over its max.message.bytes of {}. Remedy: {}, or make the \
+                 payload smaller",
                 topic.limit,
                 service.topic_limit_remedy()
             )
-        } else if let Some(limit) = topic.request_limit.filter(|_| plain > topic.request_room) {
-            let size = match (self.codec, self.measure_wire_size(record, plain)) {
-                (_, None) => return SizeVerdict::Later,
-                (_, Some(size)) if size <= topic.request_room => return SizeVerdict::Fits(plain),
-                (None, Some(_)) => format!("{plain} bytes"),
-                (Some(_), Some(size)) => format!("{plain} bytes (up to {size} when compressed)"),
-            };
+        } else if let Some(limit) = topic.request_limit.filter(|_| largest > topic.request_room) {
             format!(
-                "a record of {size} for topic `{}` is over the brokers' request limit of {limit} bytes. Remedy: {}",
-                record.topic,
+                "a record of {size} for topic `{name}` is over the brokers' request limit of {limit} bytes. Remedy: {}",
                 service.request_limit_remedy()
             )
         } else {
-            return SizeVerdict::Fits(plain);
+            return unless_over(topic.limit, largest);
         };
-        if let Some(known) = self.topics.get_mut(&record.topic) {
-            known.fresh = false;
-        }
-        if !topic.fresh {
-            // An operator may have raised the limit since the last record that was over it.
-            self.start_preparing_topic(Arc::clone(&record.topic), Duration::ZERO);
-            return SizeVerdict::Later;
-        }
         SizeVerdict::TooLarge(DeliveryError {
             kind: DeliveryErrorKind::Record(RecordFault::TooLarge),
             text,
         })
     }
 
-    /// The size of the record's batch on the wire; `None` until it is measured.
-    fn measure_wire_size(&mut self, record: &Record, plain: u64) -> Option<u64> {
-        let Some(codec) = self.codec else { return Some(plain) };
-        match self.measurement.take() {
-            Some(Measurement::Done { plain: of, compressed }) if of == plain => Some(compressed),
-            _ => {
-                let record = record.clone();
-                let task = tokio::task::spawn_blocking(move || codec.estimate_batch_len(&record));
-                self.measurement = Some(Measurement::Running { plain, task });
-                None
-            }
-        }
-    }
-
     /// Waits until a running measurement is done. Cancel safe.
     pub(super) async fn wait_for_compressed_size(&mut self) {
         if let Some(Measurement::Running { plain, task }) = &mut self.measurement {
             let plain = *plain;
-            let compressed = self.reports.handle_while_awaiting(task).await.unwrap_or(plain);
+            let compressed = task.await.unwrap_or(plain);
             self.measurement = Some(Measurement::Done { plain, compressed });
         }
+    }
+}
+
+/// Returns `None` if it has started a measurement on another thread.
+fn measure_compressed_size(
+    measurement: &mut Option<Measurement>,
+    codec: Codec,
+    record: &Record,
+    plain: u64,
+) -> Option<u64> {
+    match measurement.take() {
+        Some(Measurement::Done { plain: of, compressed }) if of == plain => Some(compressed),
+        _ if plain <= QUICK_TO_COMPRESS => Some(codec.estimate_batch_len(record)),
+        _ => {
+            let record = record.clone();
+            let task = tokio::task::spawn_blocking(move || codec.estimate_batch_len(&record));
+            *measurement = Some(Measurement::Running { plain, task });
+            None
+        }
+    }
+}
+
+/// Size in bytes of a batch with only this record. The topic's limit must be at least this large.
+///
+/// Kafka documentation, "Record Batch": 61 bytes of header, then each record with its lengths as zigzag varints.
+pub(super) fn single_record_batch_len(record: &Record) -> u64 {
+    let part = |bytes: Option<usize>| bytes.map_or(1, |length| varint_len(length) + length);
+    let headers: usize = record
+        .headers
+        .iter()
+        .map(|header| part(Some(header.name.len())) + part(header.value.as_ref().map(bytes::Bytes::len)))
+        .sum();
+    // One byte each for the attributes, the timestamp delta and the offset delta. The deltas are 0 in a batch of one
+    // record.
+    let body = 3
+        + part(record.key.as_ref().map(bytes::Bytes::len))
+        + part(record.value.as_ref().map(bytes::Bytes::len))
+        + varint_len(record.headers.len())
+        + headers;
+    (61 + varint_len(body) + body) as u64
+}
+
+fn varint_len(value: usize) -> usize {
+    // Zigzag encoding adds one bit, and each byte of a varint holds seven bits.
+    let bits = usize::BITS - value.leading_zeros() + 1;
+    bits.div_ceil(7).max(1) as usize
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    #[test]
+    fn varint_length_matches_zigzag_encoding_at_each_size_boundary() {
+        for (value, length) in [
+            (0, 1),
+            (63, 1),
+            (64, 2),
+            (8191, 2),
+            (8192, 3),
+            (1_048_575, 3),
+            (1_048_576, 4),
+        ] {
+            assert_eq!(varint_len(value), length, "{value}");
+        }
+    }
+
+    #[test]
+    fn the_batch_length_of_one_record_includes_the_batch_overhead() {
+        let record = Record {
+            topic: "t".into(),
+            key: None,
+            value: Some(Bytes::from_static(b"value")),
+            headers: Vec::new(),
+            partition: None,
+            timestamp_ms: 0,
+            about: None,
+        };
+        // 61 + length 1 + attributes 1 + time 1 + offset 1 + no key 1 + length 1 + value 5 + no headers 1
+        assert_eq!(single_record_batch_len(&record), 61 + 12);
     }
 }

@@ -6,5 +6,6 @@ mod policy;
 mod replicas;
 mod request_limit;
 mod rights;
+mod round_trips;
 mod timestamps;
 mod unknown_topics;

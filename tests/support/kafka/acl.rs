@@ -32,9 +32,13 @@ pub fn allow_read_and_write(brokers: &str, topic: &str, principal: &str) {
 
 /// Creates a topic whose broker refuses records without a key, which a client cannot know in advance.
 pub fn create_secretly_compacted(kafka: &Kafka, topic: &str) {
+    create_with_hidden_setting(kafka, topic, ("cleanup.policy", "compact"));
+}
+
+pub fn create_with_hidden_setting(kafka: &Kafka, topic: &str, setting: (&str, &str)) {
     const DESCRIBE_CONFIGS: i16 = 32;
     const NOT_AUTHORIZED: [u8; 2] = [0, 29];
-    kafka.create_topic(topic, 1, &[("cleanup.policy", "compact")]);
+    kafka.create_topic(topic, 1, &[setting]);
     allow_read_and_write(&kafka.brokers, topic, ANONYMOUS);
     eventually(DEADLINE, "the settings are hidden", || {
         ask(

@@ -7,7 +7,7 @@
 //! - A partition ends early, as on a new leader until its followers have fetched.
 //! - A batch is refused and the next one is accepted, as by a leader that opens the partition between the two.
 //!
-//! The proxy can also close connections on large requests.
+//! The proxy can also close connections on large requests, withhold all batches, and count requests.
 //!
 //! The frame layout is from the Kafka documentation, "Protocol". Each frame begins with its length. A request continues
 //! with the API key, the API version and the correlation id. A response continues with the correlation id and, from the
@@ -20,9 +20,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 
-const PRODUCE: i16 = 0;
+pub const PRODUCE: i16 = 0;
 const FETCH: i16 = 1;
-const METADATA: i16 = 3;
+pub const METADATA: i16 = 3;
+pub const DESCRIBE_CONFIGS: i16 = 32;
 /// The first flexible versions.
 const FLEXIBLE_PRODUCE: i16 = 9;
 const FLEXIBLE_FETCH: i16 = 12;
@@ -39,6 +40,8 @@ pub struct BrokerProxy {
     shared: Arc<Shared>,
 }
 
+type RecordedRequest = (i16, Vec<u8>);
+
 #[derive(Default)]
 struct Shared {
     target: Mutex<Option<String>>,
@@ -51,6 +54,9 @@ struct Shared {
     /// The topic and correlation id of the withheld batch. Its refusal is sent with the response to the next batch.
     refused: Mutex<Option<(String, [u8; 4])>>,
     request_limit: Mutex<Option<usize>>,
+    withholds_batches: AtomicBool,
+    /// The API key and the bytes of each request; `None` until they are recorded.
+    requests: Mutex<Option<Vec<RecordedRequest>>>,
     /// Number of responses that were changed.
     changed: AtomicUsize,
     near: Mutex<Vec<TcpStream>>,
@@ -123,6 +129,25 @@ impl BrokerProxy {
         *lock(&self.shared.request_limit) = Some(bytes);
     }
 
+    /// From now on no batch reaches the broker or gets an answer.
+    pub fn withhold_batches(&self) {
+        self.shared.withholds_batches.store(true, Ordering::SeqCst);
+    }
+
+    /// Starts to record requests, and forgets the earlier ones.
+    pub fn record_requests(&self) {
+        *lock(&self.shared.requests) = Some(Vec::new());
+    }
+
+    /// The number of recorded requests of this kind that contain the text.
+    pub fn count_requests(&self, api: i16, text: &str) -> usize {
+        lock(&self.shared.requests)
+            .iter()
+            .flatten()
+            .filter(|(key, frame)| *key == api && names(frame, text))
+            .count()
+    }
+
     /// Number of responses that were changed.
     pub fn changed(&self) -> usize {
         self.shared.changed.load(Ordering::SeqCst)
@@ -165,7 +190,7 @@ impl Shared {
             PRODUCE => lock(&self.refuses_first).take_if(|topic| names(frame, topic)),
             _ => None,
         };
-        let withholds = topic.is_some();
+        let withholds = topic.is_some() || (api == PRODUCE && self.withholds_batches.load(Ordering::SeqCst));
         if let Some(topic) = topic {
             *lock(&self.refused) = Some((topic, correlation));
         }
@@ -208,6 +233,9 @@ fn join(near: &TcpStream, shared: &Arc<Shared>) -> io::Result<()> {
             let _ = near.shutdown(Shutdown::Both);
             let _ = far.shutdown(Shutdown::Both);
             return Some(Vec::new());
+        }
+        if let Some(requests) = &mut *lock(&shared.requests) {
+            requests.push((api, frame.to_vec()));
         }
         metadata_requests += usize::from(api == METADATA);
         let is_late = metadata_requests > 1 && shared.answers_metadata_once.load(Ordering::SeqCst);

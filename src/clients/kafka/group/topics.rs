@@ -35,7 +35,7 @@ pub(super) fn create_missing_topics(
             replication_factor: -1,
             settings: &[],
         };
-        let error = match create_topic(admin, wanted, creation) {
+        let error = match create_topic(admin.client.inner(), wanted, creation) {
             Ok(()) => continue,
             // Another machine was quicker.
             Err(error)

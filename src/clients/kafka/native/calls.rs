@@ -32,7 +32,7 @@ pub(crate) fn flush<C: ProducerContext>(
     }
 }
 
-fn timeout_ms(timeout: Duration) -> i32 {
+pub(super) fn timeout_ms(timeout: Duration) -> i32 {
     i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX)
 }
 
@@ -79,6 +79,12 @@ impl Drop for NativeError {
         // SAFETY: we own the error object, and nothing refers to it any more.
         unsafe { bindings::rd_kafka_error_destroy(self.0.as_ptr()) }
     }
+}
+
+/// Whether a broker has accepted the client's login and named the cluster's controller. Sends no request.
+pub(crate) fn has_received_metadata<C: ClientContext>(client: &Client<C>) -> bool {
+    // SAFETY: the handle is valid while `client` is borrowed, and any thread may use it.
+    unsafe { bindings::rd_kafka_controllerid(client.native_ptr(), 0) >= 0 }
 }
 
 /// Adds brokers to an existing client, and returns their number.

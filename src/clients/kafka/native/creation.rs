@@ -3,13 +3,13 @@
 
 use std::ffi::{CStr, CString, c_char, c_int};
 use std::fmt;
-use std::ptr::NonNull;
 
 use rdkafka::bindings;
+use rdkafka::client::{Client, ClientContext};
 use rdkafka::error::RDKafkaErrorCode;
 
+use super::owned::Native;
 use super::queue::Queue;
-use crate::clients::kafka::admin::Admin;
 use crate::clients::kafka::metadata::REQUEST;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,33 +64,16 @@ impl fmt::Display for CreationError {
     }
 }
 
-/// An owned librdkafka object, with the function that frees it.
-struct Native<T>(NonNull<T>, unsafe extern "C" fn(*mut T));
-
-impl<T> Native<T> {
-    fn new(pointer: *mut T, destroy: unsafe extern "C" fn(*mut T)) -> Option<Self> {
-        NonNull::new(pointer).map(|pointer| Self(pointer, destroy))
-    }
-
-    fn as_ptr(&self) -> *mut T {
-        self.0.as_ptr()
-    }
-}
-
-impl<T> Drop for Native<T> {
-    fn drop(&mut self) {
-        // SAFETY: we own the object, and nothing refers to it any more.
-        unsafe { (self.1)(self.as_ptr()) }
-    }
-}
-
 /// Asks the cluster to create a topic. This call blocks.
 ///
 /// # Errors
 /// When the broker refuses or does not answer. A topic that exists already is an error too.
-pub(crate) fn create_topic(admin: &Admin, wanted: WantedTopic<'_>, creation: Creation) -> Result<(), CreationError> {
-    let client = admin.client.inner();
-    let (topic, options) = (new_topic(wanted)?, create_admin_options(admin, creation)?);
+pub(crate) fn create_topic(
+    client: &Client<impl ClientContext>,
+    wanted: WantedTopic<'_>,
+    creation: Creation,
+) -> Result<(), CreationError> {
+    let (topic, options) = (new_topic(wanted)?, create_admin_options(client, creation)?);
     let queue = Queue::new(client);
     // SAFETY: all four objects outlive the calls, and librdkafka copies the topic and the options. We own the returned
     // event.
@@ -181,12 +164,12 @@ fn new_topic(wanted: WantedTopic<'_>) -> Result<Native<bindings::rd_kafka_NewTop
 }
 
 fn create_admin_options(
-    admin: &Admin,
+    client: &Client<impl ClientContext>,
     creation: Creation,
 ) -> Result<Native<bindings::rd_kafka_AdminOptions_t>, CreationError> {
     let operation = bindings::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_CREATETOPICS;
     // SAFETY: the client lives over the call.
-    let options = unsafe { bindings::rd_kafka_AdminOptions_new(admin.client.inner().native_ptr(), operation) };
+    let options = unsafe { bindings::rd_kafka_AdminOptions_new(client.native_ptr(), operation) };
     let options = Native::new(options, bindings::rd_kafka_AdminOptions_destroy)
         .ok_or_else(|| CreationError::invalid_argument("the Kafka client cannot create topics"))?;
     let setters = [
@@ -214,6 +197,6 @@ fn create_admin_options(
 
 /// A timeout of `requests` times [`REQUEST`], in milliseconds. The client waits one [`REQUEST`] longer than the broker,
 /// and this module one longer than the client.
-fn timeout_ms_for_requests(requests: u32) -> c_int {
+pub(super) fn timeout_ms_for_requests(requests: u32) -> c_int {
     c_int::try_from((REQUEST * requests).as_millis()).unwrap_or(c_int::MAX)
 }

@@ -6,7 +6,10 @@
 
 pub(crate) mod calls;
 pub(crate) mod creation;
+pub(crate) mod describe;
+mod owned;
 pub(crate) mod polling;
 pub(crate) mod queue;
 pub(crate) mod token;
+pub(crate) mod topic_handle;
 pub(crate) mod tuning;

@@ -14,6 +14,7 @@ use super::producer::Producer;
 use super::request_limit;
 use crate::clients::kafka::admin::AdminOnDemand;
 use crate::clients::kafka::connection::RENEWED;
+use crate::clients::kafka::native::calls::has_received_metadata;
 use crate::clients::kafka::obstacle::Obstacle;
 use crate::clients::kafka::replicas;
 use crate::clients::kafka::service::KafkaService;
@@ -56,8 +57,7 @@ pub(super) async fn watch_for_stalls(producer: Weak<Producer>, config: Arc<confi
             let Some(producer) = producer.upgrade() else { return };
             let context = producer.context();
             context.forget_ended_throttling();
-            // Only a broker that has accepted the login tells the cluster's id.
-            if producer.client().fetch_cluster_id(Duration::ZERO).is_some() {
+            if has_received_metadata(producer.client()) {
                 context.note_accepted_login();
             }
             looks = match context.pulse.check_stall_or_swap_generations() {

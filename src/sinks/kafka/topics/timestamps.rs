@@ -26,7 +26,7 @@ const LATE_MS: i64 = 60_000;
 
 /// The timestamps that one topic takes unchanged.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct TimestampRange {
+pub(crate) struct TimestampRange {
     max_age_ms: i64,
     max_ahead_ms: i64,
     read_at_ms: i64,
@@ -35,7 +35,7 @@ pub(super) struct TimestampRange {
 }
 
 impl TimestampRange {
-    pub(super) fn new(settings: &KafkaSettings, now_ms: i64) -> Self {
+    pub(crate) fn new(settings: &KafkaSettings, now_ms: i64) -> Self {
         // A negative value means no limit.
         let limit = |name| {
             settings
@@ -66,12 +66,21 @@ impl TimestampRange {
     }
 
     /// Whether the topic's settings must be read again before this record is sent.
-    pub(super) fn needs_refresh_for_record(&self, record: &Record, now_ms: i64) -> bool {
-        now_ms.saturating_sub(record.timestamp_ms) > LATE_MS && now_ms - self.read_at_ms > SETTINGS_VALID_MS
+    pub(crate) fn needs_refresh_for_record(&self, record: &Record, now_ms: i64) -> bool {
+        now_ms.saturating_sub(record.timestamp_ms) > LATE_MS && self.are_settings_old(now_ms)
+    }
+
+    pub(super) fn are_settings_old(&self, now_ms: i64) -> bool {
+        now_ms - self.read_at_ms > SETTINGS_VALID_MS
+    }
+
+    /// Keeps a new look-up of the topic from repeating the warnings.
+    pub(super) fn inherit_given_warnings(&mut self, earlier: &Self) {
+        (self.warned_of_old, self.warned_of_future) = (earlier.warned_of_old, earlier.warned_of_future);
     }
 
     /// Gives the record the time of sending if its own is out of range. `field` names the origin of timestamps for the log.
-    pub(super) fn replace_if_out_of_range(&mut self, record: &mut Record, now_ms: i64, field: &str) {
+    pub(crate) fn replace_if_out_of_range(&mut self, record: &mut Record, now_ms: i64, field: &str) {
         let age_ms = now_ms.saturating_sub(record.timestamp_ms);
         let (warned, reason) = if age_ms > self.max_age_ms {
             (
@@ -107,7 +116,7 @@ impl TimestampRange {
     }
 }
 
-pub(super) fn now_ms() -> i64 {
+pub(crate) fn now_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }

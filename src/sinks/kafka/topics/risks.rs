@@ -1,17 +1,12 @@
 //! The settings under which Kafka acknowledges a record and may then drop it, or refuses one that seems to fit.
 
-use rdkafka::metadata::MetadataTopic;
-
+use crate::clients::kafka::metadata::TopicShape;
 use crate::clients::kafka::settings::KafkaSettings;
 use crate::model::report::finding::Finding;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
-pub(super) fn topic_risk_findings(topic: &MetadataTopic, settings: &KafkaSettings) -> Vec<Finding> {
-    let is_replicated = topic
-        .partitions()
-        .iter()
-        .any(|partition| partition.replicas().len() > 1);
+pub(crate) fn topic_risk_findings(name: &str, shape: TopicShape, settings: &KafkaSettings) -> Vec<Finding> {
     // Without a limit, these settings are -1.
     let limit = |name| settings.numeric_value::<u64>(name);
     let forgets_soon = limit("retention.bytes").is_some() || limit("retention.ms").is_some_and(|ms| ms < DAY_MS);
@@ -31,7 +26,7 @@ pub(super) fn topic_risk_findings(topic: &MetadataTopic, settings: &KafkaSetting
              unclean.leader.election.enable=false",
         ),
         (
-            is_replicated && settings.numeric_value("min.insync.replicas") == Some(1),
+            shape.is_replicated && settings.numeric_value("min.insync.replicas") == Some(1),
             "one replica may acknowledge a record alone, and lose it. Remedy: set min.insync.replicas=2, with three \
              replicas",
         ),
@@ -43,6 +38,6 @@ pub(super) fn topic_risk_findings(topic: &MetadataTopic, settings: &KafkaSetting
     ];
     let present = risks.into_iter().filter(|(applies, _)| *applies);
     present
-        .map(|(_, text)| Finding::warning(format!("topic {}", topic.name()), text))
+        .map(|(_, text)| Finding::warning(format!("topic {name}"), text))
         .collect()
 }

@@ -1,0 +1,164 @@
+//! Decides for each record whether it is sent, must wait, is tried alone or is rejected.
+
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::producer::Producer as _;
+
+use super::KafkaSink;
+use super::error::{missing_key_error, unknown_partition_error};
+use super::exactly_once::committing::Transactions;
+use super::first_records::TopicWriter;
+use super::size::{SizeVerdict, single_record_batch_len};
+use super::topics::timestamps::now_ms;
+use super::trial::{Trial, TrialStage};
+use crate::clients::kafka::native::topic_handle::TopicHandle;
+use crate::model::acks::Seq;
+use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
+use crate::model::record::Record;
+use crate::model::report::finding::Finding;
+use crate::sinks::NotTaken;
+
+/// A longer pause between two records means that the relay had run out of events.
+const IDLE_GAP_MS: i64 = 100;
+
+/// Why a record does not go to the producer now.
+enum Hindrance {
+    UnknownTopic,
+    /// `ready` must finish a step that is already requested.
+    SlowStep,
+    /// The broker may refuse the record.
+    Doubt,
+    /// The topic does not accept the record, by its last look-up.
+    Unfit(DeliveryError),
+    Producer(KafkaError),
+}
+
+impl KafkaSink {
+    /// Puts a copy of the record into the producer's queue, or prepares the step that must come first.
+    pub(super) fn produce(&mut self, seq: Seq, record: &mut Record) -> Result<(), NotTaken> {
+        if let Some(trial) = self.trial.take_if(|trial| trial.stage == TrialStage::Written)
+// An operator may have given the event up meanwhile. Its dead letter is then offered instead.
+&& (&trial.record.topic, &trial.record.key, &trial.record.value) == (&record.topic, &record.key, &record.value)
+        {
+            self.acknowledge_tried_record(seq, record);
+            return Ok(());
+        }
+        let Err(hindrance) = self.check_and_send(seq, record) else {
+            return Ok(());
+        };
+        let error = match hindrance {
+            Hindrance::SlowStep => return Err(self.defer_record()),
+            Hindrance::Doubt => {
+                self.trial = Some(Box::new(Trial {
+                    record: record.clone(),
+                    stage: TrialStage::AwaitsEarlierRecords,
+                }));
+                self.send_lingering_records();
+                return Err(NotTaken::NoRoom);
+            }
+            Hindrance::Producer(KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull)) => {
+                self.queue_full = true;
+                return Err(NotTaken::NoRoom);
+            }
+            Hindrance::Producer(error) => Some(self.producer.context().delivery_error(&error, &record.topic)),
+            Hindrance::UnknownTopic => self.topics.missing_topic_error(&record.topic),
+            Hindrance::Unfit(error) => Some(error),
+        };
+        match error {
+            Some(error) if error.kind.is_record_fault() && self.topics.confirm_rejection(&record.topic) => {
+                Err(NotTaken::Rejected(error))
+            }
+            Some(error) if error.kind == DeliveryErrorKind::Refused => {
+                self.refused = Some(error);
+                Err(NotTaken::NoRoom)
+            }
+            // The topic is new, changed or gone. Or the producer has failed, which `ready` or the next commit reports.
+            _ => {
+                self.topics.request_lookup(record);
+                Err(self.defer_record())
+            }
+        }
+    }
+
+    fn check_and_send(&mut self, seq: Seq, record: &mut Record) -> Result<(), Hindrance> {
+        if self.next_batch_size.is_some() || self.transactions.as_ref().is_some_and(Transactions::is_full) {
+            return Err(Hindrance::SlowStep);
+        }
+        let (now_ms, context) = (now_ms(), self.producer.context());
+        // The source cannot tell which batch is the last one of a backlog.
+        if now_ms - std::mem::replace(&mut self.last_record_at_ms, now_ms) > IDLE_GAP_MS && !self.is_record_waiting {
+            self.topics.note_relay_idle();
+        }
+        let topic = self
+            .topics
+            .topic_for_record(record, now_ms)
+            .ok_or(Hindrance::UnknownTopic)?;
+        let limits = &mut topic.limits;
+        let largest_batch = limits.limit.min(limits.request_room);
+        if largest_batch < self.batch_size {
+            self.next_batch_size = Some(largest_batch);
+            return Err(Hindrance::SlowStep);
+        }
+        let writer = match &mut topic.writer {
+            Some(writer) => writer,
+            unused => {
+                if context.remember_destination_topic(&record.topic) {
+                    limits.warnings.iter().for_each(Finding::log);
+                }
+                let handle = TopicHandle::new(&self.producer, &record.topic).map_err(Hindrance::Producer)?;
+                unused.insert(TopicWriter::new(handle, limits.partitions))
+            }
+        };
+        limits
+            .timestamps
+            .replace_if_out_of_range(record, now_ms, &self.timestamp_field);
+        if limits.needs_key == Some(true) && record.key.is_none() {
+            return Err(Hindrance::Unfit(missing_key_error(&record.topic)));
+        }
+        if record.partition.and_then(|named| usize::try_from(named).ok()) >= Some(limits.partitions) {
+            return Err(Hindrance::Unfit(unknown_partition_error(&record.topic)));
+        }
+        let size = single_record_batch_len(record);
+        let is_doubtful = match self.sizes.check_record_size(record, size, limits, context) {
+            SizeVerdict::Fits => limits.needs_key.is_none() && record.key.is_none(),
+            SizeVerdict::Doubtful => true,
+            SizeVerdict::Later => return Err(Hindrance::SlowStep),
+            SizeVerdict::TooLarge(error) => return Err(Hindrance::Unfit(error)),
+        };
+        // A second producer cannot write into the transaction. There, a refused record also aborts the records behind it.
+        let held = self.transactions.is_none().then_some(&self.reports.held);
+        if is_doubtful && self.transactions.is_none() {
+            return Err(Hindrance::Doubt);
+        }
+        let opaque = context.track_record_of_size(seq.0, size);
+        if let Err(error) = writer.send_or_hold(record, opaque, held) {
+            context.pulse.untrack_record(opaque);
+            return Err(Hindrance::Producer(error));
+        }
+        if let Some(transactions) = &mut self.transactions {
+            transactions.note_record_taken(size);
+        }
+        self.lingers = true;
+        Ok(())
+    }
+
+    /// Acknowledges a record that its trial has written. Records like it need no further trial.
+    fn acknowledge_tried_record(&mut self, seq: Seq, record: &Record) {
+        self.settings.acks.report_acked(seq);
+        if let Some(topic) = self.topics.topic_for_record(record, now_ms()) {
+            if record.key.is_none() {
+                topic.limits.needs_key = Some(false);
+            }
+            if topic.limits.is_limit_assumed && !self.sizes.is_compressed() {
+                topic.limits.limit = topic.limits.limit.max(single_record_batch_len(record));
+            }
+        }
+    }
+
+    /// The answer for a record that must wait for a slow step. Asks for a commit first if a transaction is open.
+    fn defer_record(&self) -> NotTaken {
+        match self.transactions.as_ref().is_some_and(Transactions::is_open) {
+            true => NotTaken::CommitFirst,
+            false => NotTaken::NoRoom,
+        }
+    }
+}

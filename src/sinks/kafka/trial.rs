@@ -1,0 +1,131 @@
+//! Sends a doubtful record alone, through a second producer.
+//!
+//! A refusal would stop the main producer and end the session. Here it concerns only the record. The order holds because
+//! all earlier records are acknowledged first, and later records wait for the answer.
+
+use std::sync::Arc;
+
+use rdkafka::producer::{Producer as _, PurgeConfig};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::KafkaSink;
+use super::producer::{ProducerSettings, SharedProducer};
+use super::reports::Reports;
+use super::size::single_record_batch_len;
+use crate::clients::kafka::native::topic_handle::TopicHandle;
+use crate::model::acks::{AckBoard, Acks};
+use crate::model::delivery::DeliveryError;
+use crate::model::record::Record;
+use crate::sinks::SinkError;
+
+/// The doubtful record that `send` handed back.
+pub(super) struct Trial {
+    pub(super) record: Record,
+    pub(super) stage: TrialStage,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum TrialStage {
+    AwaitsEarlierRecords,
+    InFlight,
+    /// The topic has the record. It is acknowledged when the relay offers it again.
+    Written,
+}
+
+pub(super) struct TrialProducer {
+    reports: Reports,
+    producer: SharedProducer,
+    /// Takes the reports in place of the relay.
+    acks: Acks,
+    _probe: AbortOnDropHandle<()>,
+}
+
+impl TrialProducer {
+    fn new(sink: &KafkaSink) -> Result<Self, SinkError> {
+        let acks = Acks(Arc::new(AckBoard::new(1, false)));
+        let settings = ProducerSettings {
+            survives_refusals: true,
+            // The sink has checked the partition. Only this producer's metadata can lack it.
+            names_partitions: false,
+            acks: acks.clone(),
+            ..sink.settings.clone()
+        };
+        let (producer, reports) = settings.create_producer(sink.batch_size)?;
+        let _probe = AbortOnDropHandle::new(settings.spawn_broker_probe(&producer, &sink.admin));
+        Ok(Self {
+            reports,
+            producer,
+            acks,
+            _probe,
+        })
+    }
+
+    fn send(&self, record: &Record) -> Result<(), DeliveryError> {
+        let context = self.producer.context();
+        let opaque = context.track_record_of_size(0, single_record_batch_len(record));
+        let sent = TopicHandle::new(&self.producer, &record.topic).and_then(|topic| topic.send(record, opaque));
+        sent.map_err(|error| {
+            context.pulse.untrack_record(opaque);
+            context.delivery_error(&error, &record.topic)
+        })
+    }
+
+    /// Cancel safe.
+    async fn wait_for_answer(&self) -> Result<(), DeliveryError> {
+        loop {
+            self.reports.handle_pending();
+            if let Some(failure) = self.acks.0.take_failures().pop() {
+                return Err(failure.error);
+            }
+            if self.producer.context().pulse.outstanding_count() == 0 {
+                return Ok(());
+            }
+            // The diagnosis of a stall ends the producer without a signal.
+            let _ = tokio::time::timeout(super::RETRY, self.reports.wait_for_signal()).await;
+        }
+    }
+
+    /// Drops the record in flight, and returns the producer. Dropping that blocks.
+    pub(super) fn stop_sending(self) -> SharedProducer {
+        self.producer.purge(PurgeConfig::default().queue().inflight());
+        self.producer
+    }
+
+    pub(super) fn handle_idle_reports(&self) {
+        self.reports.handle_pending();
+    }
+}
+
+impl KafkaSink {
+    /// Sends the doubtful record, if there is one, and waits for the broker's answer. Cancel safe.
+    ///
+    /// # Errors
+    /// A fault of the record if the broker refuses it. Any other error ends the session.
+    pub(super) async fn finish_trial(&mut self) -> Result<(), SinkError> {
+        let result = self.advance_trial().await;
+        self.trial.take_if(|_| result.is_err());
+        result
+    }
+
+    async fn advance_trial(&mut self) -> Result<(), SinkError> {
+        if self.trial.is_none() {
+            return Ok(());
+        }
+        if self.trial_producer.is_none() {
+            self.trial_producer = Some(TrialProducer::new(self)?);
+        }
+        self.wait_for_outstanding_below(1).await;
+        let (Some(trial), Some(second)) = (&mut self.trial, &self.trial_producer) else {
+            return Ok(());
+        };
+        if trial.stage == TrialStage::AwaitsEarlierRecords {
+            self.producer.context().check_no_record_failed()?;
+            second.producer.context().inherit_state_from(self.producer.context());
+            second.send(&trial.record)?;
+            trial.stage = TrialStage::InFlight;
+        }
+        self.reports.handle_while_awaiting(second.wait_for_answer()).await?;
+        trial.stage = TrialStage::Written;
+        Ok(())
+    }
+}
