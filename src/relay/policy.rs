@@ -22,7 +22,7 @@ use crate::model::outgoing::Outgoing;
 use crate::model::position::EventPosition;
 use crate::model::record::Record;
 use crate::model::report::diagnosis::Diagnosis;
-use crate::model::report::repeats::Repeats;
+use crate::model::report::repeats::{LineQuota, Repeats};
 use crate::model::skip::SkipReason;
 use crate::processors::{DeadLetters, ProcessError};
 use crate::sinks::Sink;
@@ -57,6 +57,7 @@ pub(super) struct Policy {
     /// Refused records whose dead letters are not stored yet. The sink holds their ordering keys until then.
     pub(super) replaced: Vec<Seq>,
     repeats: Repeats,
+    dead_letter_lines: LineQuota,
     status: Arc<PipelineStatus>,
 }
 
@@ -68,6 +69,7 @@ impl Policy {
             halted: None,
             replaced: Vec::new(),
             repeats: Repeats::default(),
+            dead_letter_lines: LineQuota::default(),
             status: Arc::clone(status),
         }
     }
@@ -85,14 +87,22 @@ impl Policy {
     /// Logs that an event became a dead letter, with its position, the reason and the remedy. `attempts` is set by
     /// sinks that retry on their own.
     pub(super) fn log_dead_letter(
-        &self,
+        &mut self,
         at: &EventPosition,
         reason: DeadLetterReason,
         attempts: Option<u32>,
         error: &dyn fmt::Display,
     ) {
         let (reason, remedy) = (reason.label(), reason.remedy());
-        tracing::warn!(%at, reason, attempts, %error, remedy, "event dead-lettered");
+        if let Some(spared) = self.dead_letter_lines.throttle_line(Instant::now()) {
+            let spared = (spared > 0).then_some(spared);
+            tracing::warn!(%at, reason, attempts, %error, remedy, spared, "event dead-lettered");
+            if self.dead_letter_lines.is_used_up() {
+                tracing::warn!(
+                    "the log leaves out further dead letters for up to a minute; `tailpost dlq list` shows all"
+                );
+            }
+        }
         let (error, at) = (
             Diagnosis::from_message(error).with_added_remedy(Some(remedy.to_owned())),
             at.to_string(),

@@ -104,7 +104,6 @@ impl<S: Sink> Relay<S> {
         ) {
             (ErrorPolicy::DeadLetter, Some(dead_letters), Some(at)) => {
                 let reason = DeadLetterReason::from_delivery_error(&error);
-                self.policy.log_dead_letter(&at, reason, Some(attempts), &error);
                 // The target's answer may contain event data, so only the dead letter gets it.
                 let mut with_answer = error.clone();
                 if !said.is_empty() {
@@ -113,6 +112,7 @@ impl<S: Sink> Relay<S> {
                         .to_string();
                 }
                 let dead_letter = dead_letters.build_for_record(record, &with_answer, &at, attempts, SystemTime::now());
+                self.policy.log_dead_letter(&at, reason, Some(attempts), &error);
                 self.set_refused_record_fate(RefusedRecord {
                     seq,
                     fate: Fate::DeadLettered(reason),

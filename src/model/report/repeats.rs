@@ -27,9 +27,48 @@ impl Repeats {
     }
 }
 
+/// Lets the first lines of each minute pass.
+#[derive(Debug, Default)]
+pub(crate) struct LineQuota {
+    minute_began: Option<Instant>,
+    used: u32,
+    suppressed: u64,
+}
+
+impl LineQuota {
+    pub(crate) const LINES: u32 = 100;
+
+    /// Returns the number of suppressed lines if a new line should be logged now, and `None` otherwise.
+    pub(crate) fn throttle_line(&mut self, now: Instant) -> Option<u64> {
+        if self
+            .minute_began
+            .is_none_or(|began| now.duration_since(began) >= Repeats::EVERY)
+        {
+            (self.minute_began, self.used) = (Some(now), 0);
+        }
+        if self.is_used_up() {
+            self.suppressed += 1;
+            return None;
+        }
+        self.used += 1;
+        Some(std::mem::take(&mut self.suppressed))
+    }
+
+    pub(crate) fn is_used_up(&self) -> bool {
+        self.used == Self::LINES
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lines_over_the_quota_are_counted_in_the_next_minutes_first_line() {
+        let (mut quota, start) = (LineQuota::default(), Instant::now());
+        assert_eq!((0..130).filter_map(|_| quota.throttle_line(start)).count(), 100);
+        assert_eq!(quota.throttle_line(start + Repeats::EVERY), Some(30));
+    }
 
     #[test]
     fn a_repeated_line_is_logged_once_a_minute_per_table() {

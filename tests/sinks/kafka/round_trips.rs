@@ -77,6 +77,7 @@ fn bad_events_cause_no_restart_no_repeat_and_few_lookups(bed: &Bed, proxy: &Brok
         Vec::from_iter((0..ROUNDS).map(|number| number.to_string()))
     );
     assert_eq!(relay.letters("dead.sqlite").len(), 3 * ROUNDS + 2);
+    relay.wait_log("the log leaves out further dead letters");
 
     bed.kafka.create_topic(&bed.topic("missing"), 1, &[]);
     eventually(DEADLINE, "an event reaches the new topic", || {
@@ -124,7 +125,8 @@ fn each_partition_has_five_requests_in_flight(bed: &Bed, relay: &Relay, proxy: &
     bed.app().emit_all(&events).unwrap();
     let in_flight = || TOPICS.map(|topic| proxy.count_requests(PRODUCE, &bed.topic(topic)));
     eventually(DEADLINE, "all events are in flight", || {
-        relay.status()["states"]["claimed"] == events.len() && in_flight().iter().all(|count| *count >= 5)
+        relay.status()["pipelines"][0]["states"]["claimed"] == events.len()
+            && in_flight().iter().all(|count| *count >= 5)
     });
     assert_eq!(in_flight(), [5; TOPICS.len()]);
 }
