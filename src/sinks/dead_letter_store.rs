@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use super::worker::Medium;
 use crate::config::{DeadLetterFile, DeadLetterStorage, Pipeline, SharedStorage};
@@ -9,7 +10,10 @@ use crate::model::dead_letter::DeadLetter;
 use crate::model::delivery::DeliveryError;
 use crate::model::report::error_text::error_chain;
 use crate::stores::dead_letters::{DeadLetterStore, DeadLetterStoreError, SharedDeadLetters, StoredDeadLetter};
-use crate::stores::shared;
+use crate::stores::shared::OwnRuntime;
+
+/// An older connection is replaced, because a firewall may have dropped it in silence.
+const LONGEST_IDLE: Duration = Duration::from_secs(30);
 
 /// The settings of a store for dead letters that is not the sink's own target.
 #[derive(Debug, Clone)]
@@ -42,18 +46,29 @@ impl DeadLetterParts {
     pub(super) fn open(&self) -> Result<DeadLetterMedium, DeadLetterStoreError> {
         Ok(match self.clone() {
             Self::File { file, pipeline } => DeadLetterMedium::File(Box::new(DeadLetterStore::open(&file, &pipeline)?)),
-            Self::Shared { place, pipeline } => DeadLetterMedium::Shared { place, pipeline },
+            Self::Shared { place, pipeline } => DeadLetterMedium::Shared {
+                place,
+                pipeline,
+                connection: None,
+            },
         })
     }
 }
 
 pub(super) enum DeadLetterMedium {
     File(Box<DeadLetterStore>),
-    /// Dead letters are rare, so each write has a connection of its own.
     Shared {
         place: Arc<SharedStorage>,
         pipeline: String,
+        /// `None` unless the last write has succeeded.
+        connection: Option<Box<StoreConnection>>,
     },
+}
+
+pub(super) struct StoreConnection {
+    store: SharedDeadLetters,
+    runtime: OwnRuntime,
+    used_at: Instant,
 }
 
 impl Medium<DeadLetter> for DeadLetterMedium {
@@ -64,8 +79,23 @@ impl Medium<DeadLetter> for DeadLetterMedium {
                 true => DeliveryError::unavailable(error_chain(&error)),
                 false => DeliveryError::fatal(error_chain(&error)),
             }),
-            Self::Shared { place, pipeline } => {
-                shared::block_on_own_runtime(async { SharedDeadLetters::new(place, pipeline).insert(letters).await })
+            Self::Shared {
+                place,
+                pipeline,
+                connection,
+            } => {
+                let (mut store, mut runtime) =
+                    match connection.take().filter(|kept| kept.used_at.elapsed() < LONGEST_IDLE) {
+                        Some(kept) => (kept.store, kept.runtime),
+                        None => (SharedDeadLetters::new(place, pipeline), OwnRuntime::default()),
+                    };
+                runtime.block_on(store.insert(letters))?;
+                *connection = Some(Box::new(StoreConnection {
+                    store,
+                    runtime,
+                    used_at: Instant::now(),
+                }));
+                Ok(())
             }
         }
     }

@@ -75,9 +75,8 @@ impl DeadLetterCensus {
     pub(crate) fn count(&mut self) -> Result<DeadLetterCounts, CensusError> {
         match &mut self.place {
             CountedStore::File(path) => Ok(DeadLetterStore::count(path, &self.pipeline)?),
-            CountedStore::Shared(place) => Ok(shared::block_on_own_runtime(async {
-                SharedDeadLetters::new(place, &self.pipeline).count().await
-            })?),
+            CountedStore::Shared(place) => Ok(shared::OwnRuntime::default()
+                .block_on(async { SharedDeadLetters::new(place, &self.pipeline).count().await })?),
             CountedStore::Topic(topic) => Ok(topic.count(&self.pipeline)?),
         }
     }

@@ -204,14 +204,33 @@ impl SharedState {
     }
 }
 
-/// Runs work with a shared store on a thread that may block. Connections that the work opens end with it.
-pub(crate) fn block_on_own_runtime<T>(
-    work: impl Future<Output = Result<T, DeliveryError>>,
-) -> Result<T, DeliveryError> {
-    // The pipeline's own runtime may shut down while this thread still waits.
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| DeliveryError::unavailable(format!("cannot start a runtime: {error}")))?;
-    runtime.block_on(work)
+/// Runs work with a shared store on a thread that may block. The pipeline's own runtime may shut down while that thread
+/// still waits. Connections that the work opens end with this value.
+#[derive(Debug, Default)]
+pub(crate) struct OwnRuntime(Option<tokio::runtime::Runtime>);
+
+impl OwnRuntime {
+    pub(crate) fn block_on<T>(
+        &mut self,
+        work: impl Future<Output = Result<T, DeliveryError>>,
+    ) -> Result<T, DeliveryError> {
+        let runtime = self.0.take().map_or_else(
+            || tokio::runtime::Builder::new_current_thread().enable_all().build(),
+            Ok,
+        );
+        let runtime =
+            runtime.map_err(|error| DeliveryError::unavailable(format!("cannot start a runtime: {error}")))?;
+        self.0.insert(runtime).block_on(work)
+    }
+}
+
+/// An ordinary drop would panic inside another runtime's task.
+impl Drop for OwnRuntime {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
+    }
 }
 
 fn configured_shared_stores(pipeline: &Pipeline) -> Vec<(StoreContent, SharedState)> {

@@ -160,3 +160,18 @@ fn a_replay_counts_an_event_as_published_although_the_store_refuses_its_mark() {
     );
     assert_eq!(values(&redis.read("orders")), ["1"]);
 }
+
+#[test]
+fn dead_letters_in_quick_succession_share_a_connection_to_their_store() {
+    const LETTERS: u64 = 20;
+    let (bed, redis) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
+    let mut relay = relay(&bed, &redis, "orders", "", "  dead_letter: {type: redis}\n");
+    let (mut app, next_client_id) = (bed.app(), || redis.run::<u64>(&["CLIENT", "ID"]));
+    relay.start_ready();
+    let before = next_client_id();
+    for count in 1..=LETTERS {
+        app.run("SELECT pg_logical_emit_message(true, 'outbox', '{}')");
+        relay.wait_settled(count);
+    }
+    assert!((2..LETTERS).contains(&(next_client_id() - before)));
+}
