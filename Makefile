@@ -156,9 +156,11 @@ bench-micro: ## time single steps, and compare instruction counts with the basel
 SEED ?= $(shell od -An -N3 -tu4 /dev/urandom | tr -d ' ')
 MINUTES ?= 5
 RUN ?=
+# CLUSTER=1 runs three brokers that are 5 ms away, with 240 replicated partitions.
+CLUSTER ?=
 
 chaos: ## inject random faults on real servers, then count the delivered events: SEED=n MINUTES=m
-	TAILPOST_CHAOS_SEED=$(SEED) TAILPOST_CHAOS_MINUTES=$(MINUTES) \
+	TAILPOST_CHAOS_SEED=$(SEED) TAILPOST_CHAOS_MINUTES=$(MINUTES) TAILPOST_CHAOS_CLUSTER=$(CLUSTER) \
 	$(if $(filter file,$(origin SEEDS)),,TAILPOST_CHAOS_SEEDS=$(SEEDS)) \
 	$(TEST) --test main -- --nocapture --test-threads 1 --include-ignored chaos::$(RUN)
 

@@ -221,6 +221,11 @@ impl OwnServer {
         Frozen(self)
     }
 
+    /// The server's name for `tools/servers.sh`.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
     /// The server's pids, the parent first; `None` if the server is not running.
     pub fn pids(&self) -> Option<Vec<i32>> {
         let status = self.tool(&["status", &self.name]);

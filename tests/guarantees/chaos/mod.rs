@@ -9,6 +9,7 @@
 //! longer. Faults are timed by the clock: a seed gives the same faults and the same transactions, but not the same
 //! interleaving.
 
+mod brokers;
 mod history;
 mod people;
 mod schedule;
@@ -52,8 +53,8 @@ impl Mode {
             Db::Postgres => "prefixes: [outbox], tables: [public.outbox]",
             Db::Mysql | Db::Mariadb => "<outbox>",
         };
-        // The timeout detects a half-open connection to the broker within seconds. With compression, the client sends a
-        // record of any size, so the refusal comes from the broker.
+        // The timeout detects a half-open connection to the broker within seconds. With compression, an oversized record
+        // is doubtful, so the refusal comes from the broker.
         let sink = "brokers: '<brokers>', client_conf: {socket.timeout.ms: 5000, compression.type: lz4}";
         let sink = match self {
             Self::File | Self::Topic => sink.to_owned(),
@@ -64,9 +65,7 @@ impl Mode {
             .replace("brokers: '<brokers>'", &sink);
         let checkpoint = match self {
             Self::File => "{type: file}",
-            Self::Topic | Self::ExactlyOnce => {
-                "{type: kafka, config: {topic: '<name>.positions', replication_factor: 1}}"
-            }
+            Self::Topic | Self::ExactlyOnce => "{type: kafka, config: {topic: '<name>.positions'}}",
         };
         format!("{text}  checkpoint: {checkpoint}\n  errors: {{rejected: skip}}\n")
     }

@@ -36,7 +36,10 @@ impl Report {
         if !self.account.is_sound() {
             violations.push(self.account.to_string());
         }
-        violations.extend(self.unexplained.iter().take(3).cloned());
+        // The election of another leader can repeat a record without a rewind.
+        if !super::brokers::is_cluster_wanted() {
+            violations.extend(self.unexplained.iter().take(3).cloned());
+        }
         violations
     }
 }

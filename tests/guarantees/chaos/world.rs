@@ -12,6 +12,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use rustix::process::Signal;
 use tailpost::model::position::Position;
 
+use super::brokers::{CLUSTER_PARTITIONS, LinkedBroker, is_cluster_wanted, link_addresses, start_brokers};
 use crate::support::beds::any::LogEnd;
 use crate::support::faults::proxy::Proxy;
 use crate::support::kafka::positions::Positions;
@@ -42,9 +43,8 @@ pub struct World {
     pub bed: Bed,
     mode: Mode,
     database_link: Proxy,
-    broker_link: Proxy,
     database: OwnServer,
-    broker: OwnServer,
+    brokers: Vec<LinkedBroker>,
     pub happened: Mutex<Happened>,
     /// Set when the run has failed for good and must end.
     over: AtomicBool,
@@ -86,19 +86,16 @@ pub fn now_ms() -> i64 {
 impl World {
     /// Starts the servers and a relay, and waits until the relay streams.
     pub fn new(db: Db, mode: Mode) -> Self {
-        // The broker advertises the proxy's address to its clients.
-        let broker_link = Proxy::new();
-        let advertised = format!("advertised.listeners=PLAINTEXT://{}", broker_link.address());
-        let (broker, database) = thread::scope(|scope| {
-            let broker = scope.spawn(|| OwnServer::kafka(&advertised));
+        let (brokers, database) = thread::scope(|scope| {
+            let broker = scope.spawn(start_brokers);
             let database = OwnServer::of(db, "");
             (broker.join().expect("a broker"), database)
         });
-        broker_link.forward_to(&broker.brokers());
-        let bed = Bed::with(db, Some(&database), Some(&broker));
+        let bed = Bed::with(db, Some(&database), Some(&brokers[0].server));
+        let partitions = if is_cluster_wanted() { CLUSTER_PARTITIONS } else { 4 };
         let limit = MAX_MESSAGE_BYTES.to_string();
         bed.kafka
-            .create_topic(&bed.events(), 4, &[("max.message.bytes", &limit)]);
+            .create_topic(&bed.events(), partitions, &[("max.message.bytes", &limit)]);
         if db == Db::Postgres {
             bed.app().run(
                 "CREATE TABLE outbox (number bigserial PRIMARY KEY, id text, aggregate_type text, aggregate_id text, \
@@ -110,7 +107,7 @@ impl World {
         let pipeline = bed
             .fill(&mode.pipeline(db))
             .replace(&direct, &database_link.address())
-            .replace(&bed.kafka.brokers, &broker_link.address());
+            .replace(&bed.kafka.brokers, &link_addresses(&brokers));
         let instances = (0..if mode.is_shared() { 2 } else { 1 }).map(|at| {
             let mut relay = bed.relay(&pipeline).env("TAILPOST_LOG", "info,tailpost::relay=debug");
             // Errors caused by a full disk.
@@ -136,9 +133,8 @@ impl World {
             bed,
             mode,
             database_link,
-            broker_link,
             database,
-            broker,
+            brokers,
             happened: Mutex::default(),
             over: AtomicBool::new(false),
         }
@@ -227,23 +223,25 @@ impl World {
             *count
         };
         let lasts = event.lasts;
+        // Each kind of fault goes round the brokers, and begins with another one.
+        let broker = &self.brokers[(event.fault as usize + count as usize) % self.brokers.len()];
         match event.fault {
             Fault::KillRelay => self.kill_relay(event.which, lasts),
             Fault::RestartRelay => self.restart_relay(event.which),
             Fault::StopRelay => self.stop_relay(event.which, lasts),
             Fault::SecondInstance => self.start_second(),
-            Fault::KillBroker => self.down_for(&self.broker, OwnServer::kill, lasts),
-            Fault::RestartBroker => self.down_for(&self.broker, OwnServer::down, lasts),
+            Fault::KillBroker => self.down_for(&broker.server, OwnServer::kill, lasts),
+            Fault::RestartBroker => self.down_for(&broker.server, OwnServer::down, lasts),
             Fault::KillDatabase => self.down_for(&self.database, OwnServer::kill, lasts),
             Fault::RestartDatabase => self.down_for(&self.database, OwnServer::down, lasts),
-            Fault::StopBroker => self.stop_server(&self.broker, lasts),
+            Fault::StopBroker => self.stop_server(&broker.server, lasts),
             Fault::StopDatabase => self.stop_server(&self.database, lasts),
             Fault::CutDatabaseLink => self.disturb(&self.database_link, Proxy::cut, lasts),
-            Fault::CutBrokerLink => self.disturb(&self.broker_link, Proxy::cut, lasts),
+            Fault::CutBrokerLink => self.disturb(&broker.link, Proxy::cut, lasts),
             Fault::HalfOpenDatabaseLink => self.disturb(&self.database_link, Proxy::half_open, lasts),
-            Fault::HalfOpenBrokerLink => self.disturb(&self.broker_link, Proxy::half_open, lasts),
+            Fault::HalfOpenBrokerLink => self.disturb(&broker.link, Proxy::half_open, lasts),
             Fault::SlowDatabaseLink => self.disturb(&self.database_link, slow, lasts),
-            Fault::SlowBrokerLink => self.disturb(&self.broker_link, slow, lasts),
+            Fault::SlowBrokerLink => self.disturb(&broker.link, slow, lasts),
             Fault::FillDisk => self.fill_disk(lasts),
             Fault::HugeTransaction => workload.write_huge(),
             Fault::AlterTable => workload.alter(count),

@@ -2,9 +2,9 @@
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// A proxy between a client and a server on this machine. Dropping it closes all its connections.
 pub struct Proxy {
@@ -16,6 +16,7 @@ pub struct Proxy {
 struct Shared {
     state: Mutex<State>,
     changed: Condvar,
+    latency: Duration,
 }
 
 struct State {
@@ -51,7 +52,12 @@ impl Proxy {
 
     /// A proxy for a server that is not running yet. Clients wait until [`Proxy::forward_to`] is called.
     pub fn new() -> Self {
-        let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a free port");
+        Self::with_latency("127.0.0.1:0", Duration::ZERO)
+    }
+
+    /// Like `new`, at this address. Bytes take `latency` in each direction, without waiting for each other.
+    pub fn with_latency(address: &str, latency: Duration) -> Self {
+        let listener = TcpListener::bind(address).expect("a free port");
         let address = listener.local_addr().expect("an address");
         let shared = Arc::new(Shared {
             state: Mutex::new(State {
@@ -61,6 +67,7 @@ impl Proxy {
                 ended: false,
             }),
             changed: Condvar::new(),
+            latency,
         });
         let accepting = thread::spawn({
             let shared = Arc::clone(&shared);
@@ -227,15 +234,32 @@ fn join(link: &Arc<Link>, shared: &Arc<Shared>) -> std::io::Result<()> {
     Ok(())
 }
 
-fn carry(mut from: TcpStream, mut to: TcpStream, link: &Link, shared: &Shared) {
+fn carry(from: TcpStream, mut to: TcpStream, link: &Link, shared: &Shared) {
     let mut buffer = vec![0; 64 << 10];
-    while let Ok(count @ 1..) = from.read(&mut buffer) {
-        let Some((_, delay)) = shared.way() else { break };
-        thread::sleep(delay);
-        if link.is_half() || to.write_all(&buffer[..count]).is_err() {
-            break;
+    thread::scope(|scope| {
+        let (sender, chunks) =
+            mpsc::sync_channel::<(Instant, Vec<u8>)>(if shared.latency.is_zero() { 0 } else { 1000 });
+        let (to, mut from) = (&mut to, &from);
+        scope.spawn(move || {
+            for (due, chunk) in chunks {
+                thread::sleep(due.saturating_duration_since(Instant::now()));
+                if link.is_half() || to.write_all(&chunk).is_err() {
+                    break;
+                }
+            }
+        });
+        while let Ok(count @ 1..) = from.read(&mut buffer) {
+            let Some((_, delay)) = shared.way() else { break };
+            thread::sleep(delay);
+            if link.is_half()
+                || sender
+                    .send((Instant::now() + shared.latency, buffer[..count].to_vec()))
+                    .is_err()
+            {
+                break;
+            }
         }
-    }
+    });
     if !link.is_half() {
         let _ = to.shutdown(Shutdown::Both);
         let _ = from.shutdown(Shutdown::Both);

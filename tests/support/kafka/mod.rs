@@ -100,9 +100,9 @@ impl Kafka {
         self.config().create().expect("an admin client")
     }
 
-    /// Creates a topic with settings such as `("max.message.bytes", "100000")`.
+    /// Creates a topic with the default number of replicas, and settings such as `("max.message.bytes", "100000")`.
     pub fn create_topic(&self, name: &str, partitions: i32, configs: &[(&str, &str)]) {
-        let topic = NewTopic::new(name, partitions, TopicReplication::Fixed(1));
+        let topic = NewTopic::new(name, partitions, TopicReplication::Fixed(-1));
         let topic = configs
             .iter()
             .fold(topic, |topic, (name, value)| topic.set(name, value));

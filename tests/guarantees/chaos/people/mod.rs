@@ -23,6 +23,7 @@ use std::time::Instant;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
+use super::brokers::{is_cluster_wanted, link_addresses, start_brokers};
 use crate::support::beds::mysql::MysqlBed;
 use crate::support::server::OwnServer;
 use crate::support::{Bed, Db, TestBed, over_each};
@@ -61,7 +62,11 @@ fn after_random_operator_actions_each_deleted_row_was_delivered(db: Db) {
 
 fn play_seeds(db: Db, play: fn(&Servers, u64)) {
     let first = super::number("TAILPOST_CHAOS_SEED");
-    let shared = std::env::var("TAILPOST_TEST_KAFKA").ok();
+    let cluster = is_cluster_wanted().then(start_brokers);
+    let shared = cluster
+        .as_deref()
+        .map(link_addresses)
+        .or(std::env::var("TAILPOST_TEST_KAFKA").ok());
     let own_broker = shared.is_none().then(|| OwnServer::kafka(""));
     let servers = Servers {
         db,
