@@ -120,7 +120,7 @@ impl<S: Sink> Relay<S> {
             return self.handle_untaken_record(unsent, reason);
         }
         self.window
-            .add_sent_record(bytes, commit_time_us, std::time::Instant::now(), fate);
+            .add_sent_record(bytes, commit_time_us, self.last_turn.into_std(), fate);
         failpoint::hit("send");
         if let Some(transaction) = &mut self.transaction {
             transaction.note_record_taken(commit_time_us);

@@ -83,7 +83,7 @@ impl KafkaSink {
         if self.next_batch_size.is_some() || self.transactions.as_ref().is_some_and(Transactions::is_full) {
             return Err(Hindrance::SlowStep);
         }
-        let (now_ms, context) = (now_ms(), self.producer.context());
+        let (now_ms, context) = (*self.turn_began_ms.get_or_insert_with(now_ms), self.producer.context());
         // The source cannot tell which batch is the last one of a backlog.
         if now_ms - std::mem::replace(&mut self.last_record_at_ms, now_ms) > IDLE_GAP_MS && !self.is_record_waiting {
             self.topics.note_relay_idle();

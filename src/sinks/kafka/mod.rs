@@ -92,6 +92,8 @@ pub struct KafkaSink {
     is_record_waiting: bool,
     /// When the relay last offered a record, in milliseconds since 1970.
     last_record_at_ms: i64,
+    /// The time for all records between two polls of the reports; `None` until one needs it.
+    turn_began_ms: Option<i64>,
     /// Whether `send` handed a record back because librdkafka's queue was full.
     queue_full: bool,
     trial: Option<Box<Trial>>,
@@ -155,6 +157,7 @@ impl KafkaSink {
             timestamp_field,
             is_record_waiting: false,
             last_record_at_ms: 0,
+            turn_began_ms: None,
             queue_full: false,
             trial: None,
             trial_producer: None,
@@ -257,12 +260,14 @@ impl Sink for KafkaSink {
     }
 
     async fn poll_reports(&mut self) {
+        self.turn_began_ms = None;
         self.trial_producer.iter().for_each(TrialProducer::handle_idle_reports);
         self.reports.handle_pending();
         self.reports.wait_for_signal().await;
     }
 
     async fn ready(&mut self) -> Result<(), SinkError> {
+        self.turn_began_ms = None;
         loop {
             if let Some(transactions) = &mut self.transactions {
                 let settled = transactions.wait_for_call(&self.producer, &self.settings.acks);
