@@ -12,10 +12,12 @@ ifneq ($(TOOLCHAIN),)
 export RUSTUP_TOOLCHAIN := $(TOOLCHAIN)
 endif
 
+# The build for the tests also runs the lints.
+LINTED := env RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/tools/lint.sh"
 # Always build the whole workspace. A single package can have different features, and librdkafka would be compiled again.
-TEST := cargo test --workspace $(LOCKED)
+TEST := $(LINTED) cargo test --workspace $(LOCKED)
 # The server tests run under nextest, which prints the time of each.
-TIMED := PATH="$$PATH:$(CURDIR)/target/tools/nextest/bin" cargo nextest run --workspace $(LOCKED) --test main
+TIMED := $(LINTED) PATH="$$PATH:$(CURDIR)/target/tools/nextest/bin" cargo nextest run --workspace $(LOCKED) --test main
 # The tests in tests/ that need no server.
 WITHOUT_SERVERS := test(/::(without_servers|convert_options|tests)::/) | test(/checkpoint_stores::.*::file$$/)
 DENY := PATH="$$PATH:$(CURDIR)/target/tools/deny/bin" cargo deny --log-level error $(LOCKED) check
@@ -48,8 +50,7 @@ test-dist: dist ## install the packages in a private Debian, and run a pipeline 
 check: ## check format, lints and licences, and run the tests that need no server
 	@tools/setup.sh rust build deny nextest
 	cargo fmt --all --check
-	cargo clippy --workspace --all-targets $(LOCKED) -- -D warnings
-	$(TEST) --lib --bins --test main --no-run
+	$(LINTED) cargo build --workspace --all-targets $(LOCKED)
 	$(TEST) --lib --bins
 	$(TIMED) -E '$(WITHOUT_SERVERS)'
 	$(DENY) bans licenses sources
@@ -84,7 +85,7 @@ test-nats: ## run the tests with NATS on a current server; builds it with Go
 test-all: test test-chart test-nats ## run test, then each behaviour on the other databases, and the long tests
 	TAILPOST_SIM_SEEDS=2000 $(TEST) --lib -- simulation::seeds
 	tools/servers.sh with pg mysql mariadb kafka -- \
-	  env $(TIMED) --test-threads 4 -- --ignored --skip migration:: --skip solr:: --skip rdf4j:: --skip java_libraries::
+	  $(TIMED) --test-threads 4 -- --ignored --skip migration:: --skip solr:: --skip rdf4j:: --skip java_libraries::
 
 SEEDS ?= 1000000
 FROM ?= 0
@@ -92,7 +93,7 @@ FROM ?= 0
 simulate: ## simulate a pipeline with every kind of fault: SEEDS runs, starting at seed FROM
 	@tools/setup.sh rust build
 	TAILPOST_SIM_SEEDS=$(SEEDS) TAILPOST_SIM_FROM=$(FROM) TAILPOST_SIM_THREADS=$$(nproc) \
-	  $(TEST) --profile simulate --lib -- simulation::seeds --nocapture
+	  cargo test --workspace $(LOCKED) --profile simulate --lib -- simulation::seeds --nocapture
 
 # The tests that depend most on the server version: the example, authentication, lost slots, shutdowns and crashes, positions
 # inside transactions, publications, and the text form of every type. Not part of `test`.
