@@ -234,7 +234,7 @@ impl RedisConnection {
     pub(crate) async fn wait_for_durability(&mut self, wait: RedisWait) -> Result<(), RedisFailure> {
         if let Some(sentinels) = self.sentinels.clone() {
             // A fail-over may begin right after the sentinels have answered, so the replicas must have the writes first.
-            let info = self.wait_for_connected_replicas().await?;
+            let info = self.wait_for_connected_replicas(&sentinels).await?;
             let is_on_all_replicas = sentinels.check_write_survives_failover(&self.address, &info).await?;
             self.wait_for_replicas_and_fsync(wait).await?;
             sentinels.track_write(&self.address, &info, is_on_all_replicas);
@@ -243,14 +243,19 @@ impl RedisConnection {
         self.wait_for_replicas_and_fsync(wait).await
     }
 
-    /// A user without the rights for this does not wait, and `check` warns of that.
-    async fn wait_for_connected_replicas(&mut self) -> Result<ServerInfo, RedisFailure> {
+    /// A user who never had the rights for this does not wait, and `check` warns of that.
+    async fn wait_for_connected_replicas(&mut self, sentinels: &Sentinels) -> Result<ServerInfo, RedisFailure> {
         let info = self.fetch_info("replication").await?;
         let connected = info.connected_replicas().unwrap_or(0);
-        if connected > 0
-            && let Some(Value::Int(copies)) = self
-                .run_command_if_allowed(redis::cmd("WAIT").arg(connected).arg(CATCHING_UP_MS))
-                .await?
+        sentinels.require_right_if_it_has_worked(&self.address, "INFO", !info.is_forbidden())?;
+        if connected == 0 {
+            return Ok(info);
+        }
+        let answer = self
+            .run_command_if_allowed(redis::cmd("WAIT").arg(connected).arg(CATCHING_UP_MS))
+            .await?;
+        sentinels.require_right_if_it_has_worked(&self.address, "WAIT", answer.is_some())?;
+        if let Some(Value::Int(copies)) = answer
             && copies < connected as i64
         {
             return Err(RedisFailure::missing_replicas(DeliveryError::unavailable(format!(

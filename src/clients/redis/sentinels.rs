@@ -57,6 +57,10 @@ struct SentinelView {
     missed_replicas: Option<String>,
 }
 
+/// The commands that guard a write against a fail-over, and that some server has allowed.
+#[derive(Default)]
+struct AllowedGuardCommands(HashSet<&'static str>);
+
 type Fields = HashMap<String, String>;
 
 impl Sentinels {
@@ -86,6 +90,27 @@ impl Sentinels {
         if sure_at > Instant::now() {
             sleep_until(sure_at).await;
         }
+    }
+
+    /// Fails if the server refuses a command that has worked. Redis does not copy rights to the next primary.
+    pub(super) fn require_right_if_it_has_worked(
+        &self,
+        server: &HostPort,
+        command: &'static str,
+        is_allowed: bool,
+    ) -> Result<(), RedisFailure> {
+        let is_lost = self.servers.memory.with_own_cache(|AllowedGuardCommands(allowed)| {
+            allowed.extend(is_allowed.then_some(command));
+            !is_allowed && allowed.contains(command)
+        });
+        if !is_lost {
+            return Ok(());
+        }
+        let text = format!(
+            "Redis {server} refuses {command}, so a fail-over could lose the last write. Remedy: allow the user \
+             `+info +wait` on every server"
+        );
+        Err(DeliveryError::refused(text).into())
     }
 
     /// The primary that has replaced this server; `None` if no sentinel knows of one.

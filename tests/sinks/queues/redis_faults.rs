@@ -277,3 +277,20 @@ fn a_fail_over_to_a_replica_that_has_not_caught_up_is_reported() {
 fn a_fail_over_to_a_replica_that_has_caught_up_reports_no_loss() {
     fail_over_to_a_returned_replica(true);
 }
+
+#[test]
+fn a_revoked_right_that_guards_against_a_fail_over_is_waited_for() {
+    let (bed, primary) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
+    let (_replica, sentinel) = (Redis::replica_of(&primary), Redis::sentinel_of(&primary));
+    let mut relay = started_through(&sentinel, &bed);
+    bed.app().emit(&event("orders", "7", "1"));
+    relay.wait_published(1);
+    for (before, command) in (1..).zip(["INFO", "WAIT"]) {
+        primary.run::<()>(&["ACL", "SETUSER", "default", &format!("-{command}")]);
+        bed.app().emit(&event("orders", "7", "1"));
+        assert!(relay.wait_alert("denied").contains(&format!("refuses {command}")));
+        assert_eq!(relay.published(), before);
+        primary.run::<()>(&["ACL", "SETUSER", "default", &format!("+{command}")]);
+        relay.wait_published(before + 1);
+    }
+}

@@ -102,7 +102,10 @@ async fn check_server(connection: &mut RedisConnection, config: &RedisConfig) ->
                 .await?
                 .is_none())
     {
-        warn("refuses INFO or WAIT, so a planned fail-over can lose records. Remedy: allow the user `+info +wait`");
+        warn(
+            "refuses INFO or WAIT, so a planned fail-over can lose records. Remedy: allow the user \
+             `+info +wait` on every server",
+        );
     }
     if config.trim.is_some() {
         warn(
