@@ -3,13 +3,17 @@
 //! A write does not wait for a stopped replica. If that replica returns, the sentinels may promote it before it has caught
 //! up. The database may have forgotten those events by then, so only an operator can send them again.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
 
 use super::info::ServerInfo;
+use super::nodes::RedisNodes;
 use crate::config::HostPort;
 use crate::status::{PipelineStatus, TargetLoss, UncopiedWrites};
+
+const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 /// Notes a write that is about to be acknowledged, and that some replica lacks. `info` is from after the write.
 pub(super) fn track_unreplicated_write(status: &PipelineStatus, server: &HostPort, info: &ServerInfo) {
@@ -53,5 +57,25 @@ pub(super) fn report_missing_writes(status: &PipelineStatus, primary: &HostPort,
     if !has_caught_up {
         let new_primary = primary.to_string();
         status.report_data_lost_by_target(TargetLoss { new_primary, writes });
+    }
+}
+
+/// Looks for a new primary while a replica lacks writes. Without this, an idle pipeline would go on deleting the rows of
+/// lost events until its next write.
+pub(crate) async fn watch_for_early_promotion(nodes: RedisNodes, status: Arc<PipelineStatus>) {
+    let written_server = || status.update_uncopied_writes(|writes| Some(writes.as_ref()?.server.clone()));
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        let Some(server) = written_server() else { continue };
+        let look = async {
+            let (mut primary, _) = Box::pin(nodes.connect("")).await.ok()?;
+            Some((primary.fetch_info("replication").await.ok()?, primary.address))
+        };
+        // A write in the meantime may have met a newer primary.
+        if let Ok(Some((info, primary))) = tokio::time::timeout(5 * LOOK_EVERY, look).await
+            && written_server() == Some(server)
+        {
+            report_missing_writes(&status, &primary, &info);
+        }
     }
 }

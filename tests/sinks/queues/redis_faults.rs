@@ -237,6 +237,9 @@ fn fail_over_to_a_returned_replica(has_caught_up: bool) {
         sentinel.info().contains(&format!("address={}", new.address()))
     });
     old.crash();
+    if !has_caught_up {
+        relay.wait_not_ready(LOSS);
+    }
     bed.app().emit(&event("orders", "7", "2"));
     // An edit starts the counts again.
     relay.wait_published(1);
