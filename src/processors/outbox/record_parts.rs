@@ -413,7 +413,7 @@ impl RecordMapping {
                 let rendering = template.render(&mut key, |place, name| {
                     field_text_or_error(fields.field_at_path(place), name)
                 })?;
-                key_if_complete(rendering, &mut key)
+                take_rendered_key(rendering, &mut key)
             }
             None => aggregate_id.filter(|id| self.keep_empty_key || !id.is_empty()),
         };
@@ -421,7 +421,7 @@ impl RecordMapping {
             (None, Some(template)) => {
                 key.clear();
                 let rendering = template.render(&mut key, |place, name| place.text(fields, facts, name))?;
-                Ok(key_if_complete(rendering, &mut key))
+                Ok(take_rendered_key(rendering, &mut key))
             }
             (own, _) => Ok(own),
         }
@@ -429,6 +429,6 @@ impl RecordMapping {
 }
 
 /// Turns a rendered template into a key; `None` if the text is empty or a field was missing.
-fn key_if_complete(rendering: Rendering<'_>, text: &mut String) -> Option<Bytes> {
+fn take_rendered_key(rendering: Rendering<'_>, text: &mut String) -> Option<Bytes> {
     (rendering == Rendering::Whole && !text.is_empty()).then(|| Bytes::from(std::mem::take(text)))
 }

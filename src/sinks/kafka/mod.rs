@@ -298,7 +298,7 @@ impl Sink for KafkaSink {
                 self.queue_full = false;
                 continue;
             }
-            return self.finish_trial().await;
+            return self.send_doubtful_record_alone().await;
         }
     }
 

@@ -101,7 +101,7 @@ impl KafkaSink {
     ///
     /// # Errors
     /// A fault of the record if the broker refuses it. Any other error ends the session.
-    pub(super) async fn finish_trial(&mut self) -> Result<(), SinkError> {
+    pub(super) async fn send_doubtful_record_alone(&mut self) -> Result<(), SinkError> {
         let result = self.advance_trial().await;
         self.trial.take_if(|_| result.is_err());
         result

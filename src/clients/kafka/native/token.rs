@@ -40,7 +40,7 @@ impl NativeClient {
         unsafe {
             match token {
                 Ok(token) => self.set_token(token),
-                Err(why) => self.set_failure(why),
+                Err(why) => self.set_token_failure(why),
             }
         }
     }
@@ -76,7 +76,7 @@ impl NativeClient {
     ///
     /// # Safety
     /// The client must be alive.
-    unsafe fn set_failure(self, why: &str) {
+    unsafe fn set_token_failure(self, why: &str) {
         let why = to_c_string(why);
         // SAFETY: the text ends with a zero and outlives the call, which copies it.
         unsafe { bindings::rd_kafka_oauthbearer_set_token_failure(self.0, why.as_ptr()) };

@@ -8,7 +8,10 @@ use crate::config::syntax::pattern::NamePattern;
 pub(super) fn narrow_to_listed_tables(outboxes: &mut Vec<NamePattern>, tables: &[NamePattern]) -> Vec<NamePattern> {
     let mut replaced = Vec::new();
     for outbox in std::mem::take(outboxes) {
-        let mut listed: Vec<NamePattern> = tables.iter().filter_map(|table| outbox.narrowed_to(table)).collect();
+        let mut listed: Vec<NamePattern> = tables
+            .iter()
+            .filter_map(|table| outbox.approximate_intersection(table))
+            .collect();
         if listed.is_empty() || listed.iter().any(|table| table.covers(&outbox)) {
             outboxes.push(outbox);
         } else {

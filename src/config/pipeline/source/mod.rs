@@ -179,7 +179,7 @@ fn report_nothing_to_publish(reader: &mut FileReader<'_>, config: &FileField<'_>
 }
 
 /// Rejects a key that only the sources of another database have. `what` names the key in the error message.
-fn refuse_other_database_key(database: &'static str, name: &'static str, what: String) -> Section<()> {
+fn section_refusing_key_of_other_database(database: &'static str, name: &'static str, what: String) -> Section<()> {
     Section::new(Vec::new(), move |reader, mapping| match mapping.take(name) {
         None => Ok(()),
         Some(field) => {

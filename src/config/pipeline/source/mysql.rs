@@ -5,8 +5,8 @@ use std::str::FromStr;
 use sha2::{Digest, Sha256};
 
 use super::{
-    BACKFILL_ALONE, deltaforge_keys, keyword_or_position_value, listed_outboxes, refuse_other_database_key,
-    report_nothing_to_publish,
+    BACKFILL_ALONE, deltaforge_keys, keyword_or_position_value, listed_outboxes, report_nothing_to_publish,
+    section_refusing_key_of_other_database,
 };
 use crate::config::OutboxFields;
 use crate::config::dsn::MysqlDsn;
@@ -143,7 +143,7 @@ pub(super) fn mysql_section() -> Section<SourceConfig> {
         .build()
         .with_validation_only_keys(deltaforge_keys())
         .with_validation_only_keys(
-            postgres_keys.map(|name| refuse_other_database_key("PostgreSQL", name, format!("`{name}`"))),
+            postgres_keys.map(|name| section_refusing_key_of_other_database("PostgreSQL", name, format!("`{name}`"))),
         )
         .map(|mysql| SourceConfig::Mysql(Box::new(mysql)))
 }
@@ -157,13 +157,17 @@ fn derived_server_id(pipeline: &str) -> u32 {
 }
 
 fn outbox_value() -> ValueType<Vec<NamePattern>> {
-    let prefixes = refuse_other_database_key("PostgreSQL", "prefixes", "`outbox.prefixes`".to_owned());
+    let prefixes = section_refusing_key_of_other_database("PostgreSQL", "prefixes", "`outbox.prefixes`".to_owned());
     mapping(Section::from_key(super::outbox_tables_key()).with_validation_only_keys([prefixes]))
 }
 
 fn start_value() -> ValueType<MysqlStart> {
     let position = BinlogPositionKeys::section()
-        .with_validation_only_keys([refuse_other_database_key("PostgreSQL", "lsn", "`start.lsn`".to_owned())])
+        .with_validation_only_keys([section_refusing_key_of_other_database(
+            "PostgreSQL",
+            "lsn",
+            "`start.lsn`".to_owned(),
+        )])
         .then(build_start_position);
     let word = keyword_enum([("earliest", MysqlStart::Earliest), ("latest", MysqlStart::Latest)]);
     keyword_or_position_value(

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::{
-    BACKFILL_ALONE, deltaforge_keys, keyword_or_position_value, listed_outboxes, refuse_other_database_key,
-    report_nothing_to_publish,
+    BACKFILL_ALONE, deltaforge_keys, keyword_or_position_value, listed_outboxes, report_nothing_to_publish,
+    section_refusing_key_of_other_database,
 };
 use crate::config::OutboxFields;
 use crate::config::dsn::PostgresDsn;
@@ -137,7 +137,8 @@ pub(super) fn postgres_section() -> Section<SourceConfig> {
         .build()
         .with_validation_only_keys(deltaforge_keys())
         .with_validation_only_keys(
-            ["server_id", "galera_node"].map(|name| refuse_other_database_key("MySQL", name, format!("`{name}`"))),
+            ["server_id", "galera_node"]
+                .map(|name| section_refusing_key_of_other_database("MySQL", name, format!("`{name}`"))),
         )
         .map(|postgres| SourceConfig::Postgres(Box::new(postgres)))
 }
@@ -161,7 +162,8 @@ fn start_value() -> ValueType<Start> {
     // `lsn` is reported as missing only if the mapping has no MySQL position either.
     let position = LsnKeys::section()
         .with_validation_only_keys(
-            ["gtid", "file", "pos"].map(|name| refuse_other_database_key("MySQL", name, format!("`start.{name}`"))),
+            ["gtid", "file", "pos"]
+                .map(|name| section_refusing_key_of_other_database("MySQL", name, format!("`start.{name}`"))),
         )
         .then(|reader, whole, keys| match (keys.lsn.value?, keys.backfill.value?) {
             (Some(lsn), None) => Ok(Start::Lsn(lsn)),

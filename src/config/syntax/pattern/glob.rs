@@ -52,7 +52,7 @@ impl Glob {
 
     /// A pattern for the texts that both patterns match; `None` if there is no such text. If no pattern can say that
     /// exactly, or the answer depends on how a server treats case, the result is `self`.
-    pub(super) fn narrowed_to<'a>(&'a self, other: &'a Self) -> Option<&'a Self> {
+    pub(super) fn approximate_intersection<'a>(&'a self, other: &'a Self) -> Option<&'a Self> {
         if self.covers(other) {
             return Some(other);
         }
@@ -143,7 +143,7 @@ mod tests {
         fn a_narrowed_glob_keeps_all_common_matches_and_adds_no_new_match(one in "[aA*?]{1,3}", other in "[aA*?]{1,3}", text in "[aAb]{0,4}") {
             let (one, other) = (Glob::parse(&one).unwrap(), Glob::parse(&other).unwrap());
             for case in [NameCase::Sensitive, NameCase::Insensitive] {
-                let is_kept = one.narrowed_to(&other).is_some_and(|both| both.matches_with_case(case, &text));
+                let is_kept = one.approximate_intersection(&other).is_some_and(|both| both.matches_with_case(case, &text));
                 prop_assert!(is_kept || !(one.matches_with_case(case, &text) && other.matches_with_case(case, &text)));
                 prop_assert!(!is_kept || one.matches_with_case(case, &text));
             }

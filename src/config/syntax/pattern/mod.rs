@@ -123,12 +123,12 @@ impl NamePattern {
 
     /// Narrows the pattern to the tables that `other` matches too, as far as a pattern can say that. `None` if no table
     /// matches both.
-    pub fn narrowed_to(&self, other: &Self) -> Option<Self> {
+    pub fn approximate_intersection(&self, other: &Self) -> Option<Self> {
         let schema = match (&self.schema, &other.schema) {
-            (Some(own), Some(others)) => Some(own.narrowed_to(others)?),
+            (Some(own), Some(others)) => Some(own.approximate_intersection(others)?),
             (own, others) => own.as_ref().or(others.as_ref()),
         };
-        let table = self.table.narrowed_to(&other.table)?;
+        let table = self.table.approximate_intersection(&other.table)?;
         Some(Self {
             text: schema.map_or_else(
                 || table.text.clone(),

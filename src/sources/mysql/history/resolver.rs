@@ -97,7 +97,7 @@ impl Resolver {
                 (asked.start.log_coordinates(), Scan::new(asked.start.clone()))
             }
         };
-        let afterwards = self.trace_back_from_catalog(asked, &mut scan).await?;
+        let afterwards = self.derive_past_columns_from_catalog(asked, &mut scan).await?;
         let fits_exactly = afterwards
             .sketch
             .as_ref()
@@ -123,7 +123,11 @@ impl Resolver {
 
     /// Reads the current definition of the table and of its renamed or copied successors, then undoes the DDL since the
     /// table map.
-    async fn trace_back_from_catalog(&self, asked: &NamelessMap, scan: &mut Scan) -> Result<Afterwards, MysqlError> {
+    async fn derive_past_columns_from_catalog(
+        &self,
+        asked: &NamelessMap,
+        scan: &mut Scan,
+    ) -> Result<Afterwards, MysqlError> {
         let mut family = BTreeSet::from([asked.table.clone()]);
         loop {
             let mut catalog = SchemaConnection::connect(&self.endpoint).await?;
