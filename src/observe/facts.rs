@@ -67,6 +67,7 @@ pub(super) fn status_detail_lines(pipeline: &PipelineReport) -> Vec<Fact> {
     };
     say("oldest unpublished", Some(oldest));
     say("oldest event", p.oldest_event.as_ref().map(describe_oldest_event));
+    p.sinks.iter().for_each(|sink| say("busy key", describe_busy_key(sink)));
     let bytes = p.lag_bytes.map_or("not known yet".to_owned(), |bytes| {
         format!("{} of log", format_size(bytes))
     });
@@ -118,6 +119,15 @@ fn describe_oldest_event(event: &OldestEvent) -> String {
     let key = event.key.as_ref().map(|key| format!("key {key}, "));
     let [id, key, target, error] = [id, key, target, error].map(Option::unwrap_or_default);
     format!("{id}{key}at {position}, for sink {sink}{target}, attempts {attempts}{error}")
+}
+
+fn describe_busy_key(sink: &SinkReport) -> Option<String> {
+    let busy = sink.busy_key.as_ref()?;
+    let key = busy.key.as_deref().unwrap_or("one ordering key");
+    Some(format!(
+        "{key}: {} events wait for each other in sink {}",
+        busy.waiting_events, sink.id
+    ))
 }
 
 /// The status line for one sink of a pipeline with several sinks.

@@ -14,8 +14,8 @@ use crate::model::report::diagnosis::Diagnosis;
 use crate::model::skip::SkipReason;
 use crate::status::group_view::GroupView;
 use crate::status::{
-    KeptRows, NotReady, OldestEvent, PipelinePart, PipelineStatus, RestartWait, RetainedLog, SinkRetry, SinkSnapshot,
-    State,
+    BusyKey, KeptRows, NotReady, OldestEvent, PipelinePart, PipelineStatus, RestartWait, RetainedLog, SinkRetry,
+    SinkSnapshot, State,
 };
 
 /// The status report of one process.
@@ -118,6 +118,7 @@ pub struct SinkReport {
     pub has_failed: bool,
     /// Set while the target refuses every event in the same way.
     pub refuses_all: Option<String>,
+    pub busy_key: Option<BusyKey>,
     pub retry: Option<SinkRetryReport>,
     pub published: u64,
     /// Number of published events that the target says it dropped as repeats.
@@ -139,6 +140,7 @@ impl From<SinkSnapshot> for SinkReport {
             trouble: sink.trouble,
             has_failed: sink.has_failed,
             refuses_all: sink.refuses_all,
+            busy_key: sink.busy_key,
             retry: sink.retry.map(SinkRetryReport::from),
             published: sink.published,
             dropped_repeats: sink.dropped_repeats,
@@ -624,6 +626,7 @@ pub(super) mod tests {
         report.pipelines[0].not_captured.push("a table".to_owned());
         report.pipelines[0].denied.push("a right".to_owned());
         for pipeline in &mut report.pipelines {
+            pipeline.sinks[0].busy_key = Some(BusyKey::default());
             pipeline.kept_rows = Some(KeptRows { rows: 0, text: None });
             pipeline.backfill = Some(BackfillReport { rows: 1, total: None });
         }

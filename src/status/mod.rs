@@ -44,7 +44,7 @@ pub use self::snapshot::{SinkSnapshot, Snapshot};
 pub use self::stock::{DeadLetterCounts, KeptRows, OutboxSize};
 pub(crate) use self::target_loss::{TargetLoss, UncopiedWrites};
 pub use self::totals::Totals;
-pub use self::waiting::{FailedAttempts, GiveUpRequest, NotGivenUp, OldestEvent, WaitingEvent};
+pub use self::waiting::{BusyKey, FailedAttempts, GiveUpRequest, NotGivenUp, OldestEvent, WaitingEvent};
 pub use crate::status::source_view::{RetainedLog, SourceView};
 pub use crate::status::state::{NotReady, PipelinePart, RestartWait, SinkRetry, State};
 
@@ -93,6 +93,7 @@ pub(crate) struct StatusFields {
     sink_retry: Option<(SinkRetry, String)>,
     oldest: Option<WaitingEvent>,
     earliest_retried: Option<FailedAttempts>,
+    busy_key: Option<BusyKey>,
     /// Why an optional sink or a quorum member is not running at the moment.
     sink_gone: Option<String>,
     /// Whether that sink has ended for good.
@@ -228,6 +229,7 @@ impl PipelineStatus {
                 sink_retry: None,
                 oldest: None,
                 earliest_retried: None,
+                busy_key: None,
                 sink_gone: None,
                 has_sink_failed: false,
                 target_loss: None,

@@ -6,7 +6,7 @@ use std::sync::MutexGuard;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use super::{Access, DeadLetterCounts, OldestEvent, OutboxSize, PipelineStatus, StatusFields, Totals};
+use super::{Access, BusyKey, DeadLetterCounts, OldestEvent, OutboxSize, PipelineStatus, StatusFields, Totals};
 use crate::model::histogram::Histogram;
 use crate::model::position::{Position, ShownPosition};
 use crate::model::sequence_fault::SequenceFault;
@@ -92,6 +92,7 @@ pub struct SinkSnapshot {
     pub has_failed: bool,
     /// Set while the target refuses every event in the same way.
     pub refuses_all: Option<String>,
+    pub busy_key: Option<BusyKey>,
     /// Summary of the deliveries that the sink is retrying.
     pub retry: Option<SinkRetry>,
     /// Whether the sink has no problem other than retries.
@@ -146,6 +147,7 @@ impl PipelineStatus {
             trouble: trouble.cloned(),
             has_failed: inner.needs_reload(),
             refuses_all: inner.refusals.warning(),
+            busy_key: inner.busy_key.clone(),
             retry: retry.map(|(retry, _)| *retry),
             published: totals.published,
             dead_lettered: totals.dead_lettered.values().sum(),

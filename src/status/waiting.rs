@@ -45,6 +45,14 @@ pub struct OldestEvent {
     pub last_error: Option<String>,
 }
 
+/// An ordering key whose events come faster than the sink can send them one after the other.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BusyKey {
+    /// The record key of its next event, cut if it is long. `None` without such a key, and with `ordering: source`.
+    pub key: Option<String>,
+    pub waiting_events: u64,
+}
+
 /// An operator's request to turn an event into a dead letter.
 #[derive(Debug)]
 pub struct GiveUpRequest {
@@ -86,6 +94,10 @@ impl GiveUpRequests {
 impl PipelineStatus {
     pub fn set_oldest_waiting_event(&self, event: Option<WaitingEvent>) {
         self.lock_fields().oldest = event;
+    }
+
+    pub fn set_busy_key(&self, key: Option<BusyKey>) {
+        self.lock_fields().busy_key = key;
     }
 
     /// Records the failed attempts of the earliest record that the sink is retrying.
