@@ -44,7 +44,7 @@ keys! {
         /// Sends [several events](#http) in one request.
         batch: Option<HttpBatch> = mapping(BatchKeys::section().build()).optional(),
         /// The maximum number of concurrent requests. Requests with the same ordering key never run concurrently.
-        concurrency: usize = integer(1..=1000).default(8),
+        concurrency: usize = integer(1..=1000).default(64),
         connect_timeout: Duration = super::sending::connect_timeout_key(),
         /// The statuses that acknowledge an event.
         success: StatusSet = status_set_value().default(["2xx"]),
