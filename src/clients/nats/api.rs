@@ -39,30 +39,42 @@ pub(crate) struct StreamSettings {
     pub(crate) max_age: u64,
     pub(crate) duplicate_window: u64,
     pub(crate) num_replicas: usize,
+    pub(crate) subjects: Vec<String>,
+    pub(crate) allow_atomic: bool,
+    pub(crate) republish: Option<Value>,
+    /// Whether the stream's server belongs to a cluster, even if the stream has one replica.
+    #[serde(skip)]
+    pub(crate) is_in_cluster: bool,
 }
 
 impl NatsConnection {
     /// The streams that take messages for this subject, which may have wildcards.
     pub(crate) async fn find_streams_for_subject(&self, subject: &str) -> Result<Vec<String>, DeliveryError> {
-        Ok(self
+        let (streams, _) = self
             .call_jetstream_api("STREAM.NAMES", json!({"subject": subject}), "streams")
-            .await?
-            .unwrap_or_default())
+            .await?;
+        Ok(streams.unwrap_or_default())
     }
 
     /// `None` if the stream does not exist.
     pub(crate) async fn fetch_stream_settings(&self, name: &str) -> Result<Option<StreamSettings>, DeliveryError> {
-        self.call_jetstream_api(&format!("STREAM.INFO.{name}"), json!({}), "config")
-            .await
+        let (settings, answer) = self
+            .call_jetstream_api(&format!("STREAM.INFO.{name}"), json!({}), "config")
+            .await?;
+        let is_in_cluster = answer["cluster"]["name"].is_string();
+        Ok(settings.map(|settings| StreamSettings {
+            is_in_cluster,
+            ..settings
+        }))
     }
 
-    /// Returns one field of the answer.
+    /// Returns one field of the answer, and the whole answer.
     async fn call_jetstream_api<T: DeserializeOwned>(
         &self,
         question: &str,
         body: Value,
         field: &str,
-    ) -> Result<Option<T>, DeliveryError> {
+    ) -> Result<(Option<T>, Value), DeliveryError> {
         let failed = |why: String| DeliveryError::unavailable(format!("JetStream does not answer {question}: {why}"));
         let request = Request::new().payload(body.to_string().into()).timeout(Some(PATIENCE));
         let answer = tokio::select! {
@@ -72,11 +84,12 @@ impl NatsConnection {
         };
         let answer = answer.map_err(|error| failed(error.to_string()))?;
         let answer: Value = serde_json::from_slice(&answer.payload).map_err(|error| failed(error.to_string()))?;
-        match (ApiError::deserialize(&answer["error"]), answer.get(field)) {
+        let value = match (ApiError::deserialize(&answer["error"]), answer.get(field)) {
             (Ok(error), _) if error.err_code == STREAM_NOT_FOUND => Ok(None),
             (Ok(error), _) => Err(failed(error.description)),
             (Err(_), Some(value)) => Option::deserialize(value).map_err(|error| failed(error.to_string())),
             (Err(_), None) => Err(failed(format!("the answer has no `{field}`"))),
-        }
+        };
+        Ok((value?, answer))
     }
 }

@@ -30,6 +30,8 @@ pub(crate) use publisher::{CorePublisher, header_bytes};
 const HEAD_START: Duration = Duration::from_secs(1);
 /// The most servers of a cluster that are remembered.
 const MOST_ANNOUNCED: usize = 16;
+/// The largest `batch_size` times the largest `concurrency`.
+const MOST_QUEUED_REQUESTS: usize = 10_000_000;
 
 #[derive(Debug)]
 pub(crate) struct NatsConnection {
@@ -62,6 +64,9 @@ impl NatsConnection {
             .name("tailpost")
             .connection_timeout(servers.connect_timeout)
             .ignore_discovered_servers()
+            // A request must enter the library's queue without waiting, to keep its place. The in-flight window is
+            // the real bound.
+            .client_capacity(MOST_QUEUED_REQUESTS)
             .max_reconnects(1);
         // A server may ask for TLS although the URL does not. The library then builds its own configuration.
         tls::install_crypto_provider();

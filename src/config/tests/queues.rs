@@ -141,3 +141,15 @@ fn a_shared_store_needs_a_matching_sink_or_valid_connection_settings() {
         assert!(line.contains(expected), "{more}: {line}");
     }
 }
+
+#[test]
+fn the_settings_for_a_busy_key_are_refused_where_they_have_no_effect() {
+    for keys in [
+        "max_in_flight_per_key: 5, ordering: none",
+        "runs_on_old_server: true, jetstream: false",
+        "runs_on_old_server: true, max_in_flight_per_key: 1",
+    ] {
+        let line = violation(&file(&[("nats", &format!("id: q, url: 'nats://h', {keys}"))], ""));
+        assert!(line.contains("has no effect"), "{keys}: {line}");
+    }
+}

@@ -9,8 +9,10 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
+use super::busy_key::BusyKeyWatch;
 use super::dropped::DroppedRepeats;
-use super::ordering_queues::{Job, OrderingQueues, QueuedRecord};
+use super::followers::requeue_followers;
+use super::ordering_queues::{Job, OrderingQueues, QueuedRecord, RecordsPerKey};
 use super::pause::TargetPause;
 use super::retried::{RetriedJob, RetriedJobs};
 use super::verdict::{AnswerVerdict, Failed, Verdicts};
@@ -50,6 +52,7 @@ struct RefusedJob {
 pub(super) struct Dispatcher<C> {
     target: Arc<C>,
     queues: OrderingQueues,
+    per_key: RecordsPerKey,
     retry: Retry,
     concurrency: usize,
     acks: Acks,
@@ -66,6 +69,7 @@ pub(super) struct Dispatcher<C> {
     troubled: RetriedJobs,
     hold: TargetPause,
     dropped: DroppedRepeats,
+    busy_key: BusyKeyWatch,
 }
 
 /// The dispatcher must stop, because the sink was dropped or a fatal error was reported.
@@ -76,6 +80,7 @@ impl<C: TargetClient> Dispatcher<C> {
         Self {
             target: Arc::new(client),
             queues: OrderingQueues::new(settings.limits),
+            per_key: settings.limits.per_key,
             retry: settings.retry,
             concurrency: settings.concurrency,
             acks,
@@ -88,6 +93,7 @@ impl<C: TargetClient> Dispatcher<C> {
             troubled: RetriedJobs::default(),
             hold: TargetPause::default(),
             dropped: DroppedRepeats::default(),
+            busy_key: BusyKeyWatch::default(),
         }
     }
 
@@ -126,11 +132,14 @@ impl<C: TargetClient> Dispatcher<C> {
             (Some(end), Some(_)) => Some(first.map_or(end, |at| at.min(end))),
             _ => held_until.or(first),
         };
+        let could_send_more = has_room && held_until.is_none() && self.troubled.status_summary().is_none();
+        self.busy_key
+            .update_status_if_due(&self.queues, could_send_more, &self.status);
+        let next = next.into_iter().chain(self.busy_key.next_look).min();
         tokio::select! {
             first = given.recv() => self.handle_command(first.ok_or(DispatchEnd)?),
             Some(ended) = self.under_way.join_next() => match ended {
-                Ok((job, Verdicts::All(verdict))) => self.settle_job(job, verdict)?,
-                Ok((job, Verdicts::Each(verdicts))) => self.settle_each_record(job, verdicts)?,
+                Ok((job, verdicts)) => self.settle_attempt(job, verdicts)?,
                 Err(error) => {
                     let (kind, text) = (DeliveryErrorKind::Unavailable, format!("the task of a delivery attempt failed: {error}"));
                     self.acks.report_sink_broken(DeliveryError { kind, text });
@@ -186,12 +195,12 @@ impl<C: TargetClient> Dispatcher<C> {
             let first = self
                 .hold
                 .clear_if_ended(now)
-                .then(|| self.queues.take_next_job())
+                .then(|| self.take_next_batch_or_run())
                 .flatten();
             let due = self.waiting.first_entry().filter(|entry| entry.key().0 <= now);
             let job = first
                 .or_else(|| due.map(|entry| entry.remove()))
-                .or_else(|| self.queues.take_next_job());
+                .or_else(|| self.take_next_batch_or_run());
             let Some(mut job) = job else { return };
             if self.is_withdrawn(&job) {
                 self.give_up_withdrawn(job);
@@ -207,6 +216,12 @@ impl<C: TargetClient> Dispatcher<C> {
             let attempt = attempt_with_timeout(Arc::clone(&self.target), job, self.retry.attempt_timeout);
             self.under_way.spawn(attempt);
         }
+    }
+
+    fn take_next_batch_or_run(&mut self) -> Option<Job> {
+        let target = &self.target;
+        self.queues
+            .take_next_batch_or_run(self.concurrency, &|records| target.run_length(records))
     }
 
     /// Gives up expired and withdrawn events during a pause. They get no further attempt, because nothing is sent
@@ -261,9 +276,28 @@ impl<C: TargetClient> Dispatcher<C> {
         self.waiting.insert((moment, self.number), job);
     }
 
+    fn settle_attempt(&mut self, mut job: Job, verdicts: Verdicts) -> Result<(), DispatchEnd> {
+        let has_followers = self.per_key != RecordsPerKey::Unlimited && job.repeats_a_key();
+        match verdicts {
+            Verdicts::All(verdict) => {
+                if has_followers && matches!(verdict, AnswerVerdict::Later { .. } | AnswerVerdict::Forbidden { .. }) {
+                    let verdicts = vec![verdict.clone(); job.items.len()];
+                    requeue_followers(&mut self.queues, &mut job, verdicts);
+                }
+                self.settle_job(job, verdict)
+            }
+            Verdicts::Each(mut verdicts) => {
+                assert_eq!(verdicts.len(), job.items.len(), "a verdict for each record");
+                if has_followers {
+                    verdicts = requeue_followers(&mut self.queues, &mut job, verdicts);
+                }
+                self.settle_each_record(job, verdicts)
+            }
+        }
+    }
+
     /// Settles a job whose records have verdicts of their own.
     fn settle_each_record(&mut self, mut job: Job, verdicts: Vec<AnswerVerdict>) -> Result<(), DispatchEnd> {
-        assert_eq!(verdicts.len(), job.items.len(), "a verdict for each record");
         if let Some(first) = verdicts.first()
             && (first.allows_shared_retry() || verdicts.len() == 1)
             && verdicts.iter().all(|verdict| verdict == first)
@@ -286,7 +320,7 @@ impl<C: TargetClient> Dispatcher<C> {
     }
 
     fn settle_job(&mut self, mut job: Job, verdict: AnswerVerdict) -> Result<(), DispatchEnd> {
-        if !matches!(verdict, AnswerVerdict::Accepted | AnswerVerdict::Repeat) {
+        if !verdict.is_delivered() {
             self.status
                 .update_totals(|totals| totals.failed += job.items.len() as u64);
         }
@@ -324,9 +358,9 @@ impl<C: TargetClient> Dispatcher<C> {
                     .report_acked_in_any_order(job.items.iter().map(|item| item.seq));
                 self.queues.finish_job(job);
             }
-            AnswerVerdict::Refused { .. } if job.items.len() > 1 => self.queues.requeue_singly(job),
+            AnswerVerdict::Refused { .. } if job.items.len() > 1 => self.queues.requeue_in_smaller_batches(job),
             AnswerVerdict::Refused { why, said, fault } => self.refuse_job(job, why, said, fault),
-            AnswerVerdict::Suspect => self.queues.requeue_singly(job),
+            AnswerVerdict::Suspect | AnswerVerdict::Postponed { .. } => self.queues.requeue_in_smaller_batches(job),
             AnswerVerdict::Fatal { why } => {
                 self.acks.report_sink_broken(DeliveryError::fatal(why));
                 return Err(DispatchEnd);
@@ -454,6 +488,7 @@ async fn attempt_with_timeout(client: Arc<impl TargetClient>, job: Job, limit: D
 impl<C> Drop for Dispatcher<C> {
     fn drop(&mut self) {
         self.status.set_sink_retry(None);
+        self.status.set_busy_key(None);
         self.status.set_earliest_failed_attempts(None);
         if std::thread::panicking() {
             let (kind, text) = (

@@ -34,7 +34,11 @@ impl DroppedRepeats {
             return;
         }
         let is_replay = |record: &Record| record.headers.iter().any(|header| &*header.name == REPLAYED_AT);
-        for item in job.items.iter().filter(|item| !is_replay(&item.record)) {
+        for item in job
+            .items
+            .iter()
+            .filter(|item| !item.may_have_arrived && !is_replay(&item.record))
+        {
             let record = &item.record;
             if !status.is_first_delivery(record.timestamp_ms) {
                 if !status.knows_last_run() && self.warnings.throttle_line("maybe sent", Instant::now()).is_some() {

@@ -5,8 +5,10 @@
 //! [refused](Acks::refused) if the target rejects it, or if its attempts or its time run out; the other records
 //! continue. The sink ends if the target denies an access that has never worked.
 
+mod busy_key;
 mod dispatch;
 mod dropped;
+mod followers;
 mod ordering_queues;
 mod pause;
 mod retried;
@@ -32,7 +34,7 @@ use crate::model::record::Record;
 use crate::status::PipelineStatus;
 use dispatch::{DispatchCommand, Dispatcher};
 
-pub(super) use ordering_queues::{BatchLimits, BatchTopics, Job, QueuedRecord};
+pub(super) use ordering_queues::{BatchLimits, BatchTopics, Job, QueuedRecord, RecordsPerKey};
 pub(super) use verdict::{AnswerVerdict, Failed, Verdicts};
 
 /// The part of a sink that knows its target's protocol.
@@ -48,6 +50,12 @@ pub(super) trait TargetClient: Send + Sync + 'static {
 
     /// Sends the job's records once. The engine cancels an attempt after `retry.attempt_timeout`.
     fn attempt(&self, job: &Job) -> impl Future<Output = Verdicts> + Send;
+
+    /// How many of these records of one key, from the first, the client can keep in order within one attempt. Only
+    /// called with [`RecordsPerKey::OneOrRun`].
+    fn run_length(&self, _records: &mut dyn Iterator<Item = &Record>) -> usize {
+        0
+    }
 
     /// The target's name in messages about this job.
     fn target_name(&self, job: &Job) -> String;

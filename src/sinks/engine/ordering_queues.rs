@@ -2,7 +2,7 @@
 //! events with different keys do not wait for each other.
 //!
 //! Each key has one queue. A queue releases no events while a request with some of its events is running or waiting for
-//! a retry. A batch takes ready events from as many queues as fit.
+//! a retry. A batch takes ready events from as many queues as fit. A run takes them from one long queue.
 
 use std::collections::{HashMap, VecDeque};
 use std::mem;
@@ -14,15 +14,22 @@ use crate::model::record::{OrderingKey, OwnRetry, Record};
 
 use super::retried::RetriedJob;
 
+/// Fewer events of one key are not worth a request of their own.
+const SHORTEST_RUN: usize = 4;
+/// If a refused batch has more events of one key, they are sent again in halves instead of one by one.
+const MOST_SENT_SINGLY: usize = 4;
+
 /// An event that is waiting to be sent.
 #[derive(Debug)]
 pub(in crate::sinks) struct QueuedRecord {
-    pub(super) seq: Seq,
+    pub(in crate::sinks) seq: Seq,
     pub(in crate::sinks) record: Record,
     /// The record's size in a request, in bytes.
     pub(super) bytes: u64,
-    /// Whether the event must be sent alone, because the target did not accept the batch that contained it.
-    pub(super) alone: bool,
+    /// The most events of a request with this event. Set after the target did not accept a batch that contained it.
+    pub(super) batch_limit: Option<usize>,
+    /// Whether the target may have the event from an attempt that `attempts` does not count.
+    pub(super) may_have_arrived: bool,
     /// Number of earlier attempts to send the event as part of a batch.
     pub(super) attempts: u32,
     /// When the sink received the event.
@@ -35,7 +42,8 @@ impl QueuedRecord {
             seq,
             bytes: 0,
             record,
-            alone: false,
+            batch_limit: None,
+            may_have_arrived: false,
             attempts: 0,
             received: Instant::now(),
         }
@@ -49,7 +57,7 @@ impl QueuedRecord {
             .unwrap_or_default()
     }
 
-    fn ordering_key(&self) -> OrderingKey {
+    pub(super) fn ordering_key(&self) -> OrderingKey {
         let about = self.record.about.as_deref();
         about.map_or(OrderingKey::Unordered, |about| about.ordering.clone())
     }
@@ -78,6 +86,11 @@ impl Job {
         self.trouble.is_some()
     }
 
+    /// Whether some ordering key has more than one event in this job.
+    pub(in crate::sinks) fn repeats_a_key(&self) -> bool {
+        self.items.len() > self.queues.len() && self.items.len() > self.key_count()
+    }
+
     /// Number of ordering keys that this job blocks. Each event without a key counts as one.
     pub(super) fn key_count(&self) -> usize {
         let unordered = |item: &&QueuedRecord| item.ordering_key() == OrderingKey::Unordered;
@@ -91,9 +104,18 @@ pub(in crate::sinks) struct BatchLimits {
     pub(in crate::sinks) events: usize,
     pub(in crate::sinks) bytes: u64,
     pub(in crate::sinks) topics: BatchTopics,
-    /// Whether a request may have several records of one ordering key. If the target can take one record of a request
-    /// and fail on another, a later record would overtake the failed one.
-    pub(in crate::sinks) repeats_keys: bool,
+    pub(in crate::sinks) per_key: RecordsPerKey,
+}
+
+/// How many records of one ordering key a request may have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::sinks) enum RecordsPerKey {
+    /// The target never takes a record after it has failed on an earlier one of the request.
+    Unlimited,
+    /// The target judges each record by itself. With more than 1, a later record can overtake a failed one.
+    AtMost(usize),
+    /// One record, unless the request is a run: it has only one key, and the client keeps its order.
+    OneOrRun { longest: usize },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -105,6 +127,9 @@ pub(in crate::sinks) enum BatchTopics {
         look_ahead: usize,
     },
 }
+
+/// Asks the target's client how many of these records it can send as a run.
+type RunLength<'a> = dyn Fn(&mut dyn Iterator<Item = &Record>) -> usize + 'a;
 
 /// The ordering queues of all keys, and the order in which they became ready to send.
 #[derive(Debug)]
@@ -149,17 +174,69 @@ impl OrderingQueues {
         }
     }
 
-    /// Takes the events for the next request; `None` if no event is ready to be sent.
+    pub(super) fn is_empty(&self) -> bool {
+        self.queues.is_empty()
+    }
+
+    /// The first unsent event of the key with the most unsent events, and their number.
+    pub(super) fn longest_queue(&self) -> Option<(&QueuedRecord, usize)> {
+        let queue = self.queues.values().max_by_key(|queue| queue.items.len())?;
+        Some((queue.items.front()?, queue.items.len()))
+    }
+
+    /// The length of the run that this queue should send now; `None` if its first event should join a batch.
+    fn worthwhile_run_length(
+        &self,
+        queue: &OrderingQueue,
+        concurrency: usize,
+        allowed: &RunLength<'_>,
+    ) -> Option<usize> {
+        let RecordsPerKey::OneOrRun { longest } = self.limits.per_key else {
+            return None;
+        };
+        // A run takes the place of a batch, so it must not be much shorter than the batches that the keys can fill.
+        let keys_per_batch = self.queues.len().max(self.ready.len()) / concurrency;
+        let shortest = keys_per_batch
+            .min(self.limits.events / 2)
+            .max(SHORTEST_RUN.min(longest))
+            .max(2);
+        let longest = longest.min(self.limits.events).min(queue.items.len());
+        if longest < shortest {
+            return None;
+        }
+        let (retry, mut bytes) = (queue.items.front()?.retry_overrides(), 0_u64);
+        let fitting = queue.items.iter().take(longest).take_while(|item| {
+            bytes = bytes.saturating_add(item.bytes);
+            bytes <= self.limits.bytes && item.batch_limit.is_none() && item.retry_overrides() == retry
+        });
+        Some(allowed(&mut fitting.map(|item| &item.record))).filter(|length| *length >= shortest)
+    }
+
+    /// Like [`Self::take_next_batch_or_run`], but forms no run.
     pub(super) fn take_next_job(&mut self) -> Option<Job> {
+        self.take_next_batch_or_run(1, &|_| 0)
+    }
+
+    /// Takes the events for the next request; `None` if no event is ready to be sent.
+    pub(super) fn take_next_batch_or_run(&mut self, concurrency: usize, allowed: &RunLength<'_>) -> Option<Job> {
+        let per_key = match self.limits.per_key {
+            RecordsPerKey::Unlimited => usize::MAX,
+            RecordsPerKey::AtMost(most) => most,
+            RecordsPerKey::OneOrRun { .. } => 1,
+        };
         let mut job = Job::default();
         let (mut bytes, mut passed_over) = (0, Vec::new());
         while let Some(ready) = self.ready.front() {
-            let head = match ready {
-                Ready::Unordered(item) => Some(item),
-                Ready::Queue(key) => self.queues.get(key).and_then(|queue| queue.items.front()),
+            let (head, queue) = match ready {
+                Ready::Unordered(item) => (Some(item), None),
+                Ready::Queue(key) => {
+                    let queue = self.queues.get(key);
+                    (queue.and_then(|queue| queue.items.front()), queue)
+                }
             };
             if head.is_some_and(|head| !fits_in_batch(self.limits, &job.items, bytes, head)) {
-                let has_room = job.items.len() < self.limits.events && job.items.iter().all(|item| !item.alone);
+                let has_room =
+                    job.items.len() < self.limits.events && job.items.iter().all(|item| item.batch_limit.is_none());
                 match self.limits.topics {
                     BatchTopics::One { look_ahead } if has_room && passed_over.len() < look_ahead => {
                         passed_over.extend(self.ready.pop_front());
@@ -167,6 +244,11 @@ impl OrderingQueues {
                     }
                     _ => break,
                 }
+            }
+            let run = queue.and_then(|queue| self.worthwhile_run_length(queue, concurrency, allowed));
+            if run.is_some() && !job.items.is_empty() {
+                passed_over.extend(self.ready.pop_front());
+                continue;
             }
             match self.ready.pop_front() {
                 Some(Ready::Unordered(item)) => {
@@ -178,16 +260,19 @@ impl OrderingQueues {
                         continue;
                     };
                     queue.jobs = 1;
-                    while let Some(item) = queue.items.front()
+                    job.queues.push(key);
+                    if let Some(length) = run {
+                        job.items.extend(queue.items.drain(..length));
+                        break;
+                    }
+                    let end = job.items.len().saturating_add(per_key);
+                    while job.items.len() < end
+                        && let Some(item) = queue.items.front()
                         && fits_in_batch(self.limits, &job.items, bytes, item)
                     {
                         bytes += item.bytes;
                         job.items.extend(queue.items.pop_front());
-                        if !self.limits.repeats_keys {
-                            break;
-                        }
                     }
-                    job.queues.push(key);
                 }
                 None => {}
             }
@@ -262,25 +347,52 @@ impl OrderingQueues {
     /// Puts the job's events back at the front of their queues, to be sent one by one.
     pub(super) fn requeue_singly(&mut self, mut job: Job) {
         for mut item in mem::take(&mut job.items).into_iter().rev() {
-            item.alone = true;
+            item.batch_limit = Some(1);
             item.attempts = job.attempts;
-            match item.ordering_key() {
-                OrderingKey::Unordered => self.ready.push_front(Ready::Unordered(item)),
-                key => self.queues.entry(key).or_default().items.push_front(item),
-            }
+            self.put_back(item);
         }
         self.finish_job(job);
+    }
+
+    /// Puts the events of a refused batch back, to find the one at fault. Different keys are tried singly at the same
+    /// time. One key's events must wait for each other, so they are halved.
+    pub(super) fn requeue_in_smaller_batches(&mut self, mut job: Job) {
+        for same_key in job
+            .items
+            .chunk_by_mut(|one, next| one.ordering_key() == next.ordering_key())
+        {
+            let count = same_key.len();
+            for item in same_key {
+                if count > MOST_SENT_SINGLY && item.ordering_key() != OrderingKey::Unordered {
+                    (item.batch_limit, item.may_have_arrived) = (Some(count.div_ceil(2)), true);
+                } else {
+                    (item.batch_limit, item.attempts) = (Some(1), job.attempts);
+                }
+            }
+        }
+        mem::take(&mut job.items)
+            .into_iter()
+            .rev()
+            .for_each(|item| self.put_back(item));
+        self.finish_job(job);
+    }
+
+    /// Puts an event of an unfinished job back at the front of its queue.
+    pub(super) fn put_back(&mut self, item: QueuedRecord) {
+        match item.ordering_key() {
+            OrderingKey::Unordered => self.ready.push_front(Ready::Unordered(item)),
+            key => self.queues.entry(key).or_default().items.push_front(item),
+        }
     }
 }
 
 fn fits_in_batch(limits: BatchLimits, items: &[QueuedRecord], bytes: u64, next: &QueuedRecord) -> bool {
     let Some(first) = items.first() else { return true };
-    items.len() < limits.events
+    items.len() < first.batch_limit.unwrap_or(limits.events)
         && bytes.saturating_add(next.bytes) <= limits.bytes
         && (limits.topics == BatchTopics::Any || first.record.topic == next.record.topic)
         && first.retry_overrides() == next.retry_overrides()
-        && !first.alone
-        && !next.alone
+        && first.batch_limit == next.batch_limit
 }
 
 #[cfg(test)]
@@ -318,7 +430,8 @@ mod tests {
                 })),
             },
             bytes: 5,
-            alone: false,
+            batch_limit: None,
+            may_have_arrived: false,
             attempts: 0,
             received: Instant::now(),
         }
@@ -329,7 +442,7 @@ mod tests {
             events,
             bytes,
             topics: BatchTopics::One { look_ahead: 0 },
-            repeats_keys: true,
+            per_key: RecordsPerKey::Unlimited,
         })
     }
 
@@ -405,7 +518,7 @@ mod tests {
             events: 10,
             bytes: 100,
             topics: BatchTopics::One { look_ahead: 2 },
-            repeats_keys: false,
+            per_key: RecordsPerKey::AtMost(1),
         });
         for (seq, key, url) in [(0, 1, 0), (1, 1, 0), (2, 2, 9), (3, 3, 0), (4, 4, 9)] {
             queues.push(item(seq, Some(key), url));
@@ -441,14 +554,31 @@ mod tests {
         assert_eq!(seqs(&queues.take_next_job().unwrap()), [3]);
     }
 
+    #[test]
+    fn only_a_key_with_a_long_queue_gets_a_run_and_the_client_limits_its_length() {
+        let mut queues = queues(10, 100);
+        queues.limits.per_key = RecordsPerKey::OneOrRun { longest: 10 };
+        for (seq, key) in (0..).zip([1, 2, 2, 2, 2, 2, 2, 3, 3]) {
+            queues.push(item(seq, Some(key), 0));
+        }
+        let mut next = || {
+            seqs(
+                &queues
+                    .take_next_batch_or_run(2, &|records| records.count().min(5))
+                    .unwrap(),
+            )
+        };
+        assert_eq!([next(), next()], [vec![0, 7], vec![1, 2, 3, 4, 5]]);
+    }
+
     proptest! {
         #[test]
         fn all_records_are_settled_in_order_per_key_whatever_the_target_answers(
             keys in prop::collection::vec((prop::option::of(0u8..3), 0u8..2), 1..40),
-            events in 1usize..5,
+            events in 1usize..12,
             steps in prop::collection::vec((0u8..4, any::<usize>()), 0..200),
         ) {
-            let mut queues = queues(events, 20);
+            let mut queues = queues(events, 50);
             let mut items = keys.iter().zip(0..).map(|(&(key, url), seq)| item(seq, key, url));
             let mut under_way: Vec<Job> = Vec::new();
             let mut settled: Vec<u64> = Vec::new();
@@ -470,7 +600,7 @@ mod tests {
                 if step >= 2 && !under_way.is_empty() {
                     let job = under_way.swap_remove(index % under_way.len());
                     if step == 2 && job.items.len() > 1 {
-                        queues.requeue_singly(job);
+                        queues.requeue_in_smaller_batches(job);
                     } else {
                         settled.extend(seqs(&job));
                         queues.finish_job(job);

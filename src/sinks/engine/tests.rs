@@ -50,7 +50,7 @@ pub(super) fn settings() -> EngineSettings {
             events: 10,
             bytes: u64::MAX,
             topics: BatchTopics::Any,
-            repeats_keys: false,
+            per_key: RecordsPerKey::AtMost(1),
         },
         concurrency: 2,
         retry: Retry::default(),
@@ -72,9 +72,17 @@ pub(super) fn window_and_status() -> (InFlightWindow, Arc<PipelineStatus>) {
 /// Gives the engine one record for each name, lets an hour pass, and returns the accepted names and the refusals. A
 /// name's first letter is its ordering key.
 async fn outcome(client: Scripted, names: &[&str]) -> (Vec<String>, Vec<(u64, DeliveryErrorKind, u32)>) {
+    outcome_with_settings(client, settings(), names).await
+}
+
+async fn outcome_with_settings(
+    client: Scripted,
+    settings: EngineSettings,
+    names: &[&str],
+) -> (Vec<String>, Vec<(u64, DeliveryErrorKind, u32)>) {
     let (window, status) = window_and_status();
     let accepted = Arc::clone(&client.accepted);
-    let mut sink = EngineSink::start(client, settings(), window.acks(), status);
+    let mut sink = EngineSink::start(client, settings, window.acks(), status);
     for (seq, name) in (0..).zip(names) {
         let about = About {
             event_id: (*name).to_owned(),
@@ -130,4 +138,17 @@ async fn each_failed_record_of_a_batch_reports_its_own_error_and_attempt_count()
     let [large, missing] = [RecordFault::TooLarge, RecordFault::UnknownTopic].map(DeliveryErrorKind::Record);
     assert_eq!(refused, [(0, large, 1), (1, missing, 5), (2, missing, 5)]);
     assert_eq!(accepted, ["d1"], "a2 waits until the refusal of a1 is settled");
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_first_failed_record_of_a_key_uses_up_attempts() {
+    let client = Scripted::new(|name| match name {
+        "a2" | "a3" => AnswerVerdict::retry_later(Failed::Missing, "no queue".to_owned()),
+        _ => AnswerVerdict::Accepted,
+    });
+    let mut settings = settings();
+    settings.limits.per_key = RecordsPerKey::AtMost(4);
+    let (accepted, refused) = outcome_with_settings(client, settings, &["a1", "a2", "a3", "a4", "a5"]).await;
+    assert_eq!(accepted, ["a1", "a4"], "only a record of the same request overtakes");
+    assert_eq!(refused, [(1, DeliveryErrorKind::Record(RecordFault::UnknownTopic), 5)]);
 }

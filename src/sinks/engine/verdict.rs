@@ -13,7 +13,7 @@ pub(in crate::sinks) enum Verdicts {
     /// The target answered for the job as a whole.
     All(AnswerVerdict),
     /// One verdict for each record, in the job's order. After a record that was not accepted, the client must not have
-    /// delivered a later record with the same ordering key and topic.
+    /// delivered a later record with the same ordering key and topic, unless the user has allowed that.
     Each(Vec<AnswerVerdict>),
 }
 
@@ -32,14 +32,17 @@ pub(in crate::sinks) enum AnswerVerdict {
         after: Option<Duration>,
         how: Failed,
     },
-    /// The target will never accept this request. A batch is sent again record by record, to find the culprit.
+    /// The target will never accept this request. A batch is sent again in smaller parts, to find the culprit.
     Refused {
         why: String,
         said: String,
         fault: RecordFault,
     },
-    /// Some record of the batch made the attempt fail. Send this record again at once, alone.
+    /// Some record of the batch made the attempt fail. Send this record again at once, in a smaller batch.
     Suspect,
+    /// The target did not store this record of a run. It is sent again, and that is no failed attempt. With `alone`, the
+    /// record may be at fault, and an attempt of its own must tell.
+    Postponed { alone: bool },
     /// The target denies access, whatever the event. The engine waits if this access has worked, and halts otherwise.
     Forbidden { why: String, access: Access },
     /// The pipeline must halt.
@@ -78,13 +81,17 @@ impl AnswerVerdict {
         }
     }
 
+    pub(in crate::sinks) fn is_delivered(&self) -> bool {
+        matches!(self, Self::Accepted | Self::Repeat)
+    }
+
     /// The reason; empty for a verdict that has none.
     pub(in crate::sinks) fn reason(&self) -> &str {
         match self {
             Self::Later { why, .. } | Self::Refused { why, .. } | Self::Forbidden { why, .. } | Self::Fatal { why } => {
                 why
             }
-            Self::Accepted | Self::Repeat | Self::Suspect => "",
+            Self::Accepted | Self::Repeat | Self::Suspect | Self::Postponed { .. } => "",
         }
     }
 
@@ -102,6 +109,7 @@ impl AnswerVerdict {
             Self::Accepted | Self::Repeat | Self::Suspect | Self::Forbidden { .. } | Self::Fatal { .. } => true,
             Self::Later { how, .. } => !matches!(how, Failed::Answered | Failed::Missing),
             Self::Refused { .. } => false,
+            Self::Postponed { alone } => !alone,
         }
     }
 }

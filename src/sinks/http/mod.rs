@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::engine::{BatchLimits, BatchTopics, EngineSettings, EngineSink};
+use super::engine::{BatchLimits, BatchTopics, EngineSettings, EngineSink, RecordsPerKey};
 use crate::clients::http;
 use crate::clients::http::HttpClientError;
 use crate::config;
@@ -49,7 +49,7 @@ pub(super) fn start(
             events: config.batch.map_or(1, |batch| batch.max_events),
             bytes: config.batch.map_or(u64::MAX, |batch| batch.max_bytes),
             topics: BatchTopics::One { look_ahead: 0 },
-            repeats_keys: true,
+            per_key: RecordsPerKey::Unlimited,
         },
         concurrency: config.concurrency,
         retry: config.retry,

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::engine::{BatchLimits, BatchTopics, EngineSettings, EngineSink};
+use super::engine::{BatchLimits, BatchTopics, EngineSettings, EngineSink, RecordsPerKey};
 use crate::config::{AwsService, Pipeline, QueueConfig, QueueTarget};
 use crate::model::acks::Acks;
 use crate::model::report::finding::{Finding, Verdict};
@@ -29,19 +29,20 @@ const CHECK: Duration = Duration::from_secs(30);
 
 /// Creates a sink that delivers at least once. Must be called within a Tokio runtime.
 pub(super) fn start(config: &QueueConfig, aged: &AgedStreams, acks: Acks, status: Arc<PipelineStatus>) -> EngineSink {
-    let settings = |bytes, topics, repeats_keys| EngineSettings {
+    let settings = |bytes, topics, per_key| EngineSettings {
         limits: BatchLimits {
             events: config.sending.batch_size,
             bytes,
             topics,
-            repeats_keys,
+            per_key,
         },
         concurrency: config.sending.concurrency,
         retry: config.sending.retry,
     };
     match &config.target {
         QueueTarget::Nats(nats) => {
-            let settings = settings(BATCH_BYTES, BatchTopics::Any, false);
+            let longest = nats.max_in_flight_per_key;
+            let settings = settings(BATCH_BYTES, BatchTopics::Any, RecordsPerKey::OneOrRun { longest });
             match nats.jetstream {
                 true => EngineSink::start(
                     nats::JetstreamClient::new(nats, settings.retry.attempt_timeout),
@@ -53,17 +54,25 @@ pub(super) fn start(config: &QueueConfig, aged: &AgedStreams, acks: Acks, status
             }
         }
         QueueTarget::Rabbitmq(rabbitmq) => {
-            let settings = settings(BATCH_BYTES, BatchTopics::Any, false);
+            let settings = settings(
+                BATCH_BYTES,
+                BatchTopics::Any,
+                RecordsPerKey::AtMost(rabbitmq.max_in_flight_per_key),
+            );
             EngineSink::start(rabbitmq::RabbitmqClient::new(rabbitmq), settings, acks, status)
         }
         QueueTarget::Aws(aws) => {
-            let settings = settings(aws.max_message_bytes, ONE_TOPIC, false);
+            let settings = settings(
+                aws.max_message_bytes,
+                ONE_TOPIC,
+                RecordsPerKey::AtMost(aws.max_in_flight_per_key),
+            );
             EngineSink::start(aws::AwsSender::new(aws), settings, acks, status)
         }
         QueueTarget::Redis(redis) => {
             let client = redis::RedisStreams::new(redis, aged.clone(), Arc::clone(&status));
             // A `MULTI` adds all entries of a stream or none, so it may have several of one key.
-            let settings = settings(BATCH_BYTES, client.allowed_topics_per_batch(), true);
+            let settings = settings(BATCH_BYTES, client.allowed_topics_per_batch(), RecordsPerKey::Unlimited);
             EngineSink::start(client, settings, acks, status)
         }
     }
@@ -81,7 +90,7 @@ pub(super) async fn preflight(config: &QueueConfig, pipeline: &Pipeline) -> Vec<
         }
     };
     let text = match timeout(CHECK, Box::pin(looking)).await {
-        Ok(Ok(findings)) => return findings,
+        Ok(Ok(findings)) => return findings.into_iter().chain(overtaking_warning(config)).collect(),
         Ok(Err(error)) => error.text,
         Err(_) => format!("the target does not answer within {CHECK:?}. Remedy: check the server and the network"),
     };
@@ -91,11 +100,27 @@ pub(super) async fn preflight(config: &QueueConfig, pipeline: &Pipeline) -> Vec<
 /// The warnings of [`preflight`]. A failure needs no warning, because the sink itself reports it.
 pub(super) async fn check_risks(config: &QueueConfig, pipeline: &Pipeline) -> Vec<Finding> {
     let mut findings = match &config.target {
-        QueueTarget::Rabbitmq(rabbitmq) => Vec::from_iter(rabbitmq::non_persistent_warning(rabbitmq)),
+        QueueTarget::Rabbitmq(rabbitmq) => rabbitmq::non_persistent_warning(rabbitmq)
+            .into_iter()
+            .chain(overtaking_warning(config))
+            .collect(),
         // SQS stores every message that it acknowledges.
-        QueueTarget::Aws(aws) if aws.service == AwsService::Sqs => Vec::new(),
+        QueueTarget::Aws(aws) if aws.service == AwsService::Sqs => Vec::from_iter(overtaking_warning(config)),
         _ => preflight(config, pipeline).await,
     };
     findings.retain(|finding| finding.verdict == Verdict::Warning);
     findings
+}
+
+fn overtaking_warning(config: &QueueConfig) -> Option<Finding> {
+    let most = match &config.target {
+        QueueTarget::Rabbitmq(rabbitmq) => rabbitmq.max_in_flight_per_key,
+        QueueTarget::Aws(aws) => aws.max_in_flight_per_key,
+        QueueTarget::Nats(_) | QueueTarget::Redis(_) => return None,
+    };
+    let text = format!(
+        "`max_in_flight_per_key: {most}`: if the target does not take an event, later events of its key can overtake \
+         it. Remedy: remove that setting if consumers need the order"
+    );
+    (most > 1).then(|| Finding::warning(format!("sink {}", config.id), text))
 }

@@ -412,3 +412,50 @@ fn run_and_check_use_the_proxy_except_for_this_machine() {
         assert_eq!(receiver.requests().len(), 1, "{url}");
     }
 }
+
+#[test]
+fn by_default_64_keys_are_sent_at_the_same_time() {
+    let (bed, target) = (Bed::new(Db::Postgres), Target::new(|_, _| Answer::Hold));
+    let mut relay = relay(&bed, &target, "retry: {attempt_timeout: 1h}", "");
+    bed.app()
+        .emit_all(&Vec::from_iter((0..64).map(|key| event(&key.to_string(), "1"))))
+        .unwrap();
+    target.wait(64);
+    target.let_go();
+    relay.wait_published(64);
+}
+
+#[test]
+fn a_refused_batch_of_one_key_is_halved_until_the_bad_event_is_found() {
+    let bed = Bed::new(Db::Postgres);
+    let target = Target::new(|request, _| Answer::Status(if request.text().contains("150") { 400 } else { 200 }));
+    let mut relay = relay(&bed, &target, "batch: {max_events: 200}", LETTERS);
+    bed.app()
+        .emit_all(&Vec::from_iter((0..200).map(|number| event("7", &number.to_string()))))
+        .unwrap();
+    relay.wait_settled(200);
+    let requests = target.requests();
+    assert!(requests.len() < 40, "{} requests", requests.len());
+    let accepted = bodies(&requests).into_iter().filter(|body| !body.contains("150"));
+    let numbers = accepted.flat_map(|body| serde_json::from_str::<Vec<u32>>(body).unwrap());
+    assert!(numbers.eq((0..200).filter(|number| *number != 150)));
+}
+
+#[test]
+fn the_status_names_a_busy_key_while_its_events_wait_and_the_log_does_not() {
+    let (bed, target) = (Bed::new(Db::Postgres), Target::new(|_, _| Answer::Hold));
+    let mut relay = relay(&bed, &target, "retry: {attempt_timeout: 1h}", "");
+    let keys = ["quiet"; 3].into_iter().chain(["big-tenant"; 61]);
+    bed.app()
+        .emit_all(&Vec::from_iter(keys.map(|key| event(key, "1"))))
+        .unwrap();
+    let busy_key = |relay: &Relay| relay.status()["pipelines"][0]["sinks"][0]["busy_key"].clone();
+    eventually(DEADLINE, "the key is named", || {
+        busy_key(&relay) == serde_json::json!({"key": "big-tenant", "waiting_events": 60})
+    });
+    target.behave(|_, _| Answer::Status(200));
+    target.let_go();
+    relay.wait_published(64);
+    eventually(DEADLINE, "no key is named", || busy_key(&relay).is_null());
+    assert_eq!(relay.count_log("big-tenant"), 0);
+}

@@ -3,11 +3,13 @@
 mod aws;
 mod aws_faults;
 mod behaviour;
+mod busy_key;
 mod convert;
 mod example;
 mod message_ids;
 mod nats;
 mod nats_faults;
+mod nats_runs;
 mod payloads;
 mod rabbitmq;
 mod redis;

@@ -41,6 +41,7 @@ keys! {
         max_message_bytes: u64 = size(1024..=1 << 20).default(largest),
         // The text before the event's id in a deduplication id.
         id_prefix: String = queue::id_prefix_key(),
+        max_in_flight_per_key: usize = queue::max_in_flight_per_key(SIZES),
     }
 }
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use secrecy::SecretString;
 
 use super::queue::{self, RequestSizes, UrlForm};
-use crate::config::key::{Section, boolean, file_path, keys, secret, text_format, validated_text};
+use crate::config::key::{Section, boolean, file_path, integer, keys, secret, text_format, validated_text};
 use crate::config::pipeline::{QueueServers, QueueTarget, SinkConfig};
 use crate::config::reader::{FileField, FileReader, Read};
 
@@ -45,6 +45,12 @@ keys! {
         stream: Option<String> = validated_text(text_format("text", r"^[^\s.*>/\\]+$"), STREAM, is_valid_stream_name).optional(),
         // The text before the event's id in `Nats-Msg-Id`.
         id_prefix: String = queue::id_prefix_key(),
+        /// The maximum length of a [run](queues.md#a-busy-key), which sends events of one ordering key together and
+        /// keeps their order. `batch_size` also limits it. With `1`, tailpost sends no runs.
+        max_in_flight_per_key: usize = integer(1..=1000).default(1000),
+        /// Sends runs also to a single server before version 2.12.4. Set it only if the stream will never have a mirror,
+        /// and its account has no storage limit.
+        runs_on_old_server: bool = boolean().default(false),
     }
 }
 
@@ -76,6 +82,10 @@ pub(super) fn nats_section() -> Section<SinkConfig> {
             "has no effect with `jetstream: false`",
         );
         keys.stream.refuse_unless(jetstream, reader, unused);
+        keys.runs_on_old_server.refuse_unless(jetstream, reader, unused);
+        let has_runs = !matches!(keys.max_in_flight_per_key.value, Ok(1));
+        keys.runs_on_old_server
+            .refuse_unless(has_runs, reader, "has no effect with `max_in_flight_per_key: 1`");
     });
     queue::queue_sink_section(nats.build().map(QueueTarget::Nats), "subject", SIZES)
 }

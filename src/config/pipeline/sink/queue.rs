@@ -128,6 +128,7 @@ pub(super) fn queue_sink_section(
     );
     QueueKeys::section(target, topic, sizes)
         .check(check_exactly_once)
+        .check(check_keys_that_need_an_order)
         .check(check_aws_queue_or_topic_name)
         .build()
         .map(|queue| SinkConfig::Queue(Box::new(queue)))
@@ -143,6 +144,17 @@ fn check_aws_queue_or_topic_name(reader: &mut FileReader<'_>, _: &FileField<'_>,
             AwsConfig::NAME
         );
         keys.topic.refuse_unless(is_name, reader, &message);
+    }
+}
+
+fn check_keys_that_need_an_order(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: &mut QueueKeys) {
+    if matches!(&keys.sending.value, Ok(sending) if sending.ordering == Ordering::Unordered) {
+        for field in ["max_in_flight_per_key", "runs_on_old_server"]
+            .into_iter()
+            .filter_map(|name| whole.child(name))
+        {
+            reader.refuse_key(&field, "has no effect with `ordering: none`: remove it");
+        }
     }
 }
 
@@ -168,6 +180,14 @@ pub(super) fn id_prefix_key() -> Key<String> {
             "A text before the event's id in the id by which the target [drops repeats](queues.md#repeats). Set it if \
          another sink or pipeline sends the same ids to the same place.",
         )
+}
+
+/// The key `max_in_flight_per_key`, for targets that can refuse one message and take the next.
+pub(super) fn max_in_flight_per_key(sizes: RequestSizes) -> Key<usize> {
+    integer(1..=sizes.largest_batch).default(1).meaning(
+        "The maximum number of one ordering key's events in a batch. Above 1, [a busy key](queues.md#a-busy-key) is \
+         faster, but an event can overtake an earlier one that the target does not take.",
+    )
 }
 
 /// The URLs of one kind of server.

@@ -36,6 +36,7 @@ keys! {
         .default("application/json"),
         /// Whether a durable queue writes the messages to disk before it confirms them.
         persistent: bool = boolean().default(true),
+        max_in_flight_per_key: usize = queue::max_in_flight_per_key(SIZES),
     }
 }
 

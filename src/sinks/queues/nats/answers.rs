@@ -29,6 +29,14 @@ pub(super) enum StreamAnswer {
     },
     /// Nobody listens to the subject, or the answer is a plain subscriber's.
     NoStream,
+    /// The stream did not store the message, because a condition of its run does not hold.
+    RunBroken,
+}
+
+/// The stream that has stored the message, now or earlier.
+pub(super) fn parse_acknowledging_stream(answer: &[u8]) -> Option<String> {
+    let answer: PublishAnswer<'_> = serde_json::from_slice(answer).ok()?;
+    (answer.error.is_none() && answer.seq > 0 && !answer.stream.is_empty()).then(|| answer.stream.into_owned())
 }
 
 pub(super) fn parse_publish_answer(name: &str, subject: &str, answer: &[u8]) -> StreamAnswer {
@@ -69,6 +77,8 @@ pub(super) fn parse_publish_answer(name: &str, subject: &str, answer: &[u8]) -> 
         (_, 10097) => too_large("give the event smaller headers"),
         (_, 10077) if error.description.ends_with(" large") => too_large("make the event smaller"),
         (_, 10060) => later(Failed::Missing, "correct `stream` of the sink, or the subject"),
+        // The last id or the last sequence number is not the expected one.
+        (_, 10070 | 10071) => return StreamAnswer::RunBroken,
         // All other answers are waited for.
         (_, 10077) => {
             let otherwise = later(Failed::Busy, "let the stream's consumers catch up, or raise its limits");

@@ -27,10 +27,13 @@ impl TargetClient for CoreClient {
             Ok(publisher) => publisher,
             Err(error) => return Verdicts::All(error.into()),
         };
-        let mut verdicts: Vec<_> = job
-            .records()
-            .map(|record| self.add_record(&mut publisher, record))
-            .collect();
+        let (is_run, mut verdicts) = (job.repeats_a_key(), Vec::<AnswerVerdict>::new());
+        for record in job.records() {
+            verdicts.push(match verdicts.last() {
+                Some(previous) if is_run && !previous.is_delivered() => AnswerVerdict::Postponed { alone: false },
+                _ => self.add_record(&mut publisher, record),
+            });
+        }
         let mut violations = match publisher.flush_messages(&self.config).await {
             Ok(violations) => violations,
             Err(error) => return Verdicts::All(AnswerVerdict::connection_broken(&self.name, &error)),
@@ -56,6 +59,12 @@ impl TargetClient for CoreClient {
             }
         }
         Verdicts::Each(verdicts)
+    }
+
+    /// One connection keeps the order. A run has one subject, because the user may lack the permission for another.
+    fn run_length(&self, records: &mut dyn Iterator<Item = &Record>) -> usize {
+        let Some(first) = records.next() else { return 0 };
+        1 + records.take_while(|record| record.topic == first.topic).count()
     }
 
     fn target_name(&self, _: &Job) -> String {

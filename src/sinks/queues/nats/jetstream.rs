@@ -4,13 +4,14 @@ use std::collections::{HashMap, HashSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use async_nats::{Request, RequestErrorKind};
+use async_nats::{HeaderMap, Request, RequestErrorKind};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
-use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout_at};
 
 use super::answers::{self, StreamAnswer};
+use super::requests::SendingTurn;
+use super::runs::{KnownStreams, postpone_unstored};
 use super::sight::StreamSight;
 use super::{build_headers, no_stream_text, refuse_invalid_subject, too_large_verdict};
 use crate::clients::nats::{NatsConnection, header_bytes};
@@ -27,13 +28,17 @@ const STORED_BYTES: usize = 34;
 
 #[derive(Debug)]
 pub(in crate::sinks::queues) struct JetstreamClient {
-    config: NatsConfig,
+    pub(super) config: NatsConfig,
     name: String,
     attempt_timeout: Duration,
     connection: SharedConnection<NatsConnection>,
     /// Questions have their own connection, so that a refused question concerns no message.
     questions: SharedConnection<NatsConnection>,
+    /// A user may be allowed to list the streams and not to read their settings. That refusal must fail no other question.
+    pub(super) run_questions: SharedConnection<NatsConnection>,
     sight: Mutex<StreamSight>,
+    known_streams: Mutex<KnownStreams>,
+    sending_turn: Mutex<SendingTurn>,
 }
 
 /// For some subjects, whether each has a stream.
@@ -53,11 +58,22 @@ impl TargetClient for JetstreamClient {
             Err(error) => return Verdicts::All(error.into()),
         };
         let (mut answers, mut lookups) = (vec![None; job.items.len()], Lookups::new());
+        let is_run = job.repeats_a_key();
+        let publishing = async {
+            match is_run {
+                true => self.publish_run(&connection, job, &mut answers).await,
+                false => self.publish_job(&connection, job, &mut answers, &mut lookups).await,
+            }
+            self.look_up_run_support(SILENCE).await;
+        };
         let failure = tokio::select! {
             biased; // answers that have arrived count, even if the connection failed after them
-            _ = timeout_at(end, self.publish_job(&connection, job, &mut answers, &mut lookups)) => None,
+            _ = timeout_at(end, publishing) => None,
             error = connection.wait_for_failure() => Some(error),
         };
+        if is_run {
+            postpone_unstored(&mut answers);
+        }
         connection.update_known_servers(&self.config);
         // A server that is cut off from its cluster still takes connections.
         let may_be_cut_off = answers
@@ -80,6 +96,12 @@ impl TargetClient for JetstreamClient {
         Verdicts::Each(job.records().zip(answers).map(verdict).collect())
     }
 
+    fn run_length(&self, records: &mut dyn Iterator<Item = &Record>) -> usize {
+        self.lock_known_streams()
+            .plan_run(records)
+            .map_or(0, |plan| plan.length)
+    }
+
     fn target_name(&self, _: &Job) -> String {
         self.name.clone()
     }
@@ -93,11 +115,14 @@ impl JetstreamClient {
             attempt_timeout,
             connection: SharedConnection::default(),
             questions: SharedConnection::default(),
+            run_questions: SharedConnection::default(),
             sight: Mutex::default(),
+            known_streams: Mutex::default(),
+            sending_turn: Mutex::default(),
         }
     }
 
-    async fn lease_connection<'a>(
+    pub(super) async fn lease_connection<'a>(
         &self,
         shared: &'a SharedConnection<NatsConnection>,
     ) -> Result<Lease<'a, NatsConnection>, DeliveryError> {
@@ -114,10 +139,15 @@ impl JetstreamClient {
         answers: &mut [Option<StreamAnswer>],
         lookups: &mut Lookups<'a>,
     ) {
-        let mut waiting = FuturesUnordered::new();
-        for (at, record) in job.records().enumerate() {
-            waiting.push(async move { (at, self.publish_record(connection, record).await) });
-        }
+        let headers = job
+            .records()
+            .map(|record| build_headers(&self.config, record))
+            .collect();
+        let mut waiting = {
+            let mut turn = self.lock_sending_turn();
+            turn.note_ids_and_find_reused(job);
+            turn.start_in_order(self.prepare_requests(connection, job, headers))
+        };
         let silent_at = Instant::now() + SILENCE.min(self.attempt_timeout / 3);
         let _ = timeout_at(silent_at, async {
             while let Some((at, answer)) = waiting.next().await {
@@ -163,16 +193,38 @@ impl JetstreamClient {
         self.sight.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn publish_record(&self, connection: &NatsConnection, record: &Record) -> StreamAnswer {
+    pub(super) fn lock_known_streams(&self) -> MutexGuard<'_, KnownStreams> {
+        self.known_streams.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn lock_sending_turn(&self) -> MutexGuard<'_, SendingTurn> {
+        self.sending_turn.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// One request for each of the job's first records that `headers` has an entry for. Nothing is sent yet.
+    pub(super) fn prepare_requests(
+        &self,
+        connection: &NatsConnection,
+        job: &Job,
+        headers: Vec<HeaderMap>,
+    ) -> Vec<impl Future<Output = StreamAnswer>> {
+        job.records()
+            .zip(headers)
+            .map(|(record, headers)| self.publish_record(connection, record, headers))
+            .collect()
+    }
+
+    async fn publish_record(&self, connection: &NatsConnection, record: &Record, headers: HeaderMap) -> StreamAnswer {
         if let Some(verdict) = refuse_invalid_subject(&record.topic) {
             return StreamAnswer::Clear(verdict);
         }
-        let request = Request::new()
-            .headers(build_headers(&self.config, record))
-            .timeout(None);
+        let request = Request::new().headers(headers).timeout(None);
         let request = request.payload(record.value.clone().unwrap_or_default());
         match connection.client.send_request(record.topic.to_string(), request).await {
-            Ok(answer) => answers::parse_publish_answer(&self.name, &record.topic, &answer.payload),
+            Ok(answer) => {
+                self.lock_known_streams().note_answer(&record.topic, &answer.payload);
+                answers::parse_publish_answer(&self.name, &record.topic, &answer.payload)
+            }
             Err(error) => StreamAnswer::Clear(match error.kind() {
                 RequestErrorKind::NoResponders => return StreamAnswer::NoStream,
                 RequestErrorKind::MaxPayloadExceeded => {

@@ -4,6 +4,8 @@ mod answers;
 mod core;
 mod jetstream;
 mod preflight;
+mod requests;
+mod runs;
 mod sight;
 
 use async_nats::header::{NATS_EXPECTED_STREAM, NATS_MESSAGE_ID};

@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use async_nats::ServerInfo;
+
 use super::no_stream_text;
+use super::runs::{choose_run_method, is_old_server};
 use crate::clients::nats::{NatsConnection, StreamSettings};
 use crate::config::{NatsConfig, Pipeline};
 use crate::model::delivery::DeliveryError;
@@ -83,12 +86,27 @@ pub(in crate::sinks::queues) async fn preflight(
         }
         let about = format!("stream {stream}");
         match connection.fetch_stream_settings(&stream).await {
-            Ok(Some(settings)) => findings.extend(stream_findings(&about, &settings)),
+            Ok(Some(settings)) => {
+                findings.extend(stream_findings(&about, &settings));
+                findings.push(busy_key_finding(&about, config, &server, &settings));
+            }
             Ok(None) => findings.push(Finding::bad(about, "does not exist. Remedy: create the stream")),
             Err(error) => findings.push(Finding::warning(about, format!("cannot read its settings: {error}"))),
         }
     }
     Ok(findings)
+}
+
+fn busy_key_finding(about: &str, config: &NatsConfig, server: &ServerInfo, stream: &StreamSettings) -> Finding {
+    match choose_run_method(config, server, stream) {
+        Ok(_) if is_old_server(server) => Finding::warning(
+            about,
+            "`runs_on_old_server`: a mirror of this stream can stop for good, and an event can overtake one that the \
+             account's storage limit refuses. Remedy: upgrade to NATS 2.12.4 or later",
+        ),
+        Ok(_) => Finding::good(about, "a busy key is sent in runs"),
+        Err(why) => Finding::good(about, format!("a busy key moves one event per round trip: {why}")),
+    }
 }
 
 fn is_bucket_stream(stream: &str) -> bool {

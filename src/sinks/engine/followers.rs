@@ -1,0 +1,53 @@
+//! Takes the records out of a job that follow a failed record of their ordering key.
+//!
+//! Only a key's first failed record is retried or refused. Its followers wait in their queue, and use up no attempt.
+
+use std::mem;
+
+use super::ordering_queues::{Job, OrderingQueues};
+use super::verdict::{AnswerVerdict, Failed};
+use crate::model::record::OrderingKey;
+
+/// Puts the followers and the postponed records back. Returns the verdicts of the records that stay in the job.
+pub(super) fn requeue_followers(
+    queues: &mut OrderingQueues,
+    job: &mut Job,
+    verdicts: Vec<AnswerVerdict>,
+) -> Vec<AnswerVerdict> {
+    if verdicts.iter().all(AnswerVerdict::is_delivered) {
+        return verdicts;
+    }
+    let (mut kept, mut followers) = (Vec::new(), Vec::new());
+    // The records of one key follow each other in a job.
+    let (mut failed_key, mut is_suspect) = (OrderingKey::Unordered, false);
+    for (mut item, mut verdict) in mem::take(&mut job.items).into_iter().zip(verdicts) {
+        if !verdict.is_delivered() {
+            let key = item.ordering_key();
+            let is_follower = key == failed_key && key != OrderingKey::Unordered;
+            if !is_follower {
+                (failed_key, is_suspect) = (key, verdict == AnswerVerdict::Suspect);
+            }
+            if is_suspect {
+                // The search for the record at fault needs all of them.
+                verdict = AnswerVerdict::Suspect;
+            } else if is_follower || matches!(verdict, AnswerVerdict::Postponed { .. }) {
+                if !verdict.allows_shared_retry() {
+                    item.batch_limit = Some(1);
+                }
+                item.may_have_arrived |= matches!(
+                    verdict,
+                    AnswerVerdict::Later {
+                        how: Failed::Cut | Failed::TimedOut,
+                        ..
+                    } | AnswerVerdict::Forbidden { .. }
+                );
+                followers.push(item);
+                continue;
+            }
+        }
+        job.items.push(item);
+        kept.push(verdict);
+    }
+    followers.into_iter().rev().for_each(|item| queues.put_back(item));
+    kept
+}
