@@ -75,6 +75,9 @@ pub(super) fn status_detail_lines(pipeline: &PipelineReport) -> Vec<Fact> {
     say("lag", Some(bytes + &seconds.unwrap_or_default()));
     let stalled = (p.stalled_seconds >= 1.0).then(|| format!("no progress for {}", format_seconds(p.stalled_seconds)));
     say("stalled", stalled);
+    let delay =
+        "PostgreSQL is decoding a large transaction, which may be of any table; events after its commit wait for it";
+    say("delay", p.decoding_large_transaction.then(|| delay.to_owned()));
     for (about, place) in [
         ("read", &p.positions.read),
         ("acked", &p.positions.acked),

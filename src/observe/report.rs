@@ -90,6 +90,8 @@ pub struct PipelineReport {
     /// `None` unless the checkpoint is in a backfill.
     pub backfill: Option<BackfillReport>,
     pub server_keeps: Option<RetainedLog>,
+    /// Whether PostgreSQL is decoding a transaction on its disk. Older versions omit this field.
+    pub decoding_large_transaction: bool,
     /// The sinks, the leading sink first. The pipeline's counts refer to the leading sink, and its ages are the worst
     /// among the required sinks.
     pub sinks: Vec<SinkReport>,
@@ -402,6 +404,7 @@ impl PipelineReport {
             saved_position: s.saved.map(|position| position.to_string()),
             checkpoint_age_seconds: s.checkpoint_age_seconds,
             server_keeps: s.kept,
+            decoding_large_transaction: s.decoding_large_transaction,
             sinks: s.sinks.into_iter().map(SinkReport::from).collect(),
             restarts: s.totals.restarts,
             accepted_gaps: s.totals.accepted_gaps,

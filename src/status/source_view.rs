@@ -103,6 +103,11 @@ impl SourceView {
         self.0.lock_fields().kept = Some(kept);
     }
 
+    /// Records whether the server is decoding a large transaction, which delays all later events.
+    pub fn set_decoding_large_transaction(&self, is_decoding: bool) {
+        self.0.lock_fields().decoding_large_transaction = is_decoding;
+    }
+
     /// Counts a gap in the log that an operator has accepted.
     pub fn record_accepted_gap(&self) {
         self.0.update_totals(|totals| totals.accepted_gaps += 1);

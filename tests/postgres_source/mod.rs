@@ -4,6 +4,7 @@ mod connection;
 mod encodings;
 mod failover;
 mod gaps;
+mod large_transaction;
 mod lock;
 mod login;
 mod new_tables;

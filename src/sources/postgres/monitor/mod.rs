@@ -4,6 +4,7 @@
 //! The monitor has its own connection, which also reveals a shutdown: a fast shutdown ends ordinary connections with
 //! `admin_shutdown` before it waits for replication connections.
 
+mod large_transaction;
 pub(super) mod lookup;
 pub(super) mod outbox_size;
 pub(super) mod replay_slot;
@@ -28,6 +29,7 @@ use crate::model::report::error_text::error_chain;
 use crate::sources::CaptureReport;
 use crate::sources::select::Selector;
 use crate::status::{RetainedLog, SourceView};
+use large_transaction::LargeTransactionWatch;
 use lookup::{LookupRequest, LookupRequests};
 use table_watch::TableWatch;
 
@@ -157,6 +159,7 @@ impl PostgresMonitor {
         let mut stream = self.stream.clone();
         stream.mark_changed();
         let mut warned = None;
+        let mut decoding = LargeTransactionWatch::new(&self.view);
         loop {
             let result = tokio::select! {
                 biased; // the end of the connection before the next use of it
@@ -176,7 +179,7 @@ impl PostgresMonitor {
                         error
                     })
                 }
-                _ = timer.tick() => self.poll_server(&control, observed, tables).await,
+                _ = timer.tick() => self.poll_server(&control, observed, tables, &mut decoding).await,
             };
             if let Err(error) = result {
                 // The statement can fail on a connection that a shutdown has just ended.
@@ -216,6 +219,7 @@ impl PostgresMonitor {
         control: &Control,
         observed: &watch::Sender<PostgresObservation>,
         tables: &mut TableWatch<'_>,
+        decoding: &mut LargeTransactionWatch<'_>,
     ) -> Result<(), PostgresError> {
         let end = control.query_log_end().await?;
         self.view.set_log_files(vec![LogCoordinates { file: 0, offset: end.0 }]);
@@ -227,6 +231,9 @@ impl PostgresMonitor {
             });
             let pid = self.stream.borrow().pid;
             let walsender = control.query_walsender(pid).await?;
+            decoding
+                .update_status(control, &self.starter.config.slot, &walsender)
+                .await;
             observed.send_modify(|observed| {
                 *observed = PostgresObservation {
                     at: Some(Instant::now()),

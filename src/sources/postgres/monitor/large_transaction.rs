@@ -1,0 +1,93 @@
+//! Tells the status while the server decodes a transaction that exceeds `logical_decoding_work_mem`.
+//!
+//! The server writes such a transaction to its disk, whichever tables it changes. At the commit it reads all of it again,
+//! and sends no later transaction meanwhile.
+
+use crate::sources::postgres::connection::control::{Control, Walsender};
+use crate::status::SourceView;
+
+/// The slot's counters in `pg_stat_replication_slots`.
+#[derive(Debug, Clone, Copy)]
+struct DecodingCounters {
+    spilled_bytes: i64,
+    finished_transactions: i64,
+}
+
+impl DecodingCounters {
+    /// `None` after any failure: the stream does not need these counters.
+    async fn query(control: &Control, slot: &str) -> Option<Self> {
+        let sql = "SELECT spill_bytes, total_txns FROM pg_stat_replication_slots WHERE slot_name = $1";
+        let row = control
+            .query_rows("read the slot's statistics", sql, &[&slot])
+            .await
+            .ok()?
+            .pop()?;
+        Some(Self {
+            spilled_bytes: row.try_get(0).ok()?,
+            finished_transactions: row.try_get(1).ok()?,
+        })
+    }
+
+    /// No counter moves while the server reads the transaction again.
+    fn show_large_transaction(self, before: Self, was_decoding: bool, walsender: &Walsender) -> bool {
+        let is_on_same_transaction =
+            *walsender == Walsender::AtWork && self.finished_transactions == before.finished_transactions;
+        self.spilled_bytes > before.spilled_bytes || (was_decoding && is_on_same_transaction)
+    }
+}
+
+/// Clears the status when it is dropped.
+pub(super) struct LargeTransactionWatch<'a> {
+    view: &'a SourceView,
+    before: Option<DecodingCounters>,
+    is_decoding: bool,
+}
+
+impl<'a> LargeTransactionWatch<'a> {
+    pub(super) fn new(view: &'a SourceView) -> Self {
+        Self {
+            view,
+            before: None,
+            is_decoding: false,
+        }
+    }
+
+    pub(super) async fn update_status(&mut self, control: &Control, slot: &str, walsender: &Walsender) {
+        let now = DecodingCounters::query(control, slot).await;
+        self.is_decoding = now
+            .zip(self.before)
+            .is_some_and(|(now, before)| now.show_large_transaction(before, self.is_decoding, walsender));
+        self.before = now;
+        self.view.set_decoding_large_transaction(self.is_decoding);
+    }
+}
+
+impl Drop for LargeTransactionWatch<'_> {
+    fn drop(&mut self) {
+        self.view.set_decoding_large_transaction(false);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_spilled_transaction_is_shown_until_the_walsender_finishes_it_or_rests() {
+        let counters = |spilled_bytes, finished_transactions| DecodingCounters {
+            spilled_bytes,
+            finished_transactions,
+        };
+        for (now, was_decoding, walsender, expected) in [
+            (counters(9, 2), false, Walsender::Waits, true),
+            (counters(5, 1), true, Walsender::AtWork, true),
+            (counters(5, 2), true, Walsender::AtWork, false),
+            (counters(5, 1), true, Walsender::Waits, false),
+            (counters(5, 1), false, Walsender::AtWork, false),
+            (counters(0, 0), false, Walsender::AtWork, false),
+        ] {
+            let found = now.show_large_transaction(counters(5, 1), was_decoding, &walsender);
+            assert_eq!(found, expected, "{now:?}, {was_decoding}, {walsender:?}");
+        }
+    }
+}
