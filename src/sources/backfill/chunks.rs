@@ -80,7 +80,7 @@ impl<'a> Chunks<'a> {
                 (count, bytes) = (place, bytes - size(&row));
             }
         };
-        connection.for_each_row(&statement, &mut take).await?;
+        connection.for_each_row_by_index(&statement, &mut take).await?;
         connection.release_table_locks(table).await?;
         filled?;
         if kept.len() < count {

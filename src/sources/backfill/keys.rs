@@ -8,14 +8,12 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use super::inserted::row_identity;
+use super::key_query::{KeyQuery, PAGE_ROWS};
 use super::plan::PlannedTable;
 use crate::model::position::{RowIdentity, TableCursor, TiedRows};
 use crate::model::row::Value;
 use crate::sources::SourceError;
 use crate::sources::table_access::{Cells, Dialect, TableConnection, TableError};
-
-/// The number of keys in one query. A larger group of rows with the same time is sorted in parts.
-pub(super) const PAGE_ROWS: usize = 16_384;
 
 /// The age of a row's transaction, the number of its statement there, and the row's place in its file.
 const WRITTEN: [&str; 3] = [
@@ -44,6 +42,9 @@ struct SortedRow {
 
 pub(super) struct KeyPages<'a> {
     planned: &'a PlannedTable,
+    query: KeyQuery<'a>,
+    /// The number of leading columns in which the rows of a group are equal; `None` if no group is sorted again.
+    telling: Option<usize>,
     /// The values of the last row that was read.
     after: Vec<String>,
     /// The rows after that place that an earlier snapshot has done.
@@ -61,8 +62,14 @@ impl<'a> KeyPages<'a> {
             .flat_map(TiedRows::finished_row_identities)
             .copied()
             .collect();
+        let telling = planned
+            .order
+            .telling
+            .filter(|_| planned.table.dialect == Dialect::Postgres);
         Self {
             planned,
+            query: KeyQuery::new(planned, if telling.is_some() { &WRITTEN } else { &[] }),
+            telling,
             after: planned.after.clone(),
             done,
             count: 0,
@@ -78,21 +85,12 @@ impl<'a> KeyPages<'a> {
         if self.is_at_end {
             return Ok(None);
         }
-        let PlannedTable { table, order, .. } = self.planned;
-        let telling = order.telling.filter(|_| table.dialect == Dialect::Postgres);
-        let statement = format!(
-            "{} WHERE {} ORDER BY {} LIMIT {PAGE_ROWS}",
-            table.select_sql(&order.columns, if telling.is_some() { &WRITTEN } else { &[] }),
-            self.planned.remaining_rows_condition(&self.after),
-            table.order_by_sql(&order.columns),
-        );
-        let (mut rows, mut values) = (Vec::new(), vec![Value::Absent; table.columns.len()]);
-        connection
-            .for_each_row(&statement, &mut |cells| {
-                rows.push(self.parse_sorted_row(cells, &mut values))
-            })
+        let (planned, telling) = (self.planned, self.telling);
+        let (mut rows, mut values) = (Vec::new(), vec![Value::Absent; planned.table.columns.len()]);
+        let mut take = |cells| rows.push(Self::parse_sorted_row(planned, cells, &mut values));
+        self.query
+            .for_each_row_of_page(connection, &self.after, &mut take)
             .await?;
-        connection.release_table_locks(table).await?;
         let mut rows: Vec<SortedRow> = rows.into_iter().collect::<Result<_, _>>()?;
         self.is_at_end = rows.len() < PAGE_ROWS;
         let is_tie = |one: &SortedRow, other: &SortedRow| {
@@ -113,13 +111,18 @@ impl<'a> KeyPages<'a> {
         let mut keys = Vec::new();
         for group in groups {
             self.count += group.len() as u64;
+            self.query.skip_rows(group.len());
             self.add_unsent_keys_of_tied_rows(group, is_exact, &mut keys)?;
         }
         Ok(Some(keys))
     }
 
-    fn parse_sorted_row(&self, mut cells: Cells, values: &mut [Value]) -> Result<SortedRow, TableError> {
-        let PlannedTable { table, order, .. } = self.planned;
+    fn parse_sorted_row(
+        planned: &PlannedTable,
+        mut cells: Cells,
+        values: &mut [Value],
+    ) -> Result<SortedRow, TableError> {
+        let PlannedTable { table, order, .. } = planned;
         let mut written = [0; 3];
         for (number, cell) in written
             .iter_mut()

@@ -10,6 +10,8 @@ mod choice;
 mod chunks;
 mod diversion;
 mod inserted;
+mod key_file;
+mod key_query;
 mod keys;
 mod order;
 mod plan;

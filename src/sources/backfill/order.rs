@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::keys::PAGE_ROWS;
+use super::key_query::PAGE_ROWS;
 use crate::config::TableFields;
 use crate::config::pipeline::find_column;
 use crate::model::event::Selection;

@@ -105,21 +105,12 @@ struct RowSender<'a> {
 impl RowSender<'_> {
     async fn send_all(mut self, mut snapshot: Snapshot) -> Result<(), SourceError> {
         let tables: Vec<_> = snapshot.tables.iter().map(|planned| &planned.table).collect();
-        let mut watch = snapshot.connection.open_lock_watch(&tables).await?;
+        let watch = snapshot.connection.open_snapshot_lock_watch(&tables).await?;
+        // If the watch ends the sending, a batch that was not handed over stays here.
         let mut unsent = None;
-        let sending = self.send_tables(&mut snapshot, &mut unsent);
-        let sent = match &mut watch {
-            None => sending.await,
-            Some(watch) => tokio::select! {
-                biased; // writers go first; a batch that was not handed over stays in `unsent`
-                error = watch.wait_until_blocking_others() => Err(error.into()),
-                sent = sending => sent,
-            },
-        };
+        let sending = Box::pin(self.send_tables(&mut snapshot, &mut unsent));
+        let sent = watch.run_unless_blocking_others(sending).await;
         snapshot.connection.close().await;
-        if let Some(watch) = watch {
-            watch.close().await;
-        }
         // The last batch waits without a snapshot, which would keep the server from removing old row versions.
         if unsent.is_some() {
             self.batches.send_batch(&mut unsent).await;

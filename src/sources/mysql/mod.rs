@@ -54,7 +54,7 @@ pub(crate) use monitor::outbox_size::fetch_outbox_sizes;
 pub(super) use rows::write_float;
 pub(crate) use start::given_position::{find_binlog_file_at, resolve_start_position};
 pub(super) use table_access::MysqlTables;
-pub(super) use table_access::lock_watch::LockWatch;
+pub(super) use table_access::lock_watch::MysqlLockWatch;
 
 /// Reads one server's binlog.
 #[derive(Debug)]

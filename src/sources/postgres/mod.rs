@@ -43,6 +43,7 @@ pub(crate) use monitor::outbox_size::fetch_outbox_sizes;
 pub(crate) use monitor::replay_slot::ReplaySlot;
 pub(super) use pgoutput::bytea::parse as parse_bytea;
 pub(crate) use start::log_end::query_log_end;
+pub(super) use table_access::lock_watch::PostgresLockWatch;
 pub(super) use table_access::{Attachment, OldPartition, PostgresTables};
 
 /// The oldest supported version, as `server_version_num`. pgoutput sends logical messages since PostgreSQL 14.

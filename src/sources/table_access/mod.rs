@@ -1,6 +1,8 @@
 //! Reads and deletes the rows that the selected tables store. The backfill, the replay and the clean-up use this module.
 
 mod error;
+mod explain;
+mod lock_watch;
 mod sql;
 mod table;
 
@@ -10,12 +12,13 @@ use bytes::Bytes;
 use tokio::time::timeout;
 
 use super::SourceError;
-use super::mysql::{LockWatch, MysqlTables};
+use super::mysql::MysqlTables;
 use super::postgres::PostgresTables;
 use crate::config::SourceConfig;
 use crate::model::position::{LogCoordinates, Lsn, Position, ServerIdentity};
 
 pub use error::TableError;
+pub(super) use explain::PlannedSort;
 pub(crate) use sql::TimeRange;
 pub(super) use sql::{Dialect, join_with_and};
 pub(super) use table::{ColumnUse, StoredColumn, TableDescription, TimeColumn};
@@ -174,11 +177,15 @@ impl TableConnection {
         }
     }
 
-    /// A watch for a migration of these tables. `None` if the server needs none, because [`Self::release_table_locks`] works there.
-    pub(super) async fn open_lock_watch(&self, tables: &[&TableDescription]) -> Result<Option<LockWatch>, SourceError> {
-        match self {
-            Self::Postgres(_) => Ok(None),
-            Self::Mysql(connection) => Ok(connection.connect_lock_watch(tables).await?),
+    /// Makes the snapshot usable again after the server has refused a query. Returns false for any other error, and if
+    /// the snapshot is lost.
+    pub(super) async fn recover_snapshot_after(&mut self, error: &SourceError) -> bool {
+        match (self, error) {
+            (Self::Postgres(connection), SourceError::Postgres(error)) => {
+                connection.recover_snapshot_after(error).await
+            }
+            (Self::Mysql(connection), SourceError::Mysql(error)) => connection.recover_snapshot_after(error).await,
+            _ => false,
         }
     }
 
@@ -198,6 +205,22 @@ impl TableConnection {
         match self {
             Self::Postgres(connection) => Ok(connection.for_each_row(statement, take).await?),
             Self::Mysql(connection) => Ok(connection.for_each_row(statement, take).await?),
+        }
+    }
+
+    /// Like [`Self::for_each_row`], for a query by a list of primary keys. [`Self::release_table_locks`] must follow.
+    pub(super) async fn for_each_row_by_index(
+        &mut self,
+        statement: &str,
+        take: &mut (dyn FnMut(Cells) + Send),
+    ) -> Result<(), SourceError> {
+        match self {
+            // PostgreSQL would read all of a medium-sized table for each long list.
+            Self::Postgres(_) => {
+                self.for_each_row(&format!("SET LOCAL enable_seqscan = off; {statement}"), take)
+                    .await
+            }
+            Self::Mysql(_) => self.for_each_row(statement, take).await,
         }
     }
 

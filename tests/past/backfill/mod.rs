@@ -3,6 +3,7 @@
 mod complete;
 mod existing_rows;
 mod order;
+mod without_index;
 
 use std::sync::mpsc::{self, TryRecvError};
 use std::thread;

@@ -1,8 +1,7 @@
-//! Notices that a statement waits for the locks of a snapshot on MariaDB.
+//! Notices that a statement waits for the locks of a snapshot.
 //!
-//! While the binlog is on, MariaDB keeps a transaction's table locks after `ROLLBACK TO SAVEPOINT`. A migration then waits
-//! for the snapshot, and every other statement on the table waits behind the migration. So a second connection opens the
-//! tables again and again without waiting. That fails exactly when a writer would wait.
+//! A migration waits for those locks, and every other statement on the table waits behind the migration. So a second
+//! connection opens the tables again and again with the shortest timeout. That fails exactly when a writer would wait.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -17,26 +16,45 @@ use crate::sources::table_access::{TableDescription, TableError};
 
 pub(crate) const ER_LOCK_WAIT_TIMEOUT: u16 = 1205;
 const ACTION: &str = "look for a migration that waits for the snapshot";
-/// Writers wait this long at most behind a migration that waits for an idle snapshot.
+/// Writers wait this long behind a migration on MariaDB. MySQL adds its shortest timeout, which is a second.
 const PAUSE: Duration = Duration::from_millis(50);
 
-pub(in crate::sources) struct LockWatch {
+pub(in crate::sources) struct MysqlLockWatch {
     client: MysqlClient,
     /// Opens every table, and reads no row.
     probe: String,
+    /// The id of the snapshot's connection; `None` if a proxy has led the two connections to different servers.
+    watched_id: Option<u64>,
 }
 
-impl LockWatch {
-    pub(crate) async fn connect(endpoint: &MysqlEndpoint, tables: &[&TableDescription]) -> Result<Self, MysqlError> {
+impl MysqlLockWatch {
+    pub(crate) async fn connect(
+        endpoint: &MysqlEndpoint,
+        watched: &mut MysqlClient,
+        tables: &[&TableDescription],
+    ) -> Result<Self, MysqlError> {
         let mut client = endpoint.connect().await?;
         // With autocommit, the probe itself keeps no lock.
-        let settings = "SET SESSION lock_wait_timeout = 0, autocommit = 1";
+        let settings = "SET SESSION autocommit = 1, lock_wait_timeout = 1 /*M! , lock_wait_timeout = 0 */";
         client.query(ACTION, settings).await?;
         let opened = tables
             .iter()
             .map(|table| format!(", (SELECT 1 FROM {} LIMIT 0)", table.quoted));
         let probe = format!("DO 1{}", opened.collect::<String>());
-        Ok(Self { client, probe })
+        let server = "SELECT @@server_id, @@hostname, @@port";
+        let is_same_server = client.query(ACTION, server).await? == watched.query(ACTION, server).await?;
+        let id = watched.query(ACTION, "SELECT CONNECTION_ID()").await?;
+        let watched_id = id
+            .iter()
+            .flatten()
+            .flatten()
+            .find_map(|id| id.parse().ok())
+            .filter(|_| is_same_server);
+        Ok(Self {
+            client,
+            probe,
+            watched_id,
+        })
     }
 
     /// Returns when the snapshot must end. Cancel safe, if only `close` follows.
@@ -55,6 +73,13 @@ impl LockWatch {
             self.client.query(ACTION, &self.probe).await?;
             sleep(PAUSE).await;
         }
+    }
+
+    pub(in crate::sources) async fn cancel_watched_query(&mut self) -> Result<(), MysqlError> {
+        if let Some(id) = self.watched_id {
+            self.client.query(ACTION, &format!("KILL QUERY {id}")).await?;
+        }
+        Ok(())
     }
 
     pub(in crate::sources) async fn close(self) {

@@ -26,7 +26,7 @@ use crate::model::row::{Column, ColumnKind, Table};
 use crate::sources::SourceError;
 use crate::sources::select::Selector;
 use crate::sources::table_access::{Cells, ColumnUse, Dialect, LogEnd, StoredColumn, TableDescription, TableError};
-use lock_watch::LockWatch;
+use lock_watch::MysqlLockWatch;
 use swap_watch::SwapWatch;
 
 const READ: &str = "read a table's rows";
@@ -314,15 +314,21 @@ impl MysqlTables {
         Ok(())
     }
 
-    /// `None` on MySQL, where [`Self::check_unchanged_and_unlock_table`] is enough.
+    pub(in crate::sources) async fn recover_snapshot_after(&mut self, error: &MysqlError) -> bool {
+        matches!(error, MysqlError::Client(MysqlClientError::Server { .. }))
+            && self.client.query(READ, "ROLLBACK TO SAVEPOINT unlocked").await.is_ok()
+    }
+
+    /// While the binlog is on, MariaDB keeps a transaction's table locks after `ROLLBACK TO SAVEPOINT`.
+    pub(in crate::sources) fn keeps_locks_until_snapshot_ends(&self) -> bool {
+        self.facts.flavor == Flavor::Mariadb
+    }
+
     pub(in crate::sources) async fn connect_lock_watch(
-        &self,
+        &mut self,
         tables: &[&TableDescription],
-    ) -> Result<Option<LockWatch>, MysqlError> {
-        match self.facts.flavor {
-            Flavor::Mysql => Ok(None),
-            Flavor::Mariadb => LockWatch::connect(&self.endpoint, tables).await.map(Some),
-        }
+    ) -> Result<MysqlLockWatch, MysqlError> {
+        MysqlLockWatch::connect(&self.endpoint, &mut self.client, tables).await
     }
 
     pub(in crate::sources) async fn query_log_end(&mut self) -> Result<LogEnd, MysqlError> {

@@ -2,6 +2,7 @@
 //! the session to other clients.
 
 mod catalog;
+pub(super) mod lock_watch;
 mod partitions;
 
 use std::collections::HashMap;
@@ -165,6 +166,11 @@ impl PostgresTables {
             true => Ok(()),
             false => Err(TableError::Rewritten { table }.into()),
         }
+    }
+
+    pub(in crate::sources) async fn recover_snapshot_after(&self, error: &PostgresError) -> bool {
+        matches!(error, PostgresError::Client(PostgresClientError::Server { .. }))
+            && self.control.execute(READ, "ROLLBACK TO unlocked").await.is_ok()
     }
 
     pub(in crate::sources) async fn query_log_end(&self) -> Result<LogEnd, PostgresError> {
