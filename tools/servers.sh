@@ -24,6 +24,8 @@
 #   PG17_B_STANDBY_OF=pg17@a   the first start copies that running server, and replicates from it until `SELECT pg_promote()`
 #   PGBOUNCER_TARGET=5432      the port of PgBouncer's PostgreSQL server      PGBOUNCER_OPTS="pool_mode=transaction"   more settings
 #   KAFKA_OPTS="message.max.bytes=2000000"      more broker settings, key=value      KAFKA_TOKENS=1   logins with tokens
+#   KAFKA_B_JOINS=kafka@a KAFKA_B_NODE=2        one more broker in the cluster of that running server, with this node id
+#   KAFKA_PROXIED=1                             one more listener, for clients behind a proxy: see servers/kafka.sh
 #   NATS_OPTS="max_payload: 8MB"   RABBITMQ_OPTS="max_message_size = 65536"   more lines of the configuration file
 #   NATS_VERSION=2.14.10                        build this version with Go, instead of using Debian's
 #   REDIS_OLD=1                                 a server from before 6.2, without TLS

@@ -4,6 +4,7 @@
 # There are always four listeners on 127.0.0.1: plain, TLS (a client certificate is optional), SASL with TLS, and SASL without
 # TLS. SASL accepts SCRAM-SHA-512, SCRAM-SHA-256 and PLAIN. The user is kafka, the password kafka-pw.
 # With KAFKA_TOKENS=1, SASL without TLS accepts only OAUTHBEARER: see TokenCheck.java.
+# With KAFKA_PROXIED=1, a fifth listener advertises the port `proxy`. The caller runs a proxy from that port to the port `proxied`.
 
 kafka_name() { echo "$1"; }
 kafka_pid() { cat "$dir/pid"; }
@@ -82,10 +83,18 @@ kafka_start() {
     -Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS)
   ready=$(kafka_ready "$jars")
   for label in '' ssl sasl_ssl sasl controller; do take_port $label; done
+  [ -z "$(option PROXIED)" ] || for label in proxy proxied; do take_port $label; done
   kafka_settings >"$dir/server.properties"
+  [ -z "$(option PROXIED)" ] || kafka_add_proxied_listener
+  [ -z "$(option JOINS)" ] || kafka_join
   if [ ! -s "$dir/data/meta.properties" ]; then
     rm -rf "$dir/data"
-    cp -R "$ready/data" "$dir/data"
+    if [ -z "$(option JOINS)" ]; then
+      cp -R "$ready/data" "$dir/data"
+    else # all brokers have the cluster id of the prepared folder
+      mkdir "$dir/data"
+      sed "/^directory.id=/d; s/^node.id=.*/node.id=$(option NODE)/" "$ready/data/meta.properties" >"$dir/data/meta.properties"
+    fi
     [ "$EUID" != 0 ] || chown -R "$user" "$dir/data"
   fi
   [ ! -e "$dir/log" ] || mv "$dir/log" "$dir/log.before"
@@ -95,6 +104,22 @@ kafka_start() {
     classes=:$dir/classes
   fi
   kafka_run -XX:SharedArchiveFile="$ready/classes.jsa" -cp "$jars/*$classes"
+}
+
+kafka_add_proxied_listener() {
+  sed -i -e "/^listeners=/s|\$|,PROXIED://127.0.0.1:$(port proxied)|" \
+    -e "/^advertised.listeners=/s|\$|,PROXIED://127.0.0.1:$(port proxy)|" \
+    -e '/^listener.security.protocol.map=/s|$|,PROXIED:PLAINTEXT|' "$dir/server.properties"
+}
+
+# Changes the settings to those of a broker that uses another server's controller.
+kafka_join() {
+  local controller
+  controller=$(cat "$base/$(option JOINS)/port-controller") || die "$name cannot join $(option JOINS): start that server first"
+  [ -n "$(option NODE)" ] || die "$name needs a node id: set ${own}_NODE to 2 or more"
+  sed -i -e 's/^process.roles=.*/process.roles=broker/' -e "s/^node.id=.*/node.id=$(option NODE)/" \
+    -e "s/^controller.quorum.voters=.*/controller.quorum.voters=1@127.0.0.1:$controller/" \
+    -e '/^listeners=/s|,CONTROLLER://[^,]*||' "$dir/server.properties"
 }
 
 kafka_settings() {
@@ -164,5 +189,9 @@ export TAILPOST_TEST_KAFKA=127.0.0.1:$(port)
 export TAILPOST_TEST_KAFKA_SSL=127.0.0.1:$(port ssl)
 export TAILPOST_TEST_KAFKA_SASL_SSL=127.0.0.1:$(port sasl_ssl)
 export TAILPOST_TEST_KAFKA_SASL=127.0.0.1:$(port sasl)
+LINES
+  ! grep -q PROXIED:// "$dir/server.properties" || cat <<LINES
+export TAILPOST_TEST_KAFKA_PROXY=127.0.0.1:$(port proxy)
+export TAILPOST_TEST_KAFKA_PROXIED=127.0.0.1:$(port proxied)
 LINES
 }
