@@ -3,15 +3,15 @@
 use crate::bench::Bench;
 use crate::compare::{Row, Way, alternate};
 use crate::error::BenchError;
-use crate::event::{Expected, Payload};
+use crate::event::{Expected, Keys, Payload};
 use crate::kafka::PARTITIONS;
 use crate::mysql::{Backlog, Flavor, Mysql};
 use crate::pipeline::{Delivery, Pipeline};
 use crate::producer;
 use crate::results::{Comparison, Results};
 
-/// Numbers of rows in a statement, each with its target throughput relative to a bare producer.
-const TARGETS: [(u64, f64); 2] = [(100, 0.95), (1, 0.8)];
+/// Numbers of rows in a statement.
+const BATCHES: [u64; 2] = [100, 1];
 /// The same padding as in PostgreSQL's payloads.
 const PAD: usize = crate::backlogs_postgres::PAD;
 const EVENTS: u64 = 500_000;
@@ -38,7 +38,7 @@ fn row(flavor: Flavor, batch: u64) -> String {
 
 /// Measures the result rows for one server.
 pub fn of(bench: &Bench, results: &mut Results, server: &Mysql) -> Result<(), BenchError> {
-    for (batch, target) in TARGETS {
+    for batch in BATCHES {
         let row = row(server.flavor, batch);
         if !bench.settings.wants(&row) {
             continue;
@@ -49,17 +49,12 @@ pub fn of(bench: &Bench, results: &mut Results, server: &Mysql) -> Result<(), Be
                 pad: PAD,
                 spacing: server.flavor.spacing(),
             },
-            keyed: true,
+            keys: Keys::Usual,
         };
         let mut backlog = server.backlog(&bench.unique_name())?;
         backlog.fill(all.numbers.clone(), batch, PAD)?;
         let title = format!("{}, {batch} a statement", server.flavor.title());
         let comparison = compare(bench, &backlog, &all, &row, &title)?;
-        results.judge_ratio(&comparison, target);
-        results.judge_cpu(&comparison);
-        if batch > 1 {
-            results.judge_cpu_against_producer(&comparison);
-        }
         results.comparisons.push(comparison);
     }
     Ok(())

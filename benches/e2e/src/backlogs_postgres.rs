@@ -13,15 +13,7 @@ use crate::producer;
 use crate::results::{Comparison, Results};
 use crate::settings::Settings;
 use crate::start;
-use crate::targets::RatioTarget;
 
-/// Target throughputs, relative to `pg_recvlogical`.
-const TCP_TARGET: f64 = 1.2;
-const SOCKET_TARGET: f64 = 0.9;
-/// Target throughput, relative to the slower of `pg_recvlogical` and a bare producer.
-const SLOWER_TARGET: f64 = 1.0;
-/// Target throughput, relative to at-least-once delivery.
-const EXACTLY_ONCE_TARGET: f64 = 0.95;
 pub const EVENTS: u64 = 500_000;
 /// A larger backlog, so that start-up time matters less. An exactly-once start takes longer, because it fences other
 /// instances and reads the position back.
@@ -43,6 +35,13 @@ pub fn pipeline(name: &str, dsn: &str, slot: &str, topic: &str) -> Pipeline {
         sink: None,
         more: String::new(),
     }
+}
+
+/// A pipeline that reads a slot's rows of the table `outbox`.
+pub fn table_pipeline(name: &str, dsn: &str, slot: &str, topic: &str) -> Pipeline {
+    let mut pipeline = pipeline(name, dsn, slot, topic);
+    pipeline.source = pipeline.source.replace("prefixes: [outbox]", "tables: [public.outbox]");
+    pipeline
 }
 
 /// Backlogs of several sizes in one log: messages of equal size, 100 per transaction. The log is as long as the largest
@@ -187,22 +186,16 @@ pub fn of_batches<'a, 'b: 'a>(
     if bench.settings.wants("postgres-tcp") {
         let title = "PostgreSQL, 100 a transaction, TCP";
         let comparison = waiting(EVENTS).against_recvlogical(bench, "postgres-tcp", title, postgres::Way::Tcp, true)?;
-        results.judge_ratio(&comparison, TCP_TARGET);
-        results.judge_against_slower(&comparison, SLOWER_TARGET);
-        results.judge_cpu(&comparison);
-        results.judge_cpu_against_producer(&comparison);
         results.comparisons.push(comparison);
     }
     if bench.settings.wants("postgres-socket") {
         let title = "PostgreSQL, 100 a transaction, Unix socket";
         let comparison =
             waiting(EVENTS).against_recvlogical(bench, "postgres-socket", title, postgres::Way::Socket, false)?;
-        results.judge_ratio(&comparison, SOCKET_TARGET);
         results.comparisons.push(comparison);
     }
     if bench.settings.wants("exactly-once") {
         let comparison = waiting(MANY).exactly_once(bench)?;
-        results.judge_throughput(&comparison, RatioTarget::EachAtLeast(EXACTLY_ONCE_TARGET));
         results.comparisons.push(comparison);
     }
     Ok(())
@@ -267,7 +260,6 @@ pub fn of_shapes(bench: &Bench, results: &mut Results, server: &Postgres) -> Res
         let shows_producer = shape.batch > 1;
         let comparison =
             waiting.against_recvlogical(bench, shape.row, shape.title, postgres::Way::Tcp, shows_producer)?;
-        results.judge_ratio(&comparison, TCP_TARGET);
         results.comparisons.push(comparison);
     }
     Ok(())

@@ -13,6 +13,7 @@ use crate::mysql::Mysql;
 use crate::pipeline::Pipeline;
 use crate::postgres::{PUBLICATION, Postgres, Way};
 use crate::results::{Latency, LatencySide, Quantiles, Results};
+use crate::targets;
 use crate::{backlogs_mysql, backlogs_postgres, mysql, postgres};
 
 /// The new rows are younger than `after` for a whole round. With this `after`, the first clean-up comes after a second.
@@ -147,7 +148,9 @@ fn measure_one(
     };
     // The first start makes the slot, so that all rows below are events.
     bench.tailpost.drain(std::slice::from_ref(plain))?;
-    results.verdicts.push(pace::keep_up(bench, database, &cleaning, title)?);
+    results
+        .verdicts
+        .push(pace::keep_up(bench, database, &cleaning, row, title)?);
     results.cleanups.push(Latency {
         row: row.to_owned(),
         title: title.to_owned(),
@@ -155,7 +158,9 @@ fn measure_one(
         sides: in_turn(bench, database, &cleaning, plain)?,
     });
     let drains = pace::drain(bench, database, [&cleaning, plain], (row, title))?;
-    results.judge_ratio(&drains, pace::LEAST_DRAIN_RATIO);
+    results
+        .verdicts
+        .push(targets::rate(&drains, [0, 1], pace::LEAST_DRAIN_RATIO));
     results.comparisons.push(drains);
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 use crate::bench::Bench;
 use crate::error::BenchError;
+use crate::event::Expected;
 use crate::process::Usage;
 use crate::results::{Comparison, Side};
 
@@ -31,6 +32,17 @@ pub struct Row<'a> {
     pub payload_bytes: u64,
 }
 
+impl<'a> Row<'a> {
+    pub fn new(name: &'a str, title: &'a str, expected: &Expected) -> Self {
+        Self {
+            name,
+            title,
+            events: expected.count(),
+            payload_bytes: expected.payload.size(&expected.numbers),
+        }
+    }
+}
+
 /// Runs the first side once without counting it, to load the shared input into memory. Then runs one round for each
 /// pair, every second round in reverse order.
 pub fn alternate(bench: &Bench, row: Row<'_>, mut ways: Vec<Way<'_>>) -> Result<Comparison, BenchError> {
@@ -50,16 +62,22 @@ pub fn alternate(bench: &Bench, row: Row<'_>, mut ways: Vec<Way<'_>>) -> Result<
         }
         for at in order {
             let usage = (ways[at].run)(&bench.unique_name())?;
+            let events = usage.events.unwrap_or(row.events);
             eprintln!(
-                "{}{}: {}: {:.2} s (exit {:.2}), {:.0}/s, CPU {:.2} us/event, peak {:.1} MB",
+                "{}{}: {}: {:.2} s (exit {:.2}), {:.0}/s, CPU {:.2} us/event, peak {:.1} MB{}{}",
                 row.name,
                 if round == 0 { " (warm-up)" } else { "" },
                 sides[at].name,
                 usage.seconds,
                 usage.exit_seconds,
-                row.events as f64 / usage.seconds,
-                usage.cpu_seconds * 1e6 / row.events as f64,
-                usage.peak_rss_bytes as f64 / 1e6
+                events as f64 / usage.seconds,
+                usage.cpu_seconds * 1e6 / events as f64,
+                usage.peak_rss_bytes as f64 / 1e6,
+                usage
+                    .repeats
+                    .map(|count| format!(", {count} repeats"))
+                    .unwrap_or_default(),
+                if usage.capped { ", stopped at the time cap" } else { "" }
             );
             if round > 0 {
                 sides[at].runs.push(usage);

@@ -1,8 +1,8 @@
-//! Errors of the benchmark. Any error ends the run, because figures from a failed run are meaningless.
+//! Errors of the benchmark. An error discards its group of rows, because figures from a failed run are meaningless.
 
 use std::path::PathBuf;
 
-/// An error that ends the benchmark.
+/// An error that ends a group of rows.
 #[derive(Debug, thiserror::Error)]
 pub enum BenchError {
     #[error("{name} is not set: run `make bench`, or eval the output of `tools/servers.sh env` first")]
@@ -47,6 +47,8 @@ pub enum BenchError {
     Late { what: String, seconds: u64 },
     #[error("write the results to `{}`", path.display())]
     Results { path: PathBuf, source: std::io::Error },
+    #[error("{count} groups of rows failed, and were not saved")]
+    Groups { count: usize },
     #[error("the results as JSON")]
     Json(#[from] serde_json::Error),
 }

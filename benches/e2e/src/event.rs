@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 /// Number of distinct keys.
-pub const KEYS: u64 = 1000;
+const KEYS: u64 = 1000;
 pub const AGGREGATE_TYPE: &str = "Order";
 pub const EVENT_TYPE: &str = "Placed";
 
@@ -11,6 +11,54 @@ pub const EVENT_TYPE: &str = "Placed";
 pub fn key(number: u64) -> u64 {
     number.wrapping_mul(37) % KEYS
 }
+
+/// How the events of a backlog are spread over keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Keys {
+    /// Without a key there is no order to keep.
+    Absent,
+    /// See [`key`].
+    Usual,
+    /// Enough keys to reach every partition of many topics.
+    Many,
+    /// One key has a tenth of the events.
+    BusyTenth,
+    One,
+}
+
+impl Keys {
+    /// Every key is below this number.
+    pub const LIMIT: u64 = 10_000;
+
+    pub fn of(self, number: u64) -> Option<u64> {
+        match self {
+            Self::Absent => None,
+            Self::One => Some(0),
+            Self::BusyTenth if number.is_multiple_of(10) => Some(0),
+            Self::Usual | Self::BusyTenth => Some(key(number)),
+            Self::Many => Some(number.wrapping_mul(37) % Self::LIMIT),
+        }
+    }
+
+    /// [`Self::of`] in SQL, for the number `n`.
+    pub fn sql(self) -> &'static str {
+        match self {
+            Self::Absent => "NULL",
+            Self::One => "0",
+            Self::BusyTenth => "CASE WHEN n % 10 = 0 THEN 0 ELSE n * 37 % 1000 END",
+            Self::Usual => "n * 37 % 1000",
+            Self::Many => "n * 37 % 10000",
+        }
+    }
+}
+
+/// Whether this event is bad, in a backlog that has bad events.
+pub fn is_bad(number: u64) -> bool {
+    number % 1000 == 500
+}
+
+/// [`is_bad`] in SQL, for the number `n`.
+pub const IS_BAD_SQL: &str = "n % 1000 = 500";
 
 /// How a database prints JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,8 +102,7 @@ impl Payload {
 pub struct Expected {
     pub numbers: Range<u64>,
     pub payload: Payload,
-    /// Without a key there is no order to keep.
-    pub keyed: bool,
+    pub keys: Keys,
 }
 
 impl Expected {
@@ -67,7 +114,7 @@ impl Expected {
                 pad,
                 spacing: Spacing::Written,
             },
-            keyed: true,
+            keys: Keys::Usual,
         }
     }
 

@@ -6,19 +6,17 @@ use std::cell::RefCell;
 use crate::backlogs_postgres::{self, PAD, Waiting};
 use crate::bench::Bench;
 use crate::error::BenchError;
-use crate::event::Expected;
+use crate::event::{Expected, Keys};
 use crate::many_pipelines;
 use crate::pipeline::{Delivery, Pipeline};
 use crate::postgres::{PUBLICATION, Postgres, Way};
 use crate::process::Usage;
 use crate::results::{Growth, Results, Size};
-use crate::targets::RSS_TARGET_MB;
 
 pub const BACKLOGS: [u64; 4] = [10_000, 100_000, 1_000_000, 5_000_000];
 const ROWS: u64 = 100_000;
 const COLUMNS: [u64; 4] = [1, 5, 20, 50];
 const HEADERS: [u64; 3] = [1, 5, 20];
-const FLAT: f64 = 1.1;
 
 /// The backlog sizes that the rows about growth need, counted from the end of the log.
 pub fn backlogs(bench: &Bench) -> Vec<u64> {
@@ -61,22 +59,6 @@ pub fn of_backlogs<'a, 'b: 'a>(
             run.seconds -= frame;
         }
     }
-    let largest = sizes.last().map(Size::peak_rss).unwrap_or_default();
-    results.judge_most(
-        "PostgreSQL, 5,000,000: peak RSS".to_owned(),
-        largest as f64 / 1e6,
-        RSS_TARGET_MB,
-        "MB",
-        None,
-    );
-    let per_event: Vec<f64> = sizes
-        .iter()
-        .map(|size| size.seconds() * 1e6 / size.events as f64)
-        .collect();
-    let what = "PostgreSQL, 10,000 to 5,000,000: time per event against that of any smaller backlog".to_owned();
-    let each: Vec<String> = per_event.iter().map(|micros| format!("{micros:.2}")).collect();
-    let beside = format!("the sizes took {} us an event", each.join(", "));
-    results.judge_most(what, growth(&per_event), FLAT, "times", Some(beside));
     results.growth.push(Growth {
         row: "growth-backlog".to_owned(),
         title: "PostgreSQL, 100 a transaction, TCP, less the time of a run over one event".to_owned(),
@@ -84,15 +66,6 @@ pub fn of_backlogs<'a, 'b: 'a>(
         sizes,
     });
     Ok(())
-}
-
-/// The largest ratio of a value to any earlier value.
-fn growth(each: &[f64]) -> f64 {
-    let mut least = f64::MAX;
-    each.iter().fold(0.0, |most: f64, value| {
-        least = least.min(*value);
-        most.max(value / least)
-    })
 }
 
 /// Measures an outbox table with more and more columns, and with more and more of them sent as headers.
@@ -123,7 +96,7 @@ pub fn of_rows(bench: &Bench, results: &mut Results, server: &Postgres) -> Resul
 /// Drains a table's rows with each of these numbers of headers.
 fn of_table(bench: &Bench, server: &Postgres, columns: u64, headers: &[u64]) -> Result<Vec<Size>, BenchError> {
     let all = Expected {
-        keyed: columns >= 5,
+        keys: if columns >= 5 { Keys::Usual } else { Keys::Absent },
         ..Expected::written(0..bench.settings.events(ROWS), PAD)
     };
     let backlog = RefCell::new(server.backlog(&bench.unique_name())?);
@@ -164,16 +137,4 @@ pub fn report(row: &str, size: u64, usage: &Usage) {
         usage.peak_rss_bytes as f64 / 1e6,
         usage.threads
     );
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn growth_is_against_what_was_smaller() {
-        assert_eq!(growth(&[4.0, 3.0, 2.0]), 1.0, "it only falls");
-        assert_eq!(growth(&[4.0, 2.0, 3.0]), 1.5);
-        assert_eq!(growth(&[2.0, 4.0, 1.0]), 2.0);
-    }
 }

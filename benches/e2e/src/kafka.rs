@@ -11,10 +11,11 @@ use rdkafka::message::Message;
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 use tokio::runtime::Runtime;
 
+use crate::account::Account;
 use crate::error::{BenchError, Tried};
-use crate::event::{Expected, KEYS, key, number};
+use crate::event::Expected;
 
-const ANSWER: Duration = Duration::from_secs(30);
+pub const ANSWER: Duration = Duration::from_secs(30);
 /// A topic is considered exhausted after this time without a record.
 const SILENCE: Duration = Duration::from_secs(30);
 pub const PARTITIONS: i32 = 6;
@@ -46,17 +47,39 @@ impl Broker {
     /// Creates topics, which are deleted when the result is dropped. The broker stamps each record with its append
     /// time.
     pub fn topics(&self, names: Vec<String>, partitions: i32) -> Result<Topics<'_>, BenchError> {
-        let new: Vec<NewTopic<'_>> = names
-            .iter()
-            .map(|name| {
-                NewTopic::new(name, partitions, TopicReplication::Fixed(1))
-                    .set("message.timestamp.type", "LogAppendTime")
-            })
-            .collect();
+        let topics = self.create(names, partitions, 1, &[])?;
+        for name in &topics.names {
+            for partition in 0..partitions {
+                self.wait_open(name, partition)?;
+            }
+        }
+        Ok(topics)
+    }
+
+    /// Like [`Self::topics`], but does not wait until the partitions are open.
+    pub fn create(
+        &self,
+        names: Vec<String>,
+        partitions: i32,
+        replicas: i32,
+        settings: &[(&str, &str)],
+    ) -> Result<Topics<'_>, BenchError> {
+        // The controller limits the number of changes in one request.
+        for names in names.chunks(1000) {
+            let new = names.iter().map(|name| NewTopic {
+                config: [settings, &[("message.timestamp.type", "LogAppendTime")]].concat(),
+                ..NewTopic::new(name, partitions, TopicReplication::Fixed(replicas))
+            });
+            self.request_topics(&new.collect::<Vec<_>>())?;
+        }
+        Ok(Topics { broker: self, names })
+    }
+
+    fn request_topics(&self, new: &[NewTopic<'_>]) -> Result<(), BenchError> {
         let options = AdminOptions::new().operation_timeout(Some(ANSWER));
         let made = self
             .runtime
-            .block_on(self.admin.create_topics(&new, &options))
+            .block_on(self.admin.create_topics(new, &options))
             .tried("make topics")?;
         for result in made {
             result.map_err(|(topic, code)| BenchError::Kafka {
@@ -64,13 +87,7 @@ impl Broker {
                 source: KafkaError::AdminOp(code),
             })?;
         }
-        let topics = Topics { broker: self, names };
-        for name in &topics.names {
-            for partition in 0..partitions {
-                self.wait_open(name, partition)?;
-            }
-        }
-        Ok(topics)
+        Ok(())
     }
 
     /// Waits until the leader has opened the partition. Records that are sent earlier may be written twice, which
@@ -100,17 +117,24 @@ impl Broker {
         ends.sum::<Result<u64, _>>().tried("ask for offsets")
     }
 
-    /// A reader of committed records, from the beginning of a topic.
-    pub fn consumer(&self, topic: &str) -> Result<BaseConsumer, BenchError> {
-        let consumer: BaseConsumer = ClientConfig::new()
+    /// The settings for a reader of committed records.
+    pub fn consumer_config(&self) -> ClientConfig {
+        let mut config = ClientConfig::new();
+        config
             .set("bootstrap.servers", &self.address)
             .set("group.id", "tailpost-bench")
             .set("isolation.level", "read_committed")
             .set("enable.partition.eof", "true")
             .set("enable.auto.commit", "false")
             .set("auto.offset.reset", "error")
-            .create()
-            .tried("make a consumer")?;
+            // By default, the client pauses for a second when its queue is full.
+            .set("fetch.queue.backoff.ms", "10");
+        config
+    }
+
+    /// A reader of committed records, from the beginning of a topic.
+    pub fn consumer(&self, topic: &str) -> Result<BaseConsumer, BenchError> {
+        let consumer: BaseConsumer = self.consumer_config().create().tried("make a consumer")?;
         let mut all = TopicPartitionList::new();
         for partition in 0..self.partitions(&consumer, topic)? {
             all.add_partition_offset(topic, partition, Offset::Beginning)
@@ -191,171 +215,5 @@ impl Drop for Topics<'_> {
         let deleted = self.broker.admin.delete_topics(&names, &AdminOptions::new());
         // If deletion fails, the topics only use space until the servers are wiped.
         let _ = self.broker.runtime.block_on(deleted);
-    }
-}
-
-/// The records seen so far in a topic.
-struct Account<'a> {
-    topic: &'a str,
-    expected: &'a Expected,
-    seen: u64,
-    /// The lowest number that may come next for each key. Numbers are unique, so this also detects duplicates.
-    next: Vec<u64>,
-    /// Which numbers were seen, indexed from the first expected number.
-    there: Vec<bool>,
-    /// The expected payload.
-    whole: Vec<u8>,
-}
-
-impl<'a> Account<'a> {
-    fn new(topic: &'a str, expected: &'a Expected) -> Self {
-        Self {
-            topic,
-            expected,
-            seen: 0,
-            next: vec![expected.numbers.start; KEYS as usize],
-            there: vec![false; expected.count() as usize],
-            whole: Vec::new(),
-        }
-    }
-
-    fn take(&mut self, found_key: &[u8], payload: &[u8]) -> Result<(), BenchError> {
-        let Some(number) = number(payload).filter(|number| self.expected.numbers.contains(number)) else {
-            return Err(self.wrong("a payload of no event", "numbered payloads of this backlog"));
-        };
-        self.expected.payload.write(number, &mut self.whole);
-        if payload != self.whole {
-            return Err(self.wrong(&format!("event {number} changed"), "its payload byte for byte"));
-        }
-        if !self.expected.keyed {
-            return self.take_without_key(number, found_key);
-        }
-        let key = key(number);
-        if found_key != key.to_string().as_bytes() {
-            return Err(self.wrong(&format!("event {number} with another key"), &key.to_string()));
-        }
-        let next = &mut self.next[key as usize];
-        if number < *next {
-            let later = *next - 1;
-            return Err(self.wrong(
-                &format!("event {number} after {later}"),
-                "the order of commits per key, each once",
-            ));
-        }
-        *next = number + 1;
-        self.note(number);
-        Ok(())
-    }
-
-    fn take_without_key(&mut self, number: u64, key: &[u8]) -> Result<(), BenchError> {
-        if !key.is_empty() {
-            return Err(self.wrong(&format!("event {number} with a key"), "none"));
-        }
-        if self.there[self.place(number)] {
-            return Err(self.wrong(&format!("event {number} twice"), "each once"));
-        }
-        self.note(number);
-        Ok(())
-    }
-
-    fn note(&mut self, number: u64) {
-        let place = self.place(number);
-        self.there[place] = true;
-        self.seen += 1;
-    }
-
-    fn place(&self, number: u64) -> usize {
-        (number - self.expected.numbers.start) as usize
-    }
-
-    fn close(self) -> Result<(), BenchError> {
-        if self.seen == self.expected.count() {
-            return Ok(());
-        }
-        let start = self.expected.numbers.start;
-        let missing = (start..)
-            .zip(&self.there)
-            .filter(|(_, there)| !**there)
-            .map(|(number, _)| number);
-        let first: Vec<u64> = missing.take(10).collect();
-        let found = format!("{} events, the first missing are {first:?}", self.seen);
-        Err(self.wrong(&found, &self.expected.count().to_string()))
-    }
-
-    fn wrong(&self, found: &str, expected: &str) -> BenchError {
-        BenchError::Wrong {
-            topic: self.topic.to_owned(),
-            found: found.to_owned(),
-            expected: expected.to_owned(),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::event::{Payload, Spacing};
-
-    /// Verifies the records of these events.
-    fn account(numbers: &[u64]) -> Result<(), BenchError> {
-        account_of(numbers.iter().map(|number| (*number, key(*number).to_string(), 3)))
-    }
-
-    fn account_of(records: impl Iterator<Item = (u64, String, usize)>) -> Result<(), BenchError> {
-        let payload = |pad| Payload {
-            pad,
-            spacing: Spacing::Written,
-        };
-        // 5 and 1005 have the same key.
-        let expected = Expected {
-            numbers: 5..1006,
-            payload: payload(3),
-            keyed: true,
-        };
-        let mut account = Account::new("topic", &expected);
-        for (number, key, pad) in records {
-            let mut value = Vec::new();
-            payload(pad).write(number, &mut value);
-            account.take(key.as_bytes(), &value)?;
-        }
-        account.close()
-    }
-
-    #[test]
-    fn an_account_passes_all_events_in_the_order_of_their_keys() {
-        let all: Vec<u64> = (5..1006).collect();
-        account(&all).expect("all of them in order");
-        let mut keys_swapped = all.clone();
-        keys_swapped.swap(1, 2);
-        account(&keys_swapped).expect("of two keys neither is first");
-    }
-
-    #[test]
-    fn an_account_refuses_what_is_lost_doubled_out_of_order_or_of_another_backlog() {
-        let all: Vec<u64> = (5..1006).collect();
-        let refused = |numbers: &[u64]| {
-            account(numbers)
-                .expect_err("not all of them, each once and in order")
-                .to_string()
-        };
-        assert!(refused(&all[1..]).contains("1000 events"));
-        let doubled = [&all[..1], &all[..]].concat();
-        assert!(refused(&doubled).contains("event 5 after 5"));
-        let mut swapped = all.clone();
-        swapped.swap(0, 1000);
-        assert!(refused(&swapped).contains("event 5 after 1005"));
-        assert!(refused(&[4]).contains("no event"));
-    }
-
-    #[test]
-    fn an_account_refuses_another_key_and_another_payload() {
-        let refused = |key: u64, pad| {
-            let record = (5, key.to_string(), pad);
-            account_of(std::iter::once(record))
-                .expect_err("one changed record")
-                .to_string()
-        };
-        assert!(refused(key(6), 3).contains("another key"));
-        assert!(refused(key(5), 4).contains("changed"));
     }
 }

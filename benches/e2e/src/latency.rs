@@ -15,17 +15,16 @@ use rdkafka::message::Message;
 
 use crate::bench::Bench;
 use crate::error::{BenchError, Tried};
-use crate::event::{Expected, Payload, number};
+use crate::event::{Expected, Keys, Payload, number};
 use crate::kafka::PARTITIONS;
 use crate::pipeline::Pipeline;
 use crate::producer;
 use crate::results::{Latency, LatencySide, Quantiles, Results};
-use crate::targets::RatioTarget;
 use crate::warm::Settling;
 
 /// Interval between two transactions.
 const TICK: Duration = Duration::from_millis(1);
-const ROUND: Duration = Duration::from_secs(3);
+const ROUND: Duration = Duration::from_secs(2);
 /// Length of a warm-up round, which does not count.
 const WARM_UP: Duration = Duration::from_secs(1);
 const QUICK_ROUND: Duration = Duration::from_millis(500);
@@ -33,10 +32,8 @@ const QUICK_ROUND: Duration = Duration::from_millis(500);
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Number of samples at the start of a round that do not count, because caches and connections are cold.
 const COLD: usize = 100;
-const P50_TARGET_MS: f64 = 1.0;
-const P99_TARGET_MS: f64 = 5.0;
-/// The p99 at 10,000 events per second, relative to the ping's.
-const BUSY_P99_TARGET: f64 = 2.0;
+/// The usual rates, in events per second.
+pub const RATES: &[u64] = &[1_000, 10_000];
 
 /// Commits the events in this range of numbers in one transaction, and waits for the commit.
 pub type Commit<'a> = &'a mut dyn FnMut(u64, u64) -> Result<(), BenchError>;
@@ -66,29 +63,17 @@ pub fn measure(bench: &Bench, results: &mut Results, subject: Subject<'_>) -> Re
     let mut ping = |first: u64, past: u64| producer::produce(&pinger, &pings, first..past, payload);
     let running = bench.tailpost.start(&[pipeline])?;
     let mut sides = [
-        Contender::new(bench, "tailpost", &topic, commit)?,
-        Contender::new(bench, "ping", &pings, &mut ping)?,
+        Contender::new("tailpost", bench.broker.consumer(&topic)?, commit)?,
+        Contender::new("ping", bench.broker.consumer(&pings)?, &mut ping)?,
     ];
-    let latencies = in_turn(bench, row, database, &mut sides)?;
+    let latencies = in_turn(bench, row, database, RATES, &mut sides)?;
     running.stop()?;
     let all = Expected {
         numbers: 0..sides[0].count,
         payload,
-        keyed: true,
+        keys: Keys::Usual,
     };
     bench.broker.verify(&topic, &all)?;
-    if let [calm, busy] = &latencies[..] {
-        let (p50, p99) = (calm.above(|of| of.p50), calm.above(|of| of.p99));
-        let what = |quantile| format!("{database}, 1,000 events/s: {quantile} above the ping's");
-        results.judge_most(what("p50"), p50, P50_TARGET_MS, "ms", None);
-        results.judge_most(what("p99"), p99, P99_TARGET_MS, "ms", Some(calm.rounds(|of| of.p99)));
-        results.judge_ratios(
-            format!("{database}, 10,000 events/s: p99 against the ping's"),
-            &busy.ratios(|of| of.p99),
-            RatioTarget::MedianAtMost(BUSY_P99_TARGET),
-            busy.rounds(|of| of.p99),
-        );
-    }
     results.latencies.extend(latencies);
     Ok(())
 }
@@ -104,10 +89,10 @@ pub struct Contender<'a> {
 
 impl<'a> Contender<'a> {
     /// Writes the first event and waits for it, which shows that this side is running.
-    pub fn new(bench: &Bench, name: &'a str, topic: &str, commit: Commit<'a>) -> Result<Self, BenchError> {
+    pub fn new(name: &'a str, consumer: BaseConsumer, commit: Commit<'a>) -> Result<Self, BenchError> {
         let mut side = Self {
             name,
-            consumer: bench.broker.consumer(topic)?,
+            consumer,
             commit,
             count: 0,
         };
@@ -120,11 +105,12 @@ impl<'a> Contender<'a> {
     }
 }
 
-/// Runs rounds of both sides in turn, at 1,000 and at 10,000 events per second.
+/// Runs rounds of both sides in turn, at each of these numbers of events per second.
 pub fn in_turn(
     bench: &Bench,
     row: &str,
     title: &str,
+    rates: &[u64],
     sides: &mut [Contender<'_>; 2],
 ) -> Result<Vec<Latency>, BenchError> {
     let ticks = |length: Duration| {
@@ -132,7 +118,7 @@ pub fn in_turn(
         u64::try_from(length.as_millis() / TICK.as_millis()).unwrap_or(u64::MAX)
     };
     let mut latencies = Vec::new();
-    for per_second in [1_000, 10_000] {
+    for &per_second in rates {
         let batch = per_second / 1_000;
         let mut counted = sides.each_ref().map(|side| LatencySide {
             name: side.name.to_owned(),
@@ -148,7 +134,7 @@ pub fn in_turn(
                 counted[0].rounds.push(ours);
                 counted[1].rounds.push(theirs);
             }
-            is_settled = is_settled || !settling.goes_on(ours.p50);
+            is_settled = is_settled || bench.settings.quick || !settling.goes_on(ours.p50 + theirs.p50);
         }
         latencies.push(Latency {
             row: row.to_owned(),

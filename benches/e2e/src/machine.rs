@@ -7,10 +7,10 @@ use crate::bench::Bench;
 use crate::error::BenchError;
 use crate::mysql::Mysql;
 use crate::postgres::Postgres;
+use crate::results::Origin;
 use crate::servers::programs;
 
-/// Names and values, for a table.
-pub fn describe(bench: &Bench, postgres: &Postgres, mysqls: &[Mysql]) -> Result<Vec<(String, String)>, BenchError> {
+pub fn describe(bench: &Bench, postgres: &Postgres, mysqls: &[Mysql]) -> Result<Origin, BenchError> {
     let (_, librdkafka) = rdkafka::util::get_rdkafka_version();
     let jars = programs("kafka")?;
     let kafka = jars.file_name().unwrap_or_default().to_string_lossy().into_owned();
@@ -29,14 +29,12 @@ pub fn describe(bench: &Bench, postgres: &Postgres, mysqls: &[Mysql]) -> Result<
             "load before the run",
             fs::read_to_string("/proc/loadavg").unwrap_or_default(),
         ),
+        ("tailpost", bench.tailpost.version()?),
         (
-            "tailpost",
-            format!(
-                "{}, commit {}",
-                bench.tailpost.version()?,
-                said("git", &["rev-parse", "--short", "HEAD"])
-            ),
+            "commit",
+            std::env::var("COMMIT").unwrap_or_else(|_| said("git", &["rev-parse", "--short", "HEAD"])),
         ),
+        ("binary bytes", bench.tailpost.size()?.to_string()),
         ("compiler", said("rustc", &["--version"])),
         ("librdkafka", librdkafka),
         ("broker", kafka),
@@ -46,8 +44,8 @@ pub fn describe(bench: &Bench, postgres: &Postgres, mysqls: &[Mysql]) -> Result<
     for mysql in mysqls {
         all.push((mysql.flavor.title(), mysql.version()?));
     }
-    if !bench.settings.only.is_empty() {
-        all.push(("rows (`ONLY`)", bench.settings.only.join(", ")));
+    if let Some(jars) = &bench.settings.debezium {
+        all.push(("Debezium", jars.rsplit('-').next().unwrap_or_default().to_owned()));
     }
     if !bench.settings.is_thorough() {
         all.push(("note", "a quick run, or too few pairs: not to be published".to_owned()));

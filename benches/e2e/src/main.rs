@@ -8,11 +8,13 @@
 
 #![allow(unreachable_pub)] // this is a binary, so no item is reachable from outside
 
+mod account;
 mod backlogs_mysql;
 mod backlogs_postgres;
 mod bench;
 mod cleanup;
 mod compare;
+mod debezium;
 mod error;
 mod event;
 mod growth;
@@ -24,19 +26,21 @@ mod mysql;
 #[path = "../../../tests/support/mysql/conn.rs"]
 #[expect(dead_code, reason = "only the tests use some of the methods")]
 mod mysql_conn;
-mod peers;
+mod page;
 mod pipeline;
-mod plot;
 mod postgres;
 mod process;
 mod producer;
+mod proxy;
 mod queues;
 mod report;
 mod results;
 mod servers;
 mod settings;
+mod shapes;
 mod start;
 mod targets;
+mod wait;
 mod warm;
 
 use std::process::ExitCode;
@@ -47,6 +51,7 @@ use crate::error::BenchError;
 use crate::event::{Expected, Payload, Spacing};
 use crate::mysql::{Flavor, Mysql};
 use crate::postgres::Postgres;
+use crate::report::Report;
 use crate::results::{Results, Start};
 use crate::settings::Settings;
 
@@ -55,25 +60,20 @@ fn main() -> ExitCode {
     let ended = match arguments.split_first() {
         Some((first, rest)) if first == producer::ARGUMENT => producer::main(rest),
         Some((first, rest)) if first == queues::ARGUMENT => queues::main(rest),
+        Some((first, [folder])) if first == "page" => report::rewrite(folder.as_ref()),
         _ => measure(),
     };
     match ended {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprint!("{error}");
-            let mut cause = std::error::Error::source(&error);
-            while let Some(error) = cause {
-                eprint!(": {error}");
-                cause = error.source();
-            }
-            eprintln!();
+            report::print_error(&error);
             ExitCode::FAILURE
         }
     }
 }
 
 /// Runs the groups of result rows one after another on the same servers. Each group removes its backlog, or the next
-/// group would read it again. The page is rewritten after each group, so an interrupted run keeps its results.
+/// group would read it again.
 fn measure() -> Result<(), BenchError> {
     let bench = Bench::new(Settings::from_environment()?)?;
     let server = Postgres::from_environment()?;
@@ -81,38 +81,27 @@ fn measure() -> Result<(), BenchError> {
         Mysql::from_environment(Flavor::Mysql)?,
         Mysql::from_environment(Flavor::Mariadb)?,
     ];
-    let mut results = Results {
-        machine: machine::describe(&bench, &server, &mysqls)?,
-        binary_bytes: bench.tailpost.size()?,
-        ..Results::default()
-    };
+    let mut report = Report::open(&bench.settings, machine::describe(&bench, &server, &mysqls)?)?;
     let events = bench.settings.events(backlogs_postgres::EVENTS);
-    if !bench.settings.wants_only("queue") {
+    if !bench.settings.is_warm
+        && !bench
+            .settings
+            .wants_only(&["queue", "busy-key", "topics", "replicated"])
+    {
         producer::warm_up(&bench, &Expected::written(0..events, PAD))?;
     }
-    let so_far = |results: &Results| report::write(results, &bench.settings.results);
-    messages(&bench, &mut results, &server)?;
-    so_far(&results)?;
+    report.group(|results| messages(&bench, results, &server))?;
     for server in &mysqls {
-        backlogs_mysql::of(&bench, &mut results, server)?;
-        so_far(&results)?;
+        report.group(|results| backlogs_mysql::of(&bench, results, server))?;
     }
-    queues::measure(&bench, &mut results, &server)?;
-    so_far(&results)?;
-    peers::measure(&bench, &mut results, &server)?;
-    so_far(&results)?;
-    latencies(&bench, &mut results, &server, &mysqls)?;
-    so_far(&results)?;
-    cleanup::measure(&bench, &mut results, &server, &mysqls)?;
-    so_far(&results)?;
-    backlogs_postgres::of_shapes(&bench, &mut results, &server)?;
-    so_far(&results)?;
-    growing_messages(&bench, &mut results, &server)?;
-    so_far(&results)?;
-    growth::of_rows(&bench, &mut results, &server)?;
-    results.judge_memory();
-    results.complete = true;
-    so_far(&results)
+    report.group(|results| queues::measure(&bench, results, &server))?;
+    report.group(|results| latencies(&bench, results, &server, &mysqls))?;
+    shapes::measure(&bench, &mut report, &server, &mysqls[0])?;
+    report.group(|results| cleanup::measure(&bench, results, &server, &mysqls))?;
+    report.group(|results| backlogs_postgres::of_shapes(&bench, results, &server))?;
+    report.group(|results| growing_messages(&bench, results, &server))?;
+    report.group(|results| growth::of_rows(&bench, results, &server))?;
+    report.close(&bench.settings)
 }
 
 /// Measures messages of 270 B in PostgreSQL's log, 100 per transaction.
@@ -130,6 +119,7 @@ fn messages(bench: &Bench, results: &mut Results, server: &Postgres) -> Result<(
     if bench.settings.wants("start") {
         let seconds = layers.waiting(1).first_event(bench)?;
         results.start.push(Start {
+            row: "start".to_owned(),
             title: "PostgreSQL".to_owned(),
             seconds,
         });

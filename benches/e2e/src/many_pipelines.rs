@@ -11,8 +11,7 @@ use crate::growth::report;
 use crate::pipeline::Pipeline;
 use crate::postgres::{Backlog, Way};
 use crate::process::Usage;
-use crate::results::{Growth, Results, Size, median};
-use crate::targets::RatioTarget;
+use crate::results::{Growth, Results, Size};
 
 /// Numbers of pipelines in one process. Together they publish [`EVENTS`] events.
 const PIPELINES: [u64; 3] = [1, 10, 100];
@@ -20,10 +19,6 @@ const EVENTS: u64 = 500_000;
 const IDLE: Duration = Duration::from_secs(5);
 /// Time allowed for all pipelines to start streaming.
 const PATIENCE: Duration = Duration::from_secs(60);
-const IDLE_TARGET_MB: f64 = 100.0;
-const BUSY_TARGET_MB: f64 = 150.0;
-/// The time per event of 100 pipelines, relative to one pipeline.
-const TIME_TARGET: f64 = 1.3;
 
 /// The backlog of each pipeline, for each number of pipelines.
 pub fn backlogs() -> [u64; 3] {
@@ -55,7 +50,6 @@ pub fn measure<'a, 'b: 'a>(
             }
         }
     }
-    judge(results, &idle, &starting, &busy);
     for (title, sizes) in [
         ("PostgreSQL, 500,000 events in all", busy),
         ("PostgreSQL, one event each: the cost of their start", starting.into()),
@@ -71,32 +65,8 @@ pub fn measure<'a, 'b: 'a>(
     Ok(())
 }
 
-fn judge(results: &mut Results, idle: &[Size], starting: &[Size], busy: &[Size]) {
-    let ([.., idle], [one_start, .., many_starts], [one, .., many]) = (idle, starting, busy) else {
-        return;
-    };
-    let megabytes = |size: &Size| size.peak_rss() as f64 / 1e6;
-    let what = "100 pipelines, idle: RSS".to_owned();
-    results.judge_most(what, megabytes(idle), IDLE_TARGET_MB, "MB", None);
-    let beside = format!("with one event each they took {:.0} MB", megabytes(many_starts));
-    let what = "100 busy pipelines: peak RSS".to_owned();
-    results.judge_most(what, megabytes(many), BUSY_TARGET_MB, "MB", Some(beside));
-
-    let pairs = many.runs.iter().zip(&one.runs);
-    let ratios: Vec<f64> = pairs.map(|(many, one)| many.seconds / one.seconds).collect();
-    let servers = many_starts.runs.iter();
-    let beside = format!(
-        "their start alone took {:.2} s, with {:.2} s of their own CPU and {:.2} s of the servers'; without the starts, the ratio is {:.2}",
-        many_starts.seconds(),
-        many_starts.cpu_seconds(),
-        median(servers.map(|run| run.machine_cpu_seconds - run.cpu_seconds)),
-        (many.seconds() - many_starts.seconds()) / (one.seconds() - one_start.seconds())
-    );
-    let what = "100 busy pipelines: time per event against one pipeline".to_owned();
-    results.judge_ratios(what, &ratios, RatioTarget::MedianAtMost(TIME_TARGET), beside);
-}
-
-fn each(backlog: &RefCell<Backlog<'_>>, name: &str, slot: &str, count: u64) -> Result<Vec<Pipeline>, BenchError> {
+/// Makes `count` pipelines, each with its own copy of the slot.
+pub fn each(backlog: &RefCell<Backlog<'_>>, name: &str, slot: &str, count: u64) -> Result<Vec<Pipeline>, BenchError> {
     let dsn = backlog.borrow().dsn(Way::Tcp);
     let names = (0..count).map(|at| format!("{name}p{at}"));
     names

@@ -196,10 +196,14 @@ impl Backlog<'_> {
 
     /// The pipeline's `source` section, which starts at the beginning of the backlog.
     pub fn source(&self) -> String {
+        self.source_from(&format!("gtid: '{}'", self.gtids))
+    }
+
+    /// The pipeline's `source` section, with this content of `start`.
+    pub fn source_from(&self, start: &str) -> String {
         format!(
-            "{{type: mysql, config: {{id: my, dsn: '{}', start: {{gtid: '{}'}}, outbox: {{tables: [{}.outbox]}}}}}}",
+            "{{type: mysql, config: {{id: my, dsn: '{}', start: {{{start}}}, outbox: {{tables: [{}.outbox]}}}}}}",
             self.mysql.dsn(),
-            self.gtids,
             self.name
         )
     }

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use crate::error::{BenchError, Tried};
 use crate::process::{self, Running, Usage};
@@ -30,6 +31,12 @@ pub enum Delivery {
     ExactlyOnce,
 }
 
+/// A Kafka sink as YAML in one line. `more` has more keys, each written as `, key: value`.
+pub fn kafka_sink(brokers: &str, delivery: Delivery, more: &str) -> String {
+    let exactly_once = delivery == Delivery::ExactlyOnce;
+    format!("{{type: kafka, config: {{id: kafka, brokers: '{brokers}', exactly_once: {exactly_once}{more}}}}}")
+}
+
 impl Pipeline {
     fn text(&self, brokers: &str) -> String {
         let Self {
@@ -41,9 +48,7 @@ impl Pipeline {
             sink,
             more,
         } = self;
-        let exactly_once = *delivery == Delivery::ExactlyOnce;
-        let kafka =
-            format!("{{type: kafka, config: {{id: kafka, brokers: '{brokers}', exactly_once: {exactly_once}}}}}");
+        let kafka = kafka_sink(brokers, *delivery, "");
         let sink = sink.as_ref().unwrap_or(&kafka);
         format!(
             "apiVersion: tailpost/v1\n\
@@ -69,8 +74,13 @@ impl Tailpost {
     /// Runs the pipelines in one process, without a checkpoint, to the end of the log. Measures from process start to
     /// exit.
     pub fn drain(&self, pipelines: &[Pipeline]) -> Result<Usage, BenchError> {
+        self.drain_capped(pipelines, Duration::MAX)
+    }
+
+    /// Like [`Self::drain`], but stops the process after `cap`.
+    pub fn drain_capped(&self, pipelines: &[Pipeline], cap: Duration) -> Result<Usage, BenchError> {
         let run = self.prepare(pipelines)?;
-        process::run(&mut self.command(&run, &["--once"]), &run.join("log"))
+        process::run_capped(&mut self.command(&run, &["--once"]), &run.join("log"), cap)
     }
 
     /// The log output of the run of these pipelines.

@@ -11,6 +11,7 @@ use crate::error::{BenchError, Tried};
 use crate::pipeline::Pipeline;
 use crate::process::{Usage, run};
 use crate::servers::{Address, programs, variable};
+use crate::wait::wait_until;
 
 /// The one publication of each database.
 pub const PUBLICATION: &str = "bench";
@@ -145,6 +146,9 @@ impl Backlog<'_> {
     }
 
     pub fn drop_slot(&mut self, slot: &str) -> Result<(), BenchError> {
+        // The server releases a slot a moment after its reader has gone.
+        let active = format!("SELECT count(*) FROM pg_replication_slots WHERE active AND slot_name = '{slot}'");
+        wait_until("the release of a slot", || Ok(self.count(&active)? == 0))?;
         self.execute(&format!("SELECT pg_drop_replication_slot('{slot}')"))
     }
 

@@ -9,7 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::error::{BenchError, Tried};
 
@@ -17,9 +17,11 @@ use crate::error::{BenchError, Tried};
 const SAMPLE: Duration = Duration::from_millis(20);
 /// A process that runs longer than this is considered hung, and is killed.
 const LONGEST: Duration = Duration::from_secs(600);
+/// Time for a clean stop after the time cap.
+const GRACE: Duration = Duration::from_secs(15);
 
 /// The resources that a process used.
-#[derive(Debug, Clone, Copy, Default, Serialize)]
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct Usage {
     /// Time from the start until the last record was in the topic, or until the exit if the process publishes nothing.
     pub seconds: f64,
@@ -35,6 +37,21 @@ pub struct Usage {
     pub peak_rss_bytes: u64,
     /// The highest number of threads at any time.
     pub threads: u64,
+    /// Whether the run was stopped at the time cap.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub capped: bool,
+    /// Number of delivered events; `None` if the row's number applies.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub events: Option<u64>,
+    /// Number of records that repeated an earlier one; `None` if there were none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub repeats: Option<u64>,
+    /// Time from the start to the first record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_record_seconds: Option<f64>,
+    /// Time from the start until each topic had a record, or the whole time if a topic got none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub all_topics_seconds: Option<f64>,
 }
 
 impl Usage {
@@ -49,6 +66,11 @@ impl Usage {
 
 /// Runs the command, which must succeed. Its output goes to a file, which an error quotes.
 pub fn run(command: &mut Command, log: &Path) -> Result<Usage, BenchError> {
+    run_capped(command, log, Duration::MAX)
+}
+
+/// Like [`run`], but stops the process after `cap`. Its exit status does not matter then.
+pub fn run_capped(command: &mut Command, log: &Path, cap: Duration) -> Result<Usage, BenchError> {
     let program = command.get_program().to_string_lossy().into_owned();
     let started_ms = now_ms();
     let started = Instant::now();
@@ -63,10 +85,14 @@ pub fn run(command: &mut Command, log: &Path) -> Result<Usage, BenchError> {
                 if let Some(now) = memory(pid) {
                     peak = Usage {
                         threads: now.threads.max(peak.threads),
+                        capped: peak.capped,
                         ..now
                     };
                 }
-                if started.elapsed() > LONGEST {
+                if started.elapsed() > cap && !peak.capped {
+                    peak.capped = kill_process(pid, Signal::TERM).is_ok();
+                }
+                if started.elapsed() > LONGEST.min(cap.saturating_add(GRACE)) {
                     // It may have ended meanwhile.
                     let _ = kill_process(pid, Signal::KILL);
                 }
@@ -89,7 +115,7 @@ pub fn run(command: &mut Command, log: &Path) -> Result<Usage, BenchError> {
     });
     let status = child.wait().tried(format!("wait for {program}"))?;
     let (seconds, cpu_seconds, machine_cpu_seconds) = usage.tried(format!("wait for {program}"))?;
-    if !status.success() {
+    if !status.success() && !peak.capped {
         return Err(failed(program, status, log));
     }
     Ok(Usage {

@@ -1,28 +1,31 @@
 //! The results as they are stored in JSON, and the figures that follow from them.
 
-use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
 
 use crate::machine::cores;
 use crate::process::Usage;
 
-/// All results of a run.
-#[derive(Debug, Default, Serialize)]
+/// The date, commit, machine and versions of a measurement, by name.
+pub type Origin = BTreeMap<String, String>;
+
+/// The results of some rows, which may come from different runs.
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Results {
-    /// Whether all requested rows were measured.
-    pub complete: bool,
-    pub machine: Vec<(String, String)>,
+    /// The origin of each row.
+    pub origins: BTreeMap<String, Origin>,
     pub comparisons: Vec<Comparison>,
     pub latencies: Vec<Latency>,
     /// The time of an application's transaction, with and without a clean-up.
     pub cleanups: Vec<Latency>,
     pub growth: Vec<Growth>,
     pub start: Vec<Start>,
-    pub binary_bytes: u64,
     pub verdicts: Vec<Verdict>,
 }
 
 /// The same work done by several programs in turn.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Comparison {
     /// The name that `ONLY` selects.
     pub row: String,
@@ -34,14 +37,14 @@ pub struct Comparison {
     pub sides: Vec<Side>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Side {
     pub name: String,
     pub runs: Vec<Usage>,
 }
 
 /// Latencies from commit to consumer for each round, in milliseconds.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Latency {
     pub row: String,
     pub title: String,
@@ -50,13 +53,13 @@ pub struct Latency {
     pub sides: [LatencySide; 2],
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct LatencySide {
     pub name: String,
     pub rounds: Vec<Quantiles>,
 }
 
-#[derive(Debug, Clone, Copy, Serialize)]
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct Quantiles {
     pub p50: f64,
     pub p99: f64,
@@ -64,7 +67,7 @@ pub struct Quantiles {
 }
 
 /// The same work in growing sizes.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Growth {
     pub row: String,
     pub title: String,
@@ -73,7 +76,7 @@ pub struct Growth {
     pub sizes: Vec<Size>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Size {
     pub size: u64,
     /// Number of events that each run publishes; 0 for an idle run.
@@ -82,15 +85,17 @@ pub struct Size {
 }
 
 /// From the start of the process until its first event is visible, in seconds.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Start {
+    pub row: String,
     pub title: String,
     pub seconds: Vec<f64>,
 }
 
 /// A target, and whether it is met.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Verdict {
+    pub row: String,
     pub what: String,
     pub target: String,
     pub measured: String,
@@ -111,105 +116,101 @@ pub fn median(values: impl IntoIterator<Item = f64>) -> f64 {
     }
 }
 
+impl Results {
+    pub fn rows(&self) -> BTreeSet<String> {
+        let rows = self
+            .comparisons
+            .iter()
+            .map(|of| &of.row)
+            .chain(self.latencies.iter().chain(&self.cleanups).map(|of| &of.row))
+            .chain(self.growth.iter().map(|of| &of.row))
+            .chain(self.start.iter().map(|of| &of.row));
+        rows.cloned().collect()
+    }
+
+    /// Replaces the rows that `new` has. The other rows keep their figures and their origin.
+    pub fn merge(&mut self, new: Self, origin: &Origin) {
+        fn replace<T>(old: &mut Vec<T>, new: Vec<T>, rows: &BTreeSet<String>, row: fn(&T) -> &String) {
+            old.retain(|item| !rows.contains(row(item)));
+            old.extend(new);
+        }
+        let rows = new.rows();
+        replace(&mut self.comparisons, new.comparisons, &rows, |of| &of.row);
+        replace(&mut self.latencies, new.latencies, &rows, |of| &of.row);
+        replace(&mut self.cleanups, new.cleanups, &rows, |of| &of.row);
+        replace(&mut self.growth, new.growth, &rows, |of| &of.row);
+        replace(&mut self.start, new.start, &rows, |of| &of.row);
+        replace(&mut self.verdicts, new.verdicts, &rows, |of| &of.row);
+        self.origins.extend(rows.into_iter().map(|row| (row, origin.clone())));
+    }
+}
+
 impl Side {
-    pub fn seconds(&self) -> f64 {
-        median(self.runs.iter().map(|run| run.seconds))
+    pub fn median(&self, figure: impl Fn(&Usage) -> f64) -> f64 {
+        median(self.runs.iter().map(figure))
     }
 
-    pub fn exit_seconds(&self) -> f64 {
-        median(self.runs.iter().map(|run| run.exit_seconds))
-    }
-
-    pub fn cpu_seconds(&self) -> f64 {
-        median(self.runs.iter().map(|run| run.cpu_seconds))
-    }
-
-    /// Median CPU time of all processes of the machine.
-    pub fn machine_cpu_seconds(&self) -> f64 {
-        median(self.runs.iter().map(|run| run.machine_cpu_seconds))
+    pub fn is_capped(&self) -> bool {
+        self.runs.iter().any(|run| run.capped)
     }
 
     /// The highest peak of all runs, because the limit applies to each run.
     pub fn peak_rss(&self) -> u64 {
         self.runs.iter().map(|run| run.peak_rss_bytes).max().unwrap_or_default()
     }
-
-    pub fn threads(&self) -> u64 {
-        self.runs.iter().map(|run| run.threads).max().unwrap_or_default()
-    }
 }
 
 impl Comparison {
-    /// Describes the limits of the throughput. The CPU that other processes used gives the best ratio that tailpost
-    /// could reach on these cores if it used no CPU itself. Also gives the speed of the sides that do only a part of
-    /// its work.
-    pub fn beside_throughput(&self) -> String {
-        let (Some(ours), Some(yardstick)) = (self.sides.first(), self.sides.get(1)) else {
-            return String::new();
-        };
-        let (all, own, cores) = (ours.machine_cpu_seconds(), ours.cpu_seconds(), cores() as f64);
-        let per_event = |seconds: f64| seconds * 1e6 / self.events as f64;
-        let shown = self.sides.get(2..).unwrap_or_default();
-        let parts: String = shown
-            .iter()
-            .map(|side| {
-                format!(
-                    "; {} by itself reached {:.2} times",
-                    side.name,
-                    yardstick.seconds() / side.seconds()
-                )
-            })
-            .collect();
+    /// A capped run without any event counts as one event, so that ratios stay finite.
+    fn events_of(&self, run: &Usage) -> f64 {
+        run.events.unwrap_or(self.events).max(1) as f64
+    }
+
+    /// Events per second.
+    pub fn rate(&self, run: &Usage) -> f64 {
+        self.events_of(run) / run.seconds
+    }
+
+    /// The process's CPU time per event, in microseconds.
+    pub fn cpu_per_event(&self, run: &Usage) -> f64 {
+        run.cpu_seconds * 1e6 / self.events_of(run)
+    }
+
+    /// A figure of one side divided by that of another, for each pair. Comparing within pairs cancels drift.
+    pub fn ratios(&self, [one, other]: [usize; 2], figure: impl Fn(&Usage) -> f64) -> Vec<f64> {
+        let pairs = self.sides[one].runs.iter().zip(&self.sides[other].runs);
+        pairs.map(|(one, other)| figure(one) / figure(other)).collect()
+    }
+
+    /// A side's medians, which show whether its start, its own CPU, the servers' CPU or waiting limits it.
+    pub fn describe(&self, side: &Side) -> String {
+        let first = side.median(|run| run.first_record_seconds.unwrap_or_default());
+        let all = side.median(|run| run.all_topics_seconds.unwrap_or_default());
         format!(
-            "{cores} cores were {:.0} % busy: {:.2} us an event of its own, {:.2} us of the servers'; with nothing of its own it \
-             could be {:.2} times{parts}",
-            100.0 * all / ours.exit_seconds() / cores,
-            per_event(own),
-            per_event(all - own),
-            yardstick.seconds() / ((all - own) / cores)
+            "{}: {:.0}/s for {:.2} s{}{}, {:.2} us an event of its own and {:.2} us of the servers', cores {:.0} % busy, {:.0} MB",
+            side.name,
+            side.median(|run| self.rate(run)),
+            side.median(|run| run.seconds),
+            if side.is_capped() {
+                " (stopped at the time cap)"
+            } else {
+                ""
+            },
+            if first > 0.0 {
+                format!(", first record at {first:.2} s, in each topic at {all:.2} s")
+            } else {
+                String::new()
+            },
+            side.median(|run| self.cpu_per_event(run)),
+            side.median(|run| (run.machine_cpu_seconds - run.cpu_seconds) * 1e6 / self.events_of(run)),
+            side.median(|run| 100.0 * run.machine_cpu_seconds / run.exit_seconds / cores() as f64),
+            side.peak_rss() as f64 / 1e6,
         )
-    }
-
-    /// Describes the CPU use of the sides that do only a part of tailpost's work, on the same cores.
-    pub fn beside_cpu(&self) -> String {
-        let others = self.sides.get(1..).unwrap_or_default();
-        let others: Vec<String> = others
-            .iter()
-            .map(|side| {
-                format!(
-                    "{} took {:.2} us",
-                    side.name,
-                    side.cpu_seconds() * 1e6 / self.events as f64
-                )
-            })
-            .collect();
-        others.join(", ")
-    }
-
-    /// How many times faster tailpost was than another side, for each pair. Comparing within pairs cancels drift.
-    pub fn ratios(&self, other: usize) -> Vec<f64> {
-        let (Some(ours), Some(theirs)) = (self.sides.first(), self.sides.get(other)) else {
-            return Vec::new();
-        };
-        let pairs = ours.runs.iter().zip(&theirs.runs);
-        pairs.map(|(ours, theirs)| theirs.seconds / ours.seconds).collect()
-    }
-
-    /// tailpost's CPU time per event, in microseconds.
-    pub fn cpu_per_event(&self) -> f64 {
-        let cpu = self.sides.first().map(Side::cpu_seconds).unwrap_or_default();
-        cpu * 1e6 / self.events as f64
     }
 }
 
 impl Latency {
-    /// How much longer tailpost takes than the ping, in milliseconds: the median over the pairs of rounds.
-    pub fn above(&self, quantile: fn(&Quantiles) -> f64) -> f64 {
-        let pairs = self.sides[0].rounds.iter().zip(&self.sides[1].rounds);
-        median(pairs.map(|(ours, ping)| quantile(ours) - quantile(ping)))
-    }
-
-    /// How many times as long tailpost takes as the ping, for each pair of rounds.
+    /// How many times as long the first side takes as the second, for each pair of rounds.
     pub fn ratios(&self, quantile: fn(&Quantiles) -> f64) -> Vec<f64> {
         let pairs = self.sides[0].rounds.iter().zip(&self.sides[1].rounds);
         pairs.map(|(ours, ping)| quantile(ours) / quantile(ping)).collect()
@@ -223,7 +224,7 @@ impl Latency {
                 .iter()
                 .map(|round| format!("{:.1}", quantile(round)))
                 .collect();
-            format!("{}'s rounds had {} ms", side.name, rounds.join(", "))
+            format!("{}: rounds of {} ms", side.name, rounds.join(", "))
         });
         sides.collect::<Vec<_>>().join("; ")
     }
@@ -249,10 +250,6 @@ impl Size {
         median(self.runs.iter().map(|run| run.seconds))
     }
 
-    pub fn cpu_seconds(&self) -> f64 {
-        median(self.runs.iter().map(|run| run.cpu_seconds))
-    }
-
     pub fn peak_rss(&self) -> u64 {
         self.runs.iter().map(|run| run.peak_rss_bytes).max().unwrap_or_default()
     }
@@ -265,6 +262,23 @@ impl Size {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_merge_replaces_the_measured_rows_and_keeps_the_others_with_their_origin() {
+        let mut all = Results::default();
+        for (row, commit) in [("a", "old"), ("b", "old"), ("b", "new")] {
+            let mut new = Results::default();
+            new.start.push(Start {
+                row: row.to_owned(),
+                title: commit.to_owned(),
+                seconds: Vec::new(),
+            });
+            all.merge(new, &Origin::from([("commit".to_owned(), commit.to_owned())]));
+        }
+        let titles: Vec<_> = all.start.iter().map(|start| &start.title).collect();
+        assert_eq!(titles, ["old", "new"]);
+        assert_eq!(["a", "b"].map(|row| &all.origins[row]["commit"]), ["old", "new"]);
+    }
 
     #[test]
     fn the_median_is_the_middle_one_or_between_the_middle_two() {

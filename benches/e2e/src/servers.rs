@@ -12,13 +12,17 @@ pub fn variable(name: &str) -> Result<String, BenchError> {
 
 /// The folder of a server's programs. `name` is the server's name in `tools/servers.sh`.
 pub fn programs(name: &str) -> Result<PathBuf, BenchError> {
-    tool(&["bin", name]).map(PathBuf::from)
+    tool(&["bin", name], &[]).map(PathBuf::from)
 }
 
 /// Runs `tools/servers.sh`, and returns its output.
-pub fn tool(arguments: &[&str]) -> Result<String, BenchError> {
+fn tool(arguments: &[&str], variables: &[(&str, &str)]) -> Result<String, BenchError> {
     let tool = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tools/servers.sh");
-    let output = Command::new(tool).args(arguments).output().tried(tool)?;
+    let output = Command::new(tool)
+        .args(arguments)
+        .envs(variables.iter().copied())
+        .output()
+        .tried(tool)?;
     if !output.status.success() {
         return Err(BenchError::Program {
             program: format!("{tool} {}", arguments.join(" ")),
@@ -27,6 +31,48 @@ pub fn tool(arguments: &[&str]) -> Result<String, BenchError> {
         });
     }
     Ok(String::from_utf8_lossy(&output.stdout).trim().into())
+}
+
+/// A server for one group of rows. Dropping this kills the server and deletes its data.
+pub struct OwnServer {
+    name: String,
+    /// The output of `tools/servers.sh env`.
+    exports: String,
+}
+
+impl OwnServer {
+    pub fn start(name: &str, variables: &[(&str, &str)]) -> Result<Self, BenchError> {
+        let mut server = Self {
+            name: name.to_owned(),
+            exports: String::new(),
+        };
+        // An interrupted run may have left the server behind.
+        tool(&["wipe", name], &[])?;
+        tool(&["up", name], variables)?;
+        server.exports = tool(&["env", name], &[])?;
+        Ok(server)
+    }
+
+    pub fn address(&self) -> &str {
+        let first = self.exports.lines().next();
+        first.and_then(|line| line.rsplit('=').next()).unwrap_or_default()
+    }
+
+    pub fn variable(&self, name: &str) -> Result<String, BenchError> {
+        let start = format!("export {name}=");
+        let value = self.exports.lines().find_map(|line| line.strip_prefix(&start));
+        value
+            .map(str::to_owned)
+            .ok_or_else(|| BenchError::Variable { name: name.to_owned() })
+    }
+}
+
+impl Drop for OwnServer {
+    fn drop(&mut self) {
+        if let Err(error) = tool(&["wipe", &self.name], &[]) {
+            eprintln!("server {} stays behind: {error}", self.name);
+        }
+    }
 }
 
 /// The parts of `scheme://user:password@host:port/database`.

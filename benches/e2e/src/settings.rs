@@ -1,8 +1,10 @@
 //! The settings of a run, read from the environment: see `make bench`.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use crate::error::{BenchError, Tried};
+use crate::targets;
 
 /// The settings of a run.
 #[derive(Debug, Clone)]
@@ -13,6 +15,10 @@ pub struct Settings {
     pub only: Vec<String>,
     /// Use a twentieth of the events, only to test the benchmark itself. The figures are then meaningless.
     pub quick: bool,
+    /// A drain of a [shape](crate::shapes) is stopped after this time.
+    pub cap: Duration,
+    /// Whether an earlier run has warmed up the broker.
+    pub is_warm: bool,
     /// The release binary.
     pub tailpost: PathBuf,
     /// The folder with Debezium's jars; `None` if the run has no peers.
@@ -27,18 +33,17 @@ impl Settings {
     pub fn from_environment() -> Result<Self, BenchError> {
         let text = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
         let quick = text("QUICK").is_some();
-        let pairs = match text("PAIRS") {
+        let number = |name, default: usize| match text(name) {
             Some(found) => found
                 .parse()
                 .ok()
-                .filter(|pairs| *pairs > 0)
+                .filter(|number| *number > 0)
                 .ok_or(BenchError::Setting {
-                    name: "PAIRS",
+                    name,
                     found,
                     expected: "a number of 1 or more",
-                })?,
-            None if quick => 1,
-            None => 5,
+                }),
+            None => Ok(default),
         };
         let only = text("ONLY").unwrap_or_default();
         let tailpost = text("TAILPOST").ok_or(BenchError::Variable {
@@ -48,10 +53,19 @@ impl Settings {
             name: "RESULTS, the folder of the results".to_owned(),
         })?;
         Ok(Self {
-            pairs,
+            pairs: number("PAIRS", if quick { 1 } else { 5 })?,
+            cap: Duration::from_secs(number("CAP", 10)? as u64),
+            is_warm: text("WARM").is_some(),
             only: only
                 .split([',', ' '])
                 .filter(|name| !name.is_empty())
+                .flat_map(|name| {
+                    if name == "targets" {
+                        targets::ROWS.to_vec()
+                    } else {
+                        vec![name]
+                    }
+                })
                 .map(str::to_owned)
                 .collect(),
             quick,
@@ -62,9 +76,13 @@ impl Settings {
         })
     }
 
-    /// Whether only rows with this start of their name are asked for.
-    pub fn wants_only(&self, start: &str) -> bool {
-        !self.only.is_empty() && self.only.iter().all(|name| name.starts_with(start))
+    /// Whether only rows whose names start in one of these ways are asked for.
+    pub fn wants_only(&self, starts: &[&str]) -> bool {
+        !self.only.is_empty()
+            && self
+                .only
+                .iter()
+                .all(|name| starts.iter().any(|start| name.starts_with(start)))
     }
 
     /// Whether this row is asked for.

@@ -1,158 +1,153 @@
-//! Compares the results with the targets.
+//! The project's targets for speed and memory, and the verdicts on them.
 
-use crate::producer;
-use crate::results::{Comparison, Results, Verdict, median};
+use crate::process::Usage;
+use crate::results::{Comparison, Latency, Results, Side, Verdict, median};
 
-/// Microseconds of the process's CPU per event.
-const CPU_TARGET: f64 = 4.5;
-/// The process's CPU per event, relative to a bare producer's.
-const CPU_RATIO_TARGET: f64 = 0.5;
-/// The memory limit while any backlog is drained.
-pub const RSS_TARGET_MB: f64 = 48.0;
+/// The rows that `ONLY=targets` selects.
+pub const ROWS: [&str; 9] = [
+    "partitions",
+    "peers-loopback-backlog",
+    "peers-2ms",
+    "peers-20ms",
+    "topics",
+    "bad",
+    "busy-key",
+    "backfill",
+    "memory",
+];
 
-/// The bound for the ratios of a comparison's pairs.
+/// The bound for the median of the pairs' ratios.
 #[derive(Debug, Clone, Copy)]
-pub enum RatioTarget {
-    MedianAtLeast(f64),
-    EachAtLeast(f64),
-    MedianAtMost(f64),
+enum Bound {
+    AtLeast(f64),
+    AtMost(f64),
 }
 
-impl Results {
-    /// Adds the verdict on the ratios of all pairs. `beside` has related measurements that limit the result.
-    pub fn judge_ratios(&mut self, what: String, ratios: &[f64], target: RatioTarget, beside: String) {
-        let least = ratios.iter().copied().fold(f64::MAX, f64::min);
-        let most = ratios.iter().copied().fold(0.0, f64::max);
-        let middle = median(ratios.iter().copied());
-        let (target, met) = match target {
-            RatioTarget::MedianAtLeast(bound) => (format!("at least {bound:.2} times"), middle >= bound),
-            RatioTarget::EachAtLeast(bound) => (format!("at least {bound:.2} times in each pair"), least >= bound),
-            RatioTarget::MedianAtMost(bound) => (format!("at most {bound:.2} times"), middle <= bound),
-        };
-        self.verdicts.push(Verdict {
-            what,
-            target,
-            measured: format!("{middle:.2} ({least:.2} to {most:.2})"),
-            met,
-            beside: Some(beside),
-        });
-    }
+/// Adds the verdicts on all rows that have a target.
+pub fn judge(results: &mut Results) {
+    results.verdicts.extend(results.comparisons.iter().flat_map(of_backlog));
+    results.verdicts.extend(results.latencies.iter().filter_map(of_latency));
+}
 
-    /// Adds the verdict on whether tailpost is at least `target` times as fast as the baseline.
-    pub fn judge_ratio(&mut self, comparison: &Comparison, target: f64) {
-        self.judge_throughput(comparison, RatioTarget::MedianAtLeast(target));
+fn of_backlog(of: &Comparison) -> Vec<Verdict> {
+    let time = |sides, most| {
+        ratio(of, sides, "time an event", Bound::AtMost(most), |run| {
+            1.0 / of.rate(run)
+        })
+    };
+    match of.row.as_str() {
+        "partitions-backlog" => vec![
+            rate(of, [0, 1], 0.5),
+            ratio(
+                of,
+                [0, 1],
+                "time to each topic's first record",
+                Bound::AtMost(3.0),
+                |run| run.all_topics_seconds.unwrap_or(run.seconds),
+            ),
+        ],
+        "partitions-exactly-once-backlog" => vec![rate(of, [0, 1], 0.5)],
+        "peers-2ms-backlog" | "peers-20ms-backlog" => vec![rate(of, [0, 1], 2.0)],
+        "peers-loopback-backlog" => vec![rate(of, [0, 1], 4.0)],
+        "topics-backlog" => vec![ratio(of, [0, 1], "CPU an event", Bound::AtMost(5.0), |run| {
+            of.cpu_per_event(run)
+        })],
+        "busy-key" => vec![rate(of, [1, 0], 0.5), rate(of, [2, 0], 0.25)],
+        "memory-one" | "memory-one-1k" => vec![memory(of, &of.sides[0], 48.0)],
+        "memory-hundred" => vec![memory(of, &of.sides[0], 150.0)],
+        row if row.starts_with("bad-") => vec![time([1, 0], 3.0)],
+        row if row.starts_with("backfill-") => vec![time([1, 0], 1.5), time([1, 2], 3.0)],
+        _ => Vec::new(),
     }
+}
 
-    pub fn judge_throughput(&mut self, comparison: &Comparison, target: RatioTarget) {
-        let baseline = comparison.sides.get(1).map_or("", |side| &side.name);
-        let what = format!("{}: throughput against {baseline}", comparison.title);
-        self.judge_ratios(what, &comparison.ratios(1), target, comparison.beside_throughput());
+fn of_latency(of: &Latency) -> Option<Verdict> {
+    let most = match of.row.as_str() {
+        "partitions-latency" => 1.5,
+        "partitions-exactly-once-latency" => 3.0,
+        "peers-2ms-latency" | "peers-20ms-latency" => 1.0,
+        _ => return None,
+    };
+    let what = format!("median latency: {} against {}", of.sides[0].name, of.sides[1].name);
+    Some(verdict(
+        &of.row,
+        what,
+        &of.ratios(|round| round.p50),
+        Bound::AtMost(most),
+        of.rounds(|round| round.p50),
+    ))
+}
+
+/// Whether the first of two sides is at least `least` times as fast as the second.
+pub fn rate(of: &Comparison, sides: [usize; 2], least: f64) -> Verdict {
+    ratio(of, sides, "events a second", Bound::AtLeast(least), |run| of.rate(run))
+}
+
+fn ratio(of: &Comparison, sides: [usize; 2], name: &str, bound: Bound, figure: impl Fn(&Usage) -> f64) -> Verdict {
+    let [one, other] = sides.map(|at| &of.sides[at]);
+    let what = format!("{name}: {} against {}", one.name, other.name);
+    let beside = format!("{}; {}", of.describe(one), of.describe(other));
+    verdict(&of.row, what, &of.ratios(sides, figure), bound, beside)
+}
+
+fn verdict(row: &str, what: String, ratios: &[f64], bound: Bound, beside: String) -> Verdict {
+    let least = ratios.iter().copied().fold(f64::MAX, f64::min);
+    let most = ratios.iter().copied().fold(0.0, f64::max);
+    let middle = median(ratios.iter().copied());
+    let (target, met) = match bound {
+        Bound::AtLeast(bound) => (format!("at least {bound} times"), middle >= bound),
+        Bound::AtMost(bound) => (format!("at most {bound} times"), middle <= bound),
+    };
+    Verdict {
+        row: row.to_owned(),
+        what,
+        target,
+        measured: format!("{middle:.3} ({least:.3} to {most:.3})"),
+        met,
+        beside: Some(beside),
     }
+}
 
-    /// Adds the verdict on the throughput against the slower yardstick: reading alone or producing alone. tailpost does
-    /// the work of both.
-    pub fn judge_against_slower(&mut self, comparison: &Comparison, target: f64) {
-        let yardsticks = comparison.sides.iter().enumerate().skip(1);
-        let Some((at, slower)) = yardsticks.max_by(|one, other| one.1.seconds().total_cmp(&other.1.seconds())) else {
-            return;
-        };
-        let what = format!(
-            "{}: throughput against the slower yardstick ({})",
-            comparison.title, slower.name
-        );
-        let target = RatioTarget::MedianAtLeast(target);
-        self.judge_ratios(what, &comparison.ratios(at), target, comparison.beside_throughput());
-    }
-
-    /// Adds the verdict on tailpost's CPU time per event.
-    pub fn judge_cpu(&mut self, comparison: &Comparison) {
-        let what = format!("{}: CPU of the process per event", comparison.title);
-        let beside = Some(comparison.beside_cpu());
-        self.judge_most(what, comparison.cpu_per_event(), CPU_TARGET, "us", beside);
-    }
-
-    /// Adds the verdict on tailpost's CPU time against a bare producer's.
-    pub fn judge_cpu_against_producer(&mut self, comparison: &Comparison) {
-        let bare = comparison.sides.iter().find(|side| side.name == producer::NAME);
-        let (Some(ours), Some(bare)) = (comparison.sides.first(), bare) else {
-            return;
-        };
-        let pairs = ours.runs.iter().zip(&bare.runs);
-        let ratios: Vec<f64> = pairs.map(|(ours, bare)| ours.cpu_seconds / bare.cpu_seconds).collect();
-        let what = format!("{}: CPU per event against {}", comparison.title, bare.name);
-        let target = RatioTarget::MedianAtMost(CPU_RATIO_TARGET);
-        self.judge_ratios(what, &ratios, target, comparison.beside_cpu());
-    }
-
-    /// Adds the verdict on the highest peak memory of all drains.
-    pub fn judge_memory(&mut self) {
-        let drains = self.comparisons.iter().filter_map(|comparison| {
-            let ours = comparison.sides.first()?;
-            Some((comparison.title.as_str(), ours.peak_rss() as f64 / 1e6))
-        });
-        if let Some((title, peak)) = drains.max_by(|one, other| one.1.total_cmp(&other.1)) {
-            let what = "Each of the backlogs: peak RSS".to_owned();
-            let beside = format!("the highest of all runs is of: {title}");
-            self.judge_most(what, peak, RSS_TARGET_MB, "MB", Some(beside));
-        }
-    }
-
-    /// Adds the verdict on whether `measured` is at most `target`. `beside` has related measurements that limit the
-    /// result.
-    pub fn judge_most(&mut self, what: String, measured: f64, target: f64, unit: &str, beside: Option<String>) {
-        self.verdicts.push(Verdict {
-            what,
-            target: format!("at most {target} {unit}"),
-            measured: format!("{measured:.2} {unit}"),
-            met: measured <= target,
-            beside,
-        });
+fn memory(of: &Comparison, side: &Side, most_megabytes: f64) -> Verdict {
+    let (middle, highest) = (
+        side.median(|run| run.peak_rss_bytes as f64) / 1e6,
+        side.peak_rss() as f64 / 1e6,
+    );
+    Verdict {
+        row: of.row.clone(),
+        what: "the highest peak memory of all runs".to_owned(),
+        target: format!("at most {most_megabytes} MB"),
+        measured: format!("{highest:.1} MB (median {middle:.1})"),
+        met: highest <= most_megabytes,
+        beside: Some(of.describe(side)),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::process::Usage;
-    use crate::results::Side;
 
-    fn comparison(sides: &[(&str, [f64; 3])]) -> Comparison {
-        let run = |seconds| Usage {
-            seconds,
-            ..Usage::default()
+    #[test]
+    fn a_ratio_compares_the_rates_that_each_pair_reached() {
+        let side = |events, seconds: [f64; 3]| Side {
+            name: String::new(),
+            runs: seconds
+                .map(|seconds| Usage {
+                    seconds,
+                    events,
+                    ..Usage::default()
+                })
+                .to_vec(),
         };
-        let sides = sides.iter().map(|(name, seconds)| Side {
-            name: (*name).to_owned(),
-            runs: seconds.map(run).to_vec(),
-        });
-        Comparison {
-            row: "row".to_owned(),
-            title: "a row".to_owned(),
-            events: 1,
+        let of = Comparison {
+            row: "bad-no-key".to_owned(),
+            title: String::new(),
+            events: 96,
             payload_bytes: 1,
-            sides: sides.collect(),
-        }
-    }
-
-    #[test]
-    fn a_ratio_is_of_pairs_and_above_one_where_tailpost_is_faster() {
-        let comparison = comparison(&[("tailpost", [1.0, 10.0, 2.0]), ("other", [2.0, 20.0, 3.0])]);
-        assert_eq!(comparison.ratios(1), [2.0, 2.0, 1.5]);
-        let mut results = Results::default();
-        results.judge_ratio(&comparison, 2.0);
-        results.judge_ratio(&comparison, 2.1);
-        results.judge_throughput(&comparison, RatioTarget::EachAtLeast(2.0));
-        results.judge_throughput(&comparison, RatioTarget::EachAtLeast(1.5));
-        let met: Vec<bool> = results.verdicts.iter().map(|verdict| verdict.met).collect();
-        assert_eq!(met, [true, false, false, true]);
-    }
-
-    #[test]
-    fn the_slower_yardstick_is_the_baseline() {
-        let comparison = comparison(&[("tailpost", [2.0; 3]), ("reader", [1.0; 3]), ("writer", [3.0; 3])]);
-        let mut results = Results::default();
-        results.judge_against_slower(&comparison, 1.0);
-        let verdict = &results.verdicts[0];
-        assert!(verdict.met && verdict.what.ends_with("(writer)"), "{verdict:?}");
+            sides: vec![side(None, [1.0, 8.0, 2.0]), side(Some(48), [2.0, 16.0, 3.0])],
+        };
+        assert_eq!(rate(&of, [0, 1], 4.0).measured, "4.000 (3.000 to 4.000)");
+        assert!(rate(&of, [0, 1], 4.0).met && !rate(&of, [0, 1], 4.1).met);
+        assert!(!of_backlog(&of)[0].met, "four times the time of a clean backlog");
     }
 }

@@ -34,6 +34,7 @@ pub(super) fn keep_up(
     bench: &Bench,
     database: &mut dyn KeptRows,
     cleaning: &Pipeline,
+    row: &str,
     title: &str,
 ) -> Result<Verdict, BenchError> {
     database.set_logged(false)?;
@@ -58,6 +59,7 @@ pub(super) fn keep_up(
     database.run("TRUNCATE kept")?;
     let most = ROWS_PER_SECOND * MOST_SECONDS_LEFT;
     Ok(Verdict {
+        row: row.to_owned(),
         what: format!("{title}: new rows that a clean-up with `after: 10s` leaves in a large table"),
         target: format!("at most {most}"),
         measured: format!("{left} of {written}, written in {seconds:.1} s"),

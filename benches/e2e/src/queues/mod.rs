@@ -12,14 +12,12 @@ use crate::pipeline::Pipeline;
 use crate::postgres::{self, Postgres};
 use crate::process::{self, Usage};
 use crate::results::Results;
-use crate::servers::tool;
-use bare::{Failure, QueueServer};
+use crate::servers::OwnServer;
 
-pub use bare::http;
+pub use bare::{Failure, QueueServer, http};
 
 /// The first argument that makes this program run as the bare loop.
 pub const ARGUMENT: &str = "loop";
-const TARGET: f64 = 0.8;
 
 /// Each row's name after `queue-`, its title, its server, its number of events, and more keys of its sink.
 const ROWS: [(&str, &str, &str, u64, &str); 6] = [
@@ -47,14 +45,8 @@ pub fn measure(bench: &Bench, results: &mut Results, postgres: &Postgres) -> Res
     }
     let layers = Layers::fill(bench, postgres, rows.iter().map(|row| row.3).collect())?;
     for &(name, title, kind, events, keys) in rows {
-        let instance = format!("{kind}@bench");
-        tool(&["up", &instance])?;
-        let lines = tool(&["env", &instance])?;
-        let address = lines
-            .lines()
-            .next()
-            .and_then(|line| line.rsplit('=').next())
-            .unwrap_or_default();
+        let instance = OwnServer::start(&format!("{kind}@bench"), &[])?;
+        let address = instance.address();
         let (server, waiting) = (QueueServer::new(kind, address), layers.waiting(events));
         let count = waiting.expected.count();
         let row = Row {
@@ -79,11 +71,7 @@ pub fn measure(bench: &Bench, results: &mut Results, postgres: &Postgres) -> Res
                 })
             }),
         ];
-        let comparison = alternate(bench, row, ways);
-        tool(&["wipe", &instance])?;
-        let comparison = comparison?;
-        results.judge_ratio(&comparison, TARGET);
-        results.comparisons.push(comparison);
+        results.comparisons.push(alternate(bench, row, ways)?);
     }
     Ok(())
 }

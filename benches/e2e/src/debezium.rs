@@ -7,13 +7,16 @@ use std::process::Command;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::wait_until;
 use crate::bench::Bench;
 use crate::error::{BenchError, Tried};
 use crate::postgres::PUBLICATION;
 use crate::process::{Running, Usage};
 use crate::queues::{http, wait_for};
 use crate::servers::Address;
+use crate::wait::wait_until;
+
+pub const NAME: &str = "Debezium";
+const BUFFER_BYTES: usize = 256 << 20;
 
 /// A careful user tunes a connector for one of these goals.
 #[derive(Debug, Clone, Copy)]
@@ -28,8 +31,12 @@ pub struct Connector<'a> {
     pub server: &'a Address,
     pub database: &'a str,
     pub slot: &'a str,
-    /// This is also the connector's name.
+    pub name: &'a str,
+    pub brokers: &'a str,
+    /// The topic as in a pipeline file. It may contain `${aggregate_type}`.
     pub topic: &'a str,
+    /// Number of partitions of all topics.
+    pub partitions: usize,
     pub tuning: Tuning,
 }
 
@@ -77,6 +84,8 @@ impl Debezium {
             Tuning::Throughput => ("50", "5"),
             Tuning::Latency => ("1", "0"),
         };
+        // Each open batch takes its full size from the buffer. Leave room for four batches of each partition.
+        let batch_bytes = (BUFFER_BYTES / 4 / connector.partitions).min(256 << 10);
         let config = json!({
             "connector.class": "io.debezium.connector.postgresql.PostgresConnector",
             "plugin.name": "pgoutput",
@@ -90,24 +99,26 @@ impl Debezium {
             "publication.name": PUBLICATION,
             "publication.autocreate.mode": "disabled",
             "table.include.list": "public.outbox",
-            "topic.prefix": connector.topic,
+            "topic.prefix": connector.name,
             "snapshot.mode": "no_data",
             "max.batch.size": "8192",
             "max.queue.size": "32768",
             "poll.interval.ms": poll_ms,
             "producer.override.linger.ms": linger_ms,
-            "producer.override.batch.size": "262144",
+            "producer.override.batch.size": batch_bytes.to_string(),
+            "producer.override.buffer.memory": BUFFER_BYTES.to_string(),
+            "producer.override.bootstrap.servers": connector.brokers,
             "transforms": "outbox",
             "transforms.outbox.type": "io.debezium.transforms.outbox.EventRouter",
             "transforms.outbox.route.by.field": "aggregate_type",
-            "transforms.outbox.route.topic.replacement": connector.topic,
+            "transforms.outbox.route.topic.replacement": connector.topic.replace("${aggregate_type}", "${routedByValue}"),
             "transforms.outbox.table.field.event.key": "aggregate_id",
             "transforms.outbox.table.fields.additional.placement": "aggregate_type:header,aggregate_id:header,event_type:header",
         });
         self.request(
             Method::POST,
             "",
-            Some(json!({"name": connector.topic, "config": config})),
+            Some(json!({"name": connector.name, "config": config})),
         )
     }
 

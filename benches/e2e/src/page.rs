@@ -1,0 +1,158 @@
+//! Fills the tables of the users' page, `page.md`, from the results. `tailpost-bench page docs` does only this.
+//!
+//! A line `{{KIND ROW...}}` becomes a table of the rows whose names start with one of the `ROW`s.
+
+use std::collections::BTreeMap;
+
+use crate::debezium;
+use crate::results::{Comparison, Growth, Latency, Results, Side};
+
+const TEMPLATE: &str = include_str!("page.md");
+
+pub fn fill(results: &Results) -> String {
+    let lines = TEMPLATE.lines().map(|line| {
+        let words = line.strip_prefix("{{").and_then(|rest| rest.strip_suffix("}}"));
+        let words: Vec<&str> = words.unwrap_or_default().split(' ').collect();
+        match &words[..] {
+            ["backlogs", rows @ ..] => backlogs(&select(&results.comparisons, rows, |of| &of.row), true),
+            ["own-backlogs", rows @ ..] => backlogs(&select(&results.comparisons, rows, |of| &of.row), false),
+            ["latencies", rows @ ..] => latencies(&select(&results.latencies, rows, |of| &of.row)),
+            ["growth", rows @ ..] => growth(&select(&results.growth, rows, |of| &of.row)),
+            ["origins"] => origins(results),
+            _ => line.to_owned(),
+        }
+    });
+    lines.map(|line| line + "\n").collect()
+}
+
+fn select<'a, T>(all: &'a [T], starts: &[&str], row: fn(&T) -> &String) -> Vec<&'a T> {
+    starts
+        .iter()
+        .flat_map(|start| all.iter().filter(move |item| row(item).starts_with(start)))
+        .collect()
+}
+
+/// A table whose first `labels` columns are text. The other columns are numbers.
+fn table(columns: &str, labels: usize, lines: &[String]) -> String {
+    if lines.is_empty() {
+        return "These rows have not been measured.".to_owned();
+    }
+    let rule = "---|".repeat(labels) + &"---:|".repeat(columns.split('|').count() - labels);
+    format!("| {columns} |\n|{rule}\n| {} |", lines.join(" |\n| "))
+}
+
+fn backlogs(rows: &[&Comparison], has_all_sides: bool) -> String {
+    const FIGURES: &str = "events/s | CPU µs an event | peak MB";
+    if !has_all_sides {
+        let lines = rows
+            .iter()
+            .filter_map(|of| Some(format!("{} | {}", of.title, figures(of, of.sides.first()?))));
+        return table(&format!("backlog | {FIGURES}"), 1, &Vec::from_iter(lines));
+    }
+    let mut lines = Vec::new();
+    for of in rows {
+        for (at, side) in of.sides.iter().enumerate() {
+            let title = if at == 0 { &of.title } else { "" };
+            lines.push(format!("{title} | {} | {}", side.name, figures(of, side)));
+        }
+    }
+    table(&format!("backlog | | {FIGURES}"), 2, &lines)
+}
+
+fn figures(of: &Comparison, side: &Side) -> String {
+    format!(
+        "{}{} | {:.1} | {}",
+        rounded(side.median(|run| of.rate(run))),
+        if side.is_capped() { " (stopped)" } else { "" },
+        side.median(|run| of.cpu_per_event(run)),
+        rounded(side.peak_rss() as f64 / 1e6)
+    )
+}
+
+fn latencies(rows: &[&Latency]) -> String {
+    let mut lines = Vec::new();
+    for of in rows {
+        for (at, side) in of.sides.iter().enumerate() {
+            let title = if at == 0 { &of.title } else { "" };
+            let (p50, p99) = (side.median(|of| of.p50), side.median(|of| of.p99));
+            lines.push(format!("{title} | {} | {p50:.1} | {p99:.1}", side.name));
+        }
+    }
+    table("from commit to consumer | | median ms | p99 ms", 2, &lines)
+}
+
+fn growth(rows: &[&Growth]) -> String {
+    let mut lines = Vec::new();
+    for of in rows {
+        for (at, size) in of.sizes.iter().enumerate() {
+            let title = if at == 0 { &of.title } else { "" };
+            let (count, megabytes) = (rounded(size.size as f64), size.peak_rss() as f64 / 1e6);
+            lines.push(format!(
+                "{title} | {count} | {:.2} | {megabytes:.0} | {}",
+                size.seconds(),
+                size.threads()
+            ));
+        }
+    }
+    let quantity = rows.first().map_or("", |of| &of.of);
+    table(&format!("work | {quantity} | seconds | peak MB | threads"), 1, &lines)
+}
+
+fn origins(results: &Results) -> String {
+    let mut runs: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for (row, origin) in &results.origins {
+        let text = |names: &[&str]| {
+            let values = names.iter().filter_map(|name| origin.get(*name).map(String::as_str));
+            Vec::from_iter(values).join(", ")
+        };
+        let mut servers = text(&["broker"]);
+        for name in ["PostgreSQL", "MySQL", "MariaDB", debezium::NAME] {
+            if let Some(version) = origin.get(name).and_then(|text| text.split([' ', '-']).next()) {
+                servers += &format!(", {name} {version}");
+            }
+        }
+        let run = format!(
+            "{} | {} | {servers}",
+            text(&["date", "commit", "note"]),
+            text(&["processor"])
+        );
+        runs.entry(run).or_default().push(row);
+    }
+    let lines = runs.iter().map(|(run, rows)| format!("{run} | {}", rows.join(", ")));
+    table("date, commit | machine | servers | rows", 4, &Vec::from_iter(lines))
+}
+
+/// A whole number with at most three significant digits, and commas between the thousands.
+fn rounded(number: f64) -> String {
+    let step = 10_f64.powf((number.log10().floor() - 2.0).max(0.0));
+    let digits = format!("{:.0}", (number / step).round() * step);
+    let mut text = String::new();
+    for (at, digit) in digits.chars().enumerate() {
+        if at > 0 && (digits.len() - at).is_multiple_of(3) {
+            text.push(',');
+        }
+        text.push(digit);
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_published_page_is_the_template_with_the_published_results() {
+        let results = serde_json::from_str(include_str!("../../../docs/performance.json")).unwrap();
+        let page = fill(&results);
+        assert!(!page.contains("{{"));
+        assert!(
+            page == include_str!("../../../docs/performance.md"),
+            "run `tailpost-bench page docs`"
+        );
+    }
+
+    #[test]
+    fn a_figure_has_three_significant_digits() {
+        assert_eq!([0.0, 47.6, 278_862.0].map(rounded), ["0", "48", "279,000"]);
+    }
+}

@@ -1,0 +1,49 @@
+//! The shapes of real installations: a network, many topics, replicas, bad events, a busy key, a backfill.
+//!
+//! A shape can be hundreds of times slower than its baseline. So each drain has a time cap, and sides are compared by
+//! the rates that they reach. A group fills its backlog and creates its topics once, for all its runs.
+
+mod backfill;
+mod bad_events;
+mod busy_key;
+mod cluster;
+mod drain;
+mod memory;
+mod network;
+mod outbox;
+mod peer;
+mod scenarios;
+mod topic_set;
+
+use crate::bench::Bench;
+use crate::error::BenchError;
+use crate::mysql::Mysql;
+use crate::postgres::Postgres;
+use crate::report::Report;
+
+/// The time cap is multiplied by this for the rows whose normal runs are long.
+const LONG_CAP: u32 = 3;
+
+pub fn measure(bench: &Bench, report: &mut Report, postgres: &Postgres, mysql: &Mysql) -> Result<(), BenchError> {
+    let peer = peer::Peer::new(bench);
+    for scenario in &scenarios::ALL {
+        report.group(|results| network::measure(bench, results, postgres, &peer, scenario))?;
+    }
+    drop(peer);
+    for kind in bad_events::KINDS.iter().filter(|kind| bench.settings.wants(kind.row)) {
+        report.group(|results| bad_events::measure(bench, results, postgres, kind))?;
+    }
+    if bench.settings.wants(busy_key::ROW) {
+        report.group(|results| busy_key::measure(bench, results, postgres))?;
+    }
+    for load in memory::LOADS.iter().filter(|load| bench.settings.wants(load.row)) {
+        report.group(|results| memory::measure(bench, results, postgres, load))?;
+    }
+    if bench.settings.wants(backfill::POSTGRES_ROW) {
+        report.group(|results| backfill::of_postgres(bench, results, postgres))?;
+    }
+    if bench.settings.wants(backfill::MYSQL_ROW) {
+        report.group(|results| backfill::of_mysql(bench, results, mysql))?;
+    }
+    Ok(())
+}

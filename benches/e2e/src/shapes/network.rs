@@ -1,0 +1,170 @@
+//! Measures the backlog and the latency of a [`Scenario`].
+
+use super::LONG_CAP;
+use super::cluster::Cluster;
+use super::drain::{self, Arrivals};
+use super::outbox::{Cells, Outbox};
+use super::peer::Peer;
+use super::scenarios::{Baseline, Scenario};
+use super::topic_set::{Layout, ONE_TOPIC, TopicSet};
+use crate::bench::Bench;
+use crate::compare::{Row, Way, alternate};
+use crate::debezium::{self, Tuning};
+use crate::error::BenchError;
+use crate::event::Keys;
+use crate::latency::{self, Contender};
+use crate::pipeline::{Pipeline, kafka_sink};
+use crate::postgres::Postgres;
+use crate::process::Usage;
+use crate::results::{Comparison, Latency, Results};
+use crate::warm::Settling;
+
+pub fn measure(
+    bench: &Bench,
+    results: &mut Results,
+    server: &Postgres,
+    peer: &Peer<'_>,
+    scenario: &Scenario,
+) -> Result<(), BenchError> {
+    let settings = &bench.settings;
+    let wanted = |kind| Some(format!("{}-{kind}", scenario.name)).filter(|row| settings.wants(row));
+    let (backlog, latency) = (
+        wanted("backlog"),
+        wanted("latency").filter(|_| !scenario.rates.is_empty()),
+    );
+    let lacks_peer = scenario.baseline == Baseline::Debezium && settings.debezium.is_none();
+    if lacks_peer || (backlog.is_none() && latency.is_none()) {
+        return Ok(());
+    }
+    let cluster = match scenario.own_brokers {
+        Some(count) => Cluster::start(count, scenario.round_trip_ms)?,
+        None => Cluster::shared(scenario.round_trip_ms)?,
+    };
+    let layout = scenario.layout;
+    let (names, their_layout) = match scenario.baseline {
+        Baseline::OneTopic => ([layout, ONE_TOPIC].map(describe), ONE_TOPIC),
+        Baseline::Debezium => (["tailpost", debezium::NAME].map(str::to_owned), layout),
+    };
+    let topics = [
+        TopicSet::create(bench, &cluster, layout, &[])?,
+        TopicSet::create(bench, &cluster, their_layout, &[])?,
+    ];
+    let sides = Sides {
+        bench,
+        server,
+        peer,
+        scenario,
+        names,
+        topics,
+    };
+    if let Some(row) = backlog {
+        results.comparisons.push(sides.backlog(&row)?);
+    }
+    if let Some(row) = latency {
+        results.latencies.extend(sides.latency(&row)?);
+    }
+    Ok(())
+}
+
+fn describe(Layout { topics, partitions }: Layout) -> String {
+    match (topics, partitions) {
+        (1, _) => format!("1 topic of {partitions} partitions"),
+        (_, 1) => format!("{topics} topics of 1 partition"),
+        _ => format!("{topics} topics of {partitions} partitions"),
+    }
+}
+
+/// The measured side and the baseline, in this order.
+struct Sides<'a> {
+    bench: &'a Bench,
+    server: &'a Postgres,
+    peer: &'a Peer<'a>,
+    scenario: &'a Scenario,
+    names: [String; 2],
+    topics: [TopicSet<'a>; 2],
+}
+
+impl Sides<'_> {
+    fn outbox(&self, events: u64) -> Result<Outbox<'_>, BenchError> {
+        let cells = Cells::new(Keys::Many, self.topics[0].names().len());
+        Outbox::fill(self.bench, self.server, &cells, events)
+    }
+
+    fn pipeline(&self, name: &str, outbox: &Outbox<'_>, topics: &TopicSet<'_>) -> Result<[Pipeline; 1], BenchError> {
+        let sink = kafka_sink(topics.cluster.address(), self.scenario.delivery, "");
+        Ok([outbox.pipeline(name, &topics.template(), sink)?])
+    }
+
+    fn drain(&self, name: &str, outbox: &Outbox<'_>, topics: &TopicSet<'_>) -> Result<Usage, BenchError> {
+        let cap = self.bench.settings.cap * self.scenario.own_brokers.map_or(1, |_| LONG_CAP);
+        let verify = |usage| Arrivals::new(topics, &outbox.expected).verify(usage);
+        let usage = drain::verified(self.bench, &self.pipeline(name, outbox, topics)?, cap, verify)?;
+        outbox.drop_slot(name).map(|()| usage)
+    }
+
+    fn backlog(&self, row: &str) -> Result<Comparison, BenchError> {
+        let outbox = self.outbox(self.bench.settings.events(self.scenario.events))?;
+        let [ours, theirs] = &self.topics;
+        if ours.cluster.replicas > 1 && !self.bench.settings.quick {
+            self.warm_brokers(&outbox)?;
+        }
+        let ways = vec![
+            Way::new(&self.names[0], |name| self.drain(name, &outbox, ours)),
+            Way::new(&self.names[1], |name| match self.scenario.baseline {
+                Baseline::OneTopic => self.drain(name, &outbox, theirs),
+                Baseline::Debezium => self.peer.drain(name, &outbox, theirs),
+            }),
+        ];
+        alternate(self.bench, Row::new(row, self.scenario.title, &outbox.expected), ways)
+    }
+
+    /// Drains until the JIT compilers of new brokers have done their work.
+    fn warm_brokers(&self, outbox: &Outbox<'_>) -> Result<(), BenchError> {
+        let mut settling = Settling::new();
+        loop {
+            let usage = self.drain(&self.bench.unique_name(), outbox, &self.topics[0])?;
+            if usage.capped || !settling.goes_on(usage.seconds) {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Each side has its own database, so only the side that is measured has work.
+    fn latency(&self, row: &str) -> Result<Vec<Latency>, BenchError> {
+        let Self {
+            bench,
+            scenario,
+            names,
+            topics,
+            ..
+        } = self;
+        let (mut ours, mut theirs) = (self.outbox(0)?, self.outbox(0)?);
+        let (our_name, their_name) = (bench.unique_name(), bench.unique_name());
+        let (mut processes, mut connector) = (Vec::new(), None);
+        match scenario.baseline {
+            Baseline::OneTopic => processes.push(bench.tailpost.start(&self.pipeline(
+                &their_name,
+                &theirs,
+                &topics[1],
+            )?)?),
+            Baseline::Debezium => connector = Some(self.peer.add(&their_name, &theirs, &topics[1], Tuning::Latency)?),
+        }
+        processes.push(bench.tailpost.start(&self.pipeline(&our_name, &ours, &topics[0])?)?);
+        let mut to_us = |first, past| ours.append(first..past);
+        let mut to_them = |first, past| theirs.append(first..past);
+        let mut contenders = [
+            Contender::new(&names[0], topics[0].consumer()?, &mut to_us)?,
+            Contender::new(&names[1], topics[1].consumer()?, &mut to_them)?,
+        ];
+        let latencies = latency::in_turn(bench, row, scenario.title, scenario.rates, &mut contenders)?;
+        drop((contenders, connector));
+        for process in processes {
+            process.stop()?;
+        }
+        for ((outbox, name), topics) in [(&ours, &our_name), (&theirs, &their_name)].into_iter().zip(topics) {
+            outbox.drop_slot(name)?;
+            Arrivals::new(topics, &outbox.expected).verify(Usage::default())?;
+        }
+        Ok(latencies)
+    }
+}

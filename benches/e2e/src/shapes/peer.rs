@@ -1,0 +1,117 @@
+//! Runs Debezium as one side of a comparison: `make bench PEERS=1`.
+
+use std::cell::{Cell, OnceCell, RefCell};
+
+use super::drain::Arrivals;
+use super::outbox::Outbox;
+use super::topic_set::TopicSet;
+use crate::bench::Bench;
+use crate::debezium::{Connector, Debezium, Tuning};
+use crate::error::BenchError;
+use crate::process::{Usage, machine_cpu_seconds, now_ms};
+use crate::wait::wait_until;
+
+/// Debezium's drains do not count until it has sent this many events, because its JVM still compiles the hot code.
+const WARM_UP_EVENTS: u64 = 2_000_000;
+
+/// One worker for all rows, which starts at its first use.
+pub struct Peer<'a> {
+    bench: &'a Bench,
+    worker: OnceCell<RefCell<Debezium>>,
+    sent: Cell<u64>,
+}
+
+/// Dropping this removes the connector from the worker.
+pub struct RunningConnector<'a> {
+    worker: &'a RefCell<Debezium>,
+    name: String,
+}
+
+impl Drop for RunningConnector<'_> {
+    fn drop(&mut self) {
+        if let Err(error) = self.worker.borrow().remove(&self.name) {
+            eprintln!("connector {} stays behind: {error}", self.name);
+        }
+    }
+}
+
+impl<'a> Peer<'a> {
+    pub fn new(bench: &'a Bench) -> Self {
+        Self {
+            bench,
+            worker: OnceCell::new(),
+            sent: Cell::new(0),
+        }
+    }
+
+    fn worker(&self) -> Result<&RefCell<Debezium>, BenchError> {
+        if let Some(worker) = self.worker.get() {
+            return Ok(worker);
+        }
+        let worker = Debezium::start(self.bench, self.bench.settings.debezium.as_deref().unwrap_or_default())?;
+        Ok(self.worker.get_or_init(|| RefCell::new(worker)))
+    }
+
+    /// Starts a connector with a new slot of the same name.
+    pub fn add(
+        &self,
+        name: &str,
+        outbox: &Outbox<'_>,
+        topics: &TopicSet<'_>,
+        tuning: Tuning,
+    ) -> Result<RunningConnector<'_>, BenchError> {
+        let (worker, slot) = (self.worker()?, outbox.copy_slot(name)?);
+        let backlog = outbox.database.borrow();
+        let (server, database) = backlog.address();
+        worker.borrow().add(Connector {
+            server,
+            database,
+            slot: &slot,
+            name,
+            brokers: topics.cluster.address(),
+            topic: &topics.template(),
+            partitions: topics.partitions(),
+            tuning,
+        })?;
+        Ok(RunningConnector {
+            worker,
+            name: name.to_owned(),
+        })
+    }
+
+    /// Measures from Debezium's first record to its last, so the start of its connector does not count.
+    pub fn drain(&self, name: &str, outbox: &Outbox<'_>, topics: &TopicSet<'_>) -> Result<Usage, BenchError> {
+        while !self.bench.settings.quick && self.sent.get() < WARM_UP_EVENTS {
+            self.drain_once(&self.bench.unique_name(), outbox, topics)?;
+        }
+        self.drain_once(name, outbox, topics)
+    }
+
+    fn drain_once(&self, name: &str, outbox: &Outbox<'_>, topics: &TopicSet<'_>) -> Result<Usage, BenchError> {
+        let (count, worker) = (topics.counter()?, self.worker()?);
+        let connector = self.add(name, outbox, topics, Tuning::Throughput)?;
+        wait_until("Debezium's first record", || Ok(count()? > 0))?;
+        let (started_ms, before, machine_before) = (now_ms(), worker.borrow_mut().usage()?, machine_cpu_seconds());
+        wait_until("Debezium's last record", || Ok(count()? >= outbox.expected.count()))?;
+        let after = worker.borrow_mut().usage()?;
+        let usage = Usage {
+            started_ms,
+            exit_seconds: (now_ms() - started_ms) as f64 / 1e3,
+            cpu_seconds: after.cpu_seconds - before.cpu_seconds,
+            machine_cpu_seconds: machine_cpu_seconds() - machine_before,
+            ..after
+        };
+        drop(connector);
+        outbox.drop_slot(name)?;
+        self.sent.set(self.sent.get() + outbox.expected.count());
+        let usage = Arrivals::new(topics, &outbox.expected).verify(usage)?;
+        // The first record came a little before the poll that saw it, so its time is negative.
+        let first = usage.first_record_seconds.unwrap_or_default();
+        Ok(Usage {
+            seconds: usage.seconds - first,
+            first_record_seconds: None,
+            all_topics_seconds: usage.all_topics_seconds.map(|seconds| seconds - first),
+            ..usage
+        })
+    }
+}
