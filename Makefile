@@ -171,16 +171,19 @@ ONLY ?=
 QUICK ?=
 # PEERS=1 also measures Debezium, and downloads about 100 MB for it.
 PEERS ?=
+# The folder whose performance.json takes the measured rows. Its other rows stay.
+RESULTS ?= $(if $(ONLY)$(QUICK)$(filter 1 2 3 4,$(PAIRS)),$$target/bench,docs)
 BENCH_SERVERS ?= $(or $(TMPDIR),/tmp)/tailpost-bench-$(shell id -u)
 BENCH_PG := -c max_replication_slots=300 -c max_wal_senders=300 -c max_connections=500 -c max_wal_size=8GB
+BENCH_KAFKA := log.segment.delete.delay.ms=1000 auto.create.topics.enable=false broker.session.timeout.ms=30000
 
-bench: build ## run the benchmarks and write docs/performance.md (PAIRS=5); ONLY=postgres-tcp,mysql or QUICK=1 writes to target/bench
+bench: build ## run the benchmarks and write docs/performance.md (PAIRS=5); ONLY=postgres-tcp,mysql or QUICK=1 writes to target/bench, unless RESULTS=docs
 	cargo build --release --package tailpost-bench $(LOCKED)
 	@set -e; target=$$(cargo metadata --format-version 1 --no-deps $(LOCKED) | sed 's/.*"target_directory":"\([^"]*\)".*/\1/'); \
-	export TAILPOST="$$target/release/tailpost" RESULTS="$(if $(ONLY)$(QUICK),$$target/bench,docs)"; \
+	export TAILPOST="$$target/release/tailpost" RESULTS="$(RESULTS)"; \
 	export PAIRS="$(PAIRS)" ONLY="$(ONLY)" QUICK="$(QUICK)" TAILPOST_SERVERS="$(BENCH_SERVERS)"; \
 	$(if $(PEERS),DEBEZIUM=$$(tools/servers/debezium.sh); export DEBEZIUM;) \
-	export KAFKA_JIT=full KAFKA_HEAP=1g KAFKA_OPTS="log.segment.delete.delay.ms=1000"; \
+	export KAFKA_JIT=full KAFKA_HEAP=1g KAFKA_PROXIED=1 KAFKA_OPTS="$(BENCH_KAFKA)" MYSQL_OPTS=--innodb-buffer-pool-size=512M; \
 	for version in 14 15 16 17 18 19; do export "PG$${version}_OPTS=$(BENCH_PG)"; done; \
 	tools/servers.sh with pg mysql mariadb kafka -- "$$target/release/tailpost-bench"
 
