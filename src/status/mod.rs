@@ -100,6 +100,7 @@ pub(crate) struct StatusFields {
     has_sink_failed: bool,
     target_loss: Option<TargetLoss>,
     uncopied_writes: Option<UncopiedWrites>,
+    are_replicas_unchecked: bool,
     checkpoint_trouble: Option<String>,
     audit_trouble: Option<String>,
     /// Why a schema registry does not answer.
@@ -235,6 +236,7 @@ impl PipelineStatus {
                 has_sink_failed: false,
                 target_loss: None,
                 uncopied_writes: None,
+                are_replicas_unchecked: false,
                 checkpoint_trouble: None,
                 audit_trouble: None,
                 registry_trouble: None,

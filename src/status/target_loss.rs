@@ -66,12 +66,32 @@ impl PipelineStatus {
             let heir = same.or_else(|| self.sink_statuses().find(is_new)).unwrap_or(self);
             let (mut fields, earlier) = (heir.lock_fields(), earlier.lock_fields());
             fields.target_loss = fields.target_loss.take().or(earlier.target_loss.clone());
+            fields.are_replicas_unchecked |= earlier.are_replicas_unchecked;
             fields.uncopied_writes = fields.uncopied_writes.take().or(earlier.uncopied_writes.clone());
         }
     }
 
     pub(crate) fn update_uncopied_writes<T>(&self, update: impl FnOnce(&mut Option<UncopiedWrites>) -> T) -> T {
         update(&mut self.lock_fields().uncopied_writes)
+    }
+
+    /// Notes whether the last write was acknowledged without knowing which replicas have it.
+    pub(crate) fn set_replicas_unchecked(&self, is_unchecked: bool) {
+        self.lock_fields().are_replicas_unchecked = is_unchecked;
+    }
+
+    /// Why the clean-up must keep delivered rows: a planned fail-over could still lose their events.
+    pub(crate) fn reason_to_keep_delivered_rows(&self) -> Option<String> {
+        self.sink_statuses().filter(|status| status.required).find_map(|status| {
+let fields = status.lock_fields();
+let cause = if fields.uncopied_writes.is_some() {
+                "a replica lacks acknowledged events. Remedy: start that replica; if it is gone for good, run \
+                 `SENTINEL RESET` on each sentinel"
+} else if fields.are_replicas_unchecked {
+                "Redis does not say which replicas have the events. Remedy: allow the user `+info +wait` on every server"
+} else { return None; };
+Some(format!("rows are kept for sink `{}`, because {cause}", status.sink))
+})
     }
 
     pub(crate) fn clear_target_losses(&self) {

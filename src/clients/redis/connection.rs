@@ -237,7 +237,7 @@ impl RedisConnection {
             let info = self.wait_for_connected_replicas(&sentinels).await?;
             let is_on_all_replicas = sentinels.check_write_survives_failover(&self.address, &info).await?;
             self.wait_for_replicas_and_fsync(wait).await?;
-            sentinels.track_write(&self.address, &info, is_on_all_replicas);
+            sentinels.track_write(&self.address, &info, is_on_all_replicas, wait);
             return Ok(());
         }
         self.wait_for_replicas_and_fsync(wait).await

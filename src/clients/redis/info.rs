@@ -21,6 +21,12 @@ impl ServerInfo {
         self.text_field(name)?.parse().ok()
     }
 
+    /// Whether each connected replica has the server's writes up to this offset.
+    pub(super) fn have_replicas_reached(&self, offset: i64) -> bool {
+        let mut offsets = self.0.split(',').filter_map(|field| field.strip_prefix("offset="));
+        offsets.all(|reached| reached.parse().is_ok_and(|reached: i64| reached >= offset))
+    }
+
     /// The number of replicas that follow the server; `None` if the user may not ask.
     pub(super) fn connected_replicas(&self) -> Option<usize> {
         (!self.is_forbidden()).then(|| self.0.matches("state=online").count())

@@ -16,7 +16,7 @@ use super::info::ServerInfo;
 use super::nodes::parse_node_address;
 use super::uncopied::{report_missing_writes, track_unreplicated_write};
 use crate::clients::tls;
-use crate::config::{HostPort, QueueServers, RedisSentinel};
+use crate::config::{HostPort, QueueServers, RedisSentinel, RedisWait};
 use crate::model::delivery::DeliveryError;
 use crate::status::PipelineStatus;
 
@@ -148,11 +148,12 @@ impl Sentinels {
     }
 
     /// Notes a write that is about to be acknowledged.
-    pub(super) fn track_write(&self, server: &HostPort, info: &ServerInfo, is_on_all_replicas: bool) {
-        match &self.status {
-            Some(status) if is_on_all_replicas => status.update_uncopied_writes(|writes| *writes = None),
-            Some(status) => track_unreplicated_write(status, server, info),
-            None => {}
+    pub(super) fn track_write(&self, server: &HostPort, info: &ServerInfo, is_on_all_replicas: bool, wait: RedisWait) {
+        let Some(status) = &self.status else { return };
+        status.set_replicas_unchecked(info.is_forbidden() && wait.replicas == 0);
+        match is_on_all_replicas {
+            true => status.update_uncopied_writes(|writes| *writes = None),
+            false => track_unreplicated_write(status, server, info),
         }
     }
 

@@ -60,22 +60,32 @@ pub(super) fn report_missing_writes(status: &PipelineStatus, primary: &HostPort,
     }
 }
 
-/// Looks for a new primary while a replica lacks writes. Without this, an idle pipeline would go on deleting the rows of
-/// lost events until its next write.
-pub(crate) async fn watch_for_early_promotion(nodes: RedisNodes, status: Arc<PipelineStatus>) {
-    let written_server = || status.update_uncopied_writes(|writes| Some(writes.as_ref()?.server.clone()));
+/// While a replica lacks writes, looks whether it has caught up or was promoted. An idle pipeline has no write to tell that.
+pub(crate) async fn watch_lagging_replicas(nodes: RedisNodes, status: Arc<PipelineStatus>) {
+    let last_write =
+        || status.update_uncopied_writes(|writes| writes.as_ref().map(|writes| (writes.server.clone(), writes.offset)));
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
-        let Some(server) = written_server() else { continue };
+        let Some((server, offset)) = last_write() else { continue };
         let look = async {
             let (mut primary, _) = Box::pin(nodes.connect("")).await.ok()?;
-            Some((primary.fetch_info("replication").await.ok()?, primary.address))
+            let info = primary.fetch_info("replication").await.ok()?;
+            let all_follow = primary
+                .sentinels?
+                .check_write_survives_failover(&primary.address, &info)
+                .await;
+            Some((info, primary.address, matches!(all_follow, Ok(true))))
         };
-        // A write in the meantime may have met a newer primary.
-        if let Ok(Some((info, primary))) = tokio::time::timeout(5 * LOOK_EVERY, look).await
-            && written_server() == Some(server)
+        // A write in the meantime knows better.
+        if let Ok(Some((info, primary, all_follow))) = tokio::time::timeout(5 * LOOK_EVERY, look).await
+            && last_write() == Some((server, offset))
         {
             report_missing_writes(&status, &primary, &info);
+            if all_follow && !info.is_forbidden() {
+                status.update_uncopied_writes(|writes| {
+                    writes.take_if(|writes| info.have_replicas_reached(writes.offset))
+                });
+            }
         }
     }
 }

@@ -153,6 +153,12 @@ impl Cleaner {
     /// Cleans up from time to time, while the pipeline is ready. A failure never affects the delivery. Never returns.
     pub(crate) async fn run(mut self) {
         loop {
+            if let Some(reason) = self.context.status.reason_to_keep_delivered_rows() {
+                self.failure = Some(reason);
+                self.report_failure();
+                sleep(self.pause).await;
+                continue;
+            }
             if self.delivered_position().is_none() {
                 if matches!(self.context.status.state(), State::StandBy { .. }) {
                     self.context.status.replace_kept_row_counts(None);
@@ -247,6 +253,7 @@ impl Cleaner {
         status
             .delivered_position()
             .filter(|position| position.backfill().is_none() && status.snapshot().ready.is_ok())
+            .filter(|_| status.reason_to_keep_delivered_rows().is_none())
     }
 
     /// Waits until the checkpoint has passed the present end of the log. Returns false if the pipeline is no longer ready,

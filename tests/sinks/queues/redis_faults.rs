@@ -3,6 +3,7 @@
 use std::net::TcpStream;
 
 use super::{certificates, event, values};
+use crate::support::beds::kept_rows;
 use crate::support::faults::denial::ONE_ATTEMPT;
 use crate::support::load::{Load, Plan};
 use crate::support::queues::redis::Redis;
@@ -296,4 +297,27 @@ fn a_revoked_right_that_guards_against_a_fail_over_is_waited_for() {
         primary.run::<()>(&["ACL", "SETUSER", "default", &format!("+{command}")]);
         relay.wait_published(before + 1);
     }
+}
+
+#[test]
+fn the_clean_up_keeps_rows_until_a_stopped_replica_has_their_events() {
+    let (bed, primary) = (kept_rows::bed(Db::Postgres), Redis::start("redis", ""));
+    let (replica, sentinel) = (Redis::replica_of(&primary), Redis::sentinel_of(&primary));
+    let sink = format!(
+        "redis, config: {{id: r, {}{QUICK}, sentinel: {{master: main}}}}",
+        sentinel.sink().1
+    );
+    let pipeline = kept_rows::pipeline(&bed, "", "cleanup: {after: 0s}");
+    let mut relay = bed.relay(&pipeline.replace("kafka, config: {id: k1, brokers: '<brokers>'}", &sink));
+    relay.start_ready();
+    replica.crash();
+    let mut app = bed.app();
+    kept_rows::insert(&mut app, 0..3);
+    relay.wait_published(3);
+    relay.wait_log("rows are kept for sink `r`");
+    assert_eq!(kept_rows::count(&mut app, "events"), 3);
+    replica.restart();
+    eventually(DEADLINE, "the rows are deleted", || {
+        kept_rows::count(&mut app, "events") == 0
+    });
 }
