@@ -26,7 +26,9 @@ enum Hindrance {
     /// `ready` must finish a step that is already requested.
     SlowStep,
     /// The broker may refuse the record.
-    Doubt,
+    Doubt {
+        partition: Option<i32>,
+    },
     /// The topic does not accept the record, by its last look-up.
     Unfit(DeliveryError),
     Producer(KafkaError),
@@ -47,9 +49,12 @@ impl KafkaSink {
         };
         let error = match hindrance {
             Hindrance::SlowStep => return Err(self.defer_record()),
-            Hindrance::Doubt => {
+            Hindrance::Doubt { partition } => {
                 self.trial = Some(Box::new(Trial {
-                    record: record.clone(),
+                    record: Record {
+                        partition,
+                        ..record.clone()
+                    },
                     stage: TrialStage::AwaitsEarlierRecords,
                 }));
                 self.send_lingering_records();
@@ -59,6 +64,7 @@ impl KafkaSink {
                 self.queue_full = true;
                 return Err(NotTaken::NoRoom);
             }
+            Hindrance::Producer(KafkaError::MessageProduction(RDKafkaErrorCode::UnknownPartition)) => None,
             Hindrance::Producer(error) => Some(self.producer.context().delivery_error(&error, &record.topic)),
             Hindrance::UnknownTopic => self.topics.missing_topic_error(&record.topic),
             Hindrance::Unfit(error) => Some(error),
@@ -90,7 +96,7 @@ impl KafkaSink {
         }
         let topic = self
             .topics
-            .topic_for_record(record, now_ms)
+            .current_topic(&record.topic, now_ms)
             .ok_or(Hindrance::UnknownTopic)?;
         let limits = &mut topic.limits;
         let largest_batch = limits.limit.min(limits.request_room);
@@ -127,7 +133,9 @@ impl KafkaSink {
         // A second producer cannot write into the transaction. There, a refused record also aborts the records behind it.
         let held = self.transactions.is_none().then_some(&self.reports.held);
         if is_doubtful && self.transactions.is_none() {
-            return Err(Hindrance::Doubt);
+            return Err(Hindrance::Doubt {
+                partition: writer.choose_partition(record),
+            });
         }
         let opaque = context.track_record_of_size(seq.0, size);
         if let Err(error) = writer.send_or_hold(record, opaque, held) {
@@ -144,7 +152,7 @@ impl KafkaSink {
     /// Acknowledges a record that its trial has written. Records like it need no further trial.
     fn acknowledge_tried_record(&mut self, seq: Seq, record: &Record) {
         self.settings.acks.report_acked(seq);
-        if let Some(topic) = self.topics.topic_for_record(record, now_ms()) {
+        if let Some(topic) = self.topics.current_topic(&record.topic, now_ms()) {
             if record.key.is_none() {
                 topic.limits.needs_key = Some(false);
             }

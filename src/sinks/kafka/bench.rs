@@ -49,7 +49,7 @@ impl Queue {
     /// # Errors
     /// The queue is full.
     pub fn send(&self, record: &Record) -> Result<(), KafkaError> {
-        self.topic.send(record, 0)
+        self.topic.send(record, None, 0)
     }
 
     /// Drops all queued records.

@@ -89,6 +89,10 @@ pub(super) fn producer_config(
         // Records wait this long only during a backlog. Otherwise they leave at once: see the module `linger`.
         client.set("linger.ms", "5");
     }
+    if !given("topic.metadata.propagation.max.ms") {
+        // The sink itself waits for a new topic. With the default, a deleted topic would hold its records for 30 s.
+        client.set("topic.metadata.propagation.max.ms", "5000");
+    }
     if !given("message.max.bytes") {
         // Lift the client's size limit. The sink checks each record against its topic's limit before sending.
         client.set("message.max.bytes", "1000000000");

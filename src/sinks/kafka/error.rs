@@ -85,9 +85,10 @@ pub(super) fn delivery_error(error: &KafkaError, topic: &str, service: KafkaServ
         Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => {
             (DeliveryErrorKind::Refused, service.write_permission_remedy())
         }
-        Code::UnknownTopic | Code::UnknownTopicOrPartition | Code::UnknownPartition => {
-            (DeliveryErrorKind::Unavailable, "create the topic, or set create_topics")
-        }
+        Code::UnknownTopic | Code::UnknownTopicOrPartition | Code::UnknownPartition => (
+            DeliveryErrorKind::Unavailable,
+            "none if the topic was deleted on purpose; the sink looks it up again",
+        ),
         // Event Hubs answers so while it throttles.
         Code::PolicyViolation => (
             DeliveryErrorKind::Unavailable,

@@ -27,8 +27,6 @@ enum PartitionUse {
 pub(super) struct TopicWriter {
     handle: Arc<TopicHandle>,
     partitions: Vec<PartitionUse>,
-    /// The number of partitions that are not known to be written.
-    unwritten: usize,
 }
 
 /// The records that wait for the first record of their partition, by its sequence number. The in-flight window bounds them.
@@ -46,17 +44,11 @@ impl TopicWriter {
         Self {
             handle: Arc::new(handle),
             partitions: vec![PartitionUse::Unused; partitions],
-            unwritten: partitions,
         }
     }
 
     pub(super) fn add_new_partitions(&mut self, total: usize) {
         self.partitions.resize(total, PartitionUse::Unused);
-        self.unwritten = self
-            .partitions
-            .iter()
-            .filter(|used| **used != PartitionUse::Written)
-            .count();
     }
 
     /// Gives the record to the producer, or keeps a copy in `held`. With `None`, no record is held back.
@@ -66,16 +58,14 @@ impl TopicWriter {
         opaque: usize,
         held: Option<&HeldRecords>,
     ) -> Result<(), KafkaError> {
-        if self.unwritten > 0
-            && let Some(held) = held
-            && let Some(used) = self
-                .partition_index(record)
-                .and_then(|index| self.partitions.get_mut(index))
+        let partition = self.choose_partition(record);
+        if let Some(held) = held
+            && let Some(used) = partition.and_then(|index| self.partitions.get_mut(usize::try_from(index).ok()?))
         {
             match *used {
                 PartitionUse::Written => {}
                 PartitionUse::Unused => {
-                    self.handle.send(record, opaque | FIRST)?;
+                    self.handle.send(record, partition, opaque | FIRST)?;
                     let (seq, handle, records) = (opaque & SEQ, Arc::clone(&self.handle), Vec::new());
                     held.lock().insert(seq, HeldPartition { handle, records });
                     *used = PartitionUse::FirstSent { seq };
@@ -83,22 +73,30 @@ impl TopicWriter {
                 }
                 PartitionUse::FirstSent { seq } => {
                     if let Some(waiting) = held.lock().get_mut(&seq) {
-                        waiting.records.push((record.clone(), opaque));
+                        waiting.records.push((
+                            Record {
+                                partition,
+                                ..record.clone()
+                            },
+                            opaque,
+                        ));
                         return Ok(());
                     }
                     // A first record that failed has ended the session, so this one is written.
                     *used = PartitionUse::Written;
-                    self.unwritten -= 1;
                 }
             }
         }
-        self.handle.send(record, opaque)
+        self.handle.send(record, partition, opaque)
     }
 
     /// `None` if the record goes to a random partition.
-    fn partition_index(&self, record: &Record) -> Option<usize> {
+    ///
+    /// The sink places a key itself. librdkafka would move the key whenever its metadata changes, past earlier records
+    /// that have failed, and each producer would do so at another time.
+    pub(super) fn choose_partition(&self, record: &Record) -> Option<i32> {
         match record.partition {
-            Some(named) => usize::try_from(named).ok(),
+            Some(named) => Some(named),
             None if self.partitions.len() == 1 => Some(0),
             None => partition_for_key(record.key.as_ref()?, self.partitions.len()),
         }
@@ -117,7 +115,7 @@ impl HeldRecords {
             for (record, opaque) in records {
                 let sent: Result<(), DeliveryError> = context.check_no_record_failed().and_then(|()| {
                     handle
-                        .send(&record, opaque)
+                        .send(&record, record.partition, opaque)
                         .map_err(|error| context.delivery_error(&error, &record.topic))
                 });
                 if let Err(error) = sent {

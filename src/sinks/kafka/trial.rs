@@ -63,7 +63,8 @@ impl TrialProducer {
     fn send(&self, record: &Record) -> Result<(), DeliveryError> {
         let context = self.producer.context();
         let opaque = context.track_record_of_size(0, single_record_batch_len(record));
-        let sent = TopicHandle::new(&self.producer, &record.topic).and_then(|topic| topic.send(record, opaque));
+        let sent = TopicHandle::new(&self.producer, &record.topic)
+            .and_then(|topic| topic.send(record, record.partition, opaque));
         sent.map_err(|error| {
             context.pulse.untrack_record(opaque);
             context.delivery_error(&error, &record.topic)

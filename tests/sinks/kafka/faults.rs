@@ -129,3 +129,47 @@ fn no_record_overtakes_a_refused_first_batch_of_a_partition() {
     let first_copies: Vec<_> = values.filter(|value| seen.insert(*value)).collect();
     assert_eq!(first_copies, ["1", "2", "3"]);
 }
+
+#[test]
+fn a_doubtful_record_goes_to_the_partition_of_its_key_after_the_topic_has_grown() {
+    let bed = Bed::new(Db::Postgres);
+    bed.kafka
+        .create_topic(&bed.events(), 1, &[("max.message.bytes", "16000")]);
+    let mut relay = bed.relay(&ANY_OUTBOX.replace("brokers:", "client_conf: {compression.type: gzip}, brokers:"));
+    relay.start_ready();
+    bed.app().emit(&Event::of("1").key("a"));
+    relay.wait_published(1);
+    bed.kafka.grow_topic(&bed.events(), 7);
+    eventually(DEADLINE, "seven partitions", || {
+        bed.kafka.ends(&bed.events()).len() == 7
+    });
+    let near_limit = format!("\"{}\"", Alphanumeric.sample_string(&mut rand::rng(), 20_000));
+    bed.app()
+        .emit_all(&["2", &near_limit, "3"].map(|payload| Event::of(payload).key("a")))
+        .unwrap();
+    relay.wait_published(4);
+    assert_eq!(bed.kafka.ends(&bed.events())[&0], 4);
+}
+
+#[test]
+fn keys_move_to_added_partitions_after_the_refresh_interval() {
+    let bed = Bed::new(Db::Postgres);
+    bed.kafka.create_topic(&bed.events(), 1, &[]);
+    let mut relay = bed.relay(&ANY_OUTBOX.replace(
+        "brokers:",
+        "client_conf: {topic.metadata.refresh.interval.ms: 1000}, brokers:",
+    ));
+    let emit = || {
+        bed.app()
+            .emit_all(&Vec::from_iter((0..20).map(|key| Event::of("1").key(key.to_string()))))
+            .unwrap()
+    };
+    relay.start_ready();
+    emit();
+    relay.wait_published(20);
+    bed.kafka.grow_topic(&bed.events(), 2);
+    eventually(DEADLINE, "the new partition has a record", || {
+        emit();
+        bed.kafka.ends(&bed.events()).get(&1) > Some(&0)
+    });
+}

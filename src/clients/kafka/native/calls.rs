@@ -95,7 +95,7 @@ pub(crate) fn add_brokers<C: ClientContext>(client: &Client<C>, brokers: &str) -
 }
 
 /// The partition that the partitioner `murmur2_random` chooses for a key; `None` if there are no partitions.
-pub(crate) fn partition_for_key(key: &[u8], partitions: usize) -> Option<usize> {
+pub(crate) fn partition_for_key(key: &[u8], partitions: usize) -> Option<i32> {
     let count = i32::try_from(partitions).ok().filter(|count| *count > 0)?;
     let (no_topic, no_opaque) = (std::ptr::null(), std::ptr::null_mut());
     // SAFETY: this partitioner reads only the key's bytes, and divides by a count that is not 0.
@@ -109,5 +109,5 @@ pub(crate) fn partition_for_key(key: &[u8], partitions: usize) -> Option<usize> 
             no_opaque,
         )
     };
-    usize::try_from(partition).ok()
+    Some(partition)
 }

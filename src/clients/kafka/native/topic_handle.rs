@@ -51,11 +51,12 @@ impl TopicHandle {
         })
     }
 
-    /// Puts a copy of the record into the producer's queue. Its delivery report has `opaque`.
+    /// Puts a copy of the record into the producer's queue. Its delivery report has `opaque`. Without a
+    /// `partition`, librdkafka chooses one.
     ///
     /// # Errors
     /// When the producer does not take the record.
-    pub(crate) fn send(&self, record: &Record, opaque: usize) -> Result<(), KafkaError> {
+    pub(crate) fn send(&self, record: &Record, partition: Option<i32>, opaque: usize) -> Result<(), KafkaError> {
         let headers = copy_headers(&record.headers);
         let field = |vtype, u| bindings::rd_kafka_vu_t { vtype, u };
         let fields = [
@@ -68,7 +69,7 @@ impl TopicHandle {
             field(
                 Field::RD_KAFKA_VTYPE_PARTITION,
                 Value {
-                    i32_: record.partition.unwrap_or(ANY_PARTITION),
+                    i32_: partition.unwrap_or(ANY_PARTITION),
                 },
             ),
             field(

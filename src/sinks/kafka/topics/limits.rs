@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use super::risks::topic_risk_findings;
-use super::timestamps::{TimestampRange, now_ms};
+use super::timestamps::TimestampRange;
 use crate::clients::kafka::metadata::TopicShape;
 use crate::clients::kafka::settings::KafkaSettings;
 use crate::config;
@@ -68,7 +68,7 @@ impl TopicLimits {
             is_limit_assumed: limit.is_none(),
             request_limit,
             request_room: request_limit.map_or(u64::MAX, |limit| max_batch_bytes(limit, kafka, name)),
-            timestamps: TimestampRange::new(settings, now_ms()),
+            timestamps: TimestampRange::new(settings),
             needs_key: settings.has_cleanup_policy("compact"),
             warnings,
         }

@@ -18,6 +18,7 @@ use rdkafka::producer::Producer as _;
 use tokio::task::JoinHandle;
 
 use super::RETRY;
+use super::client::client_setting;
 use super::first_records::TopicWriter;
 use super::producer::SharedProducer;
 use crate::clients::kafka::metadata::unavailable_error;
@@ -31,6 +32,8 @@ use lookup::{LookupResults, TopicLookup};
 use timestamps::now_ms;
 
 const CURRENT: Duration = Duration::from_secs(2);
+/// A topic is looked up again after this time, for added partitions and changed settings. `client_conf` can shorten it.
+const REFRESH_MS: i64 = 5 * 60_000;
 /// How long the facts of a topic wait for its first record.
 const UNUSED_VALID: Duration = Duration::from_secs(60);
 /// The most topics in one look-up, beside the needed one. Each makes the answer about 3 kB larger.
@@ -54,6 +57,8 @@ pub(super) struct KnownTopic {
     /// `None` until the current producer gets a record for the topic.
     pub(super) writer: Option<TopicWriter>,
     read_at: Instant,
+    /// The same moment in milliseconds since 1970, the clock that the sink reads anyway.
+    read_at_ms: i64,
 }
 
 struct MissingTopic {
@@ -82,10 +87,12 @@ pub(super) struct TopicCatalog {
     broker: Option<BrokerFacts>,
     /// When the relay last ran out of events.
     idle_at: Instant,
+    refresh_ms: i64,
 }
 
 impl TopicCatalog {
     pub(super) fn new(kafka: &Arc<config::Kafka>, unknown: UnknownTopics, remembered: RememberedTopics) -> Self {
+        let refresh_ms = client_setting(kafka, &["topic.metadata.refresh.interval.ms"]).and_then(|ms| ms.parse().ok());
         Self {
             kafka: Arc::clone(kafka),
             unknown,
@@ -96,14 +103,14 @@ impl TopicCatalog {
             needed: None,
             broker: None,
             idle_at: Instant::now(),
+            refresh_ms: refresh_ms.map_or(REFRESH_MS, |ms: u32| i64::from(ms).clamp(1000, REFRESH_MS)),
         }
     }
 
-    /// `None` if the record's topic is missing or must be looked up.
-    pub(super) fn topic_for_record(&mut self, record: &Record, now_ms: i64) -> Option<&mut KnownTopic> {
-        let topic = self.known.get_mut(&record.topic)?;
-        (!topic.has_expired_unused() && !topic.limits.timestamps.needs_refresh_for_record(record, now_ms))
-            .then_some(topic)
+    /// `None` if the topic is missing or must be looked up.
+    pub(super) fn current_topic(&mut self, name: &str, now_ms: i64) -> Option<&mut KnownTopic> {
+        let topic = self.known.get_mut(name)?;
+        (!topic.has_expired_unused() && now_ms - topic.read_at_ms < self.refresh_ms).then_some(topic)
     }
 
     pub(super) fn missing_topic_error(&self, name: &str) -> Option<DeliveryError> {
@@ -186,7 +193,7 @@ impl TopicCatalog {
                 if let Some(broker) = results.broker {
                     producer.context().note_request_limit(broker.request_limit);
                 }
-                self.store_results(needed.name, results);
+                self.store_results(needed.name, results)?;
             }
             Err(error) => {
                 producer.context().set_obstacle(Some(error.into_reason_to_wait()?));
@@ -206,7 +213,7 @@ impl TopicCatalog {
         let outdated = self
             .known
             .iter()
-            .filter(|(_, topic)| topic.limits.timestamps.are_settings_old(now_ms))
+            .filter(|(_, topic)| now_ms - topic.read_at_ms > self.refresh_ms / 2)
             .map(|(name, _)| Arc::clone(name));
         let all = self
             .wanted
@@ -230,7 +237,7 @@ impl TopicCatalog {
         }
     }
 
-    fn store_results(&mut self, needed: Arc<str>, results: LookupResults) {
+    fn store_results(&mut self, needed: Arc<str>, results: LookupResults) -> Result<(), DeliveryError> {
         self.wanted.clear();
         self.broker = results.broker;
         if self.missing.len() >= MOST_MISSING {
@@ -239,14 +246,30 @@ impl TopicCatalog {
         for (name, answer) in results.others {
             // A topic counts as missing only after a look-up of its own, which lets the broker create it.
             if answer.is_ok() || self.missing.contains_key(&name) {
-                self.store_answer(name, answer);
+                self.store_answer(name, answer)?;
             }
         }
-        self.store_answer(needed, results.needed);
+        self.store_answer(needed, results.needed)
     }
 
-    fn store_answer(&mut self, name: Arc<str>, answer: Result<TopicLimits, DeliveryError>) {
+    fn store_answer(
+        &mut self,
+        name: Arc<str>,
+        answer: Result<TopicLimits, DeliveryError>,
+    ) -> Result<(), DeliveryError> {
         let (earlier, read_at) = (self.known.remove(&name), Instant::now());
+        if let Some(KnownTopic {
+            limits,
+            writer: Some(_),
+            ..
+        }) = &earlier
+            && answer.as_ref().map_or(0, |new| new.partitions) < limits.partitions
+        {
+            // Records for the lost partitions may be in flight, and no later record may overtake them.
+            return Err(unavailable_error(format!(
+                "topic `{name}` was deleted, or created again with fewer partitions; the records in flight are sent again"
+            )));
+        }
         match answer {
             Err(rejection) => _ = self.missing.insert(name, MissingTopic { rejection, read_at }),
             Ok(mut limits) => {
@@ -264,10 +287,12 @@ impl TopicCatalog {
                         limits,
                         writer,
                         read_at,
+                        read_at_ms: now_ms(),
                     },
                 );
             }
         }
+        Ok(())
     }
 }
 

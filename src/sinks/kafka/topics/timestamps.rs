@@ -19,23 +19,19 @@ const DEFAULT_RETENTION_MS: i64 = 7 * 24 * 3_600_000;
 const DEFAULT_AHEAD_MS: i64 = 3_600_000;
 /// Allowance for a broker whose clock is behind ours.
 const CLOCK_SKEW_MS: i64 = 60_000;
-/// Before it sends a late record, the sink reloads topic settings that are older than this: an operator may have
-/// lowered the retention.
-const SETTINGS_VALID_MS: i64 = 5 * 60_000;
-const LATE_MS: i64 = 60_000;
 
 /// The timestamps that one topic takes unchanged.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TimestampRange {
     max_age_ms: i64,
     max_ahead_ms: i64,
-    read_at_ms: i64,
+
     warned_of_old: bool,
     warned_of_future: bool,
 }
 
 impl TimestampRange {
-    pub(crate) fn new(settings: &KafkaSettings, now_ms: i64) -> Self {
+    pub(crate) fn new(settings: &KafkaSettings) -> Self {
         // A negative value means no limit.
         let limit = |name| {
             settings
@@ -59,19 +55,10 @@ impl TimestampRange {
         Self {
             max_age_ms,
             max_ahead_ms,
-            read_at_ms: now_ms,
+
             warned_of_old: false,
             warned_of_future: false,
         }
-    }
-
-    /// Whether the topic's settings must be read again before this record is sent.
-    pub(crate) fn needs_refresh_for_record(&self, record: &Record, now_ms: i64) -> bool {
-        now_ms.saturating_sub(record.timestamp_ms) > LATE_MS && self.are_settings_old(now_ms)
-    }
-
-    pub(super) fn are_settings_old(&self, now_ms: i64) -> bool {
-        now_ms - self.read_at_ms > SETTINGS_VALID_MS
     }
 
     /// Keeps a new look-up of the topic from repeating the warnings.
@@ -144,7 +131,7 @@ mod tests {
         let settings = settings
             .iter()
             .map(|(name, value)| (name.to_string(), value.to_string()));
-        TimestampRange::new(&KafkaSettings(settings.collect()), NOW)
+        TimestampRange::new(&KafkaSettings(settings.collect()))
     }
 
     #[test]
@@ -177,12 +164,5 @@ mod tests {
         assert_eq!(sent.timestamp_ms, NOW + 5 * DAY);
         let values: Vec<_> = sent.headers.into_iter().filter_map(|header| header.value).collect();
         assert_eq!(values, [(NOW - 5 * DAY).to_string()]);
-    }
-
-    #[test]
-    fn cached_timestamp_limits_are_stale_only_when_old_and_a_record_is_late() {
-        assert!(!range(&[]).needs_refresh_for_record(&record(DAY), NOW));
-        assert!(range(&[]).needs_refresh_for_record(&record(0), NOW + DAY));
-        assert!(!range(&[]).needs_refresh_for_record(&record(-DAY), NOW + DAY));
     }
 }
