@@ -70,7 +70,9 @@ impl KafkaSink {
             Hindrance::Unfit(error) => Some(error),
         };
         match error {
-            Some(error) if error.kind.is_record_fault() && self.topics.confirm_rejection(&record.topic) => {
+            Some(error)
+                if error.kind.is_record_fault() && self.topics.confirm_rejection(&record.topic, self.waiting_since) =>
+            {
                 Err(NotTaken::Rejected(error))
             }
             Some(error) if error.kind == DeliveryErrorKind::Refused => {
@@ -91,7 +93,8 @@ impl KafkaSink {
         }
         let (now_ms, context) = (*self.turn_began_ms.get_or_insert_with(now_ms), self.producer.context());
         // The source cannot tell which batch is the last one of a backlog.
-        if now_ms - std::mem::replace(&mut self.last_record_at_ms, now_ms) > IDLE_GAP_MS && !self.is_record_waiting {
+        if now_ms - std::mem::replace(&mut self.last_record_at_ms, now_ms) > IDLE_GAP_MS && self.waiting_since.is_none()
+        {
             self.topics.note_relay_idle();
         }
         let topic = self

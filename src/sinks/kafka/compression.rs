@@ -43,7 +43,7 @@ impl Codec {
     ///
     /// librdkafka has other implementations of the codecs, so a tenth is added. It sends a batch uncompressed if that
     /// is smaller.
-    pub(super) fn estimate_batch_len(self, record: &Record) -> u64 {
+    fn estimate_batch_len(self, record: &Record) -> u64 {
         let plain = single_record_batch_len(record);
         let headers = record.headers.iter().flat_map(|header| {
             let name = Bytes::copy_from_slice(header.name.as_bytes());
@@ -58,13 +58,18 @@ impl Codec {
         }
     }
 
-    /// A size that librdkafka's batch cannot be below, given the result of [`Self::estimate_batch_len`].
-    pub(super) fn smallest_possible_batch_len(self, estimate: u64) -> u64 {
-        match self {
+    /// The smallest and the largest size that librdkafka's batch with only this record can have. This call is slow.
+    pub(super) fn estimate_batch_len_range(self, record: &Record) -> (u64, u64) {
+        let largest = self.estimate_batch_len(record);
+        let smallest = match self {
             // librdkafka uses the same library for this codec.
-            Self::Zstd { .. } => estimate / 6 * 5,
-            Self::Gzip { .. } | Self::Snappy | Self::Lz4 => estimate / 4,
-        }
+            Self::Zstd { .. } => largest / 6 * 5,
+            // Our implementations of these can miss a repetition that librdkafka's find, and zstd finds it too.
+            Self::Gzip { .. } | Self::Snappy | Self::Lz4 => {
+                largest.min(Self::Zstd { level: None }.estimate_batch_len(record)) / 2
+            }
+        };
+        (smallest, largest)
     }
 
     fn compressed_len(self, content: &[u8]) -> io::Result<usize> {

@@ -88,8 +88,8 @@ pub struct KafkaSink {
     admin: AdminOnDemand,
     topics: TopicCatalog,
     timestamp_field: String,
-    /// Whether `send` handed the last record back, and will get it again.
-    is_record_waiting: bool,
+    /// When `send` first handed back the record that it will get again; `None` if no record waits.
+    waiting_since: Option<std::time::Instant>,
     /// When the relay last offered a record, in milliseconds since 1970.
     last_record_at_ms: i64,
     /// The time for all records between two polls of the reports; `None` until one needs it.
@@ -155,7 +155,7 @@ impl KafkaSink {
             admin,
             topics: TopicCatalog::new(&config, unknown_topics, remembered_topics),
             timestamp_field,
-            is_record_waiting: false,
+            waiting_since: None,
             last_record_at_ms: 0,
             turn_began_ms: None,
             queue_full: false,
@@ -239,7 +239,8 @@ impl Sink for KafkaSink {
     fn send(&mut self, seq: Seq, outgoing: Outgoing) -> Result<(), GivenBack> {
         send_as_record(outgoing, |record| {
             let taken = self.produce(seq, record);
-            self.is_record_waiting = matches!(taken, Err(NotTaken::NoRoom | NotTaken::CommitFirst));
+            let must_wait = matches!(taken, Err(NotTaken::NoRoom | NotTaken::CommitFirst));
+            self.waiting_since = must_wait.then(|| self.waiting_since.unwrap_or_else(std::time::Instant::now));
             taken
         })
     }
@@ -253,7 +254,7 @@ impl Sink for KafkaSink {
     }
 
     fn flush(&mut self) {
-        if !self.is_record_waiting {
+        if self.waiting_since.is_none() {
             self.topics.note_relay_idle();
         }
         self.send_lingering_records();

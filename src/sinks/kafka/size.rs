@@ -24,8 +24,8 @@ pub(super) enum SizeVerdict {
 
 /// The measurement of the compressed size of a record that `send` handed back.
 enum Measurement {
-    Running { plain: u64, task: JoinHandle<u64> },
-    Done { plain: u64, compressed: u64 },
+    Running { plain: u64, task: JoinHandle<(u64, u64)> },
+    Done { plain: u64, compressed: (u64, u64) },
 }
 
 pub(super) struct SizeChecker {
@@ -71,11 +71,12 @@ impl SizeChecker {
         let (smallest, largest, size) = match self.codec {
             None => (plain, plain, format!("{plain} bytes")),
             Some(codec) => {
-                let Some(largest) = measure_compressed_size(&mut self.measurement, codec, record, plain) else {
+                let Some((smallest, largest)) = measure_compressed_size(&mut self.measurement, codec, record, plain)
+                else {
                     return SizeVerdict::Later;
                 };
                 (
-                    codec.smallest_possible_batch_len(largest),
+                    smallest,
                     largest,
                     format!("{plain} bytes (up to {largest} when compressed)"),
                 )
@@ -83,11 +84,14 @@ impl SizeChecker {
         };
         let (service, name) = (context.asking.service(), &record.topic);
         let text = if !topic.is_limit_assumed && smallest > topic.limit {
+            let (setting, remedy) = match topic.is_limited_by_segment {
+                true => ("segment.bytes", "raise segment.bytes of the topic"),
+                false => ("max.message.bytes", service.topic_limit_remedy()),
+            };
             format!(
-                "a record of {size} for topic `{name}` is over its max.message.bytes of {}. Remedy: {}, or make the \
+                "a record of {size} for topic `{name}` is over its {setting} of {}. Remedy: {remedy}, or make the \
                  payload smaller",
-                topic.limit,
-                service.topic_limit_remedy()
+                topic.limit
             )
         } else if let Some(limit) = topic.request_limit.filter(|_| largest > topic.request_room) {
             format!(
@@ -107,7 +111,7 @@ impl SizeChecker {
     pub(super) async fn wait_for_compressed_size(&mut self) {
         if let Some(Measurement::Running { plain, task }) = &mut self.measurement {
             let plain = *plain;
-            let compressed = task.await.unwrap_or(plain);
+            let compressed = task.await.unwrap_or((0, plain));
             self.measurement = Some(Measurement::Done { plain, compressed });
         }
     }
@@ -119,13 +123,13 @@ fn measure_compressed_size(
     codec: Codec,
     record: &Record,
     plain: u64,
-) -> Option<u64> {
+) -> Option<(u64, u64)> {
     match measurement.take() {
         Some(Measurement::Done { plain: of, compressed }) if of == plain => Some(compressed),
-        _ if plain <= QUICK_TO_COMPRESS => Some(codec.estimate_batch_len(record)),
+        _ if plain <= QUICK_TO_COMPRESS => Some(codec.estimate_batch_len_range(record)),
         _ => {
             let record = record.clone();
-            let task = tokio::task::spawn_blocking(move || codec.estimate_batch_len(&record));
+            let task = tokio::task::spawn_blocking(move || codec.estimate_batch_len_range(&record));
             *measurement = Some(Measurement::Running { plain, task });
             None
         }

@@ -104,6 +104,12 @@ fn a_record_over_segment_bytes_is_dead_lettered_as_too_large() {
     relay.wait_settled(3);
     assert_eq!(bed.values(2), ["1", "2"]);
     assert_eq!(relay.letters("dead.sqlite")[0].letter.detail, "too_large");
+    assert!(
+        relay.letters("dead.sqlite")[0]
+            .letter
+            .error
+            .contains("raise segment.bytes")
+    );
 }
 
 #[test]

@@ -219,7 +219,14 @@ unsafe fn read_settings(event: *mut bindings::rd_kafka_event_t) -> AnswersByName
             });
             let answer = match code_to_result(bindings::rd_kafka_ConfigResource_error(resource)) {
                 Ok(()) if !entries.is_empty() => Ok(KafkaSettings(settings.collect())),
-                Err(Code::UnknownTopicOrPartition) => Err(Code::UnknownTopicOrPartition),
+                Err(
+                    code @ (Code::UnknownTopicOrPartition
+                    | Code::RequestTimedOut
+                    | Code::NetworkException
+                    | Code::BrokerNotAvailable
+                    | Code::LeaderNotAvailable
+                    | Code::NotController),
+                ) => Err(code),
                 // Services that hide their settings refuse in many ways.
                 _ => Err(Code::TopicAuthorizationFailed),
             };

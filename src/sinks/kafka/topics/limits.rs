@@ -31,6 +31,7 @@ pub(crate) struct TopicLimits {
     pub(crate) limit: u64,
     /// Whether the topic may accept more than `limit`, because its settings could not be read.
     pub(crate) is_limit_assumed: bool,
+    pub(crate) is_limited_by_segment: bool,
     /// The largest request that the brokers read, in bytes; `None` if they do not tell.
     pub(crate) request_limit: Option<u64>,
     /// The largest batch that fits into a request of `request_limit` bytes.
@@ -66,6 +67,7 @@ impl TopicLimits {
             partitions: shape.partitions,
             limit: limit.map_or(DEFAULT_LIMIT, |limit| limit.min(segment)),
             is_limit_assumed: limit.is_none(),
+            is_limited_by_segment: Some(segment) < limit,
             request_limit,
             request_room: request_limit.map_or(u64::MAX, |limit| max_batch_bytes(limit, kafka, name)),
             timestamps: TimestampRange::new(settings),

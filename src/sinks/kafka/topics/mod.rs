@@ -118,14 +118,14 @@ impl TopicCatalog {
     }
 
     /// Whether the topic's facts are current enough to reject a record. If so, the next look-up renews them.
-    pub(super) fn confirm_rejection(&mut self, name: &Arc<str>) -> bool {
+    pub(super) fn confirm_rejection(&mut self, name: &Arc<str>, waiting_since: Option<Instant>) -> bool {
         let read_at = self
             .known
             .get(name)
             .map(|topic| topic.read_at)
             .or_else(|| Some(self.missing.get(name)?.read_at));
         self.wanted.insert(Arc::clone(name));
-        read_at.is_some_and(|at| at > self.idle_at && at.elapsed() < CURRENT)
+        read_at.is_some_and(|at| are_facts_current(at, self.idle_at, waiting_since, Instant::now()))
     }
 
     pub(super) fn note_relay_idle(&mut self) {
@@ -296,6 +296,11 @@ impl TopicCatalog {
     }
 }
 
+/// A look-up that was made while this record waited always counts, however long its other checks take.
+fn are_facts_current(read_at: Instant, idle_at: Instant, waiting_since: Option<Instant>, now: Instant) -> bool {
+    read_at > idle_at && waiting_since.unwrap_or(now).saturating_duration_since(read_at) < CURRENT
+}
+
 impl KnownTopic {
     fn has_expired_unused(&self) -> bool {
         self.writer.is_none() && self.read_at.elapsed() > UNUSED_VALID
@@ -310,5 +315,20 @@ impl Drop for TopicCatalog {
             .filter(|(_, topic)| !topic.has_expired_unused())
             .map(|(name, _)| name);
         self.remembered.lock().extend(used.chain(self.wanted.drain()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn facts_expire_with_time_or_idleness_but_not_while_their_record_waits() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        assert!(are_facts_current(at(10), at(0), None, at(11)));
+        assert!(!are_facts_current(at(10), at(0), None, at(12)));
+        assert!(!are_facts_current(at(10), at(11), None, at(11)));
+        assert!(are_facts_current(at(10), at(0), Some(at(9)), at(100)));
     }
 }
