@@ -169,6 +169,12 @@ impl<S: Sink> Relay<S> {
         self.sink.prepare_upcoming_topics(&mut upcoming);
         match reason {
             NotTaken::NoRoom => {
+                // The wait may be long, so let the checkpoint pass the earlier events of this batch.
+                if self.transaction.is_none()
+                    && let Some(point) = self.intake.take_resume_point_before_current()
+                {
+                    self.mark_boundary(point);
+                }
                 self.unsent = Some(unsent);
                 self.sink_busy = true;
                 false

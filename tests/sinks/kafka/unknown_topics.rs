@@ -106,6 +106,7 @@ fn with_policy_skip_or_halt_an_event_waits_for_its_unknown_topic() {
         let missing = bed.topic("missing");
         relay.wait_not_ready(&format!("topic `{missing}` does not exist"));
         eventually(DEADLINE, "the one before it", || values(&bed, "events") == ["0"]);
+        relay.wait_published(1);
         bed.kafka.create_topic(&missing, 1, &[]);
         relay.wait_published(3);
         assert_eq!(values(&bed, "missing"), ["1"]);
