@@ -56,6 +56,8 @@ pub(super) struct Policy {
     pub(super) halted: Option<HaltError>,
     /// Refused records whose dead letters are not stored yet. The sink holds their ordering keys until then.
     pub(super) replaced: Vec<Seq>,
+    /// The sequence number that the next record has if it directly follows a rejected one.
+    seq_after_rejection: Seq,
     repeats: Repeats,
     dead_letter_lines: LineQuota,
     status: Arc<PipelineStatus>,
@@ -68,6 +70,7 @@ impl Policy {
             dead_letters,
             halted: None,
             replaced: Vec::new(),
+            seq_after_rejection: Seq(0),
             repeats: Repeats::default(),
             dead_letter_lines: LineQuota::default(),
             status: Arc::clone(status),
@@ -160,7 +163,12 @@ impl<S: Sink> Relay<S> {
     /// Counts a failure and applies the error policy to a record that the sink refused before sending it.
     pub(super) fn reject_unsent(&mut self, unsent: UnsentRecord, error: DeliveryError) {
         self.broadcast_news(&News::Rejected);
+        // A rejection comes at once, long before the acknowledgements that would show good events in between.
+        if self.window.next_seq() > self.policy.seq_after_rejection {
+            self.policy.status.end_refusal_streak();
+        }
         self.apply_rejection_policy(unsent, Refusal { error, attempts: 1 });
+        self.policy.seq_after_rejection = Seq(self.window.next_seq().0 + u64::from(self.unsent.is_some()));
     }
 
     /// If an earlier session found that the sink refuses the current event, applies the error policy without sending it

@@ -29,6 +29,10 @@ impl RefusalStreak {
 }
 
 impl PipelineStatus {
+    pub(crate) fn end_refusal_streak(&self) {
+        self.lock_fields().refusals = RefusalStreak::default();
+    }
+
     /// Notes that the target has refused an event.
     pub(crate) fn record_refusal(&self, error: &DeliveryError) {
         // Sizes and counts differ from event to event.

@@ -179,3 +179,16 @@ fn keys_move_to_added_partitions_after_the_refresh_interval() {
         bed.kafka.ends(&bed.events()).get(&1) > Some(&0)
     });
 }
+
+#[test]
+fn the_target_is_not_blamed_for_rejected_events_that_have_good_ones_between_them() {
+    let bed = Bed::new(Db::Postgres);
+    bed.kafka
+        .create_topic(&bed.events(), 1, &[("cleanup.policy", "compact")]);
+    let mut relay = bed.relay(&format!("{ANY_OUTBOX}{DEAD_LETTERS}"));
+    relay.start_ready();
+    let events = (0..20).flat_map(|_| [Event::of("1").key("a"), Event::of("2")]);
+    bed.app().emit_all(&Vec::from_iter(events)).unwrap();
+    relay.wait_settled(40);
+    assert_eq!((relay.published(), relay.count_log("refuses every event")), (20, 0));
+}
