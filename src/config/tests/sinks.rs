@@ -32,7 +32,10 @@ fn http(text: &str) -> Http {
 #[test]
 fn omitted_sink_keys_get_their_defaults() {
     let sink = http(&http_with(""));
-    assert_eq!((sink.concurrency, sink.batch, sink.ordering), (64, None, Ordering::Key));
+    assert_eq!(
+        (sink.concurrency, sink.batch, sink.ordering),
+        (None, None, Ordering::Key)
+    );
     assert!(sink.success.contains(204) && !sink.success.contains(302));
     assert!(sink.retry_on.contains(503) && sink.retry_on.contains(429) && !sink.retry_on.contains(400));
     assert!(sink.halt_on.contains(401) && sink.halt_on.contains(403));

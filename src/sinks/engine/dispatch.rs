@@ -16,7 +16,7 @@ use super::ordering_queues::{Job, OrderingQueues, QueuedRecord, RecordsPerKey};
 use super::pause::TargetPause;
 use super::retried::{RetriedJob, RetriedJobs};
 use super::verdict::{AnswerVerdict, Failed, Verdicts};
-use super::{EngineSettings, TargetClient, schedule};
+use super::{Concurrency, EngineSettings, TargetClient, schedule};
 use crate::clients::backoff::retry_delay;
 use crate::clients::tls;
 use crate::config::Retry;
@@ -54,10 +54,10 @@ pub(super) struct Dispatcher<C> {
     queues: OrderingQueues,
     per_key: RecordsPerKey,
     retry: Retry,
-    concurrency: usize,
+    concurrency: Concurrency,
     acks: Acks,
     status: Arc<PipelineStatus>,
-    under_way: JoinSet<(Job, Verdicts)>,
+    under_way: JoinSet<(Job, Verdicts, Duration)>,
     /// Jobs that wait for a retry, by due time. The number in the key separates jobs with the same time.
     waiting: BTreeMap<(Instant, u64), Job>,
     number: u64,
@@ -125,7 +125,7 @@ impl<C: TargetClient> Dispatcher<C> {
             Some(end) => self.give_up_during_pause(end),
         }
         // At the concurrency limit, set no retry timer: a due job must wait for a running request to end.
-        let has_room = self.under_way.len() < self.concurrency || held_until.is_some();
+        let has_room = self.under_way.len() < self.concurrency.limit || held_until.is_some();
         let first = self.waiting.first_key_value().filter(|_| has_room);
         let first = first.map(|((at, _), _)| *at);
         let next = match (held_until, self.retry.give_up_after) {
@@ -139,7 +139,10 @@ impl<C: TargetClient> Dispatcher<C> {
         tokio::select! {
             first = given.recv() => self.handle_command(first.ok_or(DispatchEnd)?),
             Some(ended) = self.under_way.join_next() => match ended {
-                Ok((job, verdicts)) => self.settle_attempt(job, verdicts)?,
+                Ok((job, verdicts, took)) => {
+                    self.adapt_concurrency(&verdicts, took);
+                    self.settle_attempt(job, verdicts)?;
+                }
                 Err(error) => {
                     let (kind, text) = (DeliveryErrorKind::Unavailable, format!("the task of a delivery attempt failed: {error}"));
                     self.acks.report_sink_broken(DeliveryError { kind, text });
@@ -188,7 +191,7 @@ impl<C: TargetClient> Dispatcher<C> {
 
     /// Starts requests up to the concurrency limit.
     fn start_requests(&mut self) {
-        while self.under_way.len() < self.concurrency {
+        while self.under_way.len() < self.concurrency.limit {
             let now = Instant::now();
             // After a pause, send a new job first. Otherwise an event that always gets a 503 could block all other
             // events.
@@ -221,7 +224,7 @@ impl<C: TargetClient> Dispatcher<C> {
     fn take_next_batch_or_run(&mut self) -> Option<Job> {
         let target = &self.target;
         self.queues
-            .take_next_batch_or_run(self.concurrency, &|records| target.run_length(records))
+            .take_next_batch_or_run(self.concurrency.limit, &|records| target.run_length(records))
     }
 
     /// Gives up expired and withdrawn events during a pause. They get no further attempt, because nothing is sent
@@ -274,6 +277,15 @@ impl<C: TargetClient> Dispatcher<C> {
         let moment = schedule::give_up_deadline(&self.retry, &job).map_or(moment, |deadline| deadline.min(moment));
         self.number += 1;
         self.waiting.insert((moment, self.number), job);
+    }
+
+    fn adapt_concurrency(&mut self, verdicts: &Verdicts, took: Duration) {
+        match matches!(verdicts, Verdicts::All(AnswerVerdict::Later { .. })) || took > self.retry.attempt_timeout / 10 {
+            true => self.concurrency.note_slow_or_failed_attempt(Instant::now()),
+            false => self
+                .concurrency
+                .note_quick_answer(self.under_way.len() + 1, Instant::now()),
+        }
     }
 
     fn settle_attempt(&mut self, mut job: Job, verdicts: Verdicts) -> Result<(), DispatchEnd> {
@@ -474,7 +486,8 @@ impl<C: TargetClient> Dispatcher<C> {
 }
 
 /// Makes one attempt, and gives it up after `limit`.
-async fn attempt_with_timeout(client: Arc<impl TargetClient>, job: Job, limit: Duration) -> (Job, Verdicts) {
+async fn attempt_with_timeout(client: Arc<impl TargetClient>, job: Job, limit: Duration) -> (Job, Verdicts, Duration) {
+    let begun = Instant::now();
     let verdicts = timeout(limit, client.attempt(&job)).await.unwrap_or_else(|_| {
         let why = format!(
             "{} did not answer within {limit:?} (`retry.attempt_timeout`); it may have processed the request anyway",
@@ -482,7 +495,7 @@ async fn attempt_with_timeout(client: Arc<impl TargetClient>, job: Job, limit: D
         );
         Verdicts::All(AnswerVerdict::retry_later(Failed::TimedOut, why))
     });
-    (job, verdicts)
+    (job, verdicts, begun.elapsed())
 }
 
 impl<C> Drop for Dispatcher<C> {
@@ -512,7 +525,7 @@ mod tests {
         let (window, status) = window_and_status();
         let client = Scripted::new(|_| AnswerVerdict::Accepted);
         let settings = EngineSettings {
-            concurrency: 1,
+            concurrency: Concurrency::fixed(1),
             ..settings()
         };
         let mut dispatcher = Dispatcher::new(client, settings, window.acks(), status);

@@ -6,6 +6,7 @@
 //! continue. The sink ends if the target denies an access that has never worked.
 
 mod busy_key;
+mod concurrency;
 mod dispatch;
 mod dropped;
 mod followers;
@@ -34,6 +35,7 @@ use crate::model::record::Record;
 use crate::status::PipelineStatus;
 use dispatch::{DispatchCommand, Dispatcher};
 
+pub(super) use concurrency::Concurrency;
 pub(super) use ordering_queues::{BatchLimits, BatchTopics, Job, QueuedRecord, RecordsPerKey};
 pub(super) use verdict::{AnswerVerdict, Failed, Verdicts};
 
@@ -78,14 +80,14 @@ pub(super) trait TargetClient: Send + Sync + 'static {
 
 pub(super) const REFUSED_CERTIFICATE: &str =
     "expected a connection. Remedy: renew the certificates, or correct `tls` of the sink";
-pub(super) const SLOW_TARGET: &str =
-    "expected an answer in that time. Remedy: find out why the target is slow, or raise `retry.attempt_timeout`";
+pub(super) const SLOW_TARGET: &str = "expected an answer in that time. Remedy: find out why the target is slow, \
+    lower `concurrency`, or raise `retry.attempt_timeout`";
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct EngineSettings {
     pub(super) limits: BatchLimits,
     /// Maximum number of attempts that run at the same time.
-    pub(super) concurrency: usize,
+    pub(super) concurrency: Concurrency,
     pub(super) retry: Retry,
 }
 

@@ -52,7 +52,7 @@ pub(super) fn settings() -> EngineSettings {
             topics: BatchTopics::Any,
             per_key: RecordsPerKey::AtMost(1),
         },
-        concurrency: 2,
+        concurrency: Concurrency::fixed(2),
         retry: Retry::default(),
     }
 }

@@ -46,6 +46,6 @@ fn build_client(config: &config::Http) -> Result<Client, HttpClientError> {
         .retry(reqwest::retry::never())
         .connect_timeout(config.connect_timeout)
         .pool_idle_timeout(IDLE)
-        .pool_max_idle_per_host(config.concurrency);
+        .pool_max_idle_per_host(config.concurrency.unwrap_or(super::MOST_CONCURRENCY));
     Ok(client.build()?)
 }

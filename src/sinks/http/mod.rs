@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::engine::{BatchLimits, BatchTopics, EngineSettings, EngineSink, RecordsPerKey};
+use super::engine::{BatchLimits, BatchTopics, Concurrency, EngineSettings, EngineSink, RecordsPerKey};
 use crate::clients::http;
 use crate::clients::http::HttpClientError;
 use crate::config;
@@ -28,6 +28,9 @@ use request::RequestMaker;
 use target::HttpTarget;
 
 const CHECK: Duration = Duration::from_secs(10);
+/// The bounds for a sink without `concurrency`.
+const LEAST_CONCURRENCY: usize = 8;
+const MOST_CONCURRENCY: usize = 64;
 
 /// Creates the sink, which connects when the first event arrives. Must be called within a Tokio runtime.
 ///
@@ -51,7 +54,10 @@ pub(super) fn start(
             topics: BatchTopics::One { look_ahead: 0 },
             per_key: RecordsPerKey::Unlimited,
         },
-        concurrency: config.concurrency,
+        concurrency: config.concurrency.map_or(
+            Concurrency::adapting(LEAST_CONCURRENCY, MOST_CONCURRENCY),
+            Concurrency::fixed,
+        ),
         retry: config.retry,
     };
     Ok(EngineSink::start(target, settings, acks, status))

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::engine::{BatchLimits, BatchTopics, EngineSettings, EngineSink, RecordsPerKey};
+use super::engine::{BatchLimits, BatchTopics, Concurrency, EngineSettings, EngineSink, RecordsPerKey};
 use crate::config::{AwsService, Pipeline, QueueConfig, QueueTarget};
 use crate::model::acks::Acks;
 use crate::model::report::finding::{Finding, Verdict};
@@ -36,7 +36,7 @@ pub(super) fn start(config: &QueueConfig, aged: &AgedStreams, acks: Acks, status
             topics,
             per_key,
         },
-        concurrency: config.sending.concurrency,
+        concurrency: Concurrency::fixed(config.sending.concurrency),
         retry: config.sending.retry,
     };
     match &config.target {

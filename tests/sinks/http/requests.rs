@@ -414,15 +414,21 @@ fn run_and_check_use_the_proxy_except_for_this_machine() {
 }
 
 #[test]
-fn by_default_64_keys_are_sent_at_the_same_time() {
-    let (bed, target) = (Bed::new(Db::Postgres), Target::new(|_, _| Answer::Hold));
+fn by_default_more_than_eight_requests_run_at_once_after_quick_answers() {
+    let bed = Bed::new(Db::Postgres);
+    let target = Target::new(|request, _| {
+        if request.text() == "1" {
+            Answer::Status(200)
+        } else {
+            Answer::Hold
+        }
+    });
     let mut relay = relay(&bed, &target, "retry: {attempt_timeout: 1h}", "");
-    bed.app()
-        .emit_all(&Vec::from_iter((0..64).map(|key| event(&key.to_string(), "1"))))
-        .unwrap();
-    target.wait(64);
+    let events = (0..332).map(|key| event(&key.to_string(), if key < 300 { "1" } else { "2" }));
+    bed.app().emit_all(&Vec::from_iter(events)).unwrap();
+    target.wait(332);
     target.let_go();
-    relay.wait_published(64);
+    relay.wait_published(332);
 }
 
 #[test]

@@ -44,7 +44,9 @@ keys! {
         /// Sends [several events](#http) in one request.
         batch: Option<HttpBatch> = mapping(BatchKeys::section().build()).optional(),
         /// The maximum number of concurrent requests. Requests with the same ordering key never run concurrently.
-        concurrency: usize = integer(1..=1000).default(64),
+        /// The default grows while the target answers within a tenth of `retry.attempt_timeout`. It halves after a slower
+        /// answer or a failure.
+        concurrency: Option<usize> = integer(1..=1000).optional().documented_default("8 to 64"),
         connect_timeout: Duration = super::sending::connect_timeout_key(),
         /// The statuses that acknowledge an event.
         success: StatusSet = status_set_value().default(["2xx"]),
