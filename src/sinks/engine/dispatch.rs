@@ -12,6 +12,7 @@ use tokio::time::{Instant, timeout};
 use super::busy_key::BusyKeyWatch;
 use super::dropped::DroppedRepeats;
 use super::followers::requeue_followers;
+use super::missing_topics::MissingTopics;
 use super::ordering_queues::{Job, OrderingQueues, QueuedRecord, RecordsPerKey};
 use super::pause::TargetPause;
 use super::retried::{RetriedJob, RetriedJobs};
@@ -70,6 +71,7 @@ pub(super) struct Dispatcher<C> {
     hold: TargetPause,
     dropped: DroppedRepeats,
     busy_key: BusyKeyWatch,
+    missing: MissingTopics,
 }
 
 /// The dispatcher must stop, because the sink was dropped or a fatal error was reported.
@@ -94,6 +96,7 @@ impl<C: TargetClient> Dispatcher<C> {
             hold: TargetPause::default(),
             dropped: DroppedRepeats::default(),
             busy_key: BusyKeyWatch::default(),
+            missing: MissingTopics::default(),
         }
     }
 
@@ -362,6 +365,7 @@ impl<C: TargetClient> Dispatcher<C> {
                         .report_job_dropped_as_duplicate(&job, &self.status, &self.acks);
                 }
                 self.hold.reset_backoff();
+                self.missing.forget_topics_of(&job);
                 self.status.record_access_success(Access::SinkWrite);
                 for item in &job.items {
                     self.withdrawn.remove(&item.seq);
@@ -415,7 +419,13 @@ impl<C: TargetClient> Dispatcher<C> {
         let is_enough = most
             .or(is_batch.then_some(BATCH_ATTEMPTS))
             .is_some_and(|most| job.reached >= most);
-        if is_enough {
+        // Retry settings from the file or the event keep their meaning.
+        let is_known_missing =
+            how == Failed::Missing && self.missing.has_all_topics_of(&job) && retry == Retry::default();
+        if is_enough || is_known_missing {
+            if how == Failed::Missing && !is_batch {
+                self.missing.remember_topics_of(&job);
+            }
             self.clear_retry_status(&mut job);
             let why = Diagnosis::from_message(why).joined_with("; ", format!("it was tried {attempts} times"));
             return match is_batch {

@@ -10,6 +10,7 @@ mod concurrency;
 mod dispatch;
 mod dropped;
 mod followers;
+mod missing_topics;
 mod ordering_queues;
 mod pause;
 mod retried;

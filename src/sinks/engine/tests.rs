@@ -69,8 +69,11 @@ pub(super) fn window_and_status() -> (InFlightWindow, Arc<PipelineStatus>) {
     (window, crate::supervisor::new_pipeline_status(&pipeline))
 }
 
+/// In place of a name, this lets a minute pass.
+const PAUSE: &str = "pause";
+
 /// Gives the engine one record for each name, lets an hour pass, and returns the accepted names and the refusals. A
-/// name's first letter is its ordering key.
+/// name's first letter is its ordering key, and the part after a `>` is its topic.
 async fn outcome(client: Scripted, names: &[&str]) -> (Vec<String>, Vec<(u64, DeliveryErrorKind, u32)>) {
     outcome_with_settings(client, settings(), names).await
 }
@@ -84,6 +87,10 @@ async fn outcome_with_settings(
     let accepted = Arc::clone(&client.accepted);
     let mut sink = EngineSink::start(client, settings, window.acks(), status);
     for (seq, name) in (0..).zip(names) {
+        if *name == PAUSE {
+            tokio::time::sleep(Duration::from_secs(60)).await;
+            continue;
+        }
         let about = About {
             event_id: (*name).to_owned(),
             id_scope: None,
@@ -95,7 +102,7 @@ async fn outcome_with_settings(
             retry: Default::default(),
         };
         let record = Record {
-            topic: Arc::from(*name),
+            topic: Arc::from(name.rsplit('>').next().unwrap()),
             partition: None,
             key: None,
             value: None,
@@ -151,4 +158,15 @@ async fn only_the_first_failed_record_of_a_key_uses_up_attempts() {
     let (accepted, refused) = outcome_with_settings(client, settings, &["a1", "a2", "a3", "a4", "a5"]).await;
     assert_eq!(accepted, ["a1", "a4"], "only a record of the same request overtakes");
     assert_eq!(refused, [(1, DeliveryErrorKind::Record(RecordFault::UnknownTopic), 5)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_topic_that_stayed_missing_gets_one_attempt_unless_the_file_sets_retries() {
+    for (max_attempts, expected) in [(5, [5, 1]), (3, [3, 3])] {
+        let client = Scripted::new(|_| AnswerVerdict::retry_later(Failed::Missing, "no queue".to_owned()));
+        let mut settings = settings();
+        settings.retry.max_attempts = Some(max_attempts);
+        let (_, refused) = outcome_with_settings(client, settings, &["a>gone", PAUSE, "b>gone"]).await;
+        assert_eq!(Vec::from_iter(refused.iter().map(|(.., attempts)| *attempts)), expected);
+    }
 }
