@@ -40,14 +40,14 @@ impl BusyKeyWatch {
 
 fn find_busy_key(queues: &OrderingQueues, now: Instant) -> Option<BusyKey> {
     let (first, events) = queues.longest_queue()?;
-    // Show the record's key, as for a retried event. `ordering_key` may have a field that no record reveals.
+    // Show only a key that the record has too. `ordering_key` may have a field that no record reveals.
     let key = first
         .record
         .key
-        .as_deref()
-        .filter(|_| first.ordering_key() != OrderingKey::Source);
+        .clone()
+        .filter(|key| first.ordering_key() == OrderingKey::Key(key.clone()));
     (events >= LEAST_EVENTS && now >= first.received + LEAST_WAIT).then(|| BusyKey {
-        key: key.map(one_line_excerpt),
+        key: key.as_deref().map(one_line_excerpt),
         waiting_events: events as u64,
     })
 }
