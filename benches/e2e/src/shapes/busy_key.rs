@@ -29,7 +29,7 @@ const SIDES: [(&str, Keys); 3] = [
 ];
 
 pub fn measure(bench: &Bench, results: &mut Results, postgres: &Postgres) -> Result<(), BenchError> {
-    let server = OwnServer::start("nats@bench", &[])?;
+    let server = OwnServer::start("nats@bench", &[("NATS_VERSION", "2.14.10")])?;
     let proxy = Proxy::start("127.0.0.1:0", server.address(), ROUND_TRIP)?;
     let mut outboxes = Vec::new();
     for (_, keys) in SIDES {
@@ -59,7 +59,7 @@ pub fn measure(bench: &Bench, results: &mut Results, postgres: &Postgres) -> Res
         .iter()
         .zip(&outboxes)
         .map(|((side, _), outbox)| Way::new(side, move |name| run(name, outbox)));
-    let row = Row::new(ROW, "NATS JetStream, 5 ms away", &outboxes[0].expected);
+    let row = Row::new(ROW, "NATS JetStream 2.14, 5 ms away", &outboxes[0].expected);
     results.comparisons.push(alternate(bench, row, ways.collect())?);
     Ok(())
 }
