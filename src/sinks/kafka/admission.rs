@@ -6,7 +6,7 @@ use rdkafka::producer::Producer as _;
 use super::KafkaSink;
 use super::error::{missing_key_error, unknown_partition_error};
 use super::exactly_once::committing::Transactions;
-use super::first_records::TopicWriter;
+use super::partition_queues::TopicWriter;
 use super::size::{SizeVerdict, single_record_batch_len};
 use super::topics::timestamps::now_ms;
 use super::trial::{Trial, TrialStage};
@@ -133,22 +133,25 @@ impl KafkaSink {
             SizeVerdict::Later => return Err(Hindrance::SlowStep),
             SizeVerdict::TooLarge(error) => return Err(Hindrance::Unfit(error)),
         };
-        // A second producer cannot write into the transaction. There, a refused record also aborts the records behind it.
-        let held = self.transactions.is_none().then_some(&self.reports.held);
+        // A second producer cannot write into the transaction.
         if is_doubtful && self.transactions.is_none() {
             return Err(Hindrance::Doubt {
                 partition: writer.choose_partition(record),
             });
         }
         let opaque = context.track_record_of_size(seq.0, size);
-        if let Err(error) = writer.send_or_hold(record, opaque, held) {
+        if let Err(error) =
+            self.reports
+                .lock_partition_queues()
+                .send_or_hold(writer, record, opaque, self.transactions.is_some())
+        {
             context.pulse.untrack_record(opaque);
             return Err(Hindrance::Producer(error));
         }
         if let Some(transactions) = &mut self.transactions {
             transactions.note_record_taken(size);
         }
-        self.lingers = true;
+
         Ok(())
     }
 

@@ -12,16 +12,18 @@ use rdkafka::producer::{DeliveryResult, ProducerContext};
 use secrecy::ExposeSecret;
 
 use super::diagnosis::Destinations;
-use super::diagnosis::pulse::{FIRST, POSITION, Pulse, SEQ};
+use super::diagnosis::pulse::{GROUP_END, POSITION, Pulse, SEQ};
 use super::error::{checkpoint_delivery_error, delivery_error, missing_key_error, unknown_partition_error};
 use crate::clients::kafka::asking::Asking;
 use crate::clients::kafka::connection::{Trouble, client_config};
 use crate::clients::kafka::metadata::unavailable_error;
+use crate::clients::kafka::native::topic_handle::TopicHandle;
 use crate::clients::kafka::native::tuning::ThrottleListener;
 use crate::clients::kafka::obstacle::{KafkaWait, Obstacle, throttled_message};
 use crate::config;
 use crate::model::acks::{Acks, Seq};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
+use crate::model::record::Record;
 use crate::status::{Access, PipelineStatus};
 
 /// librdkafka's default for `batch.size`.
@@ -121,13 +123,12 @@ pub(super) struct SinkContext {
     transactional: bool,
     /// Whether records may name their partition. A named partition may not exist.
     names_partitions: bool,
-    /// Set when a record was reported as delivered but may not have been written. Its transaction must not be
-    /// committed.
+    /// Set when a record may be missing without librdkafka knowing it. Its transaction must not be committed.
     pub(super) unwritten: AtomicBool,
     /// The failure of the first record that was not delivered.
     record_failure: OnceLock<DeliveryError>,
-    /// The sequence numbers of first records whose reports have arrived: see the module `first_records`.
-    reported_first_records: Mutex<Vec<usize>>,
+    /// The sequence numbers of the reported records that end a group: see the module `partition_queues`.
+    reported_group_ends: Mutex<Vec<usize>>,
     /// Why the producer must not be used any more, such as a refused login.
     refusal: Mutex<Option<DeliveryError>>,
 }
@@ -151,7 +152,7 @@ impl SinkContext {
             names_partitions,
             unwritten: AtomicBool::new(false),
             record_failure: OnceLock::new(),
-            reported_first_records: Mutex::default(),
+            reported_group_ends: Mutex::default(),
             refusal: Mutex::new(None),
         }
     }
@@ -170,7 +171,24 @@ impl SinkContext {
         opaque
     }
 
-    pub(super) fn report_failed_record(&self, opaque: usize, error: DeliveryError) {
+    /// Gives librdkafka a record that the sink has already taken. Returns false if the record has failed instead.
+    pub(super) fn send_held_record(&self, topic: &TopicHandle, record: &Record, opaque: usize) -> bool {
+        match self
+            .check_no_record_failed()
+            .map(|()| topic.send(record, record.partition, opaque))
+        {
+            Ok(Ok(())) => return true,
+            // The next commit reports the real cause.
+            Ok(Err(error)) if self.transactional && is_caused_by_other_failure(&error) => {}
+            Ok(Err(error)) => self.report_failed_record(opaque, self.delivery_error(&error, &record.topic)),
+            Err(earlier) => self.report_failed_record(opaque, earlier),
+        }
+        self.unwritten.store(true, Ordering::Release);
+        self.pulse.untrack_record(opaque);
+        false
+    }
+
+    fn report_failed_record(&self, opaque: usize, error: DeliveryError) {
         self.record_failure.get_or_init(|| error.clone());
         self.acks.report_failed(Seq((opaque & SEQ) as u64), error);
     }
@@ -182,14 +200,12 @@ impl SinkContext {
             .map_or(Ok(()), |error| Err(unavailable_error(error.text.clone())))
     }
 
-    pub(super) fn take_reported_first_records(&self) -> Vec<usize> {
-        std::mem::take(&mut self.lock_reported_first_records())
+    pub(super) fn take_reported_group_ends(&self) -> Vec<usize> {
+        std::mem::take(&mut self.lock_reported_group_ends())
     }
 
-    fn lock_reported_first_records(&self) -> MutexGuard<'_, Vec<usize>> {
-        self.reported_first_records
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+    fn lock_reported_group_ends(&self) -> MutexGuard<'_, Vec<usize>> {
+        self.reported_group_ends.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Converts librdkafka's error for a record that was not delivered.
@@ -387,8 +403,8 @@ impl ProducerContext for SinkContext {
     fn delivery(&self, result: &DeliveryResult<'_>, opaque: usize) {
         self.pulse.reports.fetch_add(1, Ordering::Relaxed);
         self.pulse.untrack_record(opaque);
-        if opaque & FIRST != 0 {
-            self.lock_reported_first_records().push(opaque & SEQ);
+        if opaque & GROUP_END != 0 {
+            self.lock_reported_group_ends().push(opaque & SEQ);
         }
         match result {
             // Without an offset, librdkafka only assumes that the record was written: see `missing_offset_error`.

@@ -13,8 +13,8 @@ mod compression;
 mod diagnosis;
 mod error;
 mod exactly_once;
-mod first_records;
 mod linger;
+mod partition_queues;
 pub mod parts;
 mod pipelining;
 mod preflight;
@@ -104,8 +104,6 @@ pub struct KafkaSink {
     /// Flushes the producer when there is no backlog; `None` if the user sets the linger time or the sink uses
     /// transactions.
     hurry: Option<Hurry>,
-    /// Whether a record was sent since the last call of `flush`.
-    lingers: bool,
     sizes: SizeChecker,
     batch_size: u64,
     /// A smaller batch size that a topic requires. The producer is replaced as soon as nothing is in flight.
@@ -163,7 +161,7 @@ impl KafkaSink {
             trial_producer: None,
             refused: None,
             hurry: (!has_fixed_linger).then(Hurry::default),
-            lingers: false,
+
             sizes: SizeChecker::new(&config),
             batch_size,
             next_batch_size: None,
@@ -173,8 +171,10 @@ impl KafkaSink {
     }
 
     fn send_lingering_records(&mut self) {
+        let mut queues = self.reports.lock_partition_queues();
+        queues.send_due_groups(self.producer.context());
         if let Some(hurry) = &self.hurry
-            && std::mem::take(&mut self.lingers)
+            && std::mem::take(&mut queues.needs_flush)
         {
             hurry.start_flush(&self.producer);
         }

@@ -2,7 +2,8 @@
 //!
 //! librdkafka puts one partition into each request. Kafka keeps the order of up to five requests for each partition, but
 //! librdkafka also limits each connection to five. A broker would then get only five partitions in each round trip.
-//! librdkafka counts a partition's requests separately (`rd_kafka_toppar_producer_serve`), so that limit stays.
+//! The limit for a partition stays: librdkafka sends it no further request while five of its records are in flight
+//! (`rd_kafka_toppar_producer_serve`).
 
 use std::ffi::CStr;
 

@@ -6,12 +6,13 @@
 
 use std::future::Future;
 use std::io;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rdkafka::producer::Producer as _;
 use tokio::net::unix::pipe;
 
-use super::first_records::HeldRecords;
+use super::partition_queues::PartitionQueues;
 use super::producer::SharedProducer;
 use crate::clients::kafka::native::queue::{Queue, SignallingQueue};
 
@@ -21,7 +22,8 @@ pub(super) struct Reports {
     signalling: SignallingQueue,
     producer: SharedProducer,
     arrived: pipe::Receiver,
-    pub(super) held: HeldRecords,
+    /// A report makes room for the next group of records.
+    queues: Mutex<PartitionQueues>,
 }
 
 impl Reports {
@@ -35,7 +37,7 @@ impl Reports {
             signalling: SignallingQueue::new(Queue::main(producer.client()), wakes),
             producer: SharedProducer::clone(producer),
             arrived,
-            held: HeldRecords::default(),
+            queues: Mutex::default(),
         };
         // librdkafka signals only a report that enters an empty queue, so empty the queue now.
         reports.handle_pending();
@@ -48,7 +50,11 @@ impl Reports {
         while !self.signalling.queue.is_empty() {
             self.producer.poll(Duration::ZERO);
         }
-        self.held.release_after_first_reports(self.producer.context());
+        self.lock_partition_queues().send_due_groups(self.producer.context());
+    }
+
+    pub(super) fn lock_partition_queues(&self) -> MutexGuard<'_, PartitionQueues> {
+        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Waits until librdkafka signals new reports. Cancel safe.

@@ -4,6 +4,7 @@ use rand::distr::{Alphanumeric, SampleString};
 
 use crate::support::kafka::acl::{AUTHORIZER, create_secretly_compacted};
 use crate::support::kafka::broker_proxy::{BrokerProxy, DESCRIBE_CONFIGS, METADATA, PRODUCE};
+use crate::support::load::{Load, Plan};
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, Event, eventually};
@@ -24,6 +25,8 @@ fn many_topics_and_bad_events_need_few_round_trips() {
     the_topics_of_a_batch_are_looked_up_together(&bed, &mut relay, &proxy);
     a_new_session_looks_up_all_earlier_topics_at_once(&bed, &mut relay, &proxy);
     each_partition_has_five_requests_in_flight(&bed, &relay, &proxy);
+
+    many_partitions_share_a_bounded_number_of_requests(&new_bed(), &proxy);
 }
 
 /// A stopped pipeline that takes the topic from the event's type.
@@ -129,6 +132,47 @@ fn each_partition_has_five_requests_in_flight(bed: &Bed, relay: &Relay, proxy: &
             && in_flight().iter().all(|count| *count >= 5)
     });
     assert_eq!(in_flight(), [5; TOPICS.len()]);
+}
+
+fn many_partitions_share_a_bounded_number_of_requests(bed: &Bed, proxy: &BrokerProxy) {
+    bed.kafka.create_topic(&bed.events(), 140, &[]);
+    let mut relay = relay_with_slot(bed, "");
+    let events = Vec::from_iter((0..1500).map(|key| event_for("events").key(key.to_string())));
+    proxy.record_requests();
+    proxy.withhold_batches();
+    bed.app().emit_all(&events).unwrap();
+    relay.start_ready();
+    let requests = || proxy.count_requests(PRODUCE, &bed.events());
+    eventually(DEADLINE, "all events are in flight", || {
+        relay.status()["pipelines"][0]["states"]["claimed"] == events.len() && requests() >= 128
+    });
+    assert_eq!(requests(), 128);
+}
+
+#[test]
+fn many_partitions_get_each_event_once_and_in_the_order_of_its_key() {
+    for exactly_once in [false, true] {
+        let bed = Bed::new(Db::Postgres);
+        bed.kafka.create_topic(&bed.events(), 24, &[]);
+        let mut relay = bed.relay(&ANY_OUTBOX.replace("brokers:", &format!("exactly_once: {exactly_once}, brokers:")));
+        relay.start_ready();
+        let load = Load::start_held(
+            &bed,
+            Plan {
+                connections: 2,
+                keys: 100,
+                messages: 4000,
+                batch: 20,
+            },
+        );
+        load.allow(4000);
+        let committed = load.finish();
+        relay.wait_published(committed.count());
+        relay.stop();
+        committed
+            .account(bed.committed_reader(&["events"]).exactly(committed.count() as usize))
+            .assert_exact();
+    }
 }
 
 #[test]

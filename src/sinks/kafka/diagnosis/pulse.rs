@@ -9,10 +9,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 pub(crate) const POSITION: usize = 1 << (usize::BITS - 1);
 /// Flag in a message's opaque value: the record belongs to the second generation.
 const SECOND: usize = 1 << (usize::BITS - 2);
-/// Flag in a message's opaque value: the record is the producer's first for its partition.
-pub(crate) const FIRST: usize = 1 << (usize::BITS - 3);
+/// Flag in a message's opaque value: the record is the last one of its group. See the module `partition_queues`.
+pub(crate) const GROUP_END: usize = 1 << (usize::BITS - 3);
 /// The bits of a message's opaque value that hold the sequence number.
-pub(crate) const SEQ: usize = FIRST - 1;
+pub(crate) const SEQ: usize = GROUP_END - 1;
 
 /// Counters and flags that show whether a producer makes progress.
 #[derive(Debug, Default)]

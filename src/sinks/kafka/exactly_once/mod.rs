@@ -31,6 +31,9 @@ impl ExactlyOnce for KafkaSink {
 
     fn commit(&mut self, seq: Seq, position: &Position) {
         if let Some(transactions) = &mut self.transactions {
+            self.reports
+                .lock_partition_queues()
+                .send_all_before_commit(self.producer.context());
             transactions.start_commit(&self.producer, seq, position);
         }
     }

@@ -19,7 +19,7 @@ use tokio::task::JoinHandle;
 
 use super::RETRY;
 use super::client::client_setting;
-use super::first_records::TopicWriter;
+use super::partition_queues::TopicWriter;
 use super::producer::SharedProducer;
 use crate::clients::kafka::metadata::unavailable_error;
 use crate::clients::kafka::obstacle::LookupError;

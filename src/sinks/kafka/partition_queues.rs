@@ -1,0 +1,170 @@
+//! Holds records back for each partition, and hands them to librdkafka in groups. A group usually becomes one request.
+//!
+//! A producer's first record for a partition goes alone. A broker accepts any sequence number from a producer that has
+//! not written to the partition yet, so a second batch would overtake a refused first one.
+//!
+//! With many partitions, each has one group in flight, and the oldest records go next. Left alone, librdkafka would
+//! queue five tiny requests for each partition, and its thread would spin while further records wait.
+
+use std::cmp::Reverse;
+use std::collections::{BinaryHeap, HashMap};
+use std::mem;
+use std::sync::Arc;
+
+use rdkafka::error::KafkaError;
+
+use super::client::SinkContext;
+use super::diagnosis::pulse::{GROUP_END, SEQ};
+use crate::clients::kafka::native::calls::partition_for_key;
+use crate::clients::kafka::native::topic_handle::TopicHandle;
+use crate::model::record::Record;
+
+/// While a producer uses no more partitions than this, librdkafka forms the batches itself.
+const FEW_PARTITIONS: usize = 16;
+/// A broker works on one request after the other, so more groups would only be smaller.
+const MOST_GROUPS_IN_FLIGHT: usize = 128;
+
+/// One producer's way to one topic.
+pub(super) struct TopicWriter {
+    handle: Arc<TopicHandle>,
+    /// For each partition that has had a record, the index of its queue.
+    partitions: Vec<Option<usize>>,
+}
+
+/// The queues of all partitions that one producer uses. The in-flight window bounds their records.
+#[derive(Default)]
+pub(super) struct PartitionQueues {
+    queues: Vec<PartitionQueue>,
+    /// The queues that have records and no group in flight, by the sequence number of their first record.
+    ready: BinaryHeap<Reverse<(usize, usize)>>,
+    /// The queue of each group in flight, by the sequence number of its last record.
+    in_flight: HashMap<usize, usize>,
+    /// Whether librdkafka has got a record since the last flush.
+    pub(super) needs_flush: bool,
+}
+
+struct PartitionQueue {
+    handle: Arc<TopicHandle>,
+    /// Each record with its opaque value.
+    records: Vec<(Record, usize)>,
+    groups_in_flight: usize,
+    /// Whether the next record is the first one, and must go alone.
+    is_new: bool,
+}
+
+impl TopicWriter {
+    pub(super) fn new(handle: TopicHandle, partitions: usize) -> Self {
+        Self {
+            handle: Arc::new(handle),
+            partitions: vec![None; partitions],
+        }
+    }
+
+    pub(super) fn add_new_partitions(&mut self, total: usize) {
+        self.partitions.resize(total, None);
+    }
+
+    /// `None` if the record goes to a random partition.
+    ///
+    /// The sink places a key itself. librdkafka would move the key whenever its metadata changes, past earlier records
+    /// that have failed, and each producer would do so at another time.
+    pub(super) fn choose_partition(&self, record: &Record) -> Option<i32> {
+        match record.partition {
+            Some(named) => Some(named),
+            None if self.partitions.len() == 1 => Some(0),
+            None => partition_for_key(record.key.as_ref()?, self.partitions.len()),
+        }
+    }
+}
+
+impl PartitionQueues {
+    /// Gives the record to librdkafka, or moves its contents into its partition's queue.
+    pub(super) fn send_or_hold(
+        &mut self,
+        topic: &mut TopicWriter,
+        record: &mut Record,
+        opaque: usize,
+        is_transactional: bool,
+    ) -> Result<(), KafkaError> {
+        let partition = topic.choose_partition(record);
+        if let Some(slot) = partition.and_then(|number| topic.partitions.get_mut(usize::try_from(number).ok()?)) {
+            let index = *slot.get_or_insert_with(|| {
+                // In a transaction, a refused record aborts the records behind it too.
+                self.queues.push(PartitionQueue {
+                    handle: Arc::clone(&topic.handle),
+                    records: Vec::new(),
+                    groups_in_flight: 0,
+                    is_new: !is_transactional,
+                });
+                self.queues.len() - 1
+            });
+            let has_many = self.queues.len() > FEW_PARTITIONS;
+            let queue = &mut self.queues[index];
+            let is_idle = queue.groups_in_flight == 0 && queue.records.is_empty();
+            if has_many || queue.is_new || !is_idle {
+                if is_idle {
+                    self.ready.push(Reverse((opaque & SEQ, index)));
+                }
+                queue.records.push((take_record_contents(record, partition), opaque));
+                return Ok(());
+            }
+        }
+        self.needs_flush = true;
+        topic.handle.send(record, partition, opaque)
+    }
+
+    /// Takes note of the groups that are reported, and sends the next ones.
+    pub(super) fn send_due_groups(&mut self, context: &SinkContext) {
+        for seq in context.take_reported_group_ends() {
+            let Some(index) = self.in_flight.remove(&seq) else {
+                continue;
+            };
+            let queue = &mut self.queues[index];
+            queue.groups_in_flight -= 1;
+            if let (0, Some((_, opaque))) = (queue.groups_in_flight, queue.records.first()) {
+                self.ready.push(Reverse((opaque & SEQ, index)));
+            }
+        }
+        while self.in_flight.len() < MOST_GROUPS_IN_FLIGHT
+            && let Some(Reverse((_, index))) = self.ready.pop()
+        {
+            self.send_group(index, context);
+        }
+    }
+
+    /// A commit must come after all records of its transaction.
+    pub(super) fn send_all_before_commit(&mut self, context: &SinkContext) {
+        self.ready.clear();
+        (0..self.queues.len()).for_each(|index| self.send_group(index, context));
+    }
+
+    /// After any failure the queue's records fail too, so that none overtakes.
+    fn send_group(&mut self, index: usize, context: &SinkContext) {
+        let has_many = self.queues.len() > FEW_PARTITIONS;
+        let queue = &mut self.queues[index];
+        let mut records = mem::take(&mut queue.records).into_iter();
+        while let Some((record, opaque)) = records.next() {
+            let ends_group = queue.is_new || (has_many && records.len() == 0);
+            let flag = if ends_group { GROUP_END } else { 0 };
+            self.needs_flush = true;
+            if context.send_held_record(&queue.handle, &record, opaque | flag) && ends_group {
+                self.in_flight.insert(opaque & SEQ, index);
+                queue.groups_in_flight += 1;
+                queue.is_new = false;
+                return queue.records.extend(records);
+            }
+        }
+    }
+}
+
+fn take_record_contents(record: &mut Record, partition: Option<i32>) -> Record {
+    Record {
+        topic: Arc::clone(&record.topic),
+        partition,
+        key: record.key.take(),
+        value: record.value.take(),
+        headers: mem::take(&mut record.headers),
+        timestamp_ms: record.timestamp_ms,
+        about: None,
+    }
+}
