@@ -83,7 +83,10 @@ kafka_start() {
     -Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS)
   ready=$(kafka_ready "$jars")
   for label in '' ssl sasl_ssl sasl controller; do take_port $label; done
-  [ -z "$(option PROXIED)" ] || for label in proxy proxied; do take_port $label; done
+  if [ -n "$(option PROXIED)" ]; then
+    take_port proxied
+    [ -s "$dir/port-proxy" ] || take_port proxy # at a restart, the caller's proxy still has this port
+  fi
   kafka_settings >"$dir/server.properties"
   [ -z "$(option PROXIED)" ] || kafka_add_proxied_listener
   [ -z "$(option JOINS)" ] || kafka_join
