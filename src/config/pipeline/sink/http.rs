@@ -46,7 +46,8 @@ keys! {
         /// The maximum number of concurrent requests. Requests with the same ordering key never run concurrently.
         /// The default grows while the target answers within a tenth of `retry.attempt_timeout`. It halves after a slower
         /// answer or a failure.
-        concurrency: Option<usize> = integer(1..=1000).optional().documented_default("8 to 64"),
+        concurrency: Option<usize> = integer(1..=1000).optional()
+            .documented_default("`8`, unless the target keeps up: then up to `64`"),
         connect_timeout: Duration = super::sending::connect_timeout_key(),
         /// The statuses that acknowledge an event.
         success: StatusSet = status_set_value().default(["2xx"]),
