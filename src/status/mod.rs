@@ -42,7 +42,7 @@ use trace::tracer::Tracer;
 pub(crate) use self::access::Access;
 pub use self::snapshot::{SinkSnapshot, Snapshot};
 pub use self::stock::{DeadLetterCounts, KeptRows, OutboxSize};
-pub(crate) use self::target_loss::{TargetLoss, UncopiedWrites};
+pub(crate) use self::target_loss::{ReplicaDoubt, TargetLoss, UncopiedWrites};
 pub use self::totals::Totals;
 pub use self::waiting::{BusyKey, FailedAttempts, GiveUpRequest, NotGivenUp, OldestEvent, WaitingEvent};
 pub use crate::status::source_view::{RetainedLog, SourceView};
@@ -100,7 +100,9 @@ pub(crate) struct StatusFields {
     has_sink_failed: bool,
     target_loss: Option<TargetLoss>,
     uncopied_writes: Option<UncopiedWrites>,
-    are_replicas_unchecked: bool,
+    replica_doubt: Option<ReplicaDoubt>,
+    /// When all replicas were last seen to have every write.
+    replicas_complete_at: Option<jiff::Timestamp>,
     checkpoint_trouble: Option<String>,
     audit_trouble: Option<String>,
     /// Why a schema registry does not answer.
@@ -236,7 +238,8 @@ impl PipelineStatus {
                 has_sink_failed: false,
                 target_loss: None,
                 uncopied_writes: None,
-                are_replicas_unchecked: false,
+                replica_doubt: None,
+                replicas_complete_at: None,
                 checkpoint_trouble: None,
                 audit_trouble: None,
                 registry_trouble: None,

@@ -1,6 +1,7 @@
 //! Shows that a target has lost events which it had acknowledged, until an operator reloads the pipeline.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use jiff::Timestamp;
 
@@ -10,11 +11,20 @@ use super::{PipelineStatus, StatusFields};
 #[derive(Debug, Clone)]
 pub(crate) struct UncopiedWrites {
     pub(crate) server: String,
-    /// A time before the commit of each of their events. An earlier process may have made such writes too.
-    pub(crate) since: Timestamp,
+    /// A time before the commit of each of their events. `None` if the replica fell behind before this process started.
+    pub(crate) since: Option<Timestamp>,
     /// The server's replication id and offset after the last of these writes.
     pub(crate) history: String,
     pub(crate) offset: i64,
+}
+
+/// Why it is unknown whether the replicas have the acknowledged writes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum ReplicaDoubt {
+    NotAskedYet,
+    InfoRefused,
+    /// A server does not answer, a replica is away or catches up, or a fail-over is under way.
+    Unconfirmed,
 }
 
 /// A fail-over to a replica that lacked acknowledged writes.
@@ -28,6 +38,24 @@ impl StatusFields {
     /// Whether the sink has a fault that only `tailpost reload` or a restart ends.
     pub(super) fn needs_reload(&self) -> bool {
         self.has_sink_failed || self.target_loss.is_some()
+    }
+
+    fn describe_failover_risk(&self) -> Option<&'static str> {
+        match (&self.uncopied_writes, self.replica_doubt) {
+            (Some(_), _) => Some(
+                "a replica lacks acknowledged events. Remedy: start that replica; if it is gone for good, run \
+                 `SENTINEL RESET` on each sentinel",
+            ),
+            (None, Some(ReplicaDoubt::InfoRefused)) => Some(
+                "Redis does not say which replicas have the events. Remedy: allow the user `+info +wait` on every \
+                 server",
+            ),
+            (None, Some(ReplicaDoubt::Unconfirmed)) => Some(
+                "the sentinels do not confirm that all replicas have the events. Remedy: start the sentinels and \
+                 servers, and let each replica catch up",
+            ),
+            (None, None | Some(ReplicaDoubt::NotAskedYet)) => None,
+        }
     }
 }
 
@@ -47,13 +75,21 @@ impl PipelineStatus {
     /// The text is built when it is shown, because an edit can rename the sink.
     pub(super) fn describe_target_loss(&self, TargetLoss { new_primary, writes }: &TargetLoss) -> String {
         let (UncopiedWrites { server, since, .. }, sink) = (writes, &self.sink);
-        let cleanup = if self.required { ", and the clean-up waits" } else { "" };
+        let cleanup = if self.required {
+            ", and the clean-up waits until a reload or restart"
+        } else {
+            ""
+        };
+        let time = match since {
+            Some(since) => format!("at the latest `--since {since:.0}`"),
+            None => "which was before this process started".to_owned(),
+        };
         format!(
             "Redis {new_primary} was promoted before it had caught up, so events that {server} has acknowledged may be \
              missing; delivery goes on{cleanup}. Remedy: run `tailpost replay` with `--sink {sink}` and a `--since` \
-             from before that replica fell behind and before the transactions of that moment began, at the latest \
-             `--since {since:.0}`; then run `tailpost reload`. To prevent this, set `wait_for_replicas` to the number \
-             of all replicas"
+             from before that replica fell behind and before the transactions of that moment began, {time}; repeat \
+             any replay that ran since then; only then run `tailpost reload`. To prevent this, set `wait_for_replicas` \
+             to the number of all replicas"
         )
     }
 
@@ -66,7 +102,7 @@ impl PipelineStatus {
             let heir = same.or_else(|| self.sink_statuses().find(is_new)).unwrap_or(self);
             let (mut fields, earlier) = (heir.lock_fields(), earlier.lock_fields());
             fields.target_loss = fields.target_loss.take().or(earlier.target_loss.clone());
-            fields.are_replicas_unchecked |= earlier.are_replicas_unchecked;
+            fields.replicas_complete_at = fields.replicas_complete_at.or(earlier.replicas_complete_at);
             fields.uncopied_writes = fields.uncopied_writes.take().or(earlier.uncopied_writes.clone());
         }
     }
@@ -75,23 +111,33 @@ impl PipelineStatus {
         update(&mut self.lock_fields().uncopied_writes)
     }
 
-    /// Notes whether the last write was acknowledged without knowing which replicas have it.
-    pub(crate) fn set_replicas_unchecked(&self, is_unchecked: bool) {
-        self.lock_fields().are_replicas_unchecked = is_unchecked;
+    pub(crate) fn set_replica_doubt(&self, doubt: Option<ReplicaDoubt>) {
+        self.lock_fields().replica_doubt = doubt;
     }
 
-    /// Why the clean-up must keep delivered rows: a planned fail-over could still lose their events.
+    /// Notes that all replicas have every acknowledged write.
+    pub(crate) fn note_replicas_complete(&self) {
+        let mut fields = self.lock_fields();
+        fields.uncopied_writes = None;
+        fields.replicas_complete_at = Some(Timestamp::now());
+    }
+
+    /// Whether a fail-over could still lose delivered events, so that the clean-up must keep their rows.
+    pub(crate) fn must_keep_delivered_rows(&self) -> bool {
+        self.sink_statuses().filter(|status| status.required).any(|status| {
+            let fields = status.lock_fields();
+            fields.uncopied_writes.is_some() || fields.replica_doubt.is_some()
+        })
+    }
+
+    /// `None` if no rows are kept, or only until the first look at the replicas.
     pub(crate) fn reason_to_keep_delivered_rows(&self) -> Option<String> {
-        self.sink_statuses().filter(|status| status.required).find_map(|status| {
-let fields = status.lock_fields();
-let cause = if fields.uncopied_writes.is_some() {
-                "a replica lacks acknowledged events. Remedy: start that replica; if it is gone for good, run \
-                 `SENTINEL RESET` on each sentinel"
-} else if fields.are_replicas_unchecked {
-                "Redis does not say which replicas have the events. Remedy: allow the user `+info +wait` on every server"
-} else { return None; };
-Some(format!("rows are kept for sink `{}`, because {cause}", status.sink))
-})
+        self.sink_statuses()
+            .filter(|status| status.required)
+            .find_map(|status| {
+                let cause = status.lock_fields().describe_failover_risk()?;
+                Some(format!("rows are kept for sink `{}`, because {cause}", status.sink))
+            })
     }
 
     pub(crate) fn clear_target_losses(&self) {
@@ -100,8 +146,12 @@ Some(format!("rows are kept for sink `{}`, because {cause}", status.sink))
         }
     }
 
-    /// `None` if no event is in flight.
-    pub(crate) fn oldest_commit_in_flight(&self) -> Option<Timestamp> {
-        Timestamp::from_microsecond(self.oldest_us.load(Ordering::Relaxed)).ok()
+    /// A time before the commit of each event that a replica lacks now; `None` if this process never saw all replicas.
+    pub(crate) fn time_before_uncopied_events(&self) -> Option<Timestamp> {
+        let complete_at = self.lock_fields().replicas_complete_at?;
+        let in_flight = Timestamp::from_microsecond(self.oldest_us.load(Ordering::Relaxed));
+        let committed = in_flight.map_or(complete_at, |oldest| oldest.min(complete_at));
+        // A row's own time is a little before its commit.
+        committed.saturating_sub(Duration::from_secs(1)).ok()
     }
 }

@@ -128,6 +128,11 @@ impl RedisConnection {
         }
     }
 
+    /// `None` without sentinels.
+    pub(crate) async fn count_replicas_known_to_sentinels(&mut self) -> Option<u64> {
+        self.sentinels.as_ref()?.count_all_replicas(&self.address).await
+    }
+
     /// One section of `INFO`; empty if the user may not read it.
     pub(crate) async fn fetch_info(&mut self, section: &str) -> Result<ServerInfo, RedisFailure> {
         let answer = self.run_command_if_allowed(redis::cmd("INFO").arg(section)).await?;

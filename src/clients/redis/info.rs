@@ -21,10 +21,15 @@ impl ServerInfo {
         self.text_field(name)?.parse().ok()
     }
 
-    /// Whether each connected replica has the server's writes up to this offset.
-    pub(super) fn have_replicas_reached(&self, offset: i64) -> bool {
-        let mut offsets = self.0.split(',').filter_map(|field| field.strip_prefix("offset="));
-        offsets.all(|reached| reached.parse().is_ok_and(|reached: i64| reached >= offset))
+    /// The offset after the server's last write.
+    pub(super) fn own_offset(&self) -> Option<i64> {
+        self.numeric_field("master_repl_offset")
+    }
+
+    /// The offset that each connected replica has reached; `None` if no replica is connected.
+    pub(super) fn slowest_replica_offset(&self) -> Option<i64> {
+        let offsets = self.0.split(',').filter_map(|field| field.strip_prefix("offset="));
+        offsets.map(|offset| offset.parse().unwrap_or(0)).min()
     }
 
     /// The number of replicas that follow the server; `None` if the user may not ask.

@@ -15,5 +15,5 @@ mod wire;
 pub(crate) use connection::{RedisConnection, reply_text};
 pub(crate) use failure::{NEEDS_MINID, RedisFailure};
 pub(crate) use nodes::{RedisNodes, hash_slot};
-pub(crate) use uncopied::watch_lagging_replicas;
+pub(crate) use uncopied::spawn_replica_watch;
 pub(crate) use wire::PackedCommands;

@@ -14,7 +14,7 @@ use super::connection::{RedisConnection, RedisLogin};
 use super::failure::RedisFailure;
 use super::info::ServerInfo;
 use super::nodes::parse_node_address;
-use super::uncopied::{report_missing_writes, track_unreplicated_write};
+use super::uncopied::{doubt_if_info_is_refused, report_missing_writes, track_uncopied_writes};
 use crate::clients::tls;
 use crate::config::{HostPort, QueueServers, RedisSentinel, RedisWait};
 use crate::model::delivery::DeliveryError;
@@ -150,11 +150,17 @@ impl Sentinels {
     /// Notes a write that is about to be acknowledged.
     pub(super) fn track_write(&self, server: &HostPort, info: &ServerInfo, is_on_all_replicas: bool, wait: RedisWait) {
         let Some(status) = &self.status else { return };
-        status.set_replicas_unchecked(info.is_forbidden() && wait.replicas == 0);
         match is_on_all_replicas {
-            true => status.update_uncopied_writes(|writes| *writes = None),
-            false => track_unreplicated_write(status, server, info),
+            true => status.note_replicas_complete(),
+            false => track_uncopied_writes(status, server, info, info.own_offset()),
         }
+        status.set_replica_doubt(doubt_if_info_is_refused(info, wait));
+    }
+
+    /// The number of the server's replicas, with the stopped ones; `None` if no sentinel tells.
+    pub(super) async fn count_all_replicas(&self, server: &HostPort) -> Option<u64> {
+        let views = self.fetch_newest_views(server, None).await.ok()?;
+        views.iter().map(|view| view.replicas).max()
     }
 
     /// The answers of the sentinels that know the last fail-over. After a write, `copies` replicas have it.

@@ -6,43 +6,45 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use jiff::Timestamp;
+use tokio_util::task::AbortOnDropHandle;
 
+use super::connection::RedisConnection;
 use super::info::ServerInfo;
 use super::nodes::RedisNodes;
-use crate::config::HostPort;
-use crate::status::{PipelineStatus, TargetLoss, UncopiedWrites};
+use crate::config::{HostPort, RedisConfig, RedisTopology, RedisWait};
+use crate::status::{PipelineStatus, ReplicaDoubt, TargetLoss, UncopiedWrites};
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// Notes a write that is about to be acknowledged, and that some replica lacks. `info` is from after the write.
-pub(super) fn track_unreplicated_write(status: &PipelineStatus, server: &HostPort, info: &ServerInfo) {
-    let Some((history, offset)) = info
-        .text_field("master_replid")
-        .zip(info.numeric_field("master_repl_offset"))
-    else {
+/// Notes that some replica lacks the server's writes up to this offset.
+pub(super) fn track_uncopied_writes(
+    status: &PipelineStatus,
+    server: &HostPort,
+    info: &ServerInfo,
+    offset: Option<i64>,
+) {
+    let Some((history, offset)) = info.text_field("master_replid").zip(offset) else {
         return;
     };
-    let committed = status.oldest_commit_in_flight().unwrap_or_else(Timestamp::now);
-    // A row's own time is a little before its commit.
-    let since = committed.saturating_sub(Duration::from_secs(1)).unwrap_or(committed);
+    let since = status.time_before_uncopied_events();
     if status.update_uncopied_writes(|writes| writes.is_none()) {
-        // A restart forgets these writes, so the log must have the time for a replay.
+        // A restart forgets this time, so the log must have it for a replay.
+        let since = since.map_or("the start of this process".to_owned(), |since| format!("{since:.0}"));
         tracing::warn!(
             name = status.name,
             sink = status.sink,
-            "a replica of Redis {server} is stopped or hidden, and lacks the events since {since:.0} or earlier. A \
+            "a replica of Redis {server} is stopped or hidden, and lacks the events since {since} or earlier. A \
              fail-over to it loses them. Remedy: let it reach `master_link_status:up` before a fail-over, or set \
              `wait_for_replicas` to the number of all replicas"
         );
     }
     status.update_uncopied_writes(|writes| {
-        let since = writes.as_ref().map_or(since, |earlier| earlier.since.min(since));
+        let same_history = writes.as_ref().filter(|earlier| earlier.history == history);
         *writes = Some(UncopiedWrites {
             server: server.to_string(),
-            since,
+            since: writes.as_ref().map_or(since, |earlier| earlier.since.min(since)),
             history: history.to_owned(),
-            offset,
+            offset: same_history.map_or(offset, |earlier| earlier.offset.max(offset)),
         });
     });
 }
@@ -60,32 +62,63 @@ pub(super) fn report_missing_writes(status: &PipelineStatus, primary: &HostPort,
     }
 }
 
-/// While a replica lacks writes, looks whether it has caught up or was promoted. An idle pipeline has no write to tell that.
-pub(crate) async fn watch_lagging_replicas(nodes: RedisNodes, status: Arc<PipelineStatus>) {
+/// Starts a task that looks at the replicas until it is dropped; `None` without sentinels.
+///
+/// The sink's own writes do not tell enough: it may be idle, and an earlier process or a replay has written too.
+pub(crate) fn spawn_replica_watch(config: &RedisConfig, status: Arc<PipelineStatus>) -> Option<AbortOnDropHandle<()>> {
+    let RedisTopology::Sentinel(_) = config.topology else {
+        return None;
+    };
+    let nodes = RedisNodes::new(config.clone());
+    status.set_replica_doubt(Some(ReplicaDoubt::NotAskedYet));
+    Some(AbortOnDropHandle::new(tokio::spawn(async move {
+        let mut primary = None;
+        loop {
+            let look = Box::pin(look_at_replicas(&nodes, &status, primary));
+            primary = tokio::time::timeout(5 * LOOK_EVERY, look).await.ok().flatten();
+            if primary.is_none() {
+                status.set_replica_doubt(Some(ReplicaDoubt::Unconfirmed));
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    })))
+}
+
+/// Returns the connection for the next look; `None` if the state of the replicas is unknown.
+async fn look_at_replicas(
+    nodes: &RedisNodes,
+    status: &PipelineStatus,
+    mut kept: Option<RedisConnection>,
+) -> Option<RedisConnection> {
     let last_write =
         || status.update_uncopied_writes(|writes| writes.as_ref().map(|writes| (writes.server.clone(), writes.offset)));
-    loop {
-        tokio::time::sleep(LOOK_EVERY).await;
-        let Some((server, offset)) = last_write() else { continue };
-        let look = async {
-            let (mut primary, _) = Box::pin(nodes.connect("")).await.ok()?;
-            let info = primary.fetch_info("replication").await.ok()?;
-            let all_follow = primary
-                .sentinels?
-                .check_write_survives_failover(&primary.address, &info)
-                .await;
-            Some((info, primary.address, matches!(all_follow, Ok(true))))
-        };
-        // A write in the meantime knows better.
-        if let Ok(Some((info, primary, all_follow))) = tokio::time::timeout(5 * LOOK_EVERY, look).await
-            && last_write() == Some((server, offset))
-        {
-            report_missing_writes(&status, &primary, &info);
-            if all_follow && !info.is_forbidden() {
-                status.update_uncopied_writes(|writes| {
-                    writes.take_if(|writes| info.have_replicas_reached(writes.offset))
-                });
-            }
-        }
+    let before = last_write();
+    // Tracked writes are compared only with the server that the sentinels name now.
+    let mut primary = match kept.take_if(|kept| before.is_none() && kept.is_open()) {
+        Some(kept) => kept,
+        None => Box::pin(nodes.connect("")).await.ok()?.0,
+    };
+    let info = primary.fetch_info("replication").await.ok()?;
+    let (sentinels, server) = (primary.sentinels.as_ref()?, &primary.address);
+    let has_all = sentinels.check_write_survives_failover(server, &info).await;
+    // A write in the meantime knows better.
+    if last_write() != before {
+        return Some(primary);
     }
+    report_missing_writes(status, server, &info);
+    let slowest = info.slowest_replica_offset().or(info.own_offset());
+    match has_all.ok()? {
+        _ if info.is_forbidden() => {}
+        true if slowest >= last_write().map(|(_, offset)| offset) => status.note_replicas_complete(),
+        true => {}
+        // With too few replicas no write is acknowledged, so none can be lost.
+        false if nodes.config.wait.replicas as usize > info.connected_replicas()? => return None,
+        false => track_uncopied_writes(status, server, &info, slowest),
+    }
+    status.set_replica_doubt(doubt_if_info_is_refused(&info, nodes.config.wait));
+    Some(primary)
+}
+
+pub(super) fn doubt_if_info_is_refused(info: &ServerInfo, wait: RedisWait) -> Option<ReplicaDoubt> {
+    (info.is_forbidden() && wait.replicas == 0).then_some(ReplicaDoubt::InfoRefused)
 }

@@ -253,7 +253,7 @@ impl Cleaner {
         status
             .delivered_position()
             .filter(|position| position.backfill().is_none() && status.snapshot().ready.is_ok())
-            .filter(|_| status.reason_to_keep_delivered_rows().is_none())
+            .filter(|_| !status.must_keep_delivered_rows())
     }
 
     /// Waits until the checkpoint has passed the present end of the log. Returns false if the pipeline is no longer ready,

@@ -212,10 +212,12 @@ fn fail_over_to_a_returned_replica(has_caught_up: bool) {
     relay.start_with(&["--watch"]);
     relay.wait_ready();
     relay.expect_error(LOSS);
+    bed.app().emit(&event("copied", "7", "0"));
+    relay.wait_published(1);
     new.crash();
     bed.app().emit(&event("orders", "7", "1"));
     let committed = jiff::Timestamp::now();
-    relay.wait_published(1);
+    relay.wait_published(2);
     relay.wait_log("is stopped or hidden, and lacks the events since");
     let file = std::fs::read_to_string(relay.pipeline_file()).unwrap();
     let edit = |relay: &mut Relay, text: String| {
@@ -300,7 +302,7 @@ fn a_revoked_right_that_guards_against_a_fail_over_is_waited_for() {
 }
 
 #[test]
-fn the_clean_up_keeps_rows_until_a_stopped_replica_has_their_events() {
+fn the_clean_up_keeps_rows_through_a_restart_until_a_stopped_replica_has_their_events() {
     let (bed, primary) = (kept_rows::bed(Db::Postgres), Redis::start("redis", ""));
     let (replica, sentinel) = (Redis::replica_of(&primary), Redis::sentinel_of(&primary));
     let sink = format!(
@@ -315,6 +317,20 @@ fn the_clean_up_keeps_rows_until_a_stopped_replica_has_their_events() {
     kept_rows::insert(&mut app, 0..3);
     relay.wait_published(3);
     relay.wait_log("rows are kept for sink `r`");
+    // The next process has made none of these writes.
+    relay.sigterm();
+    assert_eq!(relay.wait_exit(DEADLINE), 0);
+    assert!(
+        relay
+            .command(&["check"], &[])
+            .stdout
+            .contains("has more replicas than `wait_for_replicas`")
+    );
+    relay.start_ready();
+    relay.wait_log("lacks the events since the start of this process");
+    eventually(DEADLINE, "two rounds that keep the rows", || {
+        relay.metric("tailpost_cleanup_failures_total", &[]) >= 2.0
+    });
     assert_eq!(kept_rows::count(&mut app, "events"), 3);
     replica.restart();
     eventually(DEADLINE, "the rows are deleted", || {

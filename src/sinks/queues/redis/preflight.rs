@@ -89,7 +89,8 @@ async fn check_server(connection: &mut RedisConnection, config: &RedisConfig) ->
              `wait_for_fsync`",
         );
     }
-    if replicas.is_some_and(|replicas| replicas > config.wait.replicas) {
+    let with_stopped = connection.count_replicas_known_to_sentinels().await;
+    if with_stopped.max(replicas.map(u64::from)) > Some(config.wait.replicas.into()) {
         warn(
             "has more replicas than `wait_for_replicas`, so a fail-over after a crash, or to a replica that has \
              not caught up, can lose acknowledged records. Remedy: raise `wait_for_replicas`",

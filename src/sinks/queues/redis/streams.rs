@@ -8,7 +8,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::entry;
 use super::trim::{AgedStreams, check_version};
 use crate::clients::redis::{
-    PackedCommands, RedisConnection, RedisFailure, RedisNodes, hash_slot, watch_lagging_replicas,
+    PackedCommands, RedisConnection, RedisFailure, RedisNodes, hash_slot, spawn_replica_watch,
 };
 use crate::config::{RedisConfig, RedisTopology, hash_tag};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
@@ -21,7 +21,7 @@ pub(in crate::sinks::queues) struct RedisStreams {
     nodes: RedisNodes,
     aged: AgedStreams,
     idle: Mutex<Vec<PrimaryConnection>>,
-    _replica_watch: AbortOnDropHandle<()>,
+    _replica_watch: Option<AbortOnDropHandle<()>>,
 }
 
 #[derive(Debug)]
@@ -92,10 +92,9 @@ impl TargetClient for RedisStreams {
 
 impl RedisStreams {
     pub(in crate::sinks::queues) fn new(config: &RedisConfig, aged: AgedStreams, status: Arc<PipelineStatus>) -> Self {
-        let watch = watch_lagging_replicas(RedisNodes::new(config.clone()), Arc::clone(&status));
         Self {
             aged,
-            _replica_watch: AbortOnDropHandle::new(tokio::spawn(watch)),
+            _replica_watch: spawn_replica_watch(config, Arc::clone(&status)),
             nodes: RedisNodes::with_lost_write_reporting(Some(status), config.clone()),
             idle: Mutex::default(),
         }
