@@ -88,7 +88,8 @@ impl Rules {
         if let (300..=399, Some(location)) = (status, headers.get(LOCATION)) {
             let said = format!("location: {}", one_line_excerpt(location.as_bytes()));
             let why = format!(
-                "{answer}: redirects are not followed. Remedy: set `url` to the address that the redirect points to"
+                "{answer}: redirects are not followed. Remedy: if the target has moved, set `url` to its new \
+                 address; if the redirect leads to a login page, correct the sink's login"
             );
             return AnswerVerdict::Refused {
                 why,
