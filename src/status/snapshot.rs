@@ -331,7 +331,12 @@ impl SumOfSinks {
     fn from_sinks<'a>(sinks: impl Iterator<Item = &'a StatusFields>) -> Self {
         let mut sum = Self::default();
         for sink in sinks {
-            sum.denied.extend(sink.denials().cloned());
+            for denial in sink.denials() {
+                // One refusal can stop both the sink and its checkpoint.
+                if !sum.denied.contains(denial) {
+                    sum.denied.push(denial.clone());
+                }
+            }
             sum.retry_delays.merge(&sink.retry_delays);
             let recent = sink.recent_dead_letters.as_ref();
             sum.dead_letters_of_late += recent.map_or(0, |rate| rate.count_in_window(Instant::now()));
