@@ -1,6 +1,7 @@
 //! Several sinks in one pipeline: what each gets, which ones the checkpoint waits for, and what the other sinks can
 //! lose.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs;
 use std::sync::Arc;
@@ -296,14 +297,26 @@ fn records_that_one_sink_refuses_mid_batch_are_dead_lettered_and_reach_the_other
     bed.app()
         .emit_all(&(1..=1000).map(event).collect::<Vec<_>>())
         .expect("commit");
-    wait_published(&relay, "topic", 1000);
+    // The count of published events includes repeats, so count the topic's distinct values.
+    let mut topic = bed.kafka.reader(&[bed.topic("small")]);
+    let mut wait_for_distinct = |count| {
+        topic.until("all accepted events", |records| {
+            records
+                .iter()
+                .map(|record| record.value_text())
+                .collect::<BTreeSet<_>>()
+                .len()
+                == count
+        });
+    };
+    wait_for_distinct(999);
     // The first refused record is sent again with the second, because the other sinks hold the position back before
     // both.
     eventually(DEADLINE, "two letters", || letters(&relay, &[]).len() == 2);
     wait_published(&relay, "target", 1001);
     let before = saved(&relay);
     bed.app().emit(&event(1001));
-    wait_published(&relay, "topic", 1001);
+    wait_for_distinct(1000);
     eventually(DEADLINE, "the position saved", || saved(&relay) != before);
     relay.sigterm();
     assert_eq!(relay.wait_exit(DEADLINE), 0);
