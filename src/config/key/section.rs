@@ -164,6 +164,15 @@ impl<T: 'static> Section<T> {
         })
     }
 
+    /// Runs `prepare` before the keys are read, to record a fact that their defaults need.
+    pub(in crate::config) fn before_reading(self, prepare: impl Fn(&mut FileReader<'_>) + 'static) -> Self {
+        let Self { keys, read } = self;
+        Self::new(keys, move |reader, mapping| {
+            prepare(reader);
+            read(reader, mapping)
+        })
+    }
+
     /// Converts the result with a function that may report violations. The function also gets the whole mapping.
     pub(in crate::config) fn then<U: 'static>(
         self,

@@ -46,6 +46,8 @@ pub(in crate::config) struct FileFacts {
     pub(super) queue_sinks: Vec<(&'static str, Read<SinkConfig>)>,
     /// The keys that choose a Kafka partition.
     pub(super) partition_keys: Vec<KeyLocation>,
+    /// The `type` of the current sink.
+    pub(super) sink_type: &'static str,
     /// The facts about the current sink.
     pub(super) sink: SinkFacts,
     pub(super) transaction_interval: Option<KeyLocation>,

@@ -1,6 +1,7 @@
 //! Whole files: what loads, what is refused and how, what is said.
 
 mod audit;
+mod default_names;
 mod delivery;
 mod deltaforge;
 mod envelope;

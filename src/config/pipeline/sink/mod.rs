@@ -84,9 +84,9 @@ keys! {
 /// The key `id`, which each sink type must declare.
 fn sink_id_key() -> Key<String> {
     non_empty_text()
-        .expecting("a name for the sink")
-        .required()
-        .meaning("The sink's name in metrics and logs.")
+        .or_else(|reader| reader.facts.sink_type.to_owned())
+        .documented_default("the sink's `type`")
+        .meaning("The sink's name in metrics, logs and dead letters. Two sinks must not have the same id.")
 }
 
 /// The key `key`, which each sink type must declare.
@@ -156,6 +156,7 @@ pub(super) fn sink_value() -> ValueType<SinkReading> {
 }
 
 fn sink_type(words: &'static [&'static str], kind: SinkKind, own_keys: Section<SinkConfig>) -> Choice<SinkReading> {
+    let own_keys = own_keys.before_reading(move |reader| reader.facts.sink_type = words[0]);
     let entry = required_config_section(SinkKeys::section(own_keys), "a mapping with the sink's keys").then(
         move |reader, entry, keys| {
             let sink = keys.sink.value;

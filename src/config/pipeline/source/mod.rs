@@ -23,7 +23,7 @@ pub(super) use postgres::dsn_section as postgres_dsn;
 pub use postgres::{OutboxSelection, Postgres, SlotKind, Start};
 
 pub(super) fn source_value() -> ValueType<SourceConfig> {
-    const CONFIG: &str = "a mapping with id, dsn, and outbox or tables";
+    const CONFIG: &str = "a mapping with dsn, and outbox or tables";
     let types = TypeKey {
         what: "source type",
         meaning: "The kind of database. `mysql` and `mariadb` mean the same, because tailpost asks the server which \
@@ -50,23 +50,23 @@ pub(super) fn source_value() -> ValueType<SourceConfig> {
 }
 
 fn guess_database(source: &FileField<'_>) -> Option<&'static str> {
-    let has = |name| {
-        source
-            .child("config")
-            .is_some_and(|config| config.child(name).is_some())
-    };
-    Some(if has("slot") || has("publication") {
-        "postgres"
-    } else {
-        "mysql"
-    })
+    let key = |name| source.child("config")?.child(name);
+    let prefixes = key("outbox").and_then(|outbox| outbox.child("prefixes"));
+    let names_postgres = |dsn: FileField<'_>| matches!(&dsn.node.value, NodeValue::Text(text) if text.to_lowercase().contains("postgres"));
+    Some(
+        if prefixes.or(key("slot")).or(key("publication")).is_some() || key("dsn").is_some_and(names_postgres) {
+            "postgres"
+        } else {
+            "mysql"
+        },
+    )
 }
 
 fn source_id_key() -> Key<String> {
     let meaning = "The source's name in the checkpoint, and in `source.name` of an envelope.";
     non_empty_text()
-        .expecting("a name for the source")
-        .required()
+        .or_else(|reader| reader.facts.pipeline_name.clone())
+        .documented_default("`metadata.name`")
         .meaning(meaning)
 }
 

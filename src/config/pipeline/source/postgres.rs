@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use sha2::{Digest, Sha256};
+
 use super::{
     BACKFILL_ALONE, deltaforge_keys, keyword_or_position_value, listed_outboxes, report_nothing_to_publish,
     section_refusing_key_of_other_database,
@@ -9,8 +11,8 @@ use super::{
 use crate::config::OutboxFields;
 use crate::config::dsn::PostgresDsn;
 use crate::config::key::{
-    Section, ValueType, boolean, constant_section, keys, keyword_enum, mapping, mapping_of_alternatives, parsed_text,
-    patterns, text_format, validated_text,
+    Key, Section, ValueType, boolean, constant_section, keys, keyword_enum, mapping, mapping_of_alternatives,
+    parsed_text, patterns, text_format, validated_text,
 };
 use crate::config::pipeline::{OnUpdate, SourceConfig, StateTable};
 use crate::config::syntax::pattern::{NamePattern, PrefixPattern};
@@ -31,11 +33,11 @@ keys! {
         max_message_bytes: u64 = super::max_message_bytes_key(),
         /// The replication slot. Each pipeline needs its own slot. tailpost creates it at the first start. If it is
         /// missing at a later start, it counts as lost.
-        slot: String = slot_name_value().required(),
+        slot: String = or_default_object_name(slot_name_value()),
         /// The publication. If it is missing, tailpost creates it at the first start. It has no tables if the source
         /// selects only messages. If all its tables are outboxes, it publishes only INSERT, and UPDATE with
         /// `on_update`.
-        publication: String = publication_name_value().required(),
+        publication: String = or_default_object_name(publication_name_value()),
         /// Whether tailpost may create the slot and the publication. With `false`, both must exist.
         create: bool = boolean().default(true),
         /// Whether tailpost creates the slot as a failover slot. PostgreSQL 17 and later synchronize such a slot to
@@ -57,6 +59,21 @@ keys! {
 impl Postgres {
     /// The most characters in a slot's name.
     pub const LONGEST_SLOT: usize = 63;
+
+    /// The name of the slot and of the publication, for a file that sets none. Servers store it, so it may never change.
+    ///
+    /// The hash keeps apart the names that differ only in punctuation or after the cut. It also keeps the slot of
+    /// `orders-replay` apart from the replay slot of `orders`.
+    pub fn default_object_name(pipeline_name: &str) -> String {
+        /// With this length, the name of the replay slot still fits.
+        const KEPT_CHARACTERS: usize = 38;
+        let readable = pipeline_name.replace(['.', '-'], "_");
+        let [a, b, c, d, ..]: [u8; 32] = Sha256::digest(pipeline_name).into();
+        format!(
+            "tailpost_{readable:.KEPT_CHARACTERS$}_{:08x}",
+            u32::from_be_bytes([a, b, c, d])
+        )
+    }
 
     /// The name of the slot that keeps the log for replays.
     pub fn replay_slot_name(&self) -> String {
@@ -141,6 +158,11 @@ pub(super) fn postgres_section() -> Section<SourceConfig> {
                 .map(|name| section_refusing_key_of_other_database("MySQL", name, format!("`{name}`"))),
         )
         .map(|postgres| SourceConfig::Postgres(Box::new(postgres)))
+}
+
+fn or_default_object_name(name: ValueType<String>) -> Key<String> {
+    name.or_else(|reader| Postgres::default_object_name(&reader.facts.pipeline_name))
+        .documented_default("`tailpost_NAME_HASH`, from `metadata.name` and its hash")
 }
 
 fn slot_name_value() -> ValueType<String> {
