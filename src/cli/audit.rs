@@ -3,7 +3,7 @@
 //! `tailpost ledger` is an alias of this command.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader};
+use std::io::{self, BufRead, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -13,6 +13,9 @@ use serde_json::{Value, json};
 use super::output;
 use crate::model::report::error_text::error_chain;
 use crate::stores::audit::{AuditVerifier, Hash, LineFault, is_in_use, list_rotated_files, rotation_number};
+
+/// Twice the default size limit of an event, because `audit.fields` can copy a payload into a line.
+const MAX_LINE_BYTES: u64 = 128 << 20;
 
 #[derive(Debug, Args)]
 pub(super) struct AuditArguments {
@@ -151,10 +154,16 @@ impl Verification {
         let (mut line, mut number) = (Vec::new(), 0);
         loop {
             line.clear();
-            if reader.read_until(b'\n', &mut line)? == 0 {
+            if reader.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', &mut line)? == 0 {
                 return Ok(());
             }
             number += 1;
+            if line.len() as u64 == MAX_LINE_BYTES {
+                let megabytes = MAX_LINE_BYTES >> 20;
+                return Err(io::Error::other(format!(
+                    "line {number} has no end within {megabytes} MiB: expected an audit log"
+                )));
+            }
             // An incomplete last line is not a fault while a running pipeline is still writing the file.
             if !line.ends_with(b"\n") && path == self.path && is_in_use(path) {
                 return Ok(());

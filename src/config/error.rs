@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
+use super::small_file::describe_read_error;
+
 /// All violations in one pipeline file, in the order of the file. The user must fix the file or its environment.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{}", ErrorLines(.violations))]
@@ -73,7 +75,7 @@ pub struct LineAndColumn {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum FileProblem {
-    #[error("cannot be read: {}", .kind)]
+    #[error("cannot be read: {}", describe_read_error(*.kind))]
     Unreadable { kind: io::ErrorKind },
     #[error("is not UTF-8 text")]
     NotUtf8,
@@ -116,7 +118,7 @@ pub enum FileProblem {
     },
     #[error("environment variable `{name}` is not set, and has no default (`${{{name}:-default}}`)")]
     MissingVariable { name: String },
-    #[error("file `{path}` cannot be read: {kind}")]
+    #[error("file `{path}` cannot be read: {}", describe_read_error(*.kind))]
     SecretFile { path: String, kind: io::ErrorKind },
     #[error("{message}")]
     Placeholder { message: &'static str },

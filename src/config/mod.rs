@@ -26,6 +26,7 @@ mod reader;
 mod reload;
 mod schema;
 mod shown;
+pub(crate) mod small_file;
 mod suggest;
 pub mod syntax;
 

@@ -14,6 +14,8 @@ use jsonschema::{ValidationError, Validator};
 use serde_json::Value;
 use thiserror::Error;
 
+use super::small_file::describe_read_error;
+
 /// Size limit for a JSON Schema. A schema has a few kilobytes, so a larger file is the wrong file or is endless.
 pub(crate) const MAX_BYTES: u64 = 4 * 1024 * 1024;
 
@@ -33,7 +35,7 @@ pub struct FileFault {
 
 #[derive(Debug, Error)]
 pub enum SchemaFault {
-    #[error("cannot be read: {0}")]
+    #[error("cannot be read: {}", describe_read_error(*.0))]
     Unreadable(io::ErrorKind),
     #[error("is larger than 4 MiB")]
     TooLarge,
@@ -271,6 +273,6 @@ mod tests {
         let expected = "`schemas` contains no schema: expected files such as `order.created/1.0.0.json`";
         assert_eq!(faults(empty.path()), [expected]);
         let missing = empty.path().join("none");
-        assert_eq!(faults(&missing), ["`schemas` cannot be read: entity not found"]);
+        assert_eq!(faults(&missing), ["`schemas` cannot be read: no such file or folder"]);
     }
 }

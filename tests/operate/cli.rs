@@ -533,6 +533,15 @@ spec:
     }
 
     #[test]
+    fn audit_verify_refuses_an_endless_file() {
+        let ended = crate::support::cli::tailpost(["audit", "verify", "/dev/zero"]);
+        assert!(
+            ended.code == 1 && ended.stderr.contains("line 1 has no end"),
+            "{ended:?}"
+        );
+    }
+
+    #[test]
     fn validate_reports_each_fault_of_a_sink() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("p.yaml");

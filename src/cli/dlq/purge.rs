@@ -1,7 +1,7 @@
 //! `tailpost dlq purge`: deletes dead letters.
 
 use std::collections::BTreeMap;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, BufRead as _, IsTerminal, Read as _, Write};
 
 use clap::Args;
 
@@ -130,7 +130,11 @@ fn confirm_purge(count: usize, place: &str, arguments: &PurgeArguments) -> Resul
     eprint!("permanently delete {count} dead letters from {place}? [y/N] ");
     io::stderr().flush().map_err(DlqError::Output)?;
     let mut answer = String::new();
-    io::stdin().read_line(&mut answer).map_err(DlqError::Input)?;
+    io::stdin()
+        .lock()
+        .take(1024)
+        .read_line(&mut answer)
+        .map_err(DlqError::Input)?;
     match answer.trim() {
         "y" | "Y" | "yes" => Ok(true),
         _ => Err(DlqError::Declined),

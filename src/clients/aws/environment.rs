@@ -8,6 +8,7 @@ use reqsign_core::{CommandExecute, CommandOutput, Context, Error, FileRead, Http
 use reqwest::{Client, Url};
 
 use crate::clients::http as http_client;
+use crate::config::small_file::read_small_file_async;
 
 /// The metadata service is on the machine's own link. Outside AWS, nothing answers there.
 const LOCAL_CONNECT: Duration = Duration::from_secs(1);
@@ -26,7 +27,7 @@ struct ThisMachine;
 
 impl FileRead for ThisMachine {
     async fn file_read(&self, path: &str) -> reqsign_core::Result<Vec<u8>> {
-        let read = tokio::fs::read(path).await.map(normalize_config_file);
+        let read = read_small_file_async(path.as_ref()).await.map(normalize_config_file);
         read.map_err(|error| Error::unexpected(format!("cannot read `{path}`")).with_source(error))
     }
 }

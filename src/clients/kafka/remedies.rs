@@ -5,6 +5,7 @@ use secrecy::ExposeSecret;
 
 use crate::clients::kafka::service::KafkaService;
 use crate::config;
+use crate::config::small_file::describe_read_error;
 
 /// Explains why a client cannot be created, without quoting the values of its settings.
 pub(crate) fn explain_client_error(error: &KafkaError, kafka: &config::Kafka) -> String {
@@ -31,7 +32,10 @@ pub(crate) fn explain_unreadable_file(description: &str, kafka: &config::Kafka) 
     } else {
         path
     };
-    Some(format!("{name}: {shown} cannot be read as a file: {}", error.kind()))
+    Some(format!(
+        "{name}: {shown} cannot be read as a file: {}",
+        describe_read_error(error.kind())
+    ))
 }
 
 /// Replaces librdkafka's error text if it quotes the setting's value, which may be a secret.

@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::tls;
+use crate::config::small_file::read_small_file_async;
 use crate::config::{HostPort, NatsConfig, NatsLogin};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::report::error_text::error_chain;
@@ -151,14 +152,20 @@ async fn load_login_options(config: &NatsConfig) -> Result<ConnectOptions, Deliv
         (Some(NatsLogin::Token(token)), ..) => options.token(token.expose_secret().to_owned()),
         (Some(NatsLogin::Nkey(seed)), ..) => options.nkey(seed.expose_secret().trim().to_owned()),
         (Some(NatsLogin::CredentialsFile(path)), ..) => options
-            .credentials_file(path)
-            .await
+            .credentials(&read_credentials_file(path).await?)
             .map_err(|error| credentials_file_error(path, &error))?,
         (None, Some(user), Some(password)) => options.user_and_password(user, password),
         // In a NATS URL, a user name without a password is a token.
         (None, Some(token), None) => options.token(token),
         (None, None, _) => options,
     })
+}
+
+async fn read_credentials_file(path: &Path) -> Result<String, DeliveryError> {
+    let bytes = read_small_file_async(path)
+        .await
+        .map_err(|error| credentials_file_error(path, &error))?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 fn credentials_file_error(path: &Path, why: &dyn Display) -> DeliveryError {

@@ -200,9 +200,7 @@ async fn build_login_fields(config: &NatsConfig, name: &str, nonce: &str) -> Res
                 json!({"nkey": key, "sig": signature})
             }
             (Some(NatsLogin::CredentialsFile(path)), ..) => {
-                let text = tokio::fs::read_to_string(path)
-                    .await
-                    .map_err(|error| credentials_file_error(path, &error))?;
+                let text = super::read_credentials_file(path).await?;
                 let mut blocks = text.split("-BEGIN ").skip(1).filter_map(|block| block.lines().nth(1));
                 let (Some(jwt), Some((_, signature))) = (blocks.next(), blocks.next().and_then(sign)) else {
                     return Err(credentials_file_error(path, &"it has another form"));

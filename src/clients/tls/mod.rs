@@ -29,6 +29,7 @@ use sha2::{Digest, Sha256, Sha384, Sha512};
 use x509_cert::Certificate;
 use x509_cert::der::Decode;
 
+use crate::config::small_file::read_small_file;
 use crate::config::{QueueServers, Ssl, SslMode};
 use crate::model::delivery::DeliveryError;
 use crate::model::report::error_text::error_chain;
@@ -146,11 +147,13 @@ fn build_client_config(
     let config = match (&ssl.client_cert, &ssl.client_key) {
         (Some(cert), Some(key)) => {
             let chain = read_certificates(names.cert, cert)?;
-            let key = PrivateKeyDer::from_pem_file(key).map_err(|source| TlsSetupError::Read {
-                what: names.key,
-                path: key.clone(),
-                source,
-            })?;
+            let key = read_pem_file(key)
+                .and_then(|pem| PrivateKeyDer::from_pem_slice(&pem))
+                .map_err(|source| TlsSetupError::Read {
+                    what: names.key,
+                    path: key.clone(),
+                    source,
+                })?;
             if chain.first().and_then(legacy::x509_v1_public_key).is_some() {
                 // rustls cannot check that an X.509 version 1 certificate matches its key. The server checks this
                 // instead.
@@ -165,14 +168,17 @@ fn build_client_config(
     Ok(Arc::new(config))
 }
 
+fn read_pem_file(path: &Path) -> Result<Vec<u8>, rustls::pki_types::pem::Error> {
+    read_small_file(path).map_err(rustls::pki_types::pem::Error::Io)
+}
+
 fn read_certificates(what: &'static str, path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsSetupError> {
     let read = |source| TlsSetupError::Read {
         what,
         path: path.to_owned(),
         source,
     };
-    let list: Vec<_> = CertificateDer::pem_file_iter(path)
-        .map_err(read)?
+    let list: Vec<_> = CertificateDer::pem_slice_iter(&read_pem_file(path).map_err(read)?)
         .collect::<Result<_, _>>()
         .map_err(read)?;
     if list.is_empty() {

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
+use super::small_file::describe_read_error;
 use super::suggest::closest_match;
 
 pub use mysql::{MysqlDsn, MysqlHost};
@@ -70,7 +71,7 @@ pub enum DsnError {
          all hosts)"
     )]
     Uneven { what: &'static str, hosts: usize },
-    #[error("the file of `{option}` cannot be read: {kind}{}", path.as_ref().map(|path| format!(" (`{path}`)")).unwrap_or_default())]
+    #[error("the file of `{option}` cannot be read: {}{}", describe_read_error(*.kind), path.as_ref().map(|path| format!(" (`{path}`)")).unwrap_or_default())]
     File {
         option: &'static str,
         kind: io::ErrorKind,
@@ -128,10 +129,11 @@ fn parse_keyword<T: Copy>(
 }
 
 fn require_readable_file(option: &'static str, value: &str) -> Result<PathBuf, DsnError> {
-    let is_file_name = [".pem", ".crt", ".cer", ".key"]
-        .iter()
-        .any(|ending| value.ends_with(ending))
-        && !value.contains(['=', '@']);
+    // The value may be a pasted key, or may have swallowed the password after a missing separator.
+    let is_file_name = value.contains(['/', '.', '\\'])
+        && value.len() <= 150
+        && !value.contains(['=', '@', '\n'])
+        && !value.contains("-----");
     let failed = |kind| DsnError::File {
         option,
         kind,

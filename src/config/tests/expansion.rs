@@ -63,7 +63,7 @@ fn missing_variables_and_malformed_placeholders_are_violations() {
         ("${A:-${B}}", "a placeholder inside a placeholder"),
         (
             "${file:/nowhere/x}",
-            "file `/nowhere/x` cannot be read: entity not found",
+            "file `/nowhere/x` cannot be read: no such file or folder",
         ),
     ] {
         let line = violation(&with("id: pg1", &format!("id: \"{id}\"")));

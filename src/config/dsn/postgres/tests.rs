@@ -117,8 +117,8 @@ fn sslmode_and_certificate_files_are_parsed_and_validated() {
     assert!(message(&format!("host=h sslcert={path}")).contains("`sslcert` without `sslkey`"));
     assert!(message(&format!("host=h sslkey={path}")).contains("`sslkey` without `sslcert`"));
     assert_eq!(
-        message("host=h sslrootcert=/nowhere/ca.pem"),
-        "the file of `sslrootcert` cannot be read: entity not found (`/nowhere/ca.pem`)"
+        message("host=h sslrootcert=/no/such/file"),
+        "the file of `sslrootcert` cannot be read: no such file or folder (`/no/such/file`)"
     );
     assert!(message("host=h sslrootcert=/tmp").contains("cannot be read"));
     assert!(message("host=h sslmode=allow").ends_with("did you mean `prefer`?"));
