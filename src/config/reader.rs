@@ -16,6 +16,7 @@ use super::shown::{describe_type, describe_value, is_secret_key_path, join_key_p
 use super::suggest::closest_match;
 use super::syntax::placeholder::{self, Segment};
 use super::syntax::quantity::{self, format_duration, format_size};
+use super::syntax::url::{PORT_AS_HOST, has_port_as_host};
 
 /// The proof that a violation was recorded.
 #[derive(Debug, Clone, Copy)]
@@ -581,6 +582,14 @@ impl<'e> FileReader<'e> {
                 }
             }
         }
+        self.warn_of_port_as_host(field, &text.value);
         failed.map_or(Ok(text), Err)
+    }
+
+    /// This is no violation, because a pipeline can run although its webhook or an optional sink cannot be reached.
+    pub(super) fn warn_of_port_as_host(&mut self, field: &KeyLocation, text: &str) {
+        if has_port_as_host(text) {
+            self.add_warning(field, PORT_AS_HOST);
+        }
     }
 }

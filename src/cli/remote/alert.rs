@@ -13,7 +13,7 @@ use super::client::{self, ClientError, ProcessClient, ServerArguments};
 use crate::cli::output;
 use crate::config::alert_limits::{Limit, Overrides};
 use crate::config::syntax::quantity::{self, parse_duration, parse_size};
-use crate::config::syntax::url::parse_url;
+use crate::config::syntax::url::{PORT_AS_HOST, has_port_as_host, parse_url};
 use crate::config::{AlertFile, ProcessEnvironment, load_alerts};
 use crate::model::report::error_text::error_chain;
 use crate::observe::alerts;
@@ -198,6 +198,9 @@ enum AlertWebhookError {
 }
 
 fn parse_webhook_url(text: &SecretString) -> Result<Url, &'static str> {
+    if has_port_as_host(text.expose_secret()) {
+        return Err(PORT_AS_HOST);
+    }
     parse_url(text.expose_secret()).ok_or("expected an http:// or https:// URL")
 }
 

@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::clients::http;
+use crate::config::syntax::url::{PORT_AS_HOST, has_port_as_host};
 use crate::observe::give_up::{GiveUp, GivenUp};
 use crate::observe::http::{Paused, REQUEST_HEADER};
 use crate::observe::report::Report;
@@ -23,6 +24,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 #[derive(Debug, Args)]
 pub(crate) struct ServerArguments {
     /// Address of the running process (the value of `tailpost run --http`), or the URL of a proxy in front of the process.
+    /// A port alone means this machine.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:9095")]
     pub(crate) http: ProcessUrl,
 }
@@ -44,11 +46,15 @@ impl FromStr for ProcessUrl {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         const EXPECTED: &str = "expected an address such as 127.0.0.1:9095, or an http:// or https:// URL";
-        let url = match text.contains("://") {
-            true => Url::parse(text),
-            false => Url::parse(&format!("http://{text}")),
+        let url = match text.strip_prefix(':').unwrap_or(text).parse::<u16>() {
+            Ok(port) => format!("http://127.0.0.1:{port}"),
+            Err(_) if text.contains("://") => text.to_owned(),
+            Err(_) => format!("http://{text}"),
         };
-        let url = url.map_err(|_| EXPECTED)?;
+        if has_port_as_host(&url) {
+            return Err(PORT_AS_HOST);
+        }
+        let url = Url::parse(&url).map_err(|_| EXPECTED)?;
         let is_plain = url.query().is_none() && url.fragment().is_none() && url.username().is_empty();
         let is_http = matches!(url.scheme(), "http" | "https") && url.has_host();
         (is_http && is_plain).then_some(Self(url)).ok_or(EXPECTED)
@@ -229,6 +235,8 @@ mod tests {
     fn a_host_and_port_or_a_base_url_yields_the_status_endpoint_url() {
         for (text, status) in [
             ("127.0.0.1:9095", "http://127.0.0.1:9095/status"),
+            ("29195", "http://127.0.0.1:29195/status"),
+            (":9095", "http://127.0.0.1:9095/status"),
             ("[::1]:9095", "http://[::1]:9095/status"),
             ("tailpost.example:80", "http://tailpost.example/status"),
             ("https://ops.example/tailpost", "https://ops.example/tailpost/status"),
@@ -240,7 +248,17 @@ mod tests {
         let server: ProcessUrl = "h:1".parse().unwrap();
         let url = server.endpoint(&["pipelines", "a/../b?", "pause"]);
         assert_eq!(url.as_str(), "http://h:1/pipelines/a%2F..%2Fb%3F/pause");
-        for text in ["", "ftp://h", "http://", "h:port", "http://u:p@h", "http://h/?a"] {
+        for text in [
+            "",
+            "ftp://h",
+            "http://",
+            "h:port",
+            "http://u:p@h",
+            "http://h/?a",
+            "http://9095",
+            "9095/",
+            "90950",
+        ] {
             assert!(text.parse::<ProcessUrl>().is_err(), "{text}");
         }
     }

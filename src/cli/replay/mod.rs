@@ -16,6 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::dlq::{DlqError, parse_time_argument, read_dead_lettered_events};
 use super::position::PositionError;
 use crate::config::syntax::quantity::format_duration;
+use crate::config::syntax::url::{PORT_AS_HOST, has_port_as_host};
 use crate::config::{Pipeline, SinkConfig};
 use crate::model::position::{FirstRun, KeptSpan, Position};
 use crate::model::report::error_text::error_chain;
@@ -263,6 +264,7 @@ impl ReplayArguments {
             _ if matches!(pipeline.sink, SinkConfig::Http(_)) && !self.to.iter().all(is_url) => {
                 "--to must be a URL, because the sink has the type `http`"
             }
+            _ if self.to.as_deref().is_some_and(has_port_as_host) => PORT_AS_HOST,
             place => return Ok(place),
         };
         Err(text.to_owned())

@@ -28,7 +28,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::pipeline::WITHOUT_OTLP;
-use crate::config::syntax::url::parse_url;
+use crate::config::syntax::url::{PORT_AS_HOST, has_port_as_host, parse_url};
 use crate::config::{AwsService, Pipeline, QueueTarget, SinkConfig};
 use crate::status::trace::sampling::Sampling;
 use crate::status::trace::span::{Span, SpanOrigin};
@@ -122,6 +122,9 @@ impl Exporter {
     /// The settings are invalid. Whether the collector is reachable is not checked.
     pub fn start(collector: &Collector) -> Result<Self, OtlpError> {
         let url = &collector.url;
+        if has_port_as_host(url) {
+            tracing::warn!("OTLP endpoint: {PORT_AS_HOST}");
+        }
         if parse_url(url).is_none() {
             return Err(OtlpError::Url { url: url.to_owned() });
         }

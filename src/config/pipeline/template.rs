@@ -53,7 +53,20 @@ fn read_template(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Tem
             },
         }
     }
+    for name in template.fields().map(|path| path.join(".")) {
+        if is_in_capitals(&name) && reader.environment.variable(&name).is_some() {
+            reader.add_warning(field, explain_field_is_no_variable(&name));
+        }
+    }
+    reader.warn_of_port_as_host(field, &template.to_string());
     result.map(|()| template)
+}
+
+/// The hint for `${NAME}` in a template. In all other keys, that form means an environment variable.
+pub(super) fn explain_field_is_no_variable(name: &str) -> String {
+    format!(
+        "in a template, `${{{name}}}` is a field of the event: write `${{env:{name}}}` for the environment variable"
+    )
 }
 
 fn deltaforge_env_variable(reader: &FileReader<'_>, name: &str) -> Option<String> {

@@ -111,3 +111,28 @@ fn an_upper_case_placeholder_in_a_tailpost_template_ignores_the_environment() {
     assert_eq!(topic(&loaded), "${REGION}.${event_type}");
     assert_eq!(loaded.notes, []);
 }
+
+fn with_http_sink(url: &str) -> String {
+    format!("{}    - {{type: http, config: {{url: '{url}'}}}}\n", ours())
+}
+
+#[test]
+fn a_variable_without_env_in_a_template_gets_a_hint() {
+    for url in ["${URL}", "https://${URL}/events"] {
+        assert!(violation(&with_http_sink(url)).contains("write `${env:URL}`"));
+    }
+    for template in ["events.fallback", "${event_type}"] {
+        let notes = loaded(&ours().replace(template, "${HOOK_TOKEN}")).notes;
+        assert!(notes[0].message.contains("write `${env:HOOK_TOKEN}`"));
+    }
+}
+
+#[test]
+fn a_url_with_a_port_in_place_of_its_host_gets_a_warning() {
+    for text in [
+        with_http_sink("http://8080/events"),
+        ours().replace("${POSTGRES_DSN}", "postgres://app@5432/shop"),
+    ] {
+        assert!(loaded(&text).notes[0].message.contains("a port in place of its host"));
+    }
+}

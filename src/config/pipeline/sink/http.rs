@@ -8,11 +8,12 @@ use secrecy::SecretString;
 use serde_json::{Value, json};
 
 use crate::config::document::NodeValue;
+use crate::config::error::FileProblem;
 use crate::config::key::{
     Key, Section, ValueType, integer, keys, keyword_enum, list, mapping, parsed_text, secret, size, text_format,
 };
 use crate::config::pipeline::http_client::{USE_AUTH, headers_value, http_auth_key};
-use crate::config::pipeline::template::template_with_metadata_value;
+use crate::config::pipeline::template::{explain_field_is_no_variable, template_with_metadata_value};
 use crate::config::pipeline::tls::tls_key;
 use crate::config::pipeline::{Envelope, HttpAuth, Ordering, Retry, SinkConfig, SinkPayload, Ssl};
 use crate::config::reader::{FileField, FileReader, Read};
@@ -197,7 +198,13 @@ fn check_url(reader: &mut FileReader<'_>, field: &FileField<'_>, template: Templ
             .as_ref()
             .is_some_and(|url| matches!(url.scheme(), "http" | "https") && url.has_host() && url.fragment().is_none());
     if !is_sound {
-        return Err(reader.report_unexpected(field, URL, describe_value(&field.node.value)));
+        let in_host = template.fields().next().filter(|path| !is_closed && path.len() == 1);
+        let problem = FileProblem::Unexpected {
+            expected: URL.to_owned(),
+            found: describe_value(&field.node.value),
+            remedy: in_host.map(|path| explain_field_is_no_variable(&path[0])),
+        };
+        return Err(reader.report_at_value(field, problem));
     }
     if parsed.is_some_and(|url| !url.username().is_empty() || url.password().is_some()) {
         return Err(reader.refuse_value(field, USE_AUTH));
