@@ -56,6 +56,17 @@ pub struct Stub {
 }
 
 impl DeadLetter {
+    /// Advice for the operator. `tailpost dlq replay` skips a stub, so a stub needs other advice than its reason has.
+    pub fn remedy(&self) -> &'static str {
+        match self.stub {
+            Some(_) => {
+                "a stub has no payload: raise the size limit, then send the event with `tailpost replay` while the log or \
+                 the table has it, or let the application write it again"
+            }
+            None => self.reason.remedy(),
+        }
+    }
+
     /// The dead letter as a topic stores it: the record, with a header for each other field after its own headers.
     pub fn to_record(&self) -> Record {
         use dead_letter_headers::*;

@@ -16,7 +16,7 @@ use super::sending::UnsentRecord;
 use crate::clients::schema_registry::RegistryError;
 use crate::config::{ErrorPolicies, ErrorPolicy};
 use crate::model::acks::Seq;
-use crate::model::dead_letter::{DeadLetter, DeadLetterReason};
+use crate::model::dead_letter::DeadLetter;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use crate::model::outgoing::Outgoing;
 use crate::model::position::EventPosition;
@@ -92,11 +92,11 @@ impl Policy {
     pub(super) fn log_dead_letter(
         &mut self,
         at: &EventPosition,
-        reason: DeadLetterReason,
+        dead_letter: &DeadLetter,
         attempts: Option<u32>,
         error: &dyn fmt::Display,
     ) {
-        let (reason, remedy) = (reason.label(), reason.remedy());
+        let (reason, remedy) = (dead_letter.reason.label(), dead_letter.remedy());
         if let Some(spared) = self.dead_letter_lines.throttle_line(Instant::now()) {
             let spared = (spared > 0).then_some(spared);
             tracing::warn!(%at, reason, attempts, %error, remedy, spared, "event dead-lettered");
@@ -136,8 +136,7 @@ impl<S: Sink> Relay<S> {
             (ErrorPolicy::DeadLetter, Some(dead_letters)) => {
                 match dead_letters.build_for_event(&error, SystemTime::now()) {
                     Ok(dead_letter) => {
-                        self.policy
-                            .log_dead_letter(&error.position, dead_letter.reason, None, &error);
+                        self.policy.log_dead_letter(&error.position, &dead_letter, None, &error);
                         self.unsent = Some(UnsentRecord::new(dead_letter.into(), commit_time_us));
                     }
                     Err(reason) => self.halt(HaltError::ProcessWithoutDeadLetter { error, reason }),
@@ -218,7 +217,7 @@ impl<S: Sink> Relay<S> {
         ) {
             (ErrorPolicy::DeadLetter, Some(dead_letters)) => {
                 let dead_letter = dead_letters.build_for_record(record, error, at, *attempts, SystemTime::now());
-                self.policy.log_dead_letter(at, dead_letter.reason, None, error);
+                self.policy.log_dead_letter(at, &dead_letter, None, error);
                 return Some(dead_letter);
             }
             (ErrorPolicy::Skip, _) => {
@@ -256,7 +255,11 @@ impl<S: Sink> Relay<S> {
         let dead_letters = self.policy.dead_letters.as_ref().filter(|_| is_too_large);
         match dead_letters.map(|dead_letters| dead_letters.shrink_to_stub(dead_letter)) {
             Some(Ok(stub)) => {
-                tracing::warn!(at, %error, "the dead letter is too large, so a stub without the payload is stored instead");
+                const STORED: &str = "the dead letter is too large, so a stub without the payload is stored instead";
+                let remedy = stub.remedy();
+                tracing::warn!(at, %error, remedy, "{STORED}");
+                let cause = format!("event at {at} dead-lettered: {STORED}. Remedy: {remedy}");
+                self.policy.status.record_dead_letter_cause(&cause);
                 return Some(stub);
             }
             Some(Err(reason)) => self.halt(HaltError::NoDeadLetter { at, reason }),

@@ -112,7 +112,7 @@ impl<S: Sink> Relay<S> {
                         .to_string();
                 }
                 let dead_letter = dead_letters.build_for_record(record, &with_answer, &at, attempts, SystemTime::now());
-                self.policy.log_dead_letter(&at, reason, Some(attempts), &error);
+                self.policy.log_dead_letter(&at, &dead_letter, Some(attempts), &error);
                 self.set_refused_record_fate(RefusedRecord {
                     seq,
                     fate: Fate::DeadLettered(reason),

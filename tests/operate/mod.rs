@@ -1,5 +1,6 @@
 //! The commands, endpoints and messages that an operator uses.
 
+mod advice;
 mod alert;
 mod cli;
 mod examples;

@@ -387,6 +387,22 @@ impl Place {
 }
 
 #[test]
+fn set_refuses_an_lsn_that_the_slot_cannot_send() {
+    let bed = Bed::new(Db::Postgres);
+    let mut relay = bed.relay(ANY_OUTBOX);
+    let arguments = ["--lsn", "0/1", "--accept-gap"];
+    refused(&of(&relay, "", "set", &arguments), 1, &["is missing or invalid"]);
+    relay.run_once();
+    let before = relay.checkpoint();
+    refused(
+        &of(&relay, "", "set", &arguments),
+        1,
+        &["a slot cannot go back", "`tailpost replay`"],
+    );
+    assert_eq!(relay.checkpoint(), before);
+}
+
+#[test]
 fn a_refused_import_does_not_change_the_owner_of_the_checkpoint() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(&format!("{ANY_OUTBOX}  checkpoint: {}\n", bed.state_table()));

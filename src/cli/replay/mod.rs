@@ -122,7 +122,11 @@ enum ReplayError {
     #[error(transparent)]
     Source(#[from] SourceError),
     #[error("the replay failed; some events may have been sent")]
-    Pipeline(#[from] PipelineError),
+    Pipeline(#[source] PipelineError),
+    #[error("the dry run failed; no event was sent")]
+    DryRun(#[source] PipelineError),
+    #[error("the dry run was stopped; no event was sent")]
+    DryRunStopped,
 }
 
 pub(super) fn run(arguments: &ReplayArguments) -> ExitCode {
@@ -187,7 +191,13 @@ impl ReplayArguments {
         let signals = super::run::stop_on_signals(stop.clone()).map_err(ReplayError::Signals)?;
         let totals = replay(pipeline, request, stop.clone()).await;
         signals.abort();
-        match totals? {
+        let failed = if self.dry_run {
+            ReplayError::DryRun
+        } else {
+            ReplayError::Pipeline
+        };
+        match totals.map_err(failed)? {
+            _ if stop.is_cancelled() && self.dry_run => Err(ReplayError::DryRunStopped),
             totals if stop.is_cancelled() || totals.in_flight() > 0 => Err(ReplayError::Stopped(totals.published)),
             totals => Ok(verdict.print_summary(&totals)),
         }

@@ -30,6 +30,16 @@ pub(crate) enum GivenPositionError {
     },
     #[error("LSN {lsn} is after the end of the server's WAL: expected {end} or an earlier LSN")]
     BeyondLog { lsn: Lsn, end: Lsn },
+    #[error(
+        "LSN {lsn} is before the position of slot `{slot}`, and a slot cannot go back: expected {start} or a later LSN. \
+         Remedy: send published events again with `tailpost replay`"
+    )]
+    BeforeSlot { lsn: Lsn, slot: String, start: Lsn },
+    #[error(
+        "the server cannot send its WAL from LSN {lsn}, because slot `{slot}` is missing or invalid. Remedy: run \
+         `tailpost check`, which says how this pipeline can start"
+    )]
+    NoSlot { lsn: Lsn, slot: String },
 }
 
 /// Completes the position. This needs the database server, because only it knows the identity of its log.
@@ -46,9 +56,16 @@ pub(crate) async fn resolve_given_position(
     };
     match (source, given) {
         (SourceConfig::Postgres(config), GivenPosition::Wal(lsn)) => {
-            let end = postgres::query_log_end(config).await.map_err(SourceError::from)?;
+            let postgres::ReadableLog { start, end } =
+                postgres::query_readable_log(config).await.map_err(SourceError::from)?;
             if lsn > end.base {
                 return Err(GivenPositionError::BeyondLog { lsn, end: end.base });
+            }
+            let slot = config.slot.clone();
+            match start {
+                None => return Err(GivenPositionError::NoSlot { lsn, slot }),
+                Some(start) if lsn < start => return Err(GivenPositionError::BeforeSlot { lsn, slot, start }),
+                Some(_) => {}
             }
             Ok(Position::Postgres(PostgresPosition {
                 base: lsn,

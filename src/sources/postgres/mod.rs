@@ -42,7 +42,7 @@ pub(super) use connection::control::quote_literal;
 pub(crate) use monitor::outbox_size::fetch_outbox_sizes;
 pub(crate) use monitor::replay_slot::ReplaySlot;
 pub(super) use pgoutput::bytea::parse as parse_bytea;
-pub(crate) use start::log_end::query_log_end;
+pub(crate) use start::log_end::{ReadableLog, query_readable_log};
 pub(super) use table_access::lock_watch::PostgresLockWatch;
 pub(super) use table_access::{Attachment, OldPartition, PostgresTables};
 

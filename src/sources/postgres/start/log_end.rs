@@ -1,22 +1,33 @@
-//! Reads the current end of the server's log, for commands in which an operator names a position.
+//! Reads the bounds of the log that a pipeline can read, for commands in which an operator names a position.
 
 use std::sync::Arc;
 
 use crate::config;
-use crate::model::position::PostgresPosition;
+use crate::model::position::{Lsn, PostgresPosition};
 use crate::sources::postgres::connection::server_choice::ServerChoice;
 use crate::sources::postgres::error::PostgresError;
 
-/// The end of the flushed log of the server that the pipeline would read.
+pub(crate) struct ReadableLog {
+    /// The slot's position; `None` if the slot is missing or has lost its log.
+    pub(crate) start: Option<Lsn>,
+    /// The end of the flushed log.
+    pub(crate) end: PostgresPosition,
+}
+
+/// Asks the server that the pipeline would read.
 ///
 /// # Errors
 /// No usable server can be reached.
-pub(crate) async fn query_log_end(config: &config::Postgres) -> Result<PostgresPosition, PostgresError> {
+pub(crate) async fn query_readable_log(config: &config::Postgres) -> Result<ReadableLog, PostgresError> {
     let config = Arc::new(config.clone());
     let (reached, _) = ServerChoice::new(&config)?.connect_to_next().await?;
     let server = reached.starter.server;
-    Ok(PostgresPosition {
-        last_event_end: server.log_end,
-        ..PostgresPosition::at_lsn(server.system_identifier, server.timeline, server.log_end)
+    let slot = reached.slot.filter(|slot| slot.invalidation_cause().is_none());
+    Ok(ReadableLog {
+        start: slot.and_then(|slot| slot.confirmed),
+        end: PostgresPosition {
+            last_event_end: server.log_end,
+            ..PostgresPosition::at_lsn(server.system_identifier, server.timeline, server.log_end)
+        },
     })
 }
