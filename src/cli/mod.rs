@@ -64,7 +64,7 @@ enum Command {
     Run(run::RunArguments),
     /// Report every error in pipeline files with its line number, without connecting to a server.
     #[command(
-        after_help = "Example:\n  tailpost validate pipelines/\n\nExit codes: 0 the files are valid; 2 the files have errors, \
+        after_help = "Example:\n  tailpost validate --no-secrets pipelines/\n\nExit codes: 0 the files are valid; 2 the files have errors, \
              which are printed on stderr, one per line."
     )]
     Validate(validate::ValidateArguments),
@@ -219,7 +219,12 @@ fn report_runtime_error(error: std::io::Error) -> ExitCode {
 
 /// Loads pipeline files, showing notes and violations on stderr.
 fn load_pipeline_files(paths: &[PathBuf]) -> Result<Vec<Loaded>, ExitCode> {
-    match config::load_all(paths, &ProcessEnvironment) {
+    report_loading(config::load_all(paths, &ProcessEnvironment))
+}
+
+/// Shows the notes or the violations of pipeline files on stderr.
+fn report_loading(result: Result<Vec<Loaded>, config::ConfigErrors>) -> Result<Vec<Loaded>, ExitCode> {
+    match result {
         Ok(loaded) => {
             for file in &loaded {
                 for note in &file.notes {

@@ -6,16 +6,28 @@ use std::process::ExitCode;
 use clap::Args;
 
 use super::output::print_or_report_error;
+use crate::config::environment::OptionalSecrets;
+use crate::config::{self, ProcessEnvironment};
 
 #[derive(Debug, Args)]
 pub(super) struct ValidateArguments {
     /// Pipeline files, or folders with pipeline files.
     #[arg(required = true, value_name = "PATH")]
     paths: Vec<PathBuf>,
+    /// Accept missing variables, secret files and certificates, as in CI. Each value that is not checked gets a note.
+    #[arg(long)]
+    no_secrets: bool,
 }
 
 pub(super) fn run(arguments: &ValidateArguments) -> ExitCode {
-    match super::load_pipeline_files(&arguments.paths) {
+    let result = match arguments.no_secrets {
+        true => config::load_all(&arguments.paths, &OptionalSecrets(ProcessEnvironment)),
+        false => config::load_all(&arguments.paths, &ProcessEnvironment),
+    };
+    let lacks_values = result
+        .as_ref()
+        .is_err_and(|errors| errors.violations().any(|found| found.problem.is_missing_value()));
+    match super::report_loading(result) {
         Ok(loaded) => {
             for file in loaded {
                 let (path, name) = (file.path.display(), file.pipeline.name);
@@ -23,6 +35,11 @@ pub(super) fn run(arguments: &ValidateArguments) -> ExitCode {
             }
             super::SUCCESS
         }
-        Err(code) => code,
+        Err(code) => {
+            if lacks_values && !arguments.no_secrets {
+                complain!("note: --no-secrets validates the files without these values");
+            }
+            code
+        }
     }
 }

@@ -13,6 +13,17 @@ pub trait Environment {
     /// Is told of each file or folder that the pipeline file refers to, before it is read.
     fn track_input_path(&self, _: &Path) {}
 
+    /// Returns a text that replaces the content of the file in `${file:PATH}`.
+    fn file_override(&self, _path: &str) -> Option<String> {
+        None
+    }
+
+    /// Whether the key with this dotted path gets a made-up value if its variable or file is missing. A pipeline with
+    /// such a value must never connect to a server.
+    fn allows_stand_in(&self, _key_path: &str) -> bool {
+        false
+    }
+
     /// A new handle for the settings of one server or login.
     fn client_memory(&self) -> ClientMemory {
         ClientMemory::default()
@@ -26,6 +37,20 @@ pub struct ProcessEnvironment;
 impl Environment for ProcessEnvironment {
     fn variable(&self, name: &str) -> Option<String> {
         std::env::var(name).ok()
+    }
+}
+
+/// An environment in which variables, secret files and certificates may be missing.
+#[derive(Debug, Clone, Copy)]
+pub struct OptionalSecrets<E>(pub E);
+
+impl<E: Environment> Environment for OptionalSecrets<E> {
+    fn variable(&self, name: &str) -> Option<String> {
+        self.0.variable(name)
+    }
+
+    fn allows_stand_in(&self, _key_path: &str) -> bool {
+        true
     }
 }
 

@@ -137,6 +137,13 @@ pub enum FileProblem {
     More { count: usize },
 }
 
+impl FileProblem {
+    /// Whether a placeholder is well-formed, and its variable or file is not available.
+    pub fn is_missing_value(&self) -> bool {
+        matches!(self, Self::MissingVariable { .. } | Self::SecretFile { .. })
+    }
+}
+
 fn unknown_key_hint(suggestion: Option<&str>, known: &[&str]) -> String {
     match suggestion {
         Some(suggestion) => format!("did you mean `{suggestion}`?"),

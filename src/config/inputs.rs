@@ -91,6 +91,14 @@ impl Environment for NotingEnvironment<'_> {
         self.variables.variable(name)
     }
 
+    fn file_override(&self, path: &str) -> Option<String> {
+        self.variables.file_override(path)
+    }
+
+    fn allows_stand_in(&self, key_path: &str) -> bool {
+        self.variables.allows_stand_in(key_path)
+    }
+
     fn client_memory(&self) -> ClientMemory {
         self.memory.clone_shared_cache_only()
     }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use super::document::{Node, NodeValue};
 use super::environment::Environment;
 use super::error::FileProblem;
+use super::key::StandIn;
 use super::pipeline::FileFacts;
 use super::shown::{describe_type, describe_value, is_secret_key_path, join_key_path, join_with_or, quote_or_redact};
 use super::suggest::closest_match;
@@ -168,6 +169,8 @@ pub(super) struct FileReader<'e> {
     pub(super) violations: Vec<UnplacedFinding<FileProblem>>,
     pub(super) notes: Vec<UnplacedFinding<String>>,
     pub(super) facts: FileFacts,
+    /// The text for missing variables and files, while a value is being read with one.
+    pub(super) stand_in: Option<StandIn>,
 }
 
 impl<'e> FileReader<'e> {
@@ -179,6 +182,7 @@ impl<'e> FileReader<'e> {
             violations: Vec::new(),
             notes: Vec::new(),
             facts: FileFacts::default(),
+            stand_in: None,
         }
     }
 
@@ -575,9 +579,9 @@ impl<'e> FileReader<'e> {
                 Segment::Literal(literal) => text.value.push_str(&literal),
                 Segment::Placeholder(asked) => {
                     text.expanded = true;
-                    match placeholder::resolve_placeholder(asked, self.environment) {
+                    match self.fill_placeholder(field, asked) {
                         Ok(value) => text.value.push_str(&value),
-                        Err(problem) => failed = Some(self.report_at_value(field, problem)),
+                        Err(reported) => failed = Some(reported),
                     }
                 }
             }

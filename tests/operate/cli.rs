@@ -533,6 +533,14 @@ spec:
     }
 
     #[test]
+    fn the_example_in_the_help_of_validate_exits_0() {
+        let help = crate::support::cli::tailpost(["validate", "--help"]).stdout;
+        let example = help.lines().find_map(|line| line.strip_prefix("  tailpost ")).unwrap();
+        let ended = crate::support::cli::tailpost(example.split(' '));
+        assert_eq!(ended.code, 0, "{}", ended.stderr);
+    }
+
+    #[test]
     fn audit_verify_refuses_an_endless_file() {
         let ended = crate::support::cli::tailpost(["audit", "verify", "/dev/zero"]);
         assert!(

@@ -9,6 +9,7 @@
 
 pub(super) mod description;
 mod section;
+mod stand_in;
 mod tagged;
 mod value;
 
@@ -18,6 +19,7 @@ pub(super) use description::Takes;
 pub(super) use section::{
     Build, KeyValue, Section, SectionPart, constant_section, keys, mapping, mapping_of_alternatives,
 };
+pub(super) use stand_in::StandIn;
 pub(super) use tagged::{Choice, TypeKey};
 pub(super) use value::*;
 
@@ -55,7 +57,14 @@ impl<T: 'static> ValueType<T> {
     /// An absent key has this value, written as in a pipeline file: `8`, `true`, `"30s"`.
     pub(super) fn default(self, value: impl Into<Value>) -> Key<T> {
         let value = value.into();
-        self.into_key(Absent::Value(value.clone()), Fallback::Written(value))
+        let stand_in = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        // Two names that come from different variables must stay different.
+        let typed = if matches!(self.takes, Takes::Text(_)) {
+            self
+        } else {
+            self.with_stand_in(stand_in)
+        };
+        typed.into_key(Absent::Value(value.clone()), Fallback::Written(value))
     }
 
     /// An absent key gives an empty list or map.

@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::StandIn;
 use super::description::{Form, KeyDescription, List, OpenMapping, Takes};
 use crate::config::document::NodeValue;
 use crate::config::reader::{FileField, FileReader, Read};
@@ -21,12 +22,15 @@ pub(in crate::config) struct ValueType<T> {
     pub(in crate::config) takes: Takes,
     /// Completes the message "missing key: expected ...".
     pub(super) expected: String,
+    /// `None` if a plain word is a valid value, or if `takes` gives one.
+    pub(super) stand_in: Option<StandIn>,
     read: Box<ReadValue<T>>,
 }
 
 impl<T> ValueType<T> {
     pub(in crate::config) fn read(&self, reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<T> {
-        (self.read)(reader, field)
+        self.read_with_stand_in(reader, field)
+            .unwrap_or_else(|| (self.read)(reader, field))
     }
 }
 
@@ -39,6 +43,7 @@ impl<T: 'static> ValueType<T> {
         Self {
             expected: takes.describe_in_markdown(),
             takes,
+            stand_in: None,
             read: Box::new(read),
         }
     }
@@ -62,6 +67,7 @@ impl<T: 'static> ValueType<T> {
         ValueType {
             takes: self.takes.clone(),
             expected: self.expected.clone(),
+            stand_in: self.stand_in.clone(),
             read: Box::new(move |reader, field| read(reader, field, &self)),
         }
     }

@@ -10,8 +10,8 @@ use super::http_client::headers_value;
 use super::shared;
 use super::template::registered_topic_name_value;
 use crate::config::key::{
-    Choice, DAY, HOUR, Key, KeyValue, SECOND, Section, TypeKey, ValueType, duration, file_path, keys, keyword_enum,
-    mapping, secret,
+    Choice, DAY, HOUR, Key, KeyValue, SECOND, Section, StandIn, TypeKey, ValueType, duration, file_path, keys,
+    keyword_enum, mapping, secret,
 };
 use crate::config::pipeline::SharedStorage;
 use crate::config::reader::{FileReader, Read};
@@ -208,11 +208,13 @@ pub(super) fn dead_letter_value() -> ValueType<DeadLetterConfig> {
 
 fn webhook_url_value() -> ValueType<SecretString> {
     const URL: &str = "an http or https URL";
-    secret(URL).then(|reader, field, url| match parse_url(&url) {
-        Some(_) => Ok(SecretString::from(url)),
-        // Do not show the invalid URL in the message, because it can contain a secret.
-        None => Err(reader.refuse_value(field, format!("the webhook URL is invalid: expected {URL}"))),
-    })
+    secret(URL)
+        .with_stand_in(StandIn::HTTP_URL)
+        .then(|reader, field, url| match parse_url(&url) {
+            Some(_) => Ok(SecretString::from(url)),
+            // Do not show the invalid URL in the message, because it can contain a secret.
+            None => Err(reader.refuse_value(field, format!("the webhook URL is invalid: expected {URL}"))),
+        })
 }
 
 const NO_PLACE: &str = "`dead_letter` needs a store for dead letters: add `spec.dead_letter: {type: kafka, config: \

@@ -4,7 +4,9 @@ use reqwest::Url;
 use reqwest::header::{HeaderName, HeaderValue};
 use secrecy::SecretString;
 
-use crate::config::key::{Choice, Key, TypeKey, ValueType, free_form_mapping_with, keys, non_empty_text, secret};
+use crate::config::key::{
+    Choice, Key, StandIn, TypeKey, ValueType, free_form_mapping_with, keys, non_empty_text, secret,
+};
 use crate::config::syntax::url::parse_url;
 
 /// How HTTP requests authenticate, apart from a client certificate.
@@ -111,6 +113,7 @@ pub(super) const USE_AUTH: &str = "the URL contains credentials: use `auth` inst
 pub(super) fn base_url_value(expected: &'static str, if_credentials: &'static str) -> ValueType<Url> {
     non_empty_text()
         .expecting(expected)
+        .with_stand_in(StandIn::HTTP_URL)
         .then(move |reader, field, text| match parse_url(&text) {
             Some(url) if !url.username().is_empty() || url.password().is_some() => {
                 Err(reader.refuse_value(field, if_credentials))

@@ -26,12 +26,10 @@ fn read_template(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Tem
     for segment in segments {
         match segment {
             Segment::Literal(text) => template.push_literal(&text),
-            Segment::Placeholder(asked) if is_env_or_file(asked) => {
-                match placeholder::resolve_placeholder(asked, reader.environment) {
-                    Ok(text) => template.push_literal(&text),
-                    Err(problem) => result = Err(reader.report_at_value(field, problem)),
-                }
-            }
+            Segment::Placeholder(asked) if is_env_or_file(asked) => match reader.fill_placeholder(field, asked) {
+                Ok(text) => template.push_literal(&text),
+                Err(reported) => result = Err(reported),
+            },
             Segment::Placeholder(name) => match deltaforge_env_variable(reader, name) {
                 Some(text) => {
                     template.push_literal(&text);

@@ -64,6 +64,9 @@ pub(crate) fn split_into_segments(text: &str) -> Result<Vec<Segment<'_>>, &'stat
 /// `env:`).
 pub(crate) fn resolve_placeholder(placeholder: &str, environment: &dyn Environment) -> Result<String, FileProblem> {
     if let Some(path) = placeholder.strip_prefix("file:") {
+        if let Some(text) = environment.file_override(path) {
+            return Ok(text);
+        }
         environment.track_input_path(path.as_ref());
         return read_secret(path).map_err(|err| FileProblem::SecretFile {
             path: shorten_to_one_line(path),

@@ -151,3 +151,71 @@ fn a_violation_hides_a_number_whose_key_name_suggests_a_secret() {
         );
     }
 }
+
+fn load_without_secrets(text: &str) -> Result<Loaded, ConfigError> {
+    load_text(
+        Path::new("orders.yaml"),
+        text,
+        &crate::config::environment::OptionalSecrets(variables(&[])),
+    )
+}
+
+#[test]
+fn with_optional_secrets_a_missing_value_is_a_note_in_every_kind_of_key() {
+    let dsns = [
+        "postgres://${USER}:${file:/no/such/file}@${HOST}:${PORT}/${DB}?sslmode=${MODE}",
+        "host=db user=app sslmode=verify-full sslrootcert=/no/ca.crt sslcert=/no/a.crt sslkey=/no/a.key",
+    ];
+    let sinks = [
+        "kafka, config: {brokers: '${H}:${P}', auth: {type: aws-iam, region: '${R}'}, client_conf: {security.protocol: '${S}'}}",
+        "kafka, config: {brokers: '${B}', exactly_once: '${E}', client_conf: {max.in.flight: '${N}'}}",
+        "http, config: {url: '${env:URL}/${id}', signature: {secrets: ['${S}']}, connect_timeout: '${T}'}",
+        "http, config: {url: 'https://${env:H}:${env:P}/', concurrency: '${N}', method: '${M}', headers: {x: '${X}'}}",
+        "nats, config: {url: '${URL}', token: '${T}', tls: {ca: '${CA}'}}",
+        "redis, config: {url: 'redis://:${P}@cache/${N}'}",
+        "sns, config: {account: '${A}', endpoint: '${E}', topic: '${env:T}'}",
+    ];
+    let with_dsns = dsns.map(|dsn| ours().replace("${POSTGRES_DSN}", dsn));
+    let with_sinks = sinks.map(|sink| format!("{}    - {{type: {sink}}}\n", ours()));
+    for text in with_dsns.iter().chain(&with_sinks) {
+        let notes = load_without_secrets(text)
+            .unwrap_or_else(|error| panic!("{error}\n{text}"))
+            .notes;
+        assert!(
+            notes.len() >= 2 && notes.iter().all(|note| note.message.starts_with("not checked")),
+            "{notes:?}"
+        );
+    }
+}
+
+#[test]
+fn with_optional_secrets_all_other_mistakes_are_still_violations() {
+    for (text, expected) in [
+        (
+            ours().replace("events.fallback", "${env:STAGE} events"),
+            "expected a topic name",
+        ),
+        (
+            ours().replace("raw_payload: true", "on_update: halt"),
+            "the source has no `outbox.tables`",
+        ),
+        (
+            ours().replace("${POSTGRES_DSN}", "${POSTGRES DSN}"),
+            "expected `${NAME}`",
+        ),
+    ] {
+        let error = load_without_secrets(&text).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn with_optional_secrets_two_files_share_a_slot_only_if_they_use_one_variable() {
+    let conflicts = |variable| {
+        let second = ours()
+            .replace("order-events", "other")
+            .replace("POSTGRES_DSN", variable);
+        find_conflicts(&[ours(), second].map(|text| load_without_secrets(&text).unwrap())).len()
+    };
+    assert_eq!([conflicts("POSTGRES_DSN"), conflicts("OTHER_DSN")], [1, 0]);
+}

@@ -84,4 +84,5 @@ fn account_id_value() -> ValueType<String> {
         "an account id of 12 digits, in quotes",
         |id| id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_digit()),
     )
+    .with_stand_in("000#")
 }

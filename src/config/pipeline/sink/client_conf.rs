@@ -7,7 +7,9 @@ use secrecy::{ExposeSecret, SecretString};
 
 use crate::config::document::NodeValue;
 use crate::config::error::FileProblem;
-use crate::config::key::{SectionPart, Takes, ValueType, describe_free_form_mapping, scalar, text_format};
+use crate::config::key::{
+    SectionPart, Takes, ValueType, describe_free_form_mapping, integer, scalar, secret, text_format,
+};
 use crate::config::pipeline::facts::TRANSACTION_TIMEOUT_MS;
 use crate::config::reader::{FileField, FileReader, Read};
 
@@ -161,7 +163,10 @@ fn read_property(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Str
         NodeValue::Integer(number) => Ok(number.to_string()),
         NodeValue::Bool(flag) => Ok(flag.to_string()),
         NodeValue::Float(_) => Err(reader.refuse_value(field, "a decimal number could lose digits: quote it")),
-        _ => reader.read_secret(field, "text, a whole number, true or false"),
+        // `security.protocol` must fit the key `auth`. Any text will do for the other properties.
+        _ => secret("text, a whole number, true or false")
+            .with_stand_in("SASL_SSL")
+            .read(reader, field),
     }
 }
 
@@ -173,6 +178,6 @@ fn read_count(reader: &mut FileReader<'_>, field: &FileField<'_>, range: RangeIn
     };
     match quoted {
         Some(count) if range.contains(&count) => Ok(count),
-        _ => reader.read_integer(field, range),
+        _ => integer(range).read(reader, field),
     }
 }

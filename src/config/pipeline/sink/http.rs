@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 use crate::config::document::NodeValue;
 use crate::config::error::FileProblem;
 use crate::config::key::{
-    Key, Section, ValueType, integer, keys, keyword_enum, list, mapping, parsed_text, secret, size, text_format,
+    Key, Section, StandIn, ValueType, integer, keys, keyword_enum, list, mapping, parsed_text, secret, size,
+    text_format,
 };
 use crate::config::pipeline::http_client::{USE_AUTH, headers_value, http_auth_key};
 use crate::config::pipeline::template::{explain_field_is_no_variable, template_with_metadata_value};
@@ -27,7 +28,8 @@ keys! {
         id: String = super::sink_id_key(),
         /// The `http` or `https` URL that each event is sent to. Event fields may appear only after the host, and their
         /// values are percent-encoded.
-        url: Template = template_with_metadata_value().expecting(URL).then(check_url).required(),
+        url: Template =
+            template_with_metadata_value().expecting(URL).with_stand_in(StandIn::HTTP_URL).then(check_url).required(),
         key: Option<Template> = super::key_template_key(),
         envelope: Envelope = super::envelope_key(),
         payload: SinkPayload = super::payload_section(),

@@ -135,6 +135,7 @@ fn brokers_value() -> ValueType<String> {
             .all(|broker| is_broker_address(broker))
             .then(|| brokers.join(","))
     })
+    .with_stand_in("unset#.invalid:9092")
 }
 
 fn is_broker_address(broker: &str) -> bool {

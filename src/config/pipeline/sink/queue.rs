@@ -245,7 +245,8 @@ pub(super) fn servers_section(form: UrlForm) -> Section<QueueServers> {
 
 fn server_urls_value(form: UrlForm) -> ValueType<ServerUrls> {
     // No message shows the text, because it can contain a password.
-    secret(form.expected).then(move |reader, field, text| -> Read<ServerUrls> {
+    let urls = secret(form.expected).with_stand_in(format!("{}://unset#.invalid", form.secure.0));
+    urls.then(move |reader, field, text| -> Read<ServerUrls> {
         let mut all: Option<ServerUrls> = None;
         for text in text.split(',') {
             let Some(next) = parse_server_url(text.trim(), form) else {

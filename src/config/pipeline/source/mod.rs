@@ -10,8 +10,8 @@ use crate::config::document::NodeValue;
 use crate::config::dsn::DsnError;
 use crate::config::error::FileProblem;
 use crate::config::key::{
-    Choice, Key, Section, SectionPart, Takes, TypeKey, ValueType, is_mapping, is_text, non_empty_text, patterns,
-    secret, size,
+    Choice, Key, Section, SectionPart, StandIn, Takes, TypeKey, ValueType, is_mapping, is_text, non_empty_text,
+    patterns, secret, size,
 };
 use crate::config::reader::{FileField, FileReader, Read, Reported};
 use crate::config::syntax::pattern::NamePattern;
@@ -70,16 +70,29 @@ fn source_id_key() -> Key<String> {
         .meaning(meaning)
 }
 
-fn dsn_key<D: 'static>(expected: &'static str, parse: fn(&str) -> Result<D, Vec<DsnError>>) -> Key<D> {
-    let dsn = secret(expected).then(move |reader, field, text| {
-        parse(&text).map_err(|errors| {
-            let mut reported = None;
-            for err in errors {
-                reported = Some(reader.refuse_value(field, err.to_string()));
-            }
-            reported.unwrap_or_else(|| reader.refuse_value(field, format!("expected {expected}")))
-        })
-    });
+fn dsn_key<D: 'static>(expected: &'static str, scheme: &str, parse: fn(&str) -> Result<D, Vec<DsnError>>) -> Key<D> {
+    let stand_in = StandIn(format!("{scheme}://user@unset#.invalid/unset"));
+    let dsn = secret(expected)
+        .with_stand_in(&stand_in.0)
+        .then(move |reader, field, text| {
+            let parsed = parse(&text).or_else(|errors| {
+                let lacks_only_files = errors.iter().all(|error| matches!(error, DsnError::File { .. }));
+                if !lacks_only_files || !reader.environment.allows_stand_in(&field.path) {
+                    return Err(errors);
+                }
+                errors
+                    .iter()
+                    .for_each(|error| reader.add_warning(field, format!("not checked: {error}")));
+                parse(&stand_in.text_for(&text))
+            });
+            parsed.map_err(|errors| {
+                let mut reported = None;
+                for err in errors {
+                    reported = Some(reader.refuse_value(field, err.to_string()));
+                }
+                reported.unwrap_or_else(|| reader.refuse_value(field, format!("expected {expected}")))
+            })
+        });
     dsn.required().meaning(
         "The connection string. See its format for [PostgreSQL](#dsn-of-postgresql) and for [MySQL and \
          MariaDB](#dsn-of-mysql-and-mariadb).",

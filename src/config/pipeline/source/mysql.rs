@@ -37,6 +37,7 @@ keys! {
         /// The server id that tailpost uses as a replica. It must differ from the ids of all other servers and binlog
         /// readers in the replication topology.
         server_id: u32 = integer(1..=u32::MAX.into())
+            .with_stand_in("#")
             .or_else(|reader| derived_server_id(&reader.facts.pipeline_name))
             .documented_default("a number from `1073741824` to `2147483647`, derived from `metadata.name`"),
         /// The `wsrep_node_name` of the only node to read from in a [Galera cluster](sources.md#clusters). Without this
@@ -106,9 +107,13 @@ keys! {
         /// Start after these GTIDs: a MySQL GTID set such as `3e11fa47-71ca-11e1-9e33-c80aa9429562:1-5`, or MariaDB
         /// GTIDs such as `0-1-100`. Set either `gtid` or `file`.
         gtid: Option<GtidStart> =
-            parsed_text(text_format("GTIDs", "[0-9]"), GtidStart::EXPECTED, |text| text.parse().ok()).optional(),
+            parsed_text(text_format("GTIDs", "[0-9]"), GtidStart::EXPECTED, |text| text.parse().ok())
+                .with_stand_in("0-1-1")
+                .optional(),
         /// Start in this binlog file, such as `binlog.000123`. Set either `gtid` or `file`.
-        file: Option<String> = validated_text(text_format("file name", r"\.[0-9]{6,10}$"), BINLOG_FILE, is_binlog_file).optional(),
+        file: Option<String> = validated_text(text_format("file name", r"\.[0-9]{6,10}$"), BINLOG_FILE, is_binlog_file)
+            .with_stand_in("binlog.000001")
+            .optional(),
         // COM_BINLOG_DUMP has four bytes for the offset.
         /// The offset in `file` at which a binlog event begins. The default is the file's first event.
         pos: u64 = integer(4..=u32::MAX.into()).default(4),
@@ -117,7 +122,7 @@ keys! {
 }
 
 pub(in crate::config::pipeline) fn dsn_section() -> Section<MysqlDsn> {
-    crate::config::pipeline::login::with_mysql_auth(super::dsn_key(DSN, MysqlDsn::parse))
+    crate::config::pipeline::login::with_mysql_auth(super::dsn_key(DSN, "mysql", MysqlDsn::parse))
 }
 
 const DSN: &str = "a URL (`mysql://user:password@host:3306/database`)";

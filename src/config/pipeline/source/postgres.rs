@@ -121,13 +121,13 @@ keys! {
 keys! {
     struct LsnKeys {
         /// Start after this position in the WAL, such as `16/B374D848`.
-        lsn: Option<Lsn> = lsn_value().optional(),
+        lsn: Option<Lsn> = lsn_value().with_stand_in("0/1").optional(),
         backfill: Option<()> = super::backfill_key(),
     }
 }
 
 pub(in crate::config::pipeline) fn dsn_section() -> Section<PostgresDsn> {
-    crate::config::pipeline::login::with_postgres_auth(super::dsn_key(DSN, PostgresDsn::parse))
+    crate::config::pipeline::login::with_postgres_auth(super::dsn_key(DSN, "postgres", PostgresDsn::parse))
 }
 
 const DSN: &str = "a URL (`postgres://user@host:5432/database`) or key=value pairs (`host=... user=...`)";

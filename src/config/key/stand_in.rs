@@ -1,0 +1,126 @@
+//! Reads a value whose variable or secret file is missing, for commands that connect to no server.
+//!
+//! A made-up text takes the placeholder's place, so that the rules across keys still run. A placeholder can stand for the
+//! whole value or for any part, so several texts are tried.
+
+use super::{Takes, ValueType};
+use crate::config::document::{Node, NodeValue};
+use crate::config::inputs::short_digest;
+use crate::config::reader::{FileField, FileReader, Read};
+use crate::config::shown::shorten_to_one_line;
+use crate::config::syntax::placeholder::{Segment, resolve_placeholder, split_into_segments};
+use crate::config::syntax::quantity::format_duration;
+use crate::config::syntax::template::is_env_or_file;
+
+/// The pattern of a made-up text. A `#` in it stands for nine digits.
+#[derive(Debug, Clone)]
+pub(in crate::config) struct StandIn(pub(in crate::config) String);
+
+impl StandIn {
+    pub(in crate::config) const HTTP_URL: &str = "https://unset#.invalid";
+    /// Valid as a name, a host or a secret.
+    const WORD: &str = "unsetvalue#";
+    /// Valid as a port, or before a unit.
+    const NUMBER: &str = "1";
+
+    /// The digits depend on the placeholder. So two files name the same server exactly if they use the same variable.
+    pub(in crate::config) fn text_for(&self, placeholder: &str) -> String {
+        let number = short_digest(placeholder.trim_start_matches("env:")) % 900_000_000 + 100_000_000;
+        self.0.replace('#', &number.to_string())
+    }
+
+    fn for_type(takes: &Takes) -> Option<Self> {
+        Some(Self(match takes {
+            Takes::Boolean => "false".to_owned(),
+            Takes::Integer(range) => range.start().to_string(),
+            Takes::Number(range) => range.end().to_string(),
+            Takes::Duration(range) => format_duration(*range.end()),
+            Takes::Size(range) => range.end().to_string(),
+            Takes::Word(words) => (*words.first()?).to_owned(),
+            Takes::Either(types) => return Self::for_type(types.first()?),
+            _ => return None,
+        }))
+    }
+}
+
+impl<T> ValueType<T> {
+    /// Sets a valid whole value, for a type that does not accept a plain word. See [`StandIn`].
+    pub(in crate::config) fn with_stand_in(mut self, pattern: impl Into<String>) -> Self {
+        self.stand_in = Some(StandIn(pattern.into()));
+        self
+    }
+
+    /// Returns `None` if the value needs no stand-in, may have none, or accepts none.
+    pub(super) fn read_with_stand_in(&self, reader: &mut FileReader<'_>, field: &FileField<'_>) -> Option<Read<T>> {
+        let NodeValue::Text(source) = &field.node.value else {
+            return None;
+        };
+        if reader.stand_in.is_some() || !reader.environment.allows_stand_in(&field.path) {
+            return None;
+        }
+        let missing = self.first_missing_placeholder(reader, source)?;
+        let whole = self.stand_in.clone().or_else(|| StandIn::for_type(&self.takes));
+        let parts = [StandIn::WORD, StandIn::NUMBER].map(|pattern| StandIn(pattern.to_owned()));
+        let mut candidates = whole.iter().filter(|_| source.starts_with(&missing)).chain(&parts);
+        if let Some(value) = candidates.find_map(|stand_in| self.try_stand_in(reader, field, stand_in)) {
+            return Some(Ok(value));
+        }
+        if self.takes == Takes::Template {
+            // The mistake is in the rest of the template.
+            return Some(self.read_filled_with(reader, field, whole.as_ref().unwrap_or(&parts[0])));
+        }
+        let alone = Node {
+            number: field.value,
+            value: NodeValue::Text(missing),
+        };
+        let field = FileField::new(field.path.clone(), field.key, &alone);
+        self.try_stand_in(reader, &field, &whole?).map(Ok)
+    }
+
+    /// Returns the placeholder with its `${` and `}`.
+    fn first_missing_placeholder(&self, reader: &FileReader<'_>, source: &str) -> Option<String> {
+        split_into_segments(source)
+            .ok()?
+            .into_iter()
+            .find_map(|segment| match segment {
+                Segment::Placeholder(asked) if self.takes != Takes::Template || is_env_or_file(asked) => {
+                    let problem = resolve_placeholder(asked, reader.environment).err()?;
+                    problem.is_missing_value().then(|| format!("${{{asked}}}"))
+                }
+                _ => None,
+            })
+    }
+
+    /// Leaves no violation and no note behind if the stand-in does not fit.
+    fn try_stand_in(&self, reader: &mut FileReader<'_>, field: &FileField<'_>, stand_in: &StandIn) -> Option<T> {
+        let (violations, notes) = (reader.violations.len(), reader.notes.len());
+        let value = self.read_filled_with(reader, field, stand_in).ok();
+        if value.is_none() {
+            reader.violations.truncate(violations);
+            reader.notes.truncate(notes);
+        }
+        value
+    }
+
+    fn read_filled_with(&self, reader: &mut FileReader<'_>, field: &FileField<'_>, stand_in: &StandIn) -> Read<T> {
+        reader.stand_in = Some(stand_in.clone());
+        let value = self.read(reader, field);
+        reader.stand_in = None;
+        value
+    }
+}
+
+impl FileReader<'_> {
+    /// Returns the value of a placeholder for a variable or a file, or else the stand-in that is being tried.
+    pub(in crate::config) fn fill_placeholder(&mut self, field: &FileField<'_>, asked: &str) -> Read<String> {
+        match (resolve_placeholder(asked, self.environment), &self.stand_in) {
+            (Ok(value), _) => Ok(value),
+            (Err(problem), Some(stand_in)) if problem.is_missing_value() => {
+                let (text, shown) = (stand_in.text_for(asked), shorten_to_one_line(asked));
+                self.add_warning(field, format!("not checked: `${{{shown}}}` has no value here"));
+                Ok(text)
+            }
+            (Err(problem), _) => Err(self.report_at_value(field, problem)),
+        }
+    }
+}
