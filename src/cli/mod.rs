@@ -25,6 +25,7 @@ mod replay;
 mod run;
 mod schema;
 mod tail;
+mod test;
 mod validate;
 
 use std::path::{Path, PathBuf};
@@ -68,6 +69,14 @@ enum Command {
              which are printed on stderr, one per line."
     )]
     Validate(validate::ValidateArguments),
+    /// Run sample events through a pipeline file and compare the records, without servers or secrets.
+    #[command(
+        after_help = "Example:\n  tailpost test orders.test.yaml\n\nThis file tests orders.yaml, once --update has added the \
+             expected record:\n  tests:\n    - name: an order is published\n      events:\n        - message: {prefix: outbox, \
+             content: '{\"topic\": \"orders\", \"payload\": 1}'}\n\nExit codes: 0 all tests passed or were updated; 1 a test \
+             failed; 2 a file is invalid, or cannot be updated."
+    )]
+    Test(test::TestArguments),
     /// Check the servers, privileges, settings and local paths that pipelines need, and show how to fix each problem.
     #[command(
         after_help = "Example:\n  tailpost check pipelines/orders-postgres.yaml\n\nExit codes: 0 the pipelines can run; 1 a \
@@ -173,6 +182,7 @@ pub fn main() -> ExitCode {
     match arguments.command {
         Command::Run(arguments) => run::run(arguments),
         Command::Validate(arguments) => validate::run(&arguments),
+        Command::Test(arguments) => test::run(&arguments),
         Command::Check(arguments) => check::run(&arguments),
         Command::Status(arguments) => remote::status::run(arguments),
         Command::Pause(arguments) => remote::pause::run(&arguments, PauseAction::Pause),

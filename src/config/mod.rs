@@ -29,6 +29,7 @@ mod shown;
 pub(crate) mod small_file;
 mod suggest;
 pub mod syntax;
+pub(crate) mod test_file;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io::{self, Read as _};
@@ -82,6 +83,8 @@ pub struct Loaded {
     text: secrecy::SecretString,
     memory: ClientMemory,
     name_place: Option<LineAndColumn>,
+    /// Whether the source's type is written as `mariadb`.
+    is_mariadb: bool,
 }
 
 impl Loaded {
@@ -136,7 +139,7 @@ fn parse(path: &Path, text: &str) -> Result<document::Node, ConfigError> {
 }
 
 /// Loads the given pipeline files and folders. In a folder, loads the `.yaml` and `.yml` files in name order, and skips
-/// hidden files and subfolders.
+/// hidden files, test files and subfolders.
 ///
 /// # Errors
 /// Returns all violations of all files. A folder without pipeline files is an error. So are two files that share a
@@ -301,6 +304,11 @@ fn find_audit_log_conflicts(loaded: &[Loaded]) -> Vec<ConfigError> {
 }
 
 fn list_pipeline_files(path: &Path) -> Result<Vec<PathBuf>, FileProblem> {
+    list_yaml_files(path, |file| !test_file::is_test_file(file))
+}
+
+/// Lists the wanted YAML files of a folder in name order. A file stands for itself.
+fn list_yaml_files(path: &Path, is_wanted: impl Fn(&Path) -> bool) -> Result<Vec<PathBuf>, FileProblem> {
     let unreadable = |err: io::Error| FileProblem::Unreadable { kind: err.kind() };
     if !std::fs::metadata(path).map_err(unreadable)?.is_dir() {
         return Ok(vec![path.to_owned()]);
@@ -314,7 +322,7 @@ fn list_pipeline_files(path: &Path) -> Result<Vec<PathBuf>, FileProblem> {
         let is_yaml = file
             .extension()
             .is_some_and(|extension| extension == "yaml" || extension == "yml");
-        if is_yaml && !hidden && !file.is_dir() {
+        if is_yaml && !hidden && !file.is_dir() && is_wanted(&file) {
             files.push(file);
         }
     }
@@ -376,6 +384,7 @@ fn load_text(path: &Path, text: &str, environment: &impl Environment) -> Result<
                 digest: inputs::short_digest(text),
                 text: text.into(),
                 memory: environment.client_memory(),
+                is_mariadb: facts.is_mariadb,
                 name_place: places.get(&name_number).copied(),
             })
         }

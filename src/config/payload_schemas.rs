@@ -120,6 +120,10 @@ impl PayloadSchemas {
         Ok(())
     }
 
+    pub(crate) fn versions(&self, event_type: &str) -> impl Iterator<Item = &String> {
+        self.by_type.get(event_type).into_iter().flat_map(BTreeMap::keys)
+    }
+
     pub fn find(&self, event_type: &str, version: &str) -> Option<&Arc<Validator>> {
         self.by_type.get(event_type)?.get(version)
     }

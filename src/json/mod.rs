@@ -93,6 +93,20 @@ pub(crate) fn is_valid_json(text: &str) -> bool {
     scanner.scan_value().is_some() && scanner.is_at_end()
 }
 
+/// Says why and where the bytes are not valid JSON, without quoting them. `None` if they are valid.
+#[cold]
+pub(crate) fn find_syntax_error(bytes: &[u8]) -> Option<String> {
+    /// A parser that builds the document has the better messages, such as "trailing comma". But it needs memory.
+    const MAX_BUILT_BYTES: usize = 1 << 20;
+    let error = match std::str::from_utf8(bytes) {
+        Err(error) => return Some(format!("byte {} is not UTF-8", error.valid_up_to() + 1)),
+        Ok(text) if is_valid_json(text) => None,
+        Ok(text) if text.len() <= MAX_BUILT_BYTES => serde_json::from_str::<serde_json::Value>(text).err(),
+        Ok(text) => serde_json::from_str::<serde::de::IgnoredAny>(text).err(),
+    };
+    error.map(|error| error.to_string())
+}
+
 /// Decodes a JSON string, which is given with its quotes.
 pub(crate) fn decode_string(quoted: &str) -> Result<Cow<'_, str>, TextFault> {
     let written = strip_quotes(quoted);

@@ -33,7 +33,7 @@ pub(super) fn write_in_one_line(out: &mut Vec<u8>, json: &[u8]) {
 }
 
 /// Appends the record as a JSON object. `topic` says whether to include the record's topic.
-pub(super) fn write_record(out: &mut Vec<u8>, record: &Record, topic: bool) {
+pub(crate) fn write_record(out: &mut Vec<u8>, record: &Record, topic: bool) {
     out.push(b'{');
     if topic {
         out.extend_from_slice(b"\"topic\":");

@@ -5,7 +5,7 @@ mod contract;
 mod dead_letter_store;
 mod engine;
 pub mod http;
-mod json_line;
+pub(crate) mod json_line;
 pub mod kafka;
 mod lines;
 mod queues;

@@ -18,6 +18,7 @@ mod read_ahead;
 pub(crate) mod replay;
 mod select;
 mod table_access;
+pub(crate) mod test_log;
 
 use std::future::Future;
 use std::mem;

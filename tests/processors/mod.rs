@@ -11,4 +11,5 @@ mod outbox_columns;
 mod schema_registry;
 mod sequences;
 mod skips;
+mod test_command;
 mod topic_remedies;

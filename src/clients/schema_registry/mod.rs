@@ -17,6 +17,7 @@ use std::sync::Arc;
 use jsonschema::Validator;
 
 use crate::config::SchemaRegistry;
+use crate::config::payload_schemas::PayloadSchemas;
 use crate::config::syntax::schema_version::SchemaVersion;
 
 pub(crate) use client::preflight;
@@ -94,6 +95,21 @@ pub(crate) enum RegistryAnswer {
     Unusable(String),
     /// The processor should keep using its cached answer.
     Unchanged,
+}
+
+impl RegistryAnswer {
+    /// The answer of a registry that has the schemas of this folder, whose files are `<subject>/<version>.json`.
+    pub(crate) fn from_folder(folder: &PayloadSchemas, id: &SchemaId) -> Self {
+        let version = match id.version {
+            SchemaVersion::Number(number) => Some(number),
+            SchemaVersion::Latest => folder.versions(&id.subject).filter_map(|name| name.parse().ok()).max(),
+        };
+        let fetched = version.and_then(|version| {
+            let validator = Validator::clone(folder.find(&id.subject, &version.to_string())?);
+            Some(Arc::new(Fetched { version, validator }))
+        });
+        fetched.map_or(Self::Missing, Self::Schema)
+    }
 }
 
 /// A compiled schema and its version number.

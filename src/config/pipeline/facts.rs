@@ -15,7 +15,7 @@ pub(in crate::config) struct FileFacts {
     pub(super) pipeline_name: String,
     /// The number of the YAML node that holds the pipeline's name.
     pub(in crate::config) name_number: usize,
-    pub(super) is_mariadb: bool,
+    pub(in crate::config) is_mariadb: bool,
     /// The processor ids that the file sets.
     pub(super) processor_ids: HashSet<String>,
     /// The topics for events or dead letters that do not depend on the event.

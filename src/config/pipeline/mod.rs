@@ -43,6 +43,7 @@ pub use http_client::HttpAuth;
 pub(crate) use http_client::RESERVED_HEADERS;
 pub use login::{AwsIdentity, KafkaLogin, OauthClient, PasswordSource};
 pub use past::{Backfill, Cleanup, ExistingRows};
+pub(super) use processors::load_schema_folder;
 pub use processors::{
     Columns, Comparison, Condition, Demand, EventIdField, Filter, HeaderNames, HeadersAs, Idempotency, IdempotencyKey,
     JsonAs, KeptTables, KeyAs, LeftOut, Literal, Mask, MaskAction, MaskRule, MaskValue, OnFault, OnMismatch, OnMissing,

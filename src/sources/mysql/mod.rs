@@ -51,7 +51,7 @@ pub use rows::{
 
 pub(super) use crate::clients::mysql::quote_string_literal;
 pub(crate) use monitor::outbox_size::fetch_outbox_sizes;
-pub(super) use rows::write_float;
+pub(super) use rows::{write_double, write_float};
 pub(crate) use start::given_position::{find_binlog_file_at, resolve_start_position};
 pub(super) use table_access::MysqlTables;
 pub(super) use table_access::lock_watch::MysqlLockWatch;

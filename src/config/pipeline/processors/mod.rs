@@ -20,6 +20,7 @@ pub use outbox::{
     Columns, EventIdField, HeaderNames, HeadersAs, Idempotency, IdempotencyKey, JsonAs, KeyAs, LeftOut, OnMissing,
     OnNull, OnUpdate, Outbox, PayloadAs, RetryColumns, TimestampColumn, TopicRule,
 };
+pub(in crate::config) use validate::load_schema_folder;
 pub use validate::{
     OnFault, OnMissingSchema, Requirement, SchemaRegistry, SchemaStorage, Schemas, Sequence, Unique, Validate,
 };

@@ -274,7 +274,11 @@ fn choose_schema_storage(
 }
 
 /// Loads and compiles the schemas in a folder. Each invalid file is reported as a violation.
-fn load_schema_folder(reader: &mut FileReader<'_>, field: &FileField<'_>, folder: String) -> Read<PayloadSchemas> {
+pub(in crate::config) fn load_schema_folder(
+    reader: &mut FileReader<'_>,
+    field: &FileField<'_>,
+    folder: String,
+) -> Read<PayloadSchemas> {
     let folder = reader.folder.join(folder);
     reader.environment.track_input_path(&folder);
     PayloadSchemas::read(&folder).map_err(|faults| {

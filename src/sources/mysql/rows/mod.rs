@@ -53,7 +53,7 @@ pub use walk::RowError;
 
 pub(crate) use charset::Charset;
 pub(crate) use described::{DescribedColumn, DescribedTable};
-pub(in crate::sources) use float::write_float;
+pub(in crate::sources) use float::{write_double, write_float};
 #[cfg(feature = "bench")]
 pub(super) use jsonb::render as render_json;
 pub(crate) use plan::TablePlan;

@@ -24,7 +24,7 @@ pub(in crate::sources) fn write_float(value: f32, out: &mut Vec<u8>) {
 }
 
 /// Appends a DOUBLE as text. Infinity and NaN, which no column can hold, are printed as `0`, as the servers do.
-pub(super) fn write_double(value: f64, out: &mut Vec<u8>) {
+pub(in crate::sources) fn write_double(value: f64, out: &mut Vec<u8>) {
     let mut buffer = zmij::Buffer::new();
     let text = buffer.format(value);
     // Fast path: if no exponent is needed, `zmij`'s text differs from the server's only by the `.0` after a whole

@@ -1,0 +1,143 @@
+//! `tailpost test`: runs the events of test files through their pipelines' processors, and compares the results.
+
+mod expectation;
+mod record_line;
+mod results;
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::{fs, io};
+
+use clap::Args;
+
+use super::output::print_or_report_error;
+use crate::config::ConfigError;
+use crate::config::test_file::{TestCase, TestFile, list_test_files};
+use crate::model::report::error_text::error_chain;
+use crate::sources::test_log::TestLog;
+use results::{EventResult, TestRun};
+
+#[derive(Debug, Args)]
+pub(super) struct TestArguments {
+    /// Test files, or folders with files named NAME.test.yaml.
+    #[arg(required = true, value_name = "PATH")]
+    paths: Vec<PathBuf>,
+    /// Write the actual results into `expect` of each test that fails or has no expectation.
+    #[arg(long)]
+    update: bool,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum TestFileError {
+    #[error(transparent)]
+    Invalid(#[from] ConfigError),
+    #[error("cannot write `{}`", .0.display())]
+    Write(PathBuf, #[source] io::Error),
+}
+
+#[derive(Debug, Default)]
+struct TestCounts {
+    passed: usize,
+    failed: usize,
+    updated: usize,
+    unusable_files: usize,
+}
+
+pub(super) fn run(arguments: &TestArguments) -> ExitCode {
+    let mut counts = TestCounts::default();
+    for path in &arguments.paths {
+        let files = list_test_files(path).unwrap_or_else(|error| {
+            report_unusable_file(&error.into(), path, &mut counts);
+            Vec::new()
+        });
+        for file in files {
+            if let Err(error) = run_file(&file, arguments.update, &mut counts) {
+                report_unusable_file(&error, &file, &mut counts);
+            }
+        }
+    }
+    let mut summary = format!("{} passed, {} failed", counts.passed, counts.failed);
+    if arguments.update {
+        summary += &format!(", {} updated", counts.updated);
+    }
+    if counts.unusable_files > 0 {
+        summary += &format!("; files with errors: {}", counts.unusable_files);
+    }
+    print_or_report_error(summary + "\n");
+    match (counts.unusable_files, counts.failed) {
+        (0, 0) => super::SUCCESS,
+        (0, _) => ExitCode::from(super::FAILURE),
+        _ => ExitCode::from(super::BAD_CONFIG),
+    }
+}
+
+fn report_unusable_file(error: &TestFileError, path: &Path, counts: &mut TestCounts) {
+    counts.unusable_files += 1;
+    let TestFileError::Invalid(error) = error else {
+        return complain!("error: {}", error_chain(error));
+    };
+    complain!("{error}");
+    if error.violations.iter().any(|found| found.problem.is_missing_value()) {
+        complain!(
+            "note: the results depend on these values: set them in `environment` of {}",
+            path.display()
+        );
+    }
+}
+
+fn run_file(path: &Path, update: bool, counts: &mut TestCounts) -> Result<(), TestFileError> {
+    let file = TestFile::load(path)?;
+    let log = TestLog::new(&file)?;
+    let (mut report, mut updates) = (format!("{}\n", path.display()), Vec::new());
+    for (index, test) in file.suite.tests.iter().enumerate() {
+        let (run, differences) = run_test(&file, &log, &test.value)?;
+        let verdict = match differences.is_empty() {
+            true => "ok",
+            false if update => "updated",
+            false => "FAIL",
+        };
+        report += &format!("  {verdict:7} {}\n", test.value.name);
+        for line in differences.iter().chain(&run.warnings).flat_map(|text| text.lines()) {
+            report += &format!("          {line}\n");
+        }
+        if !differences.is_empty() {
+            updates.push((index, run.results.iter().map(EventResult::to_line).collect()));
+        }
+    }
+    if update && !updates.is_empty() {
+        let text = file.text_with_expectations(&updates)?;
+        replace_file(path, &text).map_err(|error| TestFileError::Write(path.to_owned(), error))?;
+        counts.updated += updates.len();
+    } else {
+        counts.failed += updates.len();
+    }
+    counts.passed += file.suite.tests.len() - updates.len();
+    print_or_report_error(report);
+    Ok(())
+}
+
+/// Also returns the differences from the test's expectation.
+fn run_test(file: &TestFile, log: &TestLog<'_>, test: &TestCase) -> Result<(TestRun, Vec<String>), ConfigError> {
+    let pipeline = match &test.sink {
+        None => file.pipeline.clone(),
+        Some(sink) => super::tail::pipeline_for_sink(file.pipeline.clone(), Some(&sink.value))
+            .map_err(|message| file.error_at(sink, message.trim_start_matches('-')))?,
+    };
+    let expected = match &test.expect {
+        None => Vec::new(),
+        Some(lines) => expectation::parse_lines(&lines.value).map_err(|message| file.error_at(lines, message))?,
+    };
+    let run = results::process_batches(&pipeline, file.suite.schemas.as_ref(), log.batches(test)?);
+    let differences = expectation::list_differences(&expected, &run.results);
+    Ok((run, differences))
+}
+
+/// A failed write leaves the old file intact.
+fn replace_file(path: &Path, text: &str) -> io::Result<()> {
+    let path = fs::canonicalize(path)?;
+    let draft = path.with_extension(format!("{}.tmp", std::process::id()));
+    let replaced = fs::write(&draft, text)
+        .and_then(|()| fs::set_permissions(&draft, fs::metadata(&path)?.permissions()))
+        .and_then(|()| fs::rename(&draft, &path));
+    replaced.inspect_err(|_| drop(fs::remove_file(&draft)))
+}

@@ -1,0 +1,167 @@
+//! Writes, reads and compares records in the JSON form that `tailpost tail` prints.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use serde_json::value::RawValue;
+
+use crate::model::record::Record;
+use crate::sinks::json_line::write_record;
+
+/// The line of `tailpost tail`. If that line or a YAML file would change a byte of the value, the value is `value_text`.
+pub(super) fn format_record(record: &Record) -> String {
+    let line_of = |record: &Record| {
+        let mut line = Vec::new();
+        write_record(&mut line, record, true);
+        String::from_utf8_lossy(&line).into_owned()
+    };
+    let text = record
+        .value
+        .as_deref()
+        .and_then(|value| std::str::from_utf8(value).ok());
+    escape_unprintable(
+        &match text.filter(|text| text.trim() != *text || text.contains(is_unprintable)) {
+            None => line_of(record),
+            Some(text) => {
+                let tombstone = line_of(&Record {
+                    value: None,
+                    ..record.clone()
+                });
+                format!(
+                    "{}\"value_text\":{}}}",
+                    tombstone.trim_end_matches("\"value\":null}"),
+                    Value::from(text)
+                )
+            }
+        },
+    )
+}
+
+/// YAML refuses these characters, or takes them for line breaks.
+fn is_unprintable(c: char) -> bool {
+    c.is_control() || matches!(c, '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
+}
+
+fn escape_unprintable(text: &str) -> String {
+    let escape = |c: char| {
+        if is_unprintable(c) {
+            format!("\\u{:04x}", u32::from(c))
+        } else {
+            c.to_string()
+        }
+    };
+    text.chars().map(escape).collect()
+}
+
+/// The parts of a record that a line names.
+#[derive(Debug, Default)]
+pub(super) struct RecordParts {
+    /// The bytes of the topic, key, timestamp, partition and value; `None` for null.
+    bytes: BTreeMap<&'static str, Option<Vec<u8>>>,
+    headers: Option<BTreeMap<String, Value>>,
+}
+
+impl RecordParts {
+    pub(super) fn parse(line: &str) -> Result<Self, String> {
+        let members: BTreeMap<String, &RawValue> =
+            serde_json::from_str(line).map_err(|error| format!("not valid JSON: {error}"))?;
+        let mut parts = Self::default();
+        for (name, json) in members {
+            let text =
+                || parse_member::<Option<String>>(&name, json, "a string").map(|text| text.map(String::into_bytes));
+            let base64 = || {
+                text()?
+                    .map(|text| STANDARD.decode(text))
+                    .transpose()
+                    .map_err(|_| format!("`{name}`: expected base64"))
+            };
+            let verbatim = || (json.get() != "null").then(|| json.get().into());
+            let (part, bytes) = match name.as_str() {
+                "topic" => ("topic", text()?),
+                "key" => ("key", text()?),
+                "key_base64" => ("key", base64()?),
+                "timestamp_ms" => ("timestamp_ms", verbatim()),
+                "partition" => ("partition", verbatim()),
+                "value" => ("value", verbatim()),
+                "value_text" => ("value", text()?),
+                "value_base64" => ("value", base64()?),
+                "headers" => {
+                    parts.headers = Some(parse_member(&name, json, "an object")?);
+                    continue;
+                }
+                _ => {
+                    return Err(format!(
+                        "unknown member `{name}`: expected topic, key, timestamp_ms, partition, headers or value"
+                    ));
+                }
+            };
+            if parts.bytes.insert(part, bytes).is_some() {
+                return Err(format!("the {part} is given twice"));
+            }
+        }
+        // A whole line has no `partition` if the key decides, so its absence is an expectation too.
+        parts.bytes.entry("partition").or_default();
+        Ok(parts)
+    }
+
+    /// Compares the parts that `self` names.
+    pub(super) fn list_differences(&self, record: &Record) -> Vec<Difference> {
+        let actual = Self::parse(&format_record(record)).unwrap_or_default();
+        let mut differences = Vec::new();
+        for (part, expected) in &self.bytes {
+            let (expected, found) = (expected.as_deref(), actual.bytes.get(part).and_then(Option::as_deref));
+            if expected == found {
+                continue;
+            }
+            let what = match expected.zip(found).filter(|_| *part == "value") {
+                Some((expected, found)) => {
+                    let same = expected
+                        .iter()
+                        .zip(found)
+                        .take_while(|(left, right)| left == right)
+                        .count();
+                    format!("value differs at byte {}", same + 1)
+                }
+                None => format!("{part} differs"),
+            };
+            differences.push(Difference {
+                what,
+                expected: show_bytes(expected),
+                found: show_bytes(found),
+            });
+        }
+        if let Some(expected) = &self.headers {
+            let found = actual.headers.unwrap_or_default();
+            let show = |value: Option<&Value>| value.map_or("(no such header)".to_owned(), Value::to_string);
+            let names: BTreeSet<&String> = expected.keys().chain(found.keys()).collect();
+            let differing = names.into_iter().filter(|name| expected.get(*name) != found.get(*name));
+            differences.extend(differing.map(|name| Difference {
+                what: format!("header `{name}` differs"),
+                expected: show(expected.get(name)),
+                found: show(found.get(name)),
+            }));
+        }
+        differences
+    }
+}
+
+pub(super) struct Difference {
+    pub(super) what: String,
+    pub(super) expected: String,
+    pub(super) found: String,
+}
+
+fn parse_member<T: DeserializeOwned>(name: &str, json: &RawValue, expected: &str) -> Result<T, String> {
+    serde_json::from_str(json.get()).map_err(|_| format!("`{name}`: expected {expected}"))
+}
+
+fn show_bytes(bytes: Option<&[u8]>) -> String {
+    let Some(bytes) = bytes else { return "(none)".to_owned() };
+    match std::str::from_utf8(bytes) {
+        Ok(text) => escape_unprintable(text),
+        Err(_) => format!("(base64) {}", STANDARD.encode(bytes)),
+    }
+}

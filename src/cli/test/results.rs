@@ -1,0 +1,149 @@
+//! Runs the events of one test through the processors and the error policies.
+
+use std::fmt;
+use std::time::UNIX_EPOCH;
+
+use super::record_line::format_record;
+use crate::clients::schema_registry::RegistryAnswer;
+use crate::config::payload_schemas::PayloadSchemas;
+use crate::config::{ErrorPolicy, Pipeline};
+use crate::model::batch::LogBatch;
+use crate::model::dead_letter::DeadLetterReason;
+use crate::model::event::ChangeEvent;
+use crate::model::record::Record;
+use crate::model::skip::SkipReason;
+use crate::processors::{Chain, DeadLetters, Outcome, ProcessError};
+
+pub(super) struct TestRun {
+    pub(super) results: Vec<EventResult>,
+    /// The warnings about missing columns that `tailpost run` would log.
+    pub(super) warnings: Vec<String>,
+}
+
+pub(super) enum EventResult {
+    Published(Record),
+    /// `error` is `None` if the pipeline is meant to skip such events.
+    Unpublished {
+        fate: UnpublishedFate,
+        error: Option<String>,
+    },
+}
+
+pub(super) enum UnpublishedFate {
+    Skipped(SkipReason),
+    DeadLetter(DeadLetterReason),
+    Halt { policy_key: &'static str },
+}
+
+/// Users' test files contain these words.
+impl fmt::Display for UnpublishedFate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Skipped(SkipReason::Filtered) => f.write_str("filtered"),
+            Self::Skipped(reason) => write!(f, "skipped: {}", reason.label()),
+            Self::DeadLetter(reason) => write!(f, "dead letter: {}", reason.label()),
+            Self::Halt { policy_key } => write!(f, "halt: {policy_key}"),
+        }
+    }
+}
+
+impl EventResult {
+    fn skipped(reason: SkipReason) -> Self {
+        Self::Unpublished {
+            fate: UnpublishedFate::Skipped(reason),
+            error: None,
+        }
+    }
+
+    /// The line for `expect`. It leaves the error out, because a later version may word it differently.
+    pub(super) fn to_line(&self) -> String {
+        match self {
+            Self::Published(record) => format_record(record),
+            Self::Unpublished { fate, .. } => fate.to_string(),
+        }
+    }
+
+    pub(super) fn to_line_with_error(&self) -> String {
+        match self {
+            Self::Unpublished {
+                fate,
+                error: Some(error),
+            } => format!("{fate}: {error}"),
+            _ => self.to_line(),
+        }
+    }
+}
+
+/// Uses new processors, so that no test depends on another. Nothing follows a halt.
+pub(super) fn process_batches(
+    pipeline: &Pipeline,
+    schemas: Option<&PayloadSchemas>,
+    batches: Vec<LogBatch>,
+) -> TestRun {
+    let (mut chain, mut results) = (Chain::new(pipeline), Vec::new());
+    'log: for batch in batches {
+        results.extend(batch.skipped.iter().map(|(reason, _)| EventResult::skipped(reason)));
+        for event in batch.events {
+            results.push(
+                process_event(&mut chain, schemas, event).unwrap_or_else(|error| apply_error_policy(pipeline, &error)),
+            );
+            if let Some(EventResult::Unpublished {
+                fate: UnpublishedFate::Halt { .. },
+                ..
+            }) = results.last()
+            {
+                break 'log;
+            }
+        }
+    }
+    let mut warnings = Vec::new();
+    for (processor, text, columns) in chain.take_unknown_columns() {
+        let meant = columns.iter().filter(|column| column.is_meant);
+        warnings
+            .extend(meant.map(|column| format!("warning: {processor}: `{}` of {}: {text}", column.path, column.table)));
+    }
+    TestRun { results, warnings }
+}
+
+fn process_event(
+    chain: &mut Chain,
+    schemas: Option<&PayloadSchemas>,
+    event: ChangeEvent,
+) -> Result<EventResult, ProcessError> {
+    let mut outcome = chain.process(event)?;
+    loop {
+        match outcome {
+            Outcome::Publish(record) => return Ok(EventResult::Published(record)),
+            Outcome::Skip(reason) => return Ok(EventResult::skipped(reason)),
+            Outcome::Wait => {
+                let answer = match (schemas, chain.pending_schema_request()) {
+                    (Some(folder), Some(question)) => RegistryAnswer::from_folder(folder, &question.id),
+                    _ => RegistryAnswer::Missing,
+                };
+                chain.accept_registry_answer(answer);
+                outcome = chain
+                    .resume_waiting_event()
+                    .expect("the chain keeps an event that waits")?;
+            }
+        }
+    }
+}
+
+fn apply_error_policy(pipeline: &Pipeline, error: &ProcessError) -> EventResult {
+    let fate = match (error.policy(&pipeline.errors), DeadLetters::new(pipeline)) {
+        (ErrorPolicy::Skip, _) => UnpublishedFate::Skipped(error.skip_reason()),
+        (ErrorPolicy::DeadLetter, Some(mut dead_letters)) => match dead_letters.build_for_event(error, UNIX_EPOCH) {
+            Ok(dead_letter) => UnpublishedFate::DeadLetter(dead_letter.reason),
+            Err(_) => UnpublishedFate::Halt {
+                policy_key: "oversized",
+            },
+        },
+        (ErrorPolicy::Halt | ErrorPolicy::DeadLetter, _) => UnpublishedFate::Halt {
+            policy_key: error.policy_config_key(),
+        },
+    };
+    EventResult::Unpublished {
+        fate,
+        error: Some(error.to_string()),
+    }
+}

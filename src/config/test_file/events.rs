@@ -1,0 +1,171 @@
+//! The tables and events of a test file, as they are written.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use jiff::Timestamp;
+
+use crate::config::document::NodeValue;
+use crate::config::key::{
+    Key, Section, Takes, ValueType, boolean, constant_section, free_form_mapping, is_mapping, keys, keyword_enum, list,
+    mapping, parsed_text, unexpanded_text,
+};
+use crate::model::event::Operation;
+use crate::model::hex;
+
+keys! {
+    pub(crate) struct TestTable from TableKeys {
+        /// Each column's name and SQL type, in the table's order.
+        columns: Vec<(String, String)> =
+            free_form_mapping("`{column: type}`", column_type_value()).not_empty("at least one column").required(),
+        primary_key: Vec<String> = list("list of columns", unexpanded_text()).or_empty(),
+        has_full_identity: bool =
+            keyword_enum([("default", false), ("full", true)]).default("default").named("replica_identity"),
+        id_restarts: bool = boolean().default(false),
+    }
+}
+
+pub(crate) struct TestEvent {
+    pub(crate) change: TestChange,
+    /// `None` if the file's time applies.
+    pub(crate) commit_time: Option<Timestamp>,
+}
+
+pub(crate) enum TestChange {
+    Message { prefix: String, content: Vec<u8> },
+    Row(TestRow),
+}
+
+#[derive(Debug, Clone)]
+pub(crate) enum TestCell {
+    Null,
+    Text(String),
+    Bytes(Vec<u8>),
+}
+
+type NamedCells = Vec<(String, TestCell)>;
+
+keys! {
+    pub(crate) struct TestRow from RowKeys(operation: Operation) {
+        operation: Operation = constant_section(operation),
+        table: String = unexpanded_text().expecting("the name of a table").required(),
+        /// The inserted row, or the row before an UPDATE or a DELETE.
+        row: NamedCells = cells_section("row", operation != Operation::Truncate),
+        set: NamedCells = cells_section("set", operation == Operation::Update),
+    }
+}
+
+keys! {
+    struct EventKeys {
+        message: Option<TestChange> = message_value().optional(),
+        insert: Option<TestChange> = row_key(Operation::Insert),
+        update: Option<TestChange> = row_key(Operation::Update),
+        delete: Option<TestChange> = row_key(Operation::Delete),
+        truncate: Option<TestChange> = row_key(Operation::Truncate),
+        commit_time: Option<Timestamp> = commit_time_value().optional(),
+    }
+}
+
+keys! {
+    struct MessageKeys {
+        prefix: String = unexpanded_text().required(),
+        content: Vec<u8> = scalar_text_value().map(String::into_bytes).or(bytes_value(), is_mapping).expecting("text").required(),
+    }
+}
+
+pub(super) fn table_value() -> ValueType<TestTable> {
+    mapping(TableKeys::section().build())
+}
+
+pub(super) fn event_value() -> ValueType<TestEvent> {
+    mapping(EventKeys::section()).then(|reader, field, keys| {
+        let given = [
+            keys.message.value?,
+            keys.insert.value?,
+            keys.update.value?,
+            keys.delete.value?,
+            keys.truncate.value?,
+        ];
+        let mut changes = given.into_iter().flatten();
+        match (changes.next(), changes.next()) {
+            (Some(change), None) => Ok(TestEvent {
+                change,
+                commit_time: keys.commit_time.value?,
+            }),
+            _ => Err(reader.refuse_value(
+                field,
+                "expected exactly one of `message`, `insert`, `update`, `delete` and `truncate`",
+            )),
+        }
+    })
+}
+
+pub(super) fn commit_time_value() -> ValueType<Timestamp> {
+    parsed_text(
+        Takes::Anything,
+        "a time after 1970, such as 2026-01-01T00:00:00Z",
+        |text| text.parse().ok().filter(|time| *time >= Timestamp::UNIX_EPOCH),
+    )
+}
+
+/// A text, a whole number or a boolean, as text.
+pub(super) fn scalar_text_value() -> ValueType<String> {
+    ValueType::new(Takes::Anything, |reader, field| match &field.node.value {
+        NodeValue::Integer(number) => Ok(number.to_string()),
+        NodeValue::Bool(flag) => Ok(flag.to_string()),
+        NodeValue::Float(_) => Err(reader.refuse_value(field, "a decimal number could lose digits: quote it")),
+        _ => reader.read_unexpanded_text(field).map(str::to_owned),
+    })
+}
+
+/// Between braces, YAML ends `numeric(10,2)` at its comma.
+fn column_type_value() -> ValueType<String> {
+    unexpanded_text().then(|reader, field, text| match text.contains('(') && !text.contains(')') {
+        true => Err(reader.refuse_value(
+            field,
+            "the type has no closing parenthesis: quote a type that has a comma",
+        )),
+        false => Ok(text),
+    })
+}
+
+fn message_value() -> ValueType<TestChange> {
+    mapping(MessageKeys::section()).then(|_, _, keys| {
+        Ok(TestChange::Message {
+            prefix: keys.prefix.value?,
+            content: keys.content.value?,
+        })
+    })
+}
+
+fn row_key(operation: Operation) -> Key<Option<TestChange>> {
+    mapping(RowKeys::section(operation).build())
+        .map(TestChange::Row)
+        .optional()
+}
+
+/// A required key with the cells of a row. The key is unknown unless `is_used`.
+fn cells_section(name: &'static str, is_used: bool) -> Section<NamedCells> {
+    if !is_used {
+        return constant_section(Vec::new());
+    }
+    let null = ValueType::new(Takes::Null, |_, _| Ok(TestCell::Null));
+    let cell = scalar_text_value()
+        .map(TestCell::Text)
+        .or(bytes_value().map(TestCell::Bytes), is_mapping)
+        .or(null, |value| matches!(value, NodeValue::Null));
+    Section::from_key(free_form_mapping("`{column: value}`", cell).required().named(name))
+}
+
+fn bytes_value() -> ValueType<Vec<u8>> {
+    ValueType::new(Takes::Anything, |reader, field| {
+        let (encoding, bytes) = match &field.entries().collect::<Vec<_>>()[..] {
+            [("hex", text)] => ("hex", hex::decode(reader.read_unexpanded_text(text)?.as_bytes())),
+            [("base64", text)] => ("base64", STANDARD.decode(reader.read_unexpanded_text(text)?).ok()),
+            _ => {
+                let message = "expected text, `{hex: ...}` or `{base64: ...}`: put JSON in single quotes, because its bytes count";
+                return Err(reader.refuse_value(field, message));
+            }
+        };
+        bytes.ok_or_else(|| reader.refuse_value(field, format!("the text is not valid {encoding}")))
+    })
+}

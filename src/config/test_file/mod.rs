@@ -1,0 +1,218 @@
+//! Loads a file of `tailpost test`, and the pipeline file that it tests. As in a pipeline file, all mistakes are reported
+//! at once. Unlike there, `${...}` is plain text, because payloads may contain it.
+
+mod events;
+mod rewrite;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use jiff::Timestamp;
+
+use super::error::{ConfigError, FileProblem};
+use super::key::{ValueType, boolean, free_form_mapping, keys, list, mapping, unexpanded_text};
+use super::payload_schemas::PayloadSchemas;
+use super::pipeline::load_schema_folder;
+use super::reader::{FileField, FileReader, KeyLocation, UnplacedFinding};
+use super::{Environment, Pipeline};
+pub(crate) use events::{TestCell, TestChange, TestEvent, TestRow, TestTable};
+
+const NAME_ENDINGS: [&str; 2] = [".test.yaml", ".test.yml"];
+
+/// A value with its place in the test file, for a mistake that is found after the file was read.
+#[derive(Debug)]
+pub(crate) struct Located<T> {
+    pub(crate) value: T,
+    at: KeyLocation,
+}
+
+fn located<T: 'static>(inner: ValueType<T>) -> ValueType<Located<T>> {
+    inner.then(|_, field, value| {
+        Ok(Located {
+            value,
+            at: field.at.clone(),
+        })
+    })
+}
+
+keys! {
+    pub(crate) struct TestSuite from SuiteKeys {
+        pipeline: Option<String> = unexpanded_text().optional(),
+        environment: Vec<(String, String)> = free_form_mapping("variables", events::scalar_text_value()).or_empty(),
+        /// Takes the place of all schema registries.
+        schemas: Option<PayloadSchemas> = unexpanded_text().then(load_schema_folder).optional(),
+        database: Option<String> = unexpanded_text().optional(),
+        mariadb: Option<bool> = boolean().optional(),
+        commit_time: Timestamp = events::commit_time_value().default("2026-01-01T00:00:00Z"),
+        tables: Vec<(String, Located<TestTable>)> = free_form_mapping("tables", located(events::table_value())).or_empty(),
+        tests: Vec<Located<TestCase>> = list("list of tests", located(mapping(CaseKeys::section().build())))
+            .not_empty("at least one test")
+            .required(),
+    }
+}
+
+keys! {
+    pub(crate) struct TestCase from CaseKeys {
+        name: String = events::scalar_text_value().expecting("a name for the test").required(),
+        sink: Option<Located<String>> = located(unexpanded_text()).optional(),
+        events: Vec<Located<TestEvent>> =
+            list("list of events", located(events::event_value())).not_empty("at least one event").required(),
+        /// One line for each result.
+        expect: Option<Located<String>> = located(rewrite::expectation_value()).optional(),
+    }
+}
+
+pub(crate) struct TestFile {
+    pub(crate) path: PathBuf,
+    pub(crate) suite: TestSuite,
+    /// It has made-up addresses and secrets, so it must not connect to anything.
+    pub(crate) pipeline: Pipeline,
+    pub(crate) is_mariadb: bool,
+    text: String,
+}
+
+impl TestFile {
+    pub(crate) fn load(path: &Path) -> Result<Self, ConfigError> {
+        let text = super::read_text(path)?;
+        if has_top_level_key(&text, "apiVersion") {
+            let expected = path.with_extension("test.yaml");
+            return Err(refuse_path(
+                path,
+                format!("is a pipeline file: expected its tests, in `{}`", expected.display()),
+            ));
+        }
+        let suite = read_suite(path, &text)?;
+        let pipeline_name = suite
+            .pipeline
+            .clone()
+            .or_else(|| tested_file_name(path))
+            .ok_or_else(|| {
+                refuse_path(
+                    path,
+                    "names no pipeline file: set the key `pipeline`, or call this file NAME.test.yaml",
+                )
+            })?;
+        let environment = TestEnvironment(suite.environment.iter().cloned().collect());
+        let loaded = super::load(&path.with_file_name(pipeline_name), &environment)?;
+        if suite.schemas.is_none() && loaded.pipeline.schema_registries().next().is_some() {
+            let message = "the pipeline uses a schema registry: set `schemas` to a folder with `SUBJECT/VERSION.json`";
+            return Err(refuse_path(path, message));
+        }
+        Ok(Self {
+            path: path.to_owned(),
+            is_mariadb: suite.mariadb.unwrap_or(loaded.is_mariadb),
+            pipeline: loaded.pipeline,
+            suite,
+            text,
+        })
+    }
+
+    pub(crate) fn error_at<T>(&self, place: &Located<T>, message: impl Into<String>) -> ConfigError {
+        let finding = UnplacedFinding {
+            number: place.at.key,
+            path: place.at.path.clone(),
+            what: FileProblem::Refused {
+                message: message.into(),
+            },
+        };
+        ConfigError {
+            path: self.path.clone(),
+            violations: super::locate_violations(&self.path, super::strip_byte_order_mark(&self.text), vec![finding]),
+        }
+    }
+}
+
+fn read_suite(path: &Path, text: &str) -> Result<TestSuite, ConfigError> {
+    let text = super::strip_byte_order_mark(text);
+    let root = super::parse(path, text)?;
+    let no_variables = BTreeMap::new();
+    let mut reader = FileReader::new(&no_variables);
+    reader.folder = path.parent().unwrap_or(Path::new(""));
+    match mapping(SuiteKeys::section().build()).read(&mut reader, &FileField::root(&root)) {
+        Ok(suite) if reader.violations.is_empty() => Ok(suite),
+        _ => Err(ConfigError {
+            path: path.to_owned(),
+            violations: super::locate_violations(path, text, reader.violations),
+        }),
+    }
+}
+
+fn refuse_path(path: &Path, message: impl Into<String>) -> ConfigError {
+    ConfigError::without_line_number(
+        path,
+        FileProblem::Refused {
+            message: message.into(),
+        },
+    )
+}
+
+/// Gives `orders.yaml` for `orders.test.yaml`; `None` for a name of another form.
+fn tested_file_name(path: &Path) -> Option<String> {
+    let name = path.file_name()?.to_str()?;
+    let stem = NAME_ENDINGS.iter().find_map(|ending| name.strip_suffix(ending))?;
+    Some(format!("{stem}.{}", path.extension()?.to_str()?))
+}
+
+/// Works without a parser, so that a file with a syntax error is recognised too.
+fn has_top_level_key(text: &str, key: &str) -> bool {
+    let mut lines = super::strip_byte_order_mark(text).lines();
+    lines.any(|line| {
+        line.split_once(':')
+            .is_some_and(|(name, _)| name.trim_end().trim_matches(['"', '\'']) == key)
+    })
+}
+
+/// The name alone does not decide: `orders.test.yaml` can also be the pipeline of a test system.
+pub(super) fn is_test_file(path: &Path) -> bool {
+    let has_only_tests = |text: String| has_top_level_key(&text, "tests") && !has_top_level_key(&text, "apiVersion");
+    tested_file_name(path).is_some() && super::read_text(path).is_ok_and(has_only_tests)
+}
+
+/// Lists the test files of a folder, including broken ones. A file stands for itself.
+pub(crate) fn list_test_files(path: &Path) -> Result<Vec<PathBuf>, ConfigError> {
+    let is_pipeline = |file: &Path| super::read_text(file).is_ok_and(|text| has_top_level_key(&text, "apiVersion"));
+    let files = super::list_yaml_files(path, |file| tested_file_name(file).is_some() && !is_pipeline(file));
+    files.map_err(|problem| match problem {
+        FileProblem::EmptyFolder => refuse_path(
+            path,
+            "no test files in this folder: expected names that end in .test.yaml",
+        ),
+        problem => ConfigError::without_line_number(path, problem),
+    })
+}
+
+/// Has only the test file's variables, so that a test has the same result on every machine.
+struct TestEnvironment(BTreeMap<String, String>);
+
+impl Environment for TestEnvironment {
+    fn variable(&self, name: &str) -> Option<String> {
+        self.0.variable(name)
+    }
+
+    fn file_override(&self, path: &str) -> Option<String> {
+        self.0.variable(&format!("file:{path}"))
+    }
+
+    /// A made-up value must not decide what happens to an event.
+    fn allows_stand_in(&self, key_path: &str) -> bool {
+        const RECORD_KEYS: [&str; 10] = [
+            "topic",
+            "subject",
+            "routing_key",
+            "exchange",
+            "queue",
+            "stream",
+            "key",
+            "envelope",
+            "payload_field",
+            "payload_template",
+        ];
+        let names: Vec<&str> = key_path.split('.').filter_map(|name| name.split('[').next()).collect();
+        match names[..] {
+            ["spec", "processors", "schemas", "registry", key, ..] => key != "subject",
+            ["spec", "processors" | "errors", ..] | ["spec", "source", "config", "outbox" | "tables", ..] => false,
+            ["spec", "sinks", "config", key, ..] => !RECORD_KEYS.contains(&key),
+            _ => true,
+        }
+    }
+}
