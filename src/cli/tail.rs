@@ -1,12 +1,13 @@
 //! `tailpost tail`: prints the records that a pipeline would publish, without sending them to its sinks.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::Pipeline;
+use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
 use crate::observe::logs;
 use crate::observe::logs::LogFormat;
@@ -20,15 +21,22 @@ pub(super) struct TailArguments {
     /// Show the records for the sink with this id. The default is the pipeline's leading sink.
     #[arg(long, value_name = "ID")]
     sink: Option<String>,
+    /// Print the events from the checkpoint to the end of the log, and exit. An event that halts the pipeline is printed
+    /// as a dead letter, with its content and its error. Nothing is stored.
+    #[arg(long)]
+    pending: bool,
+    /// Directory for checkpoint files, for --pending.
+    #[arg(long, value_name = "DIR", default_value = "./data")]
+    state_dir: PathBuf,
 }
 
 pub(super) fn run(arguments: &TailArguments) -> ExitCode {
     logs::start(LogFormat::Text);
-    let pipeline = match super::load_single_pipeline(&arguments.path) {
+    let whole = match super::load_single_pipeline(&arguments.path) {
         Ok(pipeline) => pipeline,
         Err(code) => return code,
     };
-    let pipeline = match pipeline_for_sink(pipeline, arguments.sink.as_deref()) {
+    let pipeline = match pipeline_for_sink(whole.clone(), arguments.sink.as_deref()) {
         Ok(pipeline) => pipeline,
         Err(text) => {
             complain!("error: {text}");
@@ -41,10 +49,20 @@ pub(super) fn run(arguments: &TailArguments) -> ExitCode {
     };
     let closed = CancellationToken::new();
     let ended = runtime.block_on(async {
+        let checkpoint = match arguments.pending {
+            true => Some(read_log_checkpoint(&whole, &arguments.state_dir).await?),
+            false => None,
+        };
         let stop = CancellationToken::new();
         let signals =
             super::run::stop_on_signals(stop.clone()).map_err(|error| format!("cannot listen for signals: {error}"))?;
-        let tailed = tail::tail(pipeline, stop, closed.clone()).await;
+        let tailed = match checkpoint {
+            Some(checkpoint) => Box::pin(tail::print_pending_events(pipeline, checkpoint, stop, closed.clone())).await,
+            None => Box::pin(tail::tail(pipeline, stop, closed.clone())).await,
+        };
+        if arguments.pending && tailed.is_ok() {
+            complain!("note: the events were only printed: no record was sent, and no dead letter was stored");
+        }
         signals.abort();
         tailed.map_err(|error| error_chain(&error))
     });
@@ -56,6 +74,17 @@ pub(super) fn run(arguments: &TailArguments) -> ExitCode {
             complain!("error: {error}");
             ExitCode::from(super::FAILURE)
         }
+    }
+}
+
+async fn read_log_checkpoint(pipeline: &Pipeline, state_dir: &Path) -> Result<Position, String> {
+    let saved = super::position::peek_checkpoint(pipeline, state_dir).await;
+    match saved.map_err(|error| error_chain(&error))? {
+        None => Err("the pipeline has no checkpoint: check --state-dir".to_owned()),
+        Some(saved) if saved.backfill().is_some() => Err(format!(
+            "the pipeline is in its backfill, so its next events are rows of a table: {saved}"
+        )),
+        Some(saved) => Ok(saved),
     }
 }
 

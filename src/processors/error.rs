@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::broken_json::describe_broken_json;
 use crate::config::pipeline::{ErrorPolicies, ErrorPolicy, OnFault, OnUpdate};
 use crate::config::syntax::path::EventPath;
 use crate::json::TextFault;
@@ -16,7 +17,7 @@ use crate::model::skip::SkipReason;
 
 /// An event that could not be processed. The pipeline's error policy decides what happens to it.
 #[derive(Debug, thiserror::Error)]
-#[error("{event} at {position}: {problem}")]
+#[error("{event} at {position}: {}{problem}", describe_broken_json(change, problem))]
 pub struct ProcessError {
     /// A description of the event: its kind, and its table or message prefix.
     pub event: String,
@@ -292,8 +293,7 @@ pub enum Problem {
     )]
     NotTaken,
     #[error(
-        "the event has no topic: {tried}. Remedy: {remedy}; `default_topic` would send all such events to one topic, \
-         where their consumers may miss them"
+        "the event has no topic: {tried}. Remedy: {remedy}{}", remedy.default_topic_warning()
     )]
     NoTopic { tried: String, remedy: TopicRemedy },
     #[error(
@@ -349,6 +349,16 @@ pub enum TopicRemedy {
          JSON object and so has no fields"
     )]
     KeepWithoutFields,
+}
+
+impl TopicRemedy {
+    fn default_topic_warning(self) -> &'static str {
+        match self {
+            // No topic is right for a broken message.
+            Self::KeepWithoutFields => "",
+            _ => "; `default_topic` would send all such events to one topic, where their consumers may miss them",
+        }
+    }
 }
 
 impl Problem {

@@ -6,6 +6,7 @@
 
 #[cfg(feature = "bench")]
 pub mod bench;
+mod broken_json;
 mod dead_letter;
 mod envelope;
 mod error;

@@ -2,6 +2,8 @@
 
 use tokio::task::JoinError;
 
+use crate::model::report::diagnosis::Diagnosis;
+use crate::model::report::error_text::error_chain;
 use crate::relay::HaltError;
 use crate::sinks::SinkError;
 use crate::sources::SourceError;
@@ -31,6 +33,15 @@ pub enum PipelineError {
 }
 
 impl PipelineError {
+    /// The line for the log and the status. It has no data of an event, so it says where to see the event of a halt.
+    pub(super) fn describe_for_operator(&self) -> String {
+        let is_about_event = matches!(self, Self::Halted(halt) if !halt.is_setup_error());
+        let hint = is_about_event.then(|| "`tailpost tail --pending` shows the event".to_owned());
+        Diagnosis::from_message(error_chain(self))
+            .with_added_remedy(hint)
+            .to_string()
+    }
+
     /// Whether a later start may work once a server, a right or a setting is mended. False for a gap, an event, a foreign
     /// checkpoint and a fence, about which a person must decide.
     pub(crate) fn allows_automatic_restart(&self) -> bool {

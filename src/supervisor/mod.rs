@@ -126,7 +126,7 @@ pub async fn run(
             tracing::info!("pipeline stopped");
         }
         Err(error) => {
-            let reason = error_chain(error);
+            let reason = error.describe_for_operator();
             tracing::error!(error = %reason, "pipeline failed and has stopped");
             status.enter_state(State::Failed { reason });
         }

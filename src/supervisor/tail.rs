@@ -10,7 +10,7 @@ use super::parts::Parts;
 use super::pipeline_sink::PipelineSink;
 use super::sink_progress::SinkIndex;
 use super::{PipelineError, Supervisor};
-use crate::config::{Checkpoint, DeadLetterConfig, Pipeline};
+use crate::config::{Checkpoint, DeadLetterConfig, DeadLetterStorage, ErrorPolicy, OversizedDeadLetter, Pipeline};
 use crate::model::acks::Acks;
 use crate::model::position::Position;
 use crate::sinks::{AnySink, SinkError, SinkParts};
@@ -35,6 +35,7 @@ pub(crate) async fn tail(
     let pipeline = strip_side_effects(pipeline, "tail", &VisitStart::LogEnd);
     let status = crate::supervisor::new_pipeline_status(&pipeline);
     let parts = TailParts {
+        from: None,
         source: SourceMaker::new(
             unique_reader_identity(&pipeline, "tail"),
             &pipeline.source,
@@ -105,7 +106,49 @@ pub(super) fn strip_side_effects(mut pipeline: Pipeline, command: &str, start: &
     }
 }
 
+/// Prints the events from the checkpoint to the present end of the log. An event that an error policy halts at is printed
+/// as a dead letter.
+///
+/// # Errors
+/// As [`tail`].
+pub(crate) async fn print_pending_events(
+    pipeline: Pipeline,
+    checkpoint: Position,
+    stop: CancellationToken,
+    closed: CancellationToken,
+) -> Result<(), PipelineError> {
+    let span = tracing::info_span!("tail", name = pipeline.name);
+    let mut pipeline = strip_side_effects(pipeline, "tail", &VisitStart::Checkpoint);
+    let errors = &mut pipeline.errors;
+    let policies = [&mut errors.invalid, &mut errors.unroutable, &mut errors.rejected];
+    for policy in policies.into_iter().filter(|policy| **policy == ErrorPolicy::Halt) {
+        *policy = ErrorPolicy::DeadLetter;
+    }
+    pipeline.dead_letter = Some(DeadLetterConfig {
+        place: pipeline
+            .dead_letter
+            .map_or(DeadLetterStorage::Topic(String::new()), |config| config.place),
+        oversized: OversizedDeadLetter::Stub,
+        notify: None,
+    });
+    let (status, identity) = (
+        super::new_pipeline_status(&pipeline),
+        unique_reader_identity(&pipeline, "tail"),
+    );
+    let parts = TailParts {
+        from: database::start_position_for_temporary_reader(&pipeline.source, checkpoint),
+        source: SourceMaker::new(identity, &pipeline.source, BackfillPurpose::None),
+        sink: SinkParts::for_tail(closed),
+        status: Arc::clone(&status),
+    };
+    run_without_checkpoint(parts, pipeline, &status, true, stop)
+        .instrument(span)
+        .await
+}
+
 struct TailParts {
+    /// `None` if the source's settings say where to start.
+    from: Option<Position>,
     source: SourceMaker,
     sink: SinkParts,
     status: Arc<PipelineStatus>,
@@ -116,7 +159,7 @@ impl Parts for TailParts {
     type Sink = AnySink;
 
     fn open_checkpoint_store(&self) -> Result<Nowhere, CheckpointError> {
-        Ok(Nowhere(None))
+        Ok(Nowhere(self.from.clone()))
     }
 
     fn create_sink(&self, _sink_index: SinkIndex, acks: Acks) -> Result<AnySink, SinkError> {

@@ -1,6 +1,6 @@
 //! A message about a failure says only what is true, and advises a command that helps.
 
-use crate::support::{ANY_OUTBOX, Bed, Db, Event};
+use crate::support::{ANY_OUTBOX, Bed, Db, Event, over_each};
 
 #[test]
 fn the_log_line_of_a_stub_does_not_advise_dlq_replay() {
@@ -29,4 +29,38 @@ fn a_failed_dry_run_says_that_no_event_was_sent() {
         ended.code == 1 && ended.stderr.contains("no event was sent"),
         "{ended:?}"
     );
+}
+
+over_each!(a_halt_at_broken_json_names_the_error_and_tail_pending_shows_the_event: postgres + mysql, mariadb);
+fn a_halt_at_broken_json_names_the_error_and_tail_pending_shows_the_event(db: Db) {
+    let bed = Bed::new(db);
+    let pipeline = ANY_OUTBOX
+        .replace("<outbox>", "tables: [<schema>.sent]")
+        .replace("<topic>", "<name>.${payload.to}");
+    let (mut app, mut relay) = (bed.app(), bed.relay(&pipeline));
+    app.run("CREATE TABLE sent (id int PRIMARY KEY, payload text)");
+    relay.run_once();
+    app.run(r#"INSERT INTO sent VALUES (1, '{"to": "events"}')"#);
+    relay.run_once();
+    app.run(r#"INSERT INTO sent VALUES (2, '{"to": "broken",}'), (3, '{"to": "later"}')"#);
+    let halt = relay.fails();
+    assert!(
+        halt.contains("column `payload` is not valid JSON (trailing comma at line 1 column 17)"),
+        "{halt}"
+    );
+    assert!(
+        halt.contains("tailpost tail --pending") && !halt.contains("broken"),
+        "{halt}"
+    );
+
+    let before = relay.checkpoint();
+    let ended = relay.command(&["tail"], &["--pending"]);
+    let [poison, next] = Vec::from_iter(ended.stdout.lines())[..] else {
+        panic!("{ended:?}")
+    };
+    assert!(
+        ended.code == 0 && poison.contains("broken") && next.contains("later"),
+        "{ended:?}"
+    );
+    assert_eq!(relay.checkpoint(), before);
 }

@@ -23,8 +23,10 @@ fn halted(bed: &TestBed, pipeline: &str, messages: &[String], remedy: &str) -> R
     let line = relay.fails();
     let (_, advice) = line.split_once(". Remedy: ").expect("a remedy");
     assert!(advice.starts_with(remedy), "{line}");
-    let (_, fallback) = advice.split_once("`default_topic`").expect("the fallback");
-    assert!(fallback.contains("consumers may miss them"), "{line}");
+    match advice.split_once("`default_topic`") {
+        Some((_, fallback)) => assert!(fallback.contains("consumers may miss them"), "{line}"),
+        None => assert!(line.contains("not valid JSON"), "{line}"),
+    }
     relay
 }
 
@@ -96,6 +98,17 @@ fn a_message_that_is_not_json_is_kept_as_a_dead_letter_and_the_others_arrive() {
     messages.insert(1, broken.to_owned());
     let pipeline = pipeline(RIGHT, "");
     let mut relay = halted(&bed, &pipeline, &messages, "keep the event as a dead letter");
+    let log = relay.log();
+    assert!(
+        log.contains("trailing comma at line 1 column 23") && !log.contains("default_topic"),
+        "{log}"
+    );
+    assert!(
+        relay
+            .command(&["tail"], &["--pending"])
+            .stdout
+            .contains(r#"\"paid\",}"#)
+    );
     relay.rewrite(&bed.fill(&format!("{pipeline}{DEAD_LETTERS}")));
     relay.run_once();
     assert_all_are_in_their_topics(&bed);
