@@ -109,6 +109,8 @@ pub(crate) struct StatusFields {
     registry_trouble: Option<String>,
     /// Why no events arrive although the source is streaming.
     pub(crate) source_trouble: Option<String>,
+    /// Why a step of the source's start takes long.
+    pub(crate) start_obstacle: Option<String>,
     /// One message for each selected table whose changes do not arrive as the pipeline file specifies.
     pub(crate) not_captured: Vec<String>,
     /// What the pipeline file leaves out of the checkpoint's selection, with the remedy.
@@ -244,6 +246,7 @@ impl PipelineStatus {
                 audit_trouble: None,
                 registry_trouble: None,
                 source_trouble: None,
+                start_obstacle: None,
                 not_captured: Vec::new(),
                 left_out: None,
                 has_left_out: false,

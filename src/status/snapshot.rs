@@ -253,6 +253,7 @@ impl PipelineStatus {
         }
         let troubles = Troubles {
             source: inner.source_trouble.as_deref(),
+            start_obstacle: inner.start_obstacle.as_deref(),
             not_captured: &inner.not_captured,
             sink: trouble_of_sinks.as_deref(),
             checkpoint: inner.checkpoint_trouble.as_deref(),

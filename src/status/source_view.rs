@@ -42,6 +42,16 @@ impl RetainedLog {
 #[derive(Debug, Clone)]
 pub struct SourceView(Arc<PipelineStatus>);
 
+/// Keeps a reason in the pipeline's status until it is dropped.
+#[must_use]
+pub(crate) struct StartObstacle<'v>(&'v SourceView);
+
+impl Drop for StartObstacle<'_> {
+    fn drop(&mut self) {
+        self.0.0.lock_fields().start_obstacle = None;
+    }
+}
+
 impl SourceView {
     pub fn new(status: Arc<PipelineStatus>) -> Self {
         Self(status)
@@ -54,6 +64,13 @@ impl SourceView {
     /// Notes that this instance holds the source's lock and is waiting for the position to start from.
     pub fn set_starting(&self) {
         self.0.enter_state(State::Starting);
+    }
+
+    /// Logs why a step of the start waits. The pipeline is not ready for that reason while the result lives.
+    pub(crate) fn report_start_obstacle(&self, reason: String) -> StartObstacle<'_> {
+        tracing::warn!("{reason}");
+        self.0.lock_fields().start_obstacle = Some(reason);
+        StartObstacle(self)
     }
 
     /// Notes that the source has closed its connection for now.

@@ -137,6 +137,7 @@ pub struct SinkRetry {
 pub(crate) struct Troubles<'a> {
     /// Why no events arrive although the source is streaming.
     pub(crate) source: Option<&'a str>,
+    pub(crate) start_obstacle: Option<&'a str>,
     pub(crate) not_captured: &'a [String],
     pub(crate) sink: Option<&'a str>,
     pub(crate) checkpoint: Option<&'a str>,
@@ -168,6 +169,7 @@ pub(crate) fn not_ready_reasons(
         State::Starting | State::Streaming | State::Paused | State::Waiting { .. }
     );
     let of_parts = [
+        (PipelinePart::Source, troubles.start_obstacle),
         // The source's problem survives reconnects, but is reported only while the source is streaming.
         (
             PipelinePart::Source,

@@ -64,3 +64,21 @@ fn a_halt_at_broken_json_names_the_error_and_tail_pending_shows_the_event(db: Db
     );
     assert_eq!(relay.checkpoint(), before);
 }
+
+#[test]
+#[ignore = "make test-all"]
+fn readyz_names_the_transaction_whose_lock_holds_up_the_publication() {
+    let bed = Bed::new(Db::Postgres);
+    let mut forgotten = bed.app();
+    forgotten.run("CREATE TABLE sent (id int PRIMARY KEY, payload text)");
+    // This lock gives the transaction no id, so it does not hold up the slots of other tests.
+    forgotten.run("BEGIN; LOCK sent IN SHARE MODE");
+    let mut relay = bed.relay(&ANY_OUTBOX.replace("<outbox>", "tables: [sent]"));
+    relay.start();
+    relay.wait_not_ready(&format!(
+        "a lock on a table (pid {})",
+        forgotten.text("SELECT pg_backend_pid()::text")
+    ));
+    forgotten.commit();
+    relay.wait_ready();
+}

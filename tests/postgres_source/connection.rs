@@ -321,6 +321,8 @@ fn timeouts_of_the_role_do_not_cancel_the_making_of_the_slot() {
     relay.start();
     // This line comes after five seconds of one attempt.
     relay.wait_log("waits for the transactions that are open now");
+    let pid: i32 = slow.query_one("SELECT pg_backend_pid()", &[]).unwrap().get(0);
+    relay.wait_not_ready(&format!("that are open now (pid {pid}"));
     slow.batch_execute("COMMIT").unwrap();
     relay.wait_ready();
 }

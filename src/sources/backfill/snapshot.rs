@@ -46,7 +46,7 @@ impl Snapshot {
         let mut connection = TableConnection::connect(&plan.source).await?;
         let is_first = cursor.is_none() && plan.row_replay().is_none();
         if is_first {
-            connection.wait_for_open_transactions().await?;
+            connection.wait_for_open_transactions(&diverted.log.view).await?;
         }
         let seen = connection.list_tables().await?;
         let is_gone = |name: &str| {

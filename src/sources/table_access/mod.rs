@@ -16,6 +16,7 @@ use super::mysql::MysqlTables;
 use super::postgres::PostgresTables;
 use crate::config::SourceConfig;
 use crate::model::position::{LogCoordinates, Lsn, Position, ServerIdentity};
+use crate::status::SourceView;
 
 pub use error::TableError;
 pub(super) use explain::PlannedSort;
@@ -134,7 +135,7 @@ impl TableConnection {
     }
 
     /// Waits for the transactions whose rows may be in the log so far, and would not be in a snapshot yet.
-    pub(super) async fn wait_for_open_transactions(&mut self) -> Result<(), SourceError> {
+    pub(super) async fn wait_for_open_transactions(&mut self, view: &SourceView) -> Result<(), SourceError> {
         let waiting = async {
             match self {
                 Self::Postgres(connection) => Ok(connection.wait_for_open_transactions().await?),
@@ -145,9 +146,10 @@ impl TableConnection {
         if let Ok(waited) = timeout(COMMIT_PATIENCE, &mut waiting).await {
             return waited;
         }
-        tracing::warn!(
+        let _obstacle = view.report_start_obstacle(
             "the backfill waits for the transactions that were open at its start. Remedy: end any transaction that \
              hangs, also a prepared one"
+                .to_owned(),
         );
         waiting.await
     }

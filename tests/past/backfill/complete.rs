@@ -99,7 +99,7 @@ fn a_backfill_halts_without_select_rights_and_waits_for_a_prepared_transaction(d
     app.run("XA END 'x'; XA PREPARE 'x'");
     let mut relay = kept_rows::relay(&bed, ALL, "");
     relay.start();
-    relay.wait_log("the backfill waits for");
+    relay.wait_not_ready("the backfill waits for");
     app.run("XA COMMIT 'x'");
     relay.wait_log("backfill complete");
     kept_rows::account(2, bed.reader(&["events"]).all()).assert_exact();

@@ -1,6 +1,7 @@
 //! The checks and decisions before a replication stream starts.
 
 pub(crate) mod log_end;
+mod long_wait;
 pub(super) mod notice;
 pub(super) mod ownership;
 pub(super) mod recognition;

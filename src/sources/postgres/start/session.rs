@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::long_wait::{IdleConnection, StartStep};
 use super::ownership::{SlotAdmission, SlotClaimant};
 use super::recognition::Recognition;
 use super::setup::{PostgresStartPlan, StartSettings, check_slot_kind, how_to_keep_slots, plan_start, start_landmark};
@@ -262,7 +263,7 @@ impl Opening<'_> {
     async fn ensure_slot_and_stream(
         &self,
         reached: &ReachedServer,
-        replication: Replication,
+        mut replication: Replication,
         from: Option<&PostgresPosition>,
         admission: SlotAdmission,
         old_rows: Option<OldRows>,
@@ -273,11 +274,12 @@ impl Opening<'_> {
         } = reached;
         let is_first = from.is_none() && admission.has_run.is_none();
         let may_create = is_first || word != OperatorWord::Nothing;
-        let mut survey =
-            publication::ensure_publication(control, config, self.selector, may_create, options.again).await?;
+        let ensuring = publication::ensure_publication(control, config, self.selector, may_create, options.again);
+        let mut survey = self.change_publication(Box::pin(ensuring), &mut replication).await?;
         let doubt = survey.missed_rows_warning(admission.revision, admission.selected.as_ref());
         if let Some(old_rows) = old_rows
-            && publication::add_tables_needing_no_copy(control, &survey, &old_rows).await?
+            && let adding = publication::add_tables_needing_no_copy(control, &survey, &old_rows)
+            && self.change_publication(adding, &mut replication).await?
         {
             survey = Survey::read(control, config, self.selector).await?;
         }
@@ -359,6 +361,17 @@ impl Opening<'_> {
         Ok((link, start))
     }
 
+    /// Runs statements that lock tables, and reports it if they have to wait.
+    async fn change_publication<T>(&self, change: impl Future<Output = T>, replication: &mut Replication) -> T {
+        let idle = match replication {
+            Replication::Asking { client, .. } => IdleConnection::Replication(client),
+            Replication::Holding(_) => IdleConnection::None,
+        };
+        StartStep::Publication
+            .run_and_report_wait(change, idle, &self.view)
+            .await
+    }
+
     /// Creates the slot, after dropping an unusable one if `drop_first` is set. Events before `from` are skipped.
     async fn start_in_new_slot(
         &self,
@@ -379,7 +392,7 @@ impl Opening<'_> {
         if drop_first {
             control.drop_slot_if_unusable(&config.slot).await?;
         }
-        let made = create_new_slot(control, &mut client, config).await?;
+        let made = create_new_slot(control, &mut client, config, &self.view).await?;
         let base = made.max(from);
         let position = PostgresPosition {
             // A new slot has no earlier transaction.

@@ -1,62 +1,35 @@
 //! Creates the slot that a stream reads: the pipeline's own, a temporary one, or a temporary copy.
 
-use std::time::Duration;
-
-use tokio::time::sleep;
-
+use super::long_wait::{IdleConnection, StartStep};
 use crate::clients::postgres::PostgresClientError;
 use crate::config;
 use crate::model::position::Lsn;
 use crate::sources::postgres::connection::client::ReplicationClient;
 use crate::sources::postgres::connection::control::{Control, SlotFacts, quote_identifier};
 use crate::sources::postgres::error::PostgresError;
+use crate::status::SourceView;
 
-/// How long creating a slot may take before a warning is logged.
-const SLOT_PATIENCE: Duration = Duration::from_secs(5);
-
-const OPEN_TRANSACTIONS: &str = "SELECT string_agg(name, ', ') FROM ( \
-     SELECT 'pid ' || pid AS name FROM pg_stat_activity WHERE backend_xid IS NOT NULL \
-     UNION ALL SELECT 'prepared transaction ' || gid FROM pg_prepared_xacts LIMIT 10) AS open";
-
-/// Creates the slot. The server first waits for all open transactions, in every database, so a long wait is logged with
+/// Creates the slot. The server first waits for all open transactions, in every database, so a long wait is reported with
 /// its cause.
 pub(crate) async fn create_new_slot(
     control: &Control,
     client: &mut ReplicationClient,
     config: &config::Postgres,
+    view: &SourceView,
 ) -> Result<Lsn, PostgresError> {
+    let step = match control.is_in_recovery().await? {
+        true => StartStep::SlotOnStandby,
+        false => StartStep::Slot,
+    };
     if config.slot_kind.is_temporary() {
-        return create_temporary_slot(client, config).await;
+        let creating = create_temporary_slot(client, config);
+        return step
+            .run_and_report_wait(creating, IdleConnection::Control(control), view)
+            .await;
     }
-    let is_standby = control.is_in_recovery().await?;
-    let making = control.create_slot(&config.slot, config.failover);
-    tokio::pin!(making);
-    let mut patience = SLOT_PATIENCE;
-    loop {
-        tokio::select! {
-            biased; // the slot before another word about it
-            made = &mut making => return made,
-            () = sleep(patience) => {
-                patience *= 2;
-                if is_standby {
-                    tracing::warn!(
-                        slot = config.slot,
-                        "the creation of the replication slot on this standby waits until the primary logs its open \
-                         transactions. Remedy: run SELECT pg_log_standby_snapshot() on the primary"
-                    );
-                    continue;
-                }
-                let open = client.query(OPEN_TRANSACTIONS).await?;
-                let open = open.first().and_then(|row| row.first().cloned().flatten()).unwrap_or_default();
-                tracing::warn!(
-                    slot = config.slot,
-                    open,
-                    "the creation of the replication slot waits for the transactions that are open now. Remedy: end \
-                     any transaction that hangs"
-                );
-            }
-        }
-    }
+    let creating = control.create_slot(&config.slot, config.failover);
+    step.run_and_report_wait(creating, IdleConnection::Replication(client), view)
+        .await
 }
 
 /// Creates a temporary slot on the replication connection, because only its creator can read it. The syntax without
