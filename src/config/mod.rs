@@ -56,6 +56,7 @@ pub use pipeline::{
 };
 pub use reload::PipelineFiles;
 pub use schema::json_schema;
+pub(crate) use suggest::lowercase_alphanumerics;
 pub use syntax::pattern::{NamePattern, OutboxPattern, PrefixPattern};
 pub use syntax::route::{Rewrite, Route};
 pub use syntax::template::{Part as TemplatePart, Template};
@@ -343,7 +344,7 @@ fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn load_text(path: &Path, text: &str, environment: &impl Environment) -> Result<Loaded, ConfigError> {
+pub(crate) fn load_text(path: &Path, text: &str, environment: &impl Environment) -> Result<Loaded, ConfigError> {
     let text = strip_byte_order_mark(text);
     let root = parse(path, text)?;
     let mut reader = FileReader::new(environment);

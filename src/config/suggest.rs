@@ -28,7 +28,7 @@ pub(super) fn closest_match<'c>(word: &str, candidates: impl IntoIterator<Item =
         .map(|(_, candidate)| candidate)
 }
 
-fn lowercase_alphanumerics(word: &str) -> String {
+pub(crate) fn lowercase_alphanumerics(word: &str) -> String {
     word.chars()
         .filter(|c| c.is_alphanumeric())
         .flat_map(char::to_lowercase)

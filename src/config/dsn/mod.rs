@@ -1,8 +1,10 @@
 //! Parses data source names (DSNs), which say where and how to connect. Each database has its own module.
 //!
 //! Errors never quote the DSN, because any piece of a malformed DSN can be part of the password. They name only known
-//! options. The one exception is the name of a certificate or key file.
+//! options, certificate and key files, and an unknown option that cannot be a piece of the password.
 
+mod any;
+mod frameworks;
 mod mysql;
 mod postgres;
 mod syntax;
@@ -16,6 +18,7 @@ use thiserror::Error;
 use super::small_file::describe_read_error;
 use super::suggest::closest_match;
 
+pub(crate) use any::DatabaseDsn;
 pub use mysql::{MysqlDsn, MysqlHost};
 pub use postgres::PostgresDsn;
 pub(crate) use syntax::percent_encode;
@@ -27,10 +30,7 @@ pub(crate) use written::unexpanded_settings;
 pub enum DsnError {
     #[error("expected {expected}")]
     Shape { expected: &'static str },
-    #[error(
-        "the URL has another scheme: expected a URL that begins with {expected}, without a driver's name such as \
-         `jdbc:`"
-    )]
+    #[error("the URL has another scheme: expected a URL that begins with {expected}")]
     Scheme { expected: &'static str },
     #[error("a quoted value in the DSN has no closing quote")]
     Quote,
@@ -43,9 +43,11 @@ pub enum DsnError {
     Unencoded { part: &'static str },
     #[error("the DSN contains a zero byte, which {server} does not accept")]
     Zero { server: &'static str },
-    #[error("option number {number} of the DSN is not known{}", format_suggestion(*.suggestion))]
+    #[error("option number {number} of the DSN is not known{}", unknown_option_advice(name.as_deref(), *.suggestion))]
     UnknownOption {
         number: usize,
+        /// `None` if the name may be a piece of the password.
+        name: Option<String>,
         suggestion: Option<&'static str>,
     },
     #[error("option `{option}` is not supported: remove it")]
@@ -97,6 +99,14 @@ pub enum DsnError {
 
 fn format_suggestion(word: Option<&str>) -> String {
     word.map_or_else(String::new, |word| format!("; did you mean `{word}`?"))
+}
+
+fn unknown_option_advice(name: Option<&str>, suggestion: Option<&str>) -> String {
+    match (name, suggestion) {
+        (_, Some(_)) => format_suggestion(suggestion),
+        (Some(name), None) => format!(": remove `{name}`"),
+        (None, None) => ": remove it".to_owned(),
+    }
 }
 
 fn require_non_empty<'v>(option: &'static str, value: &'v str) -> Result<&'v str, DsnError> {

@@ -11,6 +11,37 @@ pub(super) struct Setting {
     pub(super) value: Vec<u8>,
 }
 
+/// The settings that cannot be pieces of a badly quoted password: those with a number below this one.
+#[derive(Clone, Copy, Default)]
+pub(super) struct ShowableSettings(usize);
+
+impl ShowableSettings {
+    pub(super) fn among(settings: &[Setting]) -> Self {
+        let mut options = settings.iter().filter(|setting| setting.number > 0);
+        // Everything before an `@` may have been meant as the password of a URL.
+        if options
+            .clone()
+            .any(|option| option.name.contains('@') || option.value.contains(&b'@'))
+        {
+            return Self(0);
+        }
+        let password = options.find(|option| {
+            ["pass", "pwd"]
+                .iter()
+                .any(|word| option.name.to_lowercase().contains(word))
+        });
+        Self(password.map_or(usize::MAX, |password| password.number))
+    }
+
+    pub(super) fn name_of(self, setting: &Setting) -> Option<String> {
+        let is_word = setting
+            .name
+            .bytes()
+            .all(|byte| byte.is_ascii_alphabetic() || b"_-".contains(&byte));
+        (setting.number < self.0 && is_word && setting.name.len() <= 64).then(|| setting.name.clone())
+    }
+}
+
 /// Splits the part of a URL after the scheme: `user:password@host:port,host:port/database?option=value&option=value`.
 ///
 /// The fixed parts become the settings user, password, host, port and dbname, unless they are empty. `expected`

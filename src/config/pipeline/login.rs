@@ -148,7 +148,7 @@ pub(super) fn with_postgres_auth(dsn: Key<PostgresDsn>) -> Section<PostgresDsn> 
             .refuse_unless(dsn.config.get_password().is_none(), reader, TWO_PASSWORDS);
         let auth = keys.auth.value?;
         let memory = reader.environment.client_memory();
-        Ok(PostgresDsn { auth, memory, ..dsn })
+        Ok(PostgresDsn { auth, memory, ..dsn }.or_password_from(reader.environment))
     })
 }
 

@@ -338,7 +338,7 @@ fn common_deltaforge_source_keys_also_apply_to_mysql() {
 fn violations_of_a_source_are_all_reported_each_with_its_line() {
     let text = ours_mysql().replace(
         "      dsn: ${MYSQL_DSN}\n",
-        r#"      dsn: mysql://u:p@h:0/d?useSSL=true
+        r#"      dsn: mysql://u:p@h:0/d?tls=true
       server_id: -1
       slot: orders
       max_message_bytes: 1

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use secrecy::SecretString;
 
-use super::syntax::{Setting, format_url_host, parse_url_settings, percent_encode};
-use super::{DsnError, parse_keyword, require_non_empty, require_readable_file};
+use super::syntax::{Setting, ShowableSettings, format_url_host, parse_url_settings, percent_encode};
+use super::{DsnError, frameworks, parse_keyword, require_non_empty, require_readable_file};
 use crate::config::pipeline::{Ssl, SslMode};
 use crate::config::suggest::closest_match;
 
@@ -56,10 +56,19 @@ impl fmt::Display for MysqlHost {
     }
 }
 
-const OPTIONS: [&str; 6] = ["ssl-mode", "ssl-ca", "ssl-cert", "ssl-key", "connect-timeout", "socket"];
+const OPTIONS: [&str; 8] = [
+    "user",
+    "password",
+    "ssl-mode",
+    "ssl-ca",
+    "ssl-cert",
+    "ssl-key",
+    "connect-timeout",
+    "socket",
+];
 
 /// Option names of other MySQL clients, grouped under the advice on what to write instead.
-const FOREIGN: [(&str, &[&str]); 6] = [
+const FOREIGN: [(&str, &[&str]); 5] = [
     (
         "use `ssl-mode` instead: disabled, preferred, required, verify-ca or verify-identity",
         &[
@@ -84,16 +93,15 @@ const FOREIGN: [(&str, &[&str]); 6] = [
         &["clientCertificateKeyStoreUrl", "keyStore"],
     ),
     ("use `connect-timeout`, in seconds", &["connectTimeout", "timeout"]),
-    ("use `socket` with the path", &["unix_socket", "localSocket"]),
     (
         "write it before the options: `mysql://user:password@host:3306/database`",
-        &["user", "username", "password", "host", "port", "database", "dbname"],
+        &["host", "port", "database", "dbname"],
     ),
 ];
 
 /// Options of other clients that tailpost does not support. They are refused rather than ignored, because some affect
 /// security.
-const UNSUPPORTED: [&str; 42] = [
+const UNSUPPORTED: [&str; 27] = [
     // Options of the mysql client.
     "ssl-cipher",
     "ssl-crl",
@@ -115,7 +123,6 @@ const UNSUPPORTED: [&str; 42] = [
     "conn_ttl",
     "abs_conn_ttl",
     "abs_conn_ttl_jitter",
-    "tcp_keepalive",
     "tcp_nodelay",
     "max_allowed_packet",
     "wait_timeout",
@@ -124,22 +131,6 @@ const UNSUPPORTED: [&str; 42] = [
     "client_found_rows",
     "enable_cleartext_plugin",
     "reset_connection",
-    // Options of JDBC.
-    "serverTimezone",
-    "allowPublicKeyRetrieval",
-    "useUnicode",
-    "characterEncoding",
-    "autoReconnect",
-    "zeroDateTimeBehavior",
-    "tinyInt1isBit",
-    "rewriteBatchedStatements",
-    "useLegacyDatetimeCode",
-    "socketTimeout",
-    // Options of drivers for other languages.
-    "charset",
-    "collation",
-    "parseTime",
-    "loc",
 ];
 
 impl MysqlDsn {
@@ -152,17 +143,20 @@ impl MysqlDsn {
     /// # Errors
     /// Returns all mistakes in the DSN, not only the first.
     pub fn parse(text: &str) -> Result<Self, Vec<DsnError>> {
-        let rest = text
-            .strip_prefix("mysql://")
-            .or_else(|| text.strip_prefix("mariadb://"))
+        let rest = frameworks::MYSQL
+            .strip_scheme(text)
             .ok_or_else(|| match text.contains("://") {
                 true => vec![DsnError::Scheme {
                     expected: "`mysql://` or `mariadb://`",
                 }],
                 false => vec![DsnError::Shape { expected: SHAPE }],
             })?;
-        let mut builder = MysqlDsnBuilder::default();
-        for setting in parse_url_settings(rest, SHAPE).map_err(|err| vec![err])? {
+        let settings = parse_url_settings(rest, SHAPE).map_err(|err| vec![err])?;
+        let mut builder = MysqlDsnBuilder {
+            showable: ShowableSettings::among(&settings),
+            ..Default::default()
+        };
+        for setting in frameworks::MYSQL.translate(settings) {
             if let Err(error) = builder.apply_setting(setting) {
                 builder.errors.push(error);
             }
@@ -204,6 +198,7 @@ impl fmt::Debug for MysqlDsn {
 
 #[derive(Default)]
 struct MysqlDsnBuilder {
+    showable: ShowableSettings,
     given: Vec<&'static str>,
     errors: Vec<DsnError>,
     user: Option<String>,
@@ -224,7 +219,7 @@ impl MysqlDsnBuilder {
         let option = if setting.number == 0 {
             option_for_url_part(&setting.name)
         } else {
-            look_up_query_option(&setting)
+            look_up_query_option(&setting, self.showable)
         }?;
         if self.given.contains(&option) {
             return Err(DsnError::Repeated { option });
@@ -385,7 +380,7 @@ fn option_for_url_part(name: &str) -> Result<&'static str, DsnError> {
 }
 
 /// Looks up an option from the URL's query string.
-fn look_up_query_option(setting: &Setting) -> Result<&'static str, DsnError> {
+fn look_up_query_option(setting: &Setting, showable: ShowableSettings) -> Result<&'static str, DsnError> {
     let name = setting.name.replace('_', "-");
     if let Some(option) = OPTIONS.into_iter().find(|option| *option == name) {
         return Ok(option);
@@ -400,6 +395,7 @@ fn look_up_query_option(setting: &Setting) -> Result<&'static str, DsnError> {
         Some(option) => DsnError::Unsupported { option },
         None => DsnError::UnknownOption {
             number: setting.number,
+            name: showable.name_of(setting),
             suggestion: closest_match(&name, OPTIONS),
         },
     })

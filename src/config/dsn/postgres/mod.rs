@@ -7,8 +7,11 @@ use std::time::Duration;
 use tokio_postgres::Config;
 use tokio_postgres::config::{ChannelBinding, Host, LoadBalanceHosts, TargetSessionAttrs};
 
-use super::syntax::{Setting, format_url_host, parse_key_value_settings, parse_url_settings, percent_encode};
-use super::{DsnError, parse_keyword, require_non_empty, require_readable_file};
+use super::syntax::{
+    Setting, ShowableSettings, format_url_host, parse_key_value_settings, parse_url_settings, percent_encode,
+};
+use super::{DsnError, frameworks, parse_keyword, require_non_empty, require_readable_file};
+use crate::config::Environment;
 use crate::config::pipeline::{Ssl, SslMode};
 use crate::config::suggest::closest_match;
 use crate::model::client_memory::ClientMemory;
@@ -25,18 +28,21 @@ pub struct PostgresDsn {
     pub ssl: Ssl,
     /// `target_session_attrs=prefer-standby`, which `config` cannot hold.
     pub prefers_standby: bool,
+    /// The application's schema, in which `tailpost init` looks first. It has no effect on a connection.
+    pub schema: Option<String>,
     /// The key `auth` beside the DSN.
     pub auth: Option<crate::config::PasswordSource>,
     pub memory: ClientMemory,
 }
 
-const OPTIONS: [&str; 24] = [
+const OPTIONS: [&str; 25] = [
     "host",
     "hostaddr",
     "port",
     "user",
     "password",
     "dbname",
+    "schema",
     "options",
     "application_name",
     "connect_timeout",
@@ -89,11 +95,28 @@ impl PostgresDsn {
     /// Returns all mistakes in the DSN, not only the first.
     pub fn parse(text: &str) -> Result<Self, Vec<DsnError>> {
         let settings = parse_settings(text).map_err(|err| vec![err])?;
-        let mut builder = PostgresDsnBuilder::default();
-        for setting in settings {
+        let mut builder = PostgresDsnBuilder {
+            showable: ShowableSettings::among(&settings),
+            is_jdbc: text.starts_with("jdbc:"),
+            ..Default::default()
+        };
+        for setting in frameworks::POSTGRES.translate(settings) {
             builder.apply_setting(setting);
         }
         builder.build()
+    }
+
+    /// Takes the password from `PGPASSWORD`, as libpq does, unless the DSN or `auth` gives one.
+    pub(crate) fn or_password_from(mut self, environment: &(impl Environment + ?Sized)) -> Self {
+        if self.auth.is_none()
+            && self.config.get_password().is_none()
+            && let Some(password) = environment
+                .variable("PGPASSWORD")
+                .filter(|password| !password.is_empty())
+        {
+            self.config.password(password);
+        }
+        self
     }
 
     /// The DSN as a URL without password and options.
@@ -153,6 +176,9 @@ impl fmt::Debug for PostgresDsn {
 #[derive(Default)]
 struct PostgresDsnBuilder {
     config: Config,
+    showable: ShowableSettings,
+    is_jdbc: bool,
+    schema: Option<String>,
     given: Vec<&'static str>,
     errors: Vec<DsnError>,
     hosts: usize,
@@ -174,6 +200,7 @@ impl PostgresDsnBuilder {
                 Some(option) => DsnError::Unsupported { option },
                 None => DsnError::UnknownOption {
                     number: setting.number,
+                    name: self.showable.name_of(&setting),
                     suggestion: closest_match(name, OPTIONS),
                 },
             };
@@ -216,6 +243,7 @@ impl PostgresDsnBuilder {
             "dbname" => {
                 self.config.dbname(require_non_empty(option, value)?);
             }
+            "schema" => self.schema = value.split(',').next().map(str::to_owned),
             "options" => {
                 self.config.options(value);
             }
@@ -354,12 +382,19 @@ impl PostgresDsnBuilder {
                 }
                 self.mode = Some(parse_keyword(option, value, &words, EXPECTED)?);
             }
-            // `ssl=true` is JDBC's spelling. If `sslmode` is given too, `sslmode` wins.
+            // `ssl=true` is JDBC's spelling, and verifies the server in a JDBC URL. `sslmode` wins over it.
             "ssl" => {
                 self.mode.get_or_insert(parse_keyword(
                     option,
                     value,
-                    &[("true", SslMode::Require)],
+                    &[(
+                        "true",
+                        if self.is_jdbc {
+                            SslMode::VerifyFull
+                        } else {
+                            SslMode::Require
+                        },
+                    )],
                     "true; for other modes, use `sslmode`",
                 )?);
             }
@@ -437,6 +472,7 @@ impl PostgresDsnBuilder {
             config: self.config,
             ssl,
             prefers_standby: self.prefers_standby,
+            schema: self.schema,
             auth: None,
         })
     }
@@ -444,10 +480,7 @@ impl PostgresDsnBuilder {
 
 /// Splits a DSN, either a URL or key=value pairs, into its settings.
 fn parse_settings(text: &str) -> Result<Vec<Setting>, DsnError> {
-    match text
-        .strip_prefix("postgres://")
-        .or_else(|| text.strip_prefix("postgresql://"))
-    {
+    match frameworks::POSTGRES.strip_scheme(text) {
         Some(rest) => parse_url_settings(rest, SHAPE),
         // The text is a URL with another scheme, since the key of a pair never contains a colon.
         None if text.find("://").is_some_and(|at| !text[..at].contains(['=', ' '])) => Err(DsnError::Scheme {

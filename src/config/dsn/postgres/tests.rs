@@ -130,7 +130,7 @@ fn an_invalid_dsn_is_refused_with_an_error_that_names_the_problem() {
     for (text, expected) in [
         ("", "expected a URL"),
         ("mysql://u:p@h/db?ssl-mode=x", "expected a URL"),
-        ("postgresql+psycopg://h/db", "begins with `postgres://`"),
+        ("oracle+oracledb://h/db", "begins with `postgres://`"),
         ("just words", "expected a URL"),
         ("host", "expected a URL"),
         ("=h", "expected a URL"),
