@@ -17,6 +17,7 @@ mod convert;
 mod demo;
 mod dlq;
 mod group_options;
+mod init;
 mod manual;
 mod output;
 mod position;
@@ -56,6 +57,9 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Find the outbox in a database, and print a pipeline file and the SQL that it needs. Changes nothing.
+    #[command(after_help = init::EXAMPLE)]
+    Init(init::InitArguments),
     /// Run pipelines until the process is stopped.
     #[command(
         after_help = "Example:\n  tailpost run pipelines/ --state-dir /var/lib/tailpost --http 0.0.0.0:9095 --log-format \
@@ -180,6 +184,7 @@ pub fn main() -> ExitCode {
         }
     };
     match arguments.command {
+        Command::Init(arguments) => init::run(&arguments),
         Command::Run(arguments) => run::run(arguments),
         Command::Validate(arguments) => validate::run(&arguments),
         Command::Test(arguments) => test::run(&arguments),

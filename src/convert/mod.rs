@@ -6,7 +6,7 @@
 mod compare;
 pub mod debezium;
 mod report;
-mod yaml;
+pub(crate) mod yaml;
 
 pub use compare::describe_differences;
 pub use report::{ConversionReport, OptionFate, ReportEntry};

@@ -1,9 +1,9 @@
-//! Writes readable block-style YAML. A comment after each line names the connector options that the line came from.
+//! Writes readable block-style YAML, with an optional comment after each line.
 
 use std::fmt::Write;
 
 #[derive(Debug, Clone)]
-pub(super) enum YamlNode {
+pub(crate) enum YamlNode {
     /// A string, which is quoted if YAML would otherwise read it as something else.
     Text(String),
     /// A value that is written without quotes, such as a number or a boolean.
@@ -14,22 +14,22 @@ pub(super) enum YamlNode {
 }
 
 impl YamlNode {
-    pub(super) fn text(text: impl Into<String>) -> Self {
+    pub(crate) fn text(text: impl Into<String>) -> Self {
         Self::Text(text.into())
     }
 
-    pub(super) fn flag(flag: bool) -> Self {
+    pub(crate) fn flag(flag: bool) -> Self {
         Self::Plain(flag.to_string())
     }
 
-    pub(super) fn number(number: impl ToString) -> Self {
+    pub(crate) fn number(number: impl ToString) -> Self {
         Self::Plain(number.to_string())
     }
 }
 
 /// A YAML mapping that keeps its entries in insertion order.
 #[derive(Debug, Clone, Default)]
-pub(super) struct YamlMapping {
+pub(crate) struct YamlMapping {
     entries: Vec<YamlEntry>,
 }
 
@@ -41,7 +41,7 @@ struct YamlEntry {
 }
 
 impl YamlMapping {
-    pub(super) fn set(&mut self, key: &str, node: YamlNode, comment: impl Into<String>) {
+    pub(crate) fn set(&mut self, key: &str, node: YamlNode, comment: impl Into<String>) {
         self.entries.push(YamlEntry {
             key: key.to_owned(),
             node,
@@ -49,28 +49,28 @@ impl YamlMapping {
         });
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    pub(super) fn contains_key(&self, key: &str) -> bool {
+    pub(crate) fn contains_key(&self, key: &str) -> bool {
         self.entries.iter().any(|entry| entry.key == key)
     }
 
-    pub(super) fn remove(&mut self, key: &str) -> Option<YamlNode> {
+    pub(crate) fn remove(&mut self, key: &str) -> Option<YamlNode> {
         let index = self.entries.iter().position(|entry| entry.key == key)?;
         Some(self.entries.remove(index).node)
     }
 
     /// The string under this key, if it is one.
-    pub(super) fn text_for_key(&self, key: &str) -> Option<&str> {
+    pub(crate) fn text_for_key(&self, key: &str) -> Option<&str> {
         match &self.entries.iter().find(|entry| entry.key == key)?.node {
             YamlNode::Text(text) => Some(text),
             _ => None,
         }
     }
 
-    pub(super) fn to_text(&self) -> String {
+    pub(crate) fn to_text(&self) -> String {
         let mut out = String::new();
         self.write(&mut out, 0);
         out
@@ -153,7 +153,7 @@ fn format_scalar(text: &str, place: YamlNesting) -> String {
 
 /// Whether a character must be escaped in YAML: control characters, YAML 1.1 line breaks, and characters that YAML
 /// forbids.
-fn needs_escape(character: char) -> bool {
+pub(crate) fn needs_escape(character: char) -> bool {
     character.is_control()
         || matches!(
             character,

@@ -9,6 +9,7 @@ mod capture;
 mod chronicle;
 pub(crate) mod cleanup;
 pub(crate) mod database;
+pub(crate) mod discovery;
 mod echo;
 pub(crate) mod layouts;
 pub mod mysql;

@@ -1,5 +1,6 @@
 //! Connects to MySQL or MariaDB and logs in, for the source and for the shared store.
 
+pub(crate) mod account;
 pub(crate) mod client;
 mod error;
 pub(crate) mod packet;

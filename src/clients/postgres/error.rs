@@ -37,7 +37,9 @@ pub enum PostgresClientError {
          pg_hba.conf"
     )]
     AuthenticationMethod { method: &'static str },
-    #[error("the server asks for a password and the DSN has none. Remedy: add one to the DSN, or set `auth`")]
+    #[error(
+        "the server asks for a password and the DSN has none. Remedy: add one to the DSN, or set `auth` or PGPASSWORD"
+    )]
     PasswordMissing,
     #[error(transparent)]
     Password(#[from] crate::clients::password::PasswordError),

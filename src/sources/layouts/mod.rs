@@ -291,7 +291,7 @@ pub(super) fn sent_rows_condition(layout: TableLayout, table: &TableDescription)
 }
 
 /// Describes the rows for which [`unpack_messages`] returns a message.
-fn describe_wanted_rows(layout: TableLayout) -> &'static str {
+pub(crate) fn describe_wanted_rows(layout: TableLayout) -> &'static str {
     match layout {
         TableLayout::MassTransit => "rows of the bus outbox, which have an `OutboxId`",
         TableLayout::NServiceBus => "events, and no commands, replies or time-outs",

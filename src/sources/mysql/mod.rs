@@ -6,6 +6,7 @@ pub mod bench;
 mod binlog;
 mod byte_reader;
 mod connection;
+pub(super) mod discovery;
 mod error;
 mod history;
 mod monitor;

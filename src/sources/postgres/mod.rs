@@ -4,6 +4,7 @@ mod assemble;
 #[cfg(feature = "bench")]
 pub mod bench;
 mod connection;
+pub(super) mod discovery;
 mod error;
 mod monitor;
 mod pgoutput;

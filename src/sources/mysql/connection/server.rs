@@ -271,7 +271,7 @@ impl Variables {
     }
 
     /// Checks that the server writes a binlog of the kind that this source reads.
-    fn check_file_binlog_enabled(&self) -> Result<(), MysqlError> {
+    pub(crate) fn check_file_binlog_enabled(&self) -> Result<(), MysqlError> {
         let hosting = self.hosting();
         if !self.is_on("log_bin") {
             return Err(MysqlError::BinlogOff { hosting });

@@ -5,6 +5,8 @@ use crate::clients::postgres::PostgresClientError;
 use crate::sources::Hosting;
 use crate::sources::postgres::error::PostgresError;
 
+pub(crate) const SET_WAL_LEVEL: &str = "ALTER SYSTEM SET wal_level = 'logical'";
+
 /// A setting and a role that identify each managed service. AlloyDB comes first, because it also has those of Cloud
 /// SQL.
 const MARKS: [(Hosting, &str, &str); 6] = [
@@ -62,5 +64,5 @@ pub(crate) fn logical_decoding_remedy(hosting: Hosting) -> String {
         Hosting::AlloyDb => "set alloydb.logical_decoding = on",
         Hosting::SelfManaged | Hosting::Azure | Hosting::Supabase => "set wal_level = logical",
     };
-    hosting.remedy(change, "ALTER SYSTEM SET wal_level = 'logical'") + ", then restart the server"
+    hosting.remedy(change, SET_WAL_LEVEL) + ", then restart the server"
 }

@@ -13,7 +13,7 @@ use crate::sources::select::Selector;
 /// From this version on a publication can leave out rows and columns, and have the tables of a schema.
 pub(super) const PARTS_OF_TABLES: u32 = 150_000;
 /// From this version on a publication can have stored generated columns.
-pub(super) const GENERATED_COLUMNS: u32 = 180_000;
+pub(in crate::sources::postgres) const GENERATED_COLUMNS: u32 = 180_000;
 
 /// The wording for an unlogged table in messages.
 pub(super) const UNLOGGED: &str = "an unlogged table";

@@ -7,6 +7,7 @@
 pub(super) mod adoption;
 pub(super) mod age;
 pub(super) mod catalog;
+pub(super) mod first_start;
 pub(super) mod journal;
 pub(super) mod readers;
 mod revision;

@@ -1,0 +1,107 @@
+//! Tells where tailpost's records may differ from those that the application's own relay makes of a table.
+
+use super::dialogue::{Dialogue, quoted_list};
+use super::field::{EventField, contains_any, is_named};
+use super::mapping::{ColumnMapping, holds_documents};
+use crate::sources::discovery::{FoundColumn, StoredType};
+
+/// Parts of the names of the columns in which a poller keeps its progress.
+const PROGRESS: &str = "status state publish process sent dispatch deliver attempt retr lock error";
+/// Parts of the names of the columns that hold an event back.
+const DELAYS: &str = "schedul availableat delay notbefore visibleat deliverat deliverafter publishat \
+    publishafter processafter sendat sendafter runat";
+/// Parts of the names of the columns that say how a poller must decode the payload.
+const ENCODINGS: &str = "compress encrypt encod base64 gzip";
+
+/// `unsent` are the columns that no part of a record comes from.
+pub(super) fn add_cautions(mapping: &ColumnMapping<'_>, unsent: &[&FoundColumn], dialogue: &mut Dialogue) {
+    if mapping.table.columns.iter().all(|column| column.samples.is_empty()) {
+        dialogue.note(
+            "The table is empty or may not be read yet, so only names and types were compared. `tailpost check` \
+             tries the file on real rows.",
+        );
+    }
+    add_key_cautions(mapping, dialogue);
+    let payload = mapping.column(EventField::Payload);
+    if let Some(column) = payload.filter(|column| !holds_documents(column) && column.values().next().is_some()) {
+        let found = match column.has_only(|value| value.iter().all(u8::is_ascii_digit)) {
+            true => "only numbers, as Hibernate's @Lob writes for large objects",
+            false => "text that is no JSON or XML document",
+        };
+        dialogue.doubt(format!(
+            "`{}` has {found}. tailpost sends the column as it is.",
+            column.name
+        ));
+    }
+    if let Some(column) = payload.filter(|column| contains_any(&column.name, ENCODINGS)) {
+        dialogue.doubt(format!("tailpost does not decode `{}`.", column.name));
+    }
+    let list = |is_meant: &dyn Fn(&FoundColumn) -> bool| {
+        let names = unsent
+            .iter()
+            .filter(|column| is_meant(column))
+            .map(|column| &column.name);
+        Some(quoted_list(names)).filter(|names| !names.is_empty())
+    };
+    if let Some(names) = list(&|_| true) {
+        dialogue.note(format!("These columns are not sent: {names}."));
+    }
+    if let Some(names) = list(&|column| contains_any(&column.name, PROGRESS)) {
+        dialogue.note(format!(
+            "tailpost sends each INSERT, and neither reads nor updates {names}. Stop your poller once tailpost runs."
+        ));
+    }
+    if let Some(names) = list(&|column| contains_any(&column.name, DELAYS)) {
+        dialogue.doubt(format!(
+            "tailpost sends each event at its commit, and does not wait for {names}."
+        ));
+    }
+    if let Some(names) = list(&|column| contains_any(&column.name, ENCODINGS)) {
+        dialogue.doubt(format!(
+            "tailpost sends the payload as it is stored, and does not decode it by {names}."
+        ));
+    }
+    let has_unusable_headers = |column: &FoundColumn| {
+        contains_any(&column.name, "header")
+            && (column.stored_as == StoredType::Other || EventField::Headers.rank_of(&column.name).is_none())
+    };
+    if let Some(names) = list(&has_unusable_headers) {
+        dialogue.doubt(format!(
+            "No header comes from {names}. --column headers=COLUMN takes one column of JSON objects."
+        ));
+    }
+    let may_route = |column: &FoundColumn| {
+        EventField::Topic.rank_of(&column.name).is_some()
+            || is_named(
+                &column.name,
+                "topics topicid stream streamname target route url endpoint partition",
+            )
+    };
+    if let Some(names) = list(&may_route) {
+        dialogue.doubt(format!(
+            "The destination of a record does not depend on {names}. See --topic and --column topic=COLUMN."
+        ));
+    }
+}
+
+fn add_key_cautions(mapping: &ColumnMapping<'_>, dialogue: &mut Dialogue) {
+    if mapping
+        .path(EventField::Key)
+        .or(mapping.path(EventField::AggregateId))
+        .is_none()
+    {
+        dialogue.doubt(
+            "Records have no key, so they may arrive in any order. --column aggregate_id=COLUMN sets one, also \
+             from JSON, as in `payload.order_id`.",
+        );
+    }
+    let ids = [EventField::Key, EventField::AggregateId, EventField::EventId];
+    for column in ids.into_iter().filter_map(|field| mapping.column(field)) {
+        if column.stored_as == StoredType::Binary {
+            dialogue.doubt(format!(
+                "`{}` is binary. It is sent as a UUID if it has 16 bytes, and otherwise in hexadecimal digits.",
+                column.name
+            ));
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Asks questions on a terminal, and collects the notes and doubts for the user.
+
+use std::io::{self, BufRead, IsTerminal};
+
+use super::error::InitError;
+use crate::cli::output::print_to_stderr;
+
+#[derive(Default)]
+pub(super) struct Dialogue {
+    /// `None` if nobody can answer.
+    pub(super) answers: Option<Box<dyn BufRead>>,
+    pub(super) notes: Vec<String>,
+    /// The points in which the file may be wrong. They also go into the file.
+    pub(super) doubts: Vec<String>,
+}
+
+impl Dialogue {
+    pub(super) fn on_terminal_if_any() -> Self {
+        let mut dialogue = Self::default();
+        if io::stdin().is_terminal() && io::stderr().is_terminal() {
+            dialogue.answers = Some(Box::new(io::stdin().lock()));
+        }
+        dialogue
+    }
+
+    pub(super) fn note(&mut self, text: impl AsRef<str>) {
+        self.notes.push(printable(text.as_ref()));
+    }
+
+    pub(super) fn doubt(&mut self, text: impl AsRef<str>) {
+        self.doubts.push(printable(text.as_ref()));
+    }
+
+    /// Lets the user choose one of `flags`, and returns its index. So each answer can also be given on the command line.
+    pub(super) fn ask(&mut self, problem: &str, flags: &[String]) -> Result<usize, InitError> {
+        if let Some(answers) = &mut self.answers {
+            complain!("{}:", printable(problem));
+            for (flag, number) in flags.iter().zip(1..) {
+                complain!("  {number}) {}", printable(flag));
+            }
+            loop {
+                print_to_stderr(format_args!("Choose a number from 1 to {}: ", flags.len()));
+                let Some(Ok(line)) = answers.lines().next() else { break };
+                if let Some(number) = line
+                    .trim()
+                    .parse::<usize>()
+                    .ok()
+                    .filter(|number| (1..=flags.len()).contains(number))
+                {
+                    return Ok(number - 1);
+                }
+            }
+        }
+        Err(InitError::Unanswered {
+            problem: problem.to_owned(),
+            flags: flags.join(", or "),
+        })
+    }
+}
+
+/// A name from the database must neither end a comment's line nor steer the terminal.
+pub(super) fn printable(text: &str) -> String {
+    text.replace(crate::convert::yaml::needs_escape, " ")
+}
+
+pub(super) fn quoted_list(names: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+    let names: Vec<String> = names.into_iter().map(|name| format!("`{}`", name.as_ref())).collect();
+    names.join(", ")
+}

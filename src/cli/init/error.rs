@@ -1,0 +1,56 @@
+//! The reasons why `tailpost init` prints no file.
+
+use std::io;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use crate::cli::{BAD_CONFIG, FAILURE};
+use crate::config::dsn::DsnError;
+use crate::sources::SourceError;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum InitError {
+    #[error("{0}")]
+    Usage(String),
+    #[error("the DSN is invalid: {}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
+    Dsn(Vec<DsnError>),
+    #[error(transparent)]
+    Source(#[from] SourceError),
+    #[error("{problem}. Remedy: add {flags}")]
+    Unanswered { problem: String, flags: String },
+    #[error(
+        "the server hides the tables that the DSN's user may not read. Remedy: run the SQL above, and then this command \
+         again. With --table, the SQL grants only that table"
+    )]
+    Hidden,
+    #[error(
+        "the DSN names no database, and its user sees no outbox. Remedy: add the application's database to the DSN"
+    )]
+    NoDatabase,
+    #[error(
+        "the database has no table `{name}`; a view or a partition does not count. Remedy: correct --table, or \
+         leave it out"
+    )]
+    NoSuchTable { name: String },
+    #[error(
+        "column `{column}` has the type `oid`, so the log has only the number of a large object, and not its content. \
+         Remedy: store the content in a column of type text, jsonb or bytea. In Hibernate, replace @Lob by \
+         @Column(columnDefinition = \"text\")"
+    )]
+    LargeObject { column: String },
+    #[error("cannot write {}", path.display())]
+    Write { path: PathBuf, source: io::Error },
+}
+
+impl InitError {
+    pub(super) fn exit_code(&self) -> ExitCode {
+        ExitCode::from(match self {
+            Self::Usage(_) | Self::Dsn(_) | Self::NoDatabase | Self::NoSuchTable { .. } => BAD_CONFIG,
+            Self::Source(_)
+            | Self::Unanswered { .. }
+            | Self::Hidden
+            | Self::LargeObject { .. }
+            | Self::Write { .. } => FAILURE,
+        })
+    }
+}

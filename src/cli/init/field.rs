@@ -1,0 +1,259 @@
+//! The fields of an event, and the names and types that applications give their columns.
+//!
+//! Names are compared in lower case and without punctuation, so `aggregateId` equals `AGGREGATE_ID`. A list of names is
+//! one text with spaces between them.
+
+use std::collections::HashSet;
+use std::str::FromStr;
+
+use crate::config::lowercase_alphanumerics;
+use crate::sources::discovery::{FoundColumn, FoundTable, StoredType};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum EventField {
+    Payload,
+    Topic,
+    AggregateType,
+    AggregateId,
+    Key,
+    EventType,
+    EventId,
+    Headers,
+    Trace,
+    Timestamp,
+}
+
+/// Words around a column's name that do not change its meaning, as in `event_payload_json`.
+const PREFIXES: &str = "event message msg outbox domainevent integrationevent kafka mq nats amqp ce record \
+    target destination serialized raw json";
+const SUFFIXES: &str = "json jsonb text bytes blob base64 utc";
+
+impl EventField {
+    /// The fields in the order in which they choose their columns.
+    pub(super) const ALL: [Self; 10] = [
+        Self::Payload,
+        Self::Topic,
+        Self::AggregateType,
+        Self::AggregateId,
+        Self::Key,
+        Self::EventType,
+        Self::EventId,
+        Self::Headers,
+        Self::Trace,
+        Self::Timestamp,
+    ];
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Payload => "payload",
+            Self::Topic => "topic",
+            Self::AggregateType => "aggregate_type",
+            Self::AggregateId => "aggregate_id",
+            Self::Key => "key",
+            Self::EventType => "event_type",
+            Self::EventId => "event_id",
+            Self::Headers => "headers",
+            Self::Trace => "trace",
+            Self::Timestamp => "timestamp",
+        }
+    }
+
+    /// Lists of column names, from the clearest to the vaguest.
+    fn usual_names(self) -> &'static [&'static str] {
+        match self {
+            Self::Payload => &[
+                "payload payloaddata",
+                "body data content contents message msg domainevent value json envelope",
+                "event",
+            ],
+            Self::Topic => &[
+                "topic topicname",
+                "destination destinationname",
+                "routingkey",
+                "queue queuename channel channelname subject",
+                "exchange exchangename",
+            ],
+            Self::AggregateType => &[
+                "aggregatetype aggregateroottype aggtype",
+                "aggregatename entitytype entityname",
+                "aggregate entity resourcetype objecttype streamtype modelname",
+            ],
+            Self::AggregateId => &[
+                "aggregateid aggregaterootid aggregateuuid aggregateidentifier aggregatekey aggid",
+                "entityid entityuuid entitykey",
+                "resourceid objectid objectidentifier subjectid streamid",
+            ],
+            Self::Key => &[
+                "partitionkey partitioningkey messagekey kafkakey",
+                "key orderingkey messagegroupid",
+                "groupkey shardkey businesskey",
+            ],
+            Self::EventType => &[
+                "eventtype eventtypename",
+                "eventname messagetype",
+                "type typename detailtype",
+                "event name kind class classname payloadtype",
+                "action operation",
+            ],
+            Self::EventId => &[
+                "eventid eventuuid messageid messageuuid",
+                "uuid guid ulid uid identifier",
+                "id pk",
+            ],
+            Self::Headers => &[
+                "headers header headerbag",
+                "metadata meta",
+                "properties attributes extraproperties",
+            ],
+            Self::Trace => &["traceparent tracingspancontext"],
+            Self::Timestamp => &[
+                "occurredat occurredon occuredat occuredon eventtime",
+                "createdat createdon created createddate createdtime createtime creationtime creationdate insertedat",
+                "timestamp time",
+            ],
+        }
+    }
+
+    /// How clearly a name means this field, where 0 is clearest; `None` if it does not.
+    pub(super) fn rank_of(self, name: &str) -> Option<usize> {
+        let listed = self.usual_names().iter().position(|names| is_named(name, names));
+        let is_kind_of_payload =
+            || lowercase_alphanumerics(name).ends_with("payload") && !contains_any(name, "error response");
+        listed.or_else(|| (self == Self::Payload && is_kind_of_payload()).then_some(1))
+    }
+
+    /// The columns whose names mean this field, each with its rank.
+    pub(super) fn named_columns(self, table: &FoundTable) -> impl Iterator<Item = (usize, &FoundColumn)> {
+        let prefix = shared_prefix(table);
+        table.columns.iter().filter_map(move |column| {
+            let rank = self
+                .rank_of(&column.name)
+                .or_else(|| self.rank_of(column.name.strip_prefix(prefix?)?))?;
+            self.allows_type(column.stored_as).then_some((rank, column))
+        })
+    }
+
+    pub(super) fn allows_type(self, stored_as: StoredType) -> bool {
+        use StoredType::{Binary, Instant, Integer, Json, LargeObject, LongText, Map, ShortText, Uuid};
+        match self {
+            Self::Payload => matches!(stored_as, Json | LongText | ShortText | Binary | LargeObject),
+            Self::Topic | Self::Trace => matches!(stored_as, ShortText | LongText),
+            Self::AggregateType | Self::EventType => matches!(stored_as, ShortText | LongText | Integer),
+            Self::AggregateId | Self::Key | Self::EventId => {
+                matches!(stored_as, ShortText | LongText | Integer | Uuid | Binary)
+            }
+            Self::Headers => matches!(stored_as, Json | Map | LongText | ShortText | Binary),
+            // A time without a zone could be wrong by hours. The commit time is used instead.
+            Self::Timestamp => stored_as == Instant,
+        }
+    }
+
+    /// What else the chosen column may mean; `None` if its name, its constraints or its rows leave no doubt.
+    pub(super) fn other_meaning_of(self, column: &FoundColumn, table: &FoundTable) -> Option<&'static str> {
+        match self {
+            Self::Topic if is_named(&column.name, "subject channel") => Some("it may not name a destination"),
+            Self::AggregateType if is_named(&column.name, "aggregate entity") => Self::AggregateId
+                .named_columns(table)
+                .next()
+                .is_none()
+                .then_some("it may have the aggregate's id"),
+            Self::EventId if !column.is_unique && column.samples.len() < 2 && self.named_columns(table).count() > 1 => {
+                Some("nothing shows that it differs for each event")
+            }
+            _ => None,
+        }
+    }
+
+    /// Why a column with a fitting name and type is not used; `None` if nothing speaks against it.
+    pub(super) fn objection_to(self, column: &FoundColumn) -> Option<&'static str> {
+        let is_unseen = column.values().next().is_none();
+        let is_map = |value: &[u8]| value.starts_with(b"{") || value == b"null" || value.is_empty();
+        match self {
+            Self::Topic | Self::EventId if is_unseen && !column.samples.is_empty() => {
+                Some("it is NULL in the rows that were read")
+            }
+            Self::EventId if column.is_unique => None,
+            Self::EventId if column.values().collect::<HashSet<_>>().len() < column.values().count() => {
+                Some("its values repeat")
+            }
+            Self::EventId if column.stored_as == StoredType::Integer && !column.is_counter => {
+                Some("nothing keeps its numbers unique")
+            }
+            Self::Headers if column.stored_as == StoredType::Map => None,
+            Self::Headers if !column.values().map(<[u8]>::trim_ascii).all(is_map) => {
+                Some("its values are not JSON objects")
+            }
+            Self::Headers if is_unseen && column.stored_as != StoredType::Json => {
+                let is_clear = column.stored_as != StoredType::Binary && self.rank_of(&column.name) == Some(0);
+                (!is_clear).then_some("no row shows that it has JSON objects")
+            }
+            _ => None,
+        }
+    }
+}
+
+/// The start that all column names have, such as `obx_`.
+fn shared_prefix(table: &FoundTable) -> Option<&str> {
+    let prefix = table.columns.last()?.name.split_inclusive('_').next()?;
+    table
+        .columns
+        .iter()
+        .all(|column| column.name.starts_with(prefix) || column.name == "id")
+        .then_some(prefix)
+}
+
+/// Whether a name is one of `names`, also with a usual prefix or suffix.
+pub(super) fn is_named(name: &str, names: &str) -> bool {
+    let name = lowercase_alphanumerics(name);
+    let mut stems = vec![name.as_str()];
+    stems.extend(SUFFIXES.split(' ').filter_map(|suffix| name.strip_suffix(suffix)));
+    stems.into_iter().any(|stem| {
+        let mut prefixes = names.split(' ').filter_map(|listed| stem.strip_suffix(listed));
+        // `target_id` and `record_type` describe another thing than the event.
+        let is_reference = [
+            "targetid",
+            "targettype",
+            "targetname",
+            "recordid",
+            "destinationid",
+            "destinationtype",
+        ]
+        .contains(&stem);
+        prefixes.any(|prefix| prefix.is_empty() || (!is_reference && PREFIXES.split(' ').any(|usual| usual == prefix)))
+    })
+}
+
+pub(super) fn contains_any(name: &str, parts: &str) -> bool {
+    let name = lowercase_alphanumerics(name);
+    parts.split(' ').any(|part| name.contains(part))
+}
+
+/// The value of one `--column`.
+#[derive(Debug, Clone)]
+pub(super) struct ColumnChoice {
+    pub(super) field: EventField,
+    /// A column, or a path into a JSON column; `None` if the field is to have no column.
+    pub(super) column: Option<String>,
+}
+
+impl FromStr for ColumnChoice {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let expected = || {
+            format!(
+                "expected FIELD=COLUMN, where FIELD is one of {}",
+                EventField::ALL.map(EventField::name).join(", ")
+            )
+        };
+        let (name, column) = text.split_once('=').ok_or_else(expected)?;
+        let field = EventField::ALL
+            .into_iter()
+            .find(|field| field.name() == name)
+            .ok_or_else(expected)?;
+        Ok(Self {
+            field,
+            column: (column != super::NONE).then(|| column.to_owned()),
+        })
+    }
+}

@@ -1,0 +1,339 @@
+//! Decides which column holds which field of an event, by the columns' names, their types and a few rows.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Map, Value};
+
+use super::NONE;
+use super::dialogue::{Dialogue, quoted_list};
+use super::error::InitError;
+use super::field::{ColumnChoice, EventField, contains_any, is_named};
+use crate::config::lowercase_alphanumerics;
+use crate::sources::discovery::{FoundColumn, FoundTable, StoredType};
+
+/// Parts of the names of ids that do not identify an aggregate.
+const TECHNICAL_IDS: &str =
+    "trace span causation request idempoten dedup lock lease worker claim instance batch schema actor creat";
+
+pub(super) struct ColumnMapping<'t> {
+    pub(super) table: &'t FoundTable,
+    /// The column or JSON path of each decided field; `None` if the field has none.
+    decided: BTreeMap<EventField, Option<String>>,
+}
+
+impl<'t> ColumnMapping<'t> {
+    pub(super) fn decide(
+        table: &'t FoundTable,
+        given: &[ColumnChoice],
+        dialogue: &mut Dialogue,
+    ) -> Result<Self, InitError> {
+        let mut mapping = Self {
+            table,
+            decided: BTreeMap::new(),
+        };
+        for choice in given {
+            mapping.decided.insert(choice.field, resolve_choice(table, choice)?);
+        }
+        if !mapping.decided.contains_key(&EventField::Payload) {
+            let payload = mapping.find_payload(dialogue)?;
+            mapping.assign(EventField::Payload, payload);
+        }
+        mapping.map_cloudevents_subject();
+        mapping.map_polymorphic_reference();
+        for field in EventField::ALL {
+            mapping.map_by_name(field, dialogue);
+        }
+        mapping.map_unique_column_as_id();
+        mapping.map_json_member(EventField::EventType);
+        mapping.map_missing_key(dialogue);
+        let mut used = EventField::ALL.into_iter().filter_map(|field| mapping.column(field));
+        if let Some(column) = used.find(|column| column.stored_as == StoredType::LargeObject) {
+            return Err(InitError::LargeObject {
+                column: column.name.clone(),
+            });
+        }
+        Ok(mapping)
+    }
+
+    pub(super) fn path(&self, field: EventField) -> Option<&str> {
+        self.decided.get(&field)?.as_deref()
+    }
+
+    /// `None` also if the field is a member of a JSON column.
+    pub(super) fn column(&self, field: EventField) -> Option<&'t FoundColumn> {
+        let name = self.path(field)?;
+        self.table.columns.iter().find(|column| column.name == name)
+    }
+
+    pub(super) fn unused_columns(&self) -> impl Iterator<Item = &'t FoundColumn> {
+        self.table.columns.iter().filter(|column| self.is_unused(column))
+    }
+
+    fn is_unused(&self, column: &FoundColumn) -> bool {
+        !self.decided.values().flatten().any(|name| *name == column.name)
+    }
+
+    /// Has no effect on a field that is decided.
+    fn assign(&mut self, field: EventField, column: &FoundColumn) {
+        self.decided.entry(field).or_insert_with(|| Some(column.name.clone()));
+    }
+
+    fn find_payload(&self, dialogue: &mut Dialogue) -> Result<&'t FoundColumn, InitError> {
+        const FIELD: EventField = EventField::Payload;
+        let has_no_other_meaning = |column: &&FoundColumn| {
+            EventField::Headers.rank_of(&column.name).is_none_or(|rank| rank > 1)
+                && !contains_any(&column.name, "error exception trac context")
+        };
+        let documents: Vec<_> = self
+            .unused_columns()
+            .filter(|column| holds_documents(column))
+            .filter(has_no_other_meaning)
+            .collect();
+        let named = FIELD
+            .named_columns(self.table)
+            .filter(|(_, column)| self.is_unused(column));
+        let named = lowest_ranked(named.map(|(rank, column)| {
+            // The type decides only between vague names. `payload_json` and `payload_text` may each have some events.
+            let shape = (rank > 0).then(|| (!holds_documents(column), column.stored_as == StoredType::ShortText));
+            ((shape, rank), column)
+        }));
+        let candidates = match (&named[..], &documents[..]) {
+            ([only], _) if FIELD.rank_of(&only.name) == Some(0) || holds_documents(only) => return Ok(only),
+            ([only], []) if only.stored_as != StoredType::ShortText || !is_named(&only.name, "event") => {
+                return Ok(only);
+            }
+            ([], [only]) => {
+                dialogue.doubt(format!(
+                    "Only its type or content shows that `{0}` is the payload. Confirm it with --column payload={0}.",
+                    only.name
+                ));
+                return Ok(only);
+            }
+            ([_, _, ..], _) => named,
+            _ => self
+                .unused_columns()
+                .filter(|column| FIELD.allows_type(column.stored_as))
+                .collect(),
+        };
+        let table = self.table.full_name();
+        if candidates.is_empty() {
+            return Err(InitError::Unanswered {
+                problem: format!("`{table}` has no column of text, JSON or bytes for a payload"),
+                flags: "--table with another table, or --new-outbox".to_owned(),
+            });
+        }
+        let problem = format!("it is unclear which column of `{table}` has the payload");
+        Ok(candidates[dialogue.ask(&problem, &column_flags(FIELD, &candidates))?])
+    }
+
+    /// Beside `source` and `type`, a `subject` is the thing that the event is about, and not a subject of NATS.
+    fn map_cloudevents_subject(&mut self) {
+        let find = |names| self.unused_columns().find(|column| is_named(&column.name, names));
+        if let (Some(subject), Some(_), Some(_)) = (find("subject"), find("source specversion"), find("type")) {
+            let lacks = |field: EventField| field.named_columns(self.table).next().is_none();
+            if lacks(EventField::AggregateId) && lacks(EventField::Key) {
+                self.assign(EventField::AggregateId, subject);
+            } else if EventField::Topic.named_columns(self.table).count() == 1 {
+                self.decided.entry(EventField::Topic).or_insert(None);
+            }
+        }
+    }
+
+    /// Takes the only pair such as `eventable_type` and `eventable_id` for the aggregate.
+    fn map_polymorphic_reference(&mut self) {
+        if EventField::AggregateId.named_columns(self.table).next().is_some() {
+            return;
+        }
+        let pair_of = |kind: &'t FoundColumn| {
+            let id_name = format!("{}id", lowercase_alphanumerics(&kind.name).strip_suffix("type")?);
+            let id = self
+                .unused_columns()
+                .find(|id| lowercase_alphanumerics(&id.name) == id_name)?;
+            let has_other_meaning = id.is_unique
+                || EventField::EventId.rank_of(&id_name).is_some()
+                || contains_any(&id_name, TECHNICAL_IDS)
+                || contains_any(&id_name, "user payload content destination");
+            (!has_other_meaning).then_some((kind, id))
+        };
+        let pairs: Vec<_> = self.unused_columns().filter_map(pair_of).collect();
+        if let [(kind, id)] = pairs[..] {
+            self.assign(EventField::AggregateType, kind);
+            self.assign(EventField::AggregateId, id);
+        }
+    }
+
+    fn map_by_name(&mut self, field: EventField, dialogue: &mut Dialogue) {
+        if self.decided.contains_key(&field) {
+            return;
+        }
+        let mut named: Vec<_> = field
+            .named_columns(self.table)
+            .filter(|(_, column)| self.is_unused(column))
+            .collect();
+        named.retain(|(_, column)| {
+            let Some(reason) = field.objection_to(column) else {
+                return true;
+            };
+            let (field, name) = (field.name(), &column.name);
+            dialogue.doubt(format!(
+                "`{name}` does not give the {field}, because {reason}. To use it, add --column {field}={name}."
+            ));
+            false
+        });
+        let best = lowest_ranked(named.into_iter());
+        // A NULL in the key's own column would leave a record without a key, though it has an aggregate id.
+        let may_lose_key = |column: &FoundColumn| {
+            field == EventField::Key
+                && self.path(EventField::AggregateId).is_some()
+                && (column.is_unique
+                    || column.samples.contains(&None)
+                    || (column.is_nullable && column.samples.is_empty()))
+        };
+        match best[..] {
+            [] => {}
+            [only] if !may_lose_key(only) => {
+                self.assign(field, only);
+                if let Some(risk) = field.other_meaning_of(only, self.table) {
+                    let (field, name) = (field.name(), &only.name);
+                    dialogue.doubt(format!(
+                        "`{name}` gives the {field}, but {risk}. Confirm it with --column {field}={name}."
+                    ));
+                }
+            }
+            _ => self.ask_or_leave_out(field, &best, dialogue),
+        }
+    }
+
+    fn ask_or_leave_out(&mut self, field: EventField, candidates: &[&FoundColumn], dialogue: &mut Dialogue) {
+        let mut flags = column_flags(field, candidates);
+        flags.push(format!("--column {}={NONE}", field.name()));
+        let answer = dialogue.ask(&format!("it is unclear which column has the {}", field.name()), &flags);
+        if answer.is_err() {
+            dialogue.doubt(format!(
+                "No column clearly has the {}, so the file names none. Add {}.",
+                field.name(),
+                flags.join(", or ")
+            ));
+        }
+        let chosen = answer.ok().and_then(|index| candidates.get(index));
+        self.decided.insert(field, chosen.map(|column| column.name.clone()));
+    }
+
+    /// Another unique column, such as `order_id`, may repeat once the application has deleted a row.
+    fn map_unique_column_as_id(&mut self) {
+        let is_own_id = |column: &FoundColumn| column.is_counter || contains_any(&column.name, "outbox event message");
+        let found = self
+            .unused_columns()
+            .find(|column| column.is_unique && is_own_id(column));
+        if let Some(column) = found {
+            self.assign(EventField::EventId, column);
+        }
+    }
+
+    /// Looks for the field's clearest names in the JSON objects of the headers and the payload.
+    fn map_json_member(&mut self, field: EventField) {
+        let find_in = |holder| {
+            let column = self
+                .column(holder)
+                .filter(|column| column.stored_as != StoredType::Binary)?;
+            let objects: Vec<Map<String, Value>> = column
+                .values()
+                .filter_map(|value| serde_json::from_slice(value).ok())
+                .collect();
+            let is_in_all = |name: &str| {
+                objects
+                    .iter()
+                    .all(|object| matches!(object.get(name), Some(Value::String(_) | Value::Number(_))))
+            };
+            let mut names = objects.first()?.keys();
+            let name = names.find(|name| field.rank_of(name) == Some(0) && !name.contains('.') && is_in_all(name))?;
+            Some(format!("{}.{name}", column.name))
+        };
+        if let Some(path) = find_in(EventField::Headers).or_else(|| find_in(EventField::Payload)) {
+            self.decided.entry(field).or_insert(Some(path));
+        }
+    }
+
+    fn map_missing_key(&mut self, dialogue: &mut Dialogue) {
+        const FIELD: EventField = EventField::AggregateId;
+        if self.decided.contains_key(&EventField::Key) {
+            return;
+        }
+        self.map_json_member(FIELD);
+        if self.decided.contains_key(&FIELD) {
+            return;
+        }
+        let subject_of = |column: &FoundColumn| {
+            let name = lowercase_alphanumerics(&column.name);
+            let subject = ["uuid", "id", "key"]
+                .iter()
+                .find_map(|ending| name.strip_suffix(ending))?;
+            let is_reference = EventField::EventId.rank_of(&name).is_none()
+                && !column.is_unique
+                && !contains_any(subject, TECHNICAL_IDS);
+            (is_reference && FIELD.allows_type(column.stored_as)).then(|| subject.to_owned())
+        };
+        let references: Vec<_> = self
+            .unused_columns()
+            .filter(|column| subject_of(column).is_some())
+            .collect();
+        // `order_outbox` is about its `order_id`.
+        let is_in_table_name = |column: &&&FoundColumn| {
+            subject_of(column).is_some_and(|subject| subject.len() > 2 && contains_any(&self.table.name, &subject))
+        };
+        match references.iter().filter(is_in_table_name).collect::<Vec<_>>()[..] {
+            [only] => self.assign(FIELD, only),
+            _ if references.is_empty() => {}
+            _ => self.ask_or_leave_out(FIELD, &references, dialogue),
+        }
+    }
+}
+
+/// Checks a `--column` against the table, and returns the name in the table's own case.
+fn resolve_choice(table: &FoundTable, choice: &ColumnChoice) -> Result<Option<String>, InitError> {
+    use EventField::{AggregateId, AggregateType, EventType, Payload};
+    let names = || table.columns.iter().map(|column| column.name.as_str());
+    let field = choice.field.name();
+    let refuse = |reason: &str| {
+        InitError::Usage(format!(
+            "--column {field}: {reason}: expected one of {}",
+            quoted_list(names())
+        ))
+    };
+    match (&choice.column, choice.field) {
+        (None, Payload) => Err(refuse("each event needs a payload")),
+        (None, AggregateId | AggregateType | EventType) if names().any(|name| name == field) => {
+            Err(refuse("a column with the field's own name can only be replaced"))
+        }
+        (None, _) => Ok(None),
+        (Some(path), _) if names().any(|name| name == path || path.split('.').next() == Some(name)) => {
+            Ok(Some(path.clone()))
+        }
+        (Some(wanted), _) => match names().find(|name| name.eq_ignore_ascii_case(wanted)) {
+            Some(name) => Ok(Some(name.to_owned())),
+            None => Err(refuse(&format!("`{}` has no column `{wanted}`", table.full_name()))),
+        },
+    }
+}
+
+/// Whether the column's type or its values show structured content, as opposed to a name or an id.
+pub(super) fn holds_documents(column: &FoundColumn) -> bool {
+    match column.stored_as {
+        StoredType::Json | StoredType::LargeObject => true,
+        StoredType::Binary => !column.is_unique && !contains_any(&column.name, "id key hash version"),
+        _ => column.has_only(|value| matches!(value.trim_ascii_start().first(), Some(b'{' | b'[' | b'<'))),
+    }
+}
+
+fn lowest_ranked<'c, R: Ord>(ranked: impl Iterator<Item = (R, &'c FoundColumn)>) -> Vec<&'c FoundColumn> {
+    let mut by_rank: BTreeMap<R, Vec<_>> = BTreeMap::new();
+    ranked.for_each(|(rank, column)| by_rank.entry(rank).or_default().push(column));
+    by_rank.into_values().next().unwrap_or_default()
+}
+
+fn column_flags(field: EventField, columns: &[&FoundColumn]) -> Vec<String> {
+    columns
+        .iter()
+        .map(|column| format!("--column {}={}", field.name(), column.name))
+        .collect()
+}

@@ -1,0 +1,186 @@
+//! `tailpost init`: finds the outbox in a database, and prints a pipeline file with the SQL that it needs.
+//!
+//! The file goes to stdout. Questions, notes and the SQL go to stderr. No output has a password or a cell's value.
+
+mod cautions;
+mod dialogue;
+mod error;
+mod field;
+mod file;
+mod mapping;
+mod processor;
+mod report;
+mod table_choice;
+mod target;
+#[cfg(test)]
+mod tests;
+mod topic;
+mod variable;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::Args;
+use clap::builder::PossibleValuesParser;
+
+use crate::config::dsn::DatabaseDsn;
+use crate::config::{ProcessEnvironment, TableLayout};
+use crate::model::report::error_text::error_chain;
+use crate::sources::discovery::{Discovery, FoundTable, NewOutbox, OutboxPlan};
+use dialogue::Dialogue;
+use error::InitError;
+use field::ColumnChoice;
+use file::Draft;
+use table_choice::TableChoice;
+use target::SinkTarget;
+use variable::SecretVariable;
+
+pub(super) const EXAMPLE: &str = "Example:\n  tailpost init \"$POSTGRES_DSN\" --to kafka://localhost:9092 --sql \
+    setup.sql > orders.yaml\n\nExit codes: 0 the file was printed; 1 an answer or a privilege is missing, or the database cannot be \
+    used; 2 the options are invalid.";
+
+/// The answer for "no column" and "no layout".
+const NONE: &str = "none";
+
+#[derive(Debug, Args)]
+pub(super) struct InitArguments {
+    /// The database, with the role that the pipeline will use. URLs of Prisma, JDBC, SQLAlchemy and Rails work too.
+    dsn: String,
+    #[arg(long, value_name = "TARGET", help = format!("Where the events go: {}", target::FORMS))]
+    to: String,
+    /// The outbox table, as `table` or `schema.table`.
+    #[arg(long)]
+    table: Option<String>,
+    /// The column for a field, such as `payload=body` or `headers=none`. The fields are payload, topic, aggregate_type,
+    /// aggregate_id, key, event_type, event_id, headers, trace and timestamp. Can be repeated.
+    #[arg(long = "column", value_name = "FIELD=COLUMN")]
+    columns: Vec<ColumnChoice>,
+    /// The library that made the table.
+    #[arg(long, conflicts_with = "columns", value_parser = layout_names())]
+    layout: Option<String>,
+    /// Offer a new outbox, whatever tables the database has.
+    #[arg(long, conflicts_with_all = ["table", "columns", "layout", "backfill"])]
+    new_outbox: bool,
+    /// The role that may write to the new outbox. In PostgreSQL, the default is the database's owner.
+    #[arg(long, value_name = "ROLE", requires = "new_outbox")]
+    app_role: Option<String>,
+    /// The topic, subject, stream or routing key. It can have columns, as in 'shop.${event_type}'.
+    #[arg(long, value_name = "TEMPLATE")]
+    topic: Option<String>,
+    /// The exchange in RabbitMQ.
+    #[arg(long)]
+    exchange: Option<String>,
+    /// Also send the table's present rows that meet this SQL condition, such as 'sent_at IS NULL' or 'true'.
+    #[arg(long, value_name = "CONDITION")]
+    backfill: Option<String>,
+    /// The pipeline's name, which also gives the names of its slot and publication. The default is `DATABASE-TABLE`.
+    #[arg(long)]
+    name: Option<String>,
+    /// Also write the administrator's SQL to this file.
+    #[arg(long, value_name = "FILE")]
+    sql: Option<PathBuf>,
+}
+
+fn layout_names() -> PossibleValuesParser {
+    PossibleValuesParser::new(TableLayout::NAMED.map(|(name, _)| name).into_iter().chain([NONE]))
+}
+
+pub(super) fn run(arguments: &InitArguments) -> ExitCode {
+    let runtime = match super::create_runtime() {
+        Ok(runtime) => runtime,
+        Err(code) => return code,
+    };
+    runtime
+        .block_on(Box::pin(print_file_and_setup(arguments)))
+        .unwrap_or_else(|error| {
+            complain!("error: {}", dialogue::printable(&error_chain(&error)));
+            error.exit_code()
+        })
+}
+
+async fn print_file_and_setup(arguments: &InitArguments) -> Result<ExitCode, InitError> {
+    let target =
+        SinkTarget::parse(&arguments.to)?.with_options(arguments.topic.as_deref(), arguments.exchange.as_deref())?;
+    let dsn = DatabaseDsn::parse(&arguments.dsn, &ProcessEnvironment).map_err(InitError::Dsn)?;
+    let mut database = Discovery::connect(&dsn).await?;
+    let mut dialogue = Dialogue::on_terminal_if_any();
+    let outbox = match find_table(arguments, &mut database, &mut dialogue).await? {
+        Some(table) => OutboxPlan::Table(table),
+        None => OutboxPlan::New(NewOutbox {
+            app_role: arguments.app_role.clone(),
+            max_event_bytes: target.max_event_bytes(),
+        }),
+    };
+    let database_name = match &outbox {
+        OutboxPlan::Table(table) => database.name().unwrap_or(&table.schema),
+        OutboxPlan::New(_) => database.name().ok_or(InitError::NoDatabase)?,
+    };
+    let name = arguments
+        .name
+        .clone()
+        .unwrap_or_else(|| file::default_name(database_name, &outbox));
+    let draft = Draft {
+        source_type: dsn.source_type(),
+        dsn: SecretVariable::holding(
+            &arguments.dsn,
+            &format!("{}_DSN", dsn.source_type().to_uppercase()),
+            "the DSN",
+        ),
+        source: database.source_keys(&outbox),
+        backfill: arguments.backfill.clone(),
+        processor: processor::plan_processor(&outbox, arguments, &target, &name, &mut dialogue)?,
+        name,
+        target,
+    };
+    let (text, pipeline) = draft.write_and_validate(&dialogue.doubts)?;
+    let setup = database.plan_setup(&pipeline.source, &outbox).await?;
+    database.close().await;
+    report::save_sql(&setup, arguments.sql.as_deref())?;
+    let code = super::output::print_result(text);
+    report::print_findings(&dialogue);
+    report::print_setup(&setup);
+    report::print_next_steps(&draft);
+    Ok(code)
+}
+
+/// The outbox table with a few of its rows; `None` if a new outbox is to be offered.
+async fn find_table(
+    arguments: &InitArguments,
+    database: &mut Discovery,
+    dialogue: &mut Dialogue,
+) -> Result<Option<FoundTable>, InitError> {
+    if arguments.new_outbox {
+        return Ok(None);
+    }
+    let wanted = arguments.table.as_deref().map(|name| name.replace(['"', '`'], ""));
+    let tables = database.list_tables().await?;
+    let table = match table_choice::choose_table(&tables, wanted.as_deref(), database.preferred_schema(), dialogue)? {
+        TableChoice::Table(table) => Some(table),
+        TableChoice::NewOutbox => return Ok(None),
+        TableChoice::NothingFound => None,
+    };
+    let name = table.map(FoundTable::full_name).or(wanted);
+    if let Some(setup) = database.plan_access_if_hidden(name.as_deref()).await? {
+        report::save_sql(&setup, arguments.sql.as_deref())?;
+        report::print_setup(&setup);
+        return Err(InitError::Hidden);
+    }
+    match (table.cloned(), name) {
+        (Some(mut table), _) => {
+            database.read_samples(&mut table).await?;
+            Ok(Some(table))
+        }
+        (None, Some(name)) => Err(InitError::NoSuchTable { name }),
+        (None, None) if arguments.backfill.is_some() || arguments.layout.is_some() || !arguments.columns.is_empty() => {
+            Err(InitError::Usage(
+                "no table looks like an outbox. Remedy: name the table with --table".to_owned(),
+            ))
+        }
+        (None, None) => {
+            dialogue.note(
+                "No table looks like an outbox, so this file is for a new one. If you have one, name it with --table.",
+            );
+            Ok(None)
+        }
+    }
+}

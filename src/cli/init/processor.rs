@@ -1,0 +1,220 @@
+//! Writes the keys of the outbox processor: for a new outbox, a library's table, or the application's own table.
+
+use super::dialogue::{Dialogue, quoted_list};
+use super::error::InitError;
+use super::field::{ColumnChoice, EventField, is_named};
+use super::file::{literal, placeholder};
+use super::mapping::ColumnMapping;
+use super::table_choice::{has_columns, recognize_layout};
+use super::target::{SinkTarget, SinkType};
+use super::{InitArguments, cautions, topic};
+use crate::config::TableLayout;
+use crate::convert::yaml::{YamlMapping, YamlNode};
+use crate::model::row::Table;
+use crate::sources::discovery::{FoundColumn, FoundTable, OutboxPlan, StoredType};
+
+/// A column with one of these names becomes a header.
+const CONTEXT_HEADERS: [&str; 10] = [
+    "content-type",
+    "correlation-id",
+    "causation-id",
+    "trace-id",
+    "tenant-id",
+    "saga-id",
+    "idempotency-key",
+    "schema-version",
+    "event-version",
+    "aggregate-version",
+];
+
+pub(super) struct ProcessorPlan {
+    pub(super) keys: YamlMapping,
+    /// The template for the exchange of a RabbitMQ sink.
+    pub(super) exchange: Option<String>,
+}
+
+pub(super) fn plan_processor(
+    outbox: &OutboxPlan,
+    arguments: &InitArguments,
+    target: &SinkTarget,
+    name: &str,
+    dialogue: &mut Dialogue,
+) -> Result<ProcessorPlan, InitError> {
+    let mut plan = ProcessorPlan {
+        keys: YamlMapping::default(),
+        exchange: target.exchange.clone(),
+    };
+    plan.keys.set("type", YamlNode::text("outbox"), "");
+    if let Some(topic) = &target.topic {
+        plan.keys.set("topic", YamlNode::text(topic), "");
+    }
+    let OutboxPlan::Table(table) = outbox else {
+        plan.add_new_outbox(target);
+        return Ok(plan);
+    };
+    dialogue.note(format!("The outbox is `{}`.", table.full_name()));
+    if let Some(layout) = choose_layout(table, arguments)? {
+        plan.add_layout(layout, target.kind, dialogue);
+    } else {
+        let mut given = plan.map_amqp_columns(table, target.kind);
+        given.extend_from_slice(&arguments.columns);
+        let mapping = ColumnMapping::decide(table, &given, dialogue)?;
+        if target.needs_topic() {
+            topic::add_topic_rule(&mut plan.keys, &mapping, target.kind, name, dialogue);
+        }
+        plan.add_columns(&mapping);
+        let unsent = plan.add_context_headers(&mapping, target);
+        plan.add_payload_form(mapping.column(EventField::Payload));
+        cautions::add_cautions(&mapping, &unsent, dialogue);
+    }
+    if arguments.backfill.is_none() {
+        dialogue.note("Rows from before the first start are not sent. --backfill sends them.");
+    }
+    Ok(plan)
+}
+
+fn choose_layout(table: &FoundTable, arguments: &InitArguments) -> Result<Option<TableLayout>, InitError> {
+    let Some(wanted) = &arguments.layout else {
+        return Ok(recognize_layout(table).filter(|_| arguments.columns.is_empty()));
+    };
+    match TableLayout::NAMED.into_iter().find(|(name, _)| name == wanted) {
+        Some((_, layout)) if !has_columns(table, layout.required_columns()) => Err(InitError::Usage(format!(
+            "`{}` does not fit --layout {wanted}: expected the columns {}",
+            table.full_name(),
+            quoted_list(layout.required_columns())
+        ))),
+        named => Ok(named.map(|(_, layout)| layout)),
+    }
+}
+
+impl ProcessorPlan {
+    fn add_new_outbox(&mut self, target: &SinkTarget) {
+        if target.needs_topic() {
+            self.keys.set(
+                "topic",
+                YamlNode::text(format!("{}${{aggregate_type}}", topic::AGGREGATE_PREFIX)),
+                "",
+            );
+        }
+        let mut columns = YamlMapping::default();
+        columns.set("headers", YamlNode::text("headers"), "");
+        self.keys.set("columns", YamlNode::Mapping(columns), "");
+        self.add_payload_form(None);
+    }
+
+    fn add_layout(&mut self, layout: TableLayout, sink: SinkType, dialogue: &mut Dialogue) {
+        self.keys.set(
+            "layout",
+            YamlNode::text(layout.name()),
+            "the library that made the table",
+        );
+        if layout == TableLayout::MassTransit && matches!(sink, SinkType::Rabbitmq | SinkType::Sqs | SinkType::Sns) {
+            self.keys.set(
+                "keep_envelope",
+                YamlNode::flag(true),
+                "MassTransit's consumers expect it",
+            );
+            if sink == SinkType::Rabbitmq {
+                self.exchange.get_or_insert_with(|| placeholder("exchange"));
+            }
+        }
+        dialogue.note(format!(
+            "`layout: {}` publishes only {}. docs/libraries.md says how to switch the library's own delivery off.",
+            layout.name(),
+            crate::sources::layouts::describe_wanted_rows(layout)
+        ));
+    }
+
+    /// For RabbitMQ, takes the exchange from its column, and returns the choice of the routing key as the topic.
+    fn map_amqp_columns(&mut self, table: &FoundTable, sink: SinkType) -> Vec<ColumnChoice> {
+        let find = |names| {
+            table
+                .columns
+                .iter()
+                .find(|column| sink == SinkType::Rabbitmq && is_named(&column.name, names))
+        };
+        // An empty name means the default exchange.
+        if let Some(column) = find("exchange exchangename").filter(|column| !column.has_only(<[u8]>::is_empty)) {
+            self.exchange.get_or_insert_with(|| placeholder(&column.name));
+        }
+        Vec::from_iter(find("routingkey").map(|column| ColumnChoice {
+            field: EventField::Topic,
+            column: Some(column.name.clone()),
+        }))
+    }
+
+    fn add_columns(&mut self, mapping: &ColumnMapping<'_>) {
+        let mut columns = YamlMapping::default();
+        let has_id = mapping.table.columns.iter().any(|column| column.name == Table::ID);
+        for field in EventField::ALL {
+            match (field, mapping.path(field)) {
+                (EventField::EventId, None) if has_id => {
+                    columns.set(
+                        field.name(),
+                        YamlNode::Plain("null".to_owned()),
+                        "the position in the log is the id",
+                    );
+                }
+                (EventField::Topic, _) | (_, None) => {}
+                (EventField::Key, Some(path)) => self.keys.set(
+                    "key",
+                    YamlNode::text(placeholder(path)),
+                    "records with one key keep their order",
+                ),
+                (EventField::AggregateId, Some(path)) if mapping.path(EventField::Key).is_none() => {
+                    columns.set(
+                        field.name(),
+                        literal(path),
+                        "the key: records with one key keep their order",
+                    );
+                }
+                (_, Some(path)) => columns.set(field.name(), literal(path), ""),
+            }
+        }
+        self.keys.set("columns", YamlNode::Mapping(columns), "");
+    }
+
+    /// Returns the columns that are still not sent.
+    fn add_context_headers<'t>(&mut self, mapping: &ColumnMapping<'t>, target: &SinkTarget) -> Vec<&'t FoundColumn> {
+        let mut headers = YamlMapping::default();
+        let mut unsent: Vec<_> = mapping.unused_columns().collect();
+        for header in CONTEXT_HEADERS {
+            if let Some(at) = unsent
+                .iter()
+                .position(|column| is_named(&column.name, &header.replace('-', "")))
+            {
+                headers.set(header, literal(&unsent.remove(at).name), "");
+            }
+        }
+        if let Some(path) = mapping.path(EventField::Topic).filter(|_| !target.needs_topic()) {
+            headers.set(
+                "topic",
+                literal(path),
+                "the row's own topic does not decide where it goes",
+            );
+        }
+        if !headers.is_empty() {
+            self.keys.set("additional_headers", YamlNode::Mapping(headers), "");
+        }
+        let templates = || self.exchange.iter().chain(&target.topic);
+        unsent.retain(|column| !templates().any(|template| template.contains(&placeholder(&column.name))));
+        unsent
+    }
+
+    fn add_payload_form(&mut self, payload: Option<&FoundColumn>) {
+        self.keys.set(
+            "raw_payload",
+            YamlNode::flag(true),
+            "the value is the payload, without an envelope",
+        );
+        if payload.is_some_and(|column| {
+            column.stored_as == StoredType::Json && column.has_only(|value| value.starts_with(b"\"{"))
+        }) {
+            self.keys.set(
+                "payload_as",
+                YamlNode::text("text"),
+                "the rows have their JSON inside a JSON string",
+            );
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Prints the notes, the administrator's SQL and the next steps on stderr.
+
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::Path;
+
+use super::dialogue::{Dialogue, printable};
+use super::error::InitError;
+use super::file::Draft;
+use crate::sources::discovery::ServerSetup;
+
+/// The first line of the SQL. Only a file that begins with it is overwritten.
+const HEADING: &str = "-- From `tailpost init`. Run this as an administrator, in the application's database.\n";
+
+pub(super) fn print_findings(dialogue: &Dialogue) {
+    dialogue.notes.iter().for_each(|note| complain!("{note}"));
+    dialogue.doubts.iter().for_each(|doubt| complain!("Unsure: {doubt}"));
+}
+
+pub(super) fn print_setup(setup: &ServerSetup) {
+    match setup.statements.is_empty() {
+        true => complain!("\nThe database needs no SQL.\n"),
+        false => complain!("\n{}", script(setup)),
+    }
+    setup
+        .other_steps
+        .iter()
+        .for_each(|step| complain!("To do: {}", printable(step)));
+}
+
+fn script(setup: &ServerSetup) -> String {
+    let statements: String = setup
+        .statements
+        .iter()
+        .map(|statement| format!("{statement};\n"))
+        .collect();
+    format!("{HEADING}{statements}")
+}
+
+pub(super) fn save_sql(setup: &ServerSetup, path: Option<&Path>) -> Result<(), InitError> {
+    let Some(path) = path else { return Ok(()) };
+    let save = || {
+        let mut start = Vec::new();
+        if path.is_file() {
+            File::open(path)?.take(HEADING.len() as u64).read_to_end(&mut start)?;
+        }
+        if !HEADING.as_bytes().starts_with(start.trim_ascii_end()) {
+            return Err(io::Error::other(
+                "the file has other content. Remedy: give --sql another name",
+            ));
+        }
+        fs::write(path, script(setup))
+    };
+    save().map_err(|source| InitError::Write {
+        path: path.to_owned(),
+        source,
+    })
+}
+
+pub(super) fn print_next_steps(draft: &Draft) {
+    if let Some(prerequisite) = draft.target.prerequisite() {
+        complain!("{prerequisite}");
+    }
+    complain!("Then, with the pipeline file as FILE:");
+    for variable in draft.variables() {
+        if let Some(description) = variable.missing {
+            complain!("  export {}='...'  # {description}", variable.name);
+        }
+    }
+    complain!("  tailpost check FILE\n  tailpost run FILE");
+}

@@ -1,0 +1,154 @@
+//! Finds the outbox among a database's tables: by a library's layout, by its name, or by its columns.
+
+use super::dialogue::{Dialogue, quoted_list};
+use super::error::InitError;
+use super::field::{EventField, contains_any};
+use crate::config::TableLayout;
+use crate::config::pipeline::is_same_column;
+use crate::sources::discovery::{FoundTable, StoredType};
+
+/// Parts of the names of tables that resemble an outbox, and have another purpose.
+const OTHER_PURPOSES: &str = "inbox incoming inbound received consumed consumer processed dead dlq failed \
+    poison archive history backup audit snapshot webhook mail sms tailpost";
+const COPY_SUFFIXES: [&str; 5] = ["_old", "_bak", "_tmp", "_copy", "_gho"];
+
+pub(super) enum TableChoice<'t> {
+    Table(&'t FoundTable),
+    NewOutbox,
+    NothingFound,
+}
+
+/// The evidence that a table is an outbox, from weak to strong.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Evidence {
+    /// The user must confirm the table.
+    Resemblance,
+    Columns,
+    NameOrLayout,
+}
+
+pub(super) fn choose_table<'t>(
+    tables: &'t [FoundTable],
+    wanted: Option<&str>,
+    preferred_schema: Option<&str>,
+    dialogue: &mut Dialogue,
+) -> Result<TableChoice<'t>, InitError> {
+    let candidates: Vec<(Evidence, &FoundTable)> = match wanted {
+        Some(name) => tables_named(tables, name)
+            .into_iter()
+            .map(|table| (Evidence::NameOrLayout, table))
+            .collect(),
+        None => tables
+            .iter()
+            .filter_map(|table| Some((weigh_table(table)?, table)))
+            .collect(),
+    };
+    let weight =
+        |(evidence, table): &(Evidence, &FoundTable)| (*evidence, Some(table.schema.as_str()) == preferred_schema);
+    let Some(highest) = candidates.iter().map(weight).max() else {
+        return Ok(TableChoice::NothingFound);
+    };
+    let (best, others): (Vec<_>, Vec<_>) = candidates
+        .into_iter()
+        .partition(|candidate| weight(candidate) == highest);
+    if !others.is_empty() {
+        let names = quoted_list(others.iter().map(|(_, table)| table.full_name()));
+        dialogue.note(format!(
+            "These similar tables are not read: {names}. --table chooses another table."
+        ));
+    }
+    let problem = match best[..] {
+        [(Evidence::NameOrLayout, table)] => return Ok(TableChoice::Table(table)),
+        [(Evidence::Columns, table)] => {
+            dialogue.doubt(format!(
+                "Only its columns show that `{}` is the outbox. Confirm it with --table.",
+                table.full_name()
+            ));
+            return Ok(TableChoice::Table(table));
+        }
+        [(Evidence::Resemblance, _), ..] => "no table is clearly an outbox",
+        _ => "several tables look like an outbox",
+    };
+    let mut flags: Vec<String> = best
+        .iter()
+        .map(|(_, table)| format!("--table {}", table.full_name()))
+        .collect();
+    flags.extend((highest.0 != Evidence::NameOrLayout).then(|| "--new-outbox".to_owned()));
+    let chosen = best.get(dialogue.ask(problem, &flags)?);
+    Ok(chosen.map_or(TableChoice::NewOutbox, |(_, table)| TableChoice::Table(table)))
+}
+
+/// The tables with exactly this name, or else with this name in another case.
+fn tables_named<'t>(tables: &'t [FoundTable], name: &str) -> Vec<&'t FoundTable> {
+    let matching = |is_equal: fn(&str, &str) -> bool| -> Vec<_> {
+        tables
+            .iter()
+            .filter(|table| is_equal(&table.name, name) || is_equal(&table.full_name(), name))
+            .collect()
+    };
+    let exact = matching(str::eq);
+    if exact.is_empty() {
+        matching(str::eq_ignore_ascii_case)
+    } else {
+        exact
+    }
+}
+
+fn weigh_table(table: &FoundTable) -> Option<Evidence> {
+    let rank = |field: EventField| field.named_columns(table).map(|(rank, _)| rank).min();
+    let has_column = |parts| table.columns.iter().any(|column| contains_any(&column.name, parts));
+    let has_payload =
+        rank(EventField::Payload).is_some() || table.columns.iter().any(|column| column.stored_as == StoredType::Json);
+    // In `job_outbox`, the first word names a part of the application. In `outbox_archive`, the last word is the purpose.
+    let name = table.name.to_lowercase();
+    let purpose = name.rsplit("outbox").next().unwrap_or(&name);
+    let has_other_purpose = contains_any(purpose, OTHER_PURPOSES)
+        || COPY_SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
+        || (has_column("recipient toaddress toemail phone destinationnumber") && rank(EventField::Payload) != Some(0));
+    let has_layout = recognize_layout(table).is_some();
+    if has_layout || contains_any(&name, "outbox") {
+        let is_clear = (has_layout || has_payload || name.ends_with("outbox")) && !has_other_purpose;
+        return Some(if is_clear {
+            Evidence::NameOrLayout
+        } else {
+            Evidence::Resemblance
+        });
+    }
+    if !has_payload || has_other_purpose || contains_any(&name, "job task") {
+        return None;
+    }
+    let has_route = rank(EventField::AggregateId) == Some(0) || rank(EventField::Topic).is_some_and(|rank| rank <= 2);
+    let is_sent = has_column("publish sent dispatch relayed")
+        || contains_any(
+            &table.full_name(),
+            "outbox outgoing outbound domainevent integrationevent",
+        );
+    let has_events = contains_any(&name, "event") || rank(EventField::Payload) == Some(0);
+    let has_type = rank(EventField::EventType).is_some_and(|rank| rank <= 2);
+    if has_events && (has_route || (is_sent && has_type)) {
+        return Some(Evidence::Columns);
+    }
+    (has_events || has_route || contains_any(&name, "message queue outgoing outbound")).then_some(Evidence::Resemblance)
+}
+
+/// The library that made the table. The columns that a layout needs are too common to show that alone.
+pub(super) fn recognize_layout(table: &FoundTable) -> Option<TableLayout> {
+    TableLayout::NAMED.map(|(_, layout)| layout).into_iter().find(|layout| {
+        let typical: &[&str] = match layout {
+            TableLayout::MassTransit => &["SequenceNumber", "SentTime"],
+            TableLayout::NServiceBus => &["MessageId", "Dispatched"],
+            TableLayout::Cap => &["Added", "StatusName"],
+            TableLayout::Wolverine => &["owner_id", "deliver_by"],
+            TableLayout::Eventuate => &["published", "creation_time"],
+            TableLayout::SpringModulith => &["publication_date"],
+            TableLayout::Namastack => &[],
+        };
+        has_columns(table, layout.required_columns()) && has_columns(table, typical)
+    })
+}
+
+pub(super) fn has_columns(table: &FoundTable, names: &[&str]) -> bool {
+    names
+        .iter()
+        .all(|name| table.columns.iter().any(|column| is_same_column(&column.name, name)))
+}

@@ -1,0 +1,172 @@
+//! Reads `--to`, and gives the keys of the sink.
+
+use super::error::InitError;
+use super::file::literal;
+use super::variable::SecretVariable;
+use crate::convert::yaml::{YamlMapping, YamlNode};
+
+pub(super) const FORMS: &str = "kafka://HOST:9092, nats://HOST:4222, amqp://HOST:5672, redis://HOST:6379, an \
+    http or https URL, sqs://QUEUE, the ARN of an SQS queue or SNS topic, file:PATH, or stdout";
+
+/// A part of a URL's path with this many characters is taken for a token, as in the webhooks of chat services.
+const TOKEN_LENGTH: usize = 20;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum SinkType {
+    Kafka,
+    Nats,
+    Rabbitmq,
+    Redis,
+    Http,
+    Sqs,
+    Sns,
+    File,
+    Stdout,
+}
+
+impl SinkType {
+    pub(super) fn name(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+}
+
+pub(super) struct SinkTarget {
+    pub(super) kind: SinkType,
+    pub(super) config: YamlMapping,
+    pub(super) variable: Option<SecretVariable>,
+    /// The template for the topic, if the user has given one.
+    pub(super) topic: Option<String>,
+    pub(super) exchange: Option<String>,
+}
+
+impl SinkTarget {
+    /// An error never quotes the text, which may have a password.
+    pub(super) fn parse(text: &str) -> Result<Self, InitError> {
+        let (scheme, rest) = text.split_once(':').unwrap_or((text, ""));
+        let address = rest.strip_prefix("//").filter(|address| !address.is_empty());
+        let target = match (scheme, address) {
+            ("stdout", None) if rest.is_empty() => Some(Self::new(SinkType::Stdout)),
+            ("file", _) if !rest.is_empty() => Some(Self::new(SinkType::File).with("path", address.unwrap_or(rest))),
+            ("kafka", Some(address)) => Some(Self::kafka(address)?),
+            ("nats" | "tls", Some(_)) => Some(Self::at_url(SinkType::Nats, text)),
+            ("amqp" | "amqps", Some(_)) => Some(Self::at_url(SinkType::Rabbitmq, text)),
+            ("redis" | "rediss", Some(_)) => Some(Self::at_url(SinkType::Redis, text)),
+            ("http" | "https", Some(address)) => {
+                Self::from_queue_url(address).or_else(|| Some(Self::at_url(SinkType::Http, text)))
+            }
+            ("sqs", Some(queue)) => Some(Self::new(SinkType::Sqs).with_topic(queue)),
+            ("arn", None) => match rest.split(':').collect::<Vec<_>>()[..] {
+                [_, "sqs", region, account, name] => Some(Self::aws(SinkType::Sqs, region, account, name)),
+                [_, "sns", region, account, name] => Some(Self::aws(SinkType::Sns, region, account, name)),
+                _ => None,
+            },
+            _ => None,
+        };
+        target.ok_or_else(|| InitError::Usage(format!("--to names no target: expected {FORMS}")))
+    }
+
+    fn new(kind: SinkType) -> Self {
+        let target = Self {
+            kind,
+            config: YamlMapping::default(),
+            variable: None,
+            topic: None,
+            exchange: None,
+        };
+        target.with("id", &kind.name())
+    }
+
+    fn with(mut self, key: &str, value: &str) -> Self {
+        self.config.set(key, literal(value), "");
+        self
+    }
+
+    fn with_topic(mut self, topic: &str) -> Self {
+        self.topic = (!topic.is_empty()).then(|| topic.to_owned());
+        self
+    }
+
+    fn kafka(address: &str) -> Result<Self, InitError> {
+        if address.contains(['@', '?']) {
+            let text = "--to has a login or options for Kafka. Remedy: give only the brokers, and add \
+                `client_conf` or `auth` to the file's sink";
+            return Err(InitError::Usage(text.to_owned()));
+        }
+        let (brokers, topic) = address.split_once('/').unwrap_or((address, ""));
+        Ok(Self::new(SinkType::Kafka).with("brokers", brokers).with_topic(topic))
+    }
+
+    fn aws(kind: SinkType, region: &str, account: &str, name: &str) -> Self {
+        Self::new(kind)
+            .with("region", region)
+            .with("account", account)
+            .with_topic(name)
+    }
+
+    /// `None` unless the address is `sqs.REGION.amazonaws.com/ACCOUNT/QUEUE`.
+    fn from_queue_url(address: &str) -> Option<Self> {
+        let (region, path) = address.strip_prefix("sqs.")?.split_once(".amazonaws.com/")?;
+        let (account, name) = path.split_once('/')?;
+        Some(Self::aws(SinkType::Sqs, region, account, name))
+    }
+
+    fn at_url(kind: SinkType, url: &str) -> Self {
+        let mut target = Self::new(kind);
+        let has_token = url.split('/').skip(3).any(|part| part.len() >= TOKEN_LENGTH);
+        // A variable's value is never read as a template, so a URL with fields must stay in the file.
+        let is_template = kind == SinkType::Http && url.contains("${");
+        let mut written = url.to_owned();
+        if url.contains('@') || (!is_template && (url.contains('?') || has_token)) {
+            let variable =
+                SecretVariable::holding(url, &format!("{}_URL", kind.name().to_uppercase()), "the URL of --to");
+            let prefix = if kind == SinkType::Http { "env:" } else { "" };
+            written = format!("${{{prefix}{}}}", variable.name);
+            target.variable = Some(variable);
+        }
+        target.config.set("url", YamlNode::text(written), "");
+        target
+    }
+
+    pub(super) fn with_options(mut self, topic: Option<&str>, exchange: Option<&str>) -> Result<Self, InitError> {
+        if topic.is_some() && (self.topic.is_some() || self.kind == SinkType::Http) {
+            return Err(InitError::Usage(
+                "--topic has no effect, because --to names the whole destination: remove it".to_owned(),
+            ));
+        }
+        if exchange.is_some() && self.kind != SinkType::Rabbitmq {
+            return Err(InitError::Usage(
+                "--exchange is only for RabbitMQ: remove it".to_owned(),
+            ));
+        }
+        self.topic = self.topic.or(topic.map(str::to_owned));
+        self.exchange = exchange.map(str::to_owned);
+        Ok(self)
+    }
+
+    /// Whether the topic has to come from the outbox.
+    pub(super) fn needs_topic(&self) -> bool {
+        self.topic.is_none() && self.kind != SinkType::Http
+    }
+
+    /// A size that the target accepts with its default settings, with room for tailpost's headers.
+    pub(super) fn max_event_bytes(&self) -> usize {
+        match self.kind {
+            SinkType::Sqs | SinkType::Sns => 250_000,
+            _ => 990_000,
+        }
+    }
+
+    /// Tells what the user must create in the target; `None` if nothing is needed.
+    pub(super) fn prerequisite(&self) -> Option<&'static str> {
+        match self.kind {
+            SinkType::Kafka => Some("Create the topics, unless the brokers create them."),
+            SinkType::Nats => Some("Create a JetStream stream for the subjects."),
+            SinkType::Rabbitmq => {
+                Some("Bind a queue to each routing key. Without an exchange, the routing key is the queue's name.")
+            }
+            SinkType::Sqs | SinkType::Sns | SinkType::Redis | SinkType::Http | SinkType::File | SinkType::Stdout => {
+                None
+            }
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! Looks at a database for `tailpost init`: which tables it has, and what it lacks for a pipeline.
+//!
+//! Unlike `table_access`, this module needs no pipeline file, no privilege and no usable log. It only reads.
+
+mod table;
+
+use super::SourceError;
+use super::mysql::discovery::MysqlDiscovery;
+use super::postgres::discovery::PostgresDiscovery;
+use crate::config::SourceConfig;
+use crate::config::dsn::DatabaseDsn;
+
+pub(crate) use table::{FoundColumn, FoundTable, StoredType};
+
+/// The message prefix or the table's name of a new outbox.
+pub(super) const NEW_OUTBOX: &str = "outbox";
+
+pub(crate) enum Discovery {
+    Postgres(Box<PostgresDiscovery>),
+    Mysql(Box<MysqlDiscovery>),
+}
+
+pub(crate) enum OutboxPlan {
+    Table(FoundTable),
+    New(NewOutbox),
+}
+
+/// An outbox that the administrator is to create: a function in PostgreSQL, and a table in MySQL.
+pub(crate) struct NewOutbox {
+    /// The role that may emit. Without it, PostgreSQL's function is granted to the database's owner.
+    pub(crate) app_role: Option<String>,
+    pub(crate) max_event_bytes: usize,
+}
+
+/// The parts of a pipeline file's source that depend on the database.
+pub(crate) struct SourceKeys {
+    /// Without a slot, the log also has the events from before the first start.
+    pub(crate) has_slot: bool,
+    /// The key under `outbox` that lists `pattern`.
+    pub(crate) outbox_key: &'static str,
+    pub(crate) pattern: String,
+    pub(crate) galera_node: Option<String>,
+}
+
+/// The work that an administrator must do before a pipeline can run.
+#[derive(Default)]
+pub(crate) struct ServerSetup {
+    /// SQL statements, without their last semicolon.
+    pub(crate) statements: Vec<String>,
+    pub(crate) other_steps: Vec<String>,
+}
+
+impl Discovery {
+    pub(crate) async fn connect(dsn: &DatabaseDsn) -> Result<Self, SourceError> {
+        Ok(match dsn {
+            DatabaseDsn::Postgres(dsn) => Self::Postgres(Box::new(Box::pin(PostgresDiscovery::connect(dsn)).await?)),
+            DatabaseDsn::Mysql(dsn) => Self::Mysql(Box::new(Box::pin(MysqlDiscovery::connect(dsn)).await?)),
+        })
+    }
+
+    /// The database's name; `None` if a MySQL DSN has none.
+    pub(crate) fn name(&self) -> Option<&str> {
+        match self {
+            Self::Postgres(server) => Some(&server.database),
+            Self::Mysql(server) => server.database.as_deref(),
+        }
+    }
+
+    pub(crate) fn preferred_schema(&self) -> Option<&str> {
+        match self {
+            Self::Postgres(server) => server.dsn.schema.as_deref(),
+            Self::Mysql(_) => None,
+        }
+    }
+
+    /// Lists the tables without their samples. A partitioned table stands for its partitions.
+    pub(crate) async fn list_tables(&mut self) -> Result<Vec<FoundTable>, SourceError> {
+        Ok(match self {
+            Self::Postgres(server) => server.list_tables().await?,
+            Self::Mysql(server) => server.list_tables().await?,
+        })
+    }
+
+    /// Adds no samples if the server refuses the query.
+    pub(crate) async fn read_samples(&mut self, table: &mut FoundTable) -> Result<(), SourceError> {
+        match self {
+            Self::Postgres(server) => Ok(server.read_samples(table).await?),
+            Self::Mysql(server) => Ok(server.read_samples(table).await?),
+        }
+    }
+
+    /// The setup that lets the user see all of `table`, or without it all tables. `None` if nothing is hidden.
+    pub(crate) async fn plan_access_if_hidden(
+        &mut self,
+        table: Option<&str>,
+    ) -> Result<Option<ServerSetup>, SourceError> {
+        match self {
+            // Every role can read the whole catalog.
+            Self::Postgres(_) => Ok(None),
+            Self::Mysql(server) => Ok(Box::pin(server.plan_access_if_hidden(table)).await?),
+        }
+    }
+
+    pub(crate) fn source_keys(&self, outbox: &OutboxPlan) -> SourceKeys {
+        // A pattern has no escape, so a wildcard stands for each character that has a meaning in it.
+        let pattern = |parts: [&str; 2]| parts.map(|name| name.replace(['.', '*', '%', '"', '`'], "?")).join(".");
+        let (outbox_key, pattern) = match (outbox, self) {
+            (OutboxPlan::Table(table), _) => ("tables", pattern([&table.schema, &table.name])),
+            (OutboxPlan::New(_), Self::Mysql(_)) => ("tables", pattern([self.name().unwrap_or_default(), NEW_OUTBOX])),
+            (OutboxPlan::New(_), Self::Postgres(_)) => ("prefixes", NEW_OUTBOX.to_owned()),
+        };
+        SourceKeys {
+            has_slot: matches!(self, Self::Postgres(_)),
+            outbox_key,
+            pattern,
+            galera_node: match self {
+                Self::Postgres(_) => None,
+                Self::Mysql(server) => server.galera_node.clone(),
+            },
+        }
+    }
+
+    /// Lists only what is missing. `source` must have the DSN of this connection.
+    pub(crate) async fn plan_setup(
+        &mut self,
+        source: &SourceConfig,
+        outbox: &OutboxPlan,
+    ) -> Result<ServerSetup, SourceError> {
+        Ok(match (self, source) {
+            (Self::Postgres(server), SourceConfig::Postgres(config)) => {
+                Box::pin(server.plan_setup(config, outbox)).await?
+            }
+            (Self::Postgres(_), SourceConfig::Mysql(_)) => unreachable!("the source has the DSN's type"),
+            (Self::Mysql(server), _) => Box::pin(server.plan_setup(outbox)).await?,
+        })
+    }
+
+    pub(crate) async fn close(self) {
+        if let Self::Mysql(server) = self {
+            server.close().await;
+        }
+    }
+}

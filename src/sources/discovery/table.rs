@@ -1,0 +1,111 @@
+//! A table as the catalog describes it, in the same terms for all databases.
+
+use bytes::Bytes;
+
+#[derive(Debug, Clone)]
+pub(crate) struct FoundTable {
+    pub(crate) schema: String,
+    pub(crate) name: String,
+    /// The columns that the log can have, in the table's order.
+    pub(crate) columns: Vec<FoundColumn>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct FoundColumn {
+    pub(crate) name: String,
+    pub(crate) stored_as: StoredType,
+    pub(crate) is_nullable: bool,
+    /// Whether a key or an index keeps this column unique by itself.
+    pub(crate) is_unique: bool,
+    /// Whether the server counts the column up, and never gives a number twice.
+    pub(crate) is_counter: bool,
+    /// The start of the column's value in a few rows. `None` is NULL.
+    pub(crate) samples: Vec<Option<Bytes>>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StoredType {
+    Json,
+    /// PostgreSQL's `hstore`.
+    Map,
+    /// `char`, `varchar` or an enum.
+    ShortText,
+    LongText,
+    Binary,
+    /// PostgreSQL's `oid`, which refers to content outside the table.
+    LargeObject,
+    /// Also `BINARY(16)`.
+    Uuid,
+    Integer,
+    /// A time whose zone is known.
+    Instant,
+    Other,
+}
+
+impl FoundTable {
+    pub(crate) fn full_name(&self) -> String {
+        format!("{}.{}", self.schema, self.name)
+    }
+
+    /// Adds a row of the catalog to the list. The rows of one table must follow each other.
+    pub(in crate::sources) fn push_column(tables: &mut Vec<Self>, schema: String, name: String, column: FoundColumn) {
+        match tables
+            .last_mut()
+            .filter(|table| table.schema == schema && table.name == name)
+        {
+            Some(table) => table.columns.push(column),
+            None => tables.push(Self {
+                schema,
+                name,
+                columns: vec![column],
+            }),
+        }
+    }
+
+    /// The query for a few rows: the newest, if an index gives them cheaply. `start_of` cuts a quoted column short.
+    pub(in crate::sources) fn sample_query(
+        &self,
+        quote: fn(&str) -> String,
+        start_of: fn(&str, StoredType) -> String,
+    ) -> String {
+        const ROWS: usize = 20;
+        let qualified = |column: &FoundColumn| format!("t.{}", quote(&column.name));
+        let cells: Vec<_> = self
+            .columns
+            .iter()
+            .map(|column| start_of(&qualified(column), column.stored_as))
+            .collect();
+        let counter = self.columns.iter().find(|column| column.is_counter && column.is_unique);
+        let order = counter
+            .map(|column| format!("ORDER BY {} DESC", qualified(column)))
+            .unwrap_or_default();
+        format!(
+            "SELECT {} FROM {}.{} t {order} LIMIT {ROWS}",
+            cells.join(", "),
+            quote(&self.schema),
+            quote(&self.name)
+        )
+    }
+
+    pub(in crate::sources) fn push_sample(&mut self, row: Vec<Option<Bytes>>) {
+        self.columns
+            .iter_mut()
+            .zip(row)
+            .for_each(|(column, cell)| column.samples.push(cell));
+    }
+}
+
+impl FoundColumn {
+    /// A sample has at most this many characters.
+    pub(in crate::sources) const SAMPLE_LENGTH: usize = 16_384;
+
+    /// The samples that are not NULL.
+    pub(crate) fn values(&self) -> impl Iterator<Item = &[u8]> {
+        self.samples.iter().flatten().map(|value| &value[..])
+    }
+
+    /// Whether some values were seen, and all meet the condition.
+    pub(crate) fn has_only(&self, condition: impl Fn(&[u8]) -> bool) -> bool {
+        self.values().next().is_some() && self.values().all(condition)
+    }
+}

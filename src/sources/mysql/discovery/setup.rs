@@ -1,0 +1,164 @@
+//! Finds the settings, privileges and tables that a MySQL or MariaDB server lacks for a pipeline.
+
+use super::{MysqlDiscovery, quote_name};
+use crate::clients::mysql::MysqlClientError;
+use crate::sources::Hosting;
+use crate::sources::discovery::{NEW_OUTBOX, NewOutbox, OutboxPlan, ServerSetup};
+use crate::sources::mysql::connection::managed::global_variable_remedy;
+use crate::sources::mysql::connection::server::Variables;
+use crate::sources::mysql::error::MysqlError;
+use crate::sources::mysql::history::schema::quoted_table;
+use crate::sources::mysql::start::session::{is_full_row_image, register_as_replica};
+
+/// The server's error codes for a missing privilege on a database, a table, a column and the whole server.
+const DENIED: [u16; 4] = [1044, 1142, 1143, 1227];
+
+impl MysqlDiscovery {
+    pub(in crate::sources) async fn plan_access_if_hidden(
+        &mut self,
+        table: Option<&str>,
+    ) -> Result<Option<ServerSetup>, MysqlError> {
+        let (probed, granted) = match (table, self.database.as_deref().map(quote_name)) {
+            (Some(table), _) if table.contains('.') => (quoted_table(table), None),
+            (Some(table), Some(database)) => (format!("{database}.{}", quote_name(table)), None),
+            // The server admits that a table is missing only to a user who may read the whole database.
+            (None, Some(database)) => (
+                format!("{database}.tailpost_no_such_table"),
+                Some(format!("{database}.*")),
+            ),
+            (_, None) => return Ok(None),
+        };
+        if self.may_read(&probed).await? {
+            return Ok(None);
+        }
+        let mut setup = self.plan_binlog_access().await?;
+        setup
+            .statements
+            .push(self.grant_statement("SELECT", &granted.unwrap_or(probed)));
+        Ok(Some(setup))
+    }
+
+    pub(in crate::sources) async fn plan_setup(&mut self, outbox: &OutboxPlan) -> Result<ServerSetup, MysqlError> {
+        let mut setup = self.plan_binlog_access().await?;
+        if let OutboxPlan::New(new) = outbox {
+            self.plan_new_table(new, &mut setup).await?;
+        }
+        Ok(setup)
+    }
+
+    async fn plan_new_table(&mut self, new: &NewOutbox, setup: &mut ServerSetup) -> Result<(), MysqlError> {
+        let name = format!(
+            "{}.{NEW_OUTBOX}",
+            quote_name(self.database.as_deref().unwrap_or_default())
+        );
+        if self.list_tables().await?.iter().any(|table| table.name == NEW_OUTBOX) {
+            setup.other_steps.push(format!(
+                "{name} exists already. To map its own columns, leave out --new-outbox"
+            ));
+        } else {
+            let create = include_str!("outbox.sql")
+                .trim_end()
+                .replace("MAX_BYTES", &new.max_event_bytes.to_string());
+            setup.statements.push(create.replace("OUTBOX_NAME", &name));
+        }
+        if !self.may_read(&name).await? {
+            setup.statements.push(self.grant_statement("SELECT", &name));
+        }
+        if let Some(role) = &new.app_role {
+            let account: Vec<_> = role.splitn(2, '@').map(quote_name).collect();
+            setup
+                .statements
+                .push(format!("GRANT INSERT ON {name} TO {}", account.join("@")));
+        }
+        Ok(())
+    }
+
+    async fn plan_binlog_access(&mut self) -> Result<ServerSetup, MysqlError> {
+        let mut setup = plan_binlog_settings(&Variables::query(&mut self.client).await?);
+        // The id is random, so that no replica loses its entry in the server's list. Our entry ends with the connection.
+        let mut replica = self.endpoint.connect().await?;
+        let registered = register_as_replica(&mut replica, rand::random_range(1 << 31..u32::MAX)).await;
+        replica.close().await;
+        let mut missing = Vec::new();
+        match registered {
+            Err(MysqlError::MayNotReplicate { .. }) => missing.push("REPLICATION SLAVE"),
+            Err(MysqlError::Client(error)) if is_denial(&error) => missing.push("REPLICATION SLAVE"),
+            registered => registered?,
+        }
+        if !self.may_run("SHOW BINARY LOGS").await? {
+            missing.push("REPLICATION CLIENT");
+        }
+        if !missing.is_empty() {
+            setup.statements.push(self.grant_statement(&missing.join(", "), "*.*"));
+        }
+        Ok(setup)
+    }
+
+    fn grant_statement(&self, privileges: &str, object: &str) -> String {
+        format!("GRANT {privileges} ON {object} TO {}", self.account)
+    }
+
+    /// `*` needs the privilege on each column. The catalog lists only the columns on which the user has one.
+    async fn may_read(&mut self, quoted: &str) -> Result<bool, MysqlError> {
+        self.may_run(&format!("SELECT * FROM {quoted} LIMIT 0")).await
+    }
+
+    /// True also if the statement fails for another reason than a privilege.
+    async fn may_run(&mut self, statement: &str) -> Result<bool, MysqlError> {
+        match self.client.query("test the user's privileges", statement).await {
+            Ok(_) => Ok(true),
+            Err(error @ MysqlClientError::Server { .. }) => Ok(!is_denial(&error)),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+fn is_denial(error: &MysqlClientError) -> bool {
+    matches!(error, MysqlClientError::Server { source, .. } if DENIED.contains(&source.code))
+}
+
+fn plan_binlog_settings(variables: &Variables) -> ServerSetup {
+    let mut setup = ServerSetup::default();
+    setup.other_steps.extend(
+        variables
+            .check_file_binlog_enabled()
+            .err()
+            .map(|error| error.to_string()),
+    );
+    let mut require = |name, value, is_usable: fn(&str) -> bool| {
+        if variables.get(name).is_none_or(is_usable) {
+            return;
+        }
+        let change = global_variable_remedy(variables.hosting(), name, value);
+        if variables.hosting() == Hosting::SelfManaged {
+            setup.statements.push(change);
+            setup.other_steps.push(format!(
+                "also put {name} = {value} into the server's option file, and let the application reconnect"
+            ));
+        } else {
+            setup.other_steps.push(change);
+        }
+    };
+    require("binlog_format", "'ROW'", |format| format == "ROW");
+    require("binlog_row_image", "'FULL'", is_full_row_image);
+    setup
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wrong_binlog_format_gives_sql_except_on_a_managed_service() {
+        let plan = |basedir| {
+            plan_binlog_settings(&Variables::from_pairs(&[
+                ("log_bin", "ON"),
+                ("binlog_format", "MIXED"),
+                ("basedir", basedir),
+            ]))
+        };
+        assert_eq!(plan("/usr").statements, ["SET GLOBAL binlog_format = 'ROW'"]);
+        let managed = plan("/rdsdbbin/mysql");
+        assert!(managed.statements.is_empty() && managed.other_steps[0].contains("parameter group"));
+    }
+}

@@ -1,0 +1,145 @@
+//! Finds the settings, privileges and objects that a PostgreSQL server lacks for a pipeline.
+
+use tokio_postgres::error::SqlState;
+
+use super::PostgresDiscovery;
+use crate::clients::postgres::PostgresClientError;
+use crate::config;
+use crate::model::report::error_text::error_chain;
+use crate::sources::Hosting;
+use crate::sources::discovery::{FoundTable, NewOutbox, OutboxPlan, ServerSetup};
+use crate::sources::postgres::connection::client::ReplicationClient;
+use crate::sources::postgres::connection::control::{column_value, first_cell, quote_identifier};
+use crate::sources::postgres::connection::managed;
+use crate::sources::postgres::error::PostgresError;
+use crate::sources::postgres::publication::first_start::plan_publication;
+use crate::sources::postgres::start::wal_level;
+
+const ACTION: &str = "find out what the database lacks";
+
+impl PostgresDiscovery {
+    pub(in crate::sources) async fn plan_setup(
+        &self,
+        config: &config::Postgres,
+        outbox: &OutboxPlan,
+    ) -> Result<ServerSetup, PostgresError> {
+        let mut setup = ServerSetup::default();
+        let role = self.query_quoted_name("SELECT session_user::text").await?;
+        self.plan_wal_level(&mut setup).await?;
+        self.plan_replication_grant(&role, &mut setup).await;
+        match outbox {
+            OutboxPlan::Table(table) => self.plan_read_grants(table, &role, &mut setup).await?,
+            OutboxPlan::New(new) => self.plan_emit_function(new, &mut setup).await?,
+        }
+        plan_publication(&self.control, config, &mut setup).await?;
+        if self.control.query_slot(&config.slot).await?.is_some() {
+            setup.other_steps.push(format!(
+                "slot `{}` exists already. If this file is for a further pipeline, give it another --name",
+                config.slot
+            ));
+        }
+        Ok(setup)
+    }
+
+    async fn query_quoted_name(&self, sql: &str) -> Result<String, PostgresError> {
+        let name: String = first_cell(&self.control.query_rows(ACTION, sql, &[]).await?, ACTION)?;
+        Ok(quote_identifier(&name))
+    }
+
+    async fn plan_wal_level(&self, setup: &mut ServerSetup) -> Result<(), PostgresError> {
+        match wal_level::check(&self.control, self.control.is_in_recovery().await?).await {
+            Ok(_) => {}
+            Err(PostgresError::WalLevel {
+                hosting: Hosting::SelfManaged,
+                ..
+            }) => {
+                setup.statements.push(managed::SET_WAL_LEVEL.to_owned());
+                setup
+                    .other_steps
+                    .push("restart the server after the SQL, because it changes wal_level".to_owned());
+            }
+            Err(PostgresError::WalLevel { hosting, .. }) => {
+                setup.other_steps.push(managed::logical_decoding_remedy(hosting))
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Tests the privilege by connecting, because managed services grant it in their own ways.
+    async fn plan_replication_grant(&self, role: &str, setup: &mut ServerSetup) {
+        let Err(error) = Box::pin(ReplicationClient::connect(&self.dsn, &self.endpoint, &self.tls)).await else {
+            return;
+        };
+        match managed::add_hosting_remedy(&self.control, error).await {
+            PostgresError::Client(PostgresClientError::Server { source, .. })
+                if source.code == SqlState::INSUFFICIENT_PRIVILEGE.code() && source.hosting != Hosting::Neon =>
+            {
+                setup.statements.push(match source.hosting {
+                    Hosting::Rds | Hosting::Aurora => format!("GRANT rds_replication TO {role}"),
+                    _ => format!("ALTER ROLE {role} REPLICATION"),
+                });
+            }
+            error => setup.other_steps.push(error_chain(&error)),
+        }
+    }
+
+    /// `tailpost check` and a backfill read the table.
+    async fn plan_read_grants(
+        &self,
+        table: &FoundTable,
+        role: &str,
+        setup: &mut ServerSetup,
+    ) -> Result<(), PostgresError> {
+        let sql = "SELECT has_schema_privilege(n.oid, 'USAGE'), has_table_privilege(c.oid, 'SELECT') \
+                   FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE nspname = $1 AND relname = $2";
+        let (schema, name) = (quote_identifier(&table.schema), quote_identifier(&table.name));
+        for row in self
+            .control
+            .query_rows(ACTION, sql, &[&table.schema, &table.name])
+            .await?
+        {
+            if !column_value::<bool>(&row, 0, ACTION)? {
+                setup
+                    .statements
+                    .push(format!("GRANT USAGE ON SCHEMA {schema} TO {role}"));
+            }
+            if !column_value::<bool>(&row, 1, ACTION)? {
+                setup
+                    .statements
+                    .push(format!("GRANT SELECT ON {schema}.{name} TO {role}"));
+            }
+        }
+        Ok(())
+    }
+
+    async fn plan_emit_function(&self, new: &NewOutbox, setup: &mut ServerSetup) -> Result<(), PostgresError> {
+        const OWNER: &str = "SELECT pg_get_userbyid(datdba)::text FROM pg_database WHERE datname = current_database()";
+        const EXISTS: &str =
+            "SELECT EXISTS (SELECT FROM pg_proc WHERE pronamespace = to_regnamespace('outbox') AND proname = 'emit')";
+        let exists: bool = first_cell(&self.control.query_rows(ACTION, EXISTS, &[]).await?, ACTION)?;
+        if !exists {
+            setup.statements.extend([
+                "CREATE SCHEMA IF NOT EXISTS outbox".to_owned(),
+                include_str!("emit.sql")
+                    .trim_end()
+                    .replace("MAX_BYTES", &new.max_event_bytes.to_string()),
+                "REVOKE ALL ON FUNCTION outbox.emit FROM PUBLIC".to_owned(),
+            ]);
+        }
+        let application = match &new.app_role {
+            Some(role) => quote_identifier(role),
+            None if exists => return Ok(()),
+            None => self.query_quoted_name(OWNER).await?,
+        };
+        setup.statements.extend([
+            format!("GRANT USAGE ON SCHEMA outbox TO {application}"),
+            format!("GRANT EXECUTE ON FUNCTION outbox.emit TO {application}"),
+        ]);
+        setup.other_steps.push(format!(
+            "once tailpost runs, emit as the role {application}: SELECT outbox.emit('Order', '42', 'Placed', \
+             '{{\"total\": 99}}')"
+        ));
+        Ok(())
+    }
+}
