@@ -25,6 +25,7 @@
 
 mod dead_letters;
 mod debezium;
+mod first_use;
 mod guarantees;
 mod mysql_source;
 mod operate;

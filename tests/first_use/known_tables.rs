@@ -1,0 +1,118 @@
+//! The tables of frameworks, libraries and Debezium give the right record with the file that `init` prints.
+
+use serde_json::json;
+
+use super::newcomer::{Newcomer, summary};
+use crate::support::{Db, over_each};
+
+/// Reads a file of tests/data. `DB` in its name stands for the database.
+fn script(db: Db, file: &str) -> String {
+    let file = file.replace("DB", if db == Db::Postgres { "postgres" } else { "mysql" });
+    let text = std::fs::read_to_string(format!("{}/tests/data/{file}", env!("CARGO_MANIFEST_DIR"))).unwrap();
+    if db == Db::Mariadb {
+        text.replace("_0900_ai_ci", "_general_ci")
+    } else {
+        text
+    }
+}
+
+/// A framework's database without the event "order 1 is paid", and the statement that writes this event.
+fn framework_database(db: Db, framework: &str) -> (Newcomer, String) {
+    let user = Newcomer::with_tables(db, &script(db, &format!("frameworks/{framework}/DB.ddl.sql")));
+    let rows = script(db, &format!("frameworks/{framework}/DB.rows.sql"));
+    let (paid, earlier): (Vec<_>, Vec<_>) = rows.lines().partition(|line| line.contains("\"paid"));
+    user.bed.app().run(&earlier.join("\n"));
+    (user, paid.concat())
+}
+
+over_each!(each_frameworks_table_and_connection_string_give_the_right_record);
+fn each_frameworks_table_and_connection_string_give_the_right_record(db: Db) {
+    const PLAIN: &str = "<type>://USER:PASSWORD@PLACE";
+    const PAID: &str = "outbox.event.Order 1 OrderPaid";
+    const OF_RAILS: &str = "outbox.event.Order 1 order_paid";
+    let own = match db {
+        Db::Postgres => [
+            ("rails", "postgres://USER:PASSWORD@PLACE?pool=5", OF_RAILS),
+            ("hibernate", "jdbc:postgresql://PLACE?user=USER&password=PASSWORD", PAID),
+            ("prisma", "postgresql://USER:PASSWORD@PLACE?schema=public", PAID),
+        ],
+        Db::Mysql | Db::Mariadb => [
+            ("rails", "mysql2://USER:PASSWORD@PLACE?pool=5", OF_RAILS),
+            ("hibernate", "jdbc:mysql://PLACE?user=USER&password=PASSWORD", PAID),
+            ("hibernate-lob", PLAIN, PAID),
+        ],
+    };
+    for (framework, dsn, expected) in own
+        .into_iter()
+        .chain([("django", PLAIN, "orders.paid - -"), ("typeorm", PLAIN, PAID)])
+    {
+        let (mut user, event) = framework_database(db, framework);
+        user.use_dsn(dsn);
+        let record = user.first_record(&[], &event);
+        assert_eq!(summary(&record), expected, "{framework}");
+        assert_eq!(
+            (&record["value"]["total"], &record["value"]["status"]),
+            (&json!(99), &json!("paid")),
+            "{framework}"
+        );
+        let id = record["headers"]["df-event-id"].as_str().unwrap().replace('-', "");
+        assert!(event.to_lowercase().replace('-', "").contains(&id), "{framework}: {id}");
+    }
+}
+
+#[test]
+fn a_payload_in_a_large_object_is_refused_with_a_remedy() {
+    let ended = framework_database(Db::Postgres, "hibernate-lob").0.init(&[]);
+    assert!(
+        ended.code == 1 && ended.stdout.is_empty() && ended.stderr.contains("replace @Lob"),
+        "{ended:?}"
+    );
+}
+
+over_each!(each_librarys_table_is_recognized_and_gives_the_right_record);
+fn each_librarys_table_is_recognized_and_gives_the_right_record(db: Db) {
+    for (library, topic, order) in [
+        ("masstransit", "Shop.Contracts.OrderPlaced", "/orderId"),
+        ("nservicebus", "Shop.Contracts.OrderPlaced", "/OrderId"),
+        ("cap", "shop.order.placed", "/OrderId"),
+        ("wolverine", "orders", "/orderId"),
+        ("eventuate", "com.example.shop.Order", "/headers/event-aggregate-id"),
+        ("spring_modulith", "com.example.shop.order.OrderPlaced", "/orderId"),
+        ("namastack", "outbox-events", "/orderId"),
+    ] {
+        let script = script(db, &format!("libraries/{library}.DB.sql"));
+        let (table, event) = script.split_at(script.rfind("INSERT INTO").unwrap());
+        let record = Newcomer::with_tables(db, table).first_record(&[], event);
+        let order = record["value"]
+            .pointer(order)
+            .expect(library)
+            .to_string()
+            .replace('"', "");
+        assert_eq!(
+            (record["topic"].as_str(), order.as_str()),
+            (Some(topic), "43"),
+            "{library}"
+        );
+    }
+}
+
+over_each!(debeziums_empty_table_gives_debeziums_topic_and_a_second_init_prints_no_sql: postgres + mariadb, mysql);
+fn debeziums_empty_table_gives_debeziums_topic_and_a_second_init_prints_no_sql(db: Db) {
+    let user = Newcomer::with_tables(
+        db,
+        "CREATE TABLE outboxevent (id varchar(36) PRIMARY KEY, aggregatetype varchar(255) NOT NULL,
+           aggregateid varchar(255) NOT NULL, type varchar(255) NOT NULL, payload json)",
+    );
+    let record = user.first_record(
+        &[],
+        "INSERT INTO outboxevent VALUES ('e1', 'Order', '42', 'Placed', '[1]')",
+    );
+    assert_eq!(summary(&record), "outbox.event.Order 42 Placed");
+    assert_eq!(
+        (&record["value"], &record["headers"]["df-event-id"]),
+        (&json!([1]), &json!("e1"))
+    );
+    let again = user.init(&[]).stderr;
+    assert!(again.contains("needs no SQL"), "{again}");
+    assert_eq!(again.contains("--name"), db == Db::Postgres, "{again}");
+}

@@ -1,0 +1,131 @@
+//! A user who has a database, a role without privileges, and no pipeline file.
+
+use std::fs;
+
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::support::cli::{Ended, tailpost_in};
+use crate::support::relay::Relay;
+use crate::support::{Bed, Db};
+
+pub const PASSWORD: &str = "choose-one";
+
+/// The role has the name of the bed's database.
+pub struct Newcomer {
+    pub bed: Bed,
+    pub dsn: String,
+    pub folder: TempDir,
+}
+
+impl Newcomer {
+    /// `tables` are the application's statements.
+    pub fn with_tables(db: Db, tables: &str) -> Self {
+        let user = Self::without_role(db);
+        user.bed.admin().run(&match db {
+            Db::Postgres => format!("CREATE ROLE {} LOGIN PASSWORD '{PASSWORD}'", user.bed.name),
+            Db::Mysql | Db::Mariadb => format!("CREATE USER {} IDENTIFIED BY '{PASSWORD}'", user.bed.name),
+        });
+        user.bed.app().run(tables.trim());
+        user
+    }
+
+    pub fn without_role(db: Db) -> Self {
+        let bed = Bed::new(db);
+        bed.app().run("DROP TABLE IF EXISTS outbox");
+        let mut user = Self {
+            bed,
+            dsn: String::new(),
+            folder: tempfile::tempdir().unwrap(),
+        };
+        user.use_dsn("<type>://USER:PASSWORD@PLACE");
+        user
+    }
+
+    /// `PLACE` stands for the host, the port and the database.
+    pub fn use_dsn(&mut self, form: &str) {
+        let usual = self.bed.fill("<dsn>");
+        let form = self
+            .bed
+            .fill(form)
+            .replace("USER", &self.bed.name)
+            .replace("PASSWORD", PASSWORD);
+        self.dsn = form.replace("PLACE", usual.split_once('@').unwrap().1);
+    }
+
+    pub fn path(&self, file: &str) -> String {
+        self.folder.path().join(file).display().to_string()
+    }
+
+    pub fn read(&self, file: &str) -> String {
+        fs::read_to_string(self.path(file)).unwrap()
+    }
+
+    /// Without `--to`, the target is the file that [`Self::records`] reads.
+    pub fn init(&self, options: &[&str]) -> Ended {
+        let (sql, target) = (self.path("setup.sql"), format!("file:{}", self.path("records")));
+        let mut arguments = [&["init", &self.dsn, "--sql", &sql], options].concat();
+        if !options.contains(&"--to") {
+            arguments.extend(["--to", &target]);
+        }
+        let ended = tailpost_in(&[("DATABASE_URL".to_owned(), self.dsn.clone())], arguments);
+        assert!(!format!("{ended:?}").contains(PASSWORD), "{ended:?}");
+        ended
+    }
+
+    pub fn run_printed_sql(&self) {
+        self.bed.admin().run(&format!("{}SELECT 1", self.read("setup.sql")));
+    }
+
+    /// Runs `init` and its SQL, twice if it says so. Returns a relay with the printed file.
+    pub fn set_up(&self, options: &[&str]) -> Relay {
+        let mut ended = self.init(options);
+        if self.bed.db() != Db::Postgres && ended.stderr.contains("this command again") {
+            assert_eq!((ended.code, ended.stdout.as_str()), (1, ""));
+            self.run_printed_sql();
+            ended = self.init(options);
+        }
+        assert_eq!(ended.code, 0, "{}", ended.stderr);
+        self.run_printed_sql();
+        let file: Value = serde_yaml::from_str(&ended.stdout).unwrap();
+        Relay::new(file["metadata"]["name"].as_str().unwrap(), &ended.stdout).env("DATABASE_URL", &self.dsn)
+    }
+
+    /// Runs `check` and the first start, and then relays the events of the application's statements.
+    pub fn check_and_relay(&self, mut relay: Relay, statements: &str) {
+        relay.checked(0, &[]);
+        relay.run_once();
+        self.bed.app().run(statements.trim());
+        relay.run_once();
+    }
+
+    pub fn records(&self) -> Vec<Value> {
+        self.read("records")
+            .lines()
+            .map(|line| serde_json::from_str(line).unwrap())
+            .collect()
+    }
+
+    /// Goes the whole way with no edit of the file. The statements must write one event.
+    pub fn first_record(&self, options: &[&str], statements: &str) -> Value {
+        self.check_and_relay(self.set_up(options), statements);
+        let [record] = self.records().try_into().unwrap();
+        record
+    }
+}
+
+impl Drop for Newcomer {
+    fn drop(&mut self) {
+        let _ = self.bed.admin().try_run(&self.bed.fill(match self.bed.db() {
+            Db::Postgres => "DROP OWNED BY <name>; DROP ROLE <name>",
+            Db::Mysql | Db::Mariadb => "DROP USER <name>",
+        }));
+    }
+}
+
+/// A record's topic, key and event type, with `-` for a missing part.
+pub fn summary(record: &Value) -> String {
+    [&record["topic"], &record["key"], &record["headers"]["df-event-type"]]
+        .map(|part| part.as_str().unwrap_or("-"))
+        .join(" ")
+}

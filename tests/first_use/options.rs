@@ -1,0 +1,124 @@
+//! The targets and flags of `init`.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use super::newcomer::{Newcomer, PASSWORD, summary};
+use crate::support::queues::{Queue, nats::Nats, rabbitmq::Rabbitmq, redis::Redis};
+use crate::support::target::{Answer, Target};
+use crate::support::{Db, over_each};
+
+const TABLE: &str = "CREATE TABLE outbox (id serial, exchange text, routing_key text NOT NULL, payload json)";
+const EVENT: &str = "INSERT INTO outbox VALUES (1, 'shop', 'orders', '[1]')";
+
+#[test]
+fn each_form_of_a_target_gives_its_sink_with_secrets_as_variables() {
+    let user = Newcomer::with_tables(Db::Postgres, TABLE);
+    for (target, expected) in [
+        (
+            "kafka://127.0.0.1:1/orders",
+            json!({"id": "kafka", "brokers": "127.0.0.1:1"}),
+        ),
+        ("nats://127.0.0.1:1", json!({"id": "nats", "url": "nats://127.0.0.1:1"})),
+        (
+            "amqp://u:SECRET@127.0.0.1:1",
+            json!({"id": "rabbitmq", "url": "${RABBITMQ_URL}", "exchange": "${exchange}"}),
+        ),
+        (
+            "rediss://:SECRET@127.0.0.1:1",
+            json!({"id": "redis", "url": "${REDIS_URL}"}),
+        ),
+        (
+            "https://127.0.0.1:1/in?key=SECRET",
+            json!({"id": "http", "url": "${env:HTTP_URL}"}),
+        ),
+        ("sqs://orders.fifo", json!({"id": "sqs"})),
+        (
+            "arn:aws:sns:eu-west-1:012345678901:orders",
+            json!({"id": "sns", "region": "eu-west-1", "account": "012345678901"}),
+        ),
+        ("stdout", json!({"id": "stdout"})),
+    ] {
+        let ended = user.init(&["--to", &target.replace("SECRET", PASSWORD)]);
+        let file: Value = serde_yaml::from_str(&ended.stdout).unwrap();
+        assert_eq!(
+            file["spec"]["sinks"][0],
+            json!({"type": expected["id"], "config": expected}),
+            "{ended:?}"
+        );
+    }
+}
+
+#[test]
+fn the_file_for_an_http_target_delivers_with_the_password_from_pgpassword() {
+    let (user, target) = (
+        Newcomer::with_tables(Db::Postgres, TABLE),
+        Target::new(|_, _| Answer::Status(200)),
+    );
+    let relay = user.set_up(&["--to", &target.url()]);
+    let relay = relay
+        .env("DATABASE_URL", &user.dsn.replace(PASSWORD, ""))
+        .env("PGPASSWORD", PASSWORD);
+    user.check_and_relay(relay, EVENT);
+    let request = &target.wait(1)[0];
+    assert_eq!((request.text(), request.header("topic")), ("[1]", Some("orders")));
+}
+
+fn assert_file_delivers_to(queue: &dyn Queue, url: &str) {
+    let user = Newcomer::with_tables(Db::Postgres, TABLE);
+    user.check_and_relay(user.set_up(&["--to", url]).env("RABBITMQ_URL", url), EVENT);
+    assert_eq!(queue.read("orders")[0].value_text(), Some("[1]"));
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn the_files_for_nats_redis_and_rabbitmq_deliver() {
+    let nats = Nats::start("");
+    nats.create("orders");
+    assert_file_delivers_to(&nats, &format!("nats://{}", nats.address()));
+    let redis = Redis::start("redis", "");
+    assert_file_delivers_to(&redis, &format!("redis://{}", redis.address()));
+    let rabbitmq = Rabbitmq::start();
+    rabbitmq.bind("shop", "orders", &rabbitmq.create("orders"));
+    assert_file_delivers_to(&rabbitmq, &rabbitmq.url());
+}
+
+over_each!(flags_choose_the_table_the_columns_the_topic_and_the_old_rows);
+fn flags_choose_the_table_the_columns_the_topic_and_the_old_rows(db: Db) {
+    let user = Newcomer::with_tables(
+        db,
+        r#"CREATE TABLE outbox (payload json); CREATE TABLE spool (id int PRIMARY KEY, a json, b json, c text);
+           INSERT INTO spool VALUES (1, '1', '{"n": 41}', 'x'), (2, '1', '{"n": 42}', 'y')"#,
+    );
+    let flags = "--table spool --column payload=B --column aggregate_id=b.n --topic t.${c} --backfill id>1";
+    let record = user.first_record(&flags.split(' ').collect::<Vec<_>>(), "SELECT 1");
+    assert_eq!(
+        (summary(&record).as_str(), &record["value"]),
+        ("t.y 42 -", &json!({"n": 42}))
+    );
+}
+
+#[test]
+fn a_wrong_option_gets_one_line_and_no_file() {
+    let user = Newcomer::with_tables(Db::Postgres, TABLE);
+    fs::write(user.path("setup.sql"), "SELECT 'mine'").unwrap();
+    for (options, code, text) in [
+        (["--to", "somewhere"], 2, "expected kafka://"),
+        (["--table", "nothing"], 2, "no table `nothing`"),
+        (["--column", "payload=nothing"], 2, "no column `nothing`"),
+        (["--layout", "cap"], 2, "does not fit"),
+        (["--name", "No Name"], 2, "metadata.name"),
+        (["--exchange", "x"], 2, "only for RabbitMQ"),
+        (["--table", "outbox"], 1, "the file has other content"),
+    ] {
+        let ended = user.init(&options);
+        assert_eq!(
+            (ended.code, ended.stdout.as_str(), ended.stderr.lines().count()),
+            (code, "", 1),
+            "{ended:?}"
+        );
+        assert!(ended.stderr.contains(text), "{ended:?}");
+    }
+    assert_eq!(user.read("setup.sql"), "SELECT 'mine'");
+}

@@ -1,0 +1,55 @@
+//! `init` on servers that are not ready for a pipeline, or need a further key.
+
+use crate::support::cli::tailpost;
+use crate::support::mysql::Flavor;
+use crate::support::postgres::connect;
+use crate::support::server::OwnServer;
+
+/// Returns the file and the report in one text.
+fn init_output(dsn: &str) -> String {
+    let ended = tailpost(["init", dsn, "--to", "stdout"]);
+    assert_eq!(ended.code, 0, "{ended:?}");
+    ended.stdout + &ended.stderr
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn a_low_wal_level_gives_sql_and_on_rds_the_services_own_steps() {
+    let server = OwnServer::postgres("-c wal_level=replica");
+    let said = init_output(&server.addresses().app_url);
+    assert!(
+        said.contains("\nALTER SYSTEM SET wal_level = 'logical';") && said.contains("restart"),
+        "{said}"
+    );
+    connect(&server.addresses().admin_url)
+        .batch_execute("CREATE ROLE rds_superuser")
+        .unwrap();
+    let said = init_output(&server.addresses().app_url);
+    assert!(
+        said.contains("GRANT rds_replication TO \"app\";") && said.contains("rds.logical_replication"),
+        "{said}"
+    );
+    assert!(!said.contains("ALTER "), "{said}");
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn mariadbs_default_binlog_settings_give_the_steps_to_change_them() {
+    let server = OwnServer::mysql(Flavor::Mariadb, "--skip-log-bin --binlog-format=MIXED");
+    let said = init_output(&server.mysql_addresses(Flavor::Mariadb).in_database("outbox").app_url);
+    for step in [
+        "log_bin = ON",
+        "SET GLOBAL binlog_format = 'ROW';",
+        "GRANT REPLICATION SLAVE, REPLICATION CLIENT",
+    ] {
+        assert!(said.contains(step), "{said}");
+    }
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn the_file_for_a_galera_cluster_names_the_node() {
+    let server = OwnServer::galera(None, "");
+    let said = init_output(&server.mysql_addresses(Flavor::Mariadb).in_database("outbox").url);
+    assert!(said.contains("galera_node: "), "{said}");
+}
