@@ -57,6 +57,8 @@ struct WantedField {
     /// Whether the column name is tailpost's default. If so, a table may lack the column on purpose.
     is_default: bool,
     is_key: bool,
+    /// The field that a template reads if the table lacks `name`.
+    fallback: Option<String>,
 }
 
 /// An outbox table as the database server describes it.
@@ -261,6 +263,7 @@ fn wanted_fields(outbox: &Outbox, needs_key: bool, needs_payload: bool) -> Vec<W
         setting,
         is_default: false,
         is_key: false,
+        fallback: None,
     };
     let [id, default_id] = [columns, &defaults].map(|columns| columns.event_id.name().map(str::to_owned));
     let mut fields = Vec::new();
@@ -297,9 +300,15 @@ fn wanted_fields(outbox: &Outbox, needs_key: bool, needs_payload: bool) -> Vec<W
         .iter()
         .flat_map(|key| key.fields())
         .filter_map(<[String]>::first);
-    fields.extend(in_key.map(|name| WantedField {
-        is_key: needs_key,
-        ..named("key".to_owned(), name)
+    fields.extend(in_key.map(|name| {
+        WantedField {
+            is_key: needs_key,
+            fallback: columns
+                .renamed_fields()
+                .find(|(standard, _)| standard == name)
+                .map(|(_, field)| field.clone()),
+            ..named("key".to_owned(), name)
+        }
     }));
     for (key, entries) in [
         ("additional_headers", &outbox.additional_headers),
@@ -322,7 +331,8 @@ fn wanted_fields(outbox: &Outbox, needs_key: bool, needs_payload: bool) -> Vec<W
 impl WantedField {
     /// Whether this field is read from `column`. A field name with dots may be a path into a JSON column.
     fn reads_column(&self, column: &str) -> bool {
-        self.name == column || self.name.split('.').next() == Some(column)
+        let mut names = self.fallback.iter().chain([&self.name]);
+        names.any(|name| name == column || name.split('.').next() == Some(column))
     }
 
     fn find_missing_column(&self, table: OutboxTable<'_>, unused: &[&str]) -> Option<MissingColumn> {

@@ -211,6 +211,8 @@ pub(super) struct Names {
     /// Field names that contain dots, each with the nested path to use if the event has no field with exactly that
     /// name.
     dotted: Vec<(Slot, FieldPath)>,
+    /// Standard names, each with the field that a path starts at if the event has no field with the standard name.
+    aliases: Vec<(&'static str, Slot)>,
     /// The table that `columns` refers to. It is kept alive because tables are compared by address.
     table: Option<Arc<Table>>,
 }
@@ -231,9 +233,15 @@ impl Names {
         if name.contains('.') {
             let steps: Vec<String> = name.split('.').map(str::to_owned).collect();
             let path = self.register_path(&steps);
-            self.dotted.push((slot, path));
+            self.dotted.push((slot, FieldPath { fallback: None, ..path }));
         }
         slot
+    }
+
+    /// Lets the paths that are registered from now on use `alias` for the field `name`.
+    pub(super) fn register_alias(&mut self, alias: &'static str, name: &str) {
+        let slot = self.register_name_or_dotted_path(name);
+        self.aliases.push((alias, slot));
     }
 
     pub(super) fn all(&self) -> &[String] {
@@ -246,6 +254,11 @@ impl Names {
             .map_or(("", path), |(first, rest)| (first.as_str(), rest));
         FieldPath {
             slot: self.register_name(first),
+            fallback: self
+                .aliases
+                .iter()
+                .find(|(alias, _)| *alias == first)
+                .map(|(_, slot)| *slot),
             rest: rest.to_vec(),
         }
     }
@@ -314,6 +327,8 @@ impl Names {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct FieldPath {
     slot: Slot,
+    /// The field where the path starts if the event lacks `slot`.
+    fallback: Option<Slot>,
     rest: Vec<String>,
 }
 
@@ -379,7 +394,11 @@ impl<'a> Fields<'a> {
     }
 
     pub(super) fn field_at_path(&self, path: &FieldPath) -> Field<'a> {
-        self.top_level_field(path.slot).follow_path(&path.rest)
+        let start = match (self.top_level_field(path.slot), path.fallback) {
+            (Field::Missing, Some(fallback)) => self.field(fallback),
+            (field, _) => field,
+        };
+        start.follow_path(&path.rest)
     }
 
     /// Whether the path starts at a column whose value the log does not contain.

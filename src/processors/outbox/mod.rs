@@ -226,6 +226,9 @@ impl OutboxProcessor {
     pub(super) fn new(config: &pipeline::Outbox, sink: &SinkWishes<'_>, envelope: EnvelopeWriter) -> Self {
         let mut names = Names::default();
         let columns = register_columns(config, sink, &mut names);
+        for (standard, name) in config.columns.renamed_fields() {
+            names.register_alias(standard, name);
+        }
         let mut compiled = |template: Option<&Template>| {
             template.map(|template| Compiled::new(template, |path| names.register_path(path)))
         };

@@ -279,3 +279,26 @@ fn an_event_not_matching_the_route_fails_unless_the_processor_has_a_fallback_top
         assert_eq!(&*published(topic(written, event_type)).topic, "own");
     }
 }
+
+#[test]
+fn a_standard_name_in_a_template_follows_columns_unless_the_event_has_that_field() {
+    let config = || Config {
+        columns: Columns {
+            aggregate_type: "kind".to_owned(),
+            event_type: "meta.event".to_owned(),
+            payload: "body".to_owned(),
+            ..Columns::default()
+        },
+        key: Some(template("${payload.n}")),
+        ..with_topic("${aggregate_type}.${event_type}")
+    };
+    for (own, topic) in [
+        ("", "order.placed"),
+        (r#","aggregate_type":"own""#, "own.placed"),
+        (r#","aggregate_type":null"#, "events.default"),
+    ] {
+        let content = format!(r#"{{"kind":"order","meta":{{"event":"placed"}},"body":{{"n":7}}{own}}}"#);
+        let record = process(config(), &content);
+        assert_eq!((&*record.topic, record.key.as_deref()), (topic, Some(&b"7"[..])));
+    }
+}

@@ -49,6 +49,26 @@ impl Columns {
 
     /// The default name of the event field that holds the topic. The default does not apply when there is a route.
     pub const TOPIC: &str = "topic";
+
+    /// Each standard name whose field has another name, with that name. In a template, the standard name means that
+    /// field, unless the event has a field with the standard name too.
+    pub fn renamed_fields(&self) -> impl Iterator<Item = (&'static str, &String)> {
+        let event_id = match &self.event_id {
+            EventIdField::Named(name) => Some(name),
+            EventIdField::Default | EventIdField::None => None,
+        };
+        [
+            ("aggregate_type", Some(&self.aggregate_type)),
+            ("aggregate_id", Some(&self.aggregate_id)),
+            ("event_type", Some(&self.event_type)),
+            ("payload", Some(&self.payload)),
+            (Self::TOPIC, self.topic.as_ref()),
+            ("event_id", event_id),
+            (Table::ID, event_id),
+        ]
+        .into_iter()
+        .filter_map(|(standard, name)| Some((standard, name.filter(|name| *name != standard)?)))
+    }
 }
 
 /// The field that holds an event's own id.
