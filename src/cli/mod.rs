@@ -117,7 +117,8 @@ enum Command {
     #[command(
         after_help = "Example:\n  tailpost tail pipelines/orders-postgres.yaml | jq .value\n\nThe command starts at the \
              current end of the database's log, and can run while the pipeline runs. It ends on SIGINT, or when its \
-             output is closed.\nOn PostgreSQL, it uses a temporary replication slot."
+             output is closed.\nOn PostgreSQL, it uses a temporary replication slot, and before the pipeline's first start \
+             also a temporary publication."
     )]
     Tail(tail::TailArguments),
     /// Send events that a pipeline has published once more, with the same ids. The pipeline may be running.

@@ -1,8 +1,8 @@
 //! Writes a command's output to standard output and standard error.
 
-use std::fmt;
-use std::io::{self, Write as _};
+use std::io::{self, IsTerminal as _, Write as _};
 use std::process::ExitCode;
+use std::{env, fmt};
 
 /// Writes text to standard output. A closed pipe, such as after `| head`, is not an error: the command still ends with
 /// its own exit code.
@@ -40,4 +40,19 @@ pub(super) fn print_or_report_error(text: impl AsRef<[u8]>) {
 /// exit code.
 pub(super) fn print_to_stderr(text: fmt::Arguments<'_>) {
     let _ = io::stderr().write_fmt(text);
+}
+
+/// Whether stdout is a terminal that supports colours, and `NO_COLOR` is not set (<https://no-color.org>).
+pub(super) fn stdout_shows_colours() -> bool {
+    let is_refused = env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
+    !is_refused && env::var_os("TERM").is_none_or(|term| term != "dumb") && io::stdout().is_terminal()
+}
+
+/// Keeps an application's text from controlling the terminal.
+pub(super) fn escape_control_chars(text: &str) -> String {
+    let escape = |char: char| match char.is_control() {
+        true => char.escape_default().to_string(),
+        false => char.to_string(),
+    };
+    text.chars().map(escape).collect()
 }

@@ -40,7 +40,9 @@ pub use dsn::{MysqlDsn, MysqlHost, PostgresDsn};
 pub use environment::{Environment, ProcessEnvironment};
 pub use error::{ConfigError, ConfigErrors, FileProblem, LineAndColumn, Note, Violation};
 pub use inputs::InputFiles;
-pub use outbox_fields::{LayoutOptions, MissingColumn, OutboxFields, OutboxTable, TableFields};
+pub use outbox_fields::{
+    ColumnProblem, LayoutOptions, OutboxFields, OutboxTable, Severity, TableFields, UnsuitableColumn,
+};
 pub(crate) use pipeline::RESERVED_HEADERS;
 pub use pipeline::{
     Audit, AuditNames, AwsConfig, AwsIdentity, AwsService, Backfill, BatchForm, Body, ChangeTypes, Checkpoint,

@@ -322,7 +322,7 @@ pub enum Problem {
     IllegalUrl { field: String },
     #[error(
         "{origin} gives a topic that kafka does not allow: {fault}; expected 1 to 249 characters from a-z A-Z 0-9 . \
-         _ -"
+         _ -. Remedy: correct the name; `route` of an outbox processor can build a topic from parts of a field"
     )]
     IllegalTopic { origin: String, fault: TopicFault },
 
@@ -512,7 +512,7 @@ fn on_update_advice(on_update: OnUpdate) -> (&'static str, &'static str) {
 }
 
 /// Why Kafka would refuse a topic's name.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TopicFault {
     #[error("the topic's name is empty")]
     Empty,
@@ -520,6 +520,10 @@ pub enum TopicFault {
     TooLong { bytes: usize },
     #[error("the topic's name is `.` or `..`")]
     Dots,
-    #[error("the topic's name has a character that Kafka does not allow")]
-    Character,
+    #[error("the topic's name {}has the character {found:?}", name.as_ref().map(|name| format!("`{name}` ")).unwrap_or_default())]
+    Character {
+        found: char,
+        /// `None` unless the name looks like the name of a class. Other text may be personal data from a wrong field.
+        name: Option<String>,
+    },
 }

@@ -61,11 +61,6 @@ impl ChangeFact {
     }
 }
 
-/// Whether the path names a property that every change has, such as `op` or `source.table`.
-pub(super) fn is_change_metadata(path: &[String]) -> bool {
-    ChangeFact::from_path(path).is_some()
-}
-
 /// The properties of one whole change: its operation, source and table.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ChangeFacts<'a> {

@@ -11,6 +11,8 @@ mod lines;
 mod queues;
 mod worker;
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use crate::config::{self, Pipeline};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::report::finding::Finding;
@@ -104,14 +106,18 @@ pub(crate) fn acks_in_any_order(sink: &config::SinkConfig) -> bool {
 }
 
 /// Runs the checks of `tailpost check` for each sink of the pipeline.
-pub async fn preflight(pipeline: &Pipeline) -> Vec<Finding> {
+///
+/// `sampled` has the topics that stored rows would get, by the id of their sink.
+pub async fn preflight(pipeline: &Pipeline, sampled: &BTreeMap<String, BTreeSet<String>>) -> Vec<Finding> {
     let mut findings = Vec::new();
     let leader = pipeline.sink.id();
     for pipeline in pipeline.single_sink_pipelines() {
+        let mut topics = pipeline.literal_topics();
+        topics.extend(sampled.get(pipeline.sink.id()).into_iter().flatten().cloned());
         findings.extend(match &pipeline.sink {
-            config::SinkConfig::Kafka(kafka) => kafka::preflight(kafka, &pipeline, kafka.id == leader).await,
+            config::SinkConfig::Kafka(kafka) => kafka::preflight(kafka, &pipeline, topics, kafka.id == leader).await,
             config::SinkConfig::Http(http) => http::preflight(http).await,
-            config::SinkConfig::Queue(queue) => queues::preflight(queue, &pipeline).await,
+            config::SinkConfig::Queue(queue) => queues::preflight(queue, &pipeline, &topics).await,
             config::SinkConfig::File(file) => vec![lines::preflight(file)],
             config::SinkConfig::Stdout(_) => Vec::new(),
         });

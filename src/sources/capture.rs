@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::config::{MissingColumn, NamePattern};
+use crate::config::{ColumnProblem, NamePattern, Severity};
 use crate::model::report::finding::Finding;
 use crate::status::SourceView;
 
@@ -17,6 +17,8 @@ pub(super) struct CaptureComparison {
     pub(super) tables: BTreeSet<String>,
     /// Problems that lose or damage events until an operator acts.
     pub(super) faults: Vec<String>,
+    /// Mistakes in the pipeline file, for which `tailpost check` fails and a running pipeline only warns.
+    pub(super) mistakes: Vec<String>,
     /// Limits that may be intended. Events still arrive.
     pub(super) warnings: Vec<String>,
     /// Patterns without a table. The events of a table that is created later will arrive.
@@ -24,18 +26,23 @@ pub(super) struct CaptureComparison {
 }
 
 impl CaptureComparison {
-    pub(super) fn add_missing_columns(&mut self, columns: Vec<MissingColumn>) {
-        for MissingColumn { text, breaks_order } in columns {
-            match breaks_order {
-                true => self.faults.push(text),
-                false => self.warnings.push(text),
+    pub(super) fn add_column_problems(&mut self, problems: Vec<ColumnProblem>) {
+        for ColumnProblem { text, severity } in problems {
+            match severity {
+                Severity::NotReady => self.faults.push(text),
+                Severity::FailsCheck => self.mistakes.push(text),
+                Severity::Warning => self.warnings.push(text),
             }
         }
     }
 
     /// The lines for `tailpost check`.
     pub(super) fn into_findings(self, is_first_start: bool) -> Vec<Finding> {
-        let faults = self.faults.into_iter().map(|text| Finding::bad("tables", text));
+        let faults = self
+            .faults
+            .into_iter()
+            .chain(self.mistakes)
+            .map(|text| Finding::bad("tables", text));
         let warnings = self.warnings.into_iter().map(|text| Finding::warning("tables", text));
         let unmatched =
             self.unmatched.into_iter().map(
@@ -140,8 +147,10 @@ impl ReportedFaults {
             mut faults,
             mut warnings,
             unmatched,
+            mistakes,
             ..
         } = self.last.clone().unwrap_or_default();
+        warnings.extend(mistakes);
         for (pattern, text) in unmatched {
             match self.awaited.contains(pattern.as_str()) {
                 true => warnings.push(text),

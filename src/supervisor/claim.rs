@@ -25,6 +25,9 @@ pub(super) enum Claimed {
 
 impl<P: Parts> Supervisor<P> {
     pub(super) fn log_checkpoint(&self, from: Option<&Position>, store: &mut P::Store) {
+        if !P::Store::IS_DURABLE {
+            return;
+        }
         let Some(from) = from else {
             tracing::info!("the pipeline has no saved checkpoint yet");
             return;

@@ -32,7 +32,13 @@ pub(crate) async fn tail(
     closed: CancellationToken,
 ) -> Result<(), PipelineError> {
     let span = tracing::info_span!("tail", name = pipeline.name);
-    let pipeline = strip_side_effects(pipeline, "tail", &VisitStart::LogEnd);
+    let configured = pipeline.source.clone();
+    let mut pipeline = strip_side_effects(pipeline, "tail", &VisitStart::LogEnd);
+    let creating = database::create_publication_for_visit(&configured, &mut pipeline.source);
+    let Some(created) = stop.run_until_cancelled(creating.instrument(span.clone())).await else {
+        return Ok(());
+    };
+    let publication = created?;
     let status = crate::supervisor::new_pipeline_status(&pipeline);
     let parts = TailParts {
         from: None,
@@ -44,9 +50,13 @@ pub(crate) async fn tail(
         sink: SinkParts::for_tail(closed),
         status: Arc::clone(&status),
     };
-    run_without_checkpoint(parts, pipeline, &status, false, stop)
+    let ended = run_without_checkpoint(parts, pipeline, &status, false, stop)
         .instrument(span)
-        .await
+        .await;
+    if let Some(publication) = publication {
+        publication.remove().await;
+    }
+    ended
 }
 
 /// An identity with a unique name, because the real pipeline may be running and holding its own lock.
@@ -175,6 +185,8 @@ impl Parts for TailParts {
 pub(super) struct Nowhere(pub(super) Option<Position>);
 
 impl CheckpointStore for Nowhere {
+    const IS_DURABLE: bool = false;
+
     async fn load(&mut self) -> Result<Option<Position>, CheckpointError> {
         Ok(self.0.clone())
     }

@@ -2,6 +2,7 @@
 
 mod advice;
 mod alert;
+mod check;
 mod cli;
 mod examples;
 mod http_port;

@@ -452,6 +452,9 @@ fn a_duplicate_server_id_is_reported_with_a_remedy(db: Db) {
 /// `check`.
 fn assert_foreseen(bed: &TestBed, relay: &mut Relay, words: &[&str]) {
     let beforehand = checked(&relay.pipeline_file(), "FAIL");
+    // Only `check` puts the role's name into a statement.
+    let role = crate::support::faults::remedy::between(&beforehand, "ALTER ROLE ", " ");
+    let beforehand = beforehand.replace(&format!("ALTER ROLE {}", role.unwrap_or_default()), "ALTER ROLE ...");
     let sound = OUTBOX.replace("<name>", "<name>-beside");
     let sound = sound.replace("<slot>", "<slot>_beside");
     let sound = beside(

@@ -7,6 +7,7 @@ use std::thread;
 
 use serde_json::{Value, json};
 
+use crate::support::beds::kept_rows;
 use crate::support::cli::tailpost;
 use crate::support::relay::Relay;
 use crate::support::{Bed, DEADLINE, Db, Event, eventually, found, over_each};
@@ -131,17 +132,38 @@ fn tail_prints_the_records_of_the_chosen_sink_and_refuses_an_unknown_sink() {
     );
 }
 
+over_each!(tail_works_before_the_first_start_and_leaves_nothing_behind);
+fn tail_works_before_the_first_start_and_leaves_nothing_behind(db: Db) {
+    let bed = kept_rows::bed(db);
+    let relay = kept_rows::relay(&bed, "", "");
+    let mut killed = Look::start(&relay, &[]);
+    killed.0.kill().expect("kill");
+    killed.0.wait().expect("wait");
+    let is_empty = |rows| db != Db::Postgres || kept_rows::count(&mut bed.admin(), rows) == 0;
+    eventually(DEADLINE, "the killed command's sessions end", || {
+        is_empty("pg_stat_activity WHERE datname = current_database() AND usename = 'repl'")
+    });
+    let mut look = Look::start(&relay, &[]);
+    kept_rows::insert(&mut bed.app(), 7..8);
+    assert_eq!(look.lines(1)[0]["key"], "7");
+    drop(look.0.stdout.take());
+    kept_rows::insert(&mut bed.app(), 8..9);
+    assert_eq!(look.code(), Some(0));
+    assert!(is_empty("pg_publication"));
+    let log = fs::read_to_string(relay.state_dir().with_file_name("tail.log")).unwrap();
+    assert!(!log.contains("no saved checkpoint"), "{log}");
+    assert!(!relay.state_dir().exists() || fs::read_dir(relay.state_dir()).expect("a folder").next().is_none());
+}
+
 #[test]
-fn tail_creates_no_publication_and_no_state() {
+fn tail_creates_no_publication_if_the_file_forbids_it() {
     let bed = Bed::new(Db::Postgres);
-    let relay = bed.relay(PIPELINE);
+    let relay = bed.relay(&PIPELINE.replace("<source>", "<source>, create: false"));
     let ended = tailpost(["tail".as_ref(), relay.pipeline_file().as_os_str()]);
-    assert_eq!(ended.code, 1);
     assert!(
-        ended.stderr.contains("publication") && ended.stderr.contains("does not exist"),
+        ended.code == 1 && ended.stderr.contains("CREATE PUBLICATION"),
         "{ended:?}"
     );
-    assert!(!relay.state_dir().exists() || fs::read_dir(relay.state_dir()).expect("a folder").next().is_none());
 }
 
 #[test]

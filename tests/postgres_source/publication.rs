@@ -450,7 +450,7 @@ fn a_row_written_while_the_publication_was_missing_halts_in_any_server_locale() 
         relay.start();
         relay.wait_halted(&["did not exist yet", "Publikation"]);
         bed.admin().batch_execute("ALTER ROLE repl NOREPLICATION").unwrap();
-        relay.checked(1, &["ALTER ROLE ... REPLICATION"]);
+        relay.checked(1, &[r#"ALTER ROLE "repl" REPLICATION"#]);
     }
 }
 

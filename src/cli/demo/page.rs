@@ -1,7 +1,8 @@
 //! The demo's output: plain lines on stdout, coloured only on a terminal.
 
-use std::env;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, Write};
+
+use crate::cli::output::stdout_shows_colours;
 
 /// Prints the demo's output, and flushes each line at once.
 #[derive(Debug)]
@@ -10,13 +11,9 @@ pub(super) struct Page {
 }
 
 impl Page {
-    /// Enables colours only if stdout is a terminal that supports them and `NO_COLOR` is not set
-    /// (<https://no-color.org>).
     pub(super) fn new() -> Self {
-        let set = |name| env::var_os(name).is_some_and(|value| !value.is_empty());
-        let plain = set("NO_COLOR") || env::var_os("TERM").is_some_and(|term| term == "dumb");
         Self {
-            colours: !plain && io::stdout().is_terminal(),
+            colours: stdout_shows_colours(),
         }
     }
 

@@ -8,7 +8,7 @@ mod error;
 mod filter;
 mod letter_store;
 mod purge;
-mod remake;
+pub(super) mod remake;
 mod replay;
 mod sender;
 mod shown;

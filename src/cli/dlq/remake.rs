@@ -117,7 +117,7 @@ fn reuse_stored_record(letter: &StoredDeadLetter, to: Option<&str>) -> Remade {
 }
 
 /// Fetches the schema that the chain's event waits for, and goes on with the event.
-async fn fetch_schema_and_resume(
+pub(in crate::cli) async fn fetch_schema_and_resume(
     chain: &mut Chain,
     lookups: &mut SchemaLookups,
     status: &PipelineStatus,

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
+use crate::cli::output::escape_control_chars;
 use crate::stores::dead_letters::{ListedDeadLetter, StoredDeadLetter};
 
 use super::error::DlqError;
@@ -83,14 +84,6 @@ fn cell_text(text: &str) -> String {
         safe.push('…');
     }
     escape_control_chars(&safe)
-}
-
-fn escape_control_chars(text: &str) -> String {
-    let escape = |char: char| match char.is_control() {
-        true => char.escape_default().to_string(),
-        false => char.to_string(),
-    };
-    text.chars().map(escape).collect()
 }
 
 /// Formats all details of a dead letter as readable text.

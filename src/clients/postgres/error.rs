@@ -215,7 +215,7 @@ impl PostgresServerError {
 
 fn replication_grant_remedy(hosting: Hosting) -> &'static str {
     match hosting {
-        Hosting::Rds | Hosting::Aurora => "on Amazon RDS and Aurora, GRANT rds_replication TO the DSN's user",
+        Hosting::Rds | Hosting::Aurora => "on Amazon RDS and Aurora, GRANT rds_replication to the DSN's user",
         Hosting::Neon => {
             "on Neon, use a role that was created in the console, the CLI or the API: only these roles may replicate"
         }

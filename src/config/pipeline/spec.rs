@@ -116,20 +116,17 @@ fn build_spec(reader: &mut FileReader<'_>, keys: SpecKeys) -> Read<Spec> {
     let replay = past::apply_replay_retention(reader, keys.replay, &mut source);
     let cleanup = past::check_cleanup(reader, keys.cleanup, &source);
     replay?;
-    let has_outbox_processor = processors.iter().any(|processor| processor.as_outbox().is_some());
-    if let Some(at) = source_at.filter(|_| source.selects_outboxes() && !has_outbox_processor) {
-        reader.add_warning(
-            &at,
-            "the source selects outbox events, but there is no processor of type `outbox`: all these events will be \
-             unroutable",
-        );
+    if let (Some(at), Some(mismatch)) = (source_at, source.outbox_mismatch(&processors)) {
+        reader.add_warning(&at, mismatch);
     }
     let (sink, further_sinks, commit_policy) = apply_defaults_to_sinks(keys.sinks.value?, &errors)?;
     let all_sinks = || further_sinks.iter().map(|further| &further.sink).chain([&sink]);
     source.set_outbox_fields(OutboxFields::new(
+        &source,
         &processors,
         all_sinks(),
         cleanup.as_ref().ok().and_then(Option::as_ref),
+        keys.audit.value.as_ref().ok().and_then(Option::as_ref),
     ));
     if let Ok(Checkpoint::Shared(place)) = &checkpoint {
         source.register_state_table(place);

@@ -6,7 +6,7 @@ use crate::config::reader::{FileField, FileReader, Read};
 use crate::config::shown::describe_value;
 use crate::config::suggest::closest_match;
 use crate::config::syntax::placeholder::{self, Segment, is_in_capitals};
-use crate::config::syntax::template::{Part, Template, TemplateError, is_env_or_file};
+use crate::config::syntax::template::{Part, SOURCE_FACTS, Template, TemplateError, is_env_or_file};
 
 /// A text with placeholders for the fields of an event.
 pub(super) fn template_value() -> ValueType<Template> {
@@ -97,18 +97,16 @@ fn warn_of_unknown_source_fields(
     Ok(template)
 }
 
-const FACTS: [&str; 4] = ["name", "db", "schema", "table"];
-
 /// Adds a note if a `source.*` path is not known metadata. This is no error, because a table may have a JSON column
 /// named `source`.
 pub(super) fn warn_of_unknown_source_field(reader: &mut FileReader<'_>, field: &FileField<'_>, path: &[String]) {
     let [source, word, ..] = path else { return };
-    if source != "source" || (path.len() == 2 && FACTS.contains(&word.as_str())) {
+    if source != "source" || (path.len() == 2 && SOURCE_FACTS.contains(&word.as_str())) {
         return;
     }
     let written = path.join(".");
     let meant =
-        closest_match(word, FACTS).map_or_else(String::new, |meant| format!("; did you mean `source.{meant}`?"));
+        closest_match(word, SOURCE_FACTS).map_or_else(String::new, |meant| format!("; did you mean `source.{meant}`?"));
     reader.add_warning(
         field,
         format!(

@@ -41,7 +41,33 @@ pub enum TemplateError {
     Environment,
 }
 
+/// Whether the path names a property that every change has, such as `op` or `source.table`.
+pub(crate) fn is_change_metadata(path: &[String]) -> bool {
+    match path {
+        [name] => name == "op",
+        [source, fact] => source == "source" && SOURCE_FACTS.contains(&fact.as_str()),
+        _ => false,
+    }
+}
+
+/// The column that a path such as `after.total` reads in the change of a row; `None` for the change's metadata.
+pub(crate) fn column_of_path(path: &[String]) -> Option<&String> {
+    match path {
+        _ if is_change_metadata(path) => None,
+        [side, column, ..] if side == "before" || side == "after" => Some(column),
+        _ => path.first(),
+    }
+}
+
+/// The names that can follow `source.` in a field's path.
+pub(in crate::config) const SOURCE_FACTS: [&str; 4] = ["name", "db", "schema", "table"];
+
 impl Template {
+    /// Whether the template has placeholders, and none of them is a field of the event.
+    pub(crate) fn uses_only_change_metadata(&self) -> bool {
+        !self.is_constant() && self.fields().all(is_change_metadata)
+    }
+
     /// The text that results if each field has this value.
     pub(crate) fn render_with_all_fields_as(&self, value: &str) -> String {
         self.parts

@@ -23,6 +23,16 @@ pub enum Verdict {
     Bad,
 }
 
+impl Verdict {
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Good => "ok",
+            Self::Warning => "warn",
+            Self::Bad => "FAIL",
+        }
+    }
+}
+
 impl Finding {
     /// Writes the finding as a warning into the log of a running pipeline.
     pub(crate) fn log(&self) {
@@ -56,11 +66,7 @@ impl Finding {
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let verdict = match self.verdict {
-            Verdict::Good => "ok",
-            Verdict::Warning => "warn",
-            Verdict::Bad => "FAIL",
-        };
+        let verdict = self.verdict.label();
         write!(f, "{verdict:4}  {}: {}", self.subject, self.diagnosis)
     }
 }

@@ -12,7 +12,7 @@ use crate::config::syntax::template::Template;
 use crate::processors::TopicNaming;
 use crate::processors::error::{Problem, TopicFault, TopicRemedy};
 use crate::processors::field::{FieldPath, Fields, Names, Slot, field_text_or_error};
-use crate::processors::field_lookup::{ChangeFacts, OutboxField, is_change_metadata};
+use crate::processors::field_lookup::{ChangeFacts, OutboxField};
 use crate::processors::template::{Compiled, Rendering};
 
 /// The maximum length of a topic's name in Kafka.
@@ -49,9 +49,7 @@ impl SinkTopic {
     pub(crate) fn new(topic: Option<&Template>, has_tables: bool, names: &mut Names) -> Self {
         match topic {
             None => Self::None,
-            Some(topic) if has_tables && !topic.is_constant() && topic.fields().all(is_change_metadata) => {
-                Self::OfTables
-            }
+            Some(topic) if has_tables && topic.uses_only_change_metadata() => Self::OfTables,
             Some(topic) => Self::Template(Compiled::new(topic, |path| OutboxField::new(path, names))),
         }
     }
@@ -294,13 +292,22 @@ impl TopicNames {
 }
 
 fn validate_topic_name(name: &str) -> Result<(), TopicFault> {
-    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
+    let allowed = |character: char| character.is_ascii_alphanumeric() || matches!(character, '.' | '_' | '-');
+    let is_class_name = || {
+        name.chars()
+            .all(|character| character.is_alphanumeric() || r"._-:\/$+".contains(character))
+    };
     match name {
         "" => Err(TopicFault::Empty),
         "." | ".." => Err(TopicFault::Dots),
         _ if name.len() > MAX_BYTES => Err(TopicFault::TooLong { bytes: name.len() }),
-        _ if !name.bytes().all(allowed) => Err(TopicFault::Character),
-        _ => Ok(()),
+        _ => name
+            .chars()
+            .find(|character| !allowed(*character))
+            .map_or(Ok(()), |found| {
+                let name = is_class_name().then(|| name.to_owned());
+                Err(TopicFault::Character { found, name })
+            }),
     }
 }
 
@@ -323,11 +330,21 @@ mod tests {
         assert_eq!(name(".."), Err(TopicFault::Dots));
         assert_eq!(name(&"a".repeat(250)), Err(TopicFault::TooLong { bytes: 250 }));
         for text in [" ", "a b", "a/b", "é", "a\0", "a\n", "${a}"] {
-            assert_eq!(name(text), Err(TopicFault::Character), "{text:?}");
+            assert!(matches!(name(text), Err(TopicFault::Character { .. })), "{text:?}");
         }
         for text in ["...", "a", "A.b_c-9", &"a".repeat(249)] {
             assert_eq!(name(text).as_deref(), Ok(text));
         }
+    }
+
+    #[test]
+    fn the_error_shows_the_illegal_character_and_a_class_name_but_no_other_text() {
+        let error = |text| name(text).unwrap_err().to_string();
+        assert_eq!(
+            error("Shop::Order"),
+            "the topic's name `Shop::Order` has the character ':'"
+        );
+        assert_eq!(error("a@example.com"), "the topic's name has the character '@'");
     }
 
     #[test]
@@ -339,7 +356,7 @@ mod tests {
         };
         let (first, again) = (next("a").unwrap(), next("a").unwrap());
         assert!(Arc::ptr_eq(&first, &again));
-        assert_eq!(next("b c"), Err(TopicFault::Character));
+        assert!(next("b c").is_err());
         assert_eq!(next("b").as_deref(), Ok("b"));
     }
 

@@ -1,11 +1,13 @@
 //! The checks that `tailpost check` runs against a Kafka cluster.
 
+use std::collections::BTreeSet;
+
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::error::RDKafkaErrorCode;
 use rdkafka::metadata::Metadata;
 use rdkafka::producer::BaseProducer;
 
-use super::client::{producer_config, transaction_timeout, wanted_batch_size};
+use super::client::{client_setting, producer_config, transaction_timeout, wanted_batch_size};
 use super::diagnosis::reachability;
 use super::error::client_error;
 use super::request_limit;
@@ -25,18 +27,28 @@ use crate::model::report::finding::Finding;
 /// broker can have thousands of degraded topics.
 const MOST_OTHER_TOPICS: usize = 20;
 
-/// Checks the brokers and the topics that the pipeline file names, without creating anything. The checkpoint topic is
+/// Checks the brokers and the `topics` of the events, without creating anything. The checkpoint topic is
 /// checked only if this sink `leads`, because only that sink's cluster stores the checkpoint.
-pub async fn preflight(kafka: &config::Kafka, pipeline: &config::Pipeline, leads: bool) -> Vec<Finding> {
+pub async fn preflight(
+    kafka: &config::Kafka,
+    pipeline: &config::Pipeline,
+    topics: BTreeSet<String>,
+    leads: bool,
+) -> Vec<Finding> {
     let subject = format!("Kafka {}", kafka.brokers);
     let (kafka, pipeline) = (kafka.clone(), pipeline.clone());
-    let looked = tokio::task::spawn_blocking(move || check_cluster(&kafka, &pipeline, leads)).await;
+    let looked = tokio::task::spawn_blocking(move || check_cluster(&kafka, &pipeline, topics, leads)).await;
     looked
         .unwrap_or_else(|panic| Err(panic.to_string()))
         .unwrap_or_else(|text| vec![Finding::bad(subject, text)])
 }
 
-fn check_cluster(kafka: &config::Kafka, pipeline: &config::Pipeline, leads: bool) -> Result<Vec<Finding>, String> {
+fn check_cluster(
+    kafka: &config::Kafka,
+    pipeline: &config::Pipeline,
+    mut topics: BTreeSet<String>,
+    leads: bool,
+) -> Result<Vec<Finding>, String> {
     let unusable = |error| client_error(&error, kafka).to_string();
     let transactional = leads && pipeline.transactional_id().is_some();
     // librdkafka finds conflicts between settings only when it creates a client. So create a client that has no brokers
@@ -72,10 +84,16 @@ fn check_cluster(kafka: &config::Kafka, pipeline: &config::Pipeline, leads: bool
         findings.extend(check_transaction_timeout(&admin, kafka, broker));
     }
     let request_limit = request_limit::read_request_limit(&admin, kafka, broker);
-    let named = named_topics(pipeline);
+    topics.extend(
+        pipeline
+            .dead_letter
+            .as_ref()
+            .and_then(|dead_letter| dead_letter.topic().map(str::to_owned)),
+    );
+    let named = Vec::from_iter(topics);
     for name in &named {
         let Some(topic) = metadata.topics().iter().find(|topic| topic.name() == name) else {
-            findings.push(check_missing_topic(&admin, kafka, name));
+            findings.push(check_missing_topic(&admin, kafka, name, broker));
             continue;
         };
         let settings = fetch_settings(&admin, SettingsOf::Topic(name), broker).unwrap_or_default();
@@ -93,13 +111,22 @@ fn check_cluster(kafka: &config::Kafka, pipeline: &config::Pipeline, leads: bool
     Ok(findings)
 }
 
-fn check_missing_topic(admin: &Admin, kafka: &config::Kafka, name: &str) -> Finding {
+fn check_missing_topic(admin: &Admin, kafka: &config::Kafka, name: &str, broker: i32) -> Finding {
     let subject = format!("topic {name}");
     let Some(wanted) = kafka.create_topics else {
-        return Finding::warning(
-            subject,
-            format!("does not exist. Remedy: {}", admin.service().missing_topic_remedy()),
-        );
+        let settings = fetch_settings(admin, SettingsOf::Broker, broker).unwrap_or_default();
+        let switches = [
+            settings.text_value("auto.create.topics.enable"),
+            client_setting(kafka, &["allow.auto.create.topics"]),
+        ];
+        let remedy = admin.service().missing_topic_remedy();
+        return match switches.contains(&Some("false")) {
+            true => Finding::bad(
+                subject,
+                format!("does not exist, and automatic creation is off. Remedy: {remedy}"),
+            ),
+            false => Finding::warning(subject, format!("does not exist. Remedy: {remedy}")),
+        };
     };
     match create_event_topic(admin.client.inner(), name, wanted, Creation::Trial) {
         Ok(()) => Finding::good(subject, "does not exist; it is created when the first event comes"),
@@ -155,12 +182,4 @@ fn check_transaction_timeout(admin: &Admin, kafka: &config::Kafka, broker: i32) 
             format!("transaction.timeout.ms is {wanted} ms, which is over the brokers' limit of {limit} ms. Remedy: {remedy}"),
         )
     })
-}
-
-/// The topics that the pipeline file names literally, for events or for dead letters.
-fn named_topics(pipeline: &config::Pipeline) -> Vec<String> {
-    let dead_letter = pipeline.dead_letter.as_ref();
-    let mut names = pipeline.literal_topics();
-    names.extend(dead_letter.and_then(|dead_letter| dead_letter.topic().map(str::to_owned)));
-    names.into_iter().collect()
 }

@@ -7,6 +7,7 @@ mod nats;
 mod rabbitmq;
 mod redis;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -79,14 +80,14 @@ pub(super) fn start(config: &QueueConfig, aged: &AgedStreams, acks: Acks, status
 }
 
 /// Logs in to the target, and looks at the topics that the pipeline file names. Sends no message.
-pub(super) async fn preflight(config: &QueueConfig, pipeline: &Pipeline) -> Vec<Finding> {
-    let topics = pipeline.literal_topics();
+pub(super) async fn preflight(config: &QueueConfig, pipeline: &Pipeline, topics: &BTreeSet<String>) -> Vec<Finding> {
     let looking = async {
         match &config.target {
-            QueueTarget::Nats(nats) => nats::preflight(nats, pipeline).await,
-            QueueTarget::Rabbitmq(rabbitmq) => rabbitmq::preflight(rabbitmq, &topics).await,
-            QueueTarget::Aws(aws) => aws::preflight(aws, pipeline).await,
-            QueueTarget::Redis(redis) => redis::preflight(redis, &topics).await,
+            QueueTarget::Nats(nats) => nats::preflight(nats, pipeline, topics).await,
+            // The topic of a sampled record begins with its exchange, so it is no routing key.
+            QueueTarget::Rabbitmq(rabbitmq) => rabbitmq::preflight(rabbitmq, &pipeline.literal_topics()).await,
+            QueueTarget::Aws(aws) => aws::preflight(aws, pipeline, topics).await,
+            QueueTarget::Redis(redis) => redis::preflight(redis, topics).await,
         }
     };
     let text = match timeout(CHECK, Box::pin(looking)).await {
@@ -106,7 +107,7 @@ pub(super) async fn check_risks(config: &QueueConfig, pipeline: &Pipeline) -> Ve
             .collect(),
         // SQS stores every message that it acknowledges.
         QueueTarget::Aws(aws) if aws.service == AwsService::Sqs => Vec::from_iter(overtaking_warning(config)),
-        _ => preflight(config, pipeline).await,
+        _ => preflight(config, pipeline, &pipeline.literal_topics()).await,
     };
     findings.retain(|finding| finding.verdict == Verdict::Warning);
     findings

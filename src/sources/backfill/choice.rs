@@ -54,6 +54,15 @@ impl OldRows {
         self.new_tables.as_ref().filter(|_| self.is_backfill_due)
     }
 
+    /// Whether the pipeline has new tables and an outbox table, and its file says nothing about their rows.
+    pub(super) fn is_left_to_default(&self) -> bool {
+        let BackfillPurpose::Pipeline(pipeline) = &self.plan.purpose else {
+            return false;
+        };
+        let is_decided = pipeline.existing_rows.is_some() || self.is_backfill_due;
+        !is_decided && self.new_tables.is_some() && pipeline.source.selects_outbox_tables()
+    }
+
     pub(super) fn is_new_table(&self, case: NameCase, schema: &str, name: &str) -> bool {
         self.new_tables
             .as_ref()

@@ -9,7 +9,7 @@ use super::plan::PlannedTable;
 use crate::model::event::{Change, Flaw, Operation, Origin, Oversized, RowChange};
 use crate::model::row::{ColumnKind, Row, Value};
 use crate::sources::SourceError;
-use crate::sources::table_access::{Cells, TableConnection};
+use crate::sources::table_access::{Cells, TableConnection, TableDescription};
 
 /// The size that a chunk aims at.
 const CHUNK_BYTES: usize = 4 << 20;
@@ -101,45 +101,46 @@ impl<'a> Chunks<'a> {
                     .time
                     .as_ref()
                     .and_then(|time| time.row_time_us(&row.values)),
-                change: self.row_to_change(row),
+                change: row_to_change(table, row, self.max_row_bytes),
             });
         Ok(rows.collect())
     }
+}
 
-    fn row_to_change(&self, mut row: Row) -> Change {
-        let (table, bytes) = (&self.planned.table, row.byte_len() as u64);
-        if bytes > self.max_row_bytes {
-            return Change::Oversized(Oversized {
-                origin: Origin::Table(table.name.to_string()),
-                bytes,
-                limit: self.max_row_bytes,
-                outline: Some(Oversized::partial_insert(&table.table, row.values)),
-            });
-        }
-        let mut flaws = Vec::new();
-        for (value, column) in row.values.iter_mut().zip(&table.table.columns) {
-            let fault = match value {
-                Value::Text(text) if str::from_utf8(text).is_err() => {
-                    *value = Value::Bytes(text.clone());
-                    "is not UTF-8"
-                }
-                Value::Bytes(_) if column.kind != ColumnKind::Binary => "is not valid in its character set",
-                _ => continue,
-            };
-            flaws.push(Flaw {
-                reason: format!(
-                    "column `{}` {fault}. Remedy: fix the application that writes it",
-                    column.name
-                ),
-                columns: Some(vec![column.name.clone()]),
-            });
-        }
-        let change = Change::Row(RowChange {
-            operation: Operation::Insert,
-            table: Arc::clone(&table.table),
-            before: None,
-            after: Some(row),
+/// The INSERT that the log would have for a stored row.
+pub(super) fn row_to_change(table: &TableDescription, mut row: Row, max_row_bytes: u64) -> Change {
+    let bytes = row.byte_len() as u64;
+    if bytes > max_row_bytes {
+        return Change::Oversized(Oversized {
+            origin: Origin::Table(table.name.to_string()),
+            bytes,
+            limit: max_row_bytes,
+            outline: Some(Oversized::partial_insert(&table.table, row.values)),
         });
-        flaws.into_iter().fold(change, Change::with_flaw)
     }
+    let mut flaws = Vec::new();
+    for (value, column) in row.values.iter_mut().zip(&table.table.columns) {
+        let fault = match value {
+            Value::Text(text) if str::from_utf8(text).is_err() => {
+                *value = Value::Bytes(text.clone());
+                "is not UTF-8"
+            }
+            Value::Bytes(_) if column.kind != ColumnKind::Binary => "is not valid in its character set",
+            _ => continue,
+        };
+        flaws.push(Flaw {
+            reason: format!(
+                "column `{}` {fault}. Remedy: fix the application that writes it",
+                column.name
+            ),
+            columns: Some(vec![column.name.clone()]),
+        });
+    }
+    let change = Change::Row(RowChange {
+        operation: Operation::Insert,
+        table: Arc::clone(&table.table),
+        before: None,
+        after: Some(row),
+    });
+    flaws.into_iter().fold(change, Change::with_flaw)
 }

@@ -15,7 +15,15 @@ use crate::sources::{BatchSender, Claim, LogChannel, OperatorWord};
 #[derive(Debug)]
 pub struct Diversion {
     pub(in crate::sources) plan: Arc<BackfillPlan>,
-    to: oneshot::Sender<Diverted>,
+    to: oneshot::Sender<StartOutcome>,
+}
+
+/// What the start of a stream means for the rows that the tables already have.
+#[derive(Debug)]
+pub(super) enum StartOutcome {
+    Backfill(Box<Diverted>),
+    /// A first start leaves the rows out, and the pipeline file has not asked for that.
+    RowsLeftOut,
 }
 
 /// The channels on both sides of a backfill.
@@ -41,7 +49,7 @@ pub(super) struct DivertedStream {
 }
 
 impl Diversion {
-    pub(super) fn new(plan: Arc<BackfillPlan>) -> (Self, oneshot::Receiver<Diverted>) {
+    pub(super) fn new(plan: Arc<BackfillPlan>) -> (Self, oneshot::Receiver<StartOutcome>) {
         let (to, diverted) = oneshot::channel();
         (Self { plan, to }, diverted)
     }
@@ -65,7 +73,12 @@ impl Diversion {
                 log: start.clone(),
                 ..saved
             },
-            None if next.is_none() => return false,
+            None if next.is_none() => {
+                if log.batches.last_sent_position().is_none() && old_rows.is_left_to_default() {
+                    let _ = self.to.send(StartOutcome::RowsLeftOut);
+                }
+                return false;
+            }
             None => BackfillPosition {
                 scope: next.take(),
                 ..BackfillPosition::before_first_row(start.clone())
@@ -97,13 +110,11 @@ impl Diversion {
             next,
             word,
         };
-        match self.to.send(diverted) {
-            Ok(()) => true,
-            Err(unwanted) => {
-                *log = unwanted.log;
-                false
-            }
+        if let Err(StartOutcome::Backfill(unwanted)) = self.to.send(StartOutcome::Backfill(Box::new(diverted))) {
+            *log = unwanted.log;
+            return false;
         }
+        true
     }
 }
 

@@ -18,13 +18,16 @@ mod plan;
 mod preflight;
 mod reading;
 mod replay;
+pub(crate) mod sample;
 mod seal;
 mod snapshot;
+mod unsent;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
 
 use super::table_access::TableError;
 use super::{LogChannel, OperatorWord, SourceError, SourceOptions};
@@ -34,7 +37,7 @@ use crate::model::skip::SkipCounts;
 
 pub(super) use choice::OldRows;
 pub use diversion::Diversion;
-use diversion::Diverted;
+use diversion::{Diverted, StartOutcome};
 pub(crate) use plan::{BackfillPlan, BackfillPurpose};
 pub(crate) use preflight::check_new_tables;
 pub(crate) use replay::RowReplay;
@@ -43,7 +46,8 @@ pub(crate) use replay::RowReplay;
 pub(crate) struct Backfill {
     plan: Arc<BackfillPlan>,
     stall_timeout: Duration,
-    diverted: oneshot::Receiver<Diverted>,
+    diverted: oneshot::Receiver<StartOutcome>,
+    stop: CancellationToken,
 }
 
 /// How a backfill ended.
@@ -63,12 +67,19 @@ impl Backfill {
             plan: Arc::clone(plan),
             stall_timeout: options.stall_timeout,
             diverted,
+            stop: log.stop.clone(),
         }
     }
 
     /// Runs beside the source's connection, and ends that connection when the backfill ends.
     pub(crate) async fn run(self) -> BackfillEnd {
-        let Ok(mut diverted) = self.diverted.await else {
+        let outcome = self.diverted.await;
+        if let Ok(StartOutcome::RowsLeftOut) = outcome {
+            self.stop
+                .run_until_cancelled(unsent::warn_of_unsent_rows(&self.plan.source))
+                .await;
+        }
+        let Ok(StartOutcome::Backfill(mut diverted)) = outcome else {
             return BackfillEnd {
                 log: None,
                 result: Ok(false),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::OldRows;
 use super::plan::{BackfillPlan, BackfillPurpose, PlannedTable};
 use crate::config::Pipeline;
+use crate::model::event::Selection;
 use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
 use crate::model::report::finding::Finding;
@@ -32,9 +33,11 @@ pub(crate) async fn check_new_tables(pipeline: &Pipeline, checkpoint: Option<&Po
     let backfills: Vec<_> = resumed
         .chain(old_rows.next_backfill().map(|scope| (Some(scope), None)))
         .collect();
+    let mut grants = Vec::new();
     let checked = async {
         let mut connection = TableConnection::connect(&plan.source).await?;
         let tables = connection.list_tables().await?;
+        grants.extend(tables.iter().map(TableDescription::grant_select_sql));
         let mut others: Vec<_> = tables.iter().collect();
         for &(scope, cursor) in &backfills {
             connection.require_snapshot_support()?;
@@ -46,6 +49,7 @@ pub(crate) async fn check_new_tables(pipeline: &Pipeline, checkpoint: Option<&Po
                 others.retain(|table| table.name != planned.table.name);
             }
         }
+        connection.limit_query_time().await?;
         let copied = connection.list_tables_awaiting_copy().await?;
         for table in others {
             let is_copied = copied.iter().any(|name| **name == *table.name);
@@ -56,7 +60,11 @@ pub(crate) async fn check_new_tables(pipeline: &Pipeline, checkpoint: Option<&Po
     };
     // Without a backfill, the pipeline needs no access to the rows.
     if let (Err(error), false) = (Box::pin(checked).await, backfills.is_empty()) {
-        findings.push(Finding::bad(BACKFILL, error_chain(&error)));
+        let mut finding = Finding::bad(BACKFILL, error_chain(&error));
+        if error.is_table_access_denied() && !grants.is_empty() {
+            finding.diagnosis.remedy = Some(format!("run {}", grants.join("; ")));
+        }
+        findings.push(finding);
     }
     findings
 }
@@ -108,12 +116,18 @@ async fn check_existing_rows(
     if !is_new && !is_copied {
         return None;
     }
-    let rows = connection.count_up_to(stored, "TRUE", MOST_COUNTED).await.ok();
-    let rows = row_count_text(rows.filter(|rows| *rows > 0)?);
+    let rows = connection.describe_row_count(stored).await?;
     let published = format!("`{name}` has {rows}, which are published when tailpost adds the table to its publication");
     Some(match (is_copied, is_new) {
         (true, true) => Finding::warning(EXISTING, format!("{published}; `existing_rows: skip` leaves them out")),
         (true, false) => Finding::good(EXISTING, published),
+        (false, _) if stored.selection == Selection::Outbox && old_rows.is_left_to_default() => Finding::warning(
+            EXISTING,
+            format!(
+                "`{name}` has {rows}; those from before the start position will not be sent. Remedy: if they still \
+                 wait for delivery, set `existing_rows: publish` for a backfill; `existing_rows: skip` ends this warning"
+            ),
+        ),
         (false, _) => Finding::good(
             EXISTING,
             format!(

@@ -111,7 +111,7 @@ async fn check_table(
         Err(error) => Finding::bad(
             SUBJECT,
             format!(
-                "run GRANT SELECT, DELETE ON {} for the DSN's user: {}",
+                "run GRANT SELECT, DELETE ON {} to the DSN's user: {}",
                 table.quoted,
                 error_chain(&error)
             ),

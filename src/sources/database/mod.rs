@@ -1,6 +1,7 @@
 //! The operations that differ from one database to another. The layers above call these, and not a source's own module.
 
 mod given_position;
+mod grantee;
 mod maker;
 mod shown_position;
 mod visit;
@@ -22,9 +23,12 @@ pub(crate) use super::postgres::ReplaySlot;
 pub(crate) use given_position::{
     GivenPosition, GivenPositionError, carry_over_last_event_end, require_same_database, resolve_given_position,
 };
+pub(crate) use grantee::name_account_in_remedies;
 pub(crate) use maker::SourceMaker;
 pub(crate) use shown_position::position_facts;
-pub(crate) use visit::{VisitStart, config_for_temporary_reader, start_position_for_temporary_reader};
+pub(crate) use visit::{
+    VisitStart, config_for_temporary_reader, create_publication_for_visit, start_position_for_temporary_reader,
+};
 
 /// The findings of `tailpost check` about the database. `first_start` is `None` if the pipeline has a checkpoint.
 pub(crate) async fn preflight(

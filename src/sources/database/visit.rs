@@ -4,6 +4,8 @@
 
 use crate::config::{MysqlStart, SlotKind, SourceConfig, Start};
 use crate::model::position::{BinlogCoordinates, Position};
+use crate::sources::SourceError;
+use crate::sources::postgres::TemporaryPublication;
 
 /// Where a visit begins in the log.
 #[derive(Debug)]
@@ -45,6 +47,19 @@ pub(crate) fn config_for_temporary_reader(mut source: SourceConfig, command: &st
         }
     }
     source
+}
+
+/// Lets a visit read the log before the pipeline's first start. The caller removes the publication, if there is one.
+pub(crate) async fn create_publication_for_visit(
+    pipeline: &SourceConfig,
+    visit: &mut SourceConfig,
+) -> Result<Option<TemporaryPublication>, SourceError> {
+    match (pipeline, visit) {
+        (SourceConfig::Postgres(pipeline), SourceConfig::Postgres(visit)) => {
+            Ok(Box::pin(TemporaryPublication::create_if_needed(pipeline, visit)).await?)
+        }
+        _ => Ok(None),
+    }
 }
 
 /// The position from which a visit reads the unpublished events; `None` if the server knows that position.

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde_json::{Map, Value as Json};
 
+use crate::config::TableLayout;
 use crate::config::pipeline::find_column;
-use crate::config::{LayoutOptions, TableLayout};
 use crate::json;
 use crate::model::row::{Column, ColumnKind, Row, Table, Value};
 
@@ -108,19 +108,9 @@ pub(super) struct LibraryMessage {
     pub(super) headers: LibraryHeaders,
     /// Whether the record has no value at all.
     pub(super) is_tombstone: bool,
-    /// The values of the layout's [own fields](own_fields).
+    /// The values of the layout's own fields.
     pub(super) own: Vec<String>,
     pub(super) is_scheduled: bool,
-}
-
-/// The names of the fields that only this layout's events have.
-pub(super) fn layout_specific_fields(layout: TableLayout, options: &LayoutOptions) -> &'static [&'static str] {
-    match layout {
-        TableLayout::MassTransit if options.keep_envelope => &[TableLayout::ENVELOPE, "exchange"],
-        TableLayout::Eventuate => &[TableLayout::ENVELOPE],
-        TableLayout::Wolverine => &["group_id"],
-        _ => &[],
-    }
 }
 
 /// The table of the unpacked events. Its columns have the names that an outbox processor reads by default.
@@ -134,16 +124,12 @@ pub(super) fn unpacked_table(table: &Table, more: &[&str]) -> Arc<Table> {
         },
         key: false,
     };
-    let names = [
-        "id",
-        "topic",
-        "aggregate_id",
-        "event_type",
-        "payload",
-        TableLayout::HEADERS,
-    ];
     Arc::new(Table {
-        columns: names.into_iter().chain(more.iter().copied()).map(column).collect(),
+        columns: TableLayout::FIELDS
+            .into_iter()
+            .chain(more.iter().copied())
+            .map(column)
+            .collect(),
         keyed: false,
         id_restarts: false,
         ..table.clone()

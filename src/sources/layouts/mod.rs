@@ -16,7 +16,7 @@ use crate::model::event::{Change, ChangeEvent, Flaw, Operation, RowChange, Selec
 use crate::model::position::{EventPosition, InRowPosition, Position, RowPart};
 use crate::model::row::{Table, Value};
 use crate::model::skip::SkipReason;
-use message::{LayoutError, LibraryMessage, LibraryRow, layout_specific_fields, unpacked_table};
+use message::{LayoutError, LibraryMessage, LibraryRow, unpacked_table};
 
 /// A table's layout, and the tables of its unpacked events.
 #[derive(Debug)]
@@ -103,7 +103,11 @@ impl Unpacker {
     }
 
     /// The events of one row; empty if the row is not meant for tailpost. `before` gives the position before the row.
-    fn unpack_row(&mut self, mut event: ChangeEvent, before: impl FnOnce() -> Option<Position>) -> Vec<ChangeEvent> {
+    pub(super) fn unpack_row(
+        &mut self,
+        mut event: ChangeEvent,
+        before: impl FnOnce() -> Option<Position>,
+    ) -> Vec<ChangeEvent> {
         let (known, messages) = match event.change.readable_part() {
             Change::Row(change) if event.selection == Selection::Outbox && change.operation == Operation::Insert => {
                 let (Some(known), Some(row)) = (self.resolve_layout(&change.table), &change.after) else {
@@ -168,7 +172,7 @@ impl Unpacker {
         let (_, layout) = self.known.insert(known.unwrap_or_else(|| {
             let fields = self.fields.fields_for_table(table);
             let known = fields.layout.map(|layout| {
-                let own = layout_specific_fields(layout, &fields.layout_options);
+                let own = fields.layout_options.layout_specific_fields(layout);
                 Arc::new(KnownLayout {
                     layout,
                     options: fields.layout_options,

@@ -255,7 +255,7 @@ pub enum MysqlError {
     },
     #[error(
         "the binlog has no column names for `{table}`, and the DSN's user may not see the table's columns. Remedy: \
-         GRANT SELECT on the table to that user{OR_BY_ROLE}"
+         GRANT SELECT ON {table} to the DSN's user{OR_BY_ROLE}"
     )]
     ColumnsHidden { table: String },
     #[error(

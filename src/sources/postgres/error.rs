@@ -106,10 +106,14 @@ pub enum PostgresError {
         remedy: String,
     },
     #[error(
-        "the role {what}, so it cannot create publication `{publication}`. Remedy: grant the missing right, or create \
-         the publication as an administrator before the first start"
+        "the role {what}, so it cannot create publication `{publication}`. Remedy: as an administrator, run \
+         {statement}"
     )]
-    MayNotPublish { publication: String, what: String },
+    MayNotPublish {
+        publication: String,
+        what: String,
+        statement: String,
+    },
     #[error(
         "the table is too large to copy its existing rows into the log: it has {bytes} bytes, and the limit is \
          {limit} bytes"
@@ -121,11 +125,12 @@ pub enum PostgresError {
         "publication `{publication}` would publish UPDATE or DELETE of {tables}, which has no replica identity, so \
          the application's own statements would fail. A DEFERRABLE key does not count as a replica identity, nor \
          does a key with a generated column before PostgreSQL 18. Each partition or child table needs its own. \
-         Remedy: run ALTER TABLE ... REPLICA IDENTITY, or add a primary key{alternative}"
+         Remedy: add a primary key{alternative}, or run {statements}"
     )]
     NoReplicaIdentity {
         publication: String,
         tables: String,
+        statements: String,
         /// An additional remedy; empty if there is none.
         alternative: &'static str,
     },

@@ -39,10 +39,11 @@ pub use pgoutput::tuple::TupleError;
 pub use pgoutput::wire::{MessageTag, WireError};
 pub(crate) use preflight::preflight;
 
-pub(super) use connection::control::quote_literal;
+pub(super) use connection::control::{quote_identifier, quote_literal};
 pub(crate) use monitor::outbox_size::fetch_outbox_sizes;
 pub(crate) use monitor::replay_slot::ReplaySlot;
 pub(super) use pgoutput::bytea::parse as parse_bytea;
+pub(crate) use publication::temporary::TemporaryPublication;
 pub(crate) use start::log_end::{ReadableLog, query_readable_log};
 pub(super) use table_access::lock_watch::PostgresLockWatch;
 pub(super) use table_access::{Attachment, OldPartition, PostgresTables};

@@ -67,7 +67,7 @@ pub enum TableError {
     Unread { rows: u64 },
     #[error(
         "the DSN's user cannot see table `{table}`, so its rows cannot be read. Remedy: run GRANT SELECT ON {table} \
-         for that user. A backfill goes on without those rows if you start once with --accept-gap"
+         to the DSN's user. A backfill goes on without those rows if you start once with --accept-gap"
     )]
     Hidden { table: String },
     #[error(
@@ -105,7 +105,7 @@ pub enum TableError {
     Undeletable { table: String },
     #[error(
         "`{table}` has delivered rows, but the DSN's user cannot see that table: unless it was dropped, run GRANT SELECT, \
-         DELETE ON {table} for that user"
+         DELETE ON {table} to the DSN's user"
     )]
     Unseen { table: String },
     #[error("cannot use the notes of delivered rows")]
@@ -117,14 +117,11 @@ pub enum TableError {
          time. Remedy: if it counts from 1970, name its unit in `cleanup.unit`"
     )]
     NoUnit { table: String },
-    #[error(
-        "row-level security hides rows of `{table}` from the DSN's role. Remedy: run ALTER ROLE ... BYPASSRLS for \
-         that role"
-    )]
+    #[error("row-level security hides rows of `{table}` from the DSN's role. Remedy: run ALTER ROLE ... BYPASSRLS")]
     RowSecurity { table: String },
     #[error(
         "the DSN's user cannot read all columns of `{table}`, so its rows would differ from their events in the log. \
-         Remedy: run GRANT SELECT ON {table} for that user"
+         Remedy: run GRANT SELECT ON {table} to the DSN's user"
     )]
     HiddenColumns { table: String },
     #[error("the server's answer for table `{table}` is not valid: expected {expected}")]

@@ -2,6 +2,7 @@
 
 mod error;
 mod explain;
+mod glance;
 mod lock_watch;
 mod sql;
 mod table;
@@ -20,6 +21,7 @@ use crate::status::SourceView;
 
 pub use error::TableError;
 pub(super) use explain::PlannedSort;
+pub(crate) use glance::RowChoice;
 pub(crate) use sql::TimeRange;
 pub(super) use sql::{Dialect, join_with_and};
 pub(super) use table::{ColumnUse, StoredColumn, TableDescription, TimeColumn};

@@ -29,6 +29,9 @@ pub use shared::SharedStoreError;
 
 /// Durable storage for one pipeline's checkpoint.
 pub trait CheckpointStore: Send + 'static {
+    /// False for the store of a command that reads beside the pipeline, and knows nothing about its checkpoint.
+    const IS_DURABLE: bool = true;
+
     /// Whether other machines can save to this store too. A shared store is reloaded at the start of each session, once
     /// the source is locked.
     fn is_shared(&self) -> bool {

@@ -254,6 +254,7 @@ pub(crate) async fn preflight(pipeline: &Pipeline) -> Vec<Finding> {
             state.check_rights().await?;
             state.check_retention_settings(content).await
         };
+        let first = findings.len();
         match checking.await {
             Ok(risks) => {
                 findings.push(Finding::good(
@@ -264,8 +265,29 @@ pub(crate) async fn preflight(pipeline: &Pipeline) -> Vec<Finding> {
             }
             Err(error) => findings.push(Finding::bad(content.name(), error.text)),
         }
+        for finding in &mut findings[first..] {
+            add_grant_statements(finding, &state.place).await;
+        }
     }
     findings
+}
+
+/// Completes a remedy that asks for rights on a state table with its SQL.
+async fn add_grant_statements(finding: &mut Finding, place: &SharedStorage) {
+    let Some(remedy) = finding
+        .diagnosis
+        .remedy
+        .as_mut()
+        .filter(|remedy| remedy.starts_with("grant the user"))
+    else {
+        return;
+    };
+    let statements = match place {
+        SharedStorage::Postgres { dsn, table } => postgres::grant_statements(dsn, table),
+        SharedStorage::Mysql { dsn, table } => mysql::grant_statement(dsn, table).await,
+        _ => None,
+    };
+    remedy.extend(statements.map(|statements| format!(": run {statements}")));
 }
 
 /// Logs the settings under which a store forgets. Only NATS has such settings of its own.

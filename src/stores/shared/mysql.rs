@@ -5,6 +5,7 @@ use std::sync::Arc;
 use rustls::ClientConfig;
 
 use super::{NO_DELETE, NO_PRIMARY, OTHER_TABLE, Shelf, StateServer, StoreContent};
+use crate::clients::mysql::account::query_account;
 use crate::clients::mysql::client::MysqlClient;
 use crate::clients::mysql::{MysqlClientError, accepts_writes, quote_string_literal};
 use crate::clients::tls;
@@ -228,6 +229,16 @@ async fn is_primary(client: &mut MysqlClient) -> Result<bool, MysqlClientError> 
     let sql = "SELECT @@read_only AS `read_only`, @@innodb_read_only AS `innodb_read_only`";
     let variables = client.query_as_maps(ACTION, sql).await?.pop().unwrap_or_default();
     Ok(accepts_writes(|name| variables.get(name).map(String::as_str)))
+}
+
+/// The SQL with which an administrator gives the DSN's user the rights for the table.
+pub(super) async fn grant_statement(dsn: &MysqlDsn, table: &StateTable) -> Option<String> {
+    let mut table = table.clone();
+    table.schema = table.schema.or_else(|| dsn.database.clone());
+    let (name, account) = (table.quoted_name('`'), query_account(dsn).await?);
+    Some(format!(
+        "GRANT CREATE, SELECT, INSERT, UPDATE, DELETE ON {name} TO {account}"
+    ))
 }
 
 fn to_delivery_error(error: &MysqlClientError) -> DeliveryError {

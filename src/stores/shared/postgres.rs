@@ -239,6 +239,19 @@ fn first_column_values<T: FromSqlOwned>(rows: Option<Vec<Row>>) -> Result<Vec<T>
         .map_err(|_| DeliveryError::refused(OTHER_TABLE.to_owned()))
 }
 
+/// The SQL with which an administrator prepares the table for the DSN's user.
+pub(super) fn grant_statements(dsn: &PostgresDsn, table: &StateTable) -> Option<String> {
+    let quote = |name: &str| format!("\"{}\"", name.replace('"', "\"\""));
+    let (role, name) = (quote(dsn.config.get_user()?), table.quoted_name('"'));
+    let schema = table.schema.as_deref().map(quote);
+    let usage = schema
+        .map(|schema| format!("CREATE SCHEMA IF NOT EXISTS {schema}; GRANT USAGE ON SCHEMA {schema} TO {role}; "));
+    Some(format!(
+        "{}CREATE TABLE IF NOT EXISTS {name} {COLUMNS}; GRANT SELECT, INSERT, UPDATE, DELETE ON {name} TO {role}",
+        usage.unwrap_or_default()
+    ))
+}
+
 fn to_delivery_error(error: tokio_postgres::Error) -> DeliveryError {
     // Leave out the error's detail, which can quote a row.
     let Some(error) = error.as_db_error() else {

@@ -221,6 +221,9 @@ fn a_kill_between_the_messages_of_one_row_loses_and_doubles_none() {
 fn a_layout_mismatch_fails_check_for_a_table_and_halts_the_pipeline_for_a_row() {
     let bed = Bed::new(Db::Postgres);
     let (pipeline, second_row) = libraries(Db::Postgres)[2].prepare(&bed);
+    bed.relay(&pipeline).checked(0, &["a record of "]);
+    let with_key = bed.relay(&pipeline.replace("layout: cap", "layout: cap, key: '${Name}'"));
+    with_key.checked(1, &["has no field `Name` with `layout: cap`"]);
     let other = bed.relay(&pipeline.replace("layout: cap", "layout: wolverine"));
     other.checked(1, &["has no column `body`, expected the table of `layout: wolverine`"]);
     let mut relay = bed.relay(&pipeline);

@@ -26,6 +26,8 @@ impl TableLayout {
         ("namastack", Self::Namastack),
     ];
 
+    /// The fields that the unpacked events of every layout have.
+    pub const FIELDS: [&str; 6] = ["id", "topic", "aggregate_id", "event_type", "payload", Self::HEADERS];
     /// The field of an unpacked event that holds the library's headers, as a JSON object.
     pub const HEADERS: &str = "headers";
     /// The field with the wrapper that goes around the payload after the processors, without that payload.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::config::outbox_fields::OutboxFields;
-use crate::config::pipeline::{Mysql, OnUpdate, Postgres, SharedStorage, StateTable};
+use crate::config::pipeline::{Mysql, OnUpdate, Postgres, Processor, SharedStorage, StateTable};
 use crate::config::syntax::pattern::NamePattern;
 use crate::model::position::BareIds;
 use crate::model::scope::Scope;
@@ -156,6 +156,23 @@ impl SourceConfig {
         match self {
             Self::Postgres(postgres) => postgres.on_update = on_update,
             Self::Mysql(mysql) => mysql.on_update = on_update,
+        }
+    }
+
+    /// Describes the mistake if the file has only one of an outbox and an outbox processor.
+    pub(crate) fn outbox_mismatch(&self, processors: &[Processor]) -> Option<&'static str> {
+        let has_processor = processors.iter().any(|processor| processor.as_outbox().is_some());
+        match (self.selects_outboxes(), has_processor) {
+            (true, false) => Some(
+                "the source selects outbox events, but there is no processor of type `outbox`: all these events will \
+                 be unroutable",
+            ),
+            (false, true) => Some(
+                "the source selects no outbox, so the processor of type `outbox` gets no event, and rows are published \
+                 as changes of ordinary tables. Remedy: move the outbox from `tables` to `outbox: {tables: [...]}`, \
+                 or remove the processor",
+            ),
+            (true, true) | (false, false) => None,
         }
     }
 

@@ -79,7 +79,7 @@ pub struct NamePattern {
 }
 
 impl NamePattern {
-    /// Parses a pattern for table names.
+    /// Parses a pattern for table names. Each name may be in the quotes of SQL.
     ///
     /// # Errors
     /// Fails if the pattern is empty, has more than one dot, or has nothing on one side of the dot.
@@ -87,6 +87,7 @@ impl NamePattern {
         if text.is_empty() {
             return Err(PatternError::Empty);
         }
+        let text: &str = &Vec::from_iter(text.split('.').map(strip_sql_quotes)).join(".");
         let (schema, table) = match text.split_once('.') {
             Some((schema, table)) => (Some(Glob::parse(schema).map_err(|_| PatternError::Dots)?), table),
             None => (None, text),
@@ -164,6 +165,11 @@ impl NamePattern {
     pub fn as_str(&self) -> &str {
         &self.text
     }
+}
+
+fn strip_sql_quotes(name: &str) -> &str {
+    let inside = |quote| name.strip_prefix(quote)?.strip_suffix(quote);
+    inside('"').or_else(|| inside('`')).unwrap_or(name)
 }
 
 /// A pattern that selects outboxes. It matches a whole message prefix, a table in any schema, or `schema.table`.
@@ -302,6 +308,14 @@ mod tests {
             assert_eq!(NamePattern::parse(text), Err(PatternError::Dots), "{text}");
         }
         assert_eq!(NamePattern::parse(""), Err(PatternError::Empty));
+    }
+
+    #[test]
+    fn sql_quotes_around_a_schema_or_table_are_ignored() {
+        for text in [r#"shop."Event""#, r#""shop"."Event""#, "`shop`.`Event`"] {
+            assert_eq!(NamePattern::parse(text), NamePattern::parse("shop.Event"), "{text}");
+        }
+        assert!(NamePattern::parse(r#"shop."""#).is_err());
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! The checks of `tailpost check` for SQS and SNS.
 
+use std::collections::BTreeSet;
+
 use super::errors::{AwsCause, CallError};
 use super::{AwsSender, connect, entry, sns, sqs};
 use crate::clients::aws::AwsClient;
@@ -10,16 +12,13 @@ use crate::model::report::finding::Finding;
 pub(in crate::sinks::queues) async fn preflight(
     config: &AwsConfig,
     pipeline: &Pipeline,
+    topics: &BTreeSet<String>,
 ) -> Result<Vec<Finding>, DeliveryError> {
-    let (client, sender, topics) = (
-        connect(config).await?,
-        AwsSender::new(config),
-        pipeline.literal_topics(),
-    );
+    let (client, sender) = (connect(config).await?, AwsSender::new(config));
     let mut findings = Vec::new();
     for name in pipeline
         .topic_patterns("FIELD")
-        .union(&topics)
+        .union(topics)
         .filter(|name| !AwsConfig::is_valid_target_name(name))
     {
         let text = format!("is not valid in AWS. Remedy: give the processor {}", AwsConfig::NAME);
@@ -37,7 +36,7 @@ pub(in crate::sinks::queues) async fn preflight(
             },
         );
     }
-    for topic in &topics {
+    for topic in topics {
         if !AwsConfig::is_valid_target_name(topic) {
             continue;
         }

@@ -18,6 +18,7 @@ const MOST_STREAMS: usize = 100;
 pub(in crate::sinks::queues) async fn preflight(
     config: &NatsConfig,
     pipeline: &Pipeline,
+    topics: &BTreeSet<String>,
 ) -> Result<Vec<Finding>, DeliveryError> {
     let mut connection = NatsConnection::connect(config).await?;
     let (name, server) = (format!("NATS {}", config.servers), connection.client.server_info());
@@ -39,11 +40,11 @@ pub(in crate::sinks::queues) async fn preflight(
         return Ok(findings);
     }
     let mut streams: BTreeSet<String> = config.stream.iter().cloned().collect();
-    for subject in pipeline.literal_topics() {
+    for subject in topics {
         let about = format!("subject {subject}");
         findings.push(
             match connection
-                .find_streams_for_subject(&subject)
+                .find_streams_for_subject(subject)
                 .await
                 .map(|mut streams| streams.pop())
             {
@@ -56,7 +57,7 @@ pub(in crate::sinks::queues) async fn preflight(
                     streams.insert(stream);
                     Finding::good(about, text)
                 }
-                Ok(None) => Finding::bad(about, no_stream_text(&name, &subject)),
+                Ok(None) => Finding::bad(about, no_stream_text(&name, subject)),
                 Err(error) => Finding::warning(about, format!("cannot ask for its stream: {error}")),
             },
         );

@@ -8,6 +8,7 @@ use super::connection::endpoint::MysqlEndpoint;
 use super::connection::managed;
 use super::connection::server::{Flavor, LogGtids, MysqlFacts, Variables};
 use super::error::MysqlError;
+use super::monitor::coverage::grant_select_statement;
 use super::monitor::lock::Lock;
 use super::start::ownership::BinlogClaimant;
 use super::start::session::{is_full_row_image, register_as_replica};
@@ -20,6 +21,10 @@ use crate::model::report::finding::Finding;
 use crate::sources::{Beginning, PipelineIdentity};
 
 pub use self::tables::FirstStart;
+
+/// The server's error codes.
+const DATABASE_DENIED: u16 = 1044;
+const PRIVILEGE_MISSING: u16 = 1227;
 
 /// Runs all checks without changing anything on the server. `first_start` is `None` if there is a checkpoint, and
 /// `beginning` is `None` if the checkpoint could not be read.
@@ -36,9 +41,33 @@ pub(crate) async fn preflight(
             (_, [host]) => host.to_string(),
             _ => "servers".to_owned(),
         };
-        findings.push(Finding::bad(subject, error_chain(&error)));
+        let mut finding = Finding::bad(subject, error_chain(&error));
+        if let MysqlError::Client(MysqlClientError::Server { source, .. }) = &error
+            && matches!(source.code, DATABASE_DENIED | PRIVILEGE_MISSING)
+        {
+            finding.diagnosis.remedy = Some(all_grants_remedy(config, source.code));
+        }
+        findings.push(finding);
     }
     findings
+}
+
+/// A missing privilege has ended the checks, so this remedy also has the privileges that later checks would ask for.
+fn all_grants_remedy(config: &config::Mysql, code: u16) -> String {
+    let mut grants = vec!["GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* to the DSN's user".to_owned()];
+    grants.extend(
+        config
+            .outbox
+            .iter()
+            .chain(&config.tables)
+            .map(|pattern| grant_select_statement(pattern, &config.dsn)),
+    );
+    grants.dedup();
+    let first = match code {
+        DATABASE_DENIED => "check the database's name in the DSN",
+        _ => "if a role of the user has the privileges, activate it with SET DEFAULT ROLE",
+    };
+    format!("{first}. Otherwise run {}", grants.join("; "))
 }
 
 async fn run_checks(

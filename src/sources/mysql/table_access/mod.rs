@@ -21,7 +21,7 @@ use crate::clients::mysql::client::MysqlClient;
 use crate::config;
 use crate::model::event::Selection;
 use crate::model::position::gtid::MariadbGtids;
-use crate::model::position::{BinlogCoordinates, DescribedColumn, MysqlBase, Position};
+use crate::model::position::{BinlogCoordinates, DatabaseKind, DescribedColumn, MysqlBase, Position};
 use crate::model::row::{Column, ColumnKind, Table};
 use crate::sources::SourceError;
 use crate::sources::select::Selector;
@@ -98,6 +98,22 @@ impl MysqlTables {
         Ok(is_set("slaves_running") || is_set("slave_heartbeat_period"))
     }
 
+    pub(in crate::sources) fn database_kind(&self) -> DatabaseKind {
+        match self.facts.flavor {
+            Flavor::Mysql => DatabaseKind::Mysql,
+            Flavor::Mariadb => DatabaseKind::Mariadb,
+        }
+    }
+
+    pub(in crate::sources) async fn limit_query_time(&mut self, limit: Duration) -> Result<(), MysqlError> {
+        let (seconds, millis) = (limit.as_secs(), limit.as_millis());
+        let statement = format!(
+            "SET SESSION lock_wait_timeout = {seconds} /*!50708 , max_execution_time = {millis} */ \
+             /*M! , max_statement_time = {seconds} */"
+        );
+        Ok(self.client.query(READ, &statement).await.map(drop)?)
+    }
+
     pub(in crate::sources) fn has_gtids(&self) -> bool {
         self.facts.gtids != LogGtids::Off
     }
@@ -164,7 +180,10 @@ impl MysqlTables {
         let order: Vec<String> = order.into_iter().flatten().flatten().collect();
         let mut key: Vec<usize> = (0..columns.len()).filter(|at| columns[*at].key).collect();
         key.sort_by_key(|at| order.iter().position(|name| *name == columns[*at].name));
-        let obstacle = "its storage engine has no snapshots. Remedy: run ALTER TABLE ... ENGINE = InnoDB";
+        let obstacle = format!(
+            "its storage engine has no snapshots. Remedy: run ALTER TABLE {} ENGINE = InnoDB",
+            quoted_table(&listed.full_name())
+        );
         Ok(TableDescription {
             dialect: Dialect::Mysql,
             name: listed.full_name().into(),
@@ -186,7 +205,7 @@ impl MysqlTables {
             hides_rows: false,
             hides_columns: self.has_unreadable_columns(listed).await?,
             published: None,
-            obstacle: (!has_engine(listed, "InnoDB")).then(|| obstacle.to_owned()),
+            obstacle: (!has_engine(listed, "InnoDB")).then_some(obstacle),
         })
     }
 

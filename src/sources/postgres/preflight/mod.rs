@@ -90,7 +90,9 @@ async fn check_server(
         return failover::check_standby(&control, config, findings).await;
     }
     findings.push(Finding::good(subject, format!("version {version}")));
+    let slot = control.query_slot(&config.slot).await?;
     check_settings(&control, in_recovery, findings).await?;
+    check_free_capacity(&control, slot.is_none(), findings).await?;
     let replication = match ReplicationClient::connect(&config.dsn, endpoint, tls).await {
         Ok(client) => {
             let way = if client.is_tls() { "over TLS" } else { "not encrypted" };
@@ -116,7 +118,6 @@ async fn check_server(
     }
     let warning = synchronous::check_standby_names(&control, &config.dsn).await?;
     findings.extend(warning.map(|text| Finding::warning("synchronous standbys", text)));
-    let slot = control.query_slot(&config.slot).await?;
     let is_first_start = beginning.map_or(slot.is_none(), |beginning| beginning.from.is_none());
     findings.extend(publication::check_publication(&control, config, is_first_start).await?);
     findings.extend(replay_slot::check_replay_slot(&control, config).await?);
@@ -177,6 +178,14 @@ async fn check_settings(
                  the longest outage")));
         }
     }
+    Ok(())
+}
+
+async fn check_free_capacity(
+    control: &Control,
+    needs_slot: bool,
+    findings: &mut Vec<Finding>,
+) -> Result<(), PostgresError> {
     for (setting, used, what) in [
         (
             "max_replication_slots",
@@ -195,10 +204,16 @@ async fn check_settings(
             .await?;
         let used: i64 = rows.first().and_then(|row| row.try_get(0).ok()).unwrap_or(0);
         if used >= limit {
-            findings.push(Finding::warning(
-                setting,
-                format!("{used} of {limit} {what} are in use. Remedy: raise this setting, or remove unused {what}"),
-            ));
+            let raise = format!("{setting} = {}", limit + 10);
+            let hosting = managed::detect_hosting(control).await;
+            let text = format!(
+                "{used} of {limit} {what} are in use. Remedy: remove unused {what}, or {}, then restart the server",
+                hosting.remedy(&format!("set {raise}"), &format!("run ALTER SYSTEM SET {raise}"))
+            );
+            findings.push(match needs_slot {
+                true => Finding::bad(setting, text),
+                false => Finding::warning(setting, text),
+            });
         } else {
             findings.push(Finding::good(setting, format!("{used} of {limit} {what} in use")));
         }

@@ -175,6 +175,8 @@ pub(in crate::sources::postgres) struct TableFacts {
     pub(in crate::sources::postgres) columns: Vec<String>,
     /// The generated columns that this server never publishes.
     pub(in crate::sources::postgres) generated: Vec<String>,
+    /// The columns of type `oid`, or of a domain over it such as `lo`.
+    pub(super) large_objects: Vec<String>,
 }
 
 impl TableFacts {
@@ -227,7 +229,9 @@ impl MatchedRelations {
                  WHEN c.relkind = 'f' THEN 'a foreign table' WHEN c.relpersistence = 'u' THEN '{UNLOGGED}' END, \
                coalesce(above.schemas, '{{}}'), coalesce(above.names, '{{}}'), \
                c.oid, c.relispartition, c.relhassubclass AND c.relkind = 'r', g.names, \
-               ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped ORDER BY attnum) \
+               ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped ORDER BY attnum), \
+               ARRAY(SELECT attname::text FROM pg_attribute JOIN pg_type t ON t.oid = atttypid \
+                 WHERE attrelid = c.oid AND attnum > 0 AND 'oid'::regtype IN (t.oid, t.typbasetype)) \
              FROM wanted JOIN pg_class c USING (oid) JOIN pg_namespace n ON n.oid = c.relnamespace, \
              LATERAL (SELECT coalesce(array_agg(attname::text), '{{}}') AS names, coalesce(array_agg(attnum), '{{}}') AS numbers \
                FROM pg_attribute WHERE attrelid = c.oid AND NOT attisdropped AND {unpublished}) g, \
@@ -263,6 +267,7 @@ impl MatchedRelations {
                 has_children: column_value(row, 10, ACTION)?,
                 generated: column_value(row, 11, ACTION)?,
                 columns: column_value(row, 12, ACTION)?,
+                large_objects: column_value(row, 13, ACTION)?,
             });
         }
         tables.retain(|table| table.selected_name(selector).is_some());

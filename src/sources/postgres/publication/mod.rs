@@ -13,6 +13,7 @@ pub(super) mod readers;
 mod revision;
 mod statements;
 mod survey;
+pub(super) mod temporary;
 
 use crate::config;
 use crate::model::report::error_text::error_chain;
@@ -21,7 +22,7 @@ use crate::sources::backfill::OldRows;
 use crate::sources::select::Selector;
 
 use self::survey::Gap;
-use super::connection::control::Control;
+use super::connection::control::{Control, quote_identifier};
 use super::error::PostgresError;
 
 pub(super) use self::catalog::query_catalog_fingerprint;
@@ -50,13 +51,15 @@ pub(super) async fn ensure_publication<'a>(
     }
     if survey.publication.is_none() {
         let statement = survey.create_statement()?;
-        if !config.create {
+        // A replay copies the slot of a pipeline that has run, and creates nothing whatever the file allows.
+        let is_replay = matches!(config.slot_kind, config::SlotKind::CopyOf(_));
+        if !config.create && !is_replay {
             return Err(PostgresError::PublicationMissing {
                 publication: name.clone(),
                 remedy: statement,
             });
         }
-        if !first_start {
+        if !first_start || is_replay {
             return Err(PostgresError::PublicationLost {
                 publication: name.clone(),
                 remedy: statement,
@@ -126,10 +129,13 @@ pub(super) async fn check_publication(
     let mut findings = vec![match (&survey.publication, survey.publication_error()) {
         (None, _) if !config.create => Finding::bad(
             SUBJECT,
-            format!(
-                "`{name}` does not exist, and the pipeline file has `create: false`. Remedy: create the publication \
-                 before you create the slot"
-            ),
+            match survey.create_statement() {
+                Ok(statement) => format!(
+                    "`{name}` does not exist, and the pipeline file has `create: false`. Remedy: before you create the \
+                     slot, run {statement}"
+                ),
+                Err(error) => error_chain(&error),
+            },
         ),
         (None, _) if !is_first_start => {
             let lost = survey.create_statement().map(|remedy| PostgresError::PublicationLost {
@@ -170,18 +176,29 @@ pub(super) async fn check_publication(
 
 /// Checks that a first start can create the publication.
 async fn check_can_create(control: &Control, survey: &Survey<'_>) -> Result<(), PostgresError> {
-    survey.create_statement()?;
+    let create = survey.create_statement()?;
     let mut foreign = survey.required_tables();
     foreign.retain(|table| !table.owned);
     let can_create = control.may_create_in_database().await?;
     if can_create && foreign.is_empty() {
         return Ok(());
     }
+    let (what, statement) = if foreign.is_empty() {
+        let database = quote_identifier(&control.query_database_name().await?);
+        let role = quote_identifier(survey.config.dsn.config.get_user().unwrap_or_default());
+        (
+            "has no CREATE privilege on this database".to_owned(),
+            format!("GRANT CREATE ON DATABASE {database} TO {role}"),
+        )
+    } else {
+        (
+            format!("is not the owner of {}", statements::quoted_table_names(&foreign)),
+            create,
+        )
+    };
     Err(PostgresError::MayNotPublish {
         publication: survey.config.publication.clone(),
-        what: match can_create {
-            true => format!("is not the owner of {}", statements::quoted_table_names(&foreign)),
-            false => "has no CREATE privilege on this database".to_owned(),
-        },
+        what,
+        statement,
     })
 }

@@ -145,6 +145,13 @@ pub(super) fn quoted_table_names(tables: &[&TableFacts]) -> String {
         .join(", ")
 }
 
+pub(super) fn full_identity_statements(tables: &[&TableFacts]) -> String {
+    let statements = tables
+        .iter()
+        .map(|table| format!("ALTER TABLE {} REPLICA IDENTITY FULL", table.name.quoted()));
+    Vec::from_iter(statements).join("; ")
+}
+
 /// The table list for `FOR TABLE`. A parent gets `ONLY`, because its children are listed separately.
 fn table_list_sql(tables: &[&TableFacts]) -> String {
     let member = |table: &&TableFacts| {

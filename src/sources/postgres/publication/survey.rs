@@ -2,14 +2,14 @@
 
 use super::catalog::{MatchedRelations, PublicationFacts, Published, PublishedTables, TableFacts, UNLOGGED};
 use super::revision::PublicationRows;
-use super::statements::quoted_table_names;
-use crate::config::{self, NamePattern, OutboxTable};
+use super::statements::{full_identity_statements, quoted_table_names};
+use crate::config::{self, NamePattern, OutboxTable, Severity, UnsuitableColumn};
 use crate::model::event::Selection;
 use crate::model::position::Lsn;
 use crate::model::row::NameCase;
 use crate::sources::capture::CaptureComparison;
 use crate::sources::postgres::assemble::KnownTables;
-use crate::sources::postgres::connection::control::Control;
+use crate::sources::postgres::connection::control::{Control, quote_identifier};
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::pgoutput::relation::RelationName;
 use crate::sources::select::Selector;
@@ -196,6 +196,7 @@ impl<'a> Survey<'a> {
         Err(PostgresError::NoReplicaIdentity {
             publication: self.config.publication.clone(),
             tables: quoted_table_names(&unidentified),
+            statements: full_identity_statements(&unidentified),
             alternative: match self.selector.has_ordinary_tables() || self.publication.is_some() {
                 true => "",
                 false => ", or set `on_update` of the outbox processors to skip",
@@ -332,12 +333,13 @@ impl<'a> Survey<'a> {
             comparison.tables.insert(table.name.to_string());
         }
         if self.is_outbox(&table.name) {
-            comparison.add_missing_columns(self.config.outbox_fields.missing_columns(OutboxTable {
+            comparison.add_column_problems(self.config.outbox_fields.column_problems(OutboxTable {
                 schema: &table.name.schema,
                 name: &table.name.name,
                 name_case: NameCase::Sensitive,
                 columns: &table.columns,
                 unlogged: &unlogged,
+                unsuitable: &large_object_columns(table),
             }));
         }
     }
@@ -406,4 +408,19 @@ fn unlogged_relation_error(relation: &TableFacts) -> Option<PostgresError> {
         false => "list the underlying tables in the pipeline file instead".to_owned(),
     };
     Some(PostgresError::NotLogged { table, what, remedy })
+}
+
+fn large_object_columns(table: &TableFacts) -> Vec<UnsuitableColumn> {
+    let columns = table.large_objects.iter().map(|name| UnsuitableColumn {
+        name: name.clone(),
+        severity: Severity::FailsCheck,
+        description: format!(
+            "of type `oid`, so a record gets the number of a large object instead of its content. Remedy: let the \
+             application write text or bytes (in Hibernate, remove @Lob), and for text run ALTER TABLE {} ALTER \
+             COLUMN {column} TYPE text USING convert_from(lo_get({column}), 'UTF8')",
+            table.name.quoted(),
+            column = quote_identifier(name)
+        ),
+    });
+    columns.collect()
 }

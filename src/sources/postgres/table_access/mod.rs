@@ -47,6 +47,8 @@ pub(in crate::sources) struct PostgresTables {
     database: String,
     is_standby: bool,
     is_in_snapshot: bool,
+    /// Zero if a query may take any time.
+    query_time_limit: Duration,
     /// The [`SHAPE`] of each table just before the snapshot.
     shapes: HashMap<Arc<str>, String>,
 }
@@ -68,12 +70,17 @@ impl PostgresTables {
             database,
             is_standby: in_recovery,
             is_in_snapshot: false,
+            query_time_limit: Duration::ZERO,
             shapes: HashMap::new(),
         })
     }
 
     pub(in crate::sources) fn is_primary(&self) -> bool {
         !self.is_standby
+    }
+
+    pub(in crate::sources) fn limit_query_time(&mut self, limit: Duration) {
+        self.query_time_limit = limit;
     }
 
     /// Whether a subscription writes to one of the tables.
@@ -110,8 +117,12 @@ impl PostgresTables {
             .map(|(name, value)| format!("SET LOCAL {name} = '{value}'; "))
             .collect();
         let timeouts = disable_timeouts_sql(SettingScope::Transaction);
+        let limit = format!("SET LOCAL statement_timeout = {}", self.query_time_limit.as_millis());
         self.control
-            .execute(READ, &format!("BEGIN {mode}; {settings}{timeouts}; {FIND_OPERATORS}"))
+            .execute(
+                READ,
+                &format!("BEGIN {mode}; {settings}{timeouts}; {limit}; {FIND_OPERATORS}"),
+            )
             .await
     }
 

@@ -173,9 +173,16 @@ impl PostgresTables {
             "it has a default partition, so writers would have to wait for a detach. Remedy: remove `drop_partitions`"
                 .to_owned()
         } else if !column_value::<bool>(row, 2, ACTION)? {
-            "the DSN's role does not own it and all its partitions. Remedy: grant the owner's role to it, or remove \
-             `drop_partitions`"
-                .to_owned()
+            let owners = "SELECT string_agg(DISTINCT relowner::regrole::text, ', ') FROM pg_partition_tree($1::text::regclass) \
+                          JOIN pg_class c ON c.oid = relid WHERE NOT pg_has_role(relowner, 'USAGE')";
+            let owners: String = first_cell(
+                &self.control.query_rows(ACTION, owners, &[&table.quoted]).await?,
+                ACTION,
+            )?;
+            format!(
+                "the DSN's role does not own it and all its partitions. Remedy: remove `drop_partitions`, or run GRANT \
+                 {owners} to the DSN's user"
+            )
         } else if table.published.is_some() {
             "the publication leaves out some of its rows. Remedy: remove `drop_partitions`".to_owned()
         } else if let Some(partition) = table.partitions.iter().find(is_selected) {

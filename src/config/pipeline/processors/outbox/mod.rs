@@ -49,7 +49,7 @@ keys! {
         topic: Option<TopicRule> = topic::topic_rule_section(),
         // Always a valid topic name.
         /// The topic for events whose fields do not give a topic. It also takes the events of a `topic` with a misspelt
-        /// field, without a warning.
+        /// field. tailpost warns of that for a table, but not for a message.
         default_topic: Option<String> = registered_topic_name_value().optional(),
         /// The record's key.
         key: Option<Template> = template_value().optional().documented_default("the aggregate id"),

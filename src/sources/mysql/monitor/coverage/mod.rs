@@ -1,6 +1,7 @@
 //! Checks that this server's binlog can carry the changes of every table that the pipeline selects.
 
 mod filters;
+mod outbox_columns;
 
 pub(crate) use filters::query_first_supported;
 
@@ -12,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use self::filters::Filters;
 use crate::clients::mysql::client::MysqlClient;
-use crate::config::{self, NamePattern, OutboxTable};
+use crate::config::{self, NamePattern};
 use crate::model::event::Selection;
 use crate::model::report::error_text::error_chain;
 use crate::model::row::NameCase;
@@ -97,7 +98,7 @@ pub(crate) async fn check_selected_tables(
             table.selection.is_some() && pattern.matches_with_case(selector.name_case(), &table.schema, &table.name)
         };
         if !tables.iter().any(matches) {
-            explain_unmatched_pattern(client, pattern, &tables, variables, &mut comparison).await?;
+            explain_unmatched_pattern(client, &config.dsn, pattern, &tables, variables, &mut comparison).await?;
             // Check the server's filters for the missing table too: it may be hidden from the user, or be created
             // later.
             let named = pattern.as_str().split_once('.').filter(|_| pattern.is_literal());
@@ -114,7 +115,8 @@ pub(crate) async fn check_selected_tables(
             .extend(filters.exclusion_message(&table.schema, &table.name));
         comparison.faults.extend(unreplicated_engine_message(table, variables));
         if table.selection == Some(Selection::Outbox) {
-            record_missing_outbox_columns(client, config, selector.name_case(), table, &mut comparison).await?;
+            let problems = outbox_columns::compare(client, &config.outbox_fields, selector.name_case(), table).await?;
+            comparison.add_column_problems(problems);
         }
     }
     filters.add_server_findings(&selector, variables, &mut comparison);
@@ -178,8 +180,20 @@ async fn list_matching_tables(client: &mut MysqlClient, selector: &Selector) -> 
     Ok(tables.collect())
 }
 
+/// The statement that lets the DSN's user read the tables of a pattern. GRANT has no wildcards for tables.
+pub(crate) fn grant_select_statement(pattern: &NamePattern, dsn: &config::MysqlDsn) -> String {
+    let in_default_database = || Some((dsn.database.as_deref()?, pattern.as_str()));
+    let tables = match pattern.as_str().split_once('.').or_else(in_default_database) {
+        Some((schema, table)) if pattern.is_literal() => schema::quoted_table(&format!("{schema}.{table}")),
+        Some((schema, _)) if !schema.contains(['*', '%', '?']) => format!("`{}`.*", schema.replace('`', "``")),
+        _ => "*.*".to_owned(),
+    };
+    format!("GRANT SELECT ON {tables} to the DSN's user")
+}
+
 async fn explain_unmatched_pattern(
     client: &mut MysqlClient,
+    dsn: &config::MysqlDsn,
     pattern: &NamePattern,
     tables: &[ListedTable],
     variables: &Variables,
@@ -204,8 +218,9 @@ async fn explain_unmatched_pattern(
         return Ok(());
     }
     let text = format!(
-        "`{pattern}` matches no table that the DSN's user can see. Remedy: create the table, GRANT SELECT on it, or \
-         correct its name in the pipeline file"
+        "`{pattern}` matches no table that the DSN's user can see. Remedy: correct its name in the pipeline \
+         file, create the table, or run {}",
+        grant_select_statement(pattern, dsn)
     );
     let is_gone = match pattern.is_literal() {
         true => {
@@ -221,34 +236,6 @@ async fn explain_unmatched_pattern(
     match is_gone || !variables.logs_column_names() {
         true => comparison.unmatched.push((pattern.clone(), text)),
         false => comparison.warnings.push(text),
-    }
-    Ok(())
-}
-
-async fn record_missing_outbox_columns(
-    client: &mut MysqlClient,
-    config: &config::Mysql,
-    name_case: NameCase,
-    table: &ListedTable,
-    comparison: &mut CaptureComparison,
-) -> Result<(), MysqlError> {
-    let (schema, name) = (&table.schema, &table.name);
-    let statement = format!(
-        "SELECT COLUMN_NAME FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {}",
-        quote_literal(schema),
-        quote_literal(name)
-    );
-    let rows = client.query("list the columns of an outbox table", &statement).await?;
-    let columns: Vec<String> = rows.into_iter().flatten().flatten().collect();
-    // A table without columns was dropped just after it was listed.
-    if !columns.is_empty() {
-        comparison.add_missing_columns(config.outbox_fields.missing_columns(OutboxTable {
-            schema,
-            name,
-            name_case,
-            columns: &columns,
-            unlogged: &[],
-        }));
     }
     Ok(())
 }

@@ -1,5 +1,8 @@
 //! `tailpost check`: checks, before a pipeline runs, everything that it needs on the servers and on the local disk.
 
+mod report;
+mod row_trial;
+
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -8,8 +11,9 @@ use std::time::Duration;
 use clap::Args;
 use tokio::time::timeout;
 
+use self::report::CheckReport;
+use self::row_trial::{ExampleRecord, RowTrial};
 use super::group_options::{self, GroupArguments};
-use super::output::print_or_report_error;
 use crate::clients::kafka;
 use crate::clients::schema_registry;
 use crate::config;
@@ -37,6 +41,12 @@ pub(super) struct CheckArguments {
     /// Directory for checkpoints, and for the state files that a pipeline file names by a relative path.
     #[arg(long, value_name = "DIR", default_value = "./data")]
     state_dir: PathBuf,
+    /// Print one JSON document instead of lines.
+    #[arg(long)]
+    json: bool,
+    /// Also show the value of the example record, and the whole URL for an HTTP sink. Both can be confidential.
+    #[arg(long)]
+    show_value: bool,
     #[command(flatten)]
     group: GroupArguments,
 }
@@ -55,32 +65,30 @@ pub(super) fn run(arguments: &CheckArguments) -> ExitCode {
         Ok(place) => place,
         Err(code) => return code,
     };
-    let mut worst = Verdict::Good;
-    let mut show = |finding: Finding| {
-        worst = worst.max(finding.verdict);
-        print_or_report_error(format!("  {finding}\n"));
-    };
+    let mut report = CheckReport::new(arguments.json, arguments.show_value);
     let neighbours: Arc<[String]> = loaded.iter().map(|file| file.pipeline.name.clone()).collect();
     for file in &loaded {
-        print_or_report_error(format!("{} ({})\n", file.pipeline.name, file.path.display()));
+        report.print_line(&format!("{} ({})", file.pipeline.name, file.path.display()));
         let marks = MarkSearch {
             pipeline: file.pipeline.clone(),
             state_dir: arguments.state_dir.clone(),
             neighbours: Arc::clone(&neighbours),
         };
         let identity = PipelineIdentity::for_check(marks, file.path.clone());
-        let mut findings = runtime.block_on(collect_findings(&file.pipeline, &identity, &arguments.state_dir));
+        let (mut findings, examples) =
+            runtime.block_on(collect_findings(&file.pipeline, &identity, &arguments.state_dir));
         findings.extend(group_options::local_state_findings(&file.pipeline).filter(|_| place.is_some()));
-        findings.into_iter().for_each(&mut show);
+        report.add_pipeline(file, &findings, &examples);
     }
     if let Some(place) = &place {
-        print_or_report_error(format!("group {}\n", place.name.as_str()));
+        report.print_line(&format!("group {}", place.name.as_str()));
         let findings = kafka::group::preflight(place, &group_options::summarize_files(&loaded));
-        findings.into_iter().for_each(show);
+        report.add_group(place.name.as_str(), &findings);
     }
     // Do not wait for threads that are still blocked on a Kafka broker.
     runtime.shutdown_background();
-    if worst == Verdict::Bad {
+    report.print_end();
+    if report.has_failures() {
         ExitCode::from(super::FAILURE)
     } else {
         super::SUCCESS
@@ -114,7 +122,11 @@ async fn read_checkpoint_or_marks(
     (None, vec![finding])
 }
 
-async fn collect_findings(pipeline: &config::Pipeline, identity: &PipelineIdentity, state_dir: &Path) -> Vec<Finding> {
+async fn collect_findings(
+    pipeline: &config::Pipeline,
+    identity: &PipelineIdentity,
+    state_dir: &Path,
+) -> (Vec<Finding>, Vec<ExampleRecord>) {
     let (beginning, of_checkpoint) = Box::pin(read_checkpoint_or_marks(pipeline, identity, state_dir)).await;
     let beginning = beginning.as_ref();
     let is_first_start = beginning.map(|beginning| beginning.from.is_none());
@@ -130,10 +142,16 @@ async fn collect_findings(pipeline: &config::Pipeline, identity: &PipelineIdenti
     };
     let first_start = (is_first_start != Some(false)).then_some(FirstStart { judge: &judge });
     let mut findings = database::preflight(&pipeline.source, identity, first_start, beginning).await;
+    let has_failed = findings.iter().any(|finding| finding.verdict == Verdict::Bad);
+    let mismatch = pipeline.source.outbox_mismatch(&pipeline.processors);
+    findings.extend(mismatch.map(|text| Finding::bad("processors", text)));
+    let trial = Box::pin(RowTrial::run(pipeline, has_failed)).await;
+    findings.extend(trial.findings);
     findings.extend(sources::backfill::check_new_tables(pipeline, saved).await);
     findings.extend(sources::cleanup::check_cleanup(pipeline).await);
+    database::name_account_in_remedies(&pipeline.source, &mut findings).await;
     findings.extend(delivered::preflight(pipeline).await);
-    findings.extend(sinks::preflight(pipeline).await);
+    findings.extend(sinks::preflight(pipeline, &trial.topics).await);
     findings.extend(schema_registry::preflight(pipeline).await);
     findings.extend(checkpoints::preflight(pipeline, state_dir));
     findings.extend(of_checkpoint);
@@ -141,5 +159,5 @@ async fn collect_findings(pipeline: &config::Pipeline, identity: &PipelineIdenti
     findings.extend(dead_letters::preflight(pipeline, state_dir));
     findings.extend(shared::preflight(pipeline).await);
     findings.extend(audit::preflight(pipeline, state_dir));
-    findings
+    (findings, trial.examples)
 }

@@ -1,0 +1,207 @@
+//! Prints the findings of `tailpost check`, as lines or as one JSON document.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use serde_json::value::RawValue;
+
+use super::row_trial::ExampleRecord;
+use crate::cli::output::{escape_control_chars, print_or_report_error, stdout_shows_colours};
+use crate::config::Loaded;
+use crate::model::record::Record;
+use crate::model::report::diagnosis::Diagnosis;
+use crate::model::report::finding::{Finding, Verdict};
+use crate::sinks::json_line;
+
+pub(super) struct CheckReport {
+    is_json: bool,
+    shows_values: bool,
+    has_colours: bool,
+    document: CheckDocument,
+}
+
+/// The output of `--json`.
+#[derive(Default, Serialize)]
+struct CheckDocument {
+    failures: usize,
+    warnings: usize,
+    pipelines: Vec<CheckedPipeline>,
+    group: Option<CheckedGroup>,
+}
+
+#[derive(Serialize)]
+struct CheckedPipeline {
+    name: String,
+    file: String,
+    findings: Vec<JsonFinding>,
+    examples: Vec<JsonExample>,
+}
+
+#[derive(Serialize)]
+struct CheckedGroup {
+    name: String,
+    findings: Vec<JsonFinding>,
+}
+
+#[derive(Serialize)]
+struct JsonFinding {
+    verdict: String,
+    subject: String,
+    #[serde(flatten)]
+    diagnosis: Diagnosis,
+}
+
+#[derive(Serialize)]
+struct JsonExample {
+    table: String,
+    sink: String,
+    /// The members of the line that `tailpost tail` prints.
+    record: BTreeMap<String, Box<RawValue>>,
+}
+
+impl CheckReport {
+    pub(super) fn new(is_json: bool, shows_values: bool) -> Self {
+        Self {
+            is_json,
+            shows_values,
+            has_colours: stdout_shows_colours(),
+            document: CheckDocument::default(),
+        }
+    }
+
+    pub(super) fn has_failures(&self) -> bool {
+        self.document.failures > 0
+    }
+
+    pub(super) fn print_line(&self, line: &str) {
+        if !self.is_json {
+            print_or_report_error(format!("{line}\n"));
+        }
+    }
+
+    pub(super) fn add_pipeline(&mut self, file: &Loaded, findings: &[Finding], examples: &[ExampleRecord]) {
+        let pipeline = CheckedPipeline {
+            name: file.pipeline.name.clone(),
+            file: file.path.display().to_string(),
+            findings: findings.iter().map(|finding| self.show_finding(finding)).collect(),
+            examples: examples.iter().map(|example| self.show_example(example)).collect(),
+        };
+        self.document.pipelines.push(pipeline);
+    }
+
+    pub(super) fn add_group(&mut self, name: &str, findings: &[Finding]) {
+        self.document.group = Some(CheckedGroup {
+            name: name.to_owned(),
+            findings: findings.iter().map(|finding| self.show_finding(finding)).collect(),
+        });
+    }
+
+    /// Prints the counts, or the whole JSON document.
+    pub(super) fn print_end(&self) {
+        if self.is_json {
+            let text = serde_json::to_string_pretty(&self.document).expect("all keys of the document are strings");
+            return print_or_report_error(text + "\n");
+        }
+        let verdict = if self.has_failures() {
+            Verdict::Bad
+        } else {
+            Verdict::Good
+        };
+        let failures = self.paint(verdict, &count_of(self.document.failures, "failure"));
+        self.print_line(&format!("{failures}, {}", count_of(self.document.warnings, "warning")));
+    }
+
+    fn show_finding(&mut self, finding: &Finding) -> JsonFinding {
+        let Finding {
+            verdict,
+            subject,
+            diagnosis,
+        } = finding.clone();
+        self.document.failures += usize::from(verdict == Verdict::Bad);
+        self.document.warnings += usize::from(verdict == Verdict::Warning);
+        let label = self.paint(verdict, &format!("{:4}", verdict.label()));
+        self.print_line(&format!(
+            "  {label}  {}",
+            escape_control_chars(&format!("{subject}: {diagnosis}"))
+        ));
+        JsonFinding {
+            verdict: verdict.label().to_lowercase(),
+            subject,
+            diagnosis,
+        }
+    }
+
+    fn show_example(&self, example: &ExampleRecord) -> JsonExample {
+        let (table, sink, mut record) = (example.table.clone(), example.sink.clone(), example.record.clone());
+        // The path or the query of a URL can hold a token.
+        if example.is_topic_a_url && !self.shows_values {
+            let origin = reqwest::Url::parse(&record.topic).map(|url| url.origin().ascii_serialization());
+            record.topic = format!("{}/...", origin.unwrap_or_default()).into();
+        }
+        self.print_line(&escape_control_chars(&format!(
+            "  a record of {table} for sink {sink} (not sent):"
+        )));
+        self.print_record(&record, if example.is_topic_a_url { "url" } else { "topic" });
+        let mut line = Vec::new();
+        json_line::write_record(&mut line, &record, true);
+        let mut members: BTreeMap<String, Box<RawValue>> = serde_json::from_slice(&line).unwrap_or_default();
+        members.retain(|name, _| self.shows_values || !name.starts_with("value"));
+        JsonExample {
+            table,
+            sink,
+            record: members,
+        }
+    }
+
+    fn print_record(&self, record: &Record, topic_label: &str) {
+        let print =
+            |label: &str, text: &str| self.print_line(&format!("        {label:8}{}", escape_control_chars(text)));
+        let text = |bytes: Option<&[u8]>| match bytes {
+            None => "(none)".to_owned(),
+            Some(bytes) => str::from_utf8(bytes).map_or_else(|_| bytes.escape_ascii().to_string(), str::to_owned),
+        };
+        print(topic_label, &record.topic);
+        print("key", &text(record.key.as_deref()));
+        for header in &record.headers {
+            print("header", &format!("{}: {}", header.name, text(header.value.as_deref())));
+        }
+        match record.value.as_deref() {
+            Some(value) if !self.shows_values => print(
+                "value",
+                &format!("{}; --show-value prints it", count_of(value.len(), "byte")),
+            ),
+            value => print("value", &text(value)),
+        }
+    }
+
+    fn paint(&self, verdict: Verdict, text: &str) -> String {
+        let style = match verdict {
+            _ if !self.has_colours => return text.to_owned(),
+            Verdict::Good => "32",
+            Verdict::Warning => "33",
+            Verdict::Bad => "1;31",
+        };
+        format!("\x1b[{style}m{text}\x1b[0m")
+    }
+}
+
+pub(super) fn count_of(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_is_red_only_with_colours() {
+        let painted = |has_colours| {
+            CheckReport {
+                has_colours,
+                ..CheckReport::new(false, false)
+            }
+            .paint(Verdict::Bad, "FAIL")
+        };
+        assert_eq!([painted(true), painted(false)], ["\x1b[1;31mFAIL\x1b[0m", "FAIL"]);
+    }
+}

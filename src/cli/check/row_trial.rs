@@ -1,0 +1,259 @@
+//! Sends the newest rows of the selected tables through the pipeline's processors. No record reaches a sink.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::cli::dlq::remake::fetch_schema_and_resume;
+use crate::clients::schema_registry::SchemaLookups;
+use crate::config::syntax::template::column_of_path;
+use crate::config::{ErrorPolicy, Pipeline, Processor, SinkConfig};
+use crate::model::event::{ChangeEvent, Selection};
+use crate::model::record::Record;
+use crate::model::report::error_text::error_chain;
+use crate::model::report::finding::Finding;
+use crate::processors::{Chain, Outcome, ProcessError};
+use crate::sources::backfill::sample::{RowChoice, SampledRows, Sampler, TableSample};
+use crate::supervisor::new_pipeline_status;
+
+const SUBJECT: &str = "rows";
+/// A wildcard can select thousands of tables.
+const MOST_TABLES: usize = 20;
+const REGISTRY_PATIENCE: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub(super) struct RowTrial {
+    pub(super) findings: Vec<Finding>,
+    /// One record for each outbox table and sink.
+    pub(super) examples: Vec<ExampleRecord>,
+    /// The topics of all records, by the id of their sink.
+    pub(super) topics: BTreeMap<String, BTreeSet<String>>,
+}
+
+pub(super) struct ExampleRecord {
+    pub(super) table: String,
+    pub(super) sink: String,
+    pub(super) is_topic_a_url: bool,
+    pub(super) record: Record,
+}
+
+/// The results of one table's events for one sink, the newest first.
+#[derive(Default)]
+struct ProcessedRows {
+    records: Vec<Record>,
+    errors: Vec<ProcessError>,
+}
+
+impl RowTrial {
+    /// With `has_database_failed`, an earlier finding already explains a connection that fails.
+    pub(super) async fn run(pipeline: &Pipeline, has_database_failed: bool) -> Self {
+        let (source, mut trial) = (&pipeline.source, Self::default());
+        if !source.selects_tables() && !source.selects_outbox_tables() {
+            let text = "none to try, because messages are only in the log; `tailpost tail` shows their records";
+            trial.findings.push(Finding::good(SUBJECT, text));
+            return trial;
+        }
+        match Sampler::connect(source).await {
+            Ok(sampler) => trial.try_tables(pipeline, sampler).await,
+            Err(_) if has_database_failed => {}
+            Err(error) => trial
+                .findings
+                .push(Finding::warning(SUBJECT, format!("not tried: {}", error_chain(&error)))),
+        }
+        trial
+    }
+
+    async fn try_tables(&mut self, pipeline: &Pipeline, mut sampler: Sampler<'_>) {
+        if sampler.remaining_tables() == 0 {
+            let text = "none to try, because the DSN's user sees no selected table that stores rows; `tailpost tail` \
+                        shows the records of new events";
+            self.findings.push(Finding::good(SUBJECT, text));
+        }
+        for _ in 0..MOST_TABLES {
+            let Some(sample) = sampler.sample_next_table().await else {
+                break;
+            };
+            self.try_table(pipeline, &sample).await;
+        }
+        if let left @ 1.. = sampler.remaining_tables() {
+            let text = format!("only the first {MOST_TABLES} tables were tried, and {left} more were not");
+            self.findings.push(Finding::warning(SUBJECT, text));
+        }
+        sampler.close().await;
+    }
+
+    async fn try_table(&mut self, pipeline: &Pipeline, sample: &TableSample) {
+        let table = format!("{}.{}", sample.table.schema, sample.table.name);
+        let subject = format!("{SUBJECT} of {table}");
+        if sample.selection == Selection::Table {
+            self.findings
+                .extend(check_ordinary_table(pipeline, sample, &format!("table {table}")));
+        }
+        let rows = match &sample.rows {
+            Ok(rows) if rows.count > 0 => rows,
+            Ok(_) => {
+                return self
+                    .findings
+                    .push(Finding::good(subject, "none to try, so only the columns were checked"));
+            }
+            Err(reason) => {
+                return self
+                    .findings
+                    .push(Finding::warning(subject, format!("not tried: {reason}")));
+            }
+        };
+        for single in pipeline.single_sink_pipelines() {
+            let sink = single.sink.id().to_owned();
+            let subject = match pipeline.further_sinks.is_empty() {
+                true => subject.clone(),
+                false => format!("{subject} for sink {sink}"),
+            };
+            let processed = match process_events(&single, &rows.events).await {
+                Ok(processed) => processed,
+                Err(reason) => {
+                    return self
+                        .findings
+                        .push(Finding::warning(subject, format!("not tried: {reason}")));
+                }
+            };
+            self.findings.push(processed.judge(&single, rows, subject));
+            let topics = processed.records.iter().map(|record| record.topic.to_string());
+            self.topics.entry(sink.clone()).or_default().extend(topics);
+            let newest = processed
+                .records
+                .into_iter()
+                .next()
+                .filter(|_| sample.selection == Selection::Outbox);
+            self.examples.extend(newest.map(|record| ExampleRecord {
+                table: table.clone(),
+                sink,
+                is_topic_a_url: matches!(single.sink, SinkConfig::Http(_)),
+                record,
+            }));
+        }
+    }
+}
+
+/// Fails with the reason if a schema registry gives no answer.
+async fn process_events(pipeline: &Pipeline, events: &[ChangeEvent]) -> Result<ProcessedRows, String> {
+    let (mut processed, status) = (ProcessedRows::default(), new_pipeline_status(pipeline));
+    for event in events {
+        // A new chain compares no sequence numbers. The rows are not in commit order, and some may have been deleted.
+        let (mut chain, mut lookups) = (Chain::new(pipeline), SchemaLookups::new([]));
+        let mut outcome = chain.process(event.clone());
+        while let Ok(Outcome::Wait) = outcome {
+            outcome = fetch_schema_and_resume(&mut chain, &mut lookups, &status, REGISTRY_PATIENCE).await?;
+        }
+        match outcome {
+            Ok(Outcome::Publish(record)) => processed.records.push(record),
+            Ok(Outcome::Skip(_) | Outcome::Wait) => {}
+            Err(error) => processed.errors.push(error),
+        }
+    }
+    Ok(processed)
+}
+
+impl ProcessedRows {
+    fn judge(&self, pipeline: &Pipeline, rows: &SampledRows, subject: String) -> Finding {
+        let choice = match rows.choice {
+            RowChoice::Newest => "the newest",
+            RowChoice::StoredLast => "the last in the table's file",
+            RowChoice::Any => "any rows, because no index leads to the newest",
+        };
+        let tried = format!(
+            "{} tried ({choice}), {}",
+            rows.count,
+            super::report::count_of(self.records.len(), "record")
+        );
+        let halting = self
+            .errors
+            .iter()
+            .find(|error| error.policy(&pipeline.errors) == ErrorPolicy::Halt);
+        if let Some(error) = halting.or(self.errors.first()) {
+            let fate = match error.policy(&pipeline.errors) {
+                ErrorPolicy::Halt => "halts the pipeline",
+                ErrorPolicy::DeadLetter => "becomes a dead letter",
+                ErrorPolicy::Skip => "is skipped",
+            };
+            let text = format!(
+                "{tried}, {} refused; such an event {fate}: {}",
+                self.errors.len(),
+                error.problem
+            );
+            return match halting.is_some() || self.records.is_empty() {
+                true => Finding::bad(subject, text),
+                false => Finding::warning(subject, text),
+            };
+        }
+        let is_number = |record: &Record| record.value.as_ref().is_some_and(|value| is_large_object_number(value));
+        let doubt = match &self.records[..] {
+            [] => "a filter or the layout leaves all of them out",
+            records if records.iter().all(is_number) => {
+                "each value is only a number, as if it named a large object. Remedy: if Hibernate writes the payload, \
+                 remove @Lob"
+            }
+            _ => return Finding::good(subject, tried),
+        };
+        Finding::warning(subject, format!("{tried}: {doubt}"))
+    }
+}
+
+/// Hibernate writes such a number also into a column of type `text`.
+fn is_large_object_number(value: &[u8]) -> bool {
+    const FIRST_USER_OID: u32 = 16_384;
+    str::from_utf8(value).is_ok_and(|text| text.parse().is_ok_and(|number: u32| number >= FIRST_USER_OID))
+}
+
+/// Compares the file with the columns of a table that is no outbox. The sources do that for the outboxes.
+fn check_ordinary_table(pipeline: &Pipeline, sample: &TableSample, subject: &str) -> Vec<Finding> {
+    let (table, mut findings) = (&sample.table, Vec::new());
+    let mut taken = pipeline
+        .processors
+        .iter()
+        .filter_map(Processor::as_outbox)
+        .flat_map(|outbox| &outbox.tables);
+    let is_prefix = |name: &str| {
+        pipeline
+            .source
+            .selection_patterns()
+            .prefixes
+            .iter()
+            .any(|prefix| prefix == name)
+    };
+    if taken.any(|pattern| {
+        pattern.is_literal()
+            && !is_prefix(pattern.as_str())
+            && pattern.matches_table_with_case(table.name_case, &table.schema, &table.name)
+    }) {
+        let text = "an outbox processor names it, but the source reads it as an ordinary table. Remedy: move it from \
+                    `tables` to `outbox.tables` of the source";
+        findings.push(Finding::bad(subject, text));
+    }
+    for single in pipeline.single_sink_pipelines() {
+        let mut chain = Chain::new(&single);
+        let is_refused = chain.process(sample.blank_event.clone()).is_err();
+        for (id, effect, columns) in chain.take_unknown_columns() {
+            let meant = columns.into_iter().filter(|column| column.is_meant);
+            findings.extend(
+                meant.map(|column| Finding::warning(subject, format!("`{}` in `{id}`: {effect}", column.path))),
+            );
+        }
+        let destination = match &single.sink {
+            SinkConfig::Http(http) => Some(&http.url),
+            sink => sink.topic(),
+        };
+        let columns = destination
+            .iter()
+            .flat_map(|template| template.fields())
+            .filter_map(column_of_path);
+        // A filter may keep the table's changes from the sink.
+        for column in columns.filter(|column| is_refused && table.column_index(column).is_none()) {
+            let text = format!(
+                "has no column `{column}`, so sink `{}` gives its changes no destination. Remedy: correct the sink's template",
+                single.sink.id()
+            );
+            findings.push(Finding::bad(subject, text));
+        }
+    }
+    findings.dedup();
+    findings
+}

@@ -1,0 +1,216 @@
+//! Compares the fields that a pipeline file reads with the columns of an outbox table.
+
+use super::wanted::{FieldPurpose, WantedField};
+use super::{OutboxFields, ProcessorFields};
+use crate::config::pipeline::{TableLayout, is_same_column};
+use crate::config::suggest::closest_match;
+use crate::config::syntax::pattern::OutboxPattern;
+use crate::model::row::NameCase;
+
+/// An outbox table as the database server describes it.
+#[derive(Debug, Clone, Copy)]
+pub struct OutboxTable<'a> {
+    pub schema: &'a str,
+    pub name: &'a str,
+    pub name_case: NameCase,
+    pub columns: &'a [String],
+    /// The table's columns that do not appear in the database's log.
+    pub unlogged: &'a [String],
+    pub unsuitable: &'a [UnsuitableColumn],
+}
+
+/// A column whose type gives a record another value than the application wrote.
+#[derive(Debug, Clone)]
+pub struct UnsuitableColumn {
+    pub name: String,
+    /// Completes the words "the column", and has the remedy.
+    pub description: String,
+    /// The severity if a record needs the column.
+    pub severity: Severity,
+}
+
+/// A difference between the pipeline file and an outbox table.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ColumnProblem {
+    pub text: String,
+    pub severity: Severity,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    Warning,
+    /// `tailpost check` fails. A running pipeline only warns, and its error policies decide about each event.
+    FailsCheck,
+    /// A running pipeline is not ready either, because records lose their order without any error.
+    NotReady,
+}
+
+impl OutboxFields {
+    /// Compares the table with the first outbox processor that takes it, and with the other processors and the sinks.
+    pub fn column_problems(&self, table: OutboxTable<'_>) -> Vec<ColumnProblem> {
+        let Some(processor) = self.processor_for_table(table.name_case, table.schema, table.name) else {
+            let text = "is taken by no outbox processor, so its events are unroutable. Remedy: add it to `tables` of an \
+                        outbox processor";
+            // A file without any outbox processor gets a note when it is read.
+            return Vec::from_iter((!self.processors.is_empty()).then(|| table.problem(Severity::FailsCheck, text)));
+        };
+        let matches =
+            |pattern: &OutboxPattern| pattern.matches_table_with_case(table.name_case, table.schema, table.name);
+        let inspected = self
+            .inspected
+            .iter()
+            .filter(|inspected| inspected.tables.is_empty() || inspected.tables.iter().any(matches));
+        let further: Vec<_> = inspected
+            .flat_map(|inspected| &inspected.fields)
+            .chain(&processor.delivery_fields)
+            .collect();
+        let mut problems = processor.unsuitable_columns(table);
+        let Some(layout) = processor.layout else {
+            problems.extend(processor.missing_fields(table, &further));
+            return problems;
+        };
+        let required = layout.required_columns().iter();
+        for name in required.filter(|name| !table.columns.iter().any(|column| is_same_column(column, name))) {
+            let text = format!(
+                "has no column `{name}`, expected the table of `layout: {}`: correct the layout or the table's name",
+                layout.name()
+            );
+            problems.push(table.problem(Severity::NotReady, &text));
+        }
+        let specific = processor.layout_options.layout_specific_fields(layout);
+        let unpacked = [&TableLayout::FIELDS[..], specific, &[TableLayout::SCHEDULED]].concat();
+        let unpacked = OutboxTable {
+            columns: &Vec::from_iter(unpacked.into_iter().map(str::to_owned)),
+            unlogged: &[],
+            ..table
+        };
+        problems.extend(processor.missing_fields(unpacked, &further));
+        problems
+    }
+}
+
+impl OutboxTable<'_> {
+    fn problem(&self, severity: Severity, text: &str) -> ColumnProblem {
+        ColumnProblem {
+            text: format!("outbox `{}.{}` {text}", self.schema, self.name),
+            severity,
+        }
+    }
+
+    fn logs_field(&self, field: &WantedField) -> bool {
+        self.columns
+            .iter()
+            .any(|column| field.reads_column(column) && !self.unlogged.contains(column))
+    }
+}
+
+impl ProcessorFields {
+    fn unsuitable_columns(&self, table: OutboxTable<'_>) -> Vec<ColumnProblem> {
+        let problems = table.unsuitable.iter().filter_map(|column| {
+            let severity = match self.layout {
+                Some(layout) => {
+                    let mut required = layout.required_columns().iter();
+                    required
+                        .any(|name| is_same_column(name, &column.name))
+                        .then_some(column.severity)?
+                }
+                None => {
+                    let readers = self
+                        .fields
+                        .iter()
+                        .chain(&self.delivery_fields)
+                        .filter(|field| field.reads_column(&column.name));
+                    let severities = readers.map(|field| match field.purpose {
+                        FieldPurpose::Required => column.severity,
+                        _ => Severity::Warning,
+                    });
+                    severities.max()?
+                }
+            };
+            Some(table.problem(
+                severity,
+                &format!("has the column `{}` {}", column.name, column.description),
+            ))
+        });
+        problems.collect()
+    }
+
+    /// One problem for each missing column: that of the field which needs the column most.
+    fn missing_fields(&self, table: OutboxTable<'_>, further: &[&WantedField]) -> Vec<ColumnProblem> {
+        let worst_of_own = self.layout.map_or(Severity::NotReady, |_| Severity::FailsCheck);
+        let own = self.fields.iter().map(|field| (field, worst_of_own));
+        let mut found: Vec<(&str, ColumnProblem)> = Vec::new();
+        for (field, worst) in own.chain(further.iter().map(|field| (*field, Severity::FailsCheck))) {
+            let Some(mut problem) = self.describe_if_missing(field, table) else {
+                continue;
+            };
+            problem.severity = problem.severity.min(worst);
+            match found.iter_mut().find(|(name, _)| *name == field.name) {
+                Some((_, earlier)) if earlier.severity < problem.severity => *earlier = problem,
+                Some(_) => {}
+                None => found.push((&field.name, problem)),
+            }
+        }
+        found.into_iter().map(|(_, problem)| problem).collect()
+    }
+
+    fn describe_if_missing(&self, field: &WantedField, table: OutboxTable<'_>) -> Option<ColumnProblem> {
+        if table.logs_field(field) {
+            return None;
+        }
+        let name = &field.name;
+        let is_unlogged = table.unlogged.iter().any(|column| field.reads_column(column));
+        // A standard field is corrected in `columns`, wherever the outbox processor or a sink uses it.
+        let in_columns = self
+            .fields
+            .iter()
+            .find(|own| own.name == *name && own.setting.starts_with("columns."));
+        let is_taken = |column: &str| in_columns.is_some() && self.fields.iter().any(|own| own.reads_column(column));
+        let candidates = table.columns.iter().map(String::as_str);
+        let similar = closest_match(
+            name,
+            candidates.filter(|column| !field.reads_column(column) && !is_taken(column)),
+        );
+        let is_meant = !field.is_default || is_unlogged || similar.is_some();
+        let (severity, effect) = match field.purpose {
+            FieldPurpose::Key => (
+                if is_meant {
+                    Severity::NotReady
+                } else {
+                    Severity::Warning
+                },
+                ", so its records have no key and no order per aggregate".to_owned(),
+            ),
+            FieldPurpose::Destination => (
+                Severity::FailsCheck,
+                format!(", so `{}` gives its events no destination", field.setting),
+            ),
+            FieldPurpose::Required => (
+                Severity::FailsCheck,
+                format!(", which `{}` requires of each event", field.setting),
+            ),
+            FieldPurpose::Optional if is_meant => (Severity::Warning, String::new()),
+            FieldPurpose::Optional => return None,
+        };
+        let found = match (is_unlogged, self.layout) {
+            (true, _) => format!(
+                "has the column `{name}`, but the log does not (it is generated, or the publication leaves it out)"
+            ),
+            (false, None) => format!("has no column `{name}`"),
+            (false, Some(layout)) => format!("has no field `{name}` with `layout: {}`", layout.name()),
+        };
+        let column = similar.map_or_else(
+            || format!("one of {}", table.columns.join(", ")),
+            |similar| format!("`{similar}`"),
+        );
+        let WantedField { setting, section, .. } = in_columns.filter(|_| self.layout.is_none()).unwrap_or(field);
+        let condition = match setting.as_str() {
+            "columns.event_id" => ", if it differs for each event",
+            _ => "",
+        };
+        Some(table.problem(
+            severity,
+            &format!("{found}{effect}. Remedy: name {column} in `{setting}` of {section}{condition}"),
+        ))
+    }
+}

@@ -1,0 +1,324 @@
+//! Lists the fields that a pipeline file reads from an outbox event, and what each is needed for.
+
+use crate::config::pipeline::{
+    Audit, Columns, IdempotencyKey, OnMissing, Ordering, Outbox, Processor, QueueTarget, RetryColumns, SinkConfig,
+    SinkPayload, SourceConfig, Test, TopicRule, Validate,
+};
+use crate::config::syntax::path::PathStep;
+use crate::config::syntax::pattern::OutboxPattern;
+use crate::config::syntax::template::{Template, column_of_path, is_change_metadata};
+
+const OUTBOX_PROCESSOR: &str = "the outbox processor";
+
+#[derive(Debug, Clone)]
+pub(super) struct WantedField {
+    pub(super) name: String,
+    /// The key in the pipeline file that names the field.
+    pub(super) setting: String,
+    /// The part of the file that has that key, such as "sink `k1`".
+    pub(super) section: String,
+    /// Whether the column name is tailpost's default. If so, a table may lack the column on purpose.
+    pub(super) is_default: bool,
+    pub(super) purpose: FieldPurpose,
+    /// The fields that are read instead of `name`, if the table has one of them.
+    pub(super) alternatives: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum FieldPurpose {
+    Key,
+    /// A topic, an exchange or a URL.
+    Destination,
+    /// An event without the field is invalid.
+    Required,
+    /// An event without the field still becomes a record.
+    Optional,
+}
+
+/// The fields of a filter, mask or validate processor.
+#[derive(Debug, Clone)]
+pub(super) struct InspectedFields {
+    /// Empty if the processor applies to all tables.
+    pub(super) tables: Vec<OutboxPattern>,
+    pub(super) fields: Vec<WantedField>,
+}
+
+impl FieldPurpose {
+    fn only_if(self, applies: bool) -> Self {
+        if applies { self } else { Self::Optional }
+    }
+}
+
+impl WantedField {
+    fn new(section: &str, setting: &str, name: &str, purpose: FieldPurpose) -> Self {
+        Self {
+            name: name.to_owned(),
+            setting: setting.to_owned(),
+            section: section.to_owned(),
+            is_default: false,
+            purpose,
+            alternatives: Vec::new(),
+        }
+    }
+
+    /// Whether this field is read from `column`. A field name with dots may be a path into a JSON column.
+    pub(super) fn reads_column(&self, column: &str) -> bool {
+        let mut names = self.alternatives.iter().chain([&self.name]);
+        names.any(|name| name == column || name.split('.').next() == Some(column))
+    }
+}
+
+/// The fields of a template, in which a standard name follows `columns`.
+fn template_fields(
+    outbox: &Outbox,
+    section: &str,
+    setting: &str,
+    template: &Template,
+    purpose: FieldPurpose,
+) -> Vec<WantedField> {
+    // The outbox processor's own templates cannot use names such as `source.table`.
+    let paths = template
+        .fields()
+        .filter(|path| section == OUTBOX_PROCESSOR || !is_change_metadata(path));
+    let fields = paths.filter_map(<[String]>::first).map(|name| {
+        match outbox.columns.renamed_fields().find(|(standard, _)| standard == name) {
+            Some((_, renamed)) => WantedField {
+                alternatives: vec![name.clone()],
+                ..WantedField::new(section, setting, renamed, purpose)
+            },
+            None => WantedField::new(section, setting, name, purpose),
+        }
+    });
+    fields.collect()
+}
+
+fn is_ordered_by_key(sink: &SinkConfig) -> bool {
+    sink.ordering().is_none_or(|ordering| *ordering == Ordering::Key)
+}
+
+/// The fields for a record's key, value and headers.
+pub(super) fn record_fields(outbox: &Outbox, sinks: &[&SinkConfig]) -> Vec<WantedField> {
+    use FieldPurpose::{Key, Optional, Required};
+    let needs_key = sinks.iter().any(|sink| is_ordered_by_key(sink) && sink.key().is_none());
+    let needs_payload = sinks.iter().any(|sink| *sink.payload() == SinkPayload::Usual);
+    let (columns, defaults) = (&outbox.columns, Columns::default());
+    let additional = Required.only_if(outbox.on_missing == OnMissing::Reject);
+    let keying = Key.only_if(needs_key && outbox.key.is_none());
+    let [id, default_id] = [columns, &defaults].map(|columns| columns.event_id.name().map(str::to_owned));
+    let named = |setting: &str, name: &str, purpose| WantedField::new(OUTBOX_PROCESSOR, setting, name, purpose);
+    let mut fields = Vec::new();
+    for (key, name, default, purpose) in [
+        (
+            "aggregate_id",
+            Some(&columns.aggregate_id),
+            Some(&defaults.aggregate_id),
+            keying,
+        ),
+        (
+            "aggregate_type",
+            Some(&columns.aggregate_type),
+            Some(&defaults.aggregate_type),
+            Optional,
+        ),
+        (
+            "event_type",
+            Some(&columns.event_type),
+            Some(&defaults.event_type),
+            Optional,
+        ),
+        ("event_id", id.as_ref(), default_id.as_ref(), Optional),
+        ("payload", needs_payload.then_some(&columns.payload), None, Required),
+        (
+            "topic",
+            columns.topic.as_ref(),
+            None,
+            FieldPurpose::Destination.only_if(outbox.topic.is_none()),
+        ),
+        (
+            "timestamp",
+            columns.timestamp.as_ref().map(|column| &column.name),
+            None,
+            additional,
+        ),
+        ("partition", columns.partition.as_ref(), None, additional),
+        ("headers", columns.headers.as_ref(), None, additional),
+        ("trace", columns.trace.as_ref(), None, Optional),
+    ] {
+        fields.extend(name.map(|name| WantedField {
+            is_default: Some(name) == default,
+            ..named(&format!("columns.{key}"), name, purpose)
+        }));
+    }
+    if outbox.strict {
+        let standard = [&columns.aggregate_id, &columns.aggregate_type, &columns.event_type];
+        fields.extend(standard.map(|name| named("strict", name, Required)));
+    }
+    for (key, name) in RetryColumns::KEYS.into_iter().zip(columns.retry.names()) {
+        fields.extend(name.map(|name| named(&format!("columns.{key}"), name, Optional)));
+    }
+    if let Some(key) = &outbox.key {
+        fields.extend(template_fields(
+            outbox,
+            OUTBOX_PROCESSOR,
+            "key",
+            key,
+            Key.only_if(needs_key),
+        ));
+    }
+    for (key, entries) in [
+        ("additional_headers", &outbox.additional_headers),
+        ("envelope_fields", &outbox.envelope_fields),
+    ] {
+        fields.extend(
+            entries
+                .iter()
+                .map(|(entry, name)| named(&format!("{key}.{entry}"), name, additional)),
+        );
+    }
+    match outbox.idempotency.as_ref().map(|idempotency| &idempotency.key) {
+        // `on_missing: reject` asks for the names as they are written.
+        Some(IdempotencyKey::Sha256 { parts, .. }) if additional == Optional => {
+            let of_part = |part| template_fields(outbox, OUTBOX_PROCESSOR, "idempotency_key", part, Optional);
+            fields.extend(parts.iter().flat_map(of_part));
+        }
+        Some(key) => fields.extend(key.fields().map(|name| named("idempotency_key", name, additional))),
+        None => {}
+    }
+    fields
+}
+
+/// The fields of the topic rule, of the sinks and of the audit log.
+pub(super) fn delivery_fields(
+    outbox: &Outbox,
+    source: &SourceConfig,
+    sinks: &[&SinkConfig],
+    audit: Option<&Audit>,
+) -> Vec<WantedField> {
+    let mut fields = match &outbox.topic {
+        Some(TopicRule::Template(topic)) => {
+            template_fields(outbox, OUTBOX_PROCESSOR, "topic", topic, FieldPurpose::Destination)
+        }
+        Some(TopicRule::Route(route)) => vec![WantedField::new(
+            OUTBOX_PROCESSOR,
+            "route.by",
+            &route.by,
+            FieldPurpose::Destination,
+        )],
+        None => Vec::new(),
+    };
+    fields.extend(sinks.iter().flat_map(|sink| sink_fields(outbox, source, sink)));
+    for (name, template) in audit.iter().flat_map(|audit| &audit.fields) {
+        fields.extend(template_fields(
+            outbox,
+            "the audit log",
+            &format!("fields.{name}"),
+            template,
+            FieldPurpose::Optional,
+        ));
+    }
+    fields
+}
+
+fn sink_fields(outbox: &Outbox, source: &SourceConfig, sink: &SinkConfig) -> Vec<WantedField> {
+    use FieldPurpose::{Destination, Key, Required};
+    let section = format!("sink `{}`", sink.id());
+    let of_template = |setting, template, purpose| template_fields(outbox, &section, setting, template, purpose);
+    let unless_table_has = |column: &str, mut fields: Vec<WantedField>| {
+        fields
+            .iter_mut()
+            .for_each(|field| field.alternatives.push(column.to_owned()));
+        fields
+    };
+    let has_topic =
+        outbox.topic.is_some() || outbox.columns.topic.is_some() || (outbox.default_topic.is_some() && !outbox.strict);
+    let is_for_tables = |topic: &Template| source.selects_tables() && topic.uses_only_change_metadata();
+    let mut fields = match (sink, sink.topic()) {
+        (SinkConfig::Http(http), _) => of_template("url", &http.url, Destination),
+        _ if has_topic => Vec::new(),
+        (_, Some(topic)) if !outbox.strict && !is_for_tables(topic) => {
+            let setting = sink.queue_target().map_or("topic", QueueTarget::topic_key_name);
+            unless_table_has(Columns::TOPIC, of_template(setting, topic, Destination))
+        }
+        _ => vec![WantedField::new(OUTBOX_PROCESSOR, "topic", Columns::TOPIC, Destination)],
+    };
+    if let Some(QueueTarget::Rabbitmq(rabbitmq)) = sink.queue_target() {
+        fields.extend(of_template("exchange", &rabbitmq.exchange, Destination));
+    }
+    if let (Some(key), None) = (sink.key(), &outbox.key) {
+        let of_key = of_template("key", key, Key.only_if(is_ordered_by_key(sink)));
+        fields.extend(unless_table_has(&outbox.columns.aggregate_id, of_key));
+    }
+    if let Some(Ordering::Template(template)) = sink.ordering() {
+        fields.extend(of_template("ordering_key", template, Key));
+    }
+    match sink.payload() {
+        SinkPayload::Usual => {}
+        SinkPayload::Field(name) => fields.push(WantedField::new(&section, "payload_field", name, Required)),
+        SinkPayload::Template(template) => fields.extend(of_template("payload_template", template, Required)),
+    }
+    fields
+}
+
+/// `None` for an outbox processor, and for a processor that may be meant only for ordinary tables.
+pub(super) fn inspected_fields(processor: &Processor, source: &SourceConfig) -> Option<InspectedFields> {
+    let (id, tables, names): (_, _, Vec<_>) = match processor {
+        Processor::Filter(filter) if filter.outboxes => {
+            let conditions = filter
+                .conditions
+                .iter()
+                .filter(|condition| !matches!(condition.test, Test::Exists(false)));
+            let names = conditions.filter_map(|condition| column_of_path(&condition.field));
+            (
+                &filter.id,
+                &filter.tables,
+                names.map(|name| ("where", name, FieldPurpose::Optional)).collect(),
+            )
+        }
+        Processor::Mask(mask) if !mask.tables.is_empty() || !source.selects_tables() => {
+            let names = mask.rules.iter().filter_map(|rule| match rule.path.steps().first()? {
+                PathStep::Member(name) => Some(("rules", name, FieldPurpose::Optional)),
+                PathStep::Item(_) | PathStep::EveryItem => None,
+            });
+            (&mask.id, &mask.tables, names.collect())
+        }
+        Processor::Validate(validate) => (&validate.id, &validate.tables, validated_names(validate)),
+        Processor::Outbox(_) | Processor::Filter(_) | Processor::Mask(_) => return None,
+    };
+    let section = format!("processor `{id}`");
+    let fields = names
+        .into_iter()
+        .map(|(setting, name, purpose)| WantedField::new(&section, setting, name, purpose));
+    Some(InspectedFields {
+        tables: tables.clone(),
+        fields: fields.collect(),
+    })
+}
+
+/// The fields that a validate processor reads, each after the key that names it.
+fn validated_names(validate: &Validate) -> Vec<(&'static str, &String, FieldPurpose)> {
+    use FieldPurpose::{Optional, Required};
+    let mut paths = Vec::from_iter(
+        validate
+            .require_fields
+            .iter()
+            .map(|path| ("require_fields", path, Required)),
+    );
+    if validate.schemas.is_some() || !validate.require.is_empty() {
+        paths.push(("payload", &validate.payload, Required));
+    }
+    if validate.schemas.is_some() || validate.require.iter().any(|rule| rule.event_types.is_some()) {
+        paths.push(("event_type", &validate.event_type, Optional));
+    }
+    let version = validate.schemas.iter().flat_map(|schemas| &schemas.version);
+    paths.extend(version.map(|path| ("version", path, Optional)));
+    if let Some(sequence) = &validate.sequence {
+        paths.push(("sequence.field", &sequence.field, Optional));
+        paths.extend(sequence.per.iter().map(|path| ("sequence.per", path, Optional)));
+    }
+    let unique = validate.unique.iter().flat_map(|unique| &unique.key);
+    paths.extend(unique.map(|path| ("unique.key", path, Optional)));
+    let names = paths
+        .into_iter()
+        .filter_map(|(setting, path, purpose)| Some((setting, path.first()?, purpose)));
+    names.collect()
+}

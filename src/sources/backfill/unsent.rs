@@ -1,0 +1,39 @@
+//! Warns at a first start of the outbox rows that are already there, if the pipeline file does not decide about them.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use crate::config::SourceConfig;
+use crate::model::event::Selection;
+use crate::sources::SourceError;
+use crate::sources::table_access::TableConnection;
+
+/// The source's next connection waits for the count.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// Ignores failures, because a pipeline without a backfill needs no access to the rows.
+pub(super) async fn warn_of_unsent_rows(source: &SourceConfig) {
+    let _ = timeout(PATIENCE, Box::pin(count_and_warn(source))).await;
+}
+
+async fn count_and_warn(source: &SourceConfig) -> Result<(), SourceError> {
+    let mut connection = TableConnection::connect(source).await?;
+    connection.limit_query_time().await?;
+    let copied = connection.list_tables_awaiting_copy().await?;
+    for table in connection.list_tables().await? {
+        if table.selection == Selection::Outbox
+            && !copied.iter().any(|name| **name == *table.name)
+            && let Some(rows) = connection.describe_row_count(&table).await
+        {
+            tracing::warn!(
+                "`{}` has {rows}; those from before the start position will not be sent, because the file asks for no \
+                 backfill. Remedy: if they still wait for delivery, send them with `tailpost replay --from rows \
+                 --before-start`",
+                table.name
+            );
+        }
+    }
+    connection.close().await;
+    Ok(())
+}

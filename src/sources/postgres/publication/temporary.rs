@@ -1,0 +1,91 @@
+//! A publication for one `tailpost tail`, while the pipeline has not yet created or completed its own.
+//!
+//! The pipeline's own publication is left alone, because its content decides which rows a later start copies.
+
+use std::sync::Arc;
+
+use super::check_can_create;
+use super::survey::{Gap, Survey};
+use crate::config;
+use crate::model::report::error_text::error_chain;
+use crate::sources::postgres::connection::control::{Control, first_cell};
+use crate::sources::postgres::connection::server_choice::ServerChoice;
+use crate::sources::postgres::error::PostgresError;
+use crate::sources::select::Selector;
+
+const ACTION: &str = "manage the temporary publication";
+
+/// The publications of killed commands. The name has the pid of the session that created the publication.
+const ABANDONED: &str = "
+SELECT ARRAY(SELECT pubname::text FROM pg_publication
+    WHERE pubname ~ '^tailpost_tail_[0-9a-f]{8}_[0-9]+$' AND pg_has_role(pubowner, 'USAGE') AND NOT pg_is_in_recovery()
+    AND NOT EXISTS (SELECT FROM pg_stat_activity WHERE pid::text = split_part(pubname, '_', 4))
+    AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE temporary AND starts_with(pubname, slot_name)))";
+
+pub(crate) struct TemporaryPublication {
+    config: Arc<config::Postgres>,
+    /// Shows to other commands that the publication is in use, also before its slot exists.
+    _session: Control,
+}
+
+impl TemporaryPublication {
+    /// Creates a publication, and names it in `visit`. Returns `None` if a start of `pipeline` would leave its own
+    /// publication as it is.
+    pub(crate) async fn create_if_needed(
+        pipeline: &config::Postgres,
+        visit: &mut config::Postgres,
+    ) -> Result<Option<Self>, PostgresError> {
+        if !pipeline.create {
+            return Ok(None);
+        }
+        let control = connect(&Arc::new(visit.clone())).await?;
+        for name in first_cell::<Vec<String>>(&control.query_rows(ACTION, ABANDONED, &[]).await?, ACTION)? {
+            drop_publication(&control, &name).await?;
+        }
+        let selector = Selector::for_postgres(pipeline);
+        let survey = Survey::read(&control, pipeline, &selector).await?;
+        if survey.publication.is_some() && survey.addable_tables().is_empty() {
+            return Ok(None);
+        }
+        for gap in survey.capture_gaps() {
+            if let Gap::Fault(error) = gap {
+                return Err(error);
+            }
+        }
+        check_can_create(&control, &survey).await?;
+        let pid: i32 = first_cell(
+            &control.query_rows(ACTION, "SELECT pg_backend_pid()", &[]).await?,
+            ACTION,
+        )?;
+        visit.publication = format!("{}_{pid}", visit.slot);
+        let statement = Survey::read(&control, visit, &selector).await?.create_statement()?;
+        control.create_publication(&visit.publication, &statement).await?;
+        tracing::info!(
+            publication = visit.publication,
+            "a publication was created for this command, and is dropped at its end"
+        );
+        Ok(Some(Self {
+            config: Arc::new(visit.clone()),
+            _session: control,
+        }))
+    }
+
+    /// Uses a new connection, because the first one may be lost by now.
+    pub(crate) async fn remove(self) {
+        let name = &self.config.publication;
+        let dropping = async { drop_publication(&connect(&self.config).await?, name).await };
+        if let Err(error) = dropping.await {
+            tracing::warn!(error = %error_chain(&error), "a publication stays behind. Remedy: run DROP PUBLICATION {name}");
+        }
+    }
+}
+
+async fn connect(config: &Arc<config::Postgres>) -> Result<Control, PostgresError> {
+    let (reached, _) = Box::pin(ServerChoice::new(config)?.connect_to_next()).await?;
+    Ok(reached.control)
+}
+
+async fn drop_publication(control: &Control, name: &str) -> Result<(), PostgresError> {
+    let statements = format!("DROP PUBLICATION IF EXISTS {name}; SET LOCAL synchronous_commit = local");
+    control.execute(ACTION, &statements).await
+}

@@ -1,0 +1,74 @@
+//! The SQL that `tailpost check` prints gives a new user the rights that it lacks.
+
+use super::{pipeline, run_printed_sql};
+use crate::support::relay::Relay;
+use crate::support::{Bed, Db, over_each};
+
+/// A user with the bed's name, who has no right on the table `o`.
+struct NewUser<'a>(&'a Bed);
+
+impl<'a> NewUser<'a> {
+    fn create(bed: &'a Bed) -> Self {
+        bed.app().run(
+            "CREATE TABLE o (aggregate_id VARCHAR(9) PRIMARY KEY, payload TEXT); INSERT INTO o VALUES ('42', '{}')",
+        );
+        bed.admin().run(&bed.fill(match bed.db() {
+            Db::Postgres => "CREATE ROLE <name> LOGIN REPLICATION PASSWORD 'new-pw'",
+            Db::Mysql | Db::Mariadb => "CREATE USER <name>@'%' IDENTIFIED BY 'new-pw'",
+        }));
+        Self(bed)
+    }
+
+    fn relay(&self, file: &str) -> Relay {
+        let file = self.0.fill(file).replace("repl:repl-pw", "<name>:new-pw");
+        self.0.relay(&file.replace("tailpost:tailpost-pw", "<name>:new-pw"))
+    }
+}
+
+impl Drop for NewUser<'_> {
+    fn drop(&mut self) {
+        let _ = self.0.admin().try_run(&self.0.fill(match self.0.db() {
+            Db::Postgres => "DROP OWNED BY <name>; DROP ROLE <name>",
+            Db::Mysql | Db::Mariadb => "DROP USER <name>@'%'",
+        }));
+    }
+}
+
+over_each!(one_round_of_the_printed_sql_lets_a_new_user_publish: postgres + mysql, mariadb);
+fn one_round_of_the_printed_sql_lets_a_new_user_publish(db: Db) {
+    let bed = Bed::new(db);
+    let user = NewUser::create(&bed);
+    let store =
+        "  checkpoint: {type: <type>, config: {dsn: '<dsn>', table: <schema>.state}}\n  existing_rows: publish\n";
+    let mut relay = user.relay(&(pipeline("") + store));
+    let output = relay.checked(1, &[]);
+    let with_sql = output.lines().filter(|line| line.contains(" run "));
+    run_printed_sql(&bed, &Vec::from_iter(with_sql).join("\n"), "FAIL");
+    relay.checked(0, &["key     42"]);
+    relay.start_ready();
+    relay.wait_published(1);
+}
+
+over_each!(rows_that_the_user_may_not_read_give_a_warning_with_the_grant);
+fn rows_that_the_user_may_not_read_give_a_warning_with_the_grant(db: Db) {
+    let bed = Bed::new(db);
+    let user = NewUser::create(&bed);
+    bed.admin().run(&bed.fill(match db {
+        Db::Postgres => "CREATE PUBLICATION <publication> FOR TABLE o",
+        Db::Mysql | Db::Mariadb => {
+            "GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO <name>; GRANT REFERENCES ON o TO <name>"
+        }
+    }));
+    let relay = user.relay(&pipeline(""));
+    run_printed_sql(&bed, &relay.checked(0, &["may not read them"]), "warn  rows");
+    relay.checked(0, &["key     42"]);
+}
+
+#[test]
+fn a_role_that_may_not_create_a_publication_gets_the_grant() {
+    let bed = Bed::new(Db::Postgres);
+    let user = NewUser::create(&bed);
+    let relay = user.relay(&pipeline("").replace("tables: [<schema>.o]", "<outbox>"));
+    run_printed_sql(&bed, &relay.checked(1, &["GRANT CREATE ON DATABASE"]), "FAIL");
+    relay.checked(0, &[]);
+}

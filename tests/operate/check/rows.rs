@@ -1,0 +1,86 @@
+//! The newest rows go through the processors.
+
+use serde_json::{Value, json};
+
+use super::pipeline;
+use crate::support::beds::any::DEAD_LETTERS;
+use crate::support::beds::kept_rows;
+use crate::support::{Bed, Db, over_each};
+
+over_each!(check_shows_the_newest_record_and_fails_for_a_row_that_would_halt: postgres + mysql, mariadb);
+fn check_shows_the_newest_record_and_fails_for_a_row_that_would_halt(db: Db) {
+    let bed = Bed::new(db);
+    bed.app().run(
+        "CREATE TABLE o (id INT PRIMARY KEY, kind TEXT, owner TEXT, body TEXT); \
+         INSERT INTO o VALUES (2, 'order', '42', '[\"private\"]'), (1, 'old', '41', '[]')",
+    );
+    let file = pipeline(
+        "topic: 'a.${aggregate_type}', key: 'k${aggregate_id}', columns: {aggregate_type: kind, aggregate_id: owner, payload: body}",
+    );
+    let relay = bed.relay(&file);
+    let output = relay.checked(
+        0,
+        &[
+            "topic   a.order",
+            "key     k42",
+            "header  df-event-id: 2",
+            "\n0 failures, ",
+        ],
+    );
+    assert!(!output.contains("private") && !output.contains('\x1b'), "{output}");
+    for (options, value) in [
+        (&["--json"][..], Value::Null),
+        (&["--json", "--show-value"], json!(["private"])),
+    ] {
+        let document: Value = serde_json::from_str(&relay.command(&["check"], options).stdout).unwrap();
+        let record = &document["pipelines"][0]["examples"][0]["record"];
+        assert_eq!(
+            [&document["failures"], &record["key"], &record["value"]],
+            [&json!(0), &json!("k42"), &value]
+        );
+    }
+    bed.app().run("INSERT INTO o VALUES (3, 'Shop::Order', '43', '[]')");
+    relay.checked(1, &["halts the pipeline", "`a.Shop::Order` has the character ':'"]);
+    bed.relay(&(file + DEAD_LETTERS)).checked(0, &["becomes a dead letter"]);
+}
+
+over_each!(a_large_table_is_sorted_only_by_an_index);
+fn a_large_table_is_sorted_only_by_an_index(db: Db) {
+    let bed = kept_rows::bed(db);
+    kept_rows::insert(&mut bed.app(), 0..12_000);
+    let relay = kept_rows::relay(&bed, "", "");
+    relay.checked(0, &["10 tried (the newest)", "df-event-id: e11999"]);
+    bed.app().run("ALTER TABLE events DROP COLUMN seq");
+    match db {
+        Db::Postgres => relay.checked(0, &["10 tried (the last in the table's file)"]),
+        Db::Mysql | Db::Mariadb => relay.checked(0, &["10 tried (any rows"]),
+    };
+}
+
+#[test]
+fn the_topic_of_a_row_must_exist_if_nothing_creates_it() {
+    let bed = kept_rows::bed(Db::Postgres);
+    kept_rows::insert(&mut bed.app(), 0..1);
+    let file = kept_rows::pipeline(&bed, "", "")
+        .replace("<topic>", "<name>.${id}")
+        .replace("id: k1", "id: k1, client_conf: {allow.auto.create.topics: false}");
+    bed.relay(&file)
+        .checked(1, &[&bed.fill("FAIL  topic <name>.e0: does not exist")]);
+}
+
+over_each!(check_and_the_first_start_warn_of_rows_that_will_not_be_sent);
+fn check_and_the_first_start_warn_of_rows_that_will_not_be_sent(db: Db) {
+    const WARNING: &str = "has 3 rows; those from before the start position will not be sent";
+    let bed = kept_rows::bed(db);
+    kept_rows::insert(&mut bed.app(), 0..3);
+    assert!(
+        !kept_rows::relay(&bed, "latest", "existing_rows: skip")
+            .checked(0, &[])
+            .contains(WARNING)
+    );
+    let mut relay = kept_rows::relay(&bed, "latest", "");
+    relay.checked(0, &["warn  existing rows", WARNING]);
+    relay.run_once();
+    assert_eq!(relay.count_log(WARNING), 1);
+    assert!(!relay.checked(0, &[]).contains(WARNING));
+}
