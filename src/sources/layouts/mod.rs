@@ -90,7 +90,7 @@ impl Unpacker {
             self.may_warn = false;
             tracing::warn!(
                 table = table.name,
-                "rows are skipped, and no row has been for tailpost so far: `layout: {}` publishes only {}",
+                "all rows so far were skipped: `layout: {}` publishes only {}",
                 known.layout.name(),
                 describe_wanted_rows(known.layout)
             );

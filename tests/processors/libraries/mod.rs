@@ -235,7 +235,7 @@ fn a_layout_mismatch_fails_check_for_a_table_and_halts_the_pipeline_for_a_row() 
 
 #[test]
 fn one_warning_is_logged_if_all_rows_are_for_other_spring_modulith_listeners() {
-    const WARNING: &str = "no row has been for tailpost so far";
+    const WARNING: &str = "all rows so far were skipped";
     let bed = Bed::new(Db::Postgres);
     let (pipeline, second_row) = SPRING_MODULITH.prepare(&bed);
     let mut relay = bed.relay(&pipeline);
