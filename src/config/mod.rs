@@ -6,7 +6,7 @@
 //! gives no pipeline.
 //!
 //! Each key is described once, in `pipeline`, with the types in `key`. That description reads the key, and `schema` turns
-//! it into the JSON Schema and the tables of docs/pipeline-file.md.
+//! it into the JSON Schema and the tables of docs/reference.
 //!
 //! Placeholders are expanded after parsing, so a variable's value can never become YAML or a template field. Violations
 //! and Debug output never show values from the environment, a secret file, a DSN or `client_conf`.

@@ -637,10 +637,9 @@ pub(super) mod tests {
         for pipeline in &report.pipelines {
             fields("", &serde_json::to_value(pipeline).unwrap(), &mut found);
         }
-        let document = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/operate.md");
+        let document = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/status-fields.md");
         let document = std::fs::read_to_string(document).unwrap();
-        let (_, section) = document.split_once("## Fields of `/status`").unwrap();
-        let cells = section
+        let cells = document
             .lines()
             .filter_map(|line| line.strip_prefix("| `")?.split_once(" |"));
         let documented: BTreeSet<String> = cells

@@ -1,4 +1,5 @@
 //! Tests of the source tree.
 
 mod layers;
+pub(crate) mod links;
 mod remedies;

@@ -523,10 +523,10 @@ fn without_an_id_column_the_id_is_the_log_position() {
     );
 }
 
-/// The processor of docs/migrate-from-debezium.md.
+/// The processor of docs/migrate/debezium.md.
 #[test]
 fn the_example_of_the_migration_guide_delivers_events() {
-    let guide = include_str!("../../docs/migrate-from-debezium.md");
+    let guide = include_str!("../../docs/migrate/debezium.md");
     let (_, example) = guide.rsplit_once("```yaml\n").expect("an example");
     let (example, _) = example.split_once("```").expect("its end");
     let example = example.replace("\"${aggregatetype}", "\"<name>.${aggregatetype}");

@@ -1,4 +1,4 @@
-//! Real Java libraries write the rows, with their own delivery switched off as docs/libraries.md says. The applications are
+//! Real Java libraries write the rows, with their own delivery switched off as docs/migrate/libraries.md says. The applications are
 //! in tests/data/libraries/java.
 
 use std::process::Command;

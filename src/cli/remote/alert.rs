@@ -279,7 +279,7 @@ mod tests {
             Limit::Off => "off".to_owned(),
         };
         let Limit::At(lag) = default.lag else { panic!("off") };
-        let document = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/operate.md");
+        let document = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/operate/alerts.md");
         let document = std::fs::read_to_string(document).unwrap();
         for (flag, text) in [
             ("dead-letters", count(default.dead_letters)),
@@ -293,7 +293,7 @@ mod tests {
             let help = help(flag);
             assert!(help.ends_with(&format!("[default: {text}]")), "{help}");
             let row = format!("| `--{flag}`, `{}` | {text} |", flag.replace('-', "_"));
-            assert!(document.contains(&row), "{row} is not in docs/operate.md");
+            assert!(document.contains(&row), "{row} is not in docs/operate/alerts.md");
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::config::syntax::quantity::{format_duration, format_size};
 pub(in crate::config) struct KeyDescription {
     pub(in crate::config) name: &'static str,
     pub(in crate::config) takes: Takes,
-    /// The key's documentation in Markdown, with links relative to docs/pipeline-file.md. Empty only for a mapping that
+    /// The key's documentation in Markdown, with links relative to docs/reference. Empty only for a mapping that
     /// its name and keys explain fully.
     pub(in crate::config) meaning: &'static str,
     pub(in crate::config) absent: Absent,

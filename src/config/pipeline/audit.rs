@@ -179,8 +179,8 @@ pub(super) fn dispatch_output_value() -> ValueType<Dispatches> {
     let types = TypeKey {
         what: "type of dispatch records",
         meaning: "Where dispatch records go: to a file, to standard output, or as [OTLP \
-                  logs](operate.md#dispatch-records-as-logs) to an OpenTelemetry collector. `otlp` needs a build with \
-                  the cargo feature `otlp`.",
+                  logs](../operate/telemetry.md#dispatch-records-as-logs) to an OpenTelemetry collector. `otlp` needs \
+                  a build with the cargo feature `otlp`.",
         choices: vec![
             Choice::new(&["file"], required_config_section(file, "a mapping with a path")),
             Choice::new(&["stdout"], constant_section(Dispatches::Stdout)),

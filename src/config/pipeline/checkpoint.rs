@@ -62,8 +62,8 @@ pub(super) fn checkpoint_value() -> ValueType<CheckpointReading> {
         what: "checkpoint type",
         meaning: "`file` stores the checkpoint in the folder of `--state-dir`. With the other types, any machine can \
                   continue the pipeline: `kafka` uses a compacted topic in the sink's cluster, and the rest are [shared \
-                  stores](shared-stores.md). `exactly_once` needs the type of its sink. See [how to move a \
-                  checkpoint](delivery.md#moving-a-position).",
+                  stores](../connect/shared-stores.md). `exactly_once` needs the type of its sink. See [how to move a \
+                  checkpoint](../operate/checkpoints.md#moving-a-position).",
         choices,
         unsupported: &[],
         guess: |_| Some("kafka"),

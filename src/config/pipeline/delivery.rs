@@ -11,8 +11,8 @@ keys! {
     /// Limits and timeouts for delivering events from the source to the sink.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
     pub struct Delivery from DeliveryKeys {
-        /// The maximum number of events that were sent and are not acknowledged yet. With `exactly_once`, ten times as
-        /// many events may be acknowledged and not committed yet; tailpost keeps only their positions.
+        /// The maximum number of events that were sent and are not acknowledged yet. With `exactly_once`, an
+        /// acknowledged event waits for its commit and no longer counts. Up to ten times this number of events can wait.
         max_in_flight_events: usize = integer(1..=10_000_000).default(20_000),
         /// The maximum size of the events that were sent and are not acknowledged yet, including the queue's overhead.
         /// A larger event is sent alone.
@@ -24,7 +24,7 @@ keys! {
         /// tailpost reconnects if the database's log advances but nothing arrives for this long, without a known
         /// reason.
         progress_timeout: Duration = duration(5 * SECOND..=DAY).default("1m"),
-        /// How long a Kafka transaction collects records under load. With a [backlog](delivery.md#exactly-once), it
+        /// How long a Kafka transaction collects records under load. With a [backlog](../delivery.md#exactly-once), it
         /// collects for up to 1 s. If no more records are pending, it commits at once, or after 10 ms if the events are
         /// older than this interval. Needs `exactly_once`, and must be at most half of `transaction.timeout.ms`.
         transaction_interval: Duration = duration(MILLISECOND..=60 * SECOND).default("100ms"),

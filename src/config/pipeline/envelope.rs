@@ -72,7 +72,7 @@ keys! {
     }
 }
 
-const BY_EVENT: &str = "[depends on the event](#envelopes)";
+const BY_EVENT: &str = "[depends on the event](envelopes.md)";
 
 pub(super) fn envelope_value() -> ValueType<Envelope> {
     envelope_type_key()
@@ -85,7 +85,7 @@ fn envelope_type_key() -> TypeKey<Envelope> {
         DebeziumKeys::section().then(|_, _, keys| keys.schema.value.map(|schema| Envelope::Debezium { schema }));
     TypeKey {
         what: "envelope",
-        meaning: "The [envelope format](#envelopes). If you need no other key, write just `envelope: NAME`.",
+        meaning: "The [envelope format](envelopes.md). If you need no other key, write just `envelope: NAME`.",
         choices: vec![
             Choice::new(&["native"], constant_section(Envelope::Native)),
             Choice::new(&["debezium"], debezium),

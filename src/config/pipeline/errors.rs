@@ -90,7 +90,7 @@ keys! {
 keys! {
     struct DeadLetterKeys(config: Key<DeadLetterConfigKeys>) {
         config: DeadLetterConfigKeys = config,
-        /// A webhook that is [notified](dead-letters.md#notifications) of new dead letters.
+        /// A webhook that is [notified](../operate/dead-letters.md#notifications) of new dead letters.
         notify: Option<Notify> = mapping(NotifyKeys::section().build()).optional(),
     }
 }
@@ -198,7 +198,7 @@ pub(super) fn dead_letter_value() -> ValueType<DeadLetterConfig> {
     let types = TypeKey {
         what: "dead letter type",
         meaning: "Where dead letters are stored: in a Kafka topic, in a local SQLite file, or in a [shared \
-                  store](shared-stores.md).",
+                  store](../connect/shared-stores.md).",
         choices,
         unsupported: &[],
         guess: |_| Some("kafka"),

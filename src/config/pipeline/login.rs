@@ -23,7 +23,7 @@ keys! {
     pub struct AwsIdentity from AwsIdentityKeys {
         /// The AWS region.
         region: Option<String> = aws_region_value().optional().documented_default("`AWS_REGION`, or the profile's region"),
-        /// The profile in the AWS configuration files. See [credentials](logins.md#aws-credentials).
+        /// The profile in the AWS configuration files. See [credentials](../connect/logins.md#aws-credentials).
         profile: Option<String> = non_empty_text().optional().documented_default("`AWS_PROFILE`, or `default`"),
         memory: ClientMemory = client_memory_section(),
     }
@@ -119,8 +119,8 @@ fn password_source_key() -> Key<Option<PasswordSource>> {
         unsupported: &[],
         guess: |_| None,
     };
-    let meaning =
-        "Fetches the [password or token](logins.md#databases) for each connection. `dsn` then has no password.";
+    let meaning = "Fetches the [password or token](../connect/logins.md#databases) for each connection. `dsn` then has \
+                   no password.";
     types.into_mapping_value().optional().meaning(meaning)
 }
 
@@ -218,7 +218,7 @@ pub(super) fn kafka_login_key() -> Key<Option<KafkaLogin>> {
         unsupported: &[],
         guess: |_| None,
     };
-    let meaning = "Logs in with [tokens](logins.md#kafka), by SASL `OAUTHBEARER`. `security.protocol` is then `SASL_SSL` \
-                   by default.";
+    let meaning = "Logs in with [tokens](../connect/logins.md#kafka), by SASL `OAUTHBEARER`. `security.protocol` is \
+                   then `SASL_SSL` by default.";
     types.into_mapping_value().optional().meaning(meaning)
 }

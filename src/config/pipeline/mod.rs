@@ -1,7 +1,7 @@
 //! The settings of a pipeline, with one file for each section of the pipeline file.
 //!
 //! `config::key` explains how a section declares its struct and its keys together. A key's doc comment is its text in the
-//! JSON Schema and in docs/pipeline-file.md, so its links are relative to that page.
+//! JSON Schema and in docs/reference, so its links are relative to the page with its table.
 
 mod audit;
 mod checkpoint;

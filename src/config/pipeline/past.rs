@@ -31,7 +31,7 @@ keys! {
         /// The columns that give the order of the rows. The primary key follows them.
         order_by: Vec<String> = list("list of columns", non_empty_text())
             .or_empty()
-            .documented_default("[see Order](backfill.md#order)"),
+            .documented_default("[see Order](../operate/backfill.md#order)"),
     }
 }
 
@@ -50,7 +50,8 @@ keys! {
         /// How long a delivered row is kept, by its time column or else by its commit.
         after: Duration = duration(Duration::ZERO..=LONGEST).required(),
         /// The column with a row's time.
-        column: Option<String> = non_empty_text().optional().documented_default("[the time column](cleanup.md#the-time-column)"),
+        column: Option<String> = non_empty_text().optional()
+            .documented_default("[the time column](../operate/cleanup.md#the-time-column)"),
         /// The unit of that column, if it is an integer that counts from 1970. `drop_partitions` needs it for such a column.
         unit: Option<TimeUnit> = keyword_enum(TimeUnit::NAMED).optional().documented_default("guessed from the size of the number"),
         /// The most rows that one statement deletes.
@@ -60,16 +61,16 @@ keys! {
             .optional()
             .documented_default("`5000`, unless events come at more than half that rate: then twice their rate, up to `20000`"),
         /// With `true`, a PostgreSQL table that is partitioned by its time column loses
-        /// [whole partitions](cleanup.md#partitions) instead of rows.
+        /// [whole partitions](../operate/cleanup.md#partitions) instead of rows.
         drop_partitions: bool = boolean().default(false),
         /// With `true`, the rows that the tables have at the first start with this key are
-        /// [deleted too](cleanup.md#rows-that-stay), although tailpost did not publish them.
+        /// [deleted too](../operate/cleanup.md#rows-that-stay), although tailpost did not publish them.
         delete_unpublished: bool = boolean().default(false),
         /// With `true`, rows are deleted although the server replicates from another server.
         on_replica: bool = boolean().default(false),
         /// With `true`, rows are deleted although a foreign key then deletes or changes the rows that refer to them.
         cascade: bool = boolean().default(false),
-        /// The most space that the [notes of delivered rows](cleanup.md#the-notes) take.
+        /// The most space that the [notes of delivered rows](../operate/cleanup.md#the-notes) take.
         max_notes_bytes: u64 = size(1 << 16..=64 << 30).default("1GiB"),
     }
 }

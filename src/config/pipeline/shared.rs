@@ -213,8 +213,8 @@ fn state_table_key() -> Key<StateTable> {
         },
     );
     table.default(DEFAULT_TABLE).meaning(
-        "The [table](shared-stores.md#a-table), which tailpost creates if it is missing. Any number of pipelines can \
-         share it.",
+        "The [table](../connect/shared-stores.md#a-table), which tailpost creates if it is missing. Any number of \
+         pipelines can share it.",
     )
 }
 

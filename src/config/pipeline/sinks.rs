@@ -30,9 +30,10 @@ const MOST_SINKS: u8 = 16;
 
 keys! {
     struct SinksKeys {
-        /// The [targets](#specsinks) that records are sent to.
+        /// The [targets](sinks.md) that records are sent to.
         sinks: Vec<SinkReading> = sink_list_value().required(),
-        /// [Which of several sinks](#several-sinks) must acknowledge an event before the checkpoint moves past it.
+        /// [Which of several sinks](sinks.md#several-sinks) must acknowledge an event before the checkpoint moves past
+        /// it.
         commit_policy: Mode = commit_policy_value().or_else(|_| Mode::Required).documented_default("all required sinks"),
     }
 }

@@ -19,9 +19,9 @@ use crate::config::reader::{FileReader, KeyLocation, Read};
 
 keys! {
     struct SpecKeys {
-        /// The [database](#specsource) whose log the pipeline reads.
+        /// The [database](source.md) whose log the pipeline reads.
         source: SourceConfig = source::source_value().required(),
-        /// The [steps](#specprocessors) that filter, mask or validate events, and that turn outbox events into records.
+        /// The [steps](processors.md) that filter, mask or validate events, and that turn outbox events into records.
         /// An event passes through them in order, until an outbox processor takes it.
         processors: Vec<Processor> = processors::processors_value().or_empty(),
         sinks: SinksReading = sinks::sinks_section(),
@@ -45,7 +45,7 @@ keys! {
         existing_rows: Option<ExistingRows> = past::existing_rows_value()
             .optional()
             .only_tailpost()
-            .documented_default("[see Backfill](backfill.md#the-rows-that-a-table-already-has)"),
+            .documented_default("[see Backfill](../operate/backfill.md#the-rows-that-a-table-already-has)"),
         /// [How long PostgreSQL keeps published events](#specreplay) for `tailpost replay`.
         replay: Option<Duration> = past::replay_value().optional().only_tailpost(),
         /// [Deletes delivered rows](#speccleanup) from the outbox tables.

@@ -244,7 +244,7 @@ const OF_TABLES: &[(&[&str], &str, OptionFate, &str)] = &[
         "record values are the unchanged payloads",
         OptionFate::Different,
         "tailpost ignores this option, and sends changes of non-outbox tables in the sink's envelope, as described \
-         in docs/pipeline-file.md",
+         in docs/reference/envelopes.md",
     ),
     (
         &["topic.delimiter"],

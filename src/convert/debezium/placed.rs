@@ -146,6 +146,6 @@ pub(super) fn set_json_column_format(
         &placements.option,
         "tailpost writes dates, times, bytes and arrays, and exact numbers in the envelope, as the server prints \
          them, and ignores decimal.handling.mode and time.precision.mode: see \"Differences\" in \
-         docs/migrate-from-debezium.md",
+         docs/migrate/debezium.md",
     );
 }

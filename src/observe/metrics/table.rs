@@ -1,4 +1,4 @@
-//! Every metric with its unit, labels and meaning, in the order of docs/operate.md.
+//! Every metric with its unit, labels and meaning, in the order of docs/reference/metrics.md.
 
 use std::fmt;
 

@@ -120,7 +120,7 @@ fn the_prefix_is_validated_and_applied_to_all_metrics() {
     }
 }
 
-const DOCUMENT: &str = "docs/operate.md";
+const DOCUMENT: &str = "docs/reference/metrics.md";
 const BEGIN: &str = "<!-- metrics: written by a test of src/observe/metrics -->";
 const END: &str = "<!-- end of metrics -->";
 

@@ -1,4 +1,4 @@
-//! For each queue: the least rights in docs/queues.md work, and a right that is taken away is waited for.
+//! For each queue: the least rights in docs/connect/queues.md work, and a right that is taken away is waited for.
 
 use futures_util::StreamExt;
 
@@ -50,7 +50,7 @@ fn core_nats_loses_nothing_while_access_is_denied() {
 
 #[test]
 fn the_documented_subjects_are_enough_for_check_and_for_the_stores_in_nats() {
-    let rows = include_str!("../../../docs/queues.md")
+    let rows = include_str!("../../../docs/connect/queues.md")
         .lines()
         .filter(|line| line.starts_with('|'));
     let subjects = rows.flat_map(|row| row.split('`')).filter(|word| word.starts_with('$'));

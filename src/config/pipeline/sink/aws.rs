@@ -37,7 +37,7 @@ keys! {
         tls: Ssl = tls_key().meaning("Certificate files in PEM format, used for an `https` endpoint."),
         connect_timeout: Duration = super::sending::connect_timeout_key(),
         /// The size limit for a message with its attributes, and for a batch. A larger event is
-        /// [`rejected`](#specerrors).
+        /// [`rejected`](pipeline-file.md#specerrors).
         max_message_bytes: u64 = size(1024..=1 << 20).default(largest),
         // The text before the event's id in a deduplication id.
         id_prefix: String = queue::id_prefix_key(),

@@ -56,8 +56,9 @@ keys! {
         success: StatusSet = status_set_value().default(["2xx"]),
         /// The statuses that cause a retry.
         retry_on: StatusSet = status_set_key(json!([408, 425, 429, "5xx"])),
-        /// The statuses that stop the pipeline. For 401, 403 and 407 it [waits](logins.md#when-access-is-denied) instead, if the
-        /// target has accepted an event before. A status that is in none of the three lists rejects the event.
+        /// The statuses that stop the pipeline. For 401, 403 and 407 it
+        /// [waits](../connect/logins.md#when-access-is-denied) instead, if the target has accepted an event before. A
+        /// status that is in none of the three lists rejects the event.
         halt_on: StatusSet = status_set_key(json!([401, 403, 407])),
         /// Signs each request with the headers of [Standard Webhooks](https://www.standardwebhooks.com). Cannot be
         /// combined with `batch`.

@@ -35,7 +35,7 @@ keys! {
         /// tailpost is refused, and the error names both.
         client_conf: Vec<(String, SecretString)> = client_conf_value().or_empty(),
         /// With `true`, the records and the checkpoint are written in one Kafka transaction. Consumers must set
-        /// `isolation.level=read_committed`. See [exactly once](delivery.md#exactly-once).
+        /// `isolation.level=read_committed`. See [exactly once](../delivery.md#exactly-once).
         exactly_once: bool = boolean().default(false),
         /// The id with which Kafka fences older instances of the pipeline; at most 200 characters. It must be the same
         /// for all instances of a pipeline, and differ between pipelines. Needs `exactly_once` or a checkpoint in

@@ -39,14 +39,14 @@ keys! {
         // A way to log in other than user name and password.
         login: Option<NatsLogin> = LoginKeys::section().then(choose_login),
         /// With `false`, tailpost publishes to core NATS, which acknowledges nothing. A message is then
-        /// [lost](queues.md#guarantees) if no subscriber is connected.
+        /// [lost](../connect/queues.md#guarantees) if no subscriber is connected.
         jetstream: bool = boolean().default(true),
         /// The stream that must store the messages. If another stream has the subject, the server refuses the message.
         stream: Option<String> = validated_text(text_format("text", r"^[^\s.*>/\\]+$"), STREAM, is_valid_stream_name).optional(),
         // The text before the event's id in `Nats-Msg-Id`.
         id_prefix: String = queue::id_prefix_key(),
-        /// The maximum length of a [run](queues.md#a-busy-key), which sends events of one ordering key together and
-        /// keeps their order. `batch_size` also limits it. With `1`, tailpost sends no runs.
+        /// The maximum length of a [run](../connect/queues.md#a-busy-key), which sends events of one ordering key
+        /// together and keeps their order. `batch_size` also limits it. With `1`, tailpost sends no runs.
         max_in_flight_per_key: usize = integer(1..=1000).default(1000),
         /// Sends runs also to a single server before version 2.12.4. Set it only if the stream will never have a mirror,
         /// and its account has no storage limit.

@@ -123,8 +123,8 @@ pub(super) fn queue_sink_section(
     sizes: RequestSizes,
 ) -> Section<SinkConfig> {
     let topic = template_with_metadata_value().optional().named(topic).meaning(
-        "The [destination](queues.md#topics) for changes of ordinary tables, and for outbox events that have no topic \
-         of their own.",
+        "The [destination](../connect/queues.md#topics) for changes of ordinary tables, and for outbox events that \
+         have no topic of their own.",
     );
     QueueKeys::section(target, topic, sizes)
         .check(check_exactly_once)
@@ -177,16 +177,17 @@ pub(super) fn id_prefix_key() -> Key<String> {
     validated_text(text_format("text", "^[!-~]{0,32}$"), EXPECTED, is_prefix)
         .or_empty()
         .meaning(
-            "A text before the event's id in the id by which the target [drops repeats](queues.md#repeats). Set it if \
-         another sink or pipeline sends the same ids to the same place.",
+            "A text before the event's id in the id by which the target [drops repeats](../connect/queues.md#repeats). \
+             Set it if another sink or pipeline sends the same ids to the same place.",
         )
 }
 
 /// The key `max_in_flight_per_key`, for targets that can refuse one message and take the next.
 pub(super) fn max_in_flight_per_key(sizes: RequestSizes) -> Key<usize> {
     integer(1..=sizes.largest_batch).default(1).meaning(
-        "The maximum number of one ordering key's events in a batch. Above 1, [a busy key](queues.md#a-busy-key) is \
-         faster, but an event can overtake an earlier one that the target does not take.",
+        "The maximum number of one ordering key's events in a batch. Above 1, [a busy \
+         key](../connect/queues.md#a-busy-key) is faster, but an event can overtake an earlier one that the target \
+         does not take.",
     )
 }
 

@@ -72,7 +72,7 @@ keys! {
         trim: Option<RedisTrim> = trim_section(),
         wait: RedisWait = WaitKeys::section().build(),
         /// With `true`, the records and the checkpoint are written in one `MULTI`. See [exactly
-        /// once](queues.md#exactly-once-with-redis).
+        /// once](../connect/queues.md#exactly-once-with-redis).
         exactly_once: bool = boolean().default(false),
     }
 }

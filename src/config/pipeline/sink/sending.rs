@@ -29,8 +29,8 @@ pub enum Ordering {
 
 keys! {
     struct OrderingKeys {
-        /// [Which events stay in order](#http): events with the same record key (`key`), all events (`source`), or no
-        /// events (`none`).
+        /// [Which events stay in order](#order-and-retries): events with the same record key (`key`), all events
+        /// (`source`), or no events (`none`).
         ordering: Ordering =
             keyword_enum([("key", Ordering::Key), ("source", Ordering::Source), ("none", Ordering::Unordered)]).default("key"),
         /// Orders events by this text instead of the record's key. Needs `ordering: key`.
@@ -42,14 +42,14 @@ keys! {
     /// How often and when a failed delivery is retried.
     #[derive(Debug, Clone, Copy, PartialEq)]
     pub struct Retry from RetryKeys {
-        /// The number of attempts after which an event is [`rejected`](#specerrors).
+        /// The number of attempts after which an event is [`rejected`](pipeline-file.md#specerrors).
         max_attempts: Option<u32> = max_attempts_value()
             .default(MAX_ATTEMPTS)
             .documented_default(format!("`{MAX_ATTEMPTS}`, or `unlimited` if `errors.rejected` is `halt`")),
         /// An attempt that takes longer than this is abandoned, and the event is sent again.
         attempt_timeout: Duration = duration(MILLISECOND..=HOUR).default("30s"),
-        /// An event that the target has not accepted within this time is [`rejected`](#specerrors), even if the target
-        /// is only unavailable.
+        /// An event that the target has not accepted within this time is [`rejected`](pipeline-file.md#specerrors),
+        /// even if the target is only unavailable.
         give_up_after: Option<Duration> = duration(SECOND..=30 * DAY).optional().documented_default("no limit"),
         delays: Restart = backoff_section("1s", "1m", [0.75, 1.25]),
     }
@@ -68,7 +68,7 @@ pub(super) fn ordering_section() -> Section<Ordering> {
 
 pub(super) fn retry_key() -> Key<Retry> {
     let retry = mapping(retry_section()).or_empty_mapping();
-    retry.meaning("[How often and when](#http) a failed delivery is retried.")
+    retry.meaning("[How often and when](#order-and-retries) a failed delivery is retried.")
 }
 
 fn resolve_ordering(reader: &mut FileReader<'_>, _: &FileField<'_>, mut keys: OrderingKeys) -> Read<Ordering> {

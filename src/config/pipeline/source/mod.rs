@@ -137,7 +137,7 @@ fn max_message_bytes_key() -> Key<u64> {
 /// The key `start`, and its DeltaForge equivalent `start_position`.
 fn start_section<T: 'static>(value: fn() -> ValueType<T>) -> Section<T> {
     let start = value().default("earliest").named("start").meaning(
-        "Where to begin at the [first start](no-silent-gap.md#a-start-without-a-checkpoint), or with `--from-slot`. \
+        "Where to begin at the [first start](../no-silent-gap.md#a-start-without-a-checkpoint), or with `--from-slot`. \
          `earliest` is the oldest change that the slot or the binlog still has. `latest` is the current end of the log, \
          but a slot that exists is read from its position. A mapping gives an exact position, or asks for a backfill.",
     );
@@ -165,8 +165,8 @@ fn start_section<T: 'static>(value: fn() -> ValueType<T>) -> Section<T> {
 /// The key `start.backfill`.
 fn backfill_key() -> Key<Option<()>> {
     super::past::backfill_value().optional().meaning(
-        "[Publish the rows](backfill.md) that the tables have at the first start, and then the log. Write `true`, or a \
-         mapping. Cannot be combined with a position.",
+        "[Publish the rows](../operate/backfill.md) that the tables have at the first start, and then the log. Write \
+         `true`, or a mapping. Cannot be combined with a position.",
     )
 }
 

@@ -40,8 +40,8 @@ keys! {
             .with_stand_in("#")
             .or_else(|reader| derived_server_id(&reader.facts.pipeline_name))
             .documented_default("a number from `1073741824` to `2147483647`, derived from `metadata.name`"),
-        /// The `wsrep_node_name` of the only node to read from in a [Galera cluster](sources.md#clusters). Without this
-        /// key, tailpost refuses to read a Galera node.
+        /// The `wsrep_node_name` of the only node to read from in a [Galera cluster](../connect/sources.md#clusters).
+        /// Without this key, tailpost refuses to read a Galera node.
         galera_node: Option<String> = non_empty_text().optional(),
         // The patterns of a DeltaForge file's `outbox.tables` that are wider than `tables`. They select nothing;
         // `outbox` has their parts that `tables` lists.

@@ -41,8 +41,8 @@ keys! {
         /// Whether tailpost may create the slot and the publication. With `false`, both must exist.
         create: bool = boolean().default(true),
         /// Whether tailpost creates the slot as a failover slot. PostgreSQL 17 and later synchronize such a slot to
-        /// their standbys, so that it survives a [promotion](delivery.md#when-a-standby-is-promoted-postgresql). Has no
-        /// effect before version 17.
+        /// their standbys, so that it survives a
+        /// [promotion](../operate/failover.md#when-a-standby-is-promoted-postgresql). Has no effect before version 17.
         failover: bool = boolean().default(true),
         slot_kind: SlotKind = constant_section(SlotKind::Lasting),
         // How far a second slot stays behind for replays; `None` if there is no such slot.

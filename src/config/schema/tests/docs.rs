@@ -1,190 +1,146 @@
-//! Generates the tables of docs/pipeline-file.md. With `TAILPOST_TEST_ACCEPT=1`, the test below writes them.
+//! Generates the tables of keys in the manual. With `TAILPOST_TEST_ACCEPT=1`, the test below writes them.
+//!
+//! A key is described in the first table that has it. Later tables only name it, with a link.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
+use std::fs;
 
 use super::at_root;
+use super::rows::{self, KeyText, Row};
 use super::walk::{self, Entry};
-use crate::config::key::description::{Absent, KeyDescription, Takes};
-use crate::config::pipeline;
-use crate::config::schema::json::WITHOUT_EFFECT;
+use crate::config::key::description::Takes;
 
-const FILE: &str = "docs/pipeline-file.md";
-const END: &str = "<!-- end of keys -->";
+/// Each table's name, and the link to it from `docs/reference`. The order decides which table describes a shared key.
+const TABLES: &[(&str, &str)] = &[
+    ("the file", "pipeline-file.md#keys"),
+    ("metadata", "pipeline-file.md#metadata"),
+    ("spec", "pipeline-file.md#spec"),
+    ("spec.sinks", "sinks.md"),
+    ("spec.sinks http", "sinks.md#http"),
+    ("spec.sinks nats", "sinks.md#nats"),
+    ("spec.sinks rabbitmq", "sinks.md#rabbitmq"),
+    ("spec.sinks sqs", "sinks.md#sqs"),
+    ("spec.sinks sns", "sinks.md#sns"),
+    ("spec.sinks redis", "sinks.md#redis"),
+    ("spec.sinks kafka", "sinks.md#kafka"),
+    ("spec.sinks stdout", "sinks.md#stdout"),
+    ("spec.sinks file", "sinks.md#file"),
+    ("spec.commit_policy", "sinks.md#several-sinks"),
+    ("spec.source", "source.md"),
+    ("spec.processors", "processors.md"),
+    ("spec.processors outbox", "outbox.md#keys"),
+    ("spec.processors filter", "processors.md#filters"),
+    ("spec.processors mask", "processors.md#masking"),
+    ("spec.processors validate", "processors.md#validation"),
+    ("spec.errors", "pipeline-file.md#specerrors"),
+    ("spec.dead_letter", "pipeline-file.md#specdead_letter"),
+    ("spec.audit", "pipeline-file.md#specaudit"),
+    ("spec.dispatches", "pipeline-file.md#specdispatches"),
+    ("spec.checkpoint", "pipeline-file.md#speccheckpoint"),
+    ("spec.delivery", "pipeline-file.md#specdelivery"),
+    ("spec.restart", "pipeline-file.md#specrestart"),
+    ("spec.replay", "pipeline-file.md#specreplay"),
+    ("spec.cleanup", "pipeline-file.md#speccleanup"),
+    ("deltaforge/v1", "../migrate/deltaforge.md#keys-of-deltaforge"),
+];
+const END: &str = "<!-- end -->";
 
-fn begin(section: &str) -> String {
-    format!("<!-- keys of {section}: written by a test of src/config/schema -->")
-}
+/// The keys of the earlier tables, each with the Markdown link to its table.
+#[derive(Default)]
+struct DescribedKeys(Vec<(KeyText, String)>);
 
-#[derive(Debug, Clone, PartialEq)]
-struct Row {
-    path: String,
-    takes: String,
-    default: String,
-    meaning: String,
-}
+impl DescribedKeys {
+    fn link_to(&self, row: &Row) -> Option<&str> {
+        let (_, link) = self.0.iter().find(|(text, _)| *text == row.text)?;
+        Some(link)
+    }
 
-impl Row {
-    fn new(path: &str, key: &KeyDescription, of: &str) -> Self {
-        Self {
-            path: format!("`{path}`"),
-            takes: key.takes.describe_in_markdown(),
-            default: match &key.absent {
-                Absent::Refused => "required".to_owned(),
-                Absent::Nothing => String::new(),
-                Absent::Value(serde_json::Value::String(text)) => format!("`{text}`"),
-                Absent::Value(value) => format!("`{value}`"),
-                Absent::Words(words) => words.clone(),
-            },
-            meaning: format!("{}{of}", key.meaning),
+    /// Renders a table of the new keys, and after it the links for the other keys.
+    fn render(&self, rows: &[Row]) -> String {
+        let (new, shared): (Vec<&Row>, Vec<&Row>) = rows.iter().partition(|row| self.link_to(row).is_none());
+        let mut text = "| key | type | default | meaning |\n|---|---|---|---|\n".to_owned();
+        for row in new {
+            let cells = [
+                key_label(row).as_str(),
+                &row.text.takes,
+                &row.text.default,
+                row.text.meaning,
+            ]
+            .map(|cell| cell.replace('|', "\\|"));
+            writeln!(text, "| {} |", cells.join(" | ")).unwrap();
         }
-    }
-}
-
-/// The tables' names and texts: of the file, of each mapping in it, of each part of `spec`, and of DeltaForge's keys.
-fn sections() -> Vec<(String, String)> {
-    let file = pipeline::key_descriptions();
-    let mut sections = vec![("the file".to_owned(), table(&own_rows("", &file, "")))];
-    for key in &file {
-        let Takes::Mapping(keys) = &key.takes else { continue };
-        sections.push((key.name.to_owned(), table(&own_rows("", keys, ""))));
-        let parts = keys
-            .iter()
-            .filter(|part| key.name == "spec" && !part.is_deltaforge_only() && !matches!(part.takes, Takes::Word(_)));
-        sections.extend(parts.map(|part| (format!("spec.{}", part.name), section(&part.takes))));
-    }
-    sections.push(("deltaforge/v1".to_owned(), deltaforge()));
-    sections
-}
-
-fn section(takes: &Takes) -> String {
-    match takes {
-        Takes::List(list) => section(&list.of),
-        Takes::Mapping(keys) => table(&all_rows("", keys, "")),
-        Takes::Tagged(tagged) => {
-            let of_type = [tagged.type_key()];
-            let variants: Vec<Vec<Row>> = tagged
-                .variants
+        let has_shared_parent = |row: &Row| {
+            shared
                 .iter()
-                .map(|variant| {
-                    let rows = all_rows("", &of_type, "");
-                    rows.into_iter().chain(all_rows("", &variant.keys, "")).collect()
-                })
-                .collect();
-            let is_common = |row: &Row| variants.iter().all(|rows| rows.contains(row));
-            let common: Vec<Row> = variants[0].iter().filter(|row| is_common(row)).cloned().collect();
-            let mut text = table(&common);
-            for (variant, rows) in tagged.variants.iter().zip(&variants) {
-                let own: Vec<Row> = rows.iter().filter(|row| !is_common(row)).cloned().collect();
-                if !own.is_empty() {
-                    let words = Takes::Word(variant.words.clone()).describe_in_markdown();
-                    let _ = write!(text, "\nOnly for type {words}:\n\n{}", table(&own));
-                }
-            }
-            text
+                .any(|parent| row.path.starts_with(&format!("{}.", parent.path)))
+        };
+        let mut named: Vec<&Row> = shared.iter().copied().filter(|row| !has_shared_parent(row)).collect();
+        named.sort_by_key(|row| self.link_to(row));
+        for group in named.chunk_by(|a, b| self.link_to(a) == self.link_to(b)) {
+            let keys: Vec<String> = group.iter().copied().map(key_label).collect();
+            writeln!(
+                text,
+                "\nAlso, as for {}: {}.",
+                self.link_to(group[0]).unwrap(),
+                keys.join(", ")
+            )
+            .unwrap();
         }
-        takes => panic!("a part of `spec` is not a mapping: {takes:?}"),
+        text
     }
 }
 
-fn own_rows(prefix: &str, keys: &[KeyDescription], of: &str) -> Vec<Row> {
-    let shown = keys
-        .iter()
-        .filter(|key| !key.is_deltaforge_only() && !key.meaning.is_empty());
-    shown
-        .map(|key| Row::new(&format!("{prefix}{}", key.name), key, of))
-        .collect()
-}
-
-/// The keys and all that is below them. `of` is appended to each meaning.
-fn all_rows(prefix: &str, keys: &[KeyDescription], of: &str) -> Vec<Row> {
-    let mut rows = Vec::new();
-    for key in keys {
-        rows.extend(own_rows(prefix, std::slice::from_ref(key), of));
-        rows.extend(rows_below(&format!("{prefix}{}", key.name), &key.takes, of));
+fn key_label(row: &Row) -> String {
+    match row.only_for.is_empty() {
+        true => format!("`{}`", row.path),
+        false => format!("`{}` ({})", row.path, row.only_for.join(", ")),
     }
-    rows
 }
 
-fn rows_below(path: &str, takes: &Takes, of: &str) -> Vec<Row> {
-    let prefix = format!("{path}.");
-    let of_kind = |kind: &Takes| match kind {
-        Takes::Mapping(keys) => all_rows(&prefix, keys, of),
-        Takes::Open(open) => all_rows(&prefix, &open.known, of),
-        Takes::List(list) => rows_below(&format!("{path}[]"), &list.of, of),
-        Takes::Tagged(tagged) => {
-            let mut rows = all_rows(&prefix, &[tagged.type_key()], of);
-            for variant in &tagged.variants {
-                let of = format!(
-                    "{of} Only for type {}.",
-                    Takes::Word(variant.words.clone()).describe_in_markdown()
-                );
-                rows.extend(all_rows(&prefix, &variant.keys, &of));
-            }
-            rows
-        }
-        _ => Vec::new(),
+fn compare_or_write(name: &str, link: &str, table: &str) {
+    let page = format!("docs/reference/{}", link.split('#').next().unwrap());
+    let document = fs::read_to_string(at_root(&page)).unwrap();
+    let begin = format!("<!-- generated: {name} -->");
+    let parts = document
+        .split_once(&begin)
+        .and_then(|(before, rest)| Some((before, rest.split_once(END)?)));
+    let Some((before, (found, after))) = parts else {
+        panic!("{page} has no place for the keys of {name}: add the two lines `{begin}` and `{END}`");
     };
-    takes.alternatives().into_iter().flat_map(of_kind).collect()
-}
-
-fn deltaforge() -> String {
-    let mut rows: Vec<Row> = Vec::new();
-    for Entry { at, key, .. } in walk::all().into_iter().filter(|entry| entry.key.is_deltaforge_only()) {
-        let mut row = Row::new(&at.path, &key, "");
-        if row.meaning.is_empty() {
-            row.meaning = WITHOUT_EFFECT.to_owned();
-        }
-        if !rows.contains(&row) {
-            rows.push(row);
-        }
+    let wanted = format!("\n\n{table}\n");
+    if found == wanted {
+        return;
     }
-    table(&rows)
-}
-
-fn table(rows: &[Row]) -> String {
-    let mut text = "| key | type | default | meaning |\n|---|---|---|---|\n".to_owned();
-    for row in rows {
-        let cells = [&row.path, &row.takes, &row.default, &row.meaning].map(|cell| cell.replace('|', "\\|"));
-        let _ = writeln!(text, "| {} |", cells.join(" | "));
-    }
-    text
-}
-
-/// The document with each section's table between its marks.
-fn with_tables(document: &str) -> String {
-    let mut text = document.to_owned();
-    for (name, table) in sections() {
-        let begin = begin(&name);
-        let Some((before, rest)) = text.split_once(&begin) else {
-            panic!("{FILE} has no markers for the keys of {name}: add the two lines `{begin}` and `{END}`");
-        };
-        let Some((_, after)) = rest.split_once(END) else {
-            panic!("{FILE} has no `{END}` after `{begin}`");
-        };
-        text = format!("{before}{begin}\n\n{table}\n{END}{after}");
-    }
-    text
+    assert!(
+        std::env::var_os("TAILPOST_TEST_ACCEPT").is_some_and(|value| value == "1"),
+        "{page} differs from the keys in src/config/pipeline; run this test with TAILPOST_TEST_ACCEPT=1 to update it: {:#?}",
+        found
+            .lines()
+            .zip(wanted.lines())
+            .find(|(found, wanted)| found != wanted)
+    );
+    fs::write(at_root(&page), format!("{before}{begin}{wanted}{END}{after}")).unwrap();
 }
 
 #[test]
 fn the_documentation_tables_match_the_key_declarations() {
-    let path = at_root(FILE);
-    let document = std::fs::read_to_string(&path).unwrap();
-    let wanted = with_tables(&document);
-    if document == wanted {
-        return;
-    }
-    if std::env::var_os("TAILPOST_TEST_ACCEPT").is_some_and(|value| value == "1") {
-        std::fs::write(&path, wanted).unwrap();
-        return;
-    }
-    let differs = document
-        .lines()
-        .zip(wanted.lines())
-        .find(|(found, wanted)| found != wanted);
-    panic!(
-        "{FILE} differs from the keys in src/config/pipeline; run this test with TAILPOST_TEST_ACCEPT=1 to update it: {differs:#?}"
+    let tables = rows::tables();
+    assert_eq!(
+        tables.iter().map(|(name, _)| name.as_str()).collect::<BTreeSet<_>>(),
+        TABLES.iter().map(|(name, _)| *name).collect::<BTreeSet<_>>(),
+        "each table needs a line in TABLES"
     );
+    let mut described = DescribedKeys::default();
+    for (name, link) in TABLES {
+        let (_, rows) = tables.iter().find(|(known, _)| known == name).unwrap();
+        compare_or_write(name, link, &described.render(rows));
+        let title = name.rsplit(' ').next().unwrap();
+        described.0.extend(
+            rows.iter()
+                .map(|row| (row.text.clone(), format!("[`{title}`]({link})"))),
+        );
+    }
 }
 
 #[test]

@@ -5,8 +5,9 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::walk;
-use super::{assert_accepted, at_root, parsed, refusals, yaml_files};
+use super::{assert_accepted, parsed, refusals, yaml_files};
 use crate::config::schema::json_schema;
+use crate::tests::links::manual_pages;
 
 const BASE: &str = r#"apiVersion: tailpost/v1
 kind: Pipeline
@@ -53,13 +54,8 @@ fn the_json_schema_accepts_all_shipped_and_sample_pipeline_files() {
 
 #[test]
 fn the_json_schema_accepts_the_documentation_examples() {
-    let mut documents = vec![at_root("README.md")];
-    let in_docs = std::fs::read_dir(at_root("docs"))
-        .unwrap()
-        .map(|entry| entry.unwrap().path());
-    documents.extend(in_docs.filter(|path| path.extension().is_some_and(|extension| extension == "md")));
     let mut count = 0;
-    for path in documents {
+    for path in manual_pages() {
         for block in yaml_blocks(&std::fs::read_to_string(&path).unwrap()) {
             if let Some(document) = completed(&path, &block) {
                 assert_accepted(&document.to_string());

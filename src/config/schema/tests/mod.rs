@@ -3,6 +3,7 @@
 mod described;
 mod docs;
 mod files;
+mod rows;
 mod samples;
 mod walk;
 

@@ -32,17 +32,17 @@ keys! {
         id: String = processor_id_key("outbox"),
         /// The outboxes whose events this processor takes. Each is a message prefix, a table, or `schema.table`.
         tables: Vec<OutboxPattern> = outbox_patterns_value().or_empty().documented_default("all"),
-        /// The [library](libraries.md) that made the outbox table. Its rows become events with the default fields, and
-        /// `raw_payload` is `true` unless it is set. Cannot be combined with `columns`.
+        /// The [library](../migrate/libraries.md) that made the outbox table. Its rows become events with the default
+        /// fields, and `raw_payload` is `true` unless it is set. Cannot be combined with `columns`.
         layout: Option<TableLayout> = keyword_enum(TableLayout::NAMED).optional(),
         /// With `true` and `layout: masstransit`, a record has the envelope, content type and destination that
-        /// [MassTransit's own consumers](libraries.md#masstransit) expect.
+        /// [MassTransit's own consumers](../migrate/libraries.md#masstransit) expect.
         keep_envelope: bool = boolean().default(false),
         /// With `layout: wolverine`: the names of the further Kafka brokers whose messages tailpost publishes too.
         named_brokers: Vec<String> = list("list of names", non_empty_text()).or_empty(),
         /// The zone in which the application writes times that have no offset, such as `Asia/Shanghai`. It applies to
-        /// `columns.timestamp` and to the table's [time column](cleanup.md#the-time-column). Do not set it for MySQL's
-        /// type `TIMESTAMP`, which tailpost always reads in UTC.
+        /// `columns.timestamp` and to the table's [time column](../operate/cleanup.md#the-time-column). Do not set it
+        /// for MySQL's type `TIMESTAMP`, which tailpost always reads in UTC.
         time_zone: Option<TimeZone> = time_zone_value().optional().documented_default("UTC"),
         // The first choice for a record's topic. If it gives no topic, the event's topic field is tried, and then
         // `default_topic`.

@@ -19,7 +19,7 @@ public class Shop {
     }
   }
 
-  /** The empty handler of docs/libraries.md. */
+  /** The empty handler of docs/migrate/libraries.md. */
   @Component
   static class TailpostHandler implements OutboxHandler {
     @Override

@@ -14,7 +14,7 @@ public class Shop {
     }
   }
 
-  /** The empty listener of docs/libraries.md. */
+  /** The empty listener of docs/migrate/libraries.md. */
   @Component
   static class Outgoing {
     @ApplicationModuleListener(id = "tailpost-placed") void on(OrderPlaced event) {}

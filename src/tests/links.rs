@@ -1,0 +1,83 @@
+//! Checks the links between the manual's pages, and the pages that messages, comments and deployment files name.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use regex::Regex;
+
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+
+fn files_below(path: &Path) -> Vec<PathBuf> {
+    match fs::read_dir(path) {
+        Ok(entries) => entries.flat_map(|entry| files_below(&entry.unwrap().path())).collect(),
+        Err(_) => vec![path.to_owned()],
+    }
+}
+
+fn pages_in(places: &[&str]) -> Vec<PathBuf> {
+    let files = places
+        .iter()
+        .flat_map(|place| files_below(&Path::new(ROOT).join(place)));
+    files
+        .filter(|path| path.extension().is_some_and(|extension| extension == "md"))
+        .collect()
+}
+
+pub(crate) fn manual_pages() -> Vec<PathBuf> {
+    pages_in(&["README.md", "docs"])
+}
+
+fn text_outside_code_blocks(page: &Path) -> String {
+    fs::read_to_string(page).unwrap().split("```").step_by(2).collect()
+}
+
+/// Whether GitHub makes this anchor of one of the page's headings.
+fn has_anchor(page: &Path, anchor: &str) -> bool {
+    let text = text_outside_code_blocks(page);
+    text.lines().filter(|line| line.starts_with('#')).any(|heading| {
+        let mut made = heading.trim_start_matches(['#', ' ']).to_lowercase().replace(' ', "-");
+        made.retain(|c| c.is_alphanumeric() || c == '-' || c == '_');
+        made == anchor
+    })
+}
+
+#[test]
+fn each_link_in_the_manual_leads_to_a_file_and_a_heading() {
+    let link = Regex::new(r"\]\(([^):#]*)(?:#([^)]*))?\)").unwrap();
+    let mut broken = Vec::new();
+    for page in [
+        manual_pages(),
+        pages_in(&["CONTRIBUTING.md", "SECURITY.md", "examples"]),
+    ]
+    .concat()
+    {
+        for found in link.captures_iter(&text_outside_code_blocks(&page)) {
+            let target = match &found[1] {
+                "" => page.clone(),
+                path => page.parent().unwrap().join(path),
+            };
+            if !target.exists() || found.get(2).is_some_and(|anchor| !has_anchor(&target, anchor.as_str())) {
+                broken.push(format!("{}: {}", page.display(), &found[0]));
+            }
+        }
+    }
+    assert!(broken.is_empty(), "{broken:#?}");
+}
+
+#[test]
+fn each_page_that_the_code_names_exists() {
+    let (root, page) = (Path::new(ROOT), Regex::new(r"docs/[a-z/-]+\.md").unwrap());
+    let mut missing = Vec::new();
+    for folder in ["src", "deploy", "pipelines", "examples", "tools"] {
+        for file in files_below(&root.join(folder)) {
+            let text = fs::read_to_string(&file).unwrap_or_default();
+            let names = page.find_iter(&text).map(|name| name.as_str());
+            missing.extend(
+                names
+                    .filter(|name| !root.join(name).exists())
+                    .map(|name| format!("{}: {name}", file.display())),
+            );
+        }
+    }
+    assert!(missing.is_empty(), "{missing:#?}");
+}
