@@ -1,5 +1,5 @@
-//! Checks what the READMEs of the examples promise, except for the example of docker-compose.yml. Names that would
-//! collide on a shared server or broker are replaced with the test's own.
+//! Checks what the READMEs of the examples promise. Names that would collide on a shared server or broker
+//! are replaced with the test's own.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,6 +24,49 @@ fn postgres_pipeline(example: &str, names: &str) -> String {
         .replace(&format!("{names}_slot"), "<slot>")
         .replace(&format!("{names}_pub"), "<publication>")
         .replace("${POSTGRES_DSN}", "'<dsn>'")
+}
+
+#[test]
+fn the_orders_example_publishes_only_its_committed_messages() {
+    let bed = Bed::new(Db::Postgres);
+    let pipeline = postgres_pipeline("orders-postgres", "orders")
+        .replace("topic: \"", "topic: \"<name>.")
+        .replace("${KAFKA_BROKERS}", "<brokers>");
+    let mut app = bed.app();
+    app.run(&text("orders-postgres", "schema.sql"));
+    let mut relay = bed.relay(&pipeline);
+    relay.start_ready();
+    app.run(&text("orders-postgres", "app.sql"));
+    let mut reader = bed.reader(&["Order.OrderPaid"]);
+    assert_eq!(
+        reader.exactly(1)[0].value_text(),
+        Some(r#"{"order" : 1, "method" : "card"}"#)
+    );
+    relay.wait_settled(2);
+    assert_eq!(relay.published(), 2);
+}
+
+#[test]
+fn the_shop_example_publishes_only_its_two_outboxes() {
+    let bed = Bed::new(Db::Mysql);
+    let own = |file: &str| bed.fill(&text("shop-mysql", file).replace("shop.", "<name>."));
+    let pipeline = own("pipeline.yaml")
+        .replace("shop-events", "<name>")
+        .replace("dsn: ${MYSQL_DSN}", "dsn: '<dsn>'\n      start: <start>")
+        .replace("topic: \"", "topic: \"<name>.")
+        .replace("${KAFKA_BROKERS}", "<brokers>");
+    let mut app = bed.app();
+    app.run(&own("schema.sql").replace("CREATE DATABASE shop;", ""));
+    app.run(&own("app.sql"));
+    let mut relay = bed.relay(&pipeline);
+    relay.start_ready();
+    bed.wait_done_to_the_end(&relay);
+    assert_eq!(relay.published(), 3);
+    let mut reader = bed.reader(&["payments.received"]);
+    assert_eq!(
+        reader.exactly(1)[0].value_text(),
+        Some(r#"{ "order": 1, "amount": 42.00 }"#)
+    );
 }
 
 #[test]
