@@ -11,6 +11,7 @@ mod managed_services;
 mod otlp;
 mod page;
 mod pause;
+mod production;
 mod reload;
 mod runbook;
 mod service;

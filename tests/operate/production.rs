@@ -1,0 +1,116 @@
+//! Runs the code blocks of the pages on going to production, and on renaming and removing a pipeline.
+
+use std::fs;
+use std::process::Command;
+
+use crate::support::cli::program;
+use crate::support::relay::Relay;
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, Db, Event, over_each};
+
+const PRODUCTION: &str = "docs/production.md";
+const PIPELINES: &str = "docs/operate/pipelines.md";
+
+/// All blocks of this language in a page, with the bed's names. A further block in the page fails the test.
+fn code_blocks<const COUNT: usize>(page: &str, language: &str, bed: &Bed) -> [String; COUNT] {
+    let text = fs::read_to_string(format!("{}/{page}", env!("CARGO_MANIFEST_DIR")))
+        .expect("the page")
+        .replace("name: orders", "name: <name>")
+        .replace("topic: orders", "topic: <name>")
+        .replace("orders_slot", "<slot>")
+        .replace("orders_pub", "<publication>")
+        .replace("${POSTGRES_DSN}", "'<dsn>'")
+        .replace("${KAFKA_BROKERS}", "<brokers>");
+    let blocks = text.split("```").filter_map(|block| block.strip_prefix(language));
+    let blocks: Vec<String> = blocks.map(|block| bed.fill(block)).collect();
+    blocks.try_into().expect("a test for each block")
+}
+
+/// Runs commands on the relay's file, state folder and port, and returns their output. Each must succeed.
+fn run_script(script: &str, relay: &Relay) -> String {
+    let script = script
+        .replace("orders.yaml", "pipeline.yaml")
+        .replace(".yaml", &format!(".yaml --state-dir '{}'", relay.state_dir().display()))
+        .replace(" status", &format!(" status --http {}", relay.http()))
+        .replace(" alert check", &format!(" alert check --http {}", relay.http()))
+        .replace("tailpost ", "\"$0\" ");
+    let output = Command::new("sh")
+        .args(["-exc", &script])
+        .arg(program())
+        .current_dir(relay.pipeline_file().parent().expect("a folder"))
+        .output()
+        .expect("run a shell");
+    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert!(output.status.success(), "{said}");
+    said
+}
+
+#[test]
+fn the_production_file_passes_the_listed_commands_and_a_stand_by_takes_over() {
+    let bed = Bed::new(Db::Postgres);
+    let [pipeline] = code_blocks(PRODUCTION, "yaml", &bed);
+    let [grant, watch_slots] = code_blocks(PRODUCTION, "sql", &bed);
+    let [before_start, after_start] = code_blocks(PRODUCTION, "sh", &bed);
+    let mut app = bed.app();
+    app.run("CREATE TABLE outbox (id serial PRIMARY KEY, aggregate_id text, payload text, created_at timestamptz DEFAULT now())");
+    app.run(&grant.replace("TO tailpost", "TO repl"));
+    for topic in ["events", "dead"] {
+        bed.kafka.create_topic(&bed.topic(topic), 1, &[]);
+    }
+    let (mut relay, mut stand_by) = (bed.relay(&pipeline), bed.relay(&pipeline));
+    run_script(&before_start, &relay);
+    relay.start_ready();
+    stand_by.start();
+    app.run("INSERT INTO outbox (aggregate_id, payload) VALUES ('42', '1')");
+    relay.wait_published(1);
+    stand_by.wait_not_ready("standing by");
+    relay.stop();
+    app.run("INSERT INTO outbox (aggregate_id, payload) VALUES ('43', '2')");
+    stand_by.wait_ready();
+    assert_eq!(bed.values(2), ["1", "2"]);
+
+    let said = run_script(&after_start, &stand_by);
+    assert!(said.contains("would replay 1 event"), "{said}");
+    app.run(&watch_slots);
+}
+
+fn the_documented_rename_neither_loses_nor_repeats_events(db: Db) {
+    let bed = Bed::new(db);
+    let [rename, _] = code_blocks(PIPELINES, "sh", &bed);
+    let mut relay = bed.relay(ANY_OUTBOX);
+    relay.start_ready();
+    bed.app().emit(&Event::of("1").key("a"));
+    relay.wait_published(1);
+    relay.stop();
+    bed.app().emit(&Event::of("2").key("a"));
+
+    let renamed = bed.fill(&ANY_OUTBOX.replace("name: <name>", "name: <name>-new"));
+    fs::write(relay.pipeline_file().with_file_name("renamed.yaml"), &renamed).expect("write the file");
+    run_script(&rename, &relay);
+    relay.rewrite(&renamed);
+    relay.run_once();
+    assert_eq!(bed.values(2), ["1", "2"]);
+}
+over_each!(the_documented_rename_neither_loses_nor_repeats_events);
+
+#[test]
+fn the_documented_removal_sends_the_last_events_and_leaves_no_slot() {
+    let bed = Bed::new(Db::Postgres);
+    let [_, finish] = code_blocks(PIPELINES, "sh", &bed);
+    let [drop_objects] = code_blocks(PIPELINES, "sql", &bed);
+    let mut relay = bed.relay(&format!("{ANY_OUTBOX}{DEAD_LETTERS}  replay: {{keep: 1h}}\n"));
+    relay.run_once();
+    bed.app().emit(&Event::of("1").key("a"));
+    run_script(&finish, &relay);
+    assert_eq!(bed.values(1), ["1"]);
+
+    let count = "SELECT (count(*) + (SELECT count(*) FROM pg_publication))::text FROM pg_replication_slots \
+                 WHERE database = current_database()";
+    let mut admin = bed.admin();
+    assert_eq!(admin.text(count), "3");
+    admin.run(&drop_objects);
+    assert_eq!(admin.text(count), "0");
+
+    // The checkpoint is still there, as it is in a store on a server.
+    relay.start_with(&["--from-slot"]);
+    relay.wait_ready();
+}
