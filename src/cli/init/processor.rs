@@ -119,7 +119,7 @@ impl ProcessorPlan {
             }
         }
         dialogue.note(format!(
-            "`layout: {}` publishes only {}. docs/libraries.md says how to switch the library's own delivery off.",
+            "`layout: {}` publishes only {}. docs/migrate/libraries.md says how to switch the library's own delivery off.",
             layout.name(),
             crate::sources::layouts::describe_wanted_rows(layout)
         ));
