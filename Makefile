@@ -100,7 +100,7 @@ simulate: ## simulate a pipeline with every kind of fault: SEEDS runs, starting 
 VERSIONS ?= pg15 pg16 pg17 pg18 mysql mysql80 mariadb106 mariadb mariadb114 mariadb11
 OF_EACH_PG := delivery::the_example connection::each slot:: refusal::a_server outage::a_server publication:: row_keys:: \
 	 rows:: envelopes outbox:: --skip ::mysql --skip ::mariadb --skip mysql_
-OF_EACH_MYSQL := _keeps_through_a_crash delivery::an_event delivery::the_example_of ordering::interleaved outage::a_server \
+OF_EACH_MYSQL := _commits_survive_a_server_crash delivery::an_event delivery::the_example_of ordering::interleaved outage::a_server \
 	policies::rows resume::a_kill standby:: mysql_source::rows envelopes --skip ::postgres --skip postgres_source::
 
 test-versions: ## run a subset of the tests on every PostgreSQL, MySQL and MariaDB version that can be downloaded

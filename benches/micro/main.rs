@@ -12,11 +12,11 @@ use tailpost::config::{SourceConfig, Template};
 use tailpost::model::acks::Seq;
 use tailpost::model::event::ChangeEvent;
 use tailpost::model::position::{Lsn, Position, PostgresPosition};
-use tailpost::model::progress::{Fate, Progress};
+use tailpost::model::progress::{RecordOutcome, WatermarkProgress};
 use tailpost::model::record::Record;
 use tailpost::model::skip::SkipCounts;
 use tailpost::processors;
-use tailpost::processors::{Chain, Outcome};
+use tailpost::processors::{ProcessOutcome, ProcessorChain};
 use tailpost::relay::window::{InFlightWindow, WindowLimits};
 use tailpost::sinks::kafka;
 use tailpost::sources::{mysql, postgres};
@@ -98,7 +98,7 @@ fn json(criterion: &mut Criterion) {
 
 /// From change events to records.
 fn process(criterion: &mut Criterion) {
-    let mut chain = Chain::new(&input::pipeline("postgres.yaml"));
+    let mut chain = ProcessorChain::new(&input::pipeline("postgres.yaml"));
     let mut process = |events: Vec<ChangeEvent>| {
         for event in events {
             black_box(chain.process(event).expect("a record"));
@@ -117,7 +117,7 @@ fn process(criterion: &mut Criterion) {
     }
     group.finish();
     let template = Template::parse("events.${aggregate_type}.${event_type}").expect("a template");
-    let (template, mut out) = (processors::bench::Rendered::new(&template), String::new());
+    let (template, mut out) = (processors::bench::BenchTemplate::new(&template), String::new());
     criterion.bench_function("template", |bench| {
         bench.iter(|| assert!(template.render(black_box("Order"), &mut out)));
     });
@@ -146,11 +146,11 @@ fn window(criterion: &mut Criterion) {
         bench.iter(|| {
             let (first, now) = (window.next_seq(), Instant::now());
             for _ in 0..EVENTS {
-                window.add_sent_record(1000, 0, now, Fate::Published);
+                window.add_sent_record(1000, 0, now, RecordOutcome::Published);
             }
             window.mark_boundary(position.clone(), SkipCounts::default());
             (first.0..first.0 + EVENTS).for_each(|seq| acks.report_acked(Seq(seq)));
-            let mut progress = Progress::default();
+            let mut progress = WatermarkProgress::default();
             window.advance_watermark(&mut progress);
             assert_eq!(progress.settled.published, EVENTS);
         });
@@ -160,11 +160,11 @@ fn window(criterion: &mut Criterion) {
 
 /// The work of the relay's thread to send a record, without a broker.
 fn enqueue(criterion: &mut Criterion) {
-    let mut chain = Chain::new(&input::pipeline("postgres.yaml"));
+    let mut chain = ProcessorChain::new(&input::pipeline("postgres.yaml"));
     let records: Vec<Record> = events(input::postgres_messages(EVENTS))
         .into_iter()
         .map(|event| match chain.process(event) {
-            Ok(Outcome::Publish(record)) => Record {
+            Ok(ProcessOutcome::Publish(record)) => Record {
                 topic: Arc::from("events"),
                 key: record.key.as_deref().map(Bytes::copy_from_slice),
                 ..record
@@ -172,7 +172,7 @@ fn enqueue(criterion: &mut Criterion) {
             other => panic!("expected a record, found {other:?}"),
         })
         .collect();
-    let queue = kafka::bench::Queue::new(EVENTS as usize * 2).expect("a producer");
+    let queue = kafka::bench::BenchQueue::new(EVENTS as usize * 2).expect("a producer");
     let mut group = criterion.benchmark_group("kafka");
     group.throughput(Throughput::Elements(EVENTS));
     group.bench_function("enqueue", |bench| {

@@ -12,8 +12,8 @@ use std::time::Instant;
 use tailpost::config::{Pipeline, SourceConfig};
 use tailpost::model::acks::{Acks, Seq};
 use tailpost::model::batch::LogBatch;
-use tailpost::model::progress::{Fate, Progress};
-use tailpost::processors::{Chain, Outcome};
+use tailpost::model::progress::{RecordOutcome, WatermarkProgress};
+use tailpost::processors::{ProcessOutcome, ProcessorChain};
 use tailpost::relay::window::{InFlightWindow, WindowLimits};
 use tailpost::sinks::RECORD_OVERHEAD;
 use tailpost::sources::{mysql, postgres};
@@ -22,7 +22,7 @@ const EVENTS: u64 = 10_000;
 
 /// The relay's work on a batch, with a sink that acknowledges the whole batch at once.
 struct Replay {
-    chain: Chain,
+    chain: ProcessorChain,
     window: InFlightWindow,
     acks: Acks,
     published: u64,
@@ -36,7 +36,7 @@ impl Replay {
             uncommitted: None,
         });
         Self {
-            chain: Chain::new(pipeline),
+            chain: ProcessorChain::new(pipeline),
             acks: window.acks(),
             window,
             published: 0,
@@ -48,18 +48,18 @@ impl Replay {
         for event in batch.events {
             let commit_time_us = event.commit_time_us;
             match self.chain.process(event) {
-                Ok(Outcome::Publish(record)) => {
+                Ok(ProcessOutcome::Publish(record)) => {
                     let bytes = record.byte_len() as u64 + RECORD_OVERHEAD;
                     black_box(&record);
                     self.window
-                        .add_sent_record(bytes, commit_time_us, sent, Fate::Published);
+                        .add_sent_record(bytes, commit_time_us, sent, RecordOutcome::Published);
                 }
                 other => panic!("expected a record, found {other:?}"),
             }
         }
         self.window.mark_boundary(batch.end, batch.skipped);
         (first.0..self.window.next_seq().0).for_each(|seq| self.acks.report_acked(Seq(seq)));
-        let mut progress = Progress::default();
+        let mut progress = WatermarkProgress::default();
         self.window.advance_watermark(&mut progress);
         self.published += progress.settled.published;
     }

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::output;
 use crate::model::report::error_text::error_chain;
-use crate::stores::audit::{AuditVerifier, Hash, LineFault, is_in_use, list_rotated_files, rotation_number};
+use crate::stores::audit::{AuditVerifier, LineFault, LineHash, is_in_use, list_rotated_files, rotation_number};
 
 /// Twice the default size limit of an event, because `audit.fields` can copy a payload into a line.
 const MAX_LINE_BYTES: u64 = 128 << 20;
@@ -42,7 +42,7 @@ struct VerifyArguments {
     paths: Vec<PathBuf>,
     /// Fail unless the audit log has a line with this hash, such as the last hash from an earlier run.
     #[arg(long, value_name = "HASH")]
-    expect_last: Option<Hash>,
+    expect_last: Option<LineHash>,
     /// Print JSON instead of text.
     #[arg(long)]
     json: bool,
@@ -86,21 +86,21 @@ fn verify_audit_logs(arguments: &VerifyArguments) -> Result<ExitCode, AuditReadE
     }
     let mut verifications = Vec::new();
     for path in audit_logs {
-        verifications.push(Verification::run(path, arguments.expect_last)?);
+        verifications.push(AuditVerification::run(path, arguments.expect_last)?);
     }
     let text = match arguments.json {
         true => format!(
             "{:#}\n",
-            Value::from_iter(verifications.iter().map(Verification::to_json))
+            Value::from_iter(verifications.iter().map(AuditVerification::to_json))
         ),
-        false => verifications.iter().map(Verification::to_text).collect(),
+        false => verifications.iter().map(AuditVerification::to_text).collect(),
     };
     output::print_or_report_error(text);
     verifications
         .iter()
-        .filter_map(Verification::describe_problem)
+        .filter_map(AuditVerification::describe_problem)
         .for_each(|problem| complain!("{problem}"));
-    let is_intact = |verification: &Verification| verification.describe_problem().is_none();
+    let is_intact = |verification: &AuditVerification| verification.describe_problem().is_none();
     Ok(match verifications.iter().all(is_intact) {
         true => super::SUCCESS,
         false => ExitCode::from(super::FAILURE),
@@ -112,11 +112,11 @@ fn is_rotated_file_of(path: &Path, audit_log: &Path) -> bool {
 }
 
 /// The result of verifying one audit log.
-struct Verification {
+struct AuditVerification {
     path: PathBuf,
     file_count: usize,
     verifier: AuditVerifier<LineLocation>,
-    expected: Option<Expected>,
+    expected: Option<ExpectedLastHash>,
 }
 
 /// The location of a line in the audit log: its file, and its line number counted from 1.
@@ -127,19 +127,19 @@ struct LineLocation {
 }
 
 /// The hash given with `--expect-last`, and the sequence number of the line that has this hash, once it is found.
-struct Expected {
-    hash: Hash,
+struct ExpectedLastHash {
+    hash: LineHash,
     seq: Option<u64>,
 }
 
-impl Verification {
-    fn run(path: &Path, expected: Option<Hash>) -> Result<Self, AuditReadError> {
+impl AuditVerification {
+    fn run(path: &Path, expected: Option<LineHash>) -> Result<Self, AuditReadError> {
         let files = open_log_files(path)?;
         let mut verification = Self {
             path: path.to_owned(),
             file_count: files.len(),
             verifier: AuditVerifier::default(),
-            expected: expected.map(|hash| Expected { hash, seq: None }),
+            expected: expected.map(|hash| ExpectedLastHash { hash, seq: None }),
         };
         for (path, file) in files {
             verification
@@ -185,7 +185,7 @@ impl Verification {
             return Some(format!("{}:{line}: {fault}", file.display()));
         }
         match &self.expected {
-            Some(Expected { hash, seq: None }) => {
+            Some(ExpectedLastHash { hash, seq: None }) => {
                 let last = self.verifier.last_valid_head();
                 Some(format!(
                     "{}: the audit log is truncated, or is a different audit log: no line has the hash {hash}; the \

@@ -13,7 +13,7 @@ use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
 use crate::observe::logs::{self, LogFormat};
 use crate::sources::SourceError;
-use crate::sources::cleanup::{CleanupContext, Sweep};
+use crate::sources::cleanup::{CleanupContext, ManualCleanup};
 use crate::supervisor::new_pipeline_status;
 use crate::supervisor::unpublished;
 
@@ -83,7 +83,7 @@ impl CleanupArguments {
         let _keeping = AbortOnDropHandle::new(tokio::spawn(keeping));
         let checkpoint = self.read_checkpoint(pipeline).await?;
         let is_wanted = |name: &str| self.tables.is_empty() || self.tables.iter().any(|table| table == name);
-        let mut sweep = Sweep::scan_old_rows(context, is_wanted).await?;
+        let mut sweep = ManualCleanup::scan_old_rows(context, is_wanted).await?;
         if let Some(unknown) = self.tables.iter().find(|table| !sweep.has_table(table)) {
             return Err(CleanupError::NoTable(unknown.clone()));
         }

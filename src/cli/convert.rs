@@ -20,11 +20,11 @@ const MAX_BYTES: u64 = 16 * 1024 * 1024;
 #[derive(Debug, Args)]
 pub(super) struct ConvertArguments {
     #[command(subcommand)]
-    from: From,
+    from: ConvertCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum From {
+enum ConvertCommand {
     /// Convert a Debezium connector with an outbox event router, from Kafka Connect JSON, Strimzi YAML, a properties
     /// file or a Debezium Server configuration.
     #[command(
@@ -52,7 +52,7 @@ struct DebeziumArguments {
 }
 
 #[derive(Debug, thiserror::Error)]
-enum CommandError {
+enum ConvertCommandError {
     #[error("{file}")]
     Read {
         file: String,
@@ -91,7 +91,7 @@ enum CommandError {
 }
 
 pub(super) fn run(arguments: &ConvertArguments) -> ExitCode {
-    let From::Debezium(arguments) = &arguments.from;
+    let ConvertCommand::Debezium(arguments) = &arguments.from;
     match convert_debezium_config(arguments) {
         Ok(true) => super::SUCCESS,
         Ok(false) => ExitCode::from(super::FAILURE),
@@ -103,14 +103,14 @@ pub(super) fn run(arguments: &ConvertArguments) -> ExitCode {
 }
 
 /// Converts a Debezium configuration. Returns `false` if manual work remains, or if `--check` found differences.
-fn convert_debezium_config(arguments: &DebeziumArguments) -> Result<bool, CommandError> {
+fn convert_debezium_config(arguments: &DebeziumArguments) -> Result<bool, ConvertCommandError> {
     let text = read_file_or_stdin(&arguments.file)?;
     let worker = arguments.worker.as_deref().map(read_file_or_stdin).transpose()?;
     let connector = debezium::Connector {
         text: &text,
         worker: worker.as_deref(),
     };
-    let conversion = debezium::convert(connector).map_err(|error| CommandError::Convert {
+    let conversion = debezium::convert(connector).map_err(|error| ConvertCommandError::Convert {
         file: path_text(&arguments.file),
         error,
     })?;
@@ -122,17 +122,17 @@ fn convert_debezium_config(arguments: &DebeziumArguments) -> Result<bool, Comman
             Ok(conversion.report.is_complete())
         }
         (None, None) => {
-            output::print(&conversion.pipeline).map_err(CommandError::Output)?;
+            output::print(&conversion.pipeline).map_err(ConvertCommandError::Output)?;
             Ok(conversion.report.is_complete())
         }
     }
 }
 
-fn compare_with_file(conversion: &Conversion, path: &Path) -> Result<bool, CommandError> {
+fn compare_with_file(conversion: &Conversion, path: &Path) -> Result<bool, ConvertCommandError> {
     let file = path_text(path);
     let differences =
         convert::describe_differences(&conversion.pipeline, &read_file_or_stdin(path)?).map_err(|error| {
-            CommandError::Compare {
+            ConvertCommandError::Compare {
                 file: file.clone(),
                 error,
             }
@@ -146,8 +146,8 @@ fn compare_with_file(conversion: &Conversion, path: &Path) -> Result<bool, Comma
     Ok(differences.is_empty())
 }
 
-fn read_file_or_stdin(path: &Path) -> Result<String, CommandError> {
-    let of_path = |error| CommandError::Read {
+fn read_file_or_stdin(path: &Path) -> Result<String, ConvertCommandError> {
+    let of_path = |error| ConvertCommandError::Read {
         file: path_text(path),
         error,
     };
@@ -158,18 +158,18 @@ fn read_file_or_stdin(path: &Path) -> Result<String, CommandError> {
     let mut text = String::new();
     reader.take(MAX_BYTES + 1).read_to_string(&mut text).map_err(of_path)?;
     match text.len() as u64 > MAX_BYTES {
-        true => Err(CommandError::TooLarge { file: path_text(path) }),
+        true => Err(ConvertCommandError::TooLarge { file: path_text(path) }),
         false => Ok(text),
     }
 }
 
 /// Writes a new pipeline file. It never overwrites an existing file, which may contain manual edits.
-fn write_new_file(path: &Path, text: &str) -> Result<(), CommandError> {
+fn write_new_file(path: &Path, text: &str) -> Result<(), ConvertCommandError> {
     let file = OpenOptions::new().write(true).create_new(true).open(path);
     file.and_then(|mut file| file.write_all(text.as_bytes()))
         .map_err(|error| match error.kind() {
-            io::ErrorKind::AlreadyExists => CommandError::Occupied { file: path_text(path) },
-            _ => CommandError::Write {
+            io::ErrorKind::AlreadyExists => ConvertCommandError::Occupied { file: path_text(path) },
+            _ => ConvertCommandError::Write {
                 file: path_text(path),
                 error,
             },

@@ -8,7 +8,9 @@ use clap::Args;
 use secrecy::ExposeSecret;
 
 use crate::clients::kafka::group::{GroupCluster, GroupName};
-use crate::config::{Checkpoint, DeadLetterStorage, Dispatches, Kafka, Loaded, Pipeline, SinkConfig};
+use crate::config::{
+    CheckpointConfig, DeadLetterStorage, DispatchConfig, KafkaConfig, LoadedPipeline, Pipeline, SinkConfig,
+};
 use crate::model::report::finding::Finding;
 use crate::status::group_view::{FileSummaries, FileSummary};
 
@@ -28,7 +30,7 @@ impl GroupArguments {
     ///
     /// # Errors
     /// The files name no cluster, or several. The failure is already reported, and the error is the exit code.
-    pub(super) fn find_cluster(&self, files: &[Loaded]) -> Result<Option<GroupCluster>, ExitCode> {
+    pub(super) fn find_cluster(&self, files: &[LoadedPipeline]) -> Result<Option<GroupCluster>, ExitCode> {
         let Some(name) = self.group.clone() else {
             return Ok(None);
         };
@@ -64,8 +66,8 @@ impl GroupArguments {
 }
 
 /// Takes the settings of the first sink with the group's brokers, if their login differs. Returns true if so.
-pub(super) fn update_kafka_login_if_changed(known: &mut Arc<Kafka>, files: &[Loaded]) -> bool {
-    fn client_properties(kafka: &Kafka) -> impl Iterator<Item = (&String, &str)> {
+pub(super) fn update_kafka_login_if_changed(known: &mut Arc<KafkaConfig>, files: &[LoadedPipeline]) -> bool {
+    fn client_properties(kafka: &KafkaConfig) -> impl Iterator<Item = (&String, &str)> {
         kafka
             .client_conf
             .iter()
@@ -85,8 +87,8 @@ pub(super) fn update_kafka_login_if_changed(known: &mut Arc<Kafka>, files: &[Loa
     differs
 }
 
-pub(super) fn summarize_files(files: &[Loaded]) -> FileSummaries {
-    let summary = |file: &Loaded| FileSummary {
+pub(super) fn summarize_files(files: &[LoadedPipeline]) -> FileSummaries {
+    let summary = |file: &LoadedPipeline| FileSummary {
         digest: file.digest,
         scope: file.pipeline.source.selection_patterns(),
     };
@@ -98,7 +100,7 @@ pub(super) fn summarize_files(files: &[Loaded]) -> FileSummaries {
 
 /// Why this pipeline must not move to another machine; `None` if it can move.
 pub(super) fn reason_not_movable(pipeline: &Pipeline) -> Option<&'static str> {
-    (pipeline.checkpoint == Checkpoint::File).then_some(
+    (pipeline.checkpoint == CheckpointConfig::File).then_some(
         "the checkpoint is a file, which the next machine of the group could not read. Remedy: set spec.checkpoint to \
          Kafka or to a shared store, and move the position there with `tailpost position export` and `import`",
     )
@@ -124,7 +126,7 @@ pub(super) fn local_state_findings(pipeline: &Pipeline) -> impl Iterator<Item = 
              machines",
         ),
         (
-            matches!(pipeline.dispatches, Some(Dispatches::File(_))),
+            matches!(pipeline.dispatches, Some(DispatchConfig::File(_))),
             "dispatch records in a file stay on the machine. Remedy: collect the files of all machines",
         ),
         (

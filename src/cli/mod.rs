@@ -35,7 +35,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use tokio::runtime::Runtime;
 
-use crate::config::{self, Loaded, Pipeline, ProcessEnvironment};
+use crate::config::{self, LoadedPipeline, Pipeline, ProcessEnvironment};
 use remote::pause::PauseAction;
 
 const SUCCESS: ExitCode = ExitCode::SUCCESS;
@@ -234,12 +234,12 @@ fn report_runtime_error(error: std::io::Error) -> ExitCode {
 }
 
 /// Loads pipeline files, showing notes and violations on stderr.
-fn load_pipeline_files(paths: &[PathBuf]) -> Result<Vec<Loaded>, ExitCode> {
+fn load_pipeline_files(paths: &[PathBuf]) -> Result<Vec<LoadedPipeline>, ExitCode> {
     report_loading(config::load_all(paths, &ProcessEnvironment))
 }
 
 /// Shows the notes or the violations of pipeline files on stderr.
-fn report_loading(result: Result<Vec<Loaded>, config::ConfigErrors>) -> Result<Vec<Loaded>, ExitCode> {
+fn report_loading(result: Result<Vec<LoadedPipeline>, config::ConfigErrors>) -> Result<Vec<LoadedPipeline>, ExitCode> {
     match result {
         Ok(loaded) => {
             for file in &loaded {

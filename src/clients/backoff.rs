@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use crate::config::Restart;
+use crate::config::BackoffConfig;
 
-/// The delay after `tries` failed attempts (at least 1), according to the [`Restart`] settings.
-pub fn retry_delay(restart: &Restart, tries: u32) -> Duration {
-    let Restart {
+/// The delay after `tries` failed attempts (at least 1), according to the [`BackoffConfig`] settings.
+pub fn retry_delay(restart: &BackoffConfig, tries: u32) -> Duration {
+    let BackoffConfig {
         base_delay,
         max_delay,
         multiplier,
@@ -22,18 +22,18 @@ pub fn retry_delay(restart: &Restart, tries: u32) -> Duration {
 /// Exponential back-off with jitter.
 #[derive(Debug)]
 pub struct Backoff {
-    restart: Restart,
+    restart: BackoffConfig,
     tries: u32,
 }
 
 impl Backoff {
-    pub fn new(restart: Restart) -> Self {
+    pub fn new(restart: BackoffConfig) -> Self {
         Self { restart, tries: 0 }
     }
 
     /// Delays that double from `first` up to `longest`, without jitter.
     pub fn doubling(first: Duration, longest: Duration) -> Self {
-        Self::new(Restart {
+        Self::new(BackoffConfig {
             base_delay: first,
             max_delay: longest,
             multiplier: 2.0,
@@ -57,7 +57,7 @@ impl Backoff {
 mod tests {
     use super::*;
 
-    const RESTART: Restart = Restart {
+    const RESTART: BackoffConfig = BackoffConfig {
         base_delay: Duration::from_millis(100),
         max_delay: Duration::from_secs(10),
         multiplier: 3.0,
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn the_largest_settings_do_not_overflow() {
-        let mut backoff = Backoff::new(Restart {
+        let mut backoff = Backoff::new(BackoffConfig {
             base_delay: Duration::from_secs(u64::MAX / 8),
             max_delay: Duration::from_secs(u64::MAX / 8),
             multiplier: f64::MAX,

@@ -5,7 +5,7 @@ use crate::model::report::finding::Finding;
 
 /// The managed service that runs the database server, if tailpost recognises one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Hosting {
+pub enum DatabaseHosting {
     #[default]
     SelfManaged,
     Rds,
@@ -17,7 +17,7 @@ pub enum Hosting {
     Supabase,
 }
 
-impl Hosting {
+impl DatabaseHosting {
     /// The service's name, and where it keeps the server's settings.
     fn name_and_settings_location(self) -> Option<(&'static str, &'static str)> {
         Some(match self {

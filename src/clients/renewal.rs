@@ -5,17 +5,17 @@ use std::path::{Path, PathBuf};
 
 use secrecy::ExposeSecret;
 
-use crate::config::{self, Ssl};
+use crate::config::{self, TlsSettings};
 
 /// The inode, and the time of its last change in seconds and nanoseconds. `None` for a missing file.
-type FileVersion = Option<(u64, i64, i64)>;
+type FileChangeStamp = Option<(u64, i64, i64)>;
 
 /// The versions of a client's files at one moment.
 #[derive(Debug, Clone)]
-pub(crate) struct CertificateFiles(Vec<(PathBuf, FileVersion)>);
+pub(crate) struct CertificateFiles(Vec<(PathBuf, FileChangeStamp)>);
 
 impl CertificateFiles {
-    pub(crate) fn from_ssl(ssl: &Ssl) -> Self {
+    pub(crate) fn from_ssl(ssl: &TlsSettings) -> Self {
         Self::read_versions(
             [&ssl.root_cert, &ssl.client_cert, &ssl.client_key]
                 .into_iter()
@@ -24,7 +24,7 @@ impl CertificateFiles {
         )
     }
 
-    pub(crate) fn from_kafka_config(kafka: &config::Kafka) -> Self {
+    pub(crate) fn from_kafka_config(kafka: &config::KafkaConfig) -> Self {
         let files = kafka.client_conf.iter().filter(|(name, _)| name.ends_with(".location"));
         Self::read_versions(files.map(|(_, path)| Path::new(path.expose_secret())))
     }
@@ -38,7 +38,7 @@ impl CertificateFiles {
     }
 }
 
-fn read_file_version(path: &Path) -> FileVersion {
+fn read_file_version(path: &Path) -> FileChangeStamp {
     let file = path.metadata().ok()?;
     Some((file.ino(), file.ctime(), file.ctime_nsec()))
 }

@@ -12,14 +12,14 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::time::sleep;
 use tokio_rustls::client::TlsStream;
 
-use crate::model::time::timer::Pause;
+use crate::model::time::timer::PreciseTimer;
 
 /// A connected socket. An enum and not a trait object: it is read in the hot path.
 #[derive(Debug)]
 pub(crate) enum Transport {
     Tcp(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
-    Unix(UnixStream, Pause),
+    Unix(UnixStream, PreciseTimer),
 }
 
 /// The pause that lets data accumulate in a TCP socket. It is short, so that the socket buffers do not fill up.
@@ -40,7 +40,7 @@ impl Transport {
 
     pub(crate) async fn connect_unix(socket: &Path) -> io::Result<Self> {
         let stream = UnixStream::connect(socket).await?;
-        Ok(Self::Unix(stream, Pause::new()?))
+        Ok(Self::Unix(stream, PreciseTimer::new()?))
     }
 
     /// Pauses so that data accumulates in the socket during a backlog. This speeds up the server: waking us for each

@@ -4,22 +4,22 @@ use std::time::Duration;
 
 /// The threshold at which a value raises an alert.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Limit<T> {
+pub enum AlertLimit<T> {
     /// The alert is disabled.
     Off,
     At(T),
 }
 
-impl<T> Limit<T> {
-    pub fn map<U>(self, change: impl FnOnce(T) -> U) -> Limit<U> {
+impl<T> AlertLimit<T> {
+    pub fn map<U>(self, change: impl FnOnce(T) -> U) -> AlertLimit<U> {
         match self {
-            Self::Off => Limit::Off,
-            Self::At(value) => Limit::At(change(value)),
+            Self::Off => AlertLimit::Off,
+            Self::At(value) => AlertLimit::At(change(value)),
         }
     }
 }
 
-impl<T: PartialOrd> Limit<T> {
+impl<T: PartialOrd> AlertLimit<T> {
     /// Returns the limit if `value` has reached it.
     pub(crate) fn limit_if_reached(self, value: T) -> Option<T> {
         match self {
@@ -31,12 +31,12 @@ impl<T: PartialOrd> Limit<T> {
 
 /// Replacements for the alert thresholds. A `None` keeps the existing threshold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Overrides {
-    pub dead_letters: Option<Limit<u64>>,
-    pub skipped: Option<Limit<u64>>,
-    pub restarts: Option<Limit<u64>>,
-    pub pending_events: Option<Limit<u64>>,
-    pub oldest_unpublished: Option<Limit<Duration>>,
-    pub stalled: Option<Limit<Duration>>,
-    pub lag: Option<Limit<u64>>,
+pub struct AlertOverrides {
+    pub dead_letters: Option<AlertLimit<u64>>,
+    pub skipped: Option<AlertLimit<u64>>,
+    pub restarts: Option<AlertLimit<u64>>,
+    pub pending_events: Option<AlertLimit<u64>>,
+    pub oldest_unpublished: Option<AlertLimit<Duration>>,
+    pub stalled: Option<AlertLimit<Duration>>,
+    pub lag: Option<AlertLimit<u64>>,
 }

@@ -7,19 +7,19 @@ use std::time::Duration;
 
 use secrecy::SecretString;
 
-use crate::config::alert_limits::{Limit, Overrides};
+use crate::config::alert_limits::{AlertLimit, AlertOverrides};
 
-use super::document::{Node, NodeValue};
+use super::document::{DocumentNode, NodeValue};
 use super::environment::Environment;
 use super::error::ConfigError;
-use super::reader::{FileField, FileReader, Read};
+use super::reader::{ConfigField, ConfigReader, ReadResult};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The settings read from an alert file.
 #[derive(Default)]
 pub struct AlertFile {
-    pub overrides: Overrides,
+    pub overrides: AlertOverrides,
     /// The URL that alerts are sent to. Its path can contain a secret.
     pub webhook: Option<SecretString>,
 }
@@ -40,7 +40,7 @@ pub fn load_alerts(path: &Path, environment: &impl Environment) -> Result<AlertF
     let text = super::read_text(path)?;
     let text = super::strip_byte_order_mark(&text);
     let root = super::parse(path, text)?;
-    let mut reader = FileReader::new(environment);
+    let mut reader = ConfigReader::new(environment);
     let file = read_alert_file(&mut reader, &root);
     match file {
         Ok(file) if reader.violations.is_empty() => Ok(file),
@@ -51,12 +51,12 @@ pub fn load_alerts(path: &Path, environment: &impl Environment) -> Result<AlertF
     }
 }
 
-fn read_alert_file(reader: &mut FileReader<'_>, root: &Node) -> Read<AlertFile> {
-    let mut mapping = reader.read_mapping(&FileField::root(root))?;
+fn read_alert_file(reader: &mut ConfigReader<'_>, root: &DocumentNode) -> ReadResult<AlertFile> {
+    let mut mapping = reader.read_mapping(&ConfigField::root(root))?;
     let mut count = |name| {
-        let read = |reader: &mut FileReader<'_>, field: &FileField<'_>| reader.read_integer(field, 1..=i64::MAX);
+        let read = |reader: &mut ConfigReader<'_>, field: &ConfigField<'_>| reader.read_integer(field, 1..=i64::MAX);
         let limit = read_limit(reader, mapping.take(name), read)?;
-        Ok::<_, super::reader::Reported>(limit.map(|limit| limit.map(i64::unsigned_abs)))
+        Ok::<_, super::reader::ViolationReported>(limit.map(|limit| limit.map(i64::unsigned_abs)))
     };
     let dead_letters = count("dead_letters");
     let skipped = count("skipped");
@@ -77,7 +77,7 @@ fn read_alert_file(reader: &mut FileReader<'_>, root: &Node) -> Read<AlertFile> 
         .map(|field| reader.read_secret(&field, "a URL as text"));
     reader.report_unknown_keys(mapping);
     Ok(AlertFile {
-        overrides: Overrides {
+        overrides: AlertOverrides {
             dead_letters: dead_letters?,
             skipped: skipped?,
             restarts: restarts?,
@@ -92,13 +92,13 @@ fn read_alert_file(reader: &mut FileReader<'_>, root: &Node) -> Read<AlertFile> 
 
 /// Reads an alert threshold, which is either a value or the word `off`.
 fn read_limit<T>(
-    reader: &mut FileReader<'_>,
-    field: Option<FileField<'_>>,
-    read: impl FnOnce(&mut FileReader<'_>, &FileField<'_>) -> Read<T>,
-) -> Read<Option<Limit<T>>> {
+    reader: &mut ConfigReader<'_>,
+    field: Option<ConfigField<'_>>,
+    read: impl FnOnce(&mut ConfigReader<'_>, &ConfigField<'_>) -> ReadResult<T>,
+) -> ReadResult<Option<AlertLimit<T>>> {
     let limit = field.map(|field| match &field.node.value {
-        NodeValue::Text(text) if text == "off" => Ok(Limit::Off),
-        _ => read(reader, &field).map(Limit::At),
+        NodeValue::Text(text) if text == "off" => Ok(AlertLimit::Off),
+        _ => read(reader, &field).map(AlertLimit::At),
     });
     limit.transpose()
 }
@@ -110,7 +110,7 @@ mod tests {
     use secrecy::ExposeSecret;
 
     use super::*;
-    use crate::observe::alerts::Thresholds;
+    use crate::observe::alerts::AlertThresholds;
 
     fn load(text: &str) -> Result<AlertFile, String> {
         let folder = tempfile::tempdir().unwrap();
@@ -127,27 +127,27 @@ mod tests {
              skipped: 7\nwebhook: ${HOOK}\n",
         )
         .unwrap();
-        let expected = Thresholds {
-            dead_letters: Limit::At(5),
-            skipped: Limit::At(7),
-            restarts: Limit::Off,
-            pending_events: Limit::At(1000),
-            oldest_unpublished: Limit::At(Duration::from_secs(3600)),
-            stalled: Limit::At(Duration::from_secs(30)),
-            lag: Limit::At(2 << 30),
+        let expected = AlertThresholds {
+            dead_letters: AlertLimit::At(5),
+            skipped: AlertLimit::At(7),
+            restarts: AlertLimit::Off,
+            pending_events: AlertLimit::At(1000),
+            oldest_unpublished: AlertLimit::At(Duration::from_secs(3600)),
+            stalled: AlertLimit::At(Duration::from_secs(30)),
+            lag: AlertLimit::At(2 << 30),
         };
-        assert_eq!(Thresholds::default().with_overrides(&file.overrides), expected);
+        assert_eq!(AlertThresholds::default().with_overrides(&file.overrides), expected);
         assert_eq!(
             file.webhook.as_ref().unwrap().expose_secret(),
             "https://hooks.example/secret"
         );
         assert!(!format!("{file:?}").contains("secret"));
         let nothing = load("stalled: 5m").unwrap();
-        let expected = Thresholds {
-            stalled: Limit::At(Duration::from_secs(300)),
-            ..Thresholds::default()
+        let expected = AlertThresholds {
+            stalled: AlertLimit::At(Duration::from_secs(300)),
+            ..AlertThresholds::default()
         };
-        assert_eq!(Thresholds::default().with_overrides(&nothing.overrides), expected);
+        assert_eq!(AlertThresholds::default().with_overrides(&nothing.overrides), expected);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 
-use crate::model::client_memory::ClientMemory;
+use crate::model::client_memory::ClientCache;
 
 /// The variables that a pipeline file can refer to.
 pub trait Environment {
@@ -25,8 +25,8 @@ pub trait Environment {
     }
 
     /// A new handle for the settings of one server or login.
-    fn client_memory(&self) -> ClientMemory {
-        ClientMemory::default()
+    fn client_memory(&self) -> ClientCache {
+        ClientCache::default()
     }
 }
 

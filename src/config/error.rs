@@ -158,14 +158,14 @@ fn remedy_suffix(remedy: Option<&str>) -> String {
 
 /// A warning or hint for the user about a valid pipeline file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Note {
+pub struct ConfigNote {
     pub file: PathBuf,
     pub place: Option<LineAndColumn>,
     pub path: String,
     pub message: String,
 }
 
-impl fmt::Display for Note {
+impl fmt::Display for ConfigNote {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write_located_message(f, &self.file, self.place, &self.path, &self.message)
     }

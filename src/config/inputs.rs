@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use sha2::{Digest, Sha256};
 
 use super::environment::Environment;
-use crate::model::client_memory::ClientMemory;
+use crate::model::client_memory::ClientCache;
 
 /// More than any file that a pipeline may refer to.
 const MOST_BYTES: u64 = 8 << 20;
@@ -80,13 +80,13 @@ fn hash_content(hash: &mut Sha256, path: &Path, levels: u8) {
 }
 
 /// An environment that notes each file before it is read. A change after that moment is therefore never missed.
-pub(super) struct NotingEnvironment<'a> {
+pub(super) struct FileTrackingEnvironment<'a> {
     pub(super) variables: &'a dyn Environment,
     pub(super) inputs: RefCell<InputFiles>,
-    pub(super) memory: &'a ClientMemory,
+    pub(super) memory: &'a ClientCache,
 }
 
-impl Environment for NotingEnvironment<'_> {
+impl Environment for FileTrackingEnvironment<'_> {
     fn variable(&self, name: &str) -> Option<String> {
         self.variables.variable(name)
     }
@@ -99,7 +99,7 @@ impl Environment for NotingEnvironment<'_> {
         self.variables.allows_stand_in(key_path)
     }
 
-    fn client_memory(&self) -> ClientMemory {
+    fn client_memory(&self) -> ClientCache {
         self.memory.clone_shared_cache_only()
     }
 

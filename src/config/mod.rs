@@ -38,33 +38,34 @@ use std::path::{Path, PathBuf};
 pub use alerts::{AlertFile, load_alerts};
 pub use dsn::{MysqlDsn, MysqlHost, PostgresDsn};
 pub use environment::{Environment, ProcessEnvironment};
-pub use error::{ConfigError, ConfigErrors, FileProblem, LineAndColumn, Note, Violation};
+pub use error::{ConfigError, ConfigErrors, ConfigNote, FileProblem, LineAndColumn, Violation};
 pub use inputs::InputFiles;
 pub use outbox_fields::{
     ColumnProblem, LayoutOptions, OutboxFields, OutboxTable, Severity, TableFields, UnsuitableColumn,
 };
 pub(crate) use pipeline::RESERVED_HEADERS;
 pub use pipeline::{
-    Audit, AuditNames, AwsConfig, AwsIdentity, AwsService, Backfill, BatchForm, Body, ChangeTypes, Checkpoint,
-    CheckpointTopic, Cleanup, CloudEvents, CloudEventsMode, Columns, CommitPolicy, CreateTopics, DeadLetterConfig,
-    DeadLetterFile, DeadLetterStorage, DebeziumSchema, Delivery, Dispatches, Envelope, ErrorPolicies, ErrorPolicy,
-    ExistingRows, File, Filter, FurtherSink, GtidStart, HeaderNames, HostPort, Http, HttpAuth, HttpBatch, Kafka,
-    KafkaLogin, KeyAs, Method, Mysql, MysqlStart, NatsBucket, NatsConfig, NatsLogin, Notify, OauthClient, OnFenced,
-    OnMissing, OnNull, OnUpdate, Ordering, Outbox, OutboxSelection, OversizedDeadLetter, PasswordSource, PayloadAs,
-    Pipeline, Postgres, Processor, QueueConfig, QueueSending, QueueServers, QueueTarget, RabbitmqConfig, RedisConfig,
-    RedisEntry, RedisSentinel, RedisTopology, RedisTrim, RedisWait, Restart, Retry, SchemaRegistry, SharedStorage,
-    SinkConfig, SinkPayload, SlotKind, SourceConfig, Ssl, SslMode, Start, StateTable, StatusSet, Stdout, TableLayout,
-    TopicRule, hash_tag,
+    AdditionalSink, AuditConfig, AuditFieldNames, AwsConfig, AwsIdentity, AwsService, BackfillConfig, BackoffConfig,
+    BatchFormat, ChangeTypes, CheckpointConfig, CheckpointTopic, CleanupConfig, CloudEvents, CloudEventsMode,
+    CommitPolicy, CreateTopics, DeadLetterConfig, DeadLetterFile, DeadLetterStorage, DebeziumSchema, DeliveryConfig,
+    DispatchConfig, Envelope, ErrorPolicies, ErrorPolicy, ExistingRows, FileSinkConfig, FilterConfig, GtidStart,
+    HeaderNames, HostPort, HttpAuth, HttpBatch, HttpBodyFormat, HttpMethod, HttpSinkConfig, KafkaConfig, KafkaLogin,
+    KeyEncoding, MysqlSourceConfig, MysqlStart, NatsBucket, NatsConfig, NatsLogin, OauthClient, OnFenced, OnMissing,
+    OnNull, OnUpdate, OrderingConfig, OutboxColumns, OutboxConfig, OutboxSelection, OversizedDeadLetter,
+    PasswordSource, PayloadEncoding, Pipeline, PostgresSourceConfig, PostgresStart, ProcessorConfig, QueueConfig,
+    QueueSendConfig, QueueServers, QueueTarget, RabbitmqConfig, RedisConfig, RedisEntry, RedisSentinel, RedisTopology,
+    RedisTrim, RedisWait, RetryConfig, SchemaRegistry, SharedStorage, SinkConfig, SinkPayload, SlotKind, SourceConfig,
+    SslMode, StateTable, StatusSet, StdoutSinkConfig, TableLayout, TlsSettings, TopicRule, WebhookConfig, hash_tag,
 };
 pub use reload::PipelineFiles;
 pub use schema::json_schema;
 pub(crate) use suggest::lowercase_alphanumerics;
 pub use syntax::pattern::{NamePattern, OutboxPattern, PrefixPattern};
-pub use syntax::route::{Rewrite, Route};
-pub use syntax::template::{Part as TemplatePart, Template};
+pub use syntax::route::{RegexRewrite, Route};
+pub use syntax::template::{Template, TemplatePart};
 
-use crate::model::client_memory::ClientMemory;
-use reader::{FileReader, UnplacedFinding};
+use crate::model::client_memory::ClientCache;
+use reader::{ConfigReader, UnlocatedFinding};
 
 /// Maximum number of violations reported for one file. Nobody would read more.
 const MAX_VIOLATIONS: usize = 500;
@@ -74,23 +75,23 @@ const MAX_PLACING_BYTES: usize = 16 * 1024 * 1024;
 
 /// A pipeline file that was loaded without errors.
 #[derive(Debug, Clone)]
-pub struct Loaded {
+pub struct LoadedPipeline {
     pub path: PathBuf,
     pub pipeline: Pipeline,
     /// Warnings and hints for the user, in the order of the file.
-    pub notes: Vec<Note>,
+    pub notes: Vec<ConfigNote>,
     /// The files that the pipeline was read from. Only [`load_all`] and [`PipelineFiles`] fill this in.
     pub inputs: InputFiles,
     /// A short digest of the file's text, before variables are expanded.
     pub digest: u32,
     text: secrecy::SecretString,
-    memory: ClientMemory,
+    memory: ClientCache,
     name_place: Option<LineAndColumn>,
     /// Whether the source's type is written as `mariadb`.
     is_mariadb: bool,
 }
 
-impl Loaded {
+impl LoadedPipeline {
     /// Builds an error for a file that is valid on its own but conflicts with another pipeline file.
     fn conflict_error(&self, place: Option<LineAndColumn>, key: &str, problem: FileProblem) -> ConfigError {
         let violation = Violation {
@@ -110,7 +111,7 @@ impl Loaded {
 ///
 /// # Errors
 /// Returns all violations in the file, or the reason why the file cannot be read.
-pub fn load(path: &Path, environment: &impl Environment) -> Result<Loaded, ConfigError> {
+pub fn load(path: &Path, environment: &impl Environment) -> Result<LoadedPipeline, ConfigError> {
     load_text(path, &read_text(path)?, environment)
 }
 
@@ -130,7 +131,7 @@ fn strip_byte_order_mark(text: &str) -> &str {
     text.strip_prefix('\u{feff}').unwrap_or(text)
 }
 
-fn parse(path: &Path, text: &str) -> Result<document::Node, ConfigError> {
+fn parse(path: &Path, text: &str) -> Result<document::DocumentNode, ConfigError> {
     document::parse(text).map_err(|unreadable| {
         let mut error = ConfigError::without_line_number(path, unreadable.problem);
         error
@@ -147,8 +148,8 @@ fn parse(path: &Path, text: &str) -> Result<document::Node, ConfigError> {
 /// # Errors
 /// Returns all violations of all files. A folder without pipeline files is an error. So are two files that share a
 /// `metadata.name`, a server id on one MySQL server, a transactional id on one Kafka cluster, or an audit log.
-pub fn load_all(paths: &[PathBuf], environment: &impl Environment) -> Result<Vec<Loaded>, ConfigErrors> {
-    let memory = ClientMemory::default();
+pub fn load_all(paths: &[PathBuf], environment: &impl Environment) -> Result<Vec<LoadedPipeline>, ConfigErrors> {
+    let memory = ClientCache::default();
     let mut loaded = Vec::new();
     let mut errors = Vec::new();
     for path in paths {
@@ -173,7 +174,7 @@ pub fn load_all(paths: &[PathBuf], environment: &impl Environment) -> Result<Vec
 }
 
 /// Returns an error for each file that conflicts with an earlier file.
-fn find_conflicts(loaded: &[Loaded]) -> Vec<ConfigError> {
+fn find_conflicts(loaded: &[LoadedPipeline]) -> Vec<ConfigError> {
     let checks = [
         find_name_conflicts,
         find_slot_conflicts,
@@ -184,7 +185,7 @@ fn find_conflicts(loaded: &[Loaded]) -> Vec<ConfigError> {
     checks.into_iter().flat_map(|check| check(loaded)).collect()
 }
 
-fn find_name_conflicts(loaded: &[Loaded]) -> Vec<ConfigError> {
+fn find_name_conflicts(loaded: &[LoadedPipeline]) -> Vec<ConfigError> {
     let mut first: HashMap<&str, &Path> = HashMap::new();
     let mut errors = Vec::new();
     for file in loaded {
@@ -203,8 +204,8 @@ fn find_name_conflicts(loaded: &[Loaded]) -> Vec<ConfigError> {
 }
 
 /// Finds pipelines that use the same slot on one PostgreSQL server. Each would confirm past the other's events.
-fn find_slot_conflicts(loaded: &[Loaded]) -> Vec<ConfigError> {
-    let mut first: HashMap<(String, String), &Loaded> = HashMap::new();
+fn find_slot_conflicts(loaded: &[LoadedPipeline]) -> Vec<ConfigError> {
+    let mut first: HashMap<(String, String), &LoadedPipeline> = HashMap::new();
     let mut errors = Vec::new();
     for file in loaded {
         let SourceConfig::Postgres(postgres) = &file.pipeline.source else {
@@ -239,7 +240,7 @@ fn find_slot_conflicts(loaded: &[Loaded]) -> Vec<ConfigError> {
 
 /// Finds pipelines that use the same server id on one MySQL server. The server keeps only the newest connection with an
 /// id, so the pipelines would disconnect each other forever.
-fn find_server_id_conflicts(loaded: &[Loaded]) -> Vec<ConfigError> {
+fn find_server_id_conflicts(loaded: &[LoadedPipeline]) -> Vec<ConfigError> {
     let mut first: HashMap<_, &Path> = HashMap::new();
     let mut errors = Vec::new();
     for file in loaded {
@@ -263,11 +264,12 @@ fn find_server_id_conflicts(loaded: &[Loaded]) -> Vec<ConfigError> {
 
 /// Finds pipelines that use the same transactional id on one Kafka cluster. Kafka fences the older producer, so the
 /// pipelines would fence each other forever.
-fn transactional_id_conflicts(loaded: &[Loaded]) -> Vec<ConfigError> {
+fn transactional_id_conflicts(loaded: &[LoadedPipeline]) -> Vec<ConfigError> {
     let mut first: HashMap<_, &Path> = HashMap::new();
     let mut errors = Vec::new();
     for file in loaded {
-        let (Some(id), Some(Kafka { brokers, .. })) = (file.pipeline.transactional_id(), file.pipeline.sink.as_kafka())
+        let (Some(id), Some(KafkaConfig { brokers, .. })) =
+            (file.pipeline.transactional_id(), file.pipeline.sink.as_kafka())
         else {
             continue;
         };
@@ -287,7 +289,7 @@ fn transactional_id_conflicts(loaded: &[Loaded]) -> Vec<ConfigError> {
 }
 
 /// Finds pipelines that share an audit log. Only one pipeline can use the file, so the second would wait forever.
-fn find_audit_log_conflicts(loaded: &[Loaded]) -> Vec<ConfigError> {
+fn find_audit_log_conflicts(loaded: &[LoadedPipeline]) -> Vec<ConfigError> {
     let mut first: HashMap<&Path, &Path> = HashMap::new();
     let mut errors = Vec::new();
     for file in loaded {
@@ -346,13 +348,17 @@ fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-pub(crate) fn load_text(path: &Path, text: &str, environment: &impl Environment) -> Result<Loaded, ConfigError> {
+pub(crate) fn load_text(
+    path: &Path,
+    text: &str,
+    environment: &impl Environment,
+) -> Result<LoadedPipeline, ConfigError> {
     let text = strip_byte_order_mark(text);
     let root = parse(path, text)?;
-    let mut reader = FileReader::new(environment);
+    let mut reader = ConfigReader::new(environment);
     reader.folder = path.parent().unwrap_or(Path::new(""));
     let pipeline = pipeline::read_pipeline(&mut reader, &root);
-    let FileReader {
+    let ConfigReader {
         violations,
         notes,
         facts,
@@ -363,14 +369,14 @@ pub(crate) fn load_text(path: &Path, text: &str, environment: &impl Environment)
             let name_number = facts.name_number;
             let numbers = [name_number].into_iter().chain(notes.iter().map(|note| note.number));
             let places = document::locate_nodes(text, &numbers.take(max_located_violations(text)).collect());
-            let mut notes: Vec<Note> = notes
+            let mut notes: Vec<ConfigNote> = notes
                 .into_iter()
                 .map(
-                    |UnplacedFinding {
+                    |UnlocatedFinding {
                          number,
                          path: key,
                          what: message,
-                     }| Note {
+                     }| ConfigNote {
                         file: path.to_owned(),
                         place: places.get(&number).copied(),
                         path: key,
@@ -379,7 +385,7 @@ pub(crate) fn load_text(path: &Path, text: &str, environment: &impl Environment)
                 )
                 .collect();
             notes.sort_by_key(|note| note.place);
-            Ok(Loaded {
+            Ok(LoadedPipeline {
                 path: path.to_owned(),
                 pipeline,
                 notes,
@@ -403,7 +409,7 @@ fn max_located_violations(text: &str) -> usize {
 }
 
 /// Adds the line and column to each violation, and sorts the violations in the order of the file.
-fn locate_violations(file: &Path, text: &str, mut findings: Vec<UnplacedFinding<FileProblem>>) -> Vec<Violation> {
+fn locate_violations(file: &Path, text: &str, mut findings: Vec<UnlocatedFinding<FileProblem>>) -> Vec<Violation> {
     // Node numbers follow the order of the text, except for nodes reached through a YAML alias.
     findings.sort_by_key(|finding| finding.number);
     let shown = max_located_violations(text);
@@ -411,7 +417,7 @@ fn locate_violations(file: &Path, text: &str, mut findings: Vec<UnplacedFinding<
     findings.truncate(shown);
     let numbers: BTreeSet<usize> = findings.iter().map(|finding| finding.number).collect();
     let places: BTreeMap<usize, LineAndColumn> = document::locate_nodes(text, &numbers);
-    let violation = |UnplacedFinding { number, path, what }| Violation {
+    let violation = |UnlocatedFinding { number, path, what }| Violation {
         file: file.to_owned(),
         place: places.get(&number).copied(),
         path,

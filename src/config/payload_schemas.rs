@@ -28,7 +28,7 @@ pub struct PayloadSchemas {
 /// A problem with a schema file or with the schema folder.
 #[derive(Debug, Error)]
 #[error("`{}` {fault}", .path.display())]
-pub struct FileFault {
+pub struct SchemaFileError {
     pub path: PathBuf,
     pub fault: SchemaFault,
 }
@@ -58,12 +58,12 @@ impl PayloadSchemas {
     ///
     /// # Errors
     /// Returns all problems with the folder and its files, sorted by file name.
-    pub fn read(folder: &Path) -> Result<Self, Vec<FileFault>> {
+    pub fn read(folder: &Path) -> Result<Self, Vec<SchemaFileError>> {
         let mut schemas = Self::default();
         let mut faults = Vec::new();
         let mut note = |path: &Path, result: Result<(), SchemaFault>| {
             let path = path.to_owned();
-            faults.extend(result.err().map(|fault| FileFault { path, fault }));
+            faults.extend(result.err().map(|fault| SchemaFileError { path, fault }));
         };
         let (types, mut result) = list_visible_entries(folder);
         for of_type in types {

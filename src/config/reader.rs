@@ -1,6 +1,6 @@
 //! Reads typed values from the YAML tree. After a mistake, the reader records a violation and continues.
 //!
-//! Each reading function returns a value or [`Reported`], which only [`FileReader::report_at_value`] can create. So every failed
+//! Each reading function returns a value or [`ViolationReported`], which only [`ConfigReader::report_at_value`] can create. So every failed
 //! read has a recorded violation, and a pipeline is built exactly when there are no violations.
 
 use std::fmt;
@@ -8,22 +8,22 @@ use std::ops::{Deref, RangeInclusive};
 use std::path::Path;
 use std::time::Duration;
 
-use super::document::{Node, NodeValue};
+use super::document::{DocumentNode, NodeValue};
 use super::environment::Environment;
 use super::error::FileProblem;
 use super::key::StandIn;
 use super::pipeline::FileFacts;
 use super::shown::{describe_type, describe_value, is_secret_key_path, join_key_path, join_with_or, quote_or_redact};
 use super::suggest::closest_match;
-use super::syntax::placeholder::{self, Segment};
+use super::syntax::placeholder::{self, TextSegment};
 use super::syntax::quantity::{self, format_duration, format_size};
 use super::syntax::url::{PORT_AS_HOST, has_port_as_host};
 
 /// The proof that a violation was recorded.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Reported(());
+pub(super) struct ViolationReported(());
 
-pub(super) type Read<T> = Result<T, Reported>;
+pub(super) type ReadResult<T> = Result<T, ViolationReported>;
 
 /// The format of a pipeline file, as chosen by its `apiVersion`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub(super) enum ApiVersion {
 
 /// A violation or a note whose line and column are not looked up yet.
 #[derive(Debug)]
-pub(super) struct UnplacedFinding<T> {
+pub(super) struct UnlocatedFinding<T> {
     pub(super) number: usize,
     pub(super) path: String,
     pub(super) what: T,
@@ -53,24 +53,24 @@ pub(super) struct KeyLocation {
 
 /// A YAML value together with its location in the file.
 #[derive(Debug, Clone)]
-pub(super) struct FileField<'n> {
+pub(super) struct ConfigField<'n> {
     pub(super) at: KeyLocation,
-    pub(super) node: &'n Node,
+    pub(super) node: &'n DocumentNode,
 }
 
-impl<'n> FileField<'n> {
-    pub(super) fn new(path: String, key: usize, node: &'n Node) -> Self {
+impl<'n> ConfigField<'n> {
+    pub(super) fn new(path: String, key: usize, node: &'n DocumentNode) -> Self {
         let value = node.number;
         let at = KeyLocation { path, key, value };
         Self { at, node }
     }
 
-    pub(super) fn root(node: &'n Node) -> Self {
+    pub(super) fn root(node: &'n DocumentNode) -> Self {
         Self::new(String::new(), node.number, node)
     }
 
     /// Returns the entries of a mapping without checking them. Any other value has no entries.
-    pub(super) fn entries(&self) -> impl Iterator<Item = (&'n str, FileField<'n>)> {
+    pub(super) fn entries(&self) -> impl Iterator<Item = (&'n str, ConfigField<'n>)> {
         let pairs = match &self.node.value {
             NodeValue::Mapping(pairs) => &pairs[..],
             _ => &[],
@@ -85,12 +85,12 @@ impl<'n> FileField<'n> {
     }
 
     /// Returns the entry with this key, if the value is a mapping that has the key.
-    pub(super) fn child(&self, name: &str) -> Option<FileField<'n>> {
+    pub(super) fn child(&self, name: &str) -> Option<ConfigField<'n>> {
         self.entries().find(|(key, _)| *key == name).map(|(_, field)| field)
     }
 }
 
-impl Deref for FileField<'_> {
+impl Deref for ConfigField<'_> {
     type Target = KeyLocation;
 
     fn deref(&self) -> &KeyLocation {
@@ -100,7 +100,7 @@ impl Deref for FileField<'_> {
 
 /// A string after its placeholders are filled in.
 #[derive(Clone)]
-pub(super) struct FilledText {
+pub(super) struct ExpandedText {
     pub(super) value: String,
     /// Whether the text contained a placeholder. If so, the value may be parsed as the key's type, and must not appear
     /// in messages.
@@ -108,7 +108,7 @@ pub(super) struct FilledText {
     source: String,
 }
 
-impl FilledText {
+impl ExpandedText {
     /// Describes the value for an error message, without revealing what a placeholder expanded to.
     pub(super) fn describe_for_error(&self) -> String {
         if self.expanded {
@@ -123,7 +123,7 @@ impl FilledText {
 }
 
 /// Omits the value from Debug output, because the value could be a secret.
-impl fmt::Debug for FilledText {
+impl fmt::Debug for ExpandedText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Text")
             .field("expanded", &self.expanded)
@@ -131,10 +131,10 @@ impl fmt::Debug for FilledText {
     }
 }
 
-/// A YAML mapping whose keys are taken one by one. [`FileReader::report_unknown_keys`] reports the remaining keys as unknown.
+/// A YAML mapping whose keys are taken one by one. [`ConfigReader::report_unknown_keys`] reports the remaining keys as unknown.
 #[derive(Debug)]
 pub(super) struct Mapping<'n> {
-    pub(super) whole: FileField<'n>,
+    pub(super) whole: ConfigField<'n>,
     entries: Vec<MappingEntry<'n>>,
     known: Vec<&'static str>,
 }
@@ -142,40 +142,40 @@ pub(super) struct Mapping<'n> {
 #[derive(Debug)]
 struct MappingEntry<'n> {
     name: &'n str,
-    field: FileField<'n>,
+    field: ConfigField<'n>,
 }
 
 impl<'n> Mapping<'n> {
     /// Marks a key as known, and removes and returns its entry if the mapping has the key.
-    pub(super) fn take(&mut self, name: &'static str) -> Option<FileField<'n>> {
+    pub(super) fn take(&mut self, name: &'static str) -> Option<ConfigField<'n>> {
         self.known.push(name);
         let index = self.entries.iter().position(|entry| entry.name == name)?;
         Some(self.entries.remove(index).field)
     }
 
     /// Takes all remaining entries. Use this for mappings whose keys the user chooses.
-    pub(super) fn take_all(&mut self) -> impl Iterator<Item = (&'n str, FileField<'n>)> {
+    pub(super) fn take_all(&mut self) -> impl Iterator<Item = (&'n str, ConfigField<'n>)> {
         std::mem::take(&mut self.entries)
             .into_iter()
             .map(|entry| (entry.name, entry.field))
     }
 }
 
-pub(super) struct FileReader<'e> {
+pub(super) struct ConfigReader<'e> {
     pub(super) environment: &'e dyn Environment,
     /// The folder that contains the pipeline file, used to resolve relative paths.
     pub(super) folder: &'e Path,
     pub(super) version: ApiVersion,
-    pub(super) violations: Vec<UnplacedFinding<FileProblem>>,
-    pub(super) notes: Vec<UnplacedFinding<String>>,
+    pub(super) violations: Vec<UnlocatedFinding<FileProblem>>,
+    pub(super) notes: Vec<UnlocatedFinding<String>>,
     pub(super) facts: FileFacts,
     /// The text for missing variables and files, while a value is being read with one.
     pub(super) stand_in: Option<StandIn>,
 }
 
-impl<'e> FileReader<'e> {
+impl<'e> ConfigReader<'e> {
     pub(super) fn new(environment: &'e dyn Environment) -> Self {
-        FileReader {
+        ConfigReader {
             environment,
             folder: Path::new(""),
             version: ApiVersion::Tailpost,
@@ -191,22 +191,22 @@ impl<'e> FileReader<'e> {
     }
 
     /// Records a violation at the YAML node with this number.
-    pub(super) fn report_at(&mut self, number: usize, path: &str, problem: FileProblem) -> Reported {
-        self.violations.push(UnplacedFinding {
+    pub(super) fn report_at(&mut self, number: usize, path: &str, problem: FileProblem) -> ViolationReported {
+        self.violations.push(UnlocatedFinding {
             number,
             path: path.to_owned(),
             what: problem,
         });
-        Reported(())
+        ViolationReported(())
     }
 
     /// Records a violation that points at a field's value.
-    pub(super) fn report_at_value(&mut self, field: &KeyLocation, problem: FileProblem) -> Reported {
+    pub(super) fn report_at_value(&mut self, field: &KeyLocation, problem: FileProblem) -> ViolationReported {
         self.report_at(field.value, &field.path, problem)
     }
 
     /// Records a violation that points at a field's key instead of its value.
-    pub(super) fn report_at_key(&mut self, field: &KeyLocation, problem: FileProblem) -> Reported {
+    pub(super) fn report_at_key(&mut self, field: &KeyLocation, problem: FileProblem) -> ViolationReported {
         self.report_at(field.key, &field.path, problem)
     }
 
@@ -215,7 +215,7 @@ impl<'e> FileReader<'e> {
         field: &KeyLocation,
         expected: impl Into<String>,
         found: String,
-    ) -> Reported {
+    ) -> ViolationReported {
         self.report_at_value(
             field,
             FileProblem::Unexpected {
@@ -226,7 +226,7 @@ impl<'e> FileReader<'e> {
         )
     }
 
-    pub(super) fn refuse_value(&mut self, field: &KeyLocation, message: impl Into<String>) -> Reported {
+    pub(super) fn refuse_value(&mut self, field: &KeyLocation, message: impl Into<String>) -> ViolationReported {
         self.report_at_value(
             field,
             FileProblem::Refused {
@@ -236,13 +236,13 @@ impl<'e> FileReader<'e> {
     }
 
     /// Like [`Self::refuse_value`], but points at the key instead of its value.
-    pub(super) fn refuse_key(&mut self, field: &KeyLocation, message: impl Into<String>) -> Reported {
+    pub(super) fn refuse_key(&mut self, field: &KeyLocation, message: impl Into<String>) -> ViolationReported {
         let message = message.into();
         self.report_at_key(field, FileProblem::Refused { message })
     }
 
     pub(super) fn add_warning(&mut self, field: &KeyLocation, message: impl Into<String>) {
-        self.notes.push(UnplacedFinding {
+        self.notes.push(UnlocatedFinding {
             number: field.key,
             path: field.path.clone(),
             what: message.into(),
@@ -250,7 +250,7 @@ impl<'e> FileReader<'e> {
     }
 
     /// Starts reading a YAML mapping. Duplicate keys, merge keys and non-string keys are reported here, once.
-    pub(super) fn read_mapping<'n>(&mut self, field: &FileField<'n>) -> Read<Mapping<'n>> {
+    pub(super) fn read_mapping<'n>(&mut self, field: &ConfigField<'n>) -> ReadResult<Mapping<'n>> {
         let NodeValue::Mapping(pairs) = &field.node.value else {
             return Err(self.report_wrong_type(field, "a mapping"));
         };
@@ -276,7 +276,7 @@ impl<'e> FileReader<'e> {
             } else if seen.insert(name) {
                 entries.push(MappingEntry {
                     name,
-                    field: FileField::new(path, key.number, value),
+                    field: ConfigField::new(path, key.number, value),
                 });
             } else {
                 self.report_at(key.number, &path, FileProblem::DuplicateKey);
@@ -290,7 +290,12 @@ impl<'e> FileReader<'e> {
     }
 
     /// Reports that a mapping lacks a required key. `expected` describes the key's value.
-    pub(super) fn report_missing_key(&mut self, mapping: &KeyLocation, name: &str, expected: &str) -> Reported {
+    pub(super) fn report_missing_key(
+        &mut self,
+        mapping: &KeyLocation,
+        name: &str,
+        expected: &str,
+    ) -> ViolationReported {
         let expected = expected.to_owned();
         self.report_at(
             mapping.value,
@@ -308,17 +313,18 @@ impl<'e> FileReader<'e> {
         }
     }
 
-    pub(super) fn read_list<'n>(&mut self, field: &FileField<'n>) -> Read<Vec<FileField<'n>>> {
+    pub(super) fn read_list<'n>(&mut self, field: &ConfigField<'n>) -> ReadResult<Vec<ConfigField<'n>>> {
         let NodeValue::List(items) = &field.node.value else {
             return Err(self.report_wrong_type(field, "a list"));
         };
-        let at =
-            |(index, node): (usize, &'n Node)| FileField::new(format!("{}[{index}]", field.path), node.number, node);
+        let at = |(index, node): (usize, &'n DocumentNode)| {
+            ConfigField::new(format!("{}[{index}]", field.path), node.number, node)
+        };
         Ok(items.iter().enumerate().map(at).collect())
     }
 
     /// Reads a string and expands its placeholders.
-    pub(super) fn read_text(&mut self, field: &FileField<'_>) -> Read<FilledText> {
+    pub(super) fn read_text(&mut self, field: &ConfigField<'_>) -> ReadResult<ExpandedText> {
         match &field.node.value {
             NodeValue::Text(source) => self.expand_placeholders(field, source),
             _ => Err(self.report_wrong_type(field, "text")),
@@ -326,7 +332,7 @@ impl<'e> FileReader<'e> {
     }
 
     /// Reads a string that must not be empty.
-    pub(super) fn read_non_empty_text(&mut self, field: &FileField<'_>) -> Read<String> {
+    pub(super) fn read_non_empty_text(&mut self, field: &ConfigField<'_>) -> ReadResult<String> {
         let text = self.read_text(field)?;
         if text.value.is_empty() {
             return Err(self.report_unexpected(field, "text that is not empty", text.describe_for_error()));
@@ -335,14 +341,14 @@ impl<'e> FileReader<'e> {
     }
 
     /// Reads a string without expanding placeholders, for values such as templates that handle their own placeholders.
-    pub(super) fn read_unexpanded_text<'n>(&mut self, field: &FileField<'n>) -> Read<&'n str> {
+    pub(super) fn read_unexpanded_text<'n>(&mut self, field: &ConfigField<'n>) -> ReadResult<&'n str> {
         match &field.node.value {
             NodeValue::Text(source) => Ok(source),
             _ => Err(self.report_wrong_type(field, "text")),
         }
     }
 
-    pub(super) fn read_boolean(&mut self, field: &FileField<'_>) -> Read<bool> {
+    pub(super) fn read_boolean(&mut self, field: &ConfigField<'_>) -> ReadResult<bool> {
         const EXPECTED: &str = "true or false";
         let source = match &field.node.value {
             NodeValue::Bool(flag) => return Ok(*flag),
@@ -371,7 +377,7 @@ impl<'e> FileReader<'e> {
         ))
     }
 
-    pub(super) fn read_integer(&mut self, field: &FileField<'_>, range: RangeInclusive<i64>) -> Read<i64> {
+    pub(super) fn read_integer(&mut self, field: &ConfigField<'_>, range: RangeInclusive<i64>) -> ReadResult<i64> {
         let expected = match (*range.start(), *range.end()) {
             (from, i64::MAX) => format!("a whole number, {from} or more"),
             (from, to) => format!("a whole number from {from} to {to}"),
@@ -411,10 +417,10 @@ impl<'e> FileReader<'e> {
     /// Reads a number that may have a fraction. `expected` describes the allowed range for the error message.
     pub(super) fn read_number(
         &mut self,
-        field: &FileField<'_>,
+        field: &ConfigField<'_>,
         range: RangeInclusive<f64>,
         expected: &str,
-    ) -> Read<f64> {
+    ) -> ReadResult<f64> {
         let (number, found, remedy) = match &field.node.value {
             // The cast is harmless: an integer too large for an exact float is out of range for every key.
             NodeValue::Integer(number) => (Some(*number as f64), number.to_string(), None),
@@ -446,7 +452,11 @@ impl<'e> FileReader<'e> {
         }
     }
 
-    pub(super) fn read_duration(&mut self, field: &FileField<'_>, range: RangeInclusive<Duration>) -> Read<Duration> {
+    pub(super) fn read_duration(
+        &mut self,
+        field: &ConfigField<'_>,
+        range: RangeInclusive<Duration>,
+    ) -> ReadResult<Duration> {
         let source = match &field.node.value {
             NodeValue::Text(source) => source,
             NodeValue::Integer(number) => {
@@ -478,7 +488,7 @@ impl<'e> FileReader<'e> {
         Ok(duration)
     }
 
-    pub(super) fn read_size(&mut self, field: &FileField<'_>, range: RangeInclusive<u64>) -> Read<u64> {
+    pub(super) fn read_size(&mut self, field: &ConfigField<'_>, range: RangeInclusive<u64>) -> ReadResult<u64> {
         let (size, found) = match &field.node.value {
             NodeValue::Integer(number) => (u64::try_from(*number).ok(), number.to_string()),
             NodeValue::Text(source) => {
@@ -499,7 +509,11 @@ impl<'e> FileReader<'e> {
 
     /// Reads a value that must be one of `words`. The caller must give its own error for words that are removed or not
     /// yet supported.
-    pub(super) fn read_keyword<T: Clone>(&mut self, field: &FileField<'_>, words: &[(&'static str, T)]) -> Read<T> {
+    pub(super) fn read_keyword<T: Clone>(
+        &mut self,
+        field: &ConfigField<'_>,
+        words: &[(&'static str, T)],
+    ) -> ReadResult<T> {
         let text = self.read_text(field)?;
         match words.iter().find(|(word, _)| *word == text.value) {
             Some((_, meaning)) => Ok(meaning.clone()),
@@ -510,10 +524,10 @@ impl<'e> FileReader<'e> {
     /// Reports an unknown word, and suggests the most similar known word.
     pub(super) fn report_unknown_keyword<'w>(
         &mut self,
-        field: &FileField<'_>,
-        text: &FilledText,
+        field: &ConfigField<'_>,
+        text: &ExpandedText,
         words: impl Iterator<Item = &'w str> + Clone,
-    ) -> Reported {
+    ) -> ViolationReported {
         let expected = join_with_or(words.clone().map(|word| format!("`{word}`")).collect());
         let suggestion = if text.expanded {
             None
@@ -532,7 +546,7 @@ impl<'e> FileReader<'e> {
     }
 
     /// Reports a value of the wrong YAML type.
-    pub(super) fn report_wrong_type(&mut self, field: &FileField<'_>, expected: &str) -> Reported {
+    pub(super) fn report_wrong_type(&mut self, field: &ConfigField<'_>, expected: &str) -> ViolationReported {
         let value = &field.node.value;
         let remedy = match (expected, value) {
             ("text", NodeValue::Bool(_) | NodeValue::Integer(_) | NodeValue::Float(_)) => Some("quote it"),
@@ -556,19 +570,19 @@ impl<'e> FileReader<'e> {
     }
 
     /// Reads a secret string, which must never appear in a message.
-    pub(super) fn read_secret(&mut self, field: &FileField<'_>, expected: &str) -> Read<String> {
+    pub(super) fn read_secret(&mut self, field: &ConfigField<'_>, expected: &str) -> ReadResult<String> {
         match &field.node.value {
             NodeValue::Text(source) => Ok(self.expand_placeholders(field, source)?.value),
             value => Err(self.report_unexpected(field, expected, describe_type(value).to_owned())),
         }
     }
 
-    fn expand_placeholders(&mut self, field: &FileField<'_>, source: &str) -> Read<FilledText> {
+    fn expand_placeholders(&mut self, field: &ConfigField<'_>, source: &str) -> ReadResult<ExpandedText> {
         let segments = match placeholder::split_into_segments(source) {
             Ok(segments) => segments,
             Err(message) => return Err(self.report_at_value(field, FileProblem::Placeholder { message })),
         };
-        let mut text = FilledText {
+        let mut text = ExpandedText {
             value: String::new(),
             expanded: false,
             source: source.to_owned(),
@@ -576,8 +590,8 @@ impl<'e> FileReader<'e> {
         let mut failed = None;
         for segment in segments {
             match segment {
-                Segment::Literal(literal) => text.value.push_str(&literal),
-                Segment::Placeholder(asked) => {
+                TextSegment::Literal(literal) => text.value.push_str(&literal),
+                TextSegment::Placeholder(asked) => {
                     text.expanded = true;
                     match self.fill_placeholder(field, asked) {
                         Ok(value) => text.value.push_str(&value),

@@ -7,23 +7,23 @@ use std::path::{Path, PathBuf};
 
 use super::environment::Environment;
 use super::error::{ConfigError, FileProblem};
-use super::inputs::{InputFiles, NotingEnvironment};
-use super::{Loaded, find_conflicts, list_pipeline_files, load, load_text};
-use crate::model::client_memory::ClientMemory;
+use super::inputs::{FileTrackingEnvironment, InputFiles};
+use super::{LoadedPipeline, find_conflicts, list_pipeline_files, load, load_text};
+use crate::model::client_memory::ClientCache;
 
 /// The files and folders that a process was started with, and the pipelines that it should run.
 #[derive(Debug)]
 pub struct PipelineFiles {
     paths: Vec<PathBuf>,
-    accepted: Vec<Loaded>,
+    accepted: Vec<LoadedPipeline>,
     /// Everything that was read last time, also for the invalid files.
     seen: InputFiles,
-    memory: ClientMemory,
+    memory: ClientCache,
 }
 
 impl PipelineFiles {
     /// `loaded` is what [`super::load_all`] returned for these paths.
-    pub fn new(paths: Vec<PathBuf>, loaded: Vec<Loaded>) -> Self {
+    pub fn new(paths: Vec<PathBuf>, loaded: Vec<LoadedPipeline>) -> Self {
         let mut seen = InputFiles::default();
         loaded.iter().for_each(|file| seen.merge(&file.inputs));
         Self {
@@ -35,7 +35,7 @@ impl PipelineFiles {
     }
 
     /// The pipelines that should run.
-    pub fn accepted_pipelines(&self) -> &[Loaded] {
+    pub fn accepted_pipelines(&self) -> &[LoadedPipeline] {
         &self.accepted
     }
 
@@ -55,7 +55,7 @@ impl PipelineFiles {
     pub fn reload(&mut self, environment: &dyn Environment) -> Vec<ConfigError> {
         let (mut wanted, mut errors) = self.load_files(environment);
         let before = std::mem::take(&mut self.accepted);
-        let is_new = |file: &Loaded| before.iter().all(|old| old.inputs != file.inputs);
+        let is_new = |file: &LoadedPipeline| before.iter().all(|old| old.inputs != file.inputs);
         let mut refused = 0;
         loop {
             for error in &errors[refused..] {
@@ -88,7 +88,7 @@ impl PipelineFiles {
         if now == file.inputs {
             return false;
         }
-        let environment = NotingEnvironment {
+        let environment = FileTrackingEnvironment {
             variables,
             inputs: RefCell::new(now),
             memory: &self.memory,
@@ -96,14 +96,14 @@ impl PipelineFiles {
         let Ok(renewed) = load_text(&file.path, file.text.expose_secret(), &environment) else {
             return false;
         };
-        *file = Loaded {
+        *file = LoadedPipeline {
             inputs: environment.inputs.into_inner(),
             ..renewed
         };
         true
     }
 
-    fn load_files(&mut self, environment: &dyn Environment) -> (Vec<Loaded>, Vec<ConfigError>) {
+    fn load_files(&mut self, environment: &dyn Environment) -> (Vec<LoadedPipeline>, Vec<ConfigError>) {
         let (mut loaded, mut errors, mut files) = (Vec::new(), Vec::new(), Vec::new());
         for path in &self.paths {
             match list_pipeline_files(path) {
@@ -133,9 +133,9 @@ impl PipelineFiles {
 pub(super) fn load_tracking_inputs(
     path: &Path,
     variables: &dyn Environment,
-    memory: &ClientMemory,
-) -> (Result<Loaded, ConfigError>, InputFiles) {
-    let environment = NotingEnvironment {
+    memory: &ClientCache,
+) -> (Result<LoadedPipeline, ConfigError>, InputFiles) {
+    let environment = FileTrackingEnvironment {
         variables,
         inputs: RefCell::default(),
         memory,
@@ -143,7 +143,7 @@ pub(super) fn load_tracking_inputs(
     environment.track_input_path(path);
     let result = load(path, &environment);
     let inputs = environment.inputs.into_inner();
-    let result = result.map(|file| Loaded {
+    let result = result.map(|file| LoadedPipeline {
         inputs: inputs.clone(),
         ..file
     });

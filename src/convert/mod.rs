@@ -9,7 +9,7 @@ mod report;
 pub(crate) mod yaml;
 
 pub use compare::describe_differences;
-pub use report::{ConversionReport, OptionFate, ReportEntry};
+pub use report::{ConversionReport, OptionOutcome, ReportEntry};
 
 /// The result of a conversion: a pipeline file and a report.
 #[derive(Debug)]

@@ -4,7 +4,7 @@ use std::fmt;
 
 /// How the conversion handled a connector option.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum OptionFate {
+pub enum OptionOutcome {
     /// The option was carried over into the pipeline file.
     Taken,
     /// The option is not needed, because tailpost gives the same result without it.
@@ -19,7 +19,7 @@ pub enum OptionFate {
     Unknown,
 }
 
-impl OptionFate {
+impl OptionOutcome {
     const ALL: [Self; 6] = [
         Self::Taken,
         Self::NotNeeded,
@@ -46,7 +46,7 @@ impl OptionFate {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReportEntry {
     pub option: String,
-    pub fate: OptionFate,
+    pub fate: OptionOutcome,
     pub text: String,
 }
 
@@ -56,7 +56,7 @@ pub struct ConversionReport {
 }
 
 impl ConversionReport {
-    pub(super) fn add(&mut self, fate: OptionFate, option: impl Into<String>, text: impl Into<String>) {
+    pub(super) fn add(&mut self, fate: OptionOutcome, option: impl Into<String>, text: impl Into<String>) {
         let entry = ReportEntry {
             option: option.into(),
             fate,
@@ -69,7 +69,7 @@ impl ConversionReport {
 
     /// Whether the option is already reported as impossible to convert or as unknown.
     pub(super) fn needs_manual_work(&self, option: &str) -> bool {
-        let is_open = |entry: &ReportEntry| matches!(entry.fate, OptionFate::NotPossible | OptionFate::Unknown);
+        let is_open = |entry: &ReportEntry| matches!(entry.fate, OptionOutcome::NotPossible | OptionOutcome::Unknown);
         self.entries
             .iter()
             .any(|entry| entry.option == option && is_open(entry))
@@ -78,7 +78,7 @@ impl ConversionReport {
     /// Removes the entries that report this option as carried over.
     pub(super) fn retract_converted(&mut self, option: &str) {
         self.entries
-            .retain(|entry| entry.option != option || entry.fate != OptionFate::Taken);
+            .retain(|entry| entry.option != option || entry.fate != OptionOutcome::Taken);
     }
 
     /// Returns the entries in the order in which they were added.
@@ -88,14 +88,14 @@ impl ConversionReport {
 
     /// Whether the pipeline file is usable without manual changes.
     pub fn is_complete(&self) -> bool {
-        let is_open = |entry: &ReportEntry| matches!(entry.fate, OptionFate::NotPossible | OptionFate::Unknown);
+        let is_open = |entry: &ReportEntry| matches!(entry.fate, OptionOutcome::NotPossible | OptionOutcome::Unknown);
         !self.entries.iter().any(is_open)
     }
 }
 
 impl fmt::Display for ConversionReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for fate in OptionFate::ALL {
+        for fate in OptionOutcome::ALL {
             let entries: Vec<&ReportEntry> = self.entries.iter().filter(|entry| entry.fate == fate).collect();
             if entries.is_empty() {
                 continue;

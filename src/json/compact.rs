@@ -3,7 +3,7 @@
 use std::mem;
 
 use super::scan::JsonScanner;
-use crate::config::pipeline::LeftOut;
+use crate::config::pipeline::OmittedMembers;
 
 /// An array or object whose closing bracket has not been read yet.
 #[derive(Debug)]
@@ -14,7 +14,7 @@ struct OpenContainer {
 
 /// Removes white space from a JSON value, and drops the members that `left_out` selects at any depth. Returns `None` if
 /// the text is not valid JSON.
-pub(crate) fn compact(text: &str, left_out: LeftOut) -> Option<Vec<u8>> {
+pub(crate) fn compact(text: &str, left_out: OmittedMembers) -> Option<Vec<u8>> {
     // Validate first, because the loop below assumes valid JSON.
     if !super::is_valid_json(text) {
         return None;
@@ -79,12 +79,12 @@ mod tests {
 
     use super::*;
 
-    const NOTHING: LeftOut = LeftOut {
+    const NOTHING: OmittedMembers = OmittedMembers {
         null_members: false,
         empty_arrays: false,
     };
 
-    fn compacted(text: &str, left_out: LeftOut) -> Option<String> {
+    fn compacted(text: &str, left_out: OmittedMembers) -> Option<String> {
         compact(text, left_out).map(|bytes| String::from_utf8(bytes).unwrap())
     }
 
@@ -119,7 +119,7 @@ mod tests {
     fn compacting_drops_null_and_empty_array_members_at_every_depth_if_asked() {
         let text = r#" {"n": null, "a": {"e": [ ], "n" : null , "x": [null, [ ], {"n": null, "e": []}]}, "e": [
             ], "last": null} "#;
-        let left_out = |null_members, empty_arrays| LeftOut {
+        let left_out = |null_members, empty_arrays| OmittedMembers {
             null_members,
             empty_arrays,
         };
@@ -164,7 +164,7 @@ mod tests {
         })
     }
 
-    fn left_out_of(value: Value, left_out: LeftOut) -> Value {
+    fn left_out_of(value: Value, left_out: OmittedMembers) -> Value {
         let is_left_out = |value: &Value| {
             (left_out.null_members && value.is_null())
                 || (left_out.empty_arrays && value.as_array().is_some_and(Vec::is_empty))
@@ -186,7 +186,7 @@ mod tests {
     proptest! {
         #[test]
         fn compacted_json_has_the_same_value(value in any_value(), null_members: bool, empty_arrays: bool) {
-            let left_out = LeftOut { null_members, empty_arrays };
+            let left_out = OmittedMembers { null_members, empty_arrays };
             let text = serde_json::to_string_pretty(&value).unwrap();
             let compacted = compacted(&text, left_out).unwrap();
             let expected = left_out_of(value, left_out);

@@ -10,10 +10,10 @@ mod scan;
 
 use std::borrow::Cow;
 
-use scan::{JsonScanner, Written};
+use scan::{JsonScanner, RawJsonString};
 
 pub(crate) use compact::compact;
-pub(crate) use edit::{EditVerdict, JsonLookup, NotJson, edit_at_paths};
+pub(crate) use edit::{EditAction, JsonLookup, NotJson, edit_at_paths};
 pub(crate) use expand::{expand_like_debezium, write_number};
 pub(crate) use scan::unescaped_prefix_len;
 
@@ -23,9 +23,9 @@ pub(crate) struct NotAnObject;
 
 /// The name of a JSON member as written, with its escapes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Name<'a>(Written<'a>);
+pub(crate) struct MemberName<'a>(RawJsonString<'a>);
 
-impl<'a> Name<'a> {
+impl<'a> MemberName<'a> {
     /// The member's name with its escapes decoded; `None` if it contains half a surrogate pair.
     pub(crate) fn decoded_text(self) -> Option<Cow<'a, str>> {
         let Self(written) = self;
@@ -47,11 +47,14 @@ impl<'a> Name<'a> {
 
 /// Calls `member` with the name and raw value of each member of a JSON object, in order and including duplicates.
 /// Values have no surrounding white space. `member` may already have been called when an error is returned.
-pub(crate) fn for_each_member<'a>(text: &'a str, member: impl FnMut(Name<'a>, &'a str)) -> Result<(), NotAnObject> {
+pub(crate) fn for_each_member<'a>(
+    text: &'a str,
+    member: impl FnMut(MemberName<'a>, &'a str),
+) -> Result<(), NotAnObject> {
     scan_members(text, member).ok_or(NotAnObject)
 }
 
-fn scan_members<'a>(text: &'a str, mut member: impl FnMut(Name<'a>, &'a str)) -> Option<()> {
+fn scan_members<'a>(text: &'a str, mut member: impl FnMut(MemberName<'a>, &'a str)) -> Option<()> {
     let mut scanner = JsonScanner::new(text);
     scanner.skip_space();
     if !scanner.consume_if_next(b'{') {
@@ -60,7 +63,7 @@ fn scan_members<'a>(text: &'a str, mut member: impl FnMut(Name<'a>, &'a str)) ->
     scanner.skip_space();
     let mut ends = scanner.consume_if_next(b'}');
     while !ends {
-        let name = Name(scanner.scan_member_name()?);
+        let name = MemberName(scanner.scan_member_name()?);
         member(name, scanner.scan_value()?);
         scanner.skip_space();
         ends = scanner.consume_if_next(b'}');
@@ -291,7 +294,7 @@ mod tests {
 
     fn members(text: &str) -> Option<Vec<(&str, &str)>> {
         let mut members = Vec::new();
-        for_each_member(text, |Name(name), value| members.push((name.quoted, value))).ok()?;
+        for_each_member(text, |MemberName(name), value| members.push((name.quoted, value))).ok()?;
         Some(members)
     }
 

@@ -13,7 +13,7 @@ pub(super) struct JsonScanner<'a> {
 
 /// A JSON string as written, with its escapes not decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Written<'a> {
+pub(super) struct RawJsonString<'a> {
     pub(super) quoted: &'a str,
     pub(super) unquoted: &'a str,
     pub(super) has_escapes: bool,
@@ -77,7 +77,7 @@ impl<'a> JsonScanner<'a> {
     }
 
     /// Consumes a member's name and colon, and stops at the member's value.
-    pub(super) fn scan_member_name(&mut self) -> Option<Written<'a>> {
+    pub(super) fn scan_member_name(&mut self) -> Option<RawJsonString<'a>> {
         let begin = self.at;
         if !self.consume_if_next(b'"') {
             return None;
@@ -89,7 +89,7 @@ impl<'a> JsonScanner<'a> {
             return None;
         }
         self.skip_space();
-        Some(Written {
+        Some(RawJsonString {
             quoted,
             unquoted,
             has_escapes,

@@ -16,18 +16,18 @@ pub struct Seq(pub u64);
 
 /// The handle through which a sink reports delivery results to the in-flight window. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Acks(pub(crate) Arc<AckBoard>);
+pub struct Acks(pub(crate) Arc<SharedAckState>);
 
 /// A failed delivery, or a failure of the whole sink if `seq` is `None`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Failure {
+pub struct DeliveryFailure {
     pub seq: Option<Seq>,
     pub error: DeliveryError,
 }
 
 /// A single record that the target refused, while the sink continues with other records.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refused {
+pub struct RefusalReport {
     pub seq: Seq,
     pub record: Record,
     pub error: DeliveryError,
@@ -39,7 +39,7 @@ pub struct Refused {
 
 /// A failed delivery attempt that the sink will retry by itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Tried {
+pub struct FailedAttemptReport {
     pub seq: Seq,
     /// Number of attempts so far.
     pub attempts: u32,
@@ -47,16 +47,16 @@ pub struct Tried {
 }
 
 #[derive(Debug)]
-pub(crate) struct AckBoard {
+pub(crate) struct SharedAckState {
     /// One acknowledgement bit per sequence number, in a ring that is at least as large as the in-flight window.
     pub(crate) done: Box<[AtomicU64]>,
     /// Records that were acknowledged in any order, and that the figures do not count yet.
     pub(crate) arrived: Mutex<Vec<Seq>>,
-    pub(crate) failures: Mutex<Vec<Failure>>,
-    pub(crate) refused: Mutex<Vec<Refused>>,
+    pub(crate) failures: Mutex<Vec<DeliveryFailure>>,
+    pub(crate) refused: Mutex<Vec<RefusalReport>>,
     /// Whether to collect failed attempts. Only the audit log and the dispatch records need them.
     pub(crate) keeps_tried: AtomicBool,
-    pub(crate) tried: Mutex<Vec<Tried>>,
+    pub(crate) tried: Mutex<Vec<FailedAttemptReport>>,
     /// Records that the target acknowledged and did not store; `None` unless the clean-up needs them.
     pub(crate) dropped: Mutex<Option<Vec<Seq>>>,
     pub(crate) changed: Notify,
@@ -66,7 +66,7 @@ pub(crate) struct AckBoard {
     pub(crate) committed: Option<AtomicU64>,
 }
 
-impl AckBoard {
+impl SharedAckState {
     /// Creates a board for at least `records` unsettled records. `commits` says whether the sink is transactional.
     pub(crate) fn new(records: usize, commits: bool) -> Self {
         Self {
@@ -91,7 +91,7 @@ impl AckBoard {
         (&self.done[(bit / 64) as usize], 1 << (bit % 64))
     }
 
-    pub(crate) fn take_failures(&self) -> Vec<Failure> {
+    pub(crate) fn take_failures(&self) -> Vec<DeliveryFailure> {
         std::mem::take(&mut self.failures.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -131,11 +131,11 @@ impl Acks {
 
     /// Reports that the record was not delivered and that this sink will not retry it.
     pub fn report_failed(&self, seq: Seq, error: DeliveryError) {
-        self.push_failure(Failure { seq: Some(seq), error });
+        self.push_failure(DeliveryFailure { seq: Some(seq), error });
     }
 
     /// Reports that the target refused this record. Other records are not affected.
-    pub fn report_refused(&self, refused: Refused) {
+    pub fn report_refused(&self, refused: RefusalReport) {
         let mut all = self.0.refused.lock().unwrap_or_else(PoisonError::into_inner);
         all.push(refused);
         drop(all);
@@ -148,7 +148,7 @@ impl Acks {
             return;
         }
         let mut all = self.0.tried.lock().unwrap_or_else(PoisonError::into_inner);
-        all.push(Tried {
+        all.push(FailedAttemptReport {
             seq,
             attempts,
             error: error.to_owned(),
@@ -179,10 +179,10 @@ impl Acks {
 
     /// Reports that the sink cannot deliver anything, for a reason that is not tied to one record.
     pub fn report_sink_broken(&self, error: DeliveryError) {
-        self.push_failure(Failure { seq: None, error });
+        self.push_failure(DeliveryFailure { seq: None, error });
     }
 
-    fn push_failure(&self, failure: Failure) {
+    fn push_failure(&self, failure: DeliveryFailure) {
         self.0
             .failures
             .lock()

@@ -9,16 +9,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// A handle to the memory. Its clones lead to the same facts.
 #[derive(Clone, Default)]
-pub struct ClientMemory {
-    own: Arc<Facts>,
-    shared: Arc<Facts>,
+pub struct ClientCache {
+    own: Arc<CachedValues>,
+    shared: Arc<CachedValues>,
 }
 
 /// At most one value of each type.
 #[derive(Default)]
-struct Facts(Mutex<Vec<Arc<dyn Any + Send + Sync>>>);
+struct CachedValues(Mutex<Vec<Arc<dyn Any + Send + Sync>>>);
 
-impl Facts {
+impl CachedValues {
     fn with_cached_value<T: Default + Send + 'static, R>(&self, work: impl FnOnce(&mut T) -> R) -> R {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let known = all.iter().find_map(|fact| Arc::clone(fact).downcast::<Mutex<T>>().ok());
@@ -33,7 +33,7 @@ impl Facts {
     }
 }
 
-impl ClientMemory {
+impl ClientCache {
     /// A handle with the same shared facts, and without own facts yet.
     pub(crate) fn clone_shared_cache_only(&self) -> Self {
         Self {
@@ -54,16 +54,16 @@ impl ClientMemory {
 }
 
 /// Settings are equal whatever their clients have learnt.
-impl PartialEq for ClientMemory {
+impl PartialEq for ClientCache {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for ClientMemory {}
+impl Eq for ClientCache {}
 
 /// Shows nothing, because the facts include secrets.
-impl fmt::Debug for ClientMemory {
+impl fmt::Debug for ClientCache {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("..")
     }
@@ -76,12 +76,12 @@ mod tests {
     #[test]
     fn clone_shared_cache_only_keeps_the_shared_cache_and_starts_an_empty_own_cache() {
         let count = |count: &mut u32| std::mem::replace(count, *count + 1);
-        let first = ClientMemory::default();
+        let first = ClientCache::default();
         let handles = [
             first.clone(),
             first.clone_shared_cache_only(),
             first,
-            ClientMemory::default(),
+            ClientCache::default(),
         ];
         let seen = handles
             .each_ref()

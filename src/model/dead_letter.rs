@@ -33,7 +33,7 @@ pub struct DeadLetter {
     /// The JSON from which a replay rebuilds an event that never became a record.
     pub context: Option<Bytes>,
     /// `Some` if the dead letter lacks the event's value.
-    pub stub: Option<Stub>,
+    pub stub: Option<OmittedValue>,
     /// Whether `tailpost dlq replay` can send the event from this dead letter alone.
     pub can_restore: bool,
 }
@@ -49,7 +49,7 @@ pub enum RawOrigin {
 
 /// Describes a value that a dead letter could not keep.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Stub {
+pub struct OmittedValue {
     pub bytes: u64,
     /// The value's hash in hexadecimal; `None` for a tombstone, or if the source discarded the value.
     pub sha256: Option<Bytes>,
@@ -107,7 +107,7 @@ impl DeadLetter {
         let id_scope = self.record.about.as_ref().and_then(|about| about.id_scope.as_deref());
         notes.extend(id_scope.map(|scope| (ID_SCOPE, scope.to_owned().into())));
         notes.extend(self.context.clone().map(|context| (CONTEXT, context)));
-        if let Some(Stub { bytes, sha256 }) = &self.stub {
+        if let Some(OmittedValue { bytes, sha256 }) = &self.stub {
             notes.extend([(STUB, "true".into()), (SIZE, bytes.to_string().into())]);
             notes.extend(sha256.clone().map(|hash| (SHA256, hash)));
         }

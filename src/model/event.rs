@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::model::position::{EventPosition, Lsn};
-use crate::model::receipt::Receipt;
-use crate::model::row::{Row, Table, Value};
+use crate::model::receipt::DeliveryReceipt;
+use crate::model::row::{CellValue, Row, Table};
 
 /// One change from a committed transaction, or one non-transactional message.
 #[derive(Debug, Clone)]
@@ -16,12 +16,12 @@ pub struct ChangeEvent {
     /// When the transaction committed, in microseconds since 1970 (UTC). For a non-transactional message, this is the
     /// time when the server sent it.
     pub commit_time_us: i64,
-    pub selection: Selection,
+    pub selection: SelectedAs,
     pub change: Change,
     /// `None` if the transaction was made on this server, and always for a binlog.
     pub replicated_from: Option<Arc<ReplicationOrigin>>,
     /// `None` unless the clean-up may delete the event's row once the event is settled.
-    pub receipt: Option<Arc<Receipt>>,
+    pub receipt: Option<Arc<DeliveryReceipt>>,
 }
 
 /// The replication origin of a PostgreSQL transaction that another server made first.
@@ -46,7 +46,7 @@ impl ChangeEvent {
 
 /// The part of the pipeline file that selected the event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Selection {
+pub enum SelectedAs {
     /// The event was selected by `outbox.prefixes` or `outbox.tables`.
     Outbox,
     /// The event is a change of an ordinary table, selected by `tables`.
@@ -59,8 +59,8 @@ pub enum Change {
     Message(LogMessage),
     Row(RowChange),
     /// A message or row larger than the source's `max_message_bytes`. Its bytes were discarded while they were read.
-    Oversized(Oversized),
-    Unreadable(Box<Unreadable>),
+    Oversized(OversizedChange),
+    Unreadable(Box<UnreadableChange>),
 }
 
 impl Change {
@@ -87,14 +87,14 @@ impl Change {
     }
 
     /// Marks the change as only partly readable. If the change already has flaws, this flaw is added to them.
-    pub(crate) fn with_flaw(self, flaw: Flaw) -> Self {
+    pub(crate) fn with_unreadable_reason(self, flaw: UnreadableReason) -> Self {
         match self {
             Self::Oversized(_) => self,
             Self::Unreadable(mut unreadable) => {
                 unreadable.flaws.push(flaw);
                 Self::Unreadable(unreadable)
             }
-            change => Self::Unreadable(Box::new(Unreadable {
+            change => Self::Unreadable(Box::new(UnreadableChange {
                 change,
                 flaws: vec![flaw],
             })),
@@ -126,23 +126,23 @@ impl Change {
 
 /// A message or row that the source could read only in part. The event is invalid if the pipeline needs the missing part.
 #[derive(Debug, Clone)]
-pub struct Unreadable {
+pub struct UnreadableChange {
     /// The readable part of the change. An unreadable cell holds its raw bytes. Columns without a known name are called
     /// `@1`, `@2`, and so on.
     pub change: Change,
-    pub flaws: Vec<Flaw>,
+    pub flaws: Vec<UnreadableReason>,
 }
 
-/// One reason why a change is [`Unreadable`].
+/// One reason why a change is [`UnreadableChange`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Flaw {
+pub struct UnreadableReason {
     /// The affected columns; `None` if the whole change is affected.
     pub columns: Option<Vec<String>>,
     /// The cause and the remedy. The text contains no value from the row.
     pub reason: String,
 }
 
-impl Flaw {
+impl UnreadableReason {
     /// Whether the flaw affects any of these columns.
     pub(crate) fn affects_any_column(&self, names: &[String]) -> bool {
         let is_affected = |name| self.columns.as_ref().is_none_or(|columns| columns.contains(name));
@@ -191,8 +191,8 @@ impl Operation {
 
 /// The facts that remain about a change that was too large to keep.
 #[derive(Debug, Clone)]
-pub struct Oversized {
-    pub origin: Origin,
+pub struct OversizedChange {
+    pub origin: ChangeOrigin,
     /// The size of the change as the server sent it, in bytes.
     pub bytes: u64,
     /// The size limit that the change exceeded, in bytes.
@@ -201,16 +201,16 @@ pub struct Oversized {
     pub outline: Option<Box<RowChange>>,
 }
 
-impl Oversized {
+impl OversizedChange {
     /// The largest cell that an outline keeps. No database allows a longer key.
     const CELL_BYTES: usize = 4096;
 
     /// Makes the outline of an inserted row from its first cells.
-    pub(crate) fn partial_insert(table: &Arc<Table>, mut values: Vec<Value>) -> Box<RowChange> {
-        values.resize(table.columns.len(), Value::Absent);
+    pub(crate) fn partial_insert(table: &Arc<Table>, mut values: Vec<CellValue>) -> Box<RowChange> {
+        values.resize(table.columns.len(), CellValue::Absent);
         for value in &mut values {
             if value.bytes().is_some_and(|bytes| bytes.len() > Self::CELL_BYTES) {
-                *value = Value::Absent;
+                *value = CellValue::Absent;
             }
         }
         let mut row = Row { values };
@@ -226,13 +226,13 @@ impl Oversized {
 
 /// The message prefix or the table that a change belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Origin {
+pub enum ChangeOrigin {
     Prefix(String),
     /// A table, as `schema.table`.
     Table(String),
 }
 
-impl Origin {
+impl ChangeOrigin {
     pub fn name(&self) -> &str {
         match self {
             Self::Prefix(name) | Self::Table(name) => name,

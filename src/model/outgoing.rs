@@ -1,22 +1,22 @@
 //! The two things that a sink is given: records and dead letters.
 
 use crate::model::dead_letter::DeadLetter;
-use crate::model::progress::Fate;
+use crate::model::progress::RecordOutcome;
 use crate::model::record::Record;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outgoing {
+pub enum OutgoingRecord {
     Record(Record),
     DeadLetter(Box<DeadLetter>),
 }
 
-impl From<DeadLetter> for Outgoing {
+impl From<DeadLetter> for OutgoingRecord {
     fn from(dead_letter: DeadLetter) -> Self {
         Self::DeadLetter(Box::new(dead_letter))
     }
 }
 
-impl Outgoing {
+impl OutgoingRecord {
     /// The record, or the part of a dead letter that came from the application.
     pub fn record(&self) -> &Record {
         match self {
@@ -42,10 +42,10 @@ impl Outgoing {
     }
 
     /// The outcome under which the event is counted once this is acknowledged.
-    pub fn fate(&self) -> Fate {
+    pub fn fate(&self) -> RecordOutcome {
         match self {
-            Self::Record(_) => Fate::Published,
-            Self::DeadLetter(dead_letter) => Fate::DeadLettered(dead_letter.reason),
+            Self::Record(_) => RecordOutcome::Published,
+            Self::DeadLetter(dead_letter) => RecordOutcome::DeadLettered(dead_letter.reason),
         }
     }
 }

@@ -10,19 +10,19 @@ use crate::model::skip::{SkipCounts, SkipReason};
 
 /// Counts of settled events, by outcome.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Settled {
+pub struct SettledCounts {
     pub published: u64,
     pub dead_lettered: BTreeMap<DeadLetterReason, u64>,
     pub skipped: SkipCounts,
 }
 
-impl Settled {
-    pub(crate) fn add(&mut self, fate: Fate) {
+impl SettledCounts {
+    pub(crate) fn add(&mut self, fate: RecordOutcome) {
         match fate {
-            Fate::Published => self.published += 1,
-            Fate::DeadLettered(reason) => *self.dead_lettered.entry(reason).or_default() += 1,
-            Fate::Skipped(reason) => self.skipped.add(reason, 1),
-            Fate::Position => {}
+            RecordOutcome::Published => self.published += 1,
+            RecordOutcome::DeadLettered(reason) => *self.dead_lettered.entry(reason).or_default() += 1,
+            RecordOutcome::Skipped(reason) => self.skipped.add(reason, 1),
+            RecordOutcome::Position => {}
         }
     }
 
@@ -41,7 +41,7 @@ impl Settled {
 
 /// The outcome under which a record is counted once it is acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fate {
+pub enum RecordOutcome {
     Published,
     DeadLettered(DeadLetterReason),
     /// The target refused the record, and the error policy skips it.
@@ -52,8 +52,8 @@ pub enum Fate {
 
 /// Everything that the watermark has passed since it was last advanced.
 #[derive(Debug, Default)]
-pub struct Progress {
-    pub settled: Settled,
+pub struct WatermarkProgress {
+    pub settled: SettledCounts,
     /// Events that the target has acknowledged in any order. `settled` counts them too, now or later.
     pub arrived: u64,
     /// Position of the last boundary that the watermark reached.
@@ -64,7 +64,7 @@ pub struct Progress {
     pub counted_before: Seq,
 }
 
-impl Progress {
+impl WatermarkProgress {
     /// Adds later progress to this progress.
     pub fn merge(&mut self, next: Self) {
         self.settled.merge(next.settled);

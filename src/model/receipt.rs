@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-use crate::model::row::Value;
+use crate::model::row::CellValue;
 
-/// An outbox table, and the columns that a [`RowPrint`] is made of.
+/// An outbox table, and the columns that a [`RowFingerprint`] is made of.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PrintedTable {
     /// The table, as `schema.table`.
@@ -22,11 +22,11 @@ pub struct PrintedTable {
 ///
 /// The bytes are stored: the checksum has four, and each cell of the key follows after two bytes with its length.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct RowPrint(pub SmallVec<[u8; 64]>);
+pub struct RowFingerprint(pub SmallVec<[u8; 64]>);
 
-impl RowPrint {
+impl RowFingerprint {
     /// `key` and `content` are indexes into `values`. `None` if a cell of the key is not known.
-    pub(crate) fn new(values: &[Value], key: &[usize], content: &[usize]) -> Option<Self> {
+    pub(crate) fn new(values: &[CellValue], key: &[usize], content: &[usize]) -> Option<Self> {
         // The checksum is several times slower for short parts, so those are joined first.
         let (mut checksum, mut joined) = (crc32fast::Hasher::new(), SmallVec::<[u8; 1024]>::new());
         for at in content {
@@ -93,14 +93,14 @@ pub struct RowTimes {
 
 /// Travels with a row's event to the sinks. Each sink signs it when the event is settled there.
 #[derive(Debug)]
-pub struct Receipt {
+pub struct DeliveryReceipt {
     pub(crate) table: Arc<PrintedTable>,
-    pub(crate) print: RowPrint,
+    pub(crate) print: RowFingerprint,
     pub(crate) times: RowTimes,
     pub(crate) signatures: AtomicUsize,
 }
 
-impl Receipt {
+impl DeliveryReceipt {
     /// Returns the number of signatures, with this one.
     pub(crate) fn add_signature(&self) -> usize {
         self.signatures.fetch_add(1, Ordering::Relaxed) + 1
@@ -117,8 +117,8 @@ mod tests {
     proptest! {
         #[test]
         fn the_row_checksum_is_the_crc32_of_its_zero_terminated_cells(cells in vec(vec(any::<u8>(), 0..1500), 1..5)) {
-            let values: Vec<_> = cells.iter().map(|cell| Value::Bytes(cell.clone().into())).collect();
-            let print = RowPrint::new(&values, &[], &Vec::from_iter(0..cells.len())).unwrap();
+            let values: Vec<_> = cells.iter().map(|cell| CellValue::Bytes(cell.clone().into())).collect();
+            let print = RowFingerprint::new(&values, &[], &Vec::from_iter(0..cells.len())).unwrap();
             let expected = crc32fast::hash(&[cells.join(&0), vec![0]].concat());
             prop_assert_eq!(print.checksum_and_key().0, expected.to_be_bytes());
         }

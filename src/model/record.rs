@@ -23,12 +23,12 @@ pub struct Record {
     /// The record's timestamp, in milliseconds since 1970 (UTC).
     pub timestamp_ms: i64,
     /// Metadata about the event; `None` unless the sink or the pipeline needs it.
-    pub about: Option<Box<About>>,
+    pub about: Option<Box<EventMetadata>>,
 }
 
 /// Metadata about a record's event. It does not depend on how the record's headers are named.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct About {
+pub struct EventMetadata {
     /// The event's own id, or else an id derived from the event's position.
     pub event_id: String,
     /// The table or prefix within which the id is unique; `None` if a target may compare the id by itself.
@@ -39,10 +39,10 @@ pub struct About {
     pub ordering: OrderingKey,
     /// The values of the templates in `spec.audit.fields`, in the configured order.
     pub audited: Vec<Option<String>>,
-    pub retry: OwnRetry,
+    pub retry: RetryOverrides,
 }
 
-impl About {
+impl EventMetadata {
     /// Creates the metadata for an event of which only the position is known. The event id is derived from the
     /// position.
     pub fn from_position(at: &EventPosition) -> Self {
@@ -54,14 +54,14 @@ impl About {
             aggregate_id: None,
             ordering: OrderingKey::Unordered,
             audited: Vec::new(),
-            retry: OwnRetry::default(),
+            retry: RetryOverrides::default(),
         }
     }
 }
 
 /// Retry settings from the event's own columns. Where a setting is `None`, the sink's setting applies.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct OwnRetry {
+pub struct RetryOverrides {
     pub max_attempts: Option<u32>,
     pub base_delay_ms: Option<u32>,
     pub max_delay_ms: Option<u32>,

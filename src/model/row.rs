@@ -58,7 +58,7 @@ pub enum ColumnKind {
     /// The cell's text is an exact decimal number, `NaN`, `Infinity` or `-Infinity`.
     Numeric,
     Json,
-    /// The cell holds raw bytes, as [`Value::Bytes`].
+    /// The cell holds raw bytes, as [`CellValue::Bytes`].
     Binary,
     Uuid,
     /// Any other column type. The cell holds the text that the server prints for the value.
@@ -68,22 +68,22 @@ pub enum ColumnKind {
 /// A row's cells, in the order of the table's columns.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Row {
-    pub values: Vec<Value>,
+    pub values: Vec<CellValue>,
 }
 
 impl Row {
     /// The total size of the row's cells, in bytes.
     pub fn byte_len(&self) -> usize {
         let cells = self.values.iter().map(|value| match value {
-            Value::Text(bytes) | Value::Bytes(bytes) => bytes.len(),
-            Value::Null | Value::Unchanged | Value::Absent => 0,
+            CellValue::Text(bytes) | CellValue::Bytes(bytes) => bytes.len(),
+            CellValue::Null | CellValue::Unchanged | CellValue::Absent => 0,
         });
         cells.sum()
     }
 
     pub(crate) fn detach_from_buffer(&mut self) {
         for value in &mut self.values {
-            if let Value::Text(bytes) | Value::Bytes(bytes) = value {
+            if let CellValue::Text(bytes) | CellValue::Bytes(bytes) = value {
                 *bytes = Bytes::copy_from_slice(bytes);
             }
         }
@@ -91,7 +91,7 @@ impl Row {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Value {
+pub enum CellValue {
     Null,
     /// The value as the server prints it, in UTF-8.
     Text(Bytes),
@@ -103,7 +103,7 @@ pub enum Value {
     Absent,
 }
 
-impl Value {
+impl CellValue {
     /// `None` if the cell is NULL or not known.
     pub fn bytes(&self) -> Option<&Bytes> {
         match self {

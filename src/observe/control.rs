@@ -18,24 +18,24 @@ const FORWARDED: [&str; 4] = ["forwarded", "x-forwarded-for", "x-real-ip", "via"
 
 /// Decides who may change a pipeline over HTTP.
 #[derive(Debug, Clone, Default)]
-pub struct Access {
+pub struct ControlAccess {
     pub token: Option<SecretString>,
 }
 
 /// The response to a request that is denied.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Denied {
+pub(super) struct DeniedResponse {
     pub(super) code: StatusCode,
     /// The reason for the denial, and the remedy.
     pub(super) text: &'static str,
 }
 
-impl Access {
+impl ControlAccess {
     /// Checks that the request may change a pipeline.
     ///
     /// # Errors
     /// The request is denied. The error says what the request lacks.
-    pub(super) fn authorize_request(&self, peer: SocketAddr, headers: &HeaderMap) -> Result<(), Denied> {
+    pub(super) fn authorize_request(&self, peer: SocketAddr, headers: &HeaderMap) -> Result<(), DeniedResponse> {
         if let Some(given) = headers.get(header::AUTHORIZATION) {
             // A wrong token is always refused, even from this machine.
             let given = given.as_bytes().strip_prefix(b"Bearer ").unwrap_or_default();
@@ -80,14 +80,14 @@ impl Access {
     }
 }
 
-fn unauthorized(text: &'static str) -> Denied {
+fn unauthorized(text: &'static str) -> DeniedResponse {
     let code = StatusCode::UNAUTHORIZED;
-    Denied { code, text }
+    DeniedResponse { code, text }
 }
 
-fn forbidden(text: &'static str) -> Denied {
+fn forbidden(text: &'static str) -> DeniedResponse {
     let code = StatusCode::FORBIDDEN;
-    Denied { code, text }
+    DeniedResponse { code, text }
 }
 
 /// Compares two tokens in constant time, so that the timing does not reveal how much of a token is correct.
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     fn admit(token: Option<&str>, peer: &str, headers: &[(&str, &str)]) -> u16 {
-        let access = Access {
+        let access = ControlAccess {
             token: token.map(SecretString::from),
         };
         let headers = headers.iter().map(|(name, value)| {

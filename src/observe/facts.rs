@@ -10,7 +10,7 @@ use crate::status::{OldestEvent, PipelinePart, RetainedLog, State};
 
 /// One status line: a label and its text.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Fact {
+pub(super) struct StatusLine {
     pub(super) about: &'static str,
     pub(super) text: String,
 }
@@ -26,10 +26,10 @@ pub(super) fn describe_state_and_age(pipeline: &PipelineReport, now: u64) -> Str
 }
 
 /// The status lines below the headline, the most important first.
-pub(super) fn status_detail_lines(pipeline: &PipelineReport) -> Vec<Fact> {
+pub(super) fn status_detail_lines(pipeline: &PipelineReport) -> Vec<StatusLine> {
     let p = pipeline;
     let mut facts = Vec::new();
-    let mut say = |about, text: Option<String>| facts.extend(text.map(|text| Fact { about, text }));
+    let mut say = |about, text: Option<String>| facts.extend(text.map(|text| StatusLine { about, text }));
     let ready = match &p.not_ready_because {
         Some(reason) => format!("no: {reason}"),
         None => "yes".to_owned(),
@@ -246,7 +246,7 @@ fn describe_retained_log(kept: &RetainedLog) -> String {
 
 /// A pipeline's overall health, used to choose a colour.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mood {
+pub(super) enum StatusSeverity {
     Good,
     /// The pipeline is idle on purpose, or has a problem that may go away by itself.
     Waits,
@@ -254,11 +254,11 @@ pub(super) enum Mood {
     Bad,
 }
 
-pub(super) fn status_severity(pipeline: &PipelineReport) -> Mood {
+pub(super) fn status_severity(pipeline: &PipelineReport) -> StatusSeverity {
     match &pipeline.source {
-        State::Failed { .. } => Mood::Bad,
-        State::Streaming if pipeline.ready => Mood::Good,
-        _ => Mood::Waits,
+        State::Failed { .. } => StatusSeverity::Bad,
+        State::Streaming if pipeline.ready => StatusSeverity::Good,
+        _ => StatusSeverity::Waits,
     }
 }
 
@@ -309,15 +309,15 @@ mod tests {
     use std::time::UNIX_EPOCH;
 
     use super::*;
-    use crate::observe::ready::ReadyBounds;
+    use crate::observe::ready::ReadinessLimits;
     use crate::observe::report::Report;
     use crate::observe::report::tests::{eventful, retry};
-    use crate::status::{SinkRetry, SourceView};
+    use crate::status::{SinkRetry, SourceStatus};
 
     #[test]
     fn a_retry_is_shown_with_its_attempts_and_time() {
         let status = eventful();
-        SourceView::new(Arc::clone(&status)).record_stream_start();
+        SourceStatus::new(Arc::clone(&status)).record_stream_start();
         let told = |attempts, at| {
             status.set_sink_retry(Some((
                 SinkRetry {
@@ -326,7 +326,7 @@ mod tests {
                 },
                 "answers 500",
             )));
-            let mut report = Report::from_pipelines([&*status], &ReadyBounds::default());
+            let mut report = Report::from_pipelines([&*status], &ReadinessLimits::default());
             describe_next_retry(&report.pipelines.remove(0)).unwrap()
         };
         let soon = retry(3, true).at;

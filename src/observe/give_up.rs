@@ -6,7 +6,7 @@ use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
-use crate::status::{NotGivenUp, PipelineStatus};
+use crate::status::{GiveUpRefusal, PipelineStatus};
 
 /// How long to wait for a relay's answer. A running relay checks for requests at least once a second, and the CLI
 /// commands wait longer than this.
@@ -54,14 +54,14 @@ pub(super) async fn request_give_up(
     }
     let deadline = Instant::now() + PATIENCE;
     let mut given_up = Vec::new();
-    let mut failure = (StatusCode::NOT_FOUND, format!("{}\n", NotGivenUp::NotWaiting));
+    let mut failure = (StatusCode::NOT_FOUND, format!("{}\n", GiveUpRefusal::NotWaiting));
     for (sink, answer) in asked {
         match timeout_at(deadline, answer).await {
             Ok(Ok(Ok(event))) => given_up.push(GivenUp {
                 sink: sink.clone(),
                 position: event.position,
             }),
-            Ok(Ok(Err(NotGivenUp::NotWaiting))) => {}
+            Ok(Ok(Err(GiveUpRefusal::NotWaiting))) => {}
             Ok(Ok(Err(reason))) => failure = (StatusCode::CONFLICT, format!("sink `{sink}`: {reason}\n")),
             Ok(Err(_)) | Err(_) => {
                 let text =

@@ -7,9 +7,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use super::roster::Roster;
+use super::roster::PipelineRegistry;
 use crate::model::histogram::Histogram;
-use crate::status::{PipelineStatus, Snapshot};
+use crate::status::{PipelineStatus, StatusSnapshot};
 
 /// Time between two points.
 pub(super) const STEP: Duration = Duration::from_secs(10);
@@ -40,12 +40,12 @@ pub(super) struct Trend {
     pub(super) older_dead_letters: u64,
     /// Number of events that an error policy skipped before the first point.
     pub(super) older_skipped_by_policy: u64,
-    last: Option<StepEnd>,
+    last: Option<TrendCounters>,
 }
 
 /// The counters at the end of a step. The next point is the difference from them.
 #[derive(Debug, Clone)]
-struct StepEnd {
+struct TrendCounters {
     at: Instant,
     published: u64,
     dead_letters: u64,
@@ -55,8 +55,8 @@ struct StepEnd {
 
 impl Trend {
     /// Ends a step. The first call only begins one.
-    pub(super) fn add_snapshot(&mut self, snapshot: &Snapshot, at: Instant) {
-        let end = StepEnd {
+    pub(super) fn add_snapshot(&mut self, snapshot: &StatusSnapshot, at: Instant) {
+        let end = TrendCounters {
             at,
             published: snapshot.totals.published,
             dead_letters: snapshot.dead_lettered.values().sum(),
@@ -111,11 +111,11 @@ fn quantile(earlier: &Histogram, later: &Histogram, share: f64) -> Option<f32> {
 
 /// The trends of all pipelines of the process. A pipeline that is started again begins a new trend.
 #[derive(Debug, Default)]
-pub(super) struct History(Mutex<Vec<(Arc<PipelineStatus>, Trend)>>);
+pub(super) struct TrendHistory(Mutex<Vec<(Arc<PipelineStatus>, Trend)>>);
 
-impl History {
+impl TrendHistory {
     /// Adds a point to each trend after each step. It never returns, and is cancel safe.
-    pub(super) async fn record_trends_forever(&self, roster: &watch::Receiver<Roster>) {
+    pub(super) async fn record_trends_forever(&self, roster: &watch::Receiver<PipelineRegistry>) {
         let mut steps = tokio::time::interval(STEP);
         steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -200,10 +200,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn each_pipeline_gets_one_trend_point_per_interval() {
-        let (history, pipelines) = (History::default(), vec![eventful(), eventful()]);
-        let (_sender, roster) = watch::channel(Roster {
+        let (history, pipelines) = (TrendHistory::default(), vec![eventful(), eventful()]);
+        let (_sender, roster) = watch::channel(PipelineRegistry {
             pipelines: pipelines.clone(),
-            ..Roster::default()
+            ..PipelineRegistry::default()
         });
         let recorded = tokio::time::timeout(STEP * 3 + STEP / 2, history.record_trends_forever(&roster)).await;
         assert!(recorded.is_err());

@@ -14,32 +14,32 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::give_up::{self, GiveUp};
-use super::history::History;
+use super::history::TrendHistory;
 use super::metrics::{self, MetricPrefix};
 use super::page::{self, PageQuery};
-use super::ready::ReadyBounds;
+use super::ready::ReadinessLimits;
 use super::report::Report;
-use super::roster::{ReloadAnswer, Roster};
+use super::roster::{PipelineRegistry, ReloadResponder};
 
-pub use super::control::{Access, REQUEST_HEADER};
+pub use super::control::{ControlAccess, REQUEST_HEADER};
 pub use super::port::{HttpError, listen};
 
 /// The pipelines and settings that the HTTP endpoints use.
 #[derive(Debug)]
-pub struct Endpoints {
-    pub roster: watch::Receiver<Roster>,
+pub struct EndpointState {
+    pub roster: watch::Receiver<PipelineRegistry>,
     /// `None` with `--once`.
-    pub reload: Option<mpsc::Sender<ReloadAnswer>>,
+    pub reload: Option<mpsc::Sender<ReloadResponder>>,
     pub metrics_prefix: MetricPrefix,
-    pub bounds: ReadyBounds,
-    pub access: Access,
+    pub bounds: ReadinessLimits,
+    pub access: ControlAccess,
 }
 
-type SharedEndpoints = Shared<Arc<Endpoints>>;
+type SharedEndpoints = Shared<Arc<EndpointState>>;
 
 /// Answers until cancelled, and records the history that the page shows.
-pub async fn serve(listener: TcpListener, endpoints: Endpoints, stop: CancellationToken) {
-    let (history, roster) = (Arc::new(History::default()), endpoints.roster.clone());
+pub async fn serve(listener: TcpListener, endpoints: EndpointState, stop: CancellationToken) {
+    let (history, roster) = (Arc::new(TrendHistory::default()), endpoints.roster.clone());
     let router = Router::new()
         .route("/", get(serve_status_page).layer(Extension(Arc::clone(&history))))
         .route("/metrics", get(serve_metrics))
@@ -60,12 +60,12 @@ pub async fn serve(listener: TcpListener, endpoints: Endpoints, stop: Cancellati
     );
 }
 
-impl Endpoints {
-    fn roster(&self) -> Roster {
+impl EndpointState {
+    fn roster(&self) -> PipelineRegistry {
         self.roster.borrow().clone()
     }
 
-    fn report(&self, roster: &Roster) -> Report {
+    fn report(&self, roster: &PipelineRegistry) -> Report {
         Report {
             invalid_files: roster.invalid_files.clone(),
             group: roster.group_view(),
@@ -76,7 +76,7 @@ impl Endpoints {
 
 async fn serve_status_page(
     Shared(endpoints): SharedEndpoints,
-    Extension(history): Extension<Arc<History>>,
+    Extension(history): Extension<Arc<TrendHistory>>,
     RawQuery(query): RawQuery,
 ) -> impl IntoResponse {
     // Nothing from elsewhere, no scripts, and in no frame of another page.
@@ -210,7 +210,7 @@ async fn give_up_event(
     given_up.map(Json).into_response()
 }
 
-fn pipeline_not_found_response(roster: &Roster, name: &str) -> Response {
+fn pipeline_not_found_response(roster: &PipelineRegistry, name: &str) -> Response {
     let names: Vec<&str> = roster.pipelines.iter().map(|status| status.name.as_str()).collect();
     let text = format!(
         "there is no pipeline `{name}`; the pipelines are: {}\n",
@@ -221,7 +221,7 @@ fn pipeline_not_found_response(roster: &Roster, name: &str) -> Response {
 
 /// Pauses or resumes the named pipeline or, without a name, every pipeline that has not ended.
 fn pause_or_resume(
-    endpoints: &Endpoints,
+    endpoints: &EndpointState,
     peer: SocketAddr,
     headers: &HeaderMap,
     name: Option<&str>,

@@ -6,11 +6,11 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use crate::config::syntax::quantity::{self, format_duration, parse_duration, parse_size};
-use crate::status::{NotReady, PipelinePart, Snapshot};
+use crate::status::{NotReady, PipelinePart, StatusSnapshot};
 
 /// The readiness limits from the command line.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
-pub struct ReadyBounds {
+pub struct ReadinessLimits {
     pub max_lag: Option<MaxLag>,
     /// Maximum number of failed attempts for one delivery. Up to this number the sink counts as ready, if its target is
     /// reachable.
@@ -18,9 +18,9 @@ pub struct ReadyBounds {
     pub max_dead_letters: Option<MaxDeadLetters>,
 }
 
-impl ReadyBounds {
+impl ReadinessLimits {
     /// Returns a reason for each limit that the pipeline has exceeded.
-    pub(super) fn violations(&self, snapshot: &Snapshot) -> Vec<NotReady> {
+    pub(super) fn violations(&self, snapshot: &StatusSnapshot) -> Vec<NotReady> {
         let of_pipeline = |reason| NotReady::new(PipelinePart::Pipeline, reason);
         let of_sinks = self
             .max_attempts
@@ -37,7 +37,7 @@ impl ReadyBounds {
 }
 
 /// Returns a message for each sink that has tried a delivery more than `max` times.
-fn attempt_limit_messages(max: u32, snapshot: &Snapshot) -> impl Iterator<Item = String> {
+fn attempt_limit_messages(max: u32, snapshot: &StatusSnapshot) -> impl Iterator<Item = String> {
     snapshot.sinks.iter().filter_map(move |sink| {
         let attempts = sink.retry?.attempts;
         let is_over = attempts > max;
@@ -60,7 +60,7 @@ pub enum MaxLag {
 }
 
 impl MaxLag {
-    fn violation_message(self, snapshot: &Snapshot) -> Option<String> {
+    fn violation_message(self, snapshot: &StatusSnapshot) -> Option<String> {
         match self {
             Self::Bytes(max) => {
                 let bytes = snapshot.lag_bytes.filter(|bytes| *bytes > max)?;
@@ -99,7 +99,7 @@ impl MaxDeadLetters {
     const SHORTEST: Duration = Duration::from_secs(1);
     const LONGEST: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
-    fn violation_message(self, snapshot: &Snapshot) -> Option<String> {
+    fn violation_message(self, snapshot: &StatusSnapshot) -> Option<String> {
         let count = snapshot.dead_letters_of_late;
         let is_over = count > self.count;
         is_over.then(|| {
@@ -137,13 +137,13 @@ mod tests {
 
     use super::*;
     use crate::model::dead_letter::DeadLetterReason;
-    use crate::model::progress::{Progress, Settled};
+    use crate::model::progress::{SettledCounts, WatermarkProgress};
     use crate::observe::report::Report;
     use crate::observe::report::tests::{eventful, retry};
-    use crate::status::{PipelineStatus, SourceView};
+    use crate::status::{PipelineStatus, SourceStatus};
 
     /// The reason why the pipeline is not ready; `None` if it is ready.
-    fn reason(status: &PipelineStatus, bounds: ReadyBounds) -> Option<String> {
+    fn reason(status: &PipelineStatus, bounds: ReadinessLimits) -> Option<String> {
         let mut report = Report::from_pipelines([status], &bounds);
         let is_ready = report.is_ready();
         let found = report.pipelines.remove(0);
@@ -157,7 +157,7 @@ mod tests {
     fn streaming() -> Arc<PipelineStatus> {
         let status = eventful();
         status.set_sink_retry(None);
-        SourceView::new(Arc::clone(&status)).record_stream_start();
+        SourceStatus::new(Arc::clone(&status)).record_stream_start();
         status
     }
 
@@ -168,13 +168,13 @@ mod tests {
             let max_lag = Some(max_lag);
             reason(
                 &status,
-                ReadyBounds {
+                ReadinessLimits {
                     max_lag,
-                    ..ReadyBounds::default()
+                    ..ReadinessLimits::default()
                 },
             )
         };
-        assert_eq!(reason(&status, ReadyBounds::default()), None);
+        assert_eq!(reason(&status, ReadinessLimits::default()), None);
         assert_eq!(of(MaxLag::Bytes(28_672)), None);
         assert_eq!(of(MaxLag::Seconds(f64::MAX)), None);
         assert_eq!(
@@ -191,9 +191,9 @@ mod tests {
         let of = |max_attempts| {
             reason(
                 &status,
-                ReadyBounds {
+                ReadinessLimits {
                     max_attempts,
-                    ..ReadyBounds::default()
+                    ..ReadinessLimits::default()
                 },
             )
         };
@@ -211,9 +211,9 @@ mod tests {
         assert_eq!(of(Some(3)).as_deref(), Some("refused"));
         // A problem that is unrelated to these deliveries, for example with dead letters.
         status.record_failed_delivery(Some((retry(1, true), "answers 500")), "answers 500");
-        status.set_sink_trouble(Some("disk full".to_owned()));
+        status.set_sink_problem(Some("disk full".to_owned()));
         assert_eq!(of(Some(3)).as_deref(), Some("disk full"));
-        status.set_sink_trouble(None);
+        status.set_sink_problem(None);
         status.set_sink_retry(Some((retry(1, true), "answers 500")));
         assert_eq!(of(Some(3)), None);
         assert_eq!(
@@ -236,20 +236,20 @@ mod tests {
             let max_dead_letters = Some(max);
             reason(
                 &status,
-                ReadyBounds {
+                ReadinessLimits {
                     max_dead_letters,
-                    ..ReadyBounds::default()
+                    ..ReadinessLimits::default()
                 },
             )
         };
         status.start_counting_recent_dead_letters(max(0).within);
         assert_eq!(of(max(0)), None, "those from before are none of late");
-        status.record_settled(&Progress {
-            settled: Settled {
+        status.record_settled(&WatermarkProgress {
+            settled: SettledCounts {
                 dead_lettered: [(DeadLetterReason::PoisonMessage, 2)].into(),
-                ..Settled::default()
+                ..SettledCounts::default()
             },
-            ..Progress::default()
+            ..WatermarkProgress::default()
         });
         assert_eq!(of(max(2)), None);
         assert_eq!(

@@ -8,7 +8,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
-use super::ready::ReadyBounds;
+use super::ready::ReadinessLimits;
 use crate::model::position::Position;
 use crate::model::report::diagnosis::Diagnosis;
 use crate::model::skip::SkipReason;
@@ -277,7 +277,10 @@ pub struct PositionsReport {
 }
 
 impl Report {
-    pub fn from_pipelines<'a>(pipelines: impl IntoIterator<Item = &'a PipelineStatus>, bounds: &ReadyBounds) -> Self {
+    pub fn from_pipelines<'a>(
+        pipelines: impl IntoIterator<Item = &'a PipelineStatus>,
+        bounds: &ReadinessLimits,
+    ) -> Self {
         Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             now: unix_seconds(SystemTime::now()),
@@ -330,7 +333,7 @@ impl PipelineReport {
         }
     }
 
-    fn from_status(status: &PipelineStatus, bounds: &ReadyBounds) -> Self {
+    fn from_status(status: &PipelineStatus, bounds: &ReadinessLimits) -> Self {
         let s = status.snapshot_tolerating_retries(bounds.max_attempts);
         let exceeded = bounds.violations(&s);
         let reasons: Vec<String> = s.ready.clone().err().into_iter().collect();
@@ -440,7 +443,7 @@ pub(super) mod tests {
     use super::*;
     use crate::model::acks::Seq;
     use crate::model::position::{LogCoordinates, Lsn, Position, PostgresPosition};
-    use crate::status::{DeadLetterCounts, FailedAttempts, OutboxSize, SourceView, WaitingEvent};
+    use crate::status::{DeadLetterCounts, FailedAttempts, OutboxSize, SourceStatus, WaitingEvent};
 
     fn position(base: u64) -> Position {
         Position::Postgres(PostgresPosition {
@@ -474,7 +477,7 @@ pub(super) mod tests {
             [("team".to_owned(), "shop".to_owned())].into(),
             Default::default(),
         );
-        let view = SourceView::new(Arc::clone(&status));
+        let view = SourceStatus::new(Arc::clone(&status));
         status.begin_session(Some(&position(0x1000)));
         view.record_stream_start();
         view.set_log_files(vec![LogCoordinates {
@@ -527,7 +530,7 @@ pub(super) mod tests {
 
     #[test]
     fn the_report_keeps_its_json_fields_and_round_trips() {
-        let report = Report::from_pipelines([&*eventful()], &ReadyBounds::default());
+        let report = Report::from_pipelines([&*eventful()], &ReadinessLimits::default());
         let json = serde_json::to_value(&report).unwrap();
         let one = &json["pipelines"][0];
         for (pointer, expected) in [
@@ -564,7 +567,7 @@ pub(super) mod tests {
     #[test]
     fn the_report_shows_a_pending_restart_in_preference_to_a_sink_retry() {
         let shown = |status: &PipelineStatus| {
-            Report::from_pipelines([status], &ReadyBounds::default())
+            Report::from_pipelines([status], &ReadinessLimits::default())
                 .pipelines
                 .remove(0)
                 .retry
@@ -574,7 +577,7 @@ pub(super) mod tests {
             shown(&status).map(|retry| (retry.part, retry.attempt)),
             Some((PipelinePart::Source, 2))
         );
-        SourceView::new(Arc::clone(&status)).record_stream_start();
+        SourceStatus::new(Arc::clone(&status)).record_stream_start();
         let found = shown(&status).unwrap();
         assert_eq!(
             (found.part, found.attempt, found.keys),
@@ -617,15 +620,15 @@ pub(super) mod tests {
     #[test]
     fn the_documentation_lists_exactly_the_report_fields() {
         let status = eventful();
-        let mut report = Report::from_pipelines([&*status], &ReadyBounds::default());
-        SourceView::new(status.clone()).set_retained_log(RetainedLog::Binlog {
+        let mut report = Report::from_pipelines([&*status], &ReadinessLimits::default());
+        SourceStatus::new(status.clone()).set_retained_log(RetainedLog::Binlog {
             oldest_file: "binlog.000001".to_owned(),
             files: 1,
             bytes: 4,
         });
         report
             .pipelines
-            .extend(Report::from_pipelines([&*status], &ReadyBounds::default()).pipelines);
+            .extend(Report::from_pipelines([&*status], &ReadinessLimits::default()).pipelines);
         report.pipelines[0].not_captured.push("a table".to_owned());
         report.pipelines[0].denied.push("a right".to_owned());
         for pipeline in &mut report.pipelines {

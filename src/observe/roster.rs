@@ -8,7 +8,7 @@ use crate::status::PipelineStatus;
 use crate::status::group_view::GroupView;
 
 #[derive(Debug, Clone, Default)]
-pub struct Roster {
+pub struct PipelineRegistry {
     pub pipelines: Vec<Arc<PipelineStatus>>,
     /// The pipeline files whose present content was refused.
     pub invalid_files: Vec<InvalidFile>,
@@ -16,7 +16,7 @@ pub struct Roster {
     pub group: Option<watch::Receiver<GroupView>>,
 }
 
-impl Roster {
+impl PipelineRegistry {
     pub fn group_view(&self) -> Option<GroupView> {
         self.group.as_ref().map(|view| view.borrow().clone())
     }
@@ -39,4 +39,4 @@ pub struct ReloadReport {
 }
 
 /// A request to read the pipeline files again, which takes the result.
-pub type ReloadAnswer = oneshot::Sender<ReloadReport>;
+pub type ReloadResponder = oneshot::Sender<ReloadReport>;

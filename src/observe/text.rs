@@ -56,12 +56,12 @@ pub fn render_group(group: &GroupView) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observe::ready::ReadyBounds;
+    use crate::observe::ready::ReadinessLimits;
     use crate::observe::report::tests::eventful;
 
     #[test]
     fn the_text_report_shows_its_fields_in_aligned_lines() {
-        let report = Report::from_pipelines([&*eventful()], &ReadyBounds::default());
+        let report = Report::from_pipelines([&*eventful()], &ReadinessLimits::default());
         let text = render(&report);
         for line in [
             "  ready               no: waiting: connect to <PostgreSQL> & fail",

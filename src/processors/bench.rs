@@ -1,7 +1,7 @@
 //! Single processor steps for `benches/micro`. Needs the feature `bench`, which is off in releases.
 
-use super::field::Text;
-use super::template::{Compiled, Rendering};
+use super::field::FieldText;
+use super::template::{CompiledTemplate, RenderOutcome};
 use crate::config::syntax::template::Template;
 use crate::json;
 
@@ -13,17 +13,17 @@ pub fn count_json_members(text: &str) -> Option<usize> {
 }
 
 /// A compiled template, as a running pipeline uses it.
-pub struct Rendered(Compiled<()>);
+pub struct BenchTemplate(CompiledTemplate<()>);
 
-impl Rendered {
+impl BenchTemplate {
     pub fn new(template: &Template) -> Self {
-        Self(Compiled::new(template, |_| ()))
+        Self(CompiledTemplate::new(template, |_| ()))
     }
 
     /// Renders the template with the same text for each field. Returns false if a field has no value.
     pub fn render(&self, text: &str, out: &mut String) -> bool {
         out.clear();
-        let rendering = self.0.render(out, |(), _| Ok(Some(Text::Plain(text))));
-        rendering == Ok(Rendering::Whole)
+        let rendering = self.0.render(out, |(), _| Ok(Some(FieldText::Plain(text))));
+        rendering == Ok(RenderOutcome::Whole)
     }
 }

@@ -1,11 +1,11 @@
 //! Explains that an event lacks a field because its JSON is broken.
 
-use super::Problem;
+use super::EventProblem;
 use crate::json::find_syntax_error;
 use crate::model::event::{Change, ChangeEvent};
 
 /// Returns the words that go before the problem's own text. They are empty if broken JSON is not the cause.
-pub(super) fn describe_broken_json(event: &ChangeEvent, problem: &Problem) -> String {
+pub(super) fn describe_broken_json(event: &ChangeEvent, problem: &EventProblem) -> String {
     let found = match event.change.readable_part() {
         _ if !may_come_from_broken_json(problem) => None,
         Change::Message(message) => find_syntax_error(&message.content).map(|error| ("the message".to_owned(), error)),
@@ -31,14 +31,14 @@ pub(super) fn describe_broken_json(event: &ChangeEvent, problem: &Problem) -> St
     })
 }
 
-fn may_come_from_broken_json(problem: &Problem) -> bool {
+fn may_come_from_broken_json(problem: &EventProblem) -> bool {
     problem.lacks_field()
         || matches!(
             problem,
-            Problem::MaskedNotJson { .. }
-                | Problem::NoSchema { .. }
-                | Problem::PayloadLacks { .. }
-                | Problem::NoTableTopic { .. }
-                | Problem::NoTableUrl { .. }
+            EventProblem::MaskedNotJson { .. }
+                | EventProblem::NoSchema { .. }
+                | EventProblem::PayloadLacks { .. }
+                | EventProblem::NoTableTopic { .. }
+                | EventProblem::NoTableUrl { .. }
         )
 }

@@ -9,9 +9,9 @@ use crate::config::pipeline::{ErrorPolicies, ErrorPolicy, OnFault, OnUpdate};
 use crate::config::syntax::path::EventPath;
 use crate::json::TextFault;
 use crate::model::dead_letter::DeadLetterReason;
-use crate::model::event::{Change, ChangeEvent, Selection};
+use crate::model::event::{Change, ChangeEvent, SelectedAs};
 use crate::model::position::EventPosition;
-use crate::model::record::{About, Header};
+use crate::model::record::{EventMetadata, Header};
 use crate::model::sequence_fault::SequenceFault;
 use crate::model::skip::SkipReason;
 
@@ -22,7 +22,7 @@ pub struct ProcessError {
     /// A description of the event: its kind, and its table or message prefix.
     pub event: String,
     pub position: EventPosition,
-    pub problem: Box<Problem>,
+    pub problem: Box<EventProblem>,
     /// The failed event. A dead letter is built from this event and from `outline`.
     pub change: Box<ChangeEvent>,
     pub outline: Box<PartialRecord>,
@@ -52,14 +52,14 @@ pub struct PartialRecord {
     pub topic: Option<Arc<str>>,
     pub key: Option<Bytes>,
     pub headers: Vec<Header>,
-    pub about: Option<Box<About>>,
+    pub about: Option<Box<EventMetadata>>,
 }
 
 impl ProcessError {
-    pub(super) fn new(event: ChangeEvent, problem: Problem, outline: PartialRecord) -> Self {
+    pub(super) fn new(event: ChangeEvent, problem: EventProblem, outline: PartialRecord) -> Self {
         let outbox = match event.selection {
-            Selection::Outbox => "outbox ",
-            Selection::Table => "",
+            SelectedAs::Outbox => "outbox ",
+            SelectedAs::Table => "",
         };
         let name = match event.change.readable_part() {
             Change::Message(message) => format!("{outbox}message with prefix `{}`", message.prefix),
@@ -76,18 +76,18 @@ impl ProcessError {
         }
     }
 
-    pub fn kind(&self) -> ErrorKind {
+    pub fn kind(&self) -> ProcessErrorKind {
         self.problem.kind()
     }
 
     /// The error policy that applies to the failed event.
     pub fn policy(&self, policies: &ErrorPolicies) -> ErrorPolicy {
         match &*self.problem {
-            Problem::Updated {
+            EventProblem::Updated {
                 on_update: OnUpdate::Halt,
             } => ErrorPolicy::Halt,
-            Problem::Updated { .. } => ErrorPolicy::Skip,
-            Problem::OutOfSequence { action, .. } | Problem::KeyConflict { action, .. } => match action {
+            EventProblem::Updated { .. } => ErrorPolicy::Skip,
+            EventProblem::OutOfSequence { action, .. } | EventProblem::KeyConflict { action, .. } => match action {
                 OnFault::DeadLetter => ErrorPolicy::DeadLetter,
                 OnFault::Halt | OnFault::Warn | OnFault::Ignore => ErrorPolicy::Halt,
             },
@@ -98,19 +98,19 @@ impl ProcessError {
     /// The key in the pipeline file that sets the policy for this error.
     pub fn policy_config_key(&self) -> &'static str {
         match (&*self.problem, self.kind()) {
-            (Problem::Updated { .. }, _) => "on_update",
-            (Problem::OutOfSequence { fault, .. }, _) => sequence_policy_config_key(*fault),
-            (Problem::KeyConflict { .. }, _) => "on_conflict",
-            (_, ErrorKind::Invalid) => "errors.invalid",
-            (_, ErrorKind::Unroutable) => "errors.unroutable",
-            (_, ErrorKind::Rejected) => "errors.rejected",
+            (EventProblem::Updated { .. }, _) => "on_update",
+            (EventProblem::OutOfSequence { fault, .. }, _) => sequence_policy_config_key(*fault),
+            (EventProblem::KeyConflict { .. }, _) => "on_conflict",
+            (_, ProcessErrorKind::Invalid) => "errors.invalid",
+            (_, ProcessErrorKind::Unroutable) => "errors.unroutable",
+            (_, ProcessErrorKind::Rejected) => "errors.rejected",
         }
     }
 
     /// The reason under which the event is counted if it is skipped.
     pub fn skip_reason(&self) -> SkipReason {
         match &*self.problem {
-            Problem::Updated { .. } => SkipReason::OutboxUpdate,
+            EventProblem::Updated { .. } => SkipReason::OutboxUpdate,
             problem => problem.kind().skip_reason(),
         }
     }
@@ -118,7 +118,7 @@ impl ProcessError {
     /// Whether this error is likely to recur for every event. An application that updates its outbox rows does so for
     /// each event.
     pub fn is_likely_to_recur(&self) -> bool {
-        matches!(*self.problem, Problem::Updated { .. })
+        matches!(*self.problem, EventProblem::Updated { .. })
     }
 
     /// The reason to record if the event becomes a dead letter.
@@ -129,7 +129,7 @@ impl ProcessError {
 
 /// The category of an error, which selects one of the pipeline's error policies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum ErrorKind {
+pub enum ProcessErrorKind {
     /// Data that the processor needs is missing from the event or is malformed.
     Invalid,
     /// The event has no topic or URL, or the name is not allowed.
@@ -138,7 +138,7 @@ pub enum ErrorKind {
     Rejected,
 }
 
-impl ErrorKind {
+impl ProcessErrorKind {
     /// The name of this error kind, both as a key under `errors` in the pipeline file and as a metric label.
     pub fn label(self) -> &'static str {
         match self {
@@ -168,7 +168,7 @@ impl ErrorKind {
 
 /// The reason why an event cannot become a record.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Problem {
+pub enum EventProblem {
     #[error(
         "there is no field `{field}` for the payload: expected the JSON member or column that `columns.payload` \
          names (its value may be null)"
@@ -302,14 +302,14 @@ pub enum Problem {
     )]
     NoExchange { field: String },
     #[error("the event has no topic: {tried}. Remedy: {remedy}")]
-    NoTableTopic { tried: String, remedy: Remedy },
+    NoTableTopic { tried: String, remedy: MissingValueRemedy },
     #[error("the event has no URL: the sink's `url` finds no text in `{field}`. Remedy: {remedy}")]
-    NoTableUrl { field: String, remedy: Remedy },
+    NoTableUrl { field: String, remedy: MissingValueRemedy },
     #[error("the event has no key: the sink's `{key}` needs the field `{field}`. Remedy: {remedy}")]
     KeyNotLogged {
         key: &'static str,
         field: String,
-        remedy: Remedy,
+        remedy: MissingValueRemedy,
     },
     #[error(
         "the event has no URL: the sink's `url` finds no text in `{field}`; expected a text, a number or a boolean in \
@@ -361,7 +361,7 @@ impl TopicRemedy {
     }
 }
 
-impl Problem {
+impl EventProblem {
     /// Whether the event lacks a field. Its row may have that value: the log can leave a column out, and an operator can
     /// fill it later.
     pub(super) fn lacks_field(&self) -> bool {
@@ -411,7 +411,7 @@ impl Problem {
         )
     }
 
-    pub fn kind(&self) -> ErrorKind {
+    pub fn kind(&self) -> ProcessErrorKind {
         match self {
             Self::NoPayload { .. }
             | Self::NoAdditionalField { .. }
@@ -440,7 +440,7 @@ impl Problem {
             | Self::NoSequenceNumber { .. }
             | Self::KeyConflict { .. }
             | Self::OutOfSequence { .. }
-            | Self::Updated { .. } => ErrorKind::Invalid,
+            | Self::Updated { .. } => ProcessErrorKind::Invalid,
             Self::NotTaken
             | Self::NoTopic { .. }
             | Self::NoExchange { .. }
@@ -448,16 +448,16 @@ impl Problem {
             | Self::NoTableUrl { .. }
             | Self::IllegalTopic { .. }
             | Self::NoUrl { .. }
-            | Self::IllegalUrl { .. } => ErrorKind::Unroutable,
-            Self::Oversized { .. } => ErrorKind::Rejected,
+            | Self::IllegalUrl { .. } => ProcessErrorKind::Unroutable,
+            Self::Oversized { .. } => ProcessErrorKind::Rejected,
         }
     }
 }
 
 /// The advice in the error when a table's change lacks a value that the sink needs. If the log lacks the value, the
-/// advice fixes only future changes. Changes already in the log follow the error policy for the given `ErrorKind`.
+/// advice fixes only future changes. Changes already in the log follow the error policy for the given `ProcessErrorKind`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Remedy {
+pub enum MissingValueRemedy {
     #[error("set `{0}` of the sink")]
     SetTopic(&'static str),
     #[error(
@@ -466,14 +466,14 @@ pub enum Remedy {
          dead_letter` or `skip` until the pipeline has passed them",
         .0.label()
     )]
-    ReplicaIdentity(ErrorKind),
+    ReplicaIdentity(ProcessErrorKind),
     #[error(
         "the binlog does not contain that field for this change: set binlog_row_image to FULL in the server and the \
          application's connections, or use only columns of the primary key; for changes that are in the log already, \
          set `errors.{}: dead_letter` or `skip` until the pipeline has passed them",
         .0.label()
     )]
-    RowImage(ErrorKind),
+    RowImage(ProcessErrorKind),
     #[error(
         "a TRUNCATE has no row: use only names such as `source.table` in the template, or skip TRUNCATEs with a \
          processor of type `filter` with `ops: [insert, update, delete]`"

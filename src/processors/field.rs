@@ -1,6 +1,6 @@
 //! Access to an event's fields, which are a message's JSON members or a row's cells. Fields are never copied.
 //!
-//! Field names are resolved to [`Slot`]s when the pipeline starts. Reading a message then takes one pass over it. A
+//! Field names are resolved to [`FieldSlot`]s when the pipeline starts. Reading a message then takes one pass over it. A
 //! table's columns are looked up again only when the table differs from that of the previous row.
 
 use std::borrow::Cow;
@@ -8,14 +8,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::error::Problem;
+use super::error::EventProblem;
 use crate::json;
 use crate::json::TextFault;
-use crate::model::row::{ColumnKind, Row, Table, Value};
+use crate::model::row::{CellValue, ColumnKind, Row, Table};
 
 /// The value of one field, borrowed from the event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Field<'a> {
+pub(super) enum FieldValue<'a> {
     /// The event has no such field, or the log does not contain its value.
     Missing,
     Null,
@@ -31,7 +31,7 @@ pub(super) enum Field<'a> {
     Binary(&'a Bytes),
 }
 
-impl<'a> Field<'a> {
+impl<'a> FieldValue<'a> {
     pub(super) fn from_json(text: &'a str, event: &'a Bytes) -> Self {
         match text {
             "null" => Self::Null,
@@ -39,19 +39,19 @@ impl<'a> Field<'a> {
         }
     }
 
-    pub(super) fn from_cell(value: &'a Value, kind: ColumnKind) -> Self {
+    pub(super) fn from_cell(value: &'a CellValue, kind: ColumnKind) -> Self {
         match value {
-            Value::Null => Self::Null,
-            Value::Text(text) => Self::Cell { text, kind },
-            Value::Bytes(bytes) => Self::Binary(bytes),
-            Value::Unchanged | Value::Absent => Self::Missing,
+            CellValue::Null => Self::Null,
+            CellValue::Text(text) => Self::Cell { text, kind },
+            CellValue::Bytes(bytes) => Self::Binary(bytes),
+            CellValue::Unchanged | CellValue::Absent => Self::Missing,
         }
     }
 
     /// The field as text. JSON strings lose their quotes and escapes, numbers stay as written, and booleans become
     /// `true` or `false`. 16 bytes become a UUID, and other bytes become hexadecimal digits. Returns `None` for a
     /// missing field, null, an object or an array.
-    pub(super) fn text(self) -> Result<Option<Text<'a>>, TextFault> {
+    pub(super) fn text(self) -> Result<Option<FieldText<'a>>, TextFault> {
         match self {
             Self::Missing | Self::Null => Ok(None),
             Self::Json { text, event } => json_scalar_to_text(text, event),
@@ -59,12 +59,12 @@ impl<'a> Field<'a> {
                 let text = std::str::from_utf8(cell).map_err(|_| TextFault::NotUtf8)?;
                 match (kind, text) {
                     (ColumnKind::Json, _) => json_scalar_to_text(json::trim_whitespace(text), cell),
-                    (ColumnKind::Boolean, "t") => Ok(Some(Text::Plain("true"))),
-                    (ColumnKind::Boolean, "f") => Ok(Some(Text::Plain("false"))),
-                    _ => Ok(Some(Text::Slice { text, event: cell })),
+                    (ColumnKind::Boolean, "t") => Ok(Some(FieldText::Plain("true"))),
+                    (ColumnKind::Boolean, "f") => Ok(Some(FieldText::Plain("false"))),
+                    _ => Ok(Some(FieldText::Slice { text, event: cell })),
                 }
             }
-            Self::Binary(bytes) => Ok(Some(Text::Made(format_as_uuid_or_hex(bytes)))),
+            Self::Binary(bytes) => Ok(Some(FieldText::Made(format_as_uuid_or_hex(bytes)))),
         }
     }
 
@@ -146,14 +146,14 @@ impl<'a> Field<'a> {
     }
 }
 
-fn json_scalar_to_text<'a>(text: &'a str, event: &'a Bytes) -> Result<Option<Text<'a>>, TextFault> {
+fn json_scalar_to_text<'a>(text: &'a str, event: &'a Bytes) -> Result<Option<FieldText<'a>>, TextFault> {
     Ok(match text.as_bytes().first() {
         Some(b'"') => Some(match json::decode_string(text)? {
-            Cow::Borrowed(text) => Text::Slice { text, event },
-            Cow::Owned(text) => Text::Made(text),
+            Cow::Borrowed(text) => FieldText::Slice { text, event },
+            Cow::Owned(text) => FieldText::Made(text),
         }),
         Some(b'{' | b'[' | b'n') | None => None,
-        Some(_) => Some(Text::Slice { text, event }),
+        Some(_) => Some(FieldText::Slice { text, event }),
     })
 }
 
@@ -175,13 +175,13 @@ fn format_as_uuid_or_hex(bytes: &[u8]) -> String {
 
 /// A field's text, borrowed from the event where possible.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Text<'a> {
+pub(super) enum FieldText<'a> {
     Slice { text: &'a str, event: &'a Bytes },
     Plain(&'a str),
     Made(String),
 }
 
-impl Text<'_> {
+impl FieldText<'_> {
     pub(super) fn as_str(&self) -> &str {
         match self {
             Self::Slice { text, .. } => text,
@@ -199,36 +199,36 @@ impl Text<'_> {
     }
 }
 
-/// The index of a field name in [`Names`].
+/// The index of a field name in [`FieldRegistry`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Slot(usize);
+pub(super) struct FieldSlot(usize);
 
 /// The names of the fields that a processor reads, and their column indexes in the most recent table.
 #[derive(Debug, Default)]
-pub(super) struct Names {
+pub(super) struct FieldRegistry {
     names: Vec<String>,
     columns: Vec<Option<usize>>,
     /// Field names that contain dots, each with the nested path to use if the event has no field with exactly that
     /// name.
-    dotted: Vec<(Slot, FieldPath)>,
+    dotted: Vec<(FieldSlot, FieldPath)>,
     /// Standard names, each with the field that a path starts at if the event has no field with the standard name.
-    aliases: Vec<(&'static str, Slot)>,
+    aliases: Vec<(&'static str, FieldSlot)>,
     /// The table that `columns` refers to. It is kept alive because tables are compared by address.
     table: Option<Arc<Table>>,
 }
 
-impl Names {
-    pub(super) fn register_name(&mut self, name: &str) -> Slot {
+impl FieldRegistry {
+    pub(super) fn register_name(&mut self, name: &str) -> FieldSlot {
         if let Some(known) = self.names.iter().position(|known| known == name) {
-            return Slot(known);
+            return FieldSlot(known);
         }
-        let slot = Slot(self.names.len());
+        let slot = FieldSlot(self.names.len());
         self.names.push(name.to_owned());
         slot
     }
 
     /// Like [`Self::register_name`], but a name with dots may also be a path into a JSON field.
-    pub(super) fn register_name_or_dotted_path(&mut self, name: &str) -> Slot {
+    pub(super) fn register_name_or_dotted_path(&mut self, name: &str) -> FieldSlot {
         let slot = self.register_name(name);
         if name.contains('.') {
             let steps: Vec<String> = name.split('.').map(str::to_owned).collect();
@@ -263,12 +263,12 @@ impl Names {
         }
     }
 
-    pub(super) fn name(&self, slot: Slot) -> &str {
+    pub(super) fn name(&self, slot: FieldSlot) -> &str {
         &self.names[slot.0]
     }
 
     /// Extracts the named members from a message; `None` if the message is not a JSON object.
-    pub(super) fn message_fields<'a>(&self, content: &'a Bytes) -> Option<Fields<'a>> {
+    pub(super) fn message_fields<'a>(&self, content: &'a Bytes) -> Option<EventFields<'a>> {
         let text = std::str::from_utf8(content).ok()?;
         let mut members = vec![None; self.names.len()];
         json::for_each_member(text, |written, value| {
@@ -285,7 +285,7 @@ impl Names {
             };
             members[slot.0] = members[slot.0].or_else(|| inside(members[path.slot.0]?));
         }
-        Some(Fields::Members { members, content })
+        Some(EventFields::Members { members, content })
     }
 
     /// Whether this table was looked up last.
@@ -307,14 +307,14 @@ impl Names {
     }
 
     /// The field's column index in the table that was looked up last.
-    pub(super) fn column_index(&self, slot: Slot) -> Option<usize> {
+    pub(super) fn column_index(&self, slot: FieldSlot) -> Option<usize> {
         self.columns.get(slot.0).copied().flatten()
     }
 
     /// The fields of a row of the table that was looked up last. Unchanged cells are taken from the old row, if the log
     /// has them there.
-    pub(super) fn row_fields<'a>(&'a self, table: &'a Table, row: &'a Row, old: Option<&'a Row>) -> Fields<'a> {
-        Fields::Cells {
+    pub(super) fn row_fields<'a>(&'a self, table: &'a Table, row: &'a Row, old: Option<&'a Row>) -> EventFields<'a> {
+        EventFields::Cells {
             names: self,
             table,
             row,
@@ -326,22 +326,22 @@ impl Names {
 /// The path to a possibly nested field, such as `${payload.customer.id}`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct FieldPath {
-    slot: Slot,
+    slot: FieldSlot,
     /// The field where the path starts if the event lacks `slot`.
-    fallback: Option<Slot>,
+    fallback: Option<FieldSlot>,
     rest: Vec<String>,
 }
 
 impl FieldPath {
     /// The message member or column where the path starts.
-    pub(super) fn slot(&self) -> Slot {
+    pub(super) fn slot(&self) -> FieldSlot {
         self.slot
     }
 }
 
 /// The fields that a processor reads from one event.
 #[derive(Debug)]
-pub(super) enum Fields<'a> {
+pub(super) enum EventFields<'a> {
     /// The event is a message that is not a JSON object, so it has no fields.
     None,
     Members {
@@ -349,17 +349,17 @@ pub(super) enum Fields<'a> {
         content: &'a Bytes,
     },
     Cells {
-        names: &'a Names,
+        names: &'a FieldRegistry,
         table: &'a Table,
         row: &'a Row,
         old: Option<&'a Row>,
     },
 }
 
-impl<'a> Fields<'a> {
+impl<'a> EventFields<'a> {
     // Measurements showed that inlining this function makes its small callers too large to be inlined themselves.
     #[inline(never)]
-    pub(super) fn field(&self, slot: Slot) -> Field<'a> {
+    pub(super) fn field(&self, slot: FieldSlot) -> FieldValue<'a> {
         match self {
             Self::Cells { names, .. } if !names.dotted.is_empty() => self.field_by_dotted_name(names, slot),
             _ => self.top_level_field(slot),
@@ -367,35 +367,35 @@ impl<'a> Fields<'a> {
     }
 
     #[inline(always)]
-    fn top_level_field(&self, slot: Slot) -> Field<'a> {
+    fn top_level_field(&self, slot: FieldSlot) -> FieldValue<'a> {
         let field = match self {
             Self::None => None,
             Self::Members { members, content } => members
                 .get(slot.0)
                 .copied()
                 .flatten()
-                .map(|text| Field::from_json(text, content)),
+                .map(|text| FieldValue::from_json(text, content)),
             Self::Cells { names, table, row, old } => names.column_index(slot).and_then(|column| {
-                Some(Field::from_cell(
+                Some(FieldValue::from_cell(
                     cell_or_old_value(row, *old, column)?,
                     table.columns.get(column)?.kind,
                 ))
             }),
         };
-        field.unwrap_or(Field::Missing)
+        field.unwrap_or(FieldValue::Missing)
     }
 
     #[cold]
-    fn field_by_dotted_name(&self, names: &Names, slot: Slot) -> Field<'a> {
+    fn field_by_dotted_name(&self, names: &FieldRegistry, slot: FieldSlot) -> FieldValue<'a> {
         match names.dotted.iter().find(|(dotted, _)| *dotted == slot) {
             Some((_, path)) if names.column_index(slot).is_none() => self.field_at_path(path),
             _ => self.top_level_field(slot),
         }
     }
 
-    pub(super) fn field_at_path(&self, path: &FieldPath) -> Field<'a> {
+    pub(super) fn field_at_path(&self, path: &FieldPath) -> FieldValue<'a> {
         let start = match (self.top_level_field(path.slot), path.fallback) {
-            (Field::Missing, Some(fallback)) => self.field(fallback),
+            (FieldValue::Missing, Some(fallback)) => self.field(fallback),
             (field, _) => field,
         };
         start.follow_path(&path.rest)
@@ -408,28 +408,31 @@ impl<'a> Fields<'a> {
         };
         let column = names.column_index(path.slot);
         let value = column.and_then(|column| cell_or_old_value(row, *old, column));
-        matches!(value, Some(Value::Unchanged | Value::Absent))
+        matches!(value, Some(CellValue::Unchanged | CellValue::Absent))
     }
 }
 
 /// Returns a row's cell. If the cell is unchanged or absent, the old row's value is used where there is one. For
 /// example, with `binlog_row_image=MINIMAL` the new row of an UPDATE lacks the key.
-pub(super) fn cell_or_old_value<'a>(row: &'a Row, old: Option<&'a Row>, column: usize) -> Option<&'a Value> {
+pub(super) fn cell_or_old_value<'a>(row: &'a Row, old: Option<&'a Row>, column: usize) -> Option<&'a CellValue> {
     let value = row.values.get(column)?;
     let old_value = || {
         old?.values
             .get(column)
-            .filter(|old| !matches!(old, Value::Absent | Value::Unchanged))
+            .filter(|old| !matches!(old, CellValue::Absent | CellValue::Unchanged))
     };
     match value {
-        Value::Unchanged | Value::Absent => Some(old_value().unwrap_or(value)),
+        CellValue::Unchanged | CellValue::Absent => Some(old_value().unwrap_or(value)),
         _ => Some(value),
     }
 }
 
 /// A field's text, or an error that names the field if its value cannot be converted to text.
-pub(super) fn field_text_or_error<'a>(field: Field<'a>, name: &str) -> Result<Option<Text<'a>>, Problem> {
-    field.text().map_err(|fault| Problem::NotText {
+pub(super) fn field_text_or_error<'a>(
+    field: FieldValue<'a>,
+    name: &str,
+) -> Result<Option<FieldText<'a>>, EventProblem> {
+    field.text().map_err(|fault| EventProblem::NotText {
         field: name.to_owned(),
         fault,
     })
@@ -440,22 +443,25 @@ mod tests {
     use super::*;
 
     fn cell_text(text: &'static [u8], kind: ColumnKind) -> Result<Option<String>, TextFault> {
-        let value = Value::Text(Bytes::from_static(text));
-        Ok(Field::from_cell(&value, kind)
+        let value = CellValue::Text(Bytes::from_static(text));
+        Ok(FieldValue::from_cell(&value, kind)
             .text()?
             .map(|text| text.as_str().to_owned()))
     }
 
     fn binary(bytes: &'static [u8]) -> String {
-        let value = Value::Bytes(Bytes::from_static(bytes));
-        let text = Field::from_cell(&value, ColumnKind::Binary).text().unwrap().unwrap();
+        let value = CellValue::Bytes(Bytes::from_static(bytes));
+        let text = FieldValue::from_cell(&value, ColumnKind::Binary)
+            .text()
+            .unwrap()
+            .unwrap();
         String::from_utf8(text.into_bytes().to_vec()).unwrap()
     }
 
     fn json(text: &'static str) -> Result<Option<String>, TextFault> {
         let event = Bytes::from_static(text.as_bytes());
         let text = std::str::from_utf8(&event).unwrap();
-        Ok(Field::from_json(text, &event)
+        Ok(FieldValue::from_json(text, &event)
             .text()?
             .map(|text| String::from_utf8(text.into_bytes().to_vec()).unwrap()))
     }
@@ -500,7 +506,7 @@ mod tests {
     fn paths_descend_into_json_in_text_and_binary_cells() {
         let path = ["customer".to_owned(), "id".to_owned()];
         let json = Bytes::from_static(br#"{"customer": {"id": 1, "id": 42}}"#);
-        let text = Field::Cell {
+        let text = FieldValue::Cell {
             text: &json,
             kind: ColumnKind::Text,
         }
@@ -510,18 +516,18 @@ mod tests {
         .unwrap();
         assert_eq!(text.as_str(), "42");
         assert_eq!(
-            Field::Binary(&json).follow_path(&path).bytes().as_deref(),
+            FieldValue::Binary(&json).follow_path(&path).bytes().as_deref(),
             Some(&b"42"[..])
         );
         let scalar = Bytes::from_static(b"5");
         assert_eq!(
-            Field::Cell {
+            FieldValue::Cell {
                 text: &scalar,
                 kind: ColumnKind::Json
             }
             .follow_path(&path),
-            Field::Missing
+            FieldValue::Missing
         );
-        assert_eq!(Field::Null.follow_path(&path), Field::Missing);
+        assert_eq!(FieldValue::Null.follow_path(&path), FieldValue::Missing);
     }
 }

@@ -5,22 +5,22 @@
 //! over columns with the same name. For a message, `source.table` is the prefix, and the members of the JSON object act
 //! as the new row.
 
-use super::error::Problem;
-use super::field::{Field, FieldPath, Fields, Names, Slot, Text, field_text_or_error};
+use super::error::EventProblem;
+use super::field::{EventFields, FieldPath, FieldRegistry, FieldSlot, FieldText, FieldValue, field_text_or_error};
 use crate::model::event::{LogMessage, Operation, RowChange};
 
 /// The part of a change that a field name refers to.
 #[derive(Debug)]
 pub(super) enum RowField {
-    Fact(ChangeFact),
+    Fact(ChangeProperty),
     Before(FieldPath),
     After(FieldPath),
     Current(FieldPath),
 }
 
 impl RowField {
-    pub(super) fn new(path: &[String], names: &mut Names) -> Self {
-        match (ChangeFact::from_path(path), path.first().map(String::as_str)) {
+    pub(super) fn new(path: &[String], names: &mut FieldRegistry) -> Self {
+        match (ChangeProperty::from_path(path), path.first().map(String::as_str)) {
             (Some(fact), _) => Self::Fact(fact),
             (None, Some("before")) if path.len() > 1 => Self::Before(names.register_path(&path[1..])),
             (None, Some("after")) if path.len() > 1 => Self::After(names.register_path(&path[1..])),
@@ -29,7 +29,7 @@ impl RowField {
     }
 
     /// The column that this field name refers to, if any.
-    pub(super) fn column(&self) -> Option<Slot> {
+    pub(super) fn column(&self) -> Option<FieldSlot> {
         match self {
             Self::Fact(_) => None,
             Self::Before(path) | Self::After(path) | Self::Current(path) => Some(path.slot()),
@@ -39,7 +39,7 @@ impl RowField {
 
 /// A property of the whole change, such as its operation or table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ChangeFact {
+pub(super) enum ChangeProperty {
     Operation,
     Source,
     Database,
@@ -47,7 +47,7 @@ pub(super) enum ChangeFact {
     Table,
 }
 
-impl ChangeFact {
+impl ChangeProperty {
     fn from_path(path: &[String]) -> Option<Self> {
         let mut words = path.iter().map(String::as_str);
         match (words.next(), words.next(), words.next()) {
@@ -63,7 +63,7 @@ impl ChangeFact {
 
 /// The properties of one whole change: its operation, source and table.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct ChangeFacts<'a> {
+pub(super) struct ChangeProperties<'a> {
     operation: Operation,
     source_id: &'a str,
     /// The change's database and schema; `None` for a message.
@@ -72,7 +72,7 @@ pub(super) struct ChangeFacts<'a> {
     table: &'a str,
 }
 
-impl<'a> ChangeFacts<'a> {
+impl<'a> ChangeProperties<'a> {
     pub(super) fn from_row(source_id: &'a str, row: &'a RowChange) -> Self {
         Self {
             operation: row.operation,
@@ -91,13 +91,13 @@ impl<'a> ChangeFacts<'a> {
         }
     }
 
-    fn find(&self, fact: ChangeFact) -> Option<&'a str> {
+    fn find(&self, fact: ChangeProperty) -> Option<&'a str> {
         match fact {
-            ChangeFact::Operation => Some(self.operation.op_code()),
-            ChangeFact::Source => Some(self.source_id),
-            ChangeFact::Database => self.within.map(|(database, _)| database),
-            ChangeFact::Schema => self.within.map(|(_, schema)| schema),
-            ChangeFact::Table => Some(self.table),
+            ChangeProperty::Operation => Some(self.operation.op_code()),
+            ChangeProperty::Source => Some(self.source_id),
+            ChangeProperty::Database => self.within.map(|(database, _)| database),
+            ChangeProperty::Schema => self.within.map(|(_, schema)| schema),
+            ChangeProperty::Table => Some(self.table),
         }
     }
 }
@@ -107,23 +107,23 @@ impl<'a> ChangeFacts<'a> {
 #[derive(Debug)]
 pub(super) struct OutboxField {
     path: FieldPath,
-    fact: Option<ChangeFact>,
+    fact: Option<ChangeProperty>,
 }
 
 impl OutboxField {
-    pub(super) fn new(path: &[String], names: &mut Names) -> Self {
+    pub(super) fn new(path: &[String], names: &mut FieldRegistry) -> Self {
         Self {
             path: names.register_path(path),
-            fact: ChangeFact::from_path(path),
+            fact: ChangeProperty::from_path(path),
         }
     }
 
-    pub(super) fn find<'a>(&self, fields: &Fields<'a>, facts: ChangeFacts<'a>) -> FoundField<'a> {
+    pub(super) fn find<'a>(&self, fields: &EventFields<'a>, facts: ChangeProperties<'a>) -> FoundField<'a> {
         match (
             fields.field_at_path(&self.path),
             self.fact.and_then(|fact| facts.find(fact)),
         ) {
-            (Field::Missing, Some(text)) => FoundField::Constant(text),
+            (FieldValue::Missing, Some(text)) => FoundField::Constant(text),
             (field, _) => FoundField::Field(field),
         }
     }
@@ -131,12 +131,12 @@ impl OutboxField {
     /// The field's value as text. `name` is the field's name as configured, for errors.
     pub(super) fn text<'a>(
         &self,
-        fields: &Fields<'a>,
-        facts: ChangeFacts<'a>,
+        fields: &EventFields<'a>,
+        facts: ChangeProperties<'a>,
         name: &str,
-    ) -> Result<Option<Text<'a>>, Problem> {
+    ) -> Result<Option<FieldText<'a>>, EventProblem> {
         match (fields.field_at_path(&self.path), self.fact) {
-            (Field::Missing, Some(fact)) => Ok(facts.find(fact).map(Text::Plain)),
+            (FieldValue::Missing, Some(fact)) => Ok(facts.find(fact).map(FieldText::Plain)),
             (field, _) => field_text_or_error(field, name),
         }
     }
@@ -147,35 +147,40 @@ impl OutboxField {
 pub(super) enum FoundField<'a> {
     /// A property of the whole change, such as its table's name.
     Constant(&'a str),
-    Field(Field<'a>),
+    Field(FieldValue<'a>),
     /// The column has a value, but the log does not contain it.
     NotLogged,
 }
 
 /// Looks up field names in one change.
 pub(super) struct FieldLookup<'a> {
-    facts: ChangeFacts<'a>,
+    facts: ChangeProperties<'a>,
     change: ChangeField<'a>,
 }
 
 enum ChangeField<'a> {
-    Row { names: &'a Names, row: &'a RowChange },
-    Message { fields: Fields<'a> },
+    Row {
+        names: &'a FieldRegistry,
+        row: &'a RowChange,
+    },
+    Message {
+        fields: EventFields<'a>,
+    },
 }
 
 impl<'a> FieldLookup<'a> {
     /// Prepares lookups in a row's change. The row's table must be the one that was looked up last in `names`.
-    pub(super) fn for_row(names: &'a Names, source_id: &'a str, row: &'a RowChange) -> Self {
+    pub(super) fn for_row(names: &'a FieldRegistry, source_id: &'a str, row: &'a RowChange) -> Self {
         Self {
-            facts: ChangeFacts::from_row(source_id, row),
+            facts: ChangeProperties::from_row(source_id, row),
             change: ChangeField::Row { names, row },
         }
     }
 
-    pub(super) fn for_message(names: &'a Names, source_id: &'a str, message: &'a LogMessage) -> Self {
-        let fields = names.message_fields(&message.content).unwrap_or(Fields::None);
+    pub(super) fn for_message(names: &'a FieldRegistry, source_id: &'a str, message: &'a LogMessage) -> Self {
+        let fields = names.message_fields(&message.content).unwrap_or(EventFields::None);
         Self {
-            facts: ChangeFacts::from_message(source_id, message),
+            facts: ChangeProperties::from_message(source_id, message),
             change: ChangeField::Message { fields },
         }
     }
@@ -183,29 +188,29 @@ impl<'a> FieldLookup<'a> {
     pub(super) fn find(&self, place: &RowField) -> FoundField<'a> {
         match (place, &self.change) {
             (RowField::Fact(fact), _) => {
-                let missing = FoundField::Field(Field::Missing);
+                let missing = FoundField::Field(FieldValue::Missing);
                 self.facts.find(*fact).map_or(missing, FoundField::Constant)
             }
-            (RowField::Before(path), ChangeField::Row { names, row }) => find_cell(names, row, path, Side::Before),
-            (RowField::After(path), ChangeField::Row { names, row }) => find_cell(names, row, path, Side::After),
-            (RowField::Current(path), ChangeField::Row { names, row }) => find_cell(names, row, path, Side::Current),
+            (RowField::Before(path), ChangeField::Row { names, row }) => find_cell(names, row, path, RowSide::Before),
+            (RowField::After(path), ChangeField::Row { names, row }) => find_cell(names, row, path, RowSide::After),
+            (RowField::Current(path), ChangeField::Row { names, row }) => find_cell(names, row, path, RowSide::Current),
             (RowField::After(path) | RowField::Current(path), ChangeField::Message { fields }) => {
                 FoundField::Field(fields.field_at_path(path))
             }
-            (RowField::Before(_), ChangeField::Message { .. }) => FoundField::Field(Field::Missing),
+            (RowField::Before(_), ChangeField::Message { .. }) => FoundField::Field(FieldValue::Missing),
         }
     }
 
     /// The field's value as text. `name` is the field's name as configured, for errors.
-    pub(super) fn text(&self, place: &RowField, name: &str) -> Result<Option<Text<'a>>, Problem> {
+    pub(super) fn text(&self, place: &RowField, name: &str) -> Result<Option<FieldText<'a>>, EventProblem> {
         self.find(place).text(name)
     }
 }
 
 impl<'a> FoundField<'a> {
-    pub(super) fn text(self, name: &str) -> Result<Option<Text<'a>>, Problem> {
+    pub(super) fn text(self, name: &str) -> Result<Option<FieldText<'a>>, EventProblem> {
         match self {
-            Self::Constant(text) => Ok(Some(Text::Plain(text))),
+            Self::Constant(text) => Ok(Some(FieldText::Plain(text))),
             Self::Field(field) => field_text_or_error(field, name),
             Self::NotLogged => Ok(None),
         }
@@ -214,7 +219,7 @@ impl<'a> FoundField<'a> {
 
 /// Selects the old or the new row of a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Side {
+enum RowSide {
     Before,
     After,
     /// The new row, or the old row if there is no new row.
@@ -223,35 +228,35 @@ enum Side {
 
 /// Whether the path names a key column in an UPDATE that did not change the key. The log then has no old row, but the
 /// new row has the same key.
-fn is_unchanged_key(names: &Names, change: &RowChange, path: &FieldPath) -> bool {
+fn is_unchanged_key(names: &FieldRegistry, change: &RowChange, path: &FieldPath) -> bool {
     let column = names
         .column_index(path.slot())
         .and_then(|at| change.table.columns.get(at));
     change.operation == Operation::Update && change.before.is_none() && column.is_some_and(|column| column.key)
 }
 
-fn find_cell<'a>(names: &'a Names, change: &'a RowChange, path: &FieldPath, side: Side) -> FoundField<'a> {
+fn find_cell<'a>(names: &'a FieldRegistry, change: &'a RowChange, path: &FieldPath, side: RowSide) -> FoundField<'a> {
     let (before, after) = (change.before.as_ref(), change.after.as_ref());
     let (row, old) = match side {
-        Side::Before if is_unchanged_key(names, change, path) => (after, None),
-        Side::Before => (before, None),
-        Side::After => (after, before),
-        Side::Current => (after.or(before), before),
+        RowSide::Before if is_unchanged_key(names, change, path) => (after, None),
+        RowSide::Before => (before, None),
+        RowSide::After => (after, before),
+        RowSide::Current => (after.or(before), before),
     };
     let Some(row) = row else {
         let was_there = match change.operation {
-            Operation::Update => side == Side::Before,
-            Operation::Delete => side != Side::After,
+            Operation::Update => side == RowSide::Before,
+            Operation::Delete => side != RowSide::After,
             Operation::Insert | Operation::Truncate => false,
         };
         return match was_there {
             true => FoundField::NotLogged,
-            false => FoundField::Field(Field::Missing),
+            false => FoundField::Field(FieldValue::Missing),
         };
     };
     let fields = names.row_fields(&change.table, row, old);
     match fields.field_at_path(path) {
-        Field::Missing if fields.is_missing_from_log(path) => FoundField::NotLogged,
+        FieldValue::Missing if fields.is_missing_from_log(path) => FoundField::NotLogged,
         field => FoundField::Field(field),
     }
 }

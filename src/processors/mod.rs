@@ -1,6 +1,6 @@
 //! Turns each change event into a record for the sink, a counted skip, or an error for the pipeline's error policy.
 //!
-//! [`Chain`] runs the processors in the order of the pipeline file. If no processor takes a change of an ordinary
+//! [`ProcessorChain`] runs the processors in the order of the pipeline file. If no processor takes a change of an ordinary
 //! table, the module `table` builds its record from the sink's settings. All this code is pure and synchronous, and
 //! reads no clock. So an event produces exactly the same record on every delivery.
 
@@ -28,19 +28,19 @@ mod validate;
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
-pub(crate) use dead_letter::Revived;
-pub use dead_letter::{DeadLetterError, DeadLetters};
-pub use error::{ErrorKind, PartialRecord, Problem, ProcessError, Remedy, TopicRemedy};
+pub(crate) use dead_letter::RestoredEvent;
+pub use dead_letter::{DeadLetterBuilder, DeadLetterError};
+pub use error::{EventProblem, MissingValueRemedy, PartialRecord, ProcessError, ProcessErrorKind, TopicRemedy};
 pub use outbox::OutboxProcessor;
 pub(crate) use replay_filter::RefusedEvents;
 pub(crate) use unknown::UnknownColumn;
 
-use crate::clients::schema_registry::{RegistryAnswer, SchemaQuestion};
+use crate::clients::schema_registry::{RegistryAnswer, SchemaRequest};
 use crate::config::pipeline::{self, Pipeline};
 use crate::config::syntax::template::Template;
 use crate::config::{QueueTarget, SchemaRegistry, SinkPayload};
-use crate::model::event::{Change, ChangeEvent, Selection};
-use crate::model::position::BareIds;
+use crate::model::event::{Change, ChangeEvent, SelectedAs};
+use crate::model::position::UnprefixedIdOutbox;
 use crate::model::record::Record;
 use crate::model::skip::SkipReason;
 use crate::stores::sequences::Sequences;
@@ -48,7 +48,7 @@ use envelope::EnvelopeWriter;
 use filter::FilterProcessor;
 use mask::MaskProcessor;
 use outbox::IdScopes;
-use table::TableEvents;
+use table::TableRecordBuilder;
 use validate::{KeyConflicts, SequenceFaults, ValidateProcessor};
 
 /// One step of a pipeline between its source and its sink.
@@ -57,14 +57,14 @@ pub trait ProcessEvent: Send + 'static {
     ///
     /// # Errors
     /// The processor is responsible for the event, but cannot make a record from it. The processor remains usable.
-    fn process(&mut self, event: ChangeEvent) -> Result<Step, ProcessError>;
+    fn process(&mut self, event: ChangeEvent) -> Result<StepOutcome, ProcessError>;
 }
 
 /// What a processor did with an event.
 #[derive(Debug)]
-pub enum Step {
+pub enum StepOutcome {
     /// The processor took the event, so no later processor sees it.
-    Done(Outcome),
+    Done(ProcessOutcome),
     /// The processor passes the event on to the next processor.
     Pass(ChangeEvent),
     /// The processor needs a schema first. It must get the event again when the schema has been fetched.
@@ -73,7 +73,7 @@ pub enum Step {
 
 /// The result of processing an event.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum ProcessOutcome {
     Publish(Record),
     Skip(SkipReason),
     /// The event waits until its schema is fetched. No other event is processed in the meantime.
@@ -82,15 +82,15 @@ pub enum Outcome {
 
 /// A pipeline's processors, followed by the step that builds records for changes of ordinary tables.
 #[derive(Debug)]
-pub struct Chain {
+pub struct ProcessorChain {
     links: Vec<AnyProcessor>,
-    tables: TableEvents,
+    tables: TableRecordBuilder,
     /// The event that waits for a schema, and the index of the processor that needs the schema.
     waiting: Option<(usize, ChangeEvent)>,
     /// The storage for the sequence numbers of the `validate` processors.
     sequences: Option<Arc<Sequences>>,
     /// `None` unless this is the chain of a replay.
-    sieve: Option<Box<replay_filter::ReplaySieve>>,
+    sieve: Option<Box<replay_filter::ReplayEventFilter>>,
 }
 
 /// A processor of any type.
@@ -124,7 +124,7 @@ impl AnyProcessor {
 
 impl ProcessEvent for AnyProcessor {
     #[inline]
-    fn process(&mut self, event: ChangeEvent) -> Result<Step, ProcessError> {
+    fn process(&mut self, event: ChangeEvent) -> Result<StepOutcome, ProcessError> {
         match self {
             Self::Outbox(outbox) => outbox.process(event),
             Self::Filter(filter) => filter.process(event),
@@ -135,7 +135,7 @@ impl ProcessEvent for AnyProcessor {
 }
 
 /// The sink's settings that determine how records are built.
-struct SinkWishes<'a> {
+struct SinkRecordSettings<'a> {
     /// The source's name in the pipeline file.
     source_id: &'a str,
     /// Whether the source reads ordinary tables in addition to outbox events.
@@ -148,7 +148,7 @@ struct SinkWishes<'a> {
     /// The sink's key template, for records that have no key of their own.
     key: Option<&'a Template>,
     /// The ordering to put in each record's metadata; `None` if records need no metadata.
-    about: Option<&'a pipeline::Ordering>,
+    about: Option<&'a pipeline::OrderingConfig>,
     /// `None` unless the target drops a message whose id it has seen.
     id_scopes: Option<IdScopes>,
     /// The names and templates of the extra fields for the audit log.
@@ -192,7 +192,7 @@ impl<'a> TopicNaming<'a> {
     }
 }
 
-impl<'a> SinkWishes<'a> {
+impl<'a> SinkRecordSettings<'a> {
     fn new(
         source_id: &'a str,
         sink: &'a pipeline::SinkConfig,
@@ -206,7 +206,7 @@ impl<'a> SinkWishes<'a> {
         let stores_dead_letters = dead_letter.is_some_and(|dead_letter| dead_letter.topic().is_none());
         let about = sink
             .ordering()
-            .or(stores_dead_letters.then_some(&pipeline::Ordering::Unordered));
+            .or(stores_dead_letters.then_some(&pipeline::OrderingConfig::Unordered));
         Self {
             source_id,
             has_tables: false,
@@ -223,14 +223,14 @@ impl<'a> SinkWishes<'a> {
 
     /// Collects the sink's settings, and also asks for event metadata if the pipeline records what happens to each
     /// event.
-    fn for_pipeline(pipeline: &'a Pipeline, bare_ids: Arc<OnceLock<BareIds>>) -> Self {
+    fn for_pipeline(pipeline: &'a Pipeline, bare_ids: Arc<OnceLock<UnprefixedIdOutbox>>) -> Self {
         let mut wishes = Self::new(pipeline.source.id(), &pipeline.sink, pipeline.dead_letter.as_ref());
         wishes.has_tables = pipeline.source.selects_tables();
         if let Some(QueueTarget::Nats(_) | QueueTarget::Aws(_)) = pipeline.sink.queue_target() {
             wishes.id_scopes = Some(IdScopes::new(&pipeline.source, bare_ids));
         }
         if pipeline.audit.is_some() || pipeline.dispatches.is_some() {
-            wishes.about.get_or_insert(&pipeline::Ordering::Unordered);
+            wishes.about.get_or_insert(&pipeline::OrderingConfig::Unordered);
         }
         if let Some(audit) = &pipeline.audit {
             wishes.audited = &audit.fields;
@@ -239,38 +239,40 @@ impl<'a> SinkWishes<'a> {
     }
 }
 
-impl Chain {
+impl ProcessorChain {
     pub fn new(pipeline: &Pipeline) -> Self {
         Self::with_unprefixed_ids(pipeline, Arc::default())
     }
 
     /// Like [`Self::new`], for a pipeline whose checkpoint says whose ids stay bare. `bare_ids` is set before the first
     /// event, or never.
-    pub(crate) fn with_unprefixed_ids(pipeline: &Pipeline, bare_ids: Arc<OnceLock<BareIds>>) -> Self {
-        let wishes = SinkWishes::for_pipeline(pipeline, bare_ids);
+    pub(crate) fn with_unprefixed_ids(pipeline: &Pipeline, bare_ids: Arc<OnceLock<UnprefixedIdOutbox>>) -> Self {
+        let wishes = SinkRecordSettings::for_pipeline(pipeline, bare_ids);
         Self::from_processors(&pipeline.processors, &wishes, pipeline.sink.envelope())
     }
 
     fn from_processors(
-        processors: &[pipeline::Processor],
-        wishes: &SinkWishes<'_>,
+        processors: &[pipeline::ProcessorConfig],
+        wishes: &SinkRecordSettings<'_>,
         envelope: &pipeline::Envelope,
     ) -> Self {
         let source_id = wishes.source_id;
         let envelope = EnvelopeWriter::new(envelope, source_id);
         let links = processors.iter().map(|processor| match processor {
-            pipeline::Processor::Outbox(config) => {
+            pipeline::ProcessorConfig::Outbox(config) => {
                 AnyProcessor::Outbox(Box::new(OutboxProcessor::new(config, wishes, envelope.clone())))
             }
-            pipeline::Processor::Filter(config) => {
+            pipeline::ProcessorConfig::Filter(config) => {
                 AnyProcessor::Filter(Box::new(FilterProcessor::new(config, source_id)))
             }
-            pipeline::Processor::Mask(config) => AnyProcessor::Mask(Box::new(MaskProcessor::new(config))),
-            pipeline::Processor::Validate(config) => AnyProcessor::Validate(Box::new(ValidateProcessor::new(config))),
+            pipeline::ProcessorConfig::Mask(config) => AnyProcessor::Mask(Box::new(MaskProcessor::new(config))),
+            pipeline::ProcessorConfig::Validate(config) => {
+                AnyProcessor::Validate(Box::new(ValidateProcessor::new(config)))
+            }
         });
         Self {
             links: links.collect(),
-            tables: TableEvents::new(wishes, envelope),
+            tables: TableRecordBuilder::new(wishes, envelope),
             waiting: None,
             sequences: None,
             sieve: None,
@@ -385,7 +387,7 @@ impl Chain {
     ///
     /// # Errors
     /// The event cannot become a record. The chain can still process the next event.
-    pub fn process(&mut self, event: ChangeEvent) -> Result<Outcome, ProcessError> {
+    pub fn process(&mut self, event: ChangeEvent) -> Result<ProcessOutcome, ProcessError> {
         let Some(sieve) = &mut self.sieve else {
             return self.process_from(0, event);
         };
@@ -419,7 +421,7 @@ impl Chain {
     }
 
     /// The schema request of the waiting event; `None` if no event waits or the request was answered.
-    pub(crate) fn pending_schema_request(&self) -> Option<&SchemaQuestion> {
+    pub(crate) fn pending_schema_request(&self) -> Option<&SchemaRequest> {
         let (index, _) = self.waiting.as_ref()?;
         match self.links.get(*index)? {
             AnyProcessor::Validate(validate) => validate.pending_schema_request(),
@@ -436,9 +438,9 @@ impl Chain {
         }
     }
 
-    /// Resumes processing of the event that waited for a schema, like [`Chain::process`]. Returns `None` if no event is
+    /// Resumes processing of the event that waited for a schema, like [`ProcessorChain::process`]. Returns `None` if no event is
     /// waiting.
-    pub(crate) fn resume_waiting_event(&mut self) -> Option<Result<Outcome, ProcessError>> {
+    pub(crate) fn resume_waiting_event(&mut self) -> Option<Result<ProcessOutcome, ProcessError>> {
         let (index, event) = self.waiting.take()?;
         let result = self.process_from(index, event);
         Some(self.apply_replay_filter(result))
@@ -467,17 +469,17 @@ impl Chain {
         }
     }
 
-    fn process_from(&mut self, first: usize, mut event: ChangeEvent) -> Result<Outcome, ProcessError> {
+    fn process_from(&mut self, first: usize, mut event: ChangeEvent) -> Result<ProcessOutcome, ProcessError> {
         for index in first..self.links.len() {
             match self.links[index].process(event) {
-                Ok(Step::Done(outcome)) => return Ok(outcome),
-                Ok(Step::Pass(passed)) => {
+                Ok(StepOutcome::Done(outcome)) => return Ok(outcome),
+                Ok(StepOutcome::Pass(passed)) => {
                     event = passed;
                     self.pass_to_replay_filter(&event);
                 }
-                Ok(Step::Wait(event)) => {
+                Ok(StepOutcome::Wait(event)) => {
                     self.waiting = Some((index, event));
-                    return Ok(Outcome::Wait);
+                    return Ok(ProcessOutcome::Wait);
                 }
                 Err(error) => return Err(self.attach_partial_record(error, index)),
             }
@@ -525,24 +527,24 @@ impl Chain {
 
     fn default_partial_record(&mut self, event: &ChangeEvent) -> PartialRecord {
         match (&event.change, event.selection) {
-            (Change::Row(row), Selection::Table) => self.tables.partial_record(event, row),
+            (Change::Row(row), SelectedAs::Table) => self.tables.partial_record(event, row),
             // Only an outbox processor knows which fields an outbox event has.
             _ => PartialRecord::default(),
         }
     }
 
-    fn process_unclaimed_event(&mut self, event: &ChangeEvent) -> Result<Outcome, Problem> {
+    fn process_unclaimed_event(&mut self, event: &ChangeEvent) -> Result<ProcessOutcome, EventProblem> {
         match (&event.change, event.selection) {
-            (Change::Oversized(oversized), _) => Err(Problem::Oversized {
+            (Change::Oversized(oversized), _) => Err(EventProblem::Oversized {
                 name: oversized.origin.name().to_owned(),
                 bytes: oversized.bytes,
                 limit: oversized.limit,
             }),
-            (Change::Row(row), Selection::Table) => self.tables.build_record(event, row).map(Outcome::Publish),
-            (Change::Row(row), Selection::Outbox) => SkipReason::for_outbox_operation(row.operation)
-                .map(Outcome::Skip)
-                .ok_or(Problem::NotTaken),
-            (Change::Message(_) | Change::Unreadable(_), _) => Err(Problem::NotTaken),
+            (Change::Row(row), SelectedAs::Table) => self.tables.build_record(event, row).map(ProcessOutcome::Publish),
+            (Change::Row(row), SelectedAs::Outbox) => SkipReason::for_outbox_operation(row.operation)
+                .map(ProcessOutcome::Skip)
+                .ok_or(EventProblem::NotTaken),
+            (Change::Message(_) | Change::Unreadable(_), _) => Err(EventProblem::NotTaken),
         }
     }
 }

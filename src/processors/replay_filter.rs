@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 
 use super::filter::FilterProcessor;
-use super::{Chain, Outcome, Problem, ProcessError};
-use crate::config::pipeline::{Condition, Demand, KeptTables, Literal, Test};
-use crate::config::{Filter, Outbox, Pipeline, Processor};
+use super::{EventProblem, ProcessError, ProcessOutcome, ProcessorChain};
+use crate::config::pipeline::{FieldTest, FilterCondition, FilterLiteral, KeptTables, MatchMode};
+use crate::config::{FilterConfig, OutboxConfig, Pipeline, ProcessorConfig};
 use crate::model::event::ChangeEvent;
 use crate::model::position::RowIdentity;
 use crate::model::record::Record;
@@ -56,8 +56,8 @@ impl RefusedEvents {
 }
 
 #[derive(Debug)]
-pub(super) struct ReplaySieve {
-    conditions: Vec<WantedValue>,
+pub(super) struct ReplayEventFilter {
+    conditions: Vec<WhereCondition>,
     refused: Arc<RefusedEvents>,
     /// The text of the current event's position.
     position: String,
@@ -66,7 +66,7 @@ pub(super) struct ReplaySieve {
 
 /// One `--where`.
 #[derive(Debug)]
-struct WantedValue {
+struct WhereCondition {
     /// One filter for each outbox processor, and one for ordinary tables. The first that applies decides.
     filters: Vec<FilterProcessor>,
     /// The wanted id, which may also be a derived one; `None` for another field.
@@ -76,7 +76,7 @@ struct WantedValue {
 }
 
 /// With `outbox`, the four standard names mean that processor's fields.
-fn field_equals_filter(name: &str, text: &str, outbox: Option<&Outbox>) -> Filter {
+fn field_equals_filter(name: &str, text: &str, outbox: Option<&OutboxConfig>) -> FilterConfig {
     let field = match (name, outbox.map(|outbox| &outbox.columns)) {
         ("event_id", Some(columns)) => columns.event_id.name().unwrap_or(name),
         ("event_type", Some(columns)) => &columns.event_type,
@@ -84,21 +84,21 @@ fn field_equals_filter(name: &str, text: &str, outbox: Option<&Outbox>) -> Filte
         ("aggregate_id", Some(columns)) => &columns.aggregate_id,
         _ => name,
     };
-    Filter {
+    FilterConfig {
         id: "--where".to_owned(),
         tables: outbox.map(|outbox| outbox.tables.clone()).unwrap_or_default(),
         outboxes: outbox.is_some(),
         kept_tables: KeptTables::default(),
         operations: None,
-        conditions: vec![Condition {
+        conditions: vec![FilterCondition {
             field: field.split('.').map(str::to_owned).collect(),
-            test: Test::OneOf(vec![Literal::Text(text.to_owned())]),
+            test: FieldTest::OneOf(vec![FilterLiteral::Text(text.to_owned())]),
         }],
-        demand: Demand::All,
+        demand: MatchMode::All,
     }
 }
 
-impl ReplaySieve {
+impl ReplayEventFilter {
     pub(super) fn begin_event(&mut self, event: &ChangeEvent) {
         (self.position, self.is_from_row) = (event.position.to_string(), event.position.is_backfilled());
         self.conditions.iter_mut().for_each(|wanted| wanted.is_met = false);
@@ -122,7 +122,7 @@ impl ReplaySieve {
     }
 }
 
-impl Chain {
+impl ProcessorChain {
     /// Makes this the chain of a replay. `conditions` has each field with the text that it must have.
     pub(crate) fn with_replay_filter(
         mut self,
@@ -131,12 +131,16 @@ impl Chain {
         refused: Arc<RefusedEvents>,
     ) -> Self {
         let wanted = |(name, text): &(String, String)| {
-            let outboxes = pipeline.processors.iter().filter_map(Processor::as_outbox).map(Some);
+            let outboxes = pipeline
+                .processors
+                .iter()
+                .filter_map(ProcessorConfig::as_outbox)
+                .map(Some);
             let filters = [None]
                 .into_iter()
                 .chain(outboxes)
                 .map(|outbox| field_equals_filter(name, text, outbox));
-            WantedValue {
+            WhereCondition {
                 filters: filters
                     .map(|filter| FilterProcessor::new(&filter, pipeline.source.id()))
                     .collect(),
@@ -145,7 +149,7 @@ impl Chain {
             }
         };
         let conditions = conditions.iter().map(wanted).collect();
-        self.sieve = Some(Box::new(ReplaySieve {
+        self.sieve = Some(Box::new(ReplayEventFilter {
             conditions,
             refused,
             position: String::new(),
@@ -156,11 +160,14 @@ impl Chain {
 
     /// Turns the result for the current event into a skip, unless the replay wants it.
     #[cold]
-    pub(super) fn apply_replay_filter(&self, result: Result<Outcome, ProcessError>) -> Result<Outcome, ProcessError> {
+    pub(super) fn apply_replay_filter(
+        &self,
+        result: Result<ProcessOutcome, ProcessError>,
+    ) -> Result<ProcessOutcome, ProcessError> {
         let outlined;
         let (sieve, record) = match (&self.sieve, &result) {
-            (None, _) | (_, Ok(Outcome::Skip(_) | Outcome::Wait)) => return result,
-            (Some(sieve), Ok(Outcome::Publish(record))) => (sieve, record),
+            (None, _) | (_, Ok(ProcessOutcome::Skip(_) | ProcessOutcome::Wait)) => return result,
+            (Some(sieve), Ok(ProcessOutcome::Publish(record))) => (sieve, record),
             (Some(sieve), Err(error)) => {
                 outlined = Record {
                     topic: Arc::default(),
@@ -175,30 +182,30 @@ impl Chain {
             }
         };
         let (id, refused) = (self.event_id(record), &sieve.refused);
-        let is_met = |wanted: &WantedValue| {
+        let is_met = |wanted: &WhereCondition| {
             wanted.is_met || wanted.event_id.as_ref().is_some_and(|wanted| wanted.as_bytes() == id)
         };
         // An oversized event has no fields, so it may be a wanted one.
         let problem = result.as_ref().err().map(|error| &*error.problem);
-        if !sieve.conditions.iter().all(is_met) && !matches!(problem, Some(Problem::Oversized { .. })) {
-            return Ok(Outcome::Skip(SkipReason::Filtered));
+        if !sieve.conditions.iter().all(is_met) && !matches!(problem, Some(EventProblem::Oversized { .. })) {
+            return Ok(ProcessOutcome::Skip(SkipReason::Filtered));
         }
         if refused.positions.contains(&sieve.position)
             || sieve.is_from_row && refused.count_row_if_dead_lettered(id, record.key.clone())
         {
             refused.left_out.fetch_add(1, Ordering::Relaxed);
-            return Ok(Outcome::Skip(SkipReason::Filtered));
+            return Ok(ProcessOutcome::Skip(SkipReason::Filtered));
         }
         match result {
             // These rules have no policy that skips, and a replay writes no dead letter.
             Err(error)
                 if matches!(
                     *error.problem,
-                    Problem::OutOfSequence { .. } | Problem::KeyConflict { .. }
+                    EventProblem::OutOfSequence { .. } | EventProblem::KeyConflict { .. }
                 ) =>
             {
                 tracing::warn!(at = %error.position, %error, "event skipped");
-                Ok(Outcome::Skip(error.skip_reason()))
+                Ok(ProcessOutcome::Skip(error.skip_reason()))
             }
             result => result,
         }

@@ -5,20 +5,23 @@
 
 use bytes::Bytes;
 
-use super::error::Problem;
-use super::field::{Field, field_text_or_error};
+use super::error::EventProblem;
+use super::field::{FieldValue, field_text_or_error};
 use super::field_lookup::FoundField;
-use super::template::Compiled;
+use super::template::CompiledTemplate;
 use crate::json;
 
 /// `find` looks a placeholder up in the event.
-pub(super) fn render<'a, F>(template: &Compiled<F>, find: impl Fn(&F) -> FoundField<'a>) -> Result<Bytes, Problem> {
+pub(super) fn render<'a, F>(
+    template: &CompiledTemplate<F>,
+    find: impl Fn(&F) -> FoundField<'a>,
+) -> Result<Bytes, EventProblem> {
     let mut out = Vec::new();
     template.write(&mut out, |out, place, name| {
         match find(place) {
             FoundField::Constant(text) => write_text(out, text),
-            FoundField::NotLogged | FoundField::Field(Field::Missing) => {
-                return Err(Problem::NoSinkPayload {
+            FoundField::NotLogged | FoundField::Field(FieldValue::Missing) => {
+                return Err(EventProblem::NoSinkPayload {
                     key: "payload_template",
                     field: name.to_owned(),
                 });

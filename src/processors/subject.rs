@@ -2,23 +2,23 @@
 
 use super::outbox::OutboxChange;
 use crate::config::syntax::pattern::OutboxPattern;
-use crate::model::event::{Change, ChangeEvent, LogMessage, Operation, RowChange, Selection};
+use crate::model::event::{Change, ChangeEvent, LogMessage, Operation, RowChange, SelectedAs};
 
 /// A row's change or a message that a processor inspects.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Subject<'a> {
+pub(super) enum InspectedChange<'a> {
     /// A change of an ordinary table, or an INSERT into an outbox table.
     Row(&'a RowChange),
     /// An outbox event that was written as a message in the log.
     Message(&'a LogMessage),
 }
 
-impl<'a> Subject<'a> {
+impl<'a> InspectedChange<'a> {
     /// The event's row or message. `None` for a change that is not an event, such as an UPDATE of an outbox row, and
     /// for an oversized or unreadable change.
     pub(super) fn from_event(event: &'a ChangeEvent) -> Option<Self> {
         match (&event.change, event.selection) {
-            (Change::Row(row), Selection::Table) => Some(Self::Row(row)),
+            (Change::Row(row), SelectedAs::Table) => Some(Self::Row(row)),
             _ => match OutboxChange::from_event(event)? {
                 OutboxChange::Insert(row) => Some(Self::Row(row)),
                 OutboxChange::Message(message) => Some(Self::Message(message)),

@@ -1,12 +1,12 @@
 //! Renders the templates of the pipeline file with the fields of an event.
 
-use super::error::Problem;
-use super::field::Text;
-use crate::config::syntax::template::{Part, Template};
+use super::error::EventProblem;
+use super::field::FieldText;
+use crate::config::syntax::template::{Template, TemplatePart};
 
 /// A template whose placeholders are resolved in advance. `F` locates a field in an event.
 #[derive(Debug)]
-pub(super) struct Compiled<F> {
+pub(super) struct CompiledTemplate<F> {
     pieces: Vec<TemplatePiece<F>>,
 }
 
@@ -18,17 +18,17 @@ enum TemplatePiece<F> {
 
 /// Whether a template could be rendered completely.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Rendering<'t> {
+pub(super) enum RenderOutcome<'t> {
     Whole,
     /// The field with this name has no text, or its text is empty.
     Lacks(&'t str),
 }
 
-impl<F> Compiled<F> {
+impl<F> CompiledTemplate<F> {
     pub(super) fn new(template: &Template, mut place: impl FnMut(&[String]) -> F) -> Self {
         let pieces = template.parts().iter().map(|part| match part {
-            Part::Literal(text) => TemplatePiece::Text(text.clone()),
-            Part::Field(path) => TemplatePiece::Field {
+            TemplatePart::Literal(text) => TemplatePiece::Text(text.clone()),
+            TemplatePart::Field(path) => TemplatePiece::Field {
                 place: place(path),
                 name: path.join("."),
             },
@@ -38,30 +38,30 @@ impl<F> Compiled<F> {
         }
     }
 
-    /// Appends the rendered template to `out`. The caller must not use `out` unless the result is `Rendering::Whole`.
+    /// Appends the rendered template to `out`. The caller must not use `out` unless the result is `RenderOutcome::Whole`.
     pub(super) fn render<'t, 'a>(
         &'t self,
         out: &mut String,
-        mut text: impl FnMut(&'t F, &'t str) -> Result<Option<Text<'a>>, Problem>,
-    ) -> Result<Rendering<'t>, Problem> {
+        mut text: impl FnMut(&'t F, &'t str) -> Result<Option<FieldText<'a>>, EventProblem>,
+    ) -> Result<RenderOutcome<'t>, EventProblem> {
         for piece in &self.pieces {
             match piece {
                 TemplatePiece::Text(text) => out.push_str(text),
                 TemplatePiece::Field { place, name } => match text(place, name)? {
                     Some(text) if !text.as_str().is_empty() => out.push_str(text.as_str()),
-                    _ => return Ok(Rendering::Lacks(name)),
+                    _ => return Ok(RenderOutcome::Lacks(name)),
                 },
             }
         }
-        Ok(Rendering::Whole)
+        Ok(RenderOutcome::Whole)
     }
 
     /// Appends the template to `out`, and lets `field` write each placeholder.
     pub(super) fn write(
         &self,
         out: &mut Vec<u8>,
-        mut field: impl FnMut(&mut Vec<u8>, &F, &str) -> Result<(), Problem>,
-    ) -> Result<(), Problem> {
+        mut field: impl FnMut(&mut Vec<u8>, &F, &str) -> Result<(), EventProblem>,
+    ) -> Result<(), EventProblem> {
         for piece in &self.pieces {
             match piece {
                 TemplatePiece::Text(text) => out.extend_from_slice(text.as_bytes()),
@@ -83,11 +83,11 @@ impl<F> Compiled<F> {
     /// must not fail an event.
     pub(super) fn render_if_complete<'a>(
         &self,
-        text: impl FnMut(&F, &str) -> Result<Option<Text<'a>>, Problem>,
+        text: impl FnMut(&F, &str) -> Result<Option<FieldText<'a>>, EventProblem>,
     ) -> Option<String> {
         let mut out = String::new();
         let rendering = self.render(&mut out, text);
-        (rendering == Ok(Rendering::Whole)).then_some(out)
+        (rendering == Ok(RenderOutcome::Whole)).then_some(out)
     }
 
     /// The template as written in the pipeline file.
@@ -107,8 +107,8 @@ mod tests {
     use super::*;
     use crate::processors::tests::sample;
 
-    fn compiled(text: &str) -> Compiled<Vec<String>> {
-        Compiled::new(&sample::template(text), <[String]>::to_vec)
+    fn compiled(text: &str) -> CompiledTemplate<Vec<String>> {
+        CompiledTemplate::new(&sample::template(text), <[String]>::to_vec)
     }
 
     #[test]
@@ -118,16 +118,19 @@ mod tests {
         let lookup = |value: Option<&'static str>| {
             move |place: &Vec<String>, _: &str| {
                 Ok(if place[0] == "b" {
-                    Some(Text::Plain("B"))
+                    Some(FieldText::Plain("B"))
                 } else {
-                    value.map(Text::Plain)
+                    value.map(FieldText::Plain)
                 })
             }
         };
-        assert_eq!(template.render(&mut out, lookup(Some("D"))), Ok(Rendering::Whole));
+        assert_eq!(template.render(&mut out, lookup(Some("D"))), Ok(RenderOutcome::Whole));
         assert_eq!(out, "a.B.D");
-        assert_eq!(template.render(&mut out, lookup(Some(""))), Ok(Rendering::Lacks("c.d")));
-        assert_eq!(template.render(&mut out, lookup(None)), Ok(Rendering::Lacks("c.d")));
+        assert_eq!(
+            template.render(&mut out, lookup(Some(""))),
+            Ok(RenderOutcome::Lacks("c.d"))
+        );
+        assert_eq!(template.render(&mut out, lookup(None)), Ok(RenderOutcome::Lacks("c.d")));
     }
 
     proptest! {
@@ -137,8 +140,8 @@ mod tests {
             let mut values = parts.iter().map(|(_, _, value)| value.clone());
             let mut out = String::new();
             let template = compiled(&text);
-            let rendering = template.render(&mut out, |_, _| Ok(values.next().map(Text::Made)));
-            prop_assert_eq!(rendering, Ok(Rendering::Whole));
+            let rendering = template.render(&mut out, |_, _| Ok(values.next().map(FieldText::Made)));
+            prop_assert_eq!(rendering, Ok(RenderOutcome::Whole));
             prop_assert_eq!(out, parts.iter().map(|(before, _, value)| format!("{before}{value}")).collect::<String>());
             prop_assert_eq!(template.source_text(), text);
         }

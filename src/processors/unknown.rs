@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use super::field::{Names, Slot};
+use super::field::{FieldRegistry, FieldSlot};
 use crate::model::row::Table;
 
 /// Collects missing columns, and reports each one only once for each table.
@@ -28,9 +28,9 @@ impl UnknownColumns {
     /// table. The table must be the one that was looked up last in `names`.
     pub(super) fn record_missing_columns<'a, P: ToString + ?Sized + 'a>(
         &mut self,
-        names: &Names,
+        names: &FieldRegistry,
         table: &Table,
-        asked: impl Iterator<Item = (Slot, &'a P, bool)>,
+        asked: impl Iterator<Item = (FieldSlot, &'a P, bool)>,
     ) {
         // A change without row data has no column list, so nothing can be checked.
         if table.columns.is_empty() {

@@ -1,19 +1,19 @@
 //! Decides what happens to an event that the source could read only in part.
 
-use super::{AnyProcessor, Chain, Outcome, Problem, ProcessError, ProcessEvent, Step};
-use crate::model::event::{ChangeEvent, Flaw, Selection};
+use super::{AnyProcessor, EventProblem, ProcessError, ProcessEvent, ProcessOutcome, ProcessorChain, StepOutcome};
+use crate::model::event::{ChangeEvent, SelectedAs, UnreadableReason};
 
-impl Chain {
+impl ProcessorChain {
     /// Whether this flaw makes an event invalid. An outbox event needs only the columns that the processors read. A
     /// change of an ordinary table needs all columns.
-    pub(crate) fn is_event_invalidated_by(&self, flaw: &Flaw, selection: Selection) -> bool {
+    pub(crate) fn is_event_invalidated_by(&self, flaw: &UnreadableReason, selection: SelectedAs) -> bool {
         let reads_it = |link: &AnyProcessor| match link {
             AnyProcessor::Outbox(outbox) => flaw.affects_any_column(outbox.field_names()),
             AnyProcessor::Filter(filter) => flaw.affects_any_column(filter.field_names()),
             AnyProcessor::Validate(validate) => flaw.affects_any_column(validate.field_names()),
             AnyProcessor::Mask(_) => false,
         };
-        selection == Selection::Table || self.links.iter().any(reads_it)
+        selection == SelectedAs::Table || self.links.iter().any(reads_it)
     }
 
     /// Processes a partly readable event as usual if no flaw matters. Otherwise the event is invalid, unless a filter
@@ -22,8 +22,8 @@ impl Chain {
     pub(super) fn process_unreadable(
         &mut self,
         mut event: ChangeEvent,
-        flaws: &[Flaw],
-    ) -> Result<Outcome, ProcessError> {
+        flaws: &[UnreadableReason],
+    ) -> Result<ProcessOutcome, ProcessError> {
         let Some(harmful) = flaws
             .iter()
             .find(|flaw| self.is_event_invalidated_by(flaw, event.selection))
@@ -42,14 +42,14 @@ impl Chain {
             };
             if applies {
                 event = match link.process(event) {
-                    Ok(Step::Done(outcome)) => return Ok(outcome),
-                    Ok(Step::Pass(event) | Step::Wait(event)) => event,
+                    Ok(StepOutcome::Done(outcome)) => return Ok(outcome),
+                    Ok(StepOutcome::Pass(event) | StepOutcome::Wait(event)) => event,
                     Err(error) => *error.change,
                 };
             }
         }
         let outline = outline.unwrap_or_else(|| self.default_partial_record(&event));
         let reason = harmful.reason.clone();
-        Err(ProcessError::new(event, Problem::Unreadable { reason }, outline))
+        Err(ProcessError::new(event, EventProblem::Unreadable { reason }, outline))
     }
 }

@@ -3,7 +3,7 @@
 use tokio::time::Instant;
 
 use crate::model::failpoint;
-use crate::model::progress::Fate;
+use crate::model::progress::RecordOutcome;
 use crate::sinks::Sink;
 
 use super::Relay;
@@ -74,7 +74,7 @@ impl<S: Sink> Relay<S> {
             sink.commit(self.window.next_seq(), &position);
         }
         self.window
-            .add_sent_record(0, i64::MAX, std::time::Instant::now(), Fate::Position);
+            .add_sent_record(0, i64::MAX, std::time::Instant::now(), RecordOutcome::Position);
         self.window.mark_boundary(position, skipped);
         self.sink_busy = true;
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::model::acks::Failure;
+use crate::model::acks::DeliveryFailure;
 use crate::model::delivery::DeliveryErrorKind;
 
 /// How long to wait for the remaining failure reports of a batch. The broker identifies the refused record in only one
@@ -13,16 +13,16 @@ const FAILURE_GRACE: Duration = Duration::from_secs(1);
 
 /// The delivery failures collected so far.
 #[derive(Debug, Default)]
-pub(super) struct Failures {
+pub(super) struct CollectedFailures {
     /// Number of failed records. A failure of the whole sink is not counted.
     deliveries: usize,
     /// The most severe failure so far.
-    worst: Option<Failure>,
+    worst: Option<DeliveryFailure>,
     /// When the relay stops waiting for further failure reports.
     decide_at: Option<Instant>,
 }
 
-impl Failures {
+impl CollectedFailures {
     /// Whether the sink has reported a failure. After the first failure the relay sends nothing more.
     pub(super) fn has_any(&self) -> bool {
         self.decide_at.is_some()
@@ -32,8 +32,8 @@ impl Failures {
         self.decide_at
     }
 
-    pub(super) fn add(&mut self, failures: Vec<Failure>) {
-        let severity = |failure: &Failure| match failure.error.kind {
+    pub(super) fn add(&mut self, failures: Vec<DeliveryFailure>) {
+        let severity = |failure: &DeliveryFailure| match failure.error.kind {
             DeliveryErrorKind::Unavailable => 0,
             DeliveryErrorKind::Record(_) => 1,
             DeliveryErrorKind::Fenced => 2,
@@ -47,7 +47,7 @@ impl Failures {
 
     /// Takes the most severe failure, once all `unacked` records have failed or the wait for them is over. Any of the
     /// remaining reports may identify the refused record.
-    pub(super) fn take_most_severe_if_due(&mut self, unacked: usize) -> Option<Failure> {
+    pub(super) fn take_most_severe_if_due(&mut self, unacked: usize) -> Option<DeliveryFailure> {
         let waits = self.deliveries < unacked && Instant::now() < self.decide_at?;
         self.worst.take_if(|_| !waits)
     }

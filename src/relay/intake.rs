@@ -12,7 +12,7 @@ use crate::model::skip::{SkipCounts, SkipReason};
 pub(super) type ResumePoint = (Position, SkipCounts);
 
 #[derive(Debug, Default)]
-pub(super) struct Intake {
+pub(super) struct BatchCursor {
     /// The events of the current batch that are not processed yet.
     events: VecDeque<ChangeEvent>,
     /// `None` between two batches.
@@ -31,7 +31,7 @@ struct OpenLogBatch {
     previous: Option<EventPosition>,
 }
 
-impl Intake {
+impl BatchCursor {
     pub(super) fn begin_batch(&mut self, batch: LogBatch) {
         self.more_follows = batch.more_follows;
         self.events = batch.events.into();

@@ -4,7 +4,7 @@
 //! events one by one. Acknowledgements may arrive in any order, and no step waits for a whole batch.
 //!
 //! The loop knows four things: what was taken (`intake`), sent (`sending`), reported (`reports`) and reached
-//! (`window`). It passes each step on as `News`. `listeners` only follow the news. `gates` also hold a position back
+//! (`window`). It passes each step on as `RelayUpdate`. `listeners` only follow the news. `gates` also hold a position back
 //! until they have written.
 //!
 //! Terms used in this module:
@@ -36,39 +36,39 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::config::{Delivery, ErrorPolicies};
-use crate::processors::{Chain, DeadLetters};
+use crate::config::{DeliveryConfig, ErrorPolicies};
+use crate::processors::{DeadLetterBuilder, ProcessorChain};
 use crate::sinks::{Sink, SinkError};
 use crate::status::PipelineStatus;
-use crate::stores::audit::AuditPort;
+use crate::stores::audit::AuditSender;
 use crate::stores::delivered::DeliveryNotes;
-use failures::Failures;
+use failures::CollectedFailures;
 use gates::Gates;
-use intake::Intake;
-use listeners::{ListenerSettings, Listeners};
-use news::News;
-use operator::Operator;
-use policy::Policy;
-use processing::Processing;
-use search::Search;
+use intake::BatchCursor;
+use listeners::{ListenerSettings, RelayListeners};
+use news::RelayUpdate;
+use operator::OperatorControls;
+use policy::RelayErrorPolicies;
+use processing::ProcessorRunner;
+use search::RefusalSearch;
 use sending::UnsentRecord;
 use sent_events::SentEvents;
 use transaction::SinkTransaction;
-use window::{InFlightWindow, Unsettled};
+use window::{InFlightWindow, UnsettledCommit};
 
 pub use halt::HaltError;
-pub use policy::{Culprit, Refusal};
+pub use policy::{KnownRefusedEvent, RecordRefusal};
 pub(crate) use search::SearchProgress;
 pub use search::SearchState;
 
 /// The result of a relay's run.
 #[derive(Debug)]
-pub struct Ended {
+pub struct RelayOutcome {
     pub end: RelayEnd,
     /// State of the search for a refused record, for the next session.
     pub search_state: SearchState,
     /// The sink's commit that was still in progress when the relay ended.
-    pub unsettled: Option<Unsettled>,
+    pub unsettled: Option<UnsettledCommit>,
 }
 
 /// Why a relay ended.
@@ -89,16 +89,16 @@ pub enum RelayEnd {
 /// The parts that a relay is built from.
 #[derive(Debug)]
 pub struct RelayParts<S> {
-    pub chain: Chain,
+    pub chain: ProcessorChain,
     /// Builds dead letters; `None` if the pipeline does not use them.
-    pub dead_letters: Option<DeadLetters>,
+    pub dead_letters: Option<DeadLetterBuilder>,
     pub sink: S,
     pub window: InFlightWindow,
     pub policies: ErrorPolicies,
-    pub delivery: Delivery,
+    pub delivery: DeliveryConfig,
     pub status: Arc<PipelineStatus>,
     /// Handle to the writer of the audit log and the dispatch records; `None` if the pipeline writes neither.
-    pub port: Option<AuditPort>,
+    pub port: Option<AuditSender>,
     /// The notes for the clean-up; `None` if there is no clean-up, or it does not wait for this sink.
     pub notes: Option<Arc<DeliveryNotes>>,
     /// State of the search for a refused record, from the previous session.
@@ -118,8 +118,8 @@ pub struct RelayParts<S> {
 /// Processes the source's events, sends them to one sink and tracks their acknowledgements.
 #[derive(Debug)]
 pub struct Relay<S> {
-    intake: Intake,
-    processing: Processing,
+    intake: BatchCursor,
+    processing: ProcessorRunner,
     /// The next record to send.
     unsent: Option<UnsentRecord>,
     sink: S,
@@ -129,12 +129,12 @@ pub struct Relay<S> {
     window: InFlightWindow,
     /// `None` unless the sink delivers exactly once.
     transaction: Option<SinkTransaction>,
-    policy: Policy,
-    failures: Failures,
-    search: Search,
+    policy: RelayErrorPolicies,
+    failures: CollectedFailures,
+    search: RefusalSearch,
     gates: Gates,
-    listeners: Listeners,
-    operator: Operator,
+    listeners: RelayListeners,
+    operator: OperatorControls,
     settings: RelaySettings,
     /// Time of the last loop iteration, used to detect that the process was suspended.
     last_turn: Instant,
@@ -164,20 +164,20 @@ impl<S: Sink> Relay<S> {
         };
         let longest_open = sink.exactly_once().map(|sink| sink.max_commit_delay());
         Self {
-            intake: Intake::default(),
+            intake: BatchCursor::default(),
             gates: Gates::new(parts.port, parts.chain.sequences(), parts.notes, &window),
-            processing: Processing::new(parts.chain, &status),
+            processing: ProcessorRunner::new(parts.chain, &status),
             unsent: None,
             sink,
             sink_busy: false,
             sent: SentEvents::default(),
             window,
             transaction: longest_open.map(|limit| SinkTransaction::new(delivery.transaction_interval, limit)),
-            policy: Policy::new(parts.policies, parts.dead_letters, &status),
-            failures: Failures::default(),
-            search: Search::new(parts.search_state),
-            listeners: Listeners::new(&status, listening),
-            operator: Operator::new(status),
+            policy: RelayErrorPolicies::new(parts.policies, parts.dead_letters, &status),
+            failures: CollectedFailures::default(),
+            search: RefusalSearch::new(parts.search_state),
+            listeners: RelayListeners::new(&status, listening),
+            operator: OperatorControls::new(status),
             settings: RelaySettings {
                 drain_timeout: delivery.drain_timeout,
                 overtakable: parts.overtakable,
@@ -187,9 +187,9 @@ impl<S: Sink> Relay<S> {
         }
     }
 
-    fn broadcast_news(&mut self, news: &News<'_>) {
-        self.gates.handle_news(news);
-        self.listeners.broadcast_news(news);
+    fn broadcast_update(&mut self, news: &RelayUpdate<'_>) {
+        self.gates.handle_update(news);
+        self.listeners.broadcast_update(news);
     }
 }
 

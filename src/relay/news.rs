@@ -1,18 +1,18 @@
 //! What the relay's loop tells its [listeners](super::listeners) and [gates](super::gates).
 
-use crate::model::acks::{Failure, Seq};
+use crate::model::acks::{DeliveryFailure, Seq};
 use crate::model::batch::LogBatch;
 use crate::model::dead_letter::DeadLetter;
-use crate::model::outgoing::Outgoing;
+use crate::model::outgoing::OutgoingRecord;
 use crate::model::position::EventPosition;
-use crate::model::progress::{Fate, Progress};
-use crate::model::record::{About, Record};
+use crate::model::progress::{RecordOutcome, WatermarkProgress};
+use crate::model::record::{EventMetadata, Record};
 use crate::model::skip::SkipReason;
 
 use super::window::InFlightWindow;
 
 /// One step on the way of an event: taken, sent, reported or reached.
-pub(super) enum News<'a> {
+pub(super) enum RelayUpdate<'a> {
     /// The relay took a batch from the source.
     Taken(&'a LogBatch),
     /// Every event of the current batch is sent or skipped. Its records have sequence numbers below `next`.
@@ -28,7 +28,7 @@ pub(super) enum News<'a> {
     /// The target refused a record in flight, and the error policy replaced or skipped it.
     Refused(RefusedRecord<'a>),
     /// Deliveries failed, or the whole sink did. The session will end.
-    Failed(&'a [Failure]),
+    Failed(&'a [DeliveryFailure]),
     /// The relay has looked at the acknowledgements. Told in every iteration of the loop, also without progress.
     Reached(ReachedPoint<'a>),
     /// The relay ends. The next session sends the unsettled events again.
@@ -37,7 +37,7 @@ pub(super) enum News<'a> {
 
 pub(super) struct SentRecord<'a> {
     pub(super) seq: Seq,
-    pub(super) outgoing: &'a Outgoing,
+    pub(super) outgoing: &'a OutgoingRecord,
     pub(super) at: Option<&'a EventPosition>,
     pub(super) commit_time_us: i64,
 }
@@ -48,7 +48,7 @@ pub(super) struct SkippedEvent<'a> {
     pub(super) reason: SkipReason,
     pub(super) at: &'a EventPosition,
     pub(super) commit_time_us: i64,
-    pub(super) about: Option<&'a About>,
+    pub(super) about: Option<&'a EventMetadata>,
     /// The record that the sink rejected; `None` if the event never became a record.
     pub(super) record: Option<&'a Record>,
     pub(super) attempts: u32,
@@ -57,7 +57,7 @@ pub(super) struct SkippedEvent<'a> {
 
 pub(super) struct RefusedRecord<'a> {
     pub(super) seq: Seq,
-    pub(super) fate: Fate,
+    pub(super) fate: RecordOutcome,
     /// The dead letter that replaces the record; `None` if the event is skipped.
     pub(super) dead_letter: Option<&'a DeadLetter>,
     pub(super) attempts: u32,
@@ -66,7 +66,7 @@ pub(super) struct RefusedRecord<'a> {
 
 pub(super) struct ReachedPoint<'a> {
     /// The progress that has passed the gates since the last news of this kind.
-    pub(super) progress: &'a Progress,
+    pub(super) progress: &'a WatermarkProgress,
     pub(super) window: &'a InFlightWindow,
     /// Number of entries that the gates have not written yet.
     pub(super) unwritten: u64,

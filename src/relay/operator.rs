@@ -7,15 +7,15 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::policy::{Culprit, Refusal};
+use super::policy::{KnownRefusedEvent, RecordRefusal};
 use super::sent_events::describe_waiting_event;
 use super::{Relay, RelayEnd};
 use crate::model::acks::Seq;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::position::EventPosition;
-use crate::model::progress::Fate;
+use crate::model::progress::RecordOutcome;
 use crate::sinks::Sink;
-use crate::status::{NotGivenUp, PipelineStatus, WaitingEvent};
+use crate::status::{GiveUpRefusal, PipelineStatus, WaitingEvent};
 
 /// The status shows an event once it has been the oldest for this long. Showing every event would slow a busy pipeline
 /// down.
@@ -23,7 +23,7 @@ const NAMED_AFTER: Duration = Duration::from_millis(250);
 
 /// The relay's connection to the operator, which goes through the pipeline's status.
 #[derive(Debug)]
-pub(super) struct Operator {
+pub(super) struct OperatorControls {
     pub(super) status: Arc<PipelineStatus>,
     /// Whether the operator has paused the pipeline.
     pub(super) pauses: watch::Receiver<bool>,
@@ -36,7 +36,7 @@ pub(super) struct Operator {
     shows_oldest: bool,
 }
 
-impl Operator {
+impl OperatorControls {
     pub(super) fn new(status: Arc<PipelineStatus>) -> Self {
         Self {
             pauses: status.subscribe_to_pause(),
@@ -143,25 +143,25 @@ impl<S: Sink> Relay<S> {
     }
 
     /// Finds a waiting event by its id or position. An event that is already becoming a dead letter does not count.
-    fn find_waiting_event(&self, name: &str) -> Result<(EventPosition, WaitingEvent), NotGivenUp> {
-        let waits = |seq| self.window.fate(seq) == Some(Fate::Published) && !self.window.is_settled(seq);
+    fn find_waiting_event(&self, name: &str) -> Result<(EventPosition, WaitingEvent), GiveUpRefusal> {
+        let waits = |seq| self.window.fate(seq) == Some(RecordOutcome::Published) && !self.window.is_settled(seq);
         let in_flight = self.sent.iter_with_descriptions().filter(|(sent, _)| waits(sent.seq));
         let is_record = self
             .unsent
             .as_ref()
-            .is_some_and(|unsent| unsent.outgoing.fate() == Fate::Published);
+            .is_some_and(|unsent| unsent.outgoing.fate() == RecordOutcome::Published);
         in_flight
             .map(|(sent, event)| (sent.at.clone(), event))
             .chain(self.unsent_event().filter(|_| is_record))
             .find(|(_, event)| event.position == name || event.id.as_deref() == Some(name))
-            .ok_or(NotGivenUp::NotWaiting)
+            .ok_or(GiveUpRefusal::NotWaiting)
     }
 
-    fn give_up_event(&mut self, at: EventPosition, seq: Option<Seq>) -> Result<Option<RelayEnd>, NotGivenUp> {
+    fn give_up_event(&mut self, at: EventPosition, seq: Option<Seq>) -> Result<Option<RelayEnd>, GiveUpRefusal> {
         if self.policy.dead_letters.is_none() {
-            return Err(NotGivenUp::NoDeadLetters);
+            return Err(GiveUpRefusal::NoDeadLetters);
         }
-        let refusal = Refusal {
+        let refusal = RecordRefusal {
             error: DeliveryError::given_up(),
             attempts: u32::from(seq.is_some()),
         };
@@ -175,11 +175,11 @@ impl<S: Sink> Relay<S> {
         }
         // A restart would lose events, because the next session does not resend them to a sink that is not required.
         if !self.operator.status.required {
-            return Err(NotGivenUp::NotRequired);
+            return Err(GiveUpRefusal::NotRequired);
         }
         let text = format!("an operator gave up the event at {at}; the sink restarts without it");
         let refusals = vec![refusal];
-        self.remember_refused_event(Culprit { at, refusals });
+        self.remember_refused_event(KnownRefusedEvent { at, refusals });
         let kind = DeliveryErrorKind::Unavailable;
         Ok(Some(RelayEnd::SinkFailed(DeliveryError { kind, text }.into())))
     }

@@ -11,36 +11,36 @@ use tokio::time::Instant;
 
 use super::Relay;
 use super::halt::HaltError;
-use super::news::{News, SkippedEvent};
+use super::news::{RelayUpdate, SkippedEvent};
 use super::sending::UnsentRecord;
 use crate::clients::schema_registry::RegistryError;
 use crate::config::{ErrorPolicies, ErrorPolicy};
 use crate::model::acks::Seq;
 use crate::model::dead_letter::DeadLetter;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
-use crate::model::outgoing::Outgoing;
+use crate::model::outgoing::OutgoingRecord;
 use crate::model::position::EventPosition;
 use crate::model::record::Record;
 use crate::model::report::diagnosis::Diagnosis;
-use crate::model::report::repeats::{LineQuota, Repeats};
+use crate::model::report::repeats::{LogLineQuota, LogThrottle};
 use crate::model::skip::SkipReason;
-use crate::processors::{DeadLetters, ProcessError};
+use crate::processors::{DeadLetterBuilder, ProcessError};
 use crate::sinks::Sink;
 use crate::status::PipelineStatus;
 
 /// An event whose record or dead letter the sink refused when it was sent alone. The next session applies the error
 /// policy to this event.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Culprit {
+pub struct KnownRefusedEvent {
     pub at: EventPosition,
     /// The refusals in order: first for the record (if there was one), then for its dead letter, then for the dead
     /// letter's stub.
-    pub refusals: Vec<Refusal>,
+    pub refusals: Vec<RecordRefusal>,
 }
 
 /// The sink's refusal of one specific record.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refusal {
+pub struct RecordRefusal {
     pub error: DeliveryError,
     /// Number of times that the record was given to the sink.
     pub attempts: u32,
@@ -48,31 +48,35 @@ pub struct Refusal {
 
 /// The error policies of one relay, and the means to carry them out.
 #[derive(Debug)]
-pub(super) struct Policy {
+pub(super) struct RelayErrorPolicies {
     pub(super) errors: ErrorPolicies,
     /// Builds dead letters; `None` if the pipeline does not use them.
-    pub(super) dead_letters: Option<DeadLetters>,
+    pub(super) dead_letters: Option<DeadLetterBuilder>,
     /// The error of the event that has halted the relay.
     pub(super) halted: Option<HaltError>,
     /// Refused records whose dead letters are not stored yet. The sink holds their ordering keys until then.
     pub(super) replaced: Vec<Seq>,
     /// The sequence number that the next record has if it directly follows a rejected one.
     seq_after_rejection: Seq,
-    repeats: Repeats,
-    dead_letter_lines: LineQuota,
+    repeats: LogThrottle,
+    dead_letter_lines: LogLineQuota,
     status: Arc<PipelineStatus>,
 }
 
-impl Policy {
-    pub(super) fn new(errors: ErrorPolicies, dead_letters: Option<DeadLetters>, status: &Arc<PipelineStatus>) -> Self {
+impl RelayErrorPolicies {
+    pub(super) fn new(
+        errors: ErrorPolicies,
+        dead_letters: Option<DeadLetterBuilder>,
+        status: &Arc<PipelineStatus>,
+    ) -> Self {
         Self {
             errors,
             dead_letters,
             halted: None,
             replaced: Vec::new(),
             seq_after_rejection: Seq(0),
-            repeats: Repeats::default(),
-            dead_letter_lines: LineQuota::default(),
+            repeats: LogThrottle::default(),
+            dead_letter_lines: LogLineQuota::default(),
             status: Arc::clone(status),
         }
     }
@@ -161,12 +165,12 @@ impl<S: Sink> Relay<S> {
 
     /// Counts a failure and applies the error policy to a record that the sink refused before sending it.
     pub(super) fn reject_unsent(&mut self, unsent: UnsentRecord, error: DeliveryError) {
-        self.broadcast_news(&News::Rejected);
+        self.broadcast_update(&RelayUpdate::Rejected);
         // A rejection comes at once, long before the acknowledgements that would show good events in between.
         if self.window.next_seq() > self.policy.seq_after_rejection {
             self.policy.status.end_refusal_streak();
         }
-        self.apply_rejection_policy(unsent, Refusal { error, attempts: 1 });
+        self.apply_rejection_policy(unsent, RecordRefusal { error, attempts: 1 });
         self.policy.seq_after_rejection = Seq(self.window.next_seq().0 + u64::from(self.unsent.is_some()));
     }
 
@@ -188,13 +192,13 @@ impl<S: Sink> Relay<S> {
     }
 
     /// Applies the error policy to a record or a dead letter that the sink will never accept.
-    pub(super) fn apply_rejection_policy(&mut self, mut unsent: UnsentRecord, refusal: Refusal) {
+    pub(super) fn apply_rejection_policy(&mut self, mut unsent: UnsentRecord, refusal: RecordRefusal) {
         let Some(at) = self.intake.current_position().cloned() else {
             return;
         };
         let replacement = match unsent.outgoing {
-            Outgoing::Record(record) => self.reject_record(record, &at, unsent.commit_time_us, &refusal),
-            Outgoing::DeadLetter(dead_letter) => self.reject_dead_letter(*dead_letter, &at, &refusal.error),
+            OutgoingRecord::Record(record) => self.reject_record(record, &at, unsent.commit_time_us, &refusal),
+            OutgoingRecord::DeadLetter(dead_letter) => self.reject_dead_letter(*dead_letter, &at, &refusal.error),
         };
         if let Some(dead_letter) = replacement {
             unsent.outgoing = dead_letter.into();
@@ -209,7 +213,7 @@ impl<S: Sink> Relay<S> {
         record: Record,
         at: &EventPosition,
         commit_time_us: i64,
-        Refusal { error, attempts }: &Refusal,
+        RecordRefusal { error, attempts }: &RecordRefusal,
     ) -> Option<DeadLetter> {
         match (
             self.policy.report_refusal_and_choose_policy(error),
@@ -253,7 +257,7 @@ impl<S: Sink> Relay<S> {
         let at = at.to_string();
         let is_too_large = error.kind == DeliveryErrorKind::Record(RecordFault::TooLarge);
         let dead_letters = self.policy.dead_letters.as_ref().filter(|_| is_too_large);
-        match dead_letters.map(|dead_letters| dead_letters.shrink_to_stub(dead_letter)) {
+        match dead_letters.map(|dead_letters| dead_letters.shrink_by_omitting_value(dead_letter)) {
             Some(Ok(stub)) => {
                 const STORED: &str = "the dead letter is too large, so a stub without the payload is stored instead";
                 let remedy = stub.remedy();
@@ -273,7 +277,7 @@ impl<S: Sink> Relay<S> {
 
     fn skip_failed_event(&mut self, skipped: SkippedEvent<'_>) {
         self.intake.count_skipped_event(skipped.reason);
-        self.broadcast_news(&News::Skipped(skipped));
+        self.broadcast_update(&RelayUpdate::Skipped(skipped));
     }
 
     /// Halts the pipeline because a schema cannot be fetched until an operator acts.

@@ -5,24 +5,24 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use crate::clients::schema_registry::{RegistryError, SchemaLookups};
-use crate::model::report::repeats::Repeats;
-use crate::processors::{Chain, UnknownColumn};
+use crate::model::report::repeats::LogThrottle;
+use crate::processors::{ProcessorChain, UnknownColumn};
 use crate::status::PipelineStatus;
 
 #[derive(Debug)]
-pub(super) struct Processing {
-    pub(super) chain: Chain,
+pub(super) struct ProcessorRunner {
+    pub(super) chain: ProcessorChain,
     lookups: SchemaLookups,
-    repeats: Repeats,
+    repeats: LogThrottle,
     status: Arc<PipelineStatus>,
 }
 
-impl Processing {
-    pub(super) fn new(chain: Chain, status: &Arc<PipelineStatus>) -> Self {
+impl ProcessorRunner {
+    pub(super) fn new(chain: ProcessorChain, status: &Arc<PipelineStatus>) -> Self {
         Self {
             lookups: SchemaLookups::new(chain.schema_registries()),
             chain,
-            repeats: Repeats::default(),
+            repeats: LogThrottle::default(),
             status: Arc::clone(status),
         }
     }

@@ -8,18 +8,18 @@ use std::time::SystemTime;
 use tokio::sync::watch;
 
 use super::halt::HaltError;
-use super::news::{News, ReachedPoint, RefusedRecord};
+use super::news::{ReachedPoint, RefusedRecord, RelayUpdate};
 use super::{Relay, RelayEnd};
 use crate::config::ErrorPolicy;
-use crate::model::acks::{Failure, Refused, Seq};
+use crate::model::acks::{DeliveryFailure, RefusalReport, Seq};
 use crate::model::dead_letter::{DeadLetter, DeadLetterReason};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::failpoint;
 use crate::model::position::{EventPosition, Position};
-use crate::model::progress::{Fate, Progress};
+use crate::model::progress::{RecordOutcome, WatermarkProgress};
 use crate::model::report::diagnosis::Diagnosis;
 use crate::model::skip::SkipReason;
-use crate::sinks::{NotTaken, Sink, poll_reports_once};
+use crate::sinks::{ReturnReason, Sink, poll_reports_once};
 
 impl<S: Sink> Relay<S> {
     /// Acts on all reports since the last call. Returns `Some` if the relay must end.
@@ -42,14 +42,14 @@ impl<S: Sink> Relay<S> {
         self.report_oldest_waiting_event();
         let failures = self.window.take_failures();
         if !failures.is_empty() {
-            self.broadcast_news(&News::Failed(&failures));
+            self.broadcast_update(&RelayUpdate::Failed(&failures));
             self.failures.add(failures);
         }
         if !self.failures.has_any() {
             return self.answer_give_up_requests();
         }
-        let Failure { seq, error } = self.failures.take_most_severe_if_due(self.window.unacked_count())?;
-        let of_event = seq.is_some_and(|seq| self.window.fate(seq) != Some(Fate::Position));
+        let DeliveryFailure { seq, error } = self.failures.take_most_severe_if_due(self.window.unacked_count())?;
+        let of_event = seq.is_some_and(|seq| self.window.fate(seq) != Some(RecordOutcome::Position));
         Some(self.end_after_delivery_error(error, of_event))
     }
 
@@ -71,10 +71,10 @@ impl<S: Sink> Relay<S> {
         }
     }
 
-    pub(super) fn broadcast_progress(&mut self, progress: &Progress) {
+    pub(super) fn broadcast_progress(&mut self, progress: &WatermarkProgress) {
         let waiting = self.processing.chain.event_awaiting_schema().or(self.intake.peek());
         let unsent_us = self.unsent.as_ref().map(|unsent| unsent.commit_time_us);
-        self.listeners.broadcast_news(&News::Reached(ReachedPoint {
+        self.listeners.broadcast_update(&RelayUpdate::Reached(ReachedPoint {
             progress,
             window: &self.window,
             unwritten: self.gates.unwritten_audit_line_count(),
@@ -84,8 +84,8 @@ impl<S: Sink> Relay<S> {
 
     /// Applies the error policy to a record that the target refused while the sink continues with other records.
     /// Returns `Some` if the pipeline must halt.
-    fn settle_refused(&mut self, refused: Refused) -> Option<HaltError> {
-        let Refused {
+    fn settle_refused(&mut self, refused: RefusalReport) -> Option<HaltError> {
+        let RefusalReport {
             seq,
             record,
             error,
@@ -94,7 +94,7 @@ impl<S: Sink> Relay<S> {
         } = refused;
         let position = self.sent.position(seq).cloned();
         let at = position.as_ref().map(EventPosition::to_string).unwrap_or_default();
-        if let Some(Fate::DeadLettered(_)) = self.window.fate(seq) {
+        if let Some(RecordOutcome::DeadLettered(_)) = self.window.fate(seq) {
             return Some(HaltError::DeadLetter { at, error });
         }
         match (
@@ -113,9 +113,9 @@ impl<S: Sink> Relay<S> {
                 }
                 let dead_letter = dead_letters.build_for_record(record, &with_answer, &at, attempts, SystemTime::now());
                 self.policy.log_dead_letter(&at, &dead_letter, Some(attempts), &error);
-                self.set_refused_record_fate(RefusedRecord {
+                self.set_refused_record_outcome(RefusedRecord {
                     seq,
-                    fate: Fate::DeadLettered(reason),
+                    fate: RecordOutcome::DeadLettered(reason),
                     dead_letter: Some(&dead_letter),
                     attempts,
                     error: &error,
@@ -125,9 +125,9 @@ impl<S: Sink> Relay<S> {
             (ErrorPolicy::Skip, ..) => {
                 let reason = SkipReason::Rejected;
                 tracing::warn!(at, reason = reason.label(), attempts, error = %error, "event skipped");
-                self.set_refused_record_fate(RefusedRecord {
+                self.set_refused_record_outcome(RefusedRecord {
                     seq,
-                    fate: Fate::Skipped(reason),
+                    fate: RecordOutcome::Skipped(reason),
                     dead_letter: None,
                     attempts,
                     error: &error,
@@ -140,9 +140,9 @@ impl<S: Sink> Relay<S> {
         None
     }
 
-    fn set_refused_record_fate(&mut self, refused: RefusedRecord<'_>) {
-        self.window.set_fate(refused.seq, refused.fate);
-        self.broadcast_news(&News::Refused(refused));
+    fn set_refused_record_outcome(&mut self, refused: RefusedRecord<'_>) {
+        self.window.set_outcome(refused.seq, refused.fate);
+        self.broadcast_update(&RelayUpdate::Refused(refused));
     }
 
     /// Sends a dead letter under the sequence number of its refused record. The session ends if the sink has no room.
@@ -150,8 +150,8 @@ impl<S: Sink> Relay<S> {
         self.policy.replaced.push(seq);
         if let Err(given_back) = self.sink.send(seq, dead_letter.into()) {
             let text = match given_back.reason {
-                NotTaken::Rejected(error) => error.text,
-                NotTaken::NoRoom | NotTaken::CommitFirst => {
+                ReturnReason::Rejected(error) => error.text,
+                ReturnReason::NoRoom | ReturnReason::CommitFirst => {
                     "the sink has no room for the dead letter of a refused record".to_owned()
                 }
             };

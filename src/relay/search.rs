@@ -8,14 +8,14 @@
 use std::collections::HashMap;
 
 use super::halt::HaltError;
-use super::policy::{Culprit, Refusal};
+use super::policy::{KnownRefusedEvent, RecordRefusal};
 use super::sending::UnsentRecord;
 use super::window::InFlightWindow;
 use super::{Relay, RelayEnd};
 use crate::config::ErrorPolicy;
 use crate::model::delivery::DeliveryError;
 use crate::model::position::{EventPosition, LogHistory, Position};
-use crate::model::progress::Fate;
+use crate::model::progress::RecordOutcome;
 use crate::sinks::Sink;
 
 /// Up to this many suspect events are sent one by one, which is faster than narrowing them down in another session.
@@ -32,7 +32,7 @@ pub struct SearchState {
     /// first.
     pub after: Option<Box<EventPosition>>,
     /// Events that the sink refused when they were sent alone, and that the source may deliver again.
-    pub culprits: Vec<Culprit>,
+    pub culprits: Vec<KnownRefusedEvent>,
     /// Identifies the database log that the stored positions belong to; `None` if no position is stored.
     pub history: Option<LogHistory>,
 }
@@ -49,7 +49,7 @@ impl SearchState {
 
     /// Logs how the search has progressed since the state `before`.
     pub(crate) fn log_progress(&self, before: &Self) {
-        let is_known = |culprit: &&Culprit| before.culprits.iter().any(|known| known.at == culprit.at);
+        let is_known = |culprit: &&KnownRefusedEvent| before.culprits.iter().any(|known| known.at == culprit.at);
         let mut found = self.culprits.iter().filter(|culprit| !is_known(culprit)).peekable();
         if found.peek().is_none() && self.suspects > 0 && self != before {
             let after = self.after.as_ref().map(tracing::field::display);
@@ -94,7 +94,7 @@ impl SearchProgress {
 
 /// The search for a refused record during one session.
 #[derive(Debug)]
-pub(super) struct Search {
+pub(super) struct RefusalSearch {
     /// Number of suspect events that are not sent yet.
     suspects: u64,
     /// The event after which the suspect events begin, with its position as text; `None` once the relay has reached it.
@@ -106,12 +106,12 @@ pub(super) struct Search {
     /// Whether the last suspect event is in flight.
     at_end: bool,
     /// The record that is currently in flight alone, if any.
-    alone: Option<Alone>,
+    alone: Option<IsolatedRecord>,
     /// Events known to be refused that the relay has not reached yet. The key is the position as text, because a
     /// position's details about earlier transactions can differ between sessions.
-    culprits: HashMap<String, Culprit>,
+    culprits: HashMap<String, KnownRefusedEvent>,
     /// Events known to be refused that the relay has already reached in this session.
-    met: Vec<Culprit>,
+    met: Vec<KnownRefusedEvent>,
     /// Identifies the database log that the stored positions and the incoming events belong to.
     history: Option<LogHistory>,
     /// The search state for the next session, set when the sink fails.
@@ -123,13 +123,13 @@ pub(super) struct Search {
 
 /// A record that was sent alone, so that a refusal can only refer to this record.
 #[derive(Debug)]
-struct Alone {
+struct IsolatedRecord {
     at: EventPosition,
-    fate: Fate,
-    refusals: Vec<Refusal>,
+    fate: RecordOutcome,
+    refusals: Vec<RecordRefusal>,
 }
 
-impl Search {
+impl RefusalSearch {
     pub(super) fn new(search_state: SearchState) -> Self {
         let SearchState {
             suspects,
@@ -166,33 +166,33 @@ impl Search {
     }
 
     /// Decides whether the next record is sent alone, in a limited group, or without a limit.
-    pub(super) fn choose_grouping(&self, unsent: &UnsentRecord) -> Grouping {
+    pub(super) fn choose_grouping(&self, unsent: &UnsentRecord) -> SearchGrouping {
         let is_on = self.suspects > 0 && self.after.is_none();
         // During a search, the replacement for a refused record is sent alone, so that no other record fails with it.
         // The last accepted record is also sent alone: if the first group then fails, the group's start is known.
         let goes_alone = self.group == 1 || self.at_begin || !unsent.refusals.is_empty();
         match self.alone.is_some() || (is_on && goes_alone) {
-            true => Grouping::Alone { is_searched: is_on },
-            false if is_on => Grouping::Group(self.group),
+            true => SearchGrouping::Alone { is_searched: is_on },
+            false if is_on => SearchGrouping::Group(self.group),
             // Wait for the last suspect group, or its failure could not be told apart from a failure of later records.
-            false if self.at_end => Grouping::Group(1),
-            false => Grouping::Unlimited,
+            false if self.at_end => SearchGrouping::Group(1),
+            false => SearchGrouping::Unlimited,
         }
     }
 
     /// Notes that a suspect record, or the first record after the suspects, was sent.
     pub(super) fn note_record_sent(
         &mut self,
-        grouping: Grouping,
+        grouping: SearchGrouping,
         at: Option<EventPosition>,
-        fate: Fate,
-        refusals: Vec<Refusal>,
+        fate: RecordOutcome,
+        refusals: Vec<RecordRefusal>,
     ) {
         if self.suspects == 0 {
             return;
         }
-        if let Grouping::Alone { .. } = grouping {
-            self.alone = at.map(|at| Alone { at, fate, refusals });
+        if let SearchGrouping::Alone { .. } = grouping {
+            self.alone = at.map(|at| IsolatedRecord { at, fate, refusals });
         }
         self.suspects -= 1;
         self.at_begin = false;
@@ -222,7 +222,7 @@ impl Search {
     }
 
     /// Returns the refusals that an earlier session recorded for the event at this position.
-    pub(super) fn take_known_refusals(&mut self, at: Option<&EventPosition>) -> Option<Vec<Refusal>> {
+    pub(super) fn take_known_refusals(&mut self, at: Option<&EventPosition>) -> Option<Vec<RecordRefusal>> {
         if self.culprits.is_empty() {
             return None;
         }
@@ -242,7 +242,7 @@ impl Search {
         }
     }
 
-    fn store_state_with_refused_event(&mut self, mut search_state: SearchState, culprit: Culprit) {
+    fn store_state_with_refused_event(&mut self, mut search_state: SearchState, culprit: KnownRefusedEvent) {
         let text = culprit.at.to_string();
         search_state.culprits.retain(|known| known.at.to_string() != text);
         search_state.culprits.push(culprit);
@@ -286,7 +286,7 @@ impl Search {
 
 /// How many other records may be in flight together with a record.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Grouping {
+pub(super) enum SearchGrouping {
     Unlimited,
     /// At most this many records may be in flight, including this record.
     Group(u64),
@@ -297,7 +297,7 @@ pub(super) enum Grouping {
     },
 }
 
-impl Grouping {
+impl SearchGrouping {
     /// Maximum number of records in flight, including this record.
     pub(super) fn max_in_flight(self) -> u64 {
         match self {
@@ -331,12 +331,12 @@ impl<S: Sink> Relay<S> {
         match self.search.alone.take() {
             // The record was sent alone, so it is the refused record. The sink is unusable now, so the next session
             // applies the policy.
-            Some(Alone { at, fate, mut refusals }) if by_record && of_event => {
-                if fate == Fate::Published && self.policy.errors.rejected == ErrorPolicy::Halt {
+            Some(IsolatedRecord { at, fate, mut refusals }) if by_record && of_event => {
+                if fate == RecordOutcome::Published && self.policy.errors.rejected == ErrorPolicy::Halt {
                     let at = at.to_string();
                     return RelayEnd::Halted(HaltError::Rejected { at, error });
                 }
-                refusals.push(Refusal {
+                refusals.push(RecordRefusal {
                     error: error.clone(),
                     attempts: CULPRIT_ATTEMPTS,
                 });
@@ -344,7 +344,7 @@ impl<S: Sink> Relay<S> {
                 let mut search_state = self.search.build_next_session_state(&self.window, reached, true);
                 search_state.suspects += rest;
                 self.search
-                    .store_state_with_refused_event(search_state, Culprit { at, refusals });
+                    .store_state_with_refused_event(search_state, KnownRefusedEvent { at, refusals });
             }
             _ => {
                 self.search.search_state = Some(self.search.build_next_session_state(&self.window, reached, by_record))
@@ -354,7 +354,7 @@ impl<S: Sink> Relay<S> {
     }
 
     /// The next session treats this event as refused, without a search.
-    pub(super) fn remember_refused_event(&mut self, culprit: Culprit) {
+    pub(super) fn remember_refused_event(&mut self, culprit: KnownRefusedEvent) {
         let reached = self.take_session_progress();
         let search_state = self.search.build_next_session_state(&self.window, reached, false);
         self.search.store_state_with_refused_event(search_state, culprit);

@@ -2,16 +2,16 @@
 //! record allow.
 
 use crate::model::failpoint;
-use crate::model::outgoing::Outgoing;
-use crate::model::progress::Fate;
-use crate::processors::Outcome;
-use crate::sinks::{GivenBack, NotTaken, RECORD_OVERHEAD, Sink};
+use crate::model::outgoing::OutgoingRecord;
+use crate::model::progress::RecordOutcome;
+use crate::processors::ProcessOutcome;
+use crate::sinks::{RECORD_OVERHEAD, ReturnReason, ReturnedRecord, Sink};
 
 use super::Relay;
 use super::intake::ResumePoint;
-use super::news::{News, SentRecord};
-use super::policy::Refusal;
-use super::search::Grouping;
+use super::news::{RelayUpdate, SentRecord};
+use super::policy::RecordRefusal;
+use super::search::SearchGrouping;
 use super::transaction::SinkTransaction;
 
 /// Number of events that the relay handles before it checks for acknowledgements again.
@@ -20,14 +20,14 @@ const TURN: usize = 256;
 /// The next record or dead letter to send.
 #[derive(Debug)]
 pub(super) struct UnsentRecord {
-    pub(super) outgoing: Outgoing,
+    pub(super) outgoing: OutgoingRecord,
     pub(super) commit_time_us: i64,
     /// Refusals of the records that this record replaces, such as the original record of a dead letter.
-    pub(super) refusals: Vec<Refusal>,
+    pub(super) refusals: Vec<RecordRefusal>,
 }
 
 impl UnsentRecord {
-    pub(super) fn new(outgoing: Outgoing, commit_time_us: i64) -> Self {
+    pub(super) fn new(outgoing: OutgoingRecord, commit_time_us: i64) -> Self {
         Self {
             outgoing,
             commit_time_us,
@@ -75,11 +75,11 @@ impl<S: Sink> Relay<S> {
                 }
             };
             match processed {
-                Ok(Outcome::Wait) => return false,
-                Ok(Outcome::Publish(record)) => {
-                    self.unsent = Some(UnsentRecord::new(Outgoing::Record(record), commit_time_us));
+                Ok(ProcessOutcome::Wait) => return false,
+                Ok(ProcessOutcome::Publish(record)) => {
+                    self.unsent = Some(UnsentRecord::new(OutgoingRecord::Record(record), commit_time_us));
                 }
-                Ok(Outcome::Skip(reason)) => {
+                Ok(ProcessOutcome::Skip(reason)) => {
                     self.intake.count_skipped_event(reason);
                     if !self.processing.chain.take_dropped_for_missing_column() {
                         self.gates.note_filtered_event();
@@ -111,13 +111,13 @@ impl<S: Sink> Relay<S> {
             refusals,
         } = unsent;
         let fate = outgoing.fate();
-        if let Err(GivenBack { outgoing, reason }) = self.sink.send(seq, outgoing) {
+        if let Err(ReturnedRecord { outgoing, reason }) = self.sink.send(seq, outgoing) {
             let unsent = UnsentRecord {
                 outgoing: *outgoing,
                 commit_time_us,
                 refusals,
             };
-            return self.handle_untaken_record(unsent, reason);
+            return self.handle_returned_record(unsent, reason);
         }
         self.window
             .add_sent_record(bytes, commit_time_us, self.last_turn.into_std(), fate);
@@ -146,21 +146,21 @@ impl<S: Sink> Relay<S> {
             let id = self.processing.chain.event_id(record);
             self.sent.push(seq, at.clone(), &record.topic, id);
         }
-        let news = News::Sent(SentRecord {
+        let news = RelayUpdate::Sent(SentRecord {
             seq,
             outgoing: &unsent.outgoing,
             at,
             commit_time_us: unsent.commit_time_us,
         });
-        self.gates.handle_news(&news);
-        self.listeners.broadcast_news(&news);
+        self.gates.handle_update(&news);
+        self.listeners.broadcast_update(&news);
     }
 
     /// Handles a record that the sink did not take. Returns false if the record must wait.
-    fn handle_untaken_record(&mut self, unsent: UnsentRecord, reason: NotTaken) -> bool {
+    fn handle_returned_record(&mut self, unsent: UnsentRecord, reason: ReturnReason) -> bool {
         let seq = self.window.next_seq();
         self.sent.forget_if_last(seq);
-        self.broadcast_news(&News::GivenBack(seq));
+        self.broadcast_update(&RelayUpdate::GivenBack(seq));
         let chain = &mut self.processing.chain;
         let mut upcoming = self
             .intake
@@ -168,7 +168,7 @@ impl<S: Sink> Relay<S> {
             .filter_map(|event| chain.predict_topic(event));
         self.sink.prepare_upcoming_topics(&mut upcoming);
         match reason {
-            NotTaken::NoRoom => {
+            ReturnReason::NoRoom => {
                 // The wait may be long, so let the checkpoint pass the earlier events of this batch.
                 if self.transaction.is_none()
                     && let Some(point) = self.intake.take_resume_point_before_current()
@@ -179,21 +179,26 @@ impl<S: Sink> Relay<S> {
                 self.sink_busy = true;
                 false
             }
-            NotTaken::CommitFirst => {
+            ReturnReason::CommitFirst => {
                 self.unsent = Some(unsent);
                 // A commit needs a position, which exists once a record was sent. Without a position, wait for the
                 // sink, which then reports what is wrong.
                 self.sink_busy |= !self.try_start_commit();
                 false
             }
-            NotTaken::Rejected(error) => {
+            ReturnReason::Rejected(error) => {
                 self.reject_unsent(unsent, error);
                 true
             }
         }
     }
 
-    fn note_record_sent_during_search(&mut self, grouping: Grouping, fate: Fate, refusals: Vec<Refusal>) {
+    fn note_record_sent_during_search(
+        &mut self,
+        grouping: SearchGrouping,
+        fate: RecordOutcome,
+        refusals: Vec<RecordRefusal>,
+    ) {
         self.search
             .note_record_sent(grouping, self.intake.current_position().cloned(), fate, refusals);
         // Mark a boundary after each record, so that records before the refused one are not sent again. A transactional
@@ -209,7 +214,7 @@ impl<S: Sink> Relay<S> {
             return false;
         };
         let next = self.window.next_seq();
-        self.broadcast_news(&News::BatchHandled { next });
+        self.broadcast_update(&RelayUpdate::BatchHandled { next });
         self.mark_boundary(end);
         self.processing.report_processor_faults();
         self.processing.report_processor_counts();

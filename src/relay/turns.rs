@@ -6,10 +6,10 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use super::news::News;
+use super::news::RelayUpdate;
 use super::transaction::SinkTransaction;
 use super::window::GATHER;
-use super::{Ended, Relay, RelayEnd};
+use super::{Relay, RelayEnd, RelayOutcome};
 use crate::model::batch::LogBatch;
 use crate::model::delivery::DeliveryError;
 use crate::model::position::Position;
@@ -30,7 +30,7 @@ const SUSPENSION: Duration = Duration::from_secs(5);
 const DENIED_DRAIN: Duration = Duration::from_secs(3);
 
 /// The relay's channels to the rest of its session, and the progress of a stop.
-struct Surroundings<'a> {
+struct RelayChannels<'a> {
     batches: &'a mut mpsc::Receiver<LogBatch>,
     stop: &'a CancellationToken,
     abandon: &'a CancellationToken,
@@ -50,7 +50,7 @@ impl<S: Sink> Relay<S> {
         acked: watch::Sender<Option<Position>>,
         stop: CancellationToken,
         abandon: CancellationToken,
-    ) -> Ended {
+    ) -> RelayOutcome {
         self.run_with_borrowed_channels(&mut batches, &acked, &stop, &abandon)
             .await
     }
@@ -62,10 +62,10 @@ impl<S: Sink> Relay<S> {
         acked: &watch::Sender<Option<Position>>,
         stop: &CancellationToken,
         abandon: &CancellationToken,
-    ) -> Ended {
+    ) -> RelayOutcome {
         self.last_turn = Instant::now();
         self.operator.status.set_sending_stopped(false);
-        let mut around = Surroundings {
+        let mut around = RelayChannels {
             batches,
             stop,
             abandon,
@@ -132,7 +132,7 @@ impl<S: Sink> Relay<S> {
     }
 
     /// Whether everything that was sent is settled, and nothing more will be sent.
-    fn is_drained(&self, around: &Surroundings<'_>, paused: bool) -> bool {
+    fn is_drained(&self, around: &RelayChannels<'_>, paused: bool) -> bool {
         let is_committed = self.transaction.as_ref().is_none_or(SinkTransaction::is_empty);
         let is_settled = self.window.is_empty() && is_committed && self.gates.is_empty();
         // A paused pipeline may stop with unsent events: the next start reads them again.
@@ -142,7 +142,7 @@ impl<S: Sink> Relay<S> {
     }
 
     /// Starts the drain timeout after a stop request or a halt.
-    fn start_draining(&self, around: &mut Surroundings<'_>) {
+    fn start_draining(&self, around: &mut RelayChannels<'_>) {
         if around.drain_until.is_some() || !(around.stop.is_cancelled() || self.policy.halted.is_some()) {
             return;
         }
@@ -160,7 +160,7 @@ impl<S: Sink> Relay<S> {
     }
 
     /// Waits for a report, a batch, a schema, the operator or a deadline. Returns `Some` if the relay must end.
-    async fn wait_for_work(&mut self, around: &mut Surroundings<'_>, commit_at: Option<Instant>) -> Option<RelayEnd> {
+    async fn wait_for_work(&mut self, around: &mut RelayChannels<'_>, commit_at: Option<Instant>) -> Option<RelayEnd> {
         let (drain_until, decide_at) = (around.drain_until, self.failures.decision_deadline());
         let is_halted = self.policy.halted.is_some();
         let wants_batch = !self.intake.has_batch() && !is_halted && !around.source_ended;
@@ -199,7 +199,7 @@ impl<S: Sink> Relay<S> {
     }
 
     fn begin_batch(&mut self, batch: LogBatch) {
-        self.broadcast_news(&News::Taken(&batch));
+        self.broadcast_update(&RelayUpdate::Taken(&batch));
         self.search.begin_batch(&batch.end);
         self.intake.begin_batch(batch);
     }
@@ -229,7 +229,7 @@ impl<S: Sink> Relay<S> {
     }
 
     /// Closes the sink, and collects what the next session must know.
-    async fn finish(mut self, end: RelayEnd) -> Ended {
+    async fn finish(mut self, end: RelayEnd) -> RelayOutcome {
         let mut unsettled = None;
         if self.transaction.is_some() {
             if let Some(mut committed) = self.gates.take_committed_progress() {
@@ -243,7 +243,7 @@ impl<S: Sink> Relay<S> {
         }
         let reached = self.take_session_progress();
         let search_state = self.search.take_state(&self.window, reached);
-        self.broadcast_news(&News::Ended);
+        self.broadcast_update(&RelayUpdate::Ended);
         // Close without delay: a sink that keeps sending after a failure could let later records overtake the failed
         // record.
         if let Err(error) = self.sink.close(Instant::now()).await {
@@ -253,7 +253,7 @@ impl<S: Sink> Relay<S> {
             (Some(halt), RelayEnd::Drained) => RelayEnd::Halted(halt),
             (_, end) => end,
         };
-        Ended {
+        RelayOutcome {
             end,
             search_state,
             unsettled,

@@ -8,15 +8,15 @@ use tokio_util::sync::CancellationToken;
 
 use super::dead_letter_store::DeadLetterParts;
 use super::engine::EngineSink;
-use super::kafka::{KafkaSink, KafkaSinkParts, UnknownTopics};
+use super::kafka::{KafkaSink, KafkaSinkParts, UnknownTopicPolicy};
 use super::lines::{FileLines, StdoutLines};
-use super::queues::{self, AgedStreams, RedisTransactionParts, RedisTransactions};
-use super::worker::Worker;
-use super::{ExactlyOnce, GivenBack, Sink, SinkError, http};
+use super::queues::{self, RedisTransactionParts, RedisTransactions, StreamsToTrim};
+use super::worker::WorkerHandle;
+use super::{ExactlyOnce, ReturnedRecord, Sink, SinkError, http};
 use crate::config::{self, Pipeline, QueueTarget};
 use crate::model::acks::{Acks, Seq};
 use crate::model::dead_letter::DeadLetter;
-use crate::model::outgoing::Outgoing;
+use crate::model::outgoing::OutgoingRecord;
 use crate::sinks::kafka::parts::kafka_parts;
 use crate::status::PipelineStatus;
 
@@ -28,8 +28,8 @@ pub(crate) struct SinkParts {
 
 enum TargetParts {
     Kafka(Box<KafkaSinkParts>),
-    Http(Box<config::Http>),
-    Queue(Box<config::QueueConfig>, AgedStreams),
+    Http(Box<config::HttpSinkConfig>),
+    Queue(Box<config::QueueConfig>, StreamsToTrim),
     RedisExactlyOnce(Arc<RedisTransactionParts>),
     File(PathBuf),
     Stdout,
@@ -49,7 +49,7 @@ impl SinkParts {
                     let parts = RedisTransactionParts::new(redis, &queue.sending, pipeline);
                     TargetParts::RedisExactlyOnce(Arc::new(parts))
                 }
-                _ => TargetParts::Queue(queue.clone(), AgedStreams::for_pipeline(pipeline)),
+                _ => TargetParts::Queue(queue.clone(), StreamsToTrim::for_pipeline(pipeline)),
             },
             config::SinkConfig::File(file) => TargetParts::File(file.path.clone()),
             config::SinkConfig::Stdout(_) => TargetParts::Stdout,
@@ -75,7 +75,7 @@ impl SinkParts {
         let target = match &pipeline.sink {
             config::SinkConfig::Kafka(kafka) => TargetParts::Kafka(Box::new(KafkaSinkParts {
                 positions: None,
-                unknown_topics: UnknownTopics::Reject { except: None },
+                unknown_topics: UnknownTopicPolicy::Reject { except: None },
                 ..kafka_parts(&pipeline, kafka)
             })),
             _ => Self::new(&pipeline, Path::new("")).target,
@@ -89,7 +89,7 @@ impl SinkParts {
     /// A configured file or client cannot be opened or set up.
     pub(crate) fn create_sink(&self, acks: Acks, status: &Arc<PipelineStatus>) -> Result<AnySink, SinkError> {
         // Clear the previous sink's error from the status, because the problem may be over.
-        status.set_sink_trouble(None);
+        status.set_sink_problem(None);
         let (of_target, shown) = (acks.clone(), Arc::clone(status));
         let mut store = self.letters.as_ref().map(DeadLetterParts::open).transpose()?;
         let target = match &self.target {
@@ -104,9 +104,9 @@ impl SinkParts {
                 store.take(),
                 of_target,
             ))),
-            TargetParts::File(path) => AnyTarget::Thread(Worker::start(FileLines::open(path)?, of_target, shown)),
-            TargetParts::Stdout => AnyTarget::Thread(Worker::start(StdoutLines::default(), of_target, shown)),
-            TargetParts::Shown(closed) => AnyTarget::Thread(Worker::start(
+            TargetParts::File(path) => AnyTarget::Thread(WorkerHandle::start(FileLines::open(path)?, of_target, shown)),
+            TargetParts::Stdout => AnyTarget::Thread(WorkerHandle::start(StdoutLines::default(), of_target, shown)),
+            TargetParts::Shown(closed) => AnyTarget::Thread(WorkerHandle::start(
                 StdoutLines::with_closed_token(closed.clone()),
                 of_target,
                 shown,
@@ -114,7 +114,7 @@ impl SinkParts {
         };
         Ok(AnySink {
             target,
-            dead_letter_store: store.map(|store| Worker::start(store, acks, Arc::clone(status))),
+            dead_letter_store: store.map(|store| WorkerHandle::start(store, acks, Arc::clone(status))),
         })
     }
 }
@@ -123,7 +123,7 @@ impl SinkParts {
 pub(crate) struct AnySink {
     target: AnyTarget,
     /// `None` if dead letters go to the sink's own target.
-    dead_letter_store: Option<Worker<DeadLetter>>,
+    dead_letter_store: Option<WorkerHandle<DeadLetter>>,
 }
 
 enum AnyTarget {
@@ -132,7 +132,7 @@ enum AnyTarget {
     Engine(EngineSink),
     RedisExactlyOnce(Box<RedisTransactions>),
     /// A target with blocking writes, behind a writer thread.
-    Thread(Worker),
+    Thread(WorkerHandle),
 }
 
 /// Evaluates `$call` with `$sink` bound to the target, whatever its type is.
@@ -149,9 +149,9 @@ macro_rules! with_target {
 
 impl Sink for AnySink {
     #[inline]
-    fn send(&mut self, seq: Seq, outgoing: Outgoing) -> Result<(), GivenBack> {
+    fn send(&mut self, seq: Seq, outgoing: OutgoingRecord) -> Result<(), ReturnedRecord> {
         match (outgoing, &self.dead_letter_store) {
-            (Outgoing::DeadLetter(dead_letter), Some(store)) => {
+            (OutgoingRecord::DeadLetter(dead_letter), Some(store)) => {
                 store.enqueue_record(seq, *dead_letter);
                 Ok(())
             }

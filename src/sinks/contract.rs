@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::model::acks::Seq;
 use crate::model::delivery::DeliveryError;
-use crate::model::outgoing::Outgoing;
+use crate::model::outgoing::OutgoingRecord;
 use crate::model::position::Position;
 use crate::model::record::Record;
 
@@ -28,7 +28,7 @@ pub trait Sink: Send + 'static {
     ///
     /// # Errors
     /// The sink gives it back, because there is no room now or because the target will never accept it.
-    fn send(&mut self, seq: Seq, outgoing: Outgoing) -> Result<(), GivenBack>;
+    fn send(&mut self, seq: Seq, outgoing: OutgoingRecord) -> Result<(), ReturnedRecord>;
 
     /// Offers the likely topics of the next records, after the sink gave a record back. They are computed only as far
     /// as the sink reads them.
@@ -78,7 +78,7 @@ pub trait ExactlyOnce: Send {
     ///
     /// # Errors
     /// This sink is unusable, but a new sink may work.
-    fn fence(&mut self) -> Fencing<'_>;
+    fn fence(&mut self) -> FenceFuture<'_>;
 
     /// The longest time that a record may wait for its commit.
     fn max_commit_delay(&self) -> Duration;
@@ -89,17 +89,17 @@ pub trait ExactlyOnce: Send {
     fn commit(&mut self, seq: Seq, position: &Position);
 }
 
-pub type Fencing<'a> = Pin<Box<dyn Future<Output = Result<(), SinkError>> + Send + 'a>>;
+pub type FenceFuture<'a> = Pin<Box<dyn Future<Output = Result<(), SinkError>> + Send + 'a>>;
 
 /// A record or dead letter that the sink did not take.
 #[derive(Debug)]
-pub struct GivenBack {
-    pub outgoing: Box<Outgoing>,
-    pub reason: NotTaken,
+pub struct ReturnedRecord {
+    pub outgoing: Box<OutgoingRecord>,
+    pub reason: ReturnReason,
 }
 
 #[derive(Debug)]
-pub enum NotTaken {
+pub enum ReturnReason {
     /// The sink is full or must look something up first. Wait for [`Sink::ready`], then send this record before any
     /// other.
     NoRoom,
@@ -116,18 +116,18 @@ pub enum NotTaken {
 /// `take` did not take the record.
 #[inline]
 pub(crate) fn send_as_record(
-    mut outgoing: Outgoing,
-    take: impl FnOnce(&mut Record) -> Result<(), NotTaken>,
-) -> Result<(), GivenBack> {
+    mut outgoing: OutgoingRecord,
+    take: impl FnOnce(&mut Record) -> Result<(), ReturnReason>,
+) -> Result<(), ReturnedRecord> {
     let mut encoded;
     let record = match &mut outgoing {
-        Outgoing::Record(record) => record,
-        Outgoing::DeadLetter(dead_letter) => {
+        OutgoingRecord::Record(record) => record,
+        OutgoingRecord::DeadLetter(dead_letter) => {
             encoded = dead_letter.to_record();
             &mut encoded
         }
     };
-    take(record).map_err(|reason| GivenBack {
+    take(record).map_err(|reason| ReturnedRecord {
         outgoing: Box::new(outgoing),
         reason,
     })

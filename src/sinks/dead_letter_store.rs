@@ -4,13 +4,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::worker::Medium;
+use super::worker::BlockingWriter;
 use crate::config::{DeadLetterFile, DeadLetterStorage, Pipeline, SharedStorage};
 use crate::model::dead_letter::DeadLetter;
 use crate::model::delivery::DeliveryError;
 use crate::model::report::error_text::error_chain;
 use crate::stores::dead_letters::{DeadLetterStore, DeadLetterStoreError, SharedDeadLetters, StoredDeadLetter};
-use crate::stores::shared::OwnRuntime;
+use crate::stores::shared::DedicatedRuntime;
 
 /// An older connection is replaced, because a firewall may have dropped it in silence.
 const LONGEST_IDLE: Duration = Duration::from_secs(30);
@@ -43,10 +43,10 @@ impl DeadLetterParts {
         }
     }
 
-    pub(super) fn open(&self) -> Result<DeadLetterMedium, DeadLetterStoreError> {
+    pub(super) fn open(&self) -> Result<DeadLetterWriter, DeadLetterStoreError> {
         Ok(match self.clone() {
-            Self::File { file, pipeline } => DeadLetterMedium::File(Box::new(DeadLetterStore::open(&file, &pipeline)?)),
-            Self::Shared { place, pipeline } => DeadLetterMedium::Shared {
+            Self::File { file, pipeline } => DeadLetterWriter::File(Box::new(DeadLetterStore::open(&file, &pipeline)?)),
+            Self::Shared { place, pipeline } => DeadLetterWriter::Shared {
                 place,
                 pipeline,
                 connection: None,
@@ -55,7 +55,7 @@ impl DeadLetterParts {
     }
 }
 
-pub(super) enum DeadLetterMedium {
+pub(super) enum DeadLetterWriter {
     File(Box<DeadLetterStore>),
     Shared {
         place: Arc<SharedStorage>,
@@ -67,11 +67,11 @@ pub(super) enum DeadLetterMedium {
 
 pub(super) struct StoreConnection {
     store: SharedDeadLetters,
-    runtime: OwnRuntime,
+    runtime: DedicatedRuntime,
     used_at: Instant,
 }
 
-impl Medium<DeadLetter> for DeadLetterMedium {
+impl BlockingWriter<DeadLetter> for DeadLetterWriter {
     fn write(&mut self, dead_letters: &[DeadLetter]) -> Result<(), DeliveryError> {
         let letters: Vec<StoredDeadLetter> = dead_letters.iter().map(StoredDeadLetter::from).collect();
         match self {
@@ -87,7 +87,7 @@ impl Medium<DeadLetter> for DeadLetterMedium {
                 let (mut store, mut runtime) =
                     match connection.take().filter(|kept| kept.used_at.elapsed() < LONGEST_IDLE) {
                         Some(kept) => (kept.store, kept.runtime),
-                        None => (SharedDeadLetters::new(place, pipeline), OwnRuntime::default()),
+                        None => (SharedDeadLetters::new(place, pipeline), DedicatedRuntime::default()),
                     };
                 runtime.block_on(store.insert(letters))?;
                 *connection = Some(Box::new(StoreConnection {

@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use tokio_util::sync::CancellationToken;
 
 use super::json_line;
-use super::worker::Medium;
+use super::worker::BlockingWriter;
 use crate::config;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::record::Record;
 use crate::model::report::finding::Finding;
-use crate::stores::disk::{Needs, WrittenPath};
+use crate::stores::disk::{PathRequirement, WrittenPath};
 use crate::stores::line_end::complete_lines_len;
 
 /// Writes records to standard output.
@@ -32,7 +32,7 @@ impl StdoutLines {
     }
 }
 
-impl Medium for StdoutLines {
+impl BlockingWriter for StdoutLines {
     fn write(&mut self, records: &[Record]) -> Result<(), DeliveryError> {
         render_json_lines(&mut self.lines, records);
         let mut stdout = io::stdout().lock();
@@ -112,18 +112,18 @@ impl FileLines {
 }
 
 /// Checks that the sink's file can be appended to, without creating it.
-pub(super) fn preflight(file: &config::File) -> Finding {
+pub(super) fn preflight(file: &config::FileSinkConfig) -> Finding {
     let place = WrittenPath {
         what: "file",
         path: file.path.clone(),
         key: "`path` of the sink",
-        needs: Needs::File,
+        needs: PathRequirement::File,
         opened_with: Vec::new(),
     };
     place.check_access_and_space()
 }
 
-impl Medium for FileLines {
+impl BlockingWriter for FileLines {
     fn write(&mut self, records: &[Record]) -> Result<(), DeliveryError> {
         render_json_lines(&mut self.lines, records);
         let unavailable = |error: &io::Error| DeliveryError {

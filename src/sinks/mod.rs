@@ -20,7 +20,7 @@ use crate::stores::dead_letters::DeadLetterStoreError;
 
 pub use crate::clients::http::HttpClientError;
 pub(crate) use any::{AnySink, SinkParts};
-pub use contract::{ExactlyOnce, Fencing, GivenBack, NotTaken, Sink};
+pub use contract::{ExactlyOnce, FenceFuture, ReturnReason, ReturnedRecord, Sink};
 pub(crate) use contract::{poll_reports_once, send_as_record};
 pub use kafka::KafkaSinkError;
 pub use lines::LinesError;

@@ -7,13 +7,13 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use super::{GivenBack, Sink, SinkError};
+use super::{ReturnedRecord, Sink, SinkError};
 use crate::clients::backoff::Backoff;
 use crate::model::acks::{Acks, Seq};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
-use crate::model::outgoing::Outgoing;
+use crate::model::outgoing::OutgoingRecord;
 use crate::model::record::Record;
-use crate::status::{Access, PipelineStatus};
+use crate::status::{PipelineStatus, RequiredAccess};
 
 /// Maximum number of records per write.
 const MOST: usize = 1000;
@@ -24,7 +24,7 @@ const LONGEST_RETRY: Duration = Duration::from_secs(10);
 const CLOSING: Duration = Duration::from_secs(10);
 
 /// The destination that a writer thread writes to.
-pub(super) trait Medium<T = Record>: Send + 'static {
+pub(super) trait BlockingWriter<T = Record>: Send + 'static {
     /// Writes all records. On return they are as durable as the destination allows.
     ///
     /// # Errors
@@ -35,14 +35,14 @@ pub(super) trait Medium<T = Record>: Send + 'static {
 
 /// The handle to a writer thread.
 #[derive(Debug)]
-pub(super) struct Worker<T = Record> {
+pub(super) struct WorkerHandle<T = Record> {
     queue: Sender<(Seq, T)>,
     stop: Arc<AtomicBool>,
     thread: JoinHandle<()>,
 }
 
-impl Sink for Worker {
-    fn send(&mut self, seq: Seq, outgoing: Outgoing) -> Result<(), GivenBack> {
+impl Sink for WorkerHandle {
+    fn send(&mut self, seq: Seq, outgoing: OutgoingRecord) -> Result<(), ReturnedRecord> {
         self.enqueue_record(seq, outgoing.into_record());
         Ok(())
     }
@@ -53,12 +53,12 @@ impl Sink for Worker {
     }
 }
 
-impl<T: Send + 'static> Worker<T> {
-    pub(super) fn start(medium: impl Medium<T>, acks: Acks, status: Arc<PipelineStatus>) -> Self {
+impl<T: Send + 'static> WorkerHandle<T> {
+    pub(super) fn start(medium: impl BlockingWriter<T>, acks: Acks, status: Arc<PipelineStatus>) -> Self {
         #[expect(clippy::disallowed_methods, reason = "the in-flight window bounds this queue")]
         let (queue, given) = channel();
         let stop = Arc::new(AtomicBool::new(false));
-        status.forget_denial(Access::DeadLetters);
+        status.forget_denial(RequiredAccess::DeadLetters);
         let job = WorkerThread {
             acks,
             status,
@@ -99,7 +99,7 @@ struct WorkerThread {
 }
 
 impl WorkerThread {
-    fn run<T>(self, mut medium: impl Medium<T>, given: &Receiver<(Seq, T)>) {
+    fn run<T>(self, mut medium: impl BlockingWriter<T>, given: &Receiver<(Seq, T)>) {
         let (mut seqs, mut records) = (Vec::new(), Vec::new());
         while let Ok((seq, record)) = given.recv() {
             seqs.push(seq);
@@ -119,13 +119,15 @@ impl WorkerThread {
     fn should_retry(&self, error: &DeliveryError) -> bool {
         match error.kind {
             // Files and stdout have no login, so a refusal comes from the shared store for dead letters.
-            DeliveryErrorKind::Refused => self.status.record_access_denial(Access::DeadLetters, &error.text),
+            DeliveryErrorKind::Refused => self
+                .status
+                .record_access_denial(RequiredAccess::DeadLetters, &error.text),
             kind => kind == DeliveryErrorKind::Unavailable,
         }
     }
 
     /// Writes and acknowledges the records, and retries while the target is unavailable. Returns false if the thread must end.
-    fn write_with_retries<T>(&self, medium: &mut impl Medium<T>, mut seqs: &[Seq], mut records: &[T]) -> bool {
+    fn write_with_retries<T>(&self, medium: &mut impl BlockingWriter<T>, mut seqs: &[Seq], mut records: &[T]) -> bool {
         let mut backoff = Backoff::doubling(RETRY, LONGEST_RETRY);
         let (mut failed, mut most) = (false, MOST);
         while !self.stop.load(Ordering::Acquire) {
@@ -139,15 +141,15 @@ impl WorkerThread {
                         continue;
                     }
                     if failed {
-                        self.status.record_access_success(Access::DeadLetters);
-                        self.status.set_sink_trouble(None);
+                        self.status.record_access_success(RequiredAccess::DeadLetters);
+                        self.status.set_sink_problem(None);
                     }
                     return true;
                 }
                 Err(error) if self.should_retry(&error) => {
                     // Begin again with one record, because a store may never have room for all of them at once.
                     (failed, most) = (true, 1);
-                    if self.status.set_sink_trouble(Some(error.text.clone())) {
+                    if self.status.set_sink_problem(Some(error.text.clone())) {
                         tracing::warn!(error = %error, records = records.len(), "a write of the sink failed and will be retried");
                     }
                     thread::park_timeout(backoff.next_delay());

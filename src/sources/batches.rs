@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc;
 
-use super::chronicle::Chronicle;
+use super::chronicle::RunHistoryRecorder;
 use super::cleanup::ReceiptMaker;
-use super::echo::EchoFilter;
-use super::layouts::Unpacker;
+use super::echo::CheckpointEchoFilter;
+use super::layouts::LayoutUnpacker;
 use super::read_ahead::{ReadAhead, ReadShare};
 use super::replay::ReplayFilter;
 use crate::config::OutboxFields;
@@ -22,15 +22,15 @@ pub struct BatchSender {
     sender: Option<mpsc::Sender<LogBatch>>,
     pub(super) last: Option<Position>,
     status: Option<Arc<PipelineStatus>>,
-    echo: EchoFilter,
+    echo: CheckpointEchoFilter,
     share: ReadShare,
     /// `None` unless an outbox processor has a layout.
-    unpacker: Option<Unpacker>,
+    unpacker: Option<LayoutUnpacker>,
     /// `None` unless the pipeline has a clean-up.
     receipts: Option<ReceiptMaker>,
     /// `None` unless this is a replay that leaves events out here.
     replayed: Option<ReplayFilter>,
-    chronicle: Chronicle,
+    chronicle: RunHistoryRecorder,
     /// Whether this connection has skipped an event that the pipeline file no longer selects.
     has_left_out: bool,
     /// Whether the batches go to a backfill instead of the relay.
@@ -44,12 +44,12 @@ impl BatchSender {
             sender: Some(sender),
             last: from,
             status: None,
-            echo: EchoFilter::Off,
+            echo: CheckpointEchoFilter::Off,
             share: ReadShare::from_read_ahead(ReadAhead::default()),
             unpacker: None,
             receipts: None,
             replayed: None,
-            chronicle: Chronicle::default(),
+            chronicle: RunHistoryRecorder::default(),
             has_left_out: false,
             is_diverted: false,
         }
@@ -75,8 +75,8 @@ impl BatchSender {
     /// Unpacks the rows of the tables that have a layout, and gives receipts to the rows that are cleaned up.
     pub(crate) fn set_outbox_fields(&mut self, fields: &OutboxFields) {
         self.receipts = fields.has_cleanup().then(|| ReceiptMaker::new(fields));
-        self.chronicle = Chronicle::new(fields);
-        self.unpacker = Unpacker::new(fields);
+        self.chronicle = RunHistoryRecorder::new(fields);
+        self.unpacker = LayoutUnpacker::new(fields);
     }
 
     /// Leaves out the events that the filter does not keep. A filter that is already there stays, with what it has seen.
@@ -95,7 +95,7 @@ impl BatchSender {
     /// Called at the start of each connection, with whether the pipeline may write to the source's own database.
     pub(super) fn reset_checkpoint_echo_filter(&mut self, writes_to_source: bool) {
         if writes_to_source {
-            self.echo = EchoFilter::AfterFirstBatch;
+            self.echo = CheckpointEchoFilter::AfterFirstBatch;
         }
     }
 

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::config::{ColumnProblem, NamePattern, Severity};
 use crate::model::report::finding::Finding;
-use crate::status::SourceView;
+use crate::status::SourceStatus;
 
 /// The result of one comparison of the selected tables with the server. Each text names the table and the remedy.
 #[derive(Debug, Clone, Default)]
@@ -88,7 +88,7 @@ impl CaptureReport {
         !self.lock().faults.is_empty()
     }
 
-    pub(super) fn update_comparison(&self, view: &SourceView, now: CaptureComparison) {
+    pub(super) fn update_comparison(&self, view: &SourceStatus, now: CaptureComparison) {
         let mut reported = self.lock();
         let patterns = now.unmatched.iter().map(|(pattern, _)| pattern);
         let awaited = patterns.filter(|pattern| match reported.last {
@@ -113,7 +113,7 @@ impl CaptureReport {
     }
 
     /// Reports rows in an outbox whose new name the pipeline does not select.
-    pub(super) fn report_write_after_rename(&self, view: &SourceView, RenamedOutbox { before, now }: RenamedOutbox) {
+    pub(super) fn report_write_after_rename(&self, view: &SourceStatus, RenamedOutbox { before, now }: RenamedOutbox) {
         let text = format!(
             "rows inserted into `{now}` were skipped: the outbox table `{before}` had been renamed to `{now}`, or had \
              that name before, and the pipeline does not select it. Remedy: add `{now}` to `outbox.tables` or stop \
@@ -123,7 +123,7 @@ impl CaptureReport {
     }
 
     /// Reports events that were missed. The pipeline stays not ready until an operator restarts it.
-    pub(super) fn report_missed_events(&self, view: &SourceView, text: String) {
+    pub(super) fn report_missed_events(&self, view: &SourceStatus, text: String) {
         let mut reported = self.lock();
         reported.losses.insert(text);
         reported.publish(view);
@@ -142,7 +142,7 @@ pub(super) struct RenamedOutbox {
 }
 
 impl ReportedFaults {
-    fn publish(&mut self, view: &SourceView) {
+    fn publish(&mut self, view: &SourceStatus) {
         let CaptureComparison {
             mut faults,
             mut warnings,

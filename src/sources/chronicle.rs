@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::config::OutboxFields;
 use crate::config::pipeline::find_column;
 use crate::model::batch::LogBatch;
-use crate::model::event::{ChangeEvent, Selection};
+use crate::model::event::{ChangeEvent, SelectedAs};
 use crate::model::position::{EventPosition, FirstRun, ReadBy};
 use crate::model::row::{ColumnKind, Row, Table};
 use crate::model::time::moment::EarliestTime;
@@ -16,7 +16,7 @@ const STEP_US: i64 = 10_000_000;
 const MOST_TABLES: usize = 10_000;
 
 #[derive(Debug, Default)]
-pub(super) struct Chronicle {
+pub(super) struct RunHistoryRecorder {
     fields: OutboxFields,
     /// `None` before the first batch, and for a reader that saves no position.
     first_run: Option<FirstRun>,
@@ -46,14 +46,14 @@ fn outbox_row(event: &ChangeEvent) -> Option<(&Arc<Table>, &Row)> {
     event
         .change
         .inserted_row()
-        .filter(|_| event.selection == Selection::Outbox)
+        .filter(|_| event.selection == SelectedAs::Outbox)
 }
 
 fn keep_minimum(known: &mut Option<i64>, seen: Option<i64>) {
     *known = seen.into_iter().chain(*known).min();
 }
 
-impl Chronicle {
+impl RunHistoryRecorder {
     pub(super) fn new(fields: &OutboxFields) -> Self {
         Self {
             fields: fields.clone(),

@@ -31,15 +31,15 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clients::mysql::MysqlClientError;
 use crate::model::position::{Position, RecoveryFlag};
-use crate::status::SourceView;
+use crate::status::SourceStatus;
 
-pub use crate::clients::hosting::Hosting;
+pub use crate::clients::hosting::DatabaseHosting;
 pub use crate::clients::tls::TlsSetupError;
-pub use backfill::Diversion;
+pub use backfill::DivertRequest;
 pub use batches::BatchSender;
 pub use capture::CaptureReport;
 pub use mysql::MysqlError;
-pub(crate) use ownership::Beginning;
+pub(crate) use ownership::PositionOrMarks;
 pub use ownership::{GivenFlag, OwnershipError, PipelineIdentity};
 pub use postgres::PostgresError;
 pub use read_ahead::ReadAhead;
@@ -67,11 +67,11 @@ pub struct LogChannel {
     pub confirmed: watch::Receiver<Option<Position>>,
     pub stop: CancellationToken,
     /// Tells the first connection of a session how to get its start position.
-    pub claim: Claim,
+    pub claim: StartPositionSource,
     /// The source reports its status to operators here.
-    pub view: SourceView,
+    pub view: SourceStatus,
     /// Set before a connection whose batches may have to go to a backfill.
-    pub diversion: Option<Diversion>,
+    pub diversion: Option<DivertRequest>,
 }
 
 impl LogChannel {
@@ -86,7 +86,7 @@ impl LogChannel {
     /// # Errors
     /// [`SourceError::Ended`] if the pipeline has ended. [`SourceError::TakenOver`] if an earlier call was cancelled.
     pub async fn resolve_start_position(&mut self) -> Result<Option<Position>, SourceError> {
-        if let Claim::Ask(claim) = &mut self.claim {
+        if let StartPositionSource::Ask(claim) = &mut self.claim {
             // The connection that asked first has lost its lock, so another instance may have saved a newer checkpoint.
             if mem::replace(&mut claim.asked, true) {
                 return Err(SourceError::TakenOver(Box::new(SourceError::LockLost)));
@@ -95,14 +95,14 @@ impl LogChannel {
             let answered = claim.answer.wait_for(Option::is_some).await;
             let from = answered.ok().and_then(|from| from.clone());
             self.batches.last = from.ok_or(SourceError::Ended)?;
-            self.claim = Claim::Known { shared: true };
+            self.claim = StartPositionSource::Known { shared: true };
         }
         Ok(self.batches.last.clone())
     }
 
     /// Called by a source before its first batch, with the position at which its stream starts. Returns true if the
     /// batches now go to a backfill, which ends the stream itself. `word` is the operator's flag, if it has taken effect.
-    fn begin_stream(&mut self, start: &Position, word: OperatorWord) -> bool {
+    fn begin_stream(&mut self, start: &Position, word: RecoveryOverride) -> bool {
         self.batches.set_start_position(start);
         self.diversion
             .take()
@@ -111,41 +111,41 @@ impl LogChannel {
 
     /// Whether the start position is already known, so that the source need not take its lock first.
     pub fn is_start_position_known(&self) -> bool {
-        matches!(self.claim, Claim::Known { .. })
+        matches!(self.claim, StartPositionSource::Known { .. })
     }
 
     /// Whether another instance may have advanced the checkpoint since this instance read it.
     pub fn may_have_stale_checkpoint(&self) -> bool {
-        matches!(self.claim, Claim::Known { shared: true })
+        matches!(self.claim, StartPositionSource::Known { shared: true })
     }
 }
 
 /// How the first connection of a session gets its start position.
 #[derive(Debug)]
-pub enum Claim {
+pub enum StartPositionSource {
     /// The checkpoint is shared with other machines, so the source asks for it only while holding its lock.
-    Ask(CheckpointQuestion),
+    Ask(CheckpointRequest),
     /// The start position is already in [`BatchSender::last_sent_position`].
     Known { shared: bool },
 }
 
 /// A source's request for the checkpoint. It can be made once per session.
 #[derive(Debug)]
-pub struct CheckpointQuestion {
+pub struct CheckpointRequest {
     ask: Arc<Notify>,
     asked: bool,
     answer: watch::Receiver<Option<Option<Position>>>,
 }
 
-/// The handle that answers a [`CheckpointQuestion`].
+/// The handle that answers a [`CheckpointRequest`].
 #[derive(Debug)]
-pub struct CheckpointAnswer {
+pub struct CheckpointResponder {
     asked: Arc<Notify>,
     answer: watch::Sender<Option<Option<Position>>>,
 }
 
-impl CheckpointQuestion {
-    pub fn new() -> (Self, CheckpointAnswer) {
+impl CheckpointRequest {
+    pub fn new() -> (Self, CheckpointResponder) {
         let ask = Arc::new(Notify::new());
         let (sender, receiver) = watch::channel(None);
         let asked = Arc::clone(&ask);
@@ -154,11 +154,11 @@ impl CheckpointQuestion {
             asked: false,
             answer: receiver,
         };
-        (question, CheckpointAnswer { asked, answer: sender })
+        (question, CheckpointResponder { asked, answer: sender })
     }
 }
 
-impl CheckpointAnswer {
+impl CheckpointResponder {
     /// Waits until the source asks for the checkpoint. Returns false if the source is gone. Cancel safe.
     pub async fn wait_until_asked(&self) -> bool {
         tokio::select! {
@@ -187,7 +187,7 @@ pub struct SourceOptions {
     pub progress_timeout: Duration,
     /// Stop at the position where the log ended when the source started.
     pub once: bool,
-    pub word: OperatorWord,
+    pub word: RecoveryOverride,
     /// Whether this process has connected before. If so, problems that are not urgent must not stop the running
     /// pipeline.
     pub again: bool,
@@ -195,7 +195,7 @@ pub struct SourceOptions {
 
 /// The recovery flag that the operator gave on the command line, for this start only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum OperatorWord {
+pub enum RecoveryOverride {
     #[default]
     Nothing,
     /// `--accept-gap`: resume with the log that the server still has, although events may be missing.
@@ -209,12 +209,12 @@ pub enum OperatorWord {
 /// unless `--from-slot` was given.
 fn to_source_position<P: TryFrom<Position, Error = Position>>(
     from: Option<Position>,
-    word: OperatorWord,
+    word: RecoveryOverride,
 ) -> Result<Option<P>, SourceError> {
     match from.map(|from| P::try_from(Position::from(from.log_position()))) {
         None => Ok(None),
         Some(Ok(position)) => Ok(Some(position)),
-        Some(Err(_)) if word == OperatorWord::FromSlot => Ok(None),
+        Some(Err(_)) if word == RecoveryOverride::FromSlot => Ok(None),
         Some(Err(other)) => {
             let place = format!("the checkpoint ({other})");
             Err(Box::new(OwnershipError::OtherKind { place }).into())
@@ -265,13 +265,13 @@ impl From<MysqlClientError> for SourceError {
 }
 
 impl SourceError {
-    pub fn recovery(&self) -> Recovery {
+    pub fn recovery(&self) -> RecoveryAction {
         match self {
             Self::Postgres(error) => error.recovery(),
             Self::Mysql(error) => error.recovery(),
             Self::Table(error) => error.recovery(),
-            Self::Ownership(_) | Self::FlagUsed { .. } | Self::Explained { .. } => Recovery::Halt,
-            Self::TakenOver(_) | Self::LockLost | Self::Ended => Recovery::Retry,
+            Self::Ownership(_) | Self::FlagUsed { .. } | Self::Explained { .. } => RecoveryAction::Halt,
+            Self::TakenOver(_) | Self::LockLost | Self::Ended => RecoveryAction::Retry,
         }
     }
 
@@ -309,7 +309,7 @@ impl SourceError {
 
 /// How the pipeline reacts to an error of its source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Recovery {
+pub enum RecoveryAction {
     /// The error may be temporary: retry with back-off.
     Retry,
     /// The source disconnected because the pipeline was full: reconnect as soon as there is room.

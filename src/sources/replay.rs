@@ -45,9 +45,9 @@ pub(crate) struct ReplayedTable {
 }
 
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ReplayTally(Arc<Mutex<ReplayFindings>>);
+pub(crate) struct SharedReplayFindings(Arc<Mutex<ReplayFindings>>);
 
-impl ReplayTally {
+impl SharedReplayFindings {
     pub(crate) fn lock_findings(&self) -> MutexGuard<'_, ReplayFindings> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -55,14 +55,14 @@ impl ReplayTally {
 
 /// The checkpoint's facts about the events that were published.
 #[derive(Debug, Clone)]
-pub(crate) struct PipelinePast {
+pub(crate) struct PublishHistory {
     pub(crate) run: FirstRun,
     pub(crate) selections: SelectionHistory,
     /// Whether the events from before the first start, or from before their selection, are wanted too.
     pub(crate) wants_earlier: bool,
 }
 
-impl PipelinePast {
+impl PublishHistory {
     pub(crate) fn from_checkpoint(checkpoint: &Position, wants_earlier: bool) -> Self {
         let read_by = checkpoint.read_by();
         Self {
@@ -98,22 +98,22 @@ pub(super) fn truncate_to_second(micros: i64) -> i64 {
 /// Chooses a replay's events among those that a source reads.
 #[derive(Debug, Clone)]
 pub(crate) enum ReplayFilter {
-    Log(Box<PublishedSpan>),
+    Log(Box<PublishedRange>),
     Kept(Arc<KeptRowSet>),
 }
 
 /// The part of the log that a replay sends again.
 #[derive(Debug, Clone)]
-pub(crate) struct PublishedSpan {
+pub(crate) struct PublishedRange {
     times: TimeRange,
     /// The pipeline's checkpoint.
     published: Position,
-    past: PipelinePast,
+    past: PublishHistory,
     /// Whether the stream has still to reach the pipeline's first start.
     is_before_start: bool,
     /// For each table or prefix, the time from which its events were published.
     since_us: BTreeMap<String, i64>,
-    tally: ReplayTally,
+    tally: SharedReplayFindings,
 }
 
 impl ReplayFilter {
@@ -126,11 +126,16 @@ impl ReplayFilter {
     }
 }
 
-impl PublishedSpan {
+impl PublishedRange {
     /// An application can make up a prefix for each message.
     const MOST_NAMES: usize = 1024;
 
-    pub(crate) fn new(times: TimeRange, published: Position, past: PipelinePast, tally: ReplayTally) -> Self {
+    pub(crate) fn new(
+        times: TimeRange,
+        published: Position,
+        past: PublishHistory,
+        tally: SharedReplayFindings,
+    ) -> Self {
         Self {
             times,
             published,

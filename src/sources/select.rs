@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use crate::config::pipeline::EventIdField;
 use crate::config::{self, NamePattern, OnUpdate, OutboxFields, PrefixPattern, StateTable};
-use crate::model::event::{Operation, Selection};
+use crate::model::event::{Operation, SelectedAs};
 use crate::model::row::{ColumnKind, NameCase, Table};
 use crate::model::scope::Scope;
 use crate::model::skip::SkipReason;
 
 #[derive(Debug, Clone)]
-pub(super) struct Selector {
+pub(super) struct ChangeSelector {
     prefixes: Vec<PrefixPattern>,
     outbox_tables: Vec<NamePattern>,
     /// Outbox patterns of a DeltaForge file, before they were narrowed to its `tables`.
@@ -25,8 +25,8 @@ pub(super) struct Selector {
     left_out: Option<Box<Self>>,
 }
 
-impl Selector {
-    pub(super) fn for_postgres(config: &config::Postgres) -> Self {
+impl ChangeSelector {
+    pub(super) fn for_postgres(config: &config::PostgresSourceConfig) -> Self {
         let selector = Self {
             outbox_fields: config.outbox_fields.clone(),
             ..Self::from_patterns(
@@ -45,7 +45,7 @@ impl Selector {
         self.outbox_fields.has_cleanup()
     }
 
-    pub(super) fn for_mysql(config: &config::Mysql) -> Self {
+    pub(super) fn for_mysql(config: &config::MysqlSourceConfig) -> Self {
         let selector = Self {
             narrowed_outbox: config.narrowed_outbox.clone(),
             outbox_fields: config.outbox_fields.clone(),
@@ -119,7 +119,7 @@ impl Selector {
             earlier.table_selection(schema, table)
         });
         match (earlier, operation) {
-            (Some(Selection::Table), _) | (Some(Selection::Outbox), Operation::Insert) => SkipReason::LeftOut,
+            (Some(SelectedAs::Table), _) | (Some(SelectedAs::Outbox), Operation::Insert) => SkipReason::LeftOut,
             _ => SkipReason::UnlistedTable,
         }
     }
@@ -156,7 +156,7 @@ impl Selector {
 
     /// Whether the table is an outbox or an ordinary table; `None` if it is not selected. A table in both lists is an
     /// outbox.
-    pub(super) fn table_selection(&self, schema: &str, table: &str) -> Option<Selection> {
+    pub(super) fn table_selection(&self, schema: &str, table: &str) -> Option<SelectedAs> {
         let listed = |patterns: &[NamePattern]| {
             patterns
                 .iter()
@@ -165,9 +165,9 @@ impl Selector {
         if self.state_tables.iter().any(|own| own.matches(schema, table)) {
             None
         } else if listed(&self.outbox_tables) {
-            Some(Selection::Outbox)
+            Some(SelectedAs::Outbox)
         } else {
-            listed(&self.tables).then_some(Selection::Table)
+            listed(&self.tables).then_some(SelectedAs::Table)
         }
     }
 

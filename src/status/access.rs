@@ -8,7 +8,7 @@ use super::{PipelineStatus, StatusFields, Totals};
 
 /// A login or a right that a pipeline needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Access {
+pub(crate) enum RequiredAccess {
     Source,
     /// Everything that a sink needs while it has no event to send.
     SinkLogin,
@@ -27,19 +27,19 @@ pub(super) struct AccessHistory {
     /// False for a run that must end by itself, such as one with `--once`.
     may_wait: bool,
     /// The logins and rights that have worked, or that are waited for anyway.
-    awaited: BTreeSet<Access>,
+    awaited: BTreeSet<RequiredAccess>,
     /// The refusals that the pipeline is waiting for.
-    pub(super) denied: BTreeMap<Access, String>,
+    pub(super) denied: BTreeMap<RequiredAccess, String>,
 }
 
 impl AccessHistory {
-    pub(super) fn record_success(&mut self, access: Access) {
+    pub(super) fn record_success(&mut self, access: RequiredAccess) {
         self.awaited.insert(access);
         self.denied.remove(&access);
-        if access == Access::SinkWrite {
-            self.record_success(Access::SinkLogin);
+        if access == RequiredAccess::SinkWrite {
+            self.record_success(RequiredAccess::SinkLogin);
             // The first dead letter may come after years, and that is no refusal at the start.
-            self.awaited.insert(Access::DeadLetters);
+            self.awaited.insert(RequiredAccess::DeadLetters);
         }
     }
 }
@@ -63,13 +63,13 @@ impl PipelineStatus {
     pub(crate) fn let_optional_sinks_wait_for_access(&self) {
         self.sink_statuses()
             .filter(|sink| !sink.required)
-            .for_each(|sink| sink.record_access_success(Access::SinkWrite));
+            .for_each(|sink| sink.record_access_success(RequiredAccess::SinkWrite));
     }
 
     /// Lets every sink wait for its right to write, although the target has taken no event yet.
     pub(crate) fn let_all_sinks_wait_for_write_access(&self) {
         for sink in self.sink_statuses() {
-            sink.lock_fields().access.awaited.insert(Access::SinkWrite);
+            sink.lock_fields().access.awaited.insert(RequiredAccess::SinkWrite);
         }
     }
 
@@ -87,18 +87,18 @@ impl PipelineStatus {
         }
     }
 
-    pub(crate) fn record_access_success(&self, access: Access) {
+    pub(crate) fn record_access_success(&self, access: RequiredAccess) {
         self.lock_fields().access.record_success(access);
     }
 
     /// Whether the pipeline would wait if this access were refused.
-    pub(crate) fn would_wait_for_access(&self, access: Access) -> bool {
+    pub(crate) fn would_wait_for_access(&self, access: RequiredAccess) -> bool {
         let history = &self.lock_fields().access;
         history.may_wait && history.awaited.contains(&access)
     }
 
     /// Returns true if the pipeline waits for this refusal to end. The status then shows it until the access works.
-    pub(crate) fn record_access_denial(&self, access: Access, reason: &str) -> bool {
+    pub(crate) fn record_access_denial(&self, access: RequiredAccess, reason: &str) -> bool {
         let waits = self.would_wait_for_access(access);
         if waits {
             self.lock_fields().access.denied.insert(access, reason.to_owned());
@@ -107,7 +107,7 @@ impl PipelineStatus {
     }
 
     /// Sets or clears the refusal of a task beside the delivery. Such a task always tries again.
-    pub(crate) fn set_denial(&self, access: Access, reason: Option<String>) {
+    pub(crate) fn set_denial(&self, access: RequiredAccess, reason: Option<String>) {
         match reason {
             Some(reason) => _ = self.lock_fields().access.denied.insert(access, reason),
             None => self.forget_denial(access),
@@ -115,7 +115,7 @@ impl PipelineStatus {
     }
 
     /// Removes a refusal from the status. The next attempt reports it again if it still holds.
-    pub(crate) fn forget_denial(&self, access: Access) {
+    pub(crate) fn forget_denial(&self, access: RequiredAccess) {
         self.lock_fields().access.denied.remove(&access);
     }
 
@@ -132,7 +132,7 @@ impl PipelineStatus {
             .is_some_and(|(retry, _)| retry.is_denied)
     }
 
-    pub(crate) fn is_denied(&self, access: Access) -> bool {
+    pub(crate) fn is_denied(&self, access: RequiredAccess) -> bool {
         self.lock_fields().access.denied.contains_key(&access)
     }
 }

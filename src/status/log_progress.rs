@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use crate::model::batch::LogBatch;
-use crate::model::position::{LogCoordinates, Position, ShownPosition};
+use crate::model::position::{DisplayPosition, LogCoordinates, Position};
 
 /// The end of the database's log, and the positions up to which the pipeline has read, taken and acknowledged it.
 #[derive(Debug, Default)]
@@ -12,20 +12,20 @@ pub(crate) struct LogProgress {
     /// The end position of each log file, oldest first. A continuous log has a single entry. Empty if not known yet.
     files: Vec<LogCoordinates>,
     /// The position up to which the source has handed over batches.
-    pub(crate) read: Option<ShownPosition>,
+    pub(crate) read: Option<DisplayPosition>,
     /// The position up to which the relay has taken batches. Everything after it is pending.
-    taken: Option<ShownPosition>,
-    pub(crate) acked: Option<ShownPosition>,
+    taken: Option<DisplayPosition>,
+    pub(crate) acked: Option<DisplayPosition>,
     /// Batches that the source has handed over and the relay has not taken, oldest first. Bounded by the channel
     /// between them.
-    waiting: VecDeque<Waiting>,
+    waiting: VecDeque<QueuedBatch>,
     /// The time of the last progress, or the time at which new work arrived while the pipeline was idle.
     moved: Option<Instant>,
 }
 
 /// A batch on its way from the source to the relay.
 #[derive(Debug)]
-struct Waiting {
+struct QueuedBatch {
     events: u64,
     /// Commit time of the batch's first event, in microseconds since 1970.
     oldest_us: Option<i64>,
@@ -55,7 +55,7 @@ impl LogProgress {
             self.moved = Some(now);
         }
         self.read = Some(batch.end.display_position());
-        self.waiting.push_back(Waiting {
+        self.waiting.push_back(QueuedBatch {
             events: batch.events.len() as u64,
             oldest_us: batch.events.first().map(|event| event.commit_time_us),
         });
@@ -105,7 +105,7 @@ impl LogProgress {
         self.waiting.iter().find_map(|batch| batch.oldest_us)
     }
 
-    fn bytes_behind(&self, place: &ShownPosition) -> Option<u64> {
+    fn bytes_behind(&self, place: &DisplayPosition) -> Option<u64> {
         let place = place.log_coordinates();
         self.files.first()?;
         let bytes = self.files.iter().filter(|file| file.file >= place.file).map(|end| {

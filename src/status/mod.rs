@@ -29,23 +29,23 @@ use tokio::sync::watch;
 
 use crate::model::batch::LogBatch;
 use crate::model::histogram::Histogram;
-use crate::model::position::{Position, ShownPosition};
-use crate::model::progress::Progress;
+use crate::model::position::{DisplayPosition, Position};
+use crate::model::progress::WatermarkProgress;
 use crate::status::log_progress::LogProgress;
-use crate::status::notices::Notices;
+use crate::status::notices::DeadLetterNotices;
 pub use crate::status::overlap::LastRun;
-use crate::status::overlap::Overlap;
-use crate::status::rate::Rate;
+use crate::status::overlap::ResendOverlap;
+use crate::status::rate::SlidingCounter;
 use trace::dispatch::DispatchQueue;
 use trace::tracer::Tracer;
 
-pub(crate) use self::access::Access;
-pub use self::snapshot::{SinkSnapshot, Snapshot};
+pub(crate) use self::access::RequiredAccess;
+pub use self::snapshot::{SinkSnapshot, StatusSnapshot};
 pub use self::stock::{DeadLetterCounts, KeptRows, OutboxSize};
-pub(crate) use self::target_loss::{ReplicaDoubt, TargetLoss, UncopiedWrites};
+pub(crate) use self::target_loss::{ReplicaDoubt, TargetLoss, UnreplicatedWrites};
 pub use self::totals::Totals;
-pub use self::waiting::{BusyKey, FailedAttempts, GiveUpRequest, NotGivenUp, OldestEvent, WaitingEvent};
-pub use crate::status::source_view::{RetainedLog, SourceView};
+pub use self::waiting::{BusyKey, FailedAttempts, GiveUpRefusal, GiveUpRequest, OldestEvent, WaitingEvent};
+pub use crate::status::source_view::{RetainedLog, SourceStatus};
 pub use crate::status::state::{NotReady, PipelinePart, RestartWait, SinkRetry, State};
 
 /// The status of a pipeline and its leading sink, or of one additional sink.
@@ -77,7 +77,7 @@ pub struct PipelineStatus {
     paused: watch::Sender<bool>,
     give_ups: waiting::GiveUpRequests,
     scrapes: watch::Sender<()>,
-    notices: Option<Arc<Notices>>,
+    notices: Option<Arc<DeadLetterNotices>>,
     tracer: OnceLock<Tracer>,
     dispatch_queue: OnceLock<DispatchQueue>,
 }
@@ -99,7 +99,7 @@ pub(crate) struct StatusFields {
     /// Whether that sink has ended for good.
     has_sink_failed: bool,
     target_loss: Option<TargetLoss>,
-    uncopied_writes: Option<UncopiedWrites>,
+    uncopied_writes: Option<UnreplicatedWrites>,
     replica_doubt: Option<ReplicaDoubt>,
     /// When all replicas were last seen to have every write.
     replicas_complete_at: Option<jiff::Timestamp>,
@@ -123,17 +123,17 @@ pub(crate) struct StatusFields {
     /// The latest wait before a restart. `attempts` counts the restarts in a row.
     retry: Option<RestartWait>,
     attempts: u32,
-    overlap: Overlap,
+    overlap: ResendOverlap,
     /// How the last run or session ended.
     last_run: LastRun,
     /// Whether this session knows of an earlier one.
     knows_last_run: bool,
     totals: Totals,
-    published: Rate,
+    published: SlidingCounter,
     /// Counts recent dead letters; `None` unless a readiness limit needs the count.
-    recent_dead_letters: Option<Rate>,
+    recent_dead_letters: Option<SlidingCounter>,
     saved: Option<(Position, Instant)>,
-    pub(crate) confirmed: Option<(ShownPosition, Instant)>,
+    pub(crate) confirmed: Option<(DisplayPosition, Instant)>,
     pub(crate) kept: Option<RetainedLog>,
     decoding_large_transaction: bool,
     delivery: Histogram,
@@ -164,7 +164,7 @@ impl StatusFields {
 
 /// The parts of a pipeline file that its status needs.
 #[derive(Debug)]
-pub struct StatusOutline {
+pub struct StatusConfig {
     pub name: String,
     pub tenant: Option<String>,
     pub labels: BTreeMap<String, String>,
@@ -175,11 +175,11 @@ pub struct StatusOutline {
     /// The number of sinks that must acknowledge a record. `None` if the required sinks must.
     pub quorum: Option<usize>,
     /// Shared by all sinks. `None` if there is no webhook for dead letters.
-    pub notices: Option<Notices>,
+    pub notices: Option<DeadLetterNotices>,
 }
 
 impl PipelineStatus {
-    pub fn new(outline: StatusOutline) -> Arc<Self> {
+    pub fn new(outline: StatusConfig) -> Arc<Self> {
         let notices = outline.notices.map(Arc::new);
         let further = outline.further_sinks.iter().map(|(id, required)| {
             Arc::new(Self {
@@ -255,11 +255,11 @@ impl PipelineStatus {
                 last_error: None,
                 retry: None,
                 attempts: 0,
-                overlap: Overlap::Open,
+                overlap: ResendOverlap::Open,
                 last_run: LastRun::Unknown,
                 knows_last_run: false,
                 totals: Totals::default(),
-                published: Rate::new(Instant::now()),
+                published: SlidingCounter::new(Instant::now()),
                 recent_dead_letters: None,
                 saved: None,
                 confirmed: None,
@@ -322,7 +322,7 @@ impl PipelineStatus {
     }
 
     /// The pending webhook notifications about dead letters; `None` if no webhook is configured.
-    pub(crate) fn dead_letter_notices(&self) -> Option<&Arc<Notices>> {
+    pub(crate) fn dead_letter_notices(&self) -> Option<&Arc<DeadLetterNotices>> {
         self.notices.as_ref()
     }
 
@@ -342,7 +342,7 @@ impl PipelineStatus {
     /// Starts counting the dead letters of the last `within`. The counted period can be up to a twelfth longer.
     pub fn start_counting_recent_dead_letters(&self, within: Duration) {
         for status in self.sink_statuses() {
-            status.lock_fields().recent_dead_letters = Some(Rate::with_window(within, Instant::now()));
+            status.lock_fields().recent_dead_letters = Some(SlidingCounter::with_window(within, Instant::now()));
         }
     }
 
@@ -368,7 +368,7 @@ impl PipelineStatus {
     /// Notes that the source has started streaming.
     pub(crate) fn record_stream_start(&self) {
         self.streams.fetch_add(1, Ordering::Relaxed);
-        self.record_access_success(Access::Source);
+        self.record_access_success(RequiredAccess::Source);
         self.sink_statuses()
             .for_each(|status| status.lock_fields().overlap.close());
         let mut inner = self.lock_fields();
@@ -461,7 +461,7 @@ impl PipelineStatus {
     }
 
     /// Sets or clears the sink's current problem. Returns true if it has changed.
-    pub fn set_sink_trouble(&self, trouble: Option<String>) -> bool {
+    pub fn set_sink_problem(&self, trouble: Option<String>) -> bool {
         let mut inner = self.lock_fields();
         if let Some(trouble) = &trouble {
             inner.note_error(trouble);
@@ -517,7 +517,7 @@ impl PipelineStatus {
         self.replay_slot_made_us.load(Ordering::Relaxed)
     }
 
-    pub fn set_checkpoint_trouble(&self, trouble: Option<String>) {
+    pub fn set_checkpoint_problem(&self, trouble: Option<String>) {
         let mut inner = self.lock_fields();
         if let Some(trouble) = &trouble {
             inner.note_error(trouble);
@@ -526,7 +526,7 @@ impl PipelineStatus {
     }
 
     /// Sets or clears the audit log's current problem. Returns true if it has changed.
-    pub fn set_audit_trouble(&self, trouble: Option<String>) -> bool {
+    pub fn set_audit_problem(&self, trouble: Option<String>) -> bool {
         let mut inner = self.lock_fields();
         if let Some(trouble) = &trouble {
             inner.note_error(trouble);
@@ -537,7 +537,7 @@ impl PipelineStatus {
     }
 
     /// Sets or clears the schema registry's current problem. Returns true if a problem has just begun or ended.
-    pub fn set_registry_trouble(&self, trouble: Option<String>) -> bool {
+    pub fn set_registry_problem(&self, trouble: Option<String>) -> bool {
         let mut inner = self.lock_fields();
         if let Some(trouble) = &trouble {
             inner.note_error(trouble);
@@ -548,7 +548,7 @@ impl PipelineStatus {
     }
 
     pub fn record_checkpoint_saved(&self, position: &Position) {
-        self.record_access_success(Access::Checkpoint);
+        self.record_access_success(RequiredAccess::Checkpoint);
         self.lock_fields().saved = Some((position.clone(), Instant::now()));
     }
 
@@ -570,7 +570,7 @@ impl PipelineStatus {
     }
 
     /// Adds the counts and latencies of newly settled events, in one step.
-    pub fn record_settled(&self, progress: &Progress) {
+    pub fn record_settled(&self, progress: &WatermarkProgress) {
         let settled = &progress.settled;
         if settled.is_empty() && progress.delivery.count() == 0 {
             return;
@@ -594,9 +594,9 @@ impl PipelineStatus {
         inner.delivery.merge(&progress.delivery);
         inner.end_to_end.merge(&progress.end_to_end);
         if settled.published > 0 {
-            inner.access.record_success(Access::SinkWrite);
+            inner.access.record_success(RequiredAccess::SinkWrite);
         } else if inner.totals.in_flight() == 0 {
-            inner.access.denied.remove(&Access::SinkWrite);
+            inner.access.denied.remove(&RequiredAccess::SinkWrite);
         }
         if published > 0 {
             inner.refusals = refusals::RefusalStreak::default();
@@ -623,7 +623,7 @@ impl PipelineStatus {
     pub fn begin_session(&self, from: Option<&Position>) {
         self.lock_log_progress().begin_session(from);
         let last_run = std::mem::replace(&mut self.lock_fields().last_run, LastRun::Interrupted);
-        self.set_overlap(Overlap::from_checkpoint(from, &last_run));
+        self.set_overlap(ResendOverlap::from_checkpoint(from, &last_run));
         self.sink_statuses()
             .for_each(|status| status.lock_fields().knows_last_run = last_run != LastRun::Unknown);
     }
@@ -638,7 +638,7 @@ impl PipelineStatus {
         self.lock_fields().knows_last_run
     }
 
-    fn set_overlap(&self, overlap: Overlap) {
+    fn set_overlap(&self, overlap: ResendOverlap) {
         self.sink_statuses()
             .for_each(|status| status.lock_fields().overlap = overlap);
     }

@@ -16,7 +16,7 @@ pub const MOST: usize = 100;
 
 /// The details of one dead letter in a webhook notification.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Notice {
+pub struct DeadLetterNotice {
     pub event_id: String,
     pub event_type: Option<String>,
     pub aggregate_type: Option<String>,
@@ -32,7 +32,7 @@ pub struct Notice {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct UnreportedDeadLetters {
     /// The details of the first [`MOST`] unreported dead letters.
-    pub letters: Vec<Notice>,
+    pub letters: Vec<DeadLetterNotice>,
     /// The number of unreported dead letters for each reason.
     pub reasons: BTreeMap<&'static str, u64>,
 }
@@ -45,7 +45,7 @@ impl UnreportedDeadLetters {
     fn add(
         &mut self,
         reasons: impl IntoIterator<Item = (&'static str, u64)>,
-        letters: impl IntoIterator<Item = Notice>,
+        letters: impl IntoIterator<Item = DeadLetterNotice>,
     ) {
         for (reason, count) in reasons {
             *self.reasons.entry(reason).or_default() += count;
@@ -56,14 +56,14 @@ impl UnreportedDeadLetters {
 }
 
 /// Collects durable dead letters until the webhook notifier takes them.
-pub struct Notices {
+pub struct DeadLetterNotices {
     /// Builds the notice for a dead letter. Only the store knows which headers name an event's type and aggregate.
-    describe: Box<dyn Fn(&DeadLetter) -> Notice + Send + Sync>,
+    describe: Box<dyn Fn(&DeadLetter) -> DeadLetterNotice + Send + Sync>,
     unreported: Mutex<UnreportedDeadLetters>,
     changed: Notify,
 }
 
-impl fmt::Debug for Notices {
+impl fmt::Debug for DeadLetterNotices {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Notices")
             .field("unreported", &self.unreported)
@@ -71,8 +71,8 @@ impl fmt::Debug for Notices {
     }
 }
 
-impl Notices {
-    pub(crate) fn new(describe: impl Fn(&DeadLetter) -> Notice + Send + Sync + 'static) -> Self {
+impl DeadLetterNotices {
+    pub(crate) fn new(describe: impl Fn(&DeadLetter) -> DeadLetterNotice + Send + Sync + 'static) -> Self {
         Self {
             describe: Box::new(describe),
             unreported: Mutex::default(),
@@ -80,12 +80,12 @@ impl Notices {
         }
     }
 
-    pub(crate) fn build_notice(&self, dead_letter: &DeadLetter) -> Notice {
+    pub(crate) fn build_notice(&self, dead_letter: &DeadLetter) -> DeadLetterNotice {
         (self.describe)(dead_letter)
     }
 
     /// Adds dead letters that have become durable: the counts of all of them, and the notices of the first ones.
-    pub(crate) fn add(&self, counts: &BTreeMap<DeadLetterReason, u64>, letters: &[Notice]) {
+    pub(crate) fn add(&self, counts: &BTreeMap<DeadLetterReason, u64>, letters: &[DeadLetterNotice]) {
         if counts.is_empty() {
             return;
         }
@@ -124,8 +124,8 @@ impl Notices {
 mod tests {
     use super::*;
 
-    fn notice(number: usize) -> Notice {
-        Notice {
+    fn notice(number: usize) -> DeadLetterNotice {
+        DeadLetterNotice {
             event_id: number.to_string(),
             event_type: None,
             aggregate_type: None,
@@ -138,12 +138,12 @@ mod tests {
         }
     }
 
-    fn notices() -> Notices {
-        Notices::new(|_| notice(0))
+    fn notices() -> DeadLetterNotices {
+        DeadLetterNotices::new(|_| notice(0))
     }
 
-    fn add(notices: &Notices, numbers: std::ops::Range<usize>) {
-        let letters: Vec<Notice> = numbers.map(notice).collect();
+    fn add(notices: &DeadLetterNotices, numbers: std::ops::Range<usize>) {
+        let letters: Vec<DeadLetterNotice> = numbers.map(notice).collect();
         let counts = [(DeadLetterReason::PoisonMessage, letters.len() as u64)];
         notices.add(&counts.into(), &letters);
     }

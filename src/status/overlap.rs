@@ -15,7 +15,7 @@ pub enum LastRun {
 
 /// The events of this session that an earlier session may have sent after its last checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Overlap {
+pub(super) enum ResendOverlap {
     /// There was no earlier session, it stopped cleanly, or a gap lies between it and this session.
     None,
     /// The session has a checkpoint, and does not stream yet. Another instance may still be sending.
@@ -26,7 +26,7 @@ pub(super) enum Overlap {
     Any,
 }
 
-impl Overlap {
+impl ResendOverlap {
     pub(super) fn from_checkpoint(checkpoint: Option<&Position>, last_run: &LastRun) -> Self {
         match (checkpoint, last_run) {
             (None, LastRun::Unknown) => Self::None,

@@ -10,7 +10,7 @@ const LEAST: Duration = Duration::from_secs(1);
 
 /// A sliding-window counter. It counts in time slots and forgets the oldest slots.
 #[derive(Debug)]
-pub(crate) struct Rate {
+pub(crate) struct SlidingCounter {
     begun: Instant,
     /// The duration of one slot.
     slot: Duration,
@@ -19,7 +19,7 @@ pub(crate) struct Rate {
     current: u64,
 }
 
-impl Rate {
+impl SlidingCounter {
     /// Creates a counter with a window of one minute.
     pub(crate) fn new(now: Instant) -> Self {
         Self::with_window(MINUTE, now)
@@ -96,7 +96,7 @@ mod tests {
     fn the_rate_covers_only_the_last_minute() {
         let begun = Instant::now();
         let at = |seconds| begun + Duration::from_secs(seconds);
-        let mut rate = Rate::new(begun);
+        let mut rate = SlidingCounter::new(begun);
         assert_eq!(rate.per_second(at(0)), 0.0);
         rate.add(at(0), 100);
         assert_eq!(rate.per_second(at(0)), 100.0, "a moment counts as a second");
@@ -116,7 +116,7 @@ mod tests {
     fn a_count_expires_once_its_time_bucket_leaves_the_window() {
         let begun = Instant::now();
         let at = |seconds| begun + Duration::from_secs(seconds);
-        let mut rate = Rate::with_window(Duration::from_secs(120), begun);
+        let mut rate = SlidingCounter::with_window(Duration::from_secs(120), begun);
         rate.add(at(19), 3);
         rate.add(at(20), 2);
         for (seconds, count) in [(20, 5), (139, 5), (140, 2), (150, 0), (100_000, 0)] {

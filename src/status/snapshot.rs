@@ -6,17 +6,17 @@ use std::sync::MutexGuard;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use super::{Access, BusyKey, DeadLetterCounts, OldestEvent, OutboxSize, PipelineStatus, StatusFields, Totals};
+use super::{BusyKey, DeadLetterCounts, OldestEvent, OutboxSize, PipelineStatus, RequiredAccess, StatusFields, Totals};
 use crate::model::histogram::Histogram;
-use crate::model::position::{Position, ShownPosition};
+use crate::model::position::{DisplayPosition, Position};
 use crate::model::sequence_fault::SequenceFault;
 use crate::status::source_view::RetainedLog;
 use crate::status::state;
-use crate::status::state::{NotReady, RestartWait, SinkRetry, State, Troubles};
+use crate::status::state::{NotReady, PartProblems, RestartWait, SinkRetry, State};
 
 /// A consistent copy of a pipeline's whole status.
 #[derive(Debug, Clone)]
-pub struct Snapshot {
+pub struct StatusSnapshot {
     pub state: State,
     pub since: SystemTime,
     pub ready: Result<(), String>,
@@ -49,10 +49,10 @@ pub struct Snapshot {
     pub published_per_second: f64,
     /// The state of each sink, the leading sink first.
     pub sinks: Vec<SinkSnapshot>,
-    pub read: Option<ShownPosition>,
-    pub acked: Option<ShownPosition>,
+    pub read: Option<DisplayPosition>,
+    pub acked: Option<DisplayPosition>,
     pub saved: Option<Position>,
-    pub confirmed: Option<ShownPosition>,
+    pub confirmed: Option<DisplayPosition>,
     pub kept: Option<RetainedLog>,
     pub decoding_large_transaction: bool,
     pub checkpoint_age_seconds: Option<f64>,
@@ -130,7 +130,11 @@ impl PipelineStatus {
     /// Takes a snapshot of this status's own sink.
     fn sink_snapshot(&self, inner: &StatusFields) -> SinkSnapshot {
         let totals = &inner.totals;
-        let denied = inner.access.denied.range(Access::SinkLogin..=Access::SinkWrite).next();
+        let denied = inner
+            .access
+            .denied
+            .range(RequiredAccess::SinkLogin..=RequiredAccess::SinkWrite)
+            .next();
         // Between two sessions, the state itself has this reason.
         let denied = denied
             .map(|(_, reason)| reason)
@@ -203,7 +207,7 @@ impl PipelineStatus {
     }
 
     /// Takes a snapshot in which any problem of a sink that the checkpoint waits for makes the pipeline not ready.
-    pub fn snapshot(&self) -> Snapshot {
+    pub fn snapshot(&self) -> StatusSnapshot {
         self.snapshot_tolerating_retries(None)
     }
 
@@ -211,7 +215,7 @@ impl PipelineStatus {
     /// readiness.
     ///
     /// This is one long function because the order of its reads and locks is what keeps the counts consistent.
-    pub(crate) fn snapshot_tolerating_retries(&self, max_attempts: Option<u32>) -> Snapshot {
+    pub(crate) fn snapshot_tolerating_retries(&self, max_attempts: Option<u32>) -> StatusSnapshot {
         // Read the pause flags before the in-flight counts, so that the counts include every record sent before the
         // pause.
         let rests = self.sink_statuses().all(|status| status.rests.load(Ordering::Acquire));
@@ -251,7 +255,7 @@ impl PipelineStatus {
         if state.is_stopped_or_failed() {
             stalled = Duration::ZERO;
         }
-        let troubles = Troubles {
+        let troubles = PartProblems {
             source: inner.source_trouble.as_deref(),
             start_obstacle: inner.start_obstacle.as_deref(),
             not_captured: &inner.not_captured,
@@ -263,7 +267,7 @@ impl PipelineStatus {
         let is_paused = state == State::Paused;
         let not_ready = state::not_ready_reasons(&inner.state, is_paused, inner.retry.as_ref(), &troubles);
         let is_waiting = matches!(inner.state, State::Waiting { .. } | State::Failed { .. });
-        Snapshot {
+        StatusSnapshot {
             ready: state::check_readiness(&inner.state, &not_ready),
             not_captured: inner.not_captured.clone(),
             denied: if state.is_stopped_or_failed() {

@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Overlap, PipelineStatus, State};
-use crate::model::position::{LogCoordinates, ShownPosition};
+use super::{PipelineStatus, ResendOverlap, State};
+use crate::model::position::{DisplayPosition, LogCoordinates};
 
 /// How much log the database server retains, as last observed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,11 +40,11 @@ impl RetainedLog {
 
 /// A source's handle to its pipeline's status.
 #[derive(Debug, Clone)]
-pub struct SourceView(Arc<PipelineStatus>);
+pub struct SourceStatus(Arc<PipelineStatus>);
 
 /// Keeps a reason in the pipeline's status until it is dropped.
 #[must_use]
-pub(crate) struct StartObstacle<'v>(&'v SourceView);
+pub(crate) struct StartObstacle<'v>(&'v SourceStatus);
 
 impl Drop for StartObstacle<'_> {
     fn drop(&mut self) {
@@ -52,7 +52,7 @@ impl Drop for StartObstacle<'_> {
     }
 }
 
-impl SourceView {
+impl SourceStatus {
     pub fn new(status: Arc<PipelineStatus>) -> Self {
         Self(status)
     }
@@ -80,7 +80,7 @@ impl SourceView {
 
     /// Sets or clears the reason why no events arrive although the log advances. The reason survives reconnects.
     /// Returns true if it has changed.
-    pub fn set_trouble(&self, trouble: Option<String>) -> bool {
+    pub fn set_problem(&self, trouble: Option<String>) -> bool {
         let mut inner = self.0.lock_fields();
         if let Some(trouble) = &trouble {
             inner.note_error(trouble);
@@ -104,7 +104,7 @@ impl SourceView {
     }
 
     /// Records the position that was confirmed to the database.
-    pub fn record_confirmed(&self, place: ShownPosition) {
+    pub fn record_confirmed(&self, place: DisplayPosition) {
         self.0.lock_fields().confirmed = Some((place, Instant::now()));
     }
 
@@ -129,7 +129,7 @@ impl SourceView {
     pub fn record_accepted_gap(&self) {
         self.0.update_totals(|totals| totals.accepted_gaps += 1);
         // A restored database gives its new events the numbers of lost ones.
-        self.0.set_overlap(Overlap::None);
+        self.0.set_overlap(ResendOverlap::None);
     }
 
     pub(crate) fn record_replay_slot_created(&self) {

@@ -134,7 +134,7 @@ pub struct SinkRetry {
 
 /// The current problem of each part of a pipeline.
 #[derive(Debug, Default)]
-pub(crate) struct Troubles<'a> {
+pub(crate) struct PartProblems<'a> {
     /// Why no events arrive although the source is streaming.
     pub(crate) source: Option<&'a str>,
     pub(crate) start_obstacle: Option<&'a str>,
@@ -150,7 +150,7 @@ pub(crate) fn not_ready_reasons(
     state: &State,
     is_paused: bool,
     retry: Option<&RestartWait>,
-    troubles: &Troubles<'_>,
+    troubles: &PartProblems<'_>,
 ) -> Vec<NotReady> {
     let waiting_part = retry.map_or(PipelinePart::Source, |retry| retry.part);
     let of_state = match state {

@@ -9,7 +9,7 @@ use super::{PipelineStatus, StatusFields};
 
 /// The writes that were acknowledged since all replicas last had a write.
 #[derive(Debug, Clone)]
-pub(crate) struct UncopiedWrites {
+pub(crate) struct UnreplicatedWrites {
     pub(crate) server: String,
     /// A time before the commit of each of their events. `None` if the replica fell behind before this process started.
     pub(crate) since: Option<Timestamp>,
@@ -31,7 +31,7 @@ pub(crate) enum ReplicaDoubt {
 #[derive(Debug, Clone)]
 pub(crate) struct TargetLoss {
     pub(crate) new_primary: String,
-    pub(crate) writes: UncopiedWrites,
+    pub(crate) writes: UnreplicatedWrites,
 }
 
 impl StatusFields {
@@ -74,7 +74,7 @@ impl PipelineStatus {
 
     /// The text is built when it is shown, because an edit can rename the sink.
     pub(super) fn describe_target_loss(&self, TargetLoss { new_primary, writes }: &TargetLoss) -> String {
-        let (UncopiedWrites { server, since, .. }, sink) = (writes, &self.sink);
+        let (UnreplicatedWrites { server, since, .. }, sink) = (writes, &self.sink);
         let cleanup = if self.required {
             ", and the clean-up waits until a reload or restart"
         } else {
@@ -107,7 +107,7 @@ impl PipelineStatus {
         }
     }
 
-    pub(crate) fn update_uncopied_writes<T>(&self, update: impl FnOnce(&mut Option<UncopiedWrites>) -> T) -> T {
+    pub(crate) fn update_unreplicated_writes<T>(&self, update: impl FnOnce(&mut Option<UnreplicatedWrites>) -> T) -> T {
         update(&mut self.lock_fields().uncopied_writes)
     }
 

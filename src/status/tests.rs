@@ -1,6 +1,6 @@
 use super::*;
 use crate::model::dead_letter::DeadLetterReason;
-use crate::model::progress::Settled;
+use crate::model::progress::SettledCounts;
 
 fn status() -> Arc<PipelineStatus> {
     PipelineStatus::with_single_sink("p", "k", None, Default::default(), Default::default())
@@ -39,8 +39,8 @@ fn the_paused_state_overrides_running_states_but_not_draining_or_stopped() {
 fn readiness_lists_the_reason_of_each_failing_part() {
     let status = status();
     status.enter_state(State::Streaming);
-    status.set_sink_trouble(Some("no broker".to_owned()));
-    status.set_checkpoint_trouble(Some("disk full".to_owned()));
+    status.set_sink_problem(Some("no broker".to_owned()));
+    status.set_checkpoint_problem(Some("disk full".to_owned()));
     let snapshot = status.snapshot();
     assert_eq!(snapshot.ready, Err("no broker; disk full".to_owned()));
     let parts: Vec<PipelinePart> = snapshot.not_ready.iter().map(|found| found.part).collect();
@@ -105,7 +105,7 @@ fn of_three() -> Arc<PipelineStatus> {
 fn readiness_and_lag_follow_the_best_sinks_that_form_a_quorum() {
     let status = of_three();
     status.enter_state(State::Streaming);
-    status.set_sink_trouble(Some("gone".to_owned()));
+    status.set_sink_problem(Some("gone".to_owned()));
     status.set_in_flight(5, 50, Some(0));
     status.non_leading_sinks()[0].set_in_flight(2, 20, Some(i64::MAX));
     let snapshot = status.snapshot();
@@ -125,12 +125,12 @@ fn readiness_and_lag_follow_the_best_sinks_that_form_a_quorum() {
 #[test]
 fn recent_dead_letters_are_summed_over_all_sinks() {
     let status = of_three();
-    let dead_lettered = |count| Progress {
-        settled: Settled {
+    let dead_lettered = |count| WatermarkProgress {
+        settled: SettledCounts {
             dead_lettered: [(DeadLetterReason::PoisonMessage, count)].into(),
-            ..Settled::default()
+            ..SettledCounts::default()
         },
-        ..Progress::default()
+        ..WatermarkProgress::default()
     };
     status.record_settled(&dead_lettered(7));
     assert_eq!(status.snapshot().dead_letters_of_late, 0, "nobody asked");

@@ -58,12 +58,12 @@ pub struct BusyKey {
 pub struct GiveUpRequest {
     /// The event's id or position.
     pub event: String,
-    pub answer: oneshot::Sender<Result<WaitingEvent, NotGivenUp>>,
+    pub answer: oneshot::Sender<Result<WaitingEvent, GiveUpRefusal>>,
 }
 
 /// Why a relay does not give an event up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum NotGivenUp {
+pub enum GiveUpRefusal {
     #[error("no event with this id or position waits for the sink: `tailpost status` shows the oldest waiting event")]
     NotWaiting,
     #[error("the pipeline stores no dead letters, so the event would be lost. Remedy: set `spec.dead_letter`")]
@@ -123,7 +123,7 @@ impl PipelineStatus {
     }
 
     /// Asks the relay of this sink to give an event up. Dropping the receiver withdraws the request.
-    pub fn ask_relay_to_give_up_event(&self, event: &str) -> oneshot::Receiver<Result<WaitingEvent, NotGivenUp>> {
+    pub fn ask_relay_to_give_up_event(&self, event: &str) -> oneshot::Receiver<Result<WaitingEvent, GiveUpRefusal>> {
         let (answer, answered) = oneshot::channel();
         let mut requests = self.give_ups.lock();
         requests.retain(|request| !request.answer.is_closed());

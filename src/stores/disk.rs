@@ -20,13 +20,13 @@ pub(crate) struct WrittenPath {
     pub(crate) path: PathBuf,
     /// The configuration key or command-line option that sets the path.
     pub(crate) key: &'static str,
-    pub(crate) needs: Needs,
+    pub(crate) needs: PathRequirement,
     /// Other files that the pipeline opens together with this file, if they exist.
     pub(crate) opened_with: Vec<PathBuf>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Needs {
+pub(crate) enum PathRequirement {
     /// A file whose folder must already exist.
     File,
     /// A file whose folder is created if it is missing.
@@ -53,7 +53,7 @@ impl WrittenPath {
             return Ok("does not exist; it is created at the start");
         }
         match (self.needs, self.path.is_dir()) {
-            (Needs::Folder, _) => {
+            (PathRequirement::Folder, _) => {
                 self.check_can_create_in(&self.path)?;
             }
             (_, true) => {
@@ -68,7 +68,7 @@ impl WrittenPath {
                          or correct {key}"
                     )
                 })?;
-                if needs == Needs::FilesBeside {
+                if needs == PathRequirement::FilesBeside {
                     self.check_can_create_in(self.folder())?;
                 }
             }
@@ -92,7 +92,7 @@ impl WrittenPath {
             opened_with: ["-wal", "-shm"].map(|end| with_suffix(&path, end)).into(),
             path,
             key,
-            needs: Needs::FilesBeside,
+            needs: PathRequirement::FilesBeside,
         }
     }
 
@@ -110,7 +110,7 @@ impl WrittenPath {
                 "`{shown}` is not a folder, expected a folder. Remedy: correct {key}"
             ));
         }
-        if there != folder && self.needs == Needs::File {
+        if there != folder && self.needs == PathRequirement::File {
             let missing = folder.display();
             return Err(format!(
                 "there is no folder `{missing}`, expected a folder that this user can write. Remedy: create it, or \
@@ -182,7 +182,7 @@ mod tests {
 
     use super::*;
 
-    fn told(path: &Path, needs: Needs) -> String {
+    fn told(path: &Path, needs: PathRequirement) -> String {
         let place = WrittenPath {
             what: "audit log",
             path: path.to_owned(),
@@ -194,7 +194,7 @@ mod tests {
     }
 
     /// Runs the check as an unprivileged user.
-    fn told_to_a_user(path: &Path, needs: Needs) -> String {
+    fn told_to_a_user(path: &Path, needs: PathRequirement) -> String {
         let path = path.to_owned();
         let looking = thread::spawn(move || {
             if getuid().is_root() {
@@ -211,21 +211,29 @@ mod tests {
         let at = |path: &str| folder.path().join(path);
         fs::write(at("old"), "{}\n").unwrap();
         for (path, needs, found) in [
-            ("old", Needs::File, "can be written"),
-            ("old", Needs::FilesBeside, "can be written"),
-            (".", Needs::Folder, "can be written"),
-            ("new", Needs::File, "does not exist; it is created at the start"),
+            ("old", PathRequirement::File, "can be written"),
+            ("old", PathRequirement::FilesBeside, "can be written"),
+            (".", PathRequirement::Folder, "can be written"),
             (
-                "a/b/new",
-                Needs::FileAndFolder,
+                "new",
+                PathRequirement::File,
                 "does not exist; it is created at the start",
             ),
             (
                 "a/b/new",
-                Needs::FilesBeside,
+                PathRequirement::FileAndFolder,
                 "does not exist; it is created at the start",
             ),
-            ("a/b", Needs::Folder, "does not exist; it is created at the start"),
+            (
+                "a/b/new",
+                PathRequirement::FilesBeside,
+                "does not exist; it is created at the start",
+            ),
+            (
+                "a/b",
+                PathRequirement::Folder,
+                "does not exist; it is created at the start",
+            ),
         ] {
             let line = told(&at(path), needs);
             let expected = format!("audit log {}: {found}; free on its disk: ", at(path).display());
@@ -245,12 +253,12 @@ mod tests {
         for (path, needs, expected) in [
             (
                 ".",
-                Needs::FileAndFolder,
+                PathRequirement::FileAndFolder,
                 "is a folder, expected a file that can be written. Remedy: correct `path`".to_owned(),
             ),
             (
                 "file/x",
-                Needs::FilesBeside,
+                PathRequirement::FilesBeside,
                 format!(
                     "`{}` is not a folder, expected a folder. Remedy: correct `path`",
                     file.display()
@@ -258,7 +266,7 @@ mod tests {
             ),
             (
                 "file",
-                Needs::Folder,
+                PathRequirement::Folder,
                 format!(
                     "`{}` is not a folder, expected a folder. Remedy: correct `path`",
                     file.display()
@@ -266,7 +274,7 @@ mod tests {
             ),
             (
                 "a/x",
-                Needs::File,
+                PathRequirement::File,
                 format!(
                     "there is no folder `{}`, expected a folder that this user can write. Remedy: create it, or \
                      correct `path`",
@@ -292,21 +300,26 @@ mod tests {
         let remedy =
             "expected a folder that this user can write. Remedy: grant the user write permission, or correct `path`";
         assert_eq!(
-            told_to_a_user(&file, Needs::File),
+            told_to_a_user(&file, PathRequirement::File),
             format!(
                 "FAIL  audit log {root}/file: {denied}, expected a file that this user can write. Remedy: grant the user write permission, or \
                  correct `path`"
             )
         );
-        for needs in [Needs::File, Needs::FileAndFolder, Needs::FilesBeside, Needs::Folder] {
+        for needs in [
+            PathRequirement::File,
+            PathRequirement::FileAndFolder,
+            PathRequirement::FilesBeside,
+            PathRequirement::Folder,
+        ] {
             let line = told_to_a_user(&folder.path().join("new"), needs);
             let expected = format!("FAIL  audit log {root}/new: cannot create files in `{root}` ({denied}), {remedy}");
             assert_eq!(line, expected);
         }
         // A writable file is not enough if other files must be created in its folder.
         right(&file, 0o666);
-        assert!(told_to_a_user(&file, Needs::FileAndFolder)[6..].starts_with("audit log"));
-        let line = told_to_a_user(&file, Needs::FilesBeside);
+        assert!(told_to_a_user(&file, PathRequirement::FileAndFolder)[6..].starts_with("audit log"));
+        let line = told_to_a_user(&file, PathRequirement::FilesBeside);
         assert!(line.contains(&format!("cannot create files in `{root}`")), "{line}");
         right(folder.path(), 0o700);
     }
@@ -314,7 +327,7 @@ mod tests {
     #[test]
     fn a_relative_path_is_resolved_from_the_working_directory() {
         assert_eq!(nearest_existing_path(Path::new("no-such-folder/x")), Path::new("."));
-        let line = told(Path::new("no-such-file"), Needs::File);
+        let line = told(Path::new("no-such-file"), PathRequirement::File);
         assert!(line.contains("it is created at the start"), "{line}");
     }
 

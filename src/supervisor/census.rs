@@ -17,7 +17,7 @@ use crate::config::{Pipeline, SourceConfig};
 use crate::model::report::error_text::error_chain;
 use crate::sources::database;
 use crate::status::{PipelineStatus, State};
-use crate::stores::dead_letters::DeadLetterCensus;
+use crate::stores::dead_letters::DeadLetterCounter;
 
 /// Minimum time between two counts of a local file. `REMOTE_PACE` applies to counts that query a server.
 const LOCAL_PACE: Duration = Duration::from_secs(1);
@@ -26,16 +26,16 @@ const REMOTE_PACE: Duration = Duration::from_secs(30);
 /// Starts the counting tasks. They run until the set is shut down.
 pub(super) fn start_metric_tasks(pipeline: &Pipeline, state_dir: &Path, status: &Arc<PipelineStatus>) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
-    if let Some(census) = DeadLetterCensus::new(pipeline, state_dir) {
-        tasks.spawn(count_dead_letters(census, Counter::new(status)).in_current_span());
+    if let Some(census) = DeadLetterCounter::new(pipeline, state_dir) {
+        tasks.spawn(count_dead_letters(census, MetricTaskState::new(status)).in_current_span());
     }
     if pipeline.source.selects_outbox_tables() {
-        tasks.spawn(measure_outbox_tables(pipeline.source.clone(), Counter::new(status)).in_current_span());
+        tasks.spawn(measure_outbox_tables(pipeline.source.clone(), MetricTaskState::new(status)).in_current_span());
     }
     tasks
 }
 
-async fn count_dead_letters(mut census: DeadLetterCensus, mut counter: Counter) {
+async fn count_dead_letters(mut census: DeadLetterCounter, mut counter: MetricTaskState) {
     let pace = if census.is_remote() { REMOTE_PACE } else { LOCAL_PACE };
     while counter.wait_for_scrape().await {
         let Ok((counted, same)) = spawn_blocking(move || (census.count(), census)).await else {
@@ -48,7 +48,7 @@ async fn count_dead_letters(mut census: DeadLetterCensus, mut counter: Counter) 
     }
 }
 
-async fn measure_outbox_tables(source: SourceConfig, mut counter: Counter) {
+async fn measure_outbox_tables(source: SourceConfig, mut counter: MetricTaskState) {
     while counter.wait_for_scrape().await {
         let measured = database::fetch_outbox_sizes(&source).await;
         let sizes = counter.ok_or_log_once("outbox rows", measured);
@@ -58,13 +58,13 @@ async fn measure_outbox_tables(source: SourceConfig, mut counter: Counter) {
 }
 
 /// State that each counting task needs.
-struct Counter {
+struct MetricTaskState {
     status: Arc<PipelineStatus>,
     scrapes: watch::Receiver<()>,
     is_failing: bool,
 }
 
-impl Counter {
+impl MetricTaskState {
     fn new(status: &Arc<PipelineStatus>) -> Self {
         Self {
             status: Arc::clone(status),

@@ -8,22 +8,22 @@ use tokio_util::sync::CancellationToken;
 
 use super::Supervisor;
 use super::errors::SessionError;
-use super::parts::Parts;
+use super::parts::PartsFactory;
 use crate::model::position::Position;
-use crate::relay::window::Unsettled;
+use crate::relay::window::UnsettledCommit;
 use crate::sinks::Sink;
-use crate::sources::CheckpointAnswer;
-use crate::status::Access;
+use crate::sources::CheckpointResponder;
+use crate::status::RequiredAccess;
 use crate::stores::checkpoints::CheckpointStore;
 
 /// The outcome of claiming the pipeline at the start of a session: the checkpoint to start from, or no claim.
-pub(super) enum Claimed {
+pub(super) enum ClaimOutcome {
     From(Option<Position>),
     /// The claim failed, or the source ended before the claim was made.
     NotMade(Option<SessionError>),
 }
 
-impl<P: Parts> Supervisor<P> {
+impl<P: PartsFactory> Supervisor<P> {
     pub(super) fn log_checkpoint(&self, from: Option<&Position>, store: &mut P::Store) {
         if !P::Store::IS_DURABLE {
             return;
@@ -42,22 +42,22 @@ impl<P: Parts> Supervisor<P> {
     /// Waits until the source holds its lock, then fences older instances and reads the checkpoint.
     pub(super) async fn claim_checkpoint(
         &self,
-        answer: CheckpointAnswer,
+        answer: CheckpointResponder,
         leading: Option<&mut P::Sink>,
         store: &mut P::Store,
-        unsettled: Option<&Unsettled>,
+        unsettled: Option<&UnsettledCommit>,
         stop: &CancellationToken,
-    ) -> Claimed {
+    ) -> ClaimOutcome {
         if !answer.wait_until_asked().await {
-            return Claimed::NotMade(None);
+            return ClaimOutcome::NotMade(None);
         }
         let claiming = async {
             if let Some(sink) = leading.and_then(Sink::exactly_once) {
-                sink.fence()
-                    .await
-                    .map_err(|error| self.sinks[0].make_denial_retryable_if_allowed(error, Access::SinkTransactions))?;
-                self.status.record_access_success(Access::SinkTransactions);
-                self.status.record_access_success(Access::SinkLogin);
+                sink.fence().await.map_err(|error| {
+                    self.sinks[0].make_denial_retryable_if_allowed(error, RequiredAccess::SinkTransactions)
+                })?;
+                self.status.record_access_success(RequiredAccess::SinkTransactions);
+                self.status.record_access_success(RequiredAccess::SinkLogin);
             }
             let from = store.load().await?;
             self.journal
@@ -67,9 +67,9 @@ impl<P: Parts> Supervisor<P> {
         };
         let loaded = tokio::select! {
             biased; // a stop request or a failed source ends the wait for the broker
-            () = stop.cancelled() => return Claimed::NotMade(None),
+            () = stop.cancelled() => return ClaimOutcome::NotMade(None),
             // Abort if the source has lost its lock: the claim would fence the instance that holds the lock now.
-            () = answer.wait_until_receiver_closed() => return Claimed::NotMade(None),
+            () = answer.wait_until_receiver_closed() => return ClaimOutcome::NotMade(None),
             loaded = claiming => loaded,
         };
         let from = match loaded {
@@ -78,10 +78,10 @@ impl<P: Parts> Supervisor<P> {
                 // Stop the source before its request for the checkpoint fails, because it would reconnect after that
                 // failure.
                 stop.cancel();
-                return Claimed::NotMade(Some(error));
+                return ClaimOutcome::NotMade(Some(error));
             }
         };
-        self.status.forget_denial(Access::Checkpoint);
+        self.status.forget_denial(RequiredAccess::Checkpoint);
         self.log_checkpoint(from.as_ref(), store);
         if let Some(unsettled) = unsettled.filter(|unsettled| Some(&unsettled.position) == from.as_ref()) {
             tracing::info!("the last commit of the previous session succeeded, although its outcome was unknown");
@@ -93,6 +93,6 @@ impl<P: Parts> Supervisor<P> {
         // Reset the status before answering, because the source can hand over batches as soon as it has the checkpoint.
         self.status.begin_session(from.as_ref());
         answer.send_checkpoint(from.clone());
-        Claimed::From(from)
+        ClaimOutcome::From(from)
     }
 }

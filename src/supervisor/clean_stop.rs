@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::config::{Pipeline, QueueTarget, SinkConfig};
 use crate::status::{LastRun, PipelineStatus};
-use crate::stores::marks::{NoteKind, StateNote};
+use crate::stores::marks::{StateNote, StateNoteKind};
 
 const RUNNING: &str = "not yet";
 
@@ -16,7 +16,7 @@ impl CleanStop {
     pub(super) fn record_run_start(pipeline: &Pipeline, state_dir: &Path, status: &PipelineStatus) -> Option<Self> {
         let mut targets = pipeline.sinks().filter_map(SinkConfig::queue_target);
         targets.find(|target| matches!(target, QueueTarget::Nats(_)))?;
-        let note = StateNote::new(state_dir, &pipeline.name, NoteKind::Drained);
+        let note = StateNote::new(state_dir, &pipeline.name, StateNoteKind::Drained);
         status.set_last_run(match note.read() {
             None => LastRun::Unknown,
             Some(line) if line == RUNNING => LastRun::Interrupted,

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::parts::Parts;
+use super::parts::PartsFactory;
 use crate::clients::backoff::Backoff;
-use crate::config::Restart;
+use crate::config::BackoffConfig;
 use crate::model::report::error_text::error_chain;
-use crate::sources::{LogChannel, OperatorWord, Recovery, SourceError, SourceOptions};
-use crate::status::{Access, PipelinePart, PipelineStatus, State};
+use crate::sources::{LogChannel, RecoveryAction, RecoveryOverride, SourceError, SourceOptions};
+use crate::status::{PipelinePart, PipelineStatus, RequiredAccess, State};
 
 /// A connection that lasted this long counts as healthy and resets the back-off.
 const LASTING: Duration = Duration::from_secs(10);
@@ -24,27 +24,32 @@ pub(super) struct SourceConnector<P> {
     pub(super) stall_timeout: Duration,
     pub(super) progress_timeout: Duration,
     pub(super) once: bool,
-    pub(super) word: OperatorWord,
+    pub(super) word: RecoveryOverride,
     /// Whether the source was already connected in an earlier session.
     pub(super) again: bool,
-    pub(super) restart: Restart,
+    pub(super) restart: BackoffConfig,
     pub(super) status: Arc<PipelineStatus>,
 }
 
-impl<P: Parts> SourceConnector<P> {
+impl<P: PartsFactory> SourceConnector<P> {
     /// Whether the source connects again after this error.
     fn should_reconnect(&self, error: &SourceError) -> bool {
-        if matches!(error.recovery(), Recovery::StandBy | Recovery::WaitForReader) {
-            self.status.record_access_success(Access::Source);
+        if matches!(
+            error.recovery(),
+            RecoveryAction::StandBy | RecoveryAction::WaitForReader
+        ) {
+            self.status.record_access_success(RequiredAccess::Source);
         }
-        let waits_for_access =
-            error.is_access_denied() && self.status.record_access_denial(Access::Source, &error_chain(error));
-        waits_for_access || error.recovery() != Recovery::Halt
+        let waits_for_access = error.is_access_denied()
+            && self
+                .status
+                .record_access_denial(RequiredAccess::Source, &error_chain(error));
+        waits_for_access || error.recovery() != RecoveryAction::Halt
     }
 
     /// Runs until the source ends, or fails in a way that reconnecting cannot fix. Also returns the operator's start
     /// option, such as `--accept-gap`, if it is still unused.
-    pub(super) async fn run(mut self, mut log: LogChannel) -> (Result<(), SourceError>, OperatorWord) {
+    pub(super) async fn run(mut self, mut log: LogChannel) -> (Result<(), SourceError>, RecoveryOverride) {
         let mut backoff = Backoff::new(self.restart);
         let mut again = self.again;
         loop {
@@ -63,7 +68,7 @@ impl<P: Parts> SourceConnector<P> {
             if self.status.stream_start_count() > streams {
                 // The operator's option, such as `--accept-gap`, applies to one start only, and that start has now
                 // succeeded.
-                self.word = OperatorWord::Nothing;
+                self.word = RecoveryOverride::Nothing;
                 again = true;
             }
             let ending = log.stop.is_cancelled() || log.batches.is_closed();
@@ -91,13 +96,13 @@ impl<P: Parts> SourceConnector<P> {
             }
             let reason = error_chain(&error);
             let wait = match error.recovery() {
-                Recovery::RetryWhenThereIsRoom => Duration::ZERO,
-                Recovery::StandBy | Recovery::WaitForReader => STAND_BY,
-                Recovery::Retry | Recovery::Halt => backoff.next_delay(),
+                RecoveryAction::RetryWhenThereIsRoom => Duration::ZERO,
+                RecoveryAction::StandBy | RecoveryAction::WaitForReader => STAND_BY,
+                RecoveryAction::Retry | RecoveryAction::Halt => backoff.next_delay(),
             };
             match error.recovery() {
-                Recovery::StandBy => enter_stand_by(&self.status, reason),
-                Recovery::WaitForReader => enter_waiting_for_other_reader(&self.status, reason),
+                RecoveryAction::StandBy => enter_stand_by(&self.status, reason),
+                RecoveryAction::WaitForReader => enter_waiting_for_other_reader(&self.status, reason),
                 _ => report_restart(&self.status, PipelinePart::Source, &reason, wait),
             }
             tokio::select! {
@@ -113,7 +118,11 @@ impl<P: Parts> SourceConnector<P> {
 pub(super) fn enter_stand_by(status: &PipelineStatus, reason: String) {
     // A stand-by writes nothing, so it would never learn that these refusals have ended.
     for status in status.sink_statuses() {
-        for access in [Access::SinkLogin, Access::SinkWrite, Access::Checkpoint] {
+        for access in [
+            RequiredAccess::SinkLogin,
+            RequiredAccess::SinkWrite,
+            RequiredAccess::Checkpoint,
+        ] {
             status.forget_denial(access);
         }
     }
@@ -168,8 +177,8 @@ mod tests {
     use crate::model::position::Lsn;
     use crate::sinks::SinkError;
     use crate::sinks::kafka::KafkaSink;
-    use crate::sources::{BatchSender, CheckpointQuestion, Claim, MysqlError, PostgresError};
-    use crate::status::SourceView;
+    use crate::sources::{BatchSender, CheckpointRequest, MysqlError, PostgresError, StartPositionSource};
+    use crate::status::SourceStatus;
     use crate::stores::checkpoints::CheckpointError;
     use crate::stores::checkpoints::file::FileStore;
     use crate::supervisor::sink_progress::SinkIndex;
@@ -187,7 +196,7 @@ mod tests {
         Ends,
     }
 
-    impl Parts for Script {
+    impl PartsFactory for Script {
         type Store = FileStore;
         type Sink = KafkaSink;
 
@@ -226,9 +235,9 @@ mod tests {
             stall_timeout: Duration::from_secs(60),
             progress_timeout: Duration::from_secs(60),
             once: false,
-            word: OperatorWord::Nothing,
+            word: RecoveryOverride::Nothing,
             again: false,
-            restart: Restart {
+            restart: BackoffConfig {
                 base_delay: Duration::from_millis(200),
                 max_delay: Duration::from_secs(30),
                 multiplier: 2.0,
@@ -236,15 +245,15 @@ mod tests {
             },
             status: Arc::clone(&status),
         };
-        let (question, answer) = CheckpointQuestion::new();
+        let (question, answer) = CheckpointRequest::new();
         let (batches, _relay) = mpsc::channel(1);
         let (_confirmed, confirmed) = watch::channel(None);
         let log = LogChannel {
             batches: BatchSender::new(batches, None),
             confirmed,
             stop: CancellationToken::new(),
-            claim: Claim::Ask(question),
-            view: SourceView::new(status),
+            claim: StartPositionSource::Ask(question),
+            view: SourceStatus::new(status),
             diversion: None,
         };
         let claimed = async {

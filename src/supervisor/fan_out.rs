@@ -29,22 +29,22 @@ const OPTIONAL_CHANNEL: usize = 32;
 
 /// Combines the progress of all sinks of one session into the pipeline's position.
 #[derive(Debug)]
-pub(super) struct Junction {
-    state: Mutex<Meeting>,
+pub(super) struct ProgressCombiner {
+    state: Mutex<CombinedProgress>,
     status: Arc<PipelineStatus>,
     /// Cancelled when too many sinks have lost the same batch, so that a new session must read it again.
     quorum_lost: CancellationToken,
 }
 
 #[derive(Debug)]
-struct Meeting {
+struct CombinedProgress {
     progress: SinkProgress,
     /// Publishes the pipeline's position; `None` once all sinks have ended.
     acked: Option<watch::Sender<Option<Position>>>,
 }
 
-impl Junction {
-    fn lock_state(&self) -> MutexGuard<'_, Meeting> {
+impl ProgressCombiner {
+    fn lock_state(&self) -> MutexGuard<'_, CombinedProgress> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -72,19 +72,19 @@ impl Junction {
 
 /// Distributes the source's batches to several sinks during one session.
 pub(super) struct FanOut {
-    pub(super) junction: Arc<Junction>,
-    inlets: Vec<Inlet>,
+    pub(super) junction: Arc<ProgressCombiner>,
+    inlets: Vec<SinkBatchSender>,
 }
 
 /// The sending end of one sink's batch channel.
-struct Inlet {
+struct SinkBatchSender {
     is_waited_for: bool,
     sender: mpsc::Sender<LogBatch>,
     status: Arc<PipelineStatus>,
 }
 
 /// The channels through which one sink's relay receives batches and reports its position.
-pub(super) struct Outlet {
+pub(super) struct SinkChannels {
     pub(super) batches: mpsc::Receiver<LogBatch>,
     pub(super) acked: watch::Sender<Option<Position>>,
 }
@@ -100,10 +100,10 @@ impl FanOut {
         acked: watch::Sender<Option<Position>>,
         quorum_lost: CancellationToken,
         followers: &mut JoinSet<()>,
-    ) -> (Self, Vec<Outlet>) {
+    ) -> (Self, Vec<SinkChannels>) {
         let required: Vec<bool> = sinks.iter().map(|configured| configured.is_waited_for).collect();
-        let junction = Arc::new(Junction {
-            state: Mutex::new(Meeting {
+        let junction = Arc::new(ProgressCombiner {
+            state: Mutex::new(CombinedProgress {
                 progress: SinkProgress::new(policy, &required),
                 acked: Some(acked),
             }),
@@ -119,12 +119,12 @@ impl FanOut {
             });
             let (acked, positions) = watch::channel(None);
             following.spawn(forward_positions(sink_index, positions, Arc::clone(&junction)));
-            let inlet = Inlet {
+            let inlet = SinkBatchSender {
                 is_waited_for: configured.is_waited_for,
                 sender,
                 status: Arc::clone(&configured.status),
             };
-            (inlet, Outlet { batches, acked })
+            (inlet, SinkChannels { batches, acked })
         });
         let (inlets, outlets) = channel_ends.unzip();
         followers.spawn({
@@ -161,7 +161,7 @@ impl FanOut {
 
     /// Offers a batch to a sink that the source does not wait for. If its channel is full or closed, the batch counts
     /// as lost.
-    fn offer_batch(&self, sink_index: SinkIndex, inlet: &Inlet, batch: LogBatch, number: u64) {
+    fn offer_batch(&self, sink_index: SinkIndex, inlet: &SinkBatchSender, batch: LogBatch, number: u64) {
         if let Err(TrySendError::Full(batch) | TrySendError::Closed(batch)) = inlet.sender.try_send(batch) {
             let events = batch.events.len() as u64;
             inlet.status.record_lost_events(events);
@@ -207,7 +207,7 @@ impl FanOut {
 async fn forward_positions(
     sink_index: SinkIndex,
     mut positions: watch::Receiver<Option<Position>>,
-    junction: Arc<Junction>,
+    junction: Arc<ProgressCombiner>,
 ) {
     while positions.changed().await.is_ok() {
         let position = positions.borrow_and_update().clone();

@@ -38,18 +38,18 @@ use crate::clients::backoff::Backoff;
 use crate::config::{OnFenced, Pipeline};
 use crate::model::report::error_text::error_chain;
 use crate::relay::{SearchProgress, SearchState};
-use crate::sources::{GivenFlag, OperatorWord, ReadAhead};
-use crate::status::{Access, PipelineStatus, State};
-use crate::stores::audit::Journal;
+use crate::sources::{GivenFlag, ReadAhead, RecoveryOverride};
+use crate::status::{PipelineStatus, RequiredAccess, State};
+use crate::stores::audit::AuditHandle;
 use crate::stores::checkpoints::CheckpointStore;
-use crate::stores::dead_letters::notifier::Notifier;
+use crate::stores::dead_letters::notifier::WebhookNotifier;
 use clean_stop::CleanStop;
 use connect::{enter_stand_by, report_restart};
 use errors::SessionError;
-use parts::{Parts, PipelineParts};
+use parts::{PartsFactory, PipelineParts};
 use pipeline_sink::PipelineSink;
 use session::SessionCarryOver;
-use upkeep::Upkeep;
+use upkeep::MaintenanceTasks;
 
 pub use errors::PipelineError;
 pub use pipeline_sink::new_pipeline_status;
@@ -66,7 +66,7 @@ pub struct RunOptions {
     /// The recovery flag on the command line.
     pub flag: Option<GivenFlag>,
     /// The recovery flag that applies to this start. It is `Nothing` once an earlier start in this process has read the log.
-    pub word: OperatorWord,
+    pub word: RecoveryOverride,
     /// The names of all pipelines that the process has files for.
     pub neighbours: Arc<[String]>,
     pub read_ahead: ReadAhead,
@@ -87,9 +87,9 @@ pub async fn run(
     if !options.once {
         status.allow_waiting_for_access();
     }
-    let journal = span.in_scope(|| Journal::start(&pipeline, &options.state_dir, &status));
+    let journal = span.in_scope(|| AuditHandle::start(&pipeline, &options.state_dir, &status));
     let mut census = span.in_scope(|| census::start_metric_tasks(&pipeline, &options.state_dir, &status));
-    let mut upkeep = span.in_scope(|| Upkeep::start(&pipeline, &file, &options, &status));
+    let mut upkeep = span.in_scope(|| MaintenanceTasks::start(&pipeline, &file, &options, &status));
     let clean_stop = CleanStop::record_run_start(&pipeline, &options.state_dir, &status);
     let sinks = PipelineSink::all_from_pipeline(&pipeline, &status);
     let parts = PipelineParts::new(&pipeline, &sinks, file, options.clone(), &mut upkeep);
@@ -104,7 +104,7 @@ pub async fn run(
         status: Arc::clone(&status),
         stop: stop.clone(),
     };
-    let notifier = span.in_scope(|| Notifier::start(&supervisor.pipeline, &status));
+    let notifier = span.in_scope(|| WebhookNotifier::start(&supervisor.pipeline, &status));
     let result = supervisor.run().instrument(span.clone()).await;
     census.shutdown().await;
     if options.once && result.is_ok() {
@@ -142,13 +142,13 @@ pub(crate) struct Supervisor<P> {
     pub(crate) sinks: Vec<PipelineSink>,
     /// Stop at the position where the database's log ended when the pipeline started.
     pub(crate) once: bool,
-    pub(crate) word: OperatorWord,
-    pub(crate) journal: Journal,
+    pub(crate) word: RecoveryOverride,
+    pub(crate) journal: AuditHandle,
     pub(crate) status: Arc<PipelineStatus>,
     pub(crate) stop: CancellationToken,
 }
 
-impl<P: Parts> Supervisor<P> {
+impl<P: PartsFactory> Supervisor<P> {
     /// Runs sessions until the pipeline is stopped or cannot continue.
     pub(crate) async fn run(self) -> Result<(), PipelineError> {
         let mut carry_over = self.open_store().await?;
@@ -219,7 +219,7 @@ impl<P: Parts> Supervisor<P> {
         match error {
             SessionError::Checkpoint(error) if error.is_auth_or_certificate_error() => self
                 .status
-                .record_access_denial(Access::Checkpoint, &error_chain(error)),
+                .record_access_denial(RequiredAccess::Checkpoint, &error_chain(error)),
             error => error.is_transient(),
         }
     }

@@ -7,8 +7,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::fan_out::{Junction, Outlet};
-use super::parts::Parts;
+use super::fan_out::{ProgressCombiner, SinkChannels};
+use super::parts::PartsFactory;
 use super::pipeline_sink::PipelineSink;
 use super::sink_progress::SinkIndex;
 use crate::clients::backoff::Backoff;
@@ -16,17 +16,17 @@ use crate::model::batch::LogBatch;
 use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
 use crate::relay::window::{InFlightWindow, WindowLimits};
-use crate::relay::{Ended, HaltError, Relay, RelayEnd, SearchState};
+use crate::relay::{HaltError, Relay, RelayEnd, RelayOutcome, SearchState};
 use crate::sinks::SinkError;
-use crate::status::Access;
-use crate::stores::audit::Journal;
+use crate::status::RequiredAccess;
+use crate::stores::audit::AuditHandle;
 
 pub(super) struct OptionalSink<P> {
     pub(super) sink_index: SinkIndex,
     pub(super) configured: PipelineSink,
     pub(super) parts: Arc<P>,
-    pub(super) junction: Arc<Junction>,
-    pub(super) journal: Journal,
+    pub(super) junction: Arc<ProgressCombiner>,
+    pub(super) journal: AuditHandle,
     pub(super) overtakable: bool,
     pub(super) in_quorum: bool,
     /// Initial state of the search for a refused record. Only quorum members carry it over, because only their batches
@@ -45,15 +45,15 @@ pub(super) struct OptionalSinkEnd {
     pub(super) search_state: SearchState,
 }
 
-impl<P: Parts> OptionalSink<P> {
+impl<P: PartsFactory> OptionalSink<P> {
     /// Relays events and restarts the sink after each failure, until the source ends or a restart cannot help.
     pub(super) async fn run(
         mut self,
-        outlet: Outlet,
+        outlet: SinkChannels,
         stop: CancellationToken,
         abandon: CancellationToken,
     ) -> OptionalSinkEnd {
-        let Outlet { mut batches, acked } = outlet;
+        let SinkChannels { mut batches, acked } = outlet;
         let status = Arc::clone(&self.configured.status);
         let mut backoff = Backoff::new(self.configured.pipeline.restart);
         let error = loop {
@@ -101,7 +101,7 @@ impl<P: Parts> OptionalSink<P> {
                         tracing::warn!(error = %reason, lost, "the sink failed permanently; the other sinks must now reach the quorum without it")
                     }
                 }
-                status.set_registry_trouble(None);
+                status.set_registry_problem(None);
                 status.record_sink_failure(reason);
             }
             None if lost > 0 => {
@@ -143,7 +143,7 @@ impl<P: Parts> OptionalSink<P> {
         let sink = self.parts.create_sink(self.sink_index, window.acks());
         let sink = sink.map_err(|error| {
             self.configured
-                .make_denial_retryable_if_allowed(error, Access::SinkLogin)
+                .make_denial_retryable_if_allowed(error, RequiredAccess::SinkLogin)
         })?;
         self.configured.status.set_sink_down_reason(None);
         let search_state = mem::take(&mut self.first_search);
@@ -155,7 +155,8 @@ impl<P: Parts> OptionalSink<P> {
             self.overtakable,
         );
         let relay = Relay::new(parts);
-        let Ended { end, search_state, .. } = relay.run_with_borrowed_channels(batches, acked, stop, abandon).await;
+        let RelayOutcome { end, search_state, .. } =
+            relay.run_with_borrowed_channels(batches, acked, stop, abandon).await;
         if self
             .search_state
             .as_ref()

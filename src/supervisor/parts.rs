@@ -7,23 +7,23 @@ use std::sync::Arc;
 use super::RunOptions;
 use super::pipeline_sink::PipelineSink;
 use super::sink_progress::SinkIndex;
-use super::upkeep::Upkeep;
+use super::upkeep::MaintenanceTasks;
 use crate::config::Pipeline;
 use crate::model::acks::Acks;
 use crate::model::position::Position;
-use crate::processors::Chain;
+use crate::processors::ProcessorChain;
 use crate::sinks::{AnySink, Sink, SinkError, SinkParts};
 use crate::sources::backfill::BackfillPurpose;
-use crate::sources::database::SourceMaker;
+use crate::sources::database::SourceFactory;
 use crate::sources::{LogChannel, PipelineIdentity, ReadAhead, SourceError, SourceOptions};
 use crate::status::PipelineStatus;
-use crate::stores::checkpoints::{CheckpointError, CheckpointStore, Store};
-use crate::stores::delivered::{DeliveryNotes, WithNotes};
-use crate::stores::marks::{MarkSearch, WithCopy};
-use crate::stores::sequences::{Sequences, WithSequences};
+use crate::stores::checkpoints::{AnyCheckpointStore, CheckpointError, CheckpointStore};
+use crate::stores::delivered::{DeliveryNotes, StoreWithNotes};
+use crate::stores::marks::{MarkSearch, StoreWithLocalCopy};
+use crate::stores::sequences::{Sequences, StoreWithSequences};
 
 /// Creates the checkpoint store, source, processors and sinks for the supervisor.
-pub(crate) trait Parts: Send + Sync + 'static {
+pub(crate) trait PartsFactory: Send + Sync + 'static {
     type Store: CheckpointStore;
     type Sink: Sink;
 
@@ -44,8 +44,8 @@ pub(crate) trait Parts: Send + Sync + 'static {
     }
 
     /// Creates the chain of processors for this pipeline's sink.
-    fn create_processor_chain(&self, pipeline: &Pipeline) -> Chain {
-        Chain::new(pipeline)
+    fn create_processor_chain(&self, pipeline: &Pipeline) -> ProcessorChain {
+        ProcessorChain::new(pipeline)
     }
 
     /// Creates the sink with this index. The sink reports its deliveries to `acks`.
@@ -62,7 +62,7 @@ pub(crate) trait Parts: Send + Sync + 'static {
 /// The real parts of a pipeline, as configured in its pipeline file.
 pub(super) struct PipelineParts {
     pipeline: Pipeline,
-    source: SourceMaker,
+    source: SourceFactory,
     /// For each sink, its settings and the status that it reports to.
     sinks: Vec<(SinkParts, Arc<PipelineStatus>)>,
     /// The stored per-aggregate sequence numbers; `None` if no processor needs them.
@@ -78,7 +78,7 @@ impl PipelineParts {
         sinks: &[PipelineSink],
         file: PathBuf,
         options: RunOptions,
-        upkeep: &mut Upkeep,
+        upkeep: &mut MaintenanceTasks,
     ) -> Self {
         let (state_dir, read_ahead) = (options.state_dir, options.read_ahead);
         let marks = MarkSearch {
@@ -97,7 +97,7 @@ impl PipelineParts {
         Self {
             sinks: sinks.collect(),
             pipeline: pipeline.clone(),
-            source: SourceMaker::new(
+            source: SourceFactory::new(
                 identity,
                 &pipeline.source,
                 BackfillPurpose::Pipeline(Box::new(pipeline.clone())),
@@ -112,20 +112,20 @@ impl PipelineParts {
     }
 }
 
-impl Parts for PipelineParts {
-    type Store = WithSequences<WithNotes<WithCopy<Store>>>;
+impl PartsFactory for PipelineParts {
+    type Store = StoreWithSequences<StoreWithNotes<StoreWithLocalCopy<AnyCheckpointStore>>>;
     type Sink = AnySink;
 
     fn open_checkpoint_store(&self) -> Result<Self::Store, CheckpointError> {
-        let store = Store::open(&self.pipeline, &self.state_dir)?;
-        let store = WithCopy::new(store, &self.pipeline, &self.state_dir);
-        let store = WithNotes {
+        let store = AnyCheckpointStore::open(&self.pipeline, &self.state_dir)?;
+        let store = StoreWithLocalCopy::new(store, &self.pipeline, &self.state_dir);
+        let store = StoreWithNotes {
             store,
             notes: self.delivery_notes(),
         };
         // With exactly-once delivery, the relay writes the sequence numbers itself before the sink commits.
         let sequences = self.sequences.clone().filter(|_| !self.pipeline.sink.is_exactly_once());
-        Ok(WithSequences { store, sequences })
+        Ok(StoreWithSequences { store, sequences })
     }
 
     fn begin_session(&self, from: Option<&Position>) {
@@ -145,8 +145,9 @@ impl Parts for PipelineParts {
         self.read_ahead.clone()
     }
 
-    fn create_processor_chain(&self, pipeline: &Pipeline) -> Chain {
-        let mut chain = Chain::with_unprefixed_ids(pipeline, self.source.identity().outbox_with_unprefixed_ids());
+    fn create_processor_chain(&self, pipeline: &Pipeline) -> ProcessorChain {
+        let mut chain =
+            ProcessorChain::with_unprefixed_ids(pipeline, self.source.identity().outbox_with_unprefixed_ids());
         if let Some(sequences) = &self.sequences {
             chain.load_sequences(Arc::clone(sequences), pipeline.sink.id());
         }

@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use super::parts::Parts;
+use super::parts::PartsFactory;
 use crate::config::{CommitPolicy, Pipeline};
 use crate::model::report::error_text::error_chain;
-use crate::processors::DeadLetters;
+use crate::processors::DeadLetterBuilder;
 use crate::relay::window::InFlightWindow;
 use crate::relay::{RelayParts, SearchState};
 use crate::sinks::{SinkError, acks_in_any_order};
-use crate::status::{Access, PipelineStatus, StatusOutline};
-use crate::stores::audit::Journal;
+use crate::status::{PipelineStatus, RequiredAccess, StatusConfig};
+use crate::stores::audit::AuditHandle;
 use crate::stores::dead_letters::notifier::create_notices;
 
 /// The settings and status of one sink.
@@ -43,7 +43,7 @@ impl PipelineSink {
     }
 
     /// Makes a refusal of this access a passing failure, if the pipeline waits for it.
-    pub(super) fn make_denial_retryable_if_allowed(&self, error: SinkError, access: Access) -> SinkError {
+    pub(super) fn make_denial_retryable_if_allowed(&self, error: SinkError, access: RequiredAccess) -> SinkError {
         let reason = error_chain(&error);
         match error.is_access_denied() && self.status.record_access_denial(access, &reason) {
             true => SinkError::Denied { reason },
@@ -53,23 +53,24 @@ impl PipelineSink {
 
     /// Like [`Self::make_denial_retryable_if_allowed`], for a sink that was running.
     pub(super) fn make_runtime_denial_retryable_if_allowed(&self, error: SinkError) -> SinkError {
-        let is_of_login = self.status.is_denied(Access::SinkLogin) || self.status.snapshot().totals.in_flight() == 0;
+        let is_of_login =
+            self.status.is_denied(RequiredAccess::SinkLogin) || self.status.snapshot().totals.in_flight() == 0;
         self.make_denial_retryable_if_allowed(
             error,
             if is_of_login {
-                Access::SinkLogin
+                RequiredAccess::SinkLogin
             } else {
-                Access::SinkWrite
+                RequiredAccess::SinkWrite
             },
         )
     }
 
     /// Builds the relay parts for this sink, assuming that it is one of several and that none of its events was counted
     /// before.
-    pub(super) fn relay_parts<P: Parts>(
+    pub(super) fn relay_parts<P: PartsFactory>(
         &self,
         parts: &P,
-        journal: &Journal,
+        journal: &AuditHandle,
         (sink, window): (P::Sink, InFlightWindow),
         search_state: SearchState,
         overtakable: bool,
@@ -77,9 +78,9 @@ impl PipelineSink {
         let pipeline = &self.pipeline;
         RelayParts {
             chain: parts.create_processor_chain(pipeline),
-            dead_letters: DeadLetters::new(pipeline),
+            dead_letters: DeadLetterBuilder::new(pipeline),
             sink,
-            port: journal.open_port(pipeline.sink.id(), window.acks()),
+            port: journal.open_sender(pipeline.sink.id(), window.acks()),
             notes: parts.delivery_notes().filter(|_| self.is_counted),
             window,
             policies: pipeline.errors,
@@ -97,7 +98,7 @@ impl PipelineSink {
 /// Makes the status of a pipeline and of each of its sinks.
 pub fn new_pipeline_status(pipeline: &Pipeline) -> Arc<PipelineStatus> {
     let further = pipeline.further_sinks.iter();
-    PipelineStatus::new(StatusOutline {
+    PipelineStatus::new(StatusConfig {
         name: pipeline.name.clone(),
         tenant: pipeline.tenant.clone(),
         labels: pipeline.labels.clone(),

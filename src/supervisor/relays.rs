@@ -11,23 +11,23 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use super::Supervisor;
-use super::fan_out::{FanOut, Junction};
+use super::fan_out::{FanOut, ProgressCombiner};
 use super::optional_sink::{OptionalSink, OptionalSinkEnd, OptionalSinkError};
-use super::parts::Parts;
+use super::parts::PartsFactory;
 use super::session::{RequiredSink, SessionSignals};
 use super::sink_progress::SinkIndex;
 use crate::config::CommitPolicy;
 use crate::model::batch::LogBatch;
 use crate::model::position::Position;
 use crate::model::time::timer::sleep_until_or_forever;
-use crate::relay::{Ended, Relay, RelayEnd, RelayParts, SearchState};
+use crate::relay::{Relay, RelayEnd, RelayOutcome, RelayParts, SearchState};
 
 /// The longest time that a stopping pipeline waits for its optional sinks.
 const OPTIONAL_DRAIN: Duration = Duration::from_secs(5);
 
 /// The running relay tasks of one session.
 pub(super) struct Relays {
-    required: JoinSet<(SinkIndex, Ended)>,
+    required: JoinSet<(SinkIndex, RelayOutcome)>,
     optional: JoinSet<OptionalSinkEnd>,
     fan_out: JoinSet<()>,
     /// Collects the positions of several sinks. Ends after their relays.
@@ -36,19 +36,19 @@ pub(super) struct Relays {
     abort_optional: CancellationToken,
     /// Cancelled when a batch can no longer reach its quorum.
     quorum_lost: CancellationToken,
-    junction: Option<Arc<Junction>>,
+    junction: Option<Arc<ProgressCombiner>>,
 }
 
 /// How the relays of one session ended.
-pub(super) struct Ends {
+pub(super) struct RelayOutcomes {
     /// The results of the required sinks.
-    pub(super) required: Vec<(SinkIndex, Ended)>,
+    pub(super) required: Vec<(SinkIndex, RelayOutcome)>,
     pub(super) optional: Vec<OptionalSinkEnd>,
     /// Whether a batch can no longer reach its quorum in this session.
     pub(super) quorum_lost: bool,
 }
 
-impl<P: Parts> Supervisor<P> {
+impl<P: PartsFactory> Supervisor<P> {
     /// Starts a relay for each sink, and the fan-out task if there are several sinks.
     pub(super) fn start_relays(
         &self,
@@ -156,7 +156,7 @@ impl Relays {
         stop: &CancellationToken,
         drain: Duration,
         spare: usize,
-    ) -> Result<Ends, JoinError> {
+    ) -> Result<RelayOutcomes, JoinError> {
         let (mut required, mut optional) = (Vec::new(), Vec::<OptionalSinkEnd>::new());
         let mut is_quorum_lost = false;
         let mut patience = None;
@@ -207,7 +207,7 @@ impl Relays {
         while let Some(ended) = self.followers.join_next().await {
             ended?;
         }
-        Ok(Ends {
+        Ok(RelayOutcomes {
             required,
             optional,
             quorum_lost: self.quorum_lost.is_cancelled(),

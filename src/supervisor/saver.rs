@@ -13,8 +13,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use crate::model::failpoint;
 use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
-use crate::status::{Access, PipelineStatus};
-use crate::stores::audit::Journal;
+use crate::status::{PipelineStatus, RequiredAccess};
+use crate::stores::audit::AuditHandle;
 use crate::stores::checkpoints::{CheckpointError, CheckpointStore};
 
 /// The minimum interval between two saves of the checkpoint. The final save at shutdown does not wait for it.
@@ -31,7 +31,7 @@ const LAST_TRIES: u32 = 3;
 /// A save failed permanently, or still failed after `LAST_TRIES` attempts during shutdown.
 pub(super) async fn run<S: CheckpointStore>(
     mut store: S,
-    journal: Journal,
+    journal: AuditHandle,
     mut acked: watch::Receiver<Option<Position>>,
     confirmed: watch::Sender<Option<Position>>,
     status: Arc<PipelineStatus>,
@@ -54,10 +54,10 @@ pub(super) async fn run<S: CheckpointStore>(
                 break;
             };
             failpoint::hit("before_save");
-            match sync_journal_and_save(&mut store, &journal, &position).await {
+            match sync_audit_log_and_save(&mut store, &journal, &position).await {
                 Ok(()) => {
                     failpoint::hit("after_save");
-                    status.set_checkpoint_trouble(None);
+                    status.set_checkpoint_problem(None);
                     status.record_checkpoint_saved(&position);
                     // Confirm only after the save. The database may delete its log up to a confirmed position at once,
                     // and a restart from an older checkpoint could then not read it.
@@ -70,7 +70,7 @@ pub(super) async fn run<S: CheckpointStore>(
                     let text = error_chain(&error);
                     let is_denied = error.is_auth_or_certificate_error()
                         && !error.needs_new_client()
-                        && status.record_access_denial(Access::Checkpoint, &text);
+                        && status.record_access_denial(RequiredAccess::Checkpoint, &text);
                     if !(error.is_transient() || is_denied) || last_tries >= LAST_TRIES {
                         return (store, Err(error));
                     }
@@ -81,7 +81,7 @@ pub(super) async fn run<S: CheckpointStore>(
                              succeeds"
                         );
                     }
-                    status.set_checkpoint_trouble(Some(text));
+                    status.set_checkpoint_problem(Some(text));
                     sleep(RETRY).await;
                     if is_denied {
                         let _ = timeout(LONGEST_RETRY.min(RETRY * (tries - 1)), wait_until_closed(&mut acked)).await;
@@ -97,9 +97,9 @@ pub(super) async fn run<S: CheckpointStore>(
 }
 
 /// Syncs the audit log, and then saves the position.
-async fn sync_journal_and_save(
+async fn sync_audit_log_and_save(
     store: &mut impl CheckpointStore,
-    journal: &Journal,
+    journal: &AuditHandle,
     position: &Position,
 ) -> Result<(), CheckpointError> {
     // Events before a saved position are never delivered again, so their audit lines must survive a power loss too.
@@ -156,7 +156,7 @@ mod tests {
         let store = Recorder::default();
         let task = tokio::spawn(run(
             store.clone(),
-            Journal::default(),
+            AuditHandle::default(),
             receiver,
             confirmed_sender,
             status(),

@@ -10,23 +10,23 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use super::Supervisor;
-use super::claim::Claimed;
+use super::claim::ClaimOutcome;
 use super::connect::SourceConnector;
 use super::errors::{PipelineError, SessionError};
 use super::optional_sink::{OptionalSinkEnd, OptionalSinkError};
-use super::parts::Parts;
-use super::relays::Ends;
+use super::parts::PartsFactory;
+use super::relays::RelayOutcomes;
 use super::saver;
 use super::sink_progress::SinkIndex;
 use crate::config::CommitPolicy;
 use crate::model::batch::LogBatch;
 use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
-use crate::relay::window::{InFlightWindow, Unsettled, WindowLimits};
-use crate::relay::{Ended, HaltError, RelayEnd, SearchState};
+use crate::relay::window::{InFlightWindow, UnsettledCommit, WindowLimits};
+use crate::relay::{HaltError, RelayEnd, RelayOutcome, SearchState};
 use crate::sinks::{Sink, SinkError};
-use crate::sources::{BatchSender, CheckpointQuestion, Claim, LogChannel, OperatorWord, SourceError};
-use crate::status::{Access, SourceView};
+use crate::sources::{BatchSender, CheckpointRequest, LogChannel, RecoveryOverride, SourceError, StartPositionSource};
+use crate::status::{RequiredAccess, SourceStatus};
 use crate::stores::checkpoints::{CheckpointError, CheckpointStore};
 
 /// Capacity of the batch channel from source to relay: just enough for both to work at the same time.
@@ -43,11 +43,11 @@ pub(super) struct RequiredSink<S> {
 pub(super) struct SessionCarryOver<S> {
     pub(super) store: S,
     pub(super) from: Option<Position>,
-    pub(super) word: OperatorWord,
+    pub(super) word: RecoveryOverride,
     /// For each sink, the state of the search for a refused record.
     pub(super) search_state: Vec<SearchState>,
     /// A commit whose outcome is not known.
-    pub(super) unsettled: Option<Unsettled>,
+    pub(super) unsettled: Option<UnsettledCommit>,
 }
 
 /// The two ways to end a session.
@@ -61,12 +61,12 @@ pub(super) struct SessionSignals {
 
 /// The task of a session's source, and the other ends of its channels.
 struct RunningSource {
-    task: JoinHandle<(Result<(), SourceError>, OperatorWord)>,
+    task: JoinHandle<(Result<(), SourceError>, RecoveryOverride)>,
     batches: mpsc::Receiver<LogBatch>,
     confirmed: watch::Sender<Option<Position>>,
 }
 
-impl<P: Parts> Supervisor<P> {
+impl<P: PartsFactory> Supervisor<P> {
     /// Runs one session. Returns no session error if the pipeline ended as requested.
     pub(super) async fn run_session(
         &self,
@@ -82,8 +82,8 @@ impl<P: Parts> Supervisor<P> {
             abandon: CancellationToken::new(),
         };
         let is_shared = carry_over.store.is_shared();
-        let (question, answer) = is_shared.then(CheckpointQuestion::new).unzip();
-        let claim = question.map_or(Claim::Known { shared: false }, Claim::Ask);
+        let (question, answer) = is_shared.then(CheckpointRequest::new).unzip();
+        let claim = question.map_or(StartPositionSource::Known { shared: false }, StartPositionSource::Ask);
         let source = self.start_source(carry_over.from.as_ref(), claim, carry_over.word, &signals);
         if let Some(answer) = answer {
             let leading = required.first_mut().map(|required| &mut required.sink);
@@ -92,8 +92,8 @@ impl<P: Parts> Supervisor<P> {
                 .claim_checkpoint(answer, leading, store, unsettled, &signals.stop)
                 .await
             {
-                Claimed::From(from) => carry_over.from = from,
-                Claimed::NotMade(failed) => {
+                ClaimOutcome::From(from) => carry_over.from = from,
+                ClaimOutcome::NotMade(failed) => {
                     let (ended, word) = source.task.await?;
                     close_sinks(required).await;
                     (carry_over.from, carry_over.word) = (None, word);
@@ -133,8 +133,8 @@ impl<P: Parts> Supervisor<P> {
     fn start_source(
         &self,
         from: Option<&Position>,
-        claim: Claim,
-        word: OperatorWord,
+        claim: StartPositionSource,
+        word: RecoveryOverride,
         signals: &SessionSignals,
     ) -> RunningSource {
         let (batch_sender, batches) = mpsc::channel(CHANNEL);
@@ -147,7 +147,7 @@ impl<P: Parts> Supervisor<P> {
             confirmed: to_confirm,
             stop: signals.stop.clone(),
             claim,
-            view: SourceView::new(Arc::clone(&self.status)),
+            view: SourceStatus::new(Arc::clone(&self.status)),
             diversion: None,
         };
         let delivery = self.pipeline.delivery;
@@ -209,10 +209,10 @@ impl<P: Parts> Supervisor<P> {
     }
 
     /// Moves each relay's search state, and a commit with an unknown outcome, into the next session.
-    fn carry_over_relay_state(&self, ends: &mut Ends, next: &mut SessionCarryOver<P::Store>) {
+    fn carry_over_relay_state(&self, ends: &mut RelayOutcomes, next: &mut SessionCarryOver<P::Store>) {
         for (
             sink_index,
-            Ended {
+            RelayOutcome {
                 search_state,
                 unsettled,
                 ..
@@ -241,7 +241,7 @@ impl<P: Parts> Supervisor<P> {
         &self,
         saved: Result<(), CheckpointError>,
         source_ended: Result<(), SourceError>,
-        ends: Ends,
+        ends: RelayOutcomes,
     ) -> Result<Option<SessionError>, PipelineError> {
         let unsaved = match saved {
             Ok(()) => None,
@@ -348,7 +348,7 @@ impl<P: Parts> Supervisor<P> {
                     close_sinks(made).await;
                     return Err(self.error_with_sink_name(
                         sink_index,
-                        configured.make_denial_retryable_if_allowed(error, Access::SinkLogin),
+                        configured.make_denial_retryable_if_allowed(error, RequiredAccess::SinkLogin),
                     ));
                 }
             }

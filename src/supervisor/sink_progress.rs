@@ -15,7 +15,7 @@ pub(super) struct SinkProgress {
     /// One bit for each sink that [`CommitPolicy::Required`] waits for.
     required: u64,
     all: u64,
-    batches: VecDeque<Batch>,
+    batches: VecDeque<PendingBatch>,
     /// The number of the oldest pending batch.
     first: u64,
     /// For each sink, the number of the first batch that it may still acknowledge.
@@ -23,7 +23,7 @@ pub(super) struct SinkProgress {
 }
 
 #[derive(Debug)]
-struct Batch {
+struct PendingBatch {
     end: Position,
     /// One bit for each sink that has acknowledged the whole batch.
     had: u64,
@@ -49,7 +49,7 @@ impl SinkProgress {
 
     /// Registers a new batch that ends at `end`, and returns the batch's number.
     pub(super) fn register_batch(&mut self, end: Position) -> u64 {
-        self.batches.push_back(Batch { end, had: 0, lost: 0 });
+        self.batches.push_back(PendingBatch { end, had: 0, lost: 0 });
         self.first + self.batches.len() as u64 - 1
     }
 

@@ -6,19 +6,21 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-use super::parts::Parts;
+use super::parts::PartsFactory;
 use super::pipeline_sink::PipelineSink;
 use super::sink_progress::SinkIndex;
 use super::{PipelineError, Supervisor};
-use crate::config::{Checkpoint, DeadLetterConfig, DeadLetterStorage, ErrorPolicy, OversizedDeadLetter, Pipeline};
+use crate::config::{
+    CheckpointConfig, DeadLetterConfig, DeadLetterStorage, ErrorPolicy, OversizedDeadLetter, Pipeline,
+};
 use crate::model::acks::Acks;
 use crate::model::position::Position;
 use crate::sinks::{AnySink, SinkError, SinkParts};
 use crate::sources::backfill::BackfillPurpose;
-use crate::sources::database::{self, SourceMaker, VisitStart};
-use crate::sources::{LogChannel, OperatorWord, PipelineIdentity, SourceError, SourceOptions};
+use crate::sources::database::{self, SourceFactory, TemporaryReaderStart};
+use crate::sources::{LogChannel, PipelineIdentity, RecoveryOverride, SourceError, SourceOptions};
 use crate::status::PipelineStatus;
-use crate::stores::audit::Journal;
+use crate::stores::audit::AuditHandle;
 use crate::stores::checkpoints::{CheckpointError, CheckpointStore};
 
 /// Prints new events until stopped. `closed` is cancelled when the reader of standard output goes away, which is not a
@@ -33,7 +35,7 @@ pub(crate) async fn tail(
 ) -> Result<(), PipelineError> {
     let span = tracing::info_span!("tail", name = pipeline.name);
     let configured = pipeline.source.clone();
-    let mut pipeline = strip_side_effects(pipeline, "tail", &VisitStart::LogEnd);
+    let mut pipeline = strip_side_effects(pipeline, "tail", &TemporaryReaderStart::LogEnd);
     let creating = database::create_publication_for_visit(&configured, &mut pipeline.source);
     let Some(created) = stop.run_until_cancelled(creating.instrument(span.clone())).await else {
         return Ok(());
@@ -42,7 +44,7 @@ pub(crate) async fn tail(
     let status = crate::supervisor::new_pipeline_status(&pipeline);
     let parts = TailParts {
         from: None,
-        source: SourceMaker::new(
+        source: SourceFactory::new(
             unique_reader_identity(&pipeline, "tail"),
             &pipeline.source,
             BackfillPurpose::None,
@@ -62,12 +64,12 @@ pub(crate) async fn tail(
 /// An identity with a unique name, because the real pipeline may be running and holding its own lock.
 pub(super) fn unique_reader_identity(pipeline: &Pipeline, command: &str) -> PipelineIdentity {
     let name = format!("{} {command} {:08x}", pipeline.name, rand::random::<u32>());
-    PipelineIdentity::for_visitor(name, pipeline)
+    PipelineIdentity::for_temporary_reader(name, pipeline)
 }
 
 /// Runs a pipeline that has no audit log, and whose parts store no position. With `once`, it ends at the end of the log.
 pub(super) async fn run_without_checkpoint(
-    parts: impl Parts<Store = Nowhere>,
+    parts: impl PartsFactory<Store = NullCheckpointStore>,
     pipeline: Pipeline,
     status: &Arc<PipelineStatus>,
     once: bool,
@@ -78,8 +80,8 @@ pub(super) async fn run_without_checkpoint(
         sinks: PipelineSink::all_from_pipeline(&pipeline, status),
         pipeline,
         once,
-        word: OperatorWord::Nothing,
-        journal: Journal::default(),
+        word: RecoveryOverride::Nothing,
+        journal: AuditHandle::default(),
         status: Arc::clone(status),
         stop,
     };
@@ -87,7 +89,7 @@ pub(super) async fn run_without_checkpoint(
 }
 
 /// Builds a pipeline without side effects from the settings that shape the leading sink's records.
-pub(super) fn strip_side_effects(mut pipeline: Pipeline, command: &str, start: &VisitStart) -> Pipeline {
+pub(super) fn strip_side_effects(mut pipeline: Pipeline, command: &str, start: &TemporaryReaderStart) -> Pipeline {
     pipeline.sink.set_at_least_once();
     // Every field is named, so that the compiler asks whether a visit needs a new feature.
     Pipeline {
@@ -112,7 +114,7 @@ pub(super) fn strip_side_effects(mut pipeline: Pipeline, command: &str, start: &
         further_sinks: Vec::new(),
         audit: None,
         dispatches: None,
-        checkpoint: Checkpoint::File,
+        checkpoint: CheckpointConfig::File,
     }
 }
 
@@ -128,7 +130,7 @@ pub(crate) async fn print_pending_events(
     closed: CancellationToken,
 ) -> Result<(), PipelineError> {
     let span = tracing::info_span!("tail", name = pipeline.name);
-    let mut pipeline = strip_side_effects(pipeline, "tail", &VisitStart::Checkpoint);
+    let mut pipeline = strip_side_effects(pipeline, "tail", &TemporaryReaderStart::Checkpoint);
     let errors = &mut pipeline.errors;
     let policies = [&mut errors.invalid, &mut errors.unroutable, &mut errors.rejected];
     for policy in policies.into_iter().filter(|policy| **policy == ErrorPolicy::Halt) {
@@ -147,7 +149,7 @@ pub(crate) async fn print_pending_events(
     );
     let parts = TailParts {
         from: database::start_position_for_temporary_reader(&pipeline.source, checkpoint),
-        source: SourceMaker::new(identity, &pipeline.source, BackfillPurpose::None),
+        source: SourceFactory::new(identity, &pipeline.source, BackfillPurpose::None),
         sink: SinkParts::for_tail(closed),
         status: Arc::clone(&status),
     };
@@ -159,17 +161,17 @@ pub(crate) async fn print_pending_events(
 struct TailParts {
     /// `None` if the source's settings say where to start.
     from: Option<Position>,
-    source: SourceMaker,
+    source: SourceFactory,
     sink: SinkParts,
     status: Arc<PipelineStatus>,
 }
 
-impl Parts for TailParts {
-    type Store = Nowhere;
+impl PartsFactory for TailParts {
+    type Store = NullCheckpointStore;
     type Sink = AnySink;
 
-    fn open_checkpoint_store(&self) -> Result<Nowhere, CheckpointError> {
-        Ok(Nowhere(self.from.clone()))
+    fn open_checkpoint_store(&self) -> Result<NullCheckpointStore, CheckpointError> {
+        Ok(NullCheckpointStore(self.from.clone()))
     }
 
     fn create_sink(&self, _sink_index: SinkIndex, acks: Acks) -> Result<AnySink, SinkError> {
@@ -182,9 +184,9 @@ impl Parts for TailParts {
 }
 
 /// A checkpoint store that stores nothing. It holds the position to start from, if there is one.
-pub(super) struct Nowhere(pub(super) Option<Position>);
+pub(super) struct NullCheckpointStore(pub(super) Option<Position>);
 
-impl CheckpointStore for Nowhere {
+impl CheckpointStore for NullCheckpointStore {
     const IS_DURABLE: bool = false;
 
     async fn load(&mut self) -> Result<Option<Position>, CheckpointError> {

@@ -8,9 +8,9 @@ use crate::config::Pipeline;
 use crate::model::batch::LogBatch;
 use crate::model::position::Position;
 use crate::sources::backfill::BackfillPurpose;
-use crate::sources::database::{self, SourceMaker, VisitStart};
-use crate::sources::{BatchSender, Claim, LogChannel, OperatorWord, SourceError, SourceOptions};
-use crate::status::SourceView;
+use crate::sources::database::{self, SourceFactory, TemporaryReaderStart};
+use crate::sources::{BatchSender, LogChannel, RecoveryOverride, SourceError, SourceOptions, StartPositionSource};
+use crate::status::SourceStatus;
 
 /// Passes on each batch from `checkpoint` to the present end of the log.
 pub(crate) async fn read_batches_to_log_end(
@@ -18,25 +18,25 @@ pub(crate) async fn read_batches_to_log_end(
     checkpoint: Position,
     mut take: impl FnMut(LogBatch) -> Result<(), SourceError>,
 ) -> Result<(), SourceError> {
-    let reader = strip_side_effects(pipeline.clone(), "cleanup", &VisitStart::Checkpoint);
+    let reader = strip_side_effects(pipeline.clone(), "cleanup", &TemporaryReaderStart::Checkpoint);
     let from = database::start_position_for_temporary_reader(&pipeline.source, checkpoint);
     let ((sender, mut batches), (confirming, confirmed)) = (mpsc::channel(1), watch::channel(None));
     let mut log = LogChannel {
         batches: BatchSender::new(sender, from),
         confirmed,
         stop: CancellationToken::new(),
-        claim: Claim::Known { shared: false },
-        view: SourceView::new(crate::supervisor::new_pipeline_status(&reader)),
+        claim: StartPositionSource::Known { shared: false },
+        view: SourceStatus::new(crate::supervisor::new_pipeline_status(&reader)),
         diversion: None,
     };
     let options = SourceOptions {
         stall_timeout: reader.delivery.stall_timeout,
         progress_timeout: reader.delivery.progress_timeout,
         once: true,
-        word: OperatorWord::Nothing,
+        word: RecoveryOverride::Nothing,
         again: true,
     };
-    let source = SourceMaker::new(
+    let source = SourceFactory::new(
         unique_reader_identity(&reader, "cleanup"),
         &reader.source,
         BackfillPurpose::None,

@@ -9,17 +9,17 @@ use tracing::Instrument;
 use super::RunOptions;
 use crate::config::Pipeline;
 use crate::sinks;
-use crate::sources::cleanup::{Cleaner, CleanupContext, GiveUp};
+use crate::sources::cleanup::{Cleaner, CleanupContext, DeleteUnpublishedTrigger};
 use crate::sources::database::{self, ReplaySlot};
 use crate::status::PipelineStatus;
 use crate::stores::delivered::DeliveryNotes;
 use crate::stores::shared;
 
 #[derive(Default)]
-pub(super) struct Upkeep {
+pub(super) struct MaintenanceTasks {
     /// `None` if the pipeline has no clean-up.
     pub(super) notes: Option<Arc<DeliveryNotes>>,
-    pub(super) give_up: Option<GiveUp>,
+    pub(super) give_up: Option<DeleteUnpublishedTrigger>,
     endless: JoinSet<()>,
     /// The search for settings under which a server drops what it has acknowledged.
     warnings: JoinSet<()>,
@@ -30,7 +30,7 @@ pub(super) struct Upkeep {
     replay_slot: Option<ReplaySlot>,
 }
 
-impl Upkeep {
+impl MaintenanceTasks {
     /// Starts the tasks that the pipeline file asks for.
     pub(super) fn start(pipeline: &Pipeline, file: &Path, options: &RunOptions, status: &Arc<PipelineStatus>) -> Self {
         let mut upkeep = Self::default();
@@ -42,7 +42,7 @@ impl Upkeep {
             .spawn(shared::warn_of_data_loss_settings(pipeline.clone()).in_current_span());
         if let Some((context, keeping)) = CleanupContext::new(pipeline, &options.state_dir, status) {
             upkeep.keeping_notes.spawn(keeping.in_current_span());
-            let (give_up, giving_up) = GiveUp::new(context.clone());
+            let (give_up, giving_up) = DeleteUnpublishedTrigger::new(context.clone());
             upkeep.giving_up.spawn(giving_up.in_current_span());
             (upkeep.notes, upkeep.give_up) = (Some(context.notes()), Some(give_up));
             if !options.once {

@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use tailpost::config::{self, ProcessEnvironment};
 use tailpost::model::batch::LogBatch;
-use tailpost::sources::mysql::{AcceptedLog, MysqlSource};
+use tailpost::sources::mysql::{AcceptedGapEnd, MysqlSource};
 use tailpost::sources::{
-    BatchSender, CaptureReport, CheckpointAnswer, CheckpointQuestion, Claim, LogChannel, OperatorWord,
-    PipelineIdentity, Source, SourceError, SourceOptions,
+    BatchSender, CaptureReport, CheckpointRequest, CheckpointResponder, LogChannel, PipelineIdentity, RecoveryOverride,
+    Source, SourceError, SourceOptions, StartPositionSource,
 };
-use tailpost::status::SourceView;
+use tailpost::status::SourceStatus;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -32,7 +32,7 @@ struct Bench {
     second: Relay,
     runtime: Runtime,
     source: JoinHandle<Result<(), SourceError>>,
-    answer: Option<CheckpointAnswer>,
+    answer: Option<CheckpointResponder>,
     batches: mpsc::Receiver<LogBatch>,
     _confirmed: watch::Sender<Option<tailpost::model::position::Position>>,
 }
@@ -52,26 +52,26 @@ impl Bench {
             stall_timeout: pipeline.delivery.stall_timeout,
             progress_timeout: pipeline.delivery.progress_timeout,
             once: false,
-            word: OperatorWord::Nothing,
+            word: RecoveryOverride::Nothing,
             again: false,
         };
         let config = Arc::new(config.as_ref().clone());
         let source = MysqlSource::new(
             config,
-            Arc::new(PipelineIdentity::for_visitor(pipeline.name.clone(), &pipeline)),
+            Arc::new(PipelineIdentity::for_temporary_reader(pipeline.name.clone(), &pipeline)),
             options,
-            AcceptedLog::default(),
+            AcceptedGapEnd::default(),
             CaptureReport::default(),
         );
-        let (question, answer) = CheckpointQuestion::new();
+        let (question, answer) = CheckpointRequest::new();
         let (sender, batches) = mpsc::channel(1);
         let (confirmed_sender, confirmed) = watch::channel(None);
         let mut log = LogChannel {
             batches: BatchSender::new(sender, None),
             confirmed,
             stop: CancellationToken::new(),
-            claim: Claim::Ask(question),
-            view: SourceView::new(tailpost::supervisor::new_pipeline_status(&pipeline)),
+            claim: StartPositionSource::Ask(question),
+            view: SourceStatus::new(tailpost::supervisor::new_pipeline_status(&pipeline)),
             diversion: None,
         };
         let runtime = Runtime::new().expect("a runtime");

@@ -66,12 +66,12 @@ fn own_server(flavor: Flavor, gtids: &str) {
 
 #[test]
 #[ignore = "make test-all"]
-fn mysql_keeps_through_a_crash_all_committed_transactions() {
+fn mysql_commits_survive_a_server_crash() {
     own_server(Flavor::Mysql, "SELECT @@GLOBAL.gtid_executed");
 }
 
 #[test]
 #[ignore = "make test-all"]
-fn mariadb_keeps_through_a_crash_all_committed_transactions() {
+fn mariadb_commits_survive_a_server_crash() {
     own_server(Flavor::Mariadb, "SELECT @@GLOBAL.gtid_binlog_pos");
 }

@@ -307,7 +307,7 @@ fn certificates_of_version_1_are_judged_as_libpq_judges_them() {
 }
 
 #[test]
-fn timeouts_of_the_role_do_not_cancel_the_making_of_the_slot() {
+fn role_timeouts_do_not_cancel_slot_creation() {
     let server = OwnServer::start("pg17", &[]);
     let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));
     for limit in ["statement", "lock", "transaction", "idle_session"] {

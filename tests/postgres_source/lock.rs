@@ -10,10 +10,10 @@ use tailpost::model::event::Change;
 use tailpost::model::position::Position;
 use tailpost::sources::postgres::PostgresSource;
 use tailpost::sources::{
-    BatchSender, CheckpointAnswer, CheckpointQuestion, Claim, LogChannel, OperatorWord, PipelineIdentity, Recovery,
-    Source, SourceError, SourceOptions,
+    BatchSender, CheckpointRequest, CheckpointResponder, LogChannel, PipelineIdentity, RecoveryAction,
+    RecoveryOverride, Source, SourceError, SourceOptions, StartPositionSource,
 };
-use tailpost::status::SourceView;
+use tailpost::status::SourceStatus;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -24,7 +24,7 @@ use crate::support::{DEADLINE, Emit, OUTBOX, TestBed, eventually};
 /// A source during the first connection of a session.
 struct ProcessRun {
     running: JoinHandle<(Result<(), SourceError>, LogChannel)>,
-    answer: Option<CheckpointAnswer>,
+    answer: Option<CheckpointResponder>,
     batches: mpsc::Receiver<LogBatch>,
     stop: CancellationToken,
     /// Never sent: nothing is saved, so nothing may be confirmed.
@@ -46,10 +46,10 @@ fn source(pipeline: &Pipeline) -> PostgresSource {
         stall_timeout: DEADLINE,
         progress_timeout: DEADLINE,
         once: false,
-        word: OperatorWord::Nothing,
+        word: RecoveryOverride::Nothing,
         again: false,
     };
-    let identity = PipelineIdentity::for_visitor(pipeline.name.clone(), pipeline);
+    let identity = PipelineIdentity::for_temporary_reader(pipeline.name.clone(), pipeline);
     PostgresSource::new(
         Arc::new(source.as_ref().clone()),
         Arc::new(identity),
@@ -59,7 +59,7 @@ fn source(pipeline: &Pipeline) -> PostgresSource {
 }
 
 fn begin(runtime: &Runtime, pipeline: &Pipeline) -> ProcessRun {
-    let (question, answer) = CheckpointQuestion::new();
+    let (question, answer) = CheckpointRequest::new();
     let (sender, batches) = mpsc::channel(100);
     let (confirmed_sender, confirmed) = watch::channel(None);
     let stop = CancellationToken::new();
@@ -67,8 +67,8 @@ fn begin(runtime: &Runtime, pipeline: &Pipeline) -> ProcessRun {
         batches: BatchSender::new(sender, None),
         confirmed,
         stop: stop.clone(),
-        claim: Claim::Ask(question),
-        view: SourceView::new(tailpost::supervisor::new_pipeline_status(pipeline)),
+        claim: StartPositionSource::Ask(question),
+        view: SourceStatus::new(tailpost::supervisor::new_pipeline_status(pipeline)),
         diversion: None,
     };
     ProcessRun {
@@ -166,7 +166,7 @@ fn the_slot_is_held_exclusively_while_the_source_waits_for_its_start_position() 
 
     let (ended, log) = begin(&runtime, &pipeline).ended(&runtime);
     let error = ended.expect_err("the slot is in use");
-    assert_eq!(error.recovery(), Recovery::StandBy, "{error}");
+    assert_eq!(error.recovery(), RecoveryAction::StandBy, "{error}");
     assert!(!log.is_start_position_known());
 
     eventually(DEADLINE, "the slot held for three times the server's patience", || {

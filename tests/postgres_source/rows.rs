@@ -382,7 +382,7 @@ fn a_column_added_while_streaming_appears_in_later_rows() {
 }
 
 #[test]
-fn a_partitioned_tables_rows_come_under_the_roots_name() {
+fn partition_rows_arrive_with_the_name_of_the_root_table() {
     let bed = TestBed::new();
     let envelopes = relayed(
         &bed,

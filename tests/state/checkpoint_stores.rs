@@ -4,7 +4,9 @@ use rdkafka::producer::{BaseRecord, Producer};
 use tailpost::model::position::{Lsn, Position, PostgresPosition};
 use tailpost::stores::checkpoints::file::FileStore;
 use tailpost::stores::checkpoints::kafka::WrittenBy;
-use tailpost::stores::checkpoints::{CheckpointError, CheckpointStore, Heading, KafkaStoreError, Store};
+use tailpost::stores::checkpoints::{
+    AnyCheckpointStore, CheckpointError, CheckpointOwner, CheckpointStore, KafkaStoreError,
+};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
@@ -32,10 +34,12 @@ impl Shelf {
         }
     }
 
-    fn open(&self, pipeline: &str) -> Result<Store, CheckpointError> {
+    fn open(&self, pipeline: &str) -> Result<AnyCheckpointStore, CheckpointError> {
         Ok(match self {
-            Self::File(folder) => Store::File(FileStore::open(folder.path(), Heading::new(pipeline, "src1"))?),
-            Self::Kafka { .. } => Store::Kafka(self.positions().store(pipeline, WrittenBy::Own)),
+            Self::File(folder) => {
+                AnyCheckpointStore::File(FileStore::open(folder.path(), CheckpointOwner::new(pipeline, "src1"))?)
+            }
+            Self::Kafka { .. } => AnyCheckpointStore::Kafka(self.positions().store(pipeline, WrittenBy::Own)),
         })
     }
 
@@ -95,11 +99,11 @@ fn at(base: u64) -> Position {
     })
 }
 
-fn load(runtime: &Runtime, store: &mut Store) -> Option<Position> {
+fn load(runtime: &Runtime, store: &mut AnyCheckpointStore) -> Option<Position> {
     runtime.block_on(store.load()).expect("load")
 }
 
-fn save(runtime: &Runtime, store: &mut Store, base: u64) {
+fn save(runtime: &Runtime, store: &mut AnyCheckpointStore, base: u64) {
     runtime.block_on(store.save(&at(base))).expect("save");
 }
 
@@ -283,14 +287,17 @@ fn a_checkpoint_that_disappears_is_an_error_and_not_a_first_start() {
         let mut first = shelf.open("p").unwrap();
         load(&runtime, &mut first);
         save(&runtime, &mut first, 1);
-        let mut store = Store::Kafka(positions.store("p", writer));
+        let mut store = AnyCheckpointStore::Kafka(positions.store("p", writer));
         assert_eq!(load(&runtime, &mut store), Some(at(1)));
         positions.kafka.delete_topics(&positions.topic);
         eventually(DEADLINE, "the topic is gone", || {
             positions.kafka.ends(&positions.topic).is_empty()
         });
         // Create the topic again, as the start of another pipeline does.
-        load(&runtime, &mut Store::Kafka(positions.store("q", WrittenBy::Own)));
+        load(
+            &runtime,
+            &mut AnyCheckpointStore::Kafka(positions.store("q", WrittenBy::Own)),
+        );
         let error = runtime.block_on(store.load()).unwrap_err();
         assert!(
             !error.is_transient()

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use mysql_async::Row;
 use serde_json::{Value, json};
 use tailpost::model::position::{Lsn, Position, PostgresPosition};
+use tailpost::stores::checkpoints::CheckpointOwner;
 use tailpost::stores::checkpoints::CheckpointStore;
-use tailpost::stores::checkpoints::Heading;
 use tailpost::stores::checkpoints::file::FileStore;
 
 use crate::support::cli::{Ended, tailpost_reading};
@@ -580,7 +580,7 @@ mod without_servers {
     fn a_store_in_use_allows_show_and_export_but_refuses_import() {
         let offline = Offline::new();
         let runtime = tokio::runtime::Runtime::new().unwrap();
-        let mut running = FileStore::open(&offline.state("state"), Heading::new("orders", "pg1")).unwrap();
+        let mut running = FileStore::open(&offline.state("state"), CheckpointOwner::new("orders", "pg1")).unwrap();
         runtime.block_on(running.save(&at(0x10))).unwrap();
         assert!(offline.export("state").contains("\"0/10\""));
         assert!(offline.run("", "show", "state", &[]).stdout.contains("0/10"));

@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn an_account_passes_all_events_in_the_order_of_their_keys() {
+    fn the_delivery_check_accepts_all_events_in_order_per_key() {
         let all: Vec<u64> = (5..1006).collect();
         account(&all).expect("all of them in order");
         let mut keys_swapped = all.clone();
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn an_account_refuses_what_is_lost_doubled_out_of_order_or_of_another_backlog() {
+    fn the_delivery_check_refuses_lost_duplicate_reordered_and_foreign_events() {
         let all: Vec<u64> = (5..1006).collect();
         let refused = |numbers: &[u64]| {
             account(numbers)
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn an_account_refuses_another_key_and_another_payload() {
+    fn the_delivery_check_refuses_a_wrong_key_or_payload() {
         let refused = |key: u64, pad| {
             let record = (5, key.to_string(), pad);
             account_of(std::iter::once(record))

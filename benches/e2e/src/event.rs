@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_payload_gives_its_number_back_as_each_database_prints_it() {
+    fn the_event_number_is_parsed_from_the_payload_format_of_each_database() {
         for spacing in [Spacing::Written, Spacing::Mysql] {
             let mut buffer = b"the one before".to_vec();
             Payload { pad: 2, spacing }.write(1234, &mut buffer);

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_settled_when_two_rounds_in_a_row_did_not_fall() {
+    fn warm_up_ends_after_two_rounds_without_improvement() {
         let rounds = |values: &[f64]| {
             let mut settling = Settling::new();
             values.iter().take_while(|value| settling.goes_on(**value)).count() + 1

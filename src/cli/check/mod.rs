@@ -17,16 +17,16 @@ use super::group_options::{self, GroupArguments};
 use crate::clients::kafka;
 use crate::clients::schema_registry;
 use crate::config;
-use crate::model::event::Flaw;
+use crate::model::event::UnreadableReason;
 use crate::model::report::error_text::error_chain;
-use crate::model::report::finding::{Finding, Verdict};
+use crate::model::report::finding::{Finding, FindingLevel};
 use crate::observe::logs;
 use crate::observe::logs::LogFormat;
-use crate::processors::Chain;
+use crate::processors::ProcessorChain;
 use crate::sinks;
 use crate::sources;
 use crate::sources::database::{self, FirstStart};
-use crate::sources::{Beginning, PipelineIdentity};
+use crate::sources::{PipelineIdentity, PositionOrMarks};
 use crate::stores::marks::MarkSearch;
 use crate::stores::{audit, checkpoints, dead_letters, delivered, sequences, shared};
 
@@ -100,7 +100,7 @@ async fn read_checkpoint_or_marks(
     pipeline: &config::Pipeline,
     identity: &PipelineIdentity,
     state_dir: &Path,
-) -> (Option<Beginning>, Vec<Finding>) {
+) -> (Option<PositionOrMarks>, Vec<Finding>) {
     const SUBJECT: &str = "checkpoint";
     let unread = |reason| Finding::warning(SUBJECT, format!("not compared with the database: {reason}"));
     let finding = match timeout(CHECKPOINT_PATIENCE, checkpoints::peek_checkpoint(pipeline, state_dir)).await {
@@ -132,17 +132,17 @@ async fn collect_findings(
     let is_first_start = beginning.map(|beginning| beginning.from.is_none());
     let saved = beginning.and_then(|beginning| beginning.from.as_ref());
     let halts = is_first_start == Some(true) && pipeline.errors.invalid == config::ErrorPolicy::Halt;
-    let judge = |flaw: &Flaw, selection| match pipeline
+    let judge = |flaw: &UnreadableReason, selection| match pipeline
         .single_sink_pipelines()
-        .any(|pipeline| Chain::new(&pipeline).is_event_invalidated_by(flaw, selection))
+        .any(|pipeline| ProcessorChain::new(&pipeline).is_event_invalidated_by(flaw, selection))
     {
-        false => Verdict::Good,
-        true if halts => Verdict::Bad,
-        true => Verdict::Warning,
+        false => FindingLevel::Good,
+        true if halts => FindingLevel::Bad,
+        true => FindingLevel::Warning,
     };
     let first_start = (is_first_start != Some(false)).then_some(FirstStart { judge: &judge });
     let mut findings = database::preflight(&pipeline.source, identity, first_start, beginning).await;
-    let has_failed = findings.iter().any(|finding| finding.verdict == Verdict::Bad);
+    let has_failed = findings.iter().any(|finding| finding.verdict == FindingLevel::Bad);
     let mismatch = pipeline.source.outbox_mismatch(&pipeline.processors);
     findings.extend(mismatch.map(|text| Finding::bad("processors", text)));
     let trial = Box::pin(RowTrial::run(pipeline, has_failed)).await;

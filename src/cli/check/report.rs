@@ -7,10 +7,10 @@ use serde_json::value::RawValue;
 
 use super::row_trial::ExampleRecord;
 use crate::cli::output::{escape_control_chars, print_or_report_error, stdout_shows_colours};
-use crate::config::Loaded;
+use crate::config::LoadedPipeline;
 use crate::model::record::Record;
 use crate::model::report::diagnosis::Diagnosis;
-use crate::model::report::finding::{Finding, Verdict};
+use crate::model::report::finding::{Finding, FindingLevel};
 use crate::sinks::json_line;
 
 pub(super) struct CheckReport {
@@ -79,7 +79,7 @@ impl CheckReport {
         }
     }
 
-    pub(super) fn add_pipeline(&mut self, file: &Loaded, findings: &[Finding], examples: &[ExampleRecord]) {
+    pub(super) fn add_pipeline(&mut self, file: &LoadedPipeline, findings: &[Finding], examples: &[ExampleRecord]) {
         let pipeline = CheckedPipeline {
             name: file.pipeline.name.clone(),
             file: file.path.display().to_string(),
@@ -103,9 +103,9 @@ impl CheckReport {
             return print_or_report_error(text + "\n");
         }
         let verdict = if self.has_failures() {
-            Verdict::Bad
+            FindingLevel::Bad
         } else {
-            Verdict::Good
+            FindingLevel::Good
         };
         let failures = self.paint(verdict, &count_of(self.document.failures, "failure"));
         self.print_line(&format!("{failures}, {}", count_of(self.document.warnings, "warning")));
@@ -117,8 +117,8 @@ impl CheckReport {
             subject,
             diagnosis,
         } = finding.clone();
-        self.document.failures += usize::from(verdict == Verdict::Bad);
-        self.document.warnings += usize::from(verdict == Verdict::Warning);
+        self.document.failures += usize::from(verdict == FindingLevel::Bad);
+        self.document.warnings += usize::from(verdict == FindingLevel::Warning);
         let label = self.paint(verdict, &format!("{:4}", verdict.label()));
         self.print_line(&format!(
             "  {label}  {}",
@@ -174,12 +174,12 @@ impl CheckReport {
         }
     }
 
-    fn paint(&self, verdict: Verdict, text: &str) -> String {
+    fn paint(&self, verdict: FindingLevel, text: &str) -> String {
         let style = match verdict {
             _ if !self.has_colours => return text.to_owned(),
-            Verdict::Good => "32",
-            Verdict::Warning => "33",
-            Verdict::Bad => "1;31",
+            FindingLevel::Good => "32",
+            FindingLevel::Warning => "33",
+            FindingLevel::Bad => "1;31",
         };
         format!("\x1b[{style}m{text}\x1b[0m")
     }
@@ -200,7 +200,7 @@ mod tests {
                 has_colours,
                 ..CheckReport::new(false, false)
             }
-            .paint(Verdict::Bad, "FAIL")
+            .paint(FindingLevel::Bad, "FAIL")
         };
         assert_eq!([painted(true), painted(false)], ["\x1b[1;31mFAIL\x1b[0m", "FAIL"]);
     }

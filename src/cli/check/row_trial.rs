@@ -6,12 +6,12 @@ use std::time::Duration;
 use crate::cli::dlq::remake::fetch_schema_and_resume;
 use crate::clients::schema_registry::SchemaLookups;
 use crate::config::syntax::template::column_of_path;
-use crate::config::{ErrorPolicy, Pipeline, Processor, SinkConfig};
-use crate::model::event::{ChangeEvent, Selection};
+use crate::config::{ErrorPolicy, Pipeline, ProcessorConfig, SinkConfig};
+use crate::model::event::{ChangeEvent, SelectedAs};
 use crate::model::record::Record;
 use crate::model::report::error_text::error_chain;
 use crate::model::report::finding::Finding;
-use crate::processors::{Chain, Outcome, ProcessError};
+use crate::processors::{ProcessError, ProcessOutcome, ProcessorChain};
 use crate::sources::backfill::sample::{RowChoice, SampledRows, Sampler, TableSample};
 use crate::supervisor::new_pipeline_status;
 
@@ -84,7 +84,7 @@ impl RowTrial {
     async fn try_table(&mut self, pipeline: &Pipeline, sample: &TableSample) {
         let table = format!("{}.{}", sample.table.schema, sample.table.name);
         let subject = format!("{SUBJECT} of {table}");
-        if sample.selection == Selection::Table {
+        if sample.selection == SelectedAs::Table {
             self.findings
                 .extend(check_ordinary_table(pipeline, sample, &format!("table {table}")));
         }
@@ -122,7 +122,7 @@ impl RowTrial {
                 .records
                 .into_iter()
                 .next()
-                .filter(|_| sample.selection == Selection::Outbox);
+                .filter(|_| sample.selection == SelectedAs::Outbox);
             self.examples.extend(newest.map(|record| ExampleRecord {
                 table: table.clone(),
                 sink,
@@ -138,14 +138,14 @@ async fn process_events(pipeline: &Pipeline, events: &[ChangeEvent]) -> Result<P
     let (mut processed, status) = (ProcessedRows::default(), new_pipeline_status(pipeline));
     for event in events {
         // A new chain compares no sequence numbers. The rows are not in commit order, and some may have been deleted.
-        let (mut chain, mut lookups) = (Chain::new(pipeline), SchemaLookups::new([]));
+        let (mut chain, mut lookups) = (ProcessorChain::new(pipeline), SchemaLookups::new([]));
         let mut outcome = chain.process(event.clone());
-        while let Ok(Outcome::Wait) = outcome {
+        while let Ok(ProcessOutcome::Wait) = outcome {
             outcome = fetch_schema_and_resume(&mut chain, &mut lookups, &status, REGISTRY_PATIENCE).await?;
         }
         match outcome {
-            Ok(Outcome::Publish(record)) => processed.records.push(record),
-            Ok(Outcome::Skip(_) | Outcome::Wait) => {}
+            Ok(ProcessOutcome::Publish(record)) => processed.records.push(record),
+            Ok(ProcessOutcome::Skip(_) | ProcessOutcome::Wait) => {}
             Err(error) => processed.errors.push(error),
         }
     }
@@ -209,7 +209,7 @@ fn check_ordinary_table(pipeline: &Pipeline, sample: &TableSample, subject: &str
     let mut taken = pipeline
         .processors
         .iter()
-        .filter_map(Processor::as_outbox)
+        .filter_map(ProcessorConfig::as_outbox)
         .flat_map(|outbox| &outbox.tables);
     let is_prefix = |name: &str| {
         pipeline
@@ -229,7 +229,7 @@ fn check_ordinary_table(pipeline: &Pipeline, sample: &TableSample, subject: &str
         findings.push(Finding::bad(subject, text));
     }
     for single in pipeline.single_sink_pipelines() {
-        let mut chain = Chain::new(&single);
+        let mut chain = ProcessorChain::new(&single);
         let is_refused = chain.process(sample.blank_event.clone()).is_err();
         for (id, effect, columns) in chain.take_unknown_columns() {
             let meant = columns.into_iter().filter(|column| column.is_meant);

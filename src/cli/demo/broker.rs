@@ -32,7 +32,7 @@ type Offsets = HashMap<(String, i32), i64>;
 
 /// A Kafka record that the demo's consumer received.
 #[derive(Debug, Clone)]
-pub(super) struct Arrival {
+pub(super) struct ConsumedRecord {
     pub(super) topic: String,
     pub(super) partition: i32,
     pub(super) offset: i64,
@@ -41,7 +41,7 @@ pub(super) struct Arrival {
     pub(super) payload: String,
 }
 
-impl Arrival {
+impl ConsumedRecord {
     pub(super) fn header(&self, name: &str) -> Option<&str> {
         let header = self.headers.iter().find(|(header, _)| header == name);
         header.map(|(_, value)| value.as_str())
@@ -49,18 +49,18 @@ impl Arrival {
 }
 
 /// The demo's in-process Kafka broker and its consumer.
-pub(super) struct Broker {
+pub(super) struct DemoBroker {
     consumer: Arc<BaseConsumer>,
     topics: &'static [&'static str],
     /// For each partition, the offset after the last record that the demo has received.
     taken: Offsets,
-    arrivals: mpsc::Receiver<Result<Arrival, KafkaError>>,
+    arrivals: mpsc::Receiver<Result<ConsumedRecord, KafkaError>>,
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
     cluster: MockCluster<'static, DefaultProducerContext>,
 }
 
-impl fmt::Debug for Broker {
+impl fmt::Debug for DemoBroker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Broker")
             .field("topics", &self.topics)
@@ -68,7 +68,7 @@ impl fmt::Debug for Broker {
     }
 }
 
-impl Broker {
+impl DemoBroker {
     /// Starts the broker on a free loopback port, and creates the given topics.
     pub(super) fn start(topics: &'static [&'static str]) -> Result<Self, DemoError> {
         let failed = |action| move |source| DemoError::Kafka { action, source };
@@ -117,7 +117,11 @@ impl Broker {
     }
 
     /// Waits up to `limit` for the next record from the broker.
-    pub(super) async fn wait_for_record(&mut self, what: &'static str, limit: Duration) -> Result<Arrival, DemoError> {
+    pub(super) async fn wait_for_record(
+        &mut self,
+        what: &'static str,
+        limit: Duration,
+    ) -> Result<ConsumedRecord, DemoError> {
         match timeout(limit, self.arrivals.recv()).await {
             Err(_) => Err(wait::deadline_error(what, limit)),
             Ok(Some(Ok(arrival))) => {
@@ -153,7 +157,7 @@ impl Broker {
     }
 }
 
-impl Drop for Broker {
+impl Drop for DemoBroker {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Release);
         // Closing the channel wakes the consumer thread if it is blocked on a full channel.
@@ -164,11 +168,15 @@ impl Drop for Broker {
     }
 }
 
-fn forward_records(consumer: &BaseConsumer, sender: &mpsc::Sender<Result<Arrival, KafkaError>>, stop: &AtomicBool) {
+fn forward_records(
+    consumer: &BaseConsumer,
+    sender: &mpsc::Sender<Result<ConsumedRecord, KafkaError>>,
+    stop: &AtomicBool,
+) {
     while !stop.load(Ordering::Acquire) {
         let arrival = match consumer.poll(POLL) {
             None => continue,
-            Some(Ok(message)) => Ok(to_arrival(&message)),
+            Some(Ok(message)) => Ok(to_consumed_record(&message)),
             Some(Err(error)) => Err(error),
         };
         if sender.blocking_send(arrival).is_err() {
@@ -177,10 +185,10 @@ fn forward_records(consumer: &BaseConsumer, sender: &mpsc::Sender<Result<Arrival
     }
 }
 
-fn to_arrival(message: &impl Message) -> Arrival {
+fn to_consumed_record(message: &impl Message) -> ConsumedRecord {
     let text = |bytes: Option<&[u8]>| String::from_utf8_lossy(bytes.unwrap_or_default()).into_owned();
     let headers = message.headers().into_iter().flat_map(|headers| headers.iter());
-    Arrival {
+    ConsumedRecord {
         topic: message.topic().to_owned(),
         partition: message.partition(),
         offset: message.offset(),

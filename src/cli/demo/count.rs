@@ -8,7 +8,7 @@ use std::collections::HashMap;
 /// Counts the deliveries of the demo's messages. The messages are numbered from 1, and the numbers increase within each
 /// key.
 #[derive(Debug)]
-pub(super) struct Count {
+pub(super) struct DeliveryCounter {
     /// How many times each message was delivered. Message number 1 is at index 0.
     deliveries: Vec<u32>,
     /// The event id of each message's first delivery.
@@ -22,7 +22,7 @@ pub(super) struct Count {
 
 /// The totals of the demo's final message count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct CountVerdict {
+pub(super) struct DeliveryTotals {
     pub(super) arrived: u64,
     pub(super) lost: u64,
     /// The number of messages that first arrived after a later message with the same key.
@@ -36,9 +36,9 @@ pub(super) struct CountVerdict {
 
 /// The error for a message number that the demo never wrote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct NeverWritten;
+pub(super) struct UnknownMessageError;
 
-impl Count {
+impl DeliveryCounter {
     /// Creates a count that expects the messages numbered 1 to `expected`.
     pub(super) fn new(expected: usize) -> Self {
         Self {
@@ -51,11 +51,16 @@ impl Count {
         }
     }
 
-    pub(super) fn record_arrival(&mut self, key: &str, number: u64, event_id: &str) -> Result<(), NeverWritten> {
+    pub(super) fn record_delivery(
+        &mut self,
+        key: &str,
+        number: u64,
+        event_id: &str,
+    ) -> Result<(), UnknownMessageError> {
         let index = number.checked_sub(1).and_then(|index| usize::try_from(index).ok());
-        let index = index.ok_or(NeverWritten)?;
+        let index = index.ok_or(UnknownMessageError)?;
         let (deliveries, id) = (self.deliveries.get_mut(index), self.ids.get_mut(index));
-        let (deliveries, id) = deliveries.zip(id).ok_or(NeverWritten)?;
+        let (deliveries, id) = deliveries.zip(id).ok_or(UnknownMessageError)?;
         *deliveries += 1;
         if *deliveries > 1 {
             self.changed_ids += u64::from(id.as_deref() != Some(event_id));
@@ -82,9 +87,9 @@ impl Count {
         self.distinct == self.deliveries.len() as u64
     }
 
-    pub(super) fn verdict(&self) -> CountVerdict {
+    pub(super) fn verdict(&self) -> DeliveryTotals {
         let arrived = self.deliveries.iter().copied().map(u64::from).sum();
-        CountVerdict {
+        DeliveryTotals {
             arrived,
             lost: self.deliveries.len() as u64 - self.distinct,
             out_of_order: self.out_of_order,
@@ -94,7 +99,7 @@ impl Count {
     }
 }
 
-impl CountVerdict {
+impl DeliveryTotals {
     pub(super) fn has_no_faults(&self) -> bool {
         self.lost == 0 && self.out_of_order == 0 && self.changed_ids == 0
     }
@@ -104,17 +109,17 @@ impl CountVerdict {
 mod tests {
     use super::*;
 
-    fn verdict(expected: usize, deliveries: &[(&str, u64, &str)]) -> CountVerdict {
-        let mut count = Count::new(expected);
+    fn verdict(expected: usize, deliveries: &[(&str, u64, &str)]) -> DeliveryTotals {
+        let mut count = DeliveryCounter::new(expected);
         for (key, number, id) in deliveries {
             count
-                .record_arrival(key, *number, id)
+                .record_delivery(key, *number, id)
                 .expect("a number that was written");
         }
         count.verdict()
     }
 
-    const GOOD: CountVerdict = CountVerdict {
+    const GOOD: DeliveryTotals = DeliveryTotals {
         arrived: 4,
         lost: 0,
         out_of_order: 0,
@@ -141,7 +146,7 @@ mod tests {
                 ("a", 3, "3"),
             ],
         );
-        let expected = CountVerdict {
+        let expected = DeliveryTotals {
             arrived: 5,
             doubled: 2,
             ..GOOD
@@ -153,7 +158,7 @@ mod tests {
     #[test]
     fn an_event_that_first_arrives_after_a_later_event_of_its_key_is_out_of_order() {
         let found = verdict(3, &[("a", 1, "1"), ("a", 3, "3"), ("a", 2, "2")]);
-        let expected = CountVerdict {
+        let expected = DeliveryTotals {
             arrived: 3,
             out_of_order: 1,
             ..GOOD
@@ -165,7 +170,7 @@ mod tests {
     #[test]
     fn an_event_that_never_arrived_counts_as_lost() {
         let found = verdict(4, &[("a", 1, "1"), ("a", 1, "1"), ("a", 4, "4")]);
-        let expected = CountVerdict {
+        let expected = DeliveryTotals {
             arrived: 3,
             lost: 2,
             doubled: 1,
@@ -184,10 +189,10 @@ mod tests {
 
     #[test]
     fn an_event_number_that_was_never_written_is_an_error() {
-        let mut count = Count::new(2);
-        assert_eq!(count.record_arrival("a", 0, "0"), Err(NeverWritten));
-        assert_eq!(count.record_arrival("a", 3, "3"), Err(NeverWritten));
-        assert_eq!(count.record_arrival("a", u64::MAX, "x"), Err(NeverWritten));
+        let mut count = DeliveryCounter::new(2);
+        assert_eq!(count.record_delivery("a", 0, "0"), Err(UnknownMessageError));
+        assert_eq!(count.record_delivery("a", 3, "3"), Err(UnknownMessageError));
+        assert_eq!(count.record_delivery("a", u64::MAX, "x"), Err(UnknownMessageError));
         assert!(!count.is_complete());
     }
 }

@@ -14,7 +14,7 @@ const LONGEST: usize = 80;
 
 /// The operating system user that runs the database server when the demo runs as root.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct OtherUser {
+pub(super) struct ServerOsUser {
     pub(super) uid: u32,
     pub(super) gid: u32,
 }
@@ -22,12 +22,12 @@ pub(super) struct OtherUser {
 /// The demo's temporary folder, which only the database server's user and root can enter. Dropping this value removes
 /// the folder.
 #[derive(Debug)]
-pub(super) struct Folder {
+pub(super) struct DemoFolder {
     path: PathBuf,
-    user: Option<OtherUser>,
+    user: Option<ServerOsUser>,
 }
 
-impl Folder {
+impl DemoFolder {
     /// Creates the temporary folder for the server's socket and data, the relay's state, and the logs of both.
     pub(super) fn new() -> Result<Self, DemoError> {
         let mut refused = None;
@@ -74,7 +74,7 @@ impl Folder {
     }
 
     /// The user that the database server must run as; `None` for the current user.
-    pub(super) fn server_user(&self) -> Option<OtherUser> {
+    pub(super) fn server_user(&self) -> Option<ServerOsUser> {
         self.user
     }
 
@@ -87,16 +87,16 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for DemoFolder {
     fn drop(&mut self) {
         // Ignore errors: either `remove` has already deleted the folder, or the demo is exiting with another failure.
         let _ = fs::remove_dir_all(&self.path);
     }
 }
 
-fn find_server_user() -> Result<OtherUser, DemoError> {
+fn find_server_user() -> Result<ServerOsUser, DemoError> {
     let known = |name| {
-        Some(OtherUser {
+        Some(ServerOsUser {
             uid: look_up_uid_or_gid("-u", name)?,
             gid: look_up_uid_or_gid("-g", name)?,
         })
@@ -115,7 +115,7 @@ fn look_up_uid_or_gid(which: &str, name: &str) -> Option<u32> {
     String::from_utf8(output.stdout).ok()?.trim().parse().ok()
 }
 
-fn can_enter(user: OtherUser, folder: &Path) -> bool {
+fn can_enter(user: ServerOsUser, folder: &Path) -> bool {
     folder.ancestors().all(|folder| {
         fs::metadata(folder).is_ok_and(|metadata| {
             let class = if metadata.uid() == user.uid {
@@ -142,7 +142,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let inner = folder.path().join("inner");
         fs::create_dir(&inner).expect("a folder");
-        let nobody_we_know = OtherUser {
+        let nobody_we_know = ServerOsUser {
             uid: 4_000_000,
             gid: 4_000_000,
         };
@@ -155,7 +155,7 @@ mod tests {
 
     #[test]
     fn the_folder_is_deleted_on_drop() {
-        let folder = Folder::new().expect("a folder");
+        let folder = DemoFolder::new().expect("a folder");
         let path = folder.path().to_owned();
         fs::write(path.join("file"), "text").expect("a file");
         drop(folder);

@@ -23,8 +23,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::model::report::error_text::error_chain;
 use database::DemoDatabase;
 use error::DemoError;
-use page::Page;
-use story::DemoStage;
+use page::DemoPrinter;
+use story::DemoResources;
 
 #[derive(Debug, Args)]
 pub(super) struct DemoArguments {
@@ -73,8 +73,8 @@ async fn run_demo_until_signal(database: DemoDatabase) -> Result<bool, DemoError
 }
 
 async fn run_demo(database: DemoDatabase) -> Result<(), DemoError> {
-    let page = Page::new();
-    let mut stage = DemoStage::set_up(&page, database).await?;
+    let page = DemoPrinter::new();
+    let mut stage = DemoResources::set_up(&page, database).await?;
     stage.run_steps(&page).await?;
     stage.tear_down(&page)
 }

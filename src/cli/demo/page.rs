@@ -6,11 +6,11 @@ use crate::cli::output::stdout_shows_colours;
 
 /// Prints the demo's output, and flushes each line at once.
 #[derive(Debug)]
-pub(super) struct Page {
+pub(super) struct DemoPrinter {
     colours: bool,
 }
 
-impl Page {
+impl DemoPrinter {
     pub(super) fn new() -> Self {
         Self {
             colours: stdout_shows_colours(),

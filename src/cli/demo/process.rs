@@ -17,17 +17,17 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 /// A child process of the demo. Dropping this value stops the process if it still runs.
 #[derive(Debug)]
-pub(super) struct Process {
+pub(super) struct ChildProcess {
     /// A description of the process, for error messages.
     what: &'static str,
     child: Child,
     log: PathBuf,
-    farewell: Farewell,
+    farewell: StopMethod,
 }
 
 /// How to stop a child process that still runs when it is dropped. A process that does not exit in time is killed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Farewell {
+pub(super) enum StopMethod {
     Kill,
     /// Wait for the process to exit: it finishes soon, and killing it would leave its children behind.
     Wait,
@@ -35,14 +35,14 @@ pub(super) enum Farewell {
     Signal(&'static str),
 }
 
-impl Process {
+impl ChildProcess {
     /// Starts a child process and appends its output to `log`. The child gets its own process group, so that Ctrl-C
     /// reaches only the demo, which then stops everything in order.
     pub(super) fn start(
         what: &'static str,
         command: &mut Command,
         log: PathBuf,
-        farewell: Farewell,
+        farewell: StopMethod,
     ) -> Result<Self, DemoError> {
         let program = PathBuf::from(command.get_program());
         let failed = |source| DemoError::Spawn {
@@ -135,16 +135,16 @@ impl Process {
     }
 }
 
-impl Drop for Process {
+impl Drop for ChildProcess {
     fn drop(&mut self) {
         if !matches!(self.child.try_wait(), Ok(None)) {
             return; // Another process may have the same pid by now.
         }
         let started = Instant::now();
         let patience = match self.farewell {
-            Farewell::Kill => Duration::ZERO,
-            Farewell::Wait => PATIENCE,
-            Farewell::Signal(name) => self.send_signal(name).map_or(Duration::ZERO, |()| PATIENCE),
+            StopMethod::Kill => Duration::ZERO,
+            StopMethod::Wait => PATIENCE,
+            StopMethod::Signal(name) => self.send_signal(name).map_or(Duration::ZERO, |()| PATIENCE),
         };
         while let Ok(None) = self.child.try_wait() {
             if started.elapsed() >= patience {

@@ -9,9 +9,9 @@ use std::time::Duration;
 use crate::model::position::Position;
 use crate::stores::checkpoints::file::FileStore;
 
-use super::database::{DemoConnection, Script};
+use super::database::{DemoConnection, DemoScript};
 use super::error::DemoError;
-use super::process::{Farewell, Process};
+use super::process::{ChildProcess, StopMethod};
 use super::wait;
 
 /// The pipeline name and the source id, which are the same in all of the demo's pipeline files.
@@ -25,20 +25,25 @@ const DRAIN: Duration = Duration::from_secs(40);
 #[derive(Debug)]
 pub(super) struct DemoRelay {
     folder: PathBuf,
-    script: &'static Script,
+    script: &'static DemoScript,
     dsn: String,
     brokers: String,
 }
 
 /// The demo's running `tailpost run` process.
 #[derive(Debug)]
-pub(super) struct Running {
-    process: Process,
+pub(super) struct RelayProcess {
+    process: ChildProcess,
 }
 
 impl DemoRelay {
     /// Writes the pipeline file into the demo's folder. Does not start the relay yet.
-    pub(super) fn new(folder: &Path, script: &'static Script, dsn: String, brokers: String) -> Result<Self, DemoError> {
+    pub(super) fn new(
+        folder: &Path,
+        script: &'static DemoScript,
+        dsn: String,
+        brokers: String,
+    ) -> Result<Self, DemoError> {
         let relay = Self {
             folder: folder.to_owned(),
             script,
@@ -66,7 +71,7 @@ impl DemoRelay {
     }
 
     /// Starts the relay, and waits until it reads the database's log.
-    pub(super) async fn start(&self, session: &mut DemoConnection) -> Result<Running, DemoError> {
+    pub(super) async fn start(&self, session: &mut DemoConnection) -> Result<RelayProcess, DemoError> {
         let program = env::current_exe().map_err(|source| DemoError::Io {
             action: "find the path of the tailpost executable",
             source,
@@ -77,18 +82,23 @@ impl DemoRelay {
         command
             .env(self.script.dsn_variable, &self.dsn)
             .env("KAFKA_BROKERS", &self.brokers);
-        let mut process = Process::start("the relay", &mut command, self.folder.join("relay.log"), Farewell::Kill)?;
+        let mut process = ChildProcess::start(
+            "the relay",
+            &mut command,
+            self.folder.join("relay.log"),
+            StopMethod::Kill,
+        )?;
         let streaming = wait::poll_until_some("the relay to start streaming", STREAMING, async || {
             process.expect_alive()?;
             Ok(session.is_relay_streaming().await?.then_some(()))
         })
         .await;
         streaming.map_err(|error| process.add_log_to_timeout(error))?;
-        Ok(Running { process })
+        Ok(RelayProcess { process })
     }
 }
 
-impl Running {
+impl RelayProcess {
     pub(super) fn pid(&self) -> u32 {
         self.process.pid()
     }

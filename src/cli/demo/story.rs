@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use tokio::time::interval;
 
-use super::broker::{Arrival, Broker};
-use super::count::Count;
-use super::database::{DemoConnection, DemoDatabase, DemoServer, Script};
+use super::broker::{ConsumedRecord, DemoBroker};
+use super::count::DeliveryCounter;
+use super::database::{DemoConnection, DemoDatabase, DemoScript, DemoServer};
 use super::error::DemoError;
-use super::folder::Folder;
-use super::page::{Page, format_thousands};
-use super::relay::{DemoRelay, Running};
+use super::folder::DemoFolder;
+use super::page::{DemoPrinter, format_thousands};
+use super::relay::{DemoRelay, RelayProcess};
 use super::wait;
 
 const PLACED: &str = "Order.OrderPlaced";
@@ -41,26 +41,26 @@ const CONFIRMED: Duration = Duration::from_secs(30);
 
 /// Everything that the demo starts. The field order is the drop order, from the relay down to the folder.
 #[derive(Debug)]
-pub(super) struct DemoStage {
-    running: Option<Running>,
-    broker: Broker,
+pub(super) struct DemoResources {
+    running: Option<RelayProcess>,
+    broker: DemoBroker,
     server: DemoServer,
-    script: &'static Script,
+    script: &'static DemoScript,
     relay: DemoRelay,
-    folder: Folder,
+    folder: DemoFolder,
 }
 
-impl DemoStage {
+impl DemoResources {
     /// Starts the database server and the Kafka broker, and prints a summary of the setup.
-    pub(super) async fn set_up(page: &Page, database: DemoDatabase) -> Result<Self, DemoError> {
+    pub(super) async fn set_up(page: &DemoPrinter, database: DemoDatabase) -> Result<Self, DemoError> {
         page.print_title(&format!(
             "tailpost demo: from a commit in {} to Kafka, all on this machine",
             database.name()
         ))?;
         page.print_blank_line()?;
-        let folder = Folder::new()?;
+        let folder = DemoFolder::new()?;
         let server = DemoServer::start(database, &folder).await?;
-        let broker = Broker::start(&TOPICS)?;
+        let broker = DemoBroker::start(&TOPICS)?;
         let script = database.script();
         let relay = DemoRelay::new(folder.path(), script, server.dsn(), broker.address())?;
         page.print_labelled_value(
@@ -90,7 +90,7 @@ impl DemoStage {
     }
 
     /// Runs the demo's three steps in order.
-    pub(super) async fn run_steps(&mut self, page: &Page) -> Result<(), DemoError> {
+    pub(super) async fn run_steps(&mut self, page: &DemoPrinter) -> Result<(), DemoError> {
         let mut application = self.server.create_application_database().await?;
         self.set_up_pipeline(page, &mut application).await?;
         self.commit_and_roll_back_orders(page, &mut application).await?;
@@ -98,7 +98,7 @@ impl DemoStage {
     }
 
     /// Stops all of the demo's processes, removes its folder, and prints that nothing is left.
-    pub(super) fn tear_down(self, page: &Page) -> Result<(), DemoError> {
+    pub(super) fn tear_down(self, page: &DemoPrinter) -> Result<(), DemoError> {
         let Self {
             running,
             broker,
@@ -120,7 +120,7 @@ impl DemoStage {
         Ok(())
     }
 
-    async fn set_up_pipeline(&mut self, page: &Page, application: &mut DemoConnection) -> Result<(), DemoError> {
+    async fn set_up_pipeline(&mut self, page: &DemoPrinter, application: &mut DemoConnection) -> Result<(), DemoError> {
         page.print_heading("1. Set up a pipeline")?;
         for (why, sql) in self.script.preparations {
             page.print_text(why)?;
@@ -138,13 +138,13 @@ impl DemoStage {
 
     async fn commit_and_roll_back_orders(
         &mut self,
-        page: &Page,
+        page: &DemoPrinter,
         application: &mut DemoConnection,
     ) -> Result<(), DemoError> {
         page.print_heading("2. Commit one order, roll back another")?;
         page.print_code(self.script.committed)?;
         application.execute("commit an order", self.script.committed).await?;
-        print_arrival(page, &self.expect_record_on_topic(PLACED).await?)?;
+        print_consumed_record(page, &self.expect_record_on_topic(PLACED).await?)?;
         page.print_code(self.script.rolled_back)?;
         application
             .execute("roll back an order", self.script.rolled_back)
@@ -153,7 +153,7 @@ impl DemoStage {
         page.print_blank_line()?;
         page.print_code(self.script.payment)?;
         application.execute("commit a payment", self.script.payment).await?;
-        print_arrival(page, &self.expect_record_on_topic(PAID).await?)?;
+        print_consumed_record(page, &self.expect_record_on_topic(PAID).await?)?;
         page.print_text("The payload has exactly the bytes that the application wrote.")?;
         let confirmed = self.wait_until_confirmed(application).await?;
         page.print_text("Kafka acknowledged both records, and tailpost saved its checkpoint.")?;
@@ -189,7 +189,7 @@ impl DemoStage {
         }
     }
 
-    async fn expect_record_on_topic(&mut self, topic: &str) -> Result<Arrival, DemoError> {
+    async fn expect_record_on_topic(&mut self, topic: &str) -> Result<ConsumedRecord, DemoError> {
         let arrival = self.wait_for_record("a record to arrive in Kafka").await?;
         if arrival.topic == topic {
             Ok(arrival)
@@ -198,7 +198,7 @@ impl DemoStage {
         }
     }
 
-    async fn wait_for_record(&mut self, what: &'static str) -> Result<Arrival, DemoError> {
+    async fn wait_for_record(&mut self, what: &'static str) -> Result<ConsumedRecord, DemoError> {
         match self.broker.wait_for_record(what, ARRIVES).await {
             Ok(arrival) if arrival.key == ROLLED_BACK_KEY => Err(DemoError::RolledBackArrived),
             Ok(arrival) => Ok(arrival),
@@ -206,7 +206,7 @@ impl DemoStage {
         }
     }
 
-    async fn run_crash_step(&mut self, page: &Page, application: &mut DemoConnection) -> Result<(), DemoError> {
+    async fn run_crash_step(&mut self, page: &DemoPrinter, application: &mut DemoConnection) -> Result<(), DemoError> {
         page.print_heading("3. Kill the relay in the middle of 20,000 messages")?;
         page.print_text(&format!(
             "{} messages for {KEYS} keys, in {} transactions like this one, one every {} ms:",
@@ -215,7 +215,7 @@ impl DemoStage {
             PACE.as_millis()
         ))?;
         page.print_code(&next_transaction_sql(self.script, 0))?;
-        let mut count = Count::new(MESSAGES as usize);
+        let mut count = DeliveryCounter::new(MESSAGES as usize);
         let (committed, killed) = (Cell::new(0), Cell::new(false));
         let script = self.script;
         let write = async {
@@ -232,11 +232,11 @@ impl DemoStage {
                 let arrival = self
                     .wait_for_record("the first of the 20,000 messages to arrive")
                     .await?;
-                count_arrival(&mut count, &arrival)?;
+                count_consumed_record(&mut count, &arrival)?;
             }
             let running = self.running.take();
-            let pid = running.as_ref().map(Running::pid).unwrap_or_default();
-            running.map(Running::kill).transpose()?;
+            let pid = running.as_ref().map(RelayProcess::pid).unwrap_or_default();
+            running.map(RelayProcess::kill).transpose()?;
             killed.set(true);
             page.print_text(&format!("$ kill -9 {pid}"))?;
             page.print_text(&format!(
@@ -263,7 +263,7 @@ impl DemoStage {
             let arrival = self
                 .wait_for_record("the rest of the 20,000 messages to arrive")
                 .await?;
-            count_arrival(&mut count, &arrival)?;
+            count_consumed_record(&mut count, &arrival)?;
         }
         // Stop the relay first, so that no more records can arrive during the final count.
         if let Some(running) = self.running.take() {
@@ -271,13 +271,13 @@ impl DemoStage {
         }
         while !self.broker.is_drained().await? {
             let arrival = self.wait_for_record("the last records to be read from Kafka").await?;
-            count_arrival(&mut count, &arrival)?;
+            count_consumed_record(&mut count, &arrival)?;
         }
         print_counts(page, &count)
     }
 }
 
-fn print_counts(page: &Page, count: &Count) -> Result<(), DemoError> {
+fn print_counts(page: &DemoPrinter, count: &DeliveryCounter) -> Result<(), DemoError> {
     let verdict = count.verdict();
     page.print_heading("Message counts")?;
     page.print_count("committed", MESSAGES, None, "")?;
@@ -307,13 +307,13 @@ fn print_counts(page: &Page, count: &Count) -> Result<(), DemoError> {
 }
 
 /// Builds the SQL for the next transaction, after `done` messages have been committed.
-fn next_transaction_sql(script: &Script, done: u64) -> String {
+fn next_transaction_sql(script: &DemoScript, done: u64) -> String {
     (script.messages)(done + 1, done + PER_TRANSACTION, KEYS)
 }
 
 async fn commit_next_transaction(
     application: &mut DemoConnection,
-    script: &Script,
+    script: &DemoScript,
     committed: &Cell<u64>,
 ) -> Result<(), DemoError> {
     let transaction = next_transaction_sql(script, committed.get());
@@ -323,7 +323,7 @@ async fn commit_next_transaction(
 }
 
 /// Adds a received record to the count, and fails if it is not one of the demo's numbered messages.
-fn count_arrival(count: &mut Count, arrival: &Arrival) -> Result<(), DemoError> {
+fn count_consumed_record(count: &mut DeliveryCounter, arrival: &ConsumedRecord) -> Result<(), DemoError> {
     #[derive(serde::Deserialize)]
     struct DemoPayload {
         n: u64,
@@ -334,18 +334,18 @@ fn count_arrival(count: &mut Count, arrival: &Arrival) -> Result<(), DemoError> 
         return Err(unexpected_record_error(arrival));
     };
     count
-        .record_arrival(&arrival.key, n, id)
+        .record_delivery(&arrival.key, n, id)
         .map_err(|_| unexpected_record_error(arrival))
 }
 
-fn unexpected_record_error(arrival: &Arrival) -> DemoError {
+fn unexpected_record_error(arrival: &ConsumedRecord) -> DemoError {
     DemoError::Stranger {
         topic: arrival.topic.clone(),
         what: format!("key `{}`, payload `{}`", arrival.key, arrival.payload),
     }
 }
 
-fn print_arrival(page: &Page, arrival: &Arrival) -> Result<(), DemoError> {
+fn print_consumed_record(page: &DemoPrinter, arrival: &ConsumedRecord) -> Result<(), DemoError> {
     page.print_text("A record arrives in Kafka:")?;
     page.print_labelled_value("topic", &arrival.topic)?;
     page.print_labelled_value("key", &arrival.key)?;

@@ -102,14 +102,14 @@ impl FilterArguments {
 /// The error for a text that is neither a timestamp nor a duration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("expected a time such as 2026-11-28T05:17:01Z, or an age, which is {DURATION}")]
-pub(in crate::cli) struct ParseMomentError;
+pub(in crate::cli) struct ParseTimeError;
 
-pub(in crate::cli) fn parse_time_argument(text: &str) -> Result<SystemTime, ParseMomentError> {
+pub(in crate::cli) fn parse_time_argument(text: &str) -> Result<SystemTime, ParseTimeError> {
     if let Some(back) = parse_duration(text) {
-        return SystemTime::now().checked_sub(back).ok_or(ParseMomentError);
+        return SystemTime::now().checked_sub(back).ok_or(ParseTimeError);
     }
-    let timestamp: Timestamp = text.parse().map_err(|_| ParseMomentError)?;
-    timestamp.try_into().map_err(|_| ParseMomentError)
+    let timestamp: Timestamp = text.parse().map_err(|_| ParseTimeError)?;
+    timestamp.try_into().map_err(|_| ParseTimeError)
 }
 
 #[cfg(test)]
@@ -117,7 +117,7 @@ mod tests {
     use std::time::{Duration, UNIX_EPOCH};
 
     use super::*;
-    use crate::stores::dead_letters::{DeadLetterId, Replay};
+    use crate::stores::dead_letters::{DeadLetterId, LastReplay};
 
     fn letter() -> StoredDeadLetter {
         StoredDeadLetter {
@@ -234,7 +234,7 @@ mod tests {
         let listed = |id, outcome: Option<&str>| ListedDeadLetter {
             id: DeadLetterId::Row(id),
             letter: letter(),
-            replay: outcome.map(|outcome| Replay {
+            replay: outcome.map(|outcome| LastReplay {
                 at: "t".to_owned(),
                 outcome: outcome.to_owned(),
             }),
@@ -272,7 +272,7 @@ mod tests {
         );
         assert!(parse_time_argument("2h").is_ok_and(|moment| moment < SystemTime::now()));
         for text in ["", "yesterday", "2026-11-28", "-2h"] {
-            assert_eq!(parse_time_argument(text), Err(ParseMomentError), "{text}");
+            assert_eq!(parse_time_argument(text), Err(ParseTimeError), "{text}");
         }
     }
 }

@@ -7,10 +7,10 @@ use std::time::SystemTime;
 use super::DlqTarget;
 use super::error::DlqError;
 use super::filter::FilterArguments;
-use crate::config::{DeadLetterStorage, Kafka, Pipeline};
+use crate::config::{DeadLetterStorage, KafkaConfig, Pipeline};
 use crate::processors::RefusedEvents;
 use crate::stores::dead_letters::{
-    DeadLetterId, DeadLetterStore, DeadLetterTopicError, FieldNames, ListedDeadLetter, SharedDeadLetters,
+    DeadLetterId, DeadLetterStore, DeadLetterTopicError, EventHeaderNames, ListedDeadLetter, SharedDeadLetters,
     StoredDeadLetter, TopicContents, read_topic,
 };
 
@@ -31,7 +31,7 @@ pub(super) enum OpenedStore<'p> {
     },
     Shared(SharedDeadLetters),
     Topic {
-        cluster: &'p Kafka,
+        cluster: &'p KafkaConfig,
         name: &'p str,
         pipeline: &'p Pipeline,
     },
@@ -150,7 +150,7 @@ impl<'p> OpenedStore<'p> {
                 pipeline,
             } => {
                 let (cluster, name) = (cluster.clone(), (*name).to_owned());
-                let fields = FieldNames::from_pipeline(pipeline);
+                let fields = EventHeaderNames::from_pipeline(pipeline);
                 let read = tokio::task::spawn_blocking(move || read_topic(&cluster, &name, &fields, wanted));
                 match read.await {
                     Ok(read) => Ok(read?),

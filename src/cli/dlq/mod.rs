@@ -33,7 +33,7 @@ use filter::FilterArguments;
 use letter_store::OpenedDeadLetters;
 pub(super) use letter_store::read_dead_lettered_events;
 use purge::PurgeArguments;
-use replay::ReplayArguments;
+use replay::DlqReplayArguments;
 
 #[derive(Debug, Args)]
 pub(super) struct DlqArguments {
@@ -60,7 +60,7 @@ enum DlqCommand {
              50\n\nDead letters that were already replayed are skipped, unless you pass --again. The exit code is 1 \
              if at least one dead letter failed."
     )]
-    Replay(ReplayArguments),
+    Replay(DlqReplayArguments),
     /// Delete dead letters permanently.
     #[command(
         after_help = "Example:\n  tailpost dlq purge pipelines/orders.yaml --replayed yes --until 7d\n\nIn a Kafka topic, you \
@@ -185,7 +185,7 @@ async fn run_subcommand(pipeline: &Pipeline, command: &DlqCommand) -> Result<Exi
         DlqCommand::Purge(arguments) => purge::run(&mut stored, arguments).await?,
         DlqCommand::Stats(arguments) => {
             let letters = stored.read_matching(&arguments.filter).await?;
-            let stats = stats::Stats::from_dead_letters(&letters);
+            let stats = stats::DeadLetterStats::from_dead_letters(&letters);
             match arguments.json {
                 true => print(&[stats.to_json()?, b"\n".to_vec()].concat())?,
                 false => print(stats.to_text().as_bytes())?,

@@ -9,8 +9,8 @@ use super::error::DlqError;
 use super::filter::FilterArguments;
 use super::letter_store::{OpenedDeadLetters, OpenedStore};
 use super::{DlqTarget, print};
-use crate::clients::kafka::admin::Admin;
-use crate::config::Kafka;
+use crate::clients::kafka::admin::KafkaAdmin;
+use crate::config::KafkaConfig;
 use crate::model::time::calendar::rfc3339;
 use crate::stores::dead_letters::{DeadLetterId, ListedDeadLetter, StoredDeadLetter};
 
@@ -56,7 +56,7 @@ pub(super) async fn run(stored: &mut OpenedDeadLetters<'_>, arguments: &PurgeArg
 /// Purges a dead-letter topic. Kafka can only delete everything before an offset.
 async fn purge_topic(
     stored: &mut OpenedDeadLetters<'_>,
-    cluster: &Kafka,
+    cluster: &KafkaConfig,
     topic: &str,
     arguments: &PurgeArguments,
 ) -> Result<(), DlqError> {
@@ -67,7 +67,7 @@ async fn purge_topic(
     let until = arguments.filter.until.map(rfc3339);
     let is_old = |letter: &StoredDeadLetter| until.as_ref().is_none_or(|until| letter.parked_at < *until);
     let is_own = |letter: &StoredDeadLetter| arguments.all_pipelines || letter.pipeline == stored.owner;
-    let count_before = |cuts: &Cuts| {
+    let count_before = |cuts: &PurgeOffsets| {
         let letters = held.letters.iter().filter(|listed| is_own(&listed.letter));
         letters.filter(|listed| is_before_purge_offset(listed.id, cuts)).count()
     };
@@ -79,7 +79,7 @@ async fn purge_topic(
             topic: topic.to_owned(),
             source,
         };
-        let admin = Admin::new(cluster).map_err(failed)?;
+        let admin = KafkaAdmin::new(cluster).map_err(failed)?;
         admin.delete_records_before(topic, &old_and_own).await.map_err(failed)?;
         print(format!("{count} purged\n").as_bytes())?;
     }
@@ -93,14 +93,14 @@ async fn purge_topic(
 }
 
 /// For each partition, the offset before which records are deleted.
-type Cuts = BTreeMap<i32, i64>;
+type PurgeOffsets = BTreeMap<i32, i64>;
 
 /// Moves each cut back to the first dead letter of its partition that must stay.
 fn limit_purge_offsets(
     letters: &[ListedDeadLetter],
-    mut cuts: Cuts,
+    mut cuts: PurgeOffsets,
     may_go: impl Fn(&StoredDeadLetter) -> bool,
-) -> Cuts {
+) -> PurgeOffsets {
     for listed in letters.iter().filter(|listed| !may_go(&listed.letter)) {
         if let DeadLetterId::Record { partition, offset } = listed.id {
             cuts.entry(partition).and_modify(|cut| *cut = offset.min(*cut));
@@ -109,7 +109,7 @@ fn limit_purge_offsets(
     cuts
 }
 
-fn is_before_purge_offset(id: DeadLetterId, cuts: &Cuts) -> bool {
+fn is_before_purge_offset(id: DeadLetterId, cuts: &PurgeOffsets) -> bool {
     matches!(id, DeadLetterId::Record { partition, offset } if cuts.get(&partition).is_some_and(|cut| offset < *cut))
 }
 

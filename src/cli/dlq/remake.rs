@@ -10,14 +10,14 @@ use crate::clients::schema_registry::SchemaLookups;
 use crate::config::Pipeline;
 use crate::model::record::Record;
 use crate::model::report::error_text::error_chain;
-use crate::processors::{Chain, Outcome, ProcessError, Revived};
+use crate::processors::{ProcessError, ProcessOutcome, ProcessorChain, RestoredEvent};
 use crate::sources::layouts;
 use crate::status::PipelineStatus;
 use crate::stores::dead_letters::StoredDeadLetter;
 
 /// The command-line options that affect how the record is built.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct RemakeOptions<'a> {
+pub(super) struct RebuildOptions<'a> {
     pub(super) to: Option<&'a str>,
     pub(super) as_is: bool,
     pub(super) is_masked: Option<bool>,
@@ -26,7 +26,7 @@ pub(super) struct RemakeOptions<'a> {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Remade {
+pub(super) enum RebuildOutcome {
     Record(Box<Record>),
     /// The processors refuse the event again, for this reason.
     Invalid(String),
@@ -41,15 +41,15 @@ pub(super) enum Remade {
 pub(super) async fn rebuild_record(
     letter: &StoredDeadLetter,
     pipeline: &Pipeline,
-    options: RemakeOptions<'_>,
-) -> Result<Remade, String> {
+    options: RebuildOptions<'_>,
+) -> Result<RebuildOutcome, String> {
     let Some(stored) = letter.stored_event().filter(|_| !options.as_is) else {
         return Ok(reuse_stored_record(letter, options.to));
     };
-    let Revived { event, processors } = match stored.restore_for_replay(pipeline, options.is_masked) {
+    let RestoredEvent { event, processors } = match stored.restore_for_replay(pipeline, options.is_masked) {
         Ok(revived) => revived,
         Err(error) => {
-            return Ok(Remade::LeftOut(format!(
+            return Ok(RebuildOutcome::LeftOut(format!(
                 "{error}; pass `--as-is --to TARGET` to send the stored value unchanged"
             )));
         }
@@ -57,7 +57,7 @@ pub(super) async fn rebuild_record(
     let Some(event) =
         layouts::prepare_event_for_replay(pipeline.source.outbox_fields(), event, stored.is_layout_mismatch())
     else {
-        return Ok(Remade::LeftOut(
+        return Ok(RebuildOutcome::LeftOut(
             "its row does not hold exactly one message for tailpost".to_owned(),
         ));
     };
@@ -70,7 +70,7 @@ pub(super) async fn rebuild_record(
     }
     // Use a new processor chain for each event, so that no sequence numbers are compared: the running pipeline owns
     // them and has moved on.
-    let mut chain = Chain::new(&pipeline);
+    let mut chain = ProcessorChain::new(&pipeline);
     let mut outcome = chain.process(event);
     let (mut lookups, status) = (
         SchemaLookups::new([]),
@@ -78,51 +78,53 @@ pub(super) async fn rebuild_record(
     );
     loop {
         match outcome {
-            Ok(Outcome::Publish(mut record)) => {
+            Ok(ProcessOutcome::Publish(mut record)) => {
                 if let Some(to) = options.to {
                     // Drop the partition number, which belongs to the event's original topic.
                     (record.topic, record.partition) = (Arc::from(to), None);
                 }
-                return Ok(Remade::Record(Box::new(record)));
+                return Ok(RebuildOutcome::Record(Box::new(record)));
             }
-            Ok(Outcome::Skip(reason)) => {
-                return Ok(Remade::LeftOut(format!(
+            Ok(ProcessOutcome::Skip(reason)) => {
+                return Ok(RebuildOutcome::LeftOut(format!(
                     "the pipeline file skips its event ({})",
                     reason.label()
                 )));
             }
             Err(error) => {
-                return Ok(Remade::Invalid(format!(
+                return Ok(RebuildOutcome::Invalid(format!(
                     "{}: {error}",
                     error.dead_letter_reason().label()
                 )));
             }
-            Ok(Outcome::Wait) => {
+            Ok(ProcessOutcome::Wait) => {
                 outcome = fetch_schema_and_resume(&mut chain, &mut lookups, &status, options.patience).await?
             }
         }
     }
 }
 
-fn reuse_stored_record(letter: &StoredDeadLetter, to: Option<&str>) -> Remade {
+fn reuse_stored_record(letter: &StoredDeadLetter, to: Option<&str>) -> RebuildOutcome {
     match to.or(letter.target.as_deref()) {
-        _ if letter.is_payload_omitted() => Remade::LeftOut(
+        _ if letter.is_payload_omitted() => RebuildOutcome::LeftOut(
             "the dead letter is only a stub: the event's content was not stored. `tailpost replay` can \
                  send it while the log or the outbox has it; with `cleanup`, give --kept"
                 .to_owned(),
         ),
-        Some(target) => Remade::Record(Box::new(letter.to_original_record(Arc::from(target)))),
-        None => Remade::LeftOut("the target of the dead letter is not known; pass --to with a topic or URL".to_owned()),
+        Some(target) => RebuildOutcome::Record(Box::new(letter.to_original_record(Arc::from(target)))),
+        None => RebuildOutcome::LeftOut(
+            "the target of the dead letter is not known; pass --to with a topic or URL".to_owned(),
+        ),
     }
 }
 
 /// Fetches the schema that the chain's event waits for, and goes on with the event.
 pub(in crate::cli) async fn fetch_schema_and_resume(
-    chain: &mut Chain,
+    chain: &mut ProcessorChain,
     lookups: &mut SchemaLookups,
     status: &PipelineStatus,
     patience: Duration,
-) -> Result<Result<Outcome, ProcessError>, String> {
+) -> Result<Result<ProcessOutcome, ProcessError>, String> {
     let committed_us = chain.event_awaiting_schema().map_or(0, |event| event.commit_time_us);
     let answer = tokio::time::timeout(
         patience,
@@ -150,8 +152,8 @@ mod tests {
     #[test]
     fn a_dead_letter_without_content_or_target_yields_no_record_to_replay() {
         let target = |headers: &[(&str, &str)], to| match reuse_stored_record(&letter(headers), to) {
-            Remade::Record(record) => Ok(record.topic.to_string()),
-            Remade::LeftOut(why) | Remade::Invalid(why) => Err(why),
+            RebuildOutcome::Record(record) => Ok(record.topic.to_string()),
+            RebuildOutcome::LeftOut(why) | RebuildOutcome::Invalid(why) => Err(why),
         };
         let headers = [
             (names::REASON, "permanent_failure"),

@@ -15,21 +15,21 @@ use super::DlqTarget;
 use super::error::DlqError;
 use super::filter::{FilterArguments, YesNo};
 use super::letter_store::{OpenedDeadLetters, OpenedStore};
-use super::remake::{Remade, RemakeOptions, rebuild_record};
-use super::sender::{ReplayDelivery, Sender};
+use super::remake::{RebuildOptions, RebuildOutcome, rebuild_record};
+use super::sender::{ReplayDelivery, ReplaySender};
 use crate::cli::{self, output};
 use crate::config::syntax::quantity::{DURATION, parse_duration};
-use crate::config::{Dispatches, Pipeline, SinkConfig};
+use crate::config::{DispatchConfig, Pipeline, SinkConfig};
 use crate::model::record::{Header, OrderingKey, REPLAYED_AT, Record};
 use crate::model::time::calendar::rfc3339;
-use crate::status::trace::span::Parent;
+use crate::status::trace::span::ParentSpan;
 use crate::stores::audit::{AuditEntry, AuditOutcome, DispatchLog};
 use crate::stores::dead_letters::{DeadLetterId, ListedDeadLetter, PUBLISHED, StoredDeadLetter, replay_marker_record};
 
 const REPLAY_OF: &str = "tailpost-replay-of";
 
 #[derive(Debug, Args)]
-pub(super) struct ReplayArguments {
+pub(super) struct DlqReplayArguments {
     #[command(flatten)]
     pub(super) target: DlqTarget,
     /// The ID of one dead letter, as `tailpost dlq list` shows it.
@@ -97,7 +97,7 @@ fn parse_timeout(text: &str) -> Result<Duration, ParseValueError> {
 
 /// The number of dead letters with each outcome.
 #[derive(Debug, Default)]
-struct Counts {
+struct ReplayCounts {
     published: usize,
     failed: usize,
     left_out: usize,
@@ -106,7 +106,7 @@ struct Counts {
 pub(super) async fn run(
     pipeline: &Pipeline,
     stored: &mut OpenedDeadLetters<'_>,
-    arguments: &ReplayArguments,
+    arguments: &DlqReplayArguments,
 ) -> Result<ExitCode, DlqError> {
     let is_http = |sink: &SinkConfig| matches!(sink, SinkConfig::Http(_));
     if let Some(to) = &arguments.to
@@ -129,7 +129,7 @@ pub(super) async fn run(
     if let Err(error @ (DlqError::NotToBeSent { .. } | DlqError::Output(_))) = result {
         return Err(error);
     }
-    let Counts {
+    let ReplayCounts {
         published,
         failed,
         left_out,
@@ -149,24 +149,24 @@ pub(super) async fn run(
 /// The state of one run of `tailpost dlq replay`.
 struct Replayer<'a, 'p> {
     stored: &'a mut OpenedDeadLetters<'p>,
-    arguments: &'a ReplayArguments,
+    arguments: &'a DlqReplayArguments,
     /// For each sink, a copy of the pipeline with only that sink, and a sender to it. The leading sink comes first.
-    sinks: Vec<(Pipeline, Sender)>,
+    sinks: Vec<(Pipeline, ReplaySender)>,
     dispatches: Option<DispatchLog>,
     pace: Option<Interval>,
     /// Whether records or dispatch records go to standard output. If so, progress lines must not go there.
     is_stdout_taken: bool,
-    counts: Counts,
+    counts: ReplayCounts,
 }
 
 impl<'a, 'p> Replayer<'a, 'p> {
     fn new(
         pipeline: &Pipeline,
         stored: &'a mut OpenedDeadLetters<'p>,
-        arguments: &'a ReplayArguments,
+        arguments: &'a DlqReplayArguments,
     ) -> Result<Self, DlqError> {
         let sinks = pipeline.single_sink_pipelines().map(|pipeline| {
-            let sender = Sender::new(&pipeline, arguments.timeout);
+            let sender = ReplaySender::new(&pipeline, arguments.timeout);
             (pipeline, sender)
         });
         Ok(Self {
@@ -183,8 +183,8 @@ impl<'a, 'p> Replayer<'a, 'p> {
                 pace
             }),
             is_stdout_taken: pipeline.sinks().any(|sink| matches!(sink, SinkConfig::Stdout(_)))
-                || matches!(pipeline.dispatches, Some(Dispatches::Stdout)),
-            counts: Counts::default(),
+                || matches!(pipeline.dispatches, Some(DispatchConfig::Stdout)),
+            counts: ReplayCounts::default(),
         })
     }
 
@@ -193,11 +193,11 @@ impl<'a, 'p> Replayer<'a, 'p> {
         let arguments = self.arguments;
         // A dead letter that names no sink belongs to the leading sink.
         let is_its_sink =
-            |(pipeline, _): &(Pipeline, Sender)| letter.sink.is_empty() || pipeline.sink.id() == letter.sink;
+            |(pipeline, _): &(Pipeline, ReplaySender)| letter.sink.is_empty() || pipeline.sink.id() == letter.sink;
         let Some(sink) = self.sinks.iter().position(is_its_sink) else {
             return self.report_left_out(id, "the dead letter's sink is not in the pipeline file");
         };
-        let options = RemakeOptions {
+        let options = RebuildOptions {
             to: arguments.to.as_deref(),
             as_is: arguments.as_is,
             is_masked: arguments.masked.map(|masked| masked == YesNo::Yes),
@@ -205,21 +205,21 @@ impl<'a, 'p> Replayer<'a, 'p> {
         };
         let remade = rebuild_record(letter, &self.sinks[sink].0, options).await;
         match remade.map_err(|why| DlqError::Schema { id, why })? {
-            Remade::LeftOut(why) if arguments.id.is_some() => Err(DlqError::NotToBeSent { id, why }),
-            Remade::LeftOut(why) => self.report_left_out(id, &why),
-            Remade::Invalid(why) if arguments.dry_run => {
+            RebuildOutcome::LeftOut(why) if arguments.id.is_some() => Err(DlqError::NotToBeSent { id, why }),
+            RebuildOutcome::LeftOut(why) => self.report_left_out(id, &why),
+            RebuildOutcome::Invalid(why) if arguments.dry_run => {
                 self.counts.failed += 1;
                 self.print_progress(format!("{id}\twould fail: {why}\n"))
             }
-            Remade::Invalid(why) => {
+            RebuildOutcome::Invalid(why) => {
                 store_replay_outcome(self.stored, &mut self.sinks[sink].1, id, SystemTime::now(), Some(&why)).await?;
                 self.report_failed(id, &why)
             }
-            Remade::Record(record) if arguments.dry_run => {
+            RebuildOutcome::Record(record) if arguments.dry_run => {
                 self.counts.published += 1;
                 self.print_progress(format!("{id}\twould go to {}\n", record.topic))
             }
-            Remade::Record(record) => self.send_record(sink, id, letter, *record).await,
+            RebuildOutcome::Record(record) => self.send_record(sink, id, letter, *record).await,
         }
     }
 
@@ -308,7 +308,7 @@ impl<'a, 'p> Replayer<'a, 'p> {
 /// The dead letters that the arguments select, in the order in which they were stored.
 async fn select_dead_letters(
     stored: &mut OpenedDeadLetters<'_>,
-    arguments: &ReplayArguments,
+    arguments: &DlqReplayArguments,
 ) -> Result<Vec<ListedDeadLetter>, DlqError> {
     if let Some(id) = arguments.id {
         if !arguments.filter.is_empty() {
@@ -368,14 +368,14 @@ fn replay_audit_entry(letter: &StoredDeadLetter, record: &Record, why: Option<St
         last_error: why,
         repeated: true,
         time: SystemTime::now(),
-        context: Parent::from_record(record).map(|parent| parent.context),
+        context: ParentSpan::from_record(record).map(|parent| parent.context),
     }
 }
 
 /// Notes in the store how a replay ended. `why` is `None` if the target has the record.
 async fn store_replay_outcome(
     stored: &mut OpenedDeadLetters<'_>,
-    sender: &mut Sender,
+    sender: &mut ReplaySender,
     id: DeadLetterId,
     now: SystemTime,
     why: Option<&str>,

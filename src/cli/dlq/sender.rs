@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use crate::config::Pipeline;
 use crate::model::delivery::DeliveryError;
-use crate::model::outgoing::Outgoing;
-use crate::model::progress::{Fate, Progress};
+use crate::model::outgoing::OutgoingRecord;
+use crate::model::progress::{RecordOutcome, WatermarkProgress};
 use crate::model::record::Record;
 use crate::relay::window::{InFlightWindow, WindowLimits};
-use crate::sinks::{AnySink, GivenBack, NotTaken, Sink, SinkError, SinkParts, poll_reports_once};
+use crate::sinks::{AnySink, ReturnReason, ReturnedRecord, Sink, SinkError, SinkParts, poll_reports_once};
 use crate::status::PipelineStatus;
 
 /// The outcome of sending one record.
@@ -23,20 +23,20 @@ pub(super) enum ReplayDelivery {
 }
 
 /// Sends replayed records to one sink, which it creates on demand.
-pub(super) struct Sender {
+pub(super) struct ReplaySender {
     parts: SinkParts,
     status: Arc<PipelineStatus>,
     patience: Duration,
-    session: Option<Session>,
+    session: Option<SinkSession>,
 }
 
 /// One session of the sink, with its in-flight window.
-struct Session {
+struct SinkSession {
     sink: AnySink,
     window: InFlightWindow,
 }
 
-impl Sender {
+impl ReplaySender {
     /// `patience` is the time limit for delivering one record.
     pub(super) fn new(pipeline: &Pipeline, patience: Duration) -> Self {
         Self {
@@ -63,7 +63,7 @@ impl Sender {
     pub(super) async fn deliver(&mut self, record: &Record) -> Result<ReplayDelivery, SinkError> {
         let mut session = match self.session.take() {
             Some(session) => session,
-            None => Session::new(&self.parts, &self.status)?,
+            None => SinkSession::new(&self.parts, &self.status)?,
         };
         let delivered = tokio::time::timeout(self.patience, Box::pin(session.deliver(record.clone()))).await;
         match delivered {
@@ -91,7 +91,7 @@ impl Sender {
     }
 }
 
-impl Session {
+impl SinkSession {
     fn new(parts: &SinkParts, status: &Arc<PipelineStatus>) -> Result<Self, SinkError> {
         let window = InFlightWindow::new(WindowLimits {
             events: 1,
@@ -105,16 +105,16 @@ impl Session {
     async fn deliver(&mut self, record: Record) -> Result<ReplayDelivery, SinkError> {
         let bytes = record.byte_len() as u64;
         let commit_time_us = record.timestamp_ms.saturating_mul(1000);
-        let mut next = Outgoing::Record(record);
-        while let Err(GivenBack { outgoing, reason }) = self.sink.send(self.window.next_seq(), next) {
-            if let NotTaken::Rejected(error) = reason {
+        let mut next = OutgoingRecord::Record(record);
+        while let Err(ReturnedRecord { outgoing, reason }) = self.sink.send(self.window.next_seq(), next) {
+            if let ReturnReason::Rejected(error) = reason {
                 return Ok(ReplayDelivery::Refused(error));
             }
             next = *outgoing;
             self.sink.ready().await?;
         }
         self.window
-            .add_sent_record(bytes, commit_time_us, Instant::now(), Fate::Published);
+            .add_sent_record(bytes, commit_time_us, Instant::now(), RecordOutcome::Published);
         self.sink.flush();
         loop {
             poll_reports_once(&mut self.sink);
@@ -124,7 +124,7 @@ impl Session {
             if let Some(failure) = self.window.take_failures().pop() {
                 return Err(failure.error.into());
             }
-            self.window.advance_watermark(&mut Progress::default());
+            self.window.advance_watermark(&mut WatermarkProgress::default());
             if self.window.is_empty() {
                 return Ok(ReplayDelivery::Acked);
             }

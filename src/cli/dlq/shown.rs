@@ -294,7 +294,7 @@ mod tests {
 
     use super::*;
     use crate::model::record::Header;
-    use crate::stores::dead_letters::{DeadLetterId, Replay};
+    use crate::stores::dead_letters::{DeadLetterId, LastReplay};
 
     fn listed(value: &'static [u8]) -> ListedDeadLetter {
         ListedDeadLetter {
@@ -326,7 +326,7 @@ mod tests {
                 }],
                 notes: vec![("tailpost-dlq-prefix".to_owned(), "outbox".to_owned())],
             },
-            replay: Some(Replay {
+            replay: Some(LastReplay {
                 at: "t".to_owned(),
                 outcome: "failed: no".to_owned(),
             }),

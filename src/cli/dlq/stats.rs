@@ -11,7 +11,7 @@ use super::error::DlqError;
 
 /// Counts of dead letters by replay state, reason, event type and target.
 #[derive(Debug, Default, Serialize)]
-pub(super) struct Stats<'a> {
+pub(super) struct DeadLetterStats<'a> {
     letters: usize,
     replayed: usize,
     not_replayed: usize,
@@ -22,7 +22,7 @@ pub(super) struct Stats<'a> {
     by_target: BTreeMap<&'a str, usize>,
 }
 
-impl<'a> Stats<'a> {
+impl<'a> DeadLetterStats<'a> {
     pub(super) fn from_dead_letters(letters: &'a [ListedDeadLetter]) -> Self {
         let mut stats = Self {
             letters: letters.len(),

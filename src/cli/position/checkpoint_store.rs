@@ -5,17 +5,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::error::PositionError;
-use super::{PositionOwner, StoreKind};
-use crate::config::{Checkpoint, CheckpointTopic, Kafka, Pipeline, SharedStorage};
+use super::{CheckpointArguments, StoreKind};
+use crate::config::{CheckpointConfig, CheckpointTopic, KafkaConfig, Pipeline, SharedStorage};
 use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
 use crate::stores::checkpoints::file::FileStore;
 use crate::stores::checkpoints::kafka::{KafkaStore, WrittenBy};
 use crate::stores::checkpoints::shared::SharedStore;
-use crate::stores::checkpoints::{CheckpointError, CheckpointStore, Document, Heading, Store};
+use crate::stores::checkpoints::{AnyCheckpointStore, CheckpointError, CheckpointOwner, CheckpointStore, Document};
 
 /// A pipeline and the checkpoint store to use: the store in the pipeline file, unless `--store` names another.
-pub(super) struct StoredPosition<'p> {
+pub(super) struct PipelineCheckpoint<'p> {
     pub(super) pipeline: &'p Pipeline,
     state_dir: &'p Path,
     place: CheckpointLocation<'p>,
@@ -24,13 +24,13 @@ pub(super) struct StoredPosition<'p> {
 /// The location of a checkpoint: a file, a Kafka topic or a shared store.
 pub(super) enum CheckpointLocation<'p> {
     File,
-    Topic(&'p Kafka, CheckpointTopic),
+    Topic(&'p KafkaConfig, CheckpointTopic),
     Shared(&'p Arc<SharedStorage>),
 }
 
 /// What an operator's command changes in a checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Change {
+pub(super) enum CheckpointChange {
     /// The position comes from another store.
     Import,
     /// The position is set by hand, so events may be missing.
@@ -39,8 +39,8 @@ pub(super) enum Change {
     Selection,
 }
 
-impl<'p> StoredPosition<'p> {
-    pub(super) fn new(pipeline: &'p Pipeline, target: &'p PositionOwner) -> Result<Self, PositionError> {
+impl<'p> PipelineCheckpoint<'p> {
+    pub(super) fn new(pipeline: &'p Pipeline, target: &'p CheckpointArguments) -> Result<Self, PositionError> {
         Self::with_store_override(pipeline, &target.state_dir, target.store)
     }
 
@@ -57,10 +57,12 @@ impl<'p> StoredPosition<'p> {
             ))
         };
         let place: Result<_, PositionError> = match (store, &pipeline.checkpoint) {
-            (Some(StoreKind::File), _) | (None, Checkpoint::File) => Ok(CheckpointLocation::File),
-            (None, Checkpoint::Shared(place)) => Ok(CheckpointLocation::Shared(place)),
-            (Some(StoreKind::Kafka) | None, Checkpoint::Kafka(topic)) => in_topic(topic.clone()),
-            (Some(StoreKind::Kafka), Checkpoint::File | Checkpoint::Shared(_)) => in_topic(CheckpointTopic::default()),
+            (Some(StoreKind::File), _) | (None, CheckpointConfig::File) => Ok(CheckpointLocation::File),
+            (None, CheckpointConfig::Shared(place)) => Ok(CheckpointLocation::Shared(place)),
+            (Some(StoreKind::Kafka) | None, CheckpointConfig::Kafka(topic)) => in_topic(topic.clone()),
+            (Some(StoreKind::Kafka), CheckpointConfig::File | CheckpointConfig::Shared(_)) => {
+                in_topic(CheckpointTopic::default())
+            }
         };
         Ok(Self {
             pipeline,
@@ -103,8 +105,8 @@ impl<'p> StoredPosition<'p> {
         self.checkpoint_owner().build_document(position)
     }
 
-    fn checkpoint_owner(&self) -> Heading {
-        Heading::new(&self.pipeline.name, self.pipeline.source.id())
+    fn checkpoint_owner(&self) -> CheckpointOwner {
+        CheckpointOwner::new(&self.pipeline.name, self.pipeline.source.id())
     }
 
     /// Reads the last saved position without shutting out a running instance.
@@ -124,11 +126,13 @@ impl<'p> StoredPosition<'p> {
     }
 
     /// Opens the checkpoint store for saving. Once the store is loaded, all other writers are shut out.
-    fn open_store(&self, heading: Heading) -> Result<Store, CheckpointError> {
+    fn open_store(&self, heading: CheckpointOwner) -> Result<AnyCheckpointStore, CheckpointError> {
         Ok(match &self.place {
-            CheckpointLocation::File => Store::File(FileStore::open(self.state_dir, heading)?),
-            CheckpointLocation::Topic(cluster, topic) => Store::Kafka(self.kafka_store(cluster, topic, heading)),
-            CheckpointLocation::Shared(place) => Store::Shared(SharedStore::new(place, heading)),
+            CheckpointLocation::File => AnyCheckpointStore::File(FileStore::open(self.state_dir, heading)?),
+            CheckpointLocation::Topic(cluster, topic) => {
+                AnyCheckpointStore::Kafka(self.kafka_store(cluster, topic, heading))
+            }
+            CheckpointLocation::Shared(place) => AnyCheckpointStore::Shared(SharedStore::new(place, heading)),
         })
     }
 
@@ -148,17 +152,17 @@ impl<'p> StoredPosition<'p> {
     /// once it succeeds between two attempts of that instance, the instance reads the new position.
     pub(super) async fn replace_position(
         &self,
-        choose: impl Fn(&Saved) -> Result<Position, PositionError>,
-        change: Change,
-    ) -> Result<(Saved, Position), PositionError> {
+        choose: impl Fn(&SavedCheckpoint) -> Result<Position, PositionError>,
+        change: CheckpointChange,
+    ) -> Result<(SavedCheckpoint, Position), PositionError> {
         let mut tries = 1;
         loop {
             let mut store = self.open_store(self.checkpoint_owner())?;
-            let saved = Saved::load(&mut store).await?;
+            let saved = SavedCheckpoint::load(&mut store).await?;
             let position = choose(&saved)?;
             let kept = match change {
-                Change::Position => store.save_manual_position(&position).await,
-                Change::Import | Change::Selection => store.save(&position).await,
+                CheckpointChange::Position => store.save_manual_position(&position).await,
+                CheckpointChange::Import | CheckpointChange::Selection => store.save(&position).await,
             };
             match kept {
                 Err(error) if error.is_fenced() && tries < MOST_TRIES => tries += 1,
@@ -170,7 +174,7 @@ impl<'p> StoredPosition<'p> {
         }
     }
 
-    fn kafka_store(&self, cluster: &Kafka, topic: &CheckpointTopic, heading: Heading) -> KafkaStore {
+    fn kafka_store(&self, cluster: &KafkaConfig, topic: &CheckpointTopic, heading: CheckpointOwner) -> KafkaStore {
         KafkaStore::new(Arc::new(cluster.clone()), topic.clone(), heading, WrittenBy::Operator)
     }
 }
@@ -181,14 +185,14 @@ const MOST_TRIES: u32 = 10;
 
 /// The content of a checkpoint store at the time when it was opened.
 #[derive(Debug)]
-pub(super) enum Saved {
+pub(super) enum SavedCheckpoint {
     Nothing,
     Position(Box<Position>),
     /// A checkpoint exists but cannot be read. Holds the reason.
     Unreadable(String),
 }
 
-impl Saved {
+impl SavedCheckpoint {
     /// Loads the checkpoint, which also makes this process the store's only writer.
     pub(super) async fn load(store: &mut impl CheckpointStore) -> Result<Self, CheckpointError> {
         match store.load().await {
@@ -217,7 +221,7 @@ impl Saved {
     }
 }
 
-impl fmt::Display for Saved {
+impl fmt::Display for SavedCheckpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Nothing => f.write_str("none"),

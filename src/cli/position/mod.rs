@@ -25,7 +25,7 @@ use crate::observe::logs::LogFormat;
 use crate::sources::database::{self, GivenPosition};
 use crate::stores::checkpoints::file::FileStore;
 use crate::stores::checkpoints::{CheckpointError, Document};
-use checkpoint_store::{Change, CheckpointLocation, Saved, StoredPosition};
+use checkpoint_store::{CheckpointChange, CheckpointLocation, PipelineCheckpoint, SavedCheckpoint};
 pub(super) use error::PositionError;
 use set::SetArguments;
 
@@ -72,7 +72,7 @@ enum PositionCommand {
 
 /// The arguments that select a pipeline and its checkpoint store.
 #[derive(Debug, Args)]
-struct PositionOwner {
+struct CheckpointArguments {
     /// The pipeline file.
     #[arg(value_name = "FILE")]
     path: PathBuf,
@@ -93,7 +93,7 @@ enum StoreKind {
 #[derive(Debug, Args)]
 struct PositionShowArguments {
     #[command(flatten)]
-    target: PositionOwner,
+    target: CheckpointArguments,
     /// Print one JSON object instead of text.
     #[arg(long)]
     json: bool,
@@ -102,13 +102,13 @@ struct PositionShowArguments {
 #[derive(Debug, Args)]
 struct PositionExportArguments {
     #[command(flatten)]
-    target: PositionOwner,
+    target: CheckpointArguments,
 }
 
 #[derive(Debug, Args)]
 struct ImportArguments {
     #[command(flatten)]
-    target: PositionOwner,
+    target: CheckpointArguments,
     /// Import the position even if it belongs to another pipeline or source, for example after a rename.
     #[arg(long)]
     as_this: bool,
@@ -137,7 +137,7 @@ pub(super) fn run(arguments: PositionArguments) -> ExitCode {
         Err(code) => return code,
     };
     let result = runtime.block_on(async {
-        let stored = StoredPosition::new(&pipeline, target)?;
+        let stored = PipelineCheckpoint::new(&pipeline, target)?;
         match &arguments.command {
             PositionCommand::Show(arguments) => show::run(&stored, arguments.json).await,
             PositionCommand::Export(_) => export_checkpoint(&stored).await,
@@ -160,7 +160,7 @@ pub(super) fn run(arguments: PositionArguments) -> ExitCode {
     }
 }
 
-async fn export_checkpoint(stored: &StoredPosition<'_>) -> Result<(), PositionError> {
+async fn export_checkpoint(stored: &PipelineCheckpoint<'_>) -> Result<(), PositionError> {
     let Some(position) = stored.peek_position().await? else {
         return Err(stored.nothing_saved_error());
     };
@@ -171,7 +171,7 @@ async fn export_checkpoint(stored: &StoredPosition<'_>) -> Result<(), PositionEr
     output::print(&text).map_err(PositionError::Output)
 }
 
-async fn import_checkpoint(stored: &StoredPosition<'_>, arguments: &ImportArguments) -> Result<(), PositionError> {
+async fn import_checkpoint(stored: &PipelineCheckpoint<'_>, arguments: &ImportArguments) -> Result<(), PositionError> {
     let mut text = Vec::new();
     let mut stdin = std::io::stdin().lock().take(MAX_DOCUMENT_BYTES);
     stdin.read_to_end(&mut text).map_err(PositionError::Input)?;
@@ -179,7 +179,7 @@ async fn import_checkpoint(stored: &StoredPosition<'_>, arguments: &ImportArgume
         true => resolve_debezium_offset(stored.pipeline, &text, arguments.as_this).await?,
         false => parse_exported_position(stored.pipeline, &text, arguments.as_this)?,
     };
-    let free = |saved: &Saved, place: String| match arguments.replace || saved.is_empty_or_equal(&position) {
+    let free = |saved: &SavedCheckpoint, place: String| match arguments.replace || saved.is_empty_or_equal(&position) {
         true => Ok(()),
         false => Err(PositionError::Occupied {
             place,
@@ -193,19 +193,19 @@ async fn import_checkpoint(stored: &StoredPosition<'_>, arguments: &ImportArgume
     };
     if let Some(file) = &mut leftover {
         // The checkpoint file may have advanced since the export.
-        free(&Saved::load(file).await?, stored.describe_file())?;
+        free(&SavedCheckpoint::load(file).await?, stored.describe_file())?;
     }
     // Look first, because opening a shared store shuts out a running pipeline.
     if !matches!(stored.location(), CheckpointLocation::File)
         && !arguments.replace
         && let Ok(Some(saved)) = stored.peek_position().await
     {
-        free(&Saved::Position(Box::new(saved)), stored.describe_store())?;
+        free(&SavedCheckpoint::Position(Box::new(saved)), stored.describe_store())?;
     }
-    let chosen = |saved: &Saved| {
+    let chosen = |saved: &SavedCheckpoint| {
         free(saved, stored.describe_store()).map(|()| saved.carry_over_given_up_rows_flag(position.clone()))
     };
-    let (saved, position) = stored.replace_position(chosen, Change::Import).await?;
+    let (saved, position) = stored.replace_position(chosen, CheckpointChange::Import).await?;
     print_change(stored, &saved, &position)?;
     if let Some(path) = leftover
         .map(FileStore::rename_file_as_moved)
@@ -243,13 +243,17 @@ fn parse_exported_position(pipeline: &Pipeline, text: &[u8], as_this: bool) -> R
 
 /// Reads a pipeline's checkpoint without shutting out a running instance.
 pub(super) async fn peek_checkpoint(pipeline: &Pipeline, state_dir: &Path) -> Result<Option<Position>, PositionError> {
-    Ok(StoredPosition::with_store_override(pipeline, state_dir, None)?
+    Ok(PipelineCheckpoint::with_store_override(pipeline, state_dir, None)?
         .peek_position()
         .await?)
 }
 
 /// Prints the previous and the new position or selection.
-fn print_change(stored: &StoredPosition<'_>, before: &impl Display, now: &impl Display) -> Result<(), PositionError> {
+fn print_change(
+    stored: &PipelineCheckpoint<'_>,
+    before: &impl Display,
+    now: &impl Display,
+) -> Result<(), PositionError> {
     let (name, place) = (&stored.pipeline.name, stored.describe_store());
     let said = format!("pipeline `{name}` in {place}\nbefore: {before}\nnow: {now}\n");
     output::print(said).map_err(PositionError::Output)

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use clap::Args;
 
-use super::checkpoint_store::{Change, Saved, StoredPosition};
+use super::checkpoint_store::{CheckpointChange, PipelineCheckpoint, SavedCheckpoint};
 use super::error::PositionError;
-use super::{PositionOwner, print_change};
+use super::{CheckpointArguments, print_change};
 use crate::config::{GtidStart, MysqlStart};
 use crate::model::position::{BackfillPosition, Lsn, Position};
 use crate::sources::database::{self, GivenPosition};
@@ -14,7 +14,7 @@ use crate::sources::database::{self, GivenPosition};
 #[derive(Debug, Args)]
 pub(super) struct SetArguments {
     #[command(flatten)]
-    pub(super) target: PositionOwner,
+    pub(super) target: CheckpointArguments,
     #[command(flatten)]
     place: NamedPosition,
     /// Confirm that the events between the old and the new position may be skipped or sent again. Required.
@@ -44,7 +44,7 @@ struct NamedPosition {
     selection: bool,
 }
 
-pub(super) async fn run(stored: &StoredPosition<'_>, arguments: &SetArguments) -> Result<(), PositionError> {
+pub(super) async fn run(stored: &PipelineCheckpoint<'_>, arguments: &SetArguments) -> Result<(), PositionError> {
     if !arguments.accept_gap {
         return Err(PositionError::GapNotAccepted);
     }
@@ -55,16 +55,16 @@ pub(super) async fn run(stored: &StoredPosition<'_>, arguments: &SetArguments) -
     // the database refuses.
     let position =
         database::resolve_given_position(&stored.pipeline.source, arguments.place.to_given_position()).await?;
-    let chosen = |saved: &Saved| Ok(carry_over_saved_state(position.clone(), saved));
-    let (saved, position) = stored.replace_position(chosen, Change::Position).await?;
+    let chosen = |saved: &SavedCheckpoint| Ok(carry_over_saved_state(position.clone(), saved));
+    let (saved, position) = stored.replace_position(chosen, CheckpointChange::Position).await?;
     print_change(stored, &saved, &position)
 }
 
 /// Replaces the checkpoint's selection by that of the pipeline file.
-async fn set_checkpoint_scope_from_config(stored: &StoredPosition<'_>) -> Result<(), PositionError> {
+async fn set_checkpoint_scope_from_config(stored: &PipelineCheckpoint<'_>) -> Result<(), PositionError> {
     let scope = stored.pipeline.source.selection_patterns();
-    let chosen = |saved: &Saved| {
-        let Saved::Position(saved) = saved else {
+    let chosen = |saved: &SavedCheckpoint| {
+        let SavedCheckpoint::Position(saved) = saved else {
             return Err(stored.nothing_saved_error());
         };
         let mut position = Position::clone(saved);
@@ -73,10 +73,10 @@ async fn set_checkpoint_scope_from_config(stored: &StoredPosition<'_>) -> Result
         }
         Ok(position)
     };
-    let (saved, _) = stored.replace_position(chosen, Change::Selection).await?;
+    let (saved, _) = stored.replace_position(chosen, CheckpointChange::Selection).await?;
     let before = match &saved {
-        Saved::Position(saved) => saved.read_by().map(|read_by| read_by.selected.to_string()),
-        Saved::Nothing | Saved::Unreadable(_) => None,
+        SavedCheckpoint::Position(saved) => saved.read_by().map(|read_by| read_by.selected.to_string()),
+        SavedCheckpoint::Nothing | SavedCheckpoint::Unreadable(_) => None,
     };
     print_change(stored, &before.as_deref().unwrap_or("not recorded"), &scope)
 }
@@ -95,8 +95,10 @@ impl NamedPosition {
 }
 
 /// Keeps an unfinished backfill, and the old checkpoint's facts about the pipeline. The operator names only a place in the log.
-fn carry_over_saved_state(position: Position, saved: &Saved) -> Position {
-    let Saved::Position(saved) = saved else { return position };
+fn carry_over_saved_state(position: Position, saved: &SavedCheckpoint) -> Position {
+    let SavedCheckpoint::Position(saved) = saved else {
+        return position;
+    };
     let mut position = database::carry_over_last_event_end(position, Some(saved));
     *position.read_by_mut() = saved.read_by().cloned();
     if let Some(read_by) = position.read_by_mut().as_mut().map(Arc::make_mut) {

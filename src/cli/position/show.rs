@@ -2,12 +2,12 @@
 
 use serde_json::json;
 
-use super::checkpoint_store::{CheckpointLocation, StoredPosition};
+use super::checkpoint_store::{CheckpointLocation, PipelineCheckpoint};
 use super::error::PositionError;
 use crate::model::position::Position;
 use crate::sources::database;
 
-pub(super) async fn run(stored: &StoredPosition<'_>, as_json: bool) -> Result<(), PositionError> {
+pub(super) async fn run(stored: &PipelineCheckpoint<'_>, as_json: bool) -> Result<(), PositionError> {
     let position = stored.peek_position().await?;
     let text = match as_json {
         true => format_json(stored, position.as_ref())?,
@@ -16,7 +16,7 @@ pub(super) async fn run(stored: &StoredPosition<'_>, as_json: bool) -> Result<()
     crate::cli::output::print(text + "\n").map_err(PositionError::Output)
 }
 
-fn format_json(stored: &StoredPosition<'_>, position: Option<&Position>) -> Result<String, PositionError> {
+fn format_json(stored: &PipelineCheckpoint<'_>, position: Option<&Position>) -> Result<String, PositionError> {
     let store = match stored.location() {
         CheckpointLocation::File => json!({"type": "file", "path": stored.file_path()}),
         CheckpointLocation::Topic(_, topic) => json!({"type": "kafka", "topic": topic.name}),
@@ -31,7 +31,7 @@ fn format_json(stored: &StoredPosition<'_>, position: Option<&Position>) -> Resu
     serde_json::to_string_pretty(&shown).map_err(PositionError::Json)
 }
 
-fn format_text(stored: &StoredPosition<'_>, position: Option<&Position>) -> String {
+fn format_text(stored: &PipelineCheckpoint<'_>, position: Option<&Position>) -> String {
     let mut lines = vec![
         ("pipeline", stored.pipeline.name.clone()),
         ("source", stored.pipeline.source.id().to_owned()),

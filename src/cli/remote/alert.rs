@@ -11,13 +11,13 @@ use serde_json::json;
 
 use super::client::{self, ClientError, ProcessClient, ServerArguments};
 use crate::cli::output;
-use crate::config::alert_limits::{Limit, Overrides};
+use crate::config::alert_limits::{AlertLimit, AlertOverrides};
 use crate::config::syntax::quantity::{self, parse_duration, parse_size};
 use crate::config::syntax::url::{PORT_AS_HOST, has_port_as_host, parse_url};
 use crate::config::{AlertFile, ProcessEnvironment, load_alerts};
 use crate::model::report::error_text::error_chain;
 use crate::observe::alerts;
-use crate::observe::alerts::{Alert, AlertKind, Thresholds};
+use crate::observe::alerts::{Alert, AlertKind, AlertThresholds};
 
 /// The exit code when there are alerts and `--fail-on-alert` is given.
 const ALERTS: u8 = 3;
@@ -51,26 +51,26 @@ struct AlertCheckArguments {
     config: Option<PathBuf>,
     /// Alert at this number of dead letters [default: 1]
     #[arg(long, value_name = "COUNT", env = "TAILPOST_ALERT_DEAD_LETTERS", value_parser = parse_count_limit)]
-    dead_letters: Option<Limit<u64>>,
+    dead_letters: Option<AlertLimit<u64>>,
     /// Alert at this number of events that an error policy skipped [default: 1]
     #[arg(long, value_name = "COUNT", env = "TAILPOST_ALERT_SKIPPED", value_parser = parse_count_limit)]
-    skipped: Option<Limit<u64>>,
+    skipped: Option<AlertLimit<u64>>,
     /// Alert at this number of restarts of a source or sink [default: 50]
     #[arg(long, value_name = "COUNT", env = "TAILPOST_ALERT_RESTARTS", value_parser = parse_count_limit)]
-    restarts: Option<Limit<u64>>,
+    restarts: Option<AlertLimit<u64>>,
     /// Alert at this number of events that were read and are waiting to be published [default: 200]
     #[arg(long, value_name = "COUNT", env = "TAILPOST_ALERT_PENDING_EVENTS", value_parser = parse_count_limit)]
-    pending_events: Option<Limit<u64>>,
+    pending_events: Option<AlertLimit<u64>>,
     /// Alert when the oldest event that was read but not published is this old [default: 15m]
     #[arg(long, value_name = "AGE", env = "TAILPOST_ALERT_OLDEST_UNPUBLISHED", value_parser = parse_duration_limit)]
-    oldest_unpublished: Option<Limit<Duration>>,
+    oldest_unpublished: Option<AlertLimit<Duration>>,
     /// Alert when events have waited this long without progress, or the source has not streamed for this long
     /// [default: 10m]
     #[arg(long, value_name = "TIME", env = "TAILPOST_ALERT_STALLED", value_parser = parse_duration_limit)]
-    stalled: Option<Limit<Duration>>,
+    stalled: Option<AlertLimit<Duration>>,
     /// Alert when this much of the database's log is not acknowledged [default: 1GiB]
     #[arg(long, value_name = "SIZE", env = "TAILPOST_ALERT_LAG", value_parser = parse_size_limit)]
-    lag: Option<Limit<u64>>,
+    lag: Option<AlertLimit<u64>>,
     /// Send all alerts to this URL, as JSON in one POST request.
     #[arg(long, value_name = "URL", env = "TAILPOST_ALERT_WEBHOOK", hide_env_values = true)]
     webhook: Option<SecretString>,
@@ -79,31 +79,31 @@ struct AlertCheckArguments {
     fail_on_alert: bool,
 }
 
-fn parse_count_limit(text: &str) -> Result<Limit<u64>, &'static str> {
+fn parse_count_limit(text: &str) -> Result<AlertLimit<u64>, &'static str> {
     let count = |text: &str| text.parse().ok().filter(|count| *count > 0);
     parse_limit(text, count).ok_or("expected a whole number, 1 or more, or off")
 }
 
-fn parse_duration_limit(text: &str) -> Result<Limit<Duration>, String> {
+fn parse_duration_limit(text: &str) -> Result<AlertLimit<Duration>, String> {
     let duration = |text: &str| parse_duration(text).filter(|duration| !duration.is_zero());
     parse_limit(text, duration).ok_or_else(|| format!("expected {}, or off", quantity::DURATION))
 }
 
-fn parse_size_limit(text: &str) -> Result<Limit<u64>, String> {
+fn parse_size_limit(text: &str) -> Result<AlertLimit<u64>, String> {
     let bytes = |text: &str| parse_size(text).filter(|bytes| *bytes > 0);
     parse_limit(text, bytes).ok_or_else(|| format!("expected {}, or off", quantity::SIZE))
 }
 
-fn parse_limit<T>(text: &str, read: impl FnOnce(&str) -> Option<T>) -> Option<Limit<T>> {
+fn parse_limit<T>(text: &str, read: impl FnOnce(&str) -> Option<T>) -> Option<AlertLimit<T>> {
     match text {
-        "off" => Some(Limit::Off),
-        text => read(text).map(Limit::At),
+        "off" => Some(AlertLimit::Off),
+        text => read(text).map(AlertLimit::At),
     }
 }
 
 impl AlertCheckArguments {
-    fn overrides(&self) -> Overrides {
-        Overrides {
+    fn overrides(&self) -> AlertOverrides {
+        AlertOverrides {
             dead_letters: self.dead_letters,
             skipped: self.skipped,
             restarts: self.restarts,
@@ -127,7 +127,7 @@ pub(crate) fn run(arguments: AlertArguments) -> ExitCode {
             }
         },
     };
-    let thresholds = Thresholds::default()
+    let thresholds = AlertThresholds::default()
         .with_overrides(&file.overrides)
         .with_overrides(&arguments.overrides());
     let webhook = match arguments
@@ -175,7 +175,7 @@ pub(crate) fn run(arguments: AlertArguments) -> ExitCode {
     }
 }
 
-async fn fetch_alerts(client: &ProcessClient, thresholds: &Thresholds) -> Vec<Alert> {
+async fn fetch_alerts(client: &ProcessClient, thresholds: &AlertThresholds) -> Vec<Alert> {
     match client.fetch_status().await {
         Ok((_, report)) => alerts::find_alerts(&report, thresholds),
         Err(error) => vec![Alert {
@@ -233,7 +233,7 @@ mod tests {
         check: AlertCheckArguments,
     }
 
-    fn parse(arguments: &[&str]) -> Result<Overrides, String> {
+    fn parse(arguments: &[&str]) -> Result<AlertOverrides, String> {
         let line = Line::try_parse_from(["check"].iter().chain(arguments));
         line.map(|line| line.check.overrides())
             .map_err(|error| error.to_string())
@@ -242,11 +242,11 @@ mod tests {
     #[test]
     fn command_line_flags_override_or_disable_alert_thresholds() {
         let set = parse(&["--dead-letters", "off", "--stalled", "30s", "--lag", "64MiB"]).unwrap();
-        let expected = Overrides {
-            dead_letters: Some(Limit::Off),
-            stalled: Some(Limit::At(Duration::from_secs(30))),
-            lag: Some(Limit::At(64 << 20)),
-            ..Overrides::default()
+        let expected = AlertOverrides {
+            dead_letters: Some(AlertLimit::Off),
+            stalled: Some(AlertLimit::At(Duration::from_secs(30))),
+            lag: Some(AlertLimit::At(64 << 20)),
+            ..AlertOverrides::default()
         };
         assert_eq!(set, expected);
         for (flag, value, expected) in [
@@ -269,16 +269,18 @@ mod tests {
                 .find(|argument| argument.get_long() == Some(flag));
             argument.unwrap().get_help().unwrap().to_string()
         };
-        let default = Thresholds::default();
-        let count = |limit: Limit<u64>| match limit {
-            Limit::At(count) => count.to_string(),
-            Limit::Off => "off".to_owned(),
+        let default = AlertThresholds::default();
+        let count = |limit: AlertLimit<u64>| match limit {
+            AlertLimit::At(count) => count.to_string(),
+            AlertLimit::Off => "off".to_owned(),
         };
-        let age = |limit: Limit<Duration>| match limit {
-            Limit::At(age) => quantity::format_duration(age),
-            Limit::Off => "off".to_owned(),
+        let age = |limit: AlertLimit<Duration>| match limit {
+            AlertLimit::At(age) => quantity::format_duration(age),
+            AlertLimit::Off => "off".to_owned(),
         };
-        let Limit::At(lag) = default.lag else { panic!("off") };
+        let AlertLimit::At(lag) = default.lag else {
+            panic!("off")
+        };
         let document = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/operate/alerts.md");
         let document = std::fs::read_to_string(document).unwrap();
         for (flag, text) in [

@@ -24,12 +24,12 @@ use crate::model::scope::Scope;
 use crate::observe::logs::{self, LogFormat};
 use crate::processors::RefusedEvents;
 use crate::sources::cleanup::{CleanupContext, KeptRowSet};
-use crate::sources::database::{self, KeptLog};
-use crate::sources::replay::PipelinePast;
+use crate::sources::database::{self, ReplayableLog};
+use crate::sources::replay::PublishHistory;
 use crate::sources::{LogEnd, SourceError, TimeRange};
 use crate::supervisor::PipelineError;
 use crate::supervisor::replay::{ReplayOrigin, ReplayRequest, replay};
-use verdict::ReplayVerdict;
+use verdict::ReplaySummary;
 
 const CHECKPOINT_PATIENCE: Duration = Duration::from_secs(5);
 const CHECKPOINT_POLL: Duration = Duration::from_millis(200);
@@ -171,8 +171,8 @@ impl ReplayArguments {
                 .await
                 .map_err(Box::new)?,
         };
-        let mut verdict = ReplayVerdict::new(times, self.dry_run, refused);
-        let past = PipelinePast::from_checkpoint(&published, self.before_start || self.kept);
+        let mut verdict = ReplaySummary::new(times, self.dry_run, refused);
+        let past = PublishHistory::from_checkpoint(&published, self.before_start || self.kept);
         let request = ReplayRequest {
             origin: match place {
                 ReplayFrom::Rows => self.prepare_row_replay(&whole, &published, &past, &mut verdict).await?,
@@ -204,7 +204,7 @@ impl ReplayArguments {
     }
 
     /// Reports the patterns that the pipeline had within the range, and that the file lacks.
-    fn report_events_no_longer_selected(&self, dropped: &Scope, verdict: &mut ReplayVerdict) {
+    fn report_events_no_longer_selected(&self, dropped: &Scope, verdict: &mut ReplaySummary) {
         let text = format!(
             "the pipeline has also published {dropped} after --since, and this file does not select those events: replay \
              with a copy of the file that selects them too"
@@ -285,8 +285,8 @@ impl ReplayArguments {
         &self,
         pipeline: &Pipeline,
         published: &Position,
-        past: &PipelinePast,
-        verdict: &mut ReplayVerdict,
+        past: &PublishHistory,
+        verdict: &mut ReplaySummary,
     ) -> Result<ReplayOrigin, ReplayError> {
         let (source, mut kept) = (&pipeline.source, None);
         let context = CleanupContext::new(
@@ -343,15 +343,15 @@ impl ReplayArguments {
         &self,
         pipeline: &Pipeline,
         published: &Position,
-        past: &PipelinePast,
-        verdict: &mut ReplayVerdict,
+        past: &PublishHistory,
+        verdict: &mut ReplaySummary,
     ) -> Result<ReplayOrigin, ReplayError> {
         let since = self.since.unwrap_or(UNIX_EPOCH);
-        let KeptLog {
+        let ReplayableLog {
             start,
             begins_us,
             cause,
-        } = database::find_kept_log(&pipeline.source, since, published, &past.run).await?;
+        } = database::find_replayable_log(&pipeline.source, since, published, &past.run).await?;
         let remedy = if pipeline.source.selects_outbox_tables() {
             ". Give --from rows for the rows that the tables still have"
         } else {

@@ -10,25 +10,25 @@ use crate::cli::output::print_or_report_error;
 use crate::cli::{FAILURE, SUCCESS};
 use crate::processors::RefusedEvents;
 use crate::sources::TimeRange;
-use crate::sources::replay::ReplayTally;
+use crate::sources::replay::SharedReplayFindings;
 use crate::status::Totals;
 
-pub(super) struct ReplayVerdict {
+pub(super) struct ReplaySummary {
     times: TimeRange,
     is_dry_run: bool,
     pub(super) refused: Arc<RefusedEvents>,
-    pub(super) tally: ReplayTally,
+    pub(super) tally: SharedReplayFindings,
     /// One line for each reason why wanted events did not reach the target.
     failures: Vec<String>,
 }
 
-impl ReplayVerdict {
+impl ReplaySummary {
     pub(super) fn new(times: TimeRange, is_dry_run: bool, refused: RefusedEvents) -> Self {
         Self {
             times,
             is_dry_run,
             refused: Arc::new(refused),
-            tally: ReplayTally::default(),
+            tally: SharedReplayFindings::default(),
             failures: Vec::new(),
         }
     }

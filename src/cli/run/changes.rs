@@ -11,8 +11,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use crate::config::{InputFiles, Loaded, PipelineFiles, ProcessEnvironment};
-use crate::observe::roster::{InvalidFile, ReloadAnswer, Roster};
+use crate::config::{InputFiles, LoadedPipeline, PipelineFiles, ProcessEnvironment};
+use crate::observe::roster::{InvalidFile, PipelineRegistry, ReloadResponder};
 use crate::status::State;
 
 /// How often `--watch` looks at the files. File system events would miss network drives, and the links that Kubernetes
@@ -21,22 +21,22 @@ const LOOK: Duration = Duration::from_millis(500);
 
 /// The result of reading the files again.
 #[derive(Debug)]
-pub(super) struct Reloaded {
-    pub(super) wanted: Vec<Loaded>,
+pub(super) struct ReloadedFiles {
+    pub(super) wanted: Vec<LoadedPipeline>,
     pub(super) invalid: Vec<InvalidFile>,
     /// Whether an operator asked for it, who also wants the failed pipelines to start again.
     pub(super) is_asked_for: bool,
     /// Set if `tailpost reload` waits for the result.
-    pub(super) answer: Option<ReloadAnswer>,
+    pub(super) answer: Option<ReloadResponder>,
 }
 
 /// Starts a task that reports each reload until the receiver is dropped.
 pub(super) fn spawn_reload_watcher(
     files: PipelineFiles,
     watches: bool,
-    requests: mpsc::Receiver<ReloadAnswer>,
-    roster: watch::Receiver<Roster>,
-) -> io::Result<mpsc::Receiver<Reloaded>> {
+    requests: mpsc::Receiver<ReloadResponder>,
+    roster: watch::Receiver<PipelineRegistry>,
+) -> io::Result<mpsc::Receiver<ReloadedFiles>> {
     let (sender, receiver) = mpsc::channel(1);
     let mut reader = FileWatcher {
         files: Arc::new(Mutex::new(files)),
@@ -56,13 +56,13 @@ pub(super) fn spawn_reload_watcher(
 struct FileWatcher {
     files: Arc<Mutex<PipelineFiles>>,
     hangups: Signal,
-    requests: mpsc::Receiver<ReloadAnswer>,
-    roster: watch::Receiver<Roster>,
+    requests: mpsc::Receiver<ReloadResponder>,
+    roster: watch::Receiver<PipelineRegistry>,
     watches: bool,
 }
 
 impl FileWatcher {
-    async fn wait_for_reload(&mut self) -> Option<Reloaded> {
+    async fn wait_for_reload(&mut self) -> Option<ReloadedFiles> {
         let mut earlier: Option<InputFiles> = None;
         let (is_asked_for, answer) = loop {
             tokio::select! {
@@ -90,7 +90,7 @@ impl FileWatcher {
             path: error.path.display().to_string(),
             errors: error.violations.iter().map(ToString::to_string).collect(),
         });
-        Some(Reloaded {
+        Some(ReloadedFiles {
             wanted,
             invalid: invalid.collect(),
             is_asked_for,
@@ -99,7 +99,7 @@ impl FileWatcher {
     }
 
     /// Returns `None` unless a secret file of a denied pipeline or a stand-by has changed.
-    async fn reload_if_secrets_changed(&self) -> Option<Reloaded> {
+    async fn reload_if_secrets_changed(&self) -> Option<ReloadedFiles> {
         let mut roster = self.roster.borrow().clone();
         roster
             .pipelines
@@ -112,7 +112,7 @@ impl FileWatcher {
             let has_changed = waiting.any(|status| files.renew_secrets(&status.name, &ProcessEnvironment));
             has_changed.then(|| files.accepted_pipelines().to_vec())
         };
-        Some(Reloaded {
+        Some(ReloadedFiles {
             wanted: self.with_files(renew).await??,
             invalid: roster.invalid_files,
             is_asked_for: false,

@@ -19,14 +19,14 @@ use tokio_util::sync::CancellationToken;
 use super::group_options::{self, GroupArguments};
 use super::remote::client::parse_token;
 use crate::clients::kafka::group::{GroupCluster, GroupMembership};
-use crate::clients::otlp::{Collector, DispatchExporters, Exporter, OtlpError};
-use crate::config::{Loaded, PipelineFiles};
+use crate::clients::otlp::{CollectorEndpoint, DispatchExporters, OtlpError, TraceExporter};
+use crate::config::{LoadedPipeline, PipelineFiles};
 use crate::model::position::RecoveryFlag;
 use crate::model::report::error_text::error_chain;
-use crate::observe::http::{Access, Endpoints};
+use crate::observe::http::{ControlAccess, EndpointState};
 use crate::observe::logs::LogFormat;
 use crate::observe::metrics::MetricPrefix;
-use crate::observe::ready::{MaxDeadLetters, MaxLag, ReadyBounds};
+use crate::observe::ready::{MaxDeadLetters, MaxLag, ReadinessLimits};
 use crate::observe::{http, logs};
 use crate::sources::{GivenFlag, ReadAhead};
 use crate::supervisor::RunOptions;
@@ -96,7 +96,7 @@ pub(super) struct RunArguments {
 
 impl RunArguments {
     /// Returns `None` without `--group`. The error is the exit code; the failure is already reported.
-    fn find_group_cluster(&self, files: &[Loaded]) -> Result<Option<GroupCluster>, ExitCode> {
+    fn find_group_cluster(&self, files: &[LoadedPipeline]) -> Result<Option<GroupCluster>, ExitCode> {
         let mut place = self.group.find_cluster(files);
         if let Ok(Some(_)) = place {
             for file in files {
@@ -169,7 +169,7 @@ pub(super) fn run(arguments: RunArguments) -> ExitCode {
     code
 }
 
-async fn run_pipelines(arguments: RunArguments, loaded: Vec<Loaded>, place: Option<GroupCluster>) -> ExitCode {
+async fn run_pipelines(arguments: RunArguments, loaded: Vec<LoadedPipeline>, place: Option<GroupCluster>) -> ExitCode {
     let stop = CancellationToken::new();
     let files = PipelineFiles::new(arguments.paths.clone(), loaded.clone());
     let exporter = match start_span_exporter(arguments.otlp.as_deref()) {
@@ -203,7 +203,14 @@ async fn run_pipelines(arguments: RunArguments, loaded: Vec<Loaded>, place: Opti
         }
     };
     let (reload, requests) = tokio::sync::mpsc::channel(1);
-    let listen = || changes::spawn_reload_watcher(files, arguments.watch, requests, pipelines.subscribe_to_roster());
+    let listen = || {
+        changes::spawn_reload_watcher(
+            files,
+            arguments.watch,
+            requests,
+            pipelines.subscribe_to_pipeline_registry(),
+        )
+    };
     let listening = stop_on_signals(stop.clone()).and_then(|task| Ok((task, listen()?)));
     let (signals, reloads) = match listening {
         Ok(listening) => listening,
@@ -215,16 +222,16 @@ async fn run_pipelines(arguments: RunArguments, loaded: Vec<Loaded>, place: Opti
     if let HttpAddress(Some(address)) = arguments.http {
         match http::listen(address).await {
             Ok(listener) => {
-                let shown = Endpoints {
-                    roster: pipelines.subscribe_to_roster(),
+                let shown = EndpointState {
+                    roster: pipelines.subscribe_to_pipeline_registry(),
                     reload: (!arguments.once).then_some(reload),
                     metrics_prefix: arguments.metrics_prefix,
-                    bounds: ReadyBounds {
+                    bounds: ReadinessLimits {
                         max_lag: arguments.ready_max_lag,
                         max_attempts: arguments.ready_max_attempts,
                         max_dead_letters: arguments.ready_max_dead_letters,
                     },
-                    access: Access {
+                    access: ControlAccess {
                         token: arguments.http_token,
                     },
                 };
@@ -256,14 +263,14 @@ async fn run_pipelines(arguments: RunArguments, loaded: Vec<Loaded>, place: Opti
 
 /// Starts the span exporter for the `--otlp` URL, or else for the collector in OpenTelemetry's environment variables.
 /// Those variables may be set for the whole machine, so a failure with them is only a warning.
-fn start_span_exporter(url: Option<&str>) -> Result<Option<Exporter>, OtlpError> {
+fn start_span_exporter(url: Option<&str>) -> Result<Option<TraceExporter>, OtlpError> {
     if let Some(url) = url {
-        return Exporter::start(&Collector::from_base_url(url)).map(Some);
+        return TraceExporter::start(&CollectorEndpoint::from_base_url(url)).map(Some);
     }
-    let Some(collector) = Collector::from_environment("TRACES") else {
+    let Some(collector) = CollectorEndpoint::from_environment("TRACES") else {
         return Ok(None);
     };
-    match Exporter::start(&collector) {
+    match TraceExporter::start(&collector) {
         Ok(exporter) => Ok(Some(exporter)),
         Err(error) => {
             tracing::warn!(error = %error_chain(&error), "cannot export trace spans to the collector in OTEL_EXPORTER_OTLP_ENDPOINT; continuing without traces");

@@ -8,31 +8,31 @@ use tokio::task::{self, JoinError, JoinSet};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::changes::Reloaded;
+use super::changes::ReloadedFiles;
 use super::restarts::RestartPlan;
 use crate::cli::group_options;
-use crate::clients::kafka::group::GroupLink;
-use crate::clients::otlp::{DispatchExporters, Exporter, OtlpError};
-use crate::config::{CommitPolicy, Loaded};
+use crate::clients::kafka::group::GroupChannels;
+use crate::clients::otlp::{DispatchExporters, OtlpError, TraceExporter};
+use crate::config::{CommitPolicy, LoadedPipeline};
 use crate::model::report::error_text::error_chain;
 use crate::model::time::timer::sleep_until_or_forever;
 use crate::observe::ready::MaxDeadLetters;
-use crate::observe::roster::{InvalidFile, ReloadReport, Roster};
-use crate::sources::OperatorWord;
+use crate::observe::roster::{InvalidFile, PipelineRegistry, ReloadReport};
+use crate::sources::RecoveryOverride;
 use crate::status::{PipelineStatus, State};
 use crate::supervisor::{self, PipelineError, RunOptions};
 
 /// The dead-letter limit and the exporters, which each pipeline's status gets from the command line.
 pub(super) struct StatusSettings {
     pub(super) max_dead_letters: Option<MaxDeadLetters>,
-    pub(super) spans: Option<Exporter>,
+    pub(super) spans: Option<TraceExporter>,
     pub(super) dispatches: DispatchExporters,
     /// The collector from `--otlp`.
     pub(super) otlp: Option<String>,
 }
 
 impl StatusSettings {
-    fn apply_to_status(&mut self, file: &Loaded, status: &PipelineStatus) -> Result<(), OtlpError> {
+    fn apply_to_status(&mut self, file: &LoadedPipeline, status: &PipelineStatus) -> Result<(), OtlpError> {
         if let Some(max) = self.max_dead_letters {
             status.start_counting_recent_dead_letters(max.within);
         }
@@ -57,7 +57,7 @@ impl StatusSettings {
 }
 
 struct RunningPipeline {
-    file: Loaded,
+    file: LoadedPipeline,
     status: Arc<PipelineStatus>,
     /// Cancelled if the process stops, or if the pipeline is to be replaced, removed or moved to another machine.
     stop: CancellationToken,
@@ -68,7 +68,7 @@ struct RunningPipeline {
     has_failed: bool,
     restart: RestartPlan,
     /// The recovery flag that applies to this start: `--accept-gap`, `--from-slot` or none.
-    word: OperatorWord,
+    word: RecoveryOverride,
 }
 
 impl RunningPipeline {
@@ -101,23 +101,23 @@ impl RunningPipeline {
 pub(super) struct RunningPipelines {
     pipelines: Vec<RunningPipeline>,
     /// The valid files. A changed file takes effect when the outdated pipelines have ended.
-    files: Vec<Loaded>,
+    files: Vec<LoadedPipeline>,
     /// `None` if this process runs all its files.
-    group: Option<GroupLink>,
+    group: Option<GroupChannels>,
     tasks: JoinSet<Result<(), PipelineError>>,
     /// Whether the process stays when its pipelines have ended, and so must start failed ones again.
     stays: bool,
     options: RunOptions,
     settings: StatusSettings,
-    roster: watch::Sender<Roster>,
+    roster: watch::Sender<PipelineRegistry>,
     stop: CancellationToken,
 }
 
 impl RunningPipelines {
     /// Prepares the pipelines, and starts none yet.
     pub(super) fn new(
-        files: Vec<Loaded>,
-        group: Option<GroupLink>,
+        files: Vec<LoadedPipeline>,
+        group: Option<GroupChannels>,
         options: RunOptions,
         settings: StatusSettings,
         stop: CancellationToken,
@@ -129,9 +129,9 @@ impl RunningPipelines {
             stays: false,
             options,
             settings,
-            roster: watch::Sender::new(Roster {
+            roster: watch::Sender::new(PipelineRegistry {
                 group: group.as_ref().map(|group| group.view.clone()),
-                ..Roster::default()
+                ..PipelineRegistry::default()
             }),
             group,
             stop,
@@ -148,20 +148,20 @@ impl RunningPipelines {
         Ok(all)
     }
 
-    pub(super) fn subscribe_to_roster(&self) -> watch::Receiver<Roster> {
+    pub(super) fn subscribe_to_pipeline_registry(&self) -> watch::Receiver<PipelineRegistry> {
         self.roster.subscribe()
     }
 
     /// Runs until all pipelines have ended. With `watches` or in a group, it also waits for the process to be
     /// stopped, because a changed file or the group can start a pipeline. Returns `true` if a pipeline has failed.
-    pub(super) async fn run(mut self, mut reloads: mpsc::Receiver<Reloaded>, watches: bool) -> bool {
+    pub(super) async fn run(mut self, mut reloads: mpsc::Receiver<ReloadedFiles>, watches: bool) -> bool {
         self.stays = watches || self.group.is_some();
         for mut pipeline in std::mem::take(&mut self.pipelines) {
             self.spawn_pipeline(&mut pipeline);
             self.pipelines.push(pipeline);
         }
         // `--accept-gap` and `--from-slot` hold for the first start only.
-        self.options.word = OperatorWord::Nothing;
+        self.options.word = RecoveryOverride::Nothing;
         while !self.tasks.is_empty() || (self.stays && !self.stop.is_cancelled()) {
             let restart = self.pipelines.iter().filter_map(|pipeline| pipeline.restart.due).min();
             tokio::select! {
@@ -182,7 +182,7 @@ impl RunningPipelines {
         self.pipelines.iter().any(|pipeline| pipeline.has_failed)
     }
 
-    fn build_pipeline(&self, file: Loaded) -> RunningPipeline {
+    fn build_pipeline(&self, file: LoadedPipeline) -> RunningPipeline {
         RunningPipeline {
             status: crate::supervisor::new_pipeline_status(&file.pipeline),
             file,
@@ -247,8 +247,8 @@ impl RunningPipelines {
         }
     }
 
-    fn stop_outdated_pipelines(&mut self, reloaded: Reloaded) {
-        let Reloaded {
+    fn stop_outdated_pipelines(&mut self, reloaded: ReloadedFiles) {
+        let ReloadedFiles {
             mut wanted,
             mut invalid,
             is_asked_for,
@@ -299,7 +299,7 @@ impl RunningPipelines {
     }
 
     /// Returns the file, or its last accepted content if the new content cannot run in a group.
-    fn validate_for_group(&self, file: Loaded, invalid: &mut Vec<InvalidFile>) -> Option<Loaded> {
+    fn validate_for_group(&self, file: LoadedPipeline, invalid: &mut Vec<InvalidFile>) -> Option<LoadedPipeline> {
         let Some(obstacle) = group_options::reason_not_movable(&file.pipeline) else {
             return Some(file);
         };
@@ -310,7 +310,7 @@ impl RunningPipelines {
         self.files.iter().find(|known| known.path == file.path).cloned()
     }
 
-    fn set_files(&mut self, files: Vec<Loaded>) {
+    fn set_files(&mut self, files: Vec<LoadedPipeline>) {
         if let Some(group) = &self.group {
             group.offered.send_replace(group_options::summarize_files(&files));
             group
@@ -356,7 +356,7 @@ impl RunningPipelines {
         self.publish_pipeline_statuses();
     }
 
-    fn start_from_file(&mut self, file: Loaded, earlier: Option<&RunningPipeline>) -> RunningPipeline {
+    fn start_from_file(&mut self, file: LoadedPipeline, earlier: Option<&RunningPipeline>) -> RunningPipeline {
         let mut pipeline = self.build_pipeline(file);
         let (name, file) = (pipeline.status.name.clone(), pipeline.file.path.display().to_string());
         tracing::info!(name, file, "starting a pipeline from its file");
@@ -380,6 +380,6 @@ impl RunningPipelines {
 }
 
 /// Waits until the group changes this machine's pipelines. Returns `None` without a group. Cancel safe.
-async fn wait_for_reassignment(group: &mut Option<GroupLink>) -> Option<()> {
+async fn wait_for_reassignment(group: &mut Option<GroupChannels>) -> Option<()> {
     group.as_mut()?.share.changed().await.ok()
 }

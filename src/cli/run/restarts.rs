@@ -5,10 +5,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::clients::backoff::retry_delay;
-use crate::config::Restart;
+use crate::config::BackoffConfig;
 use crate::status::PipelineStatus;
 
-const WAITS: Restart = Restart {
+const WAITS: BackoffConfig = BackoffConfig {
     base_delay: Duration::from_secs(1),
     max_delay: Duration::from_secs(60),
     multiplier: 2.0,

@@ -12,7 +12,7 @@ use crate::model::dead_letter::DeadLetterReason;
 use crate::model::event::ChangeEvent;
 use crate::model::record::Record;
 use crate::model::skip::SkipReason;
-use crate::processors::{Chain, DeadLetters, Outcome, ProcessError};
+use crate::processors::{DeadLetterBuilder, ProcessError, ProcessOutcome, ProcessorChain};
 
 pub(super) struct TestRun {
     pub(super) results: Vec<EventResult>,
@@ -80,7 +80,7 @@ pub(super) fn process_batches(
     schemas: Option<&PayloadSchemas>,
     batches: Vec<LogBatch>,
 ) -> TestRun {
-    let (mut chain, mut results) = (Chain::new(pipeline), Vec::new());
+    let (mut chain, mut results) = (ProcessorChain::new(pipeline), Vec::new());
     'log: for batch in batches {
         results.extend(batch.skipped.iter().map(|(reason, _)| EventResult::skipped(reason)));
         for event in batch.events {
@@ -106,16 +106,16 @@ pub(super) fn process_batches(
 }
 
 fn process_event(
-    chain: &mut Chain,
+    chain: &mut ProcessorChain,
     schemas: Option<&PayloadSchemas>,
     event: ChangeEvent,
 ) -> Result<EventResult, ProcessError> {
     let mut outcome = chain.process(event)?;
     loop {
         match outcome {
-            Outcome::Publish(record) => return Ok(EventResult::Published(record)),
-            Outcome::Skip(reason) => return Ok(EventResult::skipped(reason)),
-            Outcome::Wait => {
+            ProcessOutcome::Publish(record) => return Ok(EventResult::Published(record)),
+            ProcessOutcome::Skip(reason) => return Ok(EventResult::skipped(reason)),
+            ProcessOutcome::Wait => {
                 let answer = match (schemas, chain.pending_schema_request()) {
                     (Some(folder), Some(question)) => RegistryAnswer::from_folder(folder, &question.id),
                     _ => RegistryAnswer::Missing,
@@ -130,7 +130,7 @@ fn process_event(
 }
 
 fn apply_error_policy(pipeline: &Pipeline, error: &ProcessError) -> EventResult {
-    let fate = match (error.policy(&pipeline.errors), DeadLetters::new(pipeline)) {
+    let fate = match (error.policy(&pipeline.errors), DeadLetterBuilder::new(pipeline)) {
         (ErrorPolicy::Skip, _) => UnpublishedFate::Skipped(error.skip_reason()),
         (ErrorPolicy::DeadLetter, Some(mut dead_letters)) => match dead_letters.build_for_event(error, UNIX_EPOCH) {
             Ok(dead_letter) => UnpublishedFate::DeadLetter(dead_letter.reason),

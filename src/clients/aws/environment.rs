@@ -18,14 +18,14 @@ const REQUEST: Duration = Duration::from_secs(10);
 pub(super) fn offline_context() -> Context {
     Context::new()
         .with_env(OsEnv)
-        .with_file_read(ThisMachine)
-        .with_command_execute(ThisMachine)
+        .with_file_read(LocalSystemAccess)
+        .with_command_execute(LocalSystemAccess)
 }
 
 #[derive(Debug)]
-struct ThisMachine;
+struct LocalSystemAccess;
 
-impl FileRead for ThisMachine {
+impl FileRead for LocalSystemAccess {
     async fn file_read(&self, path: &str) -> reqsign_core::Result<Vec<u8>> {
         let read = read_small_file_async(path.as_ref()).await.map(normalize_config_file);
         read.map_err(|error| Error::unexpected(format!("cannot read `{path}`")).with_source(error))
@@ -46,7 +46,7 @@ fn normalize_config_file(file: Vec<u8>) -> Vec<u8> {
 }
 
 /// Runs a profile's `credential_process`.
-impl CommandExecute for ThisMachine {
+impl CommandExecute for LocalSystemAccess {
     async fn command_execute(&self, program: &str, arguments: &[&str]) -> reqsign_core::Result<CommandOutput> {
         let mut command = tokio::process::Command::new(program);
         let output = command

@@ -11,7 +11,7 @@ use super::endpoint::{self, env_or_profile_setting};
 use super::environment::{self, CredentialRequests};
 use super::sources::CredentialSources;
 use crate::clients::http::{self as http_client, HttpClientError};
-use crate::config::{AwsIdentity, Ssl};
+use crate::config::{AwsIdentity, TlsSettings};
 use crate::model::delivery::DeliveryError;
 use crate::model::report::error_text::error_chain;
 
@@ -40,7 +40,7 @@ impl CredentialSearch {
     /// Fails if there is no region, the profile is unknown, or a certificate file cannot be used.
     pub(super) async fn new(
         identity: &AwsIdentity,
-        mut tls: Ssl,
+        mut tls: TlsSettings,
         connect_timeout: Duration,
     ) -> Result<Self, DeliveryError> {
         let local = environment::offline_context();

@@ -12,7 +12,7 @@ use reqsign_aws_v4::{
 use reqsign_core::{Context, ProvideCredential, Signer};
 use tokio::time::timeout;
 
-use crate::model::client_memory::ClientMemory;
+use crate::model::client_memory::ClientCache;
 use crate::model::report::error_text::{error_chain, one_line_excerpt};
 
 /// Shorter than a delivery attempt, so that the last credentials can still serve that attempt.
@@ -40,7 +40,7 @@ impl CredentialSources<'_> {
         &self,
         profile: &Profile,
         is_named: bool,
-        memory: &ClientMemory,
+        memory: &ClientCache,
     ) -> Result<Credential, String> {
         let is_set = |name: &str| self.context.env_var(name).is_some_and(|value| !value.is_empty());
         if !is_named && is_set("AWS_ACCESS_KEY_ID") {

@@ -13,7 +13,7 @@ use reqsign_core::time::Timestamp;
 
 use super::search::CredentialSearch;
 use crate::clients::http::RESERVED;
-use crate::config::{AwsIdentity, Ssl};
+use crate::config::{AwsIdentity, TlsSettings};
 use crate::model::delivery::DeliveryError;
 
 /// The longest life that both services allow, in seconds.
@@ -47,7 +47,7 @@ struct UrlSigner {
 
 impl UrlSigner {
     async fn new(identity: &AwsIdentity) -> Result<Self, DeliveryError> {
-        let search = Box::pin(CredentialSearch::new(identity, Ssl::SYSTEM, CONNECT)).await?;
+        let search = Box::pin(CredentialSearch::new(identity, TlsSettings::SYSTEM, CONNECT)).await?;
         Ok(Self {
             credential: search.resolve_credential().await?,
             region: search.region,

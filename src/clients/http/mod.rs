@@ -14,7 +14,7 @@ use reqwest::{Client, ClientBuilder};
 
 use crate::clients::tls;
 use crate::clients::tls::TlsSetupError;
-use crate::config::Ssl;
+use crate::config::TlsSettings;
 
 pub(crate) use proxy::proxy_for;
 
@@ -72,7 +72,7 @@ pub(crate) fn builder() -> ClientBuilder {
 ///
 /// # Errors
 /// When a certificate or key cannot be used.
-pub(crate) fn builder_with_tls(ssl: &Ssl) -> Result<ClientBuilder, HttpClientError> {
+pub(crate) fn builder_with_tls(ssl: &TlsSettings) -> Result<ClientBuilder, HttpClientError> {
     let tls = tls::client_config(ssl, tls::HTTP)?;
     Ok(base_builder().tls_backend_preconfigured(Arc::unwrap_or_clone(tls)))
 }

@@ -17,11 +17,11 @@ use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep_until};
 
-use crate::clients::kafka::brokers::Brokers;
+use crate::clients::kafka::brokers::BootstrapBrokers;
 use crate::config;
 use crate::model::delivery::DeliveryError;
 
-use super::asking::Asking;
+use super::asking::BootstrapState;
 use super::connection::client_config;
 use super::login::TokenClient;
 use super::metadata::{REQUEST, contains_topic, first_broker_id, unavailable_error};
@@ -33,29 +33,29 @@ const KEPT: Duration = Duration::from_secs(10);
 
 /// The cached admin clients of all sinks.
 #[derive(Default)]
-struct SharedAdmins(Vec<(Weak<config::Kafka>, Weak<AdminCache>)>);
+struct SharedAdmins(Vec<(Weak<config::KafkaConfig>, Weak<AdminCache>)>);
 
 type AdminCache = Mutex<Option<CachedAdmin>>;
 
 /// A client that reads topic settings and creates topics, over its own connections.
-pub(crate) struct Admin {
+pub(crate) struct KafkaAdmin {
     pub(crate) client: TokenClient<AdminClient<DefaultClientContext>>,
-    asking: Asking,
+    asking: BootstrapState,
 }
 
-impl Admin {
+impl KafkaAdmin {
     /// Creates the admin client.
     ///
     /// # Errors
     /// When librdkafka rejects `client_conf`.
-    pub(crate) fn new(kafka: &config::Kafka) -> KafkaResult<Self> {
+    pub(crate) fn new(kafka: &config::KafkaConfig) -> KafkaResult<Self> {
         Ok(Self {
             client: TokenClient::new(AdminClient::from_config(&client_config(kafka))?, kafka),
-            asking: Asking::new(kafka),
+            asking: BootstrapState::new(kafka),
         })
     }
 
-    pub(crate) fn brokers(&self) -> &Brokers {
+    pub(crate) fn brokers(&self) -> &BootstrapBrokers {
         self.asking.brokers()
     }
 
@@ -63,7 +63,7 @@ impl Admin {
         self.asking.service()
     }
 
-    /// Fetches the metadata of one topic, or of all topics: see [`Asking::fetch_metadata`]. The client can only query brokers
+    /// Fetches the metadata of one topic, or of all topics: see [`BootstrapState::fetch_metadata`]. The client can only query brokers
     /// that it knows from its own metadata. A request to any other broker waits.
     ///
     /// # Errors
@@ -101,20 +101,20 @@ impl Admin {
     }
 }
 
-/// A sink's [`Admin`] client, which is created on first use and dropped when it has been idle for a while.
+/// A sink's [`KafkaAdmin`] client, which is created on first use and dropped when it has been idle for a while.
 #[derive(Clone)]
-pub(crate) struct AdminOnDemand {
-    config: Arc<config::Kafka>,
+pub(crate) struct LazyKafkaAdmin {
+    config: Arc<config::KafkaConfig>,
     kept: Arc<AdminCache>,
 }
 
 struct CachedAdmin {
-    admin: Arc<Admin>,
+    admin: Arc<KafkaAdmin>,
     until: Instant,
 }
 
-impl AdminOnDemand {
-    pub(crate) fn new(config: &Arc<config::Kafka>) -> Self {
+impl LazyKafkaAdmin {
+    pub(crate) fn new(config: &Arc<config::KafkaConfig>) -> Self {
         config.memory.with_shared_cache(|SharedAdmins(shared)| {
             shared.retain(|(_, kept)| kept.strong_count() > 0);
             let mut alive = shared
@@ -136,7 +136,7 @@ impl AdminOnDemand {
     ///
     /// # Errors
     /// `Unavailable` if the client cannot be created, for example for lack of memory or threads.
-    pub(crate) fn reuse_or_create(&self) -> Result<Arc<Admin>, DeliveryError> {
+    pub(crate) fn reuse_or_create(&self) -> Result<Arc<KafkaAdmin>, DeliveryError> {
         let until = Instant::now() + KEPT;
         let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(kept) = kept
@@ -146,7 +146,7 @@ impl AdminOnDemand {
             kept.until = until;
             return Ok(Arc::clone(&kept.admin));
         }
-        let made = Admin::new(&self.config)
+        let made = KafkaAdmin::new(&self.config)
             .map_err(|error| unavailable_error(format!("cannot create the Kafka admin client: {error}")))?;
         let admin = Arc::new(made);
         *kept = Some(CachedAdmin {

@@ -13,27 +13,27 @@ use rdkafka::error::KafkaResult;
 use rdkafka::metadata::Metadata;
 
 use super::service::KafkaService;
-use crate::clients::kafka::brokers::Brokers;
+use crate::clients::kafka::brokers::BootstrapBrokers;
 
 /// A client's configured brokers, and how many of its metadata requests in a row have failed.
 #[derive(Debug)]
-pub(crate) struct Asking {
-    brokers: Brokers,
+pub(crate) struct BootstrapState {
+    brokers: BootstrapBrokers,
     failures: AtomicU32,
     service: Mutex<KafkaService>,
 }
 
-impl Asking {
-    pub(crate) fn new(kafka: &crate::config::Kafka) -> Self {
+impl BootstrapState {
+    pub(crate) fn new(kafka: &crate::config::KafkaConfig) -> Self {
         Self {
-            brokers: Brokers::from_config(kafka),
+            brokers: BootstrapBrokers::from_config(kafka),
             failures: AtomicU32::new(0),
             service: Mutex::new(KafkaService::from_addresses(&kafka.brokers)),
         }
     }
 
     /// The broker addresses from the pipeline file.
-    pub(crate) fn brokers(&self) -> &Brokers {
+    pub(crate) fn brokers(&self) -> &BootstrapBrokers {
         &self.brokers
     }
 

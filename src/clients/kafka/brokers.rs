@@ -4,17 +4,17 @@ use std::fmt;
 use std::ops::Deref;
 
 use crate::config;
-use crate::model::client_memory::ClientMemory;
+use crate::model::client_memory::ClientCache;
 
 /// The broker addresses of the pipeline file.
 #[derive(Debug, Clone)]
-pub(crate) struct Brokers {
+pub(crate) struct BootstrapBrokers {
     addresses: String,
-    pub(super) memory: ClientMemory,
+    pub(super) memory: ClientCache,
 }
 
-impl Brokers {
-    pub(crate) fn from_config(kafka: &config::Kafka) -> Self {
+impl BootstrapBrokers {
+    pub(crate) fn from_config(kafka: &config::KafkaConfig) -> Self {
         Self {
             addresses: kafka.brokers.clone(),
             memory: kafka.memory.clone(),
@@ -22,7 +22,7 @@ impl Brokers {
     }
 }
 
-impl Deref for Brokers {
+impl Deref for BootstrapBrokers {
     type Target = str;
 
     fn deref(&self) -> &str {
@@ -30,7 +30,7 @@ impl Deref for Brokers {
     }
 }
 
-impl fmt::Display for Brokers {
+impl fmt::Display for BootstrapBrokers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self)
     }

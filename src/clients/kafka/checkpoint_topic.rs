@@ -10,11 +10,11 @@ use rdkafka::error::RDKafkaErrorCode;
 use crate::config::CheckpointTopic;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 
-use super::admin::Admin;
+use super::admin::KafkaAdmin;
 use super::metadata::{contains_topic, first_broker_id, unavailable_error};
-use super::native::creation::{Creation, CreationError, WantedTopic, create_topic};
+use super::native::creation::{TopicCreationError, TopicCreationMode, WantedTopic, create_topic};
 use super::obstacle::LookupError;
-use super::settings::{KafkaSettings, SettingsOf, fetch_settings};
+use super::settings::{KafkaSettings, SettingsResource, fetch_settings};
 
 /// Settings for a new checkpoint topic. Small segments are compacted sooner, which keeps reading fast. Only the first
 /// setting is required.
@@ -32,7 +32,7 @@ const WAIT: Duration = Duration::from_millis(200);
 ///
 /// # Errors
 /// `Unavailable` if a retry can succeed, and `Refused` if a person must act.
-pub(crate) fn ensure_checkpoint_topic(admin: &Admin, topic: &CheckpointTopic) -> Result<(), LookupError> {
+pub(crate) fn ensure_checkpoint_topic(admin: &KafkaAdmin, topic: &CheckpointTopic) -> Result<(), LookupError> {
     let name = &topic.name;
     let mut created = false;
     for _ in 0..TRIES {
@@ -40,7 +40,7 @@ pub(crate) fn ensure_checkpoint_topic(admin: &Admin, topic: &CheckpointTopic) ->
             Some(settings) => return Ok(check_retention(name, &settings).map_err(refused_error)?),
             None if created => std::thread::sleep(WAIT),
             None if topic.create => {
-                create_checkpoint_topic(admin, topic, Creation::Real)?;
+                create_checkpoint_topic(admin, topic, TopicCreationMode::Real)?;
                 created = true;
             }
             None => return Err(missing_topic_error(name).into()),
@@ -54,10 +54,10 @@ pub(crate) fn ensure_checkpoint_topic(admin: &Admin, topic: &CheckpointTopic) ->
 }
 
 /// Finds the errors of [`ensure_checkpoint_topic`] without creating anything. Blocks: not for a task.
-pub(crate) fn validate_checkpoint_topic(admin: &Admin, topic: &CheckpointTopic) -> Result<(), DeliveryError> {
+pub(crate) fn validate_checkpoint_topic(admin: &KafkaAdmin, topic: &CheckpointTopic) -> Result<(), DeliveryError> {
     match fetch_settings_if_exists(admin, &topic.name)? {
         Some(settings) => check_retention(&topic.name, &settings).map_err(refused_error),
-        None if topic.create => create_checkpoint_topic(admin, topic, Creation::Trial),
+        None if topic.create => create_checkpoint_topic(admin, topic, TopicCreationMode::Trial),
         None => Err(missing_topic_error(&topic.name)),
     }
 }
@@ -89,7 +89,7 @@ fn check_retention(name: &str, settings: &KafkaSettings) -> Result<(), String> {
 }
 
 /// Reads the topic's settings; `None` if the topic does not exist or is hidden from the Kafka user.
-fn fetch_settings_if_exists(admin: &Admin, name: &str) -> Result<Option<KafkaSettings>, LookupError> {
+fn fetch_settings_if_exists(admin: &KafkaAdmin, name: &str) -> Result<Option<KafkaSettings>, LookupError> {
     use RDKafkaErrorCode as Code;
     // Fetch the metadata of all topics: asking for one may create it.
     let metadata = admin.fetch_metadata(None)?;
@@ -97,7 +97,7 @@ fn fetch_settings_if_exists(admin: &Admin, name: &str) -> Result<Option<KafkaSet
     if !contains_topic(&metadata, name) {
         return Ok(None);
     }
-    let code = match fetch_settings(admin, SettingsOf::Topic(name), broker) {
+    let code = match fetch_settings(admin, SettingsResource::Topic(name), broker) {
         Ok(settings) => return Ok(Some(settings)),
         Err(code) => code,
     };
@@ -114,7 +114,11 @@ fn fetch_settings_if_exists(admin: &Admin, name: &str) -> Result<Option<KafkaSet
     Err(error.into())
 }
 
-fn create_checkpoint_topic(admin: &Admin, topic: &CheckpointTopic, creation: Creation) -> Result<(), DeliveryError> {
+fn create_checkpoint_topic(
+    admin: &KafkaAdmin,
+    topic: &CheckpointTopic,
+    creation: TopicCreationMode,
+) -> Result<(), DeliveryError> {
     use RDKafkaErrorCode as Code;
     let name = &topic.name;
     let created = create_with_settings_fallback(|settings| {
@@ -127,7 +131,7 @@ fn create_checkpoint_topic(admin: &Admin, topic: &CheckpointTopic, creation: Cre
         create_topic(admin.client.inner(), wanted, creation)
     });
     let error = match created {
-        Ok(_) if creation == Creation::Trial => return Ok(()),
+        Ok(_) if creation == TopicCreationMode::Trial => return Ok(()),
         Ok(refusal) => {
             let refused_settings = refusal.map(tracing::field::display);
             tracing::info!(topic = name, refused_settings, "checkpoint topic created");
@@ -156,8 +160,8 @@ fn create_checkpoint_topic(admin: &Admin, topic: &CheckpointTopic, creation: Cre
 /// Tries all settings, then `cleanup.policy` alone if the cluster's rules forbid one of them: Confluent Cloud has no small
 /// segments. Returns the first refusal if the second try succeeded.
 fn create_with_settings_fallback(
-    mut create: impl FnMut(&[(&str, &str)]) -> Result<(), CreationError>,
-) -> Result<Option<CreationError>, CreationError> {
+    mut create: impl FnMut(&[(&str, &str)]) -> Result<(), TopicCreationError>,
+) -> Result<Option<TopicCreationError>, TopicCreationError> {
     match create(&SETTINGS) {
         Err(refusal) if refusal.is_policy_or_config_error() => create(&SETTINGS[..1]).map(|()| Some(refusal)),
         created => created.map(|()| None),
@@ -184,7 +188,7 @@ mod tests {
             (Code::TopicAuthorizationFailed, false),
             (Code::OperationTimedOut, false),
         ] {
-            let error = CreationError {
+            let error = TopicCreationError {
                 code,
                 sentence: "no small segments".to_owned(),
             };

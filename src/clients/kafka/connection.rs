@@ -4,14 +4,14 @@ use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use secrecy::ExposeSecret;
 
-use crate::clients::kafka::brokers::Brokers;
+use crate::clients::kafka::brokers::BootstrapBrokers;
 use crate::clients::kafka::login;
 use crate::clients::kafka::service::KafkaService;
 use crate::config;
 use crate::model::delivery::DeliveryErrorKind;
 
 /// Builds the settings that all clients of this cluster share.
-pub(crate) fn client_config(kafka: &config::Kafka) -> ClientConfig {
+pub(crate) fn client_config(kafka: &config::KafkaConfig) -> ClientConfig {
     let mut client = ClientConfig::new();
     client
         .set("bootstrap.servers", &kafka.brokers)
@@ -51,16 +51,16 @@ pub(crate) const RENEWED: &str =
 
 /// A problem with the connection to the cluster, as librdkafka reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Trouble {
+pub(crate) enum ConnectionProblem {
     /// No broker answers. The brokers may come back.
     Unreachable,
     /// The brokers reject the login, or their certificate is not trusted. A person must act.
     Refused(String),
 }
 
-impl Trouble {
+impl ConnectionProblem {
     /// Classifies an error that librdkafka reports; `None` if the error can be ignored.
-    pub(crate) fn from_error(error: &KafkaError, reason: &str, brokers: &Brokers) -> Option<Self> {
+    pub(crate) fn from_error(error: &KafkaError, reason: &str, brokers: &BootstrapBrokers) -> Option<Self> {
         // A connection that breaks during the SASL handshake is reported as an authentication failure too.
         let broke = ["Broker transport failure", "Timed out", "Host resolution"]
             .iter()
@@ -93,7 +93,7 @@ impl Trouble {
 }
 
 /// The error text that is shown while no broker answers.
-pub(crate) fn no_answer_message(brokers: &Brokers) -> String {
+pub(crate) fn no_answer_message(brokers: &BootstrapBrokers) -> String {
     // A client without a token does not connect.
     if let Some(error) = login::token_fetch_error(brokers) {
         return error.text;

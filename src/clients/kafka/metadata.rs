@@ -5,19 +5,19 @@ use std::time::Duration;
 use rdkafka::error::KafkaResult;
 use rdkafka::metadata::{Metadata, MetadataBroker, MetadataTopic};
 
-use crate::clients::kafka::brokers::Brokers;
+use crate::clients::kafka::brokers::BootstrapBrokers;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 
 pub(crate) const REQUEST: Duration = Duration::from_secs(10);
 
 /// The partitions of a topic.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct TopicShape {
+pub(crate) struct TopicPartitions {
     pub(crate) partitions: usize,
     pub(crate) is_replicated: bool,
 }
 
-impl From<&MetadataTopic> for TopicShape {
+impl From<&MetadataTopic> for TopicPartitions {
     fn from(topic: &MetadataTopic) -> Self {
         Self {
             partitions: topic.partitions().len(),
@@ -48,7 +48,7 @@ pub(crate) fn switch_to_advertised_broker(mut ask: impl FnMut(Duration) -> Kafka
 ///
 /// # Errors
 /// `Unavailable` if the metadata lists no broker.
-pub(crate) fn first_broker_id(metadata: &Metadata, brokers: &Brokers) -> Result<i32, DeliveryError> {
+pub(crate) fn first_broker_id(metadata: &Metadata, brokers: &BootstrapBrokers) -> Result<i32, DeliveryError> {
     let first = metadata.brokers().first();
     first.map(MetadataBroker::id).ok_or_else(|| {
         unavailable_error(format!(

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use crate::clients::kafka::brokers::Brokers;
+use crate::clients::kafka::brokers::BootstrapBrokers;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 
 use super::connection::no_answer_message;
@@ -10,7 +10,7 @@ use super::metadata::unavailable_error;
 
 /// A reason to wait that the sink sees itself, without a diagnosis.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Obstacle {
+pub(crate) enum SinkWaitReason {
     NoAnswer,
     /// A transaction call is slow.
     SlowCall(String),
@@ -21,7 +21,7 @@ pub(crate) enum Obstacle {
 /// The obstacle that the sink sees, and the cause that a diagnosis found behind it.
 #[derive(Debug, Default)]
 pub(crate) struct KafkaWait {
-    pub(crate) obstacle: Option<Obstacle>,
+    pub(crate) obstacle: Option<SinkWaitReason>,
     pub(crate) cause: Option<String>,
     /// Until when a quota explains the brokers' silence.
     pub(crate) throttled_until: Option<Instant>,
@@ -31,18 +31,18 @@ pub(crate) struct KafkaWait {
 
 impl KafkaWait {
     /// The line for the log and the status; `None` if the sink does not wait.
-    pub(crate) fn status_message(&self, brokers: &Brokers) -> Option<String> {
+    pub(crate) fn status_message(&self, brokers: &BootstrapBrokers) -> Option<String> {
         self.cause.clone().or_else(|| match self.obstacle.as_ref()? {
-            Obstacle::NoAnswer | Obstacle::SlowCall(_) if self.throttled_until.is_some() => {
+            SinkWaitReason::NoAnswer | SinkWaitReason::SlowCall(_) if self.throttled_until.is_some() => {
                 Some(throttled_message(brokers))
             }
-            Obstacle::NoAnswer => Some(no_answer_message(brokers)),
-            Obstacle::SlowCall(text) | Obstacle::Topic(text) => Some(text.clone()),
+            SinkWaitReason::NoAnswer => Some(no_answer_message(brokers)),
+            SinkWaitReason::SlowCall(text) | SinkWaitReason::Topic(text) => Some(text.clone()),
         })
     }
 }
 
-pub(crate) fn throttled_message(brokers: &Brokers) -> String {
+pub(crate) fn throttled_message(brokers: &BootstrapBrokers) -> String {
     format!(
         "Kafka at {brokers} throttles this client, because it is over its quota. Remedy: raise producer_byte_rate or \
          request_percentage for its user or client.id"
@@ -53,13 +53,13 @@ pub(crate) fn throttled_message(brokers: &Brokers) -> String {
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum LookupError {
     #[error("{}", no_answer_message(brokers))]
-    NoAnswer { brokers: Brokers },
+    NoAnswer { brokers: BootstrapBrokers },
     #[error(transparent)]
     Answered(#[from] DeliveryError),
 }
 
 impl LookupError {
-    pub(crate) fn no_answer(brokers: &Brokers) -> Self {
+    pub(crate) fn no_answer(brokers: &BootstrapBrokers) -> Self {
         Self::NoAnswer {
             brokers: brokers.to_owned(),
         }
@@ -69,10 +69,12 @@ impl LookupError {
     ///
     /// # Errors
     /// When the error is permanent, so that waiting would not help.
-    pub(crate) fn into_reason_to_wait(self) -> Result<Obstacle, DeliveryError> {
+    pub(crate) fn into_reason_to_wait(self) -> Result<SinkWaitReason, DeliveryError> {
         match self {
-            Self::NoAnswer { .. } => Ok(Obstacle::NoAnswer),
-            Self::Answered(error) if error.kind == DeliveryErrorKind::Unavailable => Ok(Obstacle::Topic(error.text)),
+            Self::NoAnswer { .. } => Ok(SinkWaitReason::NoAnswer),
+            Self::Answered(error) if error.kind == DeliveryErrorKind::Unavailable => {
+                Ok(SinkWaitReason::Topic(error.text))
+            }
             Self::Answered(error) => Err(error),
         }
     }

@@ -8,7 +8,7 @@ use crate::config;
 use crate::config::small_file::describe_read_error;
 
 /// Explains why a client cannot be created, without quoting the values of its settings.
-pub(crate) fn explain_client_error(error: &KafkaError, kafka: &config::Kafka) -> String {
+pub(crate) fn explain_client_error(error: &KafkaError, kafka: &config::KafkaConfig) -> String {
     match error {
         KafkaError::ClientConfig(_, description, name, _) => format!("{name}: {}", redact_setting_value(description)),
         KafkaError::ClientCreation(description) => {
@@ -19,7 +19,7 @@ pub(crate) fn explain_client_error(error: &KafkaError, kafka: &config::Kafka) ->
 }
 
 /// Names the file that `description` is about, if it cannot be opened. OpenSSL's own error does not.
-pub(crate) fn explain_unreadable_file(description: &str, kafka: &config::Kafka) -> Option<String> {
+pub(crate) fn explain_unreadable_file(description: &str, kafka: &config::KafkaConfig) -> Option<String> {
     let (name, path) = kafka
         .client_conf
         .iter()

@@ -5,9 +5,9 @@
 
 use rdkafka::metadata::{Metadata, MetadataTopic};
 
-use super::admin::Admin;
+use super::admin::KafkaAdmin;
 use super::service::KafkaService;
-use super::settings::{SettingsOf, fetch_settings};
+use super::settings::{SettingsResource, fetch_settings};
 
 /// The state of one partition.
 #[derive(Debug, Clone, Copy)]
@@ -20,7 +20,7 @@ struct ReplicaCount {
 
 /// A partition that has too few in-sync replicas to accept records, certainly or possibly.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Shortage {
+pub(crate) struct ReplicaShortage {
     /// The message for the operator, with cause and remedy.
     pub(crate) text: String,
     /// False if the broker may take records all the same.
@@ -30,10 +30,10 @@ pub(crate) struct Shortage {
 /// Finds a lack of in-sync replicas in the topics that `is_used` selects. A certain finding wins over a possible one.
 /// This call blocks.
 pub(crate) fn find_replica_shortage(
-    admin: &Admin,
+    admin: &KafkaAdmin,
     metadata: &Metadata,
     is_used: impl Fn(&str) -> bool,
-) -> Option<Shortage> {
+) -> Option<ReplicaShortage> {
     let mut possible = None;
     for topic in metadata.topics().iter().filter(|topic| is_used(topic.name())) {
         match fetch_topic_shortage(admin, metadata, topic) {
@@ -45,7 +45,7 @@ pub(crate) fn find_replica_shortage(
 }
 
 /// Explains why writes to this topic are slow, if its replicas are the cause. This call blocks.
-pub(crate) fn explain_replica_shortage(admin: &Admin, topic: &str) -> Option<String> {
+pub(crate) fn explain_replica_shortage(admin: &KafkaAdmin, topic: &str) -> Option<String> {
     let metadata = admin.fetch_metadata(None).ok()?;
     find_replica_shortage(admin, &metadata, |name| name == topic).map(|shortage| shortage.text)
 }
@@ -55,9 +55,9 @@ pub(crate) fn is_degraded(topic: &MetadataTopic) -> bool {
     replica_counts(topic).any(|count| !count.has_leader || count.in_sync < count.assigned)
 }
 
-fn fetch_topic_shortage(admin: &Admin, metadata: &Metadata, topic: &MetadataTopic) -> Option<Shortage> {
+fn fetch_topic_shortage(admin: &KafkaAdmin, metadata: &Metadata, topic: &MetadataTopic) -> Option<ReplicaShortage> {
     let broker = metadata.brokers().first()?.id();
-    let settings = fetch_settings(admin, SettingsOf::Topic(topic.name()), broker).unwrap_or_default();
+    let settings = fetch_settings(admin, SettingsResource::Topic(topic.name()), broker).unwrap_or_default();
     let worst = replica_counts(topic).min_by_key(|count| (count.has_leader, count.in_sync, count.partition))?;
     partition_shortage(
         topic.name(),
@@ -83,7 +83,7 @@ fn partition_shortage(
     count: ReplicaCount,
     required: Option<usize>,
     service: KafkaService,
-) -> Option<Shortage> {
+) -> Option<ReplicaShortage> {
     let ReplicaCount { in_sync, assigned, .. } = count;
     let (found, remedy) = (
         format!("{in_sync} of {assigned} replicas in sync"),
@@ -116,7 +116,7 @@ fn partition_shortage(
         Some(_) | None => return None,
     };
     let text = format!("partition {} of topic `{topic}` has {state}", count.partition);
-    Some(Shortage { text, is_certain })
+    Some(ReplicaShortage { text, is_certain })
 }
 
 #[cfg(test)]

@@ -5,12 +5,12 @@ use std::str::FromStr;
 
 use rdkafka::error::RDKafkaErrorCode;
 
-use super::admin::Admin;
+use super::admin::KafkaAdmin;
 use super::native::describe::{request_broker_settings, request_topic_settings};
 
 /// The topic or broker whose settings are read.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum SettingsOf<'a> {
+pub(crate) enum SettingsResource<'a> {
     Topic(&'a str),
     /// The broker that is asked.
     Broker,
@@ -41,13 +41,13 @@ impl KafkaSettings {
 /// # Errors
 /// Returns the broker's error code. Any refusal is reported as a missing permission.
 pub(crate) fn fetch_settings(
-    admin: &Admin,
-    of: SettingsOf<'_>,
+    admin: &KafkaAdmin,
+    of: SettingsResource<'_>,
     broker: i32,
 ) -> Result<KafkaSettings, RDKafkaErrorCode> {
     let pending = match of {
-        SettingsOf::Topic(name) => request_topic_settings(admin.client.inner(), broker, &[name]),
-        SettingsOf::Broker => request_broker_settings(admin.client.inner(), broker),
+        SettingsResource::Topic(name) => request_topic_settings(admin.client.inner(), broker, &[name]),
+        SettingsResource::Broker => request_broker_settings(admin.client.inner(), broker),
     };
     pending.wait_for_only_answer()
 }

@@ -22,7 +22,7 @@ use super::{
 };
 use crate::clients::tls;
 use crate::clients::transport::Transport;
-use crate::config::{HostPort, NatsConfig, NatsLogin, Ssl};
+use crate::config::{HostPort, NatsConfig, NatsLogin, TlsSettings};
 use crate::model::delivery::DeliveryError;
 
 const LONGEST_LINE: u64 = 64 << 10;
@@ -70,7 +70,7 @@ impl CorePublisher {
         }
         let mut servers = config.servers.clone();
         if publisher.server.tls_required {
-            servers.tls.get_or_insert(Ssl::SYSTEM);
+            servers.tls.get_or_insert(TlsSettings::SYSTEM);
         }
         publisher.socket = BufReader::new(
             match (tls::queue_client_config(&servers)?, publisher.socket.into_inner()) {

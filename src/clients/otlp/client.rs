@@ -14,7 +14,7 @@ use reqwest::header::HeaderMap;
 use super::OtlpError;
 use crate::clients::http::read_body;
 use crate::clients::{http, tls};
-use crate::config::{Ssl, SslMode};
+use crate::config::{SslMode, TlsSettings};
 use crate::model::report::error_text::error_chain;
 
 /// Timeout for one export attempt. It equals the default of `OTEL_EXPORTER_OTLP_TIMEOUT`.
@@ -34,7 +34,7 @@ impl CollectorClient {
     /// Creates the client. If `OTEL_EXPORTER_OTLP_CERTIFICATE` is set, its CA certificates replace the system's.
     pub(super) fn new() -> Result<Self, OtlpError> {
         let tls = tls::client_config(
-            &Ssl {
+            &TlsSettings {
                 mode: SslMode::VerifyFull,
                 root_cert: env::var_os("OTEL_EXPORTER_OTLP_CERTIFICATE").map(PathBuf::from),
                 client_cert: None,

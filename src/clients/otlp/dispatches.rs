@@ -9,10 +9,10 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::{Collector, OtlpError, is_sdk_disabled};
+use super::{CollectorEndpoint, OtlpError, is_sdk_disabled};
 use crate::config::syntax::url::parse_url;
-use crate::config::{Dispatches, Pipeline};
-use crate::status::trace::dispatch::{Dispatch, DispatchOrigin, DispatchQueue};
+use crate::config::{DispatchConfig, Pipeline};
+use crate::status::trace::dispatch::{DispatchOrigin, DispatchQueue, DispatchRecord};
 
 /// Capacity of the export queue. It exceeds the default in-flight limit, because all events in flight can settle at
 /// once.
@@ -21,7 +21,7 @@ const QUEUE: usize = 32 * 1024;
 /// Exports dispatch records to one collector.
 #[derive(Debug)]
 pub struct DispatchExporter {
-    queue: mpsc::Sender<Dispatch>,
+    queue: mpsc::Sender<DispatchRecord>,
     origins: Vec<Arc<DispatchOrigin>>,
     stop: CancellationToken,
     task: JoinHandle<()>,
@@ -37,7 +37,7 @@ impl DispatchExporter {
         pipeline: &Pipeline,
         otlp: Option<&str>,
     ) -> Result<Option<(Self, DispatchQueue)>, OtlpError> {
-        let Some(Dispatches::Otlp { endpoint }) = &pipeline.dispatches else {
+        let Some(DispatchConfig::Otlp { endpoint }) = &pipeline.dispatches else {
             return Ok(None);
         };
         let Some(collector) = choose_collector(pipeline, endpoint.as_ref(), otlp)? else {
@@ -48,7 +48,7 @@ impl DispatchExporter {
         Ok(Some((exporter, queue)))
     }
 
-    fn start(collector: &Collector) -> Result<Self, OtlpError> {
+    fn start(collector: &CollectorEndpoint) -> Result<Self, OtlpError> {
         let (queue, records) = mpsc::channel(QUEUE);
         let stop = CancellationToken::new();
         let task = start(collector, records, stop.clone())?;
@@ -80,7 +80,7 @@ impl DispatchExporter {
 
 /// The process's exporters of dispatch records, one for each collector.
 #[derive(Debug, Default)]
-pub struct DispatchExporters(BTreeMap<Collector, DispatchExporter>);
+pub struct DispatchExporters(BTreeMap<CollectorEndpoint, DispatchExporter>);
 
 impl DispatchExporters {
     /// Returns the export queue for this pipeline's dispatch records; `None` if they go to no collector. `otlp` is the
@@ -93,7 +93,7 @@ impl DispatchExporters {
         pipeline: &Pipeline,
         otlp: Option<&str>,
     ) -> Result<Option<DispatchQueue>, OtlpError> {
-        let Some(Dispatches::Otlp { endpoint }) = &pipeline.dispatches else {
+        let Some(DispatchConfig::Otlp { endpoint }) = &pipeline.dispatches else {
             return Ok(None);
         };
         let Some(collector) = choose_collector(pipeline, endpoint.as_ref(), otlp)? else {
@@ -124,11 +124,11 @@ fn choose_collector(
     pipeline: &Pipeline,
     endpoint: Option<&Url>,
     otlp: Option<&str>,
-) -> Result<Option<Collector>, OtlpError> {
-    let named = endpoint.map(Url::as_str).or(otlp).map(Collector::from_base_url);
-    match named.or_else(|| Collector::from_environment("LOGS")) {
+) -> Result<Option<CollectorEndpoint>, OtlpError> {
+    let named = endpoint.map(Url::as_str).or(otlp).map(CollectorEndpoint::from_base_url);
+    match named.or_else(|| CollectorEndpoint::from_environment("LOGS")) {
         // Normalise the URL, so that different spellings of one collector share an exporter.
-        Some(Collector { url, is_exact }) => Ok(Some(Collector {
+        Some(CollectorEndpoint { url, is_exact }) => Ok(Some(CollectorEndpoint {
             url: parse_url(&url).map_or(url, String::from),
             is_exact,
         })),
@@ -147,8 +147,8 @@ use super::log_export::start;
 
 #[cfg(not(feature = "otlp"))]
 fn start(
-    _collector: &Collector,
-    _records: mpsc::Receiver<Dispatch>,
+    _collector: &CollectorEndpoint,
+    _records: mpsc::Receiver<DispatchRecord>,
     _stop: CancellationToken,
 ) -> Result<JoinHandle<()>, OtlpError> {
     Err(OtlpError::NotBuilt)
@@ -163,14 +163,14 @@ pub(crate) mod tests {
     use std::time::Duration;
 
     /// A queue that holds `room` dispatch records, and its receiver.
-    pub(crate) fn queue(room: usize) -> (DispatchQueue, mpsc::Receiver<Dispatch>) {
+    pub(crate) fn queue(room: usize) -> (DispatchQueue, mpsc::Receiver<DispatchRecord>) {
         let (queue, records) = mpsc::channel(room);
         let origin = DispatchOrigin::new("orders");
         (DispatchQueue::new(origin, queue), records)
     }
 
-    pub(in crate::clients::otlp) fn dispatch(origin: &Arc<DispatchOrigin>, id: &str) -> Dispatch {
-        Dispatch {
+    pub(in crate::clients::otlp) fn dispatch(origin: &Arc<DispatchOrigin>, id: &str) -> DispatchRecord {
+        DispatchRecord {
             origin: Arc::clone(origin),
             sink: Arc::from("k1"),
             outbox_id: id.to_owned(),

@@ -25,7 +25,7 @@ use crate::status::trace::span::{Span, SpanContext, SpanKind};
 const MAX_SPANS: usize = 512;
 
 pub(super) fn start(
-    collector: &super::Collector,
+    collector: &super::CollectorEndpoint,
     spans: mpsc::Receiver<Span>,
     stop: CancellationToken,
 ) -> Result<JoinHandle<()>, OtlpError> {

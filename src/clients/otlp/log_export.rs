@@ -25,10 +25,10 @@ use super::log_record::LogScope;
 use super::{FLUSH, OtlpError};
 use crate::clients::backoff::Backoff;
 use crate::clients::http::retry_after;
-use crate::config::Restart;
+use crate::config::BackoffConfig;
 use crate::config::syntax::url::parse_url;
 use crate::model::report::error_text::error_chain;
-use crate::status::trace::dispatch::Dispatch;
+use crate::status::trace::dispatch::DispatchRecord;
 
 /// Maximum number of records per request.
 const MAX_RECORDS: usize = 1024;
@@ -36,7 +36,7 @@ const MAX_RECORDS: usize = 1024;
 const GIVE_UP: Duration = Duration::from_secs(300);
 /// The longest `Retry-After` delay that is honoured. The queue is full by then.
 const LONGEST_WAIT: Duration = Duration::from_secs(60);
-const RETRY: Restart = Restart {
+const RETRY: BackoffConfig = BackoffConfig {
     base_delay: Duration::from_millis(200),
     max_delay: Duration::from_secs(5),
     multiplier: 2.0,
@@ -53,8 +53,8 @@ fn logs_endpoint(url: &str) -> Option<Url> {
 }
 
 pub(super) fn start(
-    collector: &super::Collector,
-    records: mpsc::Receiver<Dispatch>,
+    collector: &super::CollectorEndpoint,
+    records: mpsc::Receiver<DispatchRecord>,
     stop: CancellationToken,
 ) -> Result<JoinHandle<()>, OtlpError> {
     let url = &collector.url;
@@ -153,10 +153,10 @@ struct LogExportTask {
     url: Url,
     headers: HeaderMap,
     envelope: LogScope,
-    records: mpsc::Receiver<Dispatch>,
+    records: mpsc::Receiver<DispatchRecord>,
     /// Records taken from the queue and not exported yet. They are kept here, so that a cancelled export can count them
     /// as dropped.
-    batch: Vec<Dispatch>,
+    batch: Vec<DispatchRecord>,
     in_trouble: bool,
     last_warning: Option<Instant>,
 }
@@ -242,7 +242,7 @@ impl LogExportTask {
 }
 
 /// Counts the records as dropped, each for the pipeline that it came from.
-fn count_dropped(records: &[Dispatch], why: &str) {
+fn count_dropped(records: &[DispatchRecord], why: &str) {
     for of_one in records.chunk_by(|one, next| Arc::ptr_eq(&one.origin, &next.origin)) {
         if let Some(first) = of_one.first() {
             first.origin.report_dropped(of_one.len() as u64, why);

@@ -9,7 +9,7 @@ use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs, S
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_sdk::Resource as SdkResource;
 
-use crate::status::trace::dispatch::{Dispatch, Severity};
+use crate::status::trace::dispatch::{DispatchRecord, Severity};
 
 /// The OpenTelemetry event name of a dispatch record.
 const EVENT_NAME: &str = "tailpost.dispatch";
@@ -44,7 +44,7 @@ impl LogScope {
     }
 
     /// Builds one export request for all `records`. `now` becomes their observed time.
-    pub(super) fn build_export_request(&self, records: &[Dispatch], now: SystemTime) -> ExportLogsServiceRequest {
+    pub(super) fn build_export_request(&self, records: &[DispatchRecord], now: SystemTime) -> ExportLogsServiceRequest {
         let scope_logs = ScopeLogs {
             scope: Some(self.scope.clone()),
             log_records: records.iter().map(|record| to_log_record(record, now)).collect(),
@@ -62,7 +62,7 @@ impl LogScope {
 
 /// Converts one dispatch record. The attributes have the same names as the fields of its JSON line; null fields are
 /// left out.
-fn to_log_record(record: &Dispatch, now: SystemTime) -> LogRecord {
+fn to_log_record(record: &DispatchRecord, now: SystemTime) -> LogRecord {
     let attributes = [
         ("outbox_id", Some(string_value(&record.outbox_id))),
         ("pipeline_id", Some(string_value(&record.origin.pipeline))),

@@ -66,13 +66,13 @@ pub enum OtlpError {
 
 /// The address of the OpenTelemetry collector that receives spans or logs.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Collector {
+pub struct CollectorEndpoint {
     url: String,
     /// Whether the URL already contains the full path. Otherwise `/v1/traces` or `/v1/logs` is appended.
     is_exact: bool,
 }
 
-impl Collector {
+impl CollectorEndpoint {
     pub fn from_base_url(url: &str) -> Self {
         Self {
             url: url.to_owned(),
@@ -108,19 +108,19 @@ fn is_sdk_disabled() -> bool {
 
 /// Owns the task that exports spans.
 #[derive(Debug)]
-pub struct Exporter {
+pub struct TraceExporter {
     queue: mpsc::Sender<Span>,
     sampling: Sampling,
     stop: CancellationToken,
     task: JoinHandle<()>,
 }
 
-impl Exporter {
+impl TraceExporter {
     /// Starts to export spans.
     ///
     /// # Errors
     /// The settings are invalid. Whether the collector is reachable is not checked.
-    pub fn start(collector: &Collector) -> Result<Self, OtlpError> {
+    pub fn start(collector: &CollectorEndpoint) -> Result<Self, OtlpError> {
         let url = &collector.url;
         if has_port_as_host(url) {
             tracing::warn!("OTLP endpoint: {PORT_AS_HOST}");
@@ -181,7 +181,7 @@ use export::start;
 
 #[cfg(not(feature = "otlp"))]
 fn start(
-    _collector: &Collector,
+    _collector: &CollectorEndpoint,
     _spans: mpsc::Receiver<Span>,
     _stop: CancellationToken,
 ) -> Result<JoinHandle<()>, OtlpError> {
@@ -223,7 +223,7 @@ pub(crate) mod tests {
         for url in ["", "127.0.0.1:4318", "grpc://h:4317", "http://"] {
             assert!(
                 matches!(
-                    Exporter::start(&Collector::from_base_url(url)),
+                    TraceExporter::start(&CollectorEndpoint::from_base_url(url)),
                     Err(OtlpError::Url { .. })
                 ),
                 "{url}"

@@ -20,7 +20,7 @@ pub(crate) type PostgresTextRow = Vec<Option<String>>;
 
 /// The socket to one process of the server.
 #[derive(Debug)]
-pub(crate) struct Backend {
+pub(crate) struct BackendConnection {
     pub(crate) transport: Transport,
     /// Bytes that were received but not parsed yet.
     pub(crate) buffer: BytesMut,
@@ -30,7 +30,7 @@ pub(crate) struct Backend {
     pub(crate) is_pooled: bool,
 }
 
-impl Backend {
+impl BackendConnection {
     pub(crate) fn new(transport: Transport) -> Self {
         Self {
             transport,

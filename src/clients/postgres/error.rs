@@ -6,7 +6,7 @@ use std::{fmt, io};
 
 use super::pooler;
 use super::scram::ScramError;
-use crate::clients::hosting::Hosting;
+use crate::clients::hosting::DatabaseHosting;
 use crate::clients::tls::{TlsSetupError, is_tls_protocol_error};
 
 #[derive(Debug, thiserror::Error)]
@@ -136,7 +136,7 @@ pub struct PostgresServerError {
     pub routine: String,
     /// The managed service, which decides the wording of the remedy. It is set only if another connection could detect
     /// the service.
-    pub hosting: Hosting,
+    pub hosting: DatabaseHosting,
 }
 
 impl fmt::Display for PostgresServerError {
@@ -166,7 +166,7 @@ impl PostgresServerError {
             detail: error.detail().map(str::to_owned),
             hint: error.hint().map(str::to_owned),
             routine: error.routine().unwrap_or_default().to_owned(),
-            hosting: Hosting::default(),
+            hosting: DatabaseHosting::default(),
         }
     }
 
@@ -213,16 +213,18 @@ impl PostgresServerError {
     }
 }
 
-fn replication_grant_remedy(hosting: Hosting) -> &'static str {
+fn replication_grant_remedy(hosting: DatabaseHosting) -> &'static str {
     match hosting {
-        Hosting::Rds | Hosting::Aurora => "on Amazon RDS and Aurora, GRANT rds_replication to the DSN's user",
-        Hosting::Neon => {
+        DatabaseHosting::Rds | DatabaseHosting::Aurora => {
+            "on Amazon RDS and Aurora, GRANT rds_replication to the DSN's user"
+        }
+        DatabaseHosting::Neon => {
             "on Neon, use a role that was created in the console, the CLI or the API: only these roles may replicate"
         }
-        Hosting::SelfManaged => "ALTER ROLE ... REPLICATION, or your provider's replication role",
-        Hosting::Supabase => {
+        DatabaseHosting::SelfManaged => "ALTER ROLE ... REPLICATION, or your provider's replication role",
+        DatabaseHosting::Supabase => {
             "ALTER ROLE ... REPLICATION; on Supabase before PostgreSQL 17, log in as `postgres` instead"
         }
-        Hosting::CloudSql | Hosting::AlloyDb | Hosting::Azure => "ALTER ROLE ... REPLICATION",
+        DatabaseHosting::CloudSql | DatabaseHosting::AlloyDb | DatabaseHosting::Azure => "ALTER ROLE ... REPLICATION",
     }
 }

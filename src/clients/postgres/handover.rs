@@ -13,16 +13,16 @@ use tokio_postgres::config::SslMode;
 use tokio_postgres::tls::NoTlsStream;
 use tokio_postgres::{Client, Config, Connection, NoTls};
 
-use super::backend::Backend;
+use super::backend::BackendConnection;
 use crate::clients::transport::Transport;
 
 /// AuthenticationOk and ReadyForQuery.
 const WELCOME: &[u8] = b"R\0\0\0\x08\0\0\0\0Z\0\0\0\x05I";
 
 pub(crate) async fn into_tokio_postgres(
-    backend: Backend,
-) -> Result<(Client, Connection<LoggedIn, NoTlsStream>), tokio_postgres::Error> {
-    let socket = LoggedIn {
+    backend: BackendConnection,
+) -> Result<(Client, Connection<AuthenticatedSocket, NoTlsStream>), tokio_postgres::Error> {
+    let socket = AuthenticatedSocket {
         unread: [WELCOME, &backend.buffer].concat().into(),
         transport: backend.transport,
         is_welcomed: false,
@@ -33,7 +33,7 @@ pub(crate) async fn into_tokio_postgres(
     config.connect_raw(socket, NoTls).await
 }
 
-pub(crate) struct LoggedIn {
+pub(crate) struct AuthenticatedSocket {
     transport: Transport,
     /// The faked log-in answer, followed by any bytes that the server sent after the real log-in.
     unread: Bytes,
@@ -41,7 +41,7 @@ pub(crate) struct LoggedIn {
     is_welcomed: bool,
 }
 
-impl AsyncRead for LoggedIn {
+impl AsyncRead for AuthenticatedSocket {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if self.unread.is_empty() {
             return Pin::new(&mut self.transport).poll_read(cx, buf);
@@ -53,7 +53,7 @@ impl AsyncRead for LoggedIn {
     }
 }
 
-impl AsyncWrite for LoggedIn {
+impl AsyncWrite for AuthenticatedSocket {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         match self.is_welcomed {
             true => Pin::new(&mut self.transport).poll_write(cx, buf),

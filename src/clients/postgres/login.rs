@@ -13,11 +13,11 @@ use rustls::ClientConfig;
 use tokio::time::timeout;
 use tokio_postgres::config::ChannelBinding;
 
-use super::backend::{Backend, malformed_error, server_error, unexpected_message_error, write_failed_error};
+use super::backend::{BackendConnection, malformed_error, server_error, unexpected_message_error, write_failed_error};
 use super::endpoint::{PostgresEndpoint, connect_with_tls_fallback, open_transport};
 use super::error::PostgresClientError;
 use super::pooler;
-use super::scram::{Binding, PLAIN_MECHANISM, PLUS_MECHANISM, ScramError, ScramExchange};
+use super::scram::{PLAIN_MECHANISM, PLUS_MECHANISM, ScramChannelBinding, ScramError, ScramExchange};
 use crate::clients::password::{self, PasswordError};
 use crate::clients::tls::{channel_binding_hash, is_tls_protocol_error};
 use crate::clients::transport::Transport;
@@ -62,13 +62,13 @@ pub(crate) async fn connect(
     endpoint: &PostgresEndpoint,
     tls: &Arc<ClientConfig>,
     kind: ConnectionKind,
-) -> Result<Backend, PostgresClientError> {
+) -> Result<BackendConnection, PostgresClientError> {
     let with_password = password::resolve_postgres_password(dsn, &endpoint.host, endpoint.port).await?;
     let dsn = &*with_password;
     let given = dsn.config.get_connect_timeout().filter(|limit| !limit.is_zero());
     let limit = given.copied().unwrap_or(DEFAULT_CONNECT_TIMEOUT);
     let connecting = connect_with_tls_fallback(dsn, |mode| async move {
-        let mut backend = Backend::new(open_transport(dsn, endpoint, tls, mode).await?);
+        let mut backend = BackendConnection::new(open_transport(dsn, endpoint, tls, mode).await?);
         match (log_in(&mut backend, dsn, kind).await, &dsn.auth) {
             (Ok(()), _) => Ok(backend),
             // RDS checks tokens with PAM, whose refusal has the same code as one by pg_hba.conf.
@@ -114,7 +114,11 @@ fn add_address_to_error(error: PostgresClientError, address: String, kind: Conne
     }
 }
 
-async fn log_in(backend: &mut Backend, dsn: &PostgresDsn, kind: ConnectionKind) -> Result<(), PostgresClientError> {
+async fn log_in(
+    backend: &mut BackendConnection,
+    dsn: &PostgresDsn,
+    kind: ConnectionKind,
+) -> Result<(), PostgresClientError> {
     let config = &dsn.config;
     let user = config.get_user().unwrap_or("postgres");
     // Other settings are sent later with SET, because a pooler refuses most of them as start-up parameters.
@@ -147,7 +151,7 @@ async fn log_in(backend: &mut Backend, dsn: &PostgresDsn, kind: ConnectionKind) 
 }
 
 /// A pooler makes up the process id that it sends with the log-in, so the server is asked for the real one.
-async fn fetch_backend_pid(backend: &mut Backend) -> Result<(), PostgresClientError> {
+async fn fetch_backend_pid(backend: &mut BackendConnection) -> Result<(), PostgresClientError> {
     let rows = backend.query("SELECT pg_backend_pid()").await?;
     let pid = rows.first().and_then(|row| row.first()?.as_deref()?.parse().ok());
     let pid = pid.ok_or_else(|| PostgresClientError::Unexpected {
@@ -159,7 +163,11 @@ async fn fetch_backend_pid(backend: &mut Backend) -> Result<(), PostgresClientEr
     Ok(())
 }
 
-async fn authenticate(backend: &mut Backend, dsn: &PostgresDsn, user: &str) -> Result<(), PostgresClientError> {
+async fn authenticate(
+    backend: &mut BackendConnection,
+    dsn: &PostgresDsn,
+    user: &str,
+) -> Result<(), PostgresClientError> {
     let config = &dsn.config;
     let password = || config.get_password().ok_or(PostgresClientError::PasswordMissing);
     let bound_only = config.get_channel_binding() == ChannelBinding::Require;
@@ -206,7 +214,7 @@ async fn authenticate(backend: &mut Backend, dsn: &PostgresDsn, user: &str) -> R
 }
 
 async fn authenticate_scram(
-    backend: &mut Backend,
+    backend: &mut BackendConnection,
     offer: &AuthenticationSaslBody,
     password: &[u8],
     dsn: &PostgresDsn,
@@ -240,7 +248,7 @@ async fn authenticate_scram(
     }
 }
 
-async fn read_scram_message(backend: &mut Backend) -> Result<Message, PostgresClientError> {
+async fn read_scram_message(backend: &mut BackendConnection) -> Result<Message, PostgresClientError> {
     match backend.read_message().await? {
         Message::ErrorResponse(body) => Err(PostgresClientError::from_server_error(
             "log in to PostgreSQL",
@@ -259,14 +267,14 @@ fn choose_channel_binding(
     offer: &AuthenticationSaslBody,
     end_point: Option<Vec<u8>>,
     wanted: ChannelBinding,
-) -> Result<Binding, PostgresClientError> {
+) -> Result<ScramChannelBinding, PostgresClientError> {
     let mechanisms: Vec<&str> = offer.mechanisms().collect().map_err(malformed_error)?;
     let (plain, plus) = (
         mechanisms.contains(&PLAIN_MECHANISM),
         mechanisms.contains(&PLUS_MECHANISM),
     );
     match (plus, end_point) {
-        (true, Some(hash)) if wanted != ChannelBinding::Disable => Ok(Binding::EndPoint(hash)),
+        (true, Some(hash)) if wanted != ChannelBinding::Disable => Ok(ScramChannelBinding::EndPoint(hash)),
         _ if wanted == ChannelBinding::Require => Err(PostgresClientError::ChannelBinding {
             reason: match plus {
                 true => {
@@ -276,8 +284,8 @@ fn choose_channel_binding(
                 false => "the server does not offer SCRAM-SHA-256-PLUS",
             },
         }),
-        (false, Some(_)) if plain && wanted != ChannelBinding::Disable => Ok(Binding::NotOffered),
-        _ if plain => Ok(Binding::Unused),
+        (false, Some(_)) if plain && wanted != ChannelBinding::Disable => Ok(ScramChannelBinding::NotOffered),
+        _ if plain => Ok(ScramChannelBinding::Unused),
         _ => Err(PostgresClientError::AuthenticationMethod {
             method: "SASL without SCRAM-SHA-256",
         }),

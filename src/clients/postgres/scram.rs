@@ -19,7 +19,7 @@ pub(super) use postgres_protocol::authentication::sasl::{
     SCRAM_SHA_256 as PLAIN_MECHANISM, SCRAM_SHA_256_PLUS as PLUS_MECHANISM,
 };
 
-use crate::model::client_memory::ClientMemory;
+use crate::model::client_memory::ClientCache;
 
 /// The limit on hash iterations, which take a few seconds at this count. The server sets the count before it is
 /// authenticated, and hashing cannot be cancelled.
@@ -65,7 +65,7 @@ pub enum ScramError {
 }
 
 /// How the exchange is bound to the TLS channel.
-pub(super) enum Binding {
+pub(super) enum ScramChannelBinding {
     Unused,
     /// The server offered no channel binding. Saying so lets the server detect an attacker who removed its offer.
     NotOffered,
@@ -73,7 +73,7 @@ pub(super) enum Binding {
     EndPoint(Vec<u8>),
 }
 
-impl Binding {
+impl ScramChannelBinding {
     pub(super) fn mechanism(&self) -> &'static str {
         match self {
             Self::EndPoint(_) => PLUS_MECHANISM,
@@ -104,11 +104,11 @@ pub(super) struct ScramExchange {
     user: &'static str,
     password: Vec<u8>,
     nonce: String,
-    binding: Binding,
+    binding: ScramChannelBinding,
 }
 
 impl ScramExchange {
-    pub(super) fn new(password: &[u8], binding: Binding) -> Self {
+    pub(super) fn new(password: &[u8], binding: ScramChannelBinding) -> Self {
         // As in libpq, a password that SASLprep refuses is used as it is.
         let prepared = str::from_utf8(password)
             .ok()
@@ -133,7 +133,7 @@ impl ScramExchange {
     pub(super) async fn answer_challenge(
         self,
         challenge: &[u8],
-        memory: &ClientMemory,
+        memory: &ClientCache,
     ) -> Result<(String, ServerProof), ScramError> {
         let challenge = str::from_utf8(challenge).map_err(|_| ScramError::Challenge { field: "text" })?;
         let (nonce, salt, iterations) = parse_challenge(challenge, &self.nonce)?;
@@ -190,7 +190,7 @@ async fn salt_password(
     password: Vec<u8>,
     salt: Vec<u8>,
     iterations: usize,
-    memory: &ClientMemory,
+    memory: &ClientCache,
 ) -> Result<[u8; 32], ScramError> {
     let inputs = hmac_sha256(&password, &salt)?.chain_update(iterations.to_be_bytes());
     let kept = memory.with_shared_cache(|SaltedPasswords(salted)| {
@@ -238,10 +238,10 @@ mod tests {
             user: "user",
             nonce: "rOprNGfwEbeRWgbNEkqO".to_owned(),
             // SASLprep removes the soft hyphen.
-            ..ScramExchange::new("pen\u{ad}cil".as_bytes(), Binding::Unused)
+            ..ScramExchange::new("pen\u{ad}cil".as_bytes(), ScramChannelBinding::Unused)
         };
         exchange
-            .answer_challenge(challenge.as_bytes(), &ClientMemory::default())
+            .answer_challenge(challenge.as_bytes(), &ClientCache::default())
             .await
     }
 
@@ -303,7 +303,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_cached_key_is_reused_only_for_the_same_password_salt_and_iterations() {
-        let memory = ClientMemory::default();
+        let memory = ClientCache::default();
         let inputs = [
             ("a", "s", 2),
             ("b", "s", 2),

@@ -14,7 +14,7 @@ use super::failure::RedisFailure;
 use super::info::ServerInfo;
 use super::sentinels::Sentinels;
 use super::socket::RedisSocket;
-use super::wire::{PackedAnswer, PackedCommands};
+use super::wire::{PackedCommands, PackedReply};
 use crate::config::{HostPort, RedisWait};
 use crate::model::delivery::DeliveryError;
 
@@ -189,7 +189,7 @@ impl RedisConnection {
         // `MULTI` and `EXEC` have answers of their own.
         let commands = self.socket.pending_reply_count() - 2;
         // The first error says why the server refuses the transaction. Without such an error, `EXEC` decides.
-        let mut deciding: Option<PackedAnswer> = None;
+        let mut deciding: Option<PackedReply> = None;
         let receiving = self.socket.receive(|answer| {
             if deciding.as_ref().is_none_or(|earlier| !earlier.has_error) {
                 deciding = Some(answer);

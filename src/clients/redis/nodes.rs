@@ -32,7 +32,7 @@ pub(crate) struct RedisNodes {
 }
 
 /// A primary, and the slots that it owns.
-type Primary = (HostPort, Vec<RangeInclusive<u16>>);
+type PrimarySlots = (HostPort, Vec<RangeInclusive<u16>>);
 
 impl RedisNodes {
     pub(crate) fn new(config: RedisConfig) -> Self {
@@ -86,7 +86,7 @@ impl RedisNodes {
         address: &HostPort,
         login: RedisLogin<'_>,
         key: &str,
-    ) -> Result<Primary, RedisFailure> {
+    ) -> Result<PrimarySlots, RedisFailure> {
         let all_slots = || std::iter::once(0..=SLOTS).collect();
         match &self.config.topology {
             RedisTopology::Single => Ok((address.clone(), all_slots())),
@@ -150,7 +150,7 @@ fn parse_slot_range(entry: &Value, asked: &HostPort) -> Option<SlotRange> {
     Some((u16::try_from(*first).ok()?..=u16::try_from(*last).ok()?, nodes?))
 }
 
-fn primary_for_slot(slot: u16, ranges: &[SlotRange]) -> Option<Primary> {
+fn primary_for_slot(slot: u16, ranges: &[SlotRange]) -> Option<PrimarySlots> {
     let primary = ranges.iter().find(|(slots, _)| slots.contains(&slot))?.1.first()?;
     let owned = ranges.iter().filter(|(_, nodes)| nodes.first() == Some(primary));
     Some((primary.clone(), owned.map(|(slots, _)| slots.clone()).collect()))

@@ -61,7 +61,7 @@ struct SentinelView {
 #[derive(Default)]
 struct AllowedGuardCommands(HashSet<&'static str>);
 
-type Fields = HashMap<String, String>;
+type SentinelFields = HashMap<String, String>;
 
 impl Sentinels {
     pub(super) fn new(
@@ -237,7 +237,7 @@ impl Sentinels {
             .run_command(&self.sentinel_command("GET-MASTER-ADDR-BY-NAME"))
             .await
             .ok()?;
-        let state: Fields = state
+        let state: SentinelFields = state
             .and_then(|state| redis::from_redis_value(state).ok())
             .unwrap_or_default();
         let mut missed_replicas = None;
@@ -284,7 +284,7 @@ impl Sentinels {
     }
 
     /// Empty if the user may not ask this.
-    async fn fetch_list(&self, connection: &mut RedisConnection, name: &str) -> Option<Vec<Fields>> {
+    async fn fetch_list(&self, connection: &mut RedisConnection, name: &str) -> Option<Vec<SentinelFields>> {
         let list = connection
             .run_command_if_allowed(&self.sentinel_command(name))
             .await
@@ -303,7 +303,7 @@ impl Sentinels {
 }
 
 /// Describes the replicas that must have a write, if there are more of them than `copies`.
-fn describe_replica_shortfall(replicas: &[Fields], copies: usize) -> Option<String> {
+fn describe_replica_shortfall(replicas: &[SentinelFields], copies: usize) -> Option<String> {
     // A linked replica is among the copies, even if it cannot be promoted.
     let is_linked =
         |replica| text_field(replica, "flags") == "slave" && text_field(replica, "master-link-status") == "ok";
@@ -320,17 +320,17 @@ fn describe_replica_shortfall(replicas: &[Fields], copies: usize) -> Option<Stri
     (copies < servers.len()).then(|| Vec::from_iter(needed.map(line)).join(", "))
 }
 
-fn text_field<'a>(fields: &'a Fields, name: &str) -> &'a str {
+fn text_field<'a>(fields: &'a SentinelFields, name: &str) -> &'a str {
     fields.get(name).map_or("", String::as_str)
 }
 
-fn numeric_field(fields: &Fields, name: &str) -> Option<u64> {
+fn numeric_field(fields: &SentinelFields, name: &str) -> Option<u64> {
     fields.get(name)?.parse().ok()
 }
 
 /// A sentinel promotes a replica whose link has been down for up to ten times `down-after-milliseconds`. A replica that
 /// never had a link has a negative time, and is promoted too.
-fn may_be_promoted(replica: &Fields) -> bool {
+fn may_be_promoted(replica: &SentinelFields) -> bool {
     let has = |name, value| text_field(replica, name) == value;
     let longest = numeric_field(replica, "down-after-milliseconds")
         .unwrap_or(0)

@@ -14,21 +14,21 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use super::wire::{Inbox, PackedAnswer};
+use super::wire::{PackedReply, ReplyBuffer};
 use crate::config::HostPort;
 
 /// Keeps an idle connection alive in routers and load balancers.
 const KEEPALIVE: Duration = Duration::from_secs(60);
 const READ_BYTES: usize = 16 << 10;
 
-trait RedisStream: AsyncRead + AsyncWrite + Debug + Unpin + Send + Sync {}
+trait RedisTransport: AsyncRead + AsyncWrite + Debug + Unpin + Send + Sync {}
 
-impl<S: AsyncRead + AsyncWrite + Debug + Unpin + Send + Sync> RedisStream for S {}
+impl<S: AsyncRead + AsyncWrite + Debug + Unpin + Send + Sync> RedisTransport for S {}
 
 #[derive(Debug)]
 pub(super) struct RedisSocket {
-    stream: Box<dyn RedisStream>,
-    inbox: Inbox,
+    stream: Box<dyn RedisTransport>,
+    inbox: ReplyBuffer,
     /// Number of commands whose answers are not read yet.
     unanswered: usize,
     /// Whether a call failed or was cancelled. Answers may then belong to other commands, so the socket is unusable.
@@ -48,10 +48,10 @@ impl RedisSocket {
         Ok(Self::from_stream(stream))
     }
 
-    fn from_stream(stream: impl RedisStream + 'static) -> Self {
+    fn from_stream(stream: impl RedisTransport + 'static) -> Self {
         Self {
             stream: Box::new(stream),
-            inbox: Inbox::default(),
+            inbox: ReplyBuffer::default(),
             unanswered: 0,
             is_interrupted: false,
         }
@@ -92,7 +92,7 @@ impl RedisSocket {
     }
 
     /// Reads the answers to all commands that were sent, and passes each answer to `take`.
-    pub(super) async fn receive(&mut self, mut take: impl FnMut(PackedAnswer)) -> io::Result<()> {
+    pub(super) async fn receive(&mut self, mut take: impl FnMut(PackedReply)) -> io::Result<()> {
         self.begin_operation()?;
         while self.unanswered > 0 {
             match self.inbox.take_answer().map_err(io::Error::other)? {

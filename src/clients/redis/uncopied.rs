@@ -12,7 +12,7 @@ use super::connection::RedisConnection;
 use super::info::ServerInfo;
 use super::nodes::RedisNodes;
 use crate::config::{HostPort, RedisConfig, RedisTopology, RedisWait};
-use crate::status::{PipelineStatus, ReplicaDoubt, TargetLoss, UncopiedWrites};
+use crate::status::{PipelineStatus, ReplicaDoubt, TargetLoss, UnreplicatedWrites};
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
@@ -27,7 +27,7 @@ pub(super) fn track_uncopied_writes(
         return;
     };
     let since = status.time_before_uncopied_events();
-    if status.update_uncopied_writes(|writes| writes.is_none()) {
+    if status.update_unreplicated_writes(|writes| writes.is_none()) {
         // A restart forgets this time, so the log must have it for a replay.
         let since = since.map_or("the start of this process".to_owned(), |since| format!("{since:.0}"));
         tracing::warn!(
@@ -38,9 +38,9 @@ pub(super) fn track_uncopied_writes(
              `wait_for_replicas` to the number of all replicas"
         );
     }
-    status.update_uncopied_writes(|writes| {
+    status.update_unreplicated_writes(|writes| {
         let same_history = writes.as_ref().filter(|earlier| earlier.history == history);
-        *writes = Some(UncopiedWrites {
+        *writes = Some(UnreplicatedWrites {
             server: server.to_string(),
             since: writes.as_ref().map_or(since, |earlier| earlier.since.min(since)),
             history: history.to_owned(),
@@ -52,7 +52,7 @@ pub(super) fn track_uncopied_writes(
 /// Reports a loss if this primary is new, and lacked some of the tracked writes when it was promoted.
 pub(super) fn report_missing_writes(status: &PipelineStatus, primary: &HostPort, info: &ServerInfo) {
     let on_old_primary =
-        status.update_uncopied_writes(|writes| writes.take_if(|writes| writes.server != primary.to_string()));
+        status.update_unreplicated_writes(|writes| writes.take_if(|writes| writes.server != primary.to_string()));
     let Some(writes) = on_old_primary else { return };
     let has_caught_up = info.text_field("master_replid2") == Some(&writes.history)
         && info.numeric_field("second_repl_offset") > Some(writes.offset);
@@ -90,8 +90,9 @@ async fn look_at_replicas(
     status: &PipelineStatus,
     mut kept: Option<RedisConnection>,
 ) -> Option<RedisConnection> {
-    let last_write =
-        || status.update_uncopied_writes(|writes| writes.as_ref().map(|writes| (writes.server.clone(), writes.offset)));
+    let last_write = || {
+        status.update_unreplicated_writes(|writes| writes.as_ref().map(|writes| (writes.server.clone(), writes.offset)))
+    };
     let before = last_write();
     // Tracked writes are compared only with the server that the sentinels name now.
     let mut primary = match kept.take_if(|kept| before.is_none() && kept.is_open()) {

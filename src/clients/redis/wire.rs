@@ -82,7 +82,7 @@ impl PackedCommands {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(super) enum BadAnswer {
+pub(super) enum ReplyParseError {
     #[error("the answer is not in the protocol of Redis")]
     Malformed,
     #[error("the answer has more than {LONGEST_ANSWER} bytes")]
@@ -91,15 +91,15 @@ pub(super) enum BadAnswer {
 
 /// One complete answer that is not decoded yet.
 #[derive(Debug)]
-pub(super) struct PackedAnswer {
+pub(super) struct PackedReply {
     bytes: Bytes,
     /// Whether the answer is an error, or a list with an error in it.
     pub(super) has_error: bool,
 }
 
-impl PackedAnswer {
-    pub(super) fn decode(&self) -> Result<Value, BadAnswer> {
-        redis::parse_redis_value(&self.bytes).map_err(|_| BadAnswer::Malformed)
+impl PackedReply {
+    pub(super) fn decode(&self) -> Result<Value, ReplyParseError> {
+        redis::parse_redis_value(&self.bytes).map_err(|_| ReplyParseError::Malformed)
     }
 
     /// The number of values in the list; `None` if the answer is not a list.
@@ -111,7 +111,7 @@ impl PackedAnswer {
 
 /// The bytes that the server has sent and that are not taken as answers yet.
 #[derive(Debug, Default)]
-pub(super) struct Inbox {
+pub(super) struct ReplyBuffer {
     pub(super) bytes: BytesMut,
     /// Number of bytes of the first answer that were scanned. A long answer arrives in many reads.
     scanned: usize,
@@ -120,15 +120,15 @@ pub(super) struct Inbox {
     has_error: bool,
 }
 
-impl Inbox {
+impl ReplyBuffer {
     /// Takes the first answer; `None` if it has not arrived completely.
-    pub(super) fn take_answer(&mut self) -> Result<Option<PackedAnswer>, BadAnswer> {
+    pub(super) fn take_answer(&mut self) -> Result<Option<PackedReply>, ReplyParseError> {
         loop {
             let Some((&kind, rest)) = self.bytes.get(self.scanned..).and_then(<[u8]>::split_first) else {
                 return Ok(None);
             };
             if !b"+-:$*".contains(&kind) {
-                return Err(BadAnswer::Malformed);
+                return Err(ReplyParseError::Malformed);
             }
             let Some((line, line_bytes)) = first_line(rest)? else {
                 return Ok(None);
@@ -140,7 +140,7 @@ impl Inbox {
             };
             let end = self.scanned + 1 + line_bytes + text_bytes;
             if end > LONGEST_ANSWER {
-                return Err(BadAnswer::TooLong);
+                return Err(ReplyParseError::TooLong);
             }
             if end > self.bytes.len() {
                 return Ok(None);
@@ -148,7 +148,7 @@ impl Inbox {
             self.has_error |= kind == b'-';
             let Some(missing) = (self.missing + values).checked_sub(1) else {
                 self.scanned = 0;
-                return Ok(Some(PackedAnswer {
+                return Ok(Some(PackedReply {
                     bytes: self.bytes.split_to(end).freeze(),
                     has_error: std::mem::take(&mut self.has_error),
                 }));
@@ -159,27 +159,27 @@ impl Inbox {
 }
 
 /// Returns the first line, and its length including the line end; `None` if the line is not complete.
-fn first_line(bytes: &[u8]) -> Result<Option<(&[u8], usize)>, BadAnswer> {
+fn first_line(bytes: &[u8]) -> Result<Option<(&[u8], usize)>, ReplyParseError> {
     let searched = bytes.get(..LONGEST_LINE).unwrap_or(bytes);
     match searched.iter().position(|byte| *byte == b'\n') {
         Some(end) => {
             let line = bytes.get(..end).and_then(|line| line.strip_suffix(b"\r"));
-            Ok(Some((line.ok_or(BadAnswer::Malformed)?, end + 1)))
+            Ok(Some((line.ok_or(ReplyParseError::Malformed)?, end + 1)))
         }
-        None if searched.len() == LONGEST_LINE => Err(BadAnswer::Malformed),
+        None if searched.len() == LONGEST_LINE => Err(ReplyParseError::Malformed),
         None => Ok(None),
     }
 }
 
 /// Reads the length of a text or a list; `None` for nil.
-fn parse_length(line: &[u8]) -> Result<Option<usize>, BadAnswer> {
+fn parse_length(line: &[u8]) -> Result<Option<usize>, ReplyParseError> {
     if line == b"-1" {
         return Ok(None);
     }
     match str::from_utf8(line).ok().and_then(|digits| digits.parse().ok()) {
         Some(length @ ..=LONGEST_ANSWER) => Ok(Some(length)),
-        Some(_) => Err(BadAnswer::TooLong),
-        None => Err(BadAnswer::Malformed),
+        Some(_) => Err(ReplyParseError::TooLong),
+        None => Err(ReplyParseError::Malformed),
     }
 }
 
@@ -206,8 +206,8 @@ mod tests {
         })
     }
 
-    fn taken(bytes: &[u8], read: usize) -> Result<Vec<PackedAnswer>, BadAnswer> {
-        let (mut inbox, mut answers) = (Inbox::default(), Vec::new());
+    fn taken(bytes: &[u8], read: usize) -> Result<Vec<PackedReply>, ReplyParseError> {
+        let (mut inbox, mut answers) = (ReplyBuffer::default(), Vec::new());
         for piece in bytes.chunks(read) {
             inbox.bytes.extend_from_slice(piece);
             while let Some(answer) = inbox.take_answer()? {
@@ -261,12 +261,12 @@ mod tests {
     fn malformed_and_oversized_replies_are_errors() {
         let endless_line = [b"+", &[b'a'; LONGEST_LINE][..]].concat();
         for (bytes, expected) in [
-            (&b"HTTP/1.1 400"[..], BadAnswer::Malformed),
-            (b"+OK\n", BadAnswer::Malformed),
-            (b"$-2\r\n", BadAnswer::Malformed),
-            (&endless_line, BadAnswer::Malformed),
-            (b"$1073741824\r\n", BadAnswer::TooLong),
-            (b"*99999999999\r\n", BadAnswer::TooLong),
+            (&b"HTTP/1.1 400"[..], ReplyParseError::Malformed),
+            (b"+OK\n", ReplyParseError::Malformed),
+            (b"$-2\r\n", ReplyParseError::Malformed),
+            (&endless_line, ReplyParseError::Malformed),
+            (b"$1073741824\r\n", ReplyParseError::TooLong),
+            (b"*99999999999\r\n", ReplyParseError::TooLong),
         ] {
             assert_eq!(taken(bytes, 4096).err(), Some(expected));
         }

@@ -9,8 +9,8 @@ use secrecy::ExposeSecret;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::resolve::{Assembly, Registered};
-use super::{Fetched, RegistryAnswer, RegistryError, SchemaId};
+use super::resolve::{Registered, SchemaBundle};
+use super::{FetchedSchema, RegistryAnswer, RegistryError, SchemaId};
 use crate::clients::http;
 use crate::clients::http::read_body;
 use crate::config::payload_schemas::MAX_BYTES;
@@ -84,7 +84,7 @@ impl RegistryClient {
         let RegistryReply::Found(registered) = self.fetch_subject_version(&id.subject, id.version).await? else {
             return Ok(RegistryAnswer::Missing);
         };
-        let (mut assembly, mut open) = match Assembly::new(&registered) {
+        let (mut assembly, mut open) = match SchemaBundle::new(&registered) {
             Ok(begun) => begun,
             Err(fault) => return Ok(RegistryAnswer::Unusable(fault)),
         };
@@ -113,7 +113,7 @@ impl RegistryClient {
         }
         let version = assembly.version();
         Ok(match assembly.compile() {
-            Ok(validator) => RegistryAnswer::Schema(Arc::new(Fetched { version, validator })),
+            Ok(validator) => RegistryAnswer::Schema(Arc::new(FetchedSchema { version, validator })),
             Err(fault) => RegistryAnswer::Unusable(fault),
         })
     }

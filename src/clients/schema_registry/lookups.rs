@@ -9,10 +9,10 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
 use super::client::RegistryClient;
-use super::{Known, RegistryAnswer, RegistryError, SchemaId, SchemaQuestion};
+use super::{CachedAnswerKind, RegistryAnswer, RegistryError, SchemaId, SchemaRequest};
 use crate::clients::backoff::Backoff;
-use crate::config::{Restart, SchemaRegistry};
-use crate::status::{Access, PipelineStatus};
+use crate::config::{BackoffConfig, SchemaRegistry};
+use crate::status::{PipelineStatus, RequiredAccess};
 
 /// After this time, answers that can change are fetched again: the `latest` version, and schemas that were missing.
 const AGE: Duration = Duration::from_secs(60);
@@ -25,7 +25,7 @@ const AWAY: Duration = Duration::from_secs(10);
 /// The maximum number of answers whose arrival time is remembered. It is at least the size of the schema cache.
 const MOST_TIMES: usize = 1000;
 /// The backoff between requests to a registry that is unreachable.
-const RESTART: Restart = Restart {
+const RESTART: BackoffConfig = BackoffConfig {
     base_delay: Duration::from_millis(200),
     max_delay: Duration::from_secs(30),
     multiplier: 2.0,
@@ -101,7 +101,7 @@ impl SchemaLookups {
     /// The request failed for a reason that a person must fix.
     pub(crate) async fn wait_for_answer(
         &mut self,
-        question: Option<&SchemaQuestion>,
+        question: Option<&SchemaRequest>,
         committed_us: i64,
         status: &PipelineStatus,
     ) -> Result<RegistryAnswer, RegistryError> {
@@ -111,9 +111,9 @@ impl SchemaLookups {
         };
         let index = self.find_or_create_client(&registry)?;
         let known_is_enough = question.is_some_and(|question| match question.known {
-            Known::Nothing => false,
-            Known::Old => self.failed_at.is_some_and(|at| at.elapsed() < AWAY),
-            Known::Doubted => {
+            CachedAnswerKind::Nothing => false,
+            CachedAnswerKind::Old => self.failed_at.is_some_and(|at| at.elapsed() < AWAY),
+            CachedAnswerKind::Doubted => {
                 let committed = UNIX_EPOCH + Duration::from_micros(u64::try_from(committed_us).unwrap_or(0));
                 let came = self.times.get(&(index, question.id.clone()));
                 came.is_some_and(|came| *came >= committed + CERTAIN)
@@ -131,14 +131,14 @@ impl SchemaLookups {
                 Ok(answer) => {
                     self.silent.retain(|silent| !Arc::ptr_eq(silent, &registry));
                     self.clear_failure(status);
-                    status.record_access_success(Access::Registry);
+                    status.record_access_success(RequiredAccess::Registry);
                     if let Some(question) = question {
                         self.record_lookup_time(index, &question.id);
                     }
                     return Ok(answer);
                 }
                 Err(error @ RegistryError::Refused { .. })
-                    if status.record_access_denial(Access::Registry, &error.to_string()) =>
+                    if status.record_access_denial(RequiredAccess::Registry, &error.to_string()) =>
                 {
                     error
                 }
@@ -150,10 +150,10 @@ impl SchemaLookups {
                 self.clients[index] = client;
             }
             self.failed_at = Some(Instant::now());
-            if status.set_registry_trouble(Some(error.to_string())) {
+            if status.set_registry_problem(Some(error.to_string())) {
                 tracing::warn!(%error, "a request to the schema registry failed; retrying");
             }
-            if question.is_some_and(|question| question.known == Known::Old) {
+            if question.is_some_and(|question| question.known == CachedAnswerKind::Old) {
                 // The registry is unreachable, so keep using the old cached answer.
                 return Ok(RegistryAnswer::Unchanged);
             }
@@ -174,7 +174,7 @@ impl SchemaLookups {
     async fn start_or_resume_request(
         &mut self,
         index: usize,
-        question: Option<&SchemaQuestion>,
+        question: Option<&SchemaRequest>,
     ) -> Result<RegistryAnswer, RegistryError> {
         let of = (index, question.map(|question| question.id.clone()));
         if self.under_way.as_ref().is_some_and(|request| request.of != of) {
@@ -202,7 +202,7 @@ impl SchemaLookups {
     fn clear_failure(&mut self, status: &PipelineStatus) {
         self.backoff.reset();
         self.failed_at = None;
-        if status.set_registry_trouble(None) {
+        if status.set_registry_problem(None) {
             tracing::info!("the schema registry answers again");
         }
     }

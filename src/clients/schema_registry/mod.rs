@@ -69,15 +69,15 @@ pub(crate) struct SchemaId {
 
 /// A request for the schema that an event is waiting for.
 #[derive(Debug, Clone)]
-pub(crate) struct SchemaQuestion {
+pub(crate) struct SchemaRequest {
     pub(crate) registry: Arc<SchemaRegistry>,
     pub(crate) id: SchemaId,
-    pub(crate) known: Known,
+    pub(crate) known: CachedAnswerKind,
 }
 
 /// The kind of cached answer that the processor already has for a requested schema.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Known {
+pub(crate) enum CachedAnswerKind {
     Nothing,
     /// The cached answer is old, but can be used if the registry is unreachable.
     Old,
@@ -88,7 +88,7 @@ pub(crate) enum Known {
 /// The registry's answer to a request for a schema.
 #[derive(Clone)]
 pub(crate) enum RegistryAnswer {
-    Schema(Arc<Fetched>),
+    Schema(Arc<FetchedSchema>),
     /// The registry has no such subject or version.
     Missing,
     /// The registry's schema cannot be used to validate a payload, for the given reason.
@@ -106,14 +106,14 @@ impl RegistryAnswer {
         };
         let fetched = version.and_then(|version| {
             let validator = Validator::clone(folder.find(&id.subject, &version.to_string())?);
-            Some(Arc::new(Fetched { version, validator }))
+            Some(Arc::new(FetchedSchema { version, validator }))
         });
         fetched.map_or(Self::Missing, Self::Schema)
     }
 }
 
 /// A compiled schema and its version number.
-pub(crate) struct Fetched {
+pub(crate) struct FetchedSchema {
     pub(crate) version: u32,
     pub(crate) validator: Validator,
 }

@@ -53,14 +53,14 @@ const BASE: &str = "json-schema:///";
 
 /// Collects a schema and the schemas that it refers to, while they are fetched.
 #[derive(Debug)]
-pub(super) struct Assembly {
+pub(super) struct SchemaBundle {
     root: Value,
     version: u32,
     /// The referenced schemas, by absolute URI.
     referenced: BTreeMap<String, Value>,
 }
 
-impl Assembly {
+impl SchemaBundle {
     /// Starts with the root schema. Also returns its references, which the caller must fetch.
     ///
     /// # Errors
@@ -109,7 +109,7 @@ impl Assembly {
     /// # Errors
     /// The schema is invalid, or refers to a schema that is not among its registered references.
     pub(super) fn compile(self) -> Result<Validator, String> {
-        let options = jsonschema::options().with_retriever(Referenced(self.referenced));
+        let options = jsonschema::options().with_retriever(ReferenceRetriever(self.referenced));
         options
             .build(&self.root)
             .map_err(|err| invalid_schema_fault(&err).to_string())
@@ -173,9 +173,9 @@ fn resolve_references(
 }
 
 /// Provides the schema compiler with the registered references, and with no other schemas.
-struct Referenced(BTreeMap<String, Value>);
+struct ReferenceRetriever(BTreeMap<String, Value>);
 
-impl Retrieve for Referenced {
+impl Retrieve for ReferenceRetriever {
     fn retrieve(&self, uri: &Uri<String>) -> Result<Value, Box<dyn std::error::Error + Send + Sync>> {
         let found = self.0.get(uri.as_str()).cloned();
         found.ok_or_else(|| {
@@ -205,7 +205,7 @@ mod tests {
     /// Compiles the schema `root`. The documents are listed by subject.
     fn compiled(documents: &[(&str, Registered)]) -> Result<Validator, String> {
         let find = |subject: &str| &documents.iter().find(|(found, _)| *found == subject).unwrap().1;
-        let (mut assembly, mut open) = Assembly::new(find("root"))?;
+        let (mut assembly, mut open) = SchemaBundle::new(find("root"))?;
         while let Some(wanted) = open.pop() {
             if !assembly.has_reference(&wanted) {
                 let registered = find(&wanted.reference.subject);

@@ -30,7 +30,7 @@ use x509_cert::Certificate;
 use x509_cert::der::Decode;
 
 use crate::config::small_file::read_small_file;
-use crate::config::{QueueServers, Ssl, SslMode};
+use crate::config::{QueueServers, SslMode, TlsSettings};
 use crate::model::delivery::DeliveryError;
 use crate::model::report::error_text::error_chain;
 
@@ -55,25 +55,25 @@ pub enum TlsSetupError {
 
 /// The names of the certificate options in the pipeline file, for error messages.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct FileOptions {
+pub(crate) struct CertificateOptionNames {
     root: &'static str,
     cert: &'static str,
     key: &'static str,
 }
 
-pub(crate) const LIBPQ: FileOptions = FileOptions {
+pub(crate) const LIBPQ: CertificateOptionNames = CertificateOptionNames {
     root: "sslrootcert",
     cert: "sslcert",
     key: "sslkey",
 };
 
-pub(crate) const MYSQL: FileOptions = FileOptions {
+pub(crate) const MYSQL: CertificateOptionNames = CertificateOptionNames {
     root: "ssl-ca",
     cert: "ssl-cert",
     key: "ssl-key",
 };
 
-pub(crate) const HTTP: FileOptions = FileOptions {
+pub(crate) const HTTP: CertificateOptionNames = CertificateOptionNames {
     root: "tls.ca",
     cert: "tls.cert",
     key: "tls.key",
@@ -128,13 +128,16 @@ pub(crate) fn queue_client_config(servers: &QueueServers) -> Result<Option<Arc<C
 ///
 /// # Errors
 /// A certificate or key file cannot be used. A person must fix the file.
-pub(crate) fn client_config(ssl: &Ssl, names: FileOptions) -> Result<Arc<ClientConfig>, TlsSetupError> {
+pub(crate) fn client_config(
+    ssl: &TlsSettings,
+    names: CertificateOptionNames,
+) -> Result<Arc<ClientConfig>, TlsSetupError> {
     build_client_config(ssl, names, Vec::new())
 }
 
 fn build_client_config(
-    ssl: &Ssl,
-    names: FileOptions,
+    ssl: &TlsSettings,
+    names: CertificateOptionNames,
     cluster_names: Vec<ServerName<'static>>,
 ) -> Result<Arc<ClientConfig>, TlsSetupError> {
     let provider = Arc::new(ring::default_provider());
@@ -191,8 +194,8 @@ fn read_certificates(what: &'static str, path: &Path) -> Result<Vec<CertificateD
 }
 
 fn build_verifier(
-    ssl: &Ssl,
-    names: FileOptions,
+    ssl: &TlsSettings,
+    names: CertificateOptionNames,
     provider: Arc<CryptoProvider>,
 ) -> Result<CertificateVerifier, TlsSetupError> {
     let (chain, pinned) = match (ssl.mode, &ssl.root_cert) {

@@ -41,8 +41,8 @@ fn self_signed(is_ca: bool) -> Server {
     }
 }
 
-fn ssl(mode: SslMode, root_cert: Option<&Path>) -> Ssl {
-    Ssl {
+fn ssl(mode: SslMode, root_cert: Option<&Path>) -> TlsSettings {
+    TlsSettings {
         mode,
         root_cert: root_cert.map(Path::to_owned),
         client_cert: None,
@@ -50,7 +50,7 @@ fn ssl(mode: SslMode, root_cert: Option<&Path>) -> Ssl {
     }
 }
 
-async fn handshake(server: &Server, ssl: &Ssl, host: &str) -> Result<(), String> {
+async fn handshake(server: &Server, ssl: &TlsSettings, host: &str) -> Result<(), String> {
     let (near, far) = tokio::io::duplex(16 << 10);
     let acceptor = TlsAcceptor::from(Arc::clone(&server.config));
     let accepting = tokio::spawn(async move { acceptor.accept(far).await.map(drop) });

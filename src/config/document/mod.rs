@@ -24,7 +24,7 @@ const MAX_DEPTH: usize = 64;
 
 /// A YAML value and its number in reading order. Mapping keys are numbered too.
 #[derive(Debug)]
-pub(super) struct Node {
+pub(super) struct DocumentNode {
     pub(super) number: usize,
     pub(super) value: NodeValue,
 }
@@ -38,8 +38,8 @@ pub(super) enum NodeValue {
     /// quotes.
     Float(f64),
     Text(String),
-    List(Vec<Node>),
-    Mapping(Vec<(Node, Node)>),
+    List(Vec<DocumentNode>),
+    Mapping(Vec<(DocumentNode, DocumentNode)>),
     /// A value with a YAML tag, such as `!name value`. Pipeline files never use tags.
     Tagged,
 }
@@ -52,7 +52,7 @@ pub(super) struct UnreadableDocument {
 }
 
 /// Parses a YAML text, which must contain exactly one document.
-pub(super) fn parse(text: &str) -> Result<Node, UnreadableDocument> {
+pub(super) fn parse(text: &str) -> Result<DocumentNode, UnreadableDocument> {
     if text.len() > MAX_BYTES {
         return Err(too_large_error("1 MiB of text"));
     }
@@ -242,22 +242,22 @@ struct NodeSeed<'r> {
 }
 
 impl<'de> DeserializeSeed<'de> for NodeSeed<'_> {
-    type Value = Node;
+    type Value = DocumentNode;
 
-    fn deserialize<D: serde::Deserializer<'de>>(self, deserializer: D) -> Result<Node, D::Error> {
+    fn deserialize<D: serde::Deserializer<'de>>(self, deserializer: D) -> Result<DocumentNode, D::Error> {
         deserializer.deserialize_any(self)
     }
 }
 
 impl NodeSeed<'_> {
-    fn scalar_node<E: serde::de::Error>(self, value: NodeValue) -> Result<Node, E> {
-        Ok(Node {
+    fn scalar_node<E: serde::de::Error>(self, value: NodeValue) -> Result<DocumentNode, E> {
+        Ok(DocumentNode {
             number: self.reading.start_node(self.depth)?,
             value,
         })
     }
 
-    fn integer_node<N: TryInto<i128>, E: serde::de::Error>(self, number: N) -> Result<Node, E> {
+    fn integer_node<N: TryInto<i128>, E: serde::de::Error>(self, number: N) -> Result<DocumentNode, E> {
         // Clamping a number that exceeds i128 is safe, because the result is still out of range for every key.
         self.scalar_node(NodeValue::Integer(number.try_into().unwrap_or(i128::MAX)))
     }
@@ -271,78 +271,78 @@ impl NodeSeed<'_> {
 }
 
 impl<'de> Visitor<'de> for NodeSeed<'_> {
-    type Value = Node;
+    type Value = DocumentNode;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("any YAML value")
     }
 
-    fn visit_unit<E: serde::de::Error>(self) -> Result<Node, E> {
+    fn visit_unit<E: serde::de::Error>(self) -> Result<DocumentNode, E> {
         self.scalar_node(NodeValue::Null)
     }
 
-    fn visit_none<E: serde::de::Error>(self) -> Result<Node, E> {
+    fn visit_none<E: serde::de::Error>(self) -> Result<DocumentNode, E> {
         self.scalar_node(NodeValue::Null)
     }
 
-    fn visit_bool<E: serde::de::Error>(self, flag: bool) -> Result<Node, E> {
+    fn visit_bool<E: serde::de::Error>(self, flag: bool) -> Result<DocumentNode, E> {
         self.scalar_node(NodeValue::Bool(flag))
     }
 
-    fn visit_i64<E: serde::de::Error>(self, number: i64) -> Result<Node, E> {
+    fn visit_i64<E: serde::de::Error>(self, number: i64) -> Result<DocumentNode, E> {
         self.integer_node(number)
     }
 
-    fn visit_u64<E: serde::de::Error>(self, number: u64) -> Result<Node, E> {
+    fn visit_u64<E: serde::de::Error>(self, number: u64) -> Result<DocumentNode, E> {
         self.integer_node(number)
     }
 
-    fn visit_i128<E: serde::de::Error>(self, number: i128) -> Result<Node, E> {
+    fn visit_i128<E: serde::de::Error>(self, number: i128) -> Result<DocumentNode, E> {
         self.integer_node(number)
     }
 
-    fn visit_u128<E: serde::de::Error>(self, number: u128) -> Result<Node, E> {
+    fn visit_u128<E: serde::de::Error>(self, number: u128) -> Result<DocumentNode, E> {
         self.integer_node(number)
     }
 
-    fn visit_f64<E: serde::de::Error>(self, number: f64) -> Result<Node, E> {
+    fn visit_f64<E: serde::de::Error>(self, number: f64) -> Result<DocumentNode, E> {
         self.scalar_node(NodeValue::Float(number))
     }
 
-    fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<Node, E> {
+    fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<DocumentNode, E> {
         self.reading.count_text_bytes(text)?;
         self.scalar_node(NodeValue::Text(text.to_owned()))
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Node, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<DocumentNode, A::Error> {
         let number = self.reading.start_node(self.depth)?;
         let mut list = Vec::new();
         while let Some(item) = items.next_element_seed(self.child())? {
             list.push(item);
         }
-        Ok(Node {
+        Ok(DocumentNode {
             number,
             value: NodeValue::List(list),
         })
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Node, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<DocumentNode, A::Error> {
         let number = self.reading.start_node(self.depth)?;
         let mut mapping = Vec::new();
         while let Some(key) = entries.next_key_seed(self.child())? {
             mapping.push((key, entries.next_value_seed(self.child())?));
         }
-        Ok(Node {
+        Ok(DocumentNode {
             number,
             value: NodeValue::Mapping(mapping),
         })
     }
 
-    fn visit_enum<A: EnumAccess<'de>>(self, tagged: A) -> Result<Node, A::Error> {
+    fn visit_enum<A: EnumAccess<'de>>(self, tagged: A) -> Result<DocumentNode, A::Error> {
         let number = self.reading.start_node(self.depth)?;
         let (_tag, content) = tagged.variant::<IgnoredAny>()?;
         content.newtype_variant_seed(self.child())?;
-        Ok(Node {
+        Ok(DocumentNode {
             number,
             value: NodeValue::Tagged,
         })

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-fn number_of<'n>(node: &'n Node, path: &[&str]) -> &'n Node {
+fn number_of<'n>(node: &'n DocumentNode, path: &[&str]) -> &'n DocumentNode {
     let Some((first, rest)) = path.split_first() else {
         return node;
     };

@@ -3,7 +3,7 @@
 //! An option that only tunes the other client is dropped. An option that affects security is translated, or left for the
 //! parser to refuse.
 
-use super::syntax::Setting;
+use super::syntax::DsnSetting;
 use crate::config::suggest::lowercase_alphanumerics;
 
 /// The spellings of other clients for one database. Option names are in lower case, without `_` and `-`.
@@ -81,7 +81,7 @@ impl Spellings {
     }
 
     /// If several options ask for a TLS mode, the strictest mode applies.
-    pub(super) fn translate(&self, settings: Vec<Setting>) -> Vec<Setting> {
+    pub(super) fn translate(&self, settings: Vec<DsnSetting>) -> Vec<DsnSetting> {
         let mut translated = Vec::new();
         let mut strictest = None;
         for mut setting in settings {
@@ -104,7 +104,7 @@ impl Spellings {
         translated
     }
 
-    fn raise_tls_mode(&self, settings: &mut Vec<Setting>, rank: usize, number: usize) {
+    fn raise_tls_mode(&self, settings: &mut Vec<DsnSetting>, rank: usize, number: usize) {
         let value = self.tls_modes[rank].0.into();
         match settings.iter_mut().find(|setting| setting.name == self.tls_option) {
             Some(given) => {
@@ -115,7 +115,7 @@ impl Spellings {
             }
             // The default mode is left unsaid, so that another option can still raise it.
             None if rank == DEFAULT_TLS_RANK => {}
-            None => settings.push(Setting {
+            None => settings.push(DsnSetting {
                 number,
                 name: self.tls_option.to_owned(),
                 value,
@@ -127,7 +127,7 @@ impl Spellings {
 /// The index in `tls_modes` of the mode that uses TLS if the server has it.
 const DEFAULT_TLS_RANK: usize = 1;
 
-fn plain_value(setting: &Setting) -> String {
+fn plain_value(setting: &DsnSetting) -> String {
     lowercase_alphanumerics(&String::from_utf8_lossy(&setting.value))
 }
 

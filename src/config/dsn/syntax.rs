@@ -3,7 +3,7 @@
 use super::DsnError;
 
 /// One setting of a DSN. The value is bytes, because a percent-encoded password need not be UTF-8.
-pub(super) struct Setting {
+pub(super) struct DsnSetting {
     /// The setting's number among the pairs or in the URL's query string, from 1. It is 0 for a fixed part of a URL,
     /// such as the host.
     pub(super) number: usize,
@@ -16,7 +16,7 @@ pub(super) struct Setting {
 pub(super) struct ShowableSettings(usize);
 
 impl ShowableSettings {
-    pub(super) fn among(settings: &[Setting]) -> Self {
+    pub(super) fn among(settings: &[DsnSetting]) -> Self {
         let mut options = settings.iter().filter(|setting| setting.number > 0);
         // Everything before an `@` may have been meant as the password of a URL.
         if options
@@ -33,7 +33,7 @@ impl ShowableSettings {
         Self(password.map_or(usize::MAX, |password| password.number))
     }
 
-    pub(super) fn name_of(self, setting: &Setting) -> Option<String> {
+    pub(super) fn name_of(self, setting: &DsnSetting) -> Option<String> {
         let is_word = setting
             .name
             .bytes()
@@ -46,11 +46,11 @@ impl ShowableSettings {
 ///
 /// The fixed parts become the settings user, password, host, port and dbname, unless they are empty. `expected`
 /// describes the right form in the error for a malformed URL.
-pub(super) fn parse_url_settings(text: &str, expected: &'static str) -> Result<Vec<Setting>, DsnError> {
+pub(super) fn parse_url_settings(text: &str, expected: &'static str) -> Result<Vec<DsnSetting>, DsnError> {
     let mut settings = Vec::new();
     let mut push = |name: &str, value: Vec<u8>| {
         if !value.is_empty() {
-            settings.push(Setting {
+            settings.push(DsnSetting {
                 number: 0,
                 name: name.to_owned(),
                 value,
@@ -87,7 +87,7 @@ pub(super) fn parse_url_settings(text: &str, expected: &'static str) -> Result<V
     for (index, pair) in pairs.enumerate() {
         let (name, value) = pair.split_once('=').ok_or_else(shape)?;
         let name = String::from_utf8(percent_decode(name, "option")?).map_err(|_| shape())?;
-        settings.push(Setting {
+        settings.push(DsnSetting {
             number: index + 1,
             name,
             value: percent_decode(value, "option")?,
@@ -128,7 +128,7 @@ fn split_hosts_and_ports(authority: &str, shape: impl Fn() -> DsnError) -> Resul
 
 /// Splits `name=value` pairs that are separated by spaces. A value in single quotes may contain spaces. A backslash
 /// escapes the next character.
-pub(super) fn parse_key_value_settings(text: &str, expected: &'static str) -> Result<Vec<Setting>, DsnError> {
+pub(super) fn parse_key_value_settings(text: &str, expected: &'static str) -> Result<Vec<DsnSetting>, DsnError> {
     let shape = || DsnError::Shape { expected };
     let mut settings = Vec::new();
     let mut rest = text.trim_start();
@@ -140,7 +140,7 @@ pub(super) fn parse_key_value_settings(text: &str, expected: &'static str) -> Re
         }
         let (value, after) = parse_pair_value(after.trim_start())?;
         let number = settings.len() + 1;
-        settings.push(Setting {
+        settings.push(DsnSetting {
             number,
             name: name.to_owned(),
             value: value.into_bytes(),

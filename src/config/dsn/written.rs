@@ -1,7 +1,7 @@
 //! Splits a DSN as it is written in the pipeline file, with its `${...}` placeholders still unresolved.
 
-use super::syntax::{Setting, parse_key_value_settings, parse_url_settings};
-use crate::config::syntax::placeholder::{Segment, split_into_segments};
+use super::syntax::{DsnSetting, parse_key_value_settings, parse_url_settings};
+use crate::config::syntax::placeholder::{TextSegment, split_into_segments};
 
 /// Characters that enclose a placeholder's number while the DSN is split. They are not separators in any DSN.
 const MARKS: [char; 2] = ['\u{E000}', '\u{E001}'];
@@ -14,14 +14,14 @@ pub(crate) fn unexpanded_settings(dsn: &str) -> Option<Vec<(String, String)>> {
         .iter()
         .enumerate()
         .map(|(number, segment)| match segment {
-            Segment::Literal(text) => text.clone(),
-            Segment::Placeholder(_) => format!("{}{number}{}", MARKS[0], MARKS[1]),
+            TextSegment::Literal(text) => text.clone(),
+            TextSegment::Placeholder(_) => format!("{}{number}{}", MARKS[0], MARKS[1]),
         })
         .collect();
     let written = |text: &str| {
         let mut text = text.to_owned();
         for (number, segment) in segments.iter().enumerate() {
-            if let Segment::Placeholder(inside) = segment {
+            if let TextSegment::Placeholder(inside) = segment {
                 text = text.replace(&format!("{}{number}{}", MARKS[0], MARKS[1]), &format!("${{{inside}}}"));
             }
         }
@@ -31,7 +31,7 @@ pub(crate) fn unexpanded_settings(dsn: &str) -> Option<Vec<(String, String)>> {
         Some((scheme, rest)) => (Some(scheme), parse_url_settings(rest, "").ok()?),
         None => (None, parse_key_value_settings(&marked, "").ok()?),
     };
-    let settings = settings.into_iter().map(|Setting { name, value, .. }| {
+    let settings = settings.into_iter().map(|DsnSetting { name, value, .. }| {
         let value = String::from_utf8(value).ok()?;
         Some((written(&name), written(&value)))
     });

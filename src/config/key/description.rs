@@ -12,17 +12,17 @@ use crate::config::syntax::quantity::{format_duration, format_size};
 #[derive(Debug, Clone, PartialEq)]
 pub(in crate::config) struct KeyDescription {
     pub(in crate::config) name: &'static str,
-    pub(in crate::config) takes: Takes,
+    pub(in crate::config) takes: AcceptedValue,
     /// The key's documentation in Markdown, with links relative to docs/reference. Empty only for a mapping that
     /// its name and keys explain fully.
     pub(in crate::config) meaning: &'static str,
-    pub(in crate::config) absent: Absent,
-    pub(in crate::config) files: Files,
+    pub(in crate::config) absent: WhenAbsent,
+    pub(in crate::config) files: AllowedFormats,
 }
 
 /// The pipeline file formats in which a key is allowed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::config) enum Files {
+pub(in crate::config) enum AllowedFormats {
     All,
     /// Only files in tailpost's own format.
     Own,
@@ -32,7 +32,7 @@ pub(in crate::config) enum Files {
 
 /// The behavior when a key is absent from the pipeline file.
 #[derive(Debug, Clone, PartialEq)]
-pub(in crate::config) enum Absent {
+pub(in crate::config) enum WhenAbsent {
     /// The key is required.
     Refused,
     /// There is no default to show: the feature is off, or the keys inside have their own defaults.
@@ -45,18 +45,18 @@ pub(in crate::config) enum Absent {
 
 impl KeyDescription {
     pub(in crate::config) fn is_deltaforge_only(&self) -> bool {
-        self.files == Files::Deltaforge
+        self.files == AllowedFormats::Deltaforge
     }
 
     pub(in crate::config) fn is_required(&self) -> bool {
-        self.absent == Absent::Refused
+        self.absent == WhenAbsent::Refused
     }
 }
 
 /// The type of value that a key accepts.
 #[derive(Debug, Clone, PartialEq)]
-pub(in crate::config) enum Takes {
-    Text(Form),
+pub(in crate::config) enum AcceptedValue {
+    Text(StringFormat),
     /// Text with placeholders for event fields.
     Template,
     Boolean,
@@ -67,19 +67,19 @@ pub(in crate::config) enum Takes {
     Size(RangeInclusive<u64>),
     /// One word from this list.
     Word(Vec<&'static str>),
-    List(List),
+    List(ListDescription),
     Mapping(Vec<KeyDescription>),
-    Tagged(Tagged),
+    Tagged(TaggedMapping),
     Open(OpenMapping),
     /// A value of any one of these types.
-    Either(Vec<Takes>),
+    Either(Vec<AcceptedValue>),
     /// Any value; the value is not checked.
     Anything,
 }
 
 /// The format that a string value must have.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(in crate::config) enum Form {
+pub(in crate::config) enum StringFormat {
     Any,
     /// Any string that is not empty.
     Filled,
@@ -88,24 +88,24 @@ pub(in crate::config) enum Form {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub(in crate::config) struct List {
+pub(in crate::config) struct ListDescription {
     /// The name of this list type in the documentation.
     pub(in crate::config) name: &'static str,
-    pub(in crate::config) of: Box<Takes>,
+    pub(in crate::config) of: Box<AcceptedValue>,
     pub(in crate::config) count: RangeInclusive<usize>,
 }
 
 /// A mapping whose `type` key determines its other keys.
 #[derive(Debug, Clone, PartialEq)]
-pub(in crate::config) struct Tagged {
+pub(in crate::config) struct TaggedMapping {
     /// The documentation of the `type` key.
     pub(in crate::config) meaning: &'static str,
-    pub(in crate::config) variants: Vec<Variant>,
+    pub(in crate::config) variants: Vec<VariantDescription>,
 }
 
 /// The keys that a mapping has for one value of its `type` key.
 #[derive(Debug, Clone, PartialEq)]
-pub(in crate::config) struct Variant {
+pub(in crate::config) struct VariantDescription {
     /// The synonymous values of `type` that select this variant. The first is the canonical name.
     pub(in crate::config) words: Vec<&'static str>,
     pub(in crate::config) keys: Vec<KeyDescription>,
@@ -116,12 +116,12 @@ pub(in crate::config) struct Variant {
 pub(in crate::config) struct OpenMapping {
     /// The name of this mapping type in the documentation.
     pub(in crate::config) name: &'static str,
-    pub(in crate::config) values: Box<Takes>,
+    pub(in crate::config) values: Box<AcceptedValue>,
     /// The keys in this mapping that have a special meaning for tailpost.
     pub(in crate::config) known: Vec<KeyDescription>,
 }
 
-impl Tagged {
+impl TaggedMapping {
     /// Returns all allowed values of the `type` key.
     pub(in crate::config) fn type_names(&self) -> Vec<&'static str> {
         self.variants
@@ -135,17 +135,17 @@ impl Tagged {
     pub(in crate::config) fn type_key(&self) -> KeyDescription {
         KeyDescription {
             name: "type",
-            takes: Takes::Word(self.type_names()),
+            takes: AcceptedValue::Word(self.type_names()),
             meaning: self.meaning,
-            absent: Absent::Refused,
-            files: Files::All,
+            absent: WhenAbsent::Refused,
+            files: AllowedFormats::All,
         }
     }
 }
 
-impl Takes {
+impl AcceptedValue {
     /// Returns the alternative types as a flat list.
-    pub(in crate::config) fn alternatives(&self) -> Vec<&Takes> {
+    pub(in crate::config) fn alternatives(&self) -> Vec<&AcceptedValue> {
         match self {
             Self::Either(kinds) => kinds.iter().flat_map(Self::alternatives).collect(),
             kind => vec![kind],
@@ -155,7 +155,7 @@ impl Takes {
     /// Describes the value type for the documentation, in Markdown.
     pub(in crate::config) fn describe_in_markdown(&self) -> String {
         match self {
-            Self::Text(Form::Like(name, _)) => (*name).to_owned(),
+            Self::Text(StringFormat::Like(name, _)) => (*name).to_owned(),
             Self::Text(_) => "text".to_owned(),
             Self::Template => "template".to_owned(),
             Self::Boolean => "`true` or `false`".to_owned(),

@@ -1,7 +1,7 @@
 //! The types with which `file` describes each key once. A description both reads its key and documents it.
 //!
 //! - A [`ValueType`] is the type of a value, with its bounds or words: `integer(1..=1000)`.
-//! - A [`Key`] adds what happens if the key is absent: `integer(1..=1000).default(8)`.
+//! - A [`ConfigKey`] adds what happens if the key is absent: `integer(1..=1000).default(8)`.
 //! - A [`Section`] is a list of keys. The macro [`keys!`] declares it, and gives each key its name and text.
 //! - [`mapping`] turns a section into a value type again, so that sections can be nested.
 //!
@@ -15,60 +15,60 @@ mod value;
 
 use serde_json::{Value, json};
 
-pub(super) use description::Takes;
+pub(super) use description::AcceptedValue;
 pub(super) use section::{
-    Build, KeyValue, Section, SectionPart, constant_section, keys, mapping, mapping_of_alternatives,
+    BuildSettings, KeyValue, Section, SectionPart, constant_section, keys, mapping, mapping_of_alternatives,
 };
 pub(super) use stand_in::StandIn;
-pub(super) use tagged::{Choice, TypeKey};
+pub(super) use tagged::{TypeChoice, TypeKey};
 pub(super) use value::*;
 
-use super::document::{Node, NodeValue};
-use super::reader::{FileField, FileReader, Mapping, Read};
+use super::document::{DocumentNode, NodeValue};
+use super::reader::{ConfigField, ConfigReader, Mapping, ReadResult};
 use super::shown::join_key_path;
-use description::{Absent, Files, KeyDescription};
+use description::{AllowedFormats, KeyDescription, WhenAbsent};
 
 /// One key of a mapping: its description, and how to get its value.
-pub(super) struct Key<T> {
+pub(super) struct ConfigKey<T> {
     description: KeyDescription,
     value: ValueType<T>,
-    fallback: Fallback<T>,
+    fallback: KeyDefault<T>,
 }
 
 /// Where the value of an absent key comes from.
-enum Fallback<T> {
+enum KeyDefault<T> {
     /// The key is required.
     Missing,
     /// This value is read as if the file contained it.
     Written(Value),
-    Computed(Box<dyn Fn(&FileReader<'_>) -> T>),
+    Computed(Box<dyn Fn(&ConfigReader<'_>) -> T>),
 }
 
 impl<T: 'static> ValueType<T> {
-    pub(super) fn required(self) -> Key<T> {
-        self.into_key(Absent::Refused, Fallback::Missing)
+    pub(super) fn required(self) -> ConfigKey<T> {
+        self.into_key(WhenAbsent::Refused, KeyDefault::Missing)
     }
 
     /// An absent key gives `None`.
-    pub(super) fn optional(self) -> Key<Option<T>> {
+    pub(super) fn optional(self) -> ConfigKey<Option<T>> {
         self.map(Some).or_empty()
     }
 
     /// An absent key has this value, written as in a pipeline file: `8`, `true`, `"30s"`.
-    pub(super) fn default(self, value: impl Into<Value>) -> Key<T> {
+    pub(super) fn default(self, value: impl Into<Value>) -> ConfigKey<T> {
         let value = value.into();
         let stand_in = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         // Two names that come from different variables must stay different.
-        let typed = if matches!(self.takes, Takes::Text(_)) {
+        let typed = if matches!(self.takes, AcceptedValue::Text(_)) {
             self
         } else {
             self.with_stand_in(stand_in)
         };
-        typed.into_key(Absent::Value(value.clone()), Fallback::Written(value))
+        typed.into_key(WhenAbsent::Value(value.clone()), KeyDefault::Written(value))
     }
 
     /// An absent key gives an empty list or map.
-    pub(super) fn or_empty(self) -> Key<T>
+    pub(super) fn or_empty(self) -> ConfigKey<T>
     where
         T: Default,
     {
@@ -76,24 +76,24 @@ impl<T: 'static> ValueType<T> {
     }
 
     /// An absent mapping is read like an empty mapping, so each of its keys has its default.
-    pub(super) fn or_empty_mapping(self) -> Key<T> {
-        self.into_key(Absent::Nothing, Fallback::Written(json!({})))
+    pub(super) fn or_empty_mapping(self) -> ConfigKey<T> {
+        self.into_key(WhenAbsent::Nothing, KeyDefault::Written(json!({})))
     }
 
-    /// An absent key gives a computed value. Explain the value with [`Key::documented_default`].
-    pub(super) fn or_else(self, compute: impl Fn(&FileReader<'_>) -> T + 'static) -> Key<T> {
-        self.into_key(Absent::Nothing, Fallback::Computed(Box::new(compute)))
+    /// An absent key gives a computed value. Explain the value with [`ConfigKey::documented_default`].
+    pub(super) fn or_else(self, compute: impl Fn(&ConfigReader<'_>) -> T + 'static) -> ConfigKey<T> {
+        self.into_key(WhenAbsent::Nothing, KeyDefault::Computed(Box::new(compute)))
     }
 
-    fn into_key(self, absent: Absent, fallback: Fallback<T>) -> Key<T> {
+    fn into_key(self, absent: WhenAbsent, fallback: KeyDefault<T>) -> ConfigKey<T> {
         let description = KeyDescription {
             name: "",
             takes: self.takes.clone(),
             meaning: "",
             absent,
-            files: Files::All,
+            files: AllowedFormats::All,
         };
-        Key {
+        ConfigKey {
             description,
             value: self,
             fallback,
@@ -101,7 +101,7 @@ impl<T: 'static> ValueType<T> {
     }
 }
 
-impl<T> Key<T> {
+impl<T> ConfigKey<T> {
     /// Sets the key's name. Inside [`keys!`], this is needed only if the name differs from the field's name.
     pub(super) fn named(mut self, name: &'static str) -> Self {
         self.description.name = name;
@@ -116,37 +116,37 @@ impl<T> Key<T> {
 
     /// Explains the default in Markdown, for a default that is not one fixed value.
     pub(super) fn documented_default(mut self, text: impl Into<String>) -> Self {
-        self.description.absent = Absent::Words(text.into());
+        self.description.absent = WhenAbsent::Words(text.into());
         self
     }
 
     /// Makes the key unknown in DeltaForge files.
     pub(super) fn only_tailpost(mut self) -> Self {
-        self.description.files = Files::Own;
+        self.description.files = AllowedFormats::Own;
         self
     }
 
     /// Makes the key unknown in all files except DeltaForge files.
     pub(super) fn only_deltaforge(mut self) -> Self {
-        self.description.files = Files::Deltaforge;
+        self.description.files = AllowedFormats::Deltaforge;
         self
     }
 
-    fn read_fallback(&self, reader: &mut FileReader<'_>, mapping: &FileField<'_>) -> Read<T> {
+    fn read_fallback(&self, reader: &mut ConfigReader<'_>, mapping: &ConfigField<'_>) -> ReadResult<T> {
         let name = self.description.name;
         match &self.fallback {
-            Fallback::Missing => Err(reader.report_missing_key(mapping, name, &self.value.expected)),
-            Fallback::Computed(compute) => Ok(compute(reader)),
-            Fallback::Written(value) => {
+            KeyDefault::Missing => Err(reader.report_missing_key(mapping, name, &self.value.expected)),
+            KeyDefault::Computed(compute) => Ok(compute(reader)),
+            KeyDefault::Written(value) => {
                 let node = default_to_node(value, mapping.value);
-                let field = FileField::new(join_key_path(&mapping.path, name), node.number, &node);
+                let field = ConfigField::new(join_key_path(&mapping.path, name), node.number, &node);
                 self.value.read(reader, &field)
             }
         }
     }
 }
 
-impl<T> SectionPart<T> for Key<T> {
+impl<T> SectionPart<T> for ConfigKey<T> {
     fn with_name_and_doc(mut self, name: &'static str, meaning: &'static str) -> Self {
         if self.description.name.is_empty() {
             self.description.name = name;
@@ -161,11 +161,11 @@ impl<T> SectionPart<T> for Key<T> {
         vec![self.description.clone()]
     }
 
-    fn read(&self, reader: &mut FileReader<'_>, mapping: &mut Mapping<'_>) -> KeyValue<T> {
+    fn read(&self, reader: &mut ConfigReader<'_>, mapping: &mut Mapping<'_>) -> KeyValue<T> {
         let is_known = match self.description.files {
-            Files::All => true,
-            Files::Own => !reader.is_deltaforge(),
-            Files::Deltaforge => reader.is_deltaforge(),
+            AllowedFormats::All => true,
+            AllowedFormats::Own => !reader.is_deltaforge(),
+            AllowedFormats::Deltaforge => reader.is_deltaforge(),
         };
         match is_known.then(|| mapping.take(self.description.name)).flatten() {
             Some(field) => KeyValue {
@@ -181,7 +181,7 @@ impl<T> SectionPart<T> for Key<T> {
 }
 
 /// Converts a default value into a YAML node. `number` is the node at which a violation would be reported.
-fn default_to_node(value: &Value, number: usize) -> Node {
+fn default_to_node(value: &Value, number: usize) -> DocumentNode {
     let value = match value {
         Value::Null => NodeValue::Null,
         Value::Bool(flag) => NodeValue::Bool(*flag),
@@ -197,5 +197,5 @@ fn default_to_node(value: &Value, number: usize) -> Node {
             NodeValue::Mapping(members.iter().map(pair).collect())
         }
     };
-    Node { number, value }
+    DocumentNode { number, value }
 }

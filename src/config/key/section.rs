@@ -2,10 +2,10 @@
 
 use serde_json::json;
 
-use super::description::{Absent, KeyDescription, Takes};
-use super::{Key, ValueType, default_to_node};
+use super::description::{AcceptedValue, KeyDescription, WhenAbsent};
+use super::{ConfigKey, ValueType, default_to_node};
 use crate::config::environment::ProcessEnvironment;
-use crate::config::reader::{FileField, FileReader, KeyLocation, Mapping, Read};
+use crate::config::reader::{ConfigField, ConfigReader, KeyLocation, Mapping, ReadResult};
 
 /// Declares the keys of a section. Each field is a key: its doc comment is the key's text in the JSON Schema and in the
 /// reference, in Markdown.
@@ -22,10 +22,10 @@ use crate::config::reader::{FileField, FileReader, KeyLocation, Mapping, Read};
 ///
 /// This declares the settings `HttpBatch`. It also declares `BatchKeys`, with a [`KeyValue`] for each key, and
 /// `BatchKeys::section()`, which describes and reads the keys. Keys are read from top to bottom, and an invalid key does
-/// not stop the reading. [`Build`] turns the keys into the settings.
+/// not stop the reading. [`BuildSettings`] turns the keys into the settings.
 ///
 /// - `struct BatchKeys` alone declares only the keys, for settings that have another shape, such as an enum.
-/// - The right side of a field is a [`Key`], a [`Section`] whose keys together give the value, or [`constant_section`].
+/// - The right side of a field is a [`ConfigKey`], a [`Section`] whose keys together give the value, or [`constant_section`].
 /// - `BatchKeys(limit: i64)` declares parameters of `section()`, which the right sides can use.
 macro_rules! keys {
     (
@@ -64,10 +64,10 @@ macro_rules! keys {
             struct $Keys $(($($parameter: $Parameter),*))? { $($(#[doc = $text])* $field: $Type = $part,)* }
         }
 
-        impl $crate::config::key::Build for $Keys {
+        impl $crate::config::key::BuildSettings for $Keys {
             type Settings = $Settings;
 
-            fn build(self) -> $crate::config::reader::Read<$Settings> {
+            fn build(self) -> $crate::config::reader::ReadResult<$Settings> {
                 Ok($Settings { $($field: self.$field.value?,)* })
             }
         }
@@ -77,10 +77,10 @@ macro_rules! keys {
 pub(in crate::config) use keys;
 
 /// Turns the values of a section's keys into settings. Fails if any key is invalid.
-pub(in crate::config) trait Build {
+pub(in crate::config) trait BuildSettings {
     type Settings;
 
-    fn build(self) -> Read<Self::Settings>;
+    fn build(self) -> ReadResult<Self::Settings>;
 }
 
 /// One key, or several keys that together give one value.
@@ -91,13 +91,13 @@ pub(in crate::config) trait SectionPart<T>: Sized {
     fn descriptions(&self) -> Vec<KeyDescription>;
 
     /// Takes the part's keys out of the mapping and reads them.
-    fn read(&self, reader: &mut FileReader<'_>, mapping: &mut Mapping<'_>) -> KeyValue<T>;
+    fn read(&self, reader: &mut ConfigReader<'_>, mapping: &mut Mapping<'_>) -> KeyValue<T>;
 }
 
 /// The result of reading a [`SectionPart`].
 pub(in crate::config) struct KeyValue<T> {
     /// The value from the file, or the default.
-    pub(in crate::config) value: Read<T>,
+    pub(in crate::config) value: ReadResult<T>,
     /// The location of each key of the part that the file sets.
     pub(in crate::config) locations: Vec<KeyLocation>,
 }
@@ -114,7 +114,7 @@ impl<T> KeyValue<T> {
     }
 
     /// Rejects the key if the file sets it although it is not allowed. An invalid value is not reported twice.
-    pub(in crate::config) fn refuse_unless(&mut self, is_allowed: bool, reader: &mut FileReader<'_>, message: &str) {
+    pub(in crate::config) fn refuse_unless(&mut self, is_allowed: bool, reader: &mut ConfigReader<'_>, message: &str) {
         if !is_allowed && self.value.is_ok() {
             for location in &self.locations {
                 self.value = Err(reader.refuse_value(location, message));
@@ -123,7 +123,7 @@ impl<T> KeyValue<T> {
     }
 }
 
-type ReadKeys<T> = dyn Fn(&mut FileReader<'_>, &mut Mapping<'_>) -> Read<T>;
+type ReadKeys<T> = dyn Fn(&mut ConfigReader<'_>, &mut Mapping<'_>) -> ReadResult<T>;
 
 /// Keys that are in one mapping, and that together give a `T`.
 pub(in crate::config) struct Section<T> {
@@ -134,14 +134,14 @@ pub(in crate::config) struct Section<T> {
 impl<T: 'static> Section<T> {
     pub(in crate::config) fn new(
         keys: Vec<KeyDescription>,
-        read: impl Fn(&mut FileReader<'_>, &mut Mapping<'_>) -> Read<T> + 'static,
+        read: impl Fn(&mut ConfigReader<'_>, &mut Mapping<'_>) -> ReadResult<T> + 'static,
     ) -> Self {
         let read = Box::new(read);
         Self { keys, read }
     }
 
     /// Returns a section that has only this key.
-    pub(in crate::config) fn from_key(key: Key<T>) -> Self {
+    pub(in crate::config) fn from_key(key: ConfigKey<T>) -> Self {
         Self::new(key.descriptions(), move |reader, mapping| {
             key.read(reader, mapping).value
         })
@@ -165,7 +165,7 @@ impl<T: 'static> Section<T> {
     }
 
     /// Runs `prepare` before the keys are read, to record a fact that their defaults need.
-    pub(in crate::config) fn before_reading(self, prepare: impl Fn(&mut FileReader<'_>) + 'static) -> Self {
+    pub(in crate::config) fn before_reading(self, prepare: impl Fn(&mut ConfigReader<'_>) + 'static) -> Self {
         let Self { keys, read } = self;
         Self::new(keys, move |reader, mapping| {
             prepare(reader);
@@ -176,7 +176,7 @@ impl<T: 'static> Section<T> {
     /// Converts the result with a function that may report violations. The function also gets the whole mapping.
     pub(in crate::config) fn then<U: 'static>(
         self,
-        convert: impl Fn(&mut FileReader<'_>, &FileField<'_>, T) -> Read<U> + 'static,
+        convert: impl Fn(&mut ConfigReader<'_>, &ConfigField<'_>, T) -> ReadResult<U> + 'static,
     ) -> Section<U> {
         let Self { keys, read } = self;
         Section::new(keys, move |reader, mapping| {
@@ -190,7 +190,10 @@ impl<T: 'static> Section<T> {
     }
 
     /// Adds a rule across keys. Before [`Self::build`], the rule also runs if some keys are invalid.
-    pub(in crate::config) fn check(self, rule: impl Fn(&mut FileReader<'_>, &FileField<'_>, &mut T) + 'static) -> Self {
+    pub(in crate::config) fn check(
+        self,
+        rule: impl Fn(&mut ConfigReader<'_>, &ConfigField<'_>, &mut T) + 'static,
+    ) -> Self {
         self.then(move |reader, whole, mut keys| {
             rule(reader, whole, &mut keys);
             Ok(keys)
@@ -199,7 +202,7 @@ impl<T: 'static> Section<T> {
 
     pub(in crate::config) fn build(self) -> Section<T::Settings>
     where
-        T: Build,
+        T: BuildSettings,
     {
         self.then(|_, _, keys| keys.build())
     }
@@ -210,16 +213,16 @@ impl<T: 'static> Section<T> {
     /// Panics if the section has a required key or an invalid default.
     pub(in crate::config) fn into_default_settings(self) -> T {
         let empty = default_to_node(&json!({}), 0);
-        let settings = mapping(self).read(&mut FileReader::new(&ProcessEnvironment), &FileField::root(&empty));
+        let settings = mapping(self).read(&mut ConfigReader::new(&ProcessEnvironment), &ConfigField::root(&empty));
         settings.expect("each key of the section has a valid default")
     }
 
     /// Reads the section's keys, and reports all other keys of the mapping as unknown.
     pub(super) fn read_and_report_unknown_keys(
         &self,
-        reader: &mut FileReader<'_>,
+        reader: &mut ConfigReader<'_>,
         mut mapping: Mapping<'_>,
-    ) -> Read<T> {
+    ) -> ReadResult<T> {
         let value = (self.read)(reader, &mut mapping);
         reader.report_unknown_keys(mapping);
         value
@@ -236,7 +239,7 @@ impl<T> SectionPart<T> for Section<T> {
         self.keys.clone()
     }
 
-    fn read(&self, reader: &mut FileReader<'_>, mapping: &mut Mapping<'_>) -> KeyValue<T> {
+    fn read(&self, reader: &mut ConfigReader<'_>, mapping: &mut Mapping<'_>) -> KeyValue<T> {
         let present = self.keys.iter().filter_map(|key| mapping.whole.child(key.name));
         KeyValue {
             locations: present.map(|field| field.at).collect(),
@@ -252,7 +255,7 @@ pub(in crate::config) fn constant_section<T: Clone + 'static>(value: T) -> Secti
 
 /// A mapping with the keys of this section and no others.
 pub(in crate::config) fn mapping<T: 'static>(section: Section<T>) -> ValueType<T> {
-    ValueType::new(Takes::Mapping(section.keys.clone()), move |reader, field| {
+    ValueType::new(AcceptedValue::Mapping(section.keys.clone()), move |reader, field| {
         let mapping = reader.read_mapping(field)?;
         section.read_and_report_unknown_keys(reader, mapping)
     })
@@ -264,9 +267,9 @@ pub(in crate::config) fn mapping_of_alternatives<T: 'static>(first_keys: &[&str]
     let alternatives = section.keys.chunk_by(|_, next| !first_keys.contains(&next.name));
     let alternatives = alternatives.map(|keys| {
         let mut keys = keys.to_vec();
-        keys[0].absent = Absent::Refused;
-        Takes::Mapping(keys)
+        keys[0].absent = WhenAbsent::Refused;
+        AcceptedValue::Mapping(keys)
     });
-    let takes = Takes::Either(alternatives.collect());
+    let takes = AcceptedValue::Either(alternatives.collect());
     mapping(section).documented_as(takes)
 }

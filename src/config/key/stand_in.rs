@@ -3,12 +3,12 @@
 //! A made-up text takes the placeholder's place, so that the rules across keys still run. A placeholder can stand for the
 //! whole value or for any part, so several texts are tried.
 
-use super::{Takes, ValueType};
-use crate::config::document::{Node, NodeValue};
+use super::{AcceptedValue, ValueType};
+use crate::config::document::{DocumentNode, NodeValue};
 use crate::config::inputs::short_digest;
-use crate::config::reader::{FileField, FileReader, Read};
+use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
 use crate::config::shown::shorten_to_one_line;
-use crate::config::syntax::placeholder::{Segment, resolve_placeholder, split_into_segments};
+use crate::config::syntax::placeholder::{TextSegment, resolve_placeholder, split_into_segments};
 use crate::config::syntax::quantity::format_duration;
 use crate::config::syntax::template::is_env_or_file;
 
@@ -29,15 +29,15 @@ impl StandIn {
         self.0.replace('#', &number.to_string())
     }
 
-    fn for_type(takes: &Takes) -> Option<Self> {
+    fn for_type(takes: &AcceptedValue) -> Option<Self> {
         Some(Self(match takes {
-            Takes::Boolean => "false".to_owned(),
-            Takes::Integer(range) => range.start().to_string(),
-            Takes::Number(range) => range.end().to_string(),
-            Takes::Duration(range) => format_duration(*range.end()),
-            Takes::Size(range) => range.end().to_string(),
-            Takes::Word(words) => (*words.first()?).to_owned(),
-            Takes::Either(types) => return Self::for_type(types.first()?),
+            AcceptedValue::Boolean => "false".to_owned(),
+            AcceptedValue::Integer(range) => range.start().to_string(),
+            AcceptedValue::Number(range) => range.end().to_string(),
+            AcceptedValue::Duration(range) => format_duration(*range.end()),
+            AcceptedValue::Size(range) => range.end().to_string(),
+            AcceptedValue::Word(words) => (*words.first()?).to_owned(),
+            AcceptedValue::Either(types) => return Self::for_type(types.first()?),
             _ => return None,
         }))
     }
@@ -51,7 +51,11 @@ impl<T> ValueType<T> {
     }
 
     /// Returns `None` if the value needs no stand-in, may have none, or accepts none.
-    pub(super) fn read_with_stand_in(&self, reader: &mut FileReader<'_>, field: &FileField<'_>) -> Option<Read<T>> {
+    pub(super) fn read_with_stand_in(
+        &self,
+        reader: &mut ConfigReader<'_>,
+        field: &ConfigField<'_>,
+    ) -> Option<ReadResult<T>> {
         let NodeValue::Text(source) = &field.node.value else {
             return None;
         };
@@ -65,25 +69,25 @@ impl<T> ValueType<T> {
         if let Some(value) = candidates.find_map(|stand_in| self.try_stand_in(reader, field, stand_in)) {
             return Some(Ok(value));
         }
-        if self.takes == Takes::Template {
+        if self.takes == AcceptedValue::Template {
             // The mistake is in the rest of the template.
             return Some(self.read_filled_with(reader, field, whole.as_ref().unwrap_or(&parts[0])));
         }
-        let alone = Node {
+        let alone = DocumentNode {
             number: field.value,
             value: NodeValue::Text(missing),
         };
-        let field = FileField::new(field.path.clone(), field.key, &alone);
+        let field = ConfigField::new(field.path.clone(), field.key, &alone);
         self.try_stand_in(reader, &field, &whole?).map(Ok)
     }
 
     /// Returns the placeholder with its `${` and `}`.
-    fn first_missing_placeholder(&self, reader: &FileReader<'_>, source: &str) -> Option<String> {
+    fn first_missing_placeholder(&self, reader: &ConfigReader<'_>, source: &str) -> Option<String> {
         split_into_segments(source)
             .ok()?
             .into_iter()
             .find_map(|segment| match segment {
-                Segment::Placeholder(asked) if self.takes != Takes::Template || is_env_or_file(asked) => {
+                TextSegment::Placeholder(asked) if self.takes != AcceptedValue::Template || is_env_or_file(asked) => {
                     let problem = resolve_placeholder(asked, reader.environment).err()?;
                     problem.is_missing_value().then(|| format!("${{{asked}}}"))
                 }
@@ -92,7 +96,7 @@ impl<T> ValueType<T> {
     }
 
     /// Leaves no violation and no note behind if the stand-in does not fit.
-    fn try_stand_in(&self, reader: &mut FileReader<'_>, field: &FileField<'_>, stand_in: &StandIn) -> Option<T> {
+    fn try_stand_in(&self, reader: &mut ConfigReader<'_>, field: &ConfigField<'_>, stand_in: &StandIn) -> Option<T> {
         let (violations, notes) = (reader.violations.len(), reader.notes.len());
         let value = self.read_filled_with(reader, field, stand_in).ok();
         if value.is_none() {
@@ -102,7 +106,12 @@ impl<T> ValueType<T> {
         value
     }
 
-    fn read_filled_with(&self, reader: &mut FileReader<'_>, field: &FileField<'_>, stand_in: &StandIn) -> Read<T> {
+    fn read_filled_with(
+        &self,
+        reader: &mut ConfigReader<'_>,
+        field: &ConfigField<'_>,
+        stand_in: &StandIn,
+    ) -> ReadResult<T> {
         reader.stand_in = Some(stand_in.clone());
         let value = self.read(reader, field);
         reader.stand_in = None;
@@ -110,9 +119,9 @@ impl<T> ValueType<T> {
     }
 }
 
-impl FileReader<'_> {
+impl ConfigReader<'_> {
     /// Returns the value of a placeholder for a variable or a file, or else the stand-in that is being tried.
-    pub(in crate::config) fn fill_placeholder(&mut self, field: &FileField<'_>, asked: &str) -> Read<String> {
+    pub(in crate::config) fn fill_placeholder(&mut self, field: &ConfigField<'_>, asked: &str) -> ReadResult<String> {
         match (resolve_placeholder(asked, self.environment), &self.stand_in) {
             (Ok(value), _) => Ok(value),
             (Err(problem), Some(stand_in)) if problem.is_missing_value() => {

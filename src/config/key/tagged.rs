@@ -1,13 +1,13 @@
 //! Mappings whose `type` key decides which other keys they have.
 
-use super::description::{Tagged, Takes, Variant};
+use super::description::{AcceptedValue, TaggedMapping, VariantDescription};
 use super::{Section, ValueType};
 use crate::config::error::FileProblem;
-use crate::config::reader::{FileField, FileReader, Read};
+use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
 use crate::config::suggest::closest_match;
 
 /// The keys that a mapping has for one value of `type`.
-pub(in crate::config) struct Choice<T> {
+pub(in crate::config) struct TypeChoice<T> {
     /// The value of `type`, and its synonyms.
     words: &'static [&'static str],
     section: Section<T>,
@@ -15,7 +15,7 @@ pub(in crate::config) struct Choice<T> {
     not_for_deltaforge: Option<&'static str>,
 }
 
-impl<T> Choice<T> {
+impl<T> TypeChoice<T> {
     pub(in crate::config) fn new(words: &'static [&'static str], section: Section<T>) -> Self {
         Self {
             words,
@@ -37,22 +37,22 @@ pub(in crate::config) struct TypeKey<T> {
     pub(in crate::config) what: &'static str,
     /// The key's text in the JSON Schema and the reference.
     pub(in crate::config) meaning: &'static str,
-    pub(in crate::config) choices: Vec<Choice<T>>,
+    pub(in crate::config) choices: Vec<TypeChoice<T>>,
     /// Types that only other programs offer. They are reported as not supported, instead of as misspelled.
     pub(in crate::config) unsupported: &'static [&'static str],
     /// Guesses the type from the mapping, if `type` is missing or not similar to a known type. The other keys are then
     /// checked for that type, so that their mistakes are reported in the same run.
-    pub(in crate::config) guess: fn(&FileField<'_>) -> Option<&'static str>,
+    pub(in crate::config) guess: fn(&ConfigField<'_>) -> Option<&'static str>,
 }
 
 impl<T: 'static> TypeKey<T> {
     /// A mapping with `type` and the keys of that type.
     pub(in crate::config) fn into_mapping_value(self) -> ValueType<T> {
-        let variant = |choice: &Choice<T>| Variant {
+        let variant = |choice: &TypeChoice<T>| VariantDescription {
             words: choice.words.to_vec(),
             keys: choice.section.keys.clone(),
         };
-        let takes = Takes::Tagged(Tagged {
+        let takes = AcceptedValue::Tagged(TaggedMapping {
             meaning: self.meaning,
             variants: self.choices.iter().map(variant).collect(),
         });
@@ -67,7 +67,7 @@ impl<T: 'static> TypeKey<T> {
                 return Err(reader.report_unknown_keyword(field, &text, self.type_names()));
             };
             let empty = super::default_to_node(&serde_json::json!({}), field.value);
-            let mapping = reader.read_mapping(&FileField::new(field.path.clone(), field.key, &empty))?;
+            let mapping = reader.read_mapping(&ConfigField::new(field.path.clone(), field.key, &empty))?;
             choice.section.read_and_report_unknown_keys(reader, mapping)
         })
     }
@@ -76,15 +76,15 @@ impl<T: 'static> TypeKey<T> {
         self.choices.iter().flat_map(|choice| choice.words).copied()
     }
 
-    fn accepted_values(&self) -> Takes {
-        Takes::Word(self.type_names().collect())
+    fn accepted_values(&self) -> AcceptedValue {
+        AcceptedValue::Word(self.type_names().collect())
     }
 
-    fn find_choice(&self, word: &str) -> Option<&Choice<T>> {
+    fn find_choice(&self, word: &str) -> Option<&TypeChoice<T>> {
         self.choices.iter().find(|choice| choice.words.contains(&word))
     }
 
-    fn read(&self, reader: &mut FileReader<'_>, whole: &FileField<'_>) -> Read<T> {
+    fn read(&self, reader: &mut ConfigReader<'_>, whole: &ConfigField<'_>) -> ReadResult<T> {
         let mut mapping = reader.read_mapping(whole)?;
         let expected = self.accepted_values().describe_in_markdown();
         let written = match mapping.take("type") {

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::StandIn;
-use super::description::{Form, KeyDescription, List, OpenMapping, Takes};
+use super::description::{AcceptedValue, KeyDescription, ListDescription, OpenMapping, StringFormat};
 use crate::config::document::NodeValue;
-use crate::config::reader::{FileField, FileReader, Read};
+use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
 use crate::config::syntax::pattern::PatternError;
 
 pub(in crate::config) const MILLISECOND: Duration = Duration::from_millis(1);
@@ -15,11 +15,11 @@ pub(in crate::config) const SECOND: Duration = Duration::from_secs(1);
 pub(in crate::config) const HOUR: Duration = Duration::from_secs(60 * 60);
 pub(in crate::config) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-type ReadValue<T> = dyn Fn(&mut FileReader<'_>, &FileField<'_>) -> Read<T>;
+type ReadValue<T> = dyn Fn(&mut ConfigReader<'_>, &ConfigField<'_>) -> ReadResult<T>;
 
 /// The type of a value in a pipeline file: its description, and the function that reads it as a `T`.
 pub(in crate::config) struct ValueType<T> {
-    pub(in crate::config) takes: Takes,
+    pub(in crate::config) takes: AcceptedValue,
     /// Completes the message "missing key: expected ...".
     pub(super) expected: String,
     /// `None` if a plain word is a valid value, or if `takes` gives one.
@@ -28,7 +28,7 @@ pub(in crate::config) struct ValueType<T> {
 }
 
 impl<T> ValueType<T> {
-    pub(in crate::config) fn read(&self, reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<T> {
+    pub(in crate::config) fn read(&self, reader: &mut ConfigReader<'_>, field: &ConfigField<'_>) -> ReadResult<T> {
         self.read_with_stand_in(reader, field)
             .unwrap_or_else(|| (self.read)(reader, field))
     }
@@ -37,8 +37,8 @@ impl<T> ValueType<T> {
 impl<T: 'static> ValueType<T> {
     /// Defines a new type. `takes` must allow every value that `read` accepts.
     pub(in crate::config) fn new(
-        takes: Takes,
-        read: impl Fn(&mut FileReader<'_>, &FileField<'_>) -> Read<T> + 'static,
+        takes: AcceptedValue,
+        read: impl Fn(&mut ConfigReader<'_>, &ConfigField<'_>) -> ReadResult<T> + 'static,
     ) -> Self {
         Self {
             expected: takes.describe_in_markdown(),
@@ -55,14 +55,14 @@ impl<T: 'static> ValueType<T> {
     }
 
     /// Changes only how the JSON Schema and the reference show the type.
-    pub(in crate::config) fn documented_as(self, takes: Takes) -> Self {
+    pub(in crate::config) fn documented_as(self, takes: AcceptedValue) -> Self {
         Self { takes, ..self }
     }
 
     /// Reads the value with another function, which gets this type to call.
     pub(in crate::config) fn wrap_reader<U: 'static>(
         self,
-        read: impl Fn(&mut FileReader<'_>, &FileField<'_>, &Self) -> Read<U> + 'static,
+        read: impl Fn(&mut ConfigReader<'_>, &ConfigField<'_>, &Self) -> ReadResult<U> + 'static,
     ) -> ValueType<U> {
         ValueType {
             takes: self.takes.clone(),
@@ -75,7 +75,7 @@ impl<T: 'static> ValueType<T> {
     /// Checks or converts a valid value with a function that may report violations.
     pub(in crate::config) fn then<U: 'static>(
         self,
-        convert: impl Fn(&mut FileReader<'_>, &FileField<'_>, T) -> Read<U> + 'static,
+        convert: impl Fn(&mut ConfigReader<'_>, &ConfigField<'_>, T) -> ReadResult<U> + 'static,
     ) -> ValueType<U> {
         self.wrap_reader(move |reader, field, inner| {
             let value = inner.read(reader, field)?;
@@ -89,7 +89,7 @@ impl<T: 'static> ValueType<T> {
 
     /// Accepts a second type as well. `is_other` tells from the YAML value whether the second type applies.
     pub(in crate::config) fn or(self, other: Self, is_other: fn(&NodeValue) -> bool) -> Self {
-        let takes = Takes::Either(vec![self.takes.clone(), other.takes.clone()]);
+        let takes = AcceptedValue::Either(vec![self.takes.clone(), other.takes.clone()]);
         Self::new(takes, move |reader, field| match is_other(&field.node.value) {
             true => other.read(reader, field),
             false => self.read(reader, field),
@@ -109,7 +109,7 @@ impl<T: 'static> ValueType<Vec<T>> {
 
     /// Documents the allowed number of items, for a list whose length the caller checks.
     pub(in crate::config) fn documented_length(mut self, count: RangeInclusive<usize>) -> Self {
-        if let Takes::List(list) = &mut self.takes {
+        if let AcceptedValue::List(list) = &mut self.takes {
             list.count = count;
         }
         self
@@ -125,13 +125,13 @@ pub(in crate::config) fn is_mapping(value: &NodeValue) -> bool {
 }
 
 pub(in crate::config) fn boolean() -> ValueType<bool> {
-    ValueType::new(Takes::Boolean, |reader, field| reader.read_boolean(field))
+    ValueType::new(AcceptedValue::Boolean, |reader, field| reader.read_boolean(field))
 }
 
 /// A whole number. Every number in `range` must fit into `T`.
 pub(in crate::config) fn integer<T: TryFrom<i64> + 'static>(range: RangeInclusive<i64>) -> ValueType<T> {
     let expected = format!("a whole number from {} to {}", range.start(), range.end());
-    let integer = ValueType::new(Takes::Integer(range.clone()), move |reader, field| {
+    let integer = ValueType::new(AcceptedValue::Integer(range.clone()), move |reader, field| {
         let number = reader.read_integer(field, range.clone())?;
         T::try_from(number)
             .map_err(|_| reader.refuse_value(field, "bug in tailpost: the number does not fit its setting"))
@@ -145,20 +145,20 @@ pub(in crate::config) fn number(range: RangeInclusive<f64>) -> ValueType<f64> {
         true => format!("a number above 0 and at most {}", range.end()),
         false => format!("a number from {} to {}", range.start(), range.end()),
     };
-    ValueType::new(Takes::Number(range.clone()), move |reader, field| {
+    ValueType::new(AcceptedValue::Number(range.clone()), move |reader, field| {
         reader.read_number(field, range.clone(), &expected)
     })
 }
 
 pub(in crate::config) fn duration(range: RangeInclusive<Duration>) -> ValueType<Duration> {
-    ValueType::new(Takes::Duration(range.clone()), move |reader, field| {
+    ValueType::new(AcceptedValue::Duration(range.clone()), move |reader, field| {
         reader.read_duration(field, range.clone())
     })
 }
 
 /// A size in bytes.
 pub(in crate::config) fn size(range: RangeInclusive<u64>) -> ValueType<u64> {
-    ValueType::new(Takes::Size(range.clone()), move |reader, field| {
+    ValueType::new(AcceptedValue::Size(range.clone()), move |reader, field| {
         reader.read_size(field, range.clone())
     })
 }
@@ -167,20 +167,20 @@ pub(in crate::config) fn size(range: RangeInclusive<u64>) -> ValueType<u64> {
 pub(in crate::config) fn keyword_enum<T: Clone + 'static, const N: usize>(
     words: [(&'static str, T); N],
 ) -> ValueType<T> {
-    let takes = Takes::Word(words.iter().map(|(word, _)| *word).collect());
+    let takes = AcceptedValue::Word(words.iter().map(|(word, _)| *word).collect());
     ValueType::new(takes, move |reader, field| reader.read_keyword(field, &words))
 }
 
 /// Any text, even an empty text.
 pub(in crate::config) fn text() -> ValueType<String> {
-    ValueType::new(Takes::Text(Form::Any), |reader, field| {
+    ValueType::new(AcceptedValue::Text(StringFormat::Any), |reader, field| {
         Ok(reader.read_text(field)?.value)
     })
 }
 
 /// A text that is not empty.
 pub(in crate::config) fn non_empty_text() -> ValueType<String> {
-    ValueType::new(Takes::Text(Form::Filled), |reader, field| {
+    ValueType::new(AcceptedValue::Text(StringFormat::Filled), |reader, field| {
         reader.read_non_empty_text(field)
     })
 }
@@ -191,7 +191,7 @@ pub(in crate::config) fn file_path() -> ValueType<PathBuf> {
 
 /// A text that never appears in a message. `expected` describes the value for error messages.
 pub(in crate::config) fn secret(expected: &'static str) -> ValueType<String> {
-    ValueType::new(Takes::Text(Form::Any), move |reader, field| {
+    ValueType::new(AcceptedValue::Text(StringFormat::Any), move |reader, field| {
         reader.read_secret(field, expected)
     })
     .expecting(expected)
@@ -199,20 +199,20 @@ pub(in crate::config) fn secret(expected: &'static str) -> ValueType<String> {
 
 /// A text whose placeholders are not expanded, such as a regular expression, in which `$` has its own meaning.
 pub(in crate::config) fn unexpanded_text() -> ValueType<String> {
-    ValueType::new(Takes::Text(Form::Any), |reader, field| {
+    ValueType::new(AcceptedValue::Text(StringFormat::Any), |reader, field| {
         Ok(reader.read_unexpanded_text(field)?.to_owned())
     })
 }
 
 /// Describes a text format by its name in the reference, and by a regular expression with which editors find typos. The
 /// expression must match every valid text.
-pub(in crate::config) fn text_format(name: &'static str, pattern: &'static str) -> Takes {
-    Takes::Text(Form::Like(name, pattern))
+pub(in crate::config) fn text_format(name: &'static str, pattern: &'static str) -> AcceptedValue {
+    AcceptedValue::Text(StringFormat::Like(name, pattern))
 }
 
 /// A text that `parse` converts. If `parse` returns `None`, the error message says that `expected` was expected.
 pub(in crate::config) fn parsed_text<T: 'static>(
-    takes: Takes,
+    takes: AcceptedValue,
     expected: &'static str,
     parse: impl Fn(&str) -> Option<T> + 'static,
 ) -> ValueType<T> {
@@ -225,7 +225,7 @@ pub(in crate::config) fn parsed_text<T: 'static>(
 
 /// Like [`parsed_text`], for a text that is only checked.
 pub(in crate::config) fn validated_text(
-    takes: Takes,
+    takes: AcceptedValue,
     expected: &'static str,
     is_valid: fn(&str) -> bool,
 ) -> ValueType<String> {
@@ -243,7 +243,7 @@ pub(in crate::config) fn patterns<P: 'static>(parse: fn(&str) -> Result<P, Patte
 
 /// A list. `name` is the name of the list's type in the reference.
 pub(in crate::config) fn list<T: 'static>(name: &'static str, item: ValueType<T>) -> ValueType<Vec<T>> {
-    let takes = Takes::List(List {
+    let takes = AcceptedValue::List(ListDescription {
         name,
         of: Box::new(item.takes.clone()),
         count: 0..=usize::MAX,
@@ -260,7 +260,7 @@ pub(in crate::config) fn list<T: 'static>(name: &'static str, item: ValueType<T>
 pub(in crate::config) fn free_form_mapping_with<V: 'static, T: 'static>(
     name: &'static str,
     values: ValueType<V>,
-    read: impl Fn(&mut FileReader<'_>, &FileField<'_>, &str, &ValueType<V>) -> Read<T> + 'static,
+    read: impl Fn(&mut ConfigReader<'_>, &ConfigField<'_>, &str, &ValueType<V>) -> ReadResult<T> + 'static,
 ) -> ValueType<Vec<T>> {
     ValueType::new(
         describe_free_form_mapping(name, values.takes.clone(), Vec::new()),
@@ -288,24 +288,26 @@ pub(in crate::config) fn free_form_mapping<V: 'static>(
 /// Describes a mapping whose keys the user chooses. The keys in `known` have their own row in the reference.
 pub(in crate::config) fn describe_free_form_mapping(
     name: &'static str,
-    values: Takes,
+    values: AcceptedValue,
     known: Vec<KeyDescription>,
-) -> Takes {
+) -> AcceptedValue {
     let values = Box::new(values);
-    Takes::Open(OpenMapping { name, values, known })
+    AcceptedValue::Open(OpenMapping { name, values, known })
 }
 
 /// Describes a value that is a text, a whole number, `true` or `false`.
-pub(in crate::config) fn scalar() -> Takes {
-    Takes::Either(vec![
-        Takes::Text(Form::Any),
-        Takes::Integer(i64::MIN..=i64::MAX),
-        Takes::Boolean,
+pub(in crate::config) fn scalar() -> AcceptedValue {
+    AcceptedValue::Either(vec![
+        AcceptedValue::Text(StringFormat::Any),
+        AcceptedValue::Integer(i64::MIN..=i64::MAX),
+        AcceptedValue::Boolean,
     ])
 }
 
 /// Collects values. Unlike `collect`, this continues after an invalid value, so that all violations are reported.
-pub(in crate::config) fn collect_without_short_circuit<T>(values: impl Iterator<Item = Read<T>>) -> Read<Vec<T>> {
-    let values: Vec<Read<T>> = values.collect();
+pub(in crate::config) fn collect_without_short_circuit<T>(
+    values: impl Iterator<Item = ReadResult<T>>,
+) -> ReadResult<Vec<T>> {
+    let values: Vec<ReadResult<T>> = values.collect();
     values.into_iter().collect()
 }

@@ -6,17 +6,19 @@ mod wanted;
 pub use comparison::{ColumnProblem, OutboxTable, Severity, UnsuitableColumn};
 
 use self::wanted::{InspectedFields, WantedField};
-use super::pipeline::{Audit, Cleanup, EventIdField, Processor, SinkConfig, SourceConfig, TableLayout, is_same_column};
+use super::pipeline::{
+    AuditConfig, CleanupConfig, EventIdField, ProcessorConfig, SinkConfig, SourceConfig, TableLayout, is_same_column,
+};
 use super::syntax::pattern::OutboxPattern;
 use crate::model::row::{NameCase, Table};
-use crate::model::time::moment::TimeForm;
+use crate::model::time::moment::TimeFormat;
 
 /// The fields that each outbox processor reads, in the order of the pipeline file.
 #[derive(Debug, Clone, Default)]
 pub struct OutboxFields {
     processors: Vec<ProcessorFields>,
     inspected: Vec<InspectedFields>,
-    cleanup: Option<Cleanup>,
+    cleanup: Option<CleanupConfig>,
     has_masks: bool,
 }
 
@@ -30,7 +32,7 @@ struct ProcessorFields {
     layout_options: LayoutOptions,
     id: EventIdField,
     time_column: Option<String>,
-    time_form: TimeForm,
+    time_form: TimeFormat,
 }
 
 /// The keys of an outbox processor that change how its layout is read.
@@ -61,7 +63,7 @@ pub struct TableFields<'a> {
     pub id: Option<&'a EventIdField>,
     /// The column that tells a row's age. The table may not have it.
     pub time_column: &'a str,
-    pub time_form: TimeForm,
+    pub time_form: TimeFormat,
     /// The column that names an event's aggregate; `None` if that is inside a library's message.
     pub aggregate: Option<&'a str>,
 }
@@ -69,13 +71,13 @@ pub struct TableFields<'a> {
 impl OutboxFields {
     pub(super) fn new<'s>(
         source: &SourceConfig,
-        processors: &[Processor],
+        processors: &[ProcessorConfig],
         sinks: impl Iterator<Item = &'s SinkConfig>,
-        cleanup: Option<&Cleanup>,
-        audit: Option<&Audit>,
+        cleanup: Option<&CleanupConfig>,
+        audit: Option<&AuditConfig>,
     ) -> Self {
         let sinks: Vec<&SinkConfig> = sinks.collect();
-        let outboxes = processors.iter().filter_map(Processor::as_outbox);
+        let outboxes = processors.iter().filter_map(ProcessorConfig::as_outbox);
         let fields = outboxes.map(|outbox| ProcessorFields {
             tables: outbox.tables.clone(),
             fields: wanted::record_fields(outbox, &sinks),
@@ -101,7 +103,7 @@ impl OutboxFields {
             cleanup: cleanup.cloned(),
             has_masks: processors
                 .iter()
-                .any(|processor| matches!(processor, Processor::Mask(_))),
+                .any(|processor| matches!(processor, ProcessorConfig::Mask(_))),
         }
     }
 

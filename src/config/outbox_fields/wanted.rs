@@ -1,8 +1,8 @@
 //! Lists the fields that a pipeline file reads from an outbox event, and what each is needed for.
 
 use crate::config::pipeline::{
-    Audit, Columns, IdempotencyKey, OnMissing, Ordering, Outbox, Processor, QueueTarget, RetryColumns, SinkConfig,
-    SinkPayload, SourceConfig, Test, TopicRule, Validate,
+    AuditConfig, FieldTest, IdempotencyKey, OnMissing, OrderingConfig, OutboxColumns, OutboxConfig, ProcessorConfig,
+    QueueTarget, RetryColumns, SinkConfig, SinkPayload, SourceConfig, TopicRule, ValidateConfig,
 };
 use crate::config::syntax::path::PathStep;
 use crate::config::syntax::pattern::OutboxPattern;
@@ -70,7 +70,7 @@ impl WantedField {
 
 /// The fields of a template, in which a standard name follows `columns`.
 fn template_fields(
-    outbox: &Outbox,
+    outbox: &OutboxConfig,
     section: &str,
     setting: &str,
     template: &Template,
@@ -93,15 +93,15 @@ fn template_fields(
 }
 
 fn is_ordered_by_key(sink: &SinkConfig) -> bool {
-    sink.ordering().is_none_or(|ordering| *ordering == Ordering::Key)
+    sink.ordering().is_none_or(|ordering| *ordering == OrderingConfig::Key)
 }
 
 /// The fields for a record's key, value and headers.
-pub(super) fn record_fields(outbox: &Outbox, sinks: &[&SinkConfig]) -> Vec<WantedField> {
+pub(super) fn record_fields(outbox: &OutboxConfig, sinks: &[&SinkConfig]) -> Vec<WantedField> {
     use FieldPurpose::{Key, Optional, Required};
     let needs_key = sinks.iter().any(|sink| is_ordered_by_key(sink) && sink.key().is_none());
     let needs_payload = sinks.iter().any(|sink| *sink.payload() == SinkPayload::Usual);
-    let (columns, defaults) = (&outbox.columns, Columns::default());
+    let (columns, defaults) = (&outbox.columns, OutboxColumns::default());
     let additional = Required.only_if(outbox.on_missing == OnMissing::Reject);
     let keying = Key.only_if(needs_key && outbox.key.is_none());
     let [id, default_id] = [columns, &defaults].map(|columns| columns.event_id.name().map(str::to_owned));
@@ -189,10 +189,10 @@ pub(super) fn record_fields(outbox: &Outbox, sinks: &[&SinkConfig]) -> Vec<Wante
 
 /// The fields of the topic rule, of the sinks and of the audit log.
 pub(super) fn delivery_fields(
-    outbox: &Outbox,
+    outbox: &OutboxConfig,
     source: &SourceConfig,
     sinks: &[&SinkConfig],
-    audit: Option<&Audit>,
+    audit: Option<&AuditConfig>,
 ) -> Vec<WantedField> {
     let mut fields = match &outbox.topic {
         Some(TopicRule::Template(topic)) => {
@@ -219,7 +219,7 @@ pub(super) fn delivery_fields(
     fields
 }
 
-fn sink_fields(outbox: &Outbox, source: &SourceConfig, sink: &SinkConfig) -> Vec<WantedField> {
+fn sink_fields(outbox: &OutboxConfig, source: &SourceConfig, sink: &SinkConfig) -> Vec<WantedField> {
     use FieldPurpose::{Destination, Key, Required};
     let section = format!("sink `{}`", sink.id());
     let of_template = |setting, template, purpose| template_fields(outbox, &section, setting, template, purpose);
@@ -237,9 +237,14 @@ fn sink_fields(outbox: &Outbox, source: &SourceConfig, sink: &SinkConfig) -> Vec
         _ if has_topic => Vec::new(),
         (_, Some(topic)) if !outbox.strict && !is_for_tables(topic) => {
             let setting = sink.queue_target().map_or("topic", QueueTarget::topic_key_name);
-            unless_table_has(Columns::TOPIC, of_template(setting, topic, Destination))
+            unless_table_has(OutboxColumns::TOPIC, of_template(setting, topic, Destination))
         }
-        _ => vec![WantedField::new(OUTBOX_PROCESSOR, "topic", Columns::TOPIC, Destination)],
+        _ => vec![WantedField::new(
+            OUTBOX_PROCESSOR,
+            "topic",
+            OutboxColumns::TOPIC,
+            Destination,
+        )],
     };
     if let Some(QueueTarget::Rabbitmq(rabbitmq)) = sink.queue_target() {
         fields.extend(of_template("exchange", &rabbitmq.exchange, Destination));
@@ -248,7 +253,7 @@ fn sink_fields(outbox: &Outbox, source: &SourceConfig, sink: &SinkConfig) -> Vec
         let of_key = of_template("key", key, Key.only_if(is_ordered_by_key(sink)));
         fields.extend(unless_table_has(&outbox.columns.aggregate_id, of_key));
     }
-    if let Some(Ordering::Template(template)) = sink.ordering() {
+    if let Some(OrderingConfig::Template(template)) = sink.ordering() {
         fields.extend(of_template("ordering_key", template, Key));
     }
     match sink.payload() {
@@ -260,13 +265,13 @@ fn sink_fields(outbox: &Outbox, source: &SourceConfig, sink: &SinkConfig) -> Vec
 }
 
 /// `None` for an outbox processor, and for a processor that may be meant only for ordinary tables.
-pub(super) fn inspected_fields(processor: &Processor, source: &SourceConfig) -> Option<InspectedFields> {
+pub(super) fn inspected_fields(processor: &ProcessorConfig, source: &SourceConfig) -> Option<InspectedFields> {
     let (id, tables, names): (_, _, Vec<_>) = match processor {
-        Processor::Filter(filter) if filter.outboxes => {
+        ProcessorConfig::Filter(filter) if filter.outboxes => {
             let conditions = filter
                 .conditions
                 .iter()
-                .filter(|condition| !matches!(condition.test, Test::Exists(false)));
+                .filter(|condition| !matches!(condition.test, FieldTest::Exists(false)));
             let names = conditions.filter_map(|condition| column_of_path(&condition.field));
             (
                 &filter.id,
@@ -274,15 +279,15 @@ pub(super) fn inspected_fields(processor: &Processor, source: &SourceConfig) -> 
                 names.map(|name| ("where", name, FieldPurpose::Optional)).collect(),
             )
         }
-        Processor::Mask(mask) if !mask.tables.is_empty() || !source.selects_tables() => {
+        ProcessorConfig::Mask(mask) if !mask.tables.is_empty() || !source.selects_tables() => {
             let names = mask.rules.iter().filter_map(|rule| match rule.path.steps().first()? {
                 PathStep::Member(name) => Some(("rules", name, FieldPurpose::Optional)),
                 PathStep::Item(_) | PathStep::EveryItem => None,
             });
             (&mask.id, &mask.tables, names.collect())
         }
-        Processor::Validate(validate) => (&validate.id, &validate.tables, validated_names(validate)),
-        Processor::Outbox(_) | Processor::Filter(_) | Processor::Mask(_) => return None,
+        ProcessorConfig::Validate(validate) => (&validate.id, &validate.tables, validated_names(validate)),
+        ProcessorConfig::Outbox(_) | ProcessorConfig::Filter(_) | ProcessorConfig::Mask(_) => return None,
     };
     let section = format!("processor `{id}`");
     let fields = names
@@ -295,7 +300,7 @@ pub(super) fn inspected_fields(processor: &Processor, source: &SourceConfig) -> 
 }
 
 /// The fields that a validate processor reads, each after the key that names it.
-fn validated_names(validate: &Validate) -> Vec<(&'static str, &String, FieldPurpose)> {
+fn validated_names(validate: &ValidateConfig) -> Vec<(&'static str, &String, FieldPurpose)> {
     use FieldPurpose::{Optional, Required};
     let mut paths = Vec::from_iter(
         validate

@@ -10,17 +10,17 @@ use super::required_config_section;
 use super::template::template_with_metadata_value;
 use crate::config::error::FileProblem;
 use crate::config::key::{
-    Choice, Section, TypeKey, ValueType, constant_section, file_path, free_form_mapping, integer, keys, mapping,
+    Section, TypeChoice, TypeKey, ValueType, constant_section, file_path, free_form_mapping, integer, keys, mapping,
     non_empty_text, size,
 };
-use crate::config::reader::{FileField, FileReader};
+use crate::config::reader::{ConfigField, ConfigReader};
 use crate::config::shown::quote_or_redact;
 use crate::config::syntax::template::Template;
 
 keys! {
     /// The settings of the audit log (`spec.audit`), a file that records the outcome of each event.
     #[derive(Debug, Clone, PartialEq)]
-    pub struct Audit from AuditKeys {
+    pub struct AuditConfig from AuditKeys {
         /// The file that lines are appended to. A relative path starts at the state directory. tailpost creates the
         /// file and its folder if they are missing.
         path: PathBuf = file_path().expecting("the path of the file to append lines to").required(),
@@ -28,7 +28,7 @@ keys! {
         /// templates. A member is null if its field has no text.
         fields: Vec<(String, Template)> = free_form_mapping("`{name: template}`", template_with_metadata_value()).or_empty(),
         /// Renames the standard members of each line.
-        names: AuditNames = audit_names_value().or_empty_mapping(),
+        names: AuditFieldNames = audit_names_value().or_empty_mapping(),
         /// The size at which the file is rotated. The full file is renamed to `PATH.000001`, `PATH.000002` and so on.
         max_size: u64 = size(64 << 10..=1 << 40).default("64MiB"),
         /// The number of rotated files to keep.
@@ -38,7 +38,7 @@ keys! {
 
 /// The destination of dispatch records, which describe each delivery (`spec.dispatches`).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Dispatches {
+pub enum DispatchConfig {
     /// A file, with its path relative to the state directory.
     File(PathBuf),
     Stdout,
@@ -60,7 +60,7 @@ const LINK_NAMES: [&str; 3] = ["seq", "prev", "hash"];
 keys! {
     /// The JSON member names used in each line of the audit log.
     #[derive(Debug, Clone, PartialEq, Eq)]
-    pub struct AuditNames from AuditNameKeys {
+    pub struct AuditFieldNames from AuditNameKeys {
         /// The name of the member with the event's id.
         outbox_id: String = audit_field_name_value().default("outbox_id"),
         /// The name of the member with the event's type.
@@ -84,7 +84,7 @@ keys! {
     }
 }
 
-impl AuditNames {
+impl AuditFieldNames {
     pub(in crate::config) fn all_names(&self) -> [&str; 10] {
         [
             &self.outbox_id,
@@ -121,14 +121,14 @@ keys! {
 /// file.
 const CONTINUES: &str = "continues";
 
-pub(super) fn audit_value() -> ValueType<Audit> {
+pub(super) fn audit_value() -> ValueType<AuditConfig> {
     mapping(AuditKeys::section().check(check_field_names).build())
 }
 
 /// Rejects names in `fields` that each line already has.
-fn check_field_names(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: &mut AuditKeys) {
+fn check_field_names(reader: &mut ConfigReader<'_>, whole: &ConfigField<'_>, keys: &mut AuditKeys) {
     let names = keys.names.value.clone().unwrap_or_default();
-    for (name, field) in whole.child("fields").iter().flat_map(FileField::entries) {
+    for (name, field) in whole.child("fields").iter().flat_map(ConfigField::entries) {
         if is_reserved_for_hash_chain(name) || names.all_names().contains(&name) {
             let message = format!(
                 "each line of the audit log already has a member `{name}`: choose another name, or rename that member \
@@ -154,7 +154,7 @@ fn audit_field_name_value() -> ValueType<String> {
     })
 }
 
-fn audit_names_value() -> ValueType<AuditNames> {
+fn audit_names_value() -> ValueType<AuditFieldNames> {
     mapping(AuditNameKeys::section().build()).then(|reader, field, names| {
         let mut seen = BTreeSet::new();
         if let Some(twice) = names.all_names().into_iter().find(|name| !seen.insert(*name)) {
@@ -165,26 +165,26 @@ fn audit_names_value() -> ValueType<AuditNames> {
     })
 }
 
-impl Default for AuditNames {
+impl Default for AuditFieldNames {
     fn default() -> Self {
         AuditNameKeys::section().build().into_default_settings()
     }
 }
 
-pub(super) fn dispatch_output_value() -> ValueType<Dispatches> {
-    let file = DispatchFileKeys::section().then(|_, _, keys| keys.path.value.map(Dispatches::File));
+pub(super) fn dispatch_output_value() -> ValueType<DispatchConfig> {
+    let file = DispatchFileKeys::section().then(|_, _, keys| keys.path.value.map(DispatchConfig::File));
     let otlp = Section::from_key(mapping(DispatchOtlpKeys::section()).or_empty_mapping().named("config"))
         .check(|reader, whole, _| require_otlp_feature(reader, whole))
-        .then(|_, _, keys| keys.endpoint.value.map(|endpoint| Dispatches::Otlp { endpoint }));
+        .then(|_, _, keys| keys.endpoint.value.map(|endpoint| DispatchConfig::Otlp { endpoint }));
     let types = TypeKey {
         what: "type of dispatch records",
         meaning: "Where dispatch records go: to a file, to standard output, or as [OTLP \
                   logs](../operate/telemetry.md#dispatch-records-as-logs) to an OpenTelemetry collector. `otlp` needs \
                   a build with the cargo feature `otlp`.",
         choices: vec![
-            Choice::new(&["file"], required_config_section(file, "a mapping with a path")),
-            Choice::new(&["stdout"], constant_section(Dispatches::Stdout)),
-            Choice::new(&["otlp"], otlp),
+            TypeChoice::new(&["file"], required_config_section(file, "a mapping with a path")),
+            TypeChoice::new(&["stdout"], constant_section(DispatchConfig::Stdout)),
+            TypeChoice::new(&["otlp"], otlp),
         ],
         unsupported: &[],
         guess: |_| Some("file"),
@@ -201,7 +201,7 @@ fn otlp_endpoint_value() -> ValueType<Url> {
 }
 
 /// Rejects `type: otlp` in a build without that feature.
-fn require_otlp_feature(reader: &mut FileReader<'_>, whole: &FileField<'_>) {
+fn require_otlp_feature(reader: &mut ConfigReader<'_>, whole: &ConfigField<'_>) {
     if let Some(field) = whole.child("type").filter(|_| !cfg!(feature = "otlp")) {
         let problem = FileProblem::Unexpected {
             expected: "`file` or `stdout`".to_owned(),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::shared;
 use super::sink::replication_factor_key;
 use super::template::topic_name_value;
-use crate::config::key::{Choice, Section, TypeKey, ValueType, boolean, constant_section, keys, mapping};
+use crate::config::key::{Section, TypeChoice, TypeKey, ValueType, boolean, constant_section, keys, mapping};
 use crate::config::pipeline::SharedStorage;
 use crate::config::reader::KeyLocation;
 
@@ -25,7 +25,7 @@ keys! {
 
 /// Where the checkpoint (the saved position) is stored, as set in `spec.checkpoint`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Checkpoint {
+pub enum CheckpointConfig {
     /// A file under the state directory.
     File,
     /// A compacted topic in the sink's Kafka cluster, so that any machine can resume the pipeline.
@@ -35,27 +35,27 @@ pub enum Checkpoint {
 }
 
 /// The parsed checkpoint settings, with the location of their `type` key for error messages.
-pub(super) struct CheckpointReading {
-    pub(super) checkpoint: Checkpoint,
+pub(super) struct ParsedCheckpointConfig {
+    pub(super) checkpoint: CheckpointConfig,
     pub(super) type_at: KeyLocation,
 }
 
-pub(super) fn checkpoint_value() -> ValueType<CheckpointReading> {
+pub(super) fn checkpoint_value() -> ValueType<ParsedCheckpointConfig> {
     let config = mapping(CheckpointTopicKeys::section().build())
         .or_empty_mapping()
         .named("config");
     let mut choices = vec![
-        Choice::new(&["file"], constant_section(Checkpoint::File)),
-        Choice::new(&["kafka"], Section::from_key(config).map(Checkpoint::Kafka)),
+        TypeChoice::new(&["file"], constant_section(CheckpointConfig::File)),
+        TypeChoice::new(&["kafka"], Section::from_key(config).map(CheckpointConfig::Kafka)),
     ];
     choices.extend(shared::shared_storage_types().map(|shared| {
         let config = match shared.needs_config {
             true => mapping(shared.keys).expecting("a mapping with a dsn").required(),
             false => mapping(shared.keys).or_empty_mapping(),
         };
-        Choice::new(
+        TypeChoice::new(
             shared.words,
-            Section::from_key(config.named("config")).map(Checkpoint::Shared),
+            Section::from_key(config.named("config")).map(CheckpointConfig::Shared),
         )
     }));
     let types = TypeKey {
@@ -70,7 +70,7 @@ pub(super) fn checkpoint_value() -> ValueType<CheckpointReading> {
     };
     types.into_mapping_value().then(|_, field, checkpoint| {
         let type_at = field.child("type").unwrap_or_else(|| field.clone()).at;
-        Ok(CheckpointReading { checkpoint, type_at })
+        Ok(ParsedCheckpointConfig { checkpoint, type_at })
     })
 }
 

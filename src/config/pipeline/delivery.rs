@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use crate::config::key::{
-    Build, DAY, HOUR, MILLISECOND, SECOND, Section, ValueType, duration, integer, keys, list, number, size,
+    BuildSettings, DAY, HOUR, MILLISECOND, SECOND, Section, ValueType, duration, integer, keys, list, number, size,
 };
 use crate::config::syntax::quantity::format_duration;
 
 keys! {
     /// Limits and timeouts for delivering events from the source to the sink.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-    pub struct Delivery from DeliveryKeys {
+    pub struct DeliveryConfig from DeliveryKeys {
         /// The maximum number of events that were sent and are not acknowledged yet. With `exactly_once`, an
         /// acknowledged event waits for its commit and no longer counts. Up to ten times this number of events can wait.
         max_in_flight_events: usize = integer(1..=10_000_000).default(20_000),
@@ -37,7 +37,7 @@ keys! {
     /// The n-th delay in a row is `base_delay * multiplier^(n-1)`, capped at `max_delay`, times a random factor from
     /// `jitter`.
     #[derive(Debug, Clone, Copy, PartialEq)]
-    pub struct Restart from BackoffKeys(base_delay: &str, max_delay: &str, factors: [f64; 2]) {
+    pub struct BackoffConfig from BackoffKeys(base_delay: &str, max_delay: &str, factors: [f64; 2]) {
         /// The first wait. It must not be longer than `max_delay`.
         base_delay: Duration = duration(MILLISECOND..=HOUR).default(base_delay),
         /// The longest wait, before `jitter` is applied.
@@ -49,18 +49,18 @@ keys! {
     }
 }
 
-pub(super) fn delivery_section() -> Section<Delivery> {
+pub(super) fn delivery_section() -> Section<DeliveryConfig> {
     DeliveryKeys::section()
         .check(|reader, _, keys| reader.facts.transaction_interval = keys.transaction_interval.location().cloned())
         .build()
 }
 
-pub(super) fn restart_section() -> Section<Restart> {
+pub(super) fn restart_section() -> Section<BackoffConfig> {
     backoff_section("200ms", "30s", [0.5, 1.0])
 }
 
 /// The keys of an exponential backoff, with these defaults.
-pub(super) fn backoff_section(base_delay: &str, max_delay: &str, jitter: [f64; 2]) -> Section<Restart> {
+pub(super) fn backoff_section(base_delay: &str, max_delay: &str, jitter: [f64; 2]) -> Section<BackoffConfig> {
     BackoffKeys::section(base_delay, max_delay, jitter).then(|reader, _, keys| {
         let at = keys.base_delay.location().or(keys.max_delay.location()).cloned();
         let backoff = keys.build()?;
@@ -85,13 +85,13 @@ fn jitter_value() -> ValueType<(f64, f64)> {
     })
 }
 
-impl Default for Delivery {
+impl Default for DeliveryConfig {
     fn default() -> Self {
         delivery_section().into_default_settings()
     }
 }
 
-impl Default for Restart {
+impl Default for BackoffConfig {
     fn default() -> Self {
         restart_section().into_default_settings()
     }

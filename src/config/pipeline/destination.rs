@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use super::{Pipeline, Processor, QueueServers, QueueTarget, SinkConfig};
+use super::{Pipeline, ProcessorConfig, QueueServers, QueueTarget, SinkConfig};
 
 impl Pipeline {
     /// A hash for each topic, URL and file. The servers of Kafka and of the queues are no part of it, because their
     /// addresses change.
     pub fn destination_hashes(&self) -> BTreeSet<String> {
-        let outboxes = self.processors.iter().filter_map(Processor::as_outbox);
+        let outboxes = self.processors.iter().filter_map(ProcessorConfig::as_outbox);
         let without_topic = outboxes.clone().filter(|outbox| outbox.topic.is_none());
         let defaults: Vec<_> = without_topic
             .filter_map(|outbox| outbox.default_topic.as_ref())

@@ -4,10 +4,10 @@ use serde_json::Value;
 
 use crate::config::document::NodeValue;
 use crate::config::key::{
-    Choice, Section, Takes, TypeKey, ValueType, constant_section, is_mapping, is_text, keys, keyword_enum, text,
-    validated_text,
+    AcceptedValue, Section, TypeChoice, TypeKey, ValueType, constant_section, is_mapping, is_text, keys, keyword_enum,
+    text, validated_text,
 };
-use crate::config::reader::{FileReader, KeyLocation};
+use crate::config::reader::{ConfigReader, KeyLocation};
 use crate::config::shown::describe_value;
 
 /// The default prefix of a CloudEvent's `type` attribute.
@@ -87,9 +87,9 @@ fn envelope_type_key() -> TypeKey<Envelope> {
         what: "envelope",
         meaning: "The [envelope format](envelopes.md). If you need no other key, write just `envelope: NAME`.",
         choices: vec![
-            Choice::new(&["native"], constant_section(Envelope::Native)),
-            Choice::new(&["debezium"], debezium),
-            Choice::new(
+            TypeChoice::new(&["native"], constant_section(Envelope::Native)),
+            TypeChoice::new(&["debezium"], debezium),
+            TypeChoice::new(
                 &["cloudevents"],
                 CloudEventsKeys::section().build().map(Envelope::CloudEvents),
             ),
@@ -107,7 +107,7 @@ fn change_types_section() -> Section<ChangeTypes> {
 }
 
 fn debezium_schema_value() -> ValueType<DebeziumSchema> {
-    let null = ValueType::new(Takes::Null, |reader, field| match &field.node.value {
+    let null = ValueType::new(AcceptedValue::Null, |reader, field| match &field.node.value {
         NodeValue::Null => Ok(DebeziumSchema::Null),
         value => Err(reader.report_unexpected(field, "`omit`, or null", describe_value(value))),
     });
@@ -141,7 +141,7 @@ fn is_uri_reference(text: &str) -> bool {
 /// Rejects an outbox processor's header if the envelope sets a header of the same name, because a consumer would get
 /// both.
 pub(super) fn check_header_conflicts(
-    reader: &mut FileReader<'_>,
+    reader: &mut ConfigReader<'_>,
     envelope: &Envelope,
     headers: &[(String, KeyLocation)],
 ) {

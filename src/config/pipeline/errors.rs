@@ -10,11 +10,11 @@ use super::http_client::headers_value;
 use super::shared;
 use super::template::registered_topic_name_value;
 use crate::config::key::{
-    Choice, DAY, HOUR, Key, KeyValue, SECOND, Section, StandIn, TypeKey, ValueType, duration, file_path, keys,
-    keyword_enum, mapping, secret,
+    ConfigKey, DAY, HOUR, KeyValue, SECOND, Section, StandIn, TypeChoice, TypeKey, ValueType, duration, file_path,
+    keys, keyword_enum, mapping, secret,
 };
 use crate::config::pipeline::SharedStorage;
-use crate::config::reader::{FileReader, Read};
+use crate::config::reader::{ConfigReader, ReadResult};
 use crate::config::syntax::url::parse_url;
 
 /// The policy for each kind of event that cannot be delivered.
@@ -42,7 +42,7 @@ pub struct DeadLetterConfig {
     pub place: DeadLetterStorage,
     pub oversized: OversizedDeadLetter,
     /// The webhook to notify about dead letters. `None` disables notifications.
-    pub notify: Option<Notify>,
+    pub notify: Option<WebhookConfig>,
 }
 
 /// Where dead letters are kept.
@@ -88,10 +88,10 @@ keys! {
 }
 
 keys! {
-    struct DeadLetterKeys(config: Key<DeadLetterConfigKeys>) {
+    struct DeadLetterKeys(config: ConfigKey<DeadLetterConfigKeys>) {
         config: DeadLetterConfigKeys = config,
         /// A webhook that is [notified](../operate/dead-letters.md#notifications) of new dead letters.
-        notify: Option<Notify> = mapping(NotifyKeys::section().build()).optional(),
+        notify: Option<WebhookConfig> = mapping(NotifyKeys::section().build()).optional(),
     }
 }
 
@@ -138,7 +138,7 @@ impl DeadLetterFile {
 keys! {
     /// The webhook that is notified about dead letters.
     #[derive(Debug, Clone)]
-    pub struct Notify from NotifyKeys {
+    pub struct WebhookConfig from NotifyKeys {
         /// The `http` or `https` URL that receives the notifications as JSON. If it contains a secret, take it from the
         /// environment or a file.
         webhook: SecretString = webhook_url_value().required(),
@@ -153,7 +153,7 @@ pub(super) fn error_policies_value() -> ValueType<PolicyKeys> {
     mapping(PolicyKeys::section())
 }
 
-fn error_policy_key() -> Key<Option<ErrorPolicy>> {
+fn error_policy_key() -> ConfigKey<Option<ErrorPolicy>> {
     let policies = [
         ("halt", ErrorPolicy::Halt),
         ("dead_letter", ErrorPolicy::DeadLetter),
@@ -185,12 +185,12 @@ pub(super) fn dead_letter_value() -> ValueType<DeadLetterConfig> {
     let file = DeadLetterFileKeys::section().build().map(DeadLetterStorage::File);
     let named = Some("a mapping with a topic or a path");
     let mut choices = vec![
-        Choice::new(&["kafka"], stored_in(topic, named)),
-        Choice::new(&["sqlite"], stored_in(file, named)),
+        TypeChoice::new(&["kafka"], stored_in(topic, named)),
+        TypeChoice::new(&["sqlite"], stored_in(file, named)),
     ];
     choices.extend(shared::shared_storage_types().map(|shared| {
         let expected = shared.needs_config.then_some("a mapping with a dsn");
-        Choice::new(
+        TypeChoice::new(
             shared.words,
             stored_in(shared.keys.map(DeadLetterStorage::Shared), expected),
         )
@@ -222,10 +222,10 @@ const NO_PLACE: &str = "`dead_letter` needs a store for dead letters: add `spec.
 
 /// Fills in the default policy, which is `dead_letter` if `spec.dead_letter` is set, and `halt` otherwise.
 pub(super) fn resolve_policies(
-    reader: &mut FileReader<'_>,
+    reader: &mut ConfigReader<'_>,
     keys: PolicyKeys,
     dead_letter: &KeyValue<Option<DeadLetterConfig>>,
-) -> Read<ErrorPolicies> {
+) -> ReadResult<ErrorPolicies> {
     let default = match dead_letter.is_set() {
         true => ErrorPolicy::DeadLetter,
         false => ErrorPolicy::Halt,
@@ -251,7 +251,10 @@ pub(super) fn resolve_policies(
 }
 
 /// Rejects each `dead_letter` action of a processor if `spec.dead_letter` is not set.
-pub(super) fn check_dead_letter_actions(reader: &mut FileReader<'_>, dead_letter: &KeyValue<Option<DeadLetterConfig>>) {
+pub(super) fn check_dead_letter_actions(
+    reader: &mut ConfigReader<'_>,
+    dead_letter: &KeyValue<Option<DeadLetterConfig>>,
+) {
     if !dead_letter.is_set() {
         for at in std::mem::take(&mut reader.facts.dead_letter_actions) {
             reader.refuse_value(&at, format!("{NO_PLACE}, or write `halt` or `warn`"));

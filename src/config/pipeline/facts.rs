@@ -3,9 +3,9 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use super::processors::order::Inspector;
-use crate::config::pipeline::{Backfill, OnUpdate, SinkConfig};
-use crate::config::reader::{KeyLocation, Read};
+use super::processors::order::InspectingProcessor;
+use crate::config::pipeline::{BackfillConfig, OnUpdate, SinkConfig};
+use crate::config::reader::{KeyLocation, ReadResult};
 use crate::config::syntax::pattern::OutboxPattern;
 
 /// The facts about the keys that were read so far. They are recorded even if other keys are invalid.
@@ -34,8 +34,8 @@ pub(in crate::config) struct FileFacts {
     pub(super) on_update: Option<(KeyLocation, OnUpdate)>,
     /// The `layout` keys of all outbox processors.
     pub(super) layouts: Vec<KeyLocation>,
-    pub(super) backfill: Option<(KeyLocation, Backfill)>,
-    pub(super) inspectors: Vec<Inspector>,
+    pub(super) backfill: Option<(KeyLocation, BackfillConfig)>,
+    pub(super) inspectors: Vec<InspectingProcessor>,
     /// The patterns in `tables` of all outbox processors.
     pub(super) outbox_patterns: Vec<(KeyLocation, OutboxPattern)>,
     /// The `dead_letter` actions of processors, which create dead letters regardless of the error policies.
@@ -43,7 +43,7 @@ pub(in crate::config) struct FileFacts {
     /// The number of items in `spec.sinks`. `None` if that key is missing or is not a list.
     pub(super) sink_count: Option<usize>,
     /// The sinks for queues, each with its `type`. A shared store can use their servers.
-    pub(super) queue_sinks: Vec<(&'static str, Read<SinkConfig>)>,
+    pub(super) queue_sinks: Vec<(&'static str, ReadResult<SinkConfig>)>,
     /// The keys that choose a Kafka partition.
     pub(super) partition_keys: Vec<KeyLocation>,
     /// The `type` of the current sink.
@@ -55,7 +55,7 @@ pub(in crate::config) struct FileFacts {
 
 /// The facts about one sink. The defaults describe a sink without transactions.
 pub(super) struct SinkFacts {
-    pub(super) exactly_once: Read<bool>,
+    pub(super) exactly_once: ReadResult<bool>,
     /// Keys that only have an effect if the sink uses a transactional id.
     pub(super) transaction_keys: Vec<KeyLocation>,
     /// How long a Kafka transaction may stay open before the broker aborts it.

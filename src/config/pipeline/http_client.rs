@@ -5,7 +5,7 @@ use reqwest::header::{HeaderName, HeaderValue};
 use secrecy::SecretString;
 
 use crate::config::key::{
-    Choice, Key, StandIn, TypeKey, ValueType, free_form_mapping_with, keys, non_empty_text, secret,
+    ConfigKey, StandIn, TypeChoice, TypeKey, ValueType, free_form_mapping_with, keys, non_empty_text, secret,
 };
 use crate::config::syntax::url::parse_url;
 
@@ -32,7 +32,7 @@ keys! {
     }
 }
 
-pub(super) fn http_auth_key() -> Key<Option<HttpAuth>> {
+pub(super) fn http_auth_key() -> ConfigKey<Option<HttpAuth>> {
     let basic = BasicAuthKeys::section().then(|_, _, keys| {
         let (username, password) = (keys.username.value?, keys.password.value?);
         Ok(HttpAuth::Basic { username, password })
@@ -41,7 +41,7 @@ pub(super) fn http_auth_key() -> Key<Option<HttpAuth>> {
     let types = TypeKey {
         what: "authentication",
         meaning: "The HTTP authentication scheme.",
-        choices: vec![Choice::new(&["basic"], basic), Choice::new(&["bearer"], bearer)],
+        choices: vec![TypeChoice::new(&["basic"], basic), TypeChoice::new(&["bearer"], bearer)],
         unsupported: &["oauth2", "digest", "ntlm"],
         guess: |_| Some("bearer"),
     };

@@ -11,11 +11,11 @@ use super::http_client::base_url_value;
 use super::tls::tls_key;
 use crate::config::dsn::{MysqlDsn, PostgresDsn};
 use crate::config::key::{
-    Choice, HOUR, Key, SECOND, Section, TypeKey, ValueType, duration, file_path, free_form_mapping,
+    ConfigKey, HOUR, SECOND, Section, TypeChoice, TypeKey, ValueType, duration, file_path, free_form_mapping,
     free_form_mapping_with, keys, list, non_empty_text, secret, text, text_format, validated_text,
 };
-use crate::config::pipeline::Ssl;
-use crate::model::client_memory::ClientMemory;
+use crate::config::pipeline::TlsSettings;
+use crate::model::client_memory::ClientCache;
 
 keys! {
     /// Selects AWS credentials and a region. What is `None` is found as the AWS tools find it.
@@ -25,7 +25,7 @@ keys! {
         region: Option<String> = aws_region_value().optional().documented_default("`AWS_REGION`, or the profile's region"),
         /// The profile in the AWS configuration files. See [credentials](../connect/logins.md#aws-credentials).
         profile: Option<String> = non_empty_text().optional().documented_default("`AWS_PROFILE`, or `default`"),
-        memory: ClientMemory = client_memory_section(),
+        memory: ClientCache = client_memory_section(),
     }
 }
 
@@ -71,7 +71,7 @@ pub(super) fn aws_identity_section() -> Section<AwsIdentity> {
     AwsIdentityKeys::section().build()
 }
 
-pub(super) fn client_memory_section() -> Section<ClientMemory> {
+pub(super) fn client_memory_section() -> Section<ClientCache> {
     Section::new(Vec::new(), |reader, _| Ok(reader.environment.client_memory()))
 }
 
@@ -102,7 +102,7 @@ keys! {
     }
 }
 
-fn password_source_key() -> Key<Option<PasswordSource>> {
+fn password_source_key() -> ConfigKey<Option<PasswordSource>> {
     let file = PasswordFileKeys::section().then(|_, _, keys| keys.path.value.map(PasswordSource::File));
     let command = PasswordCommandKeys::section().then(|_, _, keys| {
         let (run, timeout) = (keys.run.value?, keys.timeout.value?);
@@ -112,9 +112,9 @@ fn password_source_key() -> Key<Option<PasswordSource>> {
         what: "authentication",
         meaning: "Where the password comes from.",
         choices: vec![
-            Choice::new(&["file"], file),
-            Choice::new(&["command"], command),
-            Choice::new(&["aws-iam"], aws_identity_section().map(PasswordSource::AwsIam)),
+            TypeChoice::new(&["file"], file),
+            TypeChoice::new(&["command"], command),
+            TypeChoice::new(&["aws-iam"], aws_identity_section().map(PasswordSource::AwsIam)),
         ],
         unsupported: &[],
         guess: |_| None,
@@ -125,14 +125,14 @@ fn password_source_key() -> Key<Option<PasswordSource>> {
 }
 
 keys! {
-    struct PostgresLoginKeys(given: Key<PostgresDsn>) {
+    struct PostgresLoginKeys(given: ConfigKey<PostgresDsn>) {
         dsn: PostgresDsn = given,
         auth: Option<PasswordSource> = password_source_key(),
     }
 }
 
 keys! {
-    struct MysqlLoginKeys(given: Key<MysqlDsn>) {
+    struct MysqlLoginKeys(given: ConfigKey<MysqlDsn>) {
         dsn: MysqlDsn = given,
         auth: Option<PasswordSource> = password_source_key(),
     }
@@ -141,7 +141,7 @@ keys! {
 const TWO_PASSWORDS: &str = "clashes with the password in `dsn`: remove one of the two";
 
 /// Adds the key `auth` to the key `dsn`.
-pub(super) fn with_postgres_auth(dsn: Key<PostgresDsn>) -> Section<PostgresDsn> {
+pub(super) fn with_postgres_auth(dsn: ConfigKey<PostgresDsn>) -> Section<PostgresDsn> {
     PostgresLoginKeys::section(dsn).then(|reader, _, mut keys| {
         let dsn = keys.dsn.value?;
         keys.auth
@@ -153,7 +153,7 @@ pub(super) fn with_postgres_auth(dsn: Key<PostgresDsn>) -> Section<PostgresDsn> 
 }
 
 /// Adds the key `auth` to the key `dsn`.
-pub(super) fn with_mysql_auth(dsn: Key<MysqlDsn>) -> Section<MysqlDsn> {
+pub(super) fn with_mysql_auth(dsn: ConfigKey<MysqlDsn>) -> Section<MysqlDsn> {
     MysqlLoginKeys::section(dsn).then(|reader, _, mut keys| {
         let dsn = keys.dsn.value?;
         keys.auth.refuse_unless(dsn.password.is_none(), reader, TWO_PASSWORDS);
@@ -178,7 +178,7 @@ keys! {
         parameters: Vec<(String, String)> = free_form_mapping("`{name: text}`", text()).or_empty(),
         /// SASL extensions for the brokers, such as Confluent Cloud's `logicalCluster` and `identityPoolId`.
         extensions: Vec<(String, String)> = sasl_extensions_value().or_empty(),
-        tls: Ssl = tls_key().meaning("Certificate files in PEM format, used if `token_url` is an `https` URL."),
+        tls: TlsSettings = tls_key().meaning("Certificate files in PEM format, used if `token_url` is an `https` URL."),
     }
 }
 
@@ -206,14 +206,14 @@ fn sasl_extensions_value() -> ValueType<Vec<(String, String)>> {
     })
 }
 
-pub(super) fn kafka_login_key() -> Key<Option<KafkaLogin>> {
+pub(super) fn kafka_login_key() -> ConfigKey<Option<KafkaLogin>> {
     let oauth = OauthKeys::section().build().map(Box::new).map(KafkaLogin::Oauth);
     let types = TypeKey {
         what: "authentication",
         meaning: "Where the tokens come from.",
         choices: vec![
-            Choice::new(&["oauth"], oauth),
-            Choice::new(&["aws-iam"], aws_identity_section().map(KafkaLogin::AwsIam)),
+            TypeChoice::new(&["oauth"], oauth),
+            TypeChoice::new(&["aws-iam"], aws_identity_section().map(KafkaLogin::AwsIam)),
         ],
         unsupported: &[],
         guess: |_| None,

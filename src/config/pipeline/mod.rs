@@ -31,38 +31,40 @@ use crate::config::syntax::template::Template;
 use top_level::{IGNORED, ignored_deltaforge_key, required_config_section};
 
 pub use crate::model::time::moment::TimeUnit;
-pub use audit::{Audit, AuditNames, Dispatches, WITHOUT_OTLP};
-pub use checkpoint::{Checkpoint, CheckpointTopic};
-pub use delivery::{Delivery, Restart};
+pub use audit::{AuditConfig, AuditFieldNames, DispatchConfig, WITHOUT_OTLP};
+pub use checkpoint::{CheckpointConfig, CheckpointTopic};
+pub use delivery::{BackoffConfig, DeliveryConfig};
 pub use envelope::{ChangeTypes, CloudEvents, CloudEventsMode, DEFAULT_TYPE_PREFIX, DebeziumSchema, Envelope};
 pub use errors::{
-    DeadLetterConfig, DeadLetterFile, DeadLetterStorage, ErrorPolicies, ErrorPolicy, Notify, OversizedDeadLetter,
+    DeadLetterConfig, DeadLetterFile, DeadLetterStorage, ErrorPolicies, ErrorPolicy, OversizedDeadLetter, WebhookConfig,
 };
 pub(super) use facts::FileFacts;
 pub use http_client::HttpAuth;
 pub(crate) use http_client::RESERVED_HEADERS;
 pub use login::{AwsIdentity, KafkaLogin, OauthClient, PasswordSource};
-pub use past::{Backfill, Cleanup, ExistingRows};
+pub use past::{BackfillConfig, CleanupConfig, ExistingRows};
 pub(super) use processors::load_schema_folder;
 pub use processors::{
-    Columns, Comparison, Condition, Demand, EventIdField, Filter, HeaderNames, HeadersAs, Idempotency, IdempotencyKey,
-    JsonAs, KeptTables, KeyAs, LeftOut, Literal, Mask, MaskAction, MaskRule, MaskValue, OnFault, OnMismatch, OnMissing,
-    OnMissingSchema, OnNull, OnUpdate, Outbox, PayloadAs, Processor, Requirement, RetryColumns, SchemaRegistry,
-    SchemaStorage, Schemas, Sequence, TableLayout, Test, TimestampColumn, TopicRule, Unique, Validate, find_column,
-    is_same_column,
+    Comparison, EventIdField, FieldTest, FilterCondition, FilterConfig, FilterLiteral, HeaderEncoding, HeaderNames,
+    IdempotencyConfig, IdempotencyKey, JsonFieldEncoding, KeptTables, KeyEncoding, MaskAction, MaskConfig, MaskRule,
+    MaskValue, MatchMode, OmittedMembers, OnFault, OnMismatch, OnMissing, OnMissingSchema, OnNull, OnUpdate,
+    OutboxColumns, OutboxConfig, PayloadEncoding, PayloadRequirement, ProcessorConfig, RetryColumns, SchemaRegistry,
+    SchemaStorage, SchemasConfig, SequenceConfig, TableLayout, TimestampColumn, TopicRule, UniqueConfig,
+    ValidateConfig, find_column, is_same_column,
 };
 pub use shared::{NatsBucket, SharedStorage, StateTable};
 pub use sink::{
-    AwsConfig, AwsService, BatchForm, Body, CreateTopics, File, HostPort, Http, HttpBatch, Kafka, Method, NatsConfig,
-    NatsLogin, OnFenced, Ordering, QueueConfig, QueueSending, QueueServers, QueueTarget, RabbitmqConfig, RedisConfig,
-    RedisEntry, RedisSentinel, RedisTopology, RedisTrim, RedisWait, Retry, SinkConfig, SinkPayload, StatusSet, Stdout,
-    hash_tag,
+    AwsConfig, AwsService, BatchFormat, CreateTopics, FileSinkConfig, HostPort, HttpBatch, HttpBodyFormat, HttpMethod,
+    HttpSinkConfig, KafkaConfig, NatsConfig, NatsLogin, OnFenced, OrderingConfig, QueueConfig, QueueSendConfig,
+    QueueServers, QueueTarget, RabbitmqConfig, RedisConfig, RedisEntry, RedisSentinel, RedisTopology, RedisTrim,
+    RedisWait, RetryConfig, SinkConfig, SinkPayload, StatusSet, StdoutSinkConfig, hash_tag,
 };
-pub use sinks::{CommitPolicy, FurtherSink};
+pub use sinks::{AdditionalSink, CommitPolicy};
 pub use source::{
-    GtidStart, Mysql, MysqlStart, OutboxSelection, ParseGtidStartError, Postgres, SlotKind, SourceConfig, Start,
+    GtidStart, MysqlSourceConfig, MysqlStart, OutboxSelection, ParseGtidStartError, PostgresSourceConfig,
+    PostgresStart, SlotKind, SourceConfig,
 };
-pub use tls::{Ssl, SslMode};
+pub use tls::{SslMode, TlsSettings};
 pub(super) use top_level::{key_descriptions, read_pipeline};
 
 /// The configuration of one pipeline: a source, its processors and its sinks.
@@ -76,26 +78,26 @@ pub struct Pipeline {
     pub annotations: BTreeMap<String, String>,
     pub source: SourceConfig,
     /// The processors in the order of the file. Each event passes through them until a processor takes the event.
-    pub processors: Vec<Processor>,
+    pub processors: Vec<ProcessorConfig>,
     /// The leading sink: the first required sink of type `kafka` or with `exactly_once`, or else the first required
     /// sink. A checkpoint in Kafka is stored in this sink's cluster.
     pub sink: SinkConfig,
     /// The sinks other than the leading sink, in the order of the file.
-    pub further_sinks: Vec<FurtherSink>,
+    pub further_sinks: Vec<AdditionalSink>,
     pub commit_policy: CommitPolicy,
     pub errors: ErrorPolicies,
     /// Where dead letters (undeliverable events) are stored. `None` if no policy in `errors` is
     /// [`ErrorPolicy::DeadLetter`].
     pub dead_letter: Option<DeadLetterConfig>,
-    pub audit: Option<Audit>,
-    pub dispatches: Option<Dispatches>,
-    pub checkpoint: Checkpoint,
-    pub delivery: Delivery,
-    pub restart: Restart,
-    pub backfill: Option<Backfill>,
+    pub audit: Option<AuditConfig>,
+    pub dispatches: Option<DispatchConfig>,
+    pub checkpoint: CheckpointConfig,
+    pub delivery: DeliveryConfig,
+    pub restart: BackoffConfig,
+    pub backfill: Option<BackfillConfig>,
     /// `None` if the file leaves it to the defaults. With `Publish`, `backfill` is set too.
     pub existing_rows: Option<ExistingRows>,
-    pub cleanup: Option<Cleanup>,
+    pub cleanup: Option<CleanupConfig>,
 }
 
 impl Pipeline {
@@ -115,9 +117,9 @@ impl Pipeline {
 
     /// Whether a `validate` processor has a `sequence` or `unique` rule. These rules keep state across restarts.
     pub fn keeps_validation_state(&self) -> bool {
-        let keeps = |processor: &Processor| match processor {
-            Processor::Validate(validate) => validate.sequence.is_some() || validate.unique.is_some(),
-            Processor::Outbox(_) | Processor::Filter(_) | Processor::Mask(_) => false,
+        let keeps = |processor: &ProcessorConfig| match processor {
+            ProcessorConfig::Validate(validate) => validate.sequence.is_some() || validate.unique.is_some(),
+            ProcessorConfig::Outbox(_) | ProcessorConfig::Filter(_) | ProcessorConfig::Mask(_) => false,
         };
         self.processors.iter().any(keeps)
     }
@@ -125,18 +127,18 @@ impl Pipeline {
     /// Returns the schema registries that the `validate` processors fetch payload schemas from.
     pub fn schema_registries(&self) -> impl Iterator<Item = &Arc<SchemaRegistry>> {
         self.processors.iter().filter_map(|processor| match processor {
-            Processor::Validate(validate) => match &validate.schemas.as_ref()?.place {
+            ProcessorConfig::Validate(validate) => match &validate.schemas.as_ref()?.place {
                 SchemaStorage::Registry(registry) => Some(registry),
                 SchemaStorage::Folder(_) => None,
             },
-            Processor::Outbox(_) | Processor::Filter(_) | Processor::Mask(_) => None,
+            ProcessorConfig::Outbox(_) | ProcessorConfig::Filter(_) | ProcessorConfig::Mask(_) => None,
         })
     }
 
     /// The topics for events that the file names literally for the leading sink. Templates with fields are left out,
     /// because they depend on the event.
     pub fn literal_topics(&self) -> BTreeSet<String> {
-        let outboxes = || self.processors.iter().filter_map(Processor::as_outbox);
+        let outboxes = || self.processors.iter().filter_map(ProcessorConfig::as_outbox);
         let templates = outboxes().filter_map(|outbox| outbox.topic.as_ref()?.template());
         let constants = templates
             .chain(self.sink.topic())
@@ -147,7 +149,7 @@ impl Pipeline {
 
     /// The topics that depend on the event, with `any` in place of each field.
     pub(crate) fn topic_patterns(&self, any: &str) -> BTreeSet<String> {
-        let outboxes = self.processors.iter().filter_map(Processor::as_outbox);
+        let outboxes = self.processors.iter().filter_map(ProcessorConfig::as_outbox);
         let templates = outboxes
             .filter_map(|outbox| outbox.topic.as_ref()?.template())
             .chain(self.sink.topic());
@@ -161,7 +163,7 @@ impl Pipeline {
     pub fn set_dummy_destinations(&mut self) {
         let anywhere = Template::parse("replay").expect("a text without placeholders is a valid template");
         for processor in &mut self.processors {
-            if let Processor::Outbox(outbox) = processor {
+            if let ProcessorConfig::Outbox(outbox) = processor {
                 outbox.topic = Some(TopicRule::Template(anywhere.clone()));
             }
         }
@@ -183,7 +185,7 @@ impl Pipeline {
     /// its checkpoint in Kafka.
     pub fn transactional_id(&self) -> Option<&str> {
         let kafka = self.sink.as_kafka()?;
-        let in_use = kafka.exactly_once || matches!(self.checkpoint, Checkpoint::Kafka(_));
+        let in_use = kafka.exactly_once || matches!(self.checkpoint, CheckpointConfig::Kafka(_));
         in_use.then_some(kafka.transactional_id.as_str())
     }
 }

@@ -6,8 +6,8 @@ use crate::config::key::{
     DAY, KeyValue, SECOND, ValueType, boolean, duration, integer, is_mapping, keys, keyword_enum, list, mapping,
     non_empty_text, patterns, size,
 };
-use crate::config::pipeline::{Postgres, SourceConfig, TimeUnit};
-use crate::config::reader::{FileReader, Read};
+use crate::config::pipeline::{PostgresSourceConfig, SourceConfig, TimeUnit};
+use crate::config::reader::{ConfigReader, ReadResult};
 use crate::config::syntax::pattern::NamePattern;
 
 /// Says whether a table's rows are sent when the pipeline begins to select that table.
@@ -23,7 +23,7 @@ const LONGEST: Duration = Duration::from_secs(100 * 365 * DAY.as_secs());
 keys! {
     /// Publishes the rows that the selected tables have at the first start.
     #[derive(Debug, Clone, Default)]
-    pub struct Backfill from BackfillKeys {
+    pub struct BackfillConfig from BackfillKeys {
         /// The tables to backfill, among those that the source selects.
         tables: Vec<NamePattern> = patterns(NamePattern::parse).or_empty().documented_default("all"),
         /// An SQL condition that a row must meet, such as `sent_at IS NULL`. It does not apply to the log.
@@ -46,7 +46,7 @@ keys! {
 keys! {
     /// Deletes delivered rows from the outbox tables.
     #[derive(Debug, Clone)]
-    pub struct Cleanup from CleanupKeys {
+    pub struct CleanupConfig from CleanupKeys {
         /// How long a delivered row is kept, by its time column or else by its commit.
         after: Duration = duration(Duration::ZERO..=LONGEST).required(),
         /// The column with a row's time.
@@ -78,7 +78,7 @@ keys! {
 /// The value of `start.backfill`. It is recorded as a fact, because it belongs to the whole pipeline.
 pub(super) fn backfill_value() -> ValueType<()> {
     let whole = boolean().then(|reader, field, is_wanted| match is_wanted {
-        true => Ok(Backfill::default()),
+        true => Ok(BackfillConfig::default()),
         false => Err(reader.refuse_value(field, "expected `true` or a mapping: for no backfill, remove `start`")),
     });
     let either = whole.or(mapping(BackfillKeys::section().build()), is_mapping);
@@ -96,22 +96,22 @@ pub(super) fn replay_value() -> ValueType<Duration> {
     mapping(ReplayKeys::section().then(|_, _, keys| keys.keep.value))
 }
 
-pub(super) fn cleanup_value() -> ValueType<Cleanup> {
+pub(super) fn cleanup_value() -> ValueType<CleanupConfig> {
     mapping(CleanupKeys::section().build())
 }
 
 /// Takes the recorded backfill, and checks it against the source.
 pub(super) fn resolve_backfill(
-    reader: &mut FileReader<'_>,
+    reader: &mut ConfigReader<'_>,
     source: &SourceConfig,
     existing_rows: &KeyValue<Option<ExistingRows>>,
-) -> Read<Option<Backfill>> {
+) -> ReadResult<Option<BackfillConfig>> {
     let has_tables = source.selects_tables() || source.selects_outbox_tables();
     if let Some(at) = existing_rows.location().filter(|_| !has_tables) {
         return Err(reader.refuse_value(at, "has no effect, because the source selects only messages: remove it"));
     }
     let Some((at, backfill)) = reader.facts.backfill.take() else {
-        return Ok(matches!(existing_rows.value, Ok(Some(ExistingRows::Publish))).then(Backfill::default));
+        return Ok(matches!(existing_rows.value, Ok(Some(ExistingRows::Publish))).then(BackfillConfig::default));
     };
     if has_tables {
         return Ok(Some(backfill));
@@ -123,19 +123,19 @@ pub(super) fn resolve_backfill(
 
 /// Passes `replay.keep` to the source.
 pub(super) fn apply_replay_retention(
-    reader: &mut FileReader<'_>,
+    reader: &mut ConfigReader<'_>,
     replay: KeyValue<Option<Duration>>,
     source: &mut SourceConfig,
-) -> Read<()> {
+) -> ReadResult<()> {
     let (Some(keep), Some(at)) = (replay.value?, replay.location()) else {
         return Ok(());
     };
     match source {
-        SourceConfig::Postgres(postgres) if postgres.replay_slot_name().len() > Postgres::LONGEST_SLOT => {
+        SourceConfig::Postgres(postgres) if postgres.replay_slot_name().len() > PostgresSourceConfig::LONGEST_SLOT => {
             let message = format!(
                 "the second slot `{}` would have more than {} characters: choose a shorter `slot`",
                 postgres.replay_slot_name(),
-                Postgres::LONGEST_SLOT
+                PostgresSourceConfig::LONGEST_SLOT
             );
             Err(reader.refuse_value(at, message))
         }
@@ -153,10 +153,10 @@ pub(super) fn apply_replay_retention(
 
 /// Checks the clean-up against the source.
 pub(super) fn check_cleanup(
-    reader: &mut FileReader<'_>,
-    cleanup: KeyValue<Option<Cleanup>>,
+    reader: &mut ConfigReader<'_>,
+    cleanup: KeyValue<Option<CleanupConfig>>,
     source: &SourceConfig,
-) -> Read<Option<Cleanup>> {
+) -> ReadResult<Option<CleanupConfig>> {
     let at = cleanup.location().cloned();
     let (Some(cleanup), Some(at)) = (cleanup.value?, at) else {
         return Ok(None);

@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use super::source::{mysql_dsn, postgres_dsn};
 use crate::config::dsn::{MysqlDsn, PostgresDsn};
-use crate::config::key::{Key, Section, constant_section, integer, keys, parsed_text, text_format, validated_text};
+use crate::config::key::{
+    ConfigKey, Section, constant_section, integer, keys, parsed_text, text_format, validated_text,
+};
 use crate::config::pipeline::{NatsConfig, QueueTarget, RedisConfig, SinkConfig};
-use crate::config::reader::{FileField, FileReader, Read};
+use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
 
 #[derive(Debug, Clone)]
 pub enum SharedStorage {
@@ -131,7 +133,7 @@ fn is_valid_bucket_name(name: &str) -> bool {
 }
 
 /// One type of shared store.
-pub(super) struct SharedType {
+pub(super) struct SharedStoreType {
     /// The value of `type`, and its synonyms.
     pub(super) words: &'static [&'static str],
     /// The keys of `config`.
@@ -140,7 +142,7 @@ pub(super) struct SharedType {
     pub(super) needs_config: bool,
 }
 
-pub(super) fn shared_storage_types() -> [SharedType; 4] {
+pub(super) fn shared_storage_types() -> [SharedStoreType; 4] {
     let postgres = PostgresTableKeys::section().then(|_, _, keys| {
         let (dsn, table) = (keys.dsn.value?, keys.table.value?);
         Ok(SharedStorage::Postgres { dsn, table })
@@ -164,7 +166,7 @@ pub(super) fn shared_storage_types() -> [SharedType; 4] {
             _ => unreachable!("a sink of type nats has the settings of NATS"),
         },
     );
-    let shared = |words, keys: Section<SharedStorage>, needs_config| SharedType {
+    let shared = |words, keys: Section<SharedStorage>, needs_config| SharedStoreType {
         words,
         keys: keys.map(Arc::new),
         needs_config,
@@ -178,7 +180,7 @@ pub(super) fn shared_storage_types() -> [SharedType; 4] {
 }
 
 /// The target of the first sink of this type. A sink with `exactly_once` comes first, because it writes the checkpoint.
-fn find_queue_target(reader: &mut FileReader<'_>, whole: &FileField<'_>, kind: &str) -> Read<QueueTarget> {
+fn find_queue_target(reader: &mut ConfigReader<'_>, whole: &ConfigField<'_>, kind: &str) -> ReadResult<QueueTarget> {
     let sinks = reader.facts.queue_sinks.iter().filter(|(word, _)| *word == kind);
     let first = sinks.min_by_key(|(_, sink)| !sink.as_ref().is_ok_and(SinkConfig::is_exactly_once));
     let sink = first.map(|(_, sink)| sink.clone()).transpose()?;
@@ -191,7 +193,7 @@ fn find_queue_target(reader: &mut FileReader<'_>, whole: &FileField<'_>, kind: &
     })
 }
 
-fn state_table_key() -> Key<StateTable> {
+fn state_table_key() -> ConfigKey<StateTable> {
     const EXPECTED: &str = "`table` or `schema.table`, each of 1 to 63 characters from a-z, 0-9 and `_`";
     let table = parsed_text(
         text_format("text", r"^([a-z0-9_]{1,63}\.)?[a-z0-9_]{1,63}$"),

@@ -1,15 +1,15 @@
 //! The keys `spec.sinks` and `spec.commit_policy`. Chooses the leading sink, and the sinks that must acknowledge before
 //! the position advances.
 
-use super::sink::{SinkKind, SinkReading, sink_value};
+use super::sink::{ParsedSink, SinkKind, sink_value};
 use crate::config::document::NodeValue;
 use crate::config::key::{Section, ValueType, integer, keys, keyword_enum, list, mapping};
 use crate::config::pipeline::{QueueTarget, SinkConfig};
-use crate::config::reader::{FileField, FileReader, Read};
+use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
 
 /// A sink other than the leading sink, [`Pipeline::sink`](crate::config::Pipeline::sink).
 #[derive(Debug, Clone)]
-pub struct FurtherSink {
+pub struct AdditionalSink {
     pub sink: SinkConfig,
     /// Whether the position waits for this sink to acknowledge. Always true with [`CommitPolicy::Quorum`], where every
     /// sink counts toward the quorum.
@@ -31,10 +31,10 @@ const MOST_SINKS: u8 = 16;
 keys! {
     struct SinksKeys {
         /// The [targets](sinks.md) that records are sent to.
-        sinks: Vec<SinkReading> = sink_list_value().required(),
+        sinks: Vec<ParsedSink> = sink_list_value().required(),
         /// [Which of several sinks](sinks.md#several-sinks) must acknowledge an event before the checkpoint moves past
         /// it.
-        commit_policy: Mode = commit_policy_value().or_else(|_| Mode::Required).documented_default("all required sinks"),
+        commit_policy: CommitPolicyMode = commit_policy_value().or_else(|_| CommitPolicyMode::Required).documented_default("all required sinks"),
     }
 }
 
@@ -42,28 +42,28 @@ keys! {
     struct CommitPolicyKeys {
         /// `all` waits for every sink. `required` waits for every sink without `required: false`. `quorum` waits for
         /// any `quorum` sinks.
-        mode: Mode = keyword_enum([("all", Mode::All), ("required", Mode::Required), ("quorum", Mode::Quorum(0))]).required(),
+        mode: CommitPolicyMode = keyword_enum([("all", CommitPolicyMode::All), ("required", CommitPolicyMode::Required), ("quorum", CommitPolicyMode::Quorum(0))]).required(),
         /// The number of sinks that must acknowledge an event, at most the number of sinks. Needs `mode: quorum`.
         quorum: Option<usize> = integer(1..=MOST_SINKS.into()).optional(),
     }
 }
 
 /// All sinks of a pipeline file, including sinks with invalid settings.
-pub(super) struct SinksReading {
-    pub(super) leading: SinkReading,
-    pub(super) further: Vec<SinkReading>,
-    pub(super) policy: Read<CommitPolicy>,
+pub(super) struct ParsedSinks {
+    pub(super) leading: ParsedSink,
+    pub(super) further: Vec<ParsedSink>,
+    pub(super) policy: ReadResult<CommitPolicy>,
 }
 
-impl SinksReading {
-    pub(super) fn all_sinks(&self) -> impl Iterator<Item = &SinkReading> {
+impl ParsedSinks {
+    pub(super) fn all_sinks(&self) -> impl Iterator<Item = &ParsedSink> {
         std::iter::once(&self.leading).chain(&self.further)
     }
 
     /// Whether all sinks are Kafka sinks with the same brokers. The brokers of a sink with invalid settings are assumed
     /// to match.
     pub(super) fn share_one_kafka_cluster(&self) -> bool {
-        let brokers = |sink: &SinkReading| match &sink.sink {
+        let brokers = |sink: &ParsedSink| match &sink.sink {
             Ok(SinkConfig::Kafka(kafka)) => Some(kafka.brokers.clone()),
             _ => None,
         };
@@ -77,17 +77,17 @@ impl SinksReading {
 
 /// The mode set in `commit_policy`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Mode {
+enum CommitPolicyMode {
     All,
     Required,
     Quorum(usize),
 }
 
-pub(super) fn sinks_section() -> Section<SinksReading> {
+pub(super) fn sinks_section() -> Section<ParsedSinks> {
     SinksKeys::section().then(choose_leading_sink)
 }
 
-fn sink_list_value() -> ValueType<Vec<SinkReading>> {
+fn sink_list_value() -> ValueType<Vec<ParsedSink>> {
     list("list of mappings", sink_value())
         .documented_length(1..=MOST_SINKS.into())
         .expecting("a list of sinks")
@@ -99,7 +99,11 @@ fn sink_list_value() -> ValueType<Vec<SinkReading>> {
         })
 }
 
-fn choose_leading_sink(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: SinksKeys) -> Read<SinksReading> {
+fn choose_leading_sink(
+    reader: &mut ConfigReader<'_>,
+    whole: &ConfigField<'_>,
+    keys: SinksKeys,
+) -> ReadResult<ParsedSinks> {
     let at = keys.sinks.location().unwrap_or(whole).clone();
     let mut sinks = keys.sinks.value?;
     check_sink_ids_and_outputs_unique(reader, &sinks);
@@ -114,13 +118,13 @@ fn choose_leading_sink(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys:
         };
         return Err(reader.report_unexpected(&at, format!("1 to {MOST_SINKS} sinks"), found));
     }
-    let waited_for = |sink: &SinkReading| !matches!(policy, Ok(CommitPolicy::Required)) || sink.is_required();
-    let commits = |sink: &SinkReading| matches!(sink.facts.exactly_once, Ok(true));
+    let waited_for = |sink: &ParsedSink| !matches!(policy, Ok(CommitPolicy::Required)) || sink.is_required();
+    let commits = |sink: &ParsedSink| matches!(sink.facts.exactly_once, Ok(true));
     let leading = sinks
         .iter()
         .position(|sink| waited_for(sink) && (sink.kind == SinkKind::Kafka || commits(sink)));
     let leading = leading.or_else(|| sinks.iter().position(waited_for)).unwrap_or(0);
-    let reading = SinksReading {
+    let reading = ParsedSinks {
         leading: sinks.remove(leading),
         further: sinks,
         policy,
@@ -130,7 +134,7 @@ fn choose_leading_sink(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys:
 }
 
 /// The commit policy. Its keys are read only if there are several sinks.
-fn commit_policy_value() -> ValueType<Mode> {
+fn commit_policy_value() -> ValueType<CommitPolicyMode> {
     mapping(CommitPolicyKeys::section()).wrap_reader(|reader, field, policy| {
         match reader.facts.sink_count {
             None => {}
@@ -145,24 +149,24 @@ fn commit_policy_value() -> ValueType<Mode> {
                 return resolve_quorum(reader, field, &keys, sinks);
             }
         }
-        Ok(Mode::Required)
+        Ok(CommitPolicyMode::Required)
     })
 }
 
 /// Checks `quorum` against `mode` and the number of sinks.
 fn resolve_quorum(
-    reader: &mut FileReader<'_>,
-    whole: &FileField<'_>,
+    reader: &mut ConfigReader<'_>,
+    whole: &ConfigField<'_>,
     keys: &CommitPolicyKeys,
     sinks: usize,
-) -> Read<Mode> {
+) -> ReadResult<CommitPolicyMode> {
     match (keys.mode.value?, keys.quorum.value?.zip(keys.quorum.location())) {
-        (Mode::Quorum(_), Some((size, _))) if size <= sinks => Ok(Mode::Quorum(size)),
-        (Mode::Quorum(_), Some((size, at))) => {
+        (CommitPolicyMode::Quorum(_), Some((size, _))) if size <= sinks => Ok(CommitPolicyMode::Quorum(size)),
+        (CommitPolicyMode::Quorum(_), Some((size, at))) => {
             let expected = format!("at most {sinks}, the number of sinks");
             Err(reader.report_unexpected(at, expected, size.to_string()))
         }
-        (Mode::Quorum(_), None) => {
+        (CommitPolicyMode::Quorum(_), None) => {
             let message =
                 format!("`mode: quorum` needs `quorum: N`: how many of the {sinks} sinks must acknowledge an event");
             Err(reader.refuse_value(whole, message))
@@ -172,8 +176,8 @@ fn resolve_quorum(
     }
 }
 
-fn check_sink_ids_and_outputs_unique(reader: &mut FileReader<'_>, sinks: &[SinkReading]) {
-    let id = |sink: &SinkReading| sink.sink.as_ref().ok().map(|sink| sink.id().to_owned());
+fn check_sink_ids_and_outputs_unique(reader: &mut ConfigReader<'_>, sinks: &[ParsedSink]) {
+    let id = |sink: &ParsedSink| sink.sink.as_ref().ok().map(|sink| sink.id().to_owned());
     for (index, second) in sinks.iter().enumerate() {
         let Some(second_id) = id(second) else { continue };
         let before = &sinks[..index];
@@ -194,7 +198,7 @@ fn check_sink_ids_and_outputs_unique(reader: &mut FileReader<'_>, sinks: &[SinkR
 }
 
 /// Whether two sinks may send messages with the same id to one JetStream stream.
-fn may_send_same_jetstream_ids(first: &SinkReading, second: &SinkReading) -> bool {
+fn may_send_same_jetstream_ids(first: &ParsedSink, second: &ParsedSink) -> bool {
     let targets = [first, second].map(|sink| sink.sink.as_ref().ok().and_then(SinkConfig::queue_target));
     let [Some(QueueTarget::Nats(first)), Some(QueueTarget::Nats(second))] = targets else {
         return false;
@@ -208,7 +212,7 @@ fn may_send_same_jetstream_ids(first: &SinkReading, second: &SinkReading) -> boo
 }
 
 /// If two sinks write to the same file or both to standard output, describes that destination.
-fn describe_shared_output(first: &SinkReading, second: &SinkReading) -> Option<String> {
+fn describe_shared_output(first: &ParsedSink, second: &ParsedSink) -> Option<String> {
     match (&first.sink, &second.sink) {
         (Ok(SinkConfig::File(first)), Ok(SinkConfig::File(second))) if first.path == second.path => {
             Some(format!("file `{}`", second.path.display()))
@@ -219,15 +223,21 @@ fn describe_shared_output(first: &SinkReading, second: &SinkReading) -> Option<S
 }
 
 /// Checks each sink's `required` key against the commit policy, and returns the policy if they agree.
-fn resolve_commit_policy(reader: &mut FileReader<'_>, mode: Mode, sinks: &[SinkReading]) -> Read<CommitPolicy> {
+fn resolve_commit_policy(
+    reader: &mut ConfigReader<'_>,
+    mode: CommitPolicyMode,
+    sinks: &[ParsedSink],
+) -> ReadResult<CommitPolicy> {
     let mut reported = None;
     for sink in sinks {
         let (Some(at), Ok(required)) = (sink.required.location(), sink.required.value) else {
             continue;
         };
         let message = match mode {
-            Mode::All if !required => "clashes with `commit_policy: {mode: all}`, which makes every sink required",
-            Mode::Quorum(_) => {
+            CommitPolicyMode::All if !required => {
+                "clashes with `commit_policy: {mode: all}`, which makes every sink required"
+            }
+            CommitPolicyMode::Quorum(_) => {
                 "has no effect with `commit_policy: {mode: quorum}`, where every sink counts toward the quorum: \
                  remove it"
             }
@@ -235,7 +245,7 @@ fn resolve_commit_policy(reader: &mut FileReader<'_>, mode: Mode, sinks: &[SinkR
         };
         reported = Some(reader.refuse_key(at, message));
     }
-    if mode == Mode::Required
+    if mode == CommitPolicyMode::Required
         && sinks.iter().all(|sink| !sink.is_required())
         && let Some(at) = sinks.iter().find_map(|sink| sink.required.location())
     {
@@ -245,14 +255,14 @@ fn resolve_commit_policy(reader: &mut FileReader<'_>, mode: Mode, sinks: &[SinkR
     }
     match (reported, mode) {
         (Some(reported), _) => Err(reported),
-        (None, Mode::All | Mode::Required) => Ok(CommitPolicy::Required),
-        (None, Mode::Quorum(size)) => Ok(CommitPolicy::Quorum(size)),
+        (None, CommitPolicyMode::All | CommitPolicyMode::Required) => Ok(CommitPolicy::Required),
+        (None, CommitPolicyMode::Quorum(size)) => Ok(CommitPolicy::Quorum(size)),
     }
 }
 
 /// Checks the transaction settings of all sinks. With `exactly_once`, the checkpoint is part of the leading sink's
 /// transactions, so it cannot wait for another sink.
-fn check_transaction_settings(reader: &mut FileReader<'_>, sinks: &SinksReading) {
+fn check_transaction_settings(reader: &mut ConfigReader<'_>, sinks: &ParsedSinks) {
     for sink in &sinks.further {
         if matches!(sink.facts.exactly_once, Ok(true)) {
             let message = "only the first required sink of type `kafka` or `redis` can have `exactly_once: true`, \

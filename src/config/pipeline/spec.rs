@@ -3,19 +3,20 @@
 use std::mem::take;
 use std::time::Duration;
 
-use super::checkpoint::{self, CheckpointReading};
+use super::checkpoint::{self, ParsedCheckpointConfig};
 use super::errors::{self, PolicyKeys};
 use super::processors::{self, order};
-use super::sink::{SinkKind, SinkReading};
-use super::sinks::{self, SinksReading};
+use super::sink::{ParsedSink, SinkKind};
+use super::sinks::{self, ParsedSinks};
 use super::{audit, delivery, envelope, ignored_deltaforge_key, past, source, transactions};
 use crate::config::OutboxFields;
 use crate::config::key::{Section, keys, mapping};
 use crate::config::pipeline::{
-    Audit, Backfill, Checkpoint, Cleanup, CommitPolicy, DeadLetterConfig, DeadLetterStorage, Delivery, Dispatches,
-    ErrorPolicies, ErrorPolicy, ExistingRows, FurtherSink, Processor, Restart, SinkConfig, SourceConfig,
+    AdditionalSink, AuditConfig, BackfillConfig, BackoffConfig, CheckpointConfig, CleanupConfig, CommitPolicy,
+    DeadLetterConfig, DeadLetterStorage, DeliveryConfig, DispatchConfig, ErrorPolicies, ErrorPolicy, ExistingRows,
+    ProcessorConfig, SinkConfig, SourceConfig,
 };
-use crate::config::reader::{FileReader, KeyLocation, Read};
+use crate::config::reader::{ConfigReader, KeyLocation, ReadResult};
 
 keys! {
     struct SpecKeys {
@@ -23,24 +24,24 @@ keys! {
         source: SourceConfig = source::source_value().required(),
         /// The [steps](processors.md) that filter, mask or validate events, and that turn outbox events into records.
         /// An event passes through them in order, until an outbox processor takes it.
-        processors: Vec<Processor> = processors::processors_value().or_empty(),
-        sinks: SinksReading = sinks::sinks_section(),
+        processors: Vec<ProcessorConfig> = processors::processors_value().or_empty(),
+        sinks: ParsedSinks = sinks::sinks_section(),
         /// [The policies](#specerrors) for an event that cannot be delivered.
         errors: PolicyKeys = errors::error_policies_value().or_empty_mapping(),
         /// [Where dead letters are stored](#specdead_letter).
         dead_letter: Option<DeadLetterConfig> = errors::dead_letter_value().optional(),
         /// The [audit log](#specaudit), a file with one line for each event. A chain of hashes links the lines.
-        audit: Option<Audit> = audit::audit_value().optional(),
+        audit: Option<AuditConfig> = audit::audit_value().optional(),
         /// Where to write [dispatch records](#specdispatches), which describe each delivery.
-        dispatches: Option<Dispatches> = audit::dispatch_output_value().optional(),
+        dispatches: Option<DispatchConfig> = audit::dispatch_output_value().optional(),
         /// [Where the checkpoint is stored](#speccheckpoint). The checkpoint is the saved position in the database's
         /// log.
-        checkpoint: Option<CheckpointReading> =
+        checkpoint: Option<ParsedCheckpointConfig> =
             checkpoint::checkpoint_value().optional().documented_default("`file`, or the sink's type with `exactly_once`"),
         /// [Limits and timeouts](#specdelivery) for the delivery from the database to the sinks.
-        delivery: Delivery = mapping(delivery::delivery_section()).or_empty_mapping(),
+        delivery: DeliveryConfig = mapping(delivery::delivery_section()).or_empty_mapping(),
         /// [How long to wait](#specrestart) before a source or sink is restarted after a temporary failure.
-        restart: Restart = mapping(delivery::restart_section()).or_empty_mapping(),
+        restart: BackoffConfig = mapping(delivery::restart_section()).or_empty_mapping(),
         /// Whether the rows are sent that a table already has, at the first start or when you add it to the file later.
         existing_rows: Option<ExistingRows> = past::existing_rows_value()
             .optional()
@@ -49,7 +50,7 @@ keys! {
         /// [How long PostgreSQL keeps published events](#specreplay) for `tailpost replay`.
         replay: Option<Duration> = past::replay_value().optional().only_tailpost(),
         /// [Deletes delivered rows](#speccleanup) from the outbox tables.
-        cleanup: Option<Cleanup> = past::cleanup_value().optional().only_tailpost(),
+        cleanup: Option<CleanupConfig> = past::cleanup_value().optional().only_tailpost(),
     }
 }
 
@@ -64,31 +65,31 @@ const SPEC_WITHOUT_EFFECT: [&str; 6] = [
     "sink_batch_deadline_secs",
 ];
 
-pub(super) struct Spec {
+pub(super) struct PipelineSpec {
     pub(super) source: SourceConfig,
-    pub(super) processors: Vec<Processor>,
+    pub(super) processors: Vec<ProcessorConfig>,
     pub(super) sink: SinkConfig,
-    pub(super) further_sinks: Vec<FurtherSink>,
+    pub(super) further_sinks: Vec<AdditionalSink>,
     pub(super) commit_policy: CommitPolicy,
     pub(super) errors: ErrorPolicies,
     pub(super) dead_letter: Option<DeadLetterConfig>,
-    pub(super) audit: Option<Audit>,
-    pub(super) dispatches: Option<Dispatches>,
-    pub(super) checkpoint: Checkpoint,
-    pub(super) delivery: Delivery,
-    pub(super) restart: Restart,
-    pub(super) backfill: Option<Backfill>,
+    pub(super) audit: Option<AuditConfig>,
+    pub(super) dispatches: Option<DispatchConfig>,
+    pub(super) checkpoint: CheckpointConfig,
+    pub(super) delivery: DeliveryConfig,
+    pub(super) restart: BackoffConfig,
+    pub(super) backfill: Option<BackfillConfig>,
     pub(super) existing_rows: Option<ExistingRows>,
-    pub(super) cleanup: Option<Cleanup>,
+    pub(super) cleanup: Option<CleanupConfig>,
 }
 
-pub(super) fn spec_section() -> Section<Spec> {
+pub(super) fn spec_section() -> Section<PipelineSpec> {
     SpecKeys::section()
         .then(|reader, _, keys| build_spec(reader, keys))
         .with_validation_only_keys(SPEC_WITHOUT_EFFECT.map(ignored_deltaforge_key))
 }
 
-fn build_spec(reader: &mut FileReader<'_>, keys: SpecKeys) -> Read<Spec> {
+fn build_spec(reader: &mut ConfigReader<'_>, keys: SpecKeys) -> ReadResult<PipelineSpec> {
     errors::check_dead_letter_actions(reader, &keys.dead_letter);
     let errors = keys.errors.value;
     let errors = errors.and_then(|policies| errors::resolve_policies(reader, policies, &keys.dead_letter));
@@ -128,7 +129,7 @@ fn build_spec(reader: &mut FileReader<'_>, keys: SpecKeys) -> Read<Spec> {
         cleanup.as_ref().ok().and_then(Option::as_ref),
         keys.audit.value.as_ref().ok().and_then(Option::as_ref),
     ));
-    if let Ok(Checkpoint::Shared(place)) = &checkpoint {
+    if let Ok(CheckpointConfig::Shared(place)) = &checkpoint {
         source.register_state_table(place);
     }
     if let Ok(Some(DeadLetterConfig {
@@ -138,7 +139,7 @@ fn build_spec(reader: &mut FileReader<'_>, keys: SpecKeys) -> Read<Spec> {
     {
         source.register_state_table(place);
     }
-    if let (Some(at), Ok(Some(Dispatches::Stdout))) = (dispatches_at, &keys.dispatches.value)
+    if let (Some(at), Ok(Some(DispatchConfig::Stdout))) = (dispatches_at, &keys.dispatches.value)
         && all_sinks().any(|sink| matches!(sink, SinkConfig::Stdout(_)))
     {
         return Err(reader.refuse_value(
@@ -147,7 +148,7 @@ fn build_spec(reader: &mut FileReader<'_>, keys: SpecKeys) -> Read<Spec> {
              config: {path: ...}}`",
         ));
     }
-    Ok(Spec {
+    Ok(PipelineSpec {
         source,
         processors,
         sink,
@@ -167,7 +168,7 @@ fn build_spec(reader: &mut FileReader<'_>, keys: SpecKeys) -> Read<Spec> {
 }
 
 /// Checks the processors against the outboxes of the source, and passes their `on_update` setting to the source.
-fn reconcile_processors_with_source(reader: &mut FileReader<'_>, source: &mut SourceConfig) -> Read<()> {
+fn reconcile_processors_with_source(reader: &mut ConfigReader<'_>, source: &mut SourceConfig) -> ReadResult<()> {
     let (inspectors, patterns) = (
         take(&mut reader.facts.inspectors),
         take(&mut reader.facts.outbox_patterns),
@@ -203,12 +204,12 @@ fn reconcile_processors_with_source(reader: &mut FileReader<'_>, source: &mut So
 }
 
 /// Rejects processor keys that no sink can use, and header names that a sink's envelope also sets.
-fn check_processors_against_sinks(reader: &mut FileReader<'_>, sinks: &SinksReading) {
+fn check_processors_against_sinks(reader: &mut ConfigReader<'_>, sinks: &ParsedSinks) {
     let headers = take(&mut reader.facts.headers);
     for sink in sinks.all_sinks().filter_map(|reading| reading.sink.as_ref().ok()) {
         envelope::check_header_conflicts(reader, sink.envelope(), &headers);
     }
-    let retries = |sink: &SinkReading| {
+    let retries = |sink: &ParsedSink| {
         matches!(sink.kind, SinkKind::Http | SinkKind::Queue) && !matches!(sink.facts.exactly_once, Ok(true))
     };
     if !sinks.all_sinks().any(retries) {
@@ -240,12 +241,12 @@ fn check_processors_against_sinks(reader: &mut FileReader<'_>, sinks: &SinksRead
 
 /// Rejects a checkpoint in Kafka if the leading sink is not a Kafka sink.
 fn check_checkpoint_sink(
-    reader: &mut FileReader<'_>,
-    sinks: &SinksReading,
-    checkpoint: &Read<Option<CheckpointReading>>,
+    reader: &mut ConfigReader<'_>,
+    sinks: &ParsedSinks,
+    checkpoint: &ReadResult<Option<ParsedCheckpointConfig>>,
 ) {
     if let Ok(Some(written)) = checkpoint
-        && matches!(written.checkpoint, Checkpoint::Kafka(_))
+        && matches!(written.checkpoint, CheckpointConfig::Kafka(_))
         && sinks.leading.kind != SinkKind::Kafka
     {
         reader.refuse_value(
@@ -258,8 +259,8 @@ fn check_checkpoint_sink(
 
 /// Rejects a dead letter file together with `exactly_once`, and a dead letter topic unless all sinks use one cluster.
 fn check_dead_letter_sinks(
-    reader: &mut FileReader<'_>,
-    sinks: &SinksReading,
+    reader: &mut ConfigReader<'_>,
+    sinks: &ParsedSinks,
     dead_letter: &DeadLetterConfig,
     at: &KeyLocation,
 ) {
@@ -284,10 +285,10 @@ fn check_dead_letter_sinks(
 
 /// Completes the sinks with the defaults that depend on the error policies.
 fn apply_defaults_to_sinks(
-    reading: SinksReading,
-    errors: &Read<ErrorPolicies>,
-) -> Read<(SinkConfig, Vec<FurtherSink>, CommitPolicy)> {
-    let SinksReading {
+    reading: ParsedSinks,
+    errors: &ReadResult<ErrorPolicies>,
+) -> ReadResult<(SinkConfig, Vec<AdditionalSink>, CommitPolicy)> {
+    let ParsedSinks {
         leading,
         further,
         policy,
@@ -298,13 +299,13 @@ fn apply_defaults_to_sinks(
         .map(|reading| {
             let required = reading.is_required();
             let sink = apply_sink_defaults(reading, errors)?;
-            Ok(FurtherSink { sink, required })
+            Ok(AdditionalSink { sink, required })
         })
         .collect();
-    Ok((leading?, further.into_iter().collect::<Read<_>>()?, policy?))
+    Ok((leading?, further.into_iter().collect::<ReadResult<_>>()?, policy?))
 }
 
-fn apply_sink_defaults(reading: SinkReading, errors: &Read<ErrorPolicies>) -> Read<SinkConfig> {
+fn apply_sink_defaults(reading: ParsedSink, errors: &ReadResult<ErrorPolicies>) -> ReadResult<SinkConfig> {
     let mut sink = reading.sink?;
     let retry = match &mut sink {
         SinkConfig::Http(http) => Some(&mut http.retry),

@@ -1,21 +1,21 @@
 //! The value types for templates and topic names.
 
 use crate::config::error::FileProblem;
-use crate::config::key::{Takes, ValueType, text_format, validated_text};
-use crate::config::reader::{FileField, FileReader, Read};
+use crate::config::key::{AcceptedValue, ValueType, text_format, validated_text};
+use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
 use crate::config::shown::describe_value;
 use crate::config::suggest::closest_match;
-use crate::config::syntax::placeholder::{self, Segment, is_in_capitals};
-use crate::config::syntax::template::{Part, SOURCE_FACTS, Template, TemplateError, is_env_or_file};
+use crate::config::syntax::placeholder::{self, TextSegment, is_in_capitals};
+use crate::config::syntax::template::{SOURCE_FACTS, Template, TemplateError, TemplatePart, is_env_or_file};
 
 /// A text with placeholders for the fields of an event.
 pub(super) fn template_value() -> ValueType<Template> {
-    ValueType::new(Takes::Template, read_template)
+    ValueType::new(AcceptedValue::Template, read_template)
 }
 
 /// Reads a template. Placeholders are event fields, except for `${env:NAME}` and `${file:/path}`. In a DeltaForge file,
 /// an upper-case name is taken from the environment if that variable is set.
-fn read_template(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Template> {
+fn read_template(reader: &mut ConfigReader<'_>, field: &ConfigField<'_>) -> ReadResult<Template> {
     let source = reader.read_unexpanded_text(field)?;
     let segments = match placeholder::split_into_segments(source) {
         Ok(segments) => segments,
@@ -25,12 +25,12 @@ fn read_template(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Tem
     let mut result = Ok(());
     for segment in segments {
         match segment {
-            Segment::Literal(text) => template.push_literal(&text),
-            Segment::Placeholder(asked) if is_env_or_file(asked) => match reader.fill_placeholder(field, asked) {
+            TextSegment::Literal(text) => template.push_literal(&text),
+            TextSegment::Placeholder(asked) if is_env_or_file(asked) => match reader.fill_placeholder(field, asked) {
                 Ok(text) => template.push_literal(&text),
                 Err(reported) => result = Err(reported),
             },
-            Segment::Placeholder(name) => match deltaforge_env_variable(reader, name) {
+            TextSegment::Placeholder(name) => match deltaforge_env_variable(reader, name) {
                 Some(text) => {
                     template.push_literal(&text);
                     reader.add_warning(
@@ -67,7 +67,7 @@ pub(super) fn explain_field_is_no_variable(name: &str) -> String {
     )
 }
 
-fn deltaforge_env_variable(reader: &FileReader<'_>, name: &str) -> Option<String> {
+fn deltaforge_env_variable(reader: &ConfigReader<'_>, name: &str) -> Option<String> {
     if reader.is_deltaforge() && is_in_capitals(name) {
         reader.environment.variable(name)
     } else {
@@ -87,10 +87,10 @@ pub(super) fn topic_with_metadata_value() -> ValueType<Template> {
 }
 
 fn warn_of_unknown_source_fields(
-    reader: &mut FileReader<'_>,
-    field: &FileField<'_>,
+    reader: &mut ConfigReader<'_>,
+    field: &ConfigField<'_>,
     template: Template,
-) -> Read<Template> {
+) -> ReadResult<Template> {
     template
         .fields()
         .for_each(|path| warn_of_unknown_source_field(reader, field, path));
@@ -99,7 +99,7 @@ fn warn_of_unknown_source_fields(
 
 /// Adds a note if a `source.*` path is not known metadata. This is no error, because a table may have a JSON column
 /// named `source`.
-pub(super) fn warn_of_unknown_source_field(reader: &mut FileReader<'_>, field: &FileField<'_>, path: &[String]) {
+pub(super) fn warn_of_unknown_source_field(reader: &mut ConfigReader<'_>, field: &ConfigField<'_>, path: &[String]) {
     let [source, word, ..] = path else { return };
     if source != "source" || (path.len() == 2 && SOURCE_FACTS.contains(&word.as_str())) {
         return;
@@ -149,10 +149,10 @@ pub(super) fn registered_topic_name_value() -> ValueType<String> {
 
 /// Records the topic of a template like [`registered_topic_name_value`] does, if the topic does not depend on the event.
 pub(super) fn register_constant_topic(
-    reader: &mut FileReader<'_>,
-    field: &FileField<'_>,
+    reader: &mut ConfigReader<'_>,
+    field: &ConfigField<'_>,
     template: Template,
-) -> Read<Template> {
+) -> ReadResult<Template> {
     if template.is_constant() {
         reader.facts.topics.push((template.to_string(), field.at.clone()));
     }
@@ -166,8 +166,8 @@ pub(super) fn topic_template_value() -> ValueType<Template> {
             .parts()
             .iter()
             .filter_map(|part| match part {
-                Part::Literal(text) => Some(text.as_str()),
-                Part::Field(_) => None,
+                TemplatePart::Literal(text) => Some(text.as_str()),
+                TemplatePart::Field(_) => None,
             })
             .collect();
         let legal = match template.is_constant() {

@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
-use crate::config::key::{Key, constant_section, file_path, keys, mapping};
+use crate::config::key::{ConfigKey, constant_section, file_path, keys, mapping};
 
 keys! {
     /// The TLS settings of a connection.
     #[derive(Debug, Clone, PartialEq, Eq)]
-    pub struct Ssl from TlsKeys {
+    pub struct TlsSettings from TlsKeys {
         mode: SslMode = constant_section(SslMode::VerifyFull),
         /// The file with the certificates of trusted certificate authorities.
         root_cert: Option<PathBuf> = file_path().optional().named("ca").documented_default("the system's certificates"),
@@ -19,7 +19,7 @@ keys! {
     }
 }
 
-impl Ssl {
+impl TlsSettings {
     /// Verifies a server by the system's certificates.
     pub(crate) const SYSTEM: Self = Self {
         mode: SslMode::VerifyFull,
@@ -63,7 +63,7 @@ impl SslMode {
     }
 }
 
-pub(super) fn tls_key() -> Key<Ssl> {
+pub(super) fn tls_key() -> ConfigKey<TlsSettings> {
     let tls = mapping(TlsKeys::section().build()).then(|reader, field, ssl| {
         match ssl.client_cert.is_some() == ssl.client_key.is_some() {
             true => Ok(ssl),

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use super::spec::{self, Spec};
-use crate::config::document::{Node, NodeValue};
+use super::spec::{self, PipelineSpec};
+use crate::config::document::{DocumentNode, NodeValue};
 use crate::config::error::FileProblem;
 use crate::config::key::description::KeyDescription;
 use crate::config::key::{
-    Key, Section, SectionPart, Takes, ValueType, free_form_mapping, keys, keyword_enum, mapping, non_empty_text, text,
-    text_format, validated_text,
+    AcceptedValue, ConfigKey, Section, SectionPart, ValueType, free_form_mapping, keys, keyword_enum, mapping,
+    non_empty_text, text, text_format, validated_text,
 };
 use crate::config::pipeline::Pipeline;
-use crate::config::reader::{ApiVersion, FileField, FileReader, Read};
+use crate::config::reader::{ApiVersion, ConfigField, ConfigReader, ReadResult};
 
 keys! {
     struct FileKeys {
@@ -20,14 +20,14 @@ keys! {
         /// The kind of the file. It is always `Pipeline`.
         kind: () = keyword_enum([("Pipeline", ())]).required(),
         /// The pipeline's [name and labels](#metadata).
-        metadata: Metadata = mapping(MetadataKeys::section().build()).expecting("a mapping with a name").required(),
+        metadata: PipelineMetadata = mapping(MetadataKeys::section().build()).expecting("a mapping with a name").required(),
         /// The pipeline's [source, processors, sinks and other settings](#spec).
-        spec: Spec = mapping(spec::spec_section()).expecting("a mapping with source and sinks").required(),
+        spec: PipelineSpec = mapping(spec::spec_section()).expecting("a mapping with source and sinks").required(),
     }
 }
 
 keys! {
-    struct Metadata from MetadataKeys {
+    struct PipelineMetadata from MetadataKeys {
         /// The pipeline's name in its checkpoint, logs and metrics. It has at most 63 characters from `a-z 0-9 . _ -`.
         /// Two pipelines with the same name are refused.
         name: String = pipeline_name_value().required(),
@@ -51,8 +51,8 @@ thread_local! {
 }
 
 /// Reads a whole pipeline file. Violations are recorded in `reader`.
-pub(in crate::config) fn read_pipeline(reader: &mut FileReader<'_>, root: &Node) -> Read<Pipeline> {
-    let root = FileField::root(root);
+pub(in crate::config) fn read_pipeline(reader: &mut ConfigReader<'_>, root: &DocumentNode) -> ReadResult<Pipeline> {
+    let root = ConfigField::root(root);
     if matches!(root.node.value, NodeValue::Null) {
         return Err(reader.report_at_value(&root, FileProblem::Empty));
     }
@@ -129,8 +129,8 @@ pub(super) fn required_config_section<T: 'static>(section: Section<T>, expected:
 pub(super) const IGNORED: &str = "accepted, but has no effect in tailpost";
 
 /// A DeltaForge key that has no effect in tailpost. It takes any value, and adds a note.
-pub(super) fn ignored_deltaforge_key(name: &'static str) -> Key<()> {
-    let anything = ValueType::new(Takes::Anything, |reader, field| {
+pub(super) fn ignored_deltaforge_key(name: &'static str) -> ConfigKey<()> {
+    let anything = ValueType::new(AcceptedValue::Anything, |reader, field| {
         reader.add_warning(field, IGNORED);
         Ok(())
     });

@@ -5,20 +5,20 @@
 
 use std::sync::Arc;
 
-use super::checkpoint::CheckpointReading;
+use super::checkpoint::ParsedCheckpointConfig;
 use super::facts::SinkFacts;
-use super::sink::{SinkKind, SinkReading};
-use crate::config::pipeline::{Checkpoint, CheckpointTopic, Delivery, SharedStorage};
-use crate::config::reader::{FileReader, Read};
+use super::sink::{ParsedSink, SinkKind};
+use crate::config::pipeline::{CheckpointConfig, CheckpointTopic, DeliveryConfig, SharedStorage};
+use crate::config::reader::{ConfigReader, ReadResult};
 use crate::config::syntax::quantity::format_duration;
 
 /// Runs all checks for the leading sink, and returns where the checkpoint is stored.
 pub(super) fn check_and_resolve_checkpoint(
-    reader: &mut FileReader<'_>,
-    sink: &SinkReading,
-    checkpoint: &Read<Option<CheckpointReading>>,
-    delivery: &Read<Delivery>,
-) -> Read<Checkpoint> {
+    reader: &mut ConfigReader<'_>,
+    sink: &ParsedSink,
+    checkpoint: &ReadResult<Option<ParsedCheckpointConfig>>,
+    delivery: &ReadResult<DeliveryConfig>,
+) -> ReadResult<CheckpointConfig> {
     if let Ok(delivery) = delivery {
         check_transaction_interval(reader, &sink.facts, delivery);
     }
@@ -27,7 +27,7 @@ pub(super) fn check_and_resolve_checkpoint(
         return resolve_redis_checkpoint(reader, sink, written.as_ref());
     }
     let checkpoint = resolve_checkpoint(reader, &sink.facts, written.as_ref())?;
-    if let Checkpoint::Kafka(topic) = &checkpoint {
+    if let CheckpointConfig::Kafka(topic) = &checkpoint {
         check_topic_conflicts(reader, topic);
     }
     Ok(checkpoint)
@@ -35,15 +35,15 @@ pub(super) fn check_and_resolve_checkpoint(
 
 /// The checkpoint of a Redis sink with `exactly_once`, which the sink writes itself.
 fn resolve_redis_checkpoint(
-    reader: &mut FileReader<'_>,
-    sink: &SinkReading,
-    written: Option<&CheckpointReading>,
-) -> Read<Checkpoint> {
+    reader: &mut ConfigReader<'_>,
+    sink: &ParsedSink,
+    written: Option<&ParsedCheckpointConfig>,
+) -> ReadResult<CheckpointConfig> {
     let sink = sink.sink.as_ref().map_err(|reported| *reported)?;
     let place = sink
         .as_redis()
         .map(|redis| Arc::new(SharedStorage::Redis(redis.clone())));
-    let checkpoint = place.map_or(Checkpoint::File, Checkpoint::Shared);
+    let checkpoint = place.map_or(CheckpointConfig::File, CheckpointConfig::Shared);
     match written {
         Some(written) if written.checkpoint != checkpoint => {
             let message = "clashes with the sink's `exactly_once: true`, which stores the checkpoint in Redis together \
@@ -56,18 +56,18 @@ fn resolve_redis_checkpoint(
 
 /// Decides where the checkpoint is stored. The default is Kafka with `exactly_once`, and a file otherwise.
 fn resolve_checkpoint(
-    reader: &mut FileReader<'_>,
+    reader: &mut ConfigReader<'_>,
     sink: &SinkFacts,
-    written: Option<&CheckpointReading>,
-) -> Read<Checkpoint> {
+    written: Option<&ParsedCheckpointConfig>,
+) -> ReadResult<CheckpointConfig> {
     let exactly_once = sink.exactly_once?;
     let checkpoint = match (exactly_once, written) {
-        (true, None) => Checkpoint::Kafka(CheckpointTopic::default()),
-        (false, None) => Checkpoint::File,
-        (true, Some(written)) if !matches!(written.checkpoint, Checkpoint::Kafka(_)) => {
+        (true, None) => CheckpointConfig::Kafka(CheckpointTopic::default()),
+        (false, None) => CheckpointConfig::File,
+        (true, Some(written)) if !matches!(written.checkpoint, CheckpointConfig::Kafka(_)) => {
             let kind = match &written.checkpoint {
-                Checkpoint::Shared(place) => place.kind(),
-                Checkpoint::File | Checkpoint::Kafka(_) => "file",
+                CheckpointConfig::Shared(place) => place.kind(),
+                CheckpointConfig::File | CheckpointConfig::Kafka(_) => "file",
             };
             let message = format!(
                 "`{kind}` clashes with the sink's `exactly_once: true`, which stores the checkpoint in Kafka \
@@ -77,7 +77,7 @@ fn resolve_checkpoint(
         }
         (_, Some(written)) => written.checkpoint.clone(),
     };
-    if !matches!(checkpoint, Checkpoint::Kafka(_)) {
+    if !matches!(checkpoint, CheckpointConfig::Kafka(_)) {
         for at in &sink.transaction_keys {
             let message = "has no effect without `exactly_once: true` or `spec.checkpoint: {type: kafka}`: remove it, \
                            or set one of these two";
@@ -88,7 +88,7 @@ fn resolve_checkpoint(
 }
 
 /// Checks that `transaction_interval` is set only with `exactly_once`, and is at most half of the transaction timeout.
-fn check_transaction_interval(reader: &mut FileReader<'_>, sink: &SinkFacts, delivery: &Delivery) {
+fn check_transaction_interval(reader: &mut ConfigReader<'_>, sink: &SinkFacts, delivery: &DeliveryConfig) {
     let (Some(at), Ok(exactly_once)) = (reader.facts.transaction_interval.take(), sink.exactly_once) else {
         return;
     };
@@ -109,7 +109,7 @@ fn check_transaction_interval(reader: &mut FileReader<'_>, sink: &SinkFacts, del
 }
 
 /// Rejects the checkpoint topic as a topic for events or dead letters, because the checkpoint topic is compacted.
-fn check_topic_conflicts(reader: &mut FileReader<'_>, checkpoints: &CheckpointTopic) {
+fn check_topic_conflicts(reader: &mut ConfigReader<'_>, checkpoints: &CheckpointTopic) {
     for (name, at) in std::mem::take(&mut reader.facts.topics) {
         if name == checkpoints.name {
             reader.refuse_value(&at, format!("`{name}` is the checkpoint topic: choose another topic"));

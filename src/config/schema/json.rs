@@ -5,7 +5,10 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::config::key::description::{Absent, Form, KeyDescription, List, OpenMapping, Tagged, Takes, Variant};
+use crate::config::key::description::{
+    AcceptedValue, KeyDescription, ListDescription, OpenMapping, StringFormat, TaggedMapping, VariantDescription,
+    WhenAbsent,
+};
 use crate::config::pipeline;
 
 /// Returns the JSON Schema (draft 2020-12) of a pipeline file.
@@ -91,19 +94,19 @@ fn property_schema(key: &KeyDescription) -> Value {
     let mut schema = value_schema(&key.takes);
     let mut description = match (key.meaning, &key.takes) {
         ("", _) if key.is_deltaforge_only() => WITHOUT_EFFECT.to_owned(),
-        ("", Takes::Mapping(keys)) => format!("A mapping with the keys {}.", format_key_names(keys)),
+        ("", AcceptedValue::Mapping(keys)) => format!("A mapping with the keys {}.", format_key_names(keys)),
         (meaning, _) => strip_markdown_links(meaning),
     };
     // JSON Schema cannot express the range of a duration or size string, so add the range to the description.
-    if let Takes::Duration(_) | Takes::Size(_) = key.takes {
+    if let AcceptedValue::Duration(_) | AcceptedValue::Size(_) = key.takes {
         description = format!("{description} Expects a {}.", key.takes.describe_in_markdown());
     }
     match &key.absent {
-        Absent::Value(value) => {
+        WhenAbsent::Value(value) => {
             schema.insert("default".to_owned(), value.clone());
         }
-        Absent::Words(words) => description = format!("{description} Default: {}.", strip_markdown_links(words)),
-        Absent::Refused | Absent::Nothing => {}
+        WhenAbsent::Words(words) => description = format!("{description} Default: {}.", strip_markdown_links(words)),
+        WhenAbsent::Refused | WhenAbsent::Nothing => {}
     }
     schema.insert("description".to_owned(), description.into());
     if key.is_deltaforge_only() {
@@ -119,7 +122,7 @@ fn property_schema(key: &KeyDescription) -> Value {
     Value::Object(schema)
 }
 
-fn value_schema(takes: &Takes) -> Map<String, Value> {
+fn value_schema(takes: &AcceptedValue) -> Map<String, Value> {
     let kinds = takes.alternatives();
     let mut schemas: Vec<Value> = kinds
         .iter()
@@ -136,57 +139,57 @@ fn value_schema(takes: &Takes) -> Map<String, Value> {
 
 /// Whether the JSON Schema of this type would reject a `${...}` placeholder, and so needs an alternative that allows
 /// it.
-fn needs_placeholder_schema(kind: &Takes) -> bool {
+fn needs_placeholder_schema(kind: &AcceptedValue) -> bool {
     match kind {
-        Takes::Text(Form::Like(..))
-        | Takes::Boolean
-        | Takes::Integer(_)
-        | Takes::Number(_)
-        | Takes::Duration(_)
-        | Takes::Size(_)
-        | Takes::Word(_) => true,
-        Takes::Text(Form::Any | Form::Filled)
-        | Takes::Template
-        | Takes::Null
-        | Takes::List(_)
-        | Takes::Mapping(_)
-        | Takes::Tagged(_)
-        | Takes::Open(_)
-        | Takes::Either(_)
-        | Takes::Anything => false,
+        AcceptedValue::Text(StringFormat::Like(..))
+        | AcceptedValue::Boolean
+        | AcceptedValue::Integer(_)
+        | AcceptedValue::Number(_)
+        | AcceptedValue::Duration(_)
+        | AcceptedValue::Size(_)
+        | AcceptedValue::Word(_) => true,
+        AcceptedValue::Text(StringFormat::Any | StringFormat::Filled)
+        | AcceptedValue::Template
+        | AcceptedValue::Null
+        | AcceptedValue::List(_)
+        | AcceptedValue::Mapping(_)
+        | AcceptedValue::Tagged(_)
+        | AcceptedValue::Open(_)
+        | AcceptedValue::Either(_)
+        | AcceptedValue::Anything => false,
     }
 }
 
-fn value_type_schema(kind: &Takes) -> Map<String, Value> {
+fn value_type_schema(kind: &AcceptedValue) -> Map<String, Value> {
     into_object(match kind {
-        Takes::Text(Form::Any) | Takes::Template => json!({"type": "string"}),
-        Takes::Text(Form::Filled) => json!({"type": "string", "minLength": 1}),
-        Takes::Text(Form::Like(_, pattern)) => json!({"type": "string", "pattern": pattern}),
-        Takes::Boolean => json!({"type": "boolean"}),
-        Takes::Null => json!({"type": "null"}),
-        Takes::Integer(range) if *range == (i64::MIN..=i64::MAX) => json!({"type": "integer"}),
-        Takes::Integer(range) => json!({"type": "integer", "minimum": range.start(), "maximum": range.end()}),
-        Takes::Number(range) if *range.start() == f64::MIN_POSITIVE => {
+        AcceptedValue::Text(StringFormat::Any) | AcceptedValue::Template => json!({"type": "string"}),
+        AcceptedValue::Text(StringFormat::Filled) => json!({"type": "string", "minLength": 1}),
+        AcceptedValue::Text(StringFormat::Like(_, pattern)) => json!({"type": "string", "pattern": pattern}),
+        AcceptedValue::Boolean => json!({"type": "boolean"}),
+        AcceptedValue::Null => json!({"type": "null"}),
+        AcceptedValue::Integer(range) if *range == (i64::MIN..=i64::MAX) => json!({"type": "integer"}),
+        AcceptedValue::Integer(range) => json!({"type": "integer", "minimum": range.start(), "maximum": range.end()}),
+        AcceptedValue::Number(range) if *range.start() == f64::MIN_POSITIVE => {
             json!({"type": "number", "exclusiveMinimum": 0, "maximum": range.end()})
         }
-        Takes::Number(range) if *range == (f64::MIN..=f64::MAX) => json!({"type": "number"}),
-        Takes::Number(range) => json!({"type": "number", "minimum": range.start(), "maximum": range.end()}),
-        Takes::Duration(_) => json!({"type": "string", "pattern": "^[0-9]+(ms|s|m|h|d)$"}),
-        Takes::Size(range) => json!({"anyOf": [
+        AcceptedValue::Number(range) if *range == (f64::MIN..=f64::MAX) => json!({"type": "number"}),
+        AcceptedValue::Number(range) => json!({"type": "number", "minimum": range.start(), "maximum": range.end()}),
+        AcceptedValue::Duration(_) => json!({"type": "string", "pattern": "^[0-9]+(ms|s|m|h|d)$"}),
+        AcceptedValue::Size(range) => json!({"anyOf": [
             {"type": "integer", "minimum": range.start(), "maximum": range.end()},
             {"type": "string", "pattern": "^[0-9]+(B|KiB|MiB|GiB|KB|MB|GB)?$"},
         ]}),
-        Takes::Word(words) => json!({"enum": words}),
-        Takes::List(list) => return list_schema(list),
-        Takes::Mapping(keys) => return mapping_schema(keys),
-        Takes::Tagged(tagged) => return tagged_schema(tagged),
-        Takes::Open(open) => return open_mapping_schema(open),
-        Takes::Either(_) => return value_schema(kind),
-        Takes::Anything => json!({}),
+        AcceptedValue::Word(words) => json!({"enum": words}),
+        AcceptedValue::List(list) => return list_schema(list),
+        AcceptedValue::Mapping(keys) => return mapping_schema(keys),
+        AcceptedValue::Tagged(tagged) => return tagged_schema(tagged),
+        AcceptedValue::Open(open) => return open_mapping_schema(open),
+        AcceptedValue::Either(_) => return value_schema(kind),
+        AcceptedValue::Anything => json!({}),
     })
 }
 
-fn list_schema(list: &List) -> Map<String, Value> {
+fn list_schema(list: &ListDescription) -> Map<String, Value> {
     let mut schema_of_list = into_object(json!({"type": "array", "items": value_schema(&list.of)}));
     if *list.count.start() > 0 {
         schema_of_list.insert("minItems".to_owned(), (*list.count.start()).into());
@@ -199,7 +202,7 @@ fn list_schema(list: &List) -> Map<String, Value> {
 
 /// Builds the JSON Schema of a mapping whose keys depend on `type`. Each variant gets its own schema, so that an editor
 /// suggests only that variant's keys and names a wrong key instead of saying that no variant matches.
-fn tagged_schema(tagged: &Tagged) -> Map<String, Value> {
+fn tagged_schema(tagged: &TaggedMapping) -> Map<String, Value> {
     let type_key = tagged.type_key();
     if let [only] = &tagged.variants[..] {
         return mapping_schema(&variant_keys_with_type(type_key, only));
@@ -222,7 +225,7 @@ fn tagged_schema(tagged: &Tagged) -> Map<String, Value> {
     }))
 }
 
-fn variant_keys_with_type(type_key: KeyDescription, variant: &Variant) -> Vec<KeyDescription> {
+fn variant_keys_with_type(type_key: KeyDescription, variant: &VariantDescription) -> Vec<KeyDescription> {
     [type_key].into_iter().chain(variant.keys.iter().cloned()).collect()
 }
 

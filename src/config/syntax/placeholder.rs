@@ -12,7 +12,7 @@ const MAX_FILE_BYTES: u64 = 1024 * 1024;
 
 /// A piece of a text: either literal text or a placeholder.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Segment<'t> {
+pub(crate) enum TextSegment<'t> {
     Literal(String),
     /// The text between `${` and `}`. It is never empty and never contains another `${`.
     Placeholder(&'t str),
@@ -25,7 +25,7 @@ const NOT_A_NAME: &str =
     "expected `${NAME}`, `${NAME:-default}` or `${file:/path}`, with letters, digits and _ in NAME";
 
 /// Splits a text into literals and placeholders. Adjacent literals are merged.
-pub(crate) fn split_into_segments(text: &str) -> Result<Vec<Segment<'_>>, &'static str> {
+pub(crate) fn split_into_segments(text: &str) -> Result<Vec<TextSegment<'_>>, &'static str> {
     let mut segments = Vec::new();
     let mut literal = String::new();
     let mut rest = text;
@@ -44,9 +44,9 @@ pub(crate) fn split_into_segments(text: &str) -> Result<Vec<Segment<'_>>, &'stat
                 return Err(EMPTY);
             }
             if !literal.is_empty() {
-                segments.push(Segment::Literal(std::mem::take(&mut literal)));
+                segments.push(TextSegment::Literal(std::mem::take(&mut literal)));
             }
-            segments.push(Segment::Placeholder(name));
+            segments.push(TextSegment::Placeholder(name));
             rest = after;
         } else {
             literal.push('$');
@@ -55,7 +55,7 @@ pub(crate) fn split_into_segments(text: &str) -> Result<Vec<Segment<'_>>, &'stat
     }
     literal.push_str(rest);
     if !literal.is_empty() {
-        segments.push(Segment::Literal(literal));
+        segments.push(TextSegment::Literal(literal));
     }
     Ok(segments)
 }
@@ -140,17 +140,17 @@ mod tests {
 
     #[test]
     fn a_text_is_split_at_its_placeholders() {
-        let literal = |text: &str| Segment::Literal(text.to_owned());
+        let literal = |text: &str| TextSegment::Literal(text.to_owned());
         assert_eq!(split_into_segments("").unwrap(), []);
         assert_eq!(split_into_segments("a$b$").unwrap(), [literal("a$b$")]);
         assert_eq!(split_into_segments("$${A}").unwrap(), [literal("${A}")]);
         assert_eq!(
             split_into_segments("$$${A}é").unwrap(),
-            [literal("$"), Segment::Placeholder("A"), literal("é")]
+            [literal("$"), TextSegment::Placeholder("A"), literal("é")]
         );
         assert_eq!(
             split_into_segments("${a}${b}").unwrap(),
-            [Segment::Placeholder("a"), Segment::Placeholder("b")]
+            [TextSegment::Placeholder("a"), TextSegment::Placeholder("b")]
         );
         assert_eq!(split_into_segments("x ${a"), Err(UNTERMINATED));
         assert_eq!(split_into_segments("${a:-${b}}"), Err(NESTED));

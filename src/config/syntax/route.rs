@@ -4,29 +4,29 @@
 use regex::Regex;
 use thiserror::Error;
 
-use super::template::{Part, Template};
+use super::template::{Template, TemplatePart};
 
 /// The `route` setting of an outbox processor, which is the alternative to a `topic` template.
 #[derive(Debug, Clone)]
 pub struct Route {
     /// The event field whose text is matched against the regular expression.
     pub by: String,
-    rewrite: Rewrite,
+    rewrite: RegexRewrite,
 }
 
 impl Route {
-    pub fn new(by: String, rewrite: Rewrite) -> Self {
+    pub fn new(by: String, rewrite: RegexRewrite) -> Self {
         Self { by, rewrite }
     }
 
-    pub fn rewrite(&self) -> &Rewrite {
+    pub fn rewrite(&self) -> &RegexRewrite {
         &self.rewrite
     }
 }
 
 /// A regular expression that must match a whole text, and the replacement for a text that matches.
 #[derive(Debug, Clone)]
-pub struct Rewrite {
+pub struct RegexRewrite {
     regex: Regex,
     pieces: Vec<RewritePiece>,
 }
@@ -47,16 +47,16 @@ pub enum RewriteError {
     UnknownGroup { name: String, known: String },
 }
 
-impl Rewrite {
+impl RegexRewrite {
     /// # Errors
     /// Fails if the `regex` crate rejects `regex`; the crate supports neither look-around nor backreferences. Also
     /// fails if `replacement` refers to an unknown group. Groups are referred to by name or by number, where 0 is the
     /// whole match.
     pub fn new(regex: &str, replacement: &Template) -> Result<Self, RewriteError> {
         let regex = compile_anchored(regex)?;
-        let piece = |part: &Part| match part {
-            Part::Literal(text) => Ok(RewritePiece::Text(text.clone())),
-            Part::Field(path) => capture_group_index(&regex, &path.join(".")).map(RewritePiece::Group),
+        let piece = |part: &TemplatePart| match part {
+            TemplatePart::Literal(text) => Ok(RewritePiece::Text(text.clone())),
+            TemplatePart::Field(path) => capture_group_index(&regex, &path.join(".")).map(RewritePiece::Group),
         };
         let pieces = replacement.parts().iter().map(piece).collect::<Result<_, _>>()?;
         Ok(Self { regex, pieces })
@@ -121,8 +121,8 @@ fn describe_capture_groups(regex: &Regex) -> String {
 mod tests {
     use super::*;
 
-    fn rewrite(regex: &str, replacement: &str) -> Result<Rewrite, RewriteError> {
-        Rewrite::new(regex, &Template::parse(replacement).unwrap())
+    fn rewrite(regex: &str, replacement: &str) -> Result<RegexRewrite, RewriteError> {
+        RegexRewrite::new(regex, &Template::parse(replacement).unwrap())
     }
 
     fn rewritten(regex: &str, replacement: &str, text: &str) -> Option<String> {

@@ -6,17 +6,17 @@ use std::str::FromStr;
 
 use thiserror::Error;
 
-use super::placeholder::{Segment, split_into_segments};
+use super::placeholder::{TextSegment, split_into_segments};
 
 /// A parsed template. Display writes the template in canonical form, with each literal `$` as `$$`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Template {
-    parts: Vec<Part>,
+    parts: Vec<TemplatePart>,
 }
 
 /// A piece of a template.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Part {
+pub enum TemplatePart {
     /// Literal text. It is never empty and never next to another literal.
     Literal(String),
     /// The path of an event field, outermost name first. There is at least one name, and no name is empty.
@@ -73,8 +73,8 @@ impl Template {
         self.parts
             .iter()
             .map(|part| match part {
-                Part::Literal(text) => text,
-                Part::Field(_) => value,
+                TemplatePart::Literal(text) => text,
+                TemplatePart::Field(_) => value,
             })
             .collect()
     }
@@ -90,9 +90,9 @@ impl Template {
         };
         for segment in segments {
             match segment {
-                Segment::Literal(text) => template.push_literal(&text),
-                Segment::Placeholder(name) if is_env_or_file(name) => return Err(TemplateError::Environment),
-                Segment::Placeholder(name) => template.push_field(name)?,
+                TextSegment::Literal(text) => template.push_literal(&text),
+                TextSegment::Placeholder(name) if is_env_or_file(name) => return Err(TemplateError::Environment),
+                TextSegment::Placeholder(name) => template.push_field(name)?,
             }
         }
         Ok(template)
@@ -104,9 +104,9 @@ impl Template {
 
     pub(crate) fn push_literal(&mut self, text: &str) {
         match self.parts.last_mut() {
-            Some(Part::Literal(before)) => before.push_str(text),
+            Some(TemplatePart::Literal(before)) => before.push_str(text),
             _ if text.is_empty() => {}
-            _ => self.parts.push(Part::Literal(text.to_owned())),
+            _ => self.parts.push(TemplatePart::Literal(text.to_owned())),
         }
     }
 
@@ -121,19 +121,19 @@ impl Template {
         if names.iter().any(|name| name.trim() != name) {
             return Err(TemplateError::Blank);
         }
-        self.parts.push(Part::Field(names));
+        self.parts.push(TemplatePart::Field(names));
         Ok(())
     }
 
-    pub fn parts(&self) -> &[Part] {
+    pub fn parts(&self) -> &[TemplatePart] {
         &self.parts
     }
 
     /// Returns the paths of the event fields that the template uses, in order.
     pub fn fields(&self) -> impl Iterator<Item = &[String]> {
         self.parts.iter().filter_map(|part| match part {
-            Part::Field(path) => Some(path.as_slice()),
-            Part::Literal(_) => None,
+            TemplatePart::Field(path) => Some(path.as_slice()),
+            TemplatePart::Literal(_) => None,
         })
     }
 
@@ -160,8 +160,8 @@ impl fmt::Display for Template {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for part in &self.parts {
             match part {
-                Part::Literal(text) => f.write_str(&text.replace('$', "$$"))?,
-                Part::Field(path) => write!(f, "${{{}}}", path.join("."))?,
+                TemplatePart::Literal(text) => f.write_str(&text.replace('$', "$$"))?,
+                TemplatePart::Field(path) => write!(f, "${{{}}}", path.join("."))?,
             }
         }
         Ok(())
@@ -174,14 +174,14 @@ mod tests {
 
     use super::*;
 
-    fn field(path: &[&str]) -> Part {
-        Part::Field(path.iter().map(|&name| name.to_owned()).collect())
+    fn field(path: &[&str]) -> TemplatePart {
+        TemplatePart::Field(path.iter().map(|&name| name.to_owned()).collect())
     }
 
     #[test]
     fn placeholders_are_field_paths_and_the_rest_is_literal() {
         let template = Template::parse("orders.${after.customer.id}-$$${event_type}").unwrap();
-        let literal = |text: &str| Part::Literal(text.to_owned());
+        let literal = |text: &str| TemplatePart::Literal(text.to_owned());
         assert_eq!(
             template.parts(),
             [

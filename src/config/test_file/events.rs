@@ -6,8 +6,8 @@ use jiff::Timestamp;
 
 use crate::config::document::NodeValue;
 use crate::config::key::{
-    Key, Section, Takes, ValueType, boolean, constant_section, free_form_mapping, is_mapping, keys, keyword_enum, list,
-    mapping, parsed_text, unexpanded_text,
+    AcceptedValue, ConfigKey, Section, ValueType, boolean, constant_section, free_form_mapping, is_mapping, keys,
+    keyword_enum, list, mapping, parsed_text, unexpanded_text,
 };
 use crate::model::event::Operation;
 use crate::model::hex;
@@ -101,7 +101,7 @@ pub(super) fn event_value() -> ValueType<TestEvent> {
 
 pub(super) fn commit_time_value() -> ValueType<Timestamp> {
     parsed_text(
-        Takes::Anything,
+        AcceptedValue::Anything,
         "a time after 1970, such as 2026-01-01T00:00:00Z",
         |text| text.parse().ok().filter(|time| *time >= Timestamp::UNIX_EPOCH),
     )
@@ -109,7 +109,7 @@ pub(super) fn commit_time_value() -> ValueType<Timestamp> {
 
 /// A text, a whole number or a boolean, as text.
 pub(super) fn scalar_text_value() -> ValueType<String> {
-    ValueType::new(Takes::Anything, |reader, field| match &field.node.value {
+    ValueType::new(AcceptedValue::Anything, |reader, field| match &field.node.value {
         NodeValue::Integer(number) => Ok(number.to_string()),
         NodeValue::Bool(flag) => Ok(flag.to_string()),
         NodeValue::Float(_) => Err(reader.refuse_value(field, "a decimal number could lose digits: quote it")),
@@ -137,7 +137,7 @@ fn message_value() -> ValueType<TestChange> {
     })
 }
 
-fn row_key(operation: Operation) -> Key<Option<TestChange>> {
+fn row_key(operation: Operation) -> ConfigKey<Option<TestChange>> {
     mapping(RowKeys::section(operation).build())
         .map(TestChange::Row)
         .optional()
@@ -148,7 +148,7 @@ fn cells_section(name: &'static str, is_used: bool) -> Section<NamedCells> {
     if !is_used {
         return constant_section(Vec::new());
     }
-    let null = ValueType::new(Takes::Null, |_, _| Ok(TestCell::Null));
+    let null = ValueType::new(AcceptedValue::Null, |_, _| Ok(TestCell::Null));
     let cell = scalar_text_value()
         .map(TestCell::Text)
         .or(bytes_value().map(TestCell::Bytes), is_mapping)
@@ -157,7 +157,7 @@ fn cells_section(name: &'static str, is_used: bool) -> Section<NamedCells> {
 }
 
 fn bytes_value() -> ValueType<Vec<u8>> {
-    ValueType::new(Takes::Anything, |reader, field| {
+    ValueType::new(AcceptedValue::Anything, |reader, field| {
         let (encoding, bytes) = match &field.entries().collect::<Vec<_>>()[..] {
             [("hex", text)] => ("hex", hex::decode(reader.read_unexpanded_text(text)?.as_bytes())),
             [("base64", text)] => ("base64", STANDARD.decode(reader.read_unexpanded_text(text)?).ok()),

@@ -13,7 +13,7 @@ use super::error::{ConfigError, FileProblem};
 use super::key::{ValueType, boolean, free_form_mapping, keys, list, mapping, unexpanded_text};
 use super::payload_schemas::PayloadSchemas;
 use super::pipeline::load_schema_folder;
-use super::reader::{FileField, FileReader, KeyLocation, UnplacedFinding};
+use super::reader::{ConfigField, ConfigReader, KeyLocation, UnlocatedFinding};
 use super::{Environment, Pipeline};
 pub(crate) use events::{TestCell, TestChange, TestEvent, TestRow, TestTable};
 
@@ -108,7 +108,7 @@ impl TestFile {
     }
 
     pub(crate) fn error_at<T>(&self, place: &Located<T>, message: impl Into<String>) -> ConfigError {
-        let finding = UnplacedFinding {
+        let finding = UnlocatedFinding {
             number: place.at.key,
             path: place.at.path.clone(),
             what: FileProblem::Refused {
@@ -126,9 +126,9 @@ fn read_suite(path: &Path, text: &str) -> Result<TestSuite, ConfigError> {
     let text = super::strip_byte_order_mark(text);
     let root = super::parse(path, text)?;
     let no_variables = BTreeMap::new();
-    let mut reader = FileReader::new(&no_variables);
+    let mut reader = ConfigReader::new(&no_variables);
     reader.folder = path.parent().unwrap_or(Path::new(""));
-    match mapping(SuiteKeys::section().build()).read(&mut reader, &FileField::root(&root)) {
+    match mapping(SuiteKeys::section().build()).read(&mut reader, &ConfigField::root(&root)) {
         Ok(suite) if reader.violations.is_empty() => Ok(suite),
         _ => Err(ConfigError {
             path: path.to_owned(),

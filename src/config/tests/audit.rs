@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use super::*;
-use crate::config::{AuditNames, Dispatches};
+use crate::config::{AuditFieldNames, DispatchConfig};
 
-fn audit(keys: &str) -> Audit {
+fn audit(keys: &str) -> AuditConfig {
     loaded(&spec_with(&format!("audit: {{path: a.jsonl{keys}}}")))
         .pipeline
         .audit
@@ -17,7 +17,7 @@ fn omitted_audit_keys_get_their_defaults() {
     let found = audit("");
     assert_eq!(found.path, PathBuf::from("a.jsonl"));
     assert_eq!((found.max_size, found.keep), (64 * 1024 * 1024, None));
-    assert_eq!((found.fields, found.names), (Vec::new(), AuditNames::default()));
+    assert_eq!((found.fields, found.names), (Vec::new(), AuditFieldNames::default()));
     assert_eq!(loaded(&ours()).pipeline.audit, None);
 }
 
@@ -127,16 +127,16 @@ fn the_dispatches_key_accepts_file_stdout_and_otlp_types() {
     let dispatches = |text: &str| loaded(&spec_with(text)).pipeline.dispatches;
     assert_eq!(
         dispatches("dispatches: {type: file, config: {path: d.jsonl}}"),
-        Some(Dispatches::File(PathBuf::from("d.jsonl")))
+        Some(DispatchConfig::File(PathBuf::from("d.jsonl")))
     );
-    assert_eq!(dispatches("dispatches: {type: stdout}"), Some(Dispatches::Stdout));
+    assert_eq!(dispatches("dispatches: {type: stdout}"), Some(DispatchConfig::Stdout));
     for (text, expected) in [
         ("", None),
         (", config: {}", None),
         (", config: {endpoint: 'http://h:4318'}", Some("http://h:4318/")),
         (", config: {endpoint: 'https://h/otel'}", Some("https://h/otel")),
     ] {
-        let Some(Dispatches::Otlp { endpoint }) = dispatches(&format!("dispatches: {{type: otlp{text}}}")) else {
+        let Some(DispatchConfig::Otlp { endpoint }) = dispatches(&format!("dispatches: {{type: otlp{text}}}")) else {
             panic!("{text}");
         };
         assert_eq!(endpoint.as_ref().map(|url| url.as_str()), expected, "{text}");

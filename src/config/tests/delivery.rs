@@ -5,7 +5,7 @@ use std::time::Duration;
 use secrecy::ExposeSecret;
 
 use super::*;
-use crate::config::pipeline::{DeadLetterStorage, ErrorPolicy, OversizedDeadLetter, Restart};
+use crate::config::pipeline::{BackoffConfig, DeadLetterStorage, ErrorPolicy, OversizedDeadLetter};
 
 const DEAD_LETTER: &str = "dead_letter: {type: kafka, config: {topic: dead}}";
 
@@ -152,7 +152,7 @@ fn progress_timeout_must_be_between_5s_and_24h() {
 #[test]
 fn restart_backoff_settings_are_accepted_only_within_their_bounds() {
     let restart = |text: &str| spec_with(&format!("restart: {text}"));
-    let default = Restart {
+    let default = BackoffConfig {
         base_delay: Duration::from_millis(200),
         max_delay: Duration::from_secs(30),
         multiplier: 2.0,
@@ -162,49 +162,49 @@ fn restart_backoff_settings_are_accepted_only_within_their_bounds() {
         ("{}", default),
         (
             "{base_delay: 30s}",
-            Restart {
+            BackoffConfig {
                 base_delay: Duration::from_secs(30),
                 ..default
             },
         ),
         (
             "{max_delay: 200ms}",
-            Restart {
+            BackoffConfig {
                 max_delay: Duration::from_millis(200),
                 ..default
             },
         ),
         (
             "{multiplier: 1.25}",
-            Restart {
+            BackoffConfig {
                 multiplier: 1.25,
                 ..default
             },
         ),
         (
             "{multiplier: 100}",
-            Restart {
+            BackoffConfig {
                 multiplier: 100.0,
                 ..default
             },
         ),
         (
             "{multiplier: \"${FACTOR:-1.5}\"}",
-            Restart {
+            BackoffConfig {
                 multiplier: 1.5,
                 ..default
             },
         ),
         (
             "{jitter: [1, 1]}",
-            Restart {
+            BackoffConfig {
                 jitter: (1.0, 1.0),
                 ..default
             },
         ),
         (
             "{jitter: [1e-3, 10]}",
-            Restart {
+            BackoffConfig {
                 jitter: (0.001, 10.0),
                 ..default
             },

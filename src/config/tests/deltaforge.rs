@@ -1,5 +1,5 @@
 use super::*;
-use crate::config::pipeline::Start;
+use crate::config::pipeline::PostgresStart;
 
 /// The example as a DeltaForge file, with one text replaced.
 fn theirs(from: &str, to: &str) -> String {
@@ -93,11 +93,11 @@ fn unsupported_deltaforge_options_are_refused_by_name() {
 fn start_position_is_an_alias_of_start_only_in_deltaforge_files() {
     assert_eq!(
         postgres(&loaded(&their_source("start_position: latest"))).start,
-        Start::Latest
+        PostgresStart::Latest
     );
     assert!(matches!(
         postgres(&loaded(&their_source("start_position: {lsn: 0/10}"))).start,
-        Start::Lsn(_)
+        PostgresStart::Lsn(_)
     ));
     assert!(violation(&source_with("start_position: latest")).contains("unknown key"));
     assert!(
@@ -128,7 +128,7 @@ fn an_upper_case_placeholder_in_a_deltaforge_file_expands_if_its_variable_is_set
     variables.insert("REGION".to_owned(), "eu".to_owned());
     let loaded = load_with(&theirs("${aggregate_type}", "${REGION}.${UNSET}.${Mixed}"), &variables).unwrap();
     assert_eq!(topic(&loaded), "eu.${UNSET}.${Mixed}.${event_type}");
-    let notes: Vec<_> = loaded.notes.iter().map(Note::to_string).collect();
+    let notes: Vec<_> = loaded.notes.iter().map(ConfigNote::to_string).collect();
     assert_eq!(
         notes,
         [

@@ -34,7 +34,7 @@ fn an_expanded_variable_is_not_parsed_as_yaml_or_as_a_template() {
     assert_eq!(postgres(&loaded).id, "a: [b] # ${X}");
     let text = processor_with("key: \"${env:TOPIC}\"");
     let key = load_with(&text, &variables).unwrap().pipeline;
-    let Processor::Outbox(outbox) = &key.processors[0] else {
+    let ProcessorConfig::Outbox(outbox) = &key.processors[0] else {
         panic!("an outbox processor")
     };
     assert!(outbox.key.as_ref().unwrap().is_constant());

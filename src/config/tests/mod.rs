@@ -23,7 +23,9 @@ mod violations;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::pipeline::{Kafka, Mysql, Outbox, Postgres, Processor, SourceConfig};
+use super::pipeline::{
+    KafkaConfig, MysqlSourceConfig, OutboxConfig, PostgresSourceConfig, ProcessorConfig, SourceConfig,
+};
 use super::*;
 
 /// The contract's first example, as it stands.
@@ -80,11 +82,11 @@ fn environment() -> BTreeMap<String, String> {
     ])
 }
 
-fn load_with(text: &str, environment: &BTreeMap<String, String>) -> Result<Loaded, ConfigError> {
+fn load_with(text: &str, environment: &BTreeMap<String, String>) -> Result<LoadedPipeline, ConfigError> {
     load_text(Path::new("orders.yaml"), text, environment)
 }
 
-fn loaded(text: &str) -> Loaded {
+fn loaded(text: &str) -> LoadedPipeline {
     let loaded = load_with(text, &environment()).unwrap_or_else(|err| panic!("{err}\n{text}"));
     schema::tests::assert_accepted(text);
     loaded
@@ -140,26 +142,26 @@ fn spec_with(line: &str) -> String {
     with("spec:\n", &format!("spec:\n  {line}\n"))
 }
 
-fn postgres(loaded: &Loaded) -> &Postgres {
+fn postgres(loaded: &LoadedPipeline) -> &PostgresSourceConfig {
     match &loaded.pipeline.source {
         SourceConfig::Postgres(postgres) => postgres,
         SourceConfig::Mysql(mysql) => panic!("{mysql:?}"),
     }
 }
 
-fn outbox(loaded: &Loaded) -> &Outbox {
-    let Processor::Outbox(outbox) = &loaded.pipeline.processors[0] else {
+fn outbox(loaded: &LoadedPipeline) -> &OutboxConfig {
+    let ProcessorConfig::Outbox(outbox) = &loaded.pipeline.processors[0] else {
         panic!("an outbox processor")
     };
     outbox
 }
 
 /// The processor's own template.
-fn topic(loaded: &Loaded) -> String {
+fn topic(loaded: &LoadedPipeline) -> String {
     let rule = outbox(loaded).topic.as_ref().unwrap();
     rule.template().unwrap().to_string()
 }
 
-fn kafka(loaded: &Loaded) -> &Kafka {
+fn kafka(loaded: &LoadedPipeline) -> &KafkaConfig {
     loaded.pipeline.sink.as_kafka().unwrap()
 }

@@ -36,7 +36,7 @@ fn mysql_source_with(line: &str) -> String {
     mysql_with("      id: m1\n", &format!("      id: m1\n      {line}\n"))
 }
 
-fn mysql(loaded: &Loaded) -> &Mysql {
+fn mysql(loaded: &LoadedPipeline) -> &MysqlSourceConfig {
     match &loaded.pipeline.source {
         SourceConfig::Mysql(mysql) => mysql,
         SourceConfig::Postgres(postgres) => panic!("{postgres:?}"),
@@ -72,7 +72,7 @@ fn the_example_loads_under_both_api_versions_as_mysql_and_as_mariadb() {
             assert!((0x4000_0000..=0x7fff_ffff).contains(&source.server_id));
             assert!(loaded.pipeline.source.selects_outboxes());
             assert_eq!(loaded.pipeline.processors.len(), 2);
-            let Processor::Outbox(payments) = &loaded.pipeline.processors[1] else {
+            let ProcessorConfig::Outbox(payments) = &loaded.pipeline.processors[1] else {
                 panic!("an outbox processor")
             };
             assert_eq!(payments.columns.payload, "data");

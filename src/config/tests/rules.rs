@@ -4,8 +4,8 @@ use secrecy::ExposeSecret;
 
 use super::*;
 use crate::config::pipeline::{
-    Checkpoint, CheckpointTopic, Columns, CreateTopics, DeadLetterStorage, Delivery, Envelope, ErrorPolicy, OnFenced,
-    OversizedDeadLetter, Restart, Start,
+    BackoffConfig, CheckpointConfig, CheckpointTopic, CreateTopics, DeadLetterStorage, DeliveryConfig, Envelope,
+    ErrorPolicy, OnFenced, OutboxColumns, OversizedDeadLetter, PostgresStart,
 };
 use crate::model::position::Lsn;
 
@@ -42,7 +42,7 @@ fn a_minimal_file_gets_the_expected_defaults() {
     let text = "apiVersion: tailpost/v1\nkind: Pipeline\nmetadata: {name: a}\nspec:\n  source: {type: postgres, config: {id: s, dsn: host=h, slot: s, publication: p, outbox: {prefixes: ['*']}}}\n  processors: [{type: outbox}]\n  sinks: [{type: kafka, config: {id: k, brokers: 'h:1'}}]\n";
     let loaded = loaded(text);
     let source = postgres(&loaded);
-    assert!(source.create && source.failover && source.tables.is_empty() && source.start == Start::Earliest);
+    assert!(source.create && source.failover && source.tables.is_empty() && source.start == PostgresStart::Earliest);
     assert_eq!(source.max_message_bytes, 64 << 20);
     let processor = outbox(&loaded);
     assert_eq!((processor.id.as_str(), processor.tables.len()), ("outbox", 0));
@@ -57,7 +57,11 @@ fn a_minimal_file_gets_the_expected_defaults() {
         ["payload", "aggregate_type", "aggregate_id"]
     );
     assert_eq!(
-        [&columns.event_type, Columns::TOPIC, columns.event_id.name().unwrap()],
+        [
+            &columns.event_type,
+            OutboxColumns::TOPIC,
+            columns.event_id.name().unwrap()
+        ],
         ["event_type", "topic", "id"]
     );
     let sink = kafka(&loaded);
@@ -81,11 +85,11 @@ fn a_minimal_file_gets_the_expected_defaults() {
         [ErrorPolicy::Halt; 3]
     );
     assert!(pipeline.dead_letter.is_none());
-    assert_eq!(pipeline.checkpoint, Checkpoint::File);
+    assert_eq!(pipeline.checkpoint, CheckpointConfig::File);
     assert_eq!(pipeline.transactional_id(), None);
     assert_eq!(
         pipeline.delivery,
-        Delivery {
+        DeliveryConfig {
             max_in_flight_events: 20_000,
             max_in_flight_bytes: 8 << 20,
             drain_timeout: Duration::from_secs(30),
@@ -96,7 +100,7 @@ fn a_minimal_file_gets_the_expected_defaults() {
     );
     assert_eq!(
         pipeline.restart,
-        Restart {
+        BackoffConfig {
             base_delay: Duration::from_millis(200),
             max_delay: Duration::from_secs(30),
             multiplier: 2.0,
@@ -158,7 +162,7 @@ spec:
     let source = postgres(&loaded);
     assert_eq!((source.create, source.failover), (false, false));
     assert_eq!(source.max_message_bytes, 2_000_000);
-    assert_eq!(source.start, Start::Lsn(Lsn(0x16_B374_D848)));
+    assert_eq!(source.start, PostgresStart::Lsn(Lsn(0x16_B374_D848)));
     assert!(source.tables[0].matches("a", "x") && source.tables[1].matches("any", "b"));
     assert!(source.outbox.prefixes[0].matches("x.y") && source.outbox.tables[0].is_literal());
     let processor = outbox(&loaded);
@@ -168,14 +172,14 @@ spec:
     let topic = Some("t".to_owned());
     assert_eq!(
         processor.columns,
-        Columns {
+        OutboxColumns {
             payload,
             aggregate_type,
             aggregate_id,
             event_type,
             topic,
             event_id: crate::config::pipeline::EventIdField::Named(event_id),
-            ..Columns::default()
+            ..OutboxColumns::default()
         }
     );
     let headers: Vec<_> = processor
@@ -225,10 +229,10 @@ spec:
         replication_factor: 3,
         create: false,
     };
-    assert_eq!(pipeline.checkpoint, Checkpoint::Kafka(topic));
+    assert_eq!(pipeline.checkpoint, CheckpointConfig::Kafka(topic));
     assert_eq!(
         pipeline.delivery,
-        Delivery {
+        DeliveryConfig {
             max_in_flight_events: 1,
             max_in_flight_bytes: 65_536,
             drain_timeout: Duration::ZERO,
@@ -239,7 +243,7 @@ spec:
     );
     assert_eq!(
         pipeline.restart,
-        Restart {
+        BackoffConfig {
             base_delay: Duration::from_secs(1),
             max_delay: Duration::from_secs(60),
             multiplier: 1.0,

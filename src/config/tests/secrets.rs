@@ -152,7 +152,7 @@ fn a_violation_hides_a_number_whose_key_name_suggests_a_secret() {
     }
 }
 
-fn load_without_secrets(text: &str) -> Result<Loaded, ConfigError> {
+fn load_without_secrets(text: &str) -> Result<LoadedPipeline, ConfigError> {
     load_text(
         Path::new("orders.yaml"),
         text,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::*;
-use crate::config::pipeline::{Http, Ordering, SinkConfig};
+use crate::config::pipeline::{HttpSinkConfig, OrderingConfig, SinkConfig};
 
 /// A file whose processor has these keys, and whose sink is this one.
 fn file(processor: &str, sink: &str, more: &str) -> String {
@@ -22,7 +22,7 @@ fn http_with(keys: &str) -> String {
     )
 }
 
-fn http(text: &str) -> Http {
+fn http(text: &str) -> HttpSinkConfig {
     match loaded(text).pipeline.sink {
         SinkConfig::Http(http) => *http,
         _ => panic!("a sink of type http"),
@@ -34,7 +34,7 @@ fn omitted_sink_keys_get_their_defaults() {
     let sink = http(&http_with(""));
     assert_eq!(
         (sink.concurrency, sink.batch, sink.ordering),
-        (None, None, Ordering::Key)
+        (None, None, OrderingConfig::Key)
     );
     assert!(sink.success.contains(204) && !sink.success.contains(302));
     assert!(sink.retry_on.contains(503) && sink.retry_on.contains(429) && !sink.retry_on.contains(400));

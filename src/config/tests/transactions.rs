@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::*;
-use crate::config::pipeline::{Checkpoint, CheckpointTopic, OnFenced};
+use crate::config::pipeline::{CheckpointConfig, CheckpointTopic, OnFenced};
 
 fn default_topic() -> CheckpointTopic {
     CheckpointTopic {
@@ -29,7 +29,7 @@ fn the_exactly_once_setting_makes_kafka_the_default_checkpoint_store() {
     ] {
         let loaded = loaded(&text);
         assert!(kafka(&loaded).exactly_once);
-        assert_eq!(loaded.pipeline.checkpoint, Checkpoint::Kafka(default_topic()));
+        assert_eq!(loaded.pipeline.checkpoint, CheckpointConfig::Kafka(default_topic()));
         assert_eq!(loaded.pipeline.transactional_id(), Some("tailpost-order-events"));
         assert_eq!(loaded.notes, []);
     }
@@ -63,7 +63,7 @@ fn kafka_checkpoint_topic_settings_are_read_and_validated() {
         ),
     ] {
         let loaded = loaded(&spec_with(&format!("checkpoint: {{type: kafka{config}}}")));
-        assert_eq!(loaded.pipeline.checkpoint, Checkpoint::Kafka(expected));
+        assert_eq!(loaded.pipeline.checkpoint, CheckpointConfig::Kafka(expected));
         assert_eq!(loaded.pipeline.transactional_id(), Some("tailpost-order-events"));
     }
     for (checkpoint, expected) in [

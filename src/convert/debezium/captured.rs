@@ -4,7 +4,7 @@
 //! Without any list, Debezium captures every table.
 
 use super::ConnectorDatabase;
-use super::names::{self, Unwritable};
+use super::names::{self, NoPatternError};
 use super::settings::GivenOption;
 use super::transforms::Predicate;
 use super::work::ConversionState;
@@ -14,7 +14,7 @@ pub(super) const EVERY_TABLE: &str = "*.*";
 const TABLES: &str = "spec.source.config.outbox.tables and .tables";
 
 #[derive(Default)]
-pub(super) struct Captured {
+pub(super) struct CapturedData {
     /// The captured tables, as `schema.table` patterns.
     pub(super) tables: Vec<String>,
     /// The name of the option that selects the tables, or empty if no option does.
@@ -28,7 +28,7 @@ pub(super) struct Captured {
     pub(super) delimiter: String,
 }
 
-impl Captured {
+impl CapturedData {
     /// Consumes the connector's include and exclude lists. `decodes` is true if a transform turns log messages into
     /// events.
     pub(super) fn take_from_options(work: &mut ConversionState, database: ConnectorDatabase, decodes: bool) -> Self {
@@ -102,7 +102,7 @@ impl Captured {
         for given in work.settings.take_each(&excluded) {
             let expressions = names::split_regex_list(&given.value);
             self.narrow_table_patterns(work, &given, |table| {
-                let (schema, _) = table.split_once('.').ok_or(Unwritable)?;
+                let (schema, _) = table.split_once('.').ok_or(NoPatternError)?;
                 apply_exclude_list(
                     table,
                     schema,
@@ -135,12 +135,12 @@ impl Captured {
         &mut self,
         work: &mut ConversionState,
         given: &GivenOption,
-        left: impl Fn(&str) -> Result<Vec<String>, Unwritable>,
+        left: impl Fn(&str) -> Result<Vec<String>, NoPatternError>,
     ) {
         let mut tables: Vec<String> = Vec::new();
         let mut is_expressible = true;
         for table in &self.tables {
-            let left = left(table).unwrap_or_else(|Unwritable| {
+            let left = left(table).unwrap_or_else(|NoPatternError| {
                 is_expressible = false;
                 work.report_not_possible(
                     &given.option,
@@ -234,17 +234,17 @@ impl Captured {
 }
 
 /// Restricts a table pattern to the schemas that these regular expressions include.
-fn restrict_to_schemas(table: &str, schemas: &[String]) -> Result<Vec<String>, Unwritable> {
-    let (schema, name) = table.split_once('.').ok_or(Unwritable)?;
+fn restrict_to_schemas(table: &str, schemas: &[String]) -> Result<Vec<String>, NoPatternError> {
+    let (schema, name) = table.split_once('.').ok_or(NoPatternError)?;
     let mut left = Vec::new();
     for expression in schemas {
         if !schema.contains(['*', '?']) {
-            if names::matches_name(expression, schema).ok_or(Unwritable)? {
+            if names::matches_name(expression, schema).ok_or(NoPatternError)? {
                 left.push(table.to_owned());
             }
             continue;
         }
-        for pattern in names::regex_to_prefix_patterns(expression).ok_or(Unwritable)? {
+        for pattern in names::regex_to_prefix_patterns(expression).ok_or(NoPatternError)? {
             if let Some(schema) = names::part_intersection(schema, &pattern)? {
                 left.push(format!("{schema}.{name}"));
             }
@@ -260,20 +260,20 @@ fn apply_exclude_list(
     compared: &str,
     expressions: &[String],
     patterns: fn(&str) -> Option<Vec<String>>,
-    intersection: fn(&str, &str) -> Result<Option<String>, Unwritable>,
-) -> Result<Vec<String>, Unwritable> {
+    intersection: fn(&str, &str) -> Result<Option<String>, NoPatternError>,
+) -> Result<Vec<String>, NoPatternError> {
     for expression in expressions {
         if !compared.contains(['*', '?']) {
-            if names::matches_name(expression, compared).ok_or(Unwritable)? {
+            if names::matches_name(expression, compared).ok_or(NoPatternError)? {
                 return Ok(Vec::new());
             }
             continue;
         }
-        for pattern in patterns(expression).ok_or(Unwritable)? {
+        for pattern in patterns(expression).ok_or(NoPatternError)? {
             match intersection(compared, &pattern)? {
                 None => {}
                 Some(cut) if cut == compared => return Ok(Vec::new()),
-                Some(_) => return Err(Unwritable),
+                Some(_) => return Err(NoPatternError),
             }
         }
     }
@@ -348,10 +348,10 @@ pub(super) fn report_case_sensitivity(
 mod tests {
     use super::*;
 
-    fn captured(tables: &[&str]) -> Captured {
-        Captured {
+    fn captured(tables: &[&str]) -> CapturedData {
+        CapturedData {
             tables: tables.iter().map(|&table| table.to_owned()).collect(),
-            ..Captured::default()
+            ..CapturedData::default()
         }
     }
 
@@ -371,7 +371,7 @@ mod tests {
             Vec::<String>::new()
         );
         assert_eq!(restrict_to_schemas("*.*", &list(&["shop_.*"])).unwrap(), ["shop_*.*"]);
-        assert_eq!(restrict_to_schemas("*_a.*", &list(&["shop_.*"])), Err(Unwritable));
+        assert_eq!(restrict_to_schemas("*_a.*", &list(&["shop_.*"])), Err(NoPatternError));
         let without_schemas = |table: &str, names: &[&str]| {
             let (schema, _) = table.split_once('.').unwrap();
             apply_exclude_list(
@@ -384,7 +384,7 @@ mod tests {
         };
         assert_eq!(without_schemas("shop.outbox", &["Shop"]).unwrap(), Vec::<String>::new());
         assert_eq!(without_schemas("shop.outbox", &["test"]).unwrap(), ["shop.outbox"]);
-        assert_eq!(without_schemas("*.outbox", &["test"]), Err(Unwritable));
+        assert_eq!(without_schemas("*.outbox", &["test"]), Err(NoPatternError));
         assert_eq!(without_schemas("shop*.outbox", &["test"]).unwrap(), ["shop*.outbox"]);
         let without_tables = |table: &str, names: &[&str]| {
             apply_exclude_list(
@@ -395,7 +395,7 @@ mod tests {
                 names::intersection,
             )
         };
-        assert_eq!(without_tables("public.*", &[r"public\.secret"]), Err(Unwritable));
+        assert_eq!(without_tables("public.*", &[r"public\.secret"]), Err(NoPatternError));
         assert_eq!(
             without_tables("public.secret", &["public.secret"]).unwrap(),
             Vec::<String>::new()

@@ -5,7 +5,7 @@ use super::input::Platform;
 use super::settings::GivenOption;
 use super::work::ConversionState;
 
-pub(super) struct Formats {
+pub(super) struct RecordFormats {
     pub(super) key: KeyFormat,
     pub(super) key_option: String,
     pub(super) payload: PayloadFormat,
@@ -40,7 +40,7 @@ enum Converter {
 const KEY_SCHEMA: &str = r#"{"type":"string","optional":true}"#;
 const JSON_SCHEMA: &str = r#"{"type":"string","optional":true,"name":"io.debezium.data.Json","version":1}"#;
 
-pub(super) fn take_formats(work: &mut ConversionState) -> Formats {
+pub(super) fn take_formats(work: &mut ConversionState) -> RecordFormats {
     let (key, key_option) = take_converter(work, "key");
     let (value, payload_option) = take_converter(work, "value");
     let (header, header_option) = take_converter(work, "header");
@@ -105,7 +105,7 @@ pub(super) fn take_formats(work: &mut ConversionState) -> Formats {
             false
         }
     };
-    Formats {
+    RecordFormats {
         key,
         key_option,
         payload,

@@ -22,7 +22,7 @@ pub(super) fn expand_property_value(
     value: &str,
     properties: &[(String, String)],
 ) -> Result<String, InputError> {
-    let mut expansion = Expansion {
+    let mut expansion = PropertyExpander {
         properties,
         bytes_left: MAX_BYTES.max(value.len() * 2),
     };
@@ -33,12 +33,12 @@ pub(super) fn expand_property_value(
     })
 }
 
-struct Expansion<'a> {
+struct PropertyExpander<'a> {
     properties: &'a [(String, String)],
     bytes_left: usize,
 }
 
-impl Expansion<'_> {
+impl PropertyExpander<'_> {
     /// Expands the expressions in a value. Like `filled`, returns `None` if the depth or size limit is exceeded.
     fn expand(&mut self, value: &str, depth: usize) -> Option<String> {
         if depth > MAX_DEPTH {

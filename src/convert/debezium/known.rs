@@ -5,7 +5,7 @@
 
 use super::settings::GivenOption;
 use super::work::ConversionState;
-use crate::convert::report::OptionFate;
+use crate::convert::report::OptionOutcome;
 
 const BOUNDED: &str = "tailpost streams the log, and `spec.delivery` limits how much is buffered";
 const RETRIED: &str =
@@ -185,7 +185,7 @@ const NOT_POSSIBLE: &[(&str, &str)] = &[
 
 /// Options that affect only ordinary tables, not outbox events. Each row has the option names, the reason why they are
 /// not needed without ordinary tables, and the outcome and report text with ordinary tables.
-const OF_TABLES: &[(&[&str], &str, OptionFate, &str)] = &[
+const OF_TABLES: &[(&[&str], &str, OptionOutcome, &str)] = &[
     (
         &[
             "column.exclude.list",
@@ -194,41 +194,41 @@ const OF_TABLES: &[(&[&str], &str, OptionFate, &str)] = &[
             "column.whitelist",
         ],
         "the event router publishes only the columns that it is configured to use",
-        OptionFate::NotPossible,
+        OptionOutcome::NotPossible,
         "tailpost publishes EVERY column of non-outbox tables: remove columns with a processor of type `mask` \
          (`action: remove`), or on PostgreSQL with a column list in the publication",
     ),
     (
         &["message.key.columns"],
         "the event router chooses the record key",
-        OptionFate::NotPossible,
+        OptionOutcome::NotPossible,
         "changes of non-outbox tables use the primary key as the record key: for another key, set the sink's `key` \
          template",
     ),
     (
         &["skip.messages.without.change"],
         ONLY_INSERTS,
-        OptionFate::NotPossible,
+        OptionOutcome::NotPossible,
         "tailpost publishes every UPDATE of a non-outbox table, even if nothing changed: let the consumers skip \
          these updates",
     ),
     (
         &["tombstones.on.delete"],
         ONLY_INSERTS,
-        OptionFate::Different,
+        OptionOutcome::Different,
         "tailpost sends no tombstone after a DELETE in a non-outbox table",
     ),
     (
         &["after.state.only"],
         "outbox events have no envelope",
-        OptionFate::NotPossible,
+        OptionOutcome::NotPossible,
         "tailpost wraps changes of non-outbox tables in the sink's `envelope`: let the consumers read the row from \
          its `after` field",
     ),
     (
         &["topic.naming.strategy"],
         NAMING,
-        OptionFate::NotPossible,
+        OptionOutcome::NotPossible,
         "the sink's `topic` names the topics of non-outbox tables: set it to produce the same names as this strategy",
     ),
     (
@@ -242,14 +242,14 @@ const OF_TABLES: &[(&[&str], &str, OptionFate, &str)] = &[
             "unavailable.value.placeholder",
         ],
         "record values are the unchanged payloads",
-        OptionFate::Different,
+        OptionOutcome::Different,
         "tailpost ignores this option, and sends changes of non-outbox tables in the sink's envelope, as described \
          in docs/reference/envelopes.md",
     ),
     (
         &["topic.delimiter"],
         NAMING,
-        OptionFate::Taken,
+        OptionOutcome::Taken,
         "spec.sinks[].config.topic",
     ),
 ];
@@ -302,14 +302,14 @@ fn classify_option_by_value(
     work: &ConversionState,
     name: &str,
     given: &GivenOption,
-) -> Option<(OptionFate, &'static str)> {
-    let needs_nothing = |why| Some((OptionFate::NotNeeded, why));
+) -> Option<(OptionOutcome, &'static str)> {
+    let needs_nothing = |why| Some((OptionOutcome::NotNeeded, why));
     match name {
         "binary.handling.mode" if given.value_eq_ignore_case("bytes") => {
             needs_nothing("tailpost sends a binary payload as raw bytes")
         }
         "binary.handling.mode" => Some((
-            OptionFate::NotPossible,
+            OptionOutcome::NotPossible,
             "Debezium encodes binary columns as text in this mode, but tailpost sends a binary payload as raw bytes: \
              if the payload, the key or an additional field is binary, let the consumers read bytes, or let the \
              application write the encoded text",
@@ -319,7 +319,7 @@ fn classify_option_by_value(
         }
         name if OF_VALUES.contains(&name) => match work.has_ordinary || work.has_placed {
             true => Some((
-                OptionFate::Different,
+                OptionOutcome::Different,
                 "tailpost ignores this option: in additional fields and non-outbox tables, it writes decimals as \
                  digits and times as the server prints them. Check that the consumers can read these formats",
             )),
@@ -331,12 +331,12 @@ fn classify_option_by_value(
         "slot.stream.params" => match given.value.is_empty() {
             true => needs_nothing("the option has no value"),
             false if given.value.contains("origin") => Some((
-                OptionFate::NotPossible,
+                OptionOutcome::NotPossible,
                 "tailpost publishes rows of any origin, including rows that the server received by replication: \
                  leave them out of the publication",
             )),
             false => Some((
-                OptionFate::NotPossible,
+                OptionOutcome::NotPossible,
                 "tailpost cannot pass custom options to the replication stream",
             )),
         },
@@ -345,27 +345,27 @@ fn classify_option_by_value(
         | "inconsistent.schema.handling.mode" => match given.value_eq_ignore_case("fail") {
             true => needs_nothing(LOGGED),
             false => Some((
-                OptionFate::Different,
+                OptionOutcome::Different,
                 "Debezium skips events that it cannot read, but tailpost halts the pipeline: name a topic for such \
                  events in `spec.dead_letter`, or set `errors: {invalid: skip, unroutable: skip}`",
             )),
         },
         "provide.transaction.metadata" => match given.value_eq_ignore_case("true") {
             true => Some((
-                OptionFate::Different,
+                OptionOutcome::Different,
                 "tailpost does not publish transaction metadata to `<topic.prefix>.transaction`",
             )),
             false => needs_nothing(NAMING),
         },
         "include.schema.changes" => match given.value_eq_ignore_case("true") {
             true => Some((
-                OptionFate::Different,
+                OptionOutcome::Different,
                 "tailpost does not publish schema changes to the topic `<topic.prefix>`",
             )),
             false => needs_nothing(HISTORY),
         },
         name if name.starts_with("notification.") => Some((
-            OptionFate::Different,
+            OptionOutcome::Different,
             "tailpost does not send these notifications: see /status and the logs",
         )),
         "topic.naming.strategy" if NAMED_BY_TABLE.iter().any(|class| given.value.ends_with(class)) => {
@@ -394,7 +394,7 @@ mod tests {
     use crate::convert::report::ConversionReport;
 
     /// How the converter treats an option, depending on whether there are ordinary tables and placed columns.
-    fn fate(name: &str, value: &str, has_ordinary: bool, has_placed: bool) -> OptionFate {
+    fn fate(name: &str, value: &str, has_ordinary: bool, has_placed: bool) -> OptionOutcome {
         let mut settings = ConnectorOptions::default();
         settings.insert(name, name, value);
         let mut work = ConversionState {
@@ -415,43 +415,55 @@ mod tests {
     #[test]
     fn options_for_non_outbox_tables_are_reported_as_not_needed_unless_such_tables_are_captured() {
         let cases = [
-            ("column.exclude.list", "public.customer.ssn", OptionFate::NotPossible),
-            ("column.include.list", "public.customer.id", OptionFate::NotPossible),
-            ("message.key.columns", "public.customer:email", OptionFate::NotPossible),
-            ("skip.messages.without.change", "true", OptionFate::NotPossible),
-            ("after.state.only", "true", OptionFate::NotPossible),
-            ("topic.naming.strategy", "com.example.Own", OptionFate::NotPossible),
-            ("tombstones.on.delete", "true", OptionFate::Different),
-            ("decimal.handling.mode", "double", OptionFate::Different),
-            ("unavailable.value.placeholder", "x", OptionFate::Different),
+            ("column.exclude.list", "public.customer.ssn", OptionOutcome::NotPossible),
+            ("column.include.list", "public.customer.id", OptionOutcome::NotPossible),
+            (
+                "message.key.columns",
+                "public.customer:email",
+                OptionOutcome::NotPossible,
+            ),
+            ("skip.messages.without.change", "true", OptionOutcome::NotPossible),
+            ("after.state.only", "true", OptionOutcome::NotPossible),
+            ("topic.naming.strategy", "com.example.Own", OptionOutcome::NotPossible),
+            ("tombstones.on.delete", "true", OptionOutcome::Different),
+            ("decimal.handling.mode", "double", OptionOutcome::Different),
+            ("unavailable.value.placeholder", "x", OptionOutcome::Different),
         ];
         for (name, value, expected) in cases {
             assert_eq!(fate(name, value, true, false), expected, "{name}");
-            assert_eq!(fate(name, value, false, false), OptionFate::NotNeeded, "{name}");
+            assert_eq!(fate(name, value, false, false), OptionOutcome::NotNeeded, "{name}");
         }
         assert_eq!(
             fate("time.precision.mode", "connect", false, true),
-            OptionFate::Different
+            OptionOutcome::Different
         );
     }
 
     #[test]
     fn an_option_is_classified_by_its_name_and_value() {
         let cases = [
-            ("binary.handling.mode", "bytes", OptionFate::NotNeeded),
-            ("binary.handling.mode", "hex", OptionFate::NotPossible),
-            ("slot.stream.params", "origin=none", OptionFate::NotPossible),
-            ("slot.stream.params", "", OptionFate::NotNeeded),
-            ("event.processing.failure.handling.mode", "fail", OptionFate::NotNeeded),
-            ("event.processing.failure.handling.mode", "skip", OptionFate::Different),
-            ("provide.transaction.metadata", "true", OptionFate::Different),
-            ("provide.transaction.metadata", "false", OptionFate::NotNeeded),
-            ("notification.sink.topic.name", "n", OptionFate::Different),
-            ("include.schema.changes", "true", OptionFate::Different),
-            ("tombstones.on.delete", "false", OptionFate::NotNeeded),
-            ("snapshot.fetch.size", "1", OptionFate::NotNeeded),
-            ("decimal.handling.mode", "string", OptionFate::NotNeeded),
-            ("colour", "blue", OptionFate::Unknown),
+            ("binary.handling.mode", "bytes", OptionOutcome::NotNeeded),
+            ("binary.handling.mode", "hex", OptionOutcome::NotPossible),
+            ("slot.stream.params", "origin=none", OptionOutcome::NotPossible),
+            ("slot.stream.params", "", OptionOutcome::NotNeeded),
+            (
+                "event.processing.failure.handling.mode",
+                "fail",
+                OptionOutcome::NotNeeded,
+            ),
+            (
+                "event.processing.failure.handling.mode",
+                "skip",
+                OptionOutcome::Different,
+            ),
+            ("provide.transaction.metadata", "true", OptionOutcome::Different),
+            ("provide.transaction.metadata", "false", OptionOutcome::NotNeeded),
+            ("notification.sink.topic.name", "n", OptionOutcome::Different),
+            ("include.schema.changes", "true", OptionOutcome::Different),
+            ("tombstones.on.delete", "false", OptionOutcome::NotNeeded),
+            ("snapshot.fetch.size", "1", OptionOutcome::NotNeeded),
+            ("decimal.handling.mode", "string", OptionOutcome::NotNeeded),
+            ("colour", "blue", OptionOutcome::Unknown),
         ];
         for (name, value, expected) in cases {
             assert_eq!(fate(name, value, false, false), expected, "{name}={value}");

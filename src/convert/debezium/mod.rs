@@ -33,15 +33,15 @@ mod work;
 
 use thiserror::Error;
 
-use self::captured::Captured;
+use self::captured::CapturedData;
 use self::input::{ConnectorInput, Platform};
-use self::router::Outboxes;
+use self::router::RoutedOutboxes;
 use self::settings::GivenOption;
-use self::source::Chosen;
+use self::source::SourceSelection;
 use self::transforms::Transform;
 use self::work::ConversionState;
 use super::Conversion;
-use super::report::{ConversionReport, OptionFate};
+use super::report::{ConversionReport, OptionOutcome};
 use super::yaml::{YamlMapping, YamlNode};
 
 pub use input::InputError;
@@ -168,9 +168,9 @@ fn build_pipeline(
         formats.messages_keep_nulls = convert_message_decoder(work, decoder);
     }
     let trace = tracer.map(|tracer| others::convert_tracing_transform(work, tracer));
-    let captured = Captured::take_from_options(work, database, decodes);
+    let captured = CapturedData::take_from_options(work, database, decodes);
     let takes_all = routers.iter().any(|router| router.predicate.is_none());
-    let shares: Vec<Share> = routers
+    let shares: Vec<RouterAssignment> = routers
         .into_iter()
         .flat_map(|router| assign_outboxes_to_router(work, &captured, &prefix, decodes, router))
         .collect();
@@ -184,7 +184,7 @@ fn build_pipeline(
         .into_iter()
         .collect();
     for mut share in shares {
-        let outboxes = Outboxes {
+        let outboxes = RoutedOutboxes {
             database,
             are_messages: share.are_messages,
             chosen: (!is_only).then_some(share.patterns.as_slice()),
@@ -304,7 +304,7 @@ impl TransformChain {
 }
 
 /// The outboxes of one kind, either log messages or table rows, that one event router handles.
-struct Share {
+struct RouterAssignment {
     router: Transform,
     are_messages: bool,
     patterns: Vec<String>,
@@ -312,18 +312,18 @@ struct Share {
 
 fn assign_outboxes_to_router(
     work: &mut ConversionState,
-    captured: &Captured,
+    captured: &CapturedData,
     prefix: &TopicPrefix,
     decodes: bool,
     router: Transform,
-) -> Vec<Share> {
+) -> Vec<RouterAssignment> {
     let mut shares = Vec::new();
     let predicate = router.predicate.as_ref();
     let messages = format!("{}{}message", prefix.given.value, captured.delimiter);
     let takes_messages =
         decodes && predicate.is_none_or(|predicate| predicate.accepts_topic(&messages).unwrap_or(true));
     if takes_messages {
-        shares.push(Share {
+        shares.push(RouterAssignment {
             router: router.clone(),
             are_messages: true,
             patterns: captured.prefixes.clone(),
@@ -374,7 +374,7 @@ fn assign_outboxes_to_router(
             }
             false => tables,
         };
-        shares.push(Share {
+        shares.push(RouterAssignment {
             router,
             are_messages: false,
             patterns,
@@ -388,10 +388,10 @@ fn assign_outboxes_to_router(
 fn split_outboxes_and_tables(
     work: &mut ConversionState,
     database: ConnectorDatabase,
-    captured: &Captured,
-    shares: &[Share],
+    captured: &CapturedData,
+    shares: &[RouterAssignment],
     takes_all: bool,
-) -> Chosen {
+) -> SourceSelection {
     let patterns_of = |are_messages: bool| {
         let mut patterns: Vec<String> = Vec::new();
         for share in shares.iter().filter(|share| share.are_messages == are_messages) {
@@ -434,7 +434,7 @@ fn split_outboxes_and_tables(
     let named: Vec<String> = outboxes.iter().chain(&ordinary).cloned().collect();
     captured::report_case_sensitivity(work, database, option, &named);
     captured::report_case_sensitivity(work, database, &captured.prefixes_option, &prefixes);
-    Chosen {
+    SourceSelection {
         outboxes,
         ordinary,
         prefixes,
@@ -478,7 +478,7 @@ fn report_error_and_context_header_options(work: &mut ConversionState) {
     }
     if work.platform == Platform::Connect {
         work.report.add(
-            OptionFate::Different,
+            OptionOutcome::Different,
             "headers __debezium.context.*",
             "tailpost does not send these headers; their values change with each start of a connector",
         );

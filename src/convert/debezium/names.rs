@@ -99,10 +99,10 @@ fn part_covers(pattern: &str, other: &str) -> bool {
 
 /// Returns the pattern for the tables that both patterns match, or `None` if they share no table. Fails if no single
 /// pattern can express the result.
-pub(super) fn intersection(one: &str, other: &str) -> Result<Option<String>, Unwritable> {
+pub(super) fn intersection(one: &str, other: &str) -> Result<Option<String>, NoPatternError> {
     let (Some((schema, table)), Some((other_schema, other_table))) = (one.split_once('.'), other.split_once('.'))
     else {
-        return Err(Unwritable);
+        return Err(NoPatternError);
     };
     let (schema, table) = (
         part_intersection(schema, other_schema),
@@ -111,16 +111,16 @@ pub(super) fn intersection(one: &str, other: &str) -> Result<Option<String>, Unw
     match (schema, table) {
         (Ok(None), _) | (_, Ok(None)) => Ok(None),
         (Ok(Some(schema)), Ok(Some(table))) => Ok(Some(format!("{schema}.{table}"))),
-        _ => Err(Unwritable),
+        _ => Err(NoPatternError),
     }
 }
 
 /// The error for a set of names that no pattern can express.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Unwritable;
+pub(super) struct NoPatternError;
 
 /// Intersects the schema parts, or the table parts, of two patterns. Returns `None` if they share no name.
-pub(super) fn part_intersection(one: &str, other: &str) -> Result<Option<String>, Unwritable> {
+pub(super) fn part_intersection(one: &str, other: &str) -> Result<Option<String>, NoPatternError> {
     const WILD: [char; 2] = ['*', '?'];
     if part_covers(one, other) {
         return Ok(Some(other.to_owned()));
@@ -143,7 +143,7 @@ pub(super) fn part_intersection(one: &str, other: &str) -> Result<Option<String>
         is_literal(one) || is_literal(other) || differ(&begin(one), &begin(other)) || differ(&end(one), &end(other));
     match are_apart {
         true => Ok(None),
-        false => Err(Unwritable),
+        false => Err(NoPatternError),
     }
 }
 
@@ -319,7 +319,7 @@ mod tests {
         assert_eq!(cut("public.outbox", "public.order_*"), Ok(String::new()));
         assert_eq!(cut("public.a*", "public.b*"), Ok(String::new()));
         assert_eq!(cut("a*.x", "*b.y"), Ok(String::new()));
-        assert_eq!(cut("public.a*", "public.*b"), Err(Unwritable));
+        assert_eq!(cut("public.a*", "public.*b"), Err(NoPatternError));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use super::settings::{GivenOption, split_comma_list};
 use super::transforms::Transform;
 use super::work::ConversionState;
-use crate::convert::report::OptionFate;
+use crate::convert::report::OptionOutcome;
 use crate::convert::yaml::{YamlMapping, YamlNode};
 
 pub(super) const TRACER: &str = "io.debezium.transforms.tracing.ActivateTracingSpan";
@@ -50,18 +50,18 @@ pub(super) fn report_unconverted_transform(work: &mut ConversionState, mut trans
     let class = transform.class.as_str();
     let remedy = KNOWN.iter().find(|(end, _)| class.ends_with(end));
     let (fate, text) = match remedy {
-        Some((_, remedy)) => (OptionFate::NotPossible, format!("{class}: {remedy}")),
+        Some((_, remedy)) => (OptionOutcome::NotPossible, format!("{class}: {remedy}")),
         None if class.ends_with("ExtractNewRecordState") => match work.has_ordinary {
             true => (
-                OptionFate::NotPossible,
+                OptionOutcome::NotPossible,
                 "tailpost always wraps changes of non-outbox tables in the sink's `envelope`: let the consumers read \
                  the row from its `after` field, or keep these tables in Debezium"
                     .to_owned(),
             ),
-            false => (OptionFate::NotNeeded, "outbox events need no unwrapping".to_owned()),
+            false => (OptionOutcome::NotNeeded, "outbox events need no unwrapping".to_owned()),
         },
         None => (
-            OptionFate::NotPossible,
+            OptionOutcome::NotPossible,
             format!(
                 "tailpost does not know the transform {class}: the application or the consumer must make its changes \
                  to the records"

@@ -9,7 +9,7 @@ use crate::convert::yaml::{YamlMapping, YamlNode};
 
 /// The extra columns that an event router adds to a record, beyond its standard fields.
 #[derive(Default)]
-pub(super) struct Placements {
+pub(super) struct ColumnPlacements {
     option: String,
     headers: Vec<(String, String)>,
     pub(super) members: Vec<(String, String)>,
@@ -19,8 +19,8 @@ pub(super) struct Placements {
 }
 
 /// Parses the router's extra columns, written as `column:header`, `column:envelope:name` or `column:partition`.
-pub(super) fn take_column_placements(work: &mut ConversionState, router: &mut Transform) -> Placements {
-    let mut placements = Placements::default();
+pub(super) fn take_column_placements(work: &mut ConversionState, router: &mut Transform) -> ColumnPlacements {
+    let mut placements = ColumnPlacements::default();
     let Some(given) = router.settings.take("table.fields.additional.placement") else {
         return placements;
     };
@@ -71,7 +71,7 @@ pub(super) fn set_additional_columns(
     work: &mut ConversionState,
     processor: &mut YamlMapping,
     router: &mut Transform,
-    placements: &Placements,
+    placements: &ColumnPlacements,
 ) {
     for (key, placed) in [
         ("additional_headers", &placements.headers),
@@ -124,7 +124,7 @@ pub(super) fn set_additional_columns(
 pub(super) fn set_json_column_format(
     work: &mut ConversionState,
     processor: &mut YamlMapping,
-    placements: &Placements,
+    placements: &ColumnPlacements,
     database: ConnectorDatabase,
 ) {
     if placements.headers.is_empty() && placements.members.is_empty() {

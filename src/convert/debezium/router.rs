@@ -1,27 +1,27 @@
 //! Converts the options of Debezium's outbox event router into an outbox processor.
 
 use super::ConnectorDatabase;
-use super::converters::{Formats, KeyFormat, PayloadFormat};
+use super::converters::{KeyFormat, PayloadFormat, RecordFormats};
 use super::java;
 use super::others::TRACE_COLUMN;
-use super::placed::{Placements, set_additional_columns, set_json_column_format, take_column_placements};
+use super::placed::{ColumnPlacements, set_additional_columns, set_json_column_format, take_column_placements};
 use super::settings::GivenOption;
 use super::transforms::Transform;
 use super::work::ConversionState;
-use crate::config::{Rewrite, Template};
+use crate::config::{RegexRewrite, Template};
 use crate::convert::yaml::{YamlMapping, YamlNode};
 
 pub(super) const CLASS: &str = "io.debezium.transforms.outbox.EventRouter";
 pub(super) const PROCESSOR: &str = "spec.processors[]";
 
 /// Describes the outbox events that one event router handles.
-pub(super) struct Outboxes<'a> {
+pub(super) struct RoutedOutboxes<'a> {
     pub(super) database: ConnectorDatabase,
     /// Whether the events are log messages, which a transform decodes before the router.
     pub(super) are_messages: bool,
     /// The patterns of the outboxes that this router handles, or `None` if it handles all outboxes.
     pub(super) chosen: Option<&'a [String]>,
-    pub(super) formats: &'a Formats,
+    pub(super) formats: &'a RecordFormats,
     /// The column with a row's trace context, if the connector has a tracing transform.
     pub(super) trace: Option<&'a GivenOption>,
 }
@@ -30,7 +30,7 @@ pub(super) struct Outboxes<'a> {
 pub(super) fn build_outbox_processor(
     work: &mut ConversionState,
     router: &mut Transform,
-    outboxes: &Outboxes<'_>,
+    outboxes: &RoutedOutboxes<'_>,
 ) -> YamlMapping {
     let mut processor = YamlMapping::default();
     processor.set("type", YamlNode::text("outbox"), &router.option);
@@ -103,7 +103,9 @@ fn build_route(work: &mut ConversionState, router: &mut Transform) -> YamlMappin
         ),
         Ok(template) => {
             let refused = match &expression {
-                Some(expression) => Rewrite::new(expression, &template).err().map(|error| error.to_string()),
+                Some(expression) => RegexRewrite::new(expression, &template)
+                    .err()
+                    .map(|error| error.to_string()),
                 None => Some(
                     "the regular expression has a possessive quantifier, which tailpost would read as a second \
                      repetition"
@@ -245,8 +247,8 @@ pub(super) fn set_from_router_option(
 fn build_columns(
     work: &mut ConversionState,
     router: &mut Transform,
-    outboxes: &Outboxes<'_>,
-    placements: &mut Placements,
+    outboxes: &RoutedOutboxes<'_>,
+    placements: &mut ColumnPlacements,
 ) -> YamlMapping {
     let path = format!("{PROCESSOR}.columns");
     let mut columns = YamlMapping::default();
@@ -294,7 +296,7 @@ fn build_columns(
 fn set_trace_column(
     work: &mut ConversionState,
     router: &mut Transform,
-    outboxes: &Outboxes<'_>,
+    outboxes: &RoutedOutboxes<'_>,
     path: &str,
     columns: &mut YamlMapping,
 ) {
@@ -330,7 +332,7 @@ fn set_formats(
     work: &mut ConversionState,
     processor: &mut YamlMapping,
     router: &mut Transform,
-    outboxes: &Outboxes<'_>,
+    outboxes: &RoutedOutboxes<'_>,
     has_members: bool,
 ) {
     let formats = outboxes.formats;
@@ -386,7 +388,7 @@ const EXPANDED: &str = "expanded";
 /// Returns the value for `payload_as` and its YAML comment, or `None` if the payload is sent unchanged.
 fn choose_payload_format(
     work: &mut ConversionState,
-    outboxes: &Outboxes<'_>,
+    outboxes: &RoutedOutboxes<'_>,
     expand: Option<&(GivenOption, bool)>,
     has_members: bool,
 ) -> Option<(&'static str, String)> {

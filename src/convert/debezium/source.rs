@@ -1,7 +1,7 @@
 //! Builds the pipeline's source from the connector's options: slot, publication, server id and start position.
 
 use super::ConnectorDatabase;
-use super::captured::Captured;
+use super::captured::CapturedData;
 use super::connection::set_dsn;
 use super::input::Platform;
 use super::work::ConversionState;
@@ -11,7 +11,7 @@ const PATH: &str = "spec.source.config";
 const DEFAULT_SLOT: &str = "debezium";
 
 /// The captured data, split into outbox tables, ordinary tables and message prefixes.
-pub(super) struct Chosen {
+pub(super) struct SourceSelection {
     pub(super) outboxes: Vec<String>,
     pub(super) ordinary: Vec<String>,
     pub(super) prefixes: Vec<String>,
@@ -21,8 +21,8 @@ pub(super) fn build_source(
     work: &mut ConversionState,
     database: ConnectorDatabase,
     id: (String, String),
-    captured: &Captured,
-    chosen: Chosen,
+    captured: &CapturedData,
+    chosen: SourceSelection,
 ) -> YamlMapping {
     let mut config = YamlMapping::default();
     config.set("id", YamlNode::text(id.0), id.1);

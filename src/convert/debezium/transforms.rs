@@ -4,7 +4,7 @@ use super::captured::EVERY_TABLE;
 use super::names;
 use super::settings::{ConnectorOptions, GivenOption, split_comma_list};
 use super::work::ConversionState;
-use crate::convert::report::OptionFate;
+use crate::convert::report::OptionOutcome;
 
 /// One Kafka Connect transform in a connector's chain.
 #[derive(Clone)]
@@ -159,7 +159,7 @@ fn report_remaining_transform_options(work: &mut ConversionState) {
     }
     for (_, given) in work.settings.take_with_prefix("predicates.") {
         work.report.add(
-            OptionFate::Taken,
+            OptionOutcome::Taken,
             given.option,
             "decides which outboxes a processor handles",
         );

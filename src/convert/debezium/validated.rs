@@ -5,16 +5,16 @@
 //! count.
 
 use crate::config::{self, Environment, Violation};
-use crate::convert::report::{ConversionReport, OptionFate};
+use crate::convert::report::{ConversionReport, OptionOutcome};
 
 /// Sample values for environment variables: a number, a host with a port, a name, an AWS account and some URLs. Every
 /// key accepts at least one of them.
 const VALUES: [&str; 6] = ["1", "a:1", "a", "123456789012", "nats://a", "http://a"];
 
 /// A fake environment in which every variable has the same value.
-struct Every(&'static str);
+struct ConstantEnvironment(&'static str);
 
-impl Environment for Every {
+impl Environment for ConstantEnvironment {
     fn variable(&self, _name: &str) -> Option<String> {
         Some(self.0.to_owned())
     }
@@ -24,7 +24,7 @@ impl Environment for Every {
 pub(super) fn report_violations(report: &mut ConversionReport, pipeline: &str) {
     let mut readings = VALUES
         .iter()
-        .map(|value| config::find_violations(pipeline, &Every(value)));
+        .map(|value| config::find_violations(pipeline, &ConstantEnvironment(value)));
     let mut violations = readings.next().unwrap_or_default();
     for other in readings {
         violations.retain(|violation| other.iter().any(|other| other.path == violation.path));
@@ -38,7 +38,7 @@ pub(super) fn report_violations(report: &mut ConversionReport, pipeline: &str) {
             }
         }
         report.add(
-            OptionFate::NotPossible,
+            OptionOutcome::NotPossible,
             option.unwrap_or_else(|| violation.path.clone()),
             format!("{}: correct {}", violation.problem, violation.path),
         );
@@ -64,18 +64,18 @@ mod tests {
                         slot: Bad-Name  # slot.name\n      publication: ${PUBLICATION}\n      outbox: {prefixes: [a]}\n  processors:\n    \
                         - type: outbox\n      topic: a\n  sinks:\n    - type: kafka\n      config: {id: k, brokers: '${BROKERS}'}\n";
         let mut report = ConversionReport::default();
-        report.add(OptionFate::Taken, "slot.name", "spec.source.config.slot");
-        report.add(OptionFate::Taken, "name", "metadata.name");
+        report.add(OptionOutcome::Taken, "slot.name", "spec.source.config.slot");
+        report.add(OptionOutcome::Taken, "name", "metadata.name");
         report_violations(&mut report, pipeline);
-        let found: Vec<(OptionFate, &str)> = report
+        let found: Vec<(OptionOutcome, &str)> = report
             .entries()
             .iter()
             .map(|entry| (entry.fate, entry.option.as_str()))
             .collect();
         let expected = [
-            (OptionFate::Taken, "name"),
-            (OptionFate::NotPossible, "spec.source.config.dsn"),
-            (OptionFate::NotPossible, "slot.name"),
+            (OptionOutcome::Taken, "name"),
+            (OptionOutcome::NotPossible, "spec.source.config.dsn"),
+            (OptionOutcome::NotPossible, "slot.name"),
         ];
         assert_eq!(found, expected, "{report}");
         assert!(!report.is_complete());

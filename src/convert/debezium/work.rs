@@ -2,7 +2,7 @@
 
 use super::input::Platform;
 use super::settings::{ConnectorOptions, GivenOption};
-use crate::convert::report::{ConversionReport, OptionFate};
+use crate::convert::report::{ConversionReport, OptionOutcome};
 use crate::convert::yaml::{YamlMapping, YamlNode};
 
 pub(super) struct ConversionState {
@@ -30,28 +30,28 @@ impl ConversionState {
     }
 
     pub(super) fn report_converted(&mut self, option: &str, place: &str) {
-        self.report.add(OptionFate::Taken, option, place);
+        self.report.add(OptionOutcome::Taken, option, place);
     }
 
     pub(super) fn report_not_needed(&mut self, option: &str, why: &str) {
-        self.report.add(OptionFate::NotNeeded, option, why);
+        self.report.add(OptionOutcome::NotNeeded, option, why);
     }
 
     pub(super) fn report_difference(&mut self, option: &str, how: impl Into<String>) {
-        self.report.add(OptionFate::Different, option, how);
+        self.report.add(OptionOutcome::Different, option, how);
     }
 
     pub(super) fn report_step_before_start(&mut self, option: &str, step: impl Into<String>) {
-        self.report.add(OptionFate::BeforeStart, option, step);
+        self.report.add(OptionOutcome::BeforeStart, option, step);
     }
 
     pub(super) fn report_not_possible(&mut self, option: &str, remedy: impl Into<String>) {
-        self.report.add(OptionFate::NotPossible, option, remedy);
+        self.report.add(OptionOutcome::NotPossible, option, remedy);
     }
 
     pub(super) fn report_unknown(&mut self, option: &str) {
         self.report.add(
-            OptionFate::Unknown,
+            OptionOutcome::Unknown,
             option,
             "tailpost does not know this option and did not convert it: look up what it does in Debezium",
         );

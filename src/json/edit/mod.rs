@@ -3,7 +3,7 @@
 //! One pass handles all paths. The editor recurses only as deep as the longest path, so the document's depth does not
 //! affect stack use.
 
-use super::Name;
+use super::MemberName;
 use super::scan::JsonScanner;
 use crate::config::syntax::path::PathStep;
 
@@ -23,7 +23,7 @@ pub(crate) enum JsonLookup<'a> {
 
 /// The callback's decision about a JSON value that one of the paths has matched.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum EditVerdict {
+pub(crate) enum EditAction {
     /// This path makes no decision about the value, so the other paths are tried.
     Left,
     /// Keep the value unchanged, and try no other paths.
@@ -45,9 +45,9 @@ pub(crate) enum EditVerdict {
 pub(crate) fn edit_at_paths<'a>(
     text: &'a str,
     paths: &[(&[PathStep], usize)],
-    visit: impl FnMut(usize, JsonLookup<'a>, &mut Vec<u8>) -> EditVerdict,
+    visit: impl FnMut(usize, JsonLookup<'a>, &mut Vec<u8>) -> EditAction,
 ) -> Result<Option<Vec<u8>>, NotJson> {
-    let mut editor = Editor {
+    let mut editor = JsonEditor {
         text,
         scanner: JsonScanner::new(text),
         paths,
@@ -74,7 +74,7 @@ pub(crate) fn edit_at_paths<'a>(
     }))
 }
 
-struct Editor<'a, 'p, F> {
+struct JsonEditor<'a, 'p, F> {
     text: &'a str,
     scanner: JsonScanner<'a>,
     paths: &'p [(&'p [PathStep], usize)],
@@ -89,7 +89,7 @@ struct Editor<'a, 'p, F> {
     copied: usize,
 }
 
-impl<'a, F: FnMut(usize, JsonLookup<'a>, &mut Vec<u8>) -> EditVerdict> Editor<'a, '_, F> {
+impl<'a, F: FnMut(usize, JsonLookup<'a>, &mut Vec<u8>) -> EditAction> JsonEditor<'a, '_, F> {
     /// Scans and edits the value at the current offset, and returns whether it must be removed. The paths that lead to
     /// this value start at index `from` in `under_way`.
     fn edit_value(&mut self, from: usize) -> Option<bool> {
@@ -120,19 +120,19 @@ impl<'a, F: FnMut(usize, JsonLookup<'a>, &mut Vec<u8>) -> EditVerdict> Editor<'a
                 continue;
             }
             match (self.visit)(path, JsonLookup::Value(value), &mut self.replacement) {
-                EditVerdict::Left => {}
-                EditVerdict::Kept => {
+                EditAction::Left => {}
+                EditAction::Kept => {
                     self.scanner = behind;
                     return Some(false);
                 }
-                EditVerdict::Replaced => {
+                EditAction::Replaced => {
                     self.copy_up_to(begin);
                     self.out.extend_from_slice(&self.replacement);
                     self.copied = behind.position();
                     self.scanner = behind;
                     return Some(false);
                 }
-                EditVerdict::Removed => {
+                EditAction::Removed => {
                     self.scanner = behind;
                     return Some(true);
                 }
@@ -140,9 +140,9 @@ impl<'a, F: FnMut(usize, JsonLookup<'a>, &mut Vec<u8>) -> EditVerdict> Editor<'a
         }
         match opens {
             Some(b'{') if goes_on => self.edit_container(from, b'}', |scanner, _| {
-                Some(Inside::Named(Name(scanner.scan_member_name()?)))
+                Some(MemberOrIndex::Named(MemberName(scanner.scan_member_name()?)))
             }),
-            Some(b'[') if goes_on => self.edit_container(from, b']', |_, index| Some(Inside::Item(index))),
+            Some(b'[') if goes_on => self.edit_container(from, b']', |_, index| Some(MemberOrIndex::Item(index))),
             _ => self.scanner.scan_value().map(drop),
         }?;
         Some(false)
@@ -153,7 +153,7 @@ impl<'a, F: FnMut(usize, JsonLookup<'a>, &mut Vec<u8>) -> EditVerdict> Editor<'a
         &mut self,
         from: usize,
         closing: u8,
-        inside: impl Fn(&mut JsonScanner<'a>, usize) -> Option<Inside<'a>>,
+        inside: impl Fn(&mut JsonScanner<'a>, usize) -> Option<MemberOrIndex<'a>>,
     ) -> Option<()> {
         self.scanner.next_byte()?;
         self.scanner.skip_space();
@@ -221,12 +221,12 @@ impl<'a, F: FnMut(usize, JsonLookup<'a>, &mut Vec<u8>) -> EditVerdict> Editor<'a
 
 /// The name of an object's member, or the index of an array's item.
 #[derive(Clone, Copy)]
-enum Inside<'a> {
-    Named(Name<'a>),
+enum MemberOrIndex<'a> {
+    Named(MemberName<'a>),
     Item(usize),
 }
 
-impl Inside<'_> {
+impl MemberOrIndex<'_> {
     fn matches_step(self, step: &PathStep) -> bool {
         match (self, step) {
             (Self::Named(name), PathStep::Member(member)) => name.equals_text(member),

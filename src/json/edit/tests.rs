@@ -17,12 +17,12 @@ fn edit(text: &str, paths: &[(&str, Does)]) -> Result<String, NotJson> {
     let parsed: Vec<EventPath> = paths.iter().map(|(path, _)| EventPath::parse(path).unwrap()).collect();
     let steps: Vec<_> = parsed.iter().map(|path| (path.steps(), 0)).collect();
     let edited = edit_at_paths(text, &steps, |path, place, out| match (place, paths[path].1) {
-        (JsonLookup::DeadEnd(_), _) | (_, Does::Leave) => EditVerdict::Left,
-        (_, Does::Keep) => EditVerdict::Kept,
-        (_, Does::Remove) => EditVerdict::Removed,
+        (JsonLookup::DeadEnd(_), _) | (_, Does::Leave) => EditAction::Left,
+        (_, Does::Keep) => EditAction::Kept,
+        (_, Does::Remove) => EditAction::Removed,
         (_, Does::Replace) => {
             out.extend_from_slice(path.to_string().as_bytes());
-            EditVerdict::Replaced
+            EditAction::Replaced
         }
     })?;
     Ok(edited.map_or_else(|| text.to_owned(), |edited| String::from_utf8(edited).unwrap()))
@@ -155,7 +155,7 @@ fn a_member_path_into_a_scalar_or_array_reports_that_value_as_a_dead_end() {
                 JsonLookup::DeadEnd(value) => ends.push(value.to_owned()),
                 JsonLookup::Value(value) => panic!("{value}"),
             }
-            EditVerdict::Left
+            EditAction::Left
         });
         assert_eq!(edited, Ok(None), "{text}");
         assert_eq!(ends, expected, "{text}");
@@ -271,11 +271,11 @@ proptest! {
         let steps: Vec<_> = parsed.iter().map(|path| (path.steps(), 0)).collect();
         let mut taken = Vec::new();
         let edited = edit_at_paths(&document, &steps, |_, place, out| match place {
-            JsonLookup::DeadEnd(_) => EditVerdict::Left,
+            JsonLookup::DeadEnd(_) => EditAction::Left,
             JsonLookup::Value(value) => {
                 taken.push(value.to_owned());
                 out.extend_from_slice(MARK.as_bytes());
-                EditVerdict::Replaced
+                EditAction::Replaced
             }
         }).unwrap();
         prop_assert_eq!(edited.is_some(), !taken.is_empty());

@@ -15,7 +15,7 @@ use super::compact::compact;
 use super::double::format_java_double;
 use super::reescape_like_kafka_connect;
 use super::scan::JsonScanner;
-use crate::config::pipeline::LeftOut;
+use crate::config::pipeline::OmittedMembers;
 
 /// JSON that is nested deeper than this is not expanded, because each level uses stack. (Jackson's limit is 1000.)
 const MAX_DEPTH: usize = 200;
@@ -24,7 +24,7 @@ const FEW: usize = 16;
 
 /// Expands a JSON payload as Debezium does. Returns `None` if the text does not begin with `{` or `[`, or cannot be
 /// expanded.
-pub(crate) fn expand_like_debezium(text: &str, left_out: LeftOut) -> Option<Vec<u8>> {
+pub(crate) fn expand_like_debezium(text: &str, left_out: OmittedMembers) -> Option<Vec<u8>> {
     if text.starts_with('[') {
         return compact(text, left_out);
     }
@@ -37,7 +37,7 @@ pub(crate) fn expand_like_debezium(text: &str, left_out: LeftOut) -> Option<Vec<
     if !scanner.is_at_end() {
         return None;
     }
-    let Inferred::Shape(shape) = JsonShape::infer(&node, left_out)? else {
+    let InferredShape::Shape(shape) = JsonShape::infer(&node, left_out)? else {
         return None;
     };
     let mut out = Vec::with_capacity(text.len());
@@ -64,13 +64,13 @@ fn is_integer(number: &str) -> bool {
 
 /// The members of an object, in the order in which their names first appeared.
 #[derive(Debug)]
-struct Members<T> {
+struct ObjectMembers<T> {
     list: Vec<(Rc<[u8]>, T)>,
     /// Each name's index in `list`. The map is empty while the object has at most `FEW` members.
     places: HashMap<Rc<[u8]>, usize>,
 }
 
-impl<T> Default for Members<T> {
+impl<T> Default for ObjectMembers<T> {
     fn default() -> Self {
         Self {
             list: Vec::new(),
@@ -79,7 +79,7 @@ impl<T> Default for Members<T> {
     }
 }
 
-impl<T> Members<T> {
+impl<T> ObjectMembers<T> {
     fn index_of_member(&self, name: &[u8]) -> Option<usize> {
         match self.list.len() {
             0..=FEW => self.list.iter().position(|(known, _)| **known == *name),
@@ -109,15 +109,15 @@ impl<T> Members<T> {
 #[derive(Debug)]
 enum JsonNode<'a> {
     Null,
-    Scalar(Scalar, &'a str),
+    Scalar(ScalarType, &'a str),
     Array(Vec<JsonNode<'a>>),
     /// A JSON object. The names of its members are already quoted and escaped for the output.
-    Object(Members<JsonNode<'a>>),
+    Object(ObjectMembers<JsonNode<'a>>),
 }
 
 /// The type of a scalar value. All scalars in one array must have the same type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Scalar {
+enum ScalarType {
     Boolean,
     Text,
     Int32,
@@ -139,16 +139,16 @@ impl<'a> JsonNode<'a> {
                 let text = scanner.scan_value()?;
                 Some(match first {
                     b'n' => Self::Null,
-                    b't' | b'f' => Self::Scalar(Scalar::Boolean, text),
-                    b'"' => Self::Scalar(Scalar::Text, text),
-                    _ => Self::Scalar(Scalar::from_number_text(text), text),
+                    b't' | b'f' => Self::Scalar(ScalarType::Boolean, text),
+                    b'"' => Self::Scalar(ScalarType::Text, text),
+                    _ => Self::Scalar(ScalarType::from_number_text(text), text),
                 })
             }
         }
     }
 
-    fn read_object(scanner: &mut JsonScanner<'a>, depth: usize) -> Option<Members<Self>> {
-        let mut members = Members::default();
+    fn read_object(scanner: &mut JsonScanner<'a>, depth: usize) -> Option<ObjectMembers<Self>> {
+        let mut members = ObjectMembers::default();
         scanner.consume_if_next(b'{');
         scanner.skip_space();
         let mut ends = scanner.consume_if_next(b'}');
@@ -181,9 +181,9 @@ impl<'a> JsonNode<'a> {
     fn write(&self, out: &mut Vec<u8>, shape: Option<&JsonShape>) {
         match self {
             Self::Null => out.extend_from_slice(b"null"),
-            Self::Scalar(Scalar::Boolean, text) => out.extend_from_slice(text.as_bytes()),
-            Self::Scalar(Scalar::Text, quoted) => reescape_like_kafka_connect(out, quoted),
-            Self::Scalar(Scalar::Int32 | Scalar::Int64 | Scalar::Double, text) => write_number(out, text),
+            Self::Scalar(ScalarType::Boolean, text) => out.extend_from_slice(text.as_bytes()),
+            Self::Scalar(ScalarType::Text, quoted) => reescape_like_kafka_connect(out, quoted),
+            Self::Scalar(ScalarType::Int32 | ScalarType::Int64 | ScalarType::Double, text) => write_number(out, text),
             Self::Array(items) => {
                 let inside = match shape {
                     Some(JsonShape::Array(inside)) => inside.as_deref(),
@@ -232,7 +232,7 @@ fn write_name(out: &mut Vec<u8>, name: &[u8]) {
     out.push(b':');
 }
 
-impl Scalar {
+impl ScalarType {
     fn from_number_text(text: &str) -> Self {
         match (is_integer(text), text.parse::<i64>()) {
             (true, Ok(number)) if i32::try_from(number).is_ok() => Self::Int32,
@@ -247,14 +247,14 @@ impl Scalar {
 enum JsonShape {
     /// The shape of null, which is compatible with every other shape.
     Null,
-    Scalar(Scalar),
+    Scalar(ScalarType),
     /// An array with the shape of its items; `None` if that shape is unknown.
     Array(Option<Box<JsonShape>>),
-    Object(Members<JsonShape>),
+    Object(ObjectMembers<JsonShape>),
 }
 
 /// The result of inferring the shape of a JSON value.
-enum Inferred {
+enum InferredShape {
     Shape(JsonShape),
     /// An empty array, which is dropped if it is an object's member.
     Empty,
@@ -264,13 +264,13 @@ enum Inferred {
 
 impl JsonShape {
     /// Infers the shape of a JSON value; `None` if the value fits no shape.
-    fn infer(node: &JsonNode<'_>, left_out: LeftOut) -> Option<Inferred> {
+    fn infer(node: &JsonNode<'_>, left_out: OmittedMembers) -> Option<InferredShape> {
         let shape = match node {
             JsonNode::Null => Self::Null,
             JsonNode::Scalar(scalar, _) => Self::Scalar(*scalar),
             JsonNode::Array(items) if items.is_empty() => {
                 if left_out.empty_arrays {
-                    return Some(Inferred::Empty);
+                    return Some(InferredShape::Empty);
                 }
                 Self::Array(None)
             }
@@ -278,26 +278,26 @@ impl JsonShape {
                 let mut common: Option<Self> = None;
                 for item in items.iter().filter(|item| !matches!(item, JsonNode::Null)) {
                     common = match (Self::infer(item, left_out)?, common) {
-                        (Inferred::Shape(shape), None) => Some(shape),
-                        (Inferred::Shape(shape), Some(common)) => Some(common.merge(shape)?),
+                        (InferredShape::Shape(shape), None) => Some(shape),
+                        (InferredShape::Shape(shape), Some(common)) => Some(common.merge(shape)?),
                         // The first item determines the array's shape, so it must have a shape itself.
-                        (Inferred::Empty | Inferred::Nulls, None) => return None,
-                        (Inferred::Empty | Inferred::Nulls, common) => common,
+                        (InferredShape::Empty | InferredShape::Nulls, None) => return None,
+                        (InferredShape::Empty | InferredShape::Nulls, common) => common,
                     };
                 }
                 if common.is_none() && left_out.null_members {
-                    return Some(Inferred::Nulls);
+                    return Some(InferredShape::Nulls);
                 }
                 Self::Array(Some(Box::new(common.unwrap_or(Self::Null))))
             }
             JsonNode::Object(members) => {
-                let mut shapes = Members::default();
+                let mut shapes = ObjectMembers::default();
                 for (name, value) in &members.list {
                     let shape = match (value, Self::infer(value, left_out)?) {
                         (JsonNode::Null, _) if left_out.null_members => continue,
-                        (_, Inferred::Empty) => continue,
-                        (_, Inferred::Nulls) => return None,
-                        (_, Inferred::Shape(shape)) => shape,
+                        (_, InferredShape::Empty) => continue,
+                        (_, InferredShape::Nulls) => return None,
+                        (_, InferredShape::Shape(shape)) => shape,
                     };
                     // Kafka Connect does not allow a member with an empty name.
                     if **name == *br#""""# {
@@ -308,7 +308,7 @@ impl JsonShape {
                 Self::Object(shapes)
             }
         };
-        Some(Inferred::Shape(shape))
+        Some(InferredShape::Shape(shape))
     }
 
     /// Merges two shapes into one that fits both; `None` if they are incompatible.

@@ -2,17 +2,17 @@ use proptest::prelude::*;
 
 use super::*;
 
-const KEPT: LeftOut = LeftOut {
+const KEPT: OmittedMembers = OmittedMembers {
     null_members: false,
     empty_arrays: false,
 };
 /// Debezium's default.
-const LEFT_OUT: LeftOut = LeftOut {
+const LEFT_OUT: OmittedMembers = OmittedMembers {
     null_members: true,
     empty_arrays: true,
 };
 
-fn text_of(text: &str, left_out: LeftOut) -> Option<String> {
+fn text_of(text: &str, left_out: OmittedMembers) -> Option<String> {
     expand_like_debezium(text, left_out).map(|bytes| String::from_utf8(bytes).unwrap())
 }
 
@@ -101,7 +101,7 @@ fn omitting_nulls_and_empty_arrays_affects_object_members_but_not_array_items() 
     becomes_either_way(r#"{"l": [null, 1]}"#, r#"{"l":[null,1]}"#);
     becomes_either_way(r#"{"l": [[1], [], [null]]}"#, r#"{"l":[[1],[],[null]]}"#);
     becomes(r#"{"l": [{"a": null}]}"#, r#"{"l":[{"a":null}]}"#, r#"{"l":[{}]}"#);
-    let only_nulls = LeftOut {
+    let only_nulls = OmittedMembers {
         empty_arrays: false,
         ..LEFT_OUT
     };
@@ -205,7 +205,7 @@ fn json_that_is_too_deep_is_not_expanded() {
 proptest! {
     #[test]
     fn expanded_output_is_always_valid_json(text in "[\\[{]\\PC{0,40}", null_members: bool, empty_arrays: bool) {
-        let left_out = LeftOut { null_members, empty_arrays };
+        let left_out = OmittedMembers { null_members, empty_arrays };
         if let Some(expanded) = text_of(&text, left_out) {
             prop_assert!(crate::json::is_valid_json(&expanded));
         }
@@ -223,7 +223,7 @@ proptest! {
         ]), 0..20),
         null_members: bool, empty_arrays: bool,
     ) {
-        let left_out = LeftOut { null_members, empty_arrays };
+        let left_out = OmittedMembers { null_members, empty_arrays };
         let members = members.iter().map(|(name, value)| format!("{} : {value}", serde_json::to_string(name).unwrap()));
         let text = format!("{{{}}}", members.collect::<Vec<_>>().join(" , "));
         let once = text_of(&text, left_out).unwrap();

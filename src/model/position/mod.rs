@@ -30,7 +30,7 @@ pub use mysql::{
 };
 pub use parts::{InRowPosition, RowPart};
 pub use postgres::{Lsn, ParseLsnError, Partial, PostgresEventPosition, PostgresPosition};
-pub use read_by::{BareIds, FlagUse, PublicationRevision, ReadBy, RecoveryFlag, SlotIdentity};
+pub use read_by::{FlagUse, PublicationRevision, ReadBy, RecoveryFlag, SlotIdentity, UnprefixedIdOutbox};
 pub use selections::SelectionHistory;
 
 /// The position at which a source resumes reading. Everything before it is processed.
@@ -71,12 +71,12 @@ pub struct LogCoordinates {
 /// A position in the database's own notation: an LSN, or a binlog file and offset. It is cheaper to clone than a full
 /// position.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ShownPosition {
+pub enum DisplayPosition {
     Lsn(Lsn),
     Binlog(BinlogCoordinates),
 }
 
-impl ShownPosition {
+impl DisplayPosition {
     /// The file number and byte offset, which can be compared with the end of the log.
     pub fn log_coordinates(&self) -> LogCoordinates {
         match self {
@@ -86,7 +86,7 @@ impl ShownPosition {
     }
 }
 
-impl fmt::Display for ShownPosition {
+impl fmt::Display for DisplayPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Lsn(lsn) => lsn.fmt(f),
@@ -159,10 +159,10 @@ impl Position {
     }
 
     /// The LSN, or the binlog file and offset, of this position.
-    pub fn display_position(&self) -> ShownPosition {
+    pub fn display_position(&self) -> DisplayPosition {
         match self.log_position() {
-            LogPosition::Postgres(position) => ShownPosition::Lsn(position.base),
-            LogPosition::Mysql(position) => ShownPosition::Binlog(position.place.clone()),
+            LogPosition::Postgres(position) => DisplayPosition::Lsn(position.base),
+            LogPosition::Mysql(position) => DisplayPosition::Binlog(position.place.clone()),
         }
     }
 

@@ -34,7 +34,7 @@ pub struct ReadBy {
     /// Hashes of the sinks' server addresses.
     pub servers: BTreeSet<String>,
     /// It is chosen at the first save and then kept, so that a change of the pipeline file changes no id.
-    pub bare_ids: BareIds,
+    pub bare_ids: UnprefixedIdOutbox,
     #[serde(skip_serializing_if = "FlagUse::is_unused")]
     pub flags: FlagUse,
     /// Whether `cleanup.delete_unpublished` has applied. It applies again only after a run without it.
@@ -108,7 +108,7 @@ impl ReadBy {
 /// The one outbox whose own ids go to a queue without the outbox's name in front.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum BareIds {
+pub enum UnprefixedIdOutbox {
     #[default]
     None,
     Prefix(String),

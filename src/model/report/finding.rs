@@ -7,7 +7,7 @@ use super::diagnosis::Diagnosis;
 /// One line in the output of `tailpost check`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
-    pub verdict: Verdict,
+    pub verdict: FindingLevel,
     /// The item that was checked, such as `wal_level`.
     pub subject: String,
     /// The result of the check, with the remedy if there is a problem.
@@ -15,7 +15,7 @@ pub struct Finding {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Verdict {
+pub enum FindingLevel {
     Good,
     /// The pipeline can run, but with a risk that the finding's text describes.
     Warning,
@@ -23,7 +23,7 @@ pub enum Verdict {
     Bad,
 }
 
-impl Verdict {
+impl FindingLevel {
     pub fn label(self) -> &'static str {
         match self {
             Self::Good => "ok",
@@ -41,7 +41,7 @@ impl Finding {
 
     pub fn good(subject: impl Into<String>, text: impl Into<String>) -> Self {
         Self {
-            verdict: Verdict::Good,
+            verdict: FindingLevel::Good,
             subject: subject.into(),
             diagnosis: Diagnosis::from_message(text.into()),
         }
@@ -49,7 +49,7 @@ impl Finding {
 
     pub fn warning(subject: impl Into<String>, text: impl Into<String>) -> Self {
         Self {
-            verdict: Verdict::Warning,
+            verdict: FindingLevel::Warning,
             subject: subject.into(),
             diagnosis: Diagnosis::from_message(text.into()),
         }
@@ -57,7 +57,7 @@ impl Finding {
 
     pub fn bad(subject: impl Into<String>, text: impl Into<String>) -> Self {
         Self {
-            verdict: Verdict::Bad,
+            verdict: FindingLevel::Bad,
             subject: subject.into(),
             diagnosis: Diagnosis::from_message(text.into()),
         }

@@ -7,9 +7,9 @@ use tokio::time::Instant;
 
 /// For each subject, the time of its last log line and the number of lines suppressed since.
 #[derive(Debug, Default)]
-pub(crate) struct Repeats(HashMap<String, (Instant, u64)>);
+pub(crate) struct LogThrottle(HashMap<String, (Instant, u64)>);
 
-impl Repeats {
+impl LogThrottle {
     const EVERY: Duration = Duration::from_secs(60);
 
     /// Returns the number of suppressed lines if a new line should be logged now, and `None` otherwise.
@@ -29,20 +29,20 @@ impl Repeats {
 
 /// Lets the first lines of each minute pass.
 #[derive(Debug, Default)]
-pub(crate) struct LineQuota {
+pub(crate) struct LogLineQuota {
     minute_began: Option<Instant>,
     used: u32,
     suppressed: u64,
 }
 
-impl LineQuota {
+impl LogLineQuota {
     pub(crate) const LINES: u32 = 100;
 
     /// Returns the number of suppressed lines if a new line should be logged now, and `None` otherwise.
     pub(crate) fn throttle_line(&mut self, now: Instant) -> Option<u64> {
         if self
             .minute_began
-            .is_none_or(|began| now.duration_since(began) >= Repeats::EVERY)
+            .is_none_or(|began| now.duration_since(began) >= LogThrottle::EVERY)
         {
             (self.minute_began, self.used) = (Some(now), 0);
         }
@@ -65,14 +65,14 @@ mod tests {
 
     #[test]
     fn lines_over_the_quota_are_counted_in_the_next_minutes_first_line() {
-        let (mut quota, start) = (LineQuota::default(), Instant::now());
+        let (mut quota, start) = (LogLineQuota::default(), Instant::now());
         assert_eq!((0..130).filter_map(|_| quota.throttle_line(start)).count(), 100);
-        assert_eq!(quota.throttle_line(start + Repeats::EVERY), Some(30));
+        assert_eq!(quota.throttle_line(start + LogThrottle::EVERY), Some(30));
     }
 
     #[test]
     fn a_repeated_line_is_logged_once_a_minute_per_table() {
-        let mut repeats = Repeats::default();
+        let mut repeats = LogThrottle::default();
         let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
         let asked = [

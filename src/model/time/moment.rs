@@ -44,14 +44,14 @@ impl TimeUnit {
 
 /// How the application writes its times.
 #[derive(Debug, Clone, Default)]
-pub struct TimeForm {
+pub struct TimeFormat {
     /// The unit of a count since 1970; `None` if the count's size must tell it.
     pub unit: Option<TimeUnit>,
     /// The zone of a time without an offset; `None` for UTC.
     pub zone: Option<TimeZone>,
 }
 
-impl TimeForm {
+impl TimeFormat {
     /// Parses a date and time, or a count of time units since 1970, as milliseconds. Finer precision is cut off.
     ///
     /// Without a unit, the unit is chosen so that the time falls between 1973 and 5138. A count that is too small for this
@@ -82,13 +82,13 @@ impl TimeForm {
 /// Finds the earliest time in one column. The texts of a column sort as their times do, so few must be parsed.
 #[derive(Debug)]
 pub(crate) struct EarliestTime {
-    form: TimeForm,
+    form: TimeFormat,
     text: Vec<u8>,
     micros: Option<i64>,
 }
 
 impl EarliestTime {
-    pub(crate) fn new(form: TimeForm) -> Self {
+    pub(crate) fn new(form: TimeFormat) -> Self {
         Self {
             form,
             text: Vec::new(),
@@ -169,13 +169,13 @@ mod tests {
     use super::*;
 
     fn millis(text: &str, unit: Option<TimeUnit>) -> Option<i64> {
-        TimeForm { unit, zone: None }.parse_millis(text)
+        TimeFormat { unit, zone: None }.parse_millis(text)
     }
 
     #[test]
     fn the_zone_applies_only_to_a_time_without_an_offset() {
         let zone = TimeZone::get("Asia/Shanghai").ok();
-        let form = TimeForm { unit: None, zone };
+        let form = TimeFormat { unit: None, zone };
         assert_eq!(form.parse_millis("1970-01-01 08:00:01"), Some(1_000));
         assert_eq!(form.parse_millis("1970-01-01 00:00:01+00"), Some(1_000));
     }

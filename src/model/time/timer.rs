@@ -16,13 +16,13 @@ pub(crate) async fn sleep_until_or_forever(moment: Option<Instant>) {
 /// A kernel timer for short waits, because tokio's timers round up to a millisecond. On systems other than Linux it
 /// does not wait at all.
 #[derive(Debug)]
-pub(crate) struct Pause {
+pub(crate) struct PreciseTimer {
     #[cfg(target_os = "linux")]
     timer: tokio::io::unix::AsyncFd<rustix::fd::OwnedFd>,
 }
 
 #[cfg(target_os = "linux")]
-impl Pause {
+impl PreciseTimer {
     /// # Errors
     /// The kernel cannot create the timer, for example because no file descriptor is free.
     #[expect(unsafe_code, reason = "the timer is registered by its raw file descriptor")]
@@ -60,7 +60,7 @@ impl Pause {
 }
 
 #[cfg(not(target_os = "linux"))]
-impl Pause {
+impl PreciseTimer {
     pub(crate) fn new() -> io::Result<Self> {
         Ok(Self {})
     }
@@ -76,7 +76,7 @@ mod tests {
 
     #[tokio::test]
     async fn each_wait_lasts_its_full_duration_even_after_a_cancelled_wait() {
-        let mut pause = Pause::new().unwrap();
+        let mut pause = PreciseTimer::new().unwrap();
         let (short, long) = (Duration::from_micros(200), Duration::from_millis(20));
         for time in [short, long, short] {
             let begun = Instant::now();

@@ -7,43 +7,43 @@ use serde::Serialize;
 
 use super::facts::{format_age, format_size as format_rounded_size};
 use super::report::{PipelineReport, Report};
-use crate::config::alert_limits::{Limit, Overrides};
+use crate::config::alert_limits::{AlertLimit, AlertOverrides};
 use crate::config::syntax::quantity::{format_duration, format_size};
 use crate::model::skip::SkipReason;
 use crate::status::State;
 
 /// The thresholds of all alerts. Counts are measured since the process started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Thresholds {
-    pub dead_letters: Limit<u64>,
+pub struct AlertThresholds {
+    pub dead_letters: AlertLimit<u64>,
     /// Limit on the events that an error policy skipped.
-    pub skipped: Limit<u64>,
-    pub restarts: Limit<u64>,
+    pub skipped: AlertLimit<u64>,
+    pub restarts: AlertLimit<u64>,
     /// Limit on the events that were read and are still waiting.
-    pub pending_events: Limit<u64>,
-    pub oldest_unpublished: Limit<Duration>,
+    pub pending_events: AlertLimit<u64>,
+    pub oldest_unpublished: AlertLimit<Duration>,
     /// Limit on the time without progress while work is pending, or without a stream from the source.
-    pub stalled: Limit<Duration>,
+    pub stalled: AlertLimit<Duration>,
     /// Limit on the unacknowledged part of the database's log, in bytes.
-    pub lag: Limit<u64>,
+    pub lag: AlertLimit<u64>,
 }
 
-impl Default for Thresholds {
+impl Default for AlertThresholds {
     fn default() -> Self {
         Self {
-            dead_letters: Limit::At(1),
-            skipped: Limit::At(1),
-            restarts: Limit::At(50),
-            pending_events: Limit::At(200),
-            oldest_unpublished: Limit::At(Duration::from_secs(15 * 60)),
-            stalled: Limit::At(Duration::from_secs(10 * 60)),
-            lag: Limit::At(1 << 30),
+            dead_letters: AlertLimit::At(1),
+            skipped: AlertLimit::At(1),
+            restarts: AlertLimit::At(50),
+            pending_events: AlertLimit::At(200),
+            oldest_unpublished: AlertLimit::At(Duration::from_secs(15 * 60)),
+            stalled: AlertLimit::At(Duration::from_secs(10 * 60)),
+            lag: AlertLimit::At(1 << 30),
         }
     }
 }
 
-impl Thresholds {
-    pub fn with_overrides(self, overrides: &Overrides) -> Self {
+impl AlertThresholds {
+    pub fn with_overrides(self, overrides: &AlertOverrides) -> Self {
         Self {
             dead_letters: overrides.dead_letters.unwrap_or(self.dead_letters),
             skipped: overrides.skipped.unwrap_or(self.skipped),
@@ -148,7 +148,7 @@ impl Alert {
 }
 
 /// Returns all alerts for a report, in the order of its pipelines. Alerts about the whole process come last.
-pub fn find_alerts(report: &Report, thresholds: &Thresholds) -> Vec<Alert> {
+pub fn find_alerts(report: &Report, thresholds: &AlertThresholds) -> Vec<Alert> {
     let group = report.group.as_ref().and_then(|group| group.not_ready_because.clone());
     let group = group.map(|text| Alert {
         alert: AlertKind::Group,
@@ -171,7 +171,7 @@ pub fn find_alerts(report: &Report, thresholds: &Thresholds) -> Vec<Alert> {
         .collect()
 }
 
-fn find_pipeline_alerts(p: &PipelineReport, now: u64, thresholds: &Thresholds) -> Vec<Alert> {
+fn find_pipeline_alerts(p: &PipelineReport, now: u64, thresholds: &AlertThresholds) -> Vec<Alert> {
     let t = thresholds;
     let mut alerts = Vec::new();
     let mut alert = |alert, text| {

@@ -12,11 +12,11 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
-use super::roster::Roster;
+use super::roster::PipelineRegistry;
 use crate::model::dead_letter::DeadLetterReason;
 use crate::model::histogram::Histogram;
 use crate::status::group_view::GroupView;
-use crate::status::{PipelineStatus, RetainedLog, SinkSnapshot, Snapshot, State};
+use crate::status::{PipelineStatus, RetainedLog, SinkSnapshot, State, StatusSnapshot};
 
 mod table;
 
@@ -65,22 +65,22 @@ pub struct Metric {
 }
 
 /// A callback that adds one sample, given its labels (other than `pipeline`) and its value.
-type Add<'a> = dyn FnMut(&[(&'static str, &str)], f64) -> fmt::Result + 'a;
+type AddSample<'a> = dyn FnMut(&[(&'static str, &str)], f64) -> fmt::Result + 'a;
 
 /// A metric's type, with the function that reads its value from the status.
 #[derive(Debug, Clone, Copy)]
 enum MetricReading {
-    Counter(fn(&PipelineStatus, &Snapshot, &mut CountTo<'_>) -> fmt::Result),
+    Counter(fn(&PipelineStatus, &StatusSnapshot, &mut AddCount<'_>) -> fmt::Result),
     /// A single gauge. It is left out of the output if the function returns `None`.
-    Gauge(fn(&Snapshot) -> Option<f64>),
+    Gauge(fn(&StatusSnapshot) -> Option<f64>),
     /// One gauge for each value of a label.
-    Gauges(fn(&Snapshot, &mut Add<'_>) -> fmt::Result),
-    Histogram(fn(&Snapshot) -> &Histogram),
+    Gauges(fn(&StatusSnapshot, &mut AddSample<'_>) -> fmt::Result),
+    Histogram(fn(&StatusSnapshot) -> &Histogram),
     /// An info metric: its value is always 1, and its labels are the pipeline's tenant, labels and annotations.
     Info,
 }
 
-type CountTo<'a> = dyn FnMut(&[(&'static str, &str)], u64) -> fmt::Result + 'a;
+type AddCount<'a> = dyn FnMut(&[(&'static str, &str)], u64) -> fmt::Result + 'a;
 
 impl Metric {
     /// The metric's name as rendered. For a histogram, this is the common prefix of its samples' names.
@@ -110,7 +110,7 @@ impl Metric {
 }
 
 /// Writes all metrics in OpenMetrics text, which Prometheus reads.
-pub fn render(roster: &Roster, MetricPrefix(prefix): &MetricPrefix) -> String {
+pub fn render(roster: &PipelineRegistry, MetricPrefix(prefix): &MetricPrefix) -> String {
     let mut registry = Registry::with_prefix(prefix.as_str());
     registry.register_collector(Box::new(PipelineCollector(roster.clone())));
     let mut text = String::new();
@@ -121,12 +121,12 @@ pub fn render(roster: &Roster, MetricPrefix(prefix): &MetricPrefix) -> String {
 
 /// Collects the metrics of all pipelines on each scrape.
 #[derive(Debug)]
-struct PipelineCollector(Roster);
+struct PipelineCollector(PipelineRegistry);
 
 impl Collector for PipelineCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         // Take one snapshot per pipeline, so that the metrics of one scrape are consistent with each other.
-        let readings: Vec<(&PipelineStatus, Snapshot)> = self
+        let readings: Vec<(&PipelineStatus, StatusSnapshot)> = self
             .0
             .pipelines
             .iter()
@@ -180,7 +180,7 @@ fn write_group_metrics(encoder: &mut DescriptorEncoder<'_>, group: &GroupView) -
 fn write_metric(
     metric: &Metric,
     mut family: MetricEncoder<'_>,
-    readings: &[(&PipelineStatus, Snapshot)],
+    readings: &[(&PipelineStatus, StatusSnapshot)],
 ) -> fmt::Result {
     for (status, snapshot) in readings {
         let labels = |more: &[(&'static str, &str)]| -> Vec<(String, String)> {

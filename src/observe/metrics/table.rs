@@ -2,7 +2,9 @@
 
 use std::fmt;
 
-use super::{Add, CountTo, DeadLetterReason, Metric, MetricReading, RetainedLog, SinkSnapshot, Snapshot, State};
+use super::{
+    AddCount, AddSample, DeadLetterReason, Metric, MetricReading, RetainedLog, SinkSnapshot, State, StatusSnapshot,
+};
 use crate::model::sequence_fault::SequenceFault;
 use crate::model::skip::SkipReason;
 use crate::status::OutboxSize;
@@ -456,17 +458,17 @@ fn bool_as_gauge(holds: bool) -> f64 {
     f64::from(u8::from(holds))
 }
 
-fn add_sink_counters(s: &Snapshot, add: &mut CountTo<'_>, count: fn(&SinkSnapshot) -> u64) -> fmt::Result {
+fn add_sink_counters(s: &StatusSnapshot, add: &mut AddCount<'_>, count: fn(&SinkSnapshot) -> u64) -> fmt::Result {
     let mut sinks = s.sinks.iter();
     sinks.try_for_each(|sink| add(&[("sink", sink.id.as_str())], count(sink)))
 }
 
-fn add_sink_gauges(s: &Snapshot, add: &mut Add<'_>, value: fn(&SinkSnapshot) -> f64) -> fmt::Result {
+fn add_sink_gauges(s: &StatusSnapshot, add: &mut AddSample<'_>, value: fn(&SinkSnapshot) -> f64) -> fmt::Result {
     let mut sinks = s.sinks.iter();
     sinks.try_for_each(|sink| add(&[("sink", sink.id.as_str())], value(sink)))
 }
 
-fn add_table_gauges(s: &Snapshot, add: &mut Add<'_>, value: fn(&OutboxSize) -> u64) -> fmt::Result {
+fn add_table_gauges(s: &StatusSnapshot, add: &mut AddSample<'_>, value: fn(&OutboxSize) -> u64) -> fmt::Result {
     let mut sizes = s.outbox_sizes.iter();
     sizes.try_for_each(|size| add(&[("table", size.table.as_str())], value(size) as f64))
 }

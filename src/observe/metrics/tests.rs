@@ -7,9 +7,9 @@ use crate::model::skip::SkipReason;
 use crate::observe::report::tests::eventful;
 
 fn render(pipelines: &[std::sync::Arc<PipelineStatus>], prefix: &MetricPrefix) -> String {
-    let roster = Roster {
+    let roster = PipelineRegistry {
         pipelines: pipelines.to_vec(),
-        ..Roster::default()
+        ..PipelineRegistry::default()
     };
     super::render(&roster, prefix)
 }
@@ -23,7 +23,7 @@ pub(in crate::observe) fn rendered() -> BTreeMap<String, BTreeSet<String>> {
     status.replace_kept_row_counts(Some(crate::status::KeptRows { rows: 0, text: None }));
     status.set_delivery_notes_bytes(0);
     status.set_replay_retained_bytes(Some(1 << 20));
-    let roster = Roster {
+    let roster = PipelineRegistry {
         pipelines: vec![status],
         group: Some(tokio::sync::watch::channel(GroupView::default()).1),
         invalid_files: vec![crate::observe::roster::InvalidFile {

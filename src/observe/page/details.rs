@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::figures::format_count;
-use super::html::{Escaped, render_message};
+use super::html::{HtmlEscaped, render_message};
 use super::{PipelineView, flow, graph, remedy};
 use crate::model::dead_letter::DeadLetterReason;
 use crate::observe::facts::{describe_state_and_age, format_age, status_detail_lines};
@@ -13,7 +13,11 @@ use crate::observe::report::PipelineReport;
 /// `now` is in seconds since 1970.
 pub(super) fn render(view: &PipelineView<'_>, now: u64) -> String {
     let (pipeline, health) = (view.report, &view.health);
-    let (name, class, badge) = (Escaped(&pipeline.name), health.level.css_class(), health.badge_html());
+    let (name, class, badge) = (
+        HtmlEscaped(&pipeline.name),
+        health.level.css_class(),
+        health.badge_html(),
+    );
     let headline = describe_state_and_age(pipeline, now);
     let causes: String = health.causes.iter().map(|cause| remedy::render(cause)).collect();
     let alarm = match causes.is_empty() {
@@ -21,7 +25,7 @@ pub(super) fn render(view: &PipelineView<'_>, now: u64) -> String {
         false => format!("<div class=\"alarm\">{causes}</div>\n"),
     };
     let rows = status_detail_lines(pipeline).into_iter().map(|fact| {
-        let (about, text) = (Escaped(fact.about), render_message(&fact.text));
+        let (about, text) = (HtmlEscaped(fact.about), render_message(&fact.text));
         format!("<tr><th scope=\"row\">{about}</th><td>{text}</td></tr>\n")
     });
     format!(
@@ -30,7 +34,7 @@ pub(super) fn render(view: &PipelineView<'_>, now: u64) -> String {
          {alarm}{}<h3>Event flow</h3>\n{}<h3>History</h3>\n<div class=\"graphs\">\n{}{}{}</div>\n\
          <h3>Status details</h3>\n<table>\n{}</table>\n</section>\n",
         render_labels(pipeline),
-        Escaped(&headline),
+        HtmlEscaped(&headline),
         render_last_error(view, now).unwrap_or_default(),
         flow::render(view),
         graph::render(view),
@@ -43,8 +47,13 @@ pub(super) fn render(view: &PipelineView<'_>, now: u64) -> String {
 fn render_labels(pipeline: &PipelineReport) -> String {
     let tenant = pipeline.tenant.iter().map(|tenant| ("tenant", tenant));
     let labels = pipeline.labels.iter().map(|(name, value)| (name.as_str(), value));
-    let label =
-        |(name, value): (&str, &String)| format!(r#"<span class="label">{}: {}</span>"#, Escaped(name), Escaped(value));
+    let label = |(name, value): (&str, &String)| {
+        format!(
+            r#"<span class="label">{}: {}</span>"#,
+            HtmlEscaped(name),
+            HtmlEscaped(value)
+        )
+    };
     tenant.chain(labels).map(label).collect()
 }
 
@@ -89,7 +98,7 @@ fn most_frequent_first(counts: &BTreeMap<String, u64>) -> Vec<(&str, u64)> {
 fn render_bar_chart(title: &str, reasons: &[(&str, u64)], note: &str) -> String {
     let total: u64 = reasons.iter().map(|(_, number)| number).sum();
     let bars = reasons.iter().map(|(reason, number)| {
-        let (reason, percent) = (Escaped(reason), (100.0 * *number as f64 / total as f64).ceil());
+        let (reason, percent) = (HtmlEscaped(reason), (100.0 * *number as f64 / total as f64).ceil());
         let number = format_count(*number);
         format!(r#"<li><code>{reason}</code><b>{number}</b><span style="width:{percent}%"></span></li>"#)
     });

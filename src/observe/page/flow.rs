@@ -2,7 +2,7 @@
 
 use super::PipelineView;
 use super::figures::{format_bytes, format_count, format_count_with_noun, format_duration};
-use super::html::Escaped;
+use super::html::HtmlEscaped;
 use crate::observe::report::{PipelineReport, SinkReport};
 use crate::status::{PipelinePart, RetainedLog, State};
 
@@ -23,11 +23,11 @@ impl FlowBox {
             Some(fault) => (" trouble", format!(r#"<span class="badge"><i>✕</i>{fault}</span>"#)),
             None => ("", String::new()),
         };
-        let (title, figure, unit) = (Escaped(&self.title), Escaped(&self.figure), self.unit);
+        let (title, figure, unit) = (HtmlEscaped(&self.title), HtmlEscaped(&self.figure), self.unit);
         let notes = self.notes.join(" · ");
         format!(
             r#"<div class="box{class}"><h4>{title}{fault}</h4><p><b>{figure}</b> {unit}</p><small>{}</small></div>"#,
-            Escaped(&notes)
+            HtmlEscaped(&notes)
         )
     }
 }
@@ -134,7 +134,7 @@ fn render_positions(pipeline: &PipelineReport, fault: Option<&str>) -> String {
         ("confirmed", &positions.confirmed),
     ];
     let steps = steps.into_iter().filter_map(|(step, place)| {
-        let place = Escaped(place.as_ref()?);
+        let place = HtmlEscaped(place.as_ref()?);
         Some(format!("<span>{step} <code>{place}</code></span>"))
     });
     let fault = fault.map(|fault| format!(r#"<span class="badge trouble"><i>✕</i>{fault}</span>"#));

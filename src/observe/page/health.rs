@@ -1,7 +1,7 @@
 //! Judges a pipeline: how urgently a person should look at it, and why.
 
 use crate::model::skip::SkipReason;
-use crate::observe::facts::{Mood, status_severity};
+use crate::observe::facts::{StatusSeverity, status_severity};
 use crate::observe::history::Trend;
 use crate::observe::report::PipelineReport;
 use crate::status::{NotReady, PipelinePart, State};
@@ -60,12 +60,14 @@ impl Health {
         let stops_events =
             |fault: &&NotReady| fault.part != PipelinePart::Pipeline && !pipeline.not_captured.contains(&fault.reason);
         let (level, word) = match status_severity(pipeline) {
-            Mood::Bad => (Urgency::Trouble, "failed"),
-            Mood::Good => return Self::from_ready_report(pipeline, trend),
-            Mood::Waits if faults.iter().any(stops_events) => (Urgency::Trouble, "stuck"),
-            Mood::Waits if !faults.is_empty() => (Urgency::Trouble, "not ready"),
-            Mood::Waits if matches!(pipeline.source, State::StandBy { .. }) => (Urgency::Inactive, "stand-by"),
-            Mood::Waits => (Urgency::Inactive, pipeline.source.name()),
+            StatusSeverity::Bad => (Urgency::Trouble, "failed"),
+            StatusSeverity::Good => return Self::from_ready_report(pipeline, trend),
+            StatusSeverity::Waits if faults.iter().any(stops_events) => (Urgency::Trouble, "stuck"),
+            StatusSeverity::Waits if !faults.is_empty() => (Urgency::Trouble, "not ready"),
+            StatusSeverity::Waits if matches!(pipeline.source, State::StandBy { .. }) => {
+                (Urgency::Inactive, "stand-by")
+            }
+            StatusSeverity::Waits => (Urgency::Inactive, pipeline.source.name()),
         };
         Self {
             level,

@@ -3,9 +3,9 @@
 use std::fmt::{self, Write as _};
 
 /// Shows a text safely inside an element or a quoted attribute.
-pub(super) struct Escaped<'a>(pub(super) &'a str);
+pub(super) struct HtmlEscaped<'a>(pub(super) &'a str);
 
-impl fmt::Display for Escaped<'_> {
+impl fmt::Display for HtmlEscaped<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.chars().try_for_each(|c| match c {
             '&' => f.write_str("&amp;"),
@@ -21,12 +21,12 @@ impl fmt::Display for Escaped<'_> {
 /// An escaped message, in which text between two backticks is shown as code.
 pub(super) fn render_message(text: &str) -> String {
     if !text.matches('`').count().is_multiple_of(2) {
-        return Escaped(text).to_string();
+        return HtmlEscaped(text).to_string();
     }
     let parts = text.split('`').zip([false, true].into_iter().cycle());
     let parts = parts.map(|(part, is_code)| match is_code {
-        true => format!("<code>{}</code>", Escaped(part)),
-        false => Escaped(part).to_string(),
+        true => format!("<code>{}</code>", HtmlEscaped(part)),
+        false => HtmlEscaped(part).to_string(),
     });
     parts.collect()
 }

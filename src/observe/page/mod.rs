@@ -13,7 +13,7 @@ mod remedy;
 use tokio::time::Instant;
 
 use self::health::Health;
-use self::html::{Escaped, fill_template};
+use self::html::{HtmlEscaped, fill_template};
 use super::facts::format_utc_time;
 use super::history::Trend;
 use super::report::{PipelineReport, Report};
@@ -60,7 +60,7 @@ pub(super) fn render(report: &Report, trends: &[Trend], query: PageQuery<'_>) ->
         ("home", query.link_to(None)),
         ("summary", overview::render_summary(&views)),
         ("main", render_main_content(report, &views, query)),
-        ("version", Escaped(&report.version).to_string()),
+        ("version", HtmlEscaped(&report.version).to_string()),
         ("now", format_utc_time(report.now)),
         (
             "switch",
@@ -78,11 +78,11 @@ fn render_main_content(report: &Report, views: &[PipelineView<'_>], query: PageQ
     }
     let mut text = String::new();
     if let Some(name) = query.unknown_pipeline(report) {
-        text += &format!("<nav>There is no pipeline <b>{}</b>.</nav>", Escaped(name));
+        text += &format!("<nav>There is no pipeline <b>{}</b>.</nav>", HtmlEscaped(name));
     }
     if let Some(group) = &report.group {
         let lines = super::text::render_group(group);
-        let lines: Vec<String> = lines.lines().map(|line| Escaped(line).to_string()).collect();
+        let lines: Vec<String> = lines.lines().map(|line| HtmlEscaped(line).to_string()).collect();
         text += &format!(r#"<nav aria-label="Group">{}</nav>"#, lines.join("<br>"));
     }
     if views.len() > 1 {

@@ -2,7 +2,7 @@
 
 use super::figures::{format_count_with_noun, format_duration, format_rate};
 use super::health::Urgency;
-use super::html::Escaped;
+use super::html::HtmlEscaped;
 use super::{PageQuery, PipelineView, graph, remedy};
 use crate::status::PipelinePart;
 
@@ -64,7 +64,7 @@ fn render_alarm(group: &[&PipelineView<'_>], query: PageQuery<'_>) -> String {
     };
     let names = group.iter().map(|view| {
         let name = &view.report.name;
-        format!(r#"<a href="{}">{}</a> "#, query.link_to(Some(name)), Escaped(name))
+        format!(r#"<a href="{}">{}</a> "#, query.link_to(Some(name)), HtmlEscaped(name))
     });
     let names: String = names.collect();
     let ages = group.iter().map(|view| view.report.oldest_unpublished_seconds);
@@ -89,7 +89,7 @@ fn render_tile(view: &PipelineView<'_>, query: PageQuery<'_>) -> String {
         Urgency::Fine => format_rate(view.report.published_per_second),
         _ => word.to_owned(),
     };
-    let (link, name) = (query.link_to(Some(&view.report.name)), Escaped(&view.report.name));
+    let (link, name) = (query.link_to(Some(&view.report.name)), HtmlEscaped(&view.report.name));
     let (class, sign, sparkline) = (level.css_class(), level.icon_html(), graph::sparkline(view));
     format!(
         "<a class=\"tile {class}\" href=\"{link}\" title=\"{name}: {word}\">{sign}<b>{name}</b><span>{figure}</span>\

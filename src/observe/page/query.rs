@@ -1,6 +1,6 @@
 //! Parses and builds the query string of the status page, such as `?pipeline=orders&refresh=off`.
 
-use super::html::Escaped;
+use super::html::HtmlEscaped;
 use crate::observe::report::Report;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,6 +30,6 @@ impl<'a> PageQuery<'a> {
         let pipeline = pipeline.map(|name| format!("pipeline={name}"));
         let refresh = (!self.refreshes).then(|| "refresh=off".to_owned());
         let pairs: Vec<String> = pipeline.into_iter().chain(refresh).collect();
-        format!("?{}", Escaped(&pairs.join("&")))
+        format!("?{}", HtmlEscaped(&pairs.join("&")))
     }
 }

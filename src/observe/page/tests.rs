@@ -2,23 +2,23 @@ use super::health::Urgency;
 use super::*;
 use crate::observe::facts::status_detail_lines;
 use crate::observe::history::{STEP, TrendPoint};
-use crate::observe::ready::ReadyBounds;
+use crate::observe::ready::ReadinessLimits;
 use crate::observe::report::tests::eventful;
-use crate::status::{PipelineStatus, RetainedLog, SourceView, State};
+use crate::status::{PipelineStatus, RetainedLog, SourceStatus, State};
 
 /// The report of a pipeline that streams, after this change to its status.
 fn streaming(name: &str, change: impl FnOnce(&PipelineStatus)) -> PipelineReport {
     let status = PipelineStatus::with_single_sink(name, "k1", None, Default::default(), Default::default());
-    SourceView::new(status.clone()).record_stream_start();
+    SourceStatus::new(status.clone()).record_stream_start();
     change(&status);
-    Report::from_pipelines([&*status], &ReadyBounds::default())
+    Report::from_pipelines([&*status], &ReadinessLimits::default())
         .pipelines
         .remove(0)
 }
 
 fn stuck(name: &str, cause: &str) -> PipelineReport {
     streaming(name, |status| {
-        status.set_sink_trouble(Some(cause.to_owned()));
+        status.set_sink_problem(Some(cause.to_owned()));
     })
 }
 
@@ -53,7 +53,7 @@ fn full_hour() -> Trend {
 #[test]
 fn all_untrusted_text_on_the_page_is_html_escaped() {
     const BAD: &str = "\"'><script>`<script>`&{{version}}";
-    let mut pipeline = Report::from_pipelines([&*eventful()], &ReadyBounds::default())
+    let mut pipeline = Report::from_pipelines([&*eventful()], &ReadinessLimits::default())
         .pipelines
         .remove(0);
     pipeline.name = BAD.to_owned();
@@ -80,7 +80,7 @@ fn all_untrusted_text_on_the_page_is_html_escaped() {
 
 #[test]
 fn the_details_show_status_lines_the_failing_stage_and_dead_letters() {
-    let pipeline = Report::from_pipelines([&*eventful()], &ReadyBounds::default())
+    let pipeline = Report::from_pipelines([&*eventful()], &ReadinessLimits::default())
         .pipelines
         .remove(0);
     let page = page(vec![pipeline.clone()], &full_hour(), "");
@@ -121,7 +121,7 @@ fn each_pipeline_state_maps_to_an_urgency_and_a_label() {
     let paused = streaming("p", |status| assert!(status.set_paused(true)));
     let no_broker_at_start = streaming("p", |status| {
         status.enter_state(State::Starting);
-        status.set_sink_trouble(Some(reason()));
+        status.set_sink_problem(Some(reason()));
     });
     for (pipeline, level, word) in [
         (entered(State::Failed { reason: reason() }), Urgency::Trouble, "failed"),

@@ -8,7 +8,7 @@ use super::event_position::PositionDetails;
 use super::masks::AppliedMasks;
 use super::rows::RowShape;
 use crate::model::event::Change;
-use crate::processors::{Problem, ProcessError};
+use crate::processors::{EventProblem, ProcessError};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct EventContext {
@@ -24,13 +24,13 @@ pub(super) struct EventContext {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) masked: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) damage: Option<Damage>,
+    pub(super) damage: Option<IncompleteReason>,
 }
 
 /// Why a dead letter does not hold its whole event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Damage {
+pub(crate) enum IncompleteReason {
     #[error("the source could read only a part of the dead letter's event")]
     Unreadable,
     #[error(
@@ -57,8 +57,8 @@ impl EventContext {
                 Change::Message(_) | Change::Oversized(_) | Change::Unreadable(_) => None,
             },
             damage: match *error.problem {
-                Problem::Unreadable { .. } => Some(Damage::Unreadable),
-                _ => masked.is_none().then_some(Damage::HalfMasked),
+                EventProblem::Unreadable { .. } => Some(IncompleteReason::Unreadable),
+                _ => masked.is_none().then_some(IncompleteReason::HalfMasked),
             },
             masked: masked.unwrap_or_default(),
         }

@@ -3,23 +3,23 @@
 //! A dead letter holds the masked event, and lists the rules that it has been through. A replay leaves those rules out and applies
 //! all others, also new ones. A rule is known by its action and path, so it may move within the file.
 
-use crate::config::pipeline::{Mask, MaskAction, MaskRule, Processor};
+use crate::config::pipeline::{MaskAction, MaskConfig, MaskRule, ProcessorConfig};
 use crate::config::syntax::path::PathStep;
 use crate::model::event::{Change, ChangeEvent};
 use crate::processors::ProcessError;
-use crate::processors::subject::Subject;
+use crate::processors::subject::InspectedChange;
 
 /// A pipeline's masks, each with its number among the processors.
 #[derive(Debug, Default)]
-pub(super) struct AppliedMasks(Vec<(usize, Mask)>);
+pub(super) struct AppliedMasks(Vec<(usize, MaskConfig)>);
 
 impl AppliedMasks {
-    pub(super) fn new(processors: &[Processor]) -> Self {
+    pub(super) fn new(processors: &[ProcessorConfig]) -> Self {
         let masks = processors
             .iter()
             .enumerate()
             .filter_map(|(at, processor)| match processor {
-                Processor::Mask(mask) => Some((at, Mask::clone(mask))),
+                ProcessorConfig::Mask(mask) => Some((at, MaskConfig::clone(mask))),
                 _ => None,
             });
         Self(masks.collect())
@@ -57,10 +57,16 @@ impl AppliedMasks {
 /// Takes the `applied` rules out of the processors.
 ///
 /// Filters and validations in front of such a rule go too: the event has passed them, and they are written for unmasked values.
-pub(super) fn remove_applied_rules(processors: &mut Vec<Processor>, event: &ChangeEvent, mut applied: Vec<String>) {
+pub(super) fn remove_applied_rules(
+    processors: &mut Vec<ProcessorConfig>,
+    event: &ChangeEvent,
+    mut applied: Vec<String>,
+) {
     let mut passed = 0;
     for (at, processor) in processors.iter_mut().enumerate() {
-        let Processor::Mask(mask) = processor else { continue };
+        let ProcessorConfig::Mask(mask) = processor else {
+            continue;
+        };
         if !mask_applies_to(mask, event) {
             continue;
         }
@@ -79,9 +85,9 @@ pub(super) fn remove_applied_rules(processors: &mut Vec<Processor>, event: &Chan
     processors.retain(|processor| {
         at += 1;
         match processor {
-            Processor::Mask(mask) => !mask.rules.is_empty(),
-            Processor::Outbox(_) => true,
-            Processor::Filter(_) | Processor::Validate(_) => at > passed,
+            ProcessorConfig::Mask(mask) => !mask.rules.is_empty(),
+            ProcessorConfig::Outbox(_) => true,
+            ProcessorConfig::Filter(_) | ProcessorConfig::Validate(_) => at > passed,
         }
     });
 }
@@ -105,6 +111,7 @@ pub(super) fn rule_name(MaskRule { path, action }: &MaskRule) -> String {
     }
 }
 
-fn mask_applies_to(mask: &Mask, event: &ChangeEvent) -> bool {
-    Subject::from_event(event).is_some_and(|subject| mask.tables.is_empty() || subject.matches_any(&mask.tables))
+fn mask_applies_to(mask: &MaskConfig, event: &ChangeEvent) -> bool {
+    InspectedChange::from_event(event)
+        .is_some_and(|subject| mask.tables.is_empty() || subject.matches_any(&mask.tables))
 }

@@ -25,18 +25,18 @@ use sha2::{Digest, Sha256};
 
 use super::ProcessError;
 use super::envelope::ChangeWriter;
-use crate::config::pipeline::HeadersAs;
+use crate::config::pipeline::HeaderEncoding;
 use crate::config::{OversizedDeadLetter, Pipeline, pipeline};
 use crate::json::{decode_string, write_hex};
-use crate::model::dead_letter::{DeadLetter, DeadLetterReason, RawOrigin, Stub};
+use crate::model::dead_letter::{DeadLetter, DeadLetterReason, OmittedValue, RawOrigin};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
-use crate::model::event::{Change, ChangeEvent, Origin, Selection};
+use crate::model::event::{Change, ChangeEvent, ChangeOrigin, SelectedAs};
 use crate::model::position::EventPosition;
 use crate::model::record::Record;
 use context::EventContext;
 use masks::AppliedMasks;
 
-pub(crate) use revival::Revived;
+pub(crate) use revival::RestoredEvent;
 
 /// Maximum size in bytes of a text that is truncated, such as the error text.
 const MAX_TEXT: usize = 1024;
@@ -46,7 +46,7 @@ const MAX_STUB_HEADERS: usize = 4096;
 
 /// Builds dead letters according to the pipeline file.
 #[derive(Debug)]
-pub struct DeadLetters {
+pub struct DeadLetterBuilder {
     /// The dead-letter topic; empty if dead letters are kept in a file.
     topic: Arc<str>,
     oversized: OversizedDeadLetter,
@@ -54,7 +54,7 @@ pub struct DeadLetters {
     source: String,
     sink: String,
     /// Name and format of the event id header of each outbox processor.
-    id_headers: Vec<(String, HeadersAs)>,
+    id_headers: Vec<(String, HeaderEncoding)>,
     changes: ChangeWriter,
     masks: AppliedMasks,
 }
@@ -80,7 +80,7 @@ pub enum DeadLetterError {
     StubTooLarge { topic: Arc<str>, bytes: usize },
 }
 
-impl DeadLetters {
+impl DeadLetterBuilder {
     /// Returns `None` if the pipeline has no dead letters configured.
     pub fn new(pipeline: &Pipeline) -> Option<Self> {
         let config = pipeline.dead_letter.as_ref()?;
@@ -114,8 +114,8 @@ impl DeadLetters {
             Change::Row(row) => {
                 let table = format!("{}.{}", row.table.schema, row.table.name);
                 let value = match event.selection {
-                    Selection::Outbox => self.changes.row_to_json_lenient(event, row),
-                    Selection::Table => self.changes.change_to_json_lenient(event, row),
+                    SelectedAs::Outbox => self.changes.row_to_json_lenient(event, row),
+                    SelectedAs::Table => self.changes.change_to_json_lenient(event, row),
                 };
                 (Some(RawOrigin::Table(table)), value)
             }
@@ -123,13 +123,13 @@ impl DeadLetters {
                 if self.oversized == OversizedDeadLetter::Halt {
                     return Err(DeadLetterError::Discarded);
                 }
-                stub = Some(Stub {
+                stub = Some(OmittedValue {
                     bytes: oversized.bytes,
                     sha256: None,
                 });
                 let origin = match &oversized.origin {
-                    Origin::Prefix(prefix) => RawOrigin::Prefix(prefix.clone()),
-                    Origin::Table(table) => RawOrigin::Table(table.clone()),
+                    ChangeOrigin::Prefix(prefix) => RawOrigin::Prefix(prefix.clone()),
+                    ChangeOrigin::Table(table) => RawOrigin::Table(table.clone()),
                 };
                 (Some(origin), Bytes::new())
             }
@@ -146,7 +146,7 @@ impl DeadLetters {
             about: outline.about.clone(),
         };
         let (reason, detail) = error.problem.dead_letter_reason();
-        let why = Why {
+        let why = DeadLetterCause {
             reason,
             detail,
             error: error.to_string(),
@@ -181,7 +181,7 @@ impl DeadLetters {
             | DeliveryErrorKind::Fatal
             | DeliveryErrorKind::PartlyWritten => RecordFault::Refused,
         };
-        let why = Why {
+        let why = DeadLetterCause {
             reason: DeadLetterReason::from_delivery_error(error),
             detail: detail.label(),
             error: error.to_string(),
@@ -201,7 +201,7 @@ impl DeadLetters {
     ///
     /// # Errors
     /// When stubs are not allowed, or the dead letter is a stub already.
-    pub fn shrink_to_stub(&self, mut dead_letter: DeadLetter) -> Result<DeadLetter, DeadLetterError> {
+    pub fn shrink_by_omitting_value(&self, mut dead_letter: DeadLetter) -> Result<DeadLetter, DeadLetterError> {
         let (topic, bytes) = (Arc::clone(&self.topic), dead_letter.to_record().byte_len());
         if dead_letter.stub.is_some() {
             return Err(DeadLetterError::StubTooLarge { topic, bytes });
@@ -220,7 +220,7 @@ impl DeadLetters {
         record.key.take_if(|key| key.len() > MAX_STUB_KEY);
         // Empty rather than null, which a compacted topic would take for a deletion.
         let value = record.value.replace(Bytes::new());
-        dead_letter.stub = Some(Stub {
+        dead_letter.stub = Some(OmittedValue {
             bytes: value.as_ref().map_or(0, |value| value.len() as u64),
             sha256: value.map(|value| {
                 let mut hash = Vec::with_capacity(64);
@@ -254,7 +254,7 @@ impl DeadLetters {
     }
 
     /// Builds a dead letter around a record, with the fields that every dead letter has.
-    fn wrap_record(&self, record: Record, why: Why, at: &EventPosition, now: SystemTime) -> DeadLetter {
+    fn wrap_record(&self, record: Record, why: DeadLetterCause, at: &EventPosition, now: SystemTime) -> DeadLetter {
         let position = at.to_string();
         let in_header = record.headers.iter().find_map(|header| {
             let (_, form) = self.id_headers.iter().find(|(name, _)| **name == *header.name)?;
@@ -283,18 +283,20 @@ impl DeadLetters {
     }
 }
 
-fn id_header(processor: &pipeline::Processor) -> Option<(String, HeadersAs)> {
+fn id_header(processor: &pipeline::ProcessorConfig) -> Option<(String, HeaderEncoding)> {
     match processor {
-        pipeline::Processor::Outbox(outbox) => Some((outbox.header_names.event_id.clone()?, outbox.headers_as)),
-        pipeline::Processor::Filter(_) | pipeline::Processor::Mask(_) | pipeline::Processor::Validate(_) => None,
+        pipeline::ProcessorConfig::Outbox(outbox) => Some((outbox.header_names.event_id.clone()?, outbox.headers_as)),
+        pipeline::ProcessorConfig::Filter(_)
+        | pipeline::ProcessorConfig::Mask(_)
+        | pipeline::ProcessorConfig::Validate(_) => None,
     }
 }
 
 /// Extracts the event id as plain text from a header value in the given format.
-fn id_text(value: &Bytes, form: HeadersAs) -> Bytes {
+fn id_text(value: &Bytes, form: HeaderEncoding) -> Bytes {
     let text = match form {
-        HeadersAs::Text => None,
-        HeadersAs::Json => std::str::from_utf8(value)
+        HeaderEncoding::Text => None,
+        HeaderEncoding::Json => std::str::from_utf8(value)
             .ok()
             .and_then(|json| decode_string(json).ok()),
     };
@@ -302,7 +304,7 @@ fn id_text(value: &Bytes, form: HeadersAs) -> Bytes {
 }
 
 /// The cause of a dead letter.
-struct Why {
+struct DeadLetterCause {
     reason: DeadLetterReason,
     detail: &'static str,
     error: String,

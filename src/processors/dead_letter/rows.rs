@@ -13,9 +13,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::json;
-use crate::model::event::{Operation, RowChange, Selection};
+use crate::model::event::{Operation, RowChange, SelectedAs};
 use crate::model::hex;
-use crate::model::row::{Column, ColumnKind, NameCase, Row, Table, Value};
+use crate::model::row::{CellValue, Column, ColumnKind, NameCase, Row, Table};
 
 /// Everything about a row's change but the cells that its JSON holds.
 #[derive(Debug, Serialize, Deserialize)]
@@ -39,7 +39,7 @@ pub(super) struct RowShape {
 
 /// Name, kind, and whether it is part of the key.
 #[derive(Debug, Serialize, Deserialize)]
-struct StoredColumn(String, #[serde(with = "StoredKind")] ColumnKind, bool);
+struct StoredColumn(String, #[serde(with = "StoredColumnKind")] ColumnKind, bool);
 
 #[derive(Serialize, Deserialize)]
 #[serde(remote = "Operation", rename_all = "lowercase")]
@@ -52,7 +52,7 @@ enum StoredOperation {
 
 #[derive(Serialize, Deserialize)]
 #[serde(remote = "ColumnKind", rename_all = "lowercase")]
-enum StoredKind {
+enum StoredColumnKind {
     Boolean,
     Integer,
     Float,
@@ -75,34 +75,34 @@ enum StoredCell {
 }
 
 impl StoredCell {
-    fn from_value(value: &Value) -> Self {
+    fn from_value(value: &CellValue) -> Self {
         match value {
-            Value::Null => Self::Null,
-            Value::Text(text) => Self::Text(STANDARD.encode(text)),
-            Value::Bytes(bytes) => Self::Bytes(STANDARD.encode(bytes)),
-            Value::Unchanged => Self::Unchanged,
-            Value::Absent => Self::Absent,
+            CellValue::Null => Self::Null,
+            CellValue::Text(text) => Self::Text(STANDARD.encode(text)),
+            CellValue::Bytes(bytes) => Self::Bytes(STANDARD.encode(bytes)),
+            CellValue::Unchanged => Self::Unchanged,
+            CellValue::Absent => Self::Absent,
         }
     }
 
-    fn to_value(&self) -> Option<Value> {
+    fn to_value(&self) -> Option<CellValue> {
         Some(match self {
-            Self::Null => Value::Null,
-            Self::Text(text) => Value::Text(STANDARD.decode(text).ok()?.into()),
-            Self::Bytes(bytes) => Value::Bytes(STANDARD.decode(bytes).ok()?.into()),
-            Self::Unchanged => Value::Unchanged,
-            Self::Absent => Value::Absent,
+            Self::Null => CellValue::Null,
+            Self::Text(text) => CellValue::Text(STANDARD.decode(text).ok()?.into()),
+            Self::Bytes(bytes) => CellValue::Bytes(STANDARD.decode(bytes).ok()?.into()),
+            Self::Unchanged => CellValue::Unchanged,
+            Self::Absent => CellValue::Absent,
         })
     }
 }
 
 impl RowShape {
     /// `value` is the JSON that the dead letter has for the change.
-    pub(super) fn from_change(change: &RowChange, selection: Selection, value: &[u8]) -> Self {
+    pub(super) fn from_change(change: &RowChange, selection: SelectedAs, value: &[u8]) -> Self {
         let table = &change.table;
         let columns = table.columns.iter();
         let mut shape = Self {
-            outbox: selection == Selection::Outbox,
+            outbox: selection == SelectedAs::Outbox,
             op: change.operation,
             database: table.database.clone(),
             schema: table.schema.clone(),
@@ -153,7 +153,7 @@ impl RowShape {
     }
 
     /// `None` if the shape is damaged.
-    pub(super) fn rebuild_change(&self, value: &[u8]) -> Option<(Selection, RowChange)> {
+    pub(super) fn rebuild_change(&self, value: &[u8]) -> Option<(SelectedAs, RowChange)> {
         let row = |member, kept: &Option<Vec<(usize, StoredCell)>>| {
             let Some(kept) = kept else { return Some(None) };
             let mut values = self.parse_cells(value, member);
@@ -187,16 +187,16 @@ impl RowShape {
         };
         Some((
             if self.outbox {
-                Selection::Outbox
+                SelectedAs::Outbox
             } else {
-                Selection::Table
+                SelectedAs::Table
             },
             change,
         ))
     }
 
     /// One cell for each column, as far as the JSON gives it. `member` names the row in a change envelope.
-    fn parse_cells(&self, value: &[u8], member: &str) -> Vec<Value> {
+    fn parse_cells(&self, value: &[u8], member: &str) -> Vec<CellValue> {
         let object = std::str::from_utf8(value).ok().and_then(|text| match self.outbox {
             true => Some(text),
             false => json::find_member(text, member),
@@ -205,7 +205,7 @@ impl RowShape {
         let cell = |StoredColumn(name, kind, _): &StoredColumn| parse_json_cell(written.get(name)?, *kind);
         self.columns
             .iter()
-            .map(|column| cell(column).unwrap_or(Value::Absent))
+            .map(|column| cell(column).unwrap_or(CellValue::Absent))
             .collect()
     }
 }
@@ -222,13 +222,13 @@ fn parse_json_members(object: &str) -> Option<Vec<(String, &str)>> {
     found.ok().map(|()| members)
 }
 
-fn parse_json_cell(written: &str, kind: ColumnKind) -> Option<Value> {
-    let text = |text: &str| Some(Value::Text(Bytes::copy_from_slice(text.as_bytes())));
+fn parse_json_cell(written: &str, kind: ColumnKind) -> Option<CellValue> {
+    let text = |text: &str| Some(CellValue::Text(Bytes::copy_from_slice(text.as_bytes())));
     match (kind, written) {
-        (_, "null") => Some(Value::Null),
+        (_, "null") => Some(CellValue::Null),
         (ColumnKind::Boolean, "true") => text("t"),
         (ColumnKind::Boolean, "false") => text("f"),
-        (ColumnKind::Binary, _) => parse_json_hex_bytes(written).map(Value::Bytes),
+        (ColumnKind::Binary, _) => parse_json_hex_bytes(written).map(CellValue::Bytes),
         (kind, _) if kind != ColumnKind::Json && written.starts_with('"') => text(&json::decode_string(written).ok()?),
         _ => text(written),
     }

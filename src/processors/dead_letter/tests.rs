@@ -5,10 +5,10 @@ use proptest::prelude::*;
 use super::*;
 use crate::config::pipeline;
 use crate::model::dead_letter::dead_letter_headers::*;
-use crate::model::event::{Operation, Oversized};
+use crate::model::event::{Operation, OversizedChange};
 use crate::model::record::Header;
-use crate::model::row::{ColumnKind, Value};
-use crate::processors::Chain;
+use crate::model::row::{CellValue, ColumnKind};
+use crate::processors::ProcessorChain;
 use crate::processors::tests::sample::*;
 use crate::stores::dead_letters::StoredDeadLetter;
 
@@ -16,14 +16,14 @@ const POSITION_TEXT: &str = "00000016B374D848-00000016B374D800-2";
 const CONTEXT_TEXT: &str =
     r#"{"commit_time_us":1700000000123456,"place":{"postgres":{"base":97500057600,"last_event_end":0,"xid":731}}}"#;
 
-fn letters(oversized: OversizedDeadLetter) -> DeadLetters {
-    DeadLetters {
+fn letters(oversized: OversizedDeadLetter) -> DeadLetterBuilder {
+    DeadLetterBuilder {
         topic: Arc::from("events.dead"),
         oversized,
         pipeline: "orders".to_owned(),
         source: "pg1".to_owned(),
         sink: "k".to_owned(),
-        id_headers: vec![("df-event-id".to_owned(), HeadersAs::Text)],
+        id_headers: vec![("df-event-id".to_owned(), HeaderEncoding::Text)],
         changes: ChangeWriter::native("pg1"),
         masks: AppliedMasks::default(),
     }
@@ -32,20 +32,20 @@ fn letters(oversized: OversizedDeadLetter) -> DeadLetters {
 #[test]
 fn an_event_id_is_decoded_from_a_text_or_json_header() {
     let id = |form, value: &'static str| id_text(&Bytes::from_static(value.as_bytes()), form);
-    assert_eq!(id(HeadersAs::Text, r#""7f""#), r#""7f""#);
-    assert_eq!(id(HeadersAs::Json, r#""7\u0066""#), "7f");
-    assert_eq!(id(HeadersAs::Json, "42"), "42");
+    assert_eq!(id(HeaderEncoding::Text, r#""7f""#), r#""7f""#);
+    assert_eq!(id(HeaderEncoding::Json, r#""7\u0066""#), "7f");
+    assert_eq!(id(HeaderEncoding::Json, "42"), "42");
 }
 
 fn now() -> SystemTime {
     UNIX_EPOCH + Duration::from_millis(1_800_000_000_042)
 }
 
-fn error(mut chain: Chain, event: ChangeEvent) -> ProcessError {
+fn error(mut chain: ProcessorChain, event: ChangeEvent) -> ProcessError {
     chain.process(event).expect_err("an error")
 }
 
-fn dead_lettered(chain: Chain, event: ChangeEvent) -> Record {
+fn dead_lettered(chain: ProcessorChain, event: ChangeEvent) -> Record {
     let error = error(chain, event);
     letters(OversizedDeadLetter::Halt)
         .build_for_event(&error, now())
@@ -150,7 +150,7 @@ fn the_dead_letter_of_a_tombstone_has_no_value() {
 #[test]
 fn the_dead_letter_of_an_unroutable_message_keeps_its_content_key_and_headers() {
     let content = "{\"id\": \"7f\",\"aggregate_id\":42, \"event_type\":\"Created\",\"trace\":\"t\",\"payload\":{}}";
-    let config = pipeline::Outbox {
+    let config = pipeline::OutboxConfig {
         default_topic: None,
         topic: Some(rule("${aggregate_type}.${event_type}")),
         additional_headers: vec![("x-trace".to_owned(), "trace".to_owned())],
@@ -190,7 +190,7 @@ fn the_dead_letter_of_an_unroutable_message_keeps_its_content_key_and_headers() 
 
 #[test]
 fn the_dead_letter_of_an_event_that_lacks_a_field_names_its_destination() {
-    let config = pipeline::Outbox {
+    let config = pipeline::OutboxConfig {
         topic: Some(rule("orders.${event_type}")),
         ..outbox()
     };
@@ -204,7 +204,7 @@ fn the_dead_letter_of_an_event_that_lacks_a_field_names_its_destination() {
 
 #[test]
 fn a_missing_field_in_strict_mode_is_a_schema_violation() {
-    let config = || pipeline::Outbox {
+    let config = || pipeline::OutboxConfig {
         strict: true,
         topic: Some(rule("orders")),
         ..outbox()
@@ -220,7 +220,7 @@ fn a_missing_field_in_strict_mode_is_a_schema_violation() {
 
 #[test]
 fn a_non_text_field_leaves_the_other_fields_in_the_dead_letter_headers() {
-    let config = pipeline::Outbox {
+    let config = pipeline::OutboxConfig {
         key: Some(template("${aggregate_type}-${aggregate_id}")),
         additional_headers: vec![("x".to_owned(), "event_type".to_owned())],
         ..outbox()
@@ -238,7 +238,7 @@ fn a_non_text_field_leaves_the_other_fields_in_the_dead_letter_headers() {
 
 #[test]
 fn a_message_that_matches_no_processor_uses_its_position_as_event_id() {
-    let config = pipeline::Outbox {
+    let config = pipeline::OutboxConfig {
         tables: vec![pattern("orders")],
         ..outbox()
     };
@@ -252,16 +252,20 @@ fn a_message_that_matches_no_processor_uses_its_position_as_event_id() {
 
 #[test]
 fn an_outbox_row_is_dead_lettered_as_a_json_object_even_with_non_utf8_cells() {
-    let not_text = || Value::Text(Bytes::from_static(b"a\xff"));
+    let not_text = || CellValue::Text(Bytes::from_static(b"a\xff"));
     let row = outbox_row(&[
         ("id", ColumnKind::Uuid, text("7f")),
         ("aggregate_id", ColumnKind::Text, text("42")),
         ("aggregate_type", ColumnKind::Text, not_text()),
         ("number", ColumnKind::Integer, text("18446744073709551615")),
         ("payload", ColumnKind::Json, text("{\"a\": 1.50, \"a\": null}")),
-        ("data", ColumnKind::Binary, Value::Bytes(Bytes::from_static(b"\0\xff"))),
-        ("none", ColumnKind::Text, Value::Null),
-        ("absent", ColumnKind::Text, Value::Absent),
+        (
+            "data",
+            ColumnKind::Binary,
+            CellValue::Bytes(Bytes::from_static(b"\0\xff")),
+        ),
+        ("none", ColumnKind::Text, CellValue::Null),
+        ("absent", ColumnKind::Text, CellValue::Absent),
     ]);
     let letter = dead_lettered(only(outbox()), row);
     assert_eq!(
@@ -278,10 +282,10 @@ fn an_outbox_row_is_dead_lettered_as_a_json_object_even_with_non_utf8_cells() {
 fn an_ordinary_row_is_dead_lettered_in_its_envelope() {
     let table = table("orders", &[("id", ColumnKind::Integer), ("note", ColumnKind::Text)]);
     let values = |note| Some(vec![text("1"), note]);
-    let not_text = Value::Text(Bytes::from_static(b"\xff"));
+    let not_text = CellValue::Text(Bytes::from_static(b"\xff"));
     let before_and_after = (values(text("old")), values(not_text));
     let event = row(
-        Selection::Table,
+        SelectedAs::Table,
         Operation::Update,
         &table,
         before_and_after.0,
@@ -299,7 +303,7 @@ fn an_ordinary_row_is_dead_lettered_in_its_envelope() {
 
 #[test]
 fn the_error_header_omits_event_content_and_is_truncated_to_1_kib() {
-    let config = pipeline::Outbox {
+    let config = pipeline::OutboxConfig {
         topic: Some(rule("${event_type}")),
         ..outbox()
     };
@@ -312,19 +316,19 @@ fn the_error_header_omits_event_content_and_is_truncated_to_1_kib() {
     assert_eq!(header(&letter, "tailpost-dlq-topic"), None);
 }
 
-fn oversized(origin: Origin) -> ProcessError {
-    let oversized = Oversized {
+fn oversized(origin: ChangeOrigin) -> ProcessError {
+    let oversized = OversizedChange {
         outline: None,
         origin,
         bytes: 70_000_000,
         limit: 67_108_864,
     };
-    error(only(outbox()), event(Selection::Outbox, Change::Oversized(oversized)))
+    error(only(outbox()), event(SelectedAs::Outbox, Change::Oversized(oversized)))
 }
 
 #[test]
 fn a_discarded_oversized_event_halts_or_is_dead_lettered_without_its_value() {
-    let error = oversized(Origin::Prefix("outbox".to_owned()));
+    let error = oversized(ChangeOrigin::Prefix("outbox".to_owned()));
     let halted = letters(OversizedDeadLetter::Halt).build_for_event(&error, now());
     assert_eq!(halted, Err(DeadLetterError::Discarded));
     let mut letters = letters(OversizedDeadLetter::Stub);
@@ -336,10 +340,10 @@ fn a_discarded_oversized_event_halts_or_is_dead_lettered_without_its_value() {
         ["oversized", "outbox", "true", "70000000"].map(|text| Some(text.to_owned()))
     );
     assert_eq!(header(&letter, "tailpost-dlq-sha256"), None);
-    let error = oversized(Origin::Table("shop.outbox".to_owned()));
+    let error = oversized(ChangeOrigin::Table("shop.outbox".to_owned()));
     let letter = letters.build_for_event(&error, now()).unwrap();
     assert_eq!(header(&letter.to_record(), "tailpost-dlq-table"), Some("shop.outbox"));
-    let refused = letters.shrink_to_stub(letter);
+    let refused = letters.shrink_by_omitting_value(letter);
     assert!(
         matches!(refused, Err(DeadLetterError::StubTooLarge { .. })),
         "{refused:?}"
@@ -350,7 +354,7 @@ fn a_discarded_oversized_event_halts_or_is_dead_lettered_without_its_value() {
 fn shrinking_a_dead_letter_replaces_its_value_with_size_and_sha256_headers() {
     let letter = rejected(record());
     let stub = letters(OversizedDeadLetter::Stub)
-        .shrink_to_stub(letter.clone())
+        .shrink_by_omitting_value(letter.clone())
         .unwrap();
     let (letter, stub) = (letter.to_record(), stub.to_record());
     assert_eq!(stub.value.as_deref(), Some(&b""[..]));
@@ -377,7 +381,7 @@ fn shrinking_a_dead_letter_replaces_its_value_with_size_and_sha256_headers() {
 fn an_oversized_dead_letter_is_shrunk_only_if_configured_and_only_once() {
     let letter = rejected(record());
     let halted = letters(OversizedDeadLetter::Halt)
-        .shrink_to_stub(letter.clone())
+        .shrink_by_omitting_value(letter.clone())
         .unwrap_err();
     for word in [
         "`events.dead`",
@@ -387,9 +391,9 @@ fn an_oversized_dead_letter_is_shrunk_only_if_configured_and_only_once() {
         assert!(halted.to_string().contains(word), "{halted}");
     }
     let letters = letters(OversizedDeadLetter::Stub);
-    let stub = letters.shrink_to_stub(letter).unwrap();
+    let stub = letters.shrink_by_omitting_value(letter).unwrap();
     assert!(matches!(
-        letters.shrink_to_stub(stub),
+        letters.shrink_by_omitting_value(stub),
         Err(DeadLetterError::StubTooLarge { .. })
     ));
     // An application's header with the same name does not mark the record as a stub.
@@ -398,7 +402,7 @@ fn an_oversized_dead_letter_is_shrunk_only_if_configured_and_only_once() {
         name: Arc::from(STUB),
         value: Some("true".into()),
     });
-    assert!(letters.shrink_to_stub(rejected(record)).is_ok());
+    assert!(letters.shrink_by_omitting_value(rejected(record)).is_ok());
 }
 
 #[test]
@@ -408,7 +412,7 @@ fn the_shrunk_dead_letter_of_a_tombstone_has_size_0_and_no_hash() {
         ..record()
     });
     let stub = letters(OversizedDeadLetter::Stub)
-        .shrink_to_stub(letter)
+        .shrink_by_omitting_value(letter)
         .unwrap()
         .to_record();
     assert_eq!(header(&stub, "tailpost-dlq-size"), Some("0"));
@@ -423,7 +427,7 @@ fn a_dead_letter_reads_the_same_from_a_file_and_from_a_topic() {
     let invalid = letters
         .build_for_event(
             &error(
-                only(pipeline::Outbox {
+                only(pipeline::OutboxConfig {
                     strict: true,
                     ..outbox()
                 }),
@@ -432,8 +436,8 @@ fn a_dead_letter_reads_the_same_from_a_file_and_from_a_topic() {
             now(),
         )
         .unwrap();
-    let discarded = letters.build_for_event(&oversized(Origin::Table("shop.outbox".to_owned())), now());
-    let stubs = [invalid.clone(), rejected(record())].map(|letter| letters.shrink_to_stub(letter).unwrap());
+    let discarded = letters.build_for_event(&oversized(ChangeOrigin::Table("shop.outbox".to_owned())), now());
+    let stubs = [invalid.clone(), rejected(record())].map(|letter| letters.shrink_by_omitting_value(letter).unwrap());
     for letter in [invalid, discarded.unwrap(), rejected(record())]
         .into_iter()
         .chain(stubs)
@@ -461,7 +465,7 @@ proptest! {
             headers: named.map(|(name, value)| Header { name: Arc::from(name), value: Some(value.into()) }).collect(),
             ..record()
         };
-        let stub = letters(OversizedDeadLetter::Stub).shrink_to_stub(rejected(record.clone())).unwrap().to_record();
+        let stub = letters(OversizedDeadLetter::Stub).shrink_by_omitting_value(rejected(record.clone())).unwrap().to_record();
         prop_assert!(stub.byte_len() < 8 << 10, "{}", stub.byte_len());
         prop_assert!(stub.key.is_none() || stub.key == record.key);
         let kept = stub.headers.iter().position(|header| &*header.name == REASON).unwrap();

@@ -8,35 +8,35 @@ use std::convert::Infallible;
 
 use crate::json;
 use crate::json::TextFault;
-use crate::model::row::{Column, ColumnKind, Value};
-use crate::processors::error::Problem;
-use crate::processors::field::Field;
+use crate::model::row::{CellValue, Column, ColumnKind};
+use crate::processors::error::EventProblem;
+use crate::processors::field::FieldValue;
 
 /// A function that writes a cell as JSON. Implementations differ in how they treat text that is not UTF-8.
-pub(super) trait CellWriter<E>: Fn(&mut Vec<u8>, &Value, &Column) -> Result<(), E> + Copy {}
+pub(super) trait CellWriter<E>: Fn(&mut Vec<u8>, &CellValue, &Column) -> Result<(), E> + Copy {}
 
-impl<E, F: Fn(&mut Vec<u8>, &Value, &Column) -> Result<(), E> + Copy> CellWriter<E> for F {}
+impl<E, F: Fn(&mut Vec<u8>, &CellValue, &Column) -> Result<(), E> + Copy> CellWriter<E> for F {}
 
-pub(super) fn write_cell_or_fail(out: &mut Vec<u8>, value: &Value, column: &Column) -> Result<(), Problem> {
-    write_cell(out, value, column.kind).map_err(|fault| Problem::NotText {
+pub(super) fn write_cell_or_fail(out: &mut Vec<u8>, value: &CellValue, column: &Column) -> Result<(), EventProblem> {
+    write_cell(out, value, column.kind).map_err(|fault| EventProblem::NotText {
         field: column.name.clone(),
         fault,
     })
 }
 
-pub(super) fn write_cell_or_hex(out: &mut Vec<u8>, value: &Value, column: &Column) -> Result<(), Infallible> {
-    if let (Err(_), Value::Text(bytes)) = (write_cell(out, value, column.kind), value) {
+pub(super) fn write_cell_or_hex(out: &mut Vec<u8>, value: &CellValue, column: &Column) -> Result<(), Infallible> {
+    if let (Err(_), CellValue::Text(bytes)) = (write_cell(out, value, column.kind), value) {
         write_bytes(out, bytes);
     }
     Ok(())
 }
 
 /// Writes a cell as JSON. On an error, nothing is written.
-fn write_cell(out: &mut Vec<u8>, value: &Value, kind: ColumnKind) -> Result<(), TextFault> {
+fn write_cell(out: &mut Vec<u8>, value: &CellValue, kind: ColumnKind) -> Result<(), TextFault> {
     match value {
-        Value::Null | Value::Unchanged | Value::Absent => out.extend_from_slice(b"null"),
-        Value::Bytes(bytes) => write_bytes(out, bytes),
-        Value::Text(text) => write_text_cell(out, text, kind)?,
+        CellValue::Null | CellValue::Unchanged | CellValue::Absent => out.extend_from_slice(b"null"),
+        CellValue::Bytes(bytes) => write_bytes(out, bytes),
+        CellValue::Text(text) => write_text_cell(out, text, kind)?,
     }
     Ok(())
 }
@@ -65,12 +65,16 @@ fn write_text_cell(out: &mut Vec<u8>, cell: &[u8], kind: ColumnKind) -> Result<(
 
 /// Writes a field as the value of a JSON member. Text always becomes a string, even if it looks like JSON. `name` is
 /// the field's name, for errors.
-pub(in crate::processors) fn write_member(out: &mut Vec<u8>, field: Field<'_>, name: &str) -> Result<(), Problem> {
+pub(in crate::processors) fn write_member(
+    out: &mut Vec<u8>,
+    field: FieldValue<'_>,
+    name: &str,
+) -> Result<(), EventProblem> {
     match field {
-        Field::Missing | Field::Null => out.extend_from_slice(b"null"),
-        Field::Json { text, .. } => out.extend_from_slice(text.as_bytes()),
-        Field::Binary(bytes) => write_bytes(out, bytes),
-        Field::Cell { text, kind } => write_text_cell(out, text, kind).map_err(|fault| Problem::NotText {
+        FieldValue::Missing | FieldValue::Null => out.extend_from_slice(b"null"),
+        FieldValue::Json { text, .. } => out.extend_from_slice(text.as_bytes()),
+        FieldValue::Binary(bytes) => write_bytes(out, bytes),
+        FieldValue::Cell { text, kind } => write_text_cell(out, text, kind).map_err(|fault| EventProblem::NotText {
             field: name.to_owned(),
             fault,
         })?,
@@ -79,23 +83,25 @@ pub(in crate::processors) fn write_member(out: &mut Vec<u8>, field: Field<'_>, n
 }
 
 /// Writes a payload as the value of a JSON member. Valid JSON is embedded unchanged, and other text becomes a string.
-pub(in crate::processors) fn write_payload(out: &mut Vec<u8>, payload: Field<'_>) -> Result<(), Problem> {
+pub(in crate::processors) fn write_payload(out: &mut Vec<u8>, payload: FieldValue<'_>) -> Result<(), EventProblem> {
     match payload {
-        Field::Missing | Field::Null => out.extend_from_slice(b"null"),
-        Field::Json { text, .. } => out.extend_from_slice(text.as_bytes()),
-        Field::Cell {
+        FieldValue::Missing | FieldValue::Null => out.extend_from_slice(b"null"),
+        FieldValue::Json { text, .. } => out.extend_from_slice(text.as_bytes()),
+        FieldValue::Cell {
             text: bytes,
             kind: ColumnKind::Text,
         }
-        | Field::Binary(bytes) => {
-            let text = std::str::from_utf8(bytes).map_err(|_| Problem::PayloadNotText)?;
+        | FieldValue::Binary(bytes) => {
+            let text = std::str::from_utf8(bytes).map_err(|_| EventProblem::PayloadNotText)?;
             if json::is_valid_json(text) {
                 out.extend_from_slice(bytes);
             } else {
                 json::write_string(out, text);
             }
         }
-        Field::Cell { text, kind } => write_text_cell(out, text, kind).map_err(|_| Problem::PayloadNotText)?,
+        FieldValue::Cell { text, kind } => {
+            write_text_cell(out, text, kind).map_err(|_| EventProblem::PayloadNotText)?
+        }
     }
     Ok(())
 }

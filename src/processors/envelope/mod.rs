@@ -13,8 +13,8 @@ use bytes::Bytes;
 pub(super) use cell::{write_member, write_payload};
 pub(super) use change::ChangeWriter;
 
-use super::error::Problem;
-use super::field::Field;
+use super::error::EventProblem;
+use super::field::FieldValue;
 use super::outbox::OutboxChange;
 use crate::config::pipeline::{self, DebeziumSchema};
 use crate::model::event::{ChangeEvent, RowChange};
@@ -37,7 +37,7 @@ pub(super) enum EnvelopeWriter {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct OutboxEvent<'a> {
     pub(super) change: OutboxChange<'a>,
-    pub(super) payload: Field<'a>,
+    pub(super) payload: FieldValue<'a>,
     /// The event's own id; `None` if the id is derived from the event's position.
     pub(super) id: Option<&'a str>,
     pub(super) event_type: Option<&'a str>,
@@ -66,7 +66,7 @@ impl EnvelopeWriter {
         event: &ChangeEvent,
         change: &RowChange,
         headers: &mut Vec<Header>,
-    ) -> Result<Bytes, Problem> {
+    ) -> Result<Bytes, EventProblem> {
         let mut out = Vec::with_capacity(change::estimate_json_size(change));
         match self {
             Self::Native(changes) => changes.write_row(&mut out, event, change)?,
@@ -87,7 +87,7 @@ impl EnvelopeWriter {
         event: &ChangeEvent,
         outbox: OutboxEvent<'_>,
         headers: &mut Vec<Header>,
-    ) -> Result<Option<Bytes>, Problem> {
+    ) -> Result<Option<Bytes>, EventProblem> {
         let mut out = Vec::with_capacity(512);
         let OutboxEvent { change, payload, .. } = outbox;
         match self {
@@ -111,7 +111,7 @@ impl EnvelopeWriter {
         outbox: impl FnOnce() -> OutboxEvent<'a>,
         value: Option<&Bytes>,
         headers: &mut Vec<Header>,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), EventProblem> {
         match self {
             Self::Native(_) | Self::Debezium { .. } => Ok(()),
             Self::CloudEvents(cloudevents) => cloudevents.push_raw_payload_headers(event, outbox(), value, headers),
@@ -119,7 +119,7 @@ impl EnvelopeWriter {
     }
 
     /// The row's key columns as a JSON object; `None` if the table or the change has no key.
-    pub(super) fn key_json(&mut self, event: &ChangeEvent, change: &RowChange) -> Result<Option<Bytes>, Problem> {
+    pub(super) fn key_json(&mut self, event: &ChangeEvent, change: &RowChange) -> Result<Option<Bytes>, EventProblem> {
         let changes = match self {
             Self::Native(changes) | Self::Debezium { changes, .. } => changes,
             Self::CloudEvents(cloudevents) => cloudevents.change_writer_mut(),

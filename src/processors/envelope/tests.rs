@@ -2,15 +2,15 @@
 
 use super::*;
 use crate::config::pipeline::Envelope as Config;
-use crate::model::event::{Operation, Selection};
+use crate::model::event::{Operation, SelectedAs};
 use crate::model::position::{EventPosition, Lsn};
-use crate::model::row::{ColumnKind, Value};
+use crate::model::row::{CellValue, ColumnKind};
 use crate::processors::tests::sample::*;
 
 const TIMES: &str = r#""ts_ms":1700000000123,"ts_us":1700000000123456,"ts_ns":1700000000123456000"#;
 
 fn value(schema: DebeziumSchema, event: ChangeEvent) -> String {
-    let outboxes = vec![pipeline::Outbox {
+    let outboxes = vec![pipeline::OutboxConfig {
         raw_payload: false,
         ..outbox()
     }];
@@ -39,7 +39,7 @@ fn each_operation_is_written_with_or_without_the_schema_wrapper() {
         (Operation::Delete, old(), None, old_json, "null"),
         (Operation::Truncate, None, None, "null", "null"),
     ] {
-        let event = || row(Selection::Table, operation, &table, before.clone(), after.clone());
+        let event = || row(SelectedAs::Table, operation, &table, before.clone(), after.clone());
         let (letter, source) = (operation.op_code(), source(ORDERS));
         let payload = format!(
             r#"{{"before":{before_json},"after":{after_json},{source},"op":"{letter}",{TIMES},"transaction":null}}"#
@@ -74,19 +74,19 @@ fn an_unchanged_unlogged_cell_gets_the_debezium_placeholder() {
         ("a", ColumnKind::Json),
         ("b", ColumnKind::Text),
     ];
-    let new = vec![text("1"), Value::Unchanged, Value::Unchanged];
+    let new = vec![text("1"), CellValue::Unchanged, CellValue::Unchanged];
     for (old, after) in [
         (
             None,
             r#"{"id":1,"a":"__debezium_unavailable_value","b":"__debezium_unavailable_value"}"#,
         ),
         (
-            Some(vec![text("1"), text("[1]"), Value::Absent]),
+            Some(vec![text("1"), text("[1]"), CellValue::Absent]),
             r#"{"id":1,"a":[1],"b":"__debezium_unavailable_value"}"#,
         ),
     ] {
         let table = table("orders", &columns);
-        let event = row(Selection::Table, Operation::Update, &table, old, Some(new.clone()));
+        let event = row(SelectedAs::Table, Operation::Update, &table, old, Some(new.clone()));
         let value = value(DebeziumSchema::Omit, event);
         assert!(value.contains(&format!(r#""after":{after},"source""#)), "{value}");
         assert!(!value.contains("unchanged"), "{value}");
@@ -96,13 +96,17 @@ fn an_unchanged_unlogged_cell_gets_the_debezium_placeholder() {
 #[test]
 fn unlogged_cells_of_an_old_row_are_null() {
     let columns = [("id", ColumnKind::Integer), ("note", ColumnKind::Text)];
-    let old = || Some(vec![text("1"), Value::Absent]);
+    let old = || Some(vec![text("1"), CellValue::Absent]);
     for (operation, new, after) in [
         (Operation::Delete, None, "null"),
         // In a new row, an absent column is omitted, because its value is unknown.
-        (Operation::Update, Some(vec![text("2"), Value::Absent]), r#"{"id":2}"#),
+        (
+            Operation::Update,
+            Some(vec![text("2"), CellValue::Absent]),
+            r#"{"id":2}"#,
+        ),
     ] {
-        let event = row(Selection::Table, operation, &table("orders", &columns), old(), new);
+        let event = row(SelectedAs::Table, operation, &table("orders", &columns), old(), new);
         let value = value(DebeziumSchema::Omit, event);
         let expected = format!(r#"{{"before":{{"id":1,"note":null}},"after":{after},"source""#);
         assert!(value.starts_with(&expected), "{value}");
@@ -114,7 +118,13 @@ fn unlogged_cells_of_an_old_row_are_null() {
 #[test]
 fn the_debezium_sequence_starts_with_the_end_lsn_of_the_previous_transaction() {
     let table = table("orders", &[("id", ColumnKind::Integer)]);
-    let mut event = row(Selection::Table, Operation::Insert, &table, None, Some(vec![text("1")]));
+    let mut event = row(
+        SelectedAs::Table,
+        Operation::Insert,
+        &table,
+        None,
+        Some(vec![text("1")]),
+    );
     if let EventPosition::Postgres(position) = &mut event.position {
         position.last_event_end = Lsn(97_500_050_000);
     }

@@ -18,14 +18,14 @@ mod number;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-use super::field::{Field, Names, Text};
+use super::field::{FieldRegistry, FieldText, FieldValue};
 use super::field_lookup::{FieldLookup, FoundField, RowField};
-use super::subject::Subject;
+use super::subject::InspectedChange;
 use super::unknown::{UnknownColumn, UnknownColumns};
-use super::{Outcome, ProcessError, ProcessEvent, Step};
-use crate::config::pipeline::{self, Comparison, Demand, KeptTables, Literal, Test};
+use super::{ProcessError, ProcessEvent, ProcessOutcome, StepOutcome};
+use crate::config::pipeline::{self, Comparison, FieldTest, FilterLiteral, KeptTables, MatchMode};
 use crate::config::syntax::pattern::OutboxPattern;
-use crate::model::event::{ChangeEvent, Operation, Selection};
+use crate::model::event::{ChangeEvent, Operation, SelectedAs};
 use crate::model::skip::SkipReason;
 
 /// A processor of type `filter`.
@@ -39,9 +39,9 @@ pub(super) struct FilterProcessor {
     outboxes: bool,
     kept_tables: KeptTables,
     operations: Option<Vec<Operation>>,
-    names: Names,
+    names: FieldRegistry,
     conditions: Vec<CompiledCondition>,
-    demand: Demand,
+    demand: MatchMode,
     unknown: UnknownColumns,
     /// Whether the last event was dropped, and its table lacks a column that a condition needs.
     pub(super) has_dropped_unseen: bool,
@@ -52,12 +52,12 @@ struct CompiledCondition {
     place: RowField,
     /// The field's name as written in the pipeline file.
     name: String,
-    test: Test,
+    test: FieldTest,
 }
 
 impl FilterProcessor {
-    pub(super) fn new(config: &pipeline::Filter, source_id: &str) -> Self {
-        let mut names = Names::default();
+    pub(super) fn new(config: &pipeline::FilterConfig, source_id: &str) -> Self {
+        let mut names = FieldRegistry::default();
         let conditions = config.conditions.iter().map(|condition| CompiledCondition {
             place: RowField::new(&condition.field, &mut names),
             name: condition.field.join("."),
@@ -94,9 +94,9 @@ impl FilterProcessor {
     }
 
     /// The change that the filter must test; `None` if the filter does not apply to this event.
-    fn change_if_applicable<'a>(&self, event: &'a ChangeEvent) -> Option<Subject<'a>> {
-        let subject = Subject::from_event(event)?;
-        if event.selection == Selection::Outbox && !self.outboxes {
+    fn change_if_applicable<'a>(&self, event: &'a ChangeEvent) -> Option<InspectedChange<'a>> {
+        let subject = InspectedChange::from_event(event)?;
+        if event.selection == SelectedAs::Outbox && !self.outboxes {
             return None;
         }
         (self.tables.is_empty() || subject.matches_any(&self.tables)).then_some(subject)
@@ -121,7 +121,7 @@ impl FilterProcessor {
         let Some((table, _)) = event
             .change
             .inserted_row()
-            .filter(|_| event.selection == Selection::Outbox)
+            .filter(|_| event.selection == SelectedAs::Outbox)
         else {
             return false;
         };
@@ -132,12 +132,12 @@ impl FilterProcessor {
                 .any(|slot| self.names.column_index(slot).is_none())
     }
 
-    fn meets_conditions(&mut self, subject: Subject<'_>) -> bool {
+    fn meets_conditions(&mut self, subject: InspectedChange<'_>) -> bool {
         if self.conditions.is_empty() {
             return true;
         }
         let places = match subject {
-            Subject::Row(row) => {
+            InspectedChange::Row(row) => {
                 if self.names.resolve_columns(&row.table) {
                     // A missing column deserves a warning if its condition would drop every row of the table. Otherwise
                     // it deserves a warning only if the filter names this table.
@@ -151,69 +151,69 @@ impl FilterProcessor {
                 }
                 FieldLookup::for_row(&self.names, &self.source_id, row)
             }
-            Subject::Message(message) => FieldLookup::for_message(&self.names, &self.source_id, message),
+            InspectedChange::Message(message) => FieldLookup::for_message(&self.names, &self.source_id, message),
         };
         let mut conditions = self.conditions.iter();
         let holds = |condition: &CompiledCondition| {
             evaluate_test(&condition.test, places.find(&condition.place)) != Some(false)
         };
         match self.demand {
-            Demand::All => conditions.all(holds),
-            Demand::Any => conditions.any(holds),
+            MatchMode::All => conditions.all(holds),
+            MatchMode::Any => conditions.any(holds),
         }
     }
 }
 
 impl ProcessEvent for FilterProcessor {
     /// Drops the events that fail the filter, and passes all other events on.
-    fn process(&mut self, event: ChangeEvent) -> Result<Step, ProcessError> {
+    fn process(&mut self, event: ChangeEvent) -> Result<StepOutcome, ProcessError> {
         if self.keeps_event(&event) {
-            return Ok(Step::Pass(event));
+            return Ok(StepOutcome::Pass(event));
         }
         self.taken += 1;
         self.has_dropped_unseen = self.lacks_column(&event);
-        Ok(Step::Done(Outcome::Skip(SkipReason::Filtered)))
+        Ok(StepOutcome::Done(ProcessOutcome::Skip(SkipReason::Filtered)))
     }
 }
 
 /// Whether the test passes for a missing field, so that a missing column causes no rows to be dropped.
-fn passes_for_missing_field(test: &Test) -> bool {
-    evaluate_test(test, FoundField::Field(Field::Missing)) == Some(true)
+fn passes_for_missing_field(test: &FieldTest) -> bool {
+    evaluate_test(test, FoundField::Field(FieldValue::Missing)) == Some(true)
 }
 
 /// Whether the test is `exists: false`. With this test, a table that lacks the column is not a mistake.
-fn is_absence_test(test: &Test) -> bool {
-    matches!(test, Test::Exists(false))
+fn is_absence_test(test: &FieldTest) -> bool {
+    matches!(test, FieldTest::Exists(false))
 }
 
 /// Applies a test to a field. Returns `None` if the log lacks the value or the value cannot be converted to text.
-fn evaluate_test(test: &Test, found: FoundField<'_>) -> Option<bool> {
+fn evaluate_test(test: &FieldTest, found: FoundField<'_>) -> Option<bool> {
     let field = match found {
-        FoundField::Constant(text) => return Some(text_passes_test(test, Some(Text::Plain(text)), true)),
+        FoundField::Constant(text) => return Some(text_passes_test(test, Some(FieldText::Plain(text)), true)),
         FoundField::NotLogged => return None,
         FoundField::Field(field) => field,
     };
-    let exists = !matches!(field, Field::Missing | Field::Null);
+    let exists = !matches!(field, FieldValue::Missing | FieldValue::Null);
     match test {
         // Test existence without the field's text: a JSON object exists but has no text.
-        Test::Exists(wanted) => Some(exists == *wanted),
+        FieldTest::Exists(wanted) => Some(exists == *wanted),
         test => Some(text_passes_test(test, field.text().ok()?, exists)),
     }
 }
 
-fn text_passes_test(test: &Test, text: Option<Text<'_>>, exists: bool) -> bool {
-    let is_one_of = |literals: &[Literal]| {
-        let text = text.as_ref().map(Text::as_str);
+fn text_passes_test(test: &FieldTest, text: Option<FieldText<'_>>, exists: bool) -> bool {
+    let is_one_of = |literals: &[FilterLiteral]| {
+        let text = text.as_ref().map(FieldText::as_str);
         literals
             .iter()
             .any(|literal| text.is_some_and(|text| equals_literal(text, literal)))
     };
     match test {
-        Test::OneOf(literals) => is_one_of(literals),
-        Test::NoneOf { of, or_missing } => !is_one_of(of) && (exists || *or_missing),
-        Test::Exists(wanted) => exists == *wanted,
-        Test::Matches(regex) => text.is_some_and(|text| regex.is_match(text.as_str())),
-        Test::Compares(comparison, literal) => {
+        FieldTest::OneOf(literals) => is_one_of(literals),
+        FieldTest::NoneOf { of, or_missing } => !is_one_of(of) && (exists || *or_missing),
+        FieldTest::Exists(wanted) => exists == *wanted,
+        FieldTest::Matches(regex) => text.is_some_and(|text| regex.is_match(text.as_str())),
+        FieldTest::Compares(comparison, literal) => {
             let order = text.and_then(|text| compare_with_literal(text.as_str(), literal));
             order.is_some_and(|order| match comparison {
                 Comparison::Less => order.is_lt(),
@@ -225,20 +225,20 @@ fn text_passes_test(test: &Test, text: Option<Text<'_>>, exists: bool) -> bool {
     }
 }
 
-fn equals_literal(text: &str, literal: &Literal) -> bool {
+fn equals_literal(text: &str, literal: &FilterLiteral) -> bool {
     match literal {
-        Literal::Text(wanted) => text == wanted,
-        Literal::Integer(number) => number::compare(text, *number) == Some(Ordering::Equal),
-        Literal::Boolean(flag) => text == if *flag { "true" } else { "false" },
+        FilterLiteral::Text(wanted) => text == wanted,
+        FilterLiteral::Integer(number) => number::compare(text, *number) == Some(Ordering::Equal),
+        FilterLiteral::Boolean(flag) => text == if *flag { "true" } else { "false" },
     }
 }
 
 /// Compares a field's text with a value from the pipeline file; `None` if the two cannot be ordered.
-fn compare_with_literal(text: &str, literal: &Literal) -> Option<Ordering> {
+fn compare_with_literal(text: &str, literal: &FilterLiteral) -> Option<Ordering> {
     match literal {
-        Literal::Text(bound) => Some(text.cmp(bound)),
-        Literal::Integer(bound) => number::compare(text, *bound),
-        Literal::Boolean(_) => None,
+        FilterLiteral::Text(bound) => Some(text.cmp(bound)),
+        FilterLiteral::Integer(bound) => number::compare(text, *bound),
+        FilterLiteral::Boolean(_) => None,
     }
 }
 

@@ -3,55 +3,55 @@ use regex::Regex;
 
 use super::*;
 use crate::config::syntax::pattern::OutboxPattern;
-use crate::model::event::{Change, Origin, Oversized};
-use crate::model::row::{ColumnKind, Value};
-use crate::processors::Chain;
+use crate::model::event::{Change, ChangeOrigin, OversizedChange};
+use crate::model::row::{CellValue, ColumnKind};
+use crate::processors::ProcessorChain;
 use crate::processors::tests::sample;
 use crate::processors::tests::sample::*;
 
-fn filter() -> pipeline::Filter {
-    pipeline::Filter {
+fn filter() -> pipeline::FilterConfig {
+    pipeline::FilterConfig {
         id: "filter".to_owned(),
         tables: Vec::new(),
         outboxes: false,
         kept_tables: KeptTables::default(),
         operations: None,
         conditions: Vec::new(),
-        demand: Demand::All,
+        demand: MatchMode::All,
     }
 }
 
-fn condition(field: &str, test: Test) -> pipeline::Condition {
-    pipeline::Condition {
+fn condition(field: &str, test: FieldTest) -> pipeline::FilterCondition {
+    pipeline::FilterCondition {
         field: field.split('.').map(str::to_owned).collect(),
         test,
     }
 }
 
-fn by(field: &str, test: Test) -> pipeline::Filter {
-    pipeline::Filter {
+fn by(field: &str, test: FieldTest) -> pipeline::FilterConfig {
+    pipeline::FilterConfig {
         conditions: vec![condition(field, test)],
         ..filter()
     }
 }
 
-fn literal(text: &str) -> Literal {
-    Literal::Text(text.to_owned())
+fn literal(text: &str) -> FilterLiteral {
+    FilterLiteral::Text(text.to_owned())
 }
 
-fn equals(text: &str) -> Test {
-    Test::OneOf(vec![literal(text)])
+fn equals(text: &str) -> FieldTest {
+    FieldTest::OneOf(vec![literal(text)])
 }
 
-fn differs(text: &str) -> Test {
-    Test::NoneOf {
+fn differs(text: &str) -> FieldTest {
+    FieldTest::NoneOf {
         of: vec![literal(text)],
         or_missing: true,
     }
 }
 
-fn whole(regex: &str) -> Test {
-    Test::Matches(Regex::new(&format!(r"\A(?:{regex})\z")).unwrap())
+fn whole(regex: &str) -> FieldTest {
+    FieldTest::Matches(Regex::new(&format!(r"\A(?:{regex})\z")).unwrap())
 }
 
 fn patterns(texts: &[&str]) -> Vec<OutboxPattern> {
@@ -59,22 +59,22 @@ fn patterns(texts: &[&str]) -> Vec<OutboxPattern> {
 }
 
 /// A chain of the filter, then an outbox processor and a sink that accept everything.
-fn chain_of(config: pipeline::Filter) -> Chain {
+fn chain_of(config: pipeline::FilterConfig) -> ProcessorChain {
     let processors = [
-        pipeline::Processor::Filter(Box::new(config)),
-        pipeline::Processor::Outbox(Box::new(outbox())),
+        pipeline::ProcessorConfig::Filter(Box::new(config)),
+        pipeline::ProcessorConfig::Outbox(Box::new(outbox())),
     ];
     sample::chain_of(&processors, &sink(Some("t"), None))
 }
 
-fn keeps(config: &pipeline::Filter, event: ChangeEvent) -> bool {
+fn keeps(config: &pipeline::FilterConfig, event: ChangeEvent) -> bool {
     match chain_of(config.clone()).process(event).expect("an outcome") {
-        Outcome::Publish(_) => true,
-        Outcome::Skip(reason) => {
+        ProcessOutcome::Publish(_) => true,
+        ProcessOutcome::Skip(reason) => {
             assert_eq!(reason.label(), "filtered");
             false
         }
-        Outcome::Wait => panic!("a filter waits for nothing"),
+        ProcessOutcome::Wait => panic!("a filter waits for nothing"),
     }
 }
 
@@ -86,7 +86,7 @@ const COLUMNS: [(&str, ColumnKind); 5] = [
     ("doc", ColumnKind::Json),
 ];
 
-fn cells(status: Value) -> Vec<Value> {
+fn cells(status: CellValue) -> Vec<CellValue> {
     vec![
         text("1"),
         status,
@@ -96,20 +96,20 @@ fn cells(status: Value) -> Vec<Value> {
     ]
 }
 
-fn change(operation: Operation, before: Option<Vec<Value>>, after: Option<Vec<Value>>) -> ChangeEvent {
-    row(Selection::Table, operation, &table("orders", &COLUMNS), before, after)
+fn change(operation: Operation, before: Option<Vec<CellValue>>, after: Option<Vec<CellValue>>) -> ChangeEvent {
+    row(SelectedAs::Table, operation, &table("orders", &COLUMNS), before, after)
 }
 
-fn insert(status: Value) -> ChangeEvent {
+fn insert(status: CellValue) -> ChangeEvent {
     change(Operation::Insert, None, Some(cells(status)))
 }
 
 #[test]
 fn each_condition_is_evaluated_on_text_null_and_missing_fields() {
     let placed = || insert(text("placed"));
-    let null = || insert(Value::Null);
+    let null = || insert(CellValue::Null);
     let of = |texts: &[&str]| texts.iter().map(|text| literal(text)).collect::<Vec<_>>();
-    let none_of = |texts: &[&str], or_missing| Test::NoneOf {
+    let none_of = |texts: &[&str], or_missing| FieldTest::NoneOf {
         of: of(texts),
         or_missing,
     };
@@ -122,16 +122,22 @@ fn each_condition_is_evaluated_on_text_null_and_missing_fields() {
         (differs("paid"), [true; 3]),
         (none_of(&["placed", "paid"], true), [false, true, true]),
         (none_of(&["paid"], false), [true, false, false]),
-        (Test::OneOf(of(&["paid", "placed"])), [true, false, false]),
-        (Test::OneOf(of(&["paid", "place"])), [false; 3]),
-        (Test::Exists(true), [true, false, false]),
-        (Test::Exists(false), [false, true, true]),
+        (FieldTest::OneOf(of(&["paid", "placed"])), [true, false, false]),
+        (FieldTest::OneOf(of(&["paid", "place"])), [false; 3]),
+        (FieldTest::Exists(true), [true, false, false]),
+        (FieldTest::Exists(false), [false, true, true]),
         (whole("pl.*d"), [true, false, false]),
         (whole("place"), [false; 3]),
         (whole(".*"), [true, false, false]),
-        (Test::Compares(Comparison::Greater, literal("pa")), [true, false, false]),
-        (Test::Compares(Comparison::LessOrEqual, literal("pa")), [false; 3]),
-        (Test::Compares(Comparison::Greater, Literal::Integer(1)), [false; 3]),
+        (
+            FieldTest::Compares(Comparison::Greater, literal("pa")),
+            [true, false, false],
+        ),
+        (FieldTest::Compares(Comparison::LessOrEqual, literal("pa")), [false; 3]),
+        (
+            FieldTest::Compares(Comparison::Greater, FilterLiteral::Integer(1)),
+            [false; 3],
+        ),
     ] {
         let found = [
             keeps(&by("status", test.clone()), placed()),
@@ -145,7 +151,7 @@ fn each_condition_is_evaluated_on_text_null_and_missing_fields() {
 #[test]
 fn number_and_boolean_literals_are_compared_by_value() {
     let holds = |field, test| keeps(&by(field, test), insert(text("placed")));
-    let number = |number| Test::OneOf(vec![Literal::Integer(number)]);
+    let number = |number| FieldTest::OneOf(vec![FilterLiteral::Integer(number)]);
     assert!(holds("total", number(100)) && holds("id", number(1)));
     assert!(!holds("total", number(10)) && !holds("status", number(1)));
     assert!(!holds("total", equals("100")), "a text is a text");
@@ -156,12 +162,13 @@ fn number_and_boolean_literals_are_compared_by_value() {
         (Comparison::Greater, [true, false, false]),
         (Comparison::GreaterOrEqual, [true, true, false]),
     ] {
-        let found = [99, 100, 101].map(|bound| holds("total", Test::Compares(comparison, Literal::Integer(bound))));
+        let found =
+            [99, 100, 101].map(|bound| holds("total", FieldTest::Compares(comparison, FilterLiteral::Integer(bound))));
         assert_eq!(found, bounds, "{comparison:?}");
     }
-    assert!(holds("paid", Test::OneOf(vec![Literal::Boolean(true)])));
-    assert!(!holds("paid", Test::OneOf(vec![Literal::Boolean(false)])));
-    assert!(!holds("id", Test::OneOf(vec![Literal::Boolean(true)])));
+    assert!(holds("paid", FieldTest::OneOf(vec![FilterLiteral::Boolean(true)])));
+    assert!(!holds("paid", FieldTest::OneOf(vec![FilterLiteral::Boolean(false)])));
+    assert!(!holds("id", FieldTest::OneOf(vec![FilterLiteral::Boolean(true)])));
 }
 
 #[test]
@@ -194,11 +201,11 @@ fn conditions_use_the_same_field_paths_as_templates() {
     }
     // An object or a list exists, but has no text to compare.
     for field in ["doc", "doc.a", "doc.l"] {
-        assert!(keeps(&by(field, Test::Exists(true)), update()), "{field}");
+        assert!(keeps(&by(field, FieldTest::Exists(true)), update()), "{field}");
         assert!(!keeps(&by(field, equals("x")), update()) && keeps(&by(field, differs("x")), update()));
     }
-    assert!(!keeps(&by("doc.n", Test::Exists(true)), update()));
-    assert!(!keeps(&by("doc.a.z", Test::Exists(true)), update()));
+    assert!(!keeps(&by("doc.n", FieldTest::Exists(true)), update()));
+    assert!(!keeps(&by("doc.a.z", FieldTest::Exists(true)), update()));
 }
 
 #[test]
@@ -206,16 +213,16 @@ fn a_change_is_kept_if_the_tested_value_is_not_logged() {
     let tests = [
         equals("x"),
         differs("x"),
-        Test::Exists(true),
-        Test::Exists(false),
+        FieldTest::Exists(true),
+        FieldTest::Exists(false),
         whole("x"),
     ];
-    let without = |value: Value| {
+    let without = |value: CellValue| {
         let mut cells = cells(value);
-        cells[4] = Value::Unchanged;
+        cells[4] = CellValue::Unchanged;
         cells
     };
-    let absent = || without(Value::Absent);
+    let absent = || without(CellValue::Absent);
     for test in tests {
         for (field, event) in [
             // The column is TOASTed and unchanged.
@@ -239,19 +246,19 @@ fn a_change_is_kept_if_the_tested_value_is_not_logged() {
         }
     }
     // A cell that is not valid UTF-8 cannot be compared either.
-    let not_text = || insert(Value::Text(Bytes::from_static(b"\xff")));
-    for test in [equals("x"), differs("x"), whole("x"), Test::Exists(true)] {
+    let not_text = || insert(CellValue::Text(Bytes::from_static(b"\xff")));
+    for test in [equals("x"), differs("x"), whole("x"), FieldTest::Exists(true)] {
         assert!(
             FilterProcessor::new(&by("status", test.clone()), "pg1").keeps_event(&not_text()),
             "{test:?}"
         );
     }
-    assert!(!FilterProcessor::new(&by("status", Test::Exists(false)), "pg1").keeps_event(&not_text()));
+    assert!(!FilterProcessor::new(&by("status", FieldTest::Exists(false)), "pg1").keeps_event(&not_text()));
     // The value is known if the old row has it.
     let event = change(
         Operation::Update,
         Some(cells(text("a"))),
-        Some(without(Value::Unchanged)),
+        Some(without(CellValue::Unchanged)),
     );
     assert!(keeps(&by("status", equals("a")), event.clone()) && !keeps(&by("status", equals("b")), event));
 }
@@ -276,7 +283,7 @@ fn unlisted_operations_are_dropped() {
         ),
         (Some(vec![Operation::Truncate]), [false, false, false, true]),
     ] {
-        let config = pipeline::Filter { operations, ..filter() };
+        let config = pipeline::FilterConfig { operations, ..filter() };
         assert_eq!(events().map(|event| keeps(&config, event)), expected);
     }
 }
@@ -286,7 +293,7 @@ fn a_filter_requires_all_or_any_of_its_conditions_as_configured() {
     let conditions = |status: &str, total: i128| {
         vec![
             condition("status", equals(status)),
-            condition("total", Test::OneOf(vec![Literal::Integer(total)])),
+            condition("total", FieldTest::OneOf(vec![FilterLiteral::Integer(total)])),
         ]
     };
     for (status, total, [all, any]) in [
@@ -295,8 +302,8 @@ fn a_filter_requires_all_or_any_of_its_conditions_as_configured() {
         ("paid", 100, [false, true]),
         ("paid", 1, [false, false]),
     ] {
-        for (demand, expected) in [(Demand::All, all), (Demand::Any, any)] {
-            let config = pipeline::Filter {
+        for (demand, expected) in [(MatchMode::All, all), (MatchMode::Any, any)] {
+            let config = pipeline::FilterConfig {
                 conditions: conditions(status, total),
                 demand,
                 ..filter()
@@ -308,8 +315,8 @@ fn a_filter_requires_all_or_any_of_its_conditions_as_configured() {
             );
         }
     }
-    let config = pipeline::Filter {
-        demand: Demand::Any,
+    let config = pipeline::FilterConfig {
+        demand: MatchMode::Any,
         ..filter()
     };
     assert!(keeps(&config, insert(text("placed"))), "there is none to hold");
@@ -317,7 +324,7 @@ fn a_filter_requires_all_or_any_of_its_conditions_as_configured() {
 
 #[test]
 fn changes_of_tables_that_the_filter_does_not_list_are_kept() {
-    let config = |tables: &[&str]| pipeline::Filter {
+    let config = |tables: &[&str]| pipeline::FilterConfig {
         tables: patterns(tables),
         operations: Some(vec![]),
         ..filter()
@@ -343,7 +350,7 @@ fn tables_to_keep_are_those_that_are_included_and_not_excluded() {
         (&["public.*"], &["lines"], true),
         (&["public.*"], &["public.orders"], false),
     ] {
-        let config = pipeline::Filter {
+        let config = pipeline::FilterConfig {
             kept_tables: KeptTables {
                 include: patterns(include),
                 exclude: patterns(exclude),
@@ -367,12 +374,12 @@ fn outbox_events_are_filtered_only_if_outboxes_is_enabled() {
         ])
     };
     let message = || message(r#"{"payload": {"n": 5}, "event_type": "a"}"#);
-    let none = pipeline::Filter {
+    let none = pipeline::FilterConfig {
         operations: Some(vec![]),
         ..filter()
     };
     assert!(keeps(&none, inserted()) && keeps(&none, message()));
-    let outboxes = |config| pipeline::Filter {
+    let outboxes = |config| pipeline::FilterConfig {
         outboxes: true,
         ..config
     };
@@ -382,11 +389,15 @@ fn outbox_events_are_filtered_only_if_outboxes_is_enabled() {
         ("event_type", equals("a"), [true, true]),
         ("after.event_type", equals("a"), [true, true]),
         ("event_type", equals("b"), [false, false]),
-        ("payload.n", Test::OneOf(vec![Literal::Integer(5)]), [false, true]),
+        (
+            "payload.n",
+            FieldTest::OneOf(vec![FilterLiteral::Integer(5)]),
+            [false, true],
+        ),
         ("op", equals("c"), [true, true]),
         ("source.table", equals("outbox"), [false, true]),
-        ("source.schema", Test::Exists(true), [true, false]),
-        ("before.payload", Test::Exists(true), [false, false]),
+        ("source.schema", FieldTest::Exists(true), [true, false]),
+        ("before.payload", FieldTest::Exists(true), [false, false]),
     ] {
         let config = outboxes(by(field, test));
         assert_eq!(
@@ -395,45 +406,45 @@ fn outbox_events_are_filtered_only_if_outboxes_is_enabled() {
             "{field}"
         );
     }
-    let other = pipeline::Filter {
+    let other = pipeline::FilterConfig {
         tables: patterns(&["orders_outbox"]),
         ..none
     };
     assert!(!keeps(&other, inserted()) && keeps(&other, message()));
     // A change that is not an outbox event anyway is counted under its own reason.
     let update = row(
-        Selection::Outbox,
+        SelectedAs::Outbox,
         Operation::Update,
         &table("orders_outbox", &COLUMNS),
         None,
-        Some(cells(Value::Null)),
+        Some(cells(CellValue::Null)),
     );
     let outcome = chain_of(other).process(update).unwrap();
-    assert_eq!(outcome, Outcome::Skip(SkipReason::OutboxUpdate));
+    assert_eq!(outcome, ProcessOutcome::Skip(SkipReason::OutboxUpdate));
     // A message that is not an object has no members.
-    let plain = outboxes(by("event_type", Test::Exists(false)));
+    let plain = outboxes(by("event_type", FieldTest::Exists(false)));
     assert!(keeps(&plain, message_to("outbox", "plain text")));
 }
 
 #[test]
 fn the_filter_passes_an_oversized_event_on() {
-    let oversized = Oversized {
+    let oversized = OversizedChange {
         outline: None,
-        origin: Origin::Table("public.orders".to_owned()),
+        origin: ChangeOrigin::Table("public.orders".to_owned()),
         bytes: 2,
         limit: 1,
     };
-    let config = pipeline::Filter {
+    let config = pipeline::FilterConfig {
         operations: Some(vec![]),
         outboxes: true,
         ..filter()
     };
-    failed(chain_of(config).process(event(Selection::Table, Change::Oversized(oversized))));
+    failed(chain_of(config).process(event(SelectedAs::Table, Change::Oversized(oversized))));
 }
 
 #[test]
 fn dropped_changes_are_counted_for_their_filter() {
-    let config = pipeline::Filter {
+    let config = pipeline::FilterConfig {
         id: "paid".to_owned(),
         ..by("status", equals("paid"))
     };
@@ -464,7 +475,7 @@ fn an_unknown_filter_column_is_reported_once() {
     }
     // The cases include a field that every change has, a column that is expected to be absent, and tests that drop
     // nothing.
-    let none_of = |or_missing| Test::NoneOf {
+    let none_of = |or_missing| FieldTest::NoneOf {
         of: vec![literal("new")],
         or_missing,
     };
@@ -472,13 +483,13 @@ fn an_unknown_filter_column_is_reported_once() {
         let of_table = !tables.is_empty();
         for (field, test, told) in [
             ("op", equals("u"), None),
-            ("deleted_at", Test::Exists(false), None),
+            ("deleted_at", FieldTest::Exists(false), None),
             ("deleted_at", differs("new"), Some(of_table)),
             ("deleted_at", none_of(true), Some(of_table)),
             ("deleted_at", none_of(false), Some(true)),
-            ("deleted_at", Test::Exists(true), Some(true)),
+            ("deleted_at", FieldTest::Exists(true), Some(true)),
         ] {
-            let mut chain = chain_of(pipeline::Filter {
+            let mut chain = chain_of(pipeline::FilterConfig {
                 tables: tables.clone(),
                 ..by(field, test)
             });

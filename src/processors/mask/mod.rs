@@ -24,19 +24,19 @@ use hmac::{Hmac, KeyInit, Mac};
 use secrecy::ExposeSecret;
 use sha2::Sha256;
 
-use super::error::{MaskFailure, PartialRecord, Problem};
-use super::field::{Field, Names, Slot};
-use super::subject::Subject;
+use super::error::{EventProblem, MaskFailure, PartialRecord};
+use super::field::{FieldRegistry, FieldSlot, FieldValue};
+use super::subject::InspectedChange;
 use super::unknown::{UnknownColumn, UnknownColumns};
-use super::{ProcessError, ProcessEvent, Step};
+use super::{ProcessError, ProcessEvent, StepOutcome};
 use crate::config::pipeline::{self, MaskAction, MaskValue, OnMismatch};
 use crate::config::syntax::path::{self, EventPath};
 use crate::config::syntax::pattern::OutboxPattern;
 use crate::json;
-use crate::json::{EditVerdict, JsonLookup};
+use crate::json::{EditAction, JsonLookup};
 use crate::model::event::{Change, ChangeEvent, RowChange};
-use crate::model::row::{ColumnKind, Table, Value};
-use round::Rounded;
+use crate::model::row::{CellValue, ColumnKind, Table};
+use round::RoundedNumber;
 
 /// A processor of type `mask`.
 #[derive(Debug)]
@@ -45,7 +45,7 @@ pub(super) struct MaskProcessor {
     /// The number of events that were changed since the last `take_count`.
     changed: u64,
     tables: Vec<OutboxPattern>,
-    names: Names,
+    names: FieldRegistry,
     rules: Vec<CompiledRule>,
     columns: Vec<MaskedColumn>,
     on_mismatch: OnMismatch,
@@ -56,7 +56,7 @@ pub(super) struct MaskProcessor {
 /// A column, with the mask rules whose paths start at it.
 #[derive(Debug)]
 struct MaskedColumn {
-    slot: Slot,
+    slot: FieldSlot,
     /// The indexes of the rules that mask the whole column.
     whole: Vec<usize>,
     /// The indexes of the rules that mask JSON inside the column.
@@ -65,10 +65,10 @@ struct MaskedColumn {
 
 /// The result of masking one event.
 #[derive(Default)]
-struct MaskWork {
+struct EventMaskResult {
     has_changed: bool,
     /// The first problem that occurred while masking the event.
-    problem: Option<Problem>,
+    problem: Option<EventProblem>,
     failure: MaskFailure,
 }
 
@@ -98,7 +98,7 @@ impl std::fmt::Debug for CompiledAction {
 }
 
 /// The result of applying a mask action to a value.
-enum Masked {
+enum MaskedValue {
     Same,
     Removed,
     Value(MaskValue),
@@ -121,20 +121,20 @@ impl CompiledAction {
         }
     }
 
-    fn apply_to_field(&self, field: Field<'_>) -> Result<Masked, ActionMismatch> {
+    fn apply_to_field(&self, field: FieldValue<'_>) -> Result<MaskedValue, ActionMismatch> {
         match self {
             // The log does not contain the value, so there is nothing to mask.
-            _ if field == Field::Missing => Ok(Masked::Same),
-            Self::Remove => Ok(Masked::Removed),
-            Self::Replace(value) => Ok(Masked::Value(value.clone())),
+            _ if field == FieldValue::Missing => Ok(MaskedValue::Same),
+            Self::Remove => Ok(MaskedValue::Removed),
+            Self::Replace(value) => Ok(MaskedValue::Value(value.clone())),
             // A null reveals nothing, so it needs no hashing or rounding.
-            Self::Hash(_) | Self::Round(_) if field.is_null() => Ok(Masked::Same),
+            Self::Hash(_) | Self::Round(_) if field.is_null() => Ok(MaskedValue::Same),
             Self::Hash(keyed) => match field.text() {
                 Ok(Some(text)) => {
                     let mut digits = Vec::with_capacity(64);
                     let hash = keyed.clone().chain_update(text.as_str()).finalize();
                     json::write_hex(&mut digits, &hash.into_bytes());
-                    Ok(Masked::Value(MaskValue::Text(
+                    Ok(MaskedValue::Value(MaskValue::Text(
                         String::from_utf8_lossy(&digits).into_owned(),
                     )))
                 }
@@ -143,8 +143,8 @@ impl CompiledAction {
             Self::Round(digits) => {
                 let number = numeric_text(field).and_then(|number| round::round_decimal(number, *digits));
                 match number.ok_or(ActionMismatch("a number"))? {
-                    Rounded::Same => Ok(Masked::Same),
-                    Rounded::Text(text) => Ok(Masked::Value(MaskValue::Number(text))),
+                    RoundedNumber::Same => Ok(MaskedValue::Same),
+                    RoundedNumber::Text(text) => Ok(MaskedValue::Value(MaskValue::Number(text))),
                 }
             }
         }
@@ -152,10 +152,10 @@ impl CompiledAction {
 }
 
 /// The field's text if its type can hold a number: a numeric column, or JSON.
-fn numeric_text(field: Field<'_>) -> Option<&str> {
+fn numeric_text(field: FieldValue<'_>) -> Option<&str> {
     match field {
-        Field::Json { text, .. } => Some(text),
-        Field::Cell { text, kind } => {
+        FieldValue::Json { text, .. } => Some(text),
+        FieldValue::Cell { text, kind } => {
             let text = std::str::from_utf8(text).ok()?;
             match kind {
                 ColumnKind::Integer | ColumnKind::Float | ColumnKind::Numeric => Some(text),
@@ -163,13 +163,13 @@ fn numeric_text(field: Field<'_>) -> Option<&str> {
                 ColumnKind::Boolean | ColumnKind::Binary | ColumnKind::Uuid | ColumnKind::Text => None,
             }
         }
-        Field::Missing | Field::Null | Field::Binary(_) => None,
+        FieldValue::Missing | FieldValue::Null | FieldValue::Binary(_) => None,
     }
 }
 
 impl MaskProcessor {
-    pub(super) fn new(config: &pipeline::Mask) -> Self {
-        let mut names = Names::default();
+    pub(super) fn new(config: &pipeline::MaskConfig) -> Self {
+        let mut names = FieldRegistry::default();
         let mut columns: Vec<MaskedColumn> = Vec::new();
         for (index, rule) in config.rules.iter().enumerate() {
             let [path::PathStep::Member(name), inside @ ..] = rule.path.steps() else {
@@ -230,10 +230,10 @@ impl MaskProcessor {
     }
 
     /// Masks as much of the event as possible, even if a rule fails.
-    fn mask_event(&mut self, event: &mut ChangeEvent) -> MaskWork {
-        let mut work = MaskWork::default();
-        let is_for = |subject: Subject<'_>| self.tables.is_empty() || subject.matches_any(&self.tables);
-        if !Subject::from_event(event).is_some_and(is_for) {
+    fn mask_event(&mut self, event: &mut ChangeEvent) -> EventMaskResult {
+        let mut work = EventMaskResult::default();
+        let is_for = |subject: InspectedChange<'_>| self.tables.is_empty() || subject.matches_any(&self.tables);
+        if !InspectedChange::from_event(event).is_some_and(is_for) {
             return work;
         }
         match &mut event.change {
@@ -268,25 +268,25 @@ impl MaskProcessor {
     }
 
     /// Masks a row's cell, either as a whole or in the JSON that it contains.
-    fn mask_cell(&self, value: &mut Value, kind: ColumnKind, column: &MaskedColumn, work: &mut MaskWork) {
+    fn mask_cell(&self, value: &mut CellValue, kind: ColumnKind, column: &MaskedColumn, work: &mut EventMaskResult) {
         for rule in column.whole.iter().map(|rule| &self.rules[*rule]) {
-            let field = Field::from_cell(value, kind);
+            let field = FieldValue::from_cell(value, kind);
             match rule.action.apply_to_field(field) {
-                Ok(Masked::Same) => return,
+                Ok(MaskedValue::Same) => return,
                 Ok(masked) => {
                     *value = masked.into_cell(kind);
                     work.has_changed = true;
                     return;
                 }
                 Err(mismatch) if self.reject_on_mismatch(rule, field, mismatch, work) => {
-                    *value = Value::Null;
+                    *value = CellValue::Null;
                     work.failure.has_removed_value = true;
                     return;
                 }
                 Err(_) => {}
             }
         }
-        let (Value::Text(bytes) | Value::Bytes(bytes)) = value else {
+        let (CellValue::Text(bytes) | CellValue::Bytes(bytes)) = value else {
             return;
         };
         if column.inside.is_empty() {
@@ -309,7 +309,7 @@ impl MaskProcessor {
         paths: &[(&[path::PathStep], usize)],
         rule: impl Fn(usize) -> &'r CompiledRule,
         place: &'static str,
-        work: &mut MaskWork,
+        work: &mut EventMaskResult,
     ) -> Option<Bytes> {
         let text = std::str::from_utf8(bytes);
         if text.is_ok_and(|text| json::trim_whitespace(text).is_empty()) {
@@ -329,7 +329,7 @@ impl MaskProcessor {
                 let failed = (0..paths.len()).map(|path| rule(path).path.clone());
                 work.failure.failed_paths.extend(failed);
                 let path = rule(0).path.to_string();
-                work.problem.get_or_insert(Problem::MaskedNotJson { path, place });
+                work.problem.get_or_insert(EventProblem::MaskedNotJson { path, place });
                 None
             }
         }
@@ -342,29 +342,29 @@ impl MaskProcessor {
         place: JsonLookup<'_>,
         event: &Bytes,
         out: &mut Vec<u8>,
-        work: &mut MaskWork,
-    ) -> EditVerdict {
+        work: &mut EventMaskResult,
+    ) -> EditAction {
         let value = match place {
-            JsonLookup::Value(value) => Field::from_json(value, event),
+            JsonLookup::Value(value) => FieldValue::from_json(value, event),
             JsonLookup::DeadEnd(value) => {
                 let mismatch = ActionMismatch("the rest of the path inside this value");
-                self.reject_on_mismatch(rule, Field::from_json(value, event), mismatch, work);
-                return EditVerdict::Left;
+                self.reject_on_mismatch(rule, FieldValue::from_json(value, event), mismatch, work);
+                return EditAction::Left;
             }
         };
         match rule.action.apply_to_field(value) {
-            Ok(Masked::Same) => EditVerdict::Kept,
-            Ok(Masked::Removed) => EditVerdict::Removed,
-            Ok(Masked::Value(value)) => {
+            Ok(MaskedValue::Same) => EditAction::Kept,
+            Ok(MaskedValue::Removed) => EditAction::Removed,
+            Ok(MaskedValue::Value(value)) => {
                 write_json(out, &value);
-                EditVerdict::Replaced
+                EditAction::Replaced
             }
             Err(mismatch) if self.reject_on_mismatch(rule, value, mismatch, work) => {
                 write_json(out, &MaskValue::Null);
                 work.failure.has_removed_value = true;
-                EditVerdict::Replaced
+                EditAction::Replaced
             }
-            Err(_) => EditVerdict::Left,
+            Err(_) => EditAction::Left,
         }
     }
 
@@ -372,9 +372,9 @@ impl MaskProcessor {
     fn reject_on_mismatch(
         &self,
         rule: &CompiledRule,
-        found: Field<'_>,
+        found: FieldValue<'_>,
         mismatch: ActionMismatch,
-        work: &mut MaskWork,
+        work: &mut EventMaskResult,
     ) -> bool {
         if self.on_mismatch == OnMismatch::Ignore {
             return false;
@@ -383,7 +383,7 @@ impl MaskProcessor {
             work.failure.failed_paths.push(rule.path.clone());
         }
         let ActionMismatch(expected) = mismatch;
-        work.problem.get_or_insert_with(|| Problem::Unmaskable {
+        work.problem.get_or_insert_with(|| EventProblem::Unmaskable {
             path: rule.path.to_string(),
             expected,
             found: describe_field_type(found),
@@ -392,20 +392,20 @@ impl MaskProcessor {
     }
 }
 
-impl Masked {
+impl MaskedValue {
     /// Converts the masked value to a row's cell, in the text format of the column's type.
-    fn into_cell(self, kind: ColumnKind) -> Value {
+    fn into_cell(self, kind: ColumnKind) -> CellValue {
         let text = match (self, kind) {
-            (Self::Same | Self::Removed | Self::Value(MaskValue::Null), _) => return Value::Null,
+            (Self::Same | Self::Removed | Self::Value(MaskValue::Null), _) => return CellValue::Null,
             (Self::Value(MaskValue::Text(text)), kind) if kind != ColumnKind::Json => text,
             (Self::Value(MaskValue::Boolean(flag)), ColumnKind::Boolean) => if flag { "t" } else { "f" }.to_owned(),
             (Self::Value(value), _) => {
                 let mut out = Vec::new();
                 write_json(&mut out, &value);
-                return Value::Text(Bytes::from(out));
+                return CellValue::Text(Bytes::from(out));
             }
         };
-        Value::Text(Bytes::from(text))
+        CellValue::Text(Bytes::from(text))
     }
 }
 
@@ -419,7 +419,7 @@ fn write_json(out: &mut Vec<u8>, value: &MaskValue) {
 }
 
 /// Describes a value's type for an error message, without revealing the value.
-fn describe_field_type(field: Field<'_>) -> &'static str {
+fn describe_field_type(field: FieldValue<'_>) -> &'static str {
     let json = |text: &[u8]| match text.trim_ascii_start().first() {
         Some(b'{') => "an object",
         Some(b'[') => "a list",
@@ -428,10 +428,10 @@ fn describe_field_type(field: Field<'_>) -> &'static str {
         _ => "a number",
     };
     match field {
-        Field::Missing | Field::Null => "null",
-        Field::Json { text, .. } => json(text.as_bytes()),
-        Field::Binary(_) => "bytes",
-        Field::Cell { text, kind } => match kind {
+        FieldValue::Missing | FieldValue::Null => "null",
+        FieldValue::Json { text, .. } => json(text.as_bytes()),
+        FieldValue::Binary(_) => "bytes",
+        FieldValue::Cell { text, kind } => match kind {
             ColumnKind::Json => json(text),
             ColumnKind::Boolean => "a boolean",
             ColumnKind::Integer | ColumnKind::Float | ColumnKind::Numeric => "not a finite number",
@@ -443,15 +443,15 @@ fn describe_field_type(field: Field<'_>) -> &'static str {
 
 impl ProcessEvent for MaskProcessor {
     /// Masks the event and passes it on, or rejects it if a rule fails.
-    fn process(&mut self, mut event: ChangeEvent) -> Result<Step, ProcessError> {
-        let MaskWork {
+    fn process(&mut self, mut event: ChangeEvent) -> Result<StepOutcome, ProcessError> {
+        let EventMaskResult {
             has_changed,
             problem,
             failure,
         } = self.mask_event(&mut event);
         self.changed += u64::from(has_changed);
         match problem {
-            None => Ok(Step::Pass(event)),
+            None => Ok(StepOutcome::Pass(event)),
             Some(problem) => {
                 let mut error = ProcessError::new(event, problem, PartialRecord::default());
                 error.progress.mask = MaskFailure { has_changed, ..failure };

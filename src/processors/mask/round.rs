@@ -5,7 +5,7 @@ use crate::json;
 /// Rounds a JSON number to at most `digits` decimal places, with halves rounded away from zero. A number that needs no
 /// rounding stays as written; any other is written without an exponent. Returns `None` if the text is not a JSON
 /// number.
-pub(super) fn round_decimal(text: &str, digits: u32) -> Option<Rounded> {
+pub(super) fn round_decimal(text: &str, digits: u32) -> Option<RoundedNumber> {
     if !json::is_number(text.as_bytes()) {
         return None;
     }
@@ -25,18 +25,18 @@ pub(super) fn round_decimal(text: &str, digits: u32) -> Option<Rounded> {
     let last = exponent.saturating_sub_unsigned(fraction.len() as u64);
     let surplus = i64::from(digits).saturating_add(last).saturating_neg();
     let Ok(surplus @ 1..) = usize::try_from(surplus) else {
-        return Some(Rounded::Same);
+        return Some(RoundedNumber::Same);
     };
     let kept = all.len().checked_sub(surplus);
     let mut units = all.get(..kept.unwrap_or(0)).unwrap_or_default().to_vec();
     if kept.and_then(|kept| all.get(kept)).is_some_and(|digit| *digit >= b'5') {
         increment_decimal_digits(&mut units);
     }
-    Some(Rounded::Text(format_decimal(sign, &units, digits as usize)))
+    Some(RoundedNumber::Text(format_decimal(sign, &units, digits as usize)))
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Rounded {
+pub(super) enum RoundedNumber {
     /// The number has no surplus decimal places, so it stays unchanged.
     Same,
     Text(String),
@@ -74,8 +74,8 @@ mod tests {
 
     fn round(text: &str, digits: u32) -> Option<String> {
         Some(match round_decimal(text, digits)? {
-            Rounded::Same => text.to_owned(),
-            Rounded::Text(text) => text,
+            RoundedNumber::Same => text.to_owned(),
+            RoundedNumber::Text(text) => text,
         })
     }
 
@@ -160,7 +160,7 @@ mod tests {
         ) {
             let once = round(&text, digits).unwrap();
             prop_assert!(json::is_number(once.as_bytes()), "{}", once);
-            prop_assert_eq!(round_decimal(&once, digits), Some(Rounded::Same));
+            prop_assert_eq!(round_decimal(&once, digits), Some(RoundedNumber::Same));
         }
     }
 }

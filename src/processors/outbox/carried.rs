@@ -7,21 +7,21 @@ use bytes::Bytes;
 use java_properties::PropertiesIter;
 
 use super::connect;
-use crate::config::pipeline::{Columns, HeadersAs, JsonAs};
+use crate::config::pipeline::{HeaderEncoding, JsonFieldEncoding, OutboxColumns};
 use crate::json;
 use crate::model::record::Header;
-use crate::processors::error::Problem;
-use crate::processors::field::{Field, Slot, Text};
+use crate::processors::error::EventProblem;
+use crate::processors::field::{FieldSlot, FieldText, FieldValue};
 
 /// The settings for converting the entries of a map to headers.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Carried {
+pub(super) struct HeaderMapSettings {
     pub(super) keeps_null: bool,
-    pub(super) form: HeadersAs,
-    pub(super) json_as: JsonAs,
+    pub(super) form: HeaderEncoding,
+    pub(super) json_as: JsonFieldEncoding,
 }
 
-impl Carried {
+impl HeaderMapSettings {
     /// Appends the members of a JSON object or an hstore as headers. A null field adds no headers. `name` is the
     /// field's name, for errors.
     ///
@@ -30,10 +30,10 @@ impl Carried {
     pub(super) fn push_members_as_headers(
         self,
         headers: &mut Vec<Header>,
-        field: Field<'_>,
+        field: FieldValue<'_>,
         name: &str,
-    ) -> Result<(), Problem> {
-        let no_headers = || Problem::NoHeaders { field: name.to_owned() };
+    ) -> Result<(), EventProblem> {
+        let no_headers = || EventProblem::NoHeaders { field: name.to_owned() };
         let Some((text, event)) = field.raw_text().map_err(|_| no_headers())? else {
             return Ok(());
         };
@@ -41,10 +41,10 @@ impl Carried {
         if json::trim_whitespace(text) == "null" {
             return Ok(());
         }
-        let mut members: Vec<(Cow<'_, str>, Field<'_>)> = Vec::new();
+        let mut members: Vec<(Cow<'_, str>, FieldValue<'_>)> = Vec::new();
         let is_object = json::for_each_member(text, |member, value| {
             let Some(member) = member.decoded_text() else { return };
-            let value = Field::from_json(value, event);
+            let value = FieldValue::from_json(value, event);
             match members.iter_mut().find(|(known, _)| *known == member) {
                 Some((_, known)) => *known = value,
                 None => members.push((member, value)),
@@ -57,7 +57,7 @@ impl Carried {
                     continue;
                 }
                 match (value, value.text()) {
-                    (Field::Null, _) => self.push_text_as_header(headers, &member, value, None),
+                    (FieldValue::Null, _) => self.push_text_as_header(headers, &member, value, None),
                     (_, Ok(Some(text))) => self.push_text_as_header(headers, &member, value, Some(text)),
                     // Skip a member whose value has no text that a header could hold.
                     (_, Ok(None) | Err(_)) => {}
@@ -66,12 +66,18 @@ impl Carried {
             return Ok(());
         }
         for (member, value) in parse_hstore(text).ok_or_else(no_headers)? {
-            self.push_text_as_header(headers, &member, Field::Null, value.map(Text::Made));
+            self.push_text_as_header(headers, &member, FieldValue::Null, value.map(FieldText::Made));
         }
         Ok(())
     }
 
-    fn push_text_as_header(self, headers: &mut Vec<Header>, name: &str, field: Field<'_>, text: Option<Text<'_>>) {
+    fn push_text_as_header(
+        self,
+        headers: &mut Vec<Header>,
+        name: &str,
+        field: FieldValue<'_>,
+        text: Option<FieldText<'_>>,
+    ) {
         if text.is_some() || self.keeps_null {
             Self::push_header_if_absent(headers, name, connect::encode_header(self.form, field, text));
         }
@@ -125,14 +131,14 @@ fn parse_quoted_string(text: &str) -> Option<(String, &str)> {
 /// The field that holds an event's trace context, and the names of the trace headers.
 #[derive(Debug)]
 pub(super) struct TraceColumn {
-    pub(super) slot: Slot,
+    pub(super) slot: FieldSlot,
     traceparent: Arc<str>,
     tracestate: Arc<str>,
 }
 
 impl TraceColumn {
-    pub(super) fn new(slot: Slot) -> Self {
-        let [traceparent, tracestate] = Columns::TRACE_HEADERS.map(Arc::from);
+    pub(super) fn new(slot: FieldSlot) -> Self {
+        let [traceparent, tracestate] = OutboxColumns::TRACE_HEADERS.map(Arc::from);
         Self {
             slot,
             traceparent,
@@ -142,7 +148,7 @@ impl TraceColumn {
 
     /// Adds the trace headers. The text is a plain traceparent, or Java properties as in Debezium's
     /// `tracingspancontext`. Any other text is ignored, because a bad trace must not reject an event.
-    pub(super) fn push_trace_headers(&self, headers: &mut Vec<Header>, text: &Text<'_>, form: HeadersAs) {
+    pub(super) fn push_trace_headers(&self, headers: &mut Vec<Header>, text: &FieldText<'_>, form: HeaderEncoding) {
         let text = text.as_str().trim();
         let mut push = |name: &Arc<str>, value: &str| {
             headers.push(Header {
@@ -203,8 +209,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::model::row::{ColumnKind, Value};
-    use crate::processors::field::Names;
+    use crate::model::row::{CellValue, ColumnKind};
+    use crate::processors::field::FieldRegistry;
 
     type Pushed = Vec<(String, Option<String>)>;
 
@@ -216,14 +222,14 @@ mod tests {
             .collect()
     }
 
-    fn members(text: &str, keeps_null: bool) -> Result<Pushed, Problem> {
-        members_as(HeadersAs::Text, text, keeps_null)
+    fn members(text: &str, keeps_null: bool) -> Result<Pushed, EventProblem> {
+        members_as(HeaderEncoding::Text, text, keeps_null)
     }
 
-    fn members_as(form: HeadersAs, text: &str, keeps_null: bool) -> Result<Pushed, Problem> {
-        let value = Value::Text(Bytes::copy_from_slice(text.as_bytes()));
-        let json_as = JsonAs::Value;
-        let carried = Carried {
+    fn members_as(form: HeaderEncoding, text: &str, keeps_null: bool) -> Result<Pushed, EventProblem> {
+        let value = CellValue::Text(Bytes::copy_from_slice(text.as_bytes()));
+        let json_as = JsonFieldEncoding::Value;
+        let carried = HeaderMapSettings {
             keeps_null,
             form,
             json_as,
@@ -232,7 +238,7 @@ mod tests {
             name: Arc::from("id"),
             value: None,
         }];
-        carried.push_members_as_headers(&mut headers, Field::from_cell(&value, ColumnKind::Text), "h")?;
+        carried.push_members_as_headers(&mut headers, FieldValue::from_cell(&value, ColumnKind::Text), "h")?;
         Ok(shown(headers.split_off(1)))
     }
 
@@ -283,7 +289,7 @@ mod tests {
 
     #[test]
     fn header_values_can_be_encoded_as_json() {
-        let as_json = |text| members_as(HeadersAs::Json, text, true);
+        let as_json = |text| members_as(HeaderEncoding::Json, text, true);
         let object = r#"{"a": "x\u000a", "b": 1.50, "c": true, "n": null, "o": {}}"#;
         let expected = [("a", r#""x\n""#), ("b", "1.50"), ("c", "true"), ("n", "null")];
         assert_eq!(
@@ -292,7 +298,7 @@ mod tests {
         );
         let expected = pairs(&[("a", Some(r#""1""#)), ("n", Some("null"))]);
         assert_eq!(as_json(r#""a"=>"1", "n"=>NULL"#), Ok(expected));
-        assert_eq!(members_as(HeadersAs::Json, r#""n"=>NULL"#, false), Ok(Vec::new()));
+        assert_eq!(members_as(HeaderEncoding::Json, r#""n"=>NULL"#, false), Ok(Vec::new()));
     }
 
     #[test]
@@ -309,17 +315,17 @@ mod tests {
         ] {
             assert_eq!(
                 members(text, true),
-                Err(Problem::NoHeaders { field: "h".to_owned() }),
+                Err(EventProblem::NoHeaders { field: "h".to_owned() }),
                 "{text}"
             );
         }
         let mut headers = Vec::new();
-        let carried = Carried {
+        let carried = HeaderMapSettings {
             keeps_null: true,
-            form: HeadersAs::Text,
-            json_as: JsonAs::Value,
+            form: HeaderEncoding::Text,
+            json_as: JsonFieldEncoding::Value,
         };
-        for field in [Field::Null, Field::Missing] {
+        for field in [FieldValue::Null, FieldValue::Missing] {
             assert_eq!(carried.push_members_as_headers(&mut headers, field, "h"), Ok(()));
         }
         assert_eq!(headers, []);
@@ -327,10 +333,10 @@ mod tests {
 
     fn trace(text: &str) -> Pushed {
         let mut headers = Vec::new();
-        TraceColumn::new(Names::default().register_name("t")).push_trace_headers(
+        TraceColumn::new(FieldRegistry::default().register_name("t")).push_trace_headers(
             &mut headers,
-            &Text::Plain(text),
-            HeadersAs::Text,
+            &FieldText::Plain(text),
+            HeaderEncoding::Text,
         );
         shown(headers)
     }

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 
-use crate::config::pipeline::{HeadersAs, JsonAs, LeftOut};
+use crate::config::pipeline::{HeaderEncoding, JsonFieldEncoding, OmittedMembers};
 use crate::json;
 use crate::model::row::ColumnKind;
-use crate::processors::field::{Field, Text};
+use crate::processors::field::{FieldText, FieldValue};
 
 /// Encodes text as a JSON string.
 pub(super) fn encode_json_string(text: &str) -> Bytes {
@@ -15,7 +15,7 @@ pub(super) fn encode_json_string(text: &str) -> Bytes {
 }
 
 /// Encodes a field's text as JSON. A number or a boolean stays unquoted.
-pub(super) fn encode_json_value(field: Field<'_>, text: Text<'_>) -> Bytes {
+pub(super) fn encode_json_value(field: FieldValue<'_>, text: FieldText<'_>) -> Bytes {
     match field.is_number_or_boolean() {
         true => text.into_bytes(),
         false => encode_json_string(text.as_str()),
@@ -23,56 +23,60 @@ pub(super) fn encode_json_value(field: Field<'_>, text: Text<'_>) -> Bytes {
 }
 
 /// Encodes a field as a header's value. Returns `None` for a null header.
-pub(super) fn encode_header(form: HeadersAs, field: Field<'_>, text: Option<Text<'_>>) -> Option<Bytes> {
+pub(super) fn encode_header(form: HeaderEncoding, field: FieldValue<'_>, text: Option<FieldText<'_>>) -> Option<Bytes> {
     match (form, text) {
-        (HeadersAs::Text, text) => text.map(Text::into_bytes),
-        (HeadersAs::Json, Some(text)) => Some(encode_json_value(field, text)),
-        (HeadersAs::Json, None) => Some(Bytes::from_static(b"null")),
+        (HeaderEncoding::Text, text) => text.map(FieldText::into_bytes),
+        (HeaderEncoding::Json, Some(text)) => Some(encode_json_value(field, text)),
+        (HeaderEncoding::Json, None) => Some(Bytes::from_static(b"null")),
     }
 }
 
 /// A header's value with a field's whole JSON text, as `json_as` specifies. Returns `None` if the caller must use the
 /// field's scalar value instead.
-pub(super) fn encode_raw_json_header(form: HeadersAs, json_as: JsonAs, field: Field<'_>) -> Option<Bytes> {
+pub(super) fn encode_raw_json_header(
+    form: HeaderEncoding,
+    json_as: JsonFieldEncoding,
+    field: FieldValue<'_>,
+) -> Option<Bytes> {
     match form {
-        HeadersAs::Text => json_field_text(json_as, field),
-        HeadersAs::Json => encode_raw_json_value(json_as, field),
+        HeaderEncoding::Text => json_field_text(json_as, field),
+        HeaderEncoding::Json => encode_raw_json_value(json_as, field),
     }
 }
 
 /// Encodes a field's whole JSON text as a JSON value. A JSON column becomes a string, as in a Connect schema, and a
 /// message's member stays JSON. Returns `None` if the caller must use the field's scalar value instead.
-pub(super) fn encode_raw_json_value(json_as: JsonAs, field: Field<'_>) -> Option<Bytes> {
+pub(super) fn encode_raw_json_value(json_as: JsonFieldEncoding, field: FieldValue<'_>) -> Option<Bytes> {
     let written = json_field_text(json_as, field)?;
     match field {
-        Field::Cell { .. } => std::str::from_utf8(&written).ok().map(encode_json_string),
+        FieldValue::Cell { .. } => std::str::from_utf8(&written).ok().map(encode_json_string),
         _ => Some(written),
     }
 }
 
 /// The JSON text of a JSON column, or of a message's member that is an object or list. `None` for other fields, and for
-/// `JsonAs::Value`.
-fn json_field_text(json_as: JsonAs, field: Field<'_>) -> Option<Bytes> {
+/// `JsonFieldEncoding::Value`.
+fn json_field_text(json_as: JsonFieldEncoding, field: FieldValue<'_>) -> Option<Bytes> {
     let is_whole = match field {
-        Field::Json { text, .. } => text.starts_with(['{', '[']),
-        Field::Cell { kind, .. } => kind == ColumnKind::Json,
-        Field::Missing | Field::Null | Field::Binary(_) => false,
+        FieldValue::Json { text, .. } => text.starts_with(['{', '[']),
+        FieldValue::Cell { kind, .. } => kind == ColumnKind::Json,
+        FieldValue::Missing | FieldValue::Null | FieldValue::Binary(_) => false,
     };
     match (json_as, is_whole) {
-        (JsonAs::Value, _) | (_, false) => None,
-        (JsonAs::Text, true) => field.bytes(),
-        (JsonAs::Compact, true) => {
+        (JsonFieldEncoding::Value, _) | (_, false) => None,
+        (JsonFieldEncoding::Text, true) => field.bytes(),
+        (JsonFieldEncoding::Compact, true) => {
             let (text, _) = field.raw_text().ok()??;
-            json::compact(text, LeftOut::default()).map(Bytes::from)
+            json::compact(text, OmittedMembers::default()).map(Bytes::from)
         }
     }
 }
 
 /// Encodes a header's value from text that is not a field of the event.
-pub(super) fn encode_text_header(form: HeadersAs, text: &str) -> Bytes {
+pub(super) fn encode_text_header(form: HeaderEncoding, text: &str) -> Bytes {
     match form {
-        HeadersAs::Text => Bytes::copy_from_slice(text.as_bytes()),
-        HeadersAs::Json => encode_json_string(text),
+        HeaderEncoding::Text => Bytes::copy_from_slice(text.as_bytes()),
+        HeaderEncoding::Json => encode_json_string(text),
     }
 }
 
@@ -86,7 +90,7 @@ pub(super) struct SchemaEnvelope {
 impl SchemaEnvelope {
     /// `schema` must be a JSON object. It may contain white space.
     pub(super) fn new(schema: &str) -> Self {
-        let schema = json::compact(schema, LeftOut::default()).unwrap_or_else(|| schema.as_bytes().to_vec());
+        let schema = json::compact(schema, OmittedMembers::default()).unwrap_or_else(|| schema.as_bytes().to_vec());
         Self {
             head: [&br#"{"schema":"#[..], &schema, br#","payload":"#].concat(),
         }

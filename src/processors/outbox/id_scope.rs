@@ -8,22 +8,22 @@ use std::sync::{Arc, OnceLock};
 
 use super::OutboxChange;
 use crate::config::{NamePattern, SourceConfig};
-use crate::model::position::BareIds;
+use crate::model::position::UnprefixedIdOutbox;
 use crate::model::row::{NameCase, Table};
 
 /// Finds the scope of an event's own id.
 #[derive(Debug, Clone)]
 pub(in crate::processors) struct IdScopes {
     /// The choice of a pipeline that has no checkpoint.
-    of_file: BareIds,
+    of_file: UnprefixedIdOutbox,
     /// The checkpoint's choice. The source sets it before its first event.
-    of_checkpoint: Arc<OnceLock<BareIds>>,
+    of_checkpoint: Arc<OnceLock<UnprefixedIdOutbox>>,
     /// The table of the previous row, with its scope.
     last: Option<(Arc<Table>, Option<Arc<str>>)>,
 }
 
 impl IdScopes {
-    pub(in crate::processors) fn new(source: &SourceConfig, of_checkpoint: Arc<OnceLock<BareIds>>) -> Self {
+    pub(in crate::processors) fn new(source: &SourceConfig, of_checkpoint: Arc<OnceLock<UnprefixedIdOutbox>>) -> Self {
         Self {
             of_file: source.outbox_with_bare_ids(),
             of_checkpoint,
@@ -35,9 +35,8 @@ impl IdScopes {
     pub(super) fn scope_for_id(&mut self, change: OutboxChange<'_>, own_id: &str) -> Option<Arc<str>> {
         let bare = self.of_checkpoint.get().unwrap_or(&self.of_file);
         let scope = match change {
-            OutboxChange::Message(message) => {
-                Some(&message.prefix).filter(|prefix| !matches!(bare, BareIds::Prefix(bare) if **bare == ***prefix))
-            }
+            OutboxChange::Message(message) => Some(&message.prefix)
+                .filter(|prefix| !matches!(bare, UnprefixedIdOutbox::Prefix(bare) if **bare == ***prefix)),
             OutboxChange::Insert(row) => {
                 self.last.take_if(|(last, _)| !Arc::ptr_eq(last, &row.table));
                 let described = || (Arc::clone(&row.table), table_id_scope(&row.table, bare));
@@ -48,9 +47,9 @@ impl IdScopes {
     }
 }
 
-fn table_id_scope(table: &Table, bare: &BareIds) -> Option<Arc<str>> {
+fn table_id_scope(table: &Table, bare: &UnprefixedIdOutbox) -> Option<Arc<str>> {
     let is_table = |name: NamePattern| name.matches_with_case(table.name_case, &table.schema, &table.name);
-    let is_bare = matches!(bare, BareIds::Table(name) if NamePattern::parse(name).is_ok_and(is_table));
+    let is_bare = matches!(bare, UnprefixedIdOutbox::Table(name) if NamePattern::parse(name).is_ok_and(is_table));
     let name = format!("{}.{}", table.schema, table.name);
     (!is_bare).then(|| match table.name_case {
         NameCase::Sensitive => name.into(),

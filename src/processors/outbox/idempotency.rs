@@ -5,12 +5,12 @@ use std::sync::Arc;
 use sha2::{Digest, Sha256};
 
 use super::connect;
-use crate::config::pipeline::{HeadersAs, Idempotency as Config, IdempotencyKey};
+use crate::config::pipeline::{HeaderEncoding, IdempotencyConfig as Config, IdempotencyKey};
 use crate::json;
 use crate::model::record::Header;
-use crate::processors::error::Problem;
-use crate::processors::field::{FieldPath, Fields, Names, Slot, field_text_or_error};
-use crate::processors::template::{Compiled, Rendering};
+use crate::processors::error::EventProblem;
+use crate::processors::field::{EventFields, FieldPath, FieldRegistry, FieldSlot, field_text_or_error};
+use crate::processors::template::{CompiledTemplate, RenderOutcome};
 
 /// The name of the idempotency header, and the source of its value.
 #[derive(Debug)]
@@ -21,21 +21,21 @@ pub(super) struct IdempotencyHeader {
 
 #[derive(Debug)]
 enum KeySource {
-    Field(Slot),
+    Field(FieldSlot),
     Digest {
-        parts: Vec<Compiled<FieldPath>>,
+        parts: Vec<CompiledTemplate<FieldPath>>,
         separator: String,
     },
 }
 
 impl IdempotencyHeader {
-    pub(super) fn new(config: &Config, names: &mut Names) -> Self {
+    pub(super) fn new(config: &Config, names: &mut FieldRegistry) -> Self {
         let key = match &config.key {
             IdempotencyKey::Column(name) => KeySource::Field(names.register_name_or_dotted_path(name)),
             IdempotencyKey::Sha256 { parts, separator } => KeySource::Digest {
                 parts: parts
                     .iter()
-                    .map(|part| Compiled::new(part, |path| names.register_path(path)))
+                    .map(|part| CompiledTemplate::new(part, |path| names.register_path(path)))
                     .collect(),
                 separator: separator.clone(),
             },
@@ -50,10 +50,10 @@ impl IdempotencyHeader {
     pub(super) fn push(
         &self,
         headers: &mut Vec<Header>,
-        fields: &Fields<'_>,
-        names: &Names,
-        form: HeadersAs,
-    ) -> Result<(), Problem> {
+        fields: &EventFields<'_>,
+        names: &FieldRegistry,
+        form: HeaderEncoding,
+    ) -> Result<(), EventProblem> {
         let value = match &self.key {
             KeySource::Field(slot) => {
                 let field = fields.field(*slot);
@@ -74,10 +74,10 @@ impl IdempotencyHeader {
 
 /// The SHA-256 of the joined parts, in hexadecimal; `None` if a field is missing or empty.
 fn hash_key_parts(
-    parts: &[Compiled<FieldPath>],
+    parts: &[CompiledTemplate<FieldPath>],
     separator: &str,
-    fields: &Fields<'_>,
-) -> Result<Option<String>, Problem> {
+    fields: &EventFields<'_>,
+) -> Result<Option<String>, EventProblem> {
     let mut joined = String::new();
     for (index, part) in parts.iter().enumerate() {
         if index > 0 {
@@ -85,7 +85,7 @@ fn hash_key_parts(
         }
         if part.render(&mut joined, |place, name| {
             field_text_or_error(fields.field_at_path(place), name)
-        })? != Rendering::Whole
+        })? != RenderOutcome::Whole
         {
             return Ok(None);
         }
@@ -99,11 +99,11 @@ fn hash_key_parts(
 mod tests {
     use super::*;
     use crate::config::pipeline;
-    use crate::model::row::{ColumnKind, Value};
+    use crate::model::row::{CellValue, ColumnKind};
     use crate::processors::tests::sample::*;
 
-    fn with(key: IdempotencyKey) -> pipeline::Outbox {
-        pipeline::Outbox {
+    fn with(key: IdempotencyKey) -> pipeline::OutboxConfig {
+        pipeline::OutboxConfig {
             idempotency: Some(Config {
                 header: "idempotency-key".to_owned(),
                 key,
@@ -112,18 +112,18 @@ mod tests {
         }
     }
 
-    fn column(name: &str) -> pipeline::Outbox {
+    fn column(name: &str) -> pipeline::OutboxConfig {
         with(IdempotencyKey::Column(name.to_owned()))
     }
 
-    fn sha256(parts: &[&str], separator: &str) -> pipeline::Outbox {
+    fn sha256(parts: &[&str], separator: &str) -> pipeline::OutboxConfig {
         with(IdempotencyKey::Sha256 {
             parts: parts.iter().map(|part| template(part)).collect(),
             separator: separator.to_owned(),
         })
     }
 
-    fn key(config: &pipeline::Outbox, text: &str) -> Option<String> {
+    fn key(config: &pipeline::OutboxConfig, text: &str) -> Option<String> {
         let record = published(only(config.clone()).process(message(text.to_owned())));
         header(&record, "idempotency-key").map(str::to_owned)
     }
@@ -146,7 +146,7 @@ mod tests {
             (
                 "request",
                 ColumnKind::Binary,
-                Value::Bytes(bytes::Bytes::from_static(&[0x11; 16])),
+                CellValue::Bytes(bytes::Bytes::from_static(&[0x11; 16])),
             ),
             ("payload", ColumnKind::Text, text("x")),
         ]);
@@ -178,8 +178,8 @@ mod tests {
 
     #[test]
     fn the_idempotency_header_uses_the_header_encoding_and_is_kept_for_dead_letters() {
-        let config = pipeline::Outbox {
-            headers_as: HeadersAs::Json,
+        let config = pipeline::OutboxConfig {
+            headers_as: HeaderEncoding::Json,
             additional_headers: vec![("a".to_owned(), "a".to_owned())],
             ..column("request")
         };
@@ -190,7 +190,7 @@ mod tests {
         assert_eq!(names, ["df-event-id", "a", "idempotency-key"]);
 
         // A dead letter also has the key.
-        let strict = pipeline::Outbox { strict: true, ..config };
+        let strict = pipeline::OutboxConfig { strict: true, ..config };
         let error = only(strict).process(message(text)).unwrap_err();
         assert!(
             error

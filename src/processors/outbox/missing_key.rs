@@ -6,7 +6,7 @@ use std::collections::HashSet;
 
 use super::{OutboxChange, RecordMapping};
 use crate::processors::UnknownColumn;
-use crate::processors::field::{Field, Fields};
+use crate::processors::field::{EventFields, FieldValue};
 
 /// The maximum number of outboxes to report. An application that keeps inventing prefixes must not fill the memory or
 /// the log.
@@ -26,19 +26,19 @@ impl MissingKeys {
         &mut self,
         change: OutboxChange<'_>,
         layout: &RecordMapping,
-        fields: &Fields<'_>,
+        fields: &EventFields<'_>,
     ) {
         let outbox = match change {
             OutboxChange::Message(message) => &*message.prefix,
             OutboxChange::Insert(row) => &row.table.name,
         };
-        if matches!(fields, Fields::None) || self.noted.len() >= MAX_OUTBOXES || self.noted.contains(outbox) {
+        if matches!(fields, EventFields::None) || self.noted.len() >= MAX_OUTBOXES || self.noted.contains(outbox) {
             return;
         }
         let slot = layout.columns.aggregate_id;
         let path = match &layout.key {
             Some(_) => "a field of the `key` template",
-            None if fields.field(slot) == Field::Missing => layout.names.name(slot),
+            None if fields.field(slot) == FieldValue::Missing => layout.names.name(slot),
             None => return,
         };
         self.noted.insert(outbox.to_owned());

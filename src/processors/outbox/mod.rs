@@ -27,20 +27,20 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use super::envelope::EnvelopeWriter;
-use super::error::{PartialRecord, Problem, ProcessError};
-use super::field::{Fields, Names, Slot};
-use super::field_lookup::{ChangeFacts, OutboxField};
+use super::error::{EventProblem, PartialRecord, ProcessError};
+use super::field::{EventFields, FieldRegistry, FieldSlot};
+use super::field_lookup::{ChangeProperties, OutboxField};
 use super::routing::exchange::ExchangeTemplate;
 use super::routing::ordering::CompiledOrdering;
-use super::routing::topic::{OwnTopic, SinkTopic, TopicCascade, TopicNames};
+use super::routing::topic::{ProcessorTopic, SinkTopic, TopicNames, TopicResolver};
 use super::routing::url::UrlTemplate;
-use super::template::Compiled;
-use super::{Outcome, ProcessEvent, SinkTarget, SinkWishes, Step, UnknownColumn, sink_payload};
-use crate::config::pipeline::{self, EventIdField, HeadersAs, OnMissing, OnUpdate, SinkPayload, TopicRule};
+use super::template::CompiledTemplate;
+use super::{ProcessEvent, ProcessOutcome, SinkRecordSettings, SinkTarget, StepOutcome, UnknownColumn, sink_payload};
+use crate::config::pipeline::{self, EventIdField, HeaderEncoding, OnMissing, OnUpdate, SinkPayload, TopicRule};
 use crate::config::syntax::pattern::OutboxPattern;
 use crate::config::syntax::template::Template;
-use crate::model::event::{Change, ChangeEvent, LogMessage, Operation, RowChange, Selection};
-use crate::model::record::{About, OrderingKey, Record};
+use crate::model::event::{Change, ChangeEvent, LogMessage, Operation, RowChange, SelectedAs};
+use crate::model::record::{EventMetadata, OrderingKey, Record};
 use crate::model::skip::SkipReason;
 use carried::TraceColumn;
 use connect::SchemaEnvelope;
@@ -48,9 +48,9 @@ pub(super) use id_scope::IdScopes;
 use idempotency::IdempotencyHeader;
 use missing_key::MissingKeys;
 use own_retry::RetrySlots;
-use payload::PayloadForm;
-use record_parts::{ColumnSlots, HeaderMapping, RecordMapping, Texts, register_required_fields};
-use shared_ids::SharedIds;
+use payload::PayloadEncoder;
+use record_parts::{ColumnSlots, HeaderMapping, RecordMapping, StandardFieldTexts, register_required_fields};
+use shared_ids::DuplicateIdDetector;
 
 /// A processor of type `outbox`.
 #[derive(Debug)]
@@ -68,34 +68,39 @@ pub struct OutboxProcessor {
     /// `None` unless the sink's target compares ids.
     id_scopes: Option<IdScopes>,
     /// The templates of the extra fields for the audit log, in the configured order.
-    audited: Vec<Compiled<OutboxField>>,
+    audited: Vec<CompiledTemplate<OutboxField>>,
     /// How to write a payload that is sent unwrapped; `None` if the payload is wrapped in the envelope.
-    payload_form: Option<PayloadForm>,
+    payload_form: Option<PayloadEncoder>,
     /// The sink's template for the value, which replaces the payload and the envelope.
-    payload_template: Option<Compiled<OutboxField>>,
+    payload_template: Option<CompiledTemplate<OutboxField>>,
     envelope: EnvelopeWriter,
     missing_keys: MissingKeys,
     /// `None` with a library's layout: a library may send one message to several destinations under one id.
-    shared_ids: Option<SharedIds>,
+    shared_ids: Option<DuplicateIdDetector>,
     library: Option<pipeline::TableLayout>,
 }
 
 /// Determines the topic or URL of an event's record.
 #[derive(Debug)]
 enum OutboxTarget {
-    Topic(TopicCascade),
+    Topic(TopicResolver),
     /// The topic is a routing key within an exchange.
-    Exchange(TopicCascade, Box<ExchangeTemplate<OutboxField>>),
+    Exchange(TopicResolver, Box<ExchangeTemplate<OutboxField>>),
     Url(UrlTemplate<OutboxField>),
 }
 
 impl OutboxTarget {
-    fn new(config: &pipeline::Outbox, sink: &SinkWishes<'_>, own: Option<OwnTopic>, names: &mut Names) -> Self {
+    fn new(
+        config: &pipeline::OutboxConfig,
+        sink: &SinkRecordSettings<'_>,
+        own: Option<ProcessorTopic>,
+        names: &mut FieldRegistry,
+    ) -> Self {
         let topic = match sink.target {
             SinkTarget::Url(url) => return Self::Url(UrlTemplate::new(url, |path| OutboxField::new(path, names))),
             SinkTarget::Topic(topic) => topic,
         };
-        let cascade = TopicCascade {
+        let cascade = TopicResolver {
             own,
             sink: SinkTopic::new(topic, sink.has_tables, names),
             sink_key: sink.naming.key,
@@ -117,10 +122,10 @@ impl OutboxTarget {
 
     fn resolve_destination<'a>(
         &mut self,
-        fields: &Fields<'a>,
-        facts: ChangeFacts<'a>,
-        names: &Names,
-    ) -> Result<Arc<str>, Problem> {
+        fields: &EventFields<'a>,
+        facts: ChangeProperties<'a>,
+        names: &FieldRegistry,
+    ) -> Result<Arc<str>, EventProblem> {
         match self {
             Self::Topic(cascade) => cascade.resolve_topic(fields, facts, names),
             Self::Exchange(cascade, exchange) => {
@@ -140,16 +145,16 @@ pub(super) enum OutboxChange<'a> {
 }
 
 impl<'a> OutboxChange<'a> {
-    fn facts(self, source_id: &'a str) -> ChangeFacts<'a> {
+    fn facts(self, source_id: &'a str) -> ChangeProperties<'a> {
         match self {
-            Self::Message(message) => ChangeFacts::from_message(source_id, message),
-            Self::Insert(row) => ChangeFacts::from_row(source_id, row),
+            Self::Message(message) => ChangeProperties::from_message(source_id, message),
+            Self::Insert(row) => ChangeProperties::from_row(source_id, row),
         }
     }
 
     pub(super) fn from_event(event: &'a ChangeEvent) -> Option<Self> {
         match &event.change {
-            _ if event.selection != Selection::Outbox => None,
+            _ if event.selection != SelectedAs::Outbox => None,
             Change::Message(message) => Some(Self::Message(message)),
             Change::Row(row) => (row.operation == Operation::Insert).then_some(Self::Insert(row)),
             Change::Oversized(_) | Change::Unreadable(_) => None,
@@ -158,7 +163,11 @@ impl<'a> OutboxChange<'a> {
 }
 
 /// Registers the fields that `columns` names. Retry fields apply only to a sink that retries single events.
-fn register_columns(config: &pipeline::Outbox, sink: &SinkWishes<'_>, names: &mut Names) -> ColumnSlots {
+fn register_columns(
+    config: &pipeline::OutboxConfig,
+    sink: &SinkRecordSettings<'_>,
+    names: &mut FieldRegistry,
+) -> ColumnSlots {
     ColumnSlots {
         payload: names.register_name_or_dotted_path(match sink.payload {
             SinkPayload::Field(name) => name,
@@ -202,12 +211,16 @@ fn register_columns(config: &pipeline::Outbox, sink: &SinkWishes<'_>, names: &mu
 }
 
 /// An id that is derived from a position needs no scope.
-fn id_scope(scopes: &mut Option<IdScopes>, change: OutboxChange<'_>, texts: &Texts<'_>) -> Option<Arc<str>> {
+fn id_scope(
+    scopes: &mut Option<IdScopes>,
+    change: OutboxChange<'_>,
+    texts: &StandardFieldTexts<'_>,
+) -> Option<Arc<str>> {
     scopes.as_mut()?.scope_for_id(change, texts.explicit_event_id()?)
 }
 
 /// `additional` pairs the name of each additional header with its field.
-fn build_header_mapping(config: &pipeline::Outbox, additional: Vec<(Arc<str>, Slot)>) -> HeaderMapping {
+fn build_header_mapping(config: &pipeline::OutboxConfig, additional: Vec<(Arc<str>, FieldSlot)>) -> HeaderMapping {
     let name = |name: &Option<String>| name.as_deref().map(Arc::from);
     HeaderMapping {
         event_id: name(&config.header_names.event_id),
@@ -223,38 +236,44 @@ fn build_header_mapping(config: &pipeline::Outbox, additional: Vec<(Arc<str>, Sl
 
 impl OutboxProcessor {
     /// Builds the processor from its configuration and from the sink's templates.
-    pub(super) fn new(config: &pipeline::Outbox, sink: &SinkWishes<'_>, envelope: EnvelopeWriter) -> Self {
-        let mut names = Names::default();
+    pub(super) fn new(
+        config: &pipeline::OutboxConfig,
+        sink: &SinkRecordSettings<'_>,
+        envelope: EnvelopeWriter,
+    ) -> Self {
+        let mut names = FieldRegistry::default();
         let columns = register_columns(config, sink, &mut names);
         for (standard, name) in config.columns.renamed_fields() {
             names.register_alias(standard, name);
         }
         let mut compiled = |template: Option<&Template>| {
-            template.map(|template| Compiled::new(template, |path| names.register_path(path)))
+            template.map(|template| CompiledTemplate::new(template, |path| names.register_path(path)))
         };
         let template = compiled(config.topic.as_ref().and_then(TopicRule::template));
         let key = compiled(config.key.as_ref());
         let mut place = |path: &[String]| OutboxField::new(path, &mut names);
-        let sink_key = sink.key.map(|template| Compiled::new(template, &mut place));
+        let sink_key = sink.key.map(|template| CompiledTemplate::new(template, &mut place));
         let about = sink.about.map(|ordering| CompiledOrdering::new(ordering, &mut place));
         let audited = sink.audited.iter();
         let audited = audited
-            .map(|(_, template)| Compiled::new(template, &mut place))
+            .map(|(_, template)| CompiledTemplate::new(template, &mut place))
             .collect();
         let additional = config.additional_headers.iter();
         let additional = additional
             .map(|(header, column)| (Arc::from(header.as_str()), names.register_name_or_dotted_path(column)))
             .collect();
         let own = match &config.topic {
-            Some(TopicRule::Route(route)) => Some(OwnTopic::Route {
+            Some(TopicRule::Route(route)) => Some(ProcessorTopic::Route {
                 by: names.register_name_or_dotted_path(&route.by),
                 rewrite: route.rewrite().clone(),
             }),
-            Some(TopicRule::Template(_)) | None => template.map(OwnTopic::Template),
+            Some(TopicRule::Template(_)) | None => template.map(ProcessorTopic::Template),
         };
         let target = OutboxTarget::new(config, sink, own, &mut names);
         let payload_template = match sink.payload {
-            SinkPayload::Template(template) => Some(Compiled::new(template, |path| OutboxField::new(path, &mut names))),
+            SinkPayload::Template(template) => Some(CompiledTemplate::new(template, |path| {
+                OutboxField::new(path, &mut names)
+            })),
             SinkPayload::Usual | SinkPayload::Field(_) => None,
         };
         let headers = build_header_mapping(config, additional);
@@ -262,7 +281,7 @@ impl OutboxProcessor {
             .idempotency
             .as_ref()
             .map(|idempotency| IdempotencyHeader::new(idempotency, &mut names));
-        let payload_form = config.raw_payload.then(|| PayloadForm::new(config, &mut names));
+        let payload_form = config.raw_payload.then(|| PayloadEncoder::new(config, &mut names));
         let demanded = match config.on_missing {
             OnMissing::Skip => Vec::new(),
             OnMissing::Reject => register_required_fields(config, &mut names),
@@ -296,7 +315,7 @@ impl OutboxProcessor {
             payload_template,
             envelope,
             missing_keys: MissingKeys::default(),
-            shared_ids: config.layout.is_none().then(SharedIds::default),
+            shared_ids: config.layout.is_none().then(DuplicateIdDetector::default),
             library: config.layout,
         }
     }
@@ -321,7 +340,7 @@ impl OutboxProcessor {
             &self.id,
             self.shared_ids
                 .as_mut()
-                .map(SharedIds::take_unreported)
+                .map(DuplicateIdDetector::take_unreported)
                 .unwrap_or_default(),
         )
     }
@@ -332,7 +351,7 @@ impl OutboxProcessor {
         let is_own = Arc::ptr_eq(names.event_id.as_ref()?, &header.name);
         let id = header.value.as_deref().filter(|_| is_own)?;
         match (names.form, id) {
-            (HeadersAs::Json, [b'"', text @ .., b'"']) => Some(text),
+            (HeaderEncoding::Json, [b'"', text @ .., b'"']) => Some(text),
             _ => Some(id),
         }
     }
@@ -352,7 +371,7 @@ impl OutboxProcessor {
     /// Whether the event is an UPDATE of one of this processor's outbox tables.
     fn is_outbox_update(&self, event: &ChangeEvent) -> bool {
         match &event.change {
-            Change::Row(row) if event.selection == Selection::Outbox && row.operation == Operation::Update => {
+            Change::Row(row) if event.selection == SelectedAs::Outbox && row.operation == Operation::Update => {
                 self.matches_row_table(row)
             }
             _ => false,
@@ -369,7 +388,7 @@ impl OutboxProcessor {
         self.tables.is_empty() || self.tables.iter().any(matches)
     }
 
-    fn build_record(&mut self, event: &ChangeEvent, change: OutboxChange<'_>) -> Result<Record, Problem> {
+    fn build_record(&mut self, event: &ChangeEvent, change: OutboxChange<'_>) -> Result<Record, EventProblem> {
         if let OutboxChange::Insert(row) = change {
             self.layout.names.resolve_columns(&row.table);
         }
@@ -391,7 +410,7 @@ impl OutboxProcessor {
                 .layout
                 .build_metadata(event, (&fields, facts), &texts, ordering, &self.audited)?;
             about.id_scope = id_scope(&mut self.id_scopes, change, &texts);
-            Ok::<_, Problem>(about)
+            Ok::<_, EventProblem>(about)
         });
         let timestamp_ms = self.layout.timestamp_ms(&fields)?;
         let outbox = || texts.to_outbox_event(change, payload, timestamp_ms);
@@ -424,7 +443,7 @@ impl OutboxProcessor {
         }
         let by_key = matches!(self.about, Some(CompiledOrdering::Key));
         let about = about.map(|about| {
-            Ok::<_, Problem>(About {
+            Ok::<_, EventProblem>(EventMetadata {
                 retry: self.layout.read_retry_overrides(&fields)?,
                 ..about?
             })
@@ -458,7 +477,7 @@ impl OutboxProcessor {
 
     /// The known parts of a record that could not be built. Fields without usable text are left out.
     fn partial_record(&mut self, event: &ChangeEvent, change: OutboxChange<'_>) -> PartialRecord {
-        let fields = self.layout.all_fields(change).unwrap_or(Fields::None);
+        let fields = self.layout.all_fields(change).unwrap_or(EventFields::None);
         let facts = change.facts(&self.source_id);
         let text = |slot| Ok::<_, Infallible>(self.layout.field_text(&fields, slot).ok().flatten());
         let Ok(texts) = self.layout.read_standard_fields(change, text);
@@ -467,7 +486,7 @@ impl OutboxProcessor {
             let about = self
                 .layout
                 .build_metadata(event, (&fields, facts), &texts, ordering, &self.audited);
-            Some(About {
+            Some(EventMetadata {
                 id_scope: id_scope(&mut self.id_scopes, change, &texts),
                 ..about.ok()?
             })
@@ -488,18 +507,18 @@ impl OutboxProcessor {
 impl ProcessEvent for OutboxProcessor {
     /// Takes the messages and inserted rows that match both the source's `outbox` and this processor's `tables`.
     /// Applies `on_update` to updated outbox rows, and passes all other events on.
-    fn process(&mut self, event: ChangeEvent) -> Result<Step, ProcessError> {
+    fn process(&mut self, event: ChangeEvent) -> Result<StepOutcome, ProcessError> {
         if self.is_outbox_update(&event) {
             return match self.on_update {
-                OnUpdate::Skip => Ok(Step::Done(Outcome::Skip(SkipReason::OutboxUpdate))),
+                OnUpdate::Skip => Ok(StepOutcome::Done(ProcessOutcome::Skip(SkipReason::OutboxUpdate))),
                 on_update => {
-                    let problem = Problem::Updated { on_update };
+                    let problem = EventProblem::Updated { on_update };
                     Err(ProcessError::new(event, problem, PartialRecord::default()))
                 }
             };
         }
         let Some(change) = self.matching_change(&event) else {
-            return Ok(Step::Pass(event));
+            return Ok(StepOutcome::Pass(event));
         };
         self.taken += 1;
         let record = match self.library {
@@ -511,7 +530,7 @@ impl ProcessEvent for OutboxProcessor {
             }),
         };
         match record {
-            Ok(record) => Ok(Step::Done(Outcome::Publish(record))),
+            Ok(record) => Ok(StepOutcome::Done(ProcessOutcome::Publish(record))),
             Err(problem) => {
                 let outline = self.partial_record(&event, change);
                 Err(ProcessError::new(event, problem, outline))

@@ -4,9 +4,9 @@ use std::ops::RangeInclusive;
 
 use super::RecordMapping;
 use crate::config::pipeline::RetryColumns;
-use crate::model::record::OwnRetry;
-use crate::processors::error::Problem;
-use crate::processors::field::{Fields, Names, Slot};
+use crate::model::record::RetryOverrides;
+use crate::processors::error::EventProblem;
+use crate::processors::field::{EventFields, FieldRegistry, FieldSlot};
 
 /// The bounds of an event's own retry settings. They match those of the sink's `retry`, except that an event's base
 /// delay may be as long as a day.
@@ -16,10 +16,10 @@ const MULTIPLIER: RangeInclusive<f64> = 1.0..=100.0;
 
 /// The fields that hold an event's retry settings, in the order of [`RetryColumns::KEYS`].
 #[derive(Debug)]
-pub(super) struct RetrySlots([Option<Slot>; 4]);
+pub(super) struct RetrySlots([Option<FieldSlot>; 4]);
 
 impl RetrySlots {
-    pub(super) fn new(columns: &RetryColumns, names: &mut Names) -> Self {
+    pub(super) fn new(columns: &RetryColumns, names: &mut FieldRegistry) -> Self {
         Self(
             columns
                 .names()
@@ -30,14 +30,17 @@ impl RetrySlots {
 
 impl RecordMapping {
     /// Reads the event's retry settings. If a field is missing or null, the sink's setting applies.
-    pub(super) fn read_retry_overrides(&self, fields: &Fields<'_>) -> Result<OwnRetry, Problem> {
+    pub(super) fn read_retry_overrides(&self, fields: &EventFields<'_>) -> Result<RetryOverrides, EventProblem> {
         const DELAY: &str = "a whole number of milliseconds from 1 to 86400000";
-        let read = |slot: Option<Slot>, parse: &dyn Fn(&str) -> Option<u32>, expected| match slot {
-            Some(slot) => self.parse_field(fields, slot, parse, |field| Problem::NoRetrySetting { field, expected }),
+        let read = |slot: Option<FieldSlot>, parse: &dyn Fn(&str) -> Option<u32>, expected| match slot {
+            Some(slot) => self.parse_field(fields, slot, parse, |field| EventProblem::NoRetrySetting {
+                field,
+                expected,
+            }),
             None => Ok(None),
         };
         let [attempts, base, max, multiplier] = self.columns.retry.0;
-        Ok(OwnRetry {
+        Ok(RetryOverrides {
             max_attempts: read(
                 attempts,
                 &|text| parse_integer_in(text, &ATTEMPTS),

@@ -3,39 +3,39 @@
 use bytes::Bytes;
 
 use super::connect::{self, SchemaEnvelope};
-use crate::config::pipeline::{self, JsonAs, LeftOut, PayloadAs};
+use crate::config::pipeline::{self, JsonFieldEncoding, OmittedMembers, PayloadEncoding};
 use crate::json;
 use crate::json::TextFault;
 use crate::processors::envelope::{write_member, write_payload};
-use crate::processors::error::Problem;
-use crate::processors::field::{Field, Fields, Names, Slot, Text, field_text_or_error};
+use crate::processors::error::EventProblem;
+use crate::processors::field::{EventFields, FieldRegistry, FieldSlot, FieldText, FieldValue, field_text_or_error};
 
 #[derive(Debug)]
-pub(super) struct PayloadForm {
-    form: PayloadAs,
-    left_out: LeftOut,
+pub(super) struct PayloadEncoder {
+    form: PayloadEncoding,
+    left_out: OmittedMembers,
     tombstone_on_empty: bool,
-    members: Vec<Member>,
-    json_as: JsonAs,
+    members: Vec<ExtraMember>,
+    json_as: JsonFieldEncoding,
     schema: Option<SchemaEnvelope>,
 }
 
 /// An extra member that is written next to the payload in a JSON object.
 #[derive(Debug)]
-struct Member {
+struct ExtraMember {
     /// The member's name as a JSON string, followed by a colon.
     name: Vec<u8>,
-    slot: Slot,
+    slot: FieldSlot,
     field: String,
 }
 
-impl PayloadForm {
-    pub(super) fn new(config: &pipeline::Outbox, names: &mut Names) -> Self {
+impl PayloadEncoder {
+    pub(super) fn new(config: &pipeline::OutboxConfig, names: &mut FieldRegistry) -> Self {
         let members = config.envelope_fields.iter().map(|(member, field)| {
             let mut name = Vec::new();
             json::write_kafka_connect_string(&mut name, member);
             name.push(b':');
-            Member {
+            ExtraMember {
                 name,
                 slot: names.register_name_or_dotted_path(field),
                 field: field.clone(),
@@ -54,10 +54,10 @@ impl PayloadForm {
     /// Builds the record's value; `None` for a tombstone. `name` is the name of the payload's field, for errors.
     pub(super) fn build_record_value(
         &self,
-        payload: Field<'_>,
+        payload: FieldValue<'_>,
         name: &str,
-        fields: &Fields<'_>,
-    ) -> Result<Option<Bytes>, Problem> {
+        fields: &EventFields<'_>,
+    ) -> Result<Option<Bytes>, EventProblem> {
         if self.tombstone_on_empty && self.is_empty(payload, name)? {
             return Ok(None);
         }
@@ -72,50 +72,58 @@ impl PayloadForm {
     }
 
     /// Whether the payload is null, or is text with only spaces and control characters.
-    fn is_empty(&self, payload: Field<'_>, name: &str) -> Result<bool, Problem> {
+    fn is_empty(&self, payload: FieldValue<'_>, name: &str) -> Result<bool, EventProblem> {
         let bytes = match self.form {
             // A binary payload never counts as empty. In Protobuf, for example, zero bytes are a valid message with
             // default values.
-            _ if matches!(payload, Field::Binary(_)) => return Ok(false),
-            PayloadAs::JsonString | PayloadAs::Expanded if is_json_string_in_message(payload) => {
-                payload.text().ok().flatten().map(Text::into_bytes).or(payload.bytes())
-            }
+            _ if matches!(payload, FieldValue::Binary(_)) => return Ok(false),
+            PayloadEncoding::JsonString | PayloadEncoding::Expanded if is_json_string_in_message(payload) => payload
+                .text()
+                .ok()
+                .flatten()
+                .map(FieldText::into_bytes)
+                .or(payload.bytes()),
             _ => self.encode_as_text(payload, name)?,
         };
         Ok(bytes.is_none_or(|bytes| bytes.iter().all(|byte| *byte <= b' ')))
     }
 
     /// Encodes the payload alone, without extra members.
-    fn encode_payload_only(&self, payload: Field<'_>, name: &str) -> Result<Option<Bytes>, Problem> {
+    fn encode_payload_only(&self, payload: FieldValue<'_>, name: &str) -> Result<Option<Bytes>, EventProblem> {
         match self.form {
-            PayloadAs::Raw | PayloadAs::Text => self.encode_as_text(payload, name),
-            PayloadAs::Compact => Ok(self.compact_json(payload).map(Bytes::from).or(payload.bytes())),
-            PayloadAs::JsonString => self.encode_as_json_string(payload, name).map(Some),
-            PayloadAs::Expanded => self.encode_as_expanded_json(payload, name).map(Some),
+            PayloadEncoding::Raw | PayloadEncoding::Text => self.encode_as_text(payload, name),
+            PayloadEncoding::Compact => Ok(self.compact_json(payload).map(Bytes::from).or(payload.bytes())),
+            PayloadEncoding::JsonString => self.encode_as_json_string(payload, name).map(Some),
+            PayloadEncoding::Expanded => self.encode_as_expanded_json(payload, name).map(Some),
         }
     }
 
     /// Builds a JSON object with the payload and the extra members.
-    fn encode_with_extra_members(&self, payload: Field<'_>, name: &str, fields: &Fields<'_>) -> Result<Bytes, Problem> {
+    fn encode_with_extra_members(
+        &self,
+        payload: FieldValue<'_>,
+        name: &str,
+        fields: &EventFields<'_>,
+    ) -> Result<Bytes, EventProblem> {
         let mut out = br#"{"payload":"#.to_vec();
         let write_payload =
             |out: &mut Vec<u8>| write_payload(out, payload).map_err(|_| not_text_error(name, TextFault::NotUtf8));
         match self.form {
-            PayloadAs::Raw => write_payload(&mut out)?,
-            PayloadAs::Text => match self.encode_as_text(payload, name)? {
+            PayloadEncoding::Raw => write_payload(&mut out)?,
+            PayloadEncoding::Text => match self.encode_as_text(payload, name)? {
                 None => out.extend_from_slice(b"null"),
                 Some(text) => out.extend_from_slice(&quote_as_json_string(&text, name)?),
             },
-            PayloadAs::Compact => match self.compact_json(payload) {
+            PayloadEncoding::Compact => match self.compact_json(payload) {
                 Some(json) => out.extend_from_slice(&json),
                 None => write_payload(&mut out)?,
             },
-            PayloadAs::JsonString => out.extend_from_slice(&self.encode_as_json_string(payload, name)?),
-            PayloadAs::Expanded => out.extend_from_slice(&self.encode_as_expanded_json(payload, name)?),
+            PayloadEncoding::JsonString => out.extend_from_slice(&self.encode_as_json_string(payload, name)?),
+            PayloadEncoding::Expanded => out.extend_from_slice(&self.encode_as_expanded_json(payload, name)?),
         }
         for member in &self.members {
             let field = fields.field(member.slot);
-            if field != Field::Missing {
+            if field != FieldValue::Missing {
                 out.push(b',');
                 out.extend_from_slice(&member.name);
                 match connect::encode_raw_json_value(self.json_as, field) {
@@ -128,11 +136,11 @@ impl PayloadForm {
         Ok(Bytes::from(out))
     }
 
-    /// The payload's bytes; `None` for null. With `PayloadAs::Text`, a JSON string loses its quotes and escapes.
-    fn encode_as_text(&self, payload: Field<'_>, name: &str) -> Result<Option<Bytes>, Problem> {
+    /// The payload's bytes; `None` for null. With `PayloadEncoding::Text`, a JSON string loses its quotes and escapes.
+    fn encode_as_text(&self, payload: FieldValue<'_>, name: &str) -> Result<Option<Bytes>, EventProblem> {
         match self.form {
-            PayloadAs::Text if payload.is_json_string() => {
-                Ok(field_text_or_error(payload, name)?.map(Text::into_bytes))
+            PayloadEncoding::Text if payload.is_json_string() => {
+                Ok(field_text_or_error(payload, name)?.map(FieldText::into_bytes))
             }
             _ => Ok(payload.bytes()),
         }
@@ -140,7 +148,7 @@ impl PayloadForm {
 
     /// Compacts a payload from a JSON column or a message's member. Returns `None` for other payloads: text that only
     /// looks like JSON must stay unchanged.
-    fn compact_json(&self, payload: Field<'_>) -> Option<Vec<u8>> {
+    fn compact_json(&self, payload: FieldValue<'_>) -> Option<Vec<u8>> {
         if !payload.is_json() {
             return None;
         }
@@ -148,7 +156,7 @@ impl PayloadForm {
         json::compact(text, self.left_out)
     }
 
-    fn encode_as_json_string(&self, payload: Field<'_>, name: &str) -> Result<Bytes, Problem> {
+    fn encode_as_json_string(&self, payload: FieldValue<'_>, name: &str) -> Result<Bytes, EventProblem> {
         match payload.bytes() {
             None => Ok(Bytes::from_static(b"null")),
             Some(bytes) if is_json_string_in_message(payload) => Ok(bytes),
@@ -156,12 +164,12 @@ impl PayloadForm {
         }
     }
 
-    fn encode_as_expanded_json(&self, payload: Field<'_>, name: &str) -> Result<Bytes, Problem> {
+    fn encode_as_expanded_json(&self, payload: FieldValue<'_>, name: &str) -> Result<Bytes, EventProblem> {
         let Some((written, _)) = payload.raw_text().map_err(|fault| not_text_error(name, fault))? else {
             return Ok(Bytes::from_static(b"null"));
         };
         let expanded = |text: &str| json::expand_like_debezium(text, self.left_out).map(Bytes::from);
-        let Field::Json { .. } = payload else {
+        let FieldValue::Json { .. } = payload else {
             return Ok(expanded(written).unwrap_or_else(|| connect::encode_json_string(written)));
         };
         // The payload is a member of a JSON message, so its JSON type decides how it is written.
@@ -183,50 +191,54 @@ impl PayloadForm {
 
 /// Whether the payload is a message's member that is already a JSON string. A cell's text, in contrast, must still be
 /// quoted.
-fn is_json_string_in_message(payload: Field<'_>) -> bool {
-    matches!(payload, Field::Json { .. }) && payload.is_json_string()
+fn is_json_string_in_message(payload: FieldValue<'_>) -> bool {
+    matches!(payload, FieldValue::Json { .. }) && payload.is_json_string()
 }
 
-fn quote_as_json_string(bytes: &[u8], name: &str) -> Result<Bytes, Problem> {
+fn quote_as_json_string(bytes: &[u8], name: &str) -> Result<Bytes, EventProblem> {
     let text = std::str::from_utf8(bytes).map_err(|_| not_text_error(name, TextFault::NotUtf8))?;
     Ok(connect::encode_json_string(text))
 }
 
-fn not_text_error(name: &str, fault: TextFault) -> Problem {
+fn not_text_error(name: &str, fault: TextFault) -> EventProblem {
     let field = name.to_owned();
-    Problem::NotText { field, fault }
+    EventProblem::NotText { field, fault }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::row::{ColumnKind, Value};
+    use crate::model::row::{CellValue, ColumnKind};
 
-    const FORMS: [PayloadAs; 5] = [
-        PayloadAs::Raw,
-        PayloadAs::Text,
-        PayloadAs::JsonString,
-        PayloadAs::Compact,
-        PayloadAs::Expanded,
+    const FORMS: [PayloadEncoding; 5] = [
+        PayloadEncoding::Raw,
+        PayloadEncoding::Text,
+        PayloadEncoding::JsonString,
+        PayloadEncoding::Compact,
+        PayloadEncoding::Expanded,
     ];
 
-    fn form(form: PayloadAs, tombstone_on_empty: bool) -> PayloadForm {
-        PayloadForm {
+    fn form(form: PayloadEncoding, tombstone_on_empty: bool) -> PayloadEncoder {
+        PayloadEncoder {
             form,
-            left_out: LeftOut::default(),
+            left_out: OmittedMembers::default(),
             tombstone_on_empty,
             members: Vec::new(),
-            json_as: JsonAs::Value,
+            json_as: JsonFieldEncoding::Value,
             schema: None,
         }
     }
 
-    fn value(form: &PayloadForm, payload: Field<'_>) -> Result<Option<String>, Problem> {
-        let value = form.build_record_value(payload, "payload", &Fields::None)?;
+    fn value(form: &PayloadEncoder, payload: FieldValue<'_>) -> Result<Option<String>, EventProblem> {
+        let value = form.build_record_value(payload, "payload", &EventFields::None)?;
         Ok(value.map(|value| String::from_utf8(value.to_vec()).unwrap()))
     }
 
-    fn written(as_form: PayloadAs, tombstone_on_empty: bool, payload: Field<'_>) -> Result<Option<String>, Problem> {
+    fn written(
+        as_form: PayloadEncoding,
+        tombstone_on_empty: bool,
+        payload: FieldValue<'_>,
+    ) -> Result<Option<String>, EventProblem> {
         value(&form(as_form, tombstone_on_empty), payload)
     }
 
@@ -234,7 +246,7 @@ mod tests {
     #[track_caller]
     fn member(text: &'static str, expected: [&str; 5]) {
         let event = Bytes::from_static(text.as_bytes());
-        let field = Field::from_json(std::str::from_utf8(&event).unwrap(), &event);
+        let field = FieldValue::from_json(std::str::from_utf8(&event).unwrap(), &event);
         for (form, expected) in FORMS.into_iter().zip(expected) {
             assert_eq!(written(form, false, field), Ok(Some(expected.to_owned())), "{form:?}");
         }
@@ -243,9 +255,9 @@ mod tests {
     /// Checks the payload in each form when it is a cell.
     #[track_caller]
     fn cell(text: &'static str, kind: ColumnKind, expected: [&str; 5]) {
-        let value = Value::Text(Bytes::from_static(text.as_bytes()));
+        let value = CellValue::Text(Bytes::from_static(text.as_bytes()));
         for (form, expected) in FORMS.into_iter().zip(expected) {
-            let written = written(form, false, Field::from_cell(&value, kind));
+            let written = written(form, false, FieldValue::from_cell(&value, kind));
             assert_eq!(written, Ok(Some(expected.to_owned())), "{form:?}");
         }
     }
@@ -314,14 +326,14 @@ mod tests {
 
     #[test]
     fn null_members_and_empty_arrays_can_be_omitted() {
-        let text = Value::Text(Bytes::from_static(br#"{"a": null, "e": [ ], "n": 1.50}"#));
-        let field = Field::from_cell(&text, ColumnKind::Json);
+        let text = CellValue::Text(Bytes::from_static(br#"{"a": null, "e": [ ], "n": 1.50}"#));
+        let field = FieldValue::from_cell(&text, ColumnKind::Json);
         for (as_form, expected) in [
-            (PayloadAs::Compact, r#"{"n":1.50}"#),
-            (PayloadAs::Expanded, r#"{"n":1.5}"#),
+            (PayloadEncoding::Compact, r#"{"n":1.50}"#),
+            (PayloadEncoding::Expanded, r#"{"n":1.5}"#),
         ] {
-            let form = PayloadForm {
-                left_out: LeftOut {
+            let form = PayloadEncoder {
+                left_out: OmittedMembers {
                     null_members: true,
                     empty_arrays: true,
                 },
@@ -333,30 +345,30 @@ mod tests {
 
     #[test]
     fn a_configured_schema_wraps_the_value_in_a_schema_envelope() {
-        let with_schema = |tombstone_on_empty| PayloadForm {
+        let with_schema = |tombstone_on_empty| PayloadEncoder {
             schema: Some(SchemaEnvelope::new(r#"{ "type": "string", "optional": true }"#)),
-            ..form(PayloadAs::JsonString, tombstone_on_empty)
+            ..form(PayloadEncoding::JsonString, tombstone_on_empty)
         };
         let around = |payload: &str| {
             let value = format!(r#"{{"schema":{{"type":"string","optional":true}},"payload":{payload}}}"#);
             Ok(Some(value))
         };
-        let text = Value::Text(Bytes::from_static(br#"{"b": 1}"#));
-        let cell = Field::from_cell(&text, ColumnKind::Json);
+        let text = CellValue::Text(Bytes::from_static(br#"{"b": 1}"#));
+        let cell = FieldValue::from_cell(&text, ColumnKind::Json);
         assert_eq!(value(&with_schema(true), cell), around(r#""{\"b\": 1}""#));
-        assert_eq!(value(&with_schema(false), Field::Null), around("null"));
-        assert_eq!(value(&with_schema(true), Field::Null), Ok(None));
+        assert_eq!(value(&with_schema(false), FieldValue::Null), around("null"));
+        assert_eq!(value(&with_schema(true), FieldValue::Null), Ok(None));
     }
 
     #[test]
     fn a_null_payload_becomes_a_tombstone_or_json_null() {
-        assert_eq!(written(PayloadAs::Raw, false, Field::Null), Ok(None));
-        assert_eq!(written(PayloadAs::Text, false, Field::Null), Ok(None));
-        assert_eq!(written(PayloadAs::Compact, false, Field::Null), Ok(None));
+        assert_eq!(written(PayloadEncoding::Raw, false, FieldValue::Null), Ok(None));
+        assert_eq!(written(PayloadEncoding::Text, false, FieldValue::Null), Ok(None));
+        assert_eq!(written(PayloadEncoding::Compact, false, FieldValue::Null), Ok(None));
         let word = Ok(Some("null".to_owned()));
-        for form in [PayloadAs::JsonString, PayloadAs::Expanded] {
-            assert_eq!(written(form, false, Field::Null), word);
-            assert_eq!(written(form, true, Field::Null), Ok(None));
+        for form in [PayloadEncoding::JsonString, PayloadEncoding::Expanded] {
+            assert_eq!(written(form, false, FieldValue::Null), word);
+            assert_eq!(written(form, true, FieldValue::Null), Ok(None));
         }
     }
 
@@ -364,30 +376,34 @@ mod tests {
     fn a_blank_payload_can_be_a_tombstone() {
         for form in FORMS {
             for text in ["", " ", "\t\r\n", "\x0b\0"] {
-                let value = Value::Text(Bytes::from_static(text.as_bytes()));
-                let field = Field::from_cell(&value, ColumnKind::Text);
+                let value = CellValue::Text(Bytes::from_static(text.as_bytes()));
+                let field = FieldValue::from_cell(&value, ColumnKind::Text);
                 assert_eq!(written(form, true, field), Ok(None), "{form:?} {text:?}");
                 assert!(written(form, false, field).unwrap().is_some(), "{form:?} {text:?}");
             }
         }
         let member = Bytes::from_static(b"\"\"");
-        let member = Field::from_json(std::str::from_utf8(&member).unwrap(), &member);
-        for form in [PayloadAs::Text, PayloadAs::JsonString, PayloadAs::Expanded] {
+        let member = FieldValue::from_json(std::str::from_utf8(&member).unwrap(), &member);
+        for form in [
+            PayloadEncoding::Text,
+            PayloadEncoding::JsonString,
+            PayloadEncoding::Expanded,
+        ] {
             assert_eq!(
                 written(form, true, member),
                 Ok(None),
                 "{form:?}: the text in the quotes"
             );
         }
-        assert_eq!(written(PayloadAs::Raw, true, member), Ok(Some("\"\"".to_owned())));
+        assert_eq!(written(PayloadEncoding::Raw, true, member), Ok(Some("\"\"".to_owned())));
     }
 
     #[test]
     fn a_binary_payload_never_becomes_a_tombstone() {
         for form in FORMS {
             for bytes in ["", " "] {
-                let value = Value::Bytes(Bytes::from_static(bytes.as_bytes()));
-                let field = Field::from_cell(&value, ColumnKind::Binary);
+                let value = CellValue::Bytes(Bytes::from_static(bytes.as_bytes()));
+                let field = FieldValue::from_cell(&value, ColumnKind::Binary);
                 let as_it_is = written(form, false, field);
                 assert_eq!(written(form, true, field), as_it_is, "{form:?} {bytes:?}");
                 assert_ne!(as_it_is, Ok(None), "{form:?} {bytes:?}");
@@ -397,17 +413,20 @@ mod tests {
 
     #[test]
     fn invalid_unicode_is_refused_by_payload_formats_that_need_text() {
-        let value = Value::Bytes(Bytes::from_static(b"\xff"));
-        let field = Field::from_cell(&value, ColumnKind::Binary);
-        for form in [PayloadAs::JsonString, PayloadAs::Expanded] {
+        let value = CellValue::Bytes(Bytes::from_static(b"\xff"));
+        let field = FieldValue::from_cell(&value, ColumnKind::Binary);
+        for form in [PayloadEncoding::JsonString, PayloadEncoding::Expanded] {
             assert!(written(form, false, field).is_err());
         }
-        let bytes = form(PayloadAs::Compact, false).build_record_value(field, "payload", &Fields::None);
+        let bytes = form(PayloadEncoding::Compact, false).build_record_value(field, "payload", &EventFields::None);
         assert_eq!(bytes, Ok(Some(Bytes::from_static(b"\xff"))));
         let lone = Bytes::from_static(br#""\ud800""#);
-        let lone = Field::from_json(std::str::from_utf8(&lone).unwrap(), &lone);
-        assert!(written(PayloadAs::Text, false, lone).is_err());
-        for (form, expected) in [(PayloadAs::Raw, r#""\ud800""#), (PayloadAs::Expanded, r#""\uD800""#)] {
+        let lone = FieldValue::from_json(std::str::from_utf8(&lone).unwrap(), &lone);
+        assert!(written(PayloadEncoding::Text, false, lone).is_err());
+        for (form, expected) in [
+            (PayloadEncoding::Raw, r#""\ud800""#),
+            (PayloadEncoding::Expanded, r#""\uD800""#),
+        ] {
             assert_eq!(written(form, false, lone), Ok(Some(expected.to_owned())));
         }
     }

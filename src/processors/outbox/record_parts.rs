@@ -9,31 +9,33 @@ use super::carried::{self, TraceColumn};
 use super::connect::{self, SchemaEnvelope};
 use super::idempotency::IdempotencyHeader;
 use super::own_retry::RetrySlots;
-use crate::config::pipeline::{self, HeadersAs, JsonAs, KeyAs, OnNull};
+use crate::config::pipeline::{self, HeaderEncoding, JsonFieldEncoding, KeyEncoding, OnNull};
 use crate::model::event::ChangeEvent;
-use crate::model::record::{About, Header, OrderingKey, OwnRetry};
-use crate::model::time::moment::TimeForm;
+use crate::model::record::{EventMetadata, Header, OrderingKey, RetryOverrides};
+use crate::model::time::moment::TimeFormat;
 use crate::processors::envelope::OutboxEvent;
-use crate::processors::error::Problem;
-use crate::processors::field::{Field, FieldPath, Fields, Names, Slot, Text, field_text_or_error};
-use crate::processors::field_lookup::{ChangeFacts, OutboxField};
+use crate::processors::error::EventProblem;
+use crate::processors::field::{
+    EventFields, FieldPath, FieldRegistry, FieldSlot, FieldText, FieldValue, field_text_or_error,
+};
+use crate::processors::field_lookup::{ChangeProperties, OutboxField};
 use crate::processors::routing::ordering::CompiledOrdering;
-use crate::processors::template::{Compiled, Rendering};
+use crate::processors::template::{CompiledTemplate, RenderOutcome};
 
 /// The configured mapping from an event's fields to the parts of its record.
 #[derive(Debug)]
 pub(super) struct RecordMapping {
-    pub(super) names: Names,
+    pub(super) names: FieldRegistry,
     pub(super) columns: ColumnSlots,
     pub(super) headers: HeaderMapping,
     pub(super) idempotency: Option<IdempotencyHeader>,
-    pub(super) key: Option<Compiled<FieldPath>>,
-    pub(super) sink_key: Option<Compiled<OutboxField>>,
-    pub(super) key_as: KeyAs,
+    pub(super) key: Option<CompiledTemplate<FieldPath>>,
+    pub(super) sink_key: Option<CompiledTemplate<OutboxField>>,
+    pub(super) key_as: KeyEncoding,
     pub(super) key_schema: Option<SchemaEnvelope>,
     pub(super) keep_empty_key: bool,
     /// The additional fields that an event must have, each with a description of its use for the error message.
-    pub(super) demanded: Vec<(String, Slot)>,
+    pub(super) demanded: Vec<(String, FieldSlot)>,
     pub(super) strict: bool,
     /// Whether an event must have the payload's field.
     pub(super) needs_payload: bool,
@@ -41,17 +43,17 @@ pub(super) struct RecordMapping {
 
 #[derive(Debug)]
 pub(super) struct ColumnSlots {
-    pub(super) payload: Slot,
-    pub(super) aggregate_type: Slot,
-    pub(super) aggregate_id: Slot,
-    pub(super) event_type: Slot,
+    pub(super) payload: FieldSlot,
+    pub(super) aggregate_type: FieldSlot,
+    pub(super) aggregate_id: FieldSlot,
+    pub(super) event_type: FieldSlot,
     /// `None` if each id is derived.
-    pub(super) event_id: Option<Slot>,
+    pub(super) event_id: Option<FieldSlot>,
     /// Whether the pipeline file leaves the field with the id to the default.
     pub(super) is_default_id: bool,
-    pub(super) timestamp: Option<(Slot, TimeForm)>,
-    pub(super) partition: Option<Slot>,
-    pub(super) headers: Option<Slot>,
+    pub(super) timestamp: Option<(FieldSlot, TimeFormat)>,
+    pub(super) partition: Option<FieldSlot>,
+    pub(super) headers: Option<FieldSlot>,
     pub(super) trace: Option<TraceColumn>,
     pub(super) retry: RetrySlots,
 }
@@ -62,22 +64,22 @@ pub(super) struct HeaderMapping {
     pub(super) aggregate_type: Option<Arc<str>>,
     pub(super) aggregate_id: Option<Arc<str>>,
     pub(super) event_type: Option<Arc<str>>,
-    pub(super) additional: Vec<(Arc<str>, Slot)>,
+    pub(super) additional: Vec<(Arc<str>, FieldSlot)>,
     pub(super) on_null: OnNull,
-    pub(super) form: HeadersAs,
-    pub(super) json_as: JsonAs,
+    pub(super) form: HeaderEncoding,
+    pub(super) json_as: JsonFieldEncoding,
 }
 
 /// The text of an event's four standard fields, which become headers.
-pub(super) struct Texts<'a> {
+pub(super) struct StandardFieldTexts<'a> {
     /// The event's own id, and its field.
-    event_id: Option<(Slot, Text<'a>)>,
-    aggregate_type: Option<Text<'a>>,
-    aggregate_id: Option<Text<'a>>,
-    event_type: Option<Text<'a>>,
+    event_id: Option<(FieldSlot, FieldText<'a>)>,
+    aggregate_type: Option<FieldText<'a>>,
+    aggregate_id: Option<FieldText<'a>>,
+    event_type: Option<FieldText<'a>>,
 }
 
-impl Texts<'_> {
+impl StandardFieldTexts<'_> {
     /// `None` if the event's id is derived from its position.
     pub(super) fn explicit_event_id(&self) -> Option<&str> {
         self.event_id.as_ref().map(|(_, id)| id.as_str())
@@ -88,15 +90,15 @@ impl Texts<'_> {
     pub(super) fn to_outbox_event<'e>(
         &'e self,
         change: OutboxChange<'e>,
-        payload: Field<'e>,
+        payload: FieldValue<'e>,
         timestamp_ms: Option<i64>,
     ) -> OutboxEvent<'e> {
         OutboxEvent {
             change,
             payload,
             id: self.explicit_event_id(),
-            event_type: self.event_type.as_ref().map(Text::as_str),
-            aggregate_id: self.aggregate_id.as_ref().map(Text::as_str),
+            event_type: self.event_type.as_ref().map(FieldText::as_str),
+            aggregate_id: self.aggregate_id.as_ref().map(FieldText::as_str),
             time_us: timestamp_ms.map(|millis| millis.saturating_mul(1000)),
         }
     }
@@ -104,7 +106,10 @@ impl Texts<'_> {
 
 /// The additional configured fields that `on_missing: reject` requires. The trace field is not required, because a
 /// missing trace must not reject an event.
-pub(super) fn register_required_fields(config: &pipeline::Outbox, names: &mut Names) -> Vec<(String, Slot)> {
+pub(super) fn register_required_fields(
+    config: &pipeline::OutboxConfig,
+    names: &mut FieldRegistry,
+) -> Vec<(String, FieldSlot)> {
     let of_header = |header: &str| format!("the header `{header}`");
     let headers = config.additional_headers.iter();
     let headers = headers.map(|(header, field)| (of_header(header), field));
@@ -139,14 +144,16 @@ impl RecordMapping {
     pub(super) fn fields_and_payload<'a>(
         &'a self,
         change: OutboxChange<'a>,
-    ) -> Result<(Fields<'a>, Field<'a>), Problem> {
+    ) -> Result<(EventFields<'a>, FieldValue<'a>), EventProblem> {
         let fields = match (self.all_fields(change), change) {
             (Some(fields), _) => fields,
-            (None, OutboxChange::Message(message)) => return Ok((Fields::None, Field::Binary(&message.content))),
-            (None, OutboxChange::Insert(_)) => return Err(Problem::NoNewRow),
+            (None, OutboxChange::Message(message)) => {
+                return Ok((EventFields::None, FieldValue::Binary(&message.content)));
+            }
+            (None, OutboxChange::Insert(_)) => return Err(EventProblem::NoNewRow),
         };
         match fields.field(self.columns.payload) {
-            Field::Missing if self.needs_payload => Err(Problem::NoPayload {
+            FieldValue::Missing if self.needs_payload => Err(EventProblem::NoPayload {
                 field: self.names.name(self.columns.payload).to_owned(),
             }),
             payload => Ok((fields, payload)),
@@ -154,14 +161,18 @@ impl RecordMapping {
     }
 
     /// The event's fields; `None` for a message that is not a JSON object, or for a change without a new row.
-    pub(super) fn all_fields<'a>(&'a self, change: OutboxChange<'a>) -> Option<Fields<'a>> {
+    pub(super) fn all_fields<'a>(&'a self, change: OutboxChange<'a>) -> Option<EventFields<'a>> {
         match change {
             OutboxChange::Message(message) => self.names.message_fields(&message.content),
             OutboxChange::Insert(row) => Some(self.names.row_fields(&row.table, row.after.as_ref()?, None)),
         }
     }
 
-    pub(super) fn field_text<'a>(&self, fields: &Fields<'a>, slot: Slot) -> Result<Option<Text<'a>>, Problem> {
+    pub(super) fn field_text<'a>(
+        &self,
+        fields: &EventFields<'a>,
+        slot: FieldSlot,
+    ) -> Result<Option<FieldText<'a>>, EventProblem> {
         field_text_or_error(fields.field(slot), self.names.name(slot))
     }
 
@@ -169,14 +180,14 @@ impl RecordMapping {
     pub(super) fn read_standard_fields<'a, E>(
         &self,
         change: OutboxChange<'_>,
-        text: impl Fn(Slot) -> Result<Option<Text<'a>>, E>,
-    ) -> Result<Texts<'a>, E> {
+        text: impl Fn(FieldSlot) -> Result<Option<FieldText<'a>>, E>,
+    ) -> Result<StandardFieldTexts<'a>, E> {
         let event_id = match (self.columns.event_id, change) {
             (_, OutboxChange::Insert(row)) if row.table.id_restarts && self.columns.is_default_id => None,
             (Some(slot), _) => text(slot)?.filter(|id| !id.as_str().is_empty()).map(|id| (slot, id)),
             (None, _) => None,
         };
-        Ok(Texts {
+        Ok(StandardFieldTexts {
             event_id,
             aggregate_type: text(self.columns.aggregate_type)?,
             aggregate_id: text(self.columns.aggregate_id)?,
@@ -185,7 +196,7 @@ impl RecordMapping {
     }
 
     /// The check for `strict`: aggregate type, aggregate id and event type must not be missing or empty.
-    pub(super) fn require_standard_fields(&self, texts: &Texts<'_>) -> Result<(), Problem> {
+    pub(super) fn require_standard_fields(&self, texts: &StandardFieldTexts<'_>) -> Result<(), EventProblem> {
         let wanted = [
             (&texts.aggregate_type, self.columns.aggregate_type),
             (&texts.aggregate_id, self.columns.aggregate_id),
@@ -200,19 +211,19 @@ impl RecordMapping {
         if missing.is_empty() {
             return Ok(());
         }
-        Err(Problem::StrictFields {
+        Err(EventProblem::StrictFields {
             fields: missing.join(", "),
         })
     }
 
     /// The check for `on_missing: reject`: every additional configured field must exist, although it may be null.
-    pub(super) fn require_additional_fields(&self, fields: &Fields<'_>) -> Result<(), Problem> {
+    pub(super) fn require_additional_fields(&self, fields: &EventFields<'_>) -> Result<(), EventProblem> {
         let missing = self
             .demanded
             .iter()
-            .find(|(_, slot)| fields.field(*slot) == Field::Missing);
+            .find(|(_, slot)| fields.field(*slot) == FieldValue::Missing);
         missing.map_or(Ok(()), |(place, slot)| {
-            Err(Problem::NoAdditionalField {
+            Err(EventProblem::NoAdditionalField {
                 place: place.clone(),
                 field: self.names.name(*slot).to_owned(),
             })
@@ -223,9 +234,9 @@ impl RecordMapping {
     pub(super) fn build_headers<'a, E>(
         &self,
         event: &ChangeEvent,
-        fields: &Fields<'_>,
-        texts: Texts<'a>,
-        text: impl Fn(Slot) -> Result<Option<Text<'a>>, E>,
+        fields: &EventFields<'_>,
+        texts: StandardFieldTexts<'a>,
+        text: impl Fn(FieldSlot) -> Result<Option<FieldText<'a>>, E>,
     ) -> Result<(Vec<Header>, Option<Bytes>), E> {
         let names = &self.headers;
         let value = |slot, text| connect::encode_header(names.form, fields.field(slot), text);
@@ -248,7 +259,7 @@ impl RecordMapping {
         if let (Some(name), Some(id)) = (&names.aggregate_id, &aggregate_id) {
             push(name, value(self.columns.aggregate_id, Some(id.clone())));
         }
-        let aggregate_id = aggregate_id.map(Text::into_bytes);
+        let aggregate_id = aggregate_id.map(FieldText::into_bytes);
         if let (Some(name), Some(text)) = (&names.event_type, texts.event_type) {
             push(name, value(self.columns.event_type, Some(text)));
         }
@@ -268,9 +279,9 @@ impl RecordMapping {
 
     pub(super) fn push_idempotency_header(
         &self,
-        fields: &Fields<'_>,
+        fields: &EventFields<'_>,
         headers: &mut Vec<Header>,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), EventProblem> {
         self.idempotency.as_ref().map_or(Ok(()), |idempotency| {
             idempotency.push(headers, fields, &self.names, self.headers.form)
         })
@@ -279,9 +290,9 @@ impl RecordMapping {
     /// Adds the headers from the event's trace field and headers field.
     pub(super) fn push_trace_and_custom_headers(
         &self,
-        fields: &Fields<'_>,
+        fields: &EventFields<'_>,
         headers: &mut Vec<Header>,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), EventProblem> {
         if let Some(trace) = &self.columns.trace
             && let Ok(Some(text)) = fields.field(trace.slot).text()
         {
@@ -289,7 +300,7 @@ impl RecordMapping {
         }
         self.columns.headers.map_or(Ok(()), |slot| {
             let keeps_null = self.headers.on_null == OnNull::Keep;
-            let carried = carried::Carried {
+            let carried = carried::HeaderMapSettings {
                 keeps_null,
                 form: self.headers.form,
                 json_as: self.headers.json_as,
@@ -303,24 +314,24 @@ impl RecordMapping {
     pub(super) fn build_metadata<'a>(
         &self,
         event: &ChangeEvent,
-        (fields, facts): (&Fields<'a>, ChangeFacts<'a>),
-        texts: &Texts<'_>,
+        (fields, facts): (&EventFields<'a>, ChangeProperties<'a>),
+        texts: &StandardFieldTexts<'_>,
         ordering: &CompiledOrdering<OutboxField>,
-        audited: &[Compiled<OutboxField>],
-    ) -> Result<About, Problem> {
-        let owned = |text: &Option<Text<'_>>| text.as_ref().map(|text| text.as_str().to_owned());
+        audited: &[CompiledTemplate<OutboxField>],
+    ) -> Result<EventMetadata, EventProblem> {
+        let owned = |text: &Option<FieldText<'_>>| text.as_ref().map(|text| text.as_str().to_owned());
         let ordering = match ordering {
             CompiledOrdering::Key | CompiledOrdering::Unordered => OrderingKey::Unordered,
             CompiledOrdering::Source => OrderingKey::Source,
             CompiledOrdering::Template(template) => {
                 let mut key = String::new();
                 match template.render(&mut key, |place, name| place.text(fields, facts, name))? {
-                    Rendering::Whole => OrderingKey::Key(Bytes::from(key)),
-                    Rendering::Lacks(_) => OrderingKey::Unordered,
+                    RenderOutcome::Whole => OrderingKey::Key(Bytes::from(key)),
+                    RenderOutcome::Lacks(_) => OrderingKey::Unordered,
                 }
             }
         };
-        Ok(About {
+        Ok(EventMetadata {
             event_id: texts
                 .explicit_event_id()
                 .map_or_else(|| event.position.to_string(), str::to_owned),
@@ -333,39 +344,39 @@ impl RecordMapping {
                 .iter()
                 .map(|template| template.render_if_complete(|place, name| place.text(fields, facts, name)))
                 .collect(),
-            retry: OwnRetry::default(),
+            retry: RetryOverrides::default(),
         })
     }
 
     /// The event's own timestamp in milliseconds since 1970; `None` if the event has none.
-    pub(super) fn timestamp_ms(&self, fields: &Fields<'_>) -> Result<Option<i64>, Problem> {
+    pub(super) fn timestamp_ms(&self, fields: &EventFields<'_>) -> Result<Option<i64>, EventProblem> {
         let Some((slot, form)) = &self.columns.timestamp else {
             return Ok(None);
         };
         // Kafka has no timestamps before 1970, and librdkafka treats 0 as the current time.
         let millis = |text: &str| form.parse_millis(text).filter(|millis| *millis > 0);
-        self.parse_field(fields, *slot, millis, |field| Problem::NoTimestamp { field })
+        self.parse_field(fields, *slot, millis, |field| EventProblem::NoTimestamp { field })
     }
 
-    pub(super) fn partition(&self, fields: &Fields<'_>) -> Result<Option<i32>, Problem> {
+    pub(super) fn partition(&self, fields: &EventFields<'_>) -> Result<Option<i32>, EventProblem> {
         let Some(slot) = self.columns.partition else {
             return Ok(None);
         };
         let number = |text: &str| text.parse().ok().filter(|number: &i32| *number >= 0);
-        self.parse_field(fields, slot, number, |field| Problem::NoPartition { field })
+        self.parse_field(fields, slot, number, |field| EventProblem::NoPartition { field })
     }
 
     /// Parses a field's text with `read`. Returns `None` if the field is missing or null. An object, a list or
     /// unparsable text is an error.
     pub(super) fn parse_field<T>(
         &self,
-        fields: &Fields<'_>,
-        slot: Slot,
+        fields: &EventFields<'_>,
+        slot: FieldSlot,
         read: impl Fn(&str) -> Option<T>,
-        problem: impl Fn(String) -> Problem,
-    ) -> Result<Option<T>, Problem> {
+        problem: impl Fn(String) -> EventProblem,
+    ) -> Result<Option<T>, EventProblem> {
         let field = fields.field(slot);
-        if field == Field::Missing || field.is_null() {
+        if field == FieldValue::Missing || field.is_null() {
             return Ok(None);
         }
         let said = self.field_text(fields, slot)?.and_then(|text| read(text.as_str()));
@@ -374,14 +385,14 @@ impl RecordMapping {
 
     pub(super) fn build_key<'a>(
         &self,
-        fields: &Fields<'a>,
-        facts: ChangeFacts<'a>,
+        fields: &EventFields<'a>,
+        facts: ChangeProperties<'a>,
         aggregate_id: Option<Bytes>,
-    ) -> Result<Option<Bytes>, Problem> {
+    ) -> Result<Option<Bytes>, EventProblem> {
         let text = self.key_text(fields, facts, aggregate_id)?;
         match self.key_as {
-            KeyAs::Text => Ok(text),
-            KeyAs::Json => {
+            KeyEncoding::Text => Ok(text),
+            KeyEncoding::Json => {
                 let key = self.json_key(fields, text);
                 Ok(Some(match &self.key_schema {
                     Some(schema) => schema.wrap_value(&key),
@@ -391,7 +402,7 @@ impl RecordMapping {
         }
     }
 
-    fn json_key(&self, fields: &Fields<'_>, text: Option<Bytes>) -> Bytes {
+    fn json_key(&self, fields: &EventFields<'_>, text: Option<Bytes>) -> Bytes {
         let Some(text) = text else {
             return Bytes::from_static(b"null");
         };
@@ -403,10 +414,10 @@ impl RecordMapping {
 
     fn key_text<'a>(
         &self,
-        fields: &Fields<'a>,
-        facts: ChangeFacts<'a>,
+        fields: &EventFields<'a>,
+        facts: ChangeProperties<'a>,
         aggregate_id: Option<Bytes>,
-    ) -> Result<Option<Bytes>, Problem> {
+    ) -> Result<Option<Bytes>, EventProblem> {
         let mut key = String::new();
         let own = match &self.key {
             Some(template) => {
@@ -429,6 +440,6 @@ impl RecordMapping {
 }
 
 /// Turns a rendered template into a key; `None` if the text is empty or a field was missing.
-fn take_rendered_key(rendering: Rendering<'_>, text: &mut String) -> Option<Bytes> {
-    (rendering == Rendering::Whole && !text.is_empty()).then(|| Bytes::from(std::mem::take(text)))
+fn take_rendered_key(rendering: RenderOutcome<'_>, text: &mut String) -> Option<Bytes> {
+    (rendering == RenderOutcome::Whole && !text.is_empty()).then(|| Bytes::from(std::mem::take(text)))
 }

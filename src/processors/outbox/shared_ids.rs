@@ -18,7 +18,7 @@ const MAX_OUTBOXES: usize = 100;
 
 /// The outboxes that gave one id to two events. Each table and each prefix is reported once.
 #[derive(Debug, Default)]
-pub(super) struct SharedIds {
+pub(super) struct DuplicateIdDetector {
     /// Number of ids of the current batch that were compared.
     sampled: u32,
     /// Hashes of an outbox's name together with an id.
@@ -27,7 +27,7 @@ pub(super) struct SharedIds {
     unreported: Vec<String>,
 }
 
-impl SharedIds {
+impl DuplicateIdDetector {
     /// Notes an event's own id.
     #[inline]
     pub(super) fn sample_event_id(&mut self, change: OutboxChange<'_>, id: Option<&str>) {

@@ -7,37 +7,43 @@ use serde_json::{Map, Value as Json, json};
 
 use crate::config::TableLayout;
 use crate::model::event::{Change, ChangeEvent, RowChange};
-use crate::model::row::Value;
-use crate::processors::Problem;
+use crate::model::row::CellValue;
+use crate::processors::EventProblem;
 
 /// The event with the payload that the library's consumers expect; `None` if it needs no wrapper.
 ///
 /// # Errors
 /// The message is scheduled for later, or its payload is no text.
-pub(super) fn wrap_for_library(layout: TableLayout, event: &ChangeEvent) -> Result<Option<ChangeEvent>, Problem> {
+pub(super) fn wrap_for_library(layout: TableLayout, event: &ChangeEvent) -> Result<Option<ChangeEvent>, EventProblem> {
     let Some((table, row)) = event.change.inserted_row() else {
         return Ok(None);
     };
     if table.column_index(TableLayout::SCHEDULED).is_some() {
-        return Err(Problem::Scheduled);
+        return Err(EventProblem::Scheduled);
     }
     let columns = [TableLayout::ENVELOPE, "payload", TableLayout::HEADERS].map(|name| table.column_index(name));
     let [Some(envelope_at), Some(payload_at), Some(headers_at)] = columns else {
         return Ok(None);
     };
-    let cell = |at: usize| row.values.get(at).and_then(Value::bytes).map_or(&[][..], |bytes| bytes);
-    let payload = str::from_utf8(cell(payload_at)).map_err(|_| Problem::PayloadNotText)?;
+    let cell = |at: usize| {
+        row.values
+            .get(at)
+            .and_then(CellValue::bytes)
+            .map_or(&[][..], |bytes| bytes)
+    };
+    let payload = str::from_utf8(cell(payload_at)).map_err(|_| EventProblem::PayloadNotText)?;
     // A mask may have removed the headers or the envelope as a whole.
     let headers: Map<String, Json> = serde_json::from_slice(cell(headers_at)).unwrap_or_default();
     let text = match layout {
         TableLayout::Eventuate => json!({"payload": payload, "headers": headers}).to_string(),
-        _ => build_masstransit_envelope(cell(envelope_at), payload, &headers).map_err(|_| Problem::PayloadNotText)?,
+        _ => build_masstransit_envelope(cell(envelope_at), payload, &headers)
+            .map_err(|_| EventProblem::PayloadNotText)?,
     };
     let mut wrapped = event.clone();
     if let Change::Row(RowChange { after: Some(row), .. }) = &mut wrapped.change {
-        row.values[payload_at] = Value::Text(text.into());
+        row.values[payload_at] = CellValue::Text(text.into());
         if layout == TableLayout::Eventuate {
-            row.values[headers_at] = Value::Text("{}".into());
+            row.values[headers_at] = CellValue::Text("{}".into());
         }
     }
     Ok(Some(wrapped))

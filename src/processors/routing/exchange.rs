@@ -6,21 +6,21 @@ use std::sync::Arc;
 
 use super::topic::TopicNames;
 use crate::config::syntax::template::Template;
-use crate::processors::error::Problem;
-use crate::processors::field::Text;
-use crate::processors::template::{Compiled, Rendering};
+use crate::processors::error::EventProblem;
+use crate::processors::field::FieldText;
+use crate::processors::template::{CompiledTemplate, RenderOutcome};
 
 /// The template of an exchange. `F` locates a field in an event.
 #[derive(Debug)]
 pub(crate) struct ExchangeTemplate<F> {
-    template: Compiled<F>,
+    template: CompiledTemplate<F>,
     names: TopicNames,
 }
 
 impl<F> ExchangeTemplate<F> {
     pub(crate) fn new(template: &Template, place: impl FnMut(&[String]) -> F) -> Self {
         Self {
-            template: Compiled::new(template, place),
+            template: CompiledTemplate::new(template, place),
             names: TopicNames::default(),
         }
     }
@@ -28,13 +28,13 @@ impl<F> ExchangeTemplate<F> {
     pub(crate) fn prepend_exchange<'a>(
         &mut self,
         routing_key: &str,
-        mut text: impl FnMut(&F, &str) -> Result<Option<Text<'a>>, Problem>,
-    ) -> Result<Arc<str>, Problem> {
+        mut text: impl FnMut(&F, &str) -> Result<Option<FieldText<'a>>, EventProblem>,
+    ) -> Result<Arc<str>, EventProblem> {
         let draft = self.names.cleared_name_buffer();
         // A slash in the exchange's name would move a part of that name into the routing key.
         let usable = |place, name| Ok(text(place, name)?.filter(|text| !text.as_str().contains('/')));
-        if let Rendering::Lacks(field) = self.template.render(draft, usable)? {
-            return Err(Problem::NoExchange {
+        if let RenderOutcome::Lacks(field) = self.template.render(draft, usable)? {
+            return Err(EventProblem::NoExchange {
                 field: field.to_owned(),
             });
         }

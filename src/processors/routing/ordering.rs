@@ -1,24 +1,24 @@
 //! The setting that says which events a sink must deliver in order.
 
 use crate::config::pipeline;
-use crate::processors::template::Compiled;
+use crate::processors::template::CompiledTemplate;
 
 /// A sink's ordering setting with its template compiled. `F` locates a field in an event.
 #[derive(Debug)]
 pub(crate) enum CompiledOrdering<F> {
     Key,
-    Template(Compiled<F>),
+    Template(CompiledTemplate<F>),
     Source,
     Unordered,
 }
 
 impl<F> CompiledOrdering<F> {
-    pub(crate) fn new(ordering: &pipeline::Ordering, place: impl FnMut(&[String]) -> F) -> Self {
+    pub(crate) fn new(ordering: &pipeline::OrderingConfig, place: impl FnMut(&[String]) -> F) -> Self {
         match ordering {
-            pipeline::Ordering::Key => Self::Key,
-            pipeline::Ordering::Template(template) => Self::Template(Compiled::new(template, place)),
-            pipeline::Ordering::Source => Self::Source,
-            pipeline::Ordering::Unordered => Self::Unordered,
+            pipeline::OrderingConfig::Key => Self::Key,
+            pipeline::OrderingConfig::Template(template) => Self::Template(CompiledTemplate::new(template, place)),
+            pipeline::OrderingConfig::Source => Self::Source,
+            pipeline::OrderingConfig::Unordered => Self::Unordered,
         }
     }
 }

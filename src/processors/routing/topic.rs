@@ -7,23 +7,23 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::config::syntax::route::Rewrite;
+use crate::config::syntax::route::RegexRewrite;
 use crate::config::syntax::template::Template;
 use crate::processors::TopicNaming;
-use crate::processors::error::{Problem, TopicFault, TopicRemedy};
-use crate::processors::field::{FieldPath, Fields, Names, Slot, field_text_or_error};
-use crate::processors::field_lookup::{ChangeFacts, OutboxField};
-use crate::processors::template::{Compiled, Rendering};
+use crate::processors::error::{EventProblem, TopicFault, TopicRemedy};
+use crate::processors::field::{EventFields, FieldPath, FieldRegistry, FieldSlot, field_text_or_error};
+use crate::processors::field_lookup::{ChangeProperties, OutboxField};
+use crate::processors::template::{CompiledTemplate, RenderOutcome};
 
 /// The maximum length of a topic's name in Kafka.
 const MAX_BYTES: usize = 249;
 
 /// The candidates for an outbox event's topic, in order. The first candidate that gives a name wins.
 #[derive(Debug)]
-pub(crate) struct TopicCascade {
-    pub(crate) own: Option<OwnTopic>,
+pub(crate) struct TopicResolver {
+    pub(crate) own: Option<ProcessorTopic>,
     /// The event's field that names its topic; `None` if no such field is used.
-    pub(crate) column: Option<Slot>,
+    pub(crate) column: Option<FieldSlot>,
     pub(crate) default_topic: Option<String>,
     pub(crate) sink: SinkTopic,
     /// The sink's key for its topic template, for messages.
@@ -39,55 +39,55 @@ pub(crate) enum SinkTopic {
     None,
     /// The sink's template applies only to changes of ordinary tables.
     OfTables,
-    Template(Compiled<OutboxField>),
+    Template(CompiledTemplate<OutboxField>),
 }
 
 impl SinkTopic {
     /// If the source also reads ordinary tables, a template that uses only names such as `source.table` is meant for
     /// those tables. Using it for outbox events would mix them with row changes. A constant topic applies to all
     /// events.
-    pub(crate) fn new(topic: Option<&Template>, has_tables: bool, names: &mut Names) -> Self {
+    pub(crate) fn new(topic: Option<&Template>, has_tables: bool, names: &mut FieldRegistry) -> Self {
         match topic {
             None => Self::None,
             Some(topic) if has_tables && topic.uses_only_change_metadata() => Self::OfTables,
-            Some(topic) => Self::Template(Compiled::new(topic, |path| OutboxField::new(path, names))),
+            Some(topic) => Self::Template(CompiledTemplate::new(topic, |path| OutboxField::new(path, names))),
         }
     }
 }
 
 /// The processor's own template or route, which is the first candidate for an event's topic.
 #[derive(Debug)]
-pub(crate) enum OwnTopic {
-    Template(Compiled<FieldPath>),
-    Route { by: Slot, rewrite: Rewrite },
+pub(crate) enum ProcessorTopic {
+    Template(CompiledTemplate<FieldPath>),
+    Route { by: FieldSlot, rewrite: RegexRewrite },
 }
 
-impl OwnTopic {
+impl ProcessorTopic {
     /// Appends the topic to `draft`, or returns the reason why there is no topic. In that case the caller must not use
     /// `draft`.
     fn append_topic<'a>(
         &'a self,
-        fields: &Fields<'_>,
-        columns: &'a Names,
+        fields: &EventFields<'_>,
+        columns: &'a FieldRegistry,
         draft: &mut String,
-    ) -> Result<Option<Lack<'a>>, Problem> {
+    ) -> Result<Option<NoTopicReason<'a>>, EventProblem> {
         match self {
             Self::Template(template) => {
                 let rendering = template.render(draft, |place, name| {
                     field_text_or_error(fields.field_at_path(place), name)
                 })?;
                 Ok(match rendering {
-                    Rendering::Whole => None,
-                    Rendering::Lacks(name) => Some(Lack::Template(name)),
+                    RenderOutcome::Whole => None,
+                    RenderOutcome::Lacks(name) => Some(NoTopicReason::Template(name)),
                 })
             }
             Self::Route { by, rewrite } => {
                 let name = columns.name(*by);
                 // Empty text is not treated as missing: the regular expression decides whether it matches.
                 Ok(match field_text_or_error(fields.field(*by), name)? {
-                    None => Some(Lack::Route(name)),
+                    None => Some(NoTopicReason::Route(name)),
                     Some(text) if rewrite.append_replacement(text.as_str(), draft) => None,
-                    Some(_) => Some(Lack::Match(name)),
+                    Some(_) => Some(NoTopicReason::Match(name)),
                 })
             }
         }
@@ -97,7 +97,7 @@ impl OwnTopic {
 /// Why the processor's own rule gave no topic. The message is formatted only for an error, because most such events get
 /// a topic from a later candidate.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
-enum Lack<'a> {
+enum NoTopicReason<'a> {
     #[error("the processor has no `topic`")]
     Nothing,
     #[error("the processor's `topic` finds no text in `{0}`")]
@@ -109,26 +109,26 @@ enum Lack<'a> {
 }
 
 #[derive(Debug, Clone, Copy)]
-enum TopicStep {
+enum TopicCandidate {
     Own,
-    Column(Slot),
+    Column(FieldSlot),
     Default,
     Sink,
 }
 
-impl TopicCascade {
+impl TopicResolver {
     /// Finds the event's topic. A name that Kafka does not allow is an error, because trying the next candidate would
     /// hide the mistake.
     pub(crate) fn resolve_topic<'a>(
         &mut self,
-        fields: &Fields<'a>,
-        facts: ChangeFacts<'a>,
-        columns: &Names,
-    ) -> Result<Arc<str>, Problem> {
+        fields: &EventFields<'a>,
+        facts: ChangeProperties<'a>,
+        columns: &FieldRegistry,
+    ) -> Result<Arc<str>, EventProblem> {
         let step = self.write_topic_to_buffer(fields, facts, columns)?;
         self.names
             .finish_validated_name()
-            .map_err(|fault| Problem::IllegalTopic {
+            .map_err(|fault| EventProblem::IllegalTopic {
                 origin: self.describe_origin(step, columns),
                 fault,
             })
@@ -136,14 +136,14 @@ impl TopicCascade {
 
     fn write_topic_to_buffer<'a>(
         &mut self,
-        fields: &Fields<'a>,
-        facts: ChangeFacts<'a>,
-        columns: &Names,
-    ) -> Result<TopicStep, Problem> {
+        fields: &EventFields<'a>,
+        facts: ChangeProperties<'a>,
+        columns: &FieldRegistry,
+    ) -> Result<TopicCandidate, EventProblem> {
         let lack = match &self.own {
-            None => Lack::Nothing,
+            None => NoTopicReason::Nothing,
             Some(own) => match own.append_topic(fields, columns, self.names.cleared_name_buffer())? {
-                None => return Ok(TopicStep::Own),
+                None => return Ok(TopicCandidate::Own),
                 Some(lack) => lack,
             },
         };
@@ -154,7 +154,7 @@ impl TopicCascade {
             draft.push_str(topic.as_str());
         }
         if let (Some(column), false) = (self.column, draft.is_empty()) {
-            return Ok(TopicStep::Column(column));
+            return Ok(TopicCandidate::Column(column));
         }
         let tried = |last: Option<String>| {
             let second = self
@@ -165,10 +165,10 @@ impl TopicCascade {
         let key = self.sink_key;
         if self.strict {
             let later = match self.own {
-                Some(OwnTopic::Route { .. }) => "`default_topic`".to_owned(),
-                Some(OwnTopic::Template(_)) | None => format!("`default_topic` or the sink's `{key}`"),
+                Some(ProcessorTopic::Route { .. }) => "`default_topic`".to_owned(),
+                Some(ProcessorTopic::Template(_)) | None => format!("`default_topic` or the sink's `{key}`"),
             };
-            return Err(Problem::StrictTopic {
+            return Err(EventProblem::StrictTopic {
                 tried: tried(None),
                 remedy: self.remedy(fields),
                 later,
@@ -176,10 +176,10 @@ impl TopicCascade {
         }
         if let Some(topic) = &self.default_topic {
             draft.push_str(topic);
-            return Ok(TopicStep::Default);
+            return Ok(TopicCandidate::Default);
         }
-        if let Some(OwnTopic::Route { .. }) = self.own {
-            return Err(Problem::NoTopic {
+        if let Some(ProcessorTopic::Route { .. }) = self.own {
+            return Err(EventProblem::NoTopic {
                 tried: tried(None),
                 remedy: self.remedy(fields),
             });
@@ -191,38 +191,40 @@ impl TopicCascade {
             }
             SinkTopic::Template(template) => {
                 match template.render(draft, |place, name| place.text(fields, facts, name))? {
-                    Rendering::Whole => return Ok(TopicStep::Sink),
-                    Rendering::Lacks(name) => format!("the sink's `{key}` finds no text in `{name}`"),
+                    RenderOutcome::Whole => return Ok(TopicCandidate::Sink),
+                    RenderOutcome::Lacks(name) => format!("the sink's `{key}` finds no text in `{name}`"),
                 }
             }
         };
-        Err(Problem::NoTopic {
+        Err(EventProblem::NoTopic {
             tried: tried(Some(last)),
             remedy: self.remedy(fields),
         })
     }
 
     /// Names the rule that was meant to give the topic of an event which has none.
-    fn remedy(&self, fields: &Fields<'_>) -> TopicRemedy {
+    fn remedy(&self, fields: &EventFields<'_>) -> TopicRemedy {
         let uses_sink = !self.strict && matches!(self.sink, SinkTopic::Template(_));
         match (&self.own, fields) {
             (None, _) if !uses_sink => TopicRemedy::SetRule,
-            (_, Fields::None) => TopicRemedy::KeepWithoutFields,
+            (_, EventFields::None) => TopicRemedy::KeepWithoutFields,
             (None, _) => TopicRemedy::CorrectSink(self.sink_key),
-            (Some(OwnTopic::Template(_)), _) => TopicRemedy::CorrectTemplate,
-            (Some(OwnTopic::Route { .. }), _) => TopicRemedy::CorrectRoute,
+            (Some(ProcessorTopic::Template(_)), _) => TopicRemedy::CorrectTemplate,
+            (Some(ProcessorTopic::Route { .. }), _) => TopicRemedy::CorrectRoute,
         }
     }
 
-    fn describe_origin(&self, step: TopicStep, columns: &Names) -> String {
+    fn describe_origin(&self, step: TopicCandidate, columns: &FieldRegistry) -> String {
         match step {
-            TopicStep::Own => match &self.own {
-                Some(OwnTopic::Template(template)) => format!("the processor's `topic: {}`", template.source_text()),
-                Some(OwnTopic::Route { .. }) | None => "the processor's `route`".to_owned(),
+            TopicCandidate::Own => match &self.own {
+                Some(ProcessorTopic::Template(template)) => {
+                    format!("the processor's `topic: {}`", template.source_text())
+                }
+                Some(ProcessorTopic::Route { .. }) | None => "the processor's `route`".to_owned(),
             },
-            TopicStep::Column(column) => format!("the field `{}`", columns.name(column)),
-            TopicStep::Default => "`default_topic`".to_owned(),
-            TopicStep::Sink => match &self.sink {
+            TopicCandidate::Column(column) => format!("the field `{}`", columns.name(column)),
+            TopicCandidate::Default => "`default_topic`".to_owned(),
+            TopicCandidate::Sink => match &self.sink {
                 SinkTopic::Template(template) => format!("the sink's `topic: {}`", template.source_text()),
                 SinkTopic::None | SinkTopic::OfTables => "the sink's `topic`".to_owned(),
             },

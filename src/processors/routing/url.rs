@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use super::topic::TopicNames;
 use crate::config::syntax::template::Template;
-use crate::processors::error::Problem;
-use crate::processors::field::Text;
-use crate::processors::template::{Compiled, Rendering};
+use crate::processors::error::EventProblem;
+use crate::processors::field::FieldText;
+use crate::processors::template::{CompiledTemplate, RenderOutcome};
 
 /// The sink's compiled `url` template.
 #[derive(Debug)]
 pub(crate) struct UrlTemplate<F> {
-    template: Compiled<F>,
+    template: CompiledTemplate<F>,
     /// Lets consecutive events with the same URL share one string.
     texts: TopicNames,
 }
@@ -21,7 +21,7 @@ pub(crate) struct UrlTemplate<F> {
 impl<F> UrlTemplate<F> {
     pub(crate) fn new(template: &Template, place: impl FnMut(&[String]) -> F) -> Self {
         Self {
-            template: Compiled::new(template, place),
+            template: CompiledTemplate::new(template, place),
             texts: TopicNames::default(),
         }
     }
@@ -29,18 +29,20 @@ impl<F> UrlTemplate<F> {
     /// Renders the URL. `text` looks up the value of each field.
     pub(crate) fn render_url<'a>(
         &mut self,
-        mut text: impl FnMut(&F, &str) -> Result<Option<Text<'a>>, Problem>,
-    ) -> Result<Arc<str>, Problem> {
+        mut text: impl FnMut(&F, &str) -> Result<Option<FieldText<'a>>, EventProblem>,
+    ) -> Result<Arc<str>, EventProblem> {
         let draft = self.texts.cleared_name_buffer();
         let rendering = self.template.render(draft, |place, name| match text(place, name)? {
             // Refuse `.` and `..`: they would change the URL's path even if they were percent-encoded.
-            Some(text) if matches!(text.as_str(), "." | "..") => Err(Problem::IllegalUrl { field: name.to_owned() }),
-            Some(text) => Ok(Some(Text::Made(percent_encode(text.as_str())))),
+            Some(text) if matches!(text.as_str(), "." | "..") => {
+                Err(EventProblem::IllegalUrl { field: name.to_owned() })
+            }
+            Some(text) => Ok(Some(FieldText::Made(percent_encode(text.as_str())))),
             None => Ok(None),
         })?;
         match rendering {
-            Rendering::Whole => Ok(self.texts.finish_unvalidated_name()),
-            Rendering::Lacks(name) => Err(Problem::NoUrl { field: name.to_owned() }),
+            RenderOutcome::Whole => Ok(self.texts.finish_unvalidated_name()),
+            RenderOutcome::Lacks(name) => Err(EventProblem::NoUrl { field: name.to_owned() }),
         }
     }
 }
@@ -63,9 +65,9 @@ mod tests {
     use super::*;
     use crate::processors::tests::sample;
 
-    fn url(template: &str, field: Option<&str>) -> Result<Arc<str>, Problem> {
+    fn url(template: &str, field: Option<&str>) -> Result<Arc<str>, EventProblem> {
         let mut template = UrlTemplate::new(&sample::template(template), |_| ());
-        template.render_url(|(), _| Ok(field.map(|text| Text::Made(text.to_owned()))))
+        template.render_url(|(), _| Ok(field.map(|text| FieldText::Made(text.to_owned()))))
     }
 
     #[test]
@@ -83,11 +85,14 @@ mod tests {
         for dots in [".", ".."] {
             assert_eq!(
                 url("http://h/${type}", Some(dots)),
-                Err(Problem::IllegalUrl { field: field() })
+                Err(EventProblem::IllegalUrl { field: field() })
             );
         }
         for none in [None, Some("")] {
-            assert_eq!(url("http://h/${type}", none), Err(Problem::NoUrl { field: field() }));
+            assert_eq!(
+                url("http://h/${type}", none),
+                Err(EventProblem::NoUrl { field: field() })
+            );
         }
     }
 }

@@ -9,34 +9,34 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::envelope::EnvelopeWriter;
-use super::error::{ErrorKind, PartialRecord, Problem, Remedy};
-use super::field::{Field, Names};
+use super::error::{EventProblem, MissingValueRemedy, PartialRecord, ProcessErrorKind};
+use super::field::{FieldRegistry, FieldValue};
 use super::field_lookup::{FieldLookup, FoundField, RowField};
 use super::routing::exchange::ExchangeTemplate;
 use super::routing::ordering::CompiledOrdering;
 use super::routing::topic::TopicNames;
 use super::routing::url::UrlTemplate;
-use super::template::{Compiled, Rendering};
+use super::template::{CompiledTemplate, RenderOutcome};
 use super::unknown::{UnknownColumn, UnknownColumns};
-use super::{SinkTarget, SinkWishes, sink_payload};
+use super::{SinkRecordSettings, SinkTarget, sink_payload};
 use crate::config::SinkPayload;
 use crate::model::event::{ChangeEvent, Operation, RowChange};
 use crate::model::position::DatabaseKind;
-use crate::model::record::{About, Header, OrderingKey, OwnRetry, Record};
+use crate::model::record::{EventMetadata, Header, OrderingKey, Record, RetryOverrides};
 use crate::model::row::Table;
 
 /// Builds records from the changes of ordinary tables.
 #[derive(Debug)]
-pub(super) struct TableEvents {
+pub(super) struct TableRecordBuilder {
     source_id: String,
-    names: Names,
+    names: FieldRegistry,
     target: TableTarget,
     value: TableValue,
-    key: Option<Compiled<RowField>>,
+    key: Option<CompiledTemplate<RowField>>,
     /// The ordering to put in each record's metadata; `None` if records need no metadata.
     about: Option<CompiledOrdering<RowField>>,
     /// The templates of the extra fields for the audit log, in the configured order.
-    audited: Vec<Compiled<RowField>>,
+    audited: Vec<CompiledTemplate<RowField>>,
     envelope: EnvelopeWriter,
     unknown: UnknownColumns,
 }
@@ -44,7 +44,7 @@ pub(super) struct TableEvents {
 #[derive(Debug)]
 enum TableTarget {
     Topic {
-        template: Option<Compiled<RowField>>,
+        template: Option<CompiledTemplate<RowField>>,
         /// The sink's key for the template, for messages.
         key: &'static str,
         names: TopicNames,
@@ -60,16 +60,16 @@ enum TableValue {
     Change,
     /// One field, with its name.
     Field(RowField, String),
-    Template(Compiled<RowField>),
+    Template(CompiledTemplate<RowField>),
 }
 
-impl TableEvents {
-    pub(super) fn new(sink: &SinkWishes<'_>, envelope: EnvelopeWriter) -> Self {
-        let mut names = Names::default();
+impl TableRecordBuilder {
+    pub(super) fn new(sink: &SinkRecordSettings<'_>, envelope: EnvelopeWriter) -> Self {
+        let mut names = FieldRegistry::default();
         let mut place = |path: &[String]| RowField::new(path, &mut names);
         let target = match sink.target {
             SinkTarget::Topic(topic) => TableTarget::Topic {
-                template: topic.map(|template| Compiled::new(template, &mut place)),
+                template: topic.map(|template| CompiledTemplate::new(template, &mut place)),
                 key: sink.naming.key,
                 names: TopicNames::for_sink(sink.naming),
                 exchange: sink
@@ -85,13 +85,13 @@ impl TableEvents {
                 let path: Vec<String> = name.split('.').map(str::to_owned).collect();
                 TableValue::Field(place(&path), name.clone())
             }
-            SinkPayload::Template(template) => TableValue::Template(Compiled::new(template, &mut place)),
+            SinkPayload::Template(template) => TableValue::Template(CompiledTemplate::new(template, &mut place)),
         };
-        let key = sink.key.map(|template| Compiled::new(template, &mut place));
+        let key = sink.key.map(|template| CompiledTemplate::new(template, &mut place));
         let about = sink.about.map(|ordering| CompiledOrdering::new(ordering, &mut place));
         let audited = sink.audited.iter();
         let audited = audited
-            .map(|(_, template)| Compiled::new(template, &mut place))
+            .map(|(_, template)| CompiledTemplate::new(template, &mut place))
             .collect();
         Self {
             source_id: sink.source_id.to_owned(),
@@ -117,15 +117,15 @@ impl TableEvents {
                 Some(CompiledOrdering::Template(template)) => Some(template),
                 _ => None,
             };
-            let asked = self.key.iter().chain(ordering).flat_map(Compiled::placeholders);
+            let asked = self.key.iter().chain(ordering).flat_map(CompiledTemplate::placeholders);
             let asked = asked.filter_map(|(place, name)| Some((place.column()?, name, true)));
             self.unknown.record_missing_columns(&self.names, table, asked);
         }
     }
 
-    pub(super) fn build_record(&mut self, event: &ChangeEvent, change: &RowChange) -> Result<Record, Problem> {
+    pub(super) fn build_record(&mut self, event: &ChangeEvent, change: &RowChange) -> Result<Record, EventProblem> {
         if matches!(change.operation, Operation::Insert | Operation::Update) && change.after.is_none() {
-            return Err(Problem::NoNewRow);
+            return Err(EventProblem::NoNewRow);
         }
         let mut headers = Vec::new();
         let (topic, key) = (self.resolve_topic(event, change)?, self.build_key(event, change)?);
@@ -146,13 +146,13 @@ impl TableEvents {
         event: &ChangeEvent,
         change: &RowChange,
         headers: &mut Vec<Header>,
-    ) -> Result<Option<Bytes>, Problem> {
+    ) -> Result<Option<Bytes>, EventProblem> {
         let places = FieldLookup::for_row(&self.names, &self.source_id, change);
         match &self.value {
             TableValue::Change => self.envelope.encode_row_change(event, change, headers).map(Some),
             TableValue::Template(template) => sink_payload::render(template, |place| places.find(place)).map(Some),
             TableValue::Field(place, name) => match places.find(place) {
-                FoundField::NotLogged | FoundField::Field(Field::Missing) => Err(Problem::NoSinkPayload {
+                FoundField::NotLogged | FoundField::Field(FieldValue::Missing) => Err(EventProblem::NoSinkPayload {
                     key: "payload_field",
                     field: name.clone(),
                 }),
@@ -169,7 +169,7 @@ impl TableEvents {
         event: &ChangeEvent,
         change: &RowChange,
         key: Option<&Bytes>,
-    ) -> Result<Option<Box<About>>, Problem> {
+    ) -> Result<Option<Box<EventMetadata>>, EventProblem> {
         let Some(ordering) = &self.about else {
             return Ok(None);
         };
@@ -181,18 +181,19 @@ impl TableEvents {
                 .render_key_template("ordering_key", template, event, change)?
                 .map_or(OrderingKey::Unordered, OrderingKey::Key),
         };
-        Ok(Some(Box::new(About {
+        Ok(Some(Box::new(EventMetadata {
             event_id: event.position.to_string(),
             id_scope: None,
             event_type: None,
             aggregate_type: None,
             aggregate_id: None,
             ordering,
-            retry: OwnRetry::default(),
+            retry: RetryOverrides::default(),
             audited: {
                 let places = FieldLookup::for_row(&self.names, &self.source_id, change);
-                let found =
-                    |template: &Compiled<RowField>| template.render_if_complete(|place, name| places.text(place, name));
+                let found = |template: &CompiledTemplate<RowField>| {
+                    template.render_if_complete(|place, name| places.text(place, name))
+                };
                 self.audited.iter().map(found).collect()
             },
         })))
@@ -203,21 +204,21 @@ impl TableEvents {
     fn render_key_template(
         &self,
         key: &'static str,
-        template: &Compiled<RowField>,
+        template: &CompiledTemplate<RowField>,
         event: &ChangeEvent,
         change: &RowChange,
-    ) -> Result<Option<Bytes>, Problem> {
+    ) -> Result<Option<Bytes>, EventProblem> {
         let places = FieldLookup::for_row(&self.names, &self.source_id, change);
         let mut text = String::new();
         let rendering = template.render(&mut text, |place, name| match places.find(place) {
-            FoundField::NotLogged => Err(Problem::KeyNotLogged {
+            FoundField::NotLogged => Err(EventProblem::KeyNotLogged {
                 key,
                 field: name.to_owned(),
-                remedy: unlogged_value_remedy(event, ErrorKind::Invalid),
+                remedy: unlogged_value_remedy(event, ProcessErrorKind::Invalid),
             }),
             found => found.text(name),
         })?;
-        Ok((rendering == Rendering::Whole && !text.is_empty()).then(|| Bytes::from(text)))
+        Ok((rendering == RenderOutcome::Whole && !text.is_empty()).then(|| Bytes::from(text)))
     }
 
     /// The known parts of a record that could not be built.
@@ -230,16 +231,16 @@ impl TableEvents {
         }
     }
 
-    fn resolve_topic(&mut self, event: &ChangeEvent, change: &RowChange) -> Result<Arc<str>, Problem> {
+    fn resolve_topic(&mut self, event: &ChangeEvent, change: &RowChange) -> Result<Arc<str>, EventProblem> {
         self.resolve_columns(&change.table);
         let places = FieldLookup::for_row(&self.names, &self.source_id, change);
         let mut remedy = match change.operation {
-            Operation::Truncate => Remedy::NoRow,
-            _ => Remedy::Text,
+            Operation::Truncate => MissingValueRemedy::NoRow,
+            _ => MissingValueRemedy::Text,
         };
         let text = |place: &RowField, name: &str| match places.find(place) {
             FoundField::NotLogged => {
-                remedy = unlogged_value_remedy(event, ErrorKind::Unroutable);
+                remedy = unlogged_value_remedy(event, ProcessErrorKind::Unroutable);
                 Ok(None)
             }
             found => found.text(name),
@@ -253,25 +254,27 @@ impl TableEvents {
             } => (template, *key, names, exchange),
             TableTarget::Url(url) => {
                 return url.render_url(text).map_err(|problem| match problem {
-                    Problem::NoUrl { field } => Problem::NoTableUrl { field, remedy },
+                    EventProblem::NoUrl { field } => EventProblem::NoTableUrl { field, remedy },
                     problem => problem,
                 });
             }
         };
-        let template = template.as_ref().ok_or_else(|| Problem::NoTableTopic {
+        let template = template.as_ref().ok_or_else(|| EventProblem::NoTableTopic {
             tried: format!("the sink has no `{key}`"),
-            remedy: Remedy::SetTopic(key),
+            remedy: MissingValueRemedy::SetTopic(key),
         })?;
-        if let Rendering::Lacks(name) = template.render(names.cleared_name_buffer(), text)? {
-            return Err(Problem::NoTableTopic {
+        if let RenderOutcome::Lacks(name) = template.render(names.cleared_name_buffer(), text)? {
+            return Err(EventProblem::NoTableTopic {
                 tried: format!("the sink's `{key}` finds no text in `{name}`"),
                 remedy,
             });
         }
-        let topic = names.finish_validated_name().map_err(|fault| Problem::IllegalTopic {
-            origin: format!("the sink's `topic: {}`", template.source_text()),
-            fault,
-        })?;
+        let topic = names
+            .finish_validated_name()
+            .map_err(|fault| EventProblem::IllegalTopic {
+                origin: format!("the sink's `topic: {}`", template.source_text()),
+                fault,
+            })?;
         match exchange {
             Some(exchange) => exchange.prepend_exchange(&topic, |place, name| places.text(place, name)),
             None => Ok(topic),
@@ -279,7 +282,7 @@ impl TableEvents {
     }
 
     /// Builds the record's key. The table's columns must already have been looked up.
-    fn build_key(&mut self, event: &ChangeEvent, change: &RowChange) -> Result<Option<Bytes>, Problem> {
+    fn build_key(&mut self, event: &ChangeEvent, change: &RowChange) -> Result<Option<Bytes>, EventProblem> {
         let Some(template) = &self.key else {
             return self.envelope.key_json(event, change);
         };
@@ -288,10 +291,10 @@ impl TableEvents {
 }
 
 /// The advice on how to make this database log a missing value. `kind` is the error kind that the advice mentions.
-fn unlogged_value_remedy(event: &ChangeEvent, kind: ErrorKind) -> Remedy {
+fn unlogged_value_remedy(event: &ChangeEvent, kind: ProcessErrorKind) -> MissingValueRemedy {
     match event.position.database_kind() {
-        DatabaseKind::Postgres => Remedy::ReplicaIdentity(kind),
-        DatabaseKind::Mysql | DatabaseKind::Mariadb => Remedy::RowImage(kind),
+        DatabaseKind::Postgres => MissingValueRemedy::ReplicaIdentity(kind),
+        DatabaseKind::Mysql | DatabaseKind::Mariadb => MissingValueRemedy::RowImage(kind),
     }
 }
 

@@ -2,9 +2,9 @@ use std::sync::Arc;
 
 use super::*;
 use crate::config::pipeline;
-use crate::model::event::Selection;
-use crate::model::row::{ColumnKind, Table, Value};
-use crate::processors::ErrorKind;
+use crate::model::event::SelectedAs;
+use crate::model::row::{CellValue, ColumnKind, Table};
+use crate::processors::ProcessErrorKind;
 use crate::processors::tests::sample::*;
 
 fn orders() -> Arc<Table> {
@@ -19,23 +19,23 @@ fn orders() -> Arc<Table> {
 }
 
 fn update() -> ChangeEvent {
-    let old = vec![text("1"), text("old"), Value::Absent];
+    let old = vec![text("1"), text("old"), CellValue::Absent];
     let new = vec![text("2"), text("new"), text(r#"{"a":{"b":true}}"#)];
-    row(Selection::Table, Operation::Update, &orders(), Some(old), Some(new))
+    row(SelectedAs::Table, Operation::Update, &orders(), Some(old), Some(new))
 }
 
 fn delete() -> ChangeEvent {
     row(
-        Selection::Table,
+        SelectedAs::Table,
         Operation::Delete,
         &orders(),
-        Some(vec![text("1"), Value::Absent, Value::Absent]),
+        Some(vec![text("1"), CellValue::Absent, CellValue::Absent]),
         None,
     )
 }
 
 fn truncate() -> ChangeEvent {
-    row(Selection::Table, Operation::Truncate, &orders(), None, None)
+    row(SelectedAs::Table, Operation::Truncate, &orders(), None, None)
 }
 
 fn topic(template: &str, event: ChangeEvent) -> String {
@@ -72,7 +72,7 @@ fn a_template_can_read_a_column_named_like_a_built_in_field() {
     let table = table("orders", &[("source", ColumnKind::Json), ("after", ColumnKind::Text)]);
     let event = || {
         row(
-            Selection::Table,
+            SelectedAs::Table,
             Operation::Insert,
             &table,
             None,
@@ -86,7 +86,7 @@ fn a_template_can_read_a_column_named_like_a_built_in_field() {
 fn a_change_that_lacks_a_topic_template_field_is_unroutable() {
     let unroutable = |template: Option<&str>, event| {
         let (kind, text) = failed(chain(vec![], &sink(template, None)).process(event));
-        assert_eq!(kind, ErrorKind::Unroutable, "{text}");
+        assert_eq!(kind, ProcessErrorKind::Unroutable, "{text}");
         text
     };
     assert!(unroutable(Some("${kind}"), delete()).contains("the sink's `topic` finds no text in `kind`"));
@@ -101,7 +101,7 @@ fn a_change_that_lacks_a_topic_template_field_is_unroutable() {
 /// The error must name the remedy that fits the case.
 #[test]
 fn a_missing_topic_or_url_field_is_reported_with_a_remedy() {
-    let nulls = vec![text("1"), Value::Null, Value::Null];
+    let nulls = vec![text("1"), CellValue::Null, CellValue::Null];
     let cases = [
         ("${kind}", delete(), "REPLICA IDENTITY FULL"),
         (
@@ -112,17 +112,17 @@ fn a_missing_topic_or_url_field_is_reported_with_a_remedy() {
         ("${kind}", truncate(), "ops: [insert, update, delete]"),
         (
             "${kind}",
-            row(Selection::Table, Operation::Insert, &orders(), None, Some(nulls)),
+            row(SelectedAs::Table, Operation::Insert, &orders(), None, Some(nulls)),
             "expected a text, a number or a boolean in that field",
         ),
     ];
     for (template, event, helps) in cases {
         let (kind, text) = failed(chain(vec![], &sink(Some(template), None)).process(event.clone()));
-        assert_eq!(kind, ErrorKind::Unroutable);
+        assert_eq!(kind, ProcessErrorKind::Unroutable);
         assert!(text.contains(helps) && !text.contains("default_topic"), "{text}");
         let url = crate::processors::tests::sample::template(&format!("http://h/{template}"));
         let (kind, text) = failed(chain_to_url(&[], &url).process(event));
-        assert_eq!(kind, ErrorKind::Unroutable);
+        assert_eq!(kind, ProcessErrorKind::Unroutable);
         assert!(text.contains("no URL") && text.contains(helps), "{text}");
     }
 }
@@ -132,7 +132,7 @@ fn a_missing_topic_or_url_field_is_reported_with_a_remedy() {
 fn an_unlogged_key_column_is_invalid_and_a_null_column_gives_no_key() {
     let invalid = |template: &str, event: ChangeEvent| {
         let (kind, text) = failed(chain(vec![], &sink(Some("t"), Some(template))).process(event));
-        assert_eq!(kind, ErrorKind::Invalid, "{text}");
+        assert_eq!(kind, ProcessErrorKind::Invalid, "{text}");
         text
     };
     let text_of_delete = invalid("${id}-${kind}", delete());
@@ -146,15 +146,15 @@ fn an_unlogged_key_column_is_invalid_and_a_null_column_gives_no_key() {
     }
     invalid("${doc.a}", delete());
     invalid("${before.doc.a}", update());
-    let toasted = vec![text("1"), Value::Unchanged, Value::Null];
+    let toasted = vec![text("1"), CellValue::Unchanged, CellValue::Null];
     invalid(
         "${kind}",
-        row(Selection::Table, Operation::Update, &orders(), None, Some(toasted)),
+        row(SelectedAs::Table, Operation::Update, &orders(), None, Some(toasted)),
     );
-    let nulls = vec![text("1"), Value::Null, Value::Null];
+    let nulls = vec![text("1"), CellValue::Null, CellValue::Null];
     let inserted = || {
         row(
-            Selection::Table,
+            SelectedAs::Table,
             Operation::Insert,
             &orders(),
             None,
@@ -169,26 +169,27 @@ fn an_unlogged_key_column_is_invalid_and_a_null_column_gives_no_key() {
 /// The log has the old row only if the key changed, or if it logs whole old rows.
 #[test]
 fn an_update_without_an_old_row_takes_the_old_key_from_the_new_row() {
-    let change = |operation, cells: [Value; 3]| row(Selection::Table, operation, &orders(), None, Some(cells.to_vec()));
-    let updated = || change(Operation::Update, [text("7"), text("new"), Value::Null]);
+    let change =
+        |operation, cells: [CellValue; 3]| row(SelectedAs::Table, operation, &orders(), None, Some(cells.to_vec()));
+    let updated = || change(Operation::Update, [text("7"), text("new"), CellValue::Null]);
     assert_eq!(key(Some("${before.id}"), updated()).as_deref(), Some("7"));
     assert_eq!(topic("t.${before.id}", updated()), "t.7");
     assert_eq!(key(Some("${before.id}-${after.id}"), update()).as_deref(), Some("1-2"));
     let refused = |key, event| failed(chain(vec![], &sink(Some("t"), Some(key))).process(event)).0;
-    assert_eq!(refused("${before.kind}", updated()), ErrorKind::Invalid);
-    let toasted = change(Operation::Update, [Value::Unchanged, text("new"), Value::Null]);
-    assert_eq!(refused("${before.id}", toasted), ErrorKind::Invalid);
-    let inserted = change(Operation::Insert, [text("7"), text("new"), Value::Null]);
+    assert_eq!(refused("${before.kind}", updated()), ProcessErrorKind::Invalid);
+    let toasted = change(Operation::Update, [CellValue::Unchanged, text("new"), CellValue::Null]);
+    assert_eq!(refused("${before.id}", toasted), ProcessErrorKind::Invalid);
+    let inserted = change(Operation::Insert, [text("7"), text("new"), CellValue::Null]);
     assert_eq!(key(Some("${before.id}"), inserted), None);
 }
 
 #[test]
 fn an_unchanged_cell_is_read_from_the_old_row() {
-    let old = vec![text("1"), text("same"), Value::Absent];
-    let new = vec![text("1"), Value::Unchanged, Value::Unchanged];
+    let old = vec![text("1"), text("same"), CellValue::Absent];
+    let new = vec![text("1"), CellValue::Unchanged, CellValue::Unchanged];
     let event = || {
         row(
-            Selection::Table,
+            SelectedAs::Table,
             Operation::Update,
             &orders(),
             Some(old.clone()),
@@ -197,7 +198,7 @@ fn an_unchanged_cell_is_read_from_the_old_row() {
     };
     assert_eq!(topic("${kind}.${after.kind}", event()), "same.same");
     let (kind, _) = failed(chain(vec![], &sink(Some("${doc}"), None)).process(event()));
-    assert_eq!(kind, ErrorKind::Unroutable);
+    assert_eq!(kind, ProcessErrorKind::Unroutable);
 }
 
 #[test]
@@ -216,11 +217,11 @@ fn the_record_key_comes_from_the_template_or_else_the_primary_key() {
         ..Table::clone(&orders())
     });
     let event = row(
-        Selection::Table,
+        SelectedAs::Table,
         Operation::Insert,
         &whole,
         None,
-        Some(vec![text("1"), text("a"), Value::Null]),
+        Some(vec![text("1"), text("a"), CellValue::Null]),
     );
     assert_eq!(key(None, event), None);
     let no_key = table("plain", &[("a", ColumnKind::Text)]);
@@ -228,7 +229,7 @@ fn the_record_key_comes_from_the_template_or_else_the_primary_key() {
         key(
             None,
             row(
-                Selection::Table,
+                SelectedAs::Table,
                 Operation::Insert,
                 &no_key,
                 None,
@@ -242,10 +243,10 @@ fn the_record_key_comes_from_the_template_or_else_the_primary_key() {
 #[test]
 fn an_insert_or_update_without_a_new_row_is_invalid() {
     for operation in [Operation::Insert, Operation::Update] {
-        let event = row(Selection::Table, operation, &orders(), None, None);
+        let event = row(SelectedAs::Table, operation, &orders(), None, None);
         assert_eq!(
             failed(chain(vec![], &sink(Some("t"), None)).process(event)).0,
-            ErrorKind::Invalid
+            ProcessErrorKind::Invalid
         );
     }
 }
@@ -263,11 +264,11 @@ fn an_unknown_column_in_the_key_template_is_reported_once() {
     };
     let inserted = || {
         row(
-            Selection::Table,
+            SelectedAs::Table,
             Operation::Insert,
             &orders(),
             None,
-            Some(vec![text("1"), text("a"), Value::Null]),
+            Some(vec![text("1"), text("a"), CellValue::Null]),
         )
     };
     let told = vec![("public.orders".to_owned(), "kid".to_owned(), true)];
@@ -280,7 +281,7 @@ fn an_unknown_column_in_the_key_template_is_reported_once() {
 #[test]
 fn sink_templates_resolve_source_and_op_for_outbox_events() {
     let facts = "${source.name}.${source.db}.${source.schema}.${source.table}.${op}";
-    let outbox = || crate::config::pipeline::Outbox {
+    let outbox = || crate::config::pipeline::OutboxConfig {
         default_topic: None,
         ..outbox()
     };
@@ -292,7 +293,7 @@ fn sink_templates_resolve_source_and_op_for_outbox_events() {
         (expected, Some(expected.as_bytes()))
     );
     let url = crate::processors::tests::sample::template("http://h/${source.table}");
-    let outboxes = [pipeline::Processor::Outbox(Box::new(outbox()))];
+    let outboxes = [pipeline::ProcessorConfig::Outbox(Box::new(outbox()))];
     let record = published(chain_to_url(&outboxes, &url).process(event()));
     assert_eq!(&*record.topic, "http://h/orders_outbox");
 
@@ -302,7 +303,7 @@ fn sink_templates_resolve_source_and_op_for_outbox_events() {
     assert_eq!(&*record.topic, "pg1.outbox");
     // A message has no schema.
     let (kind, _) = failed(chain(vec![outbox()], &sink(Some("${source.schema}"), None)).process(message()));
-    assert_eq!(kind, ErrorKind::Unroutable);
+    assert_eq!(kind, ProcessErrorKind::Unroutable);
     // An application's field with the same name takes precedence.
     let own = crate::processors::tests::sample::message(r#"{"payload":1,"op":"mine","source":{"table":"theirs"}}"#);
     let record = published(chain(vec![outbox()], &sink(Some("${op}.${source.table}"), None)).process(own));

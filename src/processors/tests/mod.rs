@@ -4,14 +4,14 @@ pub(super) mod sample;
 
 use super::*;
 use crate::config::pipeline::{ErrorPolicies, ErrorPolicy, OnUpdate};
-use crate::model::event::{Operation, Origin, Oversized};
+use crate::model::event::{ChangeOrigin, Operation, OversizedChange};
 use crate::model::position::{EventPosition, Lsn, PostgresEventPosition};
 use crate::model::row::ColumnKind;
 use sample::*;
 
 #[test]
 fn the_first_processor_whose_tables_match_takes_the_event() {
-    let named = |tables: &[&str], topic: &str| pipeline::Outbox {
+    let named = |tables: &[&str], topic: &str| pipeline::OutboxConfig {
         tables: tables.iter().map(|name| pattern(name)).collect(),
         default_topic: Some(topic.to_owned()),
         ..outbox()
@@ -27,7 +27,7 @@ fn the_first_processor_whose_tables_match_takes_the_event() {
     let row = outbox_row(&[("payload", ColumnKind::Text, text("x"))]);
     assert_eq!(&*published(chain.process(row)).topic, "second");
     let (kind, text) = failed(chain.process(message_to("payments", "secret")));
-    assert_eq!(kind, ErrorKind::Unroutable);
+    assert_eq!(kind, ProcessErrorKind::Unroutable);
     assert_eq!(
         text,
         "outbox message with prefix `payments` at 00000016B374D848-00000016B374D800-2: no outbox processor handles this event: \
@@ -51,10 +51,10 @@ fn outbox_updates_deletes_and_truncates_are_skipped_with_a_reason() {
         let mut chain = chain(outboxes, &sink(None, None));
         for (operation, label) in labels {
             match chain
-                .process(row(Selection::Outbox, operation, &table, values(), values()))
+                .process(row(SelectedAs::Outbox, operation, &table, values(), values()))
                 .unwrap()
             {
-                Outcome::Skip(reason) => assert_eq!(reason.label(), label),
+                ProcessOutcome::Skip(reason) => assert_eq!(reason.label(), label),
                 outcome => panic!("{outcome:?}"),
             }
         }
@@ -63,7 +63,7 @@ fn outbox_updates_deletes_and_truncates_are_skipped_with_a_reason() {
 
 #[test]
 fn an_outbox_update_follows_on_update_of_the_first_matching_processor() {
-    let of = |table: &str, on_update| pipeline::Outbox {
+    let of = |table: &str, on_update| pipeline::OutboxConfig {
         tables: vec![pattern(table)],
         on_update,
         ..outbox()
@@ -82,14 +82,14 @@ fn an_outbox_update_follows_on_update_of_the_first_matching_processor() {
     let mut chain = chain(outboxes, &sink(None, None));
     let mut updated =
         |name: &str, selection| chain.process(row(selection, Operation::Update, &table(name, &[]), None, None));
-    let skipped = updated("a", Selection::Outbox).unwrap();
-    assert_eq!(skipped, Outcome::Skip(SkipReason::OutboxUpdate));
+    let skipped = updated("a", SelectedAs::Outbox).unwrap();
+    assert_eq!(skipped, ProcessOutcome::Skip(SkipReason::OutboxUpdate));
     for (name, policy, word) in [
         ("b", ErrorPolicy::Skip, "skip"),
         ("c", ErrorPolicy::Halt, "warn"),
         ("d", ErrorPolicy::Halt, "warn"),
     ] {
-        let error = updated(name, Selection::Outbox).unwrap_err();
+        let error = updated(name, SelectedAs::Outbox).unwrap_err();
         assert_eq!(error.policy(&policies), policy);
         assert_eq!(
             (error.policy_config_key(), error.skip_reason()),
@@ -103,7 +103,7 @@ fn an_outbox_update_follows_on_update_of_the_first_matching_processor() {
             assert!(text.contains(&part), "`{part}`: {text}");
         }
     }
-    let error = updated("c", Selection::Table).unwrap_err();
+    let error = updated("c", SelectedAs::Table).unwrap_err();
     assert_eq!(
         error.policy_config_key(),
         "errors.invalid",
@@ -113,15 +113,15 @@ fn an_outbox_update_follows_on_update_of_the_first_matching_processor() {
 
 #[test]
 fn an_oversized_event_is_rejected() {
-    let oversized = || Oversized {
+    let oversized = || OversizedChange {
         outline: None,
-        origin: Origin::Table("public.orders".to_owned()),
+        origin: ChangeOrigin::Table("public.orders".to_owned()),
         bytes: 70_000_000,
         limit: 67_108_864,
     };
-    for selection in [Selection::Outbox, Selection::Table] {
+    for selection in [SelectedAs::Outbox, SelectedAs::Table] {
         let (kind, text) = failed(only(outbox()).process(event(selection, Change::Oversized(oversized()))));
-        assert_eq!(kind, ErrorKind::Rejected);
+        assert_eq!(kind, ProcessErrorKind::Rejected);
         for word in ["`public.orders`", "70000000", "67108864", "`max_message_bytes`"] {
             assert!(text.contains(word), "{text}");
         }
@@ -133,7 +133,7 @@ fn non_outbox_rows_bypass_the_outbox_processors() {
     let mut chain = chain(vec![outbox()], &sink(Some("cdc.${source.table}"), None));
     let table = table("orders", &[("id", ColumnKind::Integer)]);
     let record = published(chain.process(row(
-        Selection::Table,
+        SelectedAs::Table,
         Operation::Insert,
         &table,
         None,
@@ -146,7 +146,7 @@ fn non_outbox_rows_bypass_the_outbox_processors() {
 #[test]
 fn the_same_event_gives_the_same_record() {
     let mut chain = chain(
-        vec![pipeline::Outbox {
+        vec![pipeline::OutboxConfig {
             raw_payload: false,
             ..outbox()
         }],
@@ -155,7 +155,13 @@ fn the_same_event_gives_the_same_record() {
     let table = table("orders", &[("id", ColumnKind::Integer)]);
     for event in [
         message("[1]"),
-        row(Selection::Table, Operation::Insert, &table, None, Some(vec![text("1")])),
+        row(
+            SelectedAs::Table,
+            Operation::Insert,
+            &table,
+            None,
+            Some(vec![text("1")]),
+        ),
     ] {
         let first = published(chain.process(event.clone()));
         published(chain.process(message("{\"payload\":2,\"topic\":\"other\"}")));
@@ -181,5 +187,5 @@ fn a_non_transactional_message_uses_its_lsn_as_event_id() {
 
 #[test]
 fn a_processing_result_takes_at_most_160_bytes() {
-    assert!(size_of::<Result<Outcome, ProcessError>>() <= 160);
+    assert!(size_of::<Result<ProcessOutcome, ProcessError>>() <= 160);
 }

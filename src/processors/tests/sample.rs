@@ -5,16 +5,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::config::pipeline::{
-    self, Columns, Envelope, HeaderNames, HeadersAs, JsonAs, KeyAs, LeftOut, OnMissing, OnNull, OnUpdate, PayloadAs,
-    TopicRule,
+    self, Envelope, HeaderEncoding, HeaderNames, JsonFieldEncoding, KeyEncoding, OmittedMembers, OnMissing, OnNull,
+    OnUpdate, OutboxColumns, PayloadEncoding, TopicRule,
 };
 use crate::config::syntax::pattern::OutboxPattern;
 use crate::config::syntax::template::Template;
-use crate::model::event::{Change, ChangeEvent, LogMessage, Operation, RowChange, Selection};
+use crate::model::event::{Change, ChangeEvent, LogMessage, Operation, RowChange, SelectedAs};
 use crate::model::position::{EventPosition, Lsn, Partial, PostgresEventPosition};
 use crate::model::record::Record;
-use crate::model::row::{Column, ColumnKind, Row, Table, Value};
-use crate::processors::{Chain, ErrorKind, Outcome, ProcessError, SinkTarget, SinkWishes};
+use crate::model::row::{CellValue, Column, ColumnKind, Row, Table};
+use crate::processors::{
+    ProcessError, ProcessErrorKind, ProcessOutcome, ProcessorChain, SinkRecordSettings, SinkTarget,
+};
 
 pub(crate) fn template(text: &str) -> Template {
     Template::parse(text).unwrap()
@@ -29,8 +31,8 @@ pub(crate) fn pattern(text: &str) -> OutboxPattern {
 }
 
 /// An outbox processor with the default settings, except for `raw_payload: true` and a `default_topic`.
-pub(crate) fn outbox() -> pipeline::Outbox {
-    pipeline::Outbox {
+pub(crate) fn outbox() -> pipeline::OutboxConfig {
+    pipeline::OutboxConfig {
         id: "outbox".to_owned(),
         tables: Vec::new(),
         layout: None,
@@ -38,14 +40,14 @@ pub(crate) fn outbox() -> pipeline::Outbox {
         named_brokers: Vec::new(),
         time_zone: None,
         topic: None,
-        columns: Columns::default(),
+        columns: OutboxColumns::default(),
         default_topic: Some("events.default".to_owned()),
         key: None,
-        key_as: KeyAs::Text,
+        key_as: KeyEncoding::Text,
         key_schema: None,
         keep_empty_key: false,
-        headers_as: HeadersAs::Text,
-        json_as: JsonAs::Value,
+        headers_as: HeaderEncoding::Text,
+        json_as: JsonFieldEncoding::Value,
         header_names: HeaderNames::default(),
         additional_headers: Vec::new(),
         idempotency: None,
@@ -53,8 +55,8 @@ pub(crate) fn outbox() -> pipeline::Outbox {
         on_missing: OnMissing::Skip,
         on_null: OnNull::Skip,
         raw_payload: true,
-        payload_as: PayloadAs::Raw,
-        left_out: LeftOut::default(),
+        payload_as: PayloadEncoding::Raw,
+        left_out: OmittedMembers::default(),
         payload_schema: None,
         tombstone_on_empty: false,
         strict: false,
@@ -62,8 +64,8 @@ pub(crate) fn outbox() -> pipeline::Outbox {
     }
 }
 
-pub(crate) fn sink(topic: Option<&str>, key: Option<&str>) -> pipeline::Kafka {
-    pipeline::Kafka {
+pub(crate) fn sink(topic: Option<&str>, key: Option<&str>) -> pipeline::KafkaConfig {
+    pipeline::KafkaConfig {
         memory: Default::default(),
         id: "k1".to_owned(),
         brokers: "localhost:9092".to_owned(),
@@ -81,39 +83,46 @@ pub(crate) fn sink(topic: Option<&str>, key: Option<&str>) -> pipeline::Kafka {
 }
 
 /// A sink whose topic is `t`, with this envelope.
-pub(crate) fn sink_in(envelope: Envelope) -> pipeline::Kafka {
-    pipeline::Kafka {
+pub(crate) fn sink_in(envelope: Envelope) -> pipeline::KafkaConfig {
+    pipeline::KafkaConfig {
         envelope,
         ..sink(Some("t"), None)
     }
 }
 
-pub(crate) fn chain(outboxes: Vec<pipeline::Outbox>, sink: &pipeline::Kafka) -> Chain {
-    let processors = outboxes.into_iter().map(Box::new).map(pipeline::Processor::Outbox);
+pub(crate) fn chain(outboxes: Vec<pipeline::OutboxConfig>, sink: &pipeline::KafkaConfig) -> ProcessorChain {
+    let processors = outboxes
+        .into_iter()
+        .map(Box::new)
+        .map(pipeline::ProcessorConfig::Outbox);
     let processors: Vec<_> = processors.collect();
     chain_of(&processors, sink)
 }
 
 /// A chain of these processors for this sink.
-pub(crate) fn chain_of(processors: &[pipeline::Processor], sink: &pipeline::Kafka) -> Chain {
+pub(crate) fn chain_of(processors: &[pipeline::ProcessorConfig], sink: &pipeline::KafkaConfig) -> ProcessorChain {
     let sink = pipeline::SinkConfig::Kafka(sink.clone());
-    Chain::from_processors(processors, &SinkWishes::new("pg1", &sink, None), sink.envelope())
+    ProcessorChain::from_processors(
+        processors,
+        &SinkRecordSettings::new("pg1", &sink, None),
+        sink.envelope(),
+    )
 }
 
 /// A chain for a pipeline that also reads ordinary tables.
-pub(crate) fn chain_beside_tables(outbox: pipeline::Outbox, sink: &pipeline::Kafka) -> Chain {
+pub(crate) fn chain_beside_tables(outbox: pipeline::OutboxConfig, sink: &pipeline::KafkaConfig) -> ProcessorChain {
     let sink = pipeline::SinkConfig::Kafka(sink.clone());
-    let wishes = SinkWishes {
+    let wishes = SinkRecordSettings {
         has_tables: true,
-        ..SinkWishes::new("pg1", &sink, None)
+        ..SinkRecordSettings::new("pg1", &sink, None)
     };
-    let processor = pipeline::Processor::Outbox(Box::new(outbox));
-    Chain::from_processors(&[processor], &wishes, sink.envelope())
+    let processor = pipeline::ProcessorConfig::Outbox(Box::new(outbox));
+    ProcessorChain::from_processors(&[processor], &wishes, sink.envelope())
 }
 
 /// A chain for a sink with a URL template.
-pub(crate) fn chain_to_url(processors: &[pipeline::Processor], url: &Template) -> Chain {
-    let wishes = SinkWishes {
+pub(crate) fn chain_to_url(processors: &[pipeline::ProcessorConfig], url: &Template) -> ProcessorChain {
+    let wishes = SinkRecordSettings {
         id_scopes: None,
         source_id: "pg1",
         has_tables: true,
@@ -125,15 +134,15 @@ pub(crate) fn chain_to_url(processors: &[pipeline::Processor], url: &Template) -
         about: None,
         audited: &[],
     };
-    Chain::from_processors(processors, &wishes, &Envelope::Native)
+    ProcessorChain::from_processors(processors, &wishes, &Envelope::Native)
 }
 
 /// A chain of one outbox processor, for a sink without templates.
-pub(crate) fn only(outbox: pipeline::Outbox) -> Chain {
+pub(crate) fn only(outbox: pipeline::OutboxConfig) -> ProcessorChain {
     chain(vec![outbox], &sink(None, None))
 }
 
-pub(crate) fn event(selection: Selection, change: Change) -> ChangeEvent {
+pub(crate) fn event(selection: SelectedAs, change: Change) -> ChangeEvent {
     let partial = Partial {
         commit: Lsn(0x16_B374_D848),
         change: Lsn(0x16_B374_D800),
@@ -164,7 +173,7 @@ pub(crate) fn message_to(prefix: &str, content: impl Into<Bytes>) -> ChangeEvent
         prefix: Arc::from(prefix),
         content: content.into(),
     };
-    event(Selection::Outbox, Change::Message(message))
+    event(SelectedAs::Outbox, Change::Message(message))
 }
 
 pub(crate) fn column(name: &str, kind: ColumnKind) -> Column {
@@ -188,16 +197,16 @@ pub(crate) fn table(name: &str, columns: &[(&str, ColumnKind)]) -> Arc<Table> {
     })
 }
 
-pub(crate) fn text(text: &str) -> Value {
-    Value::Text(Bytes::copy_from_slice(text.as_bytes()))
+pub(crate) fn text(text: &str) -> CellValue {
+    CellValue::Text(Bytes::copy_from_slice(text.as_bytes()))
 }
 
 pub(crate) fn row(
-    selection: Selection,
+    selection: SelectedAs,
     operation: Operation,
     table: &Arc<Table>,
-    before: Option<Vec<Value>>,
-    after: Option<Vec<Value>>,
+    before: Option<Vec<CellValue>>,
+    after: Option<Vec<CellValue>>,
 ) -> ChangeEvent {
     let change = RowChange {
         operation,
@@ -209,11 +218,11 @@ pub(crate) fn row(
 }
 
 /// A row inserted into an outbox table.
-pub(crate) fn outbox_row(cells: &[(&str, ColumnKind, Value)]) -> ChangeEvent {
+pub(crate) fn outbox_row(cells: &[(&str, ColumnKind, CellValue)]) -> ChangeEvent {
     let columns: Vec<_> = cells.iter().map(|(name, kind, _)| (*name, *kind)).collect();
     let values = cells.iter().map(|(_, _, value)| value.clone()).collect();
     row(
-        Selection::Outbox,
+        SelectedAs::Outbox,
         Operation::Insert,
         &table("orders_outbox", &columns),
         None,
@@ -222,15 +231,15 @@ pub(crate) fn outbox_row(cells: &[(&str, ColumnKind, Value)]) -> ChangeEvent {
 }
 
 #[track_caller]
-pub(crate) fn published(outcome: Result<Outcome, ProcessError>) -> Record {
+pub(crate) fn published(outcome: Result<ProcessOutcome, ProcessError>) -> Record {
     match outcome.expect("a record") {
-        Outcome::Publish(record) => record,
+        ProcessOutcome::Publish(record) => record,
         other => panic!("no record: {other:?}"),
     }
 }
 
 #[track_caller]
-pub(crate) fn failed(outcome: Result<Outcome, ProcessError>) -> (ErrorKind, String) {
+pub(crate) fn failed(outcome: Result<ProcessOutcome, ProcessError>) -> (ProcessErrorKind, String) {
     let error = outcome.expect_err("an error");
     (error.kind(), error.to_string())
 }

@@ -19,11 +19,11 @@ use std::sync::Arc;
 use jsonschema::Validator;
 use serde_json::Value;
 
-use super::error::{PartialRecord, Problem};
-use super::field::{Field, FieldPath, Fields, Names, Text};
-use super::subject::Subject;
-use super::{ProcessError, ProcessEvent, Step};
-use crate::clients::schema_registry::{Fetched, RegistryAnswer, SchemaId, SchemaQuestion};
+use super::error::{EventProblem, PartialRecord};
+use super::field::{EventFields, FieldPath, FieldRegistry, FieldText, FieldValue};
+use super::subject::InspectedChange;
+use super::{ProcessError, ProcessEvent, StepOutcome};
+use crate::clients::schema_registry::{FetchedSchema, RegistryAnswer, SchemaId, SchemaRequest};
 use crate::config::SchemaRegistry;
 use crate::config::payload_schemas::PayloadSchemas;
 use crate::config::pipeline::{self, OnMissingSchema, SchemaStorage};
@@ -42,15 +42,15 @@ pub(super) struct ValidateProcessor {
     /// The number of events that were rejected since the last `take_count`.
     refused: u64,
     tables: Vec<OutboxPattern>,
-    names: Names,
-    demands: Demands,
+    names: FieldRegistry,
+    demands: EventRequirements,
     sequence: Option<SequenceRule>,
     unique: Option<UniqueRule>,
 }
 
 /// The fields and the payload that an event must have to be valid.
 #[derive(Debug)]
-struct Demands {
+struct EventRequirements {
     /// The fields that `require_fields` lists, each with its name for error messages.
     fields: Vec<(String, FieldPath)>,
     event_type: FieldPath,
@@ -82,7 +82,7 @@ enum EventSchema<'s> {
     },
     OfRegistry {
         subject: String,
-        fetched: Arc<Fetched>,
+        fetched: Arc<FetchedSchema>,
     },
 }
 
@@ -103,14 +103,14 @@ impl EventSchema<'_> {
 }
 
 /// Why an event does not pass validation.
-enum NotPassed {
-    Refused(Problem),
+enum ValidationFailure {
+    Refused(EventProblem),
     /// The event's schema must be fetched first.
     Waits,
 }
 
-impl From<Problem> for NotPassed {
-    fn from(problem: Problem) -> Self {
+impl From<EventProblem> for ValidationFailure {
+    fn from(problem: EventProblem) -> Self {
         Self::Refused(problem)
     }
 }
@@ -131,8 +131,8 @@ impl CompiledRequirement {
 }
 
 impl ValidateProcessor {
-    pub(super) fn new(config: &pipeline::Validate) -> Self {
-        let mut names = Names::default();
+    pub(super) fn new(config: &pipeline::ValidateConfig) -> Self {
+        let mut names = FieldRegistry::default();
         let schemas = config.schemas.as_ref().map(|schemas| SchemaFinder {
             place: match &schemas.place {
                 SchemaStorage::Folder(known) => SchemaSource::Folder(known.clone()),
@@ -150,7 +150,7 @@ impl ValidateProcessor {
             event_types: requirement.event_types.clone(),
             paths: requirement.paths.clone(),
         });
-        let demands = Demands {
+        let demands = EventRequirements {
             fields: fields.map(|field| (field.join("."), path(field))).collect(),
             event_type: path(&config.event_type),
             payload: path(&config.payload),
@@ -196,7 +196,7 @@ impl ValidateProcessor {
     }
 
     /// The schema request that an event is waiting for. After the answer, this processor must get the event again.
-    pub(super) fn pending_schema_request(&self) -> Option<&SchemaQuestion> {
+    pub(super) fn pending_schema_request(&self) -> Option<&SchemaRequest> {
         self.demands.registry()?.pending_schema_request()
     }
 
@@ -213,15 +213,15 @@ impl ValidateProcessor {
         }
     }
 
-    fn validate_event(&mut self, event: &ChangeEvent) -> Result<(), NotPassed> {
-        let Some(subject) = Subject::from_event(event) else {
+    fn validate_event(&mut self, event: &ChangeEvent) -> Result<(), ValidationFailure> {
+        let Some(subject) = InspectedChange::from_event(event) else {
             return Ok(());
         };
         if !self.tables.is_empty() && !subject.matches_any(&self.tables) {
             return Ok(());
         }
         match subject {
-            Subject::Row(row) => {
+            InspectedChange::Row(row) => {
                 let (Operation::Insert | Operation::Update, Some(after)) = (row.operation, &row.after) else {
                     return Ok(());
                 };
@@ -232,7 +232,7 @@ impl ValidateProcessor {
                 check_sequence(&mut self.sequence, checked, &fields, event)?;
                 check_unique(&mut self.unique, &fields, payload, event)
             }
-            Subject::Message(message) => match self.names.message_fields(&message.content) {
+            InspectedChange::Message(message) => match self.names.message_fields(&message.content) {
                 Some(fields) => {
                     let payload = fields.field_at_path(&self.demands.payload);
                     let checked = self.demands.check_with_schema_refresh(&fields, payload);
@@ -242,7 +242,7 @@ impl ValidateProcessor {
                 // A message that is not a JSON object is the payload as a whole, as in the outbox processor.
                 None => self
                     .demands
-                    .check_with_schema_refresh(&Fields::None, Field::Binary(&message.content)),
+                    .check_with_schema_refresh(&EventFields::None, FieldValue::Binary(&message.content)),
             },
         }
     }
@@ -252,12 +252,12 @@ impl ValidateProcessor {
 /// checked later, so that its number counts only once.
 fn check_sequence(
     sequence: &mut Option<SequenceRule>,
-    checked: Result<(), NotPassed>,
-    fields: &Fields<'_>,
+    checked: Result<(), ValidationFailure>,
+    fields: &EventFields<'_>,
     event: &ChangeEvent,
-) -> Result<(), NotPassed> {
+) -> Result<(), ValidationFailure> {
     match (sequence, &checked) {
-        (None, _) | (_, Err(NotPassed::Waits)) => checked,
+        (None, _) | (_, Err(ValidationFailure::Waits)) => checked,
         (Some(sequence), _) => {
             let looked_at = sequence.check_sequence_number(fields, &event.position);
             checked.and_then(|()| Ok(looked_at?))
@@ -269,17 +269,17 @@ fn check_sequence(
 /// still use it.
 fn check_unique(
     unique: &mut Option<UniqueRule>,
-    fields: &Fields<'_>,
-    payload: Field<'_>,
+    fields: &EventFields<'_>,
+    payload: FieldValue<'_>,
     event: &ChangeEvent,
-) -> Result<(), NotPassed> {
+) -> Result<(), ValidationFailure> {
     let compared = unique
         .as_mut()
         .map(|unique| unique.check_key_conflict(fields, payload, &event.position));
     Ok(compared.unwrap_or(Ok(()))?)
 }
 
-impl Demands {
+impl EventRequirements {
     fn registry(&self) -> Option<&RegistrySchemas> {
         match &self.schemas.as_ref()?.place {
             SchemaSource::Folder(_) => None,
@@ -294,18 +294,22 @@ impl Demands {
         }
     }
 
-    fn check_with_schema_refresh(&mut self, fields: &Fields<'_>, payload: Field<'_>) -> Result<(), NotPassed> {
+    fn check_with_schema_refresh(
+        &mut self,
+        fields: &EventFields<'_>,
+        payload: FieldValue<'_>,
+    ) -> Result<(), ValidationFailure> {
         let checked = self.check_fields_and_payload(fields, payload);
         let Some(registry) = self.registry_mut() else {
             return checked;
         };
         match checked {
-            Err(NotPassed::Refused(problem))
+            Err(ValidationFailure::Refused(problem))
                 if problem.is_schema_problem() && registry.refresh_last_schema_if_changeable() =>
             {
-                Err(NotPassed::Waits)
+                Err(ValidationFailure::Waits)
             }
-            Err(NotPassed::Waits) => Err(NotPassed::Waits),
+            Err(ValidationFailure::Waits) => Err(ValidationFailure::Waits),
             checked => {
                 registry.finish_event();
                 checked
@@ -313,7 +317,11 @@ impl Demands {
         }
     }
 
-    fn check_fields_and_payload(&mut self, fields: &Fields<'_>, payload: Field<'_>) -> Result<(), NotPassed> {
+    fn check_fields_and_payload(
+        &mut self,
+        fields: &EventFields<'_>,
+        payload: FieldValue<'_>,
+    ) -> Result<(), ValidationFailure> {
         self.check_fields(fields)?;
         if self.schemas.is_none() && self.require.is_empty() {
             return Ok(());
@@ -340,35 +348,37 @@ impl Demands {
         let missing: Vec<String> = missing.map(|path| format!("`{path}`")).collect();
         if !missing.is_empty() {
             let paths = missing.join(", ");
-            return Err(Problem::PayloadLacks { paths }.into());
+            return Err(EventProblem::PayloadLacks { paths }.into());
         }
         match schema {
-            Some(schema) if !schema.validator().is_valid(&value) => Err(NotPassed::Refused(Problem::SchemaViolated {
-                schema: schema.name(event_type),
-                faults: faults::describe_violations(schema.validator().iter_errors(&value)),
-            })),
+            Some(schema) if !schema.validator().is_valid(&value) => {
+                Err(ValidationFailure::Refused(EventProblem::SchemaViolated {
+                    schema: schema.name(event_type),
+                    faults: faults::describe_violations(schema.validator().iter_errors(&value)),
+                }))
+            }
             _ => Ok(()),
         }
     }
 
     /// Whether the log lacks the payload, or a field that is needed to choose its schema.
-    fn needs_field_missing_from_log(&self, fields: &Fields<'_>) -> bool {
+    fn needs_field_missing_from_log(&self, fields: &EventFields<'_>) -> bool {
         let version = self.schemas.as_ref().and_then(|schemas| schemas.version.as_ref());
         let of_subject = self.registry().map_or(&[][..], RegistrySchemas::subject_fields);
         let needed = [&self.event_type, &self.payload].into_iter().chain(version);
         needed.chain(of_subject).any(|path| fields.is_missing_from_log(path))
     }
 
-    fn check_fields(&self, fields: &Fields<'_>) -> Result<(), Problem> {
+    fn check_fields(&self, fields: &EventFields<'_>) -> Result<(), EventProblem> {
         let is_missing = |path: &FieldPath| {
             let field = fields.field_at_path(path);
-            (field == Field::Missing || field.is_null()) && !fields.is_missing_from_log(path)
+            (field == FieldValue::Missing || field.is_null()) && !fields.is_missing_from_log(path)
         };
         let missing = self.fields.iter().filter(|(_, path)| is_missing(path));
         let missing: Vec<String> = missing.map(|(name, _)| format!("`{name}`")).collect();
         match missing.is_empty() {
             true => Ok(()),
-            false => Err(Problem::FieldsMissing {
+            false => Err(EventProblem::FieldsMissing {
                 fields: missing.join(", "),
             }),
         }
@@ -379,14 +389,14 @@ impl SchemaFinder {
     /// Finds the schema for an event; `None` if the event may pass without a schema.
     fn find_schema<'s>(
         &'s mut self,
-        fields: &Fields<'s>,
+        fields: &EventFields<'s>,
         event_type: Option<&str>,
-    ) -> Result<Option<EventSchema<'s>>, NotPassed> {
+    ) -> Result<Option<EventSchema<'s>>, ValidationFailure> {
         let version = self.version.as_ref().and_then(|path| field_text(fields, path));
         let version = version.unwrap_or(Cow::Borrowed(&self.default_version));
         let missing = |event: String| match self.on_missing {
             OnMissingSchema::Allow => Ok(None),
-            OnMissingSchema::Reject => Err(NotPassed::Refused(Problem::NoSchema {
+            OnMissingSchema::Reject => Err(ValidationFailure::Refused(EventProblem::NoSchema {
                 event,
                 version: faults::shorten_name(&version),
             })),
@@ -416,10 +426,10 @@ impl SchemaFinder {
             version: number,
         };
         match registry.find_or_request_schema(id) {
-            None | Some(RegistryAnswer::Unchanged) => Err(NotPassed::Waits),
+            None | Some(RegistryAnswer::Unchanged) => Err(ValidationFailure::Waits),
             Some(RegistryAnswer::Schema(fetched)) => Ok(Some(EventSchema::OfRegistry { subject, fetched })),
             Some(RegistryAnswer::Missing) => missing(of_subject(&subject)),
-            Some(RegistryAnswer::Unusable(fault)) => Err(NotPassed::Refused(Problem::SchemaUnusable {
+            Some(RegistryAnswer::Unusable(fault)) => Err(ValidationFailure::Refused(EventProblem::SchemaUnusable {
                 schema: format!("{}/{number}", faults::shorten_name(&subject)),
                 fault,
             })),
@@ -427,12 +437,12 @@ impl SchemaFinder {
     }
 }
 
-fn parse_payload(payload: Field<'_>, name: &str) -> Result<Value, Problem> {
-    let unreadable = |fault: String| Problem::PayloadUnreadable {
+fn parse_payload(payload: FieldValue<'_>, name: &str) -> Result<Value, EventProblem> {
+    let unreadable = |fault: String| EventProblem::PayloadUnreadable {
         field: name.to_owned(),
         fault,
     };
-    if payload == Field::Missing {
+    if payload == FieldValue::Missing {
         return Err(unreadable("there is no such field".to_owned()));
     }
     let text = payload.raw_text().map_err(|fault| unreadable(fault.to_string()))?;
@@ -441,11 +451,11 @@ fn parse_payload(payload: Field<'_>, name: &str) -> Result<Value, Problem> {
 }
 
 /// A field's text; `None` if the field is missing or cannot be converted to text.
-fn field_text<'a>(fields: &Fields<'a>, path: &FieldPath) -> Option<Cow<'a, str>> {
+fn field_text<'a>(fields: &EventFields<'a>, path: &FieldPath) -> Option<Cow<'a, str>> {
     let text = fields.field_at_path(path).text().ok().flatten()?;
     Some(match text {
-        Text::Slice { text, .. } | Text::Plain(text) => Cow::Borrowed(text),
-        Text::Made(text) => Cow::Owned(text),
+        FieldText::Slice { text, .. } | FieldText::Plain(text) => Cow::Borrowed(text),
+        FieldText::Made(text) => Cow::Owned(text),
     })
 }
 
@@ -465,11 +475,11 @@ fn is_missing_or_null(value: &Value, steps: &[path::PathStep]) -> bool {
 
 impl ProcessEvent for ValidateProcessor {
     /// Passes a valid event on unchanged, and rejects an invalid event.
-    fn process(&mut self, event: ChangeEvent) -> Result<Step, ProcessError> {
+    fn process(&mut self, event: ChangeEvent) -> Result<StepOutcome, ProcessError> {
         match self.validate_event(&event) {
-            Ok(()) => Ok(Step::Pass(event)),
-            Err(NotPassed::Waits) => Ok(Step::Wait(event)),
-            Err(NotPassed::Refused(problem)) => {
+            Ok(()) => Ok(StepOutcome::Pass(event)),
+            Err(ValidationFailure::Waits) => Ok(StepOutcome::Wait(event)),
+            Err(ValidationFailure::Refused(problem)) => {
                 self.refused += 1;
                 Err(ProcessError::new(event, problem, PartialRecord::default()))
             }

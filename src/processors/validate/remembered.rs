@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use sha2::{Digest, Sha256};
 
 use super::field_text;
-use crate::processors::field::{FieldPath, Fields};
+use crate::processors::field::{EventFields, FieldPath};
 
 /// A name with more bytes than this is replaced by its hash, to limit memory use.
 const LONGEST_NAME: usize = 128;
@@ -13,7 +13,7 @@ const LONGEST_NAME: usize = 128;
 const BETWEEN: char = '\u{1f}';
 
 /// Joins the texts of these fields into one name; `None` if any field has no text.
-pub(super) fn composite_key(paths: &[FieldPath], fields: &Fields<'_>) -> Option<String> {
+pub(super) fn composite_key(paths: &[FieldPath], fields: &EventFields<'_>) -> Option<String> {
     let mut name = String::new();
     for (index, path) in paths.iter().enumerate() {
         if index > 0 {

@@ -2,9 +2,9 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::*;
-use crate::model::event::{Change, Origin, Oversized, Selection};
-use crate::model::row::{ColumnKind, Value as Cell};
-use crate::processors::ErrorKind;
+use crate::model::event::{Change, ChangeOrigin, OversizedChange, SelectedAs};
+use crate::model::row::{CellValue as Cell, ColumnKind};
+use crate::processors::ProcessErrorKind;
 use crate::processors::tests::sample::*;
 
 const ORDER: &str = r##"{
@@ -19,9 +19,9 @@ const ORDER: &str = r##"{
     "$defs": {"item": {"properties": {"qty": {"type": "number", "minimum": 1}}}}
 }"##;
 
-fn validate() -> pipeline::Validate {
+fn validate() -> pipeline::ValidateConfig {
     let name = |name: &str| vec![name.to_owned()];
-    pipeline::Validate {
+    pipeline::ValidateConfig {
         id: "validate".to_owned(),
         tables: Vec::new(),
         schemas: None,
@@ -35,12 +35,12 @@ fn validate() -> pipeline::Validate {
 }
 
 /// Two schemas for `order.created`: version 1.0.0, and version 2, which accepts only `true`.
-fn with_schemas(on_missing: OnMissingSchema) -> pipeline::Validate {
+fn with_schemas(on_missing: OnMissingSchema) -> pipeline::ValidateConfig {
     let mut known = PayloadSchemas::default();
     known.add("order.created", "1.0.0", ORDER.as_bytes()).unwrap();
     known.add("order.created", "2", br#"{"const": true}"#).unwrap();
-    pipeline::Validate {
-        schemas: Some(pipeline::Schemas {
+    pipeline::ValidateConfig {
+        schemas: Some(pipeline::SchemasConfig {
             place: SchemaStorage::Folder(known),
             version: Some(vec!["meta".to_owned(), "version".to_owned()]),
             default_version: "1.0.0".to_owned(),
@@ -50,42 +50,44 @@ fn with_schemas(on_missing: OnMissingSchema) -> pipeline::Validate {
     }
 }
 
-fn requiring(requirements: &[(Option<&[&str]>, &[&str])]) -> pipeline::Validate {
-    let require = requirements.iter().map(|(event_types, paths)| pipeline::Requirement {
-        event_types: event_types.map(|patterns| {
-            patterns
-                .iter()
-                .map(|text| PrefixPattern::parse(text).unwrap())
-                .collect()
-        }),
-        paths: paths.iter().map(|path| EventPath::parse(path).unwrap()).collect(),
-    });
-    pipeline::Validate {
+fn requiring(requirements: &[(Option<&[&str]>, &[&str])]) -> pipeline::ValidateConfig {
+    let require = requirements
+        .iter()
+        .map(|(event_types, paths)| pipeline::PayloadRequirement {
+            event_types: event_types.map(|patterns| {
+                patterns
+                    .iter()
+                    .map(|text| PrefixPattern::parse(text).unwrap())
+                    .collect()
+            }),
+            paths: paths.iter().map(|path| EventPath::parse(path).unwrap()).collect(),
+        });
+    pipeline::ValidateConfig {
         require: require.collect(),
         ..validate()
     }
 }
 
-fn requiring_fields(fields: &[&str]) -> pipeline::Validate {
+fn requiring_fields(fields: &[&str]) -> pipeline::ValidateConfig {
     let fields = fields.iter().map(|field| field.split('.').map(str::to_owned).collect());
-    pipeline::Validate {
+    pipeline::ValidateConfig {
         require_fields: fields.collect(),
         ..validate()
     }
 }
 
 /// The reason why the event is refused; `None` if it passes unchanged.
-fn refusal(config: &pipeline::Validate, event: ChangeEvent) -> Option<String> {
+fn refusal(config: &pipeline::ValidateConfig, event: ChangeEvent) -> Option<String> {
     let before = format!("{event:?}");
     match ValidateProcessor::new(config).process(event) {
-        Ok(Step::Pass(event)) => {
+        Ok(StepOutcome::Pass(event)) => {
             assert_eq!(format!("{event:?}"), before);
             None
         }
         Ok(other) => panic!("{other:?}"),
         Err(error) => {
             assert_eq!(format!("{:?}", error.change), before);
-            assert_eq!(error.kind(), ErrorKind::Invalid);
+            assert_eq!(error.kind(), ProcessErrorKind::Invalid);
             assert_eq!(error.dead_letter_reason().label(), "schema_validation_failed");
             Some(error.problem.to_string())
         }
@@ -141,10 +143,10 @@ fn a_payload_must_match_the_schema_of_its_type_and_version() {
 
 #[test]
 fn the_schema_check_is_skipped_if_type_version_or_payload_is_not_logged() {
-    let config = pipeline::Validate {
+    let config = pipeline::ValidateConfig {
         schemas: with_schemas(OnMissingSchema::Reject)
             .schemas
-            .map(|schemas| pipeline::Schemas {
+            .map(|schemas| pipeline::SchemasConfig {
                 version: Some(vec!["version".to_owned()]),
                 ..schemas
             }),
@@ -160,7 +162,7 @@ fn the_schema_check_is_skipped_if_type_version_or_payload_is_not_logged() {
     );
     for unknown in 0..3 {
         let mut cells = vec![text("order.created"), text("2"), text("false")];
-        let update = |cells: &Vec<Cell>| row(Selection::Table, Operation::Update, &table, None, Some(cells.clone()));
+        let update = |cells: &Vec<Cell>| row(SelectedAs::Table, Operation::Update, &table, None, Some(cells.clone()));
         assert!(refusal(&config, update(&cells)).is_some());
         cells[unknown] = Cell::Unchanged;
         assert_eq!(refusal(&config, update(&cells)), None, "{unknown}");
@@ -343,12 +345,12 @@ fn ordinary_tables_are_validated_on_the_logged_cells_of_the_new_row() {
             ("payload", ColumnKind::Text),
         ],
     );
-    let config = pipeline::Validate {
+    let config = pipeline::ValidateConfig {
         require_fields: vec![vec!["status".to_owned()]],
         ..requiring(&[(None, &["a"])])
     };
     let of = |operation, before: Option<Vec<Cell>>, after: Option<Vec<Cell>>| {
-        refusal(&config, row(Selection::Table, operation, &table, before, after))
+        refusal(&config, row(SelectedAs::Table, operation, &table, before, after))
     };
     let cells = |status: Cell, payload: Cell| Some(vec![text("1"), status, payload]);
     let good = || cells(text("new"), text(r#"{"a": 1}"#));
@@ -369,7 +371,7 @@ fn ordinary_tables_are_validated_on_the_logged_cells_of_the_new_row() {
     assert_eq!(of(Operation::Delete, bad(), None), None);
     assert_eq!(of(Operation::Truncate, None, None), None);
     assert_eq!(
-        refusal(&config, row(Selection::Outbox, Operation::Update, &table, None, bad())),
+        refusal(&config, row(SelectedAs::Outbox, Operation::Update, &table, None, bad())),
         None,
         "no event"
     );
@@ -377,7 +379,7 @@ fn ordinary_tables_are_validated_on_the_logged_cells_of_the_new_row() {
 
 #[test]
 fn only_events_of_the_configured_tables_are_validated() {
-    let config = pipeline::Validate {
+    let config = pipeline::ValidateConfig {
         tables: vec![pattern("outbox"), pattern("orders")],
         ..requiring_fields(&["none"])
     };
@@ -385,17 +387,23 @@ fn only_events_of_the_configured_tables_are_validated() {
     assert_eq!(refusal(&config, message_to("other", "{}")), None);
     for (name, is_refused) in [("orders", true), ("customers", false)] {
         let table = table(name, &[("a", ColumnKind::Text)]);
-        let event = row(Selection::Table, Operation::Insert, &table, None, Some(vec![text("1")]));
+        let event = row(
+            SelectedAs::Table,
+            Operation::Insert,
+            &table,
+            None,
+            Some(vec![text("1")]),
+        );
         assert_eq!(refusal(&config, event).is_some(), is_refused, "{name}");
     }
-    let oversized = Oversized {
+    let oversized = OversizedChange {
         outline: None,
-        origin: Origin::Prefix("outbox".to_owned()),
+        origin: ChangeOrigin::Prefix("outbox".to_owned()),
         bytes: 2,
         limit: 1,
     };
     assert_eq!(
-        refusal(&config, event(Selection::Outbox, Change::Oversized(oversized))),
+        refusal(&config, event(SelectedAs::Outbox, Change::Oversized(oversized))),
         None
     );
 }
@@ -403,8 +411,8 @@ fn only_events_of_the_configured_tables_are_validated() {
 #[test]
 fn a_refused_event_keeps_its_topic_and_key_and_is_counted() {
     let processors = [
-        pipeline::Processor::Validate(Box::new(with_schemas(OnMissingSchema::Reject))),
-        pipeline::Processor::Outbox(Box::new(outbox())),
+        pipeline::ProcessorConfig::Validate(Box::new(with_schemas(OnMissingSchema::Reject))),
+        pipeline::ProcessorConfig::Outbox(Box::new(outbox())),
     ];
     let mut chain = chain_of(&processors, &sink(None, None));
     let text = r#"{"event_type": "order.created", "aggregate_id": "5", "payload": {}}"#;
@@ -419,7 +427,7 @@ fn a_refused_event_keeps_its_topic_and_key_and_is_counted() {
 proptest! {
     #[test]
     fn validating_an_arbitrary_message_never_panics(content in prop::collection::vec(any::<u8>(), 0..100), payload in "\\PC{0,20}") {
-        let config = pipeline::Validate {
+        let config = pipeline::ValidateConfig {
             require_fields: vec![vec!["a".to_owned()]],
             ..with_schemas(OnMissingSchema::Reject)
         };

@@ -9,9 +9,9 @@ use sha2::{Digest, Sha256};
 use super::{field_text, remembered};
 use crate::config::pipeline::{self, OnFault};
 use crate::model::position::EventPosition;
-use crate::processors::error::Problem;
-use crate::processors::field::{Field, FieldPath, Fields, Names};
-use crate::stores::sequences::{Numbers, SharedNumbers};
+use crate::processors::error::EventProblem;
+use crate::processors::field::{EventFields, FieldPath, FieldRegistry, FieldValue};
+use crate::stores::sequences::{SequenceNumbers, SharedSequenceNumbers};
 
 #[derive(Debug)]
 pub(in crate::processors) struct UniqueRule {
@@ -20,7 +20,7 @@ pub(in crate::processors) struct UniqueRule {
     key_names: String,
     on_conflict: OnFault,
     max_keys: usize,
-    digests: SharedNumbers,
+    digests: SharedSequenceNumbers,
     seen: KeyConflicts,
 }
 
@@ -34,14 +34,14 @@ pub(crate) struct KeyConflicts {
 
 impl UniqueRule {
     /// The rule remembers keys in memory only, until [`Self::use_stored_digests`] is called.
-    pub(super) fn new(config: &pipeline::Unique, names: &mut Names) -> Self {
+    pub(super) fn new(config: &pipeline::UniqueConfig, names: &mut FieldRegistry) -> Self {
         let key_names: Vec<String> = config.key.iter().map(|path| format!("`{}`", path.join("."))).collect();
         Self {
             key: config.key.iter().map(|path| names.register_path(path)).collect(),
             key_names: key_names.join(", "),
             on_conflict: config.on_conflict,
             max_keys: config.max_keys,
-            digests: Arc::new(Mutex::new(Numbers::new(config.max_keys))),
+            digests: Arc::new(Mutex::new(SequenceNumbers::new(config.max_keys))),
             seen: KeyConflicts::default(),
         }
     }
@@ -51,7 +51,7 @@ impl UniqueRule {
     }
 
     /// Makes the rule use these payload digests, which are kept across restarts.
-    pub(in crate::processors) fn use_stored_digests(&mut self, digests: SharedNumbers) {
+    pub(in crate::processors) fn use_stored_digests(&mut self, digests: SharedSequenceNumbers) {
         self.digests = digests;
     }
 
@@ -65,12 +65,12 @@ impl UniqueRule {
     /// The payloads differ, and `on_conflict` refuses the event.
     pub(super) fn check_key_conflict(
         &mut self,
-        fields: &Fields<'_>,
-        payload: Field<'_>,
+        fields: &EventFields<'_>,
+        payload: FieldValue<'_>,
         at: &EventPosition,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), EventProblem> {
         let is_empty = |path| field_text(fields, path).is_none_or(|text| text.is_empty());
-        if payload == Field::Missing || self.key.iter().all(is_empty) {
+        if payload == FieldValue::Missing || self.key.iter().all(is_empty) {
             return Ok(());
         }
         let Some(key) = remembered::composite_key(&self.key, fields) else {
@@ -82,7 +82,7 @@ impl UniqueRule {
             return Ok(());
         }
         self.seen.count += 1;
-        let problem = Problem::KeyConflict {
+        let problem = EventProblem::KeyConflict {
             fields: self.key_names.clone(),
             action: self.on_conflict,
         };
@@ -98,7 +98,7 @@ impl UniqueRule {
 }
 
 /// The first 64 bits of the payload's SHA-256. A null payload gives 0, so it differs from an empty payload.
-fn digest(payload: Field<'_>) -> i64 {
+fn digest(payload: FieldValue<'_>) -> i64 {
     let hash = payload.bytes().map(Sha256::digest);
     let first = hash.and_then(|hash| hash.first_chunk().copied());
     first.map_or(0, i64::from_be_bytes)
@@ -113,12 +113,12 @@ mod tests {
 
     /// Returns for each message whether the rule lets it pass.
     fn passes(key: &[&str], max_keys: usize, messages: &[&'static str]) -> Vec<bool> {
-        let config = pipeline::Unique {
+        let config = pipeline::UniqueConfig {
             key: key.iter().map(|name| vec![(*name).to_owned()]).collect(),
             on_conflict: OnFault::DeadLetter,
             max_keys,
         };
-        let mut names = Names::default();
+        let mut names = FieldRegistry::default();
         let mut rule = UniqueRule::new(&config, &mut names);
         let payload = names.register_path(&["p".to_owned()]);
         let at = EventPosition::Postgres(PostgresEventPosition {

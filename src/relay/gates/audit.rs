@@ -5,14 +5,14 @@
 use std::collections::VecDeque;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::model::acks::{Failure, Seq, Tried};
-use crate::model::outgoing::Outgoing;
+use crate::model::acks::{DeliveryFailure, FailedAttemptReport, Seq};
+use crate::model::outgoing::OutgoingRecord;
 use crate::model::position::{EventPosition, Position};
-use crate::model::progress::{Fate, Progress};
-use crate::model::record::{About, Record};
-use crate::relay::news::{News, RefusedRecord, SentRecord, SkippedEvent};
-use crate::status::trace::span::{Parent, SpanContext};
-use crate::stores::audit::{AuditEntry, AuditOutcome, AuditPort};
+use crate::model::progress::{RecordOutcome, WatermarkProgress};
+use crate::model::record::{EventMetadata, Record};
+use crate::relay::news::{RefusedRecord, RelayUpdate, SentRecord, SkippedEvent};
+use crate::status::trace::span::{ParentSpan, SpanContext};
+use crate::stores::audit::{AuditEntry, AuditOutcome, AuditSender};
 
 /// The watermark stops once this many entries are waiting to be written. The in-flight limits then bound the memory
 /// use.
@@ -21,14 +21,14 @@ const MOST_UNWRITTEN: u64 = 4096;
 /// One relay's pending audit entries, and the progress that waits for them to be written.
 #[derive(Debug)]
 pub(super) struct AuditGate {
-    port: AuditPort,
+    port: AuditSender,
     /// Entries of the events in flight, in the order in which the events settle.
-    drafts: VecDeque<Draft>,
+    drafts: VecDeque<DraftAuditEntry>,
     /// End position of the last batch. It is needed to turn an event's position into a position to resume from.
     end: Option<Position>,
     given: u64,
     /// Progress that is held back, each with the number of entries that must be written before it counts.
-    waiting: VecDeque<(u64, Progress)>,
+    waiting: VecDeque<(u64, WatermarkProgress)>,
     /// Number of commits whose audit log lines were handed to the writer to prepare.
     prepared: u64,
     /// Whether the last prepared commit may have audit log lines that are not synced to disk yet.
@@ -37,7 +37,7 @@ pub(super) struct AuditGate {
 
 /// The audit entry of an event that is not settled yet.
 #[derive(Debug)]
-struct Draft {
+struct DraftAuditEntry {
     seq: u64,
     /// Whether the event was sent as `seq`. Otherwise it was skipped, and it settles once all lower sequence numbers
     /// have.
@@ -46,7 +46,7 @@ struct Draft {
     entry: AuditEntry,
 }
 
-impl Draft {
+impl DraftAuditEntry {
     fn is_settled(&self, low: Seq) -> bool {
         match self.is_sent {
             true => self.seq < low.0,
@@ -56,7 +56,7 @@ impl Draft {
 }
 
 impl AuditGate {
-    pub(super) fn new(port: AuditPort) -> Self {
+    pub(super) fn new(port: AuditSender) -> Self {
         Self {
             port,
             drafts: VecDeque::new(),
@@ -68,17 +68,18 @@ impl AuditGate {
         }
     }
 
-    pub(super) fn handle_news(&mut self, news: &News<'_>) {
+    pub(super) fn handle_update(&mut self, news: &RelayUpdate<'_>) {
         match news {
-            News::Taken(batch) => self.end = Some(batch.end.clone()),
-            News::Sent(sent) => self.on_sent(sent),
-            News::GivenBack(seq) => self.on_record_not_taken(*seq),
-            News::Skipped(skipped) => self.on_skipped(skipped),
-            News::Refused(refused) => self.on_refused(refused),
-            News::Failed(failures) => {
+            RelayUpdate::Taken(batch) => self.end = Some(batch.end.clone()),
+            RelayUpdate::Sent(sent) => self.on_sent(sent),
+            RelayUpdate::GivenBack(seq) => self.on_record_not_taken(*seq),
+            RelayUpdate::Skipped(skipped) => self.on_skipped(skipped),
+            RelayUpdate::Refused(refused) => self.on_refused(refused),
+            RelayUpdate::Failed(failures) => {
                 self.record_failed_attempts(failures.iter().filter_map(as_single_attempt).collect())
             }
-            News::BatchHandled { .. } | News::Rejected | News::Reached(_) | News::Ended => {}
+            RelayUpdate::BatchHandled { .. } | RelayUpdate::Rejected | RelayUpdate::Reached(_) | RelayUpdate::Ended => {
+            }
         }
     }
 
@@ -87,8 +88,8 @@ impl AuditGate {
             return;
         };
         let (attempts, last_error) = match sent.outgoing {
-            Outgoing::Record(_) => (1, None),
-            Outgoing::DeadLetter(dead_letter) => (dead_letter.attempts, Some(dead_letter.error.clone())),
+            OutgoingRecord::Record(_) => (1, None),
+            OutgoingRecord::DeadLetter(dead_letter) => (dead_letter.attempts, Some(dead_letter.error.clone())),
         };
         let record = sent.outgoing.record();
         let entry = AuditEntry {
@@ -97,7 +98,7 @@ impl AuditGate {
             context: self.span_context(record),
             ..self.build_entry(at, record.about.as_deref(), sent.commit_time_us, outcome)
         };
-        self.drafts.push_back(Draft {
+        self.drafts.push_back(DraftAuditEntry {
             seq: sent.seq.0,
             is_sent: true,
             at: at.clone(),
@@ -123,7 +124,7 @@ impl AuditGate {
             context: skipped.record.and_then(|record| self.span_context(record)),
             ..self.build_entry(skipped.at, skipped.about, skipped.commit_time_us, outcome)
         };
-        self.drafts.push_back(Draft {
+        self.drafts.push_back(DraftAuditEntry {
             seq: skipped.next.0,
             is_sent: false,
             at: skipped.at.clone(),
@@ -134,12 +135,12 @@ impl AuditGate {
     fn build_entry(
         &self,
         at: &EventPosition,
-        about: Option<&About>,
+        about: Option<&EventMetadata>,
         commit_time_us: i64,
         outcome: AuditOutcome,
     ) -> AuditEntry {
         AuditEntry {
-            about: about.map_or_else(|| About::from_position(at), About::clone),
+            about: about.map_or_else(|| EventMetadata::from_position(at), EventMetadata::clone),
             repeated: self.port.was_settled_earlier(at),
             position: at.to_string(),
             commit_time_us,
@@ -153,7 +154,7 @@ impl AuditGate {
 
     /// The context of the span in which the application wrote the event; `None` unless the dispatch records need it.
     fn span_context(&self, record: &Record) -> Option<SpanContext> {
-        let parent = self.port.wants_trace_context().then(|| Parent::from_record(record));
+        let parent = self.port.wants_trace_context().then(|| ParentSpan::from_record(record));
         parent.flatten().map(|parent| parent.context)
     }
 
@@ -175,9 +176,9 @@ impl AuditGate {
     }
 
     /// Records failed delivery attempts that the sink will retry.
-    pub(super) fn record_failed_attempts(&mut self, tried: Vec<Tried>) {
+    pub(super) fn record_failed_attempts(&mut self, tried: Vec<FailedAttemptReport>) {
         let mut failed = Vec::new();
-        for Tried { seq, attempts, error } in tried {
+        for FailedAttemptReport { seq, attempts, error } in tried {
             let Some(entry) = self.draft_entry_mut(seq) else {
                 continue;
             };
@@ -212,7 +213,7 @@ impl AuditGate {
     }
 
     /// Hands the entries of settled events to the writer, and holds `progress` back until they are written.
-    pub(super) fn submit_settled_entries(&mut self, low: Seq, progress: Progress) {
+    pub(super) fn submit_settled_entries(&mut self, low: Seq, progress: WatermarkProgress) {
         let now = SystemTime::now();
         let (mut entries, mut last) = (Vec::new(), None);
         while self.drafts.front().is_some_and(|draft| draft.is_settled(low)) {
@@ -236,18 +237,18 @@ impl AuditGate {
     }
 
     /// Takes the progress whose audit entries have been written.
-    pub(super) fn take_written_progress(&mut self) -> Progress {
+    pub(super) fn take_written_progress(&mut self) -> WatermarkProgress {
         self.take_progress_until(self.port.written_entry_count())
     }
 
     /// Takes all held-back progress of a transactional sink. Committed events are not delivered again, and their audit
     /// lines are already stored in a file next to the audit log.
-    pub(super) fn take_committed_progress(&mut self) -> Progress {
+    pub(super) fn take_committed_progress(&mut self) -> WatermarkProgress {
         self.take_progress_until(u64::MAX)
     }
 
-    fn take_progress_until(&mut self, written: u64) -> Progress {
-        let mut progress = Progress::default();
+    fn take_progress_until(&mut self, written: u64) -> WatermarkProgress {
+        let mut progress = WatermarkProgress::default();
         while self.waiting.front().is_some_and(|(until, _)| *until <= written) {
             let Some((_, next)) = self.waiting.pop_front() else {
                 break;
@@ -283,8 +284,8 @@ impl AuditGate {
 }
 
 /// Describes a failed delivery as the one attempt of its record; `None` for a failure of the whole sink.
-fn as_single_attempt(failure: &Failure) -> Option<Tried> {
-    failure.seq.map(|seq| Tried {
+fn as_single_attempt(failure: &DeliveryFailure) -> Option<FailedAttemptReport> {
+    failure.seq.map(|seq| FailedAttemptReport {
         seq,
         attempts: 1,
         error: failure.error.to_string(),
@@ -300,11 +301,11 @@ fn set_time_once(entry: &mut AuditEntry, now: SystemTime) {
 }
 
 /// The outcome to write to the audit log; `None` for a position record, which is not an event.
-fn audit_outcome(fate: Fate) -> Option<AuditOutcome> {
+fn audit_outcome(fate: RecordOutcome) -> Option<AuditOutcome> {
     match fate {
-        Fate::Published => Some(AuditOutcome::Published),
-        Fate::DeadLettered(reason) => Some(AuditOutcome::DeadLettered(reason)),
-        Fate::Skipped(reason) => Some(AuditOutcome::Skipped(reason)),
-        Fate::Position => None,
+        RecordOutcome::Published => Some(AuditOutcome::Published),
+        RecordOutcome::DeadLettered(reason) => Some(AuditOutcome::DeadLettered(reason)),
+        RecordOutcome::Skipped(reason) => Some(AuditOutcome::Skipped(reason)),
+        RecordOutcome::Position => None,
     }
 }

@@ -11,12 +11,12 @@ use std::sync::Arc;
 
 use crate::model::event::ChangeEvent;
 use crate::model::position::Position;
-use crate::model::progress::Progress;
-use crate::stores::audit::AuditPort;
+use crate::model::progress::WatermarkProgress;
+use crate::stores::audit::AuditSender;
 use crate::stores::delivered::DeliveryNotes;
 use crate::stores::sequences::Sequences;
 
-use super::news::News;
+use super::news::RelayUpdate;
 use super::window::InFlightWindow;
 use audit::AuditGate;
 use receipts::ReceiptGate;
@@ -34,7 +34,7 @@ pub(super) struct Gates {
 
 impl Gates {
     pub(super) fn new(
-        audit: Option<AuditPort>,
+        audit: Option<AuditSender>,
         sequences: Option<Arc<Sequences>>,
         notes: Option<Arc<DeliveryNotes>>,
         window: &InFlightWindow,
@@ -49,12 +49,12 @@ impl Gates {
         }
     }
 
-    pub(super) fn handle_news(&mut self, news: &News<'_>) {
+    pub(super) fn handle_update(&mut self, news: &RelayUpdate<'_>) {
         if let Some(audit) = &mut self.audit {
-            audit.handle_news(news);
+            audit.handle_update(news);
         }
         if let Some(receipts) = &mut self.receipts {
-            receipts.handle_news(news);
+            receipts.handle_update(news);
         }
     }
 
@@ -73,7 +73,7 @@ impl Gates {
     }
 
     /// Moves the window's watermark, and returns the progress that has passed the gates.
-    pub(super) fn advance_watermark(&mut self, window: &mut InFlightWindow) -> Progress {
+    pub(super) fn advance_watermark(&mut self, window: &mut InFlightWindow) -> WatermarkProgress {
         let progress = self.advance_watermark_gated_by_audit(window);
         if let Some(receipts) = &mut self.receipts {
             receipts.sign_settled_receipts(window.first_unsettled_seq());
@@ -81,8 +81,8 @@ impl Gates {
         progress
     }
 
-    fn advance_watermark_gated_by_audit(&mut self, window: &mut InFlightWindow) -> Progress {
-        let mut progress = Progress::default();
+    fn advance_watermark_gated_by_audit(&mut self, window: &mut InFlightWindow) -> WatermarkProgress {
+        let mut progress = WatermarkProgress::default();
         let Some(audit) = &mut self.audit else {
             window.advance_watermark(&mut progress);
             return progress;
@@ -99,7 +99,7 @@ impl Gates {
 
     /// Takes all progress that the gates hold back. Only for a transactional sink, whose committed events are not
     /// delivered again.
-    pub(super) fn take_committed_progress(&mut self) -> Option<Progress> {
+    pub(super) fn take_committed_progress(&mut self) -> Option<WatermarkProgress> {
         self.audit.as_mut().map(AuditGate::take_committed_progress)
     }
 

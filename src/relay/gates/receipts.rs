@@ -6,10 +6,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::model::acks::{Acks, Seq};
-use crate::model::outgoing::Outgoing;
+use crate::model::outgoing::OutgoingRecord;
 use crate::model::position::Position;
-use crate::model::receipt::Receipt;
-use crate::relay::news::News;
+use crate::model::receipt::DeliveryReceipt;
+use crate::relay::news::RelayUpdate;
 use crate::stores::delivered::{DeliveryNotes, PreparedNotes};
 
 #[derive(Debug)]
@@ -17,8 +17,8 @@ pub(super) struct ReceiptGate {
     notes: Arc<DeliveryNotes>,
     acks: Acks,
     /// The receipt of the event that is being processed.
-    pub(super) current: Option<Arc<Receipt>>,
-    in_flight: VecDeque<(Seq, Arc<Receipt>)>,
+    pub(super) current: Option<Arc<DeliveryReceipt>>,
+    in_flight: VecDeque<(Seq, Arc<DeliveryReceipt>)>,
     prepared: Option<PreparedNotes>,
 }
 
@@ -34,26 +34,26 @@ impl ReceiptGate {
         }
     }
 
-    pub(super) fn handle_news(&mut self, news: &News<'_>) {
+    pub(super) fn handle_update(&mut self, news: &RelayUpdate<'_>) {
         match news {
-            News::Sent(sent) => {
+            RelayUpdate::Sent(sent) => {
                 let is_whole = match sent.outgoing {
-                    Outgoing::Record(_) => true,
-                    Outgoing::DeadLetter(dead_letter) => dead_letter.can_restore,
+                    OutgoingRecord::Record(_) => true,
+                    OutgoingRecord::DeadLetter(dead_letter) => dead_letter.can_restore,
                 };
                 let receipt = self.current.take().filter(|_| is_whole);
                 self.in_flight.extend(receipt.map(|receipt| (sent.seq, receipt)));
             }
-            News::GivenBack(seq) => self.current = self.withdraw_receipt(*seq),
-            News::Skipped(_) => self.sign_receipt_of_skipped_event(),
+            RelayUpdate::GivenBack(seq) => self.current = self.withdraw_receipt(*seq),
+            RelayUpdate::Skipped(_) => self.sign_receipt_of_skipped_event(),
             // A refused record is skipped by the file's policy, or its dead letter has all of it.
-            News::Refused(_) => {}
-            News::Taken(_)
-            | News::BatchHandled { .. }
-            | News::Rejected
-            | News::Failed(_)
-            | News::Reached(_)
-            | News::Ended => {}
+            RelayUpdate::Refused(_) => {}
+            RelayUpdate::Taken(_)
+            | RelayUpdate::BatchHandled { .. }
+            | RelayUpdate::Rejected
+            | RelayUpdate::Failed(_)
+            | RelayUpdate::Reached(_)
+            | RelayUpdate::Ended => {}
         }
     }
 
@@ -62,7 +62,7 @@ impl ReceiptGate {
         self.notes.sign_receipts(self.current.take().into_iter());
     }
 
-    fn withdraw_receipt(&mut self, seq: Seq) -> Option<Arc<Receipt>> {
+    fn withdraw_receipt(&mut self, seq: Seq) -> Option<Arc<DeliveryReceipt>> {
         let at = self.in_flight.binary_search_by_key(&seq, |(seq, _)| *seq).ok()?;
         self.in_flight.remove(at).map(|(_, receipt)| receipt)
     }

@@ -1,6 +1,6 @@
 //! Listeners follow the relay's loop without changing it: status and metrics, traces, and webhook notices.
 //!
-//! A feature that only needs to know what happens to events is a new [`Listener`] here. The loop stays as it is.
+//! A feature that only needs to know what happens to events is a new [`RelayListener`] here. The loop stays as it is.
 
 mod notices;
 mod spans;
@@ -9,20 +9,20 @@ mod status;
 use std::fmt;
 use std::sync::Arc;
 
-use super::news::News;
+use super::news::RelayUpdate;
 use crate::status::PipelineStatus;
 use notices::PendingNotices;
-use spans::Spans;
+use spans::SpanListener;
 use status::StatusUpdater;
 
-pub(super) trait Listener: fmt::Debug + Send {
+pub(super) trait RelayListener: fmt::Debug + Send {
     /// Runs on the relay's task, for some kinds of news once per event. It must be quick and must not block.
-    fn handle_news(&mut self, news: &News<'_>);
+    fn handle_update(&mut self, news: &RelayUpdate<'_>);
 }
 
 /// The listeners of one relay. A feature that is off has no listener.
 #[derive(Debug)]
-pub(super) struct Listeners(Vec<Box<dyn Listener>>);
+pub(super) struct RelayListeners(Vec<Box<dyn RelayListener>>);
 
 /// The facts about a relay that its listeners need.
 #[derive(Debug, Clone, Copy)]
@@ -34,11 +34,11 @@ pub(super) struct ListenerSettings {
     pub(super) acks_in_any_order: bool,
 }
 
-impl Listeners {
+impl RelayListeners {
     pub(super) fn new(status: &Arc<PipelineStatus>, settings: ListenerSettings) -> Self {
-        let mut all: Vec<Box<dyn Listener>> = Vec::new();
+        let mut all: Vec<Box<dyn RelayListener>> = Vec::new();
         if let Some(tracer) = status.tracer() {
-            all.push(Box::new(Spans::new(tracer, settings.acks_in_any_order)));
+            all.push(Box::new(SpanListener::new(tracer, settings.acks_in_any_order)));
         }
         all.push(Box::new(StatusUpdater::new(status, settings)));
         // After the status, so that a dead letter is already counted when the webhook is notified.
@@ -48,9 +48,9 @@ impl Listeners {
         Self(all)
     }
 
-    pub(super) fn broadcast_news(&mut self, news: &News<'_>) {
+    pub(super) fn broadcast_update(&mut self, news: &RelayUpdate<'_>) {
         for listener in &mut self.0 {
-            listener.handle_news(news);
+            listener.handle_update(news);
         }
     }
 }

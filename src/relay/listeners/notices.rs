@@ -4,24 +4,24 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::sync::Arc;
 
-use super::Listener;
+use super::RelayListener;
 use crate::model::acks::Seq;
 use crate::model::dead_letter::DeadLetter;
-use crate::model::outgoing::Outgoing;
-use crate::model::progress::Progress;
-use crate::relay::news::News;
-use crate::status::notices::{self, Notice, Notices};
+use crate::model::outgoing::OutgoingRecord;
+use crate::model::progress::WatermarkProgress;
+use crate::relay::news::RelayUpdate;
+use crate::status::notices::{self, DeadLetterNotice, DeadLetterNotices};
 
 /// The pending webhook notifications for dead letters in flight.
 #[derive(Debug)]
 pub(super) struct PendingNotices {
-    notices: Arc<Notices>,
+    notices: Arc<DeadLetterNotices>,
     /// Details of the first few dead letters in flight, by sequence number. Further dead letters are only counted.
-    pending: BTreeMap<Seq, Notice>,
+    pending: BTreeMap<Seq, DeadLetterNotice>,
 }
 
 impl PendingNotices {
-    pub(super) fn new(notices: &Arc<Notices>) -> Self {
+    pub(super) fn new(notices: &Arc<DeadLetterNotices>) -> Self {
         Self {
             notices: Arc::clone(notices),
             pending: BTreeMap::new(),
@@ -34,7 +34,7 @@ impl PendingNotices {
         }
     }
 
-    fn report_settled_dead_letters(&mut self, progress: &Progress) {
+    fn report_settled_dead_letters(&mut self, progress: &WatermarkProgress) {
         if progress.settled.dead_lettered.is_empty() {
             return;
         }
@@ -44,21 +44,21 @@ impl PendingNotices {
     }
 }
 
-impl Listener for PendingNotices {
-    fn handle_news(&mut self, news: &News<'_>) {
+impl RelayListener for PendingNotices {
+    fn handle_update(&mut self, news: &RelayUpdate<'_>) {
         match news {
-            News::Sent(sent) => {
-                if let Outgoing::DeadLetter(dead_letter) = sent.outgoing {
+            RelayUpdate::Sent(sent) => {
+                if let OutgoingRecord::DeadLetter(dead_letter) = sent.outgoing {
                     self.add_dead_letter(sent.seq, dead_letter);
                 }
             }
-            News::GivenBack(seq) => drop(self.pending.remove(seq)),
-            News::Refused(refused) => {
+            RelayUpdate::GivenBack(seq) => drop(self.pending.remove(seq)),
+            RelayUpdate::Refused(refused) => {
                 if let Some(dead_letter) = refused.dead_letter {
                     self.add_dead_letter(refused.seq, dead_letter);
                 }
             }
-            News::Reached(reached) => self.report_settled_dead_letters(reached.progress),
+            RelayUpdate::Reached(reached) => self.report_settled_dead_letters(reached.progress),
             _ => {}
         }
     }

@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 use std::mem;
 use std::time::SystemTime;
 
-use super::Listener;
+use super::RelayListener;
 use crate::model::acks::Seq;
 use crate::model::batch::LogBatch;
-use crate::model::progress::Fate;
-use crate::relay::news::{News, SentRecord};
+use crate::model::progress::RecordOutcome;
+use crate::relay::news::{RelayUpdate, SentRecord};
 use crate::relay::window::InFlightWindow;
 use crate::status::trace::span::{Span, SpanContext};
 use crate::status::trace::tracer::Tracer;
@@ -18,48 +18,48 @@ const ABANDONED: &str = "not_acknowledged";
 
 /// The open tracing spans of one relay.
 #[derive(Debug)]
-pub(super) struct Spans {
+pub(super) struct SpanListener {
     tracer: Tracer,
     /// Whether later events can be acknowledged long before earlier ones.
     in_any_order: bool,
     /// Span context of the current batch; `None` if the batch is not sampled.
     current: Option<SpanContext>,
     /// Open batch spans, in log order.
-    batches: VecDeque<OpenBatch>,
+    batches: VecDeque<OpenBatchSpan>,
     /// Open spans of sent records, ordered by sequence number.
-    sends: VecDeque<OpenSend>,
+    sends: VecDeque<OpenSendSpan>,
 }
 
 #[derive(Debug)]
-struct OpenBatch {
+struct OpenBatchSpan {
     span: Span,
     /// The batch's span ends when every sequence number below this one is settled.
     upto: Option<Seq>,
 }
 
 #[derive(Debug)]
-struct OpenSend {
+struct OpenSendSpan {
     seq: Seq,
-    fate: Fate,
+    fate: RecordOutcome,
     span: Span,
 }
 
-impl Listener for Spans {
-    fn handle_news(&mut self, news: &News<'_>) {
+impl RelayListener for SpanListener {
+    fn handle_update(&mut self, news: &RelayUpdate<'_>) {
         match news {
-            News::Taken(batch) => self.start_batch_span(batch),
-            News::BatchHandled { next } => self.note_batch_handled(*next),
-            News::Sent(sent) => self.start_send_span(sent),
-            News::GivenBack(seq) => self.drop_send_span(*seq),
-            News::Refused(refused) => self.set_fate(refused.seq, refused.fate),
-            News::Reached(reached) => self.end_settled_spans(reached.window),
-            News::Ended => self.fail_open_spans(),
-            News::Skipped(_) | News::Rejected | News::Failed(_) => {}
+            RelayUpdate::Taken(batch) => self.start_batch_span(batch),
+            RelayUpdate::BatchHandled { next } => self.note_batch_handled(*next),
+            RelayUpdate::Sent(sent) => self.start_send_span(sent),
+            RelayUpdate::GivenBack(seq) => self.drop_send_span(*seq),
+            RelayUpdate::Refused(refused) => self.set_outcome(refused.seq, refused.fate),
+            RelayUpdate::Reached(reached) => self.end_settled_spans(reached.window),
+            RelayUpdate::Ended => self.fail_open_spans(),
+            RelayUpdate::Skipped(_) | RelayUpdate::Rejected | RelayUpdate::Failed(_) => {}
         }
     }
 }
 
-impl Spans {
+impl SpanListener {
     pub(super) fn new(tracer: Tracer, in_any_order: bool) -> Self {
         Self {
             tracer,
@@ -79,7 +79,7 @@ impl Spans {
             .tracer
             .start_batch_span(batch.events.len(), || batch.end.to_string());
         self.current = span.as_ref().map(|span| span.context);
-        self.batches.extend(span.map(|span| OpenBatch { span, upto: None }));
+        self.batches.extend(span.map(|span| OpenBatchSpan { span, upto: None }));
     }
 
     fn note_batch_handled(&mut self, next: Seq) {
@@ -94,7 +94,7 @@ impl Spans {
     fn start_send_span(&mut self, sent: &SentRecord<'_>) {
         let (seq, record, fate) = (sent.seq, sent.outgoing.record(), sent.outgoing.fate());
         let span = Span::start_send_span(self.tracer.origin(), record, sent.commit_time_us, self.current);
-        self.sends.extend(span.map(|span| OpenSend { seq, fate, span }));
+        self.sends.extend(span.map(|span| OpenSendSpan { seq, fate, span }));
     }
 
     /// Drops the span of a record that the sink did not take. The next attempt starts a new span.
@@ -105,7 +105,7 @@ impl Spans {
     }
 
     /// Changes the outcome that a record's span will report, after the target refused the record.
-    fn set_fate(&mut self, seq: Seq, fate: Fate) {
+    fn set_outcome(&mut self, seq: Seq, fate: RecordOutcome) {
         if let Ok(at) = self.sends.binary_search_by_key(&seq, |send| send.seq)
             && let Some(send) = self.sends.get_mut(at)
         {
@@ -126,9 +126,9 @@ impl Spans {
             self.sends = VecDeque::from(rest);
             settled.into_iter().for_each(|send| end_send_span(&self.tracer, send));
         }
-        let is_done = |batch: &OpenBatch| batch.upto.is_some_and(|upto| upto <= window.first_unsettled_seq());
+        let is_done = |batch: &OpenBatchSpan| batch.upto.is_some_and(|upto| upto <= window.first_unsettled_seq());
         while self.batches.front().is_some_and(is_done) {
-            let Some(OpenBatch { mut span, .. }) = self.batches.pop_front() else {
+            let Some(OpenBatchSpan { mut span, .. }) = self.batches.pop_front() else {
                 break;
             };
             span.end = SystemTime::now();
@@ -147,12 +147,12 @@ impl Spans {
     }
 }
 
-fn end_send_span(tracer: &Tracer, OpenSend { fate, mut span, .. }: OpenSend) {
+fn end_send_span(tracer: &Tracer, OpenSendSpan { fate, mut span, .. }: OpenSendSpan) {
     span.end = SystemTime::now();
     span.error = match fate {
-        Fate::Published | Fate::Position => None,
-        Fate::DeadLettered(reason) => Some(reason.label()),
-        Fate::Skipped(reason) => Some(reason.label()),
+        RecordOutcome::Published | RecordOutcome::Position => None,
+        RecordOutcome::DeadLettered(reason) => Some(reason.label()),
+        RecordOutcome::Skipped(reason) => Some(reason.label()),
     };
     tracer.enqueue_span(span);
 }
@@ -167,8 +167,8 @@ mod tests {
     use super::*;
     use crate::clients::otlp::tests::tracer;
     use crate::model::dead_letter::DeadLetterReason;
-    use crate::model::outgoing::Outgoing;
-    use crate::model::progress::Progress;
+    use crate::model::outgoing::OutgoingRecord;
+    use crate::model::progress::WatermarkProgress;
     use crate::model::record::{Header, Record};
     use crate::relay::window::WindowLimits;
     use crate::status::trace::span::SpanKind;
@@ -192,7 +192,7 @@ mod tests {
 
     struct Fixture {
         window: InFlightWindow,
-        spans: Spans,
+        spans: SpanListener,
         ended: Receiver<Span>,
     }
 
@@ -207,14 +207,14 @@ mod tests {
             };
             let mut fixture = Self {
                 window: InFlightWindow::new(limits),
-                spans: Spans::new(tracer, in_any_order),
+                spans: SpanListener::new(tracer, in_any_order),
                 ended,
             };
             for parent in 1..=3 {
-                let (seq, fate) = (fixture.window.next_seq(), Fate::Published);
+                let (seq, fate) = (fixture.window.next_seq(), RecordOutcome::Published);
                 fixture.spans.start_send_span(&SentRecord {
                     seq,
-                    outgoing: &Outgoing::Record(record(parent)),
+                    outgoing: &OutgoingRecord::Record(record(parent)),
                     at: None,
                     commit_time_us: 0,
                 });
@@ -225,7 +225,7 @@ mod tests {
 
         /// The parent and the error of each span that has ended since the last call.
         fn settle(&mut self) -> Vec<(u8, Option<&'static str>)> {
-            self.window.advance_watermark(&mut Progress::default());
+            self.window.advance_watermark(&mut WatermarkProgress::default());
             self.spans.end_settled_spans(&self.window);
             self.ended()
         }
@@ -258,7 +258,7 @@ mod tests {
         acks.report_acked(Seq(2));
         assert_eq!(fixture.settle(), [(3, None)]);
         let reason = DeadLetterReason::PoisonMessage;
-        fixture.spans.set_fate(Seq(1), Fate::DeadLettered(reason));
+        fixture.spans.set_outcome(Seq(1), RecordOutcome::DeadLettered(reason));
         acks.report_acked(Seq(1));
         assert_eq!(fixture.settle(), [(2, Some(reason.label()))]);
         fixture.spans.fail_open_spans();

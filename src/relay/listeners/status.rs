@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use super::{Listener, ListenerSettings};
+use super::{ListenerSettings, RelayListener};
 use crate::model::batch::LogBatch;
-use crate::relay::news::{News, ReachedPoint};
+use crate::relay::news::{ReachedPoint, RelayUpdate};
 use crate::status::PipelineStatus;
 
 #[derive(Debug)]
@@ -46,18 +46,22 @@ impl StatusUpdater {
     }
 }
 
-impl Listener for StatusUpdater {
-    fn handle_news(&mut self, news: &News<'_>) {
+impl RelayListener for StatusUpdater {
+    fn handle_update(&mut self, news: &RelayUpdate<'_>) {
         match news {
-            News::Taken(batch) => self.count_received_batch(batch),
-            News::Rejected => self.status.update_totals(|totals| totals.failed += 1),
-            News::Failed(failures) => {
+            RelayUpdate::Taken(batch) => self.count_received_batch(batch),
+            RelayUpdate::Rejected => self.status.update_totals(|totals| totals.failed += 1),
+            RelayUpdate::Failed(failures) => {
                 let deliveries = failures.iter().filter(|failure| failure.seq.is_some()).count();
                 self.status.update_totals(|totals| totals.failed += deliveries as u64);
             }
-            News::Reached(reached) => self.report_progress(reached),
-            News::Ended => self.status.set_sending_stopped(true),
-            News::BatchHandled { .. } | News::Sent(_) | News::GivenBack(_) | News::Skipped(_) | News::Refused(_) => {}
+            RelayUpdate::Reached(reached) => self.report_progress(reached),
+            RelayUpdate::Ended => self.status.set_sending_stopped(true),
+            RelayUpdate::BatchHandled { .. }
+            | RelayUpdate::Sent(_)
+            | RelayUpdate::GivenBack(_)
+            | RelayUpdate::Skipped(_)
+            | RelayUpdate::Refused(_) => {}
         }
     }
 }

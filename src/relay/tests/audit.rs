@@ -4,16 +4,16 @@ use std::fs;
 use std::path::PathBuf;
 
 use super::*;
-use crate::processors::Outcome;
+use crate::processors::ProcessOutcome;
 use crate::status::State;
-use crate::stores::audit::{AuditVerifier, Journal};
+use crate::stores::audit::{AuditHandle, AuditVerifier};
 
 /// A relay that writes an audit log.
 struct Audited {
     bench: Bench,
     folder: tempfile::TempDir,
     pipeline: Pipeline,
-    journal: Journal,
+    journal: AuditHandle,
 }
 
 impl Audited {
@@ -22,7 +22,7 @@ impl Audited {
         prepare(folder.path());
         let pipeline = pipeline_with("invalid: skip", ", audit: {path: l.jsonl}");
         let status = crate::supervisor::new_pipeline_status(&pipeline);
-        let journal = Journal::start(&pipeline, folder.path(), &status);
+        let journal = AuditHandle::start(&pipeline, folder.path(), &status);
         let bench = start_with(&pipeline, &journal, status, SearchState::default(), script, true);
         Self {
             bench,
@@ -88,9 +88,9 @@ async fn until(what: impl Fn() -> bool) {
 }
 
 /// The facts about an event that its record carries for the audit log.
-fn about(pipeline: &Pipeline) -> Option<Box<crate::model::record::About>> {
-    match Chain::new(pipeline).process(event(1, true)) {
-        Ok(Outcome::Publish(record)) => record.about,
+fn about(pipeline: &Pipeline) -> Option<Box<crate::model::record::EventMetadata>> {
+    match ProcessorChain::new(pipeline).process(event(1, true)) {
+        Ok(ProcessOutcome::Publish(record)) => record.about,
         other => panic!("{other:?}"),
     }
 }
@@ -163,7 +163,7 @@ async fn the_audit_line_of_an_event_settled_before_a_restart_is_marked_as_a_repe
     } = audited;
     drop((bench.batches, journal));
     bench.relay.await.unwrap();
-    let journal = Journal::start(&pipeline, folder.path(), &status);
+    let journal = AuditHandle::start(&pipeline, folder.path(), &status);
     let mut bench = start_with(
         &pipeline,
         &journal,

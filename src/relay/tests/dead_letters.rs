@@ -66,7 +66,7 @@ async fn sessions(
         if let Some(Position::Postgres(position)) = bench.acked.borrow().as_ref() {
             first = position.partial.map_or(4, |partial| partial.change.0 + 1);
         }
-        let Ended { end, search_state, .. } = bench.relay.await.unwrap();
+        let RelayOutcome { end, search_state, .. } = bench.relay.await.unwrap();
         match end {
             RelayEnd::SinkFailed(_) => session = search_state.resumed_at(bench.acked.borrow().as_ref()),
             end => return (sessions, end),

@@ -22,15 +22,15 @@ use crate::config::{self, DeadLetterConfig, DeadLetterStorage, ErrorPolicy, Over
 use crate::model::acks::{Acks, Seq};
 use crate::model::batch::LogBatch;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
-use crate::model::event::{Change, ChangeEvent, LogMessage, Selection};
-use crate::model::outgoing::Outgoing;
+use crate::model::event::{Change, ChangeEvent, LogMessage, SelectedAs};
+use crate::model::outgoing::OutgoingRecord;
 use crate::model::position::{
     EventPosition, LogHistory, Lsn, Partial, Position, PostgresEventPosition, PostgresPosition,
 };
 use crate::model::record::Record;
 use crate::model::skip::{SkipCounts, SkipReason};
-use crate::sinks::{ExactlyOnce, Fencing, GivenBack, KafkaSinkError, NotTaken, send_as_record};
-use crate::stores::audit::Journal;
+use crate::sinks::{ExactlyOnce, FenceFuture, KafkaSinkError, ReturnReason, ReturnedRecord, send_as_record};
+use crate::stores::audit::AuditHandle;
 
 /// The records that the sink accepted, and its scripted answers.
 #[derive(Debug, Default)]
@@ -53,7 +53,7 @@ struct Script {
 struct ScriptedSink(Arc<Mutex<Script>>);
 
 impl ExactlyOnce for ScriptedSink {
-    fn fence(&mut self) -> Fencing<'_> {
+    fn fence(&mut self) -> FenceFuture<'_> {
         Box::pin(std::future::ready(Ok(())))
     }
 
@@ -67,20 +67,20 @@ impl ExactlyOnce for ScriptedSink {
 }
 
 impl ScriptedSink {
-    fn take(&self, seq: Seq, record: &Record) -> Result<(), NotTaken> {
+    fn take(&self, seq: Seq, record: &Record) -> Result<(), ReturnReason> {
         let mut script = self.0.lock().unwrap();
         let key = label(record);
         let fault = script.rejected.iter().find(|(rejected, _)| *rejected == key);
         if let Some((_, fault)) = fault {
-            return Err(NotTaken::Rejected(refused(DeliveryErrorKind::Record(*fault))));
+            return Err(ReturnReason::Rejected(refused(DeliveryErrorKind::Record(*fault))));
         }
         if let Some(index) = script.not_ready.iter().position(|waiting| *waiting == key) {
             script.not_ready.remove(index);
-            return Err(NotTaken::NoRoom);
+            return Err(ReturnReason::NoRoom);
         }
         if let Some(index) = script.commit_first.iter().position(|waiting| *waiting == key) {
             script.commit_first.remove(index);
-            return Err(NotTaken::CommitFirst);
+            return Err(ReturnReason::CommitFirst);
         }
         script.sent.push((seq, key));
         Ok(())
@@ -88,7 +88,7 @@ impl ScriptedSink {
 }
 
 impl Sink for ScriptedSink {
-    fn send(&mut self, seq: Seq, outgoing: Outgoing) -> Result<(), GivenBack> {
+    fn send(&mut self, seq: Seq, outgoing: OutgoingRecord) -> Result<(), ReturnedRecord> {
         send_as_record(outgoing, |record| self.take(seq, record))
     }
 
@@ -135,7 +135,7 @@ struct Bench {
     stop: CancellationToken,
     status: Arc<PipelineStatus>,
     interval: Duration,
-    relay: JoinHandle<Ended>,
+    relay: JoinHandle<RelayOutcome>,
 }
 
 fn pipeline(errors: &str) -> Pipeline {
@@ -171,10 +171,10 @@ fn start_behind(errors: &str, search_state: SearchState, script: Script) -> Benc
 }
 
 /// An event that was refused with this fault when it was sent alone.
-fn culprit(number: u64, fault: RecordFault) -> Culprit {
-    Culprit {
+fn culprit(number: u64, fault: RecordFault) -> KnownRefusedEvent {
+    KnownRefusedEvent {
         at: event(number, true).position,
-        refusals: vec![Refusal {
+        refusals: vec![RecordRefusal {
             error: refused(DeliveryErrorKind::Record(fault)),
             attempts: 2,
         }],
@@ -214,12 +214,12 @@ fn with_dead_letters(errors: ErrorPolicies, oversized: OversizedDeadLetter) -> P
 
 fn start_pipeline(pipeline: &Pipeline, search_state: SearchState, script: Script) -> Bench {
     let status = crate::supervisor::new_pipeline_status(pipeline);
-    start_with(pipeline, &Journal::default(), status, search_state, script, true)
+    start_with(pipeline, &AuditHandle::default(), status, search_state, script, true)
 }
 
 fn start_with(
     pipeline: &Pipeline,
-    journal: &Journal,
+    journal: &AuditHandle,
     status: Arc<PipelineStatus>,
     search_state: SearchState,
     script: Script,
@@ -233,15 +233,15 @@ fn start_with(
     let acks = window.acks();
     let sink = ScriptedSink(Arc::new(Mutex::new(script)));
     let relay = Relay::new(RelayParts {
-        chain: Chain::new(pipeline),
-        dead_letters: DeadLetters::new(pipeline),
+        chain: ProcessorChain::new(pipeline),
+        dead_letters: DeadLetterBuilder::new(pipeline),
         sink: sink.clone(),
         window,
         policies: pipeline.errors,
         delivery: pipeline.delivery,
         status: Arc::clone(&status),
         notes: None,
-        port: journal.open_port(pipeline.sink.id(), acks.clone()),
+        port: journal.open_sender(pipeline.sink.id(), acks.clone()),
         search_state,
         counted: 0,
         overtakable: false,
@@ -281,7 +281,7 @@ fn event(number: u64, valid: bool) -> ChangeEvent {
             stamp: 0,
         }),
         commit_time_us: 0,
-        selection: Selection::Outbox,
+        selection: SelectedAs::Outbox,
         change: Change::Message(LogMessage {
             prefix: Arc::from("o"),
             content: Bytes::from(content),
@@ -310,8 +310,8 @@ fn batch(numbers: std::ops::RangeInclusive<u64>, invalid: Option<u64>) -> LogBat
 }
 
 /// Waits for the relay to end with a sink failure, and returns its search state.
-async fn search_state_of(relay: JoinHandle<Ended>) -> SearchState {
-    let Ended { end, search_state, .. } = relay.await.unwrap();
+async fn search_state_of(relay: JoinHandle<RelayOutcome>) -> SearchState {
+    let RelayOutcome { end, search_state, .. } = relay.await.unwrap();
     assert!(matches!(end, RelayEnd::SinkFailed(_)), "{end:?}");
     search_state
 }

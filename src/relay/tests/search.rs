@@ -91,7 +91,7 @@ impl Run {
         let status = crate::supervisor::new_pipeline_status(&pipeline);
         let mut bench = start_with(
             &pipeline,
-            &Journal::default(),
+            &AuditHandle::default(),
             status,
             search_state,
             Script::default(),
@@ -149,7 +149,7 @@ impl Run {
         }
         giving.abort();
         let had = bench.acked.borrow().as_ref().and_then(change);
-        let Ended { end, search_state, .. } = bench.relay.await.unwrap();
+        let RelayOutcome { end, search_state, .. } = bench.relay.await.unwrap();
         Session {
             end,
             search_state,

@@ -177,7 +177,7 @@ async fn a_fenced_sink_ends_the_session_with_a_fenced_error() {
     script.ready.push_back(Err(fenced().into()));
     let bench = start("", 0, script);
     bench.give(batch(1..=2, None)).await;
-    let Ended { end, unsettled, .. } = bench.relay.await.unwrap();
+    let RelayOutcome { end, unsettled, .. } = bench.relay.await.unwrap();
     let RelayEnd::SinkFailed(error) = end else {
         panic!("the sink failed")
     };
@@ -226,7 +226,14 @@ async fn records_are_committed_in_groups_during_a_search_for_a_refused_record_am
 async fn a_search_for_a_refused_record_begins_at_the_last_commit_even_with_several_sinks() {
     let pipeline = pipeline("");
     let status = crate::supervisor::new_pipeline_status(&pipeline);
-    let bench = start_with(&pipeline, &Journal::default(), status, among(81), committing(), false);
+    let bench = start_with(
+        &pipeline,
+        &AuditHandle::default(),
+        status,
+        among(81),
+        committing(),
+        false,
+    );
     bench.give(batch(1..=90, None)).await;
     bench.commit(0).await;
     bench.committed(0, Seq(9));
@@ -253,7 +260,7 @@ async fn a_failed_commit_hands_its_position_and_counts_to_the_next_session() {
     })));
     let bench = start("invalid: skip", 0, script);
     bench.give(batch(1..=3, Some(2))).await;
-    let Ended { end, unsettled, .. } = bench.relay.await.unwrap();
+    let RelayOutcome { end, unsettled, .. } = bench.relay.await.unwrap();
     assert!(matches!(end, RelayEnd::SinkFailed(_)), "{end:?}");
     let unsettled = unsettled.expect("a commit was under way");
     assert_eq!(change(&unsettled.position), None);

@@ -15,10 +15,10 @@ use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
 
-use crate::config::Delivery;
-use crate::model::acks::{AckBoard, Acks, Failure, Refused, Seq, Tried};
+use crate::config::DeliveryConfig;
+use crate::model::acks::{Acks, DeliveryFailure, FailedAttemptReport, RefusalReport, Seq, SharedAckState};
 use crate::model::position::Position;
-use crate::model::progress::{Fate, Progress, Settled};
+use crate::model::progress::{RecordOutcome, SettledCounts, WatermarkProgress};
 use crate::model::skip::SkipCounts;
 
 /// With this many unacknowledged records, the relay lets delivery reports accumulate instead of waking for each.
@@ -31,7 +31,7 @@ pub(super) const GATHER: Duration = Duration::from_millis(1);
 /// The in-flight window: the records that were sent and are not settled yet, in the order of sending.
 #[derive(Debug)]
 pub struct InFlightWindow {
-    shared: Arc<AckBoard>,
+    shared: Arc<SharedAckState>,
     limits: WindowLimits,
     /// The first sequence number that is not settled.
     low: u64,
@@ -47,23 +47,23 @@ pub struct InFlightWindow {
     /// The first sequence number after the last reached boundary. Events that settled after it wait in `uncounted`
     /// until the next boundary, because a new session would start at the last boundary and deliver them again.
     reached: u64,
-    uncounted: Settled,
+    uncounted: SettledCounts,
 }
 
 /// The position and event counts of a commit whose outcome is unknown.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unsettled {
+pub struct UnsettledCommit {
     pub position: Position,
-    pub settled: Settled,
+    pub settled: SettledCounts,
 }
 
-impl Unsettled {
+impl UnsettledCommit {
     /// The progress to count if the commit turns out to have succeeded.
-    pub fn progress(&self) -> Progress {
-        Progress {
+    pub fn progress(&self) -> WatermarkProgress {
+        WatermarkProgress {
             settled: self.settled.clone(),
             position: Some(self.position.clone()),
-            ..Progress::default()
+            ..WatermarkProgress::default()
         }
     }
 }
@@ -83,7 +83,7 @@ const UNCOMMITTED: usize = 10;
 
 impl WindowLimits {
     /// Derives the limits from the delivery settings. `commits` says whether the sink is transactional.
-    pub fn from_delivery(delivery: &Delivery, commits: bool) -> Self {
+    pub fn from_delivery(delivery: &DeliveryConfig, commits: bool) -> Self {
         let events = delivery.max_in_flight_events;
         Self {
             events,
@@ -105,7 +105,7 @@ struct WindowEntry {
     sent_us: u64,
     /// The record's size. No sink accepts a record whose size overflows a `u32`.
     bytes: u32,
-    fate: Fate,
+    fate: RecordOutcome,
     /// Whether its latencies are counted.
     is_timed: bool,
 }
@@ -113,8 +113,10 @@ struct WindowEntry {
 impl WindowEntry {
     /// Counts the latencies once. `window_us` has the base of `sent_us`, and `now_us` counts from 1970.
     #[inline]
-    fn count_latencies_once(&mut self, window_us: u64, now_us: i64, progress: &mut Progress) {
-        if mem::replace(&mut self.is_timed, true) || matches!(self.fate, Fate::Position | Fate::Skipped(_)) {
+    fn count_latencies_once(&mut self, window_us: u64, now_us: i64, progress: &mut WatermarkProgress) {
+        if mem::replace(&mut self.is_timed, true)
+            || matches!(self.fate, RecordOutcome::Position | RecordOutcome::Skipped(_))
+        {
             return;
         }
         let delivery = window_us.saturating_sub(self.sent_us);
@@ -135,7 +137,7 @@ struct Boundary {
 impl InFlightWindow {
     pub fn new(limits: WindowLimits) -> Self {
         // Reserve one extra bit for the checkpoint record that is committed with the events.
-        let shared = AckBoard::new(limits.max_entries().saturating_add(1), limits.uncommitted.is_some());
+        let shared = SharedAckState::new(limits.max_entries().saturating_add(1), limits.uncommitted.is_some());
         Self {
             shared: Arc::new(shared),
             limits,
@@ -147,7 +149,7 @@ impl InFlightWindow {
             bytes: 0,
             begun: Instant::now(),
             reached: 0,
-            uncounted: Settled::default(),
+            uncounted: SettledCounts::default(),
         }
     }
 
@@ -173,7 +175,7 @@ impl InFlightWindow {
     }
 
     /// Adds a record that the sink has taken to the window.
-    pub fn add_sent_record(&mut self, bytes: u64, commit_time_us: i64, now: Instant, fate: Fate) {
+    pub fn add_sent_record(&mut self, bytes: u64, commit_time_us: i64, now: Instant, fate: RecordOutcome) {
         let sent_us = now.saturating_duration_since(self.begun).as_micros();
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         self.entries.push_back(WindowEntry {
@@ -205,7 +207,7 @@ impl InFlightWindow {
     }
 
     /// Moves the watermark past the settled records.
-    pub fn advance_watermark(&mut self, progress: &mut Progress) {
+    pub fn advance_watermark(&mut self, progress: &mut WatermarkProgress) {
         // Clear the wake-up flag before reading the bits, so that an acknowledgement in between wakes the relay again.
         // This must be a swap: the reads could be reordered before a plain store.
         self.shared.wake_pending.swap(false, Ordering::AcqRel);
@@ -219,7 +221,7 @@ impl InFlightWindow {
         let arrived = mem::take(&mut *self.shared.arrived.lock().unwrap_or_else(PoisonError::into_inner));
         for seq in arrived {
             if let Some(entry) = self.entry_mut(seq) {
-                progress.arrived += u64::from(entry.fate == Fate::Published);
+                progress.arrived += u64::from(entry.fate == RecordOutcome::Published);
                 entry.count_latencies_once(now, now_us, progress);
             }
         }
@@ -249,7 +251,7 @@ impl InFlightWindow {
         }
     }
 
-    fn pop_reached_boundaries(&mut self, progress: &mut Progress) {
+    fn pop_reached_boundaries(&mut self, progress: &mut WatermarkProgress) {
         while self
             .boundaries
             .front()
@@ -267,7 +269,7 @@ impl InFlightWindow {
     }
 
     /// The position and event counts of the commit in progress, which ends at the next boundary.
-    pub fn unsettled_commit(&self) -> Option<Unsettled> {
+    pub fn unsettled_commit(&self) -> Option<UnsettledCommit> {
         let boundary = self.boundaries.front()?;
         let mut settled = self.uncounted.clone();
         let before = usize::try_from(boundary.upto.saturating_sub(self.low)).unwrap_or(usize::MAX);
@@ -276,14 +278,14 @@ impl InFlightWindow {
             .take(before)
             .for_each(|entry| settled.add(entry.fate));
         settled.skipped.merge(boundary.skipped.clone());
-        Some(Unsettled {
+        Some(UnsettledCommit {
             position: boundary.position.clone(),
             settled,
         })
     }
 
     /// The outcome under which the record will be counted; `None` if it is already settled or was never sent.
-    pub fn fate(&self, seq: Seq) -> Option<Fate> {
+    pub fn fate(&self, seq: Seq) -> Option<RecordOutcome> {
         let index = usize::try_from(seq.0.checked_sub(self.low)?).ok()?;
         self.entries.get(index).map(|entry| entry.fate)
     }
@@ -300,7 +302,7 @@ impl InFlightWindow {
     }
 
     /// Changes the outcome under which a record in flight will be counted.
-    pub fn set_fate(&mut self, seq: Seq, fate: Fate) {
+    pub fn set_outcome(&mut self, seq: Seq, fate: RecordOutcome) {
         if let Some(entry) = self.entry_mut(seq) {
             entry.fate = fate;
         }
@@ -327,12 +329,12 @@ impl InFlightWindow {
     }
 
     /// Takes the failures that the sink has reported since the last call, in no particular order.
-    pub fn take_failures(&self) -> Vec<Failure> {
+    pub fn take_failures(&self) -> Vec<DeliveryFailure> {
         self.shared.take_failures()
     }
 
     /// Takes the records that the target has refused since the last call, in no particular order.
-    pub fn take_refused_records(&self) -> Vec<Refused> {
+    pub fn take_refused_records(&self) -> Vec<RefusalReport> {
         mem::take(&mut *self.shared.refused.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -342,7 +344,7 @@ impl InFlightWindow {
     }
 
     /// Takes the failed attempts that the sink has reported since the last call, oldest first.
-    pub fn take_failed_attempts(&self) -> Vec<Tried> {
+    pub fn take_failed_attempts(&self) -> Vec<FailedAttemptReport> {
         mem::take(&mut *self.shared.tried.lock().unwrap_or_else(PoisonError::into_inner))
     }
 

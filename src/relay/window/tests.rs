@@ -35,8 +35,8 @@ fn committing(events: usize, bytes: u64, uncommitted: usize) -> InFlightWindow {
     })
 }
 
-fn advanced(window: &mut InFlightWindow) -> Progress {
-    let mut progress = Progress::default();
+fn advanced(window: &mut InFlightWindow) -> WatermarkProgress {
+    let mut progress = WatermarkProgress::default();
     window.advance_watermark(&mut progress);
     progress
 }
@@ -45,7 +45,7 @@ fn advanced(window: &mut InFlightWindow) -> Progress {
 fn a_boundary_is_reached_when_the_last_event_before_it_is_acked() {
     let mut window = window(10, 100);
     for _ in 0..3 {
-        window.add_sent_record(1, 0, Instant::now(), Fate::Published);
+        window.add_sent_record(1, 0, Instant::now(), RecordOutcome::Published);
     }
     window.mark_boundary(position(30), SkipCounts::default());
     let acks = window.acks();
@@ -76,7 +76,7 @@ fn a_boundary_without_events_is_reached_at_once_and_counts_its_skips() {
 fn the_watermark_stops_at_a_failure() {
     let mut window = window(10, 100);
     for base in 0..2 {
-        window.add_sent_record(1, 0, Instant::now(), Fate::Published);
+        window.add_sent_record(1, 0, Instant::now(), RecordOutcome::Published);
         window.mark_boundary(position(base), SkipCounts::default());
     }
     let error = DeliveryError {
@@ -88,7 +88,7 @@ fn the_watermark_stops_at_a_failure() {
     assert_eq!(advanced(&mut window).position, None);
     assert_eq!(
         window.take_failures(),
-        [Failure {
+        [DeliveryFailure {
             seq: Some(Seq(0)),
             error
         }]
@@ -100,10 +100,10 @@ fn the_watermark_stops_at_a_failure() {
 fn a_full_window_still_has_room_for_the_checkpoint_record() {
     let mut window = committing(64, u64::MAX, 64);
     while window.has_room(1) {
-        window.add_sent_record(1, 0, Instant::now(), Fate::Published);
+        window.add_sent_record(1, 0, Instant::now(), RecordOutcome::Published);
     }
     let mark = window.next_seq();
-    window.add_sent_record(0, i64::MAX, Instant::now(), Fate::Position);
+    window.add_sent_record(0, i64::MAX, Instant::now(), RecordOutcome::Position);
     window.mark_boundary(position(1), SkipCounts::default());
     let acks = window.acks();
     acks.report_acked(mark);
@@ -120,11 +120,11 @@ fn a_full_window_still_has_room_for_the_checkpoint_record() {
 fn an_acknowledged_record_makes_room_and_only_its_commit_settles_it() {
     let mut window = committing(2, 20, 3);
     let acks = window.acks();
-    let send = |window: &mut InFlightWindow| window.add_sent_record(10, 0, Instant::now(), Fate::Published);
+    let send = |window: &mut InFlightWindow| window.add_sent_record(10, 0, Instant::now(), RecordOutcome::Published);
     (0..2).for_each(|_| send(&mut window));
     assert!(!window.has_room(10) && !window.needs_commit(), "an ack will make room");
     acks.report_acked(Seq(0));
-    assert_eq!(advanced(&mut window).settled, Settled::default());
+    assert_eq!(advanced(&mut window).settled, SettledCounts::default());
     assert_eq!(
         (window.byte_count(), window.unacked_count(), window.event_count()),
         (10, 1, 2)
@@ -138,7 +138,7 @@ fn an_acknowledged_record_makes_room_and_only_its_commit_settles_it() {
     acks.report_committed_through(Seq(2));
     assert_eq!(
         advanced(&mut window).settled,
-        Settled::default(),
+        SettledCounts::default(),
         "the third is not acked yet"
     );
     acks.report_acked(Seq(2));
@@ -158,12 +158,12 @@ async fn an_ack_wakes_the_relay_at_once_unless_many_records_are_in_flight() {
     }
     let mut window = window(2 * GATHERING, u64::MAX);
     let acks = window.acks();
-    window.add_sent_record(1, 0, Instant::now(), Fate::Published);
+    window.add_sent_record(1, 0, Instant::now(), RecordOutcome::Published);
     acks.report_acked(Seq(0));
     assert!(is_heard(&window).await);
     advanced(&mut window);
     for _ in 0..GATHERING {
-        window.add_sent_record(1, 0, Instant::now(), Fate::Published);
+        window.add_sent_record(1, 0, Instant::now(), RecordOutcome::Published);
     }
     acks.report_acked(Seq(1));
     assert!(!is_heard(&window).await);
@@ -176,7 +176,7 @@ async fn an_ack_wakes_the_relay_at_once_unless_many_records_are_in_flight() {
 fn an_oversized_event_fits_only_into_an_empty_window() {
     let mut window = window(10, 100);
     assert!(window.has_room(1000));
-    window.add_sent_record(1000, 0, Instant::now(), Fate::Published);
+    window.add_sent_record(1000, 0, Instant::now(), RecordOutcome::Published);
     assert!(!window.has_room(0));
     window.acks().report_acked(Seq(0));
     advanced(&mut window);
@@ -200,7 +200,7 @@ proptest! {
             match step {
                 0 if window.has_room(1) => {
                     waiting.push(window.next_seq());
-                    window.add_sent_record(1, 0, Instant::now(), Fate::Published);
+                    window.add_sent_record(1, 0, Instant::now(), RecordOutcome::Published);
                 }
                 1 => {
                     boundaries.push((window.next, number as u64));

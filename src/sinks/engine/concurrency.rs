@@ -10,14 +10,14 @@ use tokio::time::Instant;
 const CAUTION: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy)]
-pub(in crate::sinks) struct Concurrency {
+pub(in crate::sinks) struct ConcurrencyLimit {
     pub(super) limit: usize,
     least: usize,
     most: usize,
     overloaded_at: Option<Instant>,
 }
 
-impl Concurrency {
+impl ConcurrencyLimit {
     pub(in crate::sinks) fn fixed(limit: usize) -> Self {
         Self::adapting(limit, limit)
     }
@@ -49,8 +49,8 @@ mod tests {
 
     #[test]
     fn the_limit_grows_under_load_and_stays_halved_for_a_while_after_a_failure() {
-        let (mut concurrency, start) = (Concurrency::adapting(8, 64), Instant::now());
-        let answer = |concurrency: &mut Concurrency, running, now| {
+        let (mut concurrency, start) = (ConcurrencyLimit::adapting(8, 64), Instant::now());
+        let answer = |concurrency: &mut ConcurrencyLimit, running, now| {
             (0..100).for_each(|_| concurrency.note_quick_answer(running, now));
             concurrency.limit
         };

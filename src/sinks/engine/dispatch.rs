@@ -10,24 +10,24 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 use super::busy_key::BusyKeyWatch;
-use super::dropped::DroppedRepeats;
-use super::followers::requeue_followers;
+use super::dropped::DroppedDuplicates;
+use super::followers::requeue_later_records_of_key;
 use super::missing_topics::MissingTopics;
-use super::ordering_queues::{Job, OrderingQueues, QueuedRecord, RecordsPerKey};
+use super::ordering_queues::{DeliveryJob, OrderingQueues, QueuedRecord, RecordsPerKey};
 use super::pause::TargetPause;
 use super::retried::{RetriedJob, RetriedJobs};
-use super::verdict::{AnswerVerdict, Failed, Verdicts};
-use super::{Concurrency, EngineSettings, TargetClient, schedule};
+use super::verdict::{AnswerVerdict, AttemptFailure, AttemptVerdicts};
+use super::{ConcurrencyLimit, EngineSettings, TargetClient, schedule};
 use crate::clients::backoff::retry_delay;
 use crate::clients::tls;
-use crate::config::Retry;
+use crate::config::RetryConfig;
 use crate::config::syntax::quantity::format_duration;
-use crate::model::acks::{Acks, Refused, Seq};
+use crate::model::acks::{Acks, RefusalReport, Seq};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use crate::model::report::diagnosis::Diagnosis;
 use crate::model::report::error_text::one_line_excerpt;
 use crate::model::time::timer::sleep_until_or_forever;
-use crate::status::{Access, PipelineStatus};
+use crate::status::{PipelineStatus, RequiredAccess};
 
 /// If attempts are unlimited, a failing batch is split into single events after this many attempts.
 const BATCH_ATTEMPTS: u32 = 5;
@@ -45,7 +45,7 @@ pub(super) enum DispatchCommand {
 /// A refused request, and its events that are not settled yet.
 #[derive(Debug)]
 struct RefusedJob {
-    job: Job,
+    job: DeliveryJob,
     open: Vec<Seq>,
 }
 
@@ -54,13 +54,13 @@ pub(super) struct Dispatcher<C> {
     target: Arc<C>,
     queues: OrderingQueues,
     per_key: RecordsPerKey,
-    retry: Retry,
-    concurrency: Concurrency,
+    retry: RetryConfig,
+    concurrency: ConcurrencyLimit,
     acks: Acks,
     status: Arc<PipelineStatus>,
-    under_way: JoinSet<(Job, Verdicts, Duration)>,
+    under_way: JoinSet<(DeliveryJob, AttemptVerdicts, Duration)>,
     /// Jobs that wait for a retry, by due time. The number in the key separates jobs with the same time.
-    waiting: BTreeMap<(Instant, u64), Job>,
+    waiting: BTreeMap<(Instant, u64), DeliveryJob>,
     number: u64,
     /// Refused jobs keep their ordering queues blocked until settled. If such an event is delivered again, no later
     /// event with its key may have overtaken it.
@@ -69,7 +69,7 @@ pub(super) struct Dispatcher<C> {
     withdrawn: BTreeSet<Seq>,
     troubled: RetriedJobs,
     hold: TargetPause,
-    dropped: DroppedRepeats,
+    dropped: DroppedDuplicates,
     busy_key: BusyKeyWatch,
     missing: MissingTopics,
 }
@@ -94,7 +94,7 @@ impl<C: TargetClient> Dispatcher<C> {
             withdrawn: BTreeSet::new(),
             troubled: RetriedJobs::default(),
             hold: TargetPause::default(),
-            dropped: DroppedRepeats::default(),
+            dropped: DroppedDuplicates::default(),
             busy_key: BusyKeyWatch::default(),
             missing: MissingTopics::default(),
         }
@@ -105,14 +105,14 @@ impl<C: TargetClient> Dispatcher<C> {
         match timeout(self.retry.attempt_timeout, Box::pin(self.target.connect())).await {
             Ok(Err(error))
                 if error.kind == DeliveryErrorKind::Refused
-                    && !self.status.would_wait_for_access(Access::SinkLogin) =>
+                    && !self.status.would_wait_for_access(RequiredAccess::SinkLogin) =>
             {
                 return self.acks.report_sink_broken(error);
             }
             Ok(Err(error)) => tracing::warn!(%error, "the sink is not connected; it tries again with the first event"),
             // After a timeout, the first attempt tells what is wrong.
             Err(_) => {}
-            Ok(Ok(())) => self.status.record_access_success(Access::SinkLogin),
+            Ok(Ok(())) => self.status.record_access_success(RequiredAccess::SinkLogin),
         }
         while self.dispatch_once(&mut given).await.is_ok() {}
     }
@@ -184,11 +184,11 @@ impl<C: TargetClient> Dispatcher<C> {
         }
     }
 
-    fn is_withdrawn(&self, job: &Job) -> bool {
+    fn is_withdrawn(&self, job: &DeliveryJob) -> bool {
         !self.withdrawn.is_empty() && job.items.iter().any(|item| self.withdrawn.contains(&item.seq))
     }
 
-    fn give_up_withdrawn(&mut self, job: Job) {
+    fn give_up_withdrawn(&mut self, job: DeliveryJob) {
         self.give_up_job(job, &DeliveryError::given_up().text, RecordFault::GivenUp);
     }
 
@@ -224,7 +224,7 @@ impl<C: TargetClient> Dispatcher<C> {
         }
     }
 
-    fn take_next_batch_or_run(&mut self) -> Option<Job> {
+    fn take_next_batch_or_run(&mut self) -> Option<DeliveryJob> {
         let target = &self.target;
         self.queues
             .take_next_batch_or_run(self.concurrency.limit, &|records| target.run_length(records))
@@ -252,18 +252,18 @@ impl<C: TargetClient> Dispatcher<C> {
         }
     }
 
-    fn is_expired(&self, job: &Job, now: Instant) -> bool {
+    fn is_expired(&self, job: &DeliveryJob, now: Instant) -> bool {
         schedule::give_up_deadline(&self.retry, job).is_some_and(|deadline| deadline <= now)
     }
 
-    fn give_up_expired(&mut self, job: Job) {
+    fn give_up_expired(&mut self, job: DeliveryJob) {
         let limit = format_duration(self.retry.give_up_after.unwrap_or_default());
         let why = format!("the target did not accept it within {limit} (`retry.give_up_after`)");
         self.give_up_job(job, &why, RecordFault::Expired);
     }
 
     /// Refuses the job's event, and adds the last error to the reason. A batch is split into single events instead.
-    fn give_up_job(&mut self, mut job: Job, why: &str, fault: RecordFault) {
+    fn give_up_job(&mut self, mut job: DeliveryJob, why: &str, fault: RecordFault) {
         let why = match &job.trouble {
             Some(trouble) => format!("{why}; last error: {}", trouble.why),
             None => why.to_owned(),
@@ -276,14 +276,16 @@ impl<C: TargetClient> Dispatcher<C> {
     }
 
     /// Schedules the job for `moment`, or for its deadline if that is earlier.
-    fn schedule_job(&mut self, moment: Instant, job: Job) {
+    fn schedule_job(&mut self, moment: Instant, job: DeliveryJob) {
         let moment = schedule::give_up_deadline(&self.retry, &job).map_or(moment, |deadline| deadline.min(moment));
         self.number += 1;
         self.waiting.insert((moment, self.number), job);
     }
 
-    fn adapt_concurrency(&mut self, verdicts: &Verdicts, took: Duration) {
-        match matches!(verdicts, Verdicts::All(AnswerVerdict::Later { .. })) || took > self.retry.attempt_timeout / 10 {
+    fn adapt_concurrency(&mut self, verdicts: &AttemptVerdicts, took: Duration) {
+        match matches!(verdicts, AttemptVerdicts::All(AnswerVerdict::Later { .. }))
+            || took > self.retry.attempt_timeout / 10
+        {
             true => self.concurrency.note_slow_or_failed_attempt(Instant::now()),
             false => self
                 .concurrency
@@ -291,20 +293,20 @@ impl<C: TargetClient> Dispatcher<C> {
         }
     }
 
-    fn settle_attempt(&mut self, mut job: Job, verdicts: Verdicts) -> Result<(), DispatchEnd> {
+    fn settle_attempt(&mut self, mut job: DeliveryJob, verdicts: AttemptVerdicts) -> Result<(), DispatchEnd> {
         let has_followers = self.per_key != RecordsPerKey::Unlimited && job.repeats_a_key();
         match verdicts {
-            Verdicts::All(verdict) => {
+            AttemptVerdicts::All(verdict) => {
                 if has_followers && matches!(verdict, AnswerVerdict::Later { .. } | AnswerVerdict::Forbidden { .. }) {
                     let verdicts = vec![verdict.clone(); job.items.len()];
-                    requeue_followers(&mut self.queues, &mut job, verdicts);
+                    requeue_later_records_of_key(&mut self.queues, &mut job, verdicts);
                 }
                 self.settle_job(job, verdict)
             }
-            Verdicts::Each(mut verdicts) => {
+            AttemptVerdicts::Each(mut verdicts) => {
                 assert_eq!(verdicts.len(), job.items.len(), "a verdict for each record");
                 if has_followers {
-                    verdicts = requeue_followers(&mut self.queues, &mut job, verdicts);
+                    verdicts = requeue_later_records_of_key(&mut self.queues, &mut job, verdicts);
                 }
                 self.settle_each_record(job, verdicts)
             }
@@ -312,7 +314,7 @@ impl<C: TargetClient> Dispatcher<C> {
     }
 
     /// Settles a job whose records have verdicts of their own.
-    fn settle_each_record(&mut self, mut job: Job, verdicts: Vec<AnswerVerdict>) -> Result<(), DispatchEnd> {
+    fn settle_each_record(&mut self, mut job: DeliveryJob, verdicts: Vec<AnswerVerdict>) -> Result<(), DispatchEnd> {
         if let Some(first) = verdicts.first()
             && (first.allows_shared_retry() || verdicts.len() == 1)
             && verdicts.iter().all(|verdict| verdict == first)
@@ -320,9 +322,9 @@ impl<C: TargetClient> Dispatcher<C> {
             return self.settle_job(job, first.clone());
         }
         // Keep the old failure in the status until the parts have added theirs, so that it is not logged again.
-        let mut whole = Job {
+        let mut whole = DeliveryJob {
             trouble: job.trouble.take(),
-            ..Job::default()
+            ..DeliveryJob::default()
         };
         for (verdict, part) in self
             .queues
@@ -334,21 +336,21 @@ impl<C: TargetClient> Dispatcher<C> {
         Ok(())
     }
 
-    fn settle_job(&mut self, mut job: Job, verdict: AnswerVerdict) -> Result<(), DispatchEnd> {
+    fn settle_job(&mut self, mut job: DeliveryJob, verdict: AnswerVerdict) -> Result<(), DispatchEnd> {
         if !verdict.is_delivered() {
             self.status
                 .update_totals(|totals| totals.failed += job.items.len() as u64);
         }
         let verdict = match verdict {
             AnswerVerdict::Forbidden { why, access } if self.status.would_wait_for_access(access) => {
-                AnswerVerdict::retry_later(Failed::Denied, why)
+                AnswerVerdict::retry_later(AttemptFailure::Denied, why)
             }
             AnswerVerdict::Later {
                 why,
-                how: Failed::Unreached | Failed::Cut,
+                how: AttemptFailure::Unreached | AttemptFailure::Cut,
                 ..
             } if tls::mentions_certificate_refusal(&why) => {
-                AnswerVerdict::retry_later(Failed::Certificate, Diagnosis::from_message(why).cause)
+                AnswerVerdict::retry_later(AttemptFailure::Certificate, Diagnosis::from_message(why).cause)
             }
             verdict => verdict,
         };
@@ -366,7 +368,7 @@ impl<C: TargetClient> Dispatcher<C> {
                 }
                 self.hold.reset_backoff();
                 self.missing.forget_topics_of(&job);
-                self.status.record_access_success(Access::SinkWrite);
+                self.status.record_access_success(RequiredAccess::SinkWrite);
                 for item in &job.items {
                     self.withdrawn.remove(&item.seq);
                 }
@@ -390,7 +392,7 @@ impl<C: TargetClient> Dispatcher<C> {
     }
 
     /// Removes the job from the retries that the status shows.
-    fn clear_retry_status(&mut self, job: &mut Job) {
+    fn clear_retry_status(&mut self, job: &mut DeliveryJob) {
         let Some(trouble) = job.trouble.take() else { return };
         self.troubled.remove(&trouble);
         self.status.set_sink_retry(self.troubled.status_summary());
@@ -398,12 +400,22 @@ impl<C: TargetClient> Dispatcher<C> {
             .set_earliest_failed_attempts(self.troubled.earliest_job_attempts());
     }
 
-    fn retry_or_give_up(&mut self, mut job: Job, why: String, said: String, after: Option<Duration>, how: Failed) {
+    fn retry_or_give_up(
+        &mut self,
+        mut job: DeliveryJob,
+        why: String,
+        said: String,
+        after: Option<Duration>,
+        how: AttemptFailure,
+    ) {
         self.status.update_totals(|totals| {
-            totals.network_errors += u64::from(matches!(how, Failed::Unreached | Failed::Cut | Failed::Certificate));
-            totals.timeouts += u64::from(how == Failed::TimedOut);
+            totals.network_errors += u64::from(matches!(
+                how,
+                AttemptFailure::Unreached | AttemptFailure::Cut | AttemptFailure::Certificate
+            ));
+            totals.timeouts += u64::from(how == AttemptFailure::TimedOut);
         });
-        if matches!(how, Failed::Overloaded | Failed::Denied) {
+        if matches!(how, AttemptFailure::Overloaded | AttemptFailure::Denied) {
             self.hold.begin(Instant::now(), after.unwrap_or_default(), |count| {
                 retry_delay(&self.retry.delays, count)
             });
@@ -421,9 +433,9 @@ impl<C: TargetClient> Dispatcher<C> {
             .is_some_and(|most| job.reached >= most);
         // Retry settings from the file or the event keep their meaning.
         let is_known_missing =
-            how == Failed::Missing && self.missing.has_all_topics_of(&job) && retry == Retry::default();
+            how == AttemptFailure::Missing && self.missing.has_all_topics_of(&job) && retry == RetryConfig::default();
         if is_enough || is_known_missing {
-            if how == Failed::Missing && !is_batch {
+            if how == AttemptFailure::Missing && !is_batch {
                 self.missing.remember_topics_of(&job);
             }
             self.clear_retry_status(&mut job);
@@ -446,12 +458,12 @@ impl<C: TargetClient> Dispatcher<C> {
         };
         let first = job.items.iter().min_by_key(|item| item.seq);
         let trouble = RetriedJob {
-            is_denied: Reverse(matches!(how, Failed::Denied | Failed::Certificate)),
+            is_denied: Reverse(matches!(how, AttemptFailure::Denied | AttemptFailure::Certificate)),
             attempts: Reverse(attempts),
             at: SystemTime::now() + wait,
             number: self.number,
             keys: job.key_count(),
-            is_reached: how != Failed::Unreached,
+            is_reached: how != AttemptFailure::Unreached,
             why: Arc::clone(&why),
             first: first.map_or(Seq(0), |item| item.seq),
             key: first.and_then(|item| item.record.key.as_deref()).map(one_line_excerpt),
@@ -476,11 +488,11 @@ impl<C: TargetClient> Dispatcher<C> {
         }
     }
 
-    fn refuse_job(&mut self, mut job: Job, why: String, said: String, fault: RecordFault) {
+    fn refuse_job(&mut self, mut job: DeliveryJob, why: String, said: String, fault: RecordFault) {
         let open = job.items.iter().map(|item| item.seq).collect();
         for item in std::mem::take(&mut job.items) {
             self.withdrawn.remove(&item.seq);
-            self.acks.report_refused(Refused {
+            self.acks.report_refused(RefusalReport {
                 seq: item.seq,
                 record: item.record,
                 error: DeliveryError {
@@ -496,14 +508,18 @@ impl<C: TargetClient> Dispatcher<C> {
 }
 
 /// Makes one attempt, and gives it up after `limit`.
-async fn attempt_with_timeout(client: Arc<impl TargetClient>, job: Job, limit: Duration) -> (Job, Verdicts, Duration) {
+async fn attempt_with_timeout(
+    client: Arc<impl TargetClient>,
+    job: DeliveryJob,
+    limit: Duration,
+) -> (DeliveryJob, AttemptVerdicts, Duration) {
     let begun = Instant::now();
     let verdicts = timeout(limit, client.attempt(&job)).await.unwrap_or_else(|_| {
         let why = format!(
             "{} did not answer within {limit:?} (`retry.attempt_timeout`); it may have processed the request anyway",
             client.target_name(&job)
         );
-        Verdicts::All(AnswerVerdict::retry_later(Failed::TimedOut, why))
+        AttemptVerdicts::All(AnswerVerdict::retry_later(AttemptFailure::TimedOut, why))
     });
     (job, verdicts, begun.elapsed())
 }
@@ -535,12 +551,12 @@ mod tests {
         let (window, status) = window_and_status();
         let client = Scripted::new(|_| AnswerVerdict::Accepted);
         let settings = EngineSettings {
-            concurrency: Concurrency::fixed(1),
+            concurrency: ConcurrencyLimit::fixed(1),
             ..settings()
         };
         let mut dispatcher = Dispatcher::new(client, settings, window.acks(), status);
         dispatcher.under_way.spawn(pending());
-        dispatcher.waiting.insert((Instant::now(), 0), Job::default());
+        dispatcher.waiting.insert((Instant::now(), 0), DeliveryJob::default());
         #[expect(clippy::disallowed_methods, reason = "nothing is sent")]
         let (_sender, mut given) = mpsc::unbounded_channel();
         let step = timeout(Duration::from_secs(60), dispatcher.dispatch_once(&mut given)).await;

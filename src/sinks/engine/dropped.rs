@@ -2,21 +2,21 @@
 
 use tokio::time::Instant;
 
-use super::Job;
+use super::DeliveryJob;
 use crate::model::acks::Acks;
 use crate::model::record::{REPLAYED_AT, Record};
 use crate::model::report::error_text::one_line_excerpt;
-use crate::model::report::repeats::Repeats;
+use crate::model::report::repeats::LogThrottle;
 use crate::status::PipelineStatus;
 
 #[derive(Debug, Default)]
-pub(super) struct DroppedRepeats {
-    warnings: Repeats,
+pub(super) struct DroppedDuplicates {
+    warnings: LogThrottle,
 }
 
-impl DroppedRepeats {
+impl DroppedDuplicates {
     /// Notes that the target dropped all records of this job.
-    pub(super) fn report_job_dropped_as_duplicate(&mut self, job: &Job, status: &PipelineStatus, acks: &Acks) {
+    pub(super) fn report_job_dropped_as_duplicate(&mut self, job: &DeliveryJob, status: &PipelineStatus, acks: &Acks) {
         status.update_totals(|totals| totals.dropped_repeats += job.items.len() as u64);
         // A counter can give two events one id, so such a row must stay even if it may have been sent before.
         let is_counted = |record: &Record| {

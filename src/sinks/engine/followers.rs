@@ -4,14 +4,14 @@
 
 use std::mem;
 
-use super::ordering_queues::{Job, OrderingQueues};
-use super::verdict::{AnswerVerdict, Failed};
+use super::ordering_queues::{DeliveryJob, OrderingQueues};
+use super::verdict::{AnswerVerdict, AttemptFailure};
 use crate::model::record::OrderingKey;
 
 /// Puts the followers and the postponed records back. Returns the verdicts of the records that stay in the job.
-pub(super) fn requeue_followers(
+pub(super) fn requeue_later_records_of_key(
     queues: &mut OrderingQueues,
-    job: &mut Job,
+    job: &mut DeliveryJob,
     verdicts: Vec<AnswerVerdict>,
 ) -> Vec<AnswerVerdict> {
     if verdicts.iter().all(AnswerVerdict::is_delivered) {
@@ -37,7 +37,7 @@ pub(super) fn requeue_followers(
                 item.may_have_arrived |= matches!(
                     verdict,
                     AnswerVerdict::Later {
-                        how: Failed::Cut | Failed::TimedOut,
+                        how: AttemptFailure::Cut | AttemptFailure::TimedOut,
                         ..
                     } | AnswerVerdict::Forbidden { .. }
                 );

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::Job;
+use super::DeliveryJob;
 
 const REMEMBERED: Duration = Duration::from_secs(600);
 const MOST: usize = 10_000;
@@ -18,7 +18,7 @@ const MOST: usize = 10_000;
 pub(super) struct MissingTopics(HashMap<Arc<str>, Instant>);
 
 impl MissingTopics {
-    pub(super) fn remember_topics_of(&mut self, job: &Job) {
+    pub(super) fn remember_topics_of(&mut self, job: &DeliveryJob) {
         if self.0.len() >= MOST {
             self.0.clear();
         }
@@ -26,13 +26,13 @@ impl MissingTopics {
             .extend(job.records().map(|record| (Arc::clone(&record.topic), Instant::now())));
     }
 
-    pub(super) fn forget_topics_of(&mut self, job: &Job) {
+    pub(super) fn forget_topics_of(&mut self, job: &DeliveryJob) {
         if !self.0.is_empty() {
             job.records().for_each(|record| _ = self.0.remove(&record.topic));
         }
     }
 
-    pub(super) fn has_all_topics_of(&self, job: &Job) -> bool {
+    pub(super) fn has_all_topics_of(&self, job: &DeliveryJob) -> bool {
         job.records()
             .all(|record| self.0.get(&record.topic).is_some_and(|at| at.elapsed() < REMEMBERED))
     }

@@ -27,18 +27,18 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tracing::Instrument;
 
-use super::{GivenBack, Sink, SinkError};
-use crate::config::Retry;
+use super::{ReturnedRecord, Sink, SinkError};
+use crate::config::RetryConfig;
 use crate::model::acks::{Acks, Seq};
 use crate::model::delivery::DeliveryError;
-use crate::model::outgoing::Outgoing;
+use crate::model::outgoing::OutgoingRecord;
 use crate::model::record::Record;
 use crate::status::PipelineStatus;
 use dispatch::{DispatchCommand, Dispatcher};
 
-pub(super) use concurrency::Concurrency;
-pub(super) use ordering_queues::{BatchLimits, BatchTopics, Job, QueuedRecord, RecordsPerKey};
-pub(super) use verdict::{AnswerVerdict, Failed, Verdicts};
+pub(super) use concurrency::ConcurrencyLimit;
+pub(super) use ordering_queues::{BatchLimits, BatchTopics, DeliveryJob, QueuedRecord, RecordsPerKey};
+pub(super) use verdict::{AnswerVerdict, AttemptFailure, AttemptVerdicts};
 
 /// The part of a sink that knows its target's protocol.
 pub(super) trait TargetClient: Send + Sync + 'static {
@@ -52,7 +52,7 @@ pub(super) trait TargetClient: Send + Sync + 'static {
     }
 
     /// Sends the job's records once. The engine cancels an attempt after `retry.attempt_timeout`.
-    fn attempt(&self, job: &Job) -> impl Future<Output = Verdicts> + Send;
+    fn attempt(&self, job: &DeliveryJob) -> impl Future<Output = AttemptVerdicts> + Send;
 
     /// How many of these records of one key, from the first, the client can keep in order within one attempt. Only
     /// called with [`RecordsPerKey::OneOrRun`].
@@ -61,7 +61,7 @@ pub(super) trait TargetClient: Send + Sync + 'static {
     }
 
     /// The target's name in messages about this job.
-    fn target_name(&self, job: &Job) -> String;
+    fn target_name(&self, job: &DeliveryJob) -> String;
 
     /// Returns the record's size in a request. It counts towards [`BatchLimits::bytes`].
     fn record_size_in_request(&self, record: &Record) -> u64 {
@@ -70,10 +70,10 @@ pub(super) trait TargetClient: Send + Sync + 'static {
 
     /// The advice for the operator while an attempt that failed in this way is retried. `None` if the failure's own text
     /// has the advice.
-    fn remedy(how: Failed) -> Option<&'static str> {
+    fn remedy(how: AttemptFailure) -> Option<&'static str> {
         match how {
-            Failed::TimedOut => Some(SLOW_TARGET),
-            Failed::Certificate => Some(REFUSED_CERTIFICATE),
+            AttemptFailure::TimedOut => Some(SLOW_TARGET),
+            AttemptFailure::Certificate => Some(REFUSED_CERTIFICATE),
             _ => None,
         }
     }
@@ -88,8 +88,8 @@ pub(super) const SLOW_TARGET: &str = "expected an answer in that time. Remedy: f
 pub(super) struct EngineSettings {
     pub(super) limits: BatchLimits,
     /// Maximum number of attempts that run at the same time.
-    pub(super) concurrency: Concurrency,
-    pub(super) retry: Retry,
+    pub(super) concurrency: ConcurrencyLimit,
+    pub(super) retry: RetryConfig,
 }
 
 /// A sink whose records the delivery engine sends.
@@ -117,7 +117,7 @@ impl EngineSink {
 
 // A command can only fail to arrive if the dispatcher has ended, and it has then already reported the sink as broken.
 impl Sink for EngineSink {
-    fn send(&mut self, seq: Seq, outgoing: Outgoing) -> Result<(), GivenBack> {
+    fn send(&mut self, seq: Seq, outgoing: OutgoingRecord) -> Result<(), ReturnedRecord> {
         let record = QueuedRecord::new(seq, outgoing.into_record());
         let _ = self.given.send(DispatchCommand::Item(record));
         Ok(())

@@ -10,7 +10,7 @@ use std::mem;
 use tokio::time::Instant;
 
 use crate::model::acks::Seq;
-use crate::model::record::{OrderingKey, OwnRetry, Record};
+use crate::model::record::{OrderingKey, Record, RetryOverrides};
 
 use super::retried::RetriedJob;
 
@@ -49,7 +49,7 @@ impl QueuedRecord {
         }
     }
 
-    pub(super) fn retry_overrides(&self) -> OwnRetry {
+    pub(super) fn retry_overrides(&self) -> RetryOverrides {
         self.record
             .about
             .as_deref()
@@ -65,7 +65,7 @@ impl QueuedRecord {
 
 /// The events of one request, with its retry state. Contains at least one event.
 #[derive(Debug, Default)]
-pub(in crate::sinks) struct Job {
+pub(in crate::sinks) struct DeliveryJob {
     pub(in crate::sinks) items: Vec<QueuedRecord>,
     pub(super) queues: Vec<OrderingKey>,
     /// Number of attempts so far.
@@ -76,7 +76,7 @@ pub(in crate::sinks) struct Job {
     pub(super) trouble: Option<RetriedJob>,
 }
 
-impl Job {
+impl DeliveryJob {
     pub(in crate::sinks) fn records(&self) -> impl ExactSizeIterator<Item = &Record> + Clone {
         self.items.iter().map(|item| &item.record)
     }
@@ -136,7 +136,7 @@ type RunLength<'a> = dyn Fn(&mut dyn Iterator<Item = &Record>) -> usize + 'a;
 pub(super) struct OrderingQueues {
     limits: BatchLimits,
     queues: HashMap<OrderingKey, OrderingQueue>,
-    ready: VecDeque<Ready>,
+    ready: VecDeque<ReadyWork>,
 }
 
 #[derive(Debug, Default)]
@@ -147,7 +147,7 @@ struct OrderingQueue {
 }
 
 #[derive(Debug)]
-enum Ready {
+enum ReadyWork {
     Unordered(QueuedRecord),
     /// An ordering queue that has events and no request in progress.
     Queue(OrderingKey),
@@ -165,12 +165,12 @@ impl OrderingQueues {
     pub(super) fn push(&mut self, item: QueuedRecord) {
         let key = item.ordering_key();
         if key == OrderingKey::Unordered {
-            return self.ready.push_back(Ready::Unordered(item));
+            return self.ready.push_back(ReadyWork::Unordered(item));
         }
         let queue = self.queues.entry(key.clone()).or_default();
         queue.items.push_back(item);
         if queue.jobs == 0 && queue.items.len() == 1 {
-            self.ready.push_back(Ready::Queue(key));
+            self.ready.push_back(ReadyWork::Queue(key));
         }
     }
 
@@ -213,23 +213,27 @@ impl OrderingQueues {
     }
 
     /// Like [`Self::take_next_batch_or_run`], but forms no run.
-    pub(super) fn take_next_job(&mut self) -> Option<Job> {
+    pub(super) fn take_next_job(&mut self) -> Option<DeliveryJob> {
         self.take_next_batch_or_run(1, &|_| 0)
     }
 
     /// Takes the events for the next request; `None` if no event is ready to be sent.
-    pub(super) fn take_next_batch_or_run(&mut self, concurrency: usize, allowed: &RunLength<'_>) -> Option<Job> {
+    pub(super) fn take_next_batch_or_run(
+        &mut self,
+        concurrency: usize,
+        allowed: &RunLength<'_>,
+    ) -> Option<DeliveryJob> {
         let per_key = match self.limits.per_key {
             RecordsPerKey::Unlimited => usize::MAX,
             RecordsPerKey::AtMost(most) => most,
             RecordsPerKey::OneOrRun { .. } => 1,
         };
-        let mut job = Job::default();
+        let mut job = DeliveryJob::default();
         let (mut bytes, mut passed_over) = (0, Vec::new());
         while let Some(ready) = self.ready.front() {
             let (head, queue) = match ready {
-                Ready::Unordered(item) => (Some(item), None),
-                Ready::Queue(key) => {
+                ReadyWork::Unordered(item) => (Some(item), None),
+                ReadyWork::Queue(key) => {
                     let queue = self.queues.get(key);
                     (queue.and_then(|queue| queue.items.front()), queue)
                 }
@@ -251,11 +255,11 @@ impl OrderingQueues {
                 continue;
             }
             match self.ready.pop_front() {
-                Some(Ready::Unordered(item)) => {
+                Some(ReadyWork::Unordered(item)) => {
                     bytes += item.bytes;
                     job.items.push(item);
                 }
-                Some(Ready::Queue(key)) => {
+                Some(ReadyWork::Queue(key)) => {
                     let Some(queue) = self.queues.get_mut(&key) else {
                         continue;
                     };
@@ -285,7 +289,7 @@ impl OrderingQueues {
     }
 
     /// Unblocks the job's ordering queues after its events are settled.
-    pub(super) fn finish_job(&mut self, job: Job) {
+    pub(super) fn finish_job(&mut self, job: DeliveryJob) {
         for key in job.queues {
             let Some(queue) = self.queues.get_mut(&key) else {
                 continue;
@@ -297,7 +301,7 @@ impl OrderingQueues {
             if queue.items.is_empty() {
                 self.queues.remove(&key);
             } else {
-                self.ready.push_back(Ready::Queue(key));
+                self.ready.push_back(ReadyWork::Queue(key));
             }
         }
     }
@@ -306,20 +310,20 @@ impl OrderingQueues {
     /// part blocks the ordering queues of its own events.
     pub(super) fn divide_job_by_label<L: PartialEq>(
         &mut self,
-        mut job: Job,
+        mut job: DeliveryJob,
         labels: Vec<L>,
         may_share: impl Fn(&L) -> bool,
-    ) -> Vec<(L, Job)> {
-        let (mut shared, mut single) = (Vec::<(L, Job)>::new(), Vec::new());
+    ) -> Vec<(L, DeliveryJob)> {
+        let (mut shared, mut single) = (Vec::<(L, DeliveryJob)>::new(), Vec::new());
         for (item, label) in mem::take(&mut job.items).into_iter().zip(labels) {
             if let Some((_, part)) = shared.iter_mut().find(|(known, _)| *known == label) {
                 self.add_record_to_job(part, item);
                 continue;
             }
-            let mut part = Job {
+            let mut part = DeliveryJob {
                 attempts: job.attempts,
                 reached: job.reached,
-                ..Job::default()
+                ..DeliveryJob::default()
             };
             self.add_record_to_job(&mut part, item);
             match may_share(&label) {
@@ -332,7 +336,7 @@ impl OrderingQueues {
         shared
     }
 
-    fn add_record_to_job(&mut self, part: &mut Job, item: QueuedRecord) {
+    fn add_record_to_job(&mut self, part: &mut DeliveryJob, item: QueuedRecord) {
         let key = item.ordering_key();
         // The events of one key follow each other in a job.
         if part.queues.last() != Some(&key)
@@ -345,7 +349,7 @@ impl OrderingQueues {
     }
 
     /// Puts the job's events back at the front of their queues, to be sent one by one.
-    pub(super) fn requeue_singly(&mut self, mut job: Job) {
+    pub(super) fn requeue_singly(&mut self, mut job: DeliveryJob) {
         for mut item in mem::take(&mut job.items).into_iter().rev() {
             item.batch_limit = Some(1);
             item.attempts = job.attempts;
@@ -356,7 +360,7 @@ impl OrderingQueues {
 
     /// Puts the events of a refused batch back, to find the one at fault. Different keys are tried singly at the same
     /// time. One key's events must wait for each other, so they are halved.
-    pub(super) fn requeue_in_smaller_batches(&mut self, mut job: Job) {
+    pub(super) fn requeue_in_smaller_batches(&mut self, mut job: DeliveryJob) {
         for same_key in job
             .items
             .chunk_by_mut(|one, next| one.ordering_key() == next.ordering_key())
@@ -380,7 +384,7 @@ impl OrderingQueues {
     /// Puts an event of an unfinished job back at the front of its queue.
     pub(super) fn put_back(&mut self, item: QueuedRecord) {
         match item.ordering_key() {
-            OrderingKey::Unordered => self.ready.push_front(Ready::Unordered(item)),
+            OrderingKey::Unordered => self.ready.push_front(ReadyWork::Unordered(item)),
             key => self.queues.entry(key).or_default().items.push_front(item),
         }
     }
@@ -403,7 +407,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::model::record::About;
+    use crate::model::record::EventMetadata;
 
     fn item(seq: u64, key: Option<u8>, url: u8) -> QueuedRecord {
         let ordering = key.map_or(OrderingKey::Unordered, |key| {
@@ -418,7 +422,7 @@ mod tests {
                 value: Some(Bytes::from_static(b"12345")),
                 headers: Vec::new(),
                 timestamp_ms: 0,
-                about: Some(Box::new(About {
+                about: Some(Box::new(EventMetadata {
                     event_id: seq.to_string(),
                     id_scope: None,
                     event_type: None,
@@ -446,7 +450,7 @@ mod tests {
         })
     }
 
-    fn seqs(job: &Job) -> Vec<u64> {
+    fn seqs(job: &DeliveryJob) -> Vec<u64> {
         job.items.iter().map(|item| item.seq.0).collect()
     }
 
@@ -580,7 +584,7 @@ mod tests {
         ) {
             let mut queues = queues(events, 50);
             let mut items = keys.iter().zip(0..).map(|(&(key, url), seq)| item(seq, key, url));
-            let mut under_way: Vec<Job> = Vec::new();
+            let mut under_way: Vec<DeliveryJob> = Vec::new();
             let mut settled: Vec<u64> = Vec::new();
             let ending = std::iter::repeat((9, 0));
             for (step, index) in steps.into_iter().chain(ending) {

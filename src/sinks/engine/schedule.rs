@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::ordering_queues::{Job, QueuedRecord};
-use crate::config::{Restart, Retry};
-use crate::model::record::OwnRetry;
+use super::ordering_queues::{DeliveryJob, QueuedRecord};
+use crate::config::{BackoffConfig, RetryConfig};
+use crate::model::record::RetryOverrides;
 
 /// The retry settings for this job. All events of a batch have the same overrides, so the first event decides.
-pub(super) fn job_retry_settings(sink: &Retry, job: &Job) -> Retry {
+pub(super) fn job_retry_settings(sink: &RetryConfig, job: &DeliveryJob) -> RetryConfig {
     merge_retry_overrides(
         sink,
         job.items.first().map(QueuedRecord::retry_overrides).unwrap_or_default(),
@@ -17,18 +17,18 @@ pub(super) fn job_retry_settings(sink: &Retry, job: &Job) -> Retry {
 }
 
 /// The moment at which the job's oldest event is given up. `None` if there is no limit.
-pub(super) fn give_up_deadline(sink: &Retry, job: &Job) -> Option<Instant> {
+pub(super) fn give_up_deadline(sink: &RetryConfig, job: &DeliveryJob) -> Option<Instant> {
     let limit = sink.give_up_after?;
     Some(job.items.iter().map(|item| item.received).min()? + limit)
 }
 
-fn merge_retry_overrides(sink: &Retry, own: OwnRetry) -> Retry {
+fn merge_retry_overrides(sink: &RetryConfig, own: RetryOverrides) -> RetryConfig {
     let millis = |millis: u32| Duration::from_millis(millis.into());
     let base_delay = own.base_delay_ms.map_or(sink.delays.base_delay, millis);
     let multiplier = own.multiplier_thousandths.map(|count| f64::from(count) / 1000.0);
-    Retry {
+    RetryConfig {
         max_attempts: own.max_attempts.or(sink.max_attempts),
-        delays: Restart {
+        delays: BackoffConfig {
             base_delay,
             // The sink's maximum delay must not shorten a first delay that the event asks for.
             max_delay: own.max_delay_ms.map_or(sink.delays.max_delay.max(base_delay), millis),
@@ -44,25 +44,31 @@ mod tests {
     use super::*;
     use crate::clients::backoff::retry_delay;
 
-    fn delays_ms(own: OwnRetry) -> [u128; 4] {
-        let mut sink = Retry::default();
+    fn delays_ms(own: RetryOverrides) -> [u128; 4] {
+        let mut sink = RetryConfig::default();
         sink.delays.jitter = (1.0, 1.0);
         [1, 2, 3, 4].map(|attempts| retry_delay(&merge_retry_overrides(&sink, own).delays, attempts).as_millis())
     }
 
     #[test]
     fn each_retry_setting_of_an_event_overrides_the_sink_setting() {
-        let none = OwnRetry::default();
-        assert_eq!(merge_retry_overrides(&Retry::default(), none), Retry::default());
-        let all = OwnRetry {
+        let none = RetryOverrides::default();
+        assert_eq!(
+            merge_retry_overrides(&RetryConfig::default(), none),
+            RetryConfig::default()
+        );
+        let all = RetryOverrides {
             max_attempts: Some(9),
             base_delay_ms: Some(500),
             max_delay_ms: Some(5000),
             multiplier_thousandths: Some(3000),
         };
-        assert_eq!(merge_retry_overrides(&Retry::default(), all).max_attempts, Some(9));
+        assert_eq!(
+            merge_retry_overrides(&RetryConfig::default(), all).max_attempts,
+            Some(9)
+        );
         assert_eq!(delays_ms(all), [500, 1500, 4500, 5000]);
-        let slow = OwnRetry {
+        let slow = RetryOverrides {
             base_delay_ms: Some(90_000),
             ..none
         };

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::*;
 use crate::config;
 use crate::model::delivery::{DeliveryErrorKind, RecordFault};
-use crate::model::record::{About, OrderingKey};
+use crate::model::record::{EventMetadata, OrderingKey};
 use crate::relay::window::{InFlightWindow, WindowLimits};
 
 /// A target whose verdict depends on the record's topic. It notes the topics of the records that it accepted.
@@ -28,7 +28,7 @@ impl Scripted {
 }
 
 impl TargetClient for Scripted {
-    async fn attempt(&self, job: &Job) -> Verdicts {
+    async fn attempt(&self, job: &DeliveryJob) -> AttemptVerdicts {
         let judge = |record: &Record| {
             let verdict = (self.verdict)(&record.topic);
             if verdict == AnswerVerdict::Accepted {
@@ -36,10 +36,10 @@ impl TargetClient for Scripted {
             }
             verdict
         };
-        Verdicts::Each(job.records().map(judge).collect())
+        AttemptVerdicts::Each(job.records().map(judge).collect())
     }
 
-    fn target_name(&self, _: &Job) -> String {
+    fn target_name(&self, _: &DeliveryJob) -> String {
         "the target".to_owned()
     }
 }
@@ -52,8 +52,8 @@ pub(super) fn settings() -> EngineSettings {
             topics: BatchTopics::Any,
             per_key: RecordsPerKey::AtMost(1),
         },
-        concurrency: Concurrency::fixed(2),
-        retry: Retry::default(),
+        concurrency: ConcurrencyLimit::fixed(2),
+        retry: RetryConfig::default(),
     }
 }
 
@@ -91,7 +91,7 @@ async fn outcome_with_settings(
             tokio::time::sleep(Duration::from_secs(60)).await;
             continue;
         }
-        let about = About {
+        let about = EventMetadata {
             event_id: (*name).to_owned(),
             id_scope: None,
             event_type: None,
@@ -110,7 +110,7 @@ async fn outcome_with_settings(
             timestamp_ms: 0,
             about: Some(Box::new(about)),
         };
-        sink.send(Seq(seq), Outgoing::Record(record)).unwrap();
+        sink.send(Seq(seq), OutgoingRecord::Record(record)).unwrap();
     }
     // The clock is paused, so this only lets every retry run.
     tokio::time::sleep(Duration::from_secs(3600)).await;
@@ -122,7 +122,7 @@ async fn outcome_with_settings(
 
 #[tokio::test(start_paused = true)]
 async fn a_failed_record_of_a_batch_holds_back_its_own_key_and_the_others_are_sent_once() {
-    for how in [Failed::Busy, Failed::Cut, Failed::TimedOut] {
+    for how in [AttemptFailure::Busy, AttemptFailure::Cut, AttemptFailure::TimedOut] {
         let client = Scripted::new(move |name| match name {
             "a1" => AnswerVerdict::retry_later(how, "not now".to_owned()),
             _ => AnswerVerdict::Accepted,
@@ -137,7 +137,7 @@ async fn a_failed_record_of_a_batch_holds_back_its_own_key_and_the_others_are_se
 async fn each_failed_record_of_a_batch_reports_its_own_error_and_attempt_count() {
     let client = Scripted::new(|name| match name {
         "a1" => AnswerVerdict::refused(RecordFault::TooLarge, "too large".to_owned()),
-        "b1" | "c1" => AnswerVerdict::retry_later(Failed::Missing, "no queue".to_owned()),
+        "b1" | "c1" => AnswerVerdict::retry_later(AttemptFailure::Missing, "no queue".to_owned()),
         _ => AnswerVerdict::Accepted,
     });
     let (accepted, mut refused) = outcome(client, &["a1", "b1", "c1", "d1", "a2"]).await;
@@ -150,7 +150,7 @@ async fn each_failed_record_of_a_batch_reports_its_own_error_and_attempt_count()
 #[tokio::test(start_paused = true)]
 async fn only_the_first_failed_record_of_a_key_uses_up_attempts() {
     let client = Scripted::new(|name| match name {
-        "a2" | "a3" => AnswerVerdict::retry_later(Failed::Missing, "no queue".to_owned()),
+        "a2" | "a3" => AnswerVerdict::retry_later(AttemptFailure::Missing, "no queue".to_owned()),
         _ => AnswerVerdict::Accepted,
     });
     let mut settings = settings();
@@ -163,7 +163,7 @@ async fn only_the_first_failed_record_of_a_key_uses_up_attempts() {
 #[tokio::test(start_paused = true)]
 async fn a_topic_that_stayed_missing_gets_one_attempt_unless_the_file_sets_retries() {
     for (max_attempts, expected) in [(5, [5, 1]), (3, [3, 3])] {
-        let client = Scripted::new(|_| AnswerVerdict::retry_later(Failed::Missing, "no queue".to_owned()));
+        let client = Scripted::new(|_| AnswerVerdict::retry_later(AttemptFailure::Missing, "no queue".to_owned()));
         let mut settings = settings();
         settings.retry.max_attempts = Some(max_attempts);
         let (_, refused) = outcome_with_settings(client, settings, &["a>gone", PAUSE, "b>gone"]).await;

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use crate::model::report::error_text::one_line_excerpt;
-use crate::status::Access;
+use crate::status::RequiredAccess;
 
 /// The result of one attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::sinks) enum Verdicts {
+pub(in crate::sinks) enum AttemptVerdicts {
     /// The target answered for the job as a whole.
     All(AnswerVerdict),
     /// One verdict for each record, in the job's order. After a record that was not accepted, the client must not have
@@ -30,7 +30,7 @@ pub(in crate::sinks) enum AnswerVerdict {
         said: String,
         /// The delay that the target asked for.
         after: Option<Duration>,
-        how: Failed,
+        how: AttemptFailure,
     },
     /// The target will never accept this request. A batch is sent again in smaller parts, to find the culprit.
     Refused {
@@ -44,13 +44,13 @@ pub(in crate::sinks) enum AnswerVerdict {
     /// record may be at fault, and an attempt of its own must tell.
     Postponed { alone: bool },
     /// The target denies access, whatever the event. The engine waits if this access has worked, and halts otherwise.
-    Forbidden { why: String, access: Access },
+    Forbidden { why: String, access: RequiredAccess },
     /// The pipeline must halt.
     Fatal { why: String },
 }
 
 impl AnswerVerdict {
-    pub(in crate::sinks) fn retry_later(how: Failed, why: String) -> Self {
+    pub(in crate::sinks) fn retry_later(how: AttemptFailure, why: String) -> Self {
         Self::Later {
             why,
             said: String::new(),
@@ -63,14 +63,14 @@ impl AnswerVerdict {
     pub(in crate::sinks) fn forbidden(why: String) -> Self {
         Self::Forbidden {
             why,
-            access: Access::SinkWrite,
+            access: RequiredAccess::SinkWrite,
         }
     }
 
     /// The connection to `target` broke during the attempt.
     pub(in crate::sinks) fn connection_broken(target: &str, error: &dyn Display) -> Self {
         let why = format!("the connection to {target} broke ({error}); tailpost connects again");
-        Self::retry_later(Failed::Cut, why)
+        Self::retry_later(AttemptFailure::Cut, why)
     }
 
     pub(in crate::sinks) fn refused(fault: RecordFault, why: String) -> Self {
@@ -107,7 +107,7 @@ impl AnswerVerdict {
     pub(super) fn allows_shared_retry(&self) -> bool {
         match self {
             Self::Accepted | Self::Repeat | Self::Suspect | Self::Forbidden { .. } | Self::Fatal { .. } => true,
-            Self::Later { how, .. } => !matches!(how, Failed::Answered | Failed::Missing),
+            Self::Later { how, .. } => !matches!(how, AttemptFailure::Answered | AttemptFailure::Missing),
             Self::Refused { .. } => false,
             Self::Postponed { alone } => !alone,
         }
@@ -120,12 +120,12 @@ impl From<DeliveryError> for AnswerVerdict {
         match error.kind {
             DeliveryErrorKind::Refused => Self::Forbidden {
                 why: error.text,
-                access: Access::SinkLogin,
+                access: RequiredAccess::SinkLogin,
             },
             DeliveryErrorKind::Fatal | DeliveryErrorKind::PartlyWritten => Self::Fatal { why: error.text },
             DeliveryErrorKind::Record(fault) => Self::refused(fault, error.text),
             DeliveryErrorKind::Unavailable | DeliveryErrorKind::Fenced => {
-                Self::retry_later(Failed::Unreached, error.text)
+                Self::retry_later(AttemptFailure::Unreached, error.text)
             }
         }
     }
@@ -133,7 +133,7 @@ impl From<DeliveryError> for AnswerVerdict {
 
 /// How an attempt failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::sinks) enum Failed {
+pub(in crate::sinks) enum AttemptFailure {
     /// No connection could be made. Nothing was sent, so the event is not the cause.
     Unreached,
     /// The target did not answer in time.
@@ -156,7 +156,7 @@ pub(in crate::sinks) enum Failed {
     Certificate,
 }
 
-impl Failed {
+impl AttemptFailure {
     /// Whether the event may have caused the failure. Only such attempts count towards `retry.max_attempts`.
     pub(super) fn counts_toward_max_attempts(self, can_fail_on_an_event: bool) -> bool {
         match self {

@@ -8,7 +8,7 @@ use crate::clients::http::retry_after;
 use crate::config;
 use crate::model::delivery::RecordFault;
 use crate::model::report::error_text::one_line_excerpt;
-use crate::sinks::engine::{AnswerVerdict, Failed};
+use crate::sinks::engine::{AnswerVerdict, AttemptFailure};
 
 /// Turns the refusal for a 409 response into a retry, because an earlier request for the same event may still be
 /// running.
@@ -23,7 +23,7 @@ pub(super) fn turn_409_refusal_into_retry(
             why: format!("{host} answers 409: an earlier request for this event may still be running"),
             said,
             after: retry_after(headers, now),
-            how: Failed::Answered,
+            how: AttemptFailure::Answered,
         },
         verdict => verdict,
     }
@@ -31,14 +31,14 @@ pub(super) fn turn_409_refusal_into_retry(
 
 /// The configured HTTP status codes for success, retry and halt.
 #[derive(Debug)]
-pub(super) struct Rules {
+pub(super) struct StatusCodeRules {
     success: config::StatusSet,
     retry_on: config::StatusSet,
     halt_on: config::StatusSet,
 }
 
-impl Rules {
-    pub(super) fn new(config: &config::Http) -> Self {
+impl StatusCodeRules {
+    pub(super) fn new(config: &config::HttpSinkConfig) -> Self {
         Self {
             success: config.success.clone(),
             retry_on: config.retry_on.clone(),
@@ -67,9 +67,9 @@ impl Rules {
                 said,
                 after: retry_after(headers, now),
                 how: match status {
-                    502 | 504 => Failed::Away,
-                    429 | 503 => Failed::Overloaded,
-                    _ => Failed::Answered,
+                    502 | 504 => AttemptFailure::Away,
+                    429 | 503 => AttemptFailure::Overloaded,
+                    _ => AttemptFailure::Answered,
                 },
             };
         }
@@ -116,8 +116,8 @@ mod tests {
     use super::*;
     use crate::config::StatusSet;
 
-    fn rules() -> Rules {
-        Rules {
+    fn rules() -> StatusCodeRules {
+        StatusCodeRules {
             success: StatusSet::new(vec![(200, 299)]),
             retry_on: StatusSet::new(vec![(429, 429), (500, 599)]),
             halt_on: StatusSet::new(vec![(401, 401)]),
@@ -139,7 +139,7 @@ mod tests {
             verdict(500, &[], b""),
             AnswerVerdict::Later {
                 after: None,
-                how: Failed::Answered,
+                how: AttemptFailure::Answered,
                 ..
             }
         ));

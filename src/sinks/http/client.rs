@@ -15,12 +15,12 @@ const IDLE: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(super) struct RenewedClient {
-    config: config::Http,
+    config: config::HttpSinkConfig,
     current: Mutex<(CertificateFiles, Client)>,
 }
 
 impl RenewedClient {
-    pub(super) fn new(config: &config::Http) -> Result<Self, HttpClientError> {
+    pub(super) fn new(config: &config::HttpSinkConfig) -> Result<Self, HttpClientError> {
         Ok(Self {
             current: Mutex::new((CertificateFiles::from_ssl(&config.tls), build_client(config)?)),
             config: config.clone(),
@@ -41,7 +41,7 @@ impl RenewedClient {
     }
 }
 
-fn build_client(config: &config::Http) -> Result<Client, HttpClientError> {
+fn build_client(config: &config::HttpSinkConfig) -> Result<Client, HttpClientError> {
     let client = http::builder_with_tls(&config.tls)?
         .retry(reqwest::retry::never())
         .connect_timeout(config.connect_timeout)

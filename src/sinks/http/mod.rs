@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::engine::{BatchLimits, BatchTopics, Concurrency, EngineSettings, EngineSink, RecordsPerKey};
+use super::engine::{BatchLimits, BatchTopics, ConcurrencyLimit, EngineSettings, EngineSink, RecordsPerKey};
 use crate::clients::http;
 use crate::clients::http::HttpClientError;
 use crate::config;
@@ -22,9 +22,9 @@ use crate::model::acks::Acks;
 use crate::model::report::error_text::error_chain;
 use crate::model::report::finding::Finding;
 use crate::status::PipelineStatus;
-use answer::Rules;
+use answer::StatusCodeRules;
 use client::RenewedClient;
-use request::RequestMaker;
+use request::HttpRequestFactory;
 use target::HttpTarget;
 
 const CHECK: Duration = Duration::from_secs(10);
@@ -37,15 +37,15 @@ const MOST_CONCURRENCY: usize = 64;
 /// # Errors
 /// A certificate or key cannot be used.
 pub(super) fn start(
-    config: &config::Http,
+    config: &config::HttpSinkConfig,
     acks: Acks,
     status: Arc<PipelineStatus>,
 ) -> Result<EngineSink, HttpClientError> {
     let target = HttpTarget {
         client: RenewedClient::new(config)?,
         method: config.method,
-        requests: RequestMaker::new(config),
-        rules: Rules::new(config),
+        requests: HttpRequestFactory::new(config),
+        rules: StatusCodeRules::new(config),
     };
     let settings = EngineSettings {
         limits: BatchLimits {
@@ -55,8 +55,8 @@ pub(super) fn start(
             per_key: RecordsPerKey::Unlimited,
         },
         concurrency: config.concurrency.map_or(
-            Concurrency::adapting(LEAST_CONCURRENCY, MOST_CONCURRENCY),
-            Concurrency::fixed,
+            ConcurrencyLimit::adapting(LEAST_CONCURRENCY, MOST_CONCURRENCY),
+            ConcurrencyLimit::fixed,
         ),
         retry: config.retry,
     };
@@ -64,7 +64,7 @@ pub(super) fn start(
 }
 
 /// Checks that the target's host accepts TCP connections. Sends no request, because a request could have side effects.
-pub async fn preflight(config: &config::Http) -> Vec<Finding> {
+pub async fn preflight(config: &config::HttpSinkConfig) -> Vec<Finding> {
     if let Err(error) = RenewedClient::new(config) {
         return vec![Finding::bad("HTTP client", error_chain(&error))];
     }

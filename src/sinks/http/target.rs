@@ -5,16 +5,18 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use reqwest::Url;
 
-use super::answer::{Rules, turn_409_refusal_into_retry};
+use super::answer::{StatusCodeRules, turn_409_refusal_into_retry};
 use super::client::RenewedClient;
-use super::request::{NotBatchable, RequestMaker};
+use super::request::{HttpRequestFactory, NotBatchable};
 use crate::clients::http::read_body;
 use crate::clients::tls;
-use crate::config::Method;
+use crate::config::HttpMethod;
 use crate::model::delivery::RecordFault;
 use crate::model::record::Record;
 use crate::model::report::error_text::error_chain;
-use crate::sinks::engine::{AnswerVerdict, Failed, Job, REFUSED_CERTIFICATE, SLOW_TARGET, TargetClient, Verdicts};
+use crate::sinks::engine::{
+    AnswerVerdict, AttemptFailure, AttemptVerdicts, DeliveryJob, REFUSED_CERTIFICATE, SLOW_TARGET, TargetClient,
+};
 
 /// Maximum number of response bytes to read. A longer response closes its connection.
 const MAX_ANSWER: usize = 64 * 1024;
@@ -25,9 +27,9 @@ const MAX_HEADERS: usize = 500;
 #[derive(Debug)]
 pub(super) struct HttpTarget {
     pub(super) client: RenewedClient,
-    pub(super) method: Method,
-    pub(super) requests: RequestMaker,
-    pub(super) rules: Rules,
+    pub(super) method: HttpMethod,
+    pub(super) requests: HttpRequestFactory,
+    pub(super) rules: StatusCodeRules,
 }
 
 fn refused_verdict(why: String) -> AnswerVerdict {
@@ -37,11 +39,11 @@ fn refused_verdict(why: String) -> AnswerVerdict {
 impl TargetClient for HttpTarget {
     const CAN_FAIL_ON_AN_EVENT: bool = true;
 
-    async fn attempt(&self, job: &Job) -> Verdicts {
-        Verdicts::All(self.deliver_job(job).await)
+    async fn attempt(&self, job: &DeliveryJob) -> AttemptVerdicts {
+        AttemptVerdicts::All(self.deliver_job(job).await)
     }
 
-    fn target_name(&self, job: &Job) -> String {
+    fn target_name(&self, job: &DeliveryJob) -> String {
         let url = job.records().next().and_then(|record| Url::parse(&record.topic).ok());
         url.map(|url| url.origin().ascii_serialization()).unwrap_or_default()
     }
@@ -50,16 +52,18 @@ impl TargetClient for HttpTarget {
         record.value.as_ref().map_or(0, |value| value.len() as u64)
     }
 
-    fn remedy(how: Failed) -> Option<&'static str> {
+    fn remedy(how: AttemptFailure) -> Option<&'static str> {
         Some(match how {
-            Failed::Unreached => "expected a connection. Remedy: start the target, or correct `url` of the sink",
-            Failed::Away | Failed::Busy | Failed::Overloaded => {
+            AttemptFailure::Unreached => {
+                "expected a connection. Remedy: start the target, or correct `url` of the sink"
+            }
+            AttemptFailure::Away | AttemptFailure::Busy | AttemptFailure::Overloaded => {
                 "expected a status in `success`: the target is away or overloaded; tailpost waits and retries"
             }
-            Failed::TimedOut => SLOW_TARGET,
-            Failed::Denied => return None,
-            Failed::Certificate => REFUSED_CERTIFICATE,
-            Failed::Cut | Failed::Answered | Failed::Missing => {
+            AttemptFailure::TimedOut => SLOW_TARGET,
+            AttemptFailure::Denied => return None,
+            AttemptFailure::Certificate => REFUSED_CERTIFICATE,
+            AttemptFailure::Cut | AttemptFailure::Answered | AttemptFailure::Missing => {
                 "expected a complete answer with a status in `success`. Remedy: check the target; the request is \
                  retried"
             }
@@ -68,7 +72,7 @@ impl TargetClient for HttpTarget {
 }
 
 impl HttpTarget {
-    async fn deliver_job(&self, job: &Job) -> AnswerVerdict {
+    async fn deliver_job(&self, job: &DeliveryJob) -> AnswerVerdict {
         let Some(url) = job.items.first().map(|item| &item.record.topic) else {
             return AnswerVerdict::Accepted;
         };
@@ -100,10 +104,10 @@ impl HttpTarget {
             Err(error) if error.is_builder() => refused_verdict(error_chain(&error.without_url())),
             Err(error) => {
                 let how = match (error.is_connect(), error.is_timeout()) {
-                    _ if tls::is_caused_by_tls_refusal(&error) => Failed::Certificate,
-                    (true, _) => Failed::Unreached,
-                    (false, true) => Failed::TimedOut,
-                    (false, false) => Failed::Cut,
+                    _ if tls::is_caused_by_tls_refusal(&error) => AttemptFailure::Certificate,
+                    (true, _) => AttemptFailure::Unreached,
+                    (false, true) => AttemptFailure::TimedOut,
+                    (false, false) => AttemptFailure::Cut,
                 };
                 AnswerVerdict::retry_later(how, format!("{host}: {}", error_chain(&error.without_url())))
             }
@@ -112,7 +116,7 @@ impl HttpTarget {
 
     async fn send_request(
         &self,
-        job: &Job,
+        job: &DeliveryJob,
         url: Url,
         host: &str,
         body: Bytes,
@@ -124,9 +128,9 @@ impl HttpTarget {
         // before a restart.
         let may_still_run = job.is_retry() || headers.contains_key("idempotency-key");
         let method = match self.method {
-            Method::Post => reqwest::Method::POST,
-            Method::Put => reqwest::Method::PUT,
-            Method::Patch => reqwest::Method::PATCH,
+            HttpMethod::Post => reqwest::Method::POST,
+            HttpMethod::Put => reqwest::Method::PUT,
+            HttpMethod::Patch => reqwest::Method::PATCH,
         };
         let mut answer = self
             .client

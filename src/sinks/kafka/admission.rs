@@ -5,23 +5,23 @@ use rdkafka::producer::Producer as _;
 
 use super::KafkaSink;
 use super::error::{missing_key_error, unknown_partition_error};
-use super::exactly_once::committing::Transactions;
+use super::exactly_once::committing::KafkaTransactionState;
 use super::partition_queues::TopicWriter;
 use super::size::{SizeVerdict, single_record_batch_len};
 use super::topics::timestamps::now_ms;
-use super::trial::{Trial, TrialStage};
+use super::trial::{TrialSend, TrialStage};
 use crate::clients::kafka::native::topic_handle::TopicHandle;
 use crate::model::acks::Seq;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::record::Record;
 use crate::model::report::finding::Finding;
-use crate::sinks::NotTaken;
+use crate::sinks::ReturnReason;
 
 /// A longer pause between two records means that the relay had run out of events.
 const IDLE_GAP_MS: i64 = 100;
 
 /// Why a record does not go to the producer now.
-enum Hindrance {
+enum DeferReason {
     UnknownTopic,
     /// `ready` must finish a step that is already requested.
     SlowStep,
@@ -36,21 +36,21 @@ enum Hindrance {
 
 impl KafkaSink {
     /// Puts a copy of the record into the producer's queue, or prepares the step that must come first.
-    pub(super) fn produce(&mut self, seq: Seq, record: &mut Record) -> Result<(), NotTaken> {
+    pub(super) fn produce(&mut self, seq: Seq, record: &mut Record) -> Result<(), ReturnReason> {
         if let Some(trial) = self.trial.take_if(|trial| trial.stage == TrialStage::Written)
 // An operator may have given the event up meanwhile. Its dead letter is then offered instead.
 && (&trial.record.topic, &trial.record.key, &trial.record.value) == (&record.topic, &record.key, &record.value)
         {
-            self.acknowledge_tried_record(seq, record);
+            self.acknowledge_trial_record(seq, record);
             return Ok(());
         }
         let Err(hindrance) = self.check_and_send(seq, record) else {
             return Ok(());
         };
         let error = match hindrance {
-            Hindrance::SlowStep => return Err(self.defer_record()),
-            Hindrance::Doubt { partition } => {
-                self.trial = Some(Box::new(Trial {
+            DeferReason::SlowStep => return Err(self.defer_record()),
+            DeferReason::Doubt { partition } => {
+                self.trial = Some(Box::new(TrialSend {
                     record: Record {
                         partition,
                         ..record.clone()
@@ -58,26 +58,26 @@ impl KafkaSink {
                     stage: TrialStage::AwaitsEarlierRecords,
                 }));
                 self.send_lingering_records();
-                return Err(NotTaken::NoRoom);
+                return Err(ReturnReason::NoRoom);
             }
-            Hindrance::Producer(KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull)) => {
+            DeferReason::Producer(KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull)) => {
                 self.queue_full = true;
-                return Err(NotTaken::NoRoom);
+                return Err(ReturnReason::NoRoom);
             }
-            Hindrance::Producer(KafkaError::MessageProduction(RDKafkaErrorCode::UnknownPartition)) => None,
-            Hindrance::Producer(error) => Some(self.producer.context().delivery_error(&error, &record.topic)),
-            Hindrance::UnknownTopic => self.topics.missing_topic_error(&record.topic),
-            Hindrance::Unfit(error) => Some(error),
+            DeferReason::Producer(KafkaError::MessageProduction(RDKafkaErrorCode::UnknownPartition)) => None,
+            DeferReason::Producer(error) => Some(self.producer.context().delivery_error(&error, &record.topic)),
+            DeferReason::UnknownTopic => self.topics.missing_topic_error(&record.topic),
+            DeferReason::Unfit(error) => Some(error),
         };
         match error {
             Some(error)
                 if error.kind.is_record_fault() && self.topics.confirm_rejection(&record.topic, self.waiting_since) =>
             {
-                Err(NotTaken::Rejected(error))
+                Err(ReturnReason::Rejected(error))
             }
             Some(error) if error.kind == DeliveryErrorKind::Refused => {
                 self.refused = Some(error);
-                Err(NotTaken::NoRoom)
+                Err(ReturnReason::NoRoom)
             }
             // The topic is new, changed or gone. Or the producer has failed, which `ready` or the next commit reports.
             _ => {
@@ -87,9 +87,9 @@ impl KafkaSink {
         }
     }
 
-    fn check_and_send(&mut self, seq: Seq, record: &mut Record) -> Result<(), Hindrance> {
-        if self.next_batch_size.is_some() || self.transactions.as_ref().is_some_and(Transactions::is_full) {
-            return Err(Hindrance::SlowStep);
+    fn check_and_send(&mut self, seq: Seq, record: &mut Record) -> Result<(), DeferReason> {
+        if self.next_batch_size.is_some() || self.transactions.as_ref().is_some_and(KafkaTransactionState::is_full) {
+            return Err(DeferReason::SlowStep);
         }
         let (now_ms, context) = (*self.turn_began_ms.get_or_insert_with(now_ms), self.producer.context());
         // The source cannot tell which batch is the last one of a backlog.
@@ -100,12 +100,12 @@ impl KafkaSink {
         let topic = self
             .topics
             .current_topic(&record.topic, now_ms)
-            .ok_or(Hindrance::UnknownTopic)?;
+            .ok_or(DeferReason::UnknownTopic)?;
         let limits = &mut topic.limits;
         let largest_batch = limits.limit.min(limits.request_room);
         if largest_batch < self.batch_size {
             self.next_batch_size = Some(largest_batch);
-            return Err(Hindrance::SlowStep);
+            return Err(DeferReason::SlowStep);
         }
         let writer = match &mut topic.writer {
             Some(writer) => writer,
@@ -113,7 +113,7 @@ impl KafkaSink {
                 if context.remember_destination_topic(&record.topic) {
                     limits.warnings.iter().for_each(Finding::log);
                 }
-                let handle = TopicHandle::new(&self.producer, &record.topic).map_err(Hindrance::Producer)?;
+                let handle = TopicHandle::new(&self.producer, &record.topic).map_err(DeferReason::Producer)?;
                 unused.insert(TopicWriter::new(handle, limits.partitions))
             }
         };
@@ -121,21 +121,21 @@ impl KafkaSink {
             .timestamps
             .replace_if_out_of_range(record, now_ms, &self.timestamp_field);
         if limits.needs_key == Some(true) && record.key.is_none() {
-            return Err(Hindrance::Unfit(missing_key_error(&record.topic)));
+            return Err(DeferReason::Unfit(missing_key_error(&record.topic)));
         }
         if record.partition.and_then(|named| usize::try_from(named).ok()) >= Some(limits.partitions) {
-            return Err(Hindrance::Unfit(unknown_partition_error(&record.topic)));
+            return Err(DeferReason::Unfit(unknown_partition_error(&record.topic)));
         }
         let size = single_record_batch_len(record);
         let is_doubtful = match self.sizes.check_record_size(record, size, limits, context) {
             SizeVerdict::Fits => limits.needs_key.is_none() && record.key.is_none(),
             SizeVerdict::Doubtful => true,
-            SizeVerdict::Later => return Err(Hindrance::SlowStep),
-            SizeVerdict::TooLarge(error) => return Err(Hindrance::Unfit(error)),
+            SizeVerdict::Later => return Err(DeferReason::SlowStep),
+            SizeVerdict::TooLarge(error) => return Err(DeferReason::Unfit(error)),
         };
         // A second producer cannot write into the transaction.
         if is_doubtful && self.transactions.is_none() {
-            return Err(Hindrance::Doubt {
+            return Err(DeferReason::Doubt {
                 partition: writer.choose_partition(record),
             });
         }
@@ -146,7 +146,7 @@ impl KafkaSink {
                 .send_or_hold(writer, record, opaque, self.transactions.is_some())
         {
             context.pulse.untrack_record(opaque);
-            return Err(Hindrance::Producer(error));
+            return Err(DeferReason::Producer(error));
         }
         if let Some(transactions) = &mut self.transactions {
             transactions.note_record_taken(size);
@@ -156,7 +156,7 @@ impl KafkaSink {
     }
 
     /// Acknowledges a record that its trial has written. Records like it need no further trial.
-    fn acknowledge_tried_record(&mut self, seq: Seq, record: &Record) {
+    fn acknowledge_trial_record(&mut self, seq: Seq, record: &Record) {
         self.settings.acks.report_acked(seq);
         if let Some(topic) = self.topics.current_topic(&record.topic, now_ms()) {
             if record.key.is_none() {
@@ -169,10 +169,10 @@ impl KafkaSink {
     }
 
     /// The answer for a record that must wait for a slow step. Asks for a commit first if a transaction is open.
-    fn defer_record(&self) -> NotTaken {
-        match self.transactions.as_ref().is_some_and(Transactions::is_open) {
-            true => NotTaken::CommitFirst,
-            false => NotTaken::NoRoom,
+    fn defer_record(&self) -> ReturnReason {
+        match self.transactions.as_ref().is_some_and(KafkaTransactionState::is_open) {
+            true => ReturnReason::CommitFirst,
+            false => ReturnReason::NoRoom,
         }
     }
 }

@@ -12,25 +12,25 @@ use rdkafka::producer::{BaseProducer, DeliveryResult, Producer, ProducerContext,
 use crate::clients::kafka::native::topic_handle::TopicHandle;
 use crate::model::record::Record;
 
-struct Context;
+struct BenchContext;
 
-impl ClientContext for Context {
+impl ClientContext for BenchContext {
     fn error(&self, _error: KafkaError, _reason: &str) {}
 }
 
-impl ProducerContext for Context {
+impl ProducerContext for BenchContext {
     type DeliveryOpaque = usize;
 
     fn delivery(&self, _result: &DeliveryResult<'_>, _opaque: usize) {}
 }
 
 /// The queue of a producer that has no broker.
-pub struct Queue {
-    producer: Arc<BaseProducer<Context>>,
+pub struct BenchQueue {
+    producer: Arc<BaseProducer<BenchContext>>,
     topic: TopicHandle,
 }
 
-impl Queue {
+impl BenchQueue {
     /// Creates a queue that holds at most `records` records.
     ///
     /// # Errors
@@ -41,7 +41,7 @@ impl Queue {
             .set("bootstrap.servers", "127.0.0.1:1")
             .set("queue.buffering.max.messages", records.to_string())
             .set("log_level", "0");
-        let producer = Arc::new(BaseProducer::from_config_and_context(&config, Context)?);
+        let producer = Arc::new(BaseProducer::from_config_and_context(&config, BenchContext)?);
         let topic = TopicHandle::new(&Arc::new(Arc::clone(&producer)), "events")?;
         Ok(Self { producer, topic })
     }

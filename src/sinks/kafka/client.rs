@@ -12,19 +12,19 @@ use rdkafka::producer::{DeliveryResult, ProducerContext};
 use secrecy::ExposeSecret;
 
 use super::diagnosis::Destinations;
-use super::diagnosis::pulse::{GROUP_END, POSITION, Pulse, SEQ};
+use super::diagnosis::pulse::{GROUP_END, POSITION, ProducerActivity, SEQ};
 use super::error::{checkpoint_delivery_error, delivery_error, missing_key_error, unknown_partition_error};
-use crate::clients::kafka::asking::Asking;
-use crate::clients::kafka::connection::{Trouble, client_config};
+use crate::clients::kafka::asking::BootstrapState;
+use crate::clients::kafka::connection::{ConnectionProblem, client_config};
 use crate::clients::kafka::metadata::unavailable_error;
 use crate::clients::kafka::native::topic_handle::TopicHandle;
 use crate::clients::kafka::native::tuning::ThrottleListener;
-use crate::clients::kafka::obstacle::{KafkaWait, Obstacle, throttled_message};
+use crate::clients::kafka::obstacle::{KafkaWait, SinkWaitReason, throttled_message};
 use crate::config;
 use crate::model::acks::{Acks, Seq};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::record::Record;
-use crate::status::{Access, PipelineStatus};
+use crate::status::{PipelineStatus, RequiredAccess};
 
 /// librdkafka's default for `batch.size`.
 pub(super) const DEFAULT_BATCH_SIZE: u64 = 1_000_000;
@@ -35,7 +35,7 @@ const DEFAULT_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(60);
 const THROTTLE_MEMORY: Duration = Duration::from_secs(10);
 
 /// The value that `client_conf` has for a property, under any of its names.
-pub(super) fn client_setting<'a>(kafka: &'a config::Kafka, names: &[&str]) -> Option<&'a str> {
+pub(super) fn client_setting<'a>(kafka: &'a config::KafkaConfig, names: &[&str]) -> Option<&'a str> {
     let (_, value) = kafka
         .client_conf
         .iter()
@@ -44,7 +44,7 @@ pub(super) fn client_setting<'a>(kafka: &'a config::Kafka, names: &[&str]) -> Op
 }
 
 /// The `batch.size` from `client_conf`, or the default. The sink lowers it later if a topic has a smaller limit.
-pub(super) fn wanted_batch_size(kafka: &config::Kafka) -> u64 {
+pub(super) fn wanted_batch_size(kafka: &config::KafkaConfig) -> u64 {
     // If the value is not a number, librdkafka rejects it later and names the setting.
     client_setting(kafka, &["batch.size"])
         .and_then(|value| value.parse().ok())
@@ -52,7 +52,7 @@ pub(super) fn wanted_batch_size(kafka: &config::Kafka) -> u64 {
 }
 
 /// The age at which a broker aborts a transaction: `transaction.timeout.ms` from `client_conf`, or the default.
-pub(super) fn transaction_timeout(kafka: &config::Kafka) -> Duration {
+pub(super) fn transaction_timeout(kafka: &config::KafkaConfig) -> Duration {
     // If the value is not a number, librdkafka rejects it later and names the setting.
     client_setting(kafka, &["transaction.timeout.ms"])
         .and_then(|value| value.parse().ok())
@@ -63,7 +63,7 @@ pub(super) fn transaction_timeout(kafka: &config::Kafka) -> Duration {
 ///
 /// `max_events` limits the records in flight. librdkafka's own queue is made larger, so that it never fills first.
 pub(super) fn producer_config(
-    kafka: &config::Kafka,
+    kafka: &config::KafkaConfig,
     max_events: usize,
     batch_size: u64,
     transactional: bool,
@@ -107,7 +107,7 @@ pub(super) fn producer_config(
 }
 
 /// Whether `client_conf` sets how long records wait to fill a batch.
-pub(super) fn is_linger_configured(kafka: &config::Kafka) -> bool {
+pub(super) fn is_linger_configured(kafka: &config::KafkaConfig) -> bool {
     client_setting(kafka, &["linger.ms", "queue.buffering.max.ms"]).is_some()
 }
 
@@ -115,10 +115,10 @@ pub(super) fn is_linger_configured(kafka: &config::Kafka) -> bool {
 pub(super) struct SinkContext {
     acks: Acks,
     status: Arc<PipelineStatus>,
-    pub(super) pulse: Arc<Pulse>,
+    pub(super) pulse: Arc<ProducerActivity>,
     waiting: Mutex<KafkaWait>,
     destinations: Mutex<Destinations>,
-    pub(super) asking: Asking,
+    pub(super) asking: BootstrapState,
     /// Whether the producer uses transactions. If so, a delivered record is acknowledged only by the commit.
     transactional: bool,
     /// Whether records may name their partition. A named partition may not exist.
@@ -137,7 +137,7 @@ impl SinkContext {
     pub(super) fn new(
         acks: Acks,
         status: Arc<PipelineStatus>,
-        asking: Asking,
+        asking: BootstrapState,
         transactional: bool,
         names_partitions: bool,
     ) -> Self {
@@ -218,7 +218,7 @@ impl SinkContext {
 
     /// Remembers a topic that records or checkpoints are sent to, for the diagnosis of stalls. Returns whether it is new.
     pub(super) fn remember_destination_topic(&self, topic: &Arc<str>) -> bool {
-        self.status.record_access_success(Access::SinkLogin);
+        self.status.record_access_success(RequiredAccess::SinkLogin);
         self.lock_destinations().topics.insert(Arc::clone(topic))
     }
 
@@ -253,7 +253,7 @@ impl SinkContext {
 
     pub(super) fn note_accepted_login(&self) {
         if self.producer_failure().is_none() {
-            self.status.record_access_success(Access::SinkLogin);
+            self.status.record_access_success(RequiredAccess::SinkLogin);
         }
     }
 
@@ -262,7 +262,7 @@ impl SinkContext {
         self.update_wait_state(|waiting| _ = waiting.throttled_until.take_if(|until| *until < Instant::now()));
     }
 
-    pub(super) fn obstacle(&self) -> Option<Obstacle> {
+    pub(super) fn obstacle(&self) -> Option<SinkWaitReason> {
         self.lock_wait_state().obstacle.clone()
     }
 
@@ -271,7 +271,7 @@ impl SinkContext {
     }
 
     /// Sets the obstacle that the sink waits for; `None` if the sink can continue.
-    pub(super) fn set_obstacle(&self, obstacle: Option<Obstacle>) {
+    pub(super) fn set_wait_reason(&self, obstacle: Option<SinkWaitReason>) {
         self.update_wait_state(|waiting| waiting.obstacle = obstacle);
     }
 
@@ -285,7 +285,7 @@ impl SinkContext {
     pub(super) fn withdraw_wait_cause(&self) {
         self.update_wait_state(|waiting| {
             if waiting.cause.take().is_some() {
-                waiting.obstacle = Some(Obstacle::NoAnswer);
+                waiting.obstacle = Some(SinkWaitReason::NoAnswer);
                 // The probe clears this obstacle once a broker answers.
                 self.pulse.unreachable.store(true, Ordering::Relaxed);
             }
@@ -310,7 +310,7 @@ impl SinkContext {
             Some(text) => tracing::warn!(pipeline, sink, error = %text, "waiting for Kafka"),
             None => tracing::info!(pipeline, sink, "Kafka answers again"),
         }
-        self.status.set_sink_trouble(text);
+        self.status.set_sink_problem(text);
     }
 }
 
@@ -363,19 +363,19 @@ impl ClientContext for SinkContext {
             Some(RDKafkaErrorCode::OperationTimedOut) => self.status.update_totals(|totals| totals.timeouts += 1),
             _ => {}
         }
-        match Trouble::from_error(&error, reason, self.asking.brokers()) {
-            Some(Trouble::Unreachable) => {
+        match ConnectionProblem::from_error(&error, reason, self.asking.brokers()) {
+            Some(ConnectionProblem::Unreachable) => {
                 self.pulse.unreachable.store(true, Ordering::Relaxed);
-                self.set_obstacle(Some(Obstacle::NoAnswer));
+                self.set_wait_reason(Some(SinkWaitReason::NoAnswer));
             }
-            Some(Trouble::Refused(text)) => {
-                self.status.record_access_denial(Access::SinkLogin, &text);
+            Some(ConnectionProblem::Refused(text)) => {
+                self.status.record_access_denial(RequiredAccess::SinkLogin, &text);
                 self.fail_sink(DeliveryError::refused(text));
             }
             // With TLS 1.3, a refused client certificate looks like a broken connection.
             None if reason.contains("alert")
                 && reason.contains("certificate")
-                && self.status.would_wait_for_access(Access::SinkLogin) =>
+                && self.status.would_wait_for_access(RequiredAccess::SinkLogin) =>
             {
                 let (brokers, reason) = (
                     self.asking.brokers(),
@@ -388,7 +388,7 @@ impl ClientContext for SinkContext {
                     "Kafka at {brokers} refuses the client's certificate ({reason}). Remedy: renew the files that \
                      client_conf names"
                 );
-                self.status.record_access_denial(Access::SinkLogin, &text);
+                self.status.record_access_denial(RequiredAccess::SinkLogin, &text);
                 self.fail_sink(DeliveryError::refused(text));
             }
             None => tracing::debug!(error = %error, reason, "librdkafka reported an error"),
@@ -416,7 +416,7 @@ impl ProducerContext for SinkContext {
                 self.acks.report_acked(Seq((opaque & SEQ) as u64));
                 let unreachable = &self.pulse.unreachable;
                 if unreachable.load(Ordering::Relaxed) && unreachable.swap(false, Ordering::Relaxed) {
-                    self.set_obstacle(None);
+                    self.set_wait_reason(None);
                 }
             }
             // The record failed because its transaction failed. The next commit reports the real cause.

@@ -26,7 +26,7 @@ pub(super) enum Codec {
 
 impl Codec {
     /// The codec that the producer uses; `None` if it does not compress.
-    pub(super) fn from_config(kafka: &config::Kafka) -> Option<Self> {
+    pub(super) fn from_config(kafka: &config::KafkaConfig) -> Option<Self> {
         let level = client_setting(kafka, &["compression.level"]).and_then(|level| level.parse().ok());
         let name = client_setting(kafka, &["compression.type", "compression.codec"])?;
         match name.to_ascii_lowercase().as_str() {

@@ -51,7 +51,7 @@ impl KafkaSinkError {
 }
 
 /// The error for a producer that cannot be created. It omits the values of settings, which can be secrets.
-pub(super) fn client_error(error: &KafkaError, kafka: &config::Kafka) -> KafkaSinkError {
+pub(super) fn client_error(error: &KafkaError, kafka: &config::KafkaConfig) -> KafkaSinkError {
     KafkaSinkError::Client {
         reason: explain_client_error(error, kafka),
     }

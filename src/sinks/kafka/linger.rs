@@ -23,9 +23,9 @@ const AGAIN: u8 = 2;
 
 /// Makes the producer send its waiting records at once.
 #[derive(Debug, Default)]
-pub(super) struct Hurry(Arc<AtomicU8>);
+pub(super) struct FlushTrigger(Arc<AtomicU8>);
 
-impl Hurry {
+impl FlushTrigger {
     /// Starts a flush, so that all queued records leave now. Must be called within a runtime.
     pub(super) fn start_flush(&self, producer: &SharedProducer) {
         if self.0.swap(AGAIN, Ordering::AcqRel) != NOTHING {

@@ -36,27 +36,27 @@ use rdkafka::producer::{Producer as _, PurgeConfig};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::{ExactlyOnce, GivenBack, NotTaken, Sink, SinkError, send_as_record};
-use crate::clients::kafka::admin::AdminOnDemand;
+use super::{ExactlyOnce, ReturnReason, ReturnedRecord, Sink, SinkError, send_as_record};
+use crate::clients::kafka::admin::LazyKafkaAdmin;
 use crate::clients::kafka::transaction::is_fenced;
 use crate::config;
 use crate::model::acks::{Acks, Seq};
 use crate::model::delivery::DeliveryError;
-use crate::model::outgoing::Outgoing;
+use crate::model::outgoing::OutgoingRecord;
 use crate::status::PipelineStatus;
 use client::wanted_batch_size;
 pub use error::KafkaSinkError;
+use exactly_once::committing::KafkaTransactionState;
 pub use exactly_once::committing::PositionTarget;
-use exactly_once::committing::Transactions;
-use linger::Hurry;
+use linger::FlushTrigger;
 pub(super) use pipelining::limited_requests_warning;
 pub use preflight::preflight;
 use producer::{ProducerSettings, SharedProducer};
-use reports::Reports;
+use reports::DeliveryReportQueue;
 use size::SizeChecker;
 use topics::TopicCatalog;
-pub use topics::{RememberedTopics, UnknownTopics};
-use trial::{Trial, TrialProducer};
+pub use topics::{RememberedTopics, UnknownTopicPolicy};
+use trial::{TrialProducer, TrialSend};
 
 /// Pause between two checks whether the brokers are back or a missing topic exists.
 const RETRY: Duration = Duration::from_secs(1);
@@ -64,12 +64,12 @@ const RETRY: Duration = Duration::from_secs(1);
 /// The settings from which a Kafka sink is created.
 #[derive(Debug, Clone)]
 pub struct KafkaSinkParts {
-    pub config: Arc<config::Kafka>,
+    pub config: Arc<config::KafkaConfig>,
     /// The most records that are in flight at once.
     pub max_events: usize,
     /// The topic to which each transaction writes its checkpoint; `None` if the sink uses no transactions.
     pub positions: Option<PositionTarget>,
-    pub unknown_topics: UnknownTopics,
+    pub unknown_topics: UnknownTopicPolicy,
     /// Whether records may name their partition. A named partition may not exist.
     pub names_partitions: bool,
     /// Names the origin of the records' timestamps, for the log.
@@ -83,9 +83,9 @@ pub struct KafkaSinkParts {
 pub struct KafkaSink {
     settings: ProducerSettings,
     producer: SharedProducer,
-    reports: Reports,
-    transactions: Option<Transactions>,
-    admin: AdminOnDemand,
+    reports: DeliveryReportQueue,
+    transactions: Option<KafkaTransactionState>,
+    admin: LazyKafkaAdmin,
     topics: TopicCatalog,
     timestamp_field: String,
     /// When `send` first handed back the record that it will get again; `None` if no record waits.
@@ -96,14 +96,14 @@ pub struct KafkaSink {
     turn_began_ms: Option<i64>,
     /// Whether `send` handed a record back because librdkafka's queue was full.
     queue_full: bool,
-    trial: Option<Box<Trial>>,
+    trial: Option<Box<TrialSend>>,
     /// `None` until the first trial.
     trial_producer: Option<TrialProducer>,
     /// Why the cluster does not let us write.
     refused: Option<DeliveryError>,
     /// Flushes the producer when there is no backlog; `None` if the user sets the linger time or the sink uses
     /// transactions.
-    hurry: Option<Hurry>,
+    hurry: Option<FlushTrigger>,
     sizes: SizeChecker,
     batch_size: u64,
     /// A smaller batch size that a topic requires. The producer is replaced as soon as nothing is in flight.
@@ -129,8 +129,8 @@ impl KafkaSink {
             remembered_topics,
         } = parts;
         // Clear the problem that the previous session reported. If it persists, the new producer reports it again.
-        status.set_sink_trouble(None);
-        let transactions = positions.map(|positions| Transactions::new(positions, &config));
+        status.set_sink_problem(None);
+        let transactions = positions.map(|positions| KafkaTransactionState::new(positions, &config));
         let settings = ProducerSettings {
             max_events,
             transactional: transactions.is_some(),
@@ -143,7 +143,7 @@ impl KafkaSink {
         let batch_size = wanted_batch_size(&config).min(batch_limit.load(Ordering::Relaxed));
         let has_fixed_linger = transactions.is_some() || client::is_linger_configured(&config);
         let (producer, reports) = settings.create_producer(batch_size)?;
-        let admin = AdminOnDemand::new(&config);
+        let admin = LazyKafkaAdmin::new(&config);
         let probe = settings.spawn_broker_probe(&producer, &admin);
         Ok(Self {
             settings,
@@ -160,7 +160,7 @@ impl KafkaSink {
             trial: None,
             trial_producer: None,
             refused: None,
-            hurry: (!has_fixed_linger).then(Hurry::default),
+            hurry: (!has_fixed_linger).then(FlushTrigger::default),
 
             sizes: SizeChecker::new(&config),
             batch_size,
@@ -236,10 +236,10 @@ impl KafkaSink {
 }
 
 impl Sink for KafkaSink {
-    fn send(&mut self, seq: Seq, outgoing: Outgoing) -> Result<(), GivenBack> {
+    fn send(&mut self, seq: Seq, outgoing: OutgoingRecord) -> Result<(), ReturnedRecord> {
         send_as_record(outgoing, |record| {
             let taken = self.produce(seq, record);
-            let must_wait = matches!(taken, Err(NotTaken::NoRoom | NotTaken::CommitFirst));
+            let must_wait = matches!(taken, Err(ReturnReason::NoRoom | ReturnReason::CommitFirst));
             self.waiting_since = must_wait.then(|| self.waiting_since.unwrap_or_else(std::time::Instant::now));
             taken
         })

@@ -6,22 +6,22 @@ use std::sync::atomic::AtomicU64;
 use super::client::transaction_timeout;
 use super::exactly_once::budget::TransactionBudget;
 use crate::config;
-use crate::config::{Checkpoint, ErrorPolicy, Pipeline, Processor};
-use crate::sinks::kafka::{KafkaSinkParts, PositionTarget, RememberedTopics, UnknownTopics};
-use crate::stores::checkpoints::Heading;
+use crate::config::{CheckpointConfig, ErrorPolicy, Pipeline, ProcessorConfig};
+use crate::sinks::kafka::{KafkaSinkParts, PositionTarget, RememberedTopics, UnknownTopicPolicy};
+use crate::stores::checkpoints::CheckpointOwner;
 
 /// Builds the settings of a `kafka` sink, which all sessions of the pipeline share.
-pub(crate) fn kafka_parts(pipeline: &Pipeline, kafka: &config::Kafka) -> KafkaSinkParts {
+pub(crate) fn kafka_parts(pipeline: &Pipeline, kafka: &config::KafkaConfig) -> KafkaSinkParts {
     KafkaSinkParts {
         config: Arc::new(kafka.clone()),
         max_events: pipeline.delivery.max_in_flight_events,
         positions: match &pipeline.checkpoint {
-            Checkpoint::Kafka(topic) if kafka.exactly_once => Some(PositionTarget {
+            CheckpointConfig::Kafka(topic) if kafka.exactly_once => Some(PositionTarget {
                 topic: topic.clone(),
-                heading: Heading::from_pipeline(pipeline),
+                heading: CheckpointOwner::from_pipeline(pipeline),
                 budget: TransactionBudget::new(transaction_timeout(kafka)),
             }),
-            Checkpoint::Kafka(_) | Checkpoint::File | Checkpoint::Shared(_) => None,
+            CheckpointConfig::Kafka(_) | CheckpointConfig::File | CheckpointConfig::Shared(_) => None,
         },
         unknown_topics: unknown_topic_policy(pipeline),
         names_partitions: pipeline.processors.iter().any(has_partition_column),
@@ -33,13 +33,13 @@ pub(crate) fn kafka_parts(pipeline: &Pipeline, kafka: &config::Kafka) -> KafkaSi
 
 /// Decides what to do with a record whose topic does not exist. Such a record is both unroutable and rejected, so it is
 /// refused only if both policies make dead letters. Otherwise the sink waits for the topic, to avoid a loss or a halt.
-pub(crate) fn unknown_topic_policy(pipeline: &Pipeline) -> UnknownTopics {
+pub(crate) fn unknown_topic_policy(pipeline: &Pipeline) -> UnknownTopicPolicy {
     let policies = [pipeline.errors.unroutable, pipeline.errors.rejected];
     match &pipeline.dead_letter {
-        Some(dead_letter) if policies == [ErrorPolicy::DeadLetter; 2] => UnknownTopics::Reject {
+        Some(dead_letter) if policies == [ErrorPolicy::DeadLetter; 2] => UnknownTopicPolicy::Reject {
             except: dead_letter.topic().map(str::to_owned),
         },
-        _ => UnknownTopics::Wait,
+        _ => UnknownTopicPolicy::Wait,
     }
 }
 
@@ -55,7 +55,7 @@ pub(crate) fn describe_timestamp_origin(pipeline: &Pipeline) -> String {
     origins.join(", or ")
 }
 
-pub(crate) fn has_partition_column(processor: &Processor) -> bool {
+pub(crate) fn has_partition_column(processor: &ProcessorConfig) -> bool {
     processor
         .as_outbox()
         .is_some_and(|outbox| outbox.columns.partition.is_some())

@@ -13,12 +13,12 @@ use super::error::client_error;
 use super::request_limit;
 use super::topics::creation::{create_event_topic, creation_failure};
 use super::topics::risks::topic_risk_findings;
-use crate::clients::kafka::admin::Admin;
+use crate::clients::kafka::admin::KafkaAdmin;
 use crate::clients::kafka::metadata::{REQUEST, first_broker_id};
-use crate::clients::kafka::native::creation::Creation;
+use crate::clients::kafka::native::creation::TopicCreationMode;
 use crate::clients::kafka::remedies::refusal_remedy;
-use crate::clients::kafka::replicas::Shortage;
-use crate::clients::kafka::settings::{SettingsOf, fetch_settings};
+use crate::clients::kafka::replicas::ReplicaShortage;
+use crate::clients::kafka::settings::{SettingsResource, fetch_settings};
 use crate::clients::kafka::{checkpoint_topic, replicas};
 use crate::config;
 use crate::model::report::finding::Finding;
@@ -30,7 +30,7 @@ const MOST_OTHER_TOPICS: usize = 20;
 /// Checks the brokers and the `topics` of the events, without creating anything. The checkpoint topic is
 /// checked only if this sink `leads`, because only that sink's cluster stores the checkpoint.
 pub async fn preflight(
-    kafka: &config::Kafka,
+    kafka: &config::KafkaConfig,
     pipeline: &config::Pipeline,
     topics: BTreeSet<String>,
     leads: bool,
@@ -44,7 +44,7 @@ pub async fn preflight(
 }
 
 fn check_cluster(
-    kafka: &config::Kafka,
+    kafka: &config::KafkaConfig,
     pipeline: &config::Pipeline,
     mut topics: BTreeSet<String>,
     leads: bool,
@@ -60,7 +60,7 @@ fn check_cluster(
         .create::<BaseProducer>()
         .map_err(unusable)?;
     reachability::fetch_cluster_metadata(kafka, REQUEST).map_err(|error| error.to_string())?;
-    let admin = Admin::new(kafka).map_err(unusable)?;
+    let admin = KafkaAdmin::new(kafka).map_err(unusable)?;
     // The admin client can only query brokers that it knows from its own metadata request.
     let metadata = admin.fetch_metadata(None).map_err(|error| error.to_string())?;
     let broker = first_broker_id(&metadata, admin.brokers()).map_err(|error| error.text)?;
@@ -74,7 +74,7 @@ fn check_cluster(
         ),
     )];
     findings.extend(super::limited_requests_warning(kafka));
-    if leads && let config::Checkpoint::Kafka(topic) = &pipeline.checkpoint {
+    if leads && let config::CheckpointConfig::Kafka(topic) = &pipeline.checkpoint {
         if let Err(error) = checkpoint_topic::validate_checkpoint_topic(&admin, topic) {
             findings.push(Finding::bad("checkpoint", error.text));
         }
@@ -96,7 +96,7 @@ fn check_cluster(
             findings.push(check_missing_topic(&admin, kafka, name, broker));
             continue;
         };
-        let settings = fetch_settings(&admin, SettingsOf::Topic(name), broker).unwrap_or_default();
+        let settings = fetch_settings(&admin, SettingsResource::Topic(name), broker).unwrap_or_default();
         let room = request_limit.map_or(u64::MAX, |limit| request_limit::max_batch_bytes(limit, kafka, name));
         let limit = settings.numeric_value::<u64>("max.message.bytes");
         let limit = limit.map(|bytes| format!(", records up to {} bytes", bytes.min(room)));
@@ -111,10 +111,10 @@ fn check_cluster(
     Ok(findings)
 }
 
-fn check_missing_topic(admin: &Admin, kafka: &config::Kafka, name: &str, broker: i32) -> Finding {
+fn check_missing_topic(admin: &KafkaAdmin, kafka: &config::KafkaConfig, name: &str, broker: i32) -> Finding {
     let subject = format!("topic {name}");
     let Some(wanted) = kafka.create_topics else {
-        let settings = fetch_settings(admin, SettingsOf::Broker, broker).unwrap_or_default();
+        let settings = fetch_settings(admin, SettingsResource::Broker, broker).unwrap_or_default();
         let switches = [
             settings.text_value("auto.create.topics.enable"),
             client_setting(kafka, &["allow.auto.create.topics"]),
@@ -128,14 +128,14 @@ fn check_missing_topic(admin: &Admin, kafka: &config::Kafka, name: &str, broker:
             false => Finding::warning(subject, format!("does not exist. Remedy: {remedy}")),
         };
     };
-    match create_event_topic(admin.client.inner(), name, wanted, Creation::Trial) {
+    match create_event_topic(admin.client.inner(), name, wanted, TopicCreationMode::Trial) {
         Ok(()) => Finding::good(subject, "does not exist; it is created when the first event comes"),
         Err(error) => Finding::bad(subject, creation_failure(name, &error).text),
     }
 }
 
-fn check_topic_replicas(admin: &Admin, metadata: &Metadata, topic: &str) -> Option<Finding> {
-    let Shortage { text, is_certain } = replicas::find_replica_shortage(admin, metadata, |name| name == topic)?;
+fn check_topic_replicas(admin: &KafkaAdmin, metadata: &Metadata, topic: &str) -> Option<Finding> {
+    let ReplicaShortage { text, is_certain } = replicas::find_replica_shortage(admin, metadata, |name| name == topic)?;
     Some(match is_certain {
         true => Finding::bad("replicas", text),
         false => Finding::warning("replicas", text),
@@ -143,7 +143,7 @@ fn check_topic_replicas(admin: &Admin, metadata: &Metadata, topic: &str) -> Opti
 }
 
 /// Looks for a lack of in-sync replicas in topics that the pipeline file does not name, but that an event may choose.
-fn check_replicas_of_unlisted_topics(admin: &Admin, metadata: &Metadata, named: &[String]) -> Option<Finding> {
+fn check_replicas_of_unlisted_topics(admin: &KafkaAdmin, metadata: &Metadata, named: &[String]) -> Option<Finding> {
     let degraded = metadata.topics().iter().filter(|topic| replicas::is_degraded(topic));
     let others = degraded.map(|topic| topic.name());
     let others = others.filter(|name| !name.starts_with("__") && !named.iter().any(|named| named == name));
@@ -156,8 +156,11 @@ fn check_replicas_of_unlisted_topics(admin: &Admin, metadata: &Metadata, named: 
 }
 
 /// Whether events can choose topics that the file does not name.
-fn has_dynamic_topics(kafka: &config::Kafka, pipeline: &config::Pipeline) -> bool {
-    let mut outboxes = pipeline.processors.iter().filter_map(config::Processor::as_outbox);
+fn has_dynamic_topics(kafka: &config::KafkaConfig, pipeline: &config::Pipeline) -> bool {
+    let mut outboxes = pipeline
+        .processors
+        .iter()
+        .filter_map(config::ProcessorConfig::as_outbox);
     kafka.topic.as_ref().is_some_and(|topic| !topic.is_constant())
         || outboxes.any(|outbox| {
             let template = outbox.topic.as_ref().and_then(config::TopicRule::template);
@@ -166,8 +169,8 @@ fn has_dynamic_topics(kafka: &config::Kafka, pipeline: &config::Pipeline) -> boo
 }
 
 /// Compares the transaction timeout with the broker's maximum. A trial transaction would fence a running instance.
-fn check_transaction_timeout(admin: &Admin, kafka: &config::Kafka, broker: i32) -> Option<Finding> {
-    let limit: u128 = fetch_settings(admin, SettingsOf::Broker, broker)
+fn check_transaction_timeout(admin: &KafkaAdmin, kafka: &config::KafkaConfig, broker: i32) -> Option<Finding> {
+    let limit: u128 = fetch_settings(admin, SettingsResource::Broker, broker)
         .ok()?
         .numeric_value("transaction.max.timeout.ms")?;
     let wanted = transaction_timeout(kafka).as_millis();

@@ -9,16 +9,16 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use super::client::{SinkContext, producer_config};
-use super::diagnosis::pulse::Pulse;
+use super::diagnosis::pulse::ProducerActivity;
 use super::error::{KafkaSinkError, client_error};
 use super::pipelining::raised_request_limits;
-use super::reports::Reports;
+use super::reports::DeliveryReportQueue;
 use super::{RETRY, diagnosis};
-use crate::clients::kafka::admin::AdminOnDemand;
-use crate::clients::kafka::asking::Asking;
+use crate::clients::kafka::admin::LazyKafkaAdmin;
+use crate::clients::kafka::asking::BootstrapState;
 use crate::clients::kafka::login::TokenClient;
 use crate::clients::kafka::native::tuning::create_tuned_producer;
-use crate::clients::kafka::obstacle::Obstacle;
+use crate::clients::kafka::obstacle::SinkWaitReason;
 use crate::config;
 use crate::model::acks::Acks;
 use crate::status::PipelineStatus;
@@ -27,7 +27,7 @@ const PROBE: Duration = Duration::from_secs(3);
 /// The brokers are probed after this long without a delivery report.
 const SILENCE: Duration = Duration::from_secs(5);
 
-/// The Kafka producer. [`Reports`] polls its delivery reports.
+/// The Kafka producer. [`DeliveryReportQueue`] polls its delivery reports.
 pub(super) type Producer = TokenClient<BaseProducer<SinkContext>>;
 
 /// A producer that is shared with the threads that make blocking calls to the brokers.
@@ -36,7 +36,7 @@ pub(super) type SharedProducer = Arc<Producer>;
 /// The settings that all producers of one sink share.
 #[derive(Clone)]
 pub(super) struct ProducerSettings {
-    pub(super) config: Arc<config::Kafka>,
+    pub(super) config: Arc<config::KafkaConfig>,
     pub(super) max_events: usize,
     /// Whether records travel in transactions.
     pub(super) transactional: bool,
@@ -52,11 +52,14 @@ impl ProducerSettings {
     ///
     /// # Errors
     /// When librdkafka rejects `client_conf`.
-    pub(super) fn create_producer(&self, batch_size: u64) -> Result<(SharedProducer, Reports), KafkaSinkError> {
+    pub(super) fn create_producer(
+        &self,
+        batch_size: u64,
+    ) -> Result<(SharedProducer, DeliveryReportQueue), KafkaSinkError> {
         let context = SinkContext::new(
             self.acks.clone(),
             Arc::clone(&self.status),
-            Asking::new(&self.config),
+            BootstrapState::new(&self.config),
             self.transactional,
             self.names_partitions,
         );
@@ -70,7 +73,7 @@ impl ProducerSettings {
         let producer = create_tuned_producer(config, raised_request_limits(&self.config), context)
             .map_err(|error| client_error(&error, &self.config))?;
         let producer: SharedProducer = Arc::new(TokenClient::new(producer, &self.config));
-        let reports = Reports::attach_to_producer(&producer).map_err(|error| KafkaSinkError::Client {
+        let reports = DeliveryReportQueue::attach_to_producer(&producer).map_err(|error| KafkaSinkError::Client {
             reason: error.to_string(),
         })?;
         Ok((producer, reports))
@@ -78,7 +81,7 @@ impl ProducerSettings {
 
     /// Spawns a task that probes the brokers and diagnoses stalls until the producer is dropped. Must be called within
     /// a runtime.
-    pub(super) fn spawn_broker_probe(&self, producer: &SharedProducer, admin: &AdminOnDemand) -> JoinHandle<()> {
+    pub(super) fn spawn_broker_probe(&self, producer: &SharedProducer, admin: &LazyKafkaAdmin) -> JoinHandle<()> {
         let probe = probe_brokers(Arc::downgrade(producer), Arc::clone(&producer.context().pulse));
         let diagnosis = diagnosis::watch_for_stalls(Arc::downgrade(producer), Arc::clone(&self.config), admin.clone());
         tokio::spawn(async move {
@@ -89,8 +92,8 @@ impl ProducerSettings {
 
 /// Sends metadata requests while the brokers seem unreachable or no reports arrive. librdkafka does not report that
 /// brokers are back, and does not always notice that they are gone.
-async fn probe_brokers(producer: Weak<Producer>, pulse: Arc<Pulse>) {
-    let mut silence = Silence::default();
+async fn probe_brokers(producer: Weak<Producer>, pulse: Arc<ProducerActivity>) {
+    let mut silence = DeliveryReportTimer::default();
     loop {
         sleep(RETRY).await;
         let doubted = pulse.doubted.swap(false, Ordering::Relaxed);
@@ -106,10 +109,10 @@ async fn probe_brokers(producer: Weak<Producer>, pulse: Arc<Pulse>) {
             let asking = &context.asking;
             let answered = asking.fetch_metadata(producer.client(), None, PROBE).is_ok();
             match answered {
-                true if unreachable => context.set_obstacle(None),
+                true if unreachable => context.set_wait_reason(None),
                 // Leave the status as it is: it may show another problem.
                 true => {}
-                false => context.set_obstacle(Some(Obstacle::NoAnswer)),
+                false => context.set_wait_reason(Some(SinkWaitReason::NoAnswer)),
             }
             answered
         });
@@ -121,14 +124,14 @@ async fn probe_brokers(producer: Weak<Producer>, pulse: Arc<Pulse>) {
 
 /// Measures how long no delivery report has arrived although records are in flight.
 #[derive(Debug, Default)]
-struct Silence {
+struct DeliveryReportTimer {
     reports: u64,
     since: Option<Instant>,
 }
 
-impl Silence {
+impl DeliveryReportTimer {
     /// Returns true once for each period of [`SILENCE`] without a delivery report.
-    fn poll_delivery_report_timeout(&mut self, pulse: &Pulse, now: Instant) -> bool {
+    fn poll_delivery_report_timeout(&mut self, pulse: &ProducerActivity, now: Instant) -> bool {
         let reports = pulse.reports.load(Ordering::Relaxed);
         if reports != self.reports || pulse.outstanding_count() == 0 {
             *self = Self { reports, since: None };

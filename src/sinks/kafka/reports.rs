@@ -14,10 +14,10 @@ use tokio::net::unix::pipe;
 
 use super::partition_queues::PartitionQueues;
 use super::producer::SharedProducer;
-use crate::clients::kafka::native::queue::{Queue, SignallingQueue};
+use crate::clients::kafka::native::queue::{NativeQueue, SignallingQueue};
 
 /// A producer's queue of reports, and the pipe that signals new reports.
-pub(super) struct Reports {
+pub(super) struct DeliveryReportQueue {
     // Declared first, so that the queue is dropped before its producer.
     signalling: SignallingQueue,
     producer: SharedProducer,
@@ -26,7 +26,7 @@ pub(super) struct Reports {
     queues: Mutex<PartitionQueues>,
 }
 
-impl Reports {
+impl DeliveryReportQueue {
     /// Sets up the pipe for a producer's reports. Must be called within a runtime.
     ///
     /// # Errors
@@ -34,7 +34,7 @@ impl Reports {
     pub(super) fn attach_to_producer(producer: &SharedProducer) -> io::Result<Self> {
         let (wakes, arrived) = pipe::pipe()?;
         let reports = Self {
-            signalling: SignallingQueue::new(Queue::main(producer.client()), wakes),
+            signalling: SignallingQueue::new(NativeQueue::main(producer.client()), wakes),
             producer: SharedProducer::clone(producer),
             arrived,
             queues: Mutex::default(),

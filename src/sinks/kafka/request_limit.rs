@@ -6,9 +6,9 @@
 use crate::config;
 
 use super::client::client_setting;
-use crate::clients::kafka::admin::Admin;
+use crate::clients::kafka::admin::KafkaAdmin;
 use crate::clients::kafka::service::KafkaService;
-use crate::clients::kafka::settings::{KafkaSettings, SettingsOf, fetch_settings};
+use crate::clients::kafka::settings::{KafkaSettings, SettingsResource, fetch_settings};
 
 /// The request limit in bytes that Azure Event Hubs documents. Its broker settings cannot be queried.
 const EVENT_HUBS: u64 = 1_046_528;
@@ -16,16 +16,16 @@ const EVENT_HUBS: u64 = 1_046_528;
 const FRAME: u64 = 64;
 
 /// Reads the brokers' request limit in bytes; `None` if the broker does not tell. This call blocks.
-pub(super) fn read_request_limit(admin: &Admin, kafka: &config::Kafka, broker: i32) -> Option<u64> {
+pub(super) fn read_request_limit(admin: &KafkaAdmin, kafka: &config::KafkaConfig, broker: i32) -> Option<u64> {
     find_request_limit(admin.service(), kafka, || {
-        fetch_settings(admin, SettingsOf::Broker, broker).unwrap_or_default()
+        fetch_settings(admin, SettingsResource::Broker, broker).unwrap_or_default()
     })
 }
 
 /// Like [`read_request_limit`]. It calls `broker_settings` only for a service that can be asked.
 pub(super) fn find_request_limit(
     service: KafkaService,
-    kafka: &config::Kafka,
+    kafka: &config::KafkaConfig,
     broker_settings: impl FnOnce() -> KafkaSettings,
 ) -> Option<u64> {
     documented_request_limit(service, client_setting(kafka, &["message.max.bytes"]))
@@ -39,7 +39,7 @@ fn documented_request_limit(service: KafkaService, stated: Option<&str>) -> Opti
 }
 
 /// The largest batch for this topic that fits into a request of `limit` bytes.
-pub(super) fn max_batch_bytes(limit: u64, kafka: &config::Kafka, topic: &str) -> u64 {
+pub(super) fn max_batch_bytes(limit: u64, kafka: &config::KafkaConfig, topic: &str) -> u64 {
     let client_id = client_setting(kafka, &["client.id"]).unwrap_or_default();
     let names = topic.len() + client_id.len() + kafka.transactional_id.len();
     limit.saturating_sub(FRAME + names as u64).max(1)

@@ -23,7 +23,7 @@ pub(super) enum SizeVerdict {
 }
 
 /// The measurement of the compressed size of a record that `send` handed back.
-enum Measurement {
+enum SizeMeasurement {
     Running { plain: u64, task: JoinHandle<(u64, u64)> },
     Done { plain: u64, compressed: (u64, u64) },
 }
@@ -33,11 +33,11 @@ pub(super) struct SizeChecker {
     codec: Option<Codec>,
     /// The limit that `client_conf` gives librdkafka itself.
     client_limit: u64,
-    measurement: Option<Measurement>,
+    measurement: Option<SizeMeasurement>,
 }
 
 impl SizeChecker {
-    pub(super) fn new(kafka: &config::Kafka) -> Self {
+    pub(super) fn new(kafka: &config::KafkaConfig) -> Self {
         let client_limit = client_setting(kafka, &["message.max.bytes"]).and_then(|bytes| bytes.parse().ok());
         Self {
             codec: Codec::from_config(kafka),
@@ -109,28 +109,28 @@ impl SizeChecker {
 
     /// Waits until a running measurement is done. Cancel safe.
     pub(super) async fn wait_for_compressed_size(&mut self) {
-        if let Some(Measurement::Running { plain, task }) = &mut self.measurement {
+        if let Some(SizeMeasurement::Running { plain, task }) = &mut self.measurement {
             let plain = *plain;
             let compressed = task.await.unwrap_or((0, plain));
-            self.measurement = Some(Measurement::Done { plain, compressed });
+            self.measurement = Some(SizeMeasurement::Done { plain, compressed });
         }
     }
 }
 
 /// Returns `None` if it has started a measurement on another thread.
 fn measure_compressed_size(
-    measurement: &mut Option<Measurement>,
+    measurement: &mut Option<SizeMeasurement>,
     codec: Codec,
     record: &Record,
     plain: u64,
 ) -> Option<(u64, u64)> {
     match measurement.take() {
-        Some(Measurement::Done { plain: of, compressed }) if of == plain => Some(compressed),
+        Some(SizeMeasurement::Done { plain: of, compressed }) if of == plain => Some(compressed),
         _ if plain <= QUICK_TO_COMPRESS => Some(codec.estimate_batch_len_range(record)),
         _ => {
             let record = record.clone();
             let task = tokio::task::spawn_blocking(move || codec.estimate_batch_len_range(&record));
-            *measurement = Some(Measurement::Running { plain, task });
+            *measurement = Some(SizeMeasurement::Running { plain, task });
             None
         }
     }

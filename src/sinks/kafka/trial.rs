@@ -10,16 +10,16 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::KafkaSink;
 use super::producer::{ProducerSettings, SharedProducer};
-use super::reports::Reports;
+use super::reports::DeliveryReportQueue;
 use super::size::single_record_batch_len;
 use crate::clients::kafka::native::topic_handle::TopicHandle;
-use crate::model::acks::{AckBoard, Acks};
+use crate::model::acks::{Acks, SharedAckState};
 use crate::model::delivery::DeliveryError;
 use crate::model::record::Record;
 use crate::sinks::SinkError;
 
 /// The doubtful record that `send` handed back.
-pub(super) struct Trial {
+pub(super) struct TrialSend {
     pub(super) record: Record,
     pub(super) stage: TrialStage,
 }
@@ -33,7 +33,7 @@ pub(super) enum TrialStage {
 }
 
 pub(super) struct TrialProducer {
-    reports: Reports,
+    reports: DeliveryReportQueue,
     producer: SharedProducer,
     /// Takes the reports in place of the relay.
     acks: Acks,
@@ -42,7 +42,7 @@ pub(super) struct TrialProducer {
 
 impl TrialProducer {
     fn new(sink: &KafkaSink) -> Result<Self, SinkError> {
-        let acks = Acks(Arc::new(AckBoard::new(1, false)));
+        let acks = Acks(Arc::new(SharedAckState::new(1, false)));
         let settings = ProducerSettings {
             survives_refusals: true,
             // The sink has checked the partition. Only this producer's metadata can lack it.

@@ -21,7 +21,7 @@ impl<C> SharedConnection<C> {
         &self,
         is_open: impl Fn(&C) -> bool,
         connect: impl Future<Output = Result<C, E>>,
-    ) -> Result<Lease<'_, C>, E> {
+    ) -> Result<ConnectionLease<'_, C>, E> {
         let cell = {
             let mut current = self.0.lock().unwrap_or_else(PoisonError::into_inner);
             if current.get().is_some_and(|connection| !is_open(connection)) {
@@ -30,7 +30,7 @@ impl<C> SharedConnection<C> {
             Arc::clone(&current)
         };
         cell.get_or_try_init(|| Box::pin(connect)).await?;
-        Ok(Lease {
+        Ok(ConnectionLease {
             shared: self,
             cell,
             is_sound: false,
@@ -38,22 +38,22 @@ impl<C> SharedConnection<C> {
     }
 }
 
-/// One attempt's use of the connection. Unless [`Lease::keep_connection`] is called, the next attempt gets a new connection. So an
+/// One attempt's use of the connection. Unless [`ConnectionLease::keep_connection`] is called, the next attempt gets a new connection. So an
 /// attempt that times out also gives up its connection.
 #[derive(Debug)]
-pub(super) struct Lease<'a, C> {
+pub(super) struct ConnectionLease<'a, C> {
     shared: &'a SharedConnection<C>,
     cell: Arc<OnceCell<C>>,
     is_sound: bool,
 }
 
-impl<C> Lease<'_, C> {
+impl<C> ConnectionLease<'_, C> {
     pub(super) fn keep_connection(mut self) {
         self.is_sound = true;
     }
 }
 
-impl<C> Deref for Lease<'_, C> {
+impl<C> Deref for ConnectionLease<'_, C> {
     type Target = C;
 
     fn deref(&self) -> &C {
@@ -61,7 +61,7 @@ impl<C> Deref for Lease<'_, C> {
     }
 }
 
-impl<C> Drop for Lease<'_, C> {
+impl<C> Drop for ConnectionLease<'_, C> {
     fn drop(&mut self) {
         if !self.is_sound {
             let mut current = self.shared.0.lock().unwrap_or_else(PoisonError::into_inner);

@@ -13,13 +13,13 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::engine::{BatchLimits, BatchTopics, Concurrency, EngineSettings, EngineSink, RecordsPerKey};
+use super::engine::{BatchLimits, BatchTopics, ConcurrencyLimit, EngineSettings, EngineSink, RecordsPerKey};
 use crate::config::{AwsService, Pipeline, QueueConfig, QueueTarget};
 use crate::model::acks::Acks;
-use crate::model::report::finding::{Finding, Verdict};
+use crate::model::report::finding::{Finding, FindingLevel};
 use crate::status::PipelineStatus;
 
-pub(super) use redis::{AgedStreams, RedisTransactionParts, RedisTransactions};
+pub(super) use redis::{RedisTransactionParts, RedisTransactions, StreamsToTrim};
 
 /// The size limit for a batch. A larger record is sent alone, so that its refusal concerns no other record.
 const BATCH_BYTES: u64 = 1 << 20;
@@ -29,7 +29,7 @@ const ONE_TOPIC: BatchTopics = BatchTopics::One { look_ahead: 1000 };
 const CHECK: Duration = Duration::from_secs(30);
 
 /// Creates a sink that delivers at least once. Must be called within a Tokio runtime.
-pub(super) fn start(config: &QueueConfig, aged: &AgedStreams, acks: Acks, status: Arc<PipelineStatus>) -> EngineSink {
+pub(super) fn start(config: &QueueConfig, aged: &StreamsToTrim, acks: Acks, status: Arc<PipelineStatus>) -> EngineSink {
     let settings = |bytes, topics, per_key| EngineSettings {
         limits: BatchLimits {
             events: config.sending.batch_size,
@@ -37,7 +37,7 @@ pub(super) fn start(config: &QueueConfig, aged: &AgedStreams, acks: Acks, status
             topics,
             per_key,
         },
-        concurrency: Concurrency::fixed(config.sending.concurrency),
+        concurrency: ConcurrencyLimit::fixed(config.sending.concurrency),
         retry: config.sending.retry,
     };
     match &config.target {
@@ -109,7 +109,7 @@ pub(super) async fn check_risks(config: &QueueConfig, pipeline: &Pipeline) -> Ve
         QueueTarget::Aws(aws) if aws.service == AwsService::Sqs => Vec::from_iter(overtaking_warning(config)),
         _ => preflight(config, pipeline, &pipeline.literal_topics()).await,
     };
-    findings.retain(|finding| finding.verdict == Verdict::Warning);
+    findings.retain(|finding| finding.verdict == FindingLevel::Warning);
     findings
 }
 

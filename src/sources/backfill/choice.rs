@@ -7,11 +7,11 @@ use crate::config::ExistingRows;
 use crate::model::position::{BackfillPosition, BackfillScope, Position};
 use crate::model::row::NameCase;
 use crate::model::scope::Scope;
-use crate::sources::OperatorWord;
+use crate::sources::RecoveryOverride;
 
 /// The decision of one start about the rows that the tables already have.
 #[derive(Debug)]
-pub(in crate::sources) struct OldRows {
+pub(in crate::sources) struct ExistingRowsDecision {
     plan: Arc<BackfillPlan>,
     /// The backfill that the checkpoint is in.
     pub(super) resumed: Option<BackfillPosition>,
@@ -20,14 +20,14 @@ pub(in crate::sources) struct OldRows {
     is_backfill_due: bool,
 }
 
-impl OldRows {
+impl ExistingRowsDecision {
     pub(in crate::sources) fn new(
         plan: &Arc<BackfillPlan>,
         checkpoint: Option<&Position>,
-        word: OperatorWord,
+        word: RecoveryOverride,
         is_past_backfill: bool,
     ) -> Self {
-        let checkpoint = checkpoint.filter(|_| word != OperatorWord::FromSlot);
+        let checkpoint = checkpoint.filter(|_| word != RecoveryOverride::FromSlot);
         let resumed = checkpoint.and_then(Position::backfill).cloned();
         let earlier = match (checkpoint, &resumed) {
             (None, _) => (!is_past_backfill).then(Scope::default),

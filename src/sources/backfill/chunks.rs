@@ -6,10 +6,10 @@ use std::sync::Arc;
 use super::inserted::row_identity;
 use super::keys::RowKey;
 use super::plan::PlannedTable;
-use crate::model::event::{Change, Flaw, Operation, Origin, Oversized, RowChange};
-use crate::model::row::{ColumnKind, Row, Value};
+use crate::model::event::{Change, ChangeOrigin, Operation, OversizedChange, RowChange, UnreadableReason};
+use crate::model::row::{CellValue, ColumnKind, Row};
 use crate::sources::SourceError;
-use crate::sources::table_access::{Cells, TableConnection, TableDescription};
+use crate::sources::table_access::{QueryRow, TableConnection, TableDescription};
 
 /// The size that a chunk aims at.
 const CHUNK_BYTES: usize = 4 << 20;
@@ -28,14 +28,14 @@ pub(super) struct SnapshotRow {
 }
 
 /// The reader of one table.
-pub(super) struct Chunks<'a> {
+pub(super) struct ChunkReader<'a> {
     planned: &'a PlannedTable,
     max_row_bytes: u64,
     /// The number of rows to ask for. It adapts to the size of the rows.
     limit: usize,
 }
 
-impl<'a> Chunks<'a> {
+impl<'a> ChunkReader<'a> {
     pub(super) fn new(planned: &'a PlannedTable, max_row_bytes: u64) -> Self {
         Self {
             planned,
@@ -60,9 +60,9 @@ impl<'a> Chunks<'a> {
         );
         let (mut kept, mut bytes, mut filled) = (BTreeMap::new(), 0, Ok(()));
         let size = |row: &Row| row.values.len() * CELL_BYTES + row.byte_len();
-        let mut take = |cells: Cells| {
+        let mut take = |cells: QueryRow| {
             let mut row = Row {
-                values: vec![Value::Absent; all.len()],
+                values: vec![CellValue::Absent; all.len()],
             };
             if filled.is_ok() {
                 filled = table.fill_row(&mut row.values, &all, cells);
@@ -111,24 +111,24 @@ impl<'a> Chunks<'a> {
 pub(super) fn row_to_change(table: &TableDescription, mut row: Row, max_row_bytes: u64) -> Change {
     let bytes = row.byte_len() as u64;
     if bytes > max_row_bytes {
-        return Change::Oversized(Oversized {
-            origin: Origin::Table(table.name.to_string()),
+        return Change::Oversized(OversizedChange {
+            origin: ChangeOrigin::Table(table.name.to_string()),
             bytes,
             limit: max_row_bytes,
-            outline: Some(Oversized::partial_insert(&table.table, row.values)),
+            outline: Some(OversizedChange::partial_insert(&table.table, row.values)),
         });
     }
     let mut flaws = Vec::new();
     for (value, column) in row.values.iter_mut().zip(&table.table.columns) {
         let fault = match value {
-            Value::Text(text) if str::from_utf8(text).is_err() => {
-                *value = Value::Bytes(text.clone());
+            CellValue::Text(text) if str::from_utf8(text).is_err() => {
+                *value = CellValue::Bytes(text.clone());
                 "is not UTF-8"
             }
-            Value::Bytes(_) if column.kind != ColumnKind::Binary => "is not valid in its character set",
+            CellValue::Bytes(_) if column.kind != ColumnKind::Binary => "is not valid in its character set",
             _ => continue,
         };
-        flaws.push(Flaw {
+        flaws.push(UnreadableReason {
             reason: format!(
                 "column `{}` {fault}. Remedy: fix the application that writes it",
                 column.name
@@ -142,5 +142,5 @@ pub(super) fn row_to_change(table: &TableDescription, mut row: Row, max_row_byte
         before: None,
         after: Some(row),
     });
-    flaws.into_iter().fold(change, Change::with_flaw)
+    flaws.into_iter().fold(change, Change::with_unreadable_reason)
 }

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::{BackfillPlan, OldRows};
+use super::{BackfillPlan, ExistingRowsDecision};
 use crate::model::batch::LogBatch;
 use crate::model::position::{BackfillPosition, BackfillScope, Position};
-use crate::sources::{BatchSender, Claim, LogChannel, OperatorWord};
+use crate::sources::{BatchSender, LogChannel, RecoveryOverride, StartPositionSource};
 
 /// The request to divert a connection's batches, if a backfill is due.
 #[derive(Debug)]
-pub struct Diversion {
+pub struct DivertRequest {
     pub(in crate::sources) plan: Arc<BackfillPlan>,
     to: oneshot::Sender<StartOutcome>,
 }
@@ -21,14 +21,14 @@ pub struct Diversion {
 /// What the start of a stream means for the rows that the tables already have.
 #[derive(Debug)]
 pub(super) enum StartOutcome {
-    Backfill(Box<Diverted>),
+    Backfill(Box<DivertedChannels>),
     /// A first start leaves the rows out, and the pipeline file has not asked for that.
     RowsLeftOut,
 }
 
 /// The channels on both sides of a backfill.
 #[derive(Debug)]
-pub(super) struct Diverted {
+pub(super) struct DivertedChannels {
     /// The pipeline's own channel.
     pub(super) log: LogChannel,
     pub(super) stream: DivertedStream,
@@ -37,7 +37,7 @@ pub(super) struct Diverted {
     pub(super) position: BackfillPosition,
     /// The tables that were added to the pipeline file during this backfill. They get the next one.
     pub(super) next: Option<Arc<BackfillScope>>,
-    pub(super) word: OperatorWord,
+    pub(super) word: RecoveryOverride,
 }
 
 /// The batches of the source's connection.
@@ -48,7 +48,7 @@ pub(super) struct DivertedStream {
     _confirmed: watch::Sender<Option<Position>>,
 }
 
-impl Diversion {
+impl DivertRequest {
     pub(super) fn new(plan: Arc<BackfillPlan>) -> (Self, oneshot::Receiver<StartOutcome>) {
         let (to, diverted) = oneshot::channel();
         (Self { plan, to }, diverted)
@@ -59,13 +59,13 @@ impl Diversion {
         self,
         log: &mut LogChannel,
         start: &Position,
-        word: OperatorWord,
+        word: RecoveryOverride,
     ) -> bool {
         let is_past_backfill = start.read_by().is_some_and(|read_by| read_by.is_past_backfill);
         if is_past_backfill && log.batches.last_sent_position().is_none() {
             tracing::info!("an earlier run was past the backfill; to backfill again, start once with --from-slot");
         }
-        let old_rows = OldRows::new(&self.plan, log.batches.last_sent_position(), word, is_past_backfill);
+        let old_rows = ExistingRowsDecision::new(&self.plan, log.batches.last_sent_position(), word, is_past_backfill);
         let mut next = old_rows.next_backfill().cloned().map(Arc::new);
         let position = match old_rows.resumed {
             // The start may differ from the saved position after a fail-over or an accepted gap.
@@ -93,13 +93,13 @@ impl Diversion {
             batches: to_backfill,
             confirmed,
             stop: stop.clone(),
-            claim: Claim::Known {
+            claim: StartPositionSource::Known {
                 shared: log.may_have_stale_checkpoint(),
             },
             view: log.view.clone(),
             diversion: None,
         };
-        let diverted = Diverted {
+        let diverted = DivertedChannels {
             log: mem::replace(log, to_backfill),
             stream: DivertedStream {
                 batches,

@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 use crate::model::batch::LogBatch;
 use crate::model::event::Change;
 use crate::model::position::RowIdentity;
-use crate::model::row::Value;
+use crate::model::row::CellValue;
 use crate::sources::table_access::{TableDescription, TableError, open_temporary_database};
 
 #[derive(Debug)]
@@ -58,10 +58,10 @@ fn inserted_row_identity(change: &Change, tables: &[&TableDescription]) -> Optio
 }
 
 /// The identity of the row with this primary key. Event ids are derived from it, so it must never change.
-pub(super) fn row_identity<'a>(table: &TableDescription, key: impl IntoIterator<Item = &'a Value>) -> RowIdentity {
+pub(super) fn row_identity<'a>(table: &TableDescription, key: impl IntoIterator<Item = &'a CellValue>) -> RowIdentity {
     let mut hash = Sha256::new_with_prefix(table.name.as_bytes());
     for value in key {
-        if let Value::Text(bytes) | Value::Bytes(bytes) = value {
+        if let CellValue::Text(bytes) | CellValue::Bytes(bytes) = value {
             hash.update((bytes.len() as u64).to_be_bytes());
             hash.update(bytes);
         }

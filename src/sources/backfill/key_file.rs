@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use rusqlite::{Connection, params_from_iter};
 
-use crate::sources::table_access::{Cells, TableError};
+use crate::sources::table_access::{QueryRow, TableError};
 
 pub(super) struct KeyFile {
     database: Connection,
@@ -30,7 +30,7 @@ impl KeyFile {
         })
     }
 
-    pub(super) fn append(&mut self, cells: &Cells) -> Result<(), TableError> {
+    pub(super) fn append(&mut self, cells: &QueryRow) -> Result<(), TableError> {
         let mut insert = self.database.prepare_cached(&self.insert)?;
         insert.execute(params_from_iter(cells.iter().map(Option::as_deref)))?;
         Ok(())
@@ -43,7 +43,7 @@ impl KeyFile {
     }
 
     /// Passes on the next rows, `most` at most. They stay the next rows until [`Self::skip_rows`] is called.
-    pub(super) fn peek_rows(&self, most: usize, mut take: impl FnMut(Cells)) -> Result<(), TableError> {
+    pub(super) fn peek_rows(&self, most: usize, mut take: impl FnMut(QueryRow)) -> Result<(), TableError> {
         // SQLite numbers the rows from 1.
         let mut select = self
             .database
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_come_back_unchanged_and_in_order_until_they_are_skipped() {
+    fn the_key_file_returns_rows_unchanged_and_in_order_until_they_are_skipped() {
         let cells: [Option<&[u8]>; 4] = [Some(b"010"), Some(b""), None, Some(b"\xFF\0")];
         let rows = cells.map(|cell| vec![cell.map(Bytes::from_static)]);
         let mut file = KeyFile::create(1).unwrap();

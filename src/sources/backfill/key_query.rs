@@ -8,7 +8,7 @@ use super::key_file::KeyFile;
 use super::plan::PlannedTable;
 use crate::model::report::error_text::error_chain;
 use crate::sources::SourceError;
-use crate::sources::table_access::{Cells, PlannedSort, TableConnection};
+use crate::sources::table_access::{PlannedSort, QueryRow, TableConnection};
 
 /// The number of keys in one page. A larger group of rows with the same time is sorted in parts.
 pub(super) const PAGE_ROWS: usize = 16_384;
@@ -47,7 +47,7 @@ impl<'a> KeyQuery<'a> {
         &mut self,
         connection: &mut TableConnection,
         after: &[String],
-        take: &mut (dyn FnMut(Cells) + Send),
+        take: &mut (dyn FnMut(QueryRow) + Send),
     ) -> Result<(), SourceError> {
         let PlannedTable { table, order, .. } = self.planned;
         let all_keys = format!(
@@ -97,7 +97,7 @@ impl<'a> KeyQuery<'a> {
         connection.release_table_locks(table).await?;
         tracing::info!(table = &*table.name, "the server sorts the table's remaining keys");
         let mut file = KeyFile::create(order.columns.len() + self.more.len());
-        let mut append = |cells: Cells| {
+        let mut append = |cells: QueryRow| {
             // An error drops the file at once, because the checkpoint may need the same disk.
             if let Ok(Err(error)) = file.as_mut().map(|file| file.append(&cells)) {
                 file = Err(error);

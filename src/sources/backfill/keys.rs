@@ -11,9 +11,9 @@ use super::inserted::row_identity;
 use super::key_query::{KeyQuery, PAGE_ROWS};
 use super::plan::PlannedTable;
 use crate::model::position::{RowIdentity, TableCursor, TiedRows};
-use crate::model::row::Value;
+use crate::model::row::CellValue;
 use crate::sources::SourceError;
-use crate::sources::table_access::{Cells, Dialect, TableConnection, TableError};
+use crate::sources::table_access::{QueryRow, SqlDialect, TableConnection, TableError};
 
 /// The age of a row's transaction, the number of its statement there, and the row's place in its file.
 const WRITTEN: [&str; 3] = [
@@ -65,7 +65,7 @@ impl<'a> KeyPages<'a> {
         let telling = planned
             .order
             .telling
-            .filter(|_| planned.table.dialect == Dialect::Postgres);
+            .filter(|_| planned.table.dialect == SqlDialect::Postgres);
         Self {
             planned,
             query: KeyQuery::new(planned, if telling.is_some() { &WRITTEN } else { &[] }),
@@ -86,7 +86,7 @@ impl<'a> KeyPages<'a> {
             return Ok(None);
         }
         let (planned, telling) = (self.planned, self.telling);
-        let (mut rows, mut values) = (Vec::new(), vec![Value::Absent; planned.table.columns.len()]);
+        let (mut rows, mut values) = (Vec::new(), vec![CellValue::Absent; planned.table.columns.len()]);
         let mut take = |cells| rows.push(Self::parse_sorted_row(planned, cells, &mut values));
         self.query
             .for_each_row_of_page(connection, &self.after, &mut take)
@@ -119,8 +119,8 @@ impl<'a> KeyPages<'a> {
 
     fn parse_sorted_row(
         planned: &PlannedTable,
-        mut cells: Cells,
-        values: &mut [Value],
+        mut cells: QueryRow,
+        values: &mut [CellValue],
     ) -> Result<SortedRow, TableError> {
         let PlannedTable { table, order, .. } = planned;
         let mut written = [0; 3];

@@ -30,14 +30,14 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use super::table_access::TableError;
-use super::{LogChannel, OperatorWord, SourceError, SourceOptions};
+use super::{LogChannel, RecoveryOverride, SourceError, SourceOptions};
 use crate::model::batch::LogBatch;
 use crate::model::position::{BackfillPosition, Position};
 use crate::model::skip::SkipCounts;
 
-pub(super) use choice::OldRows;
-pub use diversion::Diversion;
-use diversion::{Diverted, StartOutcome};
+pub(super) use choice::ExistingRowsDecision;
+pub use diversion::DivertRequest;
+use diversion::{DivertedChannels, StartOutcome};
 pub(crate) use plan::{BackfillPlan, BackfillPurpose};
 pub(crate) use preflight::check_new_tables;
 pub(crate) use replay::RowReplay;
@@ -61,7 +61,7 @@ pub(crate) struct BackfillEnd {
 impl Backfill {
     /// Makes the source's next connection divert its batches if a backfill is due.
     pub(crate) fn install_diversion(plan: &Arc<BackfillPlan>, options: SourceOptions, log: &mut LogChannel) -> Self {
-        let (diversion, diverted) = Diversion::new(Arc::clone(plan));
+        let (diversion, diverted) = DivertRequest::new(Arc::clone(plan));
         log.diversion = Some(diversion);
         Self {
             plan: Arc::clone(plan),
@@ -119,7 +119,7 @@ impl BackfillEnd {
 /// Hands over the remaining rows, and then the log's position. Returns false if the source's stream ended first.
 async fn send_rows_and_position(
     plan: &BackfillPlan,
-    diverted: &mut Diverted,
+    diverted: &mut DivertedChannels,
     stall_timeout: Duration,
 ) -> Result<bool, SourceError> {
     let is_abandoned = plan.backfill_settings().is_none() && plan.row_replay().is_none();
@@ -159,10 +159,10 @@ async fn send_rows_and_position(
         .is_some())
 }
 
-impl Diverted {
+impl DivertedChannels {
     /// Returns the error, unless the operator has accepted that rows are missing.
     fn require_gap_accepted(&self, gap: TableError) -> Result<(), TableError> {
-        if self.word != OperatorWord::AcceptGap {
+        if self.word != RecoveryOverride::AcceptGap {
             return Err(gap);
         }
         tracing::warn!(

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use super::key_query::PAGE_ROWS;
 use crate::config::TableFields;
 use crate::config::pipeline::find_column;
-use crate::model::event::Selection;
+use crate::model::event::SelectedAs;
 use crate::sources::SourceError;
-use crate::sources::table_access::{ColumnUse, Dialect, TableConnection, TableDescription, TableError};
+use crate::sources::table_access::{ColumnUse, SqlDialect, TableConnection, TableDescription, TableError};
 
 /// The most rows that are searched for a doubtful order.
 const MOST_SEARCHED: u64 = 1_000_000;
@@ -34,7 +34,7 @@ impl RowOrder {
                 .copied()
                 .collect::<Vec<_>>(),
         );
-        let has_ties = table.selection == Selection::Outbox && !has_counter && !rest.is_empty();
+        let has_ties = table.selection == SelectedAs::Outbox && !has_counter && !rest.is_empty();
         columns.extend(rest);
         table.require_sortable_columns(&columns)?;
         Ok(Self {
@@ -52,7 +52,7 @@ impl RowOrder {
         wanted: &str,
     ) -> Result<Self, SourceError> {
         let counter = (0..table.columns.len()).find(|at| is_counter_column(table, *at));
-        let mut best = counter.or(time).filter(|_| table.selection == Selection::Outbox);
+        let mut best = counter.or(time).filter(|_| table.selection == SelectedAs::Outbox);
         if let Some(at) = best.filter(|at| !table.key.contains(at) && (counter.is_some() || table.has_integer_key())) {
             let with_null = format!("{wanted} AND {} IS NULL", table.columns[at].quoted);
             if connection.count_up_to(table, &with_null, 1).await? > 0 {
@@ -98,7 +98,7 @@ impl RowOrder {
         // The rows of one statement may fill gaps in earlier pages, so their order is known only within a page.
         // A DELETE overwrites a row's statement number, even if it is rolled back. `xmax` shows that.
         let (writer, is_unknown) = match table.dialect {
-            Dialect::Postgres => (
+            SqlDialect::Postgres => (
                 "concat(tableoid, ' ', xmin, ' ', xmax) AS x, cmin::text AS c, (ctid::text::point)[0] AS p",
                 format!(
                     "min(x) <> max(x) OR count(DISTINCT c) < count(DISTINCT (c, p)) OR \
@@ -106,7 +106,7 @@ impl RowOrder {
                      pg_stat_get_tuples_updated(split_part(min(x), ' ', 1)::oid) > 0"
                 ),
             ),
-            Dialect::Mysql => ("0 AS x", "TRUE".to_owned()),
+            SqlDialect::Mysql => ("0 AS x", "TRUE".to_owned()),
         };
         let statement = format!(
             "SELECT {counted} FROM (SELECT a, count(*) AS n, {is_unknown} AS is_unknown FROM \

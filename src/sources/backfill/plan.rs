@@ -2,9 +2,9 @@
 
 use super::order::RowOrder;
 use super::replay::RowReplay;
-use super::seal::{self, CursorSeal};
-use crate::config::{Backfill, NamePattern, Pipeline, SourceConfig};
-use crate::model::event::Selection;
+use super::seal::{self, CursorCipher};
+use crate::config::{BackfillConfig, NamePattern, Pipeline, SourceConfig};
+use crate::model::event::SelectedAs;
 use crate::model::position::{BackfillScope, TableCursor, TiedRows};
 use crate::sources::SourceError;
 use crate::sources::table_access::{TableConnection, TableDescription, TableError, TimeColumn, join_with_and};
@@ -37,7 +37,7 @@ pub(super) struct PlannedTable {
     pub(super) time: Option<TimeColumn>,
     /// Whether a mask hides a column of the order.
     pub(super) is_masked: bool,
-    pub(super) seal: Option<CursorSeal>,
+    pub(super) seal: Option<CursorCipher>,
     /// The values of the last row that an earlier snapshot has done; empty at the start of the table.
     pub(super) after: Vec<String>,
     pub(super) tied: Option<TiedRows>,
@@ -98,7 +98,7 @@ pub(super) fn pattern_matches_table(pattern: &NamePattern, stored: &TableDescrip
 
 impl BackfillPlan {
     /// The pipeline file's settings; `None` if it asks for no backfill.
-    pub(super) fn backfill_settings(&self) -> Option<&Backfill> {
+    pub(super) fn backfill_settings(&self) -> Option<&BackfillConfig> {
         match &self.purpose {
             BackfillPurpose::Pipeline(pipeline) => pipeline.backfill.as_ref(),
             BackfillPurpose::None | BackfillPurpose::Replay(_) => None,
@@ -107,7 +107,7 @@ impl BackfillPlan {
 
     /// A checksum of the settings that choose the rows.
     pub(super) fn selection_checksum(&self) -> Option<u32> {
-        let Backfill { tables, condition, .. } = self.backfill_settings()?;
+        let BackfillConfig { tables, condition, .. } = self.backfill_settings()?;
         let texts: Vec<&str> = tables
             .iter()
             .map(NamePattern::as_str)
@@ -158,7 +158,7 @@ impl BackfillPlan {
                     scope.includes_table(stored.table.name_case, &stored.table.schema, &stored.table.name)
                 })
                 && cursor.is_none_or(|cursor| stored.name >= cursor.table)
-                && (self.row_replay().is_none() || stored.selection == Selection::Outbox)
+                && (self.row_replay().is_none() || stored.selection == SelectedAs::Outbox)
         });
         let mut planned = Vec::new();
         for table in tables {
@@ -208,7 +208,7 @@ impl BackfillPlan {
         };
         let mut planned = PlannedTable {
             is_masked: seal::is_masked(processors, &table.table, &order.names),
-            seal: CursorSeal::new(processors),
+            seal: CursorCipher::new(processors),
             time: time.filter(|_| self.row_replay().is_some()),
             after: Vec::new(),
             tied: None,

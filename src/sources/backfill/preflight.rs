@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use super::OldRows;
+use super::ExistingRowsDecision;
 use super::plan::{BackfillPlan, BackfillPurpose, PlannedTable};
 use crate::config::Pipeline;
-use crate::model::event::Selection;
+use crate::model::event::SelectedAs;
 use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
 use crate::model::report::finding::Finding;
 use crate::sources::table_access::{TableConnection, TableDescription};
-use crate::sources::{OperatorWord, SourceError};
+use crate::sources::{RecoveryOverride, SourceError};
 
 const BACKFILL: &str = "backfill";
 const EXISTING: &str = "existing rows";
@@ -27,7 +27,7 @@ pub(crate) async fn check_new_tables(pipeline: &Pipeline, checkpoint: Option<&Po
         source,
         purpose: BackfillPurpose::Pipeline(Box::new(pipeline.clone())),
     });
-    let old_rows = OldRows::new(&plan, checkpoint, OperatorWord::Nothing, false);
+    let old_rows = ExistingRowsDecision::new(&plan, checkpoint, RecoveryOverride::Nothing, false);
     let resumed = old_rows.resumed.iter().filter(|_| plan.backfill_settings().is_some());
     let resumed = resumed.map(|position| (position.scope.as_deref(), position.after.as_ref()));
     let backfills: Vec<_> = resumed
@@ -107,7 +107,7 @@ async fn check_backfill(
 async fn check_existing_rows(
     connection: &mut TableConnection,
     stored: &TableDescription,
-    old_rows: &OldRows,
+    old_rows: &ExistingRowsDecision,
     is_copied: bool,
 ) -> Option<Finding> {
     let (table, name) = (&stored.table, &stored.name);
@@ -121,7 +121,7 @@ async fn check_existing_rows(
     Some(match (is_copied, is_new) {
         (true, true) => Finding::warning(EXISTING, format!("{published}; `existing_rows: skip` leaves them out")),
         (true, false) => Finding::good(EXISTING, published),
-        (false, _) if stored.selection == Selection::Outbox && old_rows.is_left_to_default() => Finding::warning(
+        (false, _) if stored.selection == SelectedAs::Outbox && old_rows.is_left_to_default() => Finding::warning(
             EXISTING,
             format!(
                 "`{name}` has {rows}; those from before the start position will not be sent. Remedy: if they still \

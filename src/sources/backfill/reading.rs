@@ -7,18 +7,18 @@ use std::time::Duration;
 use jiff::Timestamp;
 use tokio::time::{Instant, timeout};
 
-use super::chunks::{Chunks, SnapshotRow};
-use super::diversion::Diverted;
+use super::chunks::{ChunkReader, SnapshotRow};
+use super::diversion::DivertedChannels;
 use super::inserted::InsertedRows;
 use super::keys::KeyPages;
 use super::plan::{BackfillPlan, PlannedTable};
-use super::snapshot::Snapshot;
+use super::snapshot::BackfillSnapshot;
 use super::{empty_batch, wrap_backfill_position};
 use crate::model::batch::LogBatch;
 use crate::model::event::ChangeEvent;
 use crate::model::position::{BackfillPosition, BackfilledRow, EventPosition, Position};
 use crate::sources::table_access::{TableConnection, TableError};
-use crate::sources::{BatchSender, Recovery, SourceError};
+use crate::sources::{BatchSender, RecoveryAction, SourceError};
 
 const BATCH_EVENTS: usize = 1024;
 /// The time between two log lines about the progress.
@@ -27,10 +27,10 @@ const REPORT: Duration = Duration::from_secs(30);
 /// Hands over the rows after the diverted position. Returns false if the source's stream ended first.
 pub(super) async fn send_remaining_rows(
     plan: &BackfillPlan,
-    diverted: &mut Diverted,
+    diverted: &mut DivertedChannels,
     stall_timeout: Duration,
 ) -> Result<bool, SourceError> {
-    let Diverted {
+    let DivertedChannels {
         log, stream, position, ..
     } = diverted;
     // The log's position is saved before anything else, as at every first start.
@@ -40,8 +40,8 @@ pub(super) async fn send_remaining_rows(
     if start.is_some() {
         return Ok(false);
     }
-    let mut snapshot = Box::pin(Snapshot::take(plan, diverted)).await?;
-    let Diverted {
+    let mut snapshot = Box::pin(BackfillSnapshot::take(plan, diverted)).await?;
+    let DivertedChannels {
         log, stream, position, ..
     } = diverted;
     let Some(inserted) = snapshot.read_inserted_rows(stream, position).await? else {
@@ -103,7 +103,7 @@ struct RowSender<'a> {
 }
 
 impl RowSender<'_> {
-    async fn send_all(mut self, mut snapshot: Snapshot) -> Result<(), SourceError> {
+    async fn send_all(mut self, mut snapshot: BackfillSnapshot) -> Result<(), SourceError> {
         let tables: Vec<_> = snapshot.tables.iter().map(|planned| &planned.table).collect();
         let watch = snapshot.connection.open_snapshot_lock_watch(&tables).await?;
         // If the watch ends the sending, a batch that was not handed over stays here.
@@ -118,7 +118,11 @@ impl RowSender<'_> {
         sent
     }
 
-    async fn send_tables(&mut self, snapshot: &mut Snapshot, unsent: &mut Option<LogBatch>) -> Result<(), SourceError> {
+    async fn send_tables(
+        &mut self,
+        snapshot: &mut BackfillSnapshot,
+        unsent: &mut Option<LogBatch>,
+    ) -> Result<(), SourceError> {
         let counts = snapshot.count_remaining_rows().await?;
         if self.position.total.is_none() {
             let total = self.position.rows + counts.iter().sum::<u64>();
@@ -132,7 +136,7 @@ impl RowSender<'_> {
         for (planned, counted) in snapshot.tables.iter().zip(counts) {
             let read = match self.send_table(&mut snapshot.connection, planned, unsent).await {
                 // A migration may have changed the table. If the error remains, the next snapshot fails at once.
-                Err(error) if error.recovery() == Recovery::Halt && self.position.rows > first => {
+                Err(error) if error.recovery() == RecoveryAction::Halt && self.position.rows > first => {
                     return Err(TableError::Interrupted(Box::new(error)).into());
                 }
                 read => read?,
@@ -159,7 +163,7 @@ impl RowSender<'_> {
     ) -> Result<u64, SourceError> {
         let (mut pages, mut chunks) = (
             KeyPages::new(planned),
-            Chunks::new(planned, self.plan.source.max_message_bytes()),
+            ChunkReader::new(planned, self.plan.source.max_message_bytes()),
         );
         while let Some(page) = pages.fetch_next_page(connection).await? {
             let mut keys = VecDeque::new();

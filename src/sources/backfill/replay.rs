@@ -3,12 +3,12 @@
 use jiff::{SignedDuration, Timestamp};
 
 use super::plan::pattern_matches_table;
-use crate::config::{Backfill, TableFields};
+use crate::config::{BackfillConfig, TableFields};
 use crate::model::position::OutboxHistory;
 use crate::model::row::ColumnKind;
-use crate::model::time::moment::TimeForm;
+use crate::model::time::moment::TimeFormat;
 use crate::sources::chronicle::integer_key_column;
-use crate::sources::replay::{PipelinePast, ReplayTally, ReplayedTable, truncate_to_second};
+use crate::sources::replay::{PublishHistory, ReplayedTable, SharedReplayFindings, truncate_to_second};
 use crate::sources::table_access::{
     TableConnection, TableDescription, TableError, TimeColumn, TimeRange, join_with_and,
 };
@@ -27,12 +27,12 @@ pub(crate) struct RowReplay {
     pub(crate) time_column: Option<String>,
     /// Empty to let tailpost choose.
     pub(crate) order_by: Vec<String>,
-    pub(crate) past: PipelinePast,
+    pub(crate) past: PublishHistory,
     /// Whether the clean-up deletes the oldest rows. The command then knows how far back the rows reach.
     pub(crate) is_cleaned: bool,
     /// The pipeline file's backfill.
-    pub(crate) backfill: Option<Backfill>,
-    pub(crate) tally: ReplayTally,
+    pub(crate) backfill: Option<BackfillConfig>,
+    pub(crate) tally: SharedReplayFindings,
 }
 
 /// Whether the oldest row is whole half hours older than the first commit, give or take a minute.
@@ -204,7 +204,7 @@ impl RowReplay {
         let range = up_to(oldest.max(self.times.since.unwrap_or(oldest)));
         // `time_zone` may have been set after the oldest row was read.
         let as_utc = TimeColumn {
-            form: TimeForm::default(),
+            form: TimeFormat::default(),
             ..time
         };
         let older = format!(
@@ -257,7 +257,7 @@ impl RowReplay {
         {
             signs.push(format!("{} < {lowest}", table.columns[at].quoted));
         }
-        if let Some(Backfill { tables, condition, .. }) = backfill {
+        if let Some(BackfillConfig { tables, condition, .. }) = backfill {
             let is_listed = added_us.is_some()
                 || tables.is_empty()
                 || tables.iter().any(|pattern| pattern_matches_table(pattern, table));

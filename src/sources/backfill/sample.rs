@@ -8,12 +8,12 @@ use super::chunks::row_to_change;
 use super::inserted::row_identity;
 use crate::config::SourceConfig;
 use crate::config::pipeline::find_column;
-use crate::model::event::{ChangeEvent, Selection};
+use crate::model::event::{ChangeEvent, SelectedAs};
 use crate::model::position::{BackfilledRow, DatabaseKind, EventPosition};
 use crate::model::report::error_text::error_chain;
-use crate::model::row::{Row, Table, Value};
+use crate::model::row::{CellValue, Row, Table};
 use crate::sources::SourceError;
-use crate::sources::layouts::Unpacker;
+use crate::sources::layouts::LayoutUnpacker;
 pub(crate) use crate::sources::table_access::RowChoice;
 use crate::sources::table_access::{TableConnection, TableDescription};
 
@@ -28,7 +28,7 @@ pub(crate) struct Sampler<'a> {
 
 pub(crate) struct TableSample {
     pub(crate) table: Arc<Table>,
-    pub(crate) selection: Selection,
+    pub(crate) selection: SelectedAs,
     /// The INSERT of a row whose cells are all NULL. It shows the table's columns to the processors.
     pub(crate) blank_event: ChangeEvent,
     pub(crate) rows: Result<SampledRows, UnreadRows>,
@@ -54,7 +54,7 @@ impl<'a> Sampler<'a> {
         let mut connection = TableConnection::connect(source).await?;
         connection.limit_query_time().await?;
         let mut tables = connection.list_tables().await?;
-        tables.sort_by_key(|table| table.selection != Selection::Outbox);
+        tables.sort_by_key(|table| table.selection != SelectedAs::Outbox);
         Ok(Self {
             source,
             connection,
@@ -81,7 +81,7 @@ impl<'a> Sampler<'a> {
                     false => UnreadRows::Failed(Box::new(error)),
                 }),
         };
-        let nulls = vec![Value::Null; table.columns.len()];
+        let nulls = vec![CellValue::Null; table.columns.len()];
         Some(TableSample {
             blank_event: row_to_event(self.source, self.connection.database_kind(), &table, nulls),
             table: table.table,
@@ -98,7 +98,7 @@ impl<'a> Sampler<'a> {
         );
         let (all, mut rows) = (Vec::from_iter(0..table.columns.len()), Vec::new());
         let mut take = |cells| {
-            let mut values = vec![Value::Absent; all.len()];
+            let mut values = vec![CellValue::Absent; all.len()];
             let filled = table.fill_row(&mut values, &all, cells);
             rows.push(filled.map(|()| row_to_event(source, database, table, values)));
         };
@@ -108,7 +108,7 @@ impl<'a> Sampler<'a> {
             .await?;
         let count = rows.len();
         let mut events: Vec<_> = rows.into_iter().collect::<Result<_, _>>()?;
-        if let Some(mut unpacker) = Unpacker::new(source.outbox_fields()) {
+        if let Some(mut unpacker) = LayoutUnpacker::new(source.outbox_fields()) {
             events = events
                 .into_iter()
                 .flat_map(|event| unpacker.unpack_row(event, || None))
@@ -126,7 +126,7 @@ fn row_to_event(
     source: &SourceConfig,
     database: DatabaseKind,
     table: &TableDescription,
-    values: Vec<Value>,
+    values: Vec<CellValue>,
 ) -> ChangeEvent {
     ChangeEvent {
         position: EventPosition::Backfill(Arc::new(BackfilledRow {

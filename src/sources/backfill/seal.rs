@@ -6,8 +6,8 @@ use openssl::symm::{Cipher, decrypt_aead, encrypt_aead};
 use secrecy::ExposeSecret;
 use sha2::{Digest, Sha256};
 
-use crate::config::Processor;
-use crate::config::pipeline::{Mask, MaskAction};
+use crate::config::ProcessorConfig;
+use crate::config::pipeline::{MaskAction, MaskConfig};
 use crate::config::syntax::path::PathStep;
 use crate::model::row::Table;
 
@@ -15,18 +15,18 @@ const NONCE_BYTES: usize = 12;
 const TAG_BYTES: usize = 16;
 
 /// A key for AES-256-GCM, derived from the key of the pipeline's first `hash` rule.
-pub(super) struct CursorSeal([u8; 32]);
+pub(super) struct CursorCipher([u8; 32]);
 
-fn masks(processors: &[Processor]) -> impl Iterator<Item = &Mask> {
+fn masks(processors: &[ProcessorConfig]) -> impl Iterator<Item = &MaskConfig> {
     processors.iter().filter_map(|processor| match processor {
-        Processor::Mask(mask) => Some(&**mask),
-        Processor::Outbox(_) | Processor::Filter(_) | Processor::Validate(_) => None,
+        ProcessorConfig::Mask(mask) => Some(&**mask),
+        ProcessorConfig::Outbox(_) | ProcessorConfig::Filter(_) | ProcessorConfig::Validate(_) => None,
     })
 }
 
 /// Whether a mask changes one of these columns.
-pub(super) fn is_masked(processors: &[Processor], table: &Table, columns: &[String]) -> bool {
-    let applies = |mask: &&Mask| {
+pub(super) fn is_masked(processors: &[ProcessorConfig], table: &Table, columns: &[String]) -> bool {
+    let applies = |mask: &&MaskConfig| {
         let mut patterns = mask.tables.iter();
         mask.tables.is_empty()
             || patterns.any(|pattern| pattern.matches_table_with_case(table.name_case, &table.schema, &table.name))
@@ -35,9 +35,9 @@ pub(super) fn is_masked(processors: &[Processor], table: &Table, columns: &[Stri
     rules.any(|rule| matches!(rule.path.steps(), [PathStep::Member(name), ..] if columns.iter().any(|column| **column == **name)))
 }
 
-impl CursorSeal {
+impl CursorCipher {
     /// `None` if no mask has a key.
-    pub(super) fn new(processors: &[Processor]) -> Option<Self> {
+    pub(super) fn new(processors: &[ProcessorConfig]) -> Option<Self> {
         masks(processors)
             .flat_map(|mask| &mask.rules)
             .find_map(|rule| match &rule.action {
@@ -76,9 +76,9 @@ mod tests {
     #[test]
     fn an_encrypted_cursor_is_decrypted_only_with_the_same_key() {
         let values = vec!["person@example.org".to_owned()];
-        let text = CursorSeal([1; 32]).encrypt(&values).unwrap();
+        let text = CursorCipher([1; 32]).encrypt(&values).unwrap();
         assert_eq!(
-            [1, 2].map(|byte| CursorSeal([byte; 32]).decrypt(&text)),
+            [1, 2].map(|byte| CursorCipher([byte; 32]).decrypt(&text)),
             [Some(values), None]
         );
     }

@@ -1,6 +1,6 @@
 //! Takes the snapshot of a backfill, and finds out what it must send.
 
-use super::diversion::{Diverted, DivertedStream};
+use super::diversion::{DivertedChannels, DivertedStream};
 use super::inserted::InsertedRows;
 use super::plan::{BackfillPlan, PlannedTable};
 use crate::model::position::{BackfillPosition, BackfillScope};
@@ -9,7 +9,7 @@ use crate::sources::SourceError;
 use crate::sources::table_access::{LogEnd, TableConnection, TableDescription, TableError};
 
 /// An open snapshot, with the tables that remain to be read.
-pub(super) struct Snapshot {
+pub(super) struct BackfillSnapshot {
     pub(super) connection: TableConnection,
     pub(super) tables: Vec<PlannedTable>,
     /// Every transaction in the snapshot is before this place.
@@ -39,8 +39,8 @@ impl BackfillPlan {
     }
 }
 
-impl Snapshot {
-    pub(super) async fn take(plan: &BackfillPlan, diverted: &Diverted) -> Result<Self, SourceError> {
+impl BackfillSnapshot {
+    pub(super) async fn take(plan: &BackfillPlan, diverted: &DivertedChannels) -> Result<Self, SourceError> {
         let position = &diverted.position;
         let (scope, cursor) = (position.scope.as_deref(), position.after.as_ref());
         let mut connection = TableConnection::connect(&plan.source).await?;

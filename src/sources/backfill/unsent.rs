@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use crate::config::SourceConfig;
-use crate::model::event::Selection;
+use crate::model::event::SelectedAs;
 use crate::sources::SourceError;
 use crate::sources::table_access::TableConnection;
 
@@ -22,7 +22,7 @@ async fn count_and_warn(source: &SourceConfig) -> Result<(), SourceError> {
     connection.limit_query_time().await?;
     let copied = connection.list_tables_awaiting_copy().await?;
     for table in connection.list_tables().await? {
-        if table.selection == Selection::Outbox
+        if table.selection == SelectedAs::Outbox
             && !copied.iter().any(|name| **name == *table.name)
             && let Some(rows) = connection.describe_row_count(&table).await
         {

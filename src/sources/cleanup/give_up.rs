@@ -8,30 +8,30 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::CleanupContext;
-use super::table::{CleanedTable, Scan};
-use crate::model::receipt::{Receipt, RowTimes};
+use super::table::{CleanedTable, ScanPosition};
+use crate::model::receipt::{DeliveryReceipt, RowTimes};
 use crate::model::report::error_text::error_chain;
 use crate::sources::table_access::TableConnection;
-use crate::sources::{OperatorWord, SourceError};
+use crate::sources::{RecoveryOverride, SourceError};
 
 /// How long the start waits for the notes. Larger tables are read beside the stream.
 const PATIENCE: Duration = Duration::from_secs(3);
 
 /// The means to start that work, once.
 #[derive(Debug)]
-pub(crate) struct GiveUp {
-    start: oneshot::Sender<OperatorWord>,
+pub(crate) struct DeleteUnpublishedTrigger {
+    start: oneshot::Sender<RecoveryOverride>,
     done: oneshot::Receiver<()>,
 }
 
-impl GiveUp {
+impl DeleteUnpublishedTrigger {
     /// Also returns the work, which ends at once if `Self` is dropped.
     pub(crate) fn new(context: CleanupContext) -> (Self, impl Future<Output = ()>) {
         let ((start, started), (working, done)) = (oneshot::channel(), oneshot::channel());
         let work = async move {
             let Ok(word) = started.await else { return };
             // The key may be left from earlier days, so it says nothing about this gap.
-            if word != OperatorWord::Nothing || context.status.snapshot().totals.accepted_gaps > 0 {
+            if word != RecoveryOverride::Nothing || context.status.snapshot().totals.accepted_gaps > 0 {
                 return tracing::warn!("`cleanup.delete_unpublished` gives up no rows at a start that accepts a gap");
             }
             match Box::pin(record_all_rows_as_given_up(&context)).await {
@@ -51,7 +51,7 @@ impl GiveUp {
         (Self { start, done }, work)
     }
 
-    pub(in crate::sources) async fn start_and_wait(self, word: OperatorWord) {
+    pub(in crate::sources) async fn start_and_wait(self, word: RecoveryOverride) {
         if self.start.send(word).is_ok() {
             let _ = timeout(PATIENCE, self.done).await;
         }
@@ -67,13 +67,13 @@ async fn record_all_rows_as_given_up(context: &CleanupContext) -> Result<usize, 
         .into_iter()
         .flatten()
     {
-        let mut scan = Scan::default();
+        let mut scan = ScanPosition::default();
         while !context.are_notes_nearly_full()
             && let Some(rows) = table.fetch_next_page(&mut connection, &table.ours, &mut scan).await?
         {
             count += rows.len();
             for row in rows {
-                context.notes.record_given_up_row(&Receipt {
+                context.notes.record_given_up_row(&DeliveryReceipt {
                     table: Arc::clone(&table.prints.named),
                     print: row.print,
                     times: RowTimes {

@@ -4,11 +4,11 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::table::CleanedTable;
-use super::unnoted::UnnotedRows;
+use super::unnoted::RowsWithoutNote;
 use super::{Cleaner, CleanupContext, table_index, timestamp_ago};
 use crate::model::batch::LogBatch;
 use crate::model::position::{Position, ReadBy};
-use crate::model::receipt::Receipt;
+use crate::model::receipt::DeliveryReceipt;
 use crate::model::report::error_text::error_chain;
 use crate::sources::SourceError;
 use crate::sources::table_access::{TableConnection, TableDescription};
@@ -24,7 +24,7 @@ impl Cleaner {
         connection: &mut TableConnection,
         tables: &[CleanedTable],
     ) -> Result<(), SourceError> {
-        let (mut unnoted, mut old_rows) = (UnnotedRows::new(tables.to_vec())?, Vec::new());
+        let (mut unnoted, mut old_rows) = (RowsWithoutNote::new(tables.to_vec())?, Vec::new());
         let until = timestamp_ago(self.context.cleanup.after);
         for (at, cleaned) in tables.iter().enumerate() {
             let condition = cleaned.old_rows_condition(until);
@@ -81,15 +81,15 @@ fn nonzero_counts_by_table(tables: &[CleanedTable], counts: impl Iterator<Item =
 }
 
 /// The work of `tailpost cleanup`. Its methods are called in their order.
-pub(crate) struct Sweep {
+pub(crate) struct ManualCleanup {
     context: CleanupContext,
     connection: TableConnection,
-    rows: UnnotedRows,
+    rows: RowsWithoutNote,
     /// The tables whose rows were not yet copied into PostgreSQL's log before the scan.
     awaiting_copy: Vec<String>,
 }
 
-impl Sweep {
+impl ManualCleanup {
     /// Reads the old rows of the tables that `is_wanted` accepts by their names.
     pub(crate) async fn scan_old_rows(
         context: CleanupContext,
@@ -100,7 +100,7 @@ impl Sweep {
         let mut tables: Vec<CleanedTable> = tables.into_iter().collect::<Result<_, _>>()?;
         tables.retain(|cleaned| is_wanted(&cleaned.table.name));
         let awaiting_copy = connection.list_tables_awaiting_copy().await?;
-        let (mut rows, until) = (UnnotedRows::new(tables)?, timestamp_ago(context.cleanup.after));
+        let (mut rows, until) = (RowsWithoutNote::new(tables)?, timestamp_ago(context.cleanup.after));
         for at in 0..rows.tables.len() {
             rows.scan_table(&mut connection, at, &rows.tables[at].old_rows_condition(until))
                 .await?;
@@ -179,7 +179,7 @@ impl Sweep {
 
 /// The rows without a note, whatever their age.
 #[derive(Debug)]
-pub(crate) struct KeptRowSet(Mutex<UnnotedRows>);
+pub(crate) struct KeptRowSet(Mutex<RowsWithoutNote>);
 
 impl KeptRowSet {
     /// The set also has the rows that the pipeline has still to publish.
@@ -187,14 +187,14 @@ impl KeptRowSet {
         (context.cleanup.after, context.cleanup.drop_partitions) = (std::time::Duration::ZERO, false);
         // Nothing is deleted here.
         (context.cleanup.cascade, context.cleanup.on_replica) = (true, true);
-        let mut sweep = Sweep::scan_old_rows(context, |_| true).await?;
+        let mut sweep = ManualCleanup::scan_old_rows(context, |_| true).await?;
         sweep.count_rows_without_delivery_note().await?;
         sweep.connection.close().await;
         Ok(Self(Mutex::new(sweep.rows)))
     }
 
     /// In doubt, a row is sent once more.
-    pub(in crate::sources) fn contains(&self, receipt: &Receipt) -> bool {
+    pub(in crate::sources) fn contains(&self, receipt: &DeliveryReceipt) -> bool {
         let rows = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         table_index(&rows.tables, &receipt.table.name)
             .is_some_and(|at| rows.has_key(at, &receipt.print).unwrap_or(true))

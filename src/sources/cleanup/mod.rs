@@ -23,16 +23,16 @@ use tokio::time::{Instant, sleep};
 
 use super::SourceError;
 use super::table_access::{TableConnection, TableError};
-use crate::config::{Cleanup, Pipeline, SourceConfig};
+use crate::config::{CleanupConfig, Pipeline, SourceConfig};
 use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
-use crate::status::Access;
+use crate::status::RequiredAccess;
 use crate::status::{PipelineStatus, State};
 use crate::stores::delivered::{DeliveryNotes, NoteId};
 use table::CleanedTable;
 
-pub(crate) use give_up::GiveUp;
-pub(crate) use kept::{KeptRowSet, Sweep};
+pub(crate) use give_up::DeleteUnpublishedTrigger;
+pub(crate) use kept::{KeptRowSet, ManualCleanup};
 pub(crate) use preflight::check_cleanup;
 pub(super) use receipts::ReceiptMaker;
 
@@ -52,7 +52,7 @@ const REMINDER: Duration = Duration::from_secs(600);
 #[derive(Clone)]
 pub(crate) struct CleanupContext {
     source: SourceConfig,
-    cleanup: Cleanup,
+    cleanup: CleanupConfig,
     rows_per_second: u32,
     notes: Arc<DeliveryNotes>,
     status: Arc<PipelineStatus>,
@@ -283,7 +283,9 @@ impl Cleaner {
     }
 
     fn report_failure(&mut self) {
-        self.context.status.set_denial(Access::Cleanup, self.denial.take());
+        self.context
+            .status
+            .set_denial(RequiredAccess::Cleanup, self.denial.take());
         let Some(error) = self.failure.take() else { return };
         self.context.status.update_totals(|totals| totals.cleanup_failures += 1);
         if self

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::table::CleanedTable;
-use super::unnoted::UnnotedRows;
+use super::unnoted::RowsWithoutNote;
 use super::{Cleaner, timestamp_ago};
 use crate::sources::SourceError;
-use crate::sources::postgres::{Attachment, OldPartition};
+use crate::sources::postgres::{OldPartition, PartitionAttachment};
 use crate::sources::table_access::{TableConnection, TableError};
 
 impl Cleaner {
@@ -34,7 +34,7 @@ impl Cleaner {
         let open = postgres.list_transactions_of_unknown_age().await?;
         for mut partition in partitions {
             let awaited = self.awaited.entry(partition.name()).or_insert_with(|| open.clone());
-            if partition.attachment == Attachment::Attached && awaited.iter().any(|id| open.contains(id)) {
+            if partition.attachment == PartitionAttachment::Attached && awaited.iter().any(|id| open.contains(id)) {
                 continue;
             }
             match self.drop_partition(connection, cleaned, &mut partition).await {
@@ -46,7 +46,7 @@ impl Cleaner {
                 Ok(false) => {}
                 Err(error) => self.remember_failure(&error),
             }
-            has_detached |= partition.attachment != Attachment::Attached;
+            has_detached |= partition.attachment != PartitionAttachment::Attached;
         }
         // A partition may have more rows than the notes can hold.
         match self.context.are_notes_nearly_full() {
@@ -70,7 +70,7 @@ impl Cleaner {
         partition: &mut OldPartition,
     ) -> Result<bool, SourceError> {
         let name = partition.name();
-        if partition.attachment == Attachment::Attached {
+        if partition.attachment == PartitionAttachment::Attached {
             let old_us = timestamp_ago(self.context.cleanup.after).as_microsecond();
             let rows = self
                 .find_rows_without_delivery_note(connection, cleaned, partition)
@@ -81,7 +81,7 @@ impl Cleaner {
         }
         if let Some(postgres) = connection
             .as_postgres()
-            .filter(|_| partition.attachment != Attachment::Detached)
+            .filter(|_| partition.attachment != PartitionAttachment::Detached)
         {
             let (begun, detached) = (
                 Instant::now(),
@@ -127,10 +127,10 @@ impl Cleaner {
         connection: &mut TableConnection,
         cleaned: &CleanedTable,
         partition: &OldPartition,
-    ) -> Result<Option<UnnotedRows>, SourceError> {
+    ) -> Result<Option<RowsWithoutNote>, SourceError> {
         let mut alone = cleaned.clone();
         alone.table.quoted = partition.quoted();
-        let mut rows = UnnotedRows::new(vec![alone])?;
+        let mut rows = RowsWithoutNote::new(vec![alone])?;
         rows.scan_table(connection, 0, "TRUE").await?;
         if !self.has_caught_up(connection).await? {
             return Ok(None);

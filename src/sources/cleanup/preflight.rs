@@ -2,7 +2,7 @@
 
 use super::table::CleanedTable;
 use super::timestamp_ago;
-use crate::config::{Checkpoint, Cleanup, CommitPolicy, DeadLetterStorage, Pipeline};
+use crate::config::{CheckpointConfig, CleanupConfig, CommitPolicy, DeadLetterStorage, Pipeline};
 use crate::model::report::error_text::error_chain;
 use crate::model::report::finding::Finding;
 use crate::sources::table_access::{TableConnection, TableError};
@@ -49,7 +49,7 @@ fn local_dead_letters_finding(pipeline: &Pipeline) -> Option<Finding> {
     let is_in_file = matches!(pipeline.dead_letter.as_ref()?.place, DeadLetterStorage::File(_));
     let text = "the row of a dead letter is deleted, and the SQLite file then has the only copy. Remedy: keep that file on storage \
                 that lasts, or keep the dead letters on a server too";
-    (is_in_file && !matches!(pipeline.checkpoint, Checkpoint::File)).then(|| Finding::warning(SUBJECT, text))
+    (is_in_file && !matches!(pipeline.checkpoint, CheckpointConfig::File)).then(|| Finding::warning(SUBJECT, text))
 }
 
 /// Says which sinks may lack a deleted row; `None` if all have it.
@@ -71,7 +71,7 @@ fn sinks_may_miss_rows_warning(pipeline: &Pipeline) -> Option<String> {
 async fn check_table(
     connection: &mut TableConnection,
     cleaned: &CleanedTable,
-    cleanup: &Cleanup,
+    cleanup: &CleanupConfig,
     findings: &mut Vec<Finding>,
 ) -> Result<(), SourceError> {
     let (table, until) = (&cleaned.table, timestamp_ago(cleanup.after));

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use crate::config::OutboxFields;
 use crate::config::pipeline::find_column;
 use crate::model::batch::LogBatch;
-use crate::model::event::{ChangeEvent, Selection};
-use crate::model::receipt::{PrintedTable, Receipt, RowPrint, RowTimes};
-use crate::model::row::{Table, Value};
+use crate::model::event::{ChangeEvent, SelectedAs};
+use crate::model::receipt::{DeliveryReceipt, PrintedTable, RowFingerprint, RowTimes};
+use crate::model::row::{CellValue, Table};
 use crate::model::time::moment::EarliestTime;
 use crate::sources::layouts;
 
@@ -17,15 +17,15 @@ const ROW_END: &str = "row_end";
 
 /// The columns of a table from which its rows' prints are made.
 #[derive(Debug, Clone)]
-pub(super) struct PrintColumns {
+pub(super) struct FingerprintColumns {
     pub(super) named: Arc<PrintedTable>,
     pub(super) key: Vec<usize>,
     pub(super) content: Vec<usize>,
 }
 
-impl PrintColumns {
+impl FingerprintColumns {
     /// The columns for new prints. `is_known` says which cells a row has.
-    pub(super) fn choose_for_new_prints(
+    pub(super) fn choose_for_new_fingerprints(
         table: &Table,
         fields: &OutboxFields,
         is_known: impl Fn(usize) -> bool,
@@ -57,7 +57,7 @@ impl PrintColumns {
     }
 
     /// The columns of earlier prints; `None` if the table has lost one of them.
-    pub(super) fn find_for_stored_prints(table: &Table, named: &Arc<PrintedTable>) -> Option<Self> {
+    pub(super) fn find_for_stored_fingerprints(table: &Table, named: &Arc<PrintedTable>) -> Option<Self> {
         let indexes = |names: &[String]| names.iter().map(|name| table.column_index(name)).collect::<Option<_>>();
         Some(Self {
             key: indexes(&named.key)?,
@@ -66,8 +66,8 @@ impl PrintColumns {
         })
     }
 
-    pub(super) fn row_print(&self, values: &[Value]) -> Option<RowPrint> {
-        RowPrint::new(values, &self.key, &self.content)
+    pub(super) fn row_fingerprint(&self, values: &[CellValue]) -> Option<RowFingerprint> {
+        RowFingerprint::new(values, &self.key, &self.content)
     }
 }
 
@@ -84,7 +84,7 @@ struct ReceiptTable {
     /// Keeps another table from getting this address.
     _description: Arc<Table>,
     /// `None` if the table's rows get no receipts.
-    columns: Option<PrintColumns>,
+    columns: Option<FingerprintColumns>,
     time_column: Option<usize>,
     /// The earliest time among the table's rows in the batch with the number `batch`.
     earliest: EarliestTime,
@@ -112,11 +112,11 @@ impl ReceiptMaker {
         }
     }
 
-    fn make_receipt(&mut self, event: &ChangeEvent) -> Option<Receipt> {
+    fn make_receipt(&mut self, event: &ChangeEvent) -> Option<DeliveryReceipt> {
         let (table, row) = event
             .change
             .inserted_row()
-            .filter(|_| event.selection == Selection::Outbox)?;
+            .filter(|_| event.selection == SelectedAs::Outbox)?;
         let known = self.tables.entry(Arc::as_ptr(table).addr()).or_insert_with(|| {
             let own = self.fields.fields_for_table(table);
             let is_cleaned = table.keyed
@@ -124,18 +124,19 @@ impl ReceiptMaker {
                 && own.layout.is_none_or(layouts::may_delete_rows);
             ReceiptTable {
                 _description: Arc::clone(table),
-                columns: is_cleaned.then(|| PrintColumns::choose_for_new_prints(table, &self.fields, |_| true)),
+                columns: is_cleaned
+                    .then(|| FingerprintColumns::choose_for_new_fingerprints(table, &self.fields, |_| true)),
                 time_column: find_column(table, own.time_column),
                 earliest: EarliestTime::new(own.time_form),
                 batch: 0,
             }
         });
         let (mut columns, is_known) = (known.columns.as_ref()?, |at| {
-            !matches!(row.values.get(at), Some(Value::Absent))
+            !matches!(row.values.get(at), Some(CellValue::Absent))
         });
         let fewer;
         if !columns.content.iter().copied().all(is_known) {
-            fewer = PrintColumns::choose_for_new_prints(table, &self.fields, is_known);
+            fewer = FingerprintColumns::choose_for_new_fingerprints(table, &self.fields, is_known);
             columns = &fewer;
         }
         if std::mem::replace(&mut known.batch, self.batches) != self.batches {
@@ -144,9 +145,9 @@ impl ReceiptMaker {
         if let Some(text) = known.time_column.and_then(|at| row.values.get(at)?.bytes()) {
             known.earliest.observe_time(text);
         }
-        Some(Receipt {
+        Some(DeliveryReceipt {
             table: Arc::clone(&columns.named),
-            print: columns.row_print(&row.values)?,
+            print: columns.row_fingerprint(&row.values)?,
             times: RowTimes {
                 earliest_us: known.earliest.micros().unwrap_or(i64::MAX).min(event.commit_time_us),
                 committed_us: event.commit_time_us,

@@ -6,10 +6,10 @@ use std::time::Duration;
 use jiff::Timestamp;
 use tokio::time::Instant;
 
-use super::receipts::PrintColumns;
+use super::receipts::FingerprintColumns;
 use super::table::{CleanedTable, DeletedBatch, FoundRow};
 use super::{Cleaner, table_index, timestamp_ago};
-use crate::model::receipt::{RowPrint, RowTimes};
+use crate::model::receipt::{RowFingerprint, RowTimes};
 use crate::model::row::NameCase;
 use crate::sources::SourceError;
 use crate::sources::table_access::{TableConnection, TableError};
@@ -29,25 +29,30 @@ const WITHOUT_TABLE: Duration = Duration::from_secs(7 * 24 * 3600);
 const PARTITION_PAUSE: Duration = Duration::from_secs(3600);
 
 /// A note that this round works on.
-struct NoteVisit<'a> {
+struct NoteInProgress<'a> {
     id: NoteId,
     rows: usize,
-    old: Vec<OldRows<'a>>,
+    old: Vec<RowsToDelete<'a>>,
     /// The rows that still need their note.
     rest: DeliveryNote,
     /// When one of those rows needs the next look.
     wait: Duration,
 }
 
-struct OldRows<'a> {
+struct RowsToDelete<'a> {
     table: &'a CleanedTable,
-    columns: PrintColumns,
+    columns: FingerprintColumns,
     times: RowTimes,
     rows: Vec<FoundRow>,
 }
 
-impl NoteVisit<'_> {
-    fn keep_prints_for_later(&mut self, section: &NoteSection, prints: impl Iterator<Item = RowPrint>, wait: Duration) {
+impl NoteInProgress<'_> {
+    fn keep_fingerprints_for_later(
+        &mut self,
+        section: &NoteSection,
+        prints: impl Iterator<Item = RowFingerprint>,
+        wait: Duration,
+    ) {
         for print in prints {
             self.rest.add_row(&section.table, section.times, &print);
             self.wait = self.wait.min(wait);
@@ -86,7 +91,15 @@ impl Cleaner {
         }
         for mut visit in visits {
             self.delete_old_rows(connection, &mut visit).await;
-            if visit.rows > 0 && visit.rest.sections.iter().flat_map(NoteSection::row_prints).count() == visit.rows {
+            if visit.rows > 0
+                && visit
+                    .rest
+                    .sections
+                    .iter()
+                    .flat_map(NoteSection::row_fingerprints)
+                    .count()
+                    == visit.rows
+            {
                 self.postponed.insert(visit.id, Instant::now() + visit.wait);
             } else {
                 self.postponed.insert(visit.id, Instant::now() + self.pause);
@@ -109,9 +122,9 @@ impl Cleaner {
         connection: &mut TableConnection,
         tables: &'a [CleanedTable],
         id: NoteId,
-    ) -> Result<NoteVisit<'a>, TableError> {
+    ) -> Result<NoteInProgress<'a>, TableError> {
         let note = self.context.notes.read(id).await.map_err(TableError::Notes)?;
-        let mut visit = NoteVisit {
+        let mut visit = NoteInProgress {
             id,
             rows: 0,
             old: Vec::new(),
@@ -119,13 +132,13 @@ impl Cleaner {
             wait: PARTITION_PAUSE,
         };
         for section in &note.sections {
-            visit.rows += section.row_prints().count();
+            visit.rows += section.row_fingerprints().count();
             let table = table_index(tables, &section.table.name).map(|at| &tables[at]);
             if table.is_none() && connection.as_postgres().is_none() {
                 self.remember_missing_table_error(section);
             }
-            let columns =
-                table.and_then(|table| PrintColumns::find_for_stored_prints(&table.table.table, &section.table));
+            let columns = table
+                .and_then(|table| FingerprintColumns::find_for_stored_fingerprints(&table.table.table, &section.table));
             if let Some((table, columns)) = table.zip(columns) {
                 match self
                     .classify_rows(connection, table, columns, section, &mut visit)
@@ -139,7 +152,7 @@ impl Cleaner {
             {
                 continue;
             }
-            visit.keep_prints_for_later(section, section.row_prints(), 5 * self.pause);
+            visit.keep_fingerprints_for_later(section, section.row_fingerprints(), 5 * self.pause);
         }
         Ok(visit)
     }
@@ -165,22 +178,22 @@ impl Cleaner {
         &self,
         connection: &mut TableConnection,
         table: &'a CleanedTable,
-        columns: PrintColumns,
+        columns: FingerprintColumns,
         section: &NoteSection,
-        visit: &mut NoteVisit<'a>,
+        visit: &mut NoteInProgress<'a>,
     ) -> Result<(), SourceError> {
-        let (prints, mut found): (Vec<RowPrint>, _) = (section.row_prints().collect(), Vec::new());
+        let (prints, mut found): (Vec<RowFingerprint>, _) = (section.row_fingerprints().collect(), Vec::new());
         let has_detached = self.by_partition.get(&table.table.name);
         for keys in prints.chunks(KEYS_IN_QUERY) {
             found.extend(table.find_rows_by_key(connection, &columns, keys).await?);
             if has_detached.is_some_and(|has_detached| *has_detached || !found.is_empty()) {
-                visit.keep_prints_for_later(section, section.row_prints(), PARTITION_PAUSE);
+                visit.keep_fingerprints_for_later(section, section.row_fingerprints(), PARTITION_PAUSE);
                 return Ok(());
             }
         }
         let (after, times) = (self.context.cleanup.after, section.times);
         let (now_us, old_us) = (Timestamp::now().as_microsecond(), timestamp_ago(after).as_microsecond());
-        let (mut unseen, mut rows) = (HashSet::<RowPrint>::from_iter(prints), Vec::new());
+        let (mut unseen, mut rows) = (HashSet::<RowFingerprint>::from_iter(prints), Vec::new());
         for row in found.into_iter().filter(|row| unseen.remove(&row.print)) {
             let time_us = row.time_us.unwrap_or(times.committed_us);
             if time_us <= old_us || after.is_zero() {
@@ -195,10 +208,10 @@ impl Cleaner {
             }
         }
         if times.committed_us > timestamp_ago(UNSEEN).as_microsecond() {
-            visit.keep_prints_for_later(section, unseen.into_iter(), UNSEEN / 2);
+            visit.keep_fingerprints_for_later(section, unseen.into_iter(), UNSEEN / 2);
         }
         if !rows.is_empty() {
-            visit.old.push(OldRows {
+            visit.old.push(RowsToDelete {
                 table,
                 columns,
                 times,
@@ -230,8 +243,8 @@ impl Cleaner {
     }
 
     /// The rows of a statement that did not delete all of them keep their note.
-    async fn delete_old_rows(&mut self, connection: &mut TableConnection, visit: &mut NoteVisit<'_>) {
-        for OldRows {
+    async fn delete_old_rows(&mut self, connection: &mut TableConnection, visit: &mut NoteInProgress<'_>) {
+        for RowsToDelete {
             table,
             columns,
             times,

@@ -5,13 +5,13 @@ use std::time::Duration;
 use jiff::Timestamp;
 use tokio::time::{Instant, sleep_until};
 
-use super::receipts::PrintColumns;
-use crate::config::{Cleanup, OutboxFields, SourceConfig};
-use crate::model::event::Selection;
-use crate::model::receipt::RowPrint;
-use crate::model::row::Value;
+use super::receipts::FingerprintColumns;
+use crate::config::{CleanupConfig, OutboxFields, SourceConfig};
+use crate::model::event::SelectedAs;
+use crate::model::receipt::RowFingerprint;
+use crate::model::row::CellValue;
 use crate::sources::table_access::{
-    Cells, Deletion, TableConnection, TableDescription, TableError, TimeColumn, TimeRange, join_with_and,
+    DeleteOutcome, QueryRow, TableConnection, TableDescription, TableError, TimeColumn, TimeRange, join_with_and,
 };
 use crate::sources::{SourceError, layouts};
 
@@ -23,7 +23,7 @@ const MOST_ATTEMPTS: usize = 200;
 #[derive(Debug, Clone)]
 pub(super) struct CleanedTable {
     pub(super) table: TableDescription,
-    pub(super) prints: PrintColumns,
+    pub(super) prints: FingerprintColumns,
     /// `None` if a row's age is that of its commit.
     pub(super) time: Option<TimeColumn>,
     /// The SQL condition for the rows that are meant for this pipeline.
@@ -33,7 +33,7 @@ pub(super) struct CleanedTable {
 /// A row that the table has now.
 #[derive(Debug)]
 pub(super) struct FoundRow {
-    pub(super) print: RowPrint,
+    pub(super) print: RowFingerprint,
     /// A number that changes when the row is replaced.
     pub(super) version: u32,
     /// `None` if the row has no time.
@@ -52,7 +52,7 @@ pub(super) struct DeletedBatch {
 
 /// Where a scan of a table has got to.
 #[derive(Debug, Default)]
-pub(super) enum Scan {
+pub(super) enum ScanPosition {
     #[default]
     AtStart,
     /// The primary key of the last row.
@@ -65,10 +65,10 @@ impl CleanedTable {
     pub(super) async fn load_all(
         connection: &mut TableConnection,
         source: &SourceConfig,
-        cleanup: &Cleanup,
+        cleanup: &CleanupConfig,
     ) -> Result<Vec<Result<Self, TableError>>, SourceError> {
         let mut tables = connection.list_tables().await?;
-        tables.retain(|table| table.selection == Selection::Outbox);
+        tables.retain(|table| table.selection == SelectedAs::Outbox);
         connection.require_primary()?;
         if !cleanup.on_replica && connection.may_receive_replicated_rows(&tables).await? {
             return Err(TableError::Replica.into());
@@ -91,7 +91,7 @@ impl CleanedTable {
         Ok(cleaned)
     }
 
-    fn new(table: TableDescription, fields: &OutboxFields, cleanup: &Cleanup) -> Result<Self, TableError> {
+    fn new(table: TableDescription, fields: &OutboxFields, cleanup: &CleanupConfig) -> Result<Self, TableError> {
         table.require_readable_in_order()?;
         let own = fields.fields_for_table(&table.table);
         let time = match table.time_column(own.time_column, own.time_form, "correct `cleanup.column`, or remove it") {
@@ -103,7 +103,7 @@ impl CleanedTable {
             .layout
             .map(|layout| layouts::deletable_rows_condition(layout, &own.layout_options, &table));
         Ok(Self {
-            prints: PrintColumns::choose_for_new_prints(&table.table, fields, |_| true),
+            prints: FingerprintColumns::choose_for_new_fingerprints(&table.table, fields, |_| true),
             time,
             ours: join_with_and([of_layout.transpose()?.flatten(), table.published.clone()]),
             table,
@@ -123,8 +123,8 @@ impl CleanedTable {
     pub(super) async fn find_rows_by_key(
         &self,
         connection: &mut TableConnection,
-        columns: &PrintColumns,
-        prints: &[RowPrint],
+        columns: &FingerprintColumns,
+        prints: &[RowFingerprint],
     ) -> Result<Vec<FoundRow>, SourceError> {
         let among = self.keys_condition(columns, prints.iter())?;
         Ok(self.select_rows(connection, columns, &among).await?.0)
@@ -135,12 +135,12 @@ impl CleanedTable {
         &self,
         connection: &mut TableConnection,
         condition: &str,
-        scan: &mut Scan,
+        scan: &mut ScanPosition,
     ) -> Result<Option<Vec<FoundRow>>, SourceError> {
         let after = match scan {
-            Scan::AtStart => None,
-            Scan::After(key) => Some(self.table.after_key_condition(&self.table.key, key)),
-            Scan::Ended => return Ok(None),
+            ScanPosition::AtStart => None,
+            ScanPosition::After(key) => Some(self.table.after_key_condition(&self.table.key, key)),
+            ScanPosition::Ended => return Ok(None),
         };
         let (wanted, order) = (
             join_with_and([Some(condition.to_owned()), after]),
@@ -149,8 +149,8 @@ impl CleanedTable {
         let clauses = format!("{wanted} ORDER BY {order} LIMIT {PAGE_ROWS}");
         let (rows, last) = self.select_rows(connection, &self.prints, &clauses).await?;
         *scan = match rows.len() {
-            PAGE_ROWS => Scan::After(self.table.key_texts(&self.table.key, &last)?),
-            _ => Scan::Ended,
+            PAGE_ROWS => ScanPosition::After(self.table.key_texts(&self.table.key, &last)?),
+            _ => ScanPosition::Ended,
         };
         Ok(Some(rows))
     }
@@ -159,9 +159,9 @@ impl CleanedTable {
     pub(super) async fn select_rows(
         &self,
         connection: &mut TableConnection,
-        columns: &PrintColumns,
+        columns: &FingerprintColumns,
         clauses: &str,
-    ) -> Result<(Vec<FoundRow>, Vec<Value>), SourceError> {
+    ) -> Result<(Vec<FoundRow>, Vec<CellValue>), SourceError> {
         let table = &self.table;
         let mut read = [&table.key[..], &columns.key, &columns.content].concat();
         read.extend(self.time.as_ref().map(|time| time.at));
@@ -171,13 +171,13 @@ impl CleanedTable {
             "{} WHERE {clauses}",
             table.select_sql(&read, &[&self.row_version_sql(columns)])
         );
-        let (mut rows, mut values) = (Vec::new(), vec![Value::Absent; table.columns.len()]);
-        let mut found = |mut cells: Cells| {
+        let (mut rows, mut values) = (Vec::new(), vec![CellValue::Absent; table.columns.len()]);
+        let mut found = |mut cells: QueryRow| {
             let version = table.parse_number(cells.pop().flatten())?;
             table.fill_row(&mut values, &read, cells)?;
             Ok::<_, TableError>(FoundRow {
                 print: columns
-                    .row_print(&values)
+                    .row_fingerprint(&values)
                     .ok_or_else(|| table.unexpected_result_error("a key without NULL"))?,
                 version,
                 time_us: self.time.as_ref().and_then(|time| time.row_time_us(&values)),
@@ -194,7 +194,7 @@ impl CleanedTable {
     pub(super) async fn delete_unchanged_rows(
         &self,
         connection: &mut TableConnection,
-        columns: &PrintColumns,
+        columns: &FingerprintColumns,
         rows: &[FoundRow],
         rows_per_second: u32,
     ) -> Result<DeletedBatch, SourceError> {
@@ -210,12 +210,12 @@ impl CleanedTable {
                 .delete_rows(&self.table, &format!("({keys}) AND {is_unchanged}"))
                 .await?
             {
-                Deletion::Rows(0) => {
+                DeleteOutcome::Rows(0) => {
                     deleted.is_without_effect = connection.count_rows(&self.table, &keys).await? == part.len() as u64
                 }
-                Deletion::Rows(count) => deleted.rows += count,
-                Deletion::GaveWay => {}
-                Deletion::Refused(error) => {
+                DeleteOutcome::Rows(count) => deleted.rows += count,
+                DeleteOutcome::GaveWay => {}
+                DeleteOutcome::Refused(error) => {
                     deleted.obstacle = Some(*error);
                     parts.extend(
                         part.chunks(part.len().div_ceil(2))
@@ -228,17 +228,17 @@ impl CleanedTable {
         Ok(deleted)
     }
 
-    fn row_version_sql(&self, columns: &PrintColumns) -> String {
+    fn row_version_sql(&self, columns: &FingerprintColumns) -> String {
         self.table
             .row_version_sql(&[&columns.key[..], &columns.content].concat())
     }
 
     fn keys_condition<'p>(
         &self,
-        columns: &PrintColumns,
-        prints: impl Iterator<Item = &'p RowPrint>,
+        columns: &FingerprintColumns,
+        prints: impl Iterator<Item = &'p RowFingerprint>,
     ) -> Result<String, TableError> {
-        let texts = |print: &RowPrint| {
+        let texts = |print: &RowFingerprint| {
             let cells = columns.key.iter().zip(print.key_cells());
             cells.map(|(at, bytes)| self.table.key_text(*at, bytes)).collect()
         };

@@ -5,15 +5,15 @@
 
 use rusqlite::{Connection, params};
 
-use super::table::{CleanedTable, FoundRow, Scan};
+use super::table::{CleanedTable, FoundRow, ScanPosition};
 use super::table_index;
-use crate::model::receipt::RowPrint;
+use crate::model::receipt::RowFingerprint;
 use crate::sources::SourceError;
 use crate::sources::table_access::{TableConnection, TableError, open_temporary_database};
 use crate::stores::delivered::DeliveryNotes;
 
 #[derive(Debug)]
-pub(super) struct UnnotedRows {
+pub(super) struct RowsWithoutNote {
     pub(super) tables: Vec<CleanedTable>,
     database: Connection,
     /// For each table, the number of its rows in `database`.
@@ -26,7 +26,7 @@ pub(super) struct UnnotedRows {
     pub(super) last_commit_us: i64,
 }
 
-impl UnnotedRows {
+impl RowsWithoutNote {
     pub(super) fn new(tables: Vec<CleanedTable>) -> Result<Self, TableError> {
         // The key comes before the checksum, so that the rows are near the order of their table.
         let columns = "(outbox INT, key BLOB, checksum BLOB, version INT, PRIMARY KEY (outbox, key, checksum))";
@@ -47,7 +47,7 @@ impl UnnotedRows {
         at: usize,
         condition: &str,
     ) -> Result<(), SourceError> {
-        let mut scan = Scan::default();
+        let mut scan = ScanPosition::default();
         while let Some(rows) = self.tables[at]
             .fetch_next_page(connection, condition, &mut scan)
             .await?
@@ -69,7 +69,7 @@ impl UnnotedRows {
         Ok(())
     }
 
-    pub(super) fn has_key(&self, at: usize, print: &RowPrint) -> Result<bool, TableError> {
+    pub(super) fn has_key(&self, at: usize, print: &RowFingerprint) -> Result<bool, TableError> {
         let mut find = self
             .database
             .prepare_cached("SELECT 1 FROM rows WHERE outbox = ?1 AND key = ?2")?;
@@ -77,7 +77,7 @@ impl UnnotedRows {
     }
 
     /// Returns true if the row was there.
-    pub(super) fn remove(&mut self, at: usize, print: &RowPrint) -> Result<bool, TableError> {
+    pub(super) fn remove(&mut self, at: usize, print: &RowFingerprint) -> Result<bool, TableError> {
         if self.counts[at] == 0 {
             return Ok(false);
         }
@@ -101,7 +101,7 @@ impl UnnotedRows {
                 let Some(at) = table_index(&self.tables, &section.table.name) else {
                     continue;
                 };
-                for print in section.row_prints() {
+                for print in section.row_fingerprints() {
                     self.noted[at] += 1;
                     if self.remove(at, &print)? {
                         self.last_commit_us = self.last_commit_us.max(section.times.committed_us);
@@ -115,7 +115,7 @@ impl UnnotedRows {
     /// Takes up to `most` rows of the table with this index.
     pub(super) fn take_rows(&mut self, at: usize, most: usize) -> Result<Vec<FoundRow>, TableError> {
         let found = |row: &rusqlite::Row<'_>| {
-            let print = RowPrint([row.get::<_, Vec<u8>>(0)?, row.get(1)?].concat().into());
+            let print = RowFingerprint([row.get::<_, Vec<u8>>(0)?, row.get(1)?].concat().into());
             Ok(FoundRow {
                 print,
                 version: row.get(2)?,

@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use crate::config::{self, SourceConfig};
 use crate::sources::backfill::{Backfill, BackfillPlan, BackfillPurpose};
-use crate::sources::mysql::{AcceptedLog, MysqlSource};
+use crate::sources::mysql::{AcceptedGapEnd, MysqlSource};
 use crate::sources::postgres::{PostgresError, PostgresSource};
-use crate::sources::{CaptureReport, LogChannel, OperatorWord, PipelineIdentity, Source, SourceError, SourceOptions};
+use crate::sources::{
+    CaptureReport, LogChannel, PipelineIdentity, RecoveryOverride, Source, SourceError, SourceOptions,
+};
 
 /// A source's configuration, and the state that it keeps across connections.
-pub(crate) struct SourceMaker {
+pub(crate) struct SourceFactory {
     identity: Arc<PipelineIdentity>,
     database: SourceDatabase,
     report: CaptureReport,
@@ -17,18 +19,18 @@ pub(crate) struct SourceMaker {
 }
 
 enum SourceDatabase {
-    Postgres(Arc<config::Postgres>),
-    Mysql(Arc<config::Mysql>, AcceptedLog),
+    Postgres(Arc<config::PostgresSourceConfig>),
+    Mysql(Arc<config::MysqlSourceConfig>, AcceptedGapEnd),
 }
 
-impl SourceMaker {
+impl SourceFactory {
     pub(crate) fn new(identity: PipelineIdentity, source: &SourceConfig, purpose: BackfillPurpose) -> Self {
         Self {
             identity: Arc::new(identity),
             database: match source {
                 SourceConfig::Postgres(source) => SourceDatabase::Postgres(Arc::new(source.as_ref().clone())),
                 SourceConfig::Mysql(source) => {
-                    SourceDatabase::Mysql(Arc::new(source.as_ref().clone()), AcceptedLog::default())
+                    SourceDatabase::Mysql(Arc::new(source.as_ref().clone()), AcceptedGapEnd::default())
                 }
             },
             report: CaptureReport::default(),
@@ -49,7 +51,7 @@ impl SourceMaker {
         let result = match Box::pin(self.backfill_then_stream(options, None, log)).await {
             // Another log shows only in the stream. With `--accept-gap`, try once more.
             Err(SourceError::Postgres(refused @ PostgresError::OtherLog { .. }))
-                if options.word == OperatorWord::AcceptGap =>
+                if options.word == RecoveryOverride::AcceptGap =>
             {
                 Box::pin(self.backfill_then_stream(options, Some(refused.to_string()), log)).await
             }
@@ -83,7 +85,7 @@ impl SourceMaker {
                 log.batches.close();
                 return Ok(());
             }
-            (options.word, options.again) = (OperatorWord::Nothing, true);
+            (options.word, options.again) = (RecoveryOverride::Nothing, true);
         }
     }
 

@@ -11,7 +11,7 @@ use std::time::SystemTime;
 
 use jiff::Timestamp;
 
-use super::{Beginning, PipelineIdentity, SourceError, mysql, postgres};
+use super::{PipelineIdentity, PositionOrMarks, SourceError, mysql, postgres};
 use crate::config::SourceConfig;
 use crate::config::syntax::quantity::format_duration;
 use crate::model::position::{FirstRun, KeptSpan, Position};
@@ -24,10 +24,11 @@ pub(crate) use given_position::{
     GivenPosition, GivenPositionError, carry_over_last_event_end, require_same_database, resolve_given_position,
 };
 pub(crate) use grantee::name_account_in_remedies;
-pub(crate) use maker::SourceMaker;
+pub(crate) use maker::SourceFactory;
 pub(crate) use shown_position::position_facts;
 pub(crate) use visit::{
-    VisitStart, config_for_temporary_reader, create_publication_for_visit, start_position_for_temporary_reader,
+    TemporaryReaderStart, config_for_temporary_reader, create_publication_for_visit,
+    start_position_for_temporary_reader,
 };
 
 /// The findings of `tailpost check` about the database. `first_start` is `None` if the pipeline has a checkpoint.
@@ -35,7 +36,7 @@ pub(crate) async fn preflight(
     source: &SourceConfig,
     identity: &PipelineIdentity,
     first_start: Option<FirstStart<'_>>,
-    beginning: Option<&Beginning>,
+    beginning: Option<&PositionOrMarks>,
 ) -> Vec<Finding> {
     match source {
         SourceConfig::Postgres(config) => postgres::preflight(config, identity, beginning).await,
@@ -79,8 +80,8 @@ pub(crate) fn replay_slot(source: &SourceConfig, status: &Arc<PipelineStatus>) -
 }
 
 /// The log that a replay can read.
-pub(crate) struct KeptLog {
-    pub(crate) start: VisitStart,
+pub(crate) struct ReplayableLog {
+    pub(crate) start: TemporaryReaderStart,
     /// The time at `start`, in microseconds since 1970.
     pub(crate) begins_us: i64,
     /// Why the log reaches no further back.
@@ -88,12 +89,12 @@ pub(crate) struct KeptLog {
 }
 
 /// Finds the log from the time `since` on, or as much of it as the server has kept.
-pub(crate) async fn find_kept_log(
+pub(crate) async fn find_replayable_log(
     source: &SourceConfig,
     since: SystemTime,
     checkpoint: &Position,
     run: &FirstRun,
-) -> Result<KeptLog, SourceError> {
+) -> Result<ReplayableLog, SourceError> {
     match source {
         SourceConfig::Postgres(config) => {
             let (keep, now_us) = (
@@ -102,8 +103,8 @@ pub(crate) async fn find_kept_log(
             );
             let span =
                 KeptSpan::with_retention(checkpoint.read_by().and_then(|read_by| read_by.kept_log), keep, now_us);
-            Ok(KeptLog {
-                start: VisitStart::ReplaySlot,
+            Ok(ReplayableLog {
+                start: TemporaryReaderStart::ReplaySlot,
                 begins_us: span.kept_since_us(now_us).max(run.commit_time_lower_bound_us()),
                 cause: format!(
                     "the slot for replays has no older log (`replay.keep` is {})",
@@ -113,8 +114,8 @@ pub(crate) async fn find_kept_log(
         }
         SourceConfig::Mysql(config) => {
             let (file, created) = mysql::find_binlog_file_at(config, since).await?;
-            Ok(KeptLog {
-                start: VisitStart::LogFile(file),
+            Ok(ReplayableLog {
+                start: TemporaryReaderStart::LogFile(file),
                 begins_us: created.as_microsecond(),
                 cause: "the binlog begins there".to_owned(),
             })

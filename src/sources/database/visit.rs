@@ -2,14 +2,14 @@
 //!
 //! PostgreSQL is read through a temporary slot, and MySQL with a server id that only this visit uses.
 
-use crate::config::{MysqlStart, SlotKind, SourceConfig, Start};
+use crate::config::{MysqlStart, PostgresStart, SlotKind, SourceConfig};
 use crate::model::position::{BinlogCoordinates, Position};
 use crate::sources::SourceError;
 use crate::sources::postgres::TemporaryPublication;
 
 /// Where a visit begins in the log.
 #[derive(Debug)]
-pub(crate) enum VisitStart {
+pub(crate) enum TemporaryReaderStart {
     LogEnd,
     /// At a position that the caller gives. The log is there from the pipeline's checkpoint on.
     Checkpoint,
@@ -20,14 +20,20 @@ pub(crate) enum VisitStart {
 }
 
 /// The settings for a visit. `command` becomes a part of the temporary slot's name.
-pub(crate) fn config_for_temporary_reader(mut source: SourceConfig, command: &str, start: &VisitStart) -> SourceConfig {
+pub(crate) fn config_for_temporary_reader(
+    mut source: SourceConfig,
+    command: &str,
+    start: &TemporaryReaderStart,
+) -> SourceConfig {
     match &mut source {
         SourceConfig::Postgres(config) => {
             (config.slot_kind, config.start) = match start {
-                VisitStart::LogEnd => (SlotKind::Temporary, Start::Latest),
-                VisitStart::ReplaySlot => (SlotKind::CopyOf(config.replay_slot_name()), Start::Earliest),
-                VisitStart::Checkpoint | VisitStart::LogFile(_) => {
-                    (SlotKind::CopyOf(config.slot.clone()), Start::Earliest)
+                TemporaryReaderStart::LogEnd => (SlotKind::Temporary, PostgresStart::Latest),
+                TemporaryReaderStart::ReplaySlot => {
+                    (SlotKind::CopyOf(config.replay_slot_name()), PostgresStart::Earliest)
+                }
+                TemporaryReaderStart::Checkpoint | TemporaryReaderStart::LogFile(_) => {
+                    (SlotKind::CopyOf(config.slot.clone()), PostgresStart::Earliest)
                 }
             };
             config.slot = format!("tailpost_{command}_{:08x}", rand::random::<u32>());
@@ -38,11 +44,13 @@ pub(crate) fn config_for_temporary_reader(mut source: SourceConfig, command: &st
             // Pick a large random server id, because people give small ids to their servers and pipelines.
             config.server_id = rand::random_range(u32::MAX / 2..u32::MAX);
             config.start = match start {
-                VisitStart::LogFile(file) => MysqlStart::File {
+                TemporaryReaderStart::LogFile(file) => MysqlStart::File {
                     file: file.clone(),
                     position: BinlogCoordinates::FILE_START,
                 },
-                VisitStart::LogEnd | VisitStart::Checkpoint | VisitStart::ReplaySlot => MysqlStart::Latest,
+                TemporaryReaderStart::LogEnd | TemporaryReaderStart::Checkpoint | TemporaryReaderStart::ReplaySlot => {
+                    MysqlStart::Latest
+                }
             };
         }
     }

@@ -15,7 +15,7 @@ use super::message::{
 };
 use crate::config::TableLayout;
 use crate::config::pipeline::find_column;
-use crate::model::row::Value;
+use crate::model::row::CellValue;
 
 /// A row of `OutboxMessage`. `None` for a row of a consumer's outbox, which MassTransit always delivers itself.
 pub(super) fn unpack_masstransit_row(
@@ -69,7 +69,7 @@ pub(super) fn unpack_masstransit_row(
 /// A column's text. MySQL's drivers store a binary GUID in several byte orders, so the envelope's text comes first.
 fn guid_column_as_text(row: LibraryRow<'_>, envelope: &str, name: &str) -> Option<String> {
     match row.row.values.get(find_column(row.table, name)?)? {
-        Value::Bytes(bytes) if bytes.len() == 16 => json_string_member(envelope, name).or_else(|| {
+        CellValue::Bytes(bytes) if bytes.len() == 16 => json_string_member(envelope, name).or_else(|| {
             let digits = format!("{:032x}", u128::from_be_bytes(*bytes.first_chunk()?));
             Some(
                 [0..8, 8..12, 12..16, 16..20, 20..32]

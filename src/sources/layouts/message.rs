@@ -8,7 +8,7 @@ use serde_json::{Map, Value as Json};
 use crate::config::TableLayout;
 use crate::config::pipeline::find_column;
 use crate::json;
-use crate::model::row::{Column, ColumnKind, Row, Table, Value};
+use crate::model::row::{CellValue, Column, ColumnKind, Row, Table};
 
 /// Why a row holds no message that can be sent. No text has a value from the row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -73,7 +73,7 @@ pub(super) fn header_text(headers: &LibraryHeaders, name: &str) -> Option<String
 /// The JSON text of an object's member, as it is written. The application's settings decide the case of the name.
 pub(super) fn raw_json_member<'a>(object: &'a str, name: &str) -> Option<&'a str> {
     let mut found = None;
-    let look = |written: json::Name<'a>, value| {
+    let look = |written: json::MemberName<'a>, value| {
         if written
             .decoded_text()
             .is_some_and(|written| written.eq_ignore_ascii_case(name))
@@ -139,16 +139,16 @@ pub(super) fn unpacked_table(table: &Table, more: &[&str]) -> Arc<Table> {
 impl LibraryMessage {
     /// The message as a row of [`unpacked_table`].
     pub(super) fn into_row(self) -> Row {
-        let text = |text: String| Value::Text(text.into());
+        let text = |text: String| CellValue::Text(text.into());
         let mut values = vec![
             text(self.id),
             text(self.topic),
-            self.key.map_or(Value::Null, text),
-            self.event_type.map_or(Value::Null, text),
+            self.key.map_or(CellValue::Null, text),
+            self.event_type.map_or(CellValue::Null, text),
             match str::from_utf8(&self.payload) {
-                _ if self.is_tombstone => Value::Null,
-                Ok(_) => Value::Text(self.payload),
-                Err(_) => Value::Bytes(self.payload),
+                _ if self.is_tombstone => CellValue::Null,
+                Ok(_) => CellValue::Text(self.payload),
+                Err(_) => CellValue::Bytes(self.payload),
             },
             text(Json::Object(self.headers).to_string()),
         ];

@@ -12,9 +12,9 @@ use std::sync::Arc;
 use super::table_access::{TableDescription, TableError};
 use crate::config::{LayoutOptions, OutboxFields, TableLayout};
 use crate::model::batch::LogBatch;
-use crate::model::event::{Change, ChangeEvent, Flaw, Operation, RowChange, Selection};
+use crate::model::event::{Change, ChangeEvent, Operation, RowChange, SelectedAs, UnreadableReason};
 use crate::model::position::{EventPosition, InRowPosition, Position, RowPart};
-use crate::model::row::{Table, Value};
+use crate::model::row::{CellValue, Table};
 use crate::model::skip::SkipReason;
 use message::{LayoutError, LibraryMessage, LibraryRow, unpacked_table};
 
@@ -29,7 +29,7 @@ struct KnownLayout {
 
 /// Rewrites the batches of a source whose outbox processors have a `layout`.
 #[derive(Debug)]
-pub(super) struct Unpacker {
+pub(super) struct LayoutUnpacker {
     fields: OutboxFields,
     /// The last table that was seen, with its layout.
     known: Option<(Arc<Table>, Option<Arc<KnownLayout>>)>,
@@ -41,7 +41,7 @@ pub(super) struct Unpacker {
     may_warn: bool,
 }
 
-impl Unpacker {
+impl LayoutUnpacker {
     /// `None` if no outbox processor has a layout.
     pub(super) fn new(fields: &OutboxFields) -> Option<Self> {
         fields.has_layouts().then(|| Self {
@@ -109,7 +109,7 @@ impl Unpacker {
         before: impl FnOnce() -> Option<Position>,
     ) -> Vec<ChangeEvent> {
         let (known, messages) = match event.change.readable_part() {
-            Change::Row(change) if event.selection == Selection::Outbox && change.operation == Operation::Insert => {
+            Change::Row(change) if event.selection == SelectedAs::Outbox && change.operation == Operation::Insert => {
                 let (Some(known), Some(row)) = (self.resolve_layout(&change.table), &change.after) else {
                     return vec![event];
                 };
@@ -134,7 +134,9 @@ impl Unpacker {
                 }
                 // The row may be one that the library has still to deliver.
                 event.receipt = None;
-                event.change = event.change.with_flaw(Flaw { columns: None, reason });
+                event.change = event
+                    .change
+                    .with_unreadable_reason(UnreadableReason { columns: None, reason });
                 return vec![event];
             }
         };
@@ -150,7 +152,7 @@ impl Unpacker {
                 _ => event.position.clone(),
             },
             commit_time_us: event.commit_time_us,
-            selection: Selection::Outbox,
+            selection: SelectedAs::Outbox,
             change: Change::Row(RowChange {
                 operation: Operation::Insert,
                 table: Arc::clone(if message.is_scheduled {
@@ -198,7 +200,7 @@ fn clear_non_key_columns(change: &mut Change) {
             let cells = row.values.iter_mut().zip(&table.columns);
             cells
                 .filter(|(_, column)| !(table.keyed && column.key))
-                .for_each(|(value, _)| *value = Value::Null);
+                .for_each(|(value, _)| *value = CellValue::Null);
         }
         Change::Row(_) | Change::Message(_) | Change::Oversized(_) => {}
     }
@@ -211,7 +213,7 @@ pub(crate) fn prepare_event_for_replay(
     mut event: ChangeEvent,
     is_packed: bool,
 ) -> Option<ChangeEvent> {
-    if let Some(mut unpacker) = Unpacker::new(fields).filter(|_| is_packed) {
+    if let Some(mut unpacker) = LayoutUnpacker::new(fields).filter(|_| is_packed) {
         [event] = unpacker.unpack_row(event, || None).try_into().ok()?;
     }
     if let Change::Row(RowChange {

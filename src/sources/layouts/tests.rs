@@ -2,7 +2,7 @@ use bytes::{BufMut, Bytes};
 use proptest::prelude::*;
 
 use super::*;
-use crate::model::row::{Column, ColumnKind, NameCase, Row, Value};
+use crate::model::row::{CellValue, Column, ColumnKind, NameCase, Row};
 
 /// The names and values of a row's columns.
 type Cells<'a> = [(&'a str, &'a [u8])];
@@ -25,7 +25,7 @@ fn unpacked(layout: TableLayout, cells: &Cells<'_>) -> Result<Vec<LibraryMessage
     };
     let values = cells
         .iter()
-        .map(|(_, bytes)| Value::Text(Bytes::copy_from_slice(bytes)));
+        .map(|(_, bytes)| CellValue::Text(Bytes::copy_from_slice(bytes)));
     let row = Row {
         values: values.collect(),
     };

@@ -11,7 +11,7 @@ use crate::config;
 use crate::model::batch::LogBatch;
 use crate::model::position::gtid::GtidSet;
 use crate::model::position::{BinlogCoordinates, MysqlBase, MysqlPosition, ServerIdentity};
-use crate::sources::select::Selector;
+use crate::sources::select::ChangeSelector;
 
 /// Writes a document in MySQL's binary JSON format as text.
 ///
@@ -27,7 +27,7 @@ pub fn write_binary_json_as_text(document: &[u8], out: &mut Vec<u8>) -> Result<(
 /// The events are not a valid binlog stream.
 pub fn read(
     events: impl IntoIterator<Item = Bytes>,
-    config: &config::Mysql,
+    config: &config::MysqlSourceConfig,
     mut hand_over: impl FnMut(LogBatch),
 ) -> Result<(), MysqlError> {
     let start = MysqlPosition {
@@ -51,7 +51,7 @@ pub fn read(
         max_prepared_bytes: MAX_PREPARED_BYTES,
         batch_events: BATCH_EVENTS,
     };
-    let mut assembler = BinlogAssembler::new(Selector::for_mysql(config), start, options);
+    let mut assembler = BinlogAssembler::new(ChangeSelector::for_mysql(config), start, options);
     for event in events {
         assembler.apply_raw_event(event)?;
         // There is no server to ask, and the benchmark's application writes its own ids.

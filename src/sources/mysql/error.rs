@@ -10,7 +10,7 @@ use super::rows::{PlanError, RowError, TableMapError};
 use crate::clients::mysql::MysqlClientError;
 use crate::clients::mysql::packet::{MysqlServerError, OR_BY_ROLE};
 use crate::model::position::{BinlogCoordinates, MysqlPosition, ServerIdentity};
-use crate::sources::{Hosting, REUSED_IDS, Recovery};
+use crate::sources::{DatabaseHosting, REUSED_IDS, RecoveryAction};
 
 /// An error of the binlog source. Each message says what was found and what was expected, and gives the remedy if a
 /// person must act.
@@ -51,26 +51,26 @@ pub enum MysqlError {
     )]
     MayNotReplicate { code: u16, message: String },
     #[error("log_bin is off, so the server writes no binlog. Remedy: {}", managed::enable_binlog_remedy(*hosting))]
-    BinlogOff { hosting: Hosting },
+    BinlogOff { hosting: DatabaseHosting },
     #[error(
         "binlog_storage_engine is `{found}`, and tailpost cannot read a binlog inside a storage engine; expected a \
          binlog in plain files. Remedy: {}, or read a replica that has a plain binlog",
         managed::change_and_restart_remedy(*hosting, "unset binlog_storage_engine")
     )]
-    BinlogInEngine { found: String, hosting: Hosting },
+    BinlogInEngine { found: String, hosting: DatabaseHosting },
     #[error(
         "binlog_format is `{found}`, expected `ROW`. Remedy: {}; the change applies only to new connections of the \
          application",
         managed::global_variable_remedy(*hosting, "binlog_format", "'ROW'")
     )]
-    BinlogFormat { found: String, hosting: Hosting },
+    BinlogFormat { found: String, hosting: DatabaseHosting },
     #[error(
         "binlog_row_image is `{found}`, expected `FULL`: the binlog omits columns that an INSERT leaves at their \
          default, so an outbox event could lack columns. Remedy: {}; the change applies only to new connections of the \
          application",
         managed::global_variable_remedy(*hosting, "binlog_row_image", "'FULL'")
     )]
-    RowImage { found: String, hosting: Hosting },
+    RowImage { found: String, hosting: DatabaseHosting },
 
     #[error(
         "the source is in use by connection {connection} of the server, which holds the pipeline's lock: waiting \
@@ -106,7 +106,7 @@ pub enum MysqlError {
         managed::longer_retention_remedy(*hosting)
     )]
     Purged {
-        hosting: Hosting,
+        hosting: DatabaseHosting,
         saved: Box<MysqlPosition>,
         oldest: String,
         detail: String,
@@ -323,21 +323,21 @@ impl MysqlError {
 
     /// Returns how to recover from the error. An error that is not known to be temporary halts the pipeline until a
     /// person acts.
-    pub fn recovery(&self) -> Recovery {
+    pub fn recovery(&self) -> RecoveryAction {
         match self {
-            Self::NoServer { tried } if tried.iter().all(|tried| tried.error.recovery() == Recovery::Halt) => {
-                Recovery::Halt
+            Self::NoServer { tried } if tried.iter().all(|tried| tried.error.recovery() == RecoveryAction::Halt) => {
+                RecoveryAction::Halt
             }
-            Self::Client(error) if error.is_transient() => Recovery::Retry,
+            Self::Client(error) if error.is_transient() => RecoveryAction::Retry,
             Self::ReadOnly
             | Self::OtherNode { .. }
             | Self::NoServer { .. }
             | Self::NoProgress { .. }
-            | Self::LockLost { .. } => Recovery::Retry,
-            Self::Stalled { .. } => Recovery::RetryWhenThereIsRoom,
-            Self::InUse { .. } => Recovery::StandBy,
-            Self::LockBusy { .. } => Recovery::WaitForReader,
-            _ => Recovery::Halt,
+            | Self::LockLost { .. } => RecoveryAction::Retry,
+            Self::Stalled { .. } => RecoveryAction::RetryWhenThereIsRoom,
+            Self::InUse { .. } => RecoveryAction::StandBy,
+            Self::LockBusy { .. } => RecoveryAction::WaitForReader,
+            _ => RecoveryAction::Halt,
         }
     }
 

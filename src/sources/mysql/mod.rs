@@ -26,21 +26,22 @@ use tracing::Instrument;
 use crate::config;
 use crate::model::position::{BinlogCoordinates, Position};
 use crate::model::scope::Scope;
-use crate::sources::select::Selector;
+use crate::sources::select::ChangeSelector;
 use crate::sources::{
-    CaptureReport, LogChannel, OperatorWord, PipelineIdentity, Source, SourceError, SourceOptions, to_source_position,
+    CaptureReport, LogChannel, PipelineIdentity, RecoveryOverride, Source, SourceError, SourceOptions,
+    to_source_position,
 };
 use assemble::{AssemblerOptions, BinlogAssembler};
 use connection::server::Flavor;
 use monitor::MysqlMonitor;
-use start::ownership::{BinlogAdmission, BinlogClaimant, EarlierRun};
+use start::ownership::{BinlogAdmission, BinlogOwnershipCheck, EarlierRun};
 use start::session::MysqlConnection;
-use stream::semi_sync::WaitPoint;
+use stream::semi_sync::SemiSyncWaitPoint;
 use stream::{BinlogStream, BinlogStreamOptions};
 
 pub use crate::clients::mysql::packet::MysqlServerError;
 pub use binlog::xid::XidError;
-pub use binlog::{BinlogError, EventKind, RowsHead, RowsKind};
+pub use binlog::{BinlogError, EventKind, RowsHeader, RowsKind};
 pub use connection::endpoint::TriedServer;
 pub use error::MysqlError;
 pub use preflight::FirstStart;
@@ -54,30 +55,30 @@ pub(super) use crate::clients::mysql::quote_string_literal;
 pub(crate) use monitor::outbox_size::fetch_outbox_sizes;
 pub(super) use rows::{write_double, write_float};
 pub(crate) use start::given_position::{find_binlog_file_at, resolve_start_position};
-pub(super) use table_access::MysqlTables;
+pub(super) use table_access::MysqlTableConnection;
 pub(super) use table_access::lock_watch::MysqlLockWatch;
 
 /// Reads one server's binlog.
 #[derive(Debug)]
 pub struct MysqlSource {
-    config: Arc<config::Mysql>,
+    config: Arc<config::MysqlSourceConfig>,
     identity: Arc<PipelineIdentity>,
     options: SourceOptions,
-    accepted: AcceptedLog,
+    accepted: AcceptedGapEnd,
     report: CaptureReport,
 }
 
 /// The binlog position up to which the operator allows unreadable changes to be skipped. It is the end of the binlog at
 /// the time of the start with `--accept-gap`, and a reconnect does not change it.
 #[derive(Debug, Clone, Default)]
-pub struct AcceptedLog(Arc<OnceLock<BinlogCoordinates>>);
+pub struct AcceptedGapEnd(Arc<OnceLock<BinlogCoordinates>>);
 
 impl MysqlSource {
     pub fn new(
-        config: Arc<config::Mysql>,
+        config: Arc<config::MysqlSourceConfig>,
         identity: Arc<PipelineIdentity>,
         options: SourceOptions,
-        accepted: AcceptedLog,
+        accepted: AcceptedGapEnd,
         report: CaptureReport,
     ) -> Self {
         Self {
@@ -111,14 +112,14 @@ impl MysqlSource {
         self.report.update_comparison(&log.view, comparison);
         let start = Position::Mysql(Box::new(position.clone().rewind_unverified_offset()));
         let is_diverted = log.begin_stream(&start, word);
-        if word == OperatorWord::AcceptGap {
+        if word == RecoveryOverride::AcceptGap {
             self.accepted.0.get_or_init(|| log_end.clone());
         }
         let options = BinlogStreamOptions {
             config: Arc::clone(&self.config),
             flavor: facts.flavor,
             hosting: facts.variables.hosting(),
-            selector: Selector::for_mysql(&self.config).with_name_case(facts.variables.name_case()),
+            selector: ChangeSelector::for_mysql(&self.config).with_name_case(facts.variables.name_case()),
             report: self.report.clone(),
             ddl_seen: Arc::default(),
             stall_timeout: self.options.stall_timeout,
@@ -156,7 +157,7 @@ impl MysqlSource {
         let (monitor, watched) = MysqlMonitor::new(
             held,
             log.view.clone(),
-            WaitPoint::from_variables(&facts.variables),
+            SemiSyncWaitPoint::from_variables(&facts.variables),
             awaits_gtids,
         );
         let stop_monitor = CancellationToken::new();
@@ -215,13 +216,13 @@ impl MysqlSource {
         &self,
         refused: Option<&MysqlError>,
         log: &mut LogChannel,
-    ) -> Result<(MysqlConnection, OperatorWord, Scope), SourceError> {
+    ) -> Result<(MysqlConnection, RecoveryOverride, Scope), SourceError> {
         let (identity, word) = (self.identity.as_ref(), self.options.word);
         let mut locked = Box::pin(start::session::connect_and_lock(&self.config, identity, word, log)).await?;
         if !log.is_start_position_known() {
             log.view.set_starting();
         }
-        let claimant = BinlogClaimant {
+        let claimant = BinlogOwnershipCheck {
             identity,
             endpoint: &locked.endpoint,
         };
@@ -257,7 +258,7 @@ impl MysqlSource {
             self.report.note_first_start();
         }
         let options = SourceOptions { word, ..self.options };
-        let refused = refused.filter(|_| word == OperatorWord::AcceptGap);
+        let refused = refused.filter(|_| word == RecoveryOverride::AcceptGap);
         let mut connection = Box::pin(start::session::open_binlog_stream(
             &self.config,
             locked,
@@ -267,7 +268,7 @@ impl MysqlSource {
         ))
         .await?;
         connection.gap = connection.gap.or(skipped);
-        if from.is_none() && connection.gap.is_none() && !identity.is_visitor() {
+        if from.is_none() && connection.gap.is_none() && !identity.is_temporary_reader() {
             let notice =
                 start::ownership::first_start_notice(&connection.endpoint, &self.config.start, &connection.position);
             let notice = connection.held.keep_alive_during(Box::pin(notice)).await?;
@@ -291,7 +292,7 @@ impl Source for MysqlSource {
         let result = match self.stream_binlog(None, log).await {
             // Some gaps in the binlog show only when the server refuses to stream. With `--accept-gap`, try once more.
             Err(SourceError::Mysql(refused @ (MysqlError::Purged { .. } | MysqlError::Ahead { .. })))
-                if self.options.word == OperatorWord::AcceptGap =>
+                if self.options.word == RecoveryOverride::AcceptGap =>
             {
                 self.stream_binlog(Some(&refused), log).await
             }

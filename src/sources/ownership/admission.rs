@@ -7,13 +7,15 @@ use jiff::Timestamp;
 
 use super::flag::FlagHistory;
 use super::{EarlierRuns, OwnershipError, PipelineIdentity};
-use crate::model::position::{BareIds, FirstRun, KeptSpan, Position, PublicationRevision, ReadBy, SlotIdentity};
+use crate::model::position::{
+    FirstRun, KeptSpan, Position, PublicationRevision, ReadBy, SlotIdentity, UnprefixedIdOutbox,
+};
 use crate::model::report::finding::Finding;
 use crate::model::scope::Scope;
-use crate::sources::OperatorWord;
+use crate::sources::RecoveryOverride;
 use crate::sources::replay::truncate_to_second;
-use crate::status::SourceView;
-use crate::stores::marks::Mark;
+use crate::status::SourceStatus;
+use crate::stores::marks::EarlierRunMark;
 
 const OTHER_DESTINATION: &str = "the pipeline has sent its events to other topics, sinks or server addresses so far, and \
                                  those get no event while this file runs. If this file is a second pipeline, stop it, and \
@@ -21,12 +23,12 @@ const OTHER_DESTINATION: &str = "the pipeline has sent its events to other topic
 
 /// A record of who has read the log before.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::sources) enum Evidence<'a> {
+pub(in crate::sources) enum OwnerEvidence<'a> {
     Checkpoint(&'a Position),
-    Mark(&'a Mark),
+    Mark(&'a EarlierRunMark),
 }
 
-impl<'a> Evidence<'a> {
+impl<'a> OwnerEvidence<'a> {
     /// `None` if an earlier version of tailpost or an operator wrote the record.
     pub(in crate::sources) fn read_by(self) -> Option<&'a ReadBy> {
         match self {
@@ -45,9 +47,9 @@ impl<'a> Evidence<'a> {
 
 /// The terms on which a connection may read.
 #[derive(Debug)]
-pub(in crate::sources) struct Admission {
+pub(in crate::sources) struct ReadAdmission {
     /// The operator's flag, unless an earlier start has used it.
-    pub(in crate::sources) word: OperatorWord,
+    pub(in crate::sources) word: RecoveryOverride,
     /// `None` for a reader that saves no position.
     read_by: Option<ReadBy>,
     /// The earlier patterns that the pipeline file lacks.
@@ -58,7 +60,7 @@ pub(in crate::sources) struct Admission {
     is_redirected: bool,
     /// Whether this is the first start with `cleanup.delete_unpublished`.
     pub(super) gives_up_rows: bool,
-    bare_ids: Arc<OnceLock<BareIds>>,
+    bare_ids: Arc<OnceLock<UnprefixedIdOutbox>>,
 }
 
 impl PipelineIdentity {
@@ -72,10 +74,10 @@ impl PipelineIdentity {
         slot: Option<&SlotIdentity>,
         checkpoint: Option<&Position>,
         runs: &EarlierRuns,
-        word: OperatorWord,
-    ) -> Result<Admission, Box<OwnershipError>> {
+        word: RecoveryOverride,
+    ) -> Result<ReadAdmission, Box<OwnershipError>> {
         let Some(home) = &self.home else {
-            return Ok(Admission {
+            return Ok(ReadAdmission {
                 word,
                 read_by: None,
                 left_out: Scope::default(),
@@ -85,8 +87,8 @@ impl PipelineIdentity {
                 bare_ids: self.outbox_with_unprefixed_ids(),
             });
         };
-        let earlier = checkpoint.map(Evidence::Checkpoint).or(runs.evidence());
-        let saved = earlier.and_then(Evidence::read_by);
+        let earlier = checkpoint.map(OwnerEvidence::Checkpoint).or(runs.evidence());
+        let saved = earlier.and_then(OwnerEvidence::read_by);
         // A flag that stays on the command line is still used up after a rename.
         let before_rename = runs.alike.iter().find_map(|mark| mark.read_by.as_deref());
         let history = FlagHistory {
@@ -103,12 +105,12 @@ impl PipelineIdentity {
         };
         if let Some((earlier, saved)) = earlier
             .zip(saved)
-            .filter(|(_, saved)| word != OperatorWord::FromSlot && !saved.is_set_by_hand)
+            .filter(|(_, saved)| word != RecoveryOverride::FromSlot && !saved.is_set_by_hand)
         {
             check_evidence_is_of_this_pipeline(&own, earlier, saved, &to_confirm)?;
         }
         // `--from-slot` sets the position aside, but it does not confirm a narrower file.
-        let continued = saved.or(before_rename.filter(|_| word == OperatorWord::FromSlot));
+        let continued = saved.or(before_rename.filter(|_| word == RecoveryOverride::FromSlot));
         let continued = continued
             .filter(|earlier| earlier.has_overlapping_scope(&own))
             .unwrap_or(&own);
@@ -126,11 +128,11 @@ impl PipelineIdentity {
             {
                 false
             }
-            Some(checkpoint) => word != OperatorWord::FromSlot && checkpoint.backfill().is_none(),
-            None => word == OperatorWord::Nothing && continued.is_past_backfill,
+            Some(checkpoint) => word != RecoveryOverride::FromSlot && checkpoint.backfill().is_none(),
+            None => word == RecoveryOverride::Nothing && continued.is_past_backfill,
         };
         let started_us = Timestamp::now().as_microsecond();
-        let is_first = earlier.is_none() && word == OperatorWord::Nothing;
+        let is_first = earlier.is_none() && word == RecoveryOverride::Nothing;
         let cleanup = home.marks.pipeline.cleanup.as_ref();
         let keep = home.marks.pipeline.source.replay_retention();
         let read_by = ReadBy {
@@ -150,7 +152,7 @@ impl PipelineIdentity {
             flags,
             ..own
         };
-        Ok(Admission {
+        Ok(ReadAdmission {
             word,
             read_by: Some(read_by),
             left_out,
@@ -165,8 +167,8 @@ impl PipelineIdentity {
     }
 
     /// Returns the operator's word if its flag `applies`, and otherwise says once that the flag is ignored.
-    fn ignore_used_flag(&self, word: OperatorWord, applies: bool, history: FlagHistory) -> OperatorWord {
-        if applies || word == OperatorWord::Nothing {
+    fn ignore_used_flag(&self, word: RecoveryOverride, applies: bool, history: FlagHistory) -> RecoveryOverride {
+        if applies || word == RecoveryOverride::Nothing {
             return word;
         }
         let mut next_use = self.next_use.lock().unwrap_or_else(PoisonError::into_inner);
@@ -179,13 +181,13 @@ impl PipelineIdentity {
                 flag = given.flag
             );
         }
-        OperatorWord::Nothing
+        RecoveryOverride::Nothing
     }
 }
 
 fn check_evidence_is_of_this_pipeline(
     own: &ReadBy,
-    earlier: Evidence<'_>,
+    earlier: OwnerEvidence<'_>,
     saved: &ReadBy,
     to_confirm: &str,
 ) -> Result<(), Box<OwnershipError>> {
@@ -210,14 +212,14 @@ fn check_evidence_is_of_this_pipeline(
             saved: saved.selected.clone(),
             own: own.selected.clone(),
             to_confirm: match earlier {
-                Evidence::Checkpoint(_) => to_confirm.to_owned(),
-                Evidence::Mark(_) => "start once with --from-slot".to_owned(),
+                OwnerEvidence::Checkpoint(_) => to_confirm.to_owned(),
+                OwnerEvidence::Mark(_) => "start once with --from-slot".to_owned(),
             },
         },
     }))
 }
 
-impl Admission {
+impl ReadAdmission {
     /// Adds the state of PostgreSQL's publication to the facts for the connection's positions.
     pub(in crate::sources) fn with_publication_revision(mut self, revision: Option<PublicationRevision>) -> Self {
         if let Some(read_by) = &mut self.read_by {
@@ -232,9 +234,9 @@ impl Admission {
     pub(in crate::sources) fn report_left_out_events_and_finish(
         mut self,
         has_gap: bool,
-        view: &SourceView,
+        view: &SourceStatus,
     ) -> (Option<Arc<ReadBy>>, Scope) {
-        if self.word == OperatorWord::AcceptGap && !has_gap && !self.left_out.is_empty() {
+        if self.word == RecoveryOverride::AcceptGap && !has_gap && !self.left_out.is_empty() {
             tracing::warn!(
                 left_out = %std::mem::take(&mut self.left_out),
                 "a gap was accepted by the operator; the events that the pipeline file no longer selects are not published"

@@ -24,7 +24,7 @@ const ANY: &str = "?";
 
 /// The lock numbers by which the instances of one pipeline know each other.
 #[derive(Debug, Clone)]
-pub(in crate::sources) struct Badge {
+pub(in crate::sources) struct IdentityLocks {
     /// Every tailpost that has badges holds this lock.
     product: i64,
     name: i64,
@@ -38,7 +38,7 @@ pub(in crate::sources) struct Badge {
 
 /// Who reads the source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::sources) enum Holder {
+pub(in crate::sources) enum LockHolder {
     SamePipeline,
     /// A pipeline with the same name whose patterns may overlap ours, but whose file has other patterns or destinations.
     Similar,
@@ -49,13 +49,13 @@ pub(in crate::sources) enum Holder {
     Unknown,
 }
 
-impl Holder {
+impl LockHolder {
     pub(in crate::sources) fn is_other_pipeline(self) -> bool {
         matches!(self, Self::OtherName | Self::OtherScope)
     }
 }
 
-impl Badge {
+impl IdentityLocks {
     pub(in crate::sources) fn new(name: &str, scope: &Scope) -> Self {
         let exact = |pattern: &str| match pattern.contains(['*', '%', '?']) {
             true => WILDCARD.to_owned(),
@@ -130,13 +130,13 @@ impl Badge {
     }
 
     /// Identifies the reader that holds these locks.
-    pub(in crate::sources) fn identify_holder(&self, held: &BTreeSet<i64>) -> Holder {
+    pub(in crate::sources) fn identify_holder(&self, held: &BTreeSet<i64>) -> LockHolder {
         match (held.contains(&self.product), held.contains(&self.name)) {
-            (false, _) => Holder::Unknown,
-            (true, false) => Holder::OtherName,
-            (true, true) if held.is_disjoint(&self.fitting) => Holder::OtherScope,
-            (true, true) if self.details.iter().any(|numbers| held.is_disjoint(numbers)) => Holder::Similar,
-            (true, true) => Holder::SamePipeline,
+            (false, _) => LockHolder::Unknown,
+            (true, false) => LockHolder::OtherName,
+            (true, true) if held.is_disjoint(&self.fitting) => LockHolder::OtherScope,
+            (true, true) if self.details.iter().any(|numbers| held.is_disjoint(numbers)) => LockHolder::Similar,
+            (true, true) => LockHolder::SamePipeline,
         }
     }
 }
@@ -161,7 +161,7 @@ mod tests {
         }
     }
 
-    fn seen(reader: &Badge, by: &Badge) -> Holder {
+    fn seen(reader: &IdentityLocks, by: &IdentityLocks) -> LockHolder {
         let shown: BTreeSet<i64> = reader.locks_to_hold().collect();
         by.identify_holder(&by.locks_to_query().filter(|number| shown.contains(number)).collect())
     }
@@ -174,17 +174,17 @@ mod tests {
                 destinations: ["topic".to_owned()].into(),
                 ..ReadBy::default()
             };
-            Badge::new(name, &file.selected).with_pattern_and_destination_locks(name, &file)
+            IdentityLocks::new(name, &file.selected).with_pattern_and_destination_locks(name, &file)
         };
         let production = badge("orders", "shop.outbox");
         let holder = |name, pattern| seen(&production, &badge(name, pattern));
-        assert_eq!(holder("orders", "staging_*.outbox"), Holder::Similar);
-        assert_eq!(holder("orders", "shop.outbox"), Holder::SamePipeline);
-        assert_eq!(holder("orders2", "shop.outbox"), Holder::OtherName);
-        assert_eq!(holder("orders", "staging.outbox"), Holder::OtherScope);
-        assert_eq!(holder("orders", "staging.*"), Holder::OtherScope);
-        assert_eq!(holder("orders", "payments"), Holder::OtherScope);
-        assert_eq!(production.identify_holder(&BTreeSet::new()), Holder::Unknown);
+        assert_eq!(holder("orders", "staging_*.outbox"), LockHolder::Similar);
+        assert_eq!(holder("orders", "shop.outbox"), LockHolder::SamePipeline);
+        assert_eq!(holder("orders2", "shop.outbox"), LockHolder::OtherName);
+        assert_eq!(holder("orders", "staging.outbox"), LockHolder::OtherScope);
+        assert_eq!(holder("orders", "staging.*"), LockHolder::OtherScope);
+        assert_eq!(holder("orders", "payments"), LockHolder::OtherScope);
+        assert_eq!(production.identify_holder(&BTreeSet::new()), LockHolder::Unknown);
     }
 
     #[test]
@@ -197,17 +197,17 @@ mod tests {
         let patterns: Vec<String> = (0..500)
             .map(|number| format!("tenant{number}.outbox{number}"))
             .collect();
-        assert!(Badge::new("orders", &tables(&patterns)).locks_to_hold().count() <= 2 + 4 * MOST_PATTERNS);
+        assert!(IdentityLocks::new("orders", &tables(&patterns)).locks_to_hold().count() <= 2 + 4 * MOST_PATTERNS);
     }
 
     proptest! {
         #[test]
-        fn badges_with_the_same_name_and_overlapping_tables_are_the_same_pipeline(
+        fn a_lock_holder_with_the_same_name_and_overlapping_tables_is_the_same_pipeline(
             one in prop::collection::vec("([abA*?]{1,2}\\.)?[abA*?]{1,2}", 1..24),
             other in prop::collection::vec("([abA*?]{1,2}\\.)?[abA*?]{1,2}", 1..24),
         ) {
             let (one, other) = (tables(&one), tables(&other));
-            let holder = seen(&Badge::new("orders", &one), &Badge::new("orders", &other));
+            let holder = seen(&IdentityLocks::new("orders", &one), &IdentityLocks::new("orders", &other));
             prop_assert!(!one.overlaps(&other) || !holder.is_other_pipeline());
         }
     }

@@ -2,31 +2,38 @@
 
 use std::cmp::Reverse;
 
-use super::{Evidence, OwnershipError, PipelineIdentity};
-use crate::config::Checkpoint;
+use super::{OwnerEvidence, OwnershipError, PipelineIdentity};
+use crate::config::CheckpointConfig;
 use crate::model::position::{Position, ReadBy, SlotIdentity};
 use crate::model::report::finding::Finding;
-use crate::stores::marks::{Mark, MarkOrigin, NoteKind};
+use crate::stores::marks::{EarlierRunMark, MarkOrigin, StateNoteKind};
 
 /// The marks that concern a pipeline. In both lists, the furthest position comes first.
 #[derive(Debug, Default)]
 pub(in crate::sources) struct EarlierRuns {
     /// The marks of this pipeline.
-    pub(in crate::sources) own: Vec<Mark>,
+    pub(in crate::sources) own: Vec<EarlierRunMark>,
     /// The marks of pipelines that have read the same slot, or that this one may have been before its file changed.
-    pub(in crate::sources) alike: Vec<Mark>,
+    pub(in crate::sources) alike: Vec<EarlierRunMark>,
 }
 
 impl EarlierRuns {
-    pub(in crate::sources) fn evidence(&self) -> Option<Evidence<'_>> {
-        self.own.iter().find(|mark| mark.read_by.is_some()).map(Evidence::Mark)
+    pub(in crate::sources) fn evidence(&self) -> Option<OwnerEvidence<'_>> {
+        self.own
+            .iter()
+            .find(|mark| mark.read_by.is_some())
+            .map(OwnerEvidence::Mark)
     }
 }
 
 impl PipelineIdentity {
     /// Keeps the marks that concern this pipeline, which would read `slot`. The caller must still drop the marks that are
     /// from another log, unless [`Self::is_in_own_folder`].
-    pub(in crate::sources) fn classify_marks(&self, mut marks: Vec<Mark>, slot: Option<&SlotIdentity>) -> EarlierRuns {
+    pub(in crate::sources) fn classify_marks(
+        &self,
+        mut marks: Vec<EarlierRunMark>,
+        slot: Option<&SlotIdentity>,
+    ) -> EarlierRuns {
         let mut runs = EarlierRuns::default();
         let Some(home) = &self.home else { return runs };
         let (own, source) = (&self.facts, home.marks.pipeline.source.id());
@@ -59,12 +66,12 @@ impl PipelineIdentity {
     }
 
     /// Whether the mark has this pipeline's name and lies in its state folder. Such a mark counts like the checkpoint.
-    pub(in crate::sources) fn is_in_own_folder(&self, mark: &Mark) -> bool {
+    pub(in crate::sources) fn is_in_own_folder(&self, mark: &EarlierRunMark) -> bool {
         mark.pipeline == self.name && matches!(mark.place, MarkOrigin::File(_))
     }
 
     /// Leaves a note for later starts, unless this is only a check or a visit.
-    pub(in crate::sources) fn write_note_for_later_starts(&self, kind: NoteKind, line: &str) {
+    pub(in crate::sources) fn write_note_for_later_starts(&self, kind: StateNoteKind, line: &str) {
         if let Some(home) = self.home.as_ref().filter(|home| !home.only_checks) {
             home.marks.state_note(kind).write(line);
         }
@@ -72,14 +79,14 @@ impl PipelineIdentity {
 
     /// The error for a slot that an earlier start has seen another pipeline read; `None` if no start has.
     pub(in crate::sources) fn slot_seen_in_use_error(&self, slot: &str) -> Option<Box<OwnershipError>> {
-        let note = self.home.as_ref()?.marks.state_note(NoteKind::ForeignSlot);
+        let note = self.home.as_ref()?.marks.state_note(StateNoteKind::ForeignSlot);
         let slot = note.read().filter(|seen| seen == slot)?;
         let place = MarkOrigin::File(note.path).to_string();
         Some(Box::new(OwnershipError::SlotSeenInUse { slot, place }))
     }
 
     /// The error for a mark of this pipeline from which it cannot continue by itself.
-    pub(in crate::sources) fn checkpoint_gone_error(&self, mark: &Mark) -> Box<OwnershipError> {
+    pub(in crate::sources) fn checkpoint_gone_error(&self, mark: &EarlierRunMark) -> Box<OwnershipError> {
         Box::new(OwnershipError::CheckpointGone {
             place: mark.place.to_string(),
             to_continue: match mark.checkpoint {
@@ -95,7 +102,7 @@ impl PipelineIdentity {
     }
 
     /// The error for a mark of a pipeline that this one may have been.
-    pub(in crate::sources) fn renamed_pipeline_error(&self, mark: &Mark) -> Box<OwnershipError> {
+    pub(in crate::sources) fn renamed_pipeline_error(&self, mark: &EarlierRunMark) -> Box<OwnershipError> {
         let slot = mark.read_by.as_ref().and_then(|read_by| read_by.slot.as_ref());
         Box::new(OwnershipError::Renamed {
             other: mark.pipeline.clone(),
@@ -107,7 +114,7 @@ impl PipelineIdentity {
         })
     }
 
-    fn import_instructions(&self, mark: &Mark) -> String {
+    fn import_instructions(&self, mark: &EarlierRunMark) -> String {
         let import = self.home.as_ref().map(|home| home.command_line("position import"));
         let import = import.unwrap_or_default();
         match &mark.place {
@@ -121,7 +128,7 @@ impl PipelineIdentity {
     /// The line of `tailpost check` for a pipeline that would skip events if it lost its checkpoint and its state folder.
     pub(in crate::sources) fn checkpoint_loss_finding(&self, has_checkpoint: bool) -> Option<Finding> {
         let marks = &self.home.as_ref()?.marks;
-        let has_no_copy = marks.pipeline.checkpoint != Checkpoint::File && !marks.has_checkpoint_copy();
+        let has_no_copy = marks.pipeline.checkpoint != CheckpointConfig::File && !marks.has_checkpoint_copy();
         let why = marks
             .ephemeral_folder_reason()
             .or(match (has_no_copy, has_checkpoint) {

@@ -16,17 +16,17 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::cleanup::GiveUp;
-use super::{LogChannel, OperatorWord, Recovery, SourceError};
+use super::cleanup::DeleteUnpublishedTrigger;
+use super::{LogChannel, RecoveryAction, RecoveryOverride, SourceError};
 use crate::config::Pipeline;
-use crate::model::position::{BareIds, Position, ReadBy, RecoveryFlag};
+use crate::model::position::{Position, ReadBy, RecoveryFlag, UnprefixedIdOutbox};
 use crate::model::report::error_text::error_chain;
 use crate::model::scope::Scope;
-use crate::stores::marks::{MarkSearch, Marks, NoteKind};
+use crate::stores::marks::{FoundMarks, MarkSearch, StateNoteKind};
 use flag::FlagHistory;
 
-pub(super) use admission::{Admission, Evidence};
-pub(super) use badge::{Badge, Holder, SECOND_LOOK};
+pub(super) use admission::{OwnerEvidence, ReadAdmission};
+pub(super) use badge::{IdentityLocks, LockHolder, SECOND_LOOK};
 pub use error::OwnershipError;
 pub(super) use first_start::EarlierRuns;
 pub use flag::GivenFlag;
@@ -41,22 +41,22 @@ pub struct PipelineIdentity {
     /// The facts of the pipeline file, without the slot and the history.
     facts: ReadBy,
     /// `None` for `tail` and `replay`, which own nothing.
-    home: Option<Home>,
+    home: Option<StartContext>,
     /// Whether the first look found a checkpoint. Set once that checkpoint is known to be this pipeline's.
     glanced: OnceLock<bool>,
     /// Set by the first connection that may read.
-    bare_ids: Arc<OnceLock<BareIds>>,
+    bare_ids: Arc<OnceLock<UnprefixedIdOutbox>>,
     /// The number with which the command line's flag would take effect; `None` unless the flag was ignored.
     next_use: Mutex<Option<u32>>,
     /// Whether the log has said that the last checkpoint had other destinations.
     has_told_destination: AtomicBool,
     /// `None` without a clean-up, and after the first connection that may read.
-    give_up: Mutex<Option<GiveUp>>,
+    give_up: Mutex<Option<DeleteUnpublishedTrigger>>,
 }
 
 /// Where a pipeline is kept, and how it was started.
 #[derive(Debug)]
-struct Home {
+struct StartContext {
     marks: MarkSearch,
     file: PathBuf,
     flag: Option<GivenFlag>,
@@ -68,9 +68,9 @@ struct Home {
 
 /// The position that a connection starts from, or else the marks of earlier runs.
 #[derive(Debug, Default)]
-pub(crate) struct Beginning {
+pub(crate) struct PositionOrMarks {
     pub(crate) from: Option<Position>,
-    pub(crate) marks: Marks,
+    pub(crate) marks: FoundMarks,
 }
 
 impl PipelineIdentity {
@@ -85,8 +85,8 @@ impl PipelineIdentity {
                 .unwrap_or(0),
             ..FlagHistory::default()
         };
-        let identity = Self::for_visitor(marks.pipeline.name.clone(), &marks.pipeline);
-        let home = Home {
+        let identity = Self::for_temporary_reader(marks.pipeline.name.clone(), &marks.pipeline);
+        let home = StartContext {
             marks,
             file,
             flag,
@@ -102,8 +102,8 @@ impl PipelineIdentity {
 
     /// The identity with which `tailpost check` predicts a start.
     pub(crate) fn for_check(marks: MarkSearch, file: PathBuf) -> Self {
-        let identity = Self::for_visitor(marks.pipeline.name.clone(), &marks.pipeline);
-        let home = Home {
+        let identity = Self::for_temporary_reader(marks.pipeline.name.clone(), &marks.pipeline);
+        let home = StartContext {
             marks,
             file,
             flag: None,
@@ -117,7 +117,7 @@ impl PipelineIdentity {
     }
 
     /// The identity of a reader beside the pipeline. `name` must be unique, because it names a lock.
-    pub fn for_visitor(name: String, pipeline: &Pipeline) -> Self {
+    pub fn for_temporary_reader(name: String, pipeline: &Pipeline) -> Self {
         Self {
             name,
             facts: ReadBy {
@@ -141,7 +141,7 @@ impl PipelineIdentity {
         }
     }
 
-    pub(crate) fn with_delete_unpublished_trigger(self, give_up: Option<GiveUp>) -> Self {
+    pub(crate) fn with_delete_unpublished_trigger(self, give_up: Option<DeleteUnpublishedTrigger>) -> Self {
         Self {
             give_up: Mutex::new(give_up),
             ..self
@@ -149,7 +149,7 @@ impl PipelineIdentity {
     }
 
     /// Applies `cleanup.delete_unpublished`, if this is the first start with that key.
-    pub(super) async fn apply_delete_unpublished(&self, terms: &Admission) {
+    pub(super) async fn apply_delete_unpublished(&self, terms: &ReadAdmission) {
         let give_up = self.give_up.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(give_up) = give_up.filter(|_| terms.gives_up_rows) {
             give_up.start_and_wait(terms.word).await;
@@ -157,7 +157,7 @@ impl PipelineIdentity {
     }
 
     /// The checkpoint's choice of the outbox with bare ids, which the processors get through this cell.
-    pub(crate) fn outbox_with_unprefixed_ids(&self) -> Arc<OnceLock<BareIds>> {
+    pub(crate) fn outbox_with_unprefixed_ids(&self) -> Arc<OnceLock<UnprefixedIdOutbox>> {
         Arc::clone(&self.bare_ids)
     }
 
@@ -169,12 +169,12 @@ impl PipelineIdentity {
         &self.facts.selected
     }
 
-    pub(super) fn is_visitor(&self) -> bool {
+    pub(super) fn is_temporary_reader(&self) -> bool {
         self.home.is_none()
     }
 
-    pub(super) fn badge(&self) -> Badge {
-        Badge::new(&self.name, self.scope()).with_pattern_and_destination_locks(&self.name, &self.facts)
+    pub(super) fn badge(&self) -> IdentityLocks {
+        IdentityLocks::new(&self.name, self.scope()).with_pattern_and_destination_locks(&self.name, &self.facts)
     }
 
     /// Looks at a shared checkpoint before it is claimed, once in a run. A claim shuts out the pipeline that saves the
@@ -215,7 +215,7 @@ impl PipelineIdentity {
     }
 
     /// Gets the start position as [`LogChannel::resolve_start_position`] does. Without one, searches for marks of earlier runs.
-    pub(super) async fn load_start_position(&self, log: &mut LogChannel) -> Result<Beginning, SourceError> {
+    pub(super) async fn load_start_position(&self, log: &mut LogChannel) -> Result<PositionOrMarks, SourceError> {
         let beginning = self
             .position_or_earlier_marks(log.resolve_start_position().await?)
             .await;
@@ -228,17 +228,17 @@ impl PipelineIdentity {
         Ok(beginning)
     }
 
-    pub(crate) async fn position_or_earlier_marks(&self, from: Option<Position>) -> Beginning {
+    pub(crate) async fn position_or_earlier_marks(&self, from: Option<Position>) -> PositionOrMarks {
         let marks = match (&from, &self.home) {
             (None, Some(home)) => Box::pin(home.marks.find_marks()).await,
-            _ => Marks::default(),
+            _ => FoundMarks::default(),
         };
-        Beginning { from, marks }
+        PositionOrMarks { from, marks }
     }
 
     /// Adds to a halt what the flags in its remedy mean for this pipeline's rows.
     pub(crate) fn add_backfill_and_replay_hints(&self, error: SourceError) -> SourceError {
-        let is_halt = error.recovery() == Recovery::Halt && !matches!(error, SourceError::Table(_));
+        let is_halt = error.recovery() == RecoveryAction::Halt && !matches!(error, SourceError::Table(_));
         let Some(home) = self.home.as_ref().filter(|_| is_halt) else {
             return error;
         };
@@ -282,10 +282,10 @@ impl PipelineIdentity {
     }
 }
 
-impl Home {
+impl StartContext {
     fn record_flag_removal(&self, history: FlagHistory) {
         if self.flag.is_none() && !self.only_checks && history.is_any_flag_still_set() {
-            for kind in [NoteKind::FlagsRemoved, flag_removal_note_kind()] {
+            for kind in [StateNoteKind::FlagsRemoved, flag_removal_note_kind()] {
                 self.marks.state_note(kind).write(&history.use_count().to_string());
             }
         }
@@ -300,17 +300,17 @@ impl Home {
 
 /// The note by which this start knows that a used flag was removed. An operator who tries a start by hand has not removed
 /// the flag from the unit or the container, so those have a note of their own.
-fn flag_removal_note_kind() -> NoteKind {
+fn flag_removal_note_kind() -> StateNoteKind {
     let is_service = std::process::id() == 1
         || std::env::var_os("NOTIFY_SOCKET").is_some()
         || std::env::var_os("INVOCATION_ID").is_some() && !std::io::stdin().is_terminal();
     match is_service {
-        true => NoteKind::FlagsRemovedInService,
-        false => NoteKind::FlagsRemoved,
+        true => StateNoteKind::FlagsRemovedInService,
+        false => StateNoteKind::FlagsRemoved,
     }
 }
 
-impl From<Option<GivenFlag>> for OperatorWord {
+impl From<Option<GivenFlag>> for RecoveryOverride {
     fn from(given: Option<GivenFlag>) -> Self {
         match given.map(|given| given.flag) {
             None => Self::Nothing,

@@ -11,7 +11,7 @@ use super::stream::socket::frame_header;
 use crate::config;
 use crate::model::batch::LogBatch;
 use crate::model::position::{Lsn, PostgresPosition};
-use crate::sources::select::Selector;
+use crate::sources::select::ChangeSelector;
 
 /// Reads a whole stream from LSN 0 on.
 ///
@@ -19,11 +19,11 @@ use crate::sources::select::Selector;
 /// The bytes are not a valid replication stream.
 pub fn read(
     mut stream: BytesMut,
-    config: &config::Postgres,
+    config: &config::PostgresSourceConfig,
     mut hand_over: impl FnMut(LogBatch),
 ) -> Result<(), PostgresError> {
     let start = PostgresPosition::at_lsn(1, 1, Lsn::ZERO);
-    let mut assembler = PgoutputAssembler::new("shop", Selector::for_postgres(config), start);
+    let mut assembler = PgoutputAssembler::new("shop", ChangeSelector::for_postgres(config), start);
     while let Some((_, total)) = frame_header(&stream)? {
         let length = usize::try_from(total).unwrap_or(usize::MAX).min(stream.len());
         let mut frame = stream.split_to(length).freeze();

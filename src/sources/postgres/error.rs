@@ -12,7 +12,7 @@ use super::pgoutput::wire::WireError;
 use crate::clients::postgres::{PostgresClientError, PostgresServerError};
 use crate::clients::tls::{TlsSetupError, is_tls_protocol_error};
 use crate::model::position::{Lsn, PostgresPosition};
-use crate::sources::{Hosting, OwnershipError, REUSED_IDS, Recovery};
+use crate::sources::{DatabaseHosting, OwnershipError, REUSED_IDS, RecoveryAction};
 
 /// An error of the PostgreSQL source. [`PostgresError::recovery`] says whether to retry or stop.
 #[derive(Debug, thiserror::Error)]
@@ -57,7 +57,7 @@ pub enum PostgresError {
     #[error("PostgreSQL {found} is too old: tailpost needs version 14 or later")]
     Version { found: String },
     #[error("wal_level is `{found}`, expected `logical`. Remedy: {}", managed::logical_decoding_remedy(*hosting))]
-    WalLevel { found: String, hosting: Hosting },
+    WalLevel { found: String, hosting: DatabaseHosting },
     #[error("no server in the DSN matches target_session_attrs: found {found}, but the DSN asks for {expected}")]
     SessionAttributes { found: String, expected: &'static str },
     #[error(
@@ -331,10 +331,10 @@ impl PostgresError {
     }
 
     /// Whether to retry, stand by or stop. An error that is not known to be temporary needs an operator.
-    pub fn recovery(&self) -> Recovery {
+    pub fn recovery(&self) -> RecoveryAction {
         match self {
-            Self::Client(_) if self.is_slot_in_use() => Recovery::StandBy,
-            Self::Client(error) if error.is_transient() => Recovery::Retry,
+            Self::Client(_) if self.is_slot_in_use() => RecoveryAction::StandBy,
+            Self::Client(error) if error.is_transient() => RecoveryAction::Retry,
             Self::ShuttingDown
             | Self::Silent { .. }
             | Self::NoProgress { .. }
@@ -345,15 +345,15 @@ impl PostgresError {
             | Self::SessionAttributes { .. }
             // Reconnecting makes the server describe every table again. PostgreSQL 14 omits the description when a
             // table's rows start to arrive under another name, as after a change of publish_via_partition_root.
-            | Self::UnknownRelation { .. } => Recovery::Retry,
-            Self::Stalled { .. } | Self::SlotEndangered { .. } => Recovery::RetryWhenThereIsRoom,
-            Self::SlotActive { .. } => Recovery::StandBy,
-            Self::SlotBusy { .. } => Recovery::WaitForReader,
+            | Self::UnknownRelation { .. } => RecoveryAction::Retry,
+            Self::Stalled { .. } | Self::SlotEndangered { .. } => RecoveryAction::RetryWhenThereIsRoom,
+            Self::SlotActive { .. } => RecoveryAction::StandBy,
+            Self::SlotBusy { .. } => RecoveryAction::WaitForReader,
             Self::Control { source, .. } => match source.downcast_ref::<tokio_postgres::Error>() {
-                Some(error) if error.is_closed() || caused_by_io(error) => Recovery::Retry,
-                _ => Recovery::Halt,
+                Some(error) if error.is_closed() || caused_by_io(error) => RecoveryAction::Retry,
+                _ => RecoveryAction::Halt,
             },
-            _ => Recovery::Halt,
+            _ => RecoveryAction::Halt,
         }
     }
 
@@ -411,7 +411,7 @@ impl PostgresError {
 
     /// Whether another server in the DSN may work despite this error.
     pub(super) fn may_succeed_on_another_server(&self) -> bool {
-        matches!(self, Self::OlderTimeline { .. }) || self.recovery() == Recovery::Retry
+        matches!(self, Self::OlderTimeline { .. }) || self.recovery() == RecoveryAction::Retry
     }
 
     /// See [`SourceError::may_indicate_takeover`](crate::sources::SourceError::may_be_overtaken).

@@ -24,7 +24,7 @@ use tracing::Instrument;
 
 use crate::config;
 use crate::model::position::Position;
-use crate::sources::select::Selector;
+use crate::sources::select::ChangeSelector;
 use crate::sources::{CaptureReport, LogChannel, PipelineIdentity, Source, SourceError, SourceOptions};
 use assemble::PgoutputAssembler;
 use monitor::{PostgresMonitor, PostgresObservation, StreamState};
@@ -46,7 +46,7 @@ pub(super) use pgoutput::bytea::parse as parse_bytea;
 pub(crate) use publication::temporary::TemporaryPublication;
 pub(crate) use start::log_end::{ReadableLog, query_readable_log};
 pub(super) use table_access::lock_watch::PostgresLockWatch;
-pub(super) use table_access::{Attachment, OldPartition, PostgresTables};
+pub(super) use table_access::{OldPartition, PartitionAttachment, PostgresTableConnection};
 
 /// The oldest supported version, as `server_version_num`. pgoutput sends logical messages since PostgreSQL 14.
 const OLDEST_VERSION: u32 = 140_000;
@@ -54,7 +54,7 @@ const OLDEST_VERSION: u32 = 140_000;
 /// The source that reads one PostgreSQL replication slot.
 #[derive(Debug)]
 pub struct PostgresSource {
-    config: Arc<config::Postgres>,
+    config: Arc<config::PostgresSourceConfig>,
     identity: Arc<PipelineIdentity>,
     options: SourceOptions,
     report: CaptureReport,
@@ -64,7 +64,7 @@ pub struct PostgresSource {
 
 impl PostgresSource {
     pub fn new(
-        config: Arc<config::Postgres>,
+        config: Arc<config::PostgresSourceConfig>,
         identity: Arc<PipelineIdentity>,
         options: SourceOptions,
         report: CaptureReport,
@@ -84,7 +84,7 @@ impl PostgresSource {
     }
 
     async fn stream_wal(&self, log: &mut LogChannel) -> Result<(), SourceError> {
-        let selector = Selector::for_postgres(&self.config);
+        let selector = ChangeSelector::for_postgres(&self.config);
         let stop = log.stop.clone();
         let session = tokio::select! {
             biased; // a stop ends a connection attempt, which has handed over nothing yet

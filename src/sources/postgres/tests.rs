@@ -13,7 +13,7 @@ use super::pgoutput::tuple::{OldTuple, Tuple, TupleCell, TupleError};
 use super::pgoutput::wire::{ReplicationMessage, unix_to_postgres_us};
 use super::pgoutput::{DecodeError, LogicalMessage, RelationMessage, ReplicaIdentity, decode};
 use crate::model::position::Lsn;
-use crate::model::row::{ColumnKind, Row, Value};
+use crate::model::row::{CellValue, ColumnKind, Row};
 
 /// One captured stream.
 struct Stream {
@@ -230,8 +230,8 @@ fn rows_of(file: &str) -> Vec<Row> {
         .collect()
 }
 
-fn text(text: &'static str) -> Value {
-    Value::Text(Bytes::from_static(text.as_bytes()))
+fn text(text: &'static str) -> CellValue {
+    CellValue::Text(Bytes::from_static(text.as_bytes()))
 }
 
 #[test]
@@ -242,12 +242,12 @@ fn replica_identity_decides_what_old_rows_hold() {
             .map(|row| row.values)
             .collect();
         let full_update = [vec![text("1"), text("x")], vec![text("1"), text("y")]];
-        let key_update = [vec![text("1"), Value::Absent], vec![text("2"), text("y")]];
+        let key_update = [vec![text("1"), CellValue::Absent], vec![text("2"), text("y")]];
         assert_eq!(rows[2..4], full_update, "{server}");
-        assert_eq!(rows[4], [text("2"), Value::Null], "{server}");
+        assert_eq!(rows[4], [text("2"), CellValue::Null], "{server}");
         assert_eq!(rows[7..9], key_update, "{server}");
-        assert_eq!(rows[9], [text("2"), Value::Absent], "{server}");
-        assert_eq!(rows[11], [text("1"), Value::Unchanged, text("y")], "{server}");
+        assert_eq!(rows[9], [text("2"), CellValue::Absent], "{server}");
+        assert_eq!(rows[11], [text("1"), CellValue::Unchanged, text("y")], "{server}");
     }
 }
 
@@ -289,7 +289,7 @@ fn column_types_map_to_their_kinds_and_bytea_decodes_to_bytes() {
         );
         assert_eq!(
             rows_of(&file)[0].values[7],
-            Value::Bytes(Bytes::from_static(b"\0\xFF")),
+            CellValue::Bytes(Bytes::from_static(b"\0\xFF")),
             "{server}"
         );
     }

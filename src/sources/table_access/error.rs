@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::model::delivery::DeliveryError;
-use crate::sources::{Recovery, SourceError};
+use crate::sources::{RecoveryAction, SourceError};
 
 #[derive(Debug, thiserror::Error)]
 pub enum TableError {
@@ -144,11 +144,11 @@ pub enum TableError {
 }
 
 impl TableError {
-    pub(in crate::sources) fn recovery(&self) -> Recovery {
+    pub(in crate::sources) fn recovery(&self) -> RecoveryAction {
         match self {
-            Self::Rewritten { .. } | Self::GaveWay | Self::Interrupted(_) | Self::OtherLog => Recovery::Retry,
-            Self::Stalled { .. } => Recovery::RetryWhenThereIsRoom,
-            _ => Recovery::Halt,
+            Self::Rewritten { .. } | Self::GaveWay | Self::Interrupted(_) | Self::OtherLog => RecoveryAction::Retry,
+            Self::Stalled { .. } => RecoveryAction::RetryWhenThereIsRoom,
+            _ => RecoveryAction::Halt,
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Asks the server how it would sort the rows of a query.
 
-use super::{Cells, TableConnection};
+use super::{QueryRow, TableConnection};
 use crate::sources::SourceError;
 
 /// The rows that the server must read and sort before it can return a row.
@@ -27,7 +27,7 @@ impl TableConnection {
             Self::Mysql(_) => ("FORMAT = TRADITIONAL", &[("Using filesort", PlannedSort::AllRows)]),
         };
         let mut plan = String::new();
-        let mut take = |cells: Cells| plan.extend(cells.iter().flatten().map(|cell| String::from_utf8_lossy(cell)));
+        let mut take = |cells: QueryRow| plan.extend(cells.iter().flatten().map(|cell| String::from_utf8_lossy(cell)));
         match self.for_each_row(&format!("EXPLAIN {format} {query}"), &mut take).await {
             // MySQL explains a condition that reads a view only with further rights.
             Err(error) if self.recover_snapshot_after(&error).await => return Ok(PlannedSort::AllRows),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Cells, ColumnUse, Dialect, PlannedSort, TableConnection, TableDescription, join_with_and};
+use super::{ColumnUse, PlannedSort, QueryRow, SqlDialect, TableConnection, TableDescription, join_with_and};
 use crate::clients::mysql::MysqlClientError;
 use crate::clients::postgres::PostgresClientError;
 use crate::model::position::DatabaseKind;
@@ -50,7 +50,7 @@ impl TableConnection {
         table: &TableDescription,
         time: Option<usize>,
         count: usize,
-        take: &mut (dyn FnMut(Cells) + Send),
+        take: &mut (dyn FnMut(QueryRow) + Send),
     ) -> Result<RowChoice, SourceError> {
         let select = table.select_sql(&Vec::from_iter(0..table.columns.len()), &[]);
         let query = |condition: Option<String>, order: &str| {
@@ -70,10 +70,10 @@ impl TableConnection {
             }
         }
         match table.dialect {
-            Dialect::Postgres if is_small => {
+            SqlDialect::Postgres if is_small => {
                 queries.push((query(None, "ORDER BY age(xmin), ctid DESC"), RowChoice::Newest))
             }
-            Dialect::Postgres if table.partitions.is_empty() => {
+            SqlDialect::Postgres if table.partitions.is_empty() => {
                 let pages = format!(
                     "SELECT pg_relation_size({}) / current_setting('block_size')::int",
                     quote_literal(&table.quoted)
@@ -85,7 +85,7 @@ impl TableConnection {
                     RowChoice::StoredLast,
                 ));
             }
-            Dialect::Postgres | Dialect::Mysql => {}
+            SqlDialect::Postgres | SqlDialect::Mysql => {}
         }
         for (query, choice) in queries {
             let mut has_rows = false;
@@ -112,7 +112,7 @@ impl TableConnection {
             (Ok(MOST_COUNTED), _) => ("at least ", MOST_COUNTED),
             (Ok(rows), _) => ("", rows),
             // The statistics need no right on the table.
-            (Err(_), Dialect::Postgres) => {
+            (Err(_), SqlDialect::Postgres) => {
                 let names = table.partitions.iter().map(String::as_str).chain([&*table.name]);
                 let estimate = format!(
                     "SELECT sum(n_live_tup) FROM pg_stat_user_tables WHERE schemaname || '.' || relname IN ({})",
@@ -120,7 +120,7 @@ impl TableConnection {
                 );
                 ("about ", self.query_number(table, &estimate).await.ok()?)
             }
-            (Err(_), Dialect::Mysql) => return None,
+            (Err(_), SqlDialect::Mysql) => return None,
         };
         (rows > 0).then(|| format!("{precision}{rows} {}", if rows == 1 { "row" } else { "rows" }))
     }
@@ -154,11 +154,11 @@ impl TableDescription {
             ""
         };
         match self.dialect {
-            Dialect::Postgres => {
+            SqlDialect::Postgres => {
                 let schema = quote_identifier(&self.table.schema);
                 format!("GRANT USAGE ON SCHEMA {schema} to the DSN's user; {select}{bypass}")
             }
-            Dialect::Mysql => select,
+            SqlDialect::Mysql => select,
         }
     }
 }

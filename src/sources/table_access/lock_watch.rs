@@ -1,6 +1,6 @@
 //! Lets a snapshot give way to a migration that waits for its locks. Writers would wait behind that migration.
 
-use super::{Cells, TableConnection, TableDescription, TableError};
+use super::{QueryRow, TableConnection, TableDescription, TableError};
 use crate::sources::SourceError;
 use crate::sources::mysql::MysqlLockWatch;
 use crate::sources::postgres::PostgresLockWatch;
@@ -71,7 +71,7 @@ impl TableConnection {
         &mut self,
         table: &TableDescription,
         statement: &str,
-        take: &mut (dyn FnMut(Cells) + Send),
+        take: &mut (dyn FnMut(QueryRow) + Send),
     ) -> Result<(), SourceError> {
         let watch = match self {
             Self::Postgres(connection) => LockWatch::Postgres(Box::new(connection.connect_lock_watch().await?)),

@@ -13,24 +13,24 @@ use bytes::Bytes;
 use tokio::time::timeout;
 
 use super::SourceError;
-use super::mysql::MysqlTables;
-use super::postgres::PostgresTables;
+use super::mysql::MysqlTableConnection;
+use super::postgres::PostgresTableConnection;
 use crate::config::SourceConfig;
 use crate::model::position::{LogCoordinates, Lsn, Position, ServerIdentity};
-use crate::status::SourceView;
+use crate::status::SourceStatus;
 
 pub use error::TableError;
 pub(super) use explain::PlannedSort;
 pub(crate) use glance::RowChoice;
 pub(crate) use sql::TimeRange;
-pub(super) use sql::{Dialect, join_with_and};
-pub(super) use table::{ColumnUse, StoredColumn, TableDescription, TimeColumn};
+pub(super) use sql::{SqlDialect, join_with_and};
+pub(super) use table::{CatalogColumn, ColumnUse, TableDescription, TimeColumn};
 
 /// How long the wait for open transactions may take before a warning is logged.
 const COMMIT_PATIENCE: Duration = Duration::from_secs(5);
 
 /// A row of a query's result. `None` is NULL. A binary value has the form in which its server sends it.
-pub(super) type Cells = Vec<Option<Bytes>>;
+pub(super) type QueryRow = Vec<Option<Bytes>>;
 
 /// A database in a temporary file, with the one table `rows`. SQLite writes the file only when its cache is full.
 pub(super) fn open_temporary_database(columns: &str) -> Result<rusqlite::Connection, TableError> {
@@ -44,13 +44,13 @@ pub(super) fn open_temporary_database(columns: &str) -> Result<rusqlite::Connect
 
 /// A connection to the server whose log the source reads.
 pub(super) enum TableConnection {
-    Postgres(Box<PostgresTables>),
-    Mysql(Box<MysqlTables>),
+    Postgres(Box<PostgresTableConnection>),
+    Mysql(Box<MysqlTableConnection>),
 }
 
 /// The end of a DELETE.
 #[derive(Debug)]
-pub(super) enum Deletion {
+pub(super) enum DeleteOutcome {
     Rows(u64),
     /// The statement gave way to a lock of the application.
     GaveWay,
@@ -101,9 +101,11 @@ impl TableConnection {
     pub(super) async fn connect(source: &SourceConfig) -> Result<Self, SourceError> {
         Ok(match source {
             SourceConfig::Postgres(config) => {
-                Self::Postgres(Box::new(Box::pin(PostgresTables::connect(config)).await?))
+                Self::Postgres(Box::new(Box::pin(PostgresTableConnection::connect(config)).await?))
             }
-            SourceConfig::Mysql(config) => Self::Mysql(Box::new(Box::pin(MysqlTables::connect(config)).await?)),
+            SourceConfig::Mysql(config) => {
+                Self::Mysql(Box::new(Box::pin(MysqlTableConnection::connect(config)).await?))
+            }
         })
     }
 
@@ -137,7 +139,7 @@ impl TableConnection {
     }
 
     /// Waits for the transactions whose rows may be in the log so far, and would not be in a snapshot yet.
-    pub(super) async fn wait_for_open_transactions(&mut self, view: &SourceView) -> Result<(), SourceError> {
+    pub(super) async fn wait_for_open_transactions(&mut self, view: &SourceStatus) -> Result<(), SourceError> {
         let waiting = async {
             match self {
                 Self::Postgres(connection) => Ok(connection.wait_for_open_transactions().await?),
@@ -204,7 +206,7 @@ impl TableConnection {
     pub(super) async fn for_each_row(
         &mut self,
         statement: &str,
-        take: &mut (dyn FnMut(Cells) + Send),
+        take: &mut (dyn FnMut(QueryRow) + Send),
     ) -> Result<(), SourceError> {
         match self {
             Self::Postgres(connection) => Ok(connection.for_each_row(statement, take).await?),
@@ -216,7 +218,7 @@ impl TableConnection {
     pub(super) async fn for_each_row_by_index(
         &mut self,
         statement: &str,
-        take: &mut (dyn FnMut(Cells) + Send),
+        take: &mut (dyn FnMut(QueryRow) + Send),
     ) -> Result<(), SourceError> {
         match self {
             // PostgreSQL would read all of a medium-sized table for each long list.
@@ -259,7 +261,7 @@ impl TableConnection {
             table.quoted,
             conditions.join(") OR (")
         );
-        let mut row = Cells::new();
+        let mut row = QueryRow::new();
         self.for_each_row(&statement, &mut |cells| row = cells).await?;
         let counts: Vec<u64> = row
             .into_iter()
@@ -282,7 +284,7 @@ impl TableConnection {
             .await
     }
 
-    pub(super) fn as_postgres(&self) -> Option<&PostgresTables> {
+    pub(super) fn as_postgres(&self) -> Option<&PostgresTableConnection> {
         match self {
             Self::Postgres(connection) => Some(connection),
             Self::Mysql(_) => None,
@@ -316,7 +318,7 @@ impl TableConnection {
         &mut self,
         table: &TableDescription,
         condition: &str,
-    ) -> Result<Deletion, SourceError> {
+    ) -> Result<DeleteOutcome, SourceError> {
         Ok(match self {
             Self::Postgres(connection) => connection.delete_rows(&table.delete_sql(condition)).await?,
             Self::Mysql(connection) => connection.delete_rows(table, condition).await?,

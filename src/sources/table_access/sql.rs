@@ -5,14 +5,14 @@ use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 
-use super::{Cells, ColumnUse, TableDescription, TableError, TimeColumn};
+use super::{ColumnUse, QueryRow, TableDescription, TableError, TimeColumn};
 use crate::json;
-use crate::model::row::{ColumnKind, Value};
-use crate::model::time::moment::{TimeForm, TimeUnit};
+use crate::model::row::{CellValue, ColumnKind};
+use crate::model::time::moment::{TimeFormat, TimeUnit};
 use crate::sources::{mysql, postgres};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::sources) enum Dialect {
+pub(in crate::sources) enum SqlDialect {
     Postgres,
     Mysql,
 }
@@ -58,7 +58,7 @@ impl TimeRange {
     }
 
     /// The SQL condition for a value in this range. The session's time zone must be UTC.
-    pub(in crate::sources) fn sql_condition(&self, value: &str, kind: ColumnKind, form: &TimeForm) -> String {
+    pub(in crate::sources) fn sql_condition(&self, value: &str, kind: ColumnKind, form: &TimeFormat) -> String {
         if kind != ColumnKind::Integer {
             // Without the type, PostgreSQL would cut the bound to a day for a column of dates.
             let bound = |sign, local: DateTime| {
@@ -102,7 +102,7 @@ impl TableDescription {
     /// The list for ORDER BY. On PostgreSQL, `<` is the operator that [`Self::after_key_condition`] compares with. The type's own order
     /// differs from that if the role cannot see the type's operators.
     pub(in crate::sources) fn order_by_sql(&self, columns: &[usize]) -> String {
-        let how = if self.dialect == Dialect::Postgres {
+        let how = if self.dialect == SqlDialect::Postgres {
             " USING <"
         } else {
             ""
@@ -132,8 +132,8 @@ impl TableDescription {
     pub(in crate::sources) fn row_version_sql(&self, columns: &[usize]) -> String {
         let checksums = columns.iter().map(|at| format!("CRC32({})", self.columns[*at].quoted));
         match self.dialect {
-            Dialect::Postgres => "xmin::text::int8".to_owned(),
-            Dialect::Mysql => format!("CRC32(CONCAT_WS(',', {}))", checksums.collect::<Vec<_>>().join(", ")),
+            SqlDialect::Postgres => "xmin::text::int8".to_owned(),
+            SqlDialect::Mysql => format!("CRC32(CONCAT_WS(',', {}))", checksums.collect::<Vec<_>>().join(", ")),
         }
     }
 
@@ -152,7 +152,7 @@ impl TableDescription {
 
     /// The condition for the rows that sort after a row with these values.
     pub(in crate::sources) fn after_key_condition(&self, order: &[usize], values: &[String]) -> String {
-        if self.dialect == Dialect::Postgres {
+        if self.dialect == SqlDialect::Postgres {
             return format!(
                 "({}) > ({})",
                 self.column_list_sql(order),
@@ -197,44 +197,44 @@ impl TableDescription {
 
     fn sql_literal(&self, column: usize, text: &str) -> String {
         match (self.dialect, self.column_kind(column)) {
-            (Dialect::Postgres, ColumnKind::Binary) => postgres::quote_literal(&format!("\\x{text}")),
-            (Dialect::Postgres, _) => postgres::quote_literal(text),
+            (SqlDialect::Postgres, ColumnKind::Binary) => postgres::quote_literal(&format!("\\x{text}")),
+            (SqlDialect::Postgres, _) => postgres::quote_literal(text),
             // MySQL would compare a quoted number as a float.
-            (Dialect::Mysql, ColumnKind::Integer | ColumnKind::Numeric) if json::is_number(text.as_bytes()) => {
+            (SqlDialect::Mysql, ColumnKind::Integer | ColumnKind::Numeric) if json::is_number(text.as_bytes()) => {
                 text.to_owned()
             }
-            (Dialect::Mysql, ColumnKind::Binary) => format!("X'{}'", text.replace('\'', "")),
+            (SqlDialect::Mysql, ColumnKind::Binary) => format!("X'{}'", text.replace('\'', "")),
             // The connection's SQL mode lets a backslash escape.
-            (Dialect::Mysql, _) => mysql::quote_string_literal(text),
+            (SqlDialect::Mysql, _) => mysql::quote_string_literal(text),
         }
     }
 
     /// Converts a cell of a query's result to the value that the log would have.
-    pub(in crate::sources) fn decode_cell(&self, column: usize, cell: Option<Bytes>) -> Result<Value, TableError> {
+    pub(in crate::sources) fn decode_cell(&self, column: usize, cell: Option<Bytes>) -> Result<CellValue, TableError> {
         match (cell, self.column_kind(column), self.dialect) {
-            (None, ..) => Ok(Value::Null),
-            (Some(bytes), ColumnKind::Binary, Dialect::Mysql) => Ok(Value::Bytes(bytes)),
-            (Some(text), ColumnKind::Binary, Dialect::Postgres) => {
-                let bytes = postgres::parse_bytea(text).map(Value::Bytes);
+            (None, ..) => Ok(CellValue::Null),
+            (Some(bytes), ColumnKind::Binary, SqlDialect::Mysql) => Ok(CellValue::Bytes(bytes)),
+            (Some(text), ColumnKind::Binary, SqlDialect::Postgres) => {
+                let bytes = postgres::parse_bytea(text).map(CellValue::Bytes);
                 bytes.map_err(|_| self.unexpected_result_error("a bytea in hexadecimal digits"))
             }
             (cell, ..) if self.columns[column].is_widened => {
                 let mut text = Vec::new();
                 mysql::write_float(self.parse_number(cell)?, &mut text);
-                Ok(Value::Text(text.into()))
+                Ok(CellValue::Text(text.into()))
             }
             // No UTF-8 text has this byte. It marks a text that is not valid in its column's character set.
-            (Some(text), _, Dialect::Mysql) if text.starts_with(b"\xFF") => Ok(Value::Bytes(text.slice(1..))),
-            (Some(text), ..) => Ok(Value::Text(text)),
+            (Some(text), _, SqlDialect::Mysql) if text.starts_with(b"\xFF") => Ok(CellValue::Bytes(text.slice(1..))),
+            (Some(text), ..) => Ok(CellValue::Text(text)),
         }
     }
 
     /// Puts the cells of a query for these columns into their places in a row.
     pub(in crate::sources) fn fill_row(
         &self,
-        row: &mut [Value],
+        row: &mut [CellValue],
         columns: &[usize],
-        cells: Cells,
+        cells: QueryRow,
     ) -> Result<(), TableError> {
         if cells.len() != columns.len() {
             return Err(self.unexpected_result_error("one cell for each column"));
@@ -261,7 +261,11 @@ impl TableDescription {
     }
 
     /// Like [`Self::key_text`], for these columns of a row.
-    pub(in crate::sources) fn key_texts(&self, columns: &[usize], row: &[Value]) -> Result<Vec<String>, TableError> {
+    pub(in crate::sources) fn key_texts(
+        &self,
+        columns: &[usize],
+        row: &[CellValue],
+    ) -> Result<Vec<String>, TableError> {
         let text = |at: &usize| {
             self.key_text(
                 *at,
@@ -294,7 +298,7 @@ mod tests {
     fn a_range_of_times_includes_its_start_but_not_its_end() {
         let range = range(Some("2026-01-15T09:00:00Z"));
         assert_eq!(
-            range.sql_condition("t", ColumnKind::Text, &TimeForm::default()),
+            range.sql_condition("t", ColumnKind::Text, &TimeFormat::default()),
             "(t >= TIMESTAMP '2026-01-15 09:00:00.000000'\n) AND (t < TIMESTAMP '2026-01-15 10:00:00.500000'\n)"
         );
         let (since, until) = (1_768_467_600_000_000, 1_768_471_200_500_000);
@@ -305,7 +309,7 @@ mod tests {
     #[test]
     fn an_integer_time_is_compared_in_the_unit_that_its_magnitude_suggests() {
         assert_eq!(
-            range(None).sql_condition("t", ColumnKind::Integer, &TimeForm::default()),
+            range(None).sql_condition("t", ColumnKind::Integer, &TimeFormat::default()),
             "t >= 100000000 AND t < 1768471201 OR t >= 100000000000 AND t < 1768471200500 OR t >= 100000000000000 AND \
              t < 1768471200500000 OR t >= 100000000000000000 AND t < 1768471200500000000"
         );

@@ -2,26 +2,26 @@
 
 use std::sync::Arc;
 
-use super::{Dialect, TableError};
+use super::{SqlDialect, TableError};
 use crate::config::pipeline::find_column;
-use crate::model::event::Selection;
-use crate::model::row::{ColumnKind, NameCase, Table, Value};
-use crate::model::time::moment::TimeForm;
+use crate::model::event::SelectedAs;
+use crate::model::row::{CellValue, ColumnKind, NameCase, Table};
+use crate::model::time::moment::TimeFormat;
 
 /// A selected table, with the columns that the log has too.
 #[derive(Debug, Clone)]
 pub(in crate::sources) struct TableDescription {
-    pub(in crate::sources) dialect: Dialect,
+    pub(in crate::sources) dialect: SqlDialect,
     /// The name as `schema.table`.
     pub(in crate::sources) name: Arc<str>,
     /// The name, quoted for SQL.
     pub(in crate::sources) quoted: String,
     /// The names of the table's partitions, under which the log may have its rows.
     pub(in crate::sources) partitions: Vec<String>,
-    pub(in crate::sources) selection: Selection,
+    pub(in crate::sources) selection: SelectedAs,
     pub(in crate::sources) table: Arc<Table>,
     /// One entry for each of the columns in `table`.
-    pub(in crate::sources) columns: Vec<StoredColumn>,
+    pub(in crate::sources) columns: Vec<CatalogColumn>,
     /// The indexes of the primary key's columns, in the key's order.
     pub(in crate::sources) key: Vec<usize>,
     /// The index that a DELETE must be told to use; `None` if the server chooses well.
@@ -37,7 +37,7 @@ pub(in crate::sources) struct TableDescription {
 }
 
 #[derive(Debug, Clone)]
-pub(in crate::sources) struct StoredColumn {
+pub(in crate::sources) struct CatalogColumn {
     /// The name, quoted for SQL.
     pub(in crate::sources) quoted: String,
     /// The SQL expression that gives the same text as the log.
@@ -69,12 +69,12 @@ pub(in crate::sources) enum ColumnUse {
 #[derive(Debug, Clone)]
 pub(in crate::sources) struct TimeColumn {
     pub(in crate::sources) at: usize,
-    pub(in crate::sources) form: TimeForm,
+    pub(in crate::sources) form: TimeFormat,
 }
 
 impl TimeColumn {
     /// A row's time in microseconds since 1970; `None` if it has none.
-    pub(in crate::sources) fn row_time_us(&self, row: &[Value]) -> Option<i64> {
+    pub(in crate::sources) fn row_time_us(&self, row: &[CellValue]) -> Option<i64> {
         self.form.parse_micros(row.get(self.at)?.bytes()?)
     }
 }
@@ -133,14 +133,14 @@ impl TableDescription {
     pub(in crate::sources) fn time_column(
         &self,
         name: &str,
-        form: TimeForm,
+        form: TimeFormat,
         remedy: &'static str,
     ) -> Result<TimeColumn, TableError> {
         let at = self.column_index(name, remedy)?;
         match (self.columns[at].usable_as, self.column_kind(at)) {
             (ColumnUse::Time, _) => Ok(TimeColumn {
                 at,
-                form: TimeForm::default(),
+                form: TimeFormat::default(),
             }),
             (ColumnUse::LocalTime | ColumnUse::Date, _) | (ColumnUse::Order, ColumnKind::Integer) => {
                 Ok(TimeColumn { at, form })

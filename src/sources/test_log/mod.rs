@@ -12,12 +12,12 @@ mod times;
 
 use std::collections::BTreeMap;
 
-use super::layouts::Unpacker;
-use super::select::Selector;
+use super::layouts::LayoutUnpacker;
+use super::select::ChangeSelector;
 use crate::config::test_file::{TestCase, TestChange, TestEvent, TestFile};
 use crate::config::{ConfigError, SourceConfig};
 use crate::model::batch::LogBatch;
-use crate::model::event::{Change, ChangeEvent, LogMessage, Operation, Origin, Oversized, Selection};
+use crate::model::event::{Change, ChangeEvent, ChangeOrigin, LogMessage, Operation, OversizedChange, SelectedAs};
 use crate::model::position::DatabaseKind;
 use crate::model::skip::{SkipCounts, SkipReason};
 use table::DeclaredTable;
@@ -25,23 +25,25 @@ use table::DeclaredTable;
 pub(crate) struct TestLog<'f> {
     file: &'f TestFile,
     database: DatabaseKind,
-    selector: Selector,
+    selector: ChangeSelector,
     /// The tables by their names in the test file.
     tables: BTreeMap<&'f str, DeclaredTable>,
 }
 
 struct LoggedChange {
     change: Change,
-    origin: Origin,
-    selection: Result<Selection, SkipReason>,
+    origin: ChangeOrigin,
+    selection: Result<SelectedAs, SkipReason>,
 }
 
 impl<'f> TestLog<'f> {
     pub(crate) fn new(file: &'f TestFile) -> Result<Self, ConfigError> {
         let (database, selector) = match &file.pipeline.source {
-            SourceConfig::Postgres(config) => (DatabaseKind::Postgres, Selector::for_postgres(config)),
-            SourceConfig::Mysql(config) if file.is_mariadb => (DatabaseKind::Mariadb, Selector::for_mysql(config)),
-            SourceConfig::Mysql(config) => (DatabaseKind::Mysql, Selector::for_mysql(config)),
+            SourceConfig::Postgres(config) => (DatabaseKind::Postgres, ChangeSelector::for_postgres(config)),
+            SourceConfig::Mysql(config) if file.is_mariadb => {
+                (DatabaseKind::Mariadb, ChangeSelector::for_mysql(config))
+            }
+            SourceConfig::Mysql(config) => (DatabaseKind::Mysql, ChangeSelector::for_mysql(config)),
         };
         let mut tables = BTreeMap::new();
         for (name, written) in &file.suite.tables {
@@ -92,7 +94,7 @@ impl<'f> TestLog<'f> {
                     .as_microsecond(),
                 selection,
                 change: match bytes > limit {
-                    true => Change::Oversized(Oversized {
+                    true => Change::Oversized(OversizedChange {
                         origin,
                         bytes,
                         limit,
@@ -104,7 +106,7 @@ impl<'f> TestLog<'f> {
                 receipt: None,
             }),
         }
-        if let Some(mut unpacker) = Unpacker::new(source.outbox_fields()) {
+        if let Some(mut unpacker) = LayoutUnpacker::new(source.outbox_fields()) {
             unpacker.set_start_position(&before, None);
             unpacker.unpack(&mut batch);
         }
@@ -121,9 +123,9 @@ impl<'f> TestLog<'f> {
                     prefix: prefix.as_str().into(),
                     content: content.clone().into(),
                 }),
-                origin: Origin::Prefix(prefix.clone()),
+                origin: ChangeOrigin::Prefix(prefix.clone()),
                 selection: match self.selector.selects_prefix(prefix) {
-                    true => Ok(Selection::Outbox),
+                    true => Ok(SelectedAs::Outbox),
                     false => Err(SkipReason::ForeignPrefix),
                 },
             }),
@@ -142,17 +144,17 @@ impl<'f> TestLog<'f> {
                 let (schema, name) = (&change.table.schema, &change.table.name);
                 let selection = match self.selector.table_selection(schema, name) {
                     None => Err(SkipReason::UnlistedTable),
-                    Some(Selection::Table) => Ok(Selection::Table),
+                    Some(SelectedAs::Table) => Ok(SelectedAs::Table),
                     Some(outbox) => self
                         .selector
                         .outbox_operation_skip_reason(row.operation)
                         .map_or(Ok(outbox), Err),
                 };
-                if selection == Ok(Selection::Outbox) && row.operation == Operation::Update {
+                if selection == Ok(SelectedAs::Outbox) && row.operation == Operation::Update {
                     (change.before, change.after) = (None, None);
                 }
                 Ok(LoggedChange {
-                    origin: Origin::Table(format!("{schema}.{name}")),
+                    origin: ChangeOrigin::Table(format!("{schema}.{name}")),
                     change: Change::Row(change),
                     selection,
                 })

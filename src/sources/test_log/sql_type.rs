@@ -8,7 +8,7 @@ use super::times::{self, TimeType};
 use crate::config::test_file::TestCell;
 use crate::model::hex;
 use crate::model::position::DatabaseKind::{self, Mariadb, Mysql, Postgres};
-use crate::model::row::{ColumnKind, Value};
+use crate::model::row::{CellValue, ColumnKind};
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum SqlType {
@@ -111,16 +111,16 @@ impl SqlType {
     }
 
     /// The cell as a source reads it from the log. An error says what was expected.
-    pub(super) fn logged_value(self, cell: &TestCell, database: DatabaseKind) -> Result<Value, String> {
+    pub(super) fn logged_value(self, cell: &TestCell, database: DatabaseKind) -> Result<CellValue, String> {
         match (cell, self) {
-            (TestCell::Null, _) => Ok(Value::Null),
+            (TestCell::Null, _) => Ok(CellValue::Null),
             (TestCell::Text(text), _) => self.value_from_text(text, database),
             (TestCell::Bytes(bytes), Self::Binary { fixed_length }) => pad_bytes(bytes.clone(), fixed_length),
             (TestCell::Bytes(_), _) => Err("text or a number, because the column is not binary".to_owned()),
         }
     }
 
-    fn value_from_text(self, text: &str, database: DatabaseKind) -> Result<Value, String> {
+    fn value_from_text(self, text: &str, database: DatabaseKind) -> Result<CellValue, String> {
         let printed = match self {
             Self::Binary { fixed_length } => {
                 let bytes = match text.strip_prefix("\\x").filter(|_| database == Postgres) {
@@ -132,7 +132,9 @@ impl SqlType {
             Self::Bit { bits } => {
                 let number = parse_integer(text, database).filter(|number| number >> bits == 0);
                 let bytes = number.ok_or(format!("a whole number of {bits} bits"))?.to_be_bytes();
-                return Ok(Value::Bytes(bytes[bytes.len() - bits.div_ceil(8)..].to_vec().into()));
+                return Ok(CellValue::Bytes(
+                    bytes[bytes.len() - bits.div_ceil(8)..].to_vec().into(),
+                ));
             }
             Self::Boolean => match text.to_lowercase().as_str() {
                 "true" | "t" | "yes" | "on" | "1" => "t".to_owned(),
@@ -155,11 +157,11 @@ impl SqlType {
             },
             Self::Text => text.to_owned(),
         };
-        Ok(Value::Text(printed.into()))
+        Ok(CellValue::Text(printed.into()))
     }
 }
 
-fn pad_bytes(mut bytes: Vec<u8>, fixed_length: Option<usize>) -> Result<Value, String> {
+fn pad_bytes(mut bytes: Vec<u8>, fixed_length: Option<usize>) -> Result<CellValue, String> {
     match fixed_length {
         Some(length) if bytes.len() > length => {
             return Err(format!("at most {length} bytes; write bytes as `{{hex: ...}}`"));
@@ -167,7 +169,7 @@ fn pad_bytes(mut bytes: Vec<u8>, fixed_length: Option<usize>) -> Result<Value, S
         Some(length) => bytes.resize(length, 0),
         None => {}
     }
-    Ok(Value::Bytes(bytes.into()))
+    Ok(CellValue::Bytes(bytes.into()))
 }
 
 fn parse_integer(text: &str, database: DatabaseKind) -> Option<i128> {

@@ -6,7 +6,7 @@ use super::sql_type::SqlType;
 use crate::config::test_file::{TestCell, TestFile, TestRow, TestTable};
 use crate::model::event::{Operation, RowChange};
 use crate::model::position::DatabaseKind;
-use crate::model::row::{Column, NameCase, Row, Table, Value};
+use crate::model::row::{CellValue, Column, NameCase, Row, Table};
 
 pub(super) struct DeclaredTable {
     table: Arc<Table>,
@@ -71,7 +71,7 @@ impl DeclaredTable {
 
     pub(super) fn build_change(&self, written: &TestRow) -> Result<RowChange, String> {
         let nulls = Row {
-            values: vec![Value::Null; self.types.len()],
+            values: vec![CellValue::Null; self.types.len()],
         };
         let row = self.with_cells(nulls, &written.row)?;
         let (before, after) = match written.operation {
@@ -106,7 +106,7 @@ impl DeclaredTable {
         let cells = row.values.iter().zip(&self.table.columns);
         let values = cells.map(|(value, column)| match self.logs_whole_old_rows || column.key {
             true => value.clone(),
-            false => Value::Absent,
+            false => CellValue::Absent,
         });
         Row {
             values: values.collect(),

@@ -14,7 +14,7 @@ pub(crate) const LOG_EVERY: Duration = Duration::from_secs(60);
 
 /// A dispatch record: the result of delivering one event to one sink.
 #[derive(Debug, Clone)]
-pub struct Dispatch {
+pub struct DispatchRecord {
     pub origin: Arc<DispatchOrigin>,
     pub sink: Arc<str>,
     pub outbox_id: String,
@@ -106,11 +106,11 @@ impl DispatchOrigin {
 #[derive(Debug, Clone)]
 pub struct DispatchQueue {
     origin: Arc<DispatchOrigin>,
-    queue: mpsc::Sender<Dispatch>,
+    queue: mpsc::Sender<DispatchRecord>,
 }
 
 impl DispatchQueue {
-    pub fn new(origin: Arc<DispatchOrigin>, queue: mpsc::Sender<Dispatch>) -> Self {
+    pub fn new(origin: Arc<DispatchOrigin>, queue: mpsc::Sender<DispatchRecord>) -> Self {
         Self { origin, queue }
     }
 
@@ -119,7 +119,7 @@ impl DispatchQueue {
     }
 
     /// Queues records for export. Records that do not fit are dropped and counted.
-    pub fn enqueue_records(&self, records: impl Iterator<Item = Dispatch>) {
+    pub fn enqueue_records(&self, records: impl Iterator<Item = DispatchRecord>) {
         let without_room = records.filter_map(|record| self.queue.try_send(record).err()).count();
         if without_room > 0 {
             self.origin.report_dropped(

@@ -49,13 +49,13 @@ fn new_span_id() -> [u8; 8] {
 
 /// The span in which the application wrote an event.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Parent {
+pub struct ParentSpan {
     pub context: SpanContext,
     /// The W3C `tracestate` header, unchanged.
     pub tracestate: Option<String>,
 }
 
-impl Parent {
+impl ParentSpan {
     /// Reads the record's `traceparent` and `tracestate` headers (W3C Trace Context). Returns `None` if there is no
     /// valid `traceparent`, or if the application does not sample the trace.
     pub fn from_record(record: &Record) -> Option<Self> {
@@ -137,7 +137,7 @@ pub enum SpanKind {
     /// Lasts from when an event is given to the sink until it is acknowledged. The span belongs to the application's
     /// trace.
     Send {
-        parent: Parent,
+        parent: ParentSpan,
         batch: Option<SpanContext>,
         /// The topic or URL that the event is sent to.
         destination: Arc<str>,
@@ -161,7 +161,7 @@ impl Span {
         commit_time_us: i64,
         batch: Option<SpanContext>,
     ) -> Option<Self> {
-        let parent = Parent::from_record(record)?;
+        let parent = ParentSpan::from_record(record)?;
         let context = SpanContext {
             trace_id: parent.context.trace_id,
             span_id: new_span_id(),
@@ -223,7 +223,7 @@ mod tests {
 
     #[test]
     fn the_trace_headers_of_a_record_give_the_parent_of_its_span() {
-        let parent = Parent::from_record(&record(&[("Traceparent", PARENT), ("tracestate", "a=1")])).unwrap();
+        let parent = ParentSpan::from_record(&record(&[("Traceparent", PARENT), ("tracestate", "a=1")])).unwrap();
         let hex: String = parent
             .context
             .trace_id
@@ -234,13 +234,13 @@ mod tests {
         assert_eq!(parent.context.span_id, 0x00f0_67aa_0ba9_02b7_u64.to_be_bytes());
         assert_eq!(parent.tracestate.as_deref(), Some("a=1"));
         let later = format!("01{}-more", &PARENT[2..]);
-        assert!(Parent::from_record(&record(&[("traceparent", &later)])).is_some());
+        assert!(ParentSpan::from_record(&record(&[("traceparent", &later)])).is_some());
         let quoted = [
             ("traceparent", &*format!("\"{PARENT}\"")),
             ("tracestate", r#""a=\"1\"""#),
         ];
         assert_eq!(
-            Parent::from_record(&record(&quoted)).unwrap().tracestate.as_deref(),
+            ParentSpan::from_record(&record(&quoted)).unwrap().tracestate.as_deref(),
             Some("a=\"1\"")
         );
     }
@@ -257,9 +257,13 @@ mod tests {
             "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01-more",
             "ff-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01",
         ] {
-            assert_eq!(Parent::from_record(&record(&[("traceparent", text)])), None, "{text}");
+            assert_eq!(
+                ParentSpan::from_record(&record(&[("traceparent", text)])),
+                None,
+                "{text}"
+            );
         }
-        assert_eq!(Parent::from_record(&record(&[("df-event-id", "1")])), None);
+        assert_eq!(ParentSpan::from_record(&record(&[("df-event-id", "1")])), None);
     }
 
     #[test]
@@ -274,7 +278,7 @@ mod tests {
     proptest! {
         #[test]
         fn parsing_an_arbitrary_traceparent_header_never_panics(text in "\\PC{0,80}") {
-            let _ = Parent::from_record(&record(&[("traceparent", &text)]));
+            let _ = ParentSpan::from_record(&record(&[("traceparent", &text)]));
         }
     }
 }

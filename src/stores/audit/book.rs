@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::config::{AuditNames, Pipeline};
+use crate::config::{AuditFieldNames, Pipeline};
 use crate::model::position::Position;
 
 use super::chain::strip_chain_fields;
@@ -14,14 +14,14 @@ use super::prepared::{PreparedFile, PreparedLines};
 
 /// A shared handle to the audit log, with the field names that its lines use.
 #[derive(Clone)]
-pub(super) struct Book {
+pub(super) struct SharedAuditLog {
     audit_log: Arc<Mutex<AuditLog>>,
     pub(super) path: Arc<Path>,
-    names: Arc<AuditNames>,
+    names: Arc<AuditFieldNames>,
     mapped: Arc<[String]>,
 }
 
-impl Book {
+impl SharedAuditLog {
     /// Returns `None` if the pipeline has no audit log.
     pub(super) fn new(pipeline: &Pipeline, state_dir: &Path) -> Option<Self> {
         let audit = pipeline.audit.as_ref()?;

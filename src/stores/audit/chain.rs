@@ -22,9 +22,9 @@ const DIGITS: usize = 64;
 
 /// A SHA-256 hash, printed as hex digits.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Hash([u8; 32]);
+pub struct LineHash([u8; 32]);
 
-impl Hash {
+impl LineHash {
     /// The all-zero hash, which the first line of the audit log has as its `prev`.
     pub const NONE: Self = Self([0; 32]);
 
@@ -33,13 +33,13 @@ impl Hash {
     }
 }
 
-impl fmt::Display for Hash {
+impl fmt::Display for LineHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
     }
 }
 
-impl fmt::Debug for Hash {
+impl fmt::Debug for LineHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
@@ -50,7 +50,7 @@ impl fmt::Debug for Hash {
 #[error("expected the hash of an audit log line, as {DIGITS} hexadecimal digits")]
 pub struct ParseHashError;
 
-impl FromStr for Hash {
+impl FromStr for LineHash {
     type Err = ParseHashError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
@@ -68,17 +68,17 @@ impl FromStr for Hash {
 
 /// The sequence number and hash of the last line in the audit log's hash chain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Head {
+pub struct HashChainHead {
     /// The line's sequence number; 0 if the audit log has no lines yet.
     pub seq: u64,
-    pub hash: Hash,
+    pub hash: LineHash,
 }
 
-impl Head {
+impl HashChainHead {
     /// The head of an empty hash chain.
     pub const NONE: Self = Self {
         seq: 0,
-        hash: Hash::NONE,
+        hash: LineHash::NONE,
     };
 
     /// Appends `seq`, `prev`, `hash` and a line break to the line that begins at `start` in `out`, and advances the
@@ -90,7 +90,7 @@ impl Head {
         out.extend_from_slice(PREV_MEMBER);
         out.extend_from_slice(self.hash.to_string().as_bytes());
         out.push(b'"');
-        let hash = Hash::compute_sha256(out.get(start..).unwrap_or_default());
+        let hash = LineHash::compute_sha256(out.get(start..).unwrap_or_default());
         out.extend_from_slice(HASH_MEMBER);
         out.extend_from_slice(hash.to_string().as_bytes());
         out.extend_from_slice(b"\"}\n");
@@ -101,10 +101,10 @@ impl Head {
 /// The hash chain fields (`seq`, `prev`, `hash`) parsed from one line of the audit log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ChainLink {
-    pub(super) head: Head,
-    pub(super) prev: Hash,
+    pub(super) head: HashChainHead,
+    pub(super) prev: LineHash,
     /// The hash computed from the line's bytes, for comparison with the hash that the line states.
-    pub(super) computed: Hash,
+    pub(super) computed: LineHash,
 }
 
 impl ChainLink {
@@ -120,9 +120,9 @@ impl ChainLink {
         }
         let seq = std::str::from_utf8(seq).ok()?.parse().ok()?;
         Some(Self {
-            head: Head { seq, hash },
+            head: HashChainHead { seq, hash },
             prev,
-            computed: Hash::compute_sha256(sealed),
+            computed: LineHash::compute_sha256(sealed),
         })
     }
 }
@@ -135,7 +135,7 @@ pub(super) fn strip_chain_fields(line: &[u8]) -> &[u8] {
 }
 
 /// Splits a hash and its field name off the end of `text`. Rejects upper-case hex digits, which tailpost never writes.
-fn split_off_trailing_hash<'a>(text: &'a [u8], member: &[u8]) -> Option<(&'a [u8], Hash)> {
+fn split_off_trailing_hash<'a>(text: &'a [u8], member: &[u8]) -> Option<(&'a [u8], LineHash)> {
     let (before, digits) = text.split_at_checked(text.len().checked_sub(DIGITS)?)?;
     if digits.iter().any(u8::is_ascii_uppercase) {
         return None;
@@ -153,17 +153,17 @@ mod tests {
     #[test]
     fn the_hash_of_a_line_covers_its_body_sequence_number_and_previous_hash() {
         let mut lines = b"{\"a\":1".to_vec();
-        let mut head = Head::NONE;
+        let mut head = HashChainHead::NONE;
         head.finish_line_with_chain_fields(&mut lines, 0);
         let text = String::from_utf8(lines.clone()).unwrap();
         let zeros = "0".repeat(64);
         let hashed = format!("{{\"a\":1,\"seq\":1,\"prev\":\"{zeros}\"");
-        let hash = Hash::compute_sha256(hashed.as_bytes());
+        let hash = LineHash::compute_sha256(hashed.as_bytes());
         assert_eq!(text, format!("{hashed},\"hash\":\"{hash}\"}}\n"));
-        assert_eq!(head, Head { seq: 1, hash });
+        assert_eq!(head, HashChainHead { seq: 1, hash });
         assert_eq!(strip_chain_fields(text.trim_end().as_bytes()), b"{\"a\":1");
         let link = ChainLink::parse(text.trim_end().as_bytes()).unwrap();
-        assert_eq!((link.head, link.prev, link.computed), (head, Hash::NONE, hash));
+        assert_eq!((link.head, link.prev, link.computed), (head, LineHash::NONE, hash));
     }
 
     proptest! {
@@ -174,7 +174,7 @@ mod tests {
 
         #[test]
         fn a_hash_round_trips_through_its_text_form(bytes: [u8; 32]) {
-            let hash = Hash(bytes);
+            let hash = LineHash(bytes);
             prop_assert_eq!(hash.to_string().parse(), Ok(hash));
         }
     }

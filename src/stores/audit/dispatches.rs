@@ -24,20 +24,20 @@ pub(super) trait DispatchTarget: Send {
 /// The supported destinations for dispatch records.
 pub(super) enum DispatchOutput {
     Lines(DispatchLines),
-    Otlp(Otlp),
+    Otlp(OtlpDispatchTarget),
 }
 
 impl DispatchOutput {
     /// Creates the configured destination for dispatch records. A relative path starts at the state directory. Returns
     /// `None` if the destination is an OTLP collector and `queue` is `None`.
-    pub(super) fn new(place: &config::Dispatches, state_dir: &Path, queue: Option<DispatchQueue>) -> Option<Self> {
+    pub(super) fn new(place: &config::DispatchConfig, state_dir: &Path, queue: Option<DispatchQueue>) -> Option<Self> {
         let target = match place {
-            config::Dispatches::File(path) => LineOutput::File {
+            config::DispatchConfig::File(path) => LineOutput::File {
                 path: state_dir.join(path),
                 file: None,
             },
-            config::Dispatches::Stdout => LineOutput::Stdout,
-            config::Dispatches::Otlp { .. } => return Some(Self::Otlp(Otlp { queue: queue? })),
+            config::DispatchConfig::Stdout => LineOutput::Stdout,
+            config::DispatchConfig::Otlp { .. } => return Some(Self::Otlp(OtlpDispatchTarget { queue: queue? })),
         };
         Some(Self::Lines(DispatchLines {
             target,
@@ -61,11 +61,11 @@ impl DispatchTarget for DispatchOutput {
 }
 
 /// Queues dispatch records for an OTLP collector. The queue itself counts the records that it drops when it is full.
-pub(super) struct Otlp {
+pub(super) struct OtlpDispatchTarget {
     queue: DispatchQueue,
 }
 
-impl DispatchTarget for Otlp {
+impl DispatchTarget for OtlpDispatchTarget {
     fn write(&mut self, _pipeline: &str, sink: &str, entries: &[AuditEntry]) -> io::Result<()> {
         let sink = Arc::from(sink);
         let dispatches = entries.iter().filter(|entry| entry.outcome.needs_dispatch_record());
@@ -206,7 +206,7 @@ mod tests {
         let path = folder.path().join("new/dispatches.jsonl");
         fs::create_dir(path.parent().unwrap()).unwrap();
         fs::write(&path, "{\"a\":").unwrap();
-        let place = config::Dispatches::File("new/dispatches.jsonl".into());
+        let place = config::DispatchConfig::File("new/dispatches.jsonl".into());
         let mut dispatches = DispatchOutput::new(&place, folder.path(), None).unwrap();
         let mut skipped = entry(2);
         skipped.outcome = AuditOutcome::Skipped(SkipReason::Invalid);
@@ -225,7 +225,7 @@ mod tests {
     #[test]
     fn a_dispatch_record_names_the_given_sink_or_else_the_leading_sink() {
         let folder = tempfile::tempdir().unwrap();
-        let place = config::Dispatches::File("d.jsonl".into());
+        let place = config::DispatchConfig::File("d.jsonl".into());
         let mut log = DispatchLog {
             pipeline: "orders".to_owned(),
             leading: "k1".to_owned(),
@@ -243,7 +243,7 @@ mod tests {
     #[test]
     fn the_severity_of_an_otlp_record_follows_its_outcome() {
         let (queue, mut records) = queue(8);
-        let place = config::Dispatches::Otlp { endpoint: None };
+        let place = config::DispatchConfig::Otlp { endpoint: None };
         let mut dispatches = DispatchOutput::new(&place, Path::new(""), Some(queue)).unwrap();
         let outcomes = [
             AuditOutcome::Failed,

@@ -4,18 +4,18 @@ use std::io::Write as _;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::config::AuditNames;
+use crate::config::AuditFieldNames;
 use crate::model::dead_letter::DeadLetterReason;
-use crate::model::record::About;
+use crate::model::record::EventMetadata;
 use crate::model::skip::SkipReason;
 use crate::model::time::calendar::rfc3339;
-use crate::status::trace::dispatch::{Dispatch, DispatchOrigin, Severity};
+use crate::status::trace::dispatch::{DispatchOrigin, DispatchRecord, Severity};
 use crate::status::trace::span::SpanContext;
 
 /// One event and the outcome of its delivery, as input for the audit log and the dispatch records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AuditEntry {
-    pub about: About,
+    pub about: EventMetadata,
     /// The event's position in the source's log.
     pub position: String,
     /// The commit time of the event's transaction, in microseconds since 1970.
@@ -77,9 +77,9 @@ impl AuditOutcome {
 impl AuditEntry {
     /// Appends the entry's audit log line, without the hash chain fields. `mapped` has the names of the event fields
     /// that the pipeline file adds to the line.
-    pub(super) fn write_line(&self, out: &mut Vec<u8>, names: &AuditNames, mapped: &[String], sink: &str) {
+    pub(super) fn write_line(&self, out: &mut Vec<u8>, names: &AuditFieldNames, mapped: &[String], sink: &str) {
         out.push(b'{');
-        let mut object = Object { out, first: true };
+        let mut object = JsonObjectWriter { out, first: true };
         object.write_text_field(&names.outbox_id, Some(&self.about.event_id));
         object.write_text_field(&names.event_name, self.about.event_type.as_deref());
         let mut values = self.about.audited.iter();
@@ -99,7 +99,7 @@ impl AuditEntry {
     /// Appends the entry's dispatch record as one line of JSON.
     pub(super) fn write_dispatch_record(&self, out: &mut Vec<u8>, pipeline: &str, sink: &str) {
         out.push(b'{');
-        let mut object = Object { out, first: true };
+        let mut object = JsonObjectWriter { out, first: true };
         object.write_text_field("outbox_id", Some(&self.about.event_id));
         object.write_text_field("pipeline_id", Some(pipeline));
         object.write_text_field("event_name", self.about.event_type.as_deref());
@@ -115,8 +115,8 @@ impl AuditEntry {
     }
 
     /// Builds the entry's dispatch record for an OTLP collector.
-    pub(super) fn to_dispatch(&self, origin: &Arc<DispatchOrigin>, sink: &Arc<str>) -> Dispatch {
-        Dispatch {
+    pub(super) fn to_dispatch(&self, origin: &Arc<DispatchOrigin>, sink: &Arc<str>) -> DispatchRecord {
+        DispatchRecord {
             origin: Arc::clone(origin),
             sink: Arc::clone(sink),
             outbox_id: self.about.event_id.clone(),
@@ -147,12 +147,12 @@ impl AuditEntry {
 }
 
 /// Writes the fields of a JSON object.
-struct Object<'a> {
+struct JsonObjectWriter<'a> {
     out: &'a mut Vec<u8>,
     first: bool,
 }
 
-impl Object<'_> {
+impl JsonObjectWriter<'_> {
     fn write_field_name(&mut self, name: &str) {
         if !std::mem::take(&mut self.first) {
             self.out.push(b',');
@@ -191,7 +191,7 @@ pub(super) mod tests {
     /// The audit entry of the event with this number.
     pub(in crate::stores::audit) fn entry(number: u64) -> AuditEntry {
         AuditEntry {
-            about: About {
+            about: EventMetadata {
                 event_id: format!("e{number}"),
                 id_scope: None,
                 event_type: Some("placed".to_owned()),
@@ -214,9 +214,9 @@ pub(super) mod tests {
 
     #[test]
     fn an_audit_line_uses_the_configured_field_names() {
-        let names = AuditNames {
+        let names = AuditFieldNames {
             outbox_id: "id".to_owned(),
-            ..AuditNames::default()
+            ..AuditFieldNames::default()
         };
         let mapped = ["dataset_id", "care_label"].map(str::to_owned);
         let mut entry = entry(3);

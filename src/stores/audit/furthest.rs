@@ -14,11 +14,11 @@ use super::files::path_with_suffix;
 
 /// The file that holds the furthest position up to which one sink's events were settled.
 #[derive(Debug)]
-pub(super) struct FurthestFile {
+pub(super) struct FurthestPositionFile {
     path: PathBuf,
 }
 
-impl FurthestFile {
+impl FurthestPositionFile {
     /// Names the file `<pipeline>.<sink>.settled` in the state directory.
     pub(super) fn new(state_dir: &Path, pipeline: &str, sink: &str) -> Self {
         let name = format!("{pipeline}.{}.settled", encode_for_file_name(sink));
@@ -68,7 +68,7 @@ mod tests {
     #[test]
     fn the_furthest_position_round_trips_through_its_file() {
         let folder = tempfile::tempdir().unwrap();
-        let file = FurthestFile::new(folder.path(), "orders", "k/1");
+        let file = FurthestPositionFile::new(folder.path(), "orders", "k/1");
         assert_eq!(file.read(), None);
         let position = Position::Postgres(PostgresPosition {
             system_identifier: 1,

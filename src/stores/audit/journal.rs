@@ -11,10 +11,10 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::book::Book;
+use super::book::SharedAuditLog;
 use super::dispatches::DispatchOutput;
 use super::entry::AuditEntry;
-use super::furthest::FurthestFile;
+use super::furthest::FurthestPositionFile;
 use super::log_file::AuditLogError;
 use super::writer::{AuditJob, AuditWriter};
 use crate::config::Pipeline;
@@ -28,14 +28,14 @@ const LONGEST_END: Duration = Duration::from_secs(5);
 /// A handle to a pipeline's audit writer thread, shared by all its sessions. It does nothing if the pipeline has
 /// neither an audit log nor dispatch records. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Journal(Option<Arc<JournalThread>>);
+pub struct AuditHandle(Option<Arc<AuditThread>>);
 
-struct JournalThread {
+struct AuditThread {
     queue: Sender<AuditJob>,
     /// The audit log, shared by the writer thread and the checkpoint saver, which syncs it. Neither holds its lock
     /// while it waits.
-    book: Option<Book>,
-    sinks: Mutex<BTreeMap<String, Arc<SinkState>>>,
+    book: Option<SharedAuditLog>,
+    sinks: Mutex<BTreeMap<String, Arc<SinkAuditState>>>,
     has_dispatches: bool,
     has_context: bool,
     state_dir: PathBuf,
@@ -48,13 +48,13 @@ struct JournalThread {
 
 /// The audit state of one sink, kept across the pipeline's sessions.
 #[derive(Debug)]
-pub(super) struct SinkState {
+pub(super) struct SinkAuditState {
     pub(super) name: String,
     furthest: Mutex<Option<Position>>,
-    file: FurthestFile,
+    file: FurthestPositionFile,
 }
 
-impl SinkState {
+impl SinkAuditState {
     fn lock_furthest_position(&self) -> MutexGuard<'_, Option<Position>> {
         self.furthest.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -80,8 +80,8 @@ impl SinkState {
 }
 
 #[derive(Debug)]
-pub(super) struct PortState {
-    pub(super) sink: Arc<SinkState>,
+pub(super) struct AuditSenderState {
+    pub(super) sink: Arc<SinkAuditState>,
     acks: Acks,
     /// The number of audit entries that the writer thread has written for this relay.
     written: AtomicU64,
@@ -89,7 +89,7 @@ pub(super) struct PortState {
     prepared: AtomicU64,
 }
 
-impl PortState {
+impl AuditSenderState {
     pub(super) fn record_entries_written(&self, count: usize) {
         self.written.fetch_add(count as u64, Ordering::AcqRel);
         self.acks.wake_relay();
@@ -101,10 +101,10 @@ impl PortState {
     }
 }
 
-impl Journal {
+impl AuditHandle {
     /// Starts the audit writer thread, if the pipeline has an audit log or dispatch records.
     pub(crate) fn start(pipeline: &Pipeline, state_dir: &Path, status: &Arc<PipelineStatus>) -> Self {
-        let book = Book::new(pipeline, state_dir);
+        let book = SharedAuditLog::new(pipeline, state_dir);
         let place = pipeline.dispatches.as_ref();
         let dispatches = place.and_then(|place| DispatchOutput::new(place, state_dir, status.dispatch_queue()));
         if book.is_none() && dispatches.is_none() {
@@ -131,7 +131,7 @@ impl Journal {
             here.in_scope(|| writer.run(&jobs));
             drop(ending);
         });
-        Self(Some(Arc::new(JournalThread {
+        Self(Some(Arc::new(AuditThread {
             queue,
             book,
             sinks: Mutex::default(),
@@ -162,14 +162,14 @@ impl Journal {
     }
 
     /// Creates the handle through which one sink's relay submits audit entries during one session.
-    pub(crate) fn open_port(&self, sink: &str, acks: Acks) -> Option<AuditPort> {
+    pub(crate) fn open_sender(&self, sink: &str, acks: Acks) -> Option<AuditSender> {
         let inner = self.0.as_ref()?;
         let sink = inner.ensure_sink_state(sink);
         let known = sink.lock_furthest_position().clone();
         // The send fails only if the writer thread has failed, and then nothing can be written anyway.
         let _ = inner.queue.send(AuditJob::Open);
-        Some(AuditPort {
-            state: Arc::new(PortState {
+        Some(AuditSender {
+            state: Arc::new(AuditSenderState {
                 sink,
                 acks,
                 written: AtomicU64::new(0),
@@ -223,12 +223,12 @@ impl Journal {
     }
 }
 
-impl JournalThread {
-    fn ensure_sink_state(&self, name: &str) -> Arc<SinkState> {
+impl AuditThread {
+    fn ensure_sink_state(&self, name: &str) -> Arc<SinkAuditState> {
         let mut sinks = self.sinks.lock().unwrap_or_else(PoisonError::into_inner);
         let sink = sinks.entry(name.to_owned()).or_insert_with(|| {
-            let file = FurthestFile::new(&self.state_dir, &self.pipeline, name);
-            Arc::new(SinkState {
+            let file = FurthestPositionFile::new(&self.state_dir, &self.pipeline, name);
+            Arc::new(SinkAuditState {
                 name: name.to_owned(),
                 furthest: Mutex::new(file.read()),
                 file,
@@ -238,7 +238,7 @@ impl JournalThread {
     }
 }
 
-impl Drop for JournalThread {
+impl Drop for AuditThread {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Release);
         self.thread.thread().unpark();
@@ -247,8 +247,8 @@ impl Drop for JournalThread {
 
 /// The handle through which one relay submits entries to the audit writer thread.
 #[derive(Debug)]
-pub struct AuditPort {
-    state: Arc<PortState>,
+pub struct AuditSender {
+    state: Arc<AuditSenderState>,
     queue: Sender<AuditJob>,
     /// The position up to which events were settled before this session began.
     known: Option<Position>,
@@ -257,7 +257,7 @@ pub struct AuditPort {
     has_audit_log: bool,
 }
 
-impl AuditPort {
+impl AuditSender {
     /// Whether the event is known to have been settled before this session, which makes it a duplicate.
     pub(crate) fn was_settled_earlier(&self, at: &EventPosition) -> bool {
         self.known.as_ref().is_some_and(|known| known.covers(at))

@@ -30,11 +30,11 @@ mod prepared;
 mod verify;
 mod writer;
 
-pub use chain::{Hash, Head};
+pub use chain::{HashChainHead, LineHash};
 pub(crate) use dispatches::DispatchLog;
 pub use entry::{AuditEntry, AuditOutcome};
 pub use files::{is_in_use, list_rotated_files, rotation_number};
-pub use journal::{AuditPort, Journal};
+pub use journal::{AuditHandle, AuditSender};
 pub use log_file::AuditLogError;
 pub(crate) use preflight::preflight;
 pub use verify::{AuditVerifier, LineFault};

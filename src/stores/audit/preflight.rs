@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use super::files::path_with_suffix;
-use crate::config::{Dispatches, Pipeline};
+use crate::config::{DispatchConfig, Pipeline};
 use crate::model::report::finding::Finding;
-use crate::stores::disk::{Needs, WrittenPath};
+use crate::stores::disk::{PathRequirement, WrittenPath};
 
 /// Checks the paths of the audit log and the dispatch records, without creating any file.
 pub(crate) fn preflight(pipeline: &Pipeline, state_dir: &Path) -> Vec<Finding> {
@@ -15,17 +15,17 @@ pub(crate) fn preflight(pipeline: &Pipeline, state_dir: &Path) -> Vec<Finding> {
         opened_with: vec![path_with_suffix(&state_dir.join(&audit.path), "lock")],
         key: "`path` of spec.audit",
         // The audit log's folder must also take a lock file and the rotated files.
-        needs: Needs::FilesBeside,
+        needs: PathRequirement::FilesBeside,
     });
     let dispatches = match &pipeline.dispatches {
-        Some(Dispatches::File(path)) => Some(WrittenPath {
+        Some(DispatchConfig::File(path)) => Some(WrittenPath {
             what: "dispatch records",
             path: state_dir.join(path),
             key: "`path` of spec.dispatches",
-            needs: Needs::FileAndFolder,
+            needs: PathRequirement::FileAndFolder,
             opened_with: Vec::new(),
         }),
-        Some(Dispatches::Stdout | Dispatches::Otlp { .. }) | None => None,
+        Some(DispatchConfig::Stdout | DispatchConfig::Otlp { .. }) | None => None,
     };
     audit_log
         .iter()

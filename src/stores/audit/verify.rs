@@ -1,7 +1,7 @@
 //! Verifies that the lines of an audit log are unchanged, complete and in order, and reports the first fault. Does no
 //! I/O.
 
-use super::chain::{CONTINUES, ChainLink, Hash, Head};
+use super::chain::{CONTINUES, ChainLink, HashChainHead, LineHash};
 
 /// A fault that verification found in a line of the audit log.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -11,13 +11,13 @@ pub enum LineFault {
     #[error("changed: the line does not end with the fields `seq`, `prev` and `hash` of an audit log line")]
     NoLink,
     #[error("changed: found hash {found} in the line, expected {expected} from its content")]
-    Changed { found: Hash, expected: Hash },
+    Changed { found: LineHash, expected: LineHash },
     #[error("missing: found line {found} of the chain, expected line {expected}")]
     Missing { found: u64, expected: u64 },
     #[error("reordered: found line {found} of the chain, expected line {expected}")]
     Reordered { found: u64, expected: u64 },
     #[error("the line does not link to the previous line: found `prev` {found}, expected {expected}")]
-    Unlinked { found: Hash, expected: Hash },
+    Unlinked { found: LineHash, expected: LineHash },
 }
 
 impl LineFault {
@@ -37,9 +37,9 @@ impl LineFault {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AuditVerifier<P> {
     /// The first line's sequence number, and the hash of the line before it. Earlier lines were not verified.
-    first: Option<Head>,
+    first: Option<HashChainHead>,
     /// The sequence number and hash of the last valid line.
-    last: Head,
+    last: HashChainHead,
     lines: u64,
     fault: Option<(P, LineFault)>,
 }
@@ -48,7 +48,7 @@ impl<P> Default for AuditVerifier<P> {
     fn default() -> Self {
         Self {
             first: None,
-            last: Head::NONE,
+            last: HashChainHead::NONE,
             lines: 0,
             fault: None,
         }
@@ -104,7 +104,7 @@ impl<P> AuditVerifier<P> {
                 _ => {}
             }
         }
-        self.first.get_or_insert(Head {
+        self.first.get_or_insert(HashChainHead {
             seq: head.seq,
             hash: prev,
         });
@@ -113,12 +113,12 @@ impl<P> AuditVerifier<P> {
     }
 
     /// The sequence number of the first verified line, and the hash of the line before it.
-    pub fn chain_start(&self) -> Option<Head> {
+    pub fn chain_start(&self) -> Option<HashChainHead> {
         self.first
     }
 
     /// The sequence number and hash of the last valid line.
-    pub fn last_valid_head(&self) -> Head {
+    pub fn last_valid_head(&self) -> HashChainHead {
         self.last
     }
 
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     fn chain(bodies: &[String]) -> Vec<Vec<u8>> {
-        let mut head = Head::NONE;
+        let mut head = HashChainHead::NONE;
         let line = |body: &String| {
             let mut line = format!("{{\"a\":{body:?}").into_bytes();
             head.finish_line_with_chain_fields(&mut line, 0);
@@ -220,7 +220,7 @@ mod tests {
     fn a_rehashed_line_breaks_the_link_of_the_next_line() {
         let words = ["a", "b", "c"].map(str::to_owned);
         let mut lines = chain(&words);
-        let mut head = Head::NONE;
+        let mut head = HashChainHead::NONE;
         lines[0] = b"{\"a\":\"x\"".to_vec();
         head.finish_line_with_chain_fields(&mut lines[0], 0);
         assert_eq!(fault(&lines), Some((1, "unlinked")));

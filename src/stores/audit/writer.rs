@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use super::book::Book;
+use super::book::SharedAuditLog;
 use super::dispatches::{DispatchOutput, DispatchTarget};
 use super::entry::AuditEntry;
-use super::journal::{PortState, SinkState};
+use super::journal::{AuditSenderState, SinkAuditState};
 use super::log_file::AuditLogError;
 use super::prepared::PreparedFile;
 use crate::clients::backoff::Backoff;
@@ -31,19 +31,19 @@ pub(super) enum AuditJob {
     /// Open the audit log early, so that a problem with it shows before the first event arrives.
     Open,
     Write {
-        port: Arc<PortState>,
+        port: Arc<AuditSenderState>,
         entries: Vec<AuditEntry>,
     },
     /// Recover the audit lines of an interrupted commit. This job waits behind the queued writes, because they may hold
     /// those lines.
     Recover {
-        sink: Arc<SinkState>,
+        sink: Arc<SinkAuditState>,
         committed: Option<Box<Position>>,
         done: oneshot::Sender<()>,
     },
     /// Store the audit lines of a commit before the sink begins that commit.
     Prepare {
-        port: Arc<PortState>,
+        port: Arc<AuditSenderState>,
         entries: Vec<AuditEntry>,
         position: Box<Position>,
     },
@@ -51,7 +51,7 @@ pub(super) enum AuditJob {
 
 /// The state of the thread that writes the audit log and the dispatch records.
 pub(super) struct AuditWriter {
-    book: Option<Book>,
+    book: Option<SharedAuditLog>,
     dispatches: Option<DispatchOutput>,
     pipeline: String,
     status: Arc<PipelineStatus>,
@@ -63,7 +63,7 @@ pub(super) struct AuditWriter {
 
 impl AuditWriter {
     pub(super) fn new(
-        book: Option<Book>,
+        book: Option<SharedAuditLog>,
         dispatches: Option<DispatchOutput>,
         pipeline: &str,
         status: Arc<PipelineStatus>,
@@ -138,7 +138,7 @@ impl AuditWriter {
         }
     }
 
-    fn write_entries(&mut self, port: &PortState, entries: &[AuditEntry]) -> bool {
+    fn write_entries(&mut self, port: &AuditSenderState, entries: &[AuditEntry]) -> bool {
         let lines: Vec<&AuditEntry> = final_entries(entries).collect();
         let (sink, mut done) = (&port.sink, 0);
         // Store the settled position before the lines. The sink already has these events, so any that is delivered
@@ -164,20 +164,20 @@ impl AuditWriter {
     }
 
     /// Retries an operation on the audit log until it succeeds. Returns `false` if the pipeline stopped first.
-    fn retry_until_done(&mut self, mut attempt: impl FnMut(&Book) -> Result<(), AuditLogError>) -> bool {
+    fn retry_until_done(&mut self, mut attempt: impl FnMut(&SharedAuditLog) -> Result<(), AuditLogError>) -> bool {
         let Some(book) = &self.book else { return true };
         let mut backoff = Backoff::doubling(RETRY, LONGEST_RETRY);
         loop {
             let Err(error) = attempt(book) else {
                 if std::mem::take(&mut self.has_trouble) {
                     tracing::info!("the audit log is writable again");
-                    self.status.set_audit_trouble(None);
+                    self.status.set_audit_problem(None);
                 }
                 return true;
             };
             let text = error_chain(&error);
             self.has_trouble = true;
-            if self.status.set_audit_trouble(Some(text.clone())) {
+            if self.status.set_audit_problem(Some(text.clone())) {
                 tracing::error!(error = %text, "cannot write the audit log; no event counts as published until its line can be written");
             }
             if self.stop.load(Ordering::Acquire) {
@@ -197,7 +197,7 @@ impl Drop for AuditWriter {
     fn drop(&mut self) {
         if thread::panicking() {
             let text = "audit log not writable: its writer thread panicked; this is a bug in tailpost";
-            self.status.set_audit_trouble(Some(text.to_owned()));
+            self.status.set_audit_problem(Some(text.to_owned()));
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::model::position::Position;
 
 use super::AcceptedGap;
 use super::document::{Document, DocumentError, VERSION};
-use super::{CheckpointError, CheckpointStore, Heading};
+use super::{CheckpointError, CheckpointOwner, CheckpointStore};
 
 /// Why the checkpoint file cannot be locked, read, saved or renamed.
 #[derive(Debug, thiserror::Error)]
@@ -68,7 +68,7 @@ impl FileStoreError {
 pub struct FileStore {
     folder: PathBuf,
     path: PathBuf,
-    heading: Heading,
+    heading: CheckpointOwner,
     gap: AcceptedGap,
     /// The lock file. It is only held open: closing it releases the lock.
     _lock: File,
@@ -79,7 +79,7 @@ impl FileStore {
     ///
     /// # Errors
     /// [`FileStoreError::Locked`] if another process holds the lock.
-    pub fn open(folder: &Path, heading: Heading) -> Result<Self, FileStoreError> {
+    pub fn open(folder: &Path, heading: CheckpointOwner) -> Result<Self, FileStoreError> {
         let pipeline = heading.pipeline.as_str();
         let failed = |source| FileStoreError::Folder {
             path: folder.to_owned(),
@@ -151,7 +151,7 @@ impl FileStore {
         }
     }
 
-    /// Saves a position that an operator set by hand. See [`Store::save_manual_position`].
+    /// Saves a position that an operator set by hand. See [`AnyCheckpointStore::save_manual_position`].
     ///
     /// # Errors
     /// The checkpoint file cannot be written.
@@ -268,7 +268,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let state = folder.path().join("state");
         assert_eq!(FileStore::peek_position(&state, "orders", "pg1").unwrap(), None);
-        let mut store = FileStore::open(&state, Heading::new("orders", "pg1")).unwrap();
+        let mut store = FileStore::open(&state, CheckpointOwner::new("orders", "pg1")).unwrap();
         assert_eq!(store.load().await.unwrap(), None);
         store.save(&position()).await.unwrap();
         assert_eq!(
@@ -276,14 +276,14 @@ mod tests {
             Some(position())
         );
         drop(store);
-        let mut store = FileStore::open(&state, Heading::new("orders", "pg1")).unwrap();
+        let mut store = FileStore::open(&state, CheckpointOwner::new("orders", "pg1")).unwrap();
         assert_eq!(store.load().await.unwrap(), Some(position()));
     }
 
     #[tokio::test]
     async fn a_truncated_checkpoint_file_is_reported_as_damaged() {
         let folder = tempfile::tempdir().unwrap();
-        let mut store = FileStore::open(folder.path(), Heading::new("orders", "pg1")).unwrap();
+        let mut store = FileStore::open(folder.path(), CheckpointOwner::new("orders", "pg1")).unwrap();
         store.save(&position()).await.unwrap();
         let whole = fs::read(folder.path().join("orders.json")).unwrap();
         for length in 0..whole.len() - 2 {
@@ -299,12 +299,12 @@ mod tests {
     #[tokio::test]
     async fn a_checkpoint_file_of_another_source_or_a_newer_version_is_refused() {
         let folder = tempfile::tempdir().unwrap();
-        FileStore::open(folder.path(), Heading::new("orders", "pg1"))
+        FileStore::open(folder.path(), CheckpointOwner::new("orders", "pg1"))
             .unwrap()
             .save(&position())
             .await
             .unwrap();
-        let text = FileStore::open(folder.path(), Heading::new("orders", "pg2"))
+        let text = FileStore::open(folder.path(), CheckpointOwner::new("orders", "pg2"))
             .unwrap()
             .load()
             .await
@@ -316,7 +316,7 @@ mod tests {
             r#"{"version": 2, "place": "elsewhere"}"#,
         )
         .unwrap();
-        let text = FileStore::open(folder.path(), Heading::new("orders", "pg1"))
+        let text = FileStore::open(folder.path(), CheckpointOwner::new("orders", "pg1"))
             .unwrap()
             .load()
             .await
@@ -328,13 +328,13 @@ mod tests {
     #[test]
     fn a_locked_checkpoint_file_cannot_be_opened_a_second_time() {
         let folder = tempfile::tempdir().unwrap();
-        let first = FileStore::open(folder.path(), Heading::new("orders", "pg1")).unwrap();
+        let first = FileStore::open(folder.path(), CheckpointOwner::new("orders", "pg1")).unwrap();
         assert!(matches!(
-            FileStore::open(folder.path(), Heading::new("orders", "pg1")),
+            FileStore::open(folder.path(), CheckpointOwner::new("orders", "pg1")),
             Err(FileStoreError::Locked { .. })
         ));
-        FileStore::open(folder.path(), Heading::new("payments", "pg1")).unwrap();
+        FileStore::open(folder.path(), CheckpointOwner::new("payments", "pg1")).unwrap();
         drop(first);
-        FileStore::open(folder.path(), Heading::new("orders", "pg1")).unwrap();
+        FileStore::open(folder.path(), CheckpointOwner::new("orders", "pg1")).unwrap();
     }
 }

@@ -6,12 +6,12 @@ use crate::model::position::Position;
 
 /// The pipeline and source that a checkpoint belongs to.
 #[derive(Debug, Clone)]
-pub struct Heading {
+pub struct CheckpointOwner {
     pub(super) pipeline: String,
     pub(super) source: String,
 }
 
-impl Heading {
+impl CheckpointOwner {
     pub fn new(pipeline: &str, source: &str) -> Self {
         Self {
             pipeline: pipeline.to_owned(),

@@ -12,18 +12,18 @@ use std::future::Future;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::config::{Checkpoint, Pipeline};
+use crate::config::{CheckpointConfig, Pipeline};
 use crate::model::position::Position;
 use crate::model::report::finding::Finding;
 use crate::stores::audit::AuditLogError;
-use crate::stores::disk::{Needs, WrittenPath};
+use crate::stores::disk::{PathRequirement, WrittenPath};
 use file::FileStore;
 use kafka::{KafkaStore, WrittenBy};
 use shared::SharedStore;
 
 pub use document::{Document, DocumentError};
 pub use file::FileStoreError;
-pub use heading::Heading;
+pub use heading::CheckpointOwner;
 pub use kafka::KafkaStoreError;
 pub use shared::SharedStoreError;
 
@@ -64,11 +64,11 @@ pub(crate) fn preflight(pipeline: &Pipeline, state_dir: &Path) -> Option<Finding
         what: "state folder",
         path: state_dir.to_owned(),
         key: "--state-dir",
-        needs: Needs::Folder,
+        needs: PathRequirement::Folder,
         opened_with: vec![state_dir.join(format!("{}.lock", pipeline.name))],
     };
     let is_needed =
-        pipeline.checkpoint == Checkpoint::File || pipeline.audit.is_some() || pipeline.dispatches.is_some();
+        pipeline.checkpoint == CheckpointConfig::File || pipeline.audit.is_some() || pipeline.dispatches.is_some();
     is_needed.then(|| place.check_access_and_space())
 }
 
@@ -81,17 +81,17 @@ pub(crate) async fn peek_checkpoint(
     pipeline: &Pipeline,
     state_dir: &Path,
 ) -> Result<Option<Document>, CheckpointError> {
-    let (name, heading) = (&pipeline.name, Heading::from_pipeline(pipeline));
+    let (name, heading) = (&pipeline.name, CheckpointOwner::from_pipeline(pipeline));
     let document = match (&pipeline.checkpoint, pipeline.sink.as_kafka()) {
-        (Checkpoint::Kafka(topic), Some(cluster)) => {
+        (CheckpointConfig::Kafka(topic), Some(cluster)) => {
             kafka::read_uncommitted_checkpoint(cluster, topic, &heading).await?
         }
-        (Checkpoint::Shared(place), _) => SharedStore::new(place, heading.clone()).read_document().await?,
-        (Checkpoint::File | Checkpoint::Kafka(_), _) => {
+        (CheckpointConfig::Shared(place), _) => SharedStore::new(place, heading.clone()).read_document().await?,
+        (CheckpointConfig::File | CheckpointConfig::Kafka(_), _) => {
             file::read_checkpoint_file(&FileStore::checkpoint_path(state_dir, name), name, pipeline.source.id())?
         }
     };
-    if pipeline.checkpoint != Checkpoint::File {
+    if pipeline.checkpoint != CheckpointConfig::File {
         FileStore::check_no_leftover_file(state_dir, name)?;
     }
     Ok(document)
@@ -202,21 +202,24 @@ impl CheckpointError {
 
 /// The supported checkpoint stores.
 #[derive(Debug)]
-pub enum Store {
+pub enum AnyCheckpointStore {
     File(FileStore),
     Kafka(KafkaStore),
     Shared(SharedStore),
 }
 
-impl Store {
+impl AnyCheckpointStore {
     /// Opens the store in which a running pipeline keeps its checkpoint.
     ///
     /// # Errors
     /// The checkpoint file cannot be locked, or it exists although the checkpoint is kept elsewhere.
     pub fn open(pipeline: &Pipeline, state_dir: &Path) -> Result<Self, CheckpointError> {
-        let (heading, by_sink) = (Heading::from_pipeline(pipeline), pipeline.sink.is_exactly_once());
+        let (heading, by_sink) = (
+            CheckpointOwner::from_pipeline(pipeline),
+            pipeline.sink.is_exactly_once(),
+        );
         let store = match (&pipeline.checkpoint, pipeline.sink.as_kafka()) {
-            (Checkpoint::Kafka(topic), Some(cluster)) => {
+            (CheckpointConfig::Kafka(topic), Some(cluster)) => {
                 let writer = if by_sink { WrittenBy::Sink } else { WrittenBy::Own };
                 Self::Kafka(KafkaStore::new(
                     Arc::new(cluster.clone()),
@@ -225,11 +228,11 @@ impl Store {
                     writer,
                 ))
             }
-            (Checkpoint::Shared(place), _) if by_sink => {
+            (CheckpointConfig::Shared(place), _) if by_sink => {
                 Self::Shared(SharedStore::new(place, heading).with_sink_as_writer())
             }
-            (Checkpoint::Shared(place), _) => Self::Shared(SharedStore::new(place, heading)),
-            (Checkpoint::File | Checkpoint::Kafka(_), _) => {
+            (CheckpointConfig::Shared(place), _) => Self::Shared(SharedStore::new(place, heading)),
+            (CheckpointConfig::File | CheckpointConfig::Kafka(_), _) => {
                 return Ok(Self::File(FileStore::open(state_dir, heading)?));
             }
         };
@@ -252,7 +255,7 @@ impl Store {
     }
 }
 
-impl CheckpointStore for Store {
+impl CheckpointStore for AnyCheckpointStore {
     fn is_shared(&self) -> bool {
         match self {
             Self::File(store) => store.is_shared(),

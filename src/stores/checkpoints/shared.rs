@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{AcceptedGap, CheckpointError, CheckpointStore, Document, DocumentError, Heading};
+use super::{AcceptedGap, CheckpointError, CheckpointOwner, CheckpointStore, Document, DocumentError};
 use crate::config::SharedStorage;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::position::Position;
@@ -50,7 +50,7 @@ impl SharedStoreError {
 #[derive(Debug)]
 pub struct SharedStore {
     state: SharedState,
-    heading: Heading,
+    heading: CheckpointOwner,
     /// This instance's name as the checkpoint's owner; `None` if the sink owns and saves the checkpoint.
     owner: Option<String>,
     /// Whether a position is known to have been saved, by this instance or a former one.
@@ -59,7 +59,7 @@ pub struct SharedStore {
 }
 
 impl SharedStore {
-    pub fn new(place: &Arc<SharedStorage>, heading: Heading) -> Self {
+    pub fn new(place: &Arc<SharedStorage>, heading: CheckpointOwner) -> Self {
         Self {
             state: SharedState::new(place, &heading.pipeline),
             heading,
@@ -87,7 +87,7 @@ impl SharedStore {
         self.parse_document(text)
     }
 
-    /// Saves a position that an operator names: see [`Store::save_manual_position`](super::Store::set).
+    /// Saves a position that an operator names: see [`AnyCheckpointStore::save_manual_position`](super::AnyCheckpointStore::set).
     pub(super) async fn save_manual_position(&mut self, position: &Position) -> Result<(), SharedStoreError> {
         self.save_document(self.heading.build_manual_document(position)).await
     }

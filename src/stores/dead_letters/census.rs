@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::topic::{self, Meaning};
-use super::{DeadLetterId, DeadLetterStore, DeadLetterStoreError, DeadLetterTopicError, FieldNames, SharedDeadLetters};
+use super::topic::{self, TopicRecordKind};
+use super::{
+    DeadLetterId, DeadLetterStore, DeadLetterStoreError, DeadLetterTopicError, EventHeaderNames, SharedDeadLetters,
+};
 use crate::config::{self, DeadLetterStorage, Pipeline, SharedStorage};
 use crate::model::delivery::DeliveryError;
 use crate::status::DeadLetterCounts;
@@ -15,7 +17,7 @@ use crate::stores::shared;
 const MOST_IN_TOPIC: usize = 1_000_000;
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum CensusError {
+pub(crate) enum DeadLetterCountError {
     #[error(transparent)]
     File(#[from] DeadLetterStoreError),
     #[error(transparent)]
@@ -27,7 +29,7 @@ pub(crate) enum CensusError {
 /// Counts a pipeline's stored dead letters. For a Kafka topic, it remembers earlier records, so that each count reads
 /// only the new ones.
 #[derive(Debug)]
-pub(crate) struct DeadLetterCensus {
+pub(crate) struct DeadLetterCounter {
     pipeline: String,
     place: CountedStore,
 }
@@ -41,7 +43,7 @@ enum CountedStore {
 
 #[derive(Debug)]
 struct CountedTopic {
-    kafka: config::Kafka,
+    kafka: config::KafkaConfig,
     name: String,
     /// The next offset to read in each partition.
     next: BTreeMap<i32, i64>,
@@ -49,7 +51,7 @@ struct CountedTopic {
     letters: BTreeMap<DeadLetterId, bool>,
 }
 
-impl DeadLetterCensus {
+impl DeadLetterCounter {
     /// Returns `None` if the pipeline has no store for dead letters.
     pub(crate) fn new(pipeline: &Pipeline, state_dir: &Path) -> Option<Self> {
         let place = match &pipeline.dead_letter.as_ref()?.place {
@@ -72,10 +74,10 @@ impl DeadLetterCensus {
     }
 
     /// Counts the stored dead letters, with blocking I/O. A file or topic that does not exist yet counts as empty.
-    pub(crate) fn count(&mut self) -> Result<DeadLetterCounts, CensusError> {
+    pub(crate) fn count(&mut self) -> Result<DeadLetterCounts, DeadLetterCountError> {
         match &mut self.place {
             CountedStore::File(path) => Ok(DeadLetterStore::count(path, &self.pipeline)?),
-            CountedStore::Shared(place) => Ok(shared::OwnRuntime::default()
+            CountedStore::Shared(place) => Ok(shared::DedicatedRuntime::default()
                 .block_on(async { SharedDeadLetters::new(place, &self.pipeline).count().await })?),
             CountedStore::Topic(topic) => Ok(topic.count(&self.pipeline)?),
         }
@@ -86,17 +88,17 @@ impl CountedTopic {
     fn count(&mut self, pipeline: &str) -> Result<DeadLetterCounts, DeadLetterTopicError> {
         let letters = &mut self.letters;
         let take = |id, meaning| match meaning {
-            Meaning::DeadLetter(letter) if letter.pipeline == pipeline && letters.len() < MOST_IN_TOPIC => {
+            TopicRecordKind::DeadLetter(letter) if letter.pipeline == pipeline && letters.len() < MOST_IN_TOPIC => {
                 letters.insert(id, false);
             }
-            Meaning::Marker { of, replay } => {
+            TopicRecordKind::Marker { of, replay } => {
                 letters
                     .entry(of)
                     .and_modify(|is_replayed| *is_replayed = replay.is_published());
             }
-            Meaning::DeadLetter(_) | Meaning::Foreign => {}
+            TopicRecordKind::DeadLetter(_) | TopicRecordKind::Foreign => {}
         };
-        let kept = match topic::scan_records(&self.kafka, &self.name, &FieldNames::default(), &self.next, take) {
+        let kept = match topic::scan_records(&self.kafka, &self.name, &EventHeaderNames::default(), &self.next, take) {
             Err(DeadLetterTopicError::Missing { .. }) => BTreeMap::new(),
             kept => kept?,
         };

@@ -15,16 +15,16 @@ use bytes::Bytes;
 
 use crate::config::{DeadLetterStorage, Pipeline};
 use crate::model::dead_letter::{DeadLetter, StoredEvent, dead_letter_headers as names};
-use crate::model::record::{About, Header, OrderingKey, Record};
+use crate::model::record::{EventMetadata, Header, OrderingKey, Record};
 use crate::model::report::finding::Finding;
 use crate::model::time::calendar::rfc3339;
 use crate::stores::disk::WrittenPath;
 
-pub(crate) use census::DeadLetterCensus;
+pub(crate) use census::DeadLetterCounter;
 pub(crate) use shared::SharedDeadLetters;
 pub use store::{DeadLetterRow, DeadLetterStore, DeadLetterStoreError};
 pub(crate) use topic::{
-    DeadLetterTopicError, FieldNames, TopicContents, read_dead_letters as read_topic, replay_marker_record,
+    DeadLetterTopicError, EventHeaderNames, TopicContents, read_dead_letters as read_topic, replay_marker_record,
 };
 
 /// Checks that the pipeline's dead-letter file can be written, without creating it. Returns `None` if the pipeline has
@@ -81,14 +81,14 @@ impl FromStr for DeadLetterId {
 
 /// The time and outcome of a dead letter's most recent replay.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Replay {
+pub struct LastReplay {
     /// The time of the replay, in RFC 3339 format.
     pub at: String,
     /// [`PUBLISHED`] if the replay succeeded, otherwise the reason why it failed.
     pub outcome: String,
 }
 
-impl Replay {
+impl LastReplay {
     pub fn is_published(&self) -> bool {
         self.outcome == PUBLISHED
     }
@@ -99,13 +99,13 @@ impl Replay {
 pub struct ListedDeadLetter {
     pub id: DeadLetterId,
     pub letter: StoredDeadLetter,
-    pub replay: Option<Replay>,
+    pub replay: Option<LastReplay>,
 }
 
 impl ListedDeadLetter {
     /// Whether the most recent replay delivered this dead letter to its target.
     pub fn is_replayed(&self) -> bool {
-        self.replay.as_ref().is_some_and(Replay::is_published)
+        self.replay.as_ref().is_some_and(LastReplay::is_published)
     }
 }
 
@@ -114,7 +114,7 @@ impl From<DeadLetterRow> for ListedDeadLetter {
         Self {
             id: DeadLetterId::Row(kept.id),
             letter: kept.letter,
-            replay: kept.replayed.map(|(at, outcome)| Replay { at, outcome }),
+            replay: kept.replayed.map(|(at, outcome)| LastReplay { at, outcome }),
         }
     }
 }
@@ -243,8 +243,8 @@ impl StoredDeadLetter {
     }
 
     /// The id, type and aggregate of the dead letter's event.
-    pub(crate) fn event_identity(&self) -> About {
-        About {
+    pub(crate) fn event_identity(&self) -> EventMetadata {
+        EventMetadata {
             event_id: self.event_id.clone(),
             id_scope: self.annotation_text(names::ID_SCOPE).map(Arc::from),
             event_type: self.event_type.clone(),

@@ -15,14 +15,14 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-use super::{FieldNames, StoredDeadLetter};
+use super::{EventHeaderNames, StoredDeadLetter};
 use crate::clients::http;
 use crate::config::syntax::url::parse_url;
-use crate::config::{Notify, Pipeline};
+use crate::config::{Pipeline, WebhookConfig};
 use crate::model::dead_letter::DeadLetter;
 use crate::model::report::error_text::error_chain;
 use crate::status::PipelineStatus;
-use crate::status::notices::{Notice, Notices, UnreportedDeadLetters};
+use crate::status::notices::{DeadLetterNotice, DeadLetterNotices, UnreportedDeadLetters};
 
 /// The timeout of a webhook request.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -31,12 +31,12 @@ const CLOSING: Duration = Duration::from_secs(5);
 
 /// A handle to the task that reports dead letters to a webhook.
 #[derive(Debug)]
-pub(crate) struct Notifier {
+pub(crate) struct WebhookNotifier {
     stop: CancellationToken,
     task: JoinHandle<()>,
 }
 
-impl Notifier {
+impl WebhookNotifier {
     /// Starts the task that reports dead letters. Returns `None` if no webhook is configured or the HTTP client cannot
     /// be set up; the pipeline runs anyway. Must be called within a runtime.
     pub(crate) fn start(pipeline: &Pipeline, status: &Arc<PipelineStatus>) -> Option<Self> {
@@ -78,20 +78,22 @@ impl Notifier {
 }
 
 /// Returns `None` if the pipeline has no webhook for dead letters.
-pub(crate) fn create_notices(pipeline: &Pipeline) -> Option<Notices> {
+pub(crate) fn create_notices(pipeline: &Pipeline) -> Option<DeadLetterNotices> {
     pipeline.dead_letter.as_ref()?.notify.as_ref()?;
-    let fields = FieldNames::from_pipeline(pipeline);
-    Some(Notices::new(move |dead_letter| build_notice(dead_letter, &fields)))
+    let fields = EventHeaderNames::from_pipeline(pipeline);
+    Some(DeadLetterNotices::new(move |dead_letter| {
+        build_notice(dead_letter, &fields)
+    }))
 }
 
-fn build_notice(dead_letter: &DeadLetter, fields: &FieldNames) -> Notice {
+fn build_notice(dead_letter: &DeadLetter, fields: &EventHeaderNames) -> DeadLetterNotice {
     let letter = StoredDeadLetter::from(dead_letter);
     // A record for Kafka describes its event only in its headers.
     let about = match &dead_letter.record.about {
         Some(about) => about.as_ref().clone(),
         None => fields.parse_event_identity(&letter.headers),
     };
-    Notice {
+    DeadLetterNotice {
         event_id: letter.event_id,
         event_type: about.event_type,
         aggregate_type: about.aggregate_type,
@@ -104,7 +106,7 @@ fn build_notice(dead_letter: &DeadLetter, fields: &FieldNames) -> Notice {
     }
 }
 
-fn webhook_headers(notify: &Notify) -> HeaderMap {
+fn webhook_headers(notify: &WebhookConfig) -> HeaderMap {
     let headers = notify.headers.iter().filter_map(|(name, value)| {
         let name = HeaderName::try_from(name.as_str()).ok()?;
         let mut value = HeaderValue::from_str(value.expose_secret()).ok()?;
@@ -128,7 +130,7 @@ struct Webhook {
     url: Url,
     headers: HeaderMap,
     interval: Duration,
-    notices: Arc<Notices>,
+    notices: Arc<DeadLetterNotices>,
     status: Arc<PipelineStatus>,
     /// Whether the last webhook request failed. This keeps the warning from being logged for every request.
     failing: bool,

@@ -9,12 +9,12 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::store::{StoredBytes, StoredHeader};
-use super::{DeadLetterId, ListedDeadLetter, PUBLISHED, Replay, StoredDeadLetter};
+use super::{DeadLetterId, LastReplay, ListedDeadLetter, PUBLISHED, StoredDeadLetter};
 use crate::config::SharedStorage;
 use crate::model::delivery::DeliveryError;
 use crate::model::time::calendar::rfc3339;
 use crate::status::DeadLetterCounts;
-use crate::stores::shared::{SharedState, Shelf};
+use crate::stores::shared::{DocumentCollection, SharedState};
 
 const VERSION: u32 = 1;
 /// The most documents in one operation, so that it ends within its time limit.
@@ -82,7 +82,7 @@ impl SharedDeadLetters {
             .collect();
         let documents = Vec::from_iter(in_order.into_values());
         for documents in documents.chunks(AT_ONCE) {
-            self.0.put(Shelf::DeadLetters, documents).await?;
+            self.0.put(DocumentCollection::DeadLetters, documents).await?;
         }
         Ok(())
     }
@@ -92,7 +92,7 @@ impl SharedDeadLetters {
     async fn find_usable_id(&mut self, letter: &StoredDeadLetter) -> Result<Option<i64>, DeliveryError> {
         let mut id = stable_id(letter);
         loop {
-            let text = self.0.read_document(Shelf::DeadLetters, id).await?;
+            let text = self.0.read_document(DocumentCollection::DeadLetters, id).await?;
             let earlier = text.and_then(|text| serde_json::from_str::<DeadLetterDocument>(&text).ok());
             match earlier.map(StoredDeadLetter::from) {
                 Some(earlier) if letter.is_other_event(&earlier) => id = id.wrapping_add(1) & i64::MAX,
@@ -108,8 +108,13 @@ impl SharedDeadLetters {
     }
 
     pub(crate) async fn count(&mut self) -> Result<DeadLetterCounts, DeliveryError> {
-        let replayed: HashSet<i64> = self.0.list_ids(Shelf::Replayed).await?.into_iter().collect();
-        let all = self.0.list_ids(Shelf::DeadLetters).await?;
+        let replayed: HashSet<i64> = self
+            .0
+            .list_ids(DocumentCollection::Replayed)
+            .await?
+            .into_iter()
+            .collect();
+        let all = self.0.list_ids(DocumentCollection::DeadLetters).await?;
         let replayed = all.iter().filter(|id| replayed.contains(id)).count() as u64;
         let open = all.len() as u64 - replayed;
         Ok(DeadLetterCounts { open, replayed })
@@ -121,13 +126,16 @@ impl SharedDeadLetters {
         mut wanted: impl FnMut(DeadLetterId, &StoredDeadLetter) -> bool,
     ) -> Result<Vec<ListedDeadLetter>, DeliveryError> {
         let mut replays = BTreeMap::new();
-        for shelf in [Shelf::FailedReplays, Shelf::Replayed] {
+        for shelf in [DocumentCollection::FailedReplays, DocumentCollection::Replayed] {
             replays.extend(self.0.list_ids(shelf).await?.into_iter().map(|id| (id, shelf)));
         }
         let mut listed = BTreeMap::new();
-        for id in self.0.list_ids(Shelf::DeadLetters).await? {
+        for id in self.0.list_ids(DocumentCollection::DeadLetters).await? {
             // A purge may have removed it meanwhile.
-            let Some(document) = self.read_document::<DeadLetterDocument>(Shelf::DeadLetters, id).await? else {
+            let Some(document) = self
+                .read_document::<DeadLetterDocument>(DocumentCollection::DeadLetters, id)
+                .await?
+            else {
                 continue;
             };
             if document.version != VERSION {
@@ -141,7 +149,7 @@ impl SharedDeadLetters {
                 Some(shelf) => self.read_document(*shelf, id).await?,
                 None => None,
             };
-            let replay = replay.map(|ReplayDocument { at, outcome }| Replay { at, outcome });
+            let replay = replay.map(|ReplayDocument { at, outcome }| LastReplay { at, outcome });
             listed.insert(
                 (order, id),
                 ListedDeadLetter {
@@ -157,8 +165,8 @@ impl SharedDeadLetters {
     /// Records the time and outcome of a dead letter's replay.
     pub(crate) async fn record_replay(&mut self, id: i64, now: SystemTime, outcome: &str) -> Result<(), DeliveryError> {
         let (shelf, other) = match outcome {
-            PUBLISHED => (Shelf::Replayed, Shelf::FailedReplays),
-            _ => (Shelf::FailedReplays, Shelf::Replayed),
+            PUBLISHED => (DocumentCollection::Replayed, DocumentCollection::FailedReplays),
+            _ => (DocumentCollection::FailedReplays, DocumentCollection::Replayed),
         };
         let (at, outcome) = (rfc3339(now), outcome.to_owned());
         self.0
@@ -169,14 +177,22 @@ impl SharedDeadLetters {
 
     pub(crate) async fn remove(&mut self, ids: &[i64]) -> Result<(), DeliveryError> {
         for ids in ids.chunks(AT_ONCE) {
-            for shelf in [Shelf::DeadLetters, Shelf::Replayed, Shelf::FailedReplays] {
+            for shelf in [
+                DocumentCollection::DeadLetters,
+                DocumentCollection::Replayed,
+                DocumentCollection::FailedReplays,
+            ] {
                 self.0.remove(shelf, ids).await?;
             }
         }
         Ok(())
     }
 
-    async fn read_document<T: DeserializeOwned>(&mut self, shelf: Shelf, id: i64) -> Result<Option<T>, DeliveryError> {
+    async fn read_document<T: DeserializeOwned>(
+        &mut self,
+        shelf: DocumentCollection,
+        id: i64,
+    ) -> Result<Option<T>, DeliveryError> {
         let text = self.0.read_document(shelf, id).await?;
         // The parser's message can quote the payload.
         let parsed = text.map(|text| serde_json::from_str(&text)).transpose();

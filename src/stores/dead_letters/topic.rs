@@ -16,15 +16,15 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{Headers, Message};
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
-use super::{DeadLetterId, ListedDeadLetter, Replay, StoredDeadLetter};
-use crate::clients::kafka::brokers::Brokers;
+use super::{DeadLetterId, LastReplay, ListedDeadLetter, StoredDeadLetter};
+use crate::clients::kafka::brokers::BootstrapBrokers;
 use crate::clients::kafka::connection::{client_config, no_answer_message};
 use crate::clients::kafka::login::TokenClient;
 use crate::clients::kafka::remedies::explain_client_error;
-use crate::config::pipeline::{HeaderNames, HeadersAs, Processor};
+use crate::config::pipeline::{HeaderEncoding, HeaderNames, ProcessorConfig};
 use crate::config::{self, Pipeline};
 use crate::model::dead_letter::dead_letter_headers as names;
-use crate::model::record::{About, Header, OrderingKey, Record};
+use crate::model::record::{EventMetadata, Header, OrderingKey, Record};
 use crate::model::time::calendar::rfc3339;
 
 const REQUEST: Duration = Duration::from_secs(10);
@@ -54,35 +54,35 @@ pub(crate) enum DeadLetterTopicError {
 
 /// The names and the encoding of the record headers that carry an event's id, type and aggregate.
 #[derive(Debug, Default)]
-pub(crate) struct FieldNames {
+pub(crate) struct EventHeaderNames {
     names: HeaderNames,
-    form: HeadersAs,
+    form: HeaderEncoding,
 }
 
-impl FieldNames {
+impl EventHeaderNames {
     pub(crate) fn from_pipeline(pipeline: &Pipeline) -> Self {
         let named = pipeline.processors.iter().find_map(|processor| match processor {
-            Processor::Outbox(outbox) => Some(Self {
+            ProcessorConfig::Outbox(outbox) => Some(Self {
                 names: outbox.header_names.clone(),
                 form: outbox.headers_as,
             }),
-            Processor::Filter(_) | Processor::Mask(_) | Processor::Validate(_) => None,
+            ProcessorConfig::Filter(_) | ProcessorConfig::Mask(_) | ProcessorConfig::Validate(_) => None,
         });
         named.unwrap_or_default()
     }
 
-    pub(super) fn parse_event_identity(&self, headers: &[Header]) -> About {
+    pub(super) fn parse_event_identity(&self, headers: &[Header]) -> EventMetadata {
         let field = |name: &Option<String>| {
             let name = name.as_deref()?;
             let header = headers.iter().find(|header| &*header.name == name)?;
             let value = header.value.as_deref()?;
             let unquoted = match self.form {
-                HeadersAs::Text => None,
-                HeadersAs::Json => serde_json::from_slice::<String>(value).ok(),
+                HeaderEncoding::Text => None,
+                HeaderEncoding::Json => serde_json::from_slice::<String>(value).ok(),
             };
             Some(unquoted.unwrap_or_else(|| String::from_utf8_lossy(value).into_owned()))
         };
-        About {
+        EventMetadata {
             event_id: field(&self.names.event_id).unwrap_or_default(),
             id_scope: None,
             event_type: field(&self.names.event_type),
@@ -106,11 +106,11 @@ pub(crate) struct TopicContents {
 
 /// The kind of a record in the dead-letter topic: a dead letter, a replay marker, or neither.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Meaning {
+pub(super) enum TopicRecordKind {
     DeadLetter(Box<StoredDeadLetter>),
     Marker {
         of: DeadLetterId,
-        replay: Replay,
+        replay: LastReplay,
     },
     /// A record that is neither a dead letter nor a replay marker, so another producer wrote it.
     Foreign,
@@ -122,9 +122,9 @@ pub(super) enum Meaning {
 /// # Errors
 /// The topic does not exist, or no broker serves it.
 pub(crate) fn read_dead_letters(
-    kafka: &config::Kafka,
+    kafka: &config::KafkaConfig,
     topic: &str,
-    fields: &FieldNames,
+    fields: &EventHeaderNames,
     mut wanted: impl FnMut(DeadLetterId, &StoredDeadLetter) -> bool,
 ) -> Result<TopicContents, DeadLetterTopicError> {
     let mut held = TopicContents::default();
@@ -134,15 +134,15 @@ pub(crate) fn read_dead_letters(
             held.ends.insert(partition, offset + 1);
         }
         match meaning {
-            Meaning::DeadLetter(letter) if wanted(id, &letter) => {
+            TopicRecordKind::DeadLetter(letter) if wanted(id, &letter) => {
                 let (letter, replay) = (*letter, None);
                 held.letters.push(ListedDeadLetter { id, letter, replay });
             }
-            Meaning::DeadLetter(_) => {}
-            Meaning::Marker { of, replay } => {
+            TopicRecordKind::DeadLetter(_) => {}
+            TopicRecordKind::Marker { of, replay } => {
                 replays.insert(of, replay);
             }
-            Meaning::Foreign => {
+            TopicRecordKind::Foreign => {
                 tracing::debug!(topic, %id, "skipped a record in the dead-letter topic that is not a dead letter")
             }
         }
@@ -157,11 +157,11 @@ pub(crate) fn read_dead_letters(
 /// Passes each committed record of the topic to `take`, starting at the offsets in `from` or else at the beginning.
 /// Returns each partition's offset range, from its oldest retained record to where reading stopped. Blocks.
 pub(super) fn scan_records(
-    kafka: &config::Kafka,
+    kafka: &config::KafkaConfig,
     topic: &str,
-    fields: &FieldNames,
+    fields: &EventHeaderNames,
     from: &BTreeMap<i32, i64>,
-    mut take: impl FnMut(DeadLetterId, Meaning),
+    mut take: impl FnMut(DeadLetterId, TopicRecordKind),
 ) -> Result<BTreeMap<i32, Range<i64>>, DeadLetterTopicError> {
     let consumer = create_consumer(kafka)?;
     let failed = |error: &KafkaError| to_topic_error(kafka, topic, error);
@@ -255,7 +255,7 @@ pub(crate) fn replay_marker_record(topic: &str, partition: i32, offset: i64, now
     }
 }
 
-fn classify_record(mut record: Record, fields: &FieldNames) -> Meaning {
+fn classify_record(mut record: Record, fields: &EventHeaderNames) -> TopicRecordKind {
     let text = |name: &str| {
         let header = record.headers.iter().find(|header| &*header.name == name)?;
         header
@@ -265,16 +265,16 @@ fn classify_record(mut record: Record, fields: &FieldNames) -> Meaning {
     };
     if text(names::REASON).is_some() {
         record.about = Some(Box::new(fields.parse_event_identity(&record.headers)));
-        return Meaning::DeadLetter(Box::new(StoredDeadLetter::from_record(&record)));
+        return TopicRecordKind::DeadLetter(Box::new(StoredDeadLetter::from_record(&record)));
     }
     let key = record.key.as_deref().and_then(|key| std::str::from_utf8(key).ok());
     let of = key.and_then(|key| key.strip_prefix(MARKER)?.parse().ok());
     match (of, text(names::REPLAYED), text(names::OUTCOME)) {
-        (Some(of), Some(at), Some(outcome)) => Meaning::Marker {
+        (Some(of), Some(at), Some(outcome)) => TopicRecordKind::Marker {
             of,
-            replay: Replay { at, outcome },
+            replay: LastReplay { at, outcome },
         },
-        _ => Meaning::Foreign,
+        _ => TopicRecordKind::Foreign,
     }
 }
 
@@ -309,7 +309,7 @@ impl ClientContext for QuietTopicContext {
 impl ConsumerContext for QuietTopicContext {}
 
 fn create_consumer(
-    kafka: &config::Kafka,
+    kafka: &config::KafkaConfig,
 ) -> Result<TokenClient<BaseConsumer<QuietTopicContext>>, DeadLetterTopicError> {
     let mut settings = client_config(kafka);
     settings
@@ -342,12 +342,12 @@ fn is_transient(error: &KafkaError) -> bool {
     )
 }
 
-fn to_topic_error(kafka: &config::Kafka, topic: &str, error: &KafkaError) -> DeadLetterTopicError {
+fn to_topic_error(kafka: &config::KafkaConfig, topic: &str, error: &KafkaError) -> DeadLetterTopicError {
     use RDKafkaErrorCode as Code;
     match error.rdkafka_error_code().unwrap_or(Code::Unknown) {
         Code::BrokerTransportFailure | Code::AllBrokersDown | Code::OperationTimedOut => {
             DeadLetterTopicError::Unavailable {
-                reason: no_answer_message(&Brokers::from_config(kafka)),
+                reason: no_answer_message(&BootstrapBrokers::from_config(kafka)),
             }
         }
         code => DeadLetterTopicError::Refused {
@@ -380,17 +380,17 @@ mod tests {
     #[test]
     fn a_replay_marker_decodes_to_its_dead_letter_id_and_outcome() {
         let made = replay_marker_record("dead", 2, 17, UNIX_EPOCH, "published");
-        let expected = Meaning::Marker {
+        let expected = TopicRecordKind::Marker {
             of: DeadLetterId::Record {
                 partition: 2,
                 offset: 17,
             },
-            replay: Replay {
+            replay: LastReplay {
                 at: "1970-01-01T00:00:00.000Z".to_owned(),
                 outcome: "published".to_owned(),
             },
         };
-        assert_eq!(classify_record(made, &FieldNames::default()), expected);
+        assert_eq!(classify_record(made, &EventHeaderNames::default()), expected);
     }
 
     #[test]
@@ -402,7 +402,10 @@ mod tests {
             record(Some("tailpost-dlq-replayed/nowhere"), &replayed),
             record(Some("tailpost-dlq-replayed/0:1"), &[]),
         ] {
-            assert_eq!(classify_record(foreign, &FieldNames::default()), Meaning::Foreign);
+            assert_eq!(
+                classify_record(foreign, &EventHeaderNames::default()),
+                TopicRecordKind::Foreign
+            );
         }
     }
 
@@ -413,15 +416,15 @@ mod tests {
             ("df-aggregate-id", "7"),
             (names::REASON, "poison_message"),
         ];
-        let fields = FieldNames {
+        let fields = EventHeaderNames {
             names: HeaderNames {
                 event_type: Some("type".to_owned()),
                 aggregate_type: None,
                 ..HeaderNames::default()
             },
-            form: HeadersAs::Json,
+            form: HeaderEncoding::Json,
         };
-        let Meaning::DeadLetter(letter) = classify_record(record(Some("7"), &headers), &fields) else {
+        let TopicRecordKind::DeadLetter(letter) = classify_record(record(Some("7"), &headers), &fields) else {
             panic!("no letter");
         };
         assert_eq!(

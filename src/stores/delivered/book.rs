@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::note::{BLOCK_BYTES, DeliveryNote, NoteId};
 use super::storage::NoteStorage;
-use crate::config::{Cleanup, Pipeline};
+use crate::config::{CleanupConfig, Pipeline};
 use crate::model::delivery::DeliveryError;
 
 /// How long a place that has failed is left alone.
@@ -18,7 +18,7 @@ const UNLIMITED: Duration = Duration::from_secs(60);
 const NO_ROOM: &str = "the notes take half of the room that their server had left, so further notes go to the state folder. Remedy: \
                        raise the server's limit, or lower `cleanup.after`";
 
-pub(super) struct NoteBook {
+pub(super) struct NoteStore {
     places: Vec<UsedStorage>,
     /// Each note, with the index of its place.
     notes: BTreeMap<NoteId, usize>,
@@ -63,8 +63,8 @@ struct OpenNote {
     since: Instant,
 }
 
-impl NoteBook {
-    pub(super) fn new(pipeline: &Pipeline, cleanup: &Cleanup, state_dir: &Path) -> Self {
+impl NoteStore {
+    pub(super) fn new(pipeline: &Pipeline, cleanup: &CleanupConfig, state_dir: &Path) -> Self {
         let places = NoteStorage::all_for_pipeline(pipeline, state_dir).into_iter();
         let used = |place| UsedStorage {
             place,

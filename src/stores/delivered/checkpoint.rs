@@ -7,13 +7,13 @@ use crate::model::position::Position;
 use crate::stores::checkpoints::{CheckpointError, CheckpointStore};
 
 #[derive(Debug)]
-pub(crate) struct WithNotes<S> {
+pub(crate) struct StoreWithNotes<S> {
     pub(crate) store: S,
     /// `None` if the pipeline has no clean-up.
     pub(crate) notes: Option<Arc<DeliveryNotes>>,
 }
 
-impl<S: CheckpointStore> CheckpointStore for WithNotes<S> {
+impl<S: CheckpointStore> CheckpointStore for StoreWithNotes<S> {
     fn is_shared(&self) -> bool {
         self.store.is_shared()
     }

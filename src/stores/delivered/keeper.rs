@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::DeliveryNotes;
-use super::book::NoteBook;
+use super::book::NoteStore;
 use super::note::{DeliveryNote, NoteId};
 use crate::model::acks::Acks;
 use crate::model::delivery::DeliveryError;
@@ -34,24 +34,24 @@ pub(super) enum NoteRequest {
     Replace(NoteId, DeliveryNote, oneshot::Sender<Result<(), DeliveryError>>),
 }
 
-pub(super) struct NoteKeeper {
-    pub(super) book: NoteBook,
+pub(super) struct NoteStoreTask {
+    pub(super) book: NoteStore,
     pub(super) shared: Arc<DeliveryNotes>,
     pub(super) status: Arc<PipelineStatus>,
     pub(super) warned: Option<(String, Instant)>,
 }
 
-impl NoteKeeper {
+impl NoteStoreTask {
     /// Never returns.
     pub(super) async fn run(mut self, mut requests: mpsc::Receiver<NoteRequest>) {
         while let Some(request) = requests.recv().await {
             let begun = Instant::now();
-            let session = self.shared.lock_unwritten().take_new_session_position();
+            let session = self.shared.lock_unwritten_notes().take_new_session_position();
             if let Some(at) = session {
                 self.book.begin_session(at);
             }
             Box::pin(self.book.load_note_ids()).await;
-            self.shared.lock_unwritten().is_beginning = false;
+            self.shared.lock_unwritten_notes().is_beginning = false;
             Box::pin(self.answer_request(request)).await;
             self.shared
                 .is_slow
@@ -92,7 +92,7 @@ impl NoteKeeper {
 
     async fn flush(&mut self) {
         let mut notes = {
-            let mut unwritten = self.shared.lock_unwritten();
+            let mut unwritten = self.shared.lock_unwritten_notes();
             unwritten.being_written = unwritten.notes.len();
             std::mem::take(&mut unwritten.notes).into_iter().peekable()
         };
@@ -101,14 +101,14 @@ impl NoteKeeper {
         {
             notes.next();
         }
-        let mut unwritten = self.shared.lock_unwritten();
+        let mut unwritten = self.shared.lock_unwritten_notes();
         unwritten.notes.splice(..0, notes);
         unwritten.being_written = 0;
     }
 
     fn report_status(&mut self) {
         self.status.set_delivery_notes_bytes(self.book.bytes);
-        let has_overflown = std::mem::take(&mut self.shared.lock_unwritten().has_overflown);
+        let has_overflown = std::mem::take(&mut self.shared.lock_unwritten_notes().has_overflown);
         let too_slow = || has_overflown.then(|| "the memory for unwritten notes is full".to_owned());
         let Some(error) = self.book.failure.take().map(|error| error.text).or_else(too_slow) else {
             return;

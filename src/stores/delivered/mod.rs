@@ -18,17 +18,17 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
-use crate::config::{Checkpoint, Cleanup, CommitPolicy, Pipeline};
+use crate::config::{CheckpointConfig, CleanupConfig, CommitPolicy, Pipeline};
 use crate::model::acks::Acks;
 use crate::model::delivery::DeliveryError;
 use crate::model::position::Position;
-use crate::model::receipt::Receipt;
+use crate::model::receipt::DeliveryReceipt;
 use crate::model::report::finding::Finding;
 use crate::status::PipelineStatus;
-use crate::stores::shared::{SharedState, Shelf};
-use keeper::{NoteKeeper, NoteRequest};
+use crate::stores::shared::{DocumentCollection, SharedState};
+use keeper::{NoteRequest, NoteStoreTask};
 
-pub(crate) use checkpoint::WithNotes;
+pub(crate) use checkpoint::StoreWithNotes;
 pub(crate) use note::{DeliveryNote, NoteId, NoteSection};
 
 /// How long a checkpoint waits for the notes. After one such wait, none waits until the notes are quick again.
@@ -41,13 +41,13 @@ const MOST_UNWRITTEN: usize = (32 << 20) / note::FULL_BYTES;
 pub struct DeliveryNotes {
     /// The number of sinks that must sign a row's receipt.
     signatures: usize,
-    unwritten: Mutex<Unwritten>,
+    unwritten: Mutex<UnwrittenNotes>,
     requests: mpsc::Sender<NoteRequest>,
     is_slow: AtomicBool,
 }
 
 #[derive(Debug, Default)]
-struct Unwritten {
+struct UnwrittenNotes {
     notes: Vec<DeliveryNote>,
     /// The number of notes that the keeper has taken out of `notes`.
     being_written: usize,
@@ -58,7 +58,7 @@ struct Unwritten {
     is_beginning: bool,
 }
 
-impl Unwritten {
+impl UnwrittenNotes {
     fn count(&self) -> usize {
         self.notes.len() + self.being_written
     }
@@ -74,7 +74,7 @@ impl Unwritten {
         self.new_session.take()
     }
 
-    fn add(&mut self, receipt: &Receipt) {
+    fn add(&mut self, receipt: &DeliveryReceipt) {
         match self.count() < MOST_UNWRITTEN {
             true => note::append_receipt(&mut self.notes, receipt),
             false => self.has_overflown = true,
@@ -93,7 +93,7 @@ impl DeliveryNotes {
     /// Returns the handle, and the task that must run for it. That task never ends.
     pub(crate) fn new(
         pipeline: &Pipeline,
-        cleanup: &Cleanup,
+        cleanup: &CleanupConfig,
         state_dir: &Path,
         status: &Arc<PipelineStatus>,
     ) -> (Arc<Self>, impl Future<Output = ()> + use<>) {
@@ -107,8 +107,8 @@ impl DeliveryNotes {
             requests,
             is_slow: AtomicBool::new(false),
         });
-        let keeper = NoteKeeper {
-            book: book::NoteBook::new(pipeline, cleanup, state_dir),
+        let keeper = NoteStoreTask {
+            book: book::NoteStore::new(pipeline, cleanup, state_dir),
             shared: Arc::clone(&notes),
             status: Arc::clone(status),
             warned: None,
@@ -116,33 +116,33 @@ impl DeliveryNotes {
         (notes, keeper.run(received))
     }
 
-    fn lock_unwritten(&self) -> MutexGuard<'_, Unwritten> {
+    fn lock_unwritten_notes(&self) -> MutexGuard<'_, UnwrittenNotes> {
         self.unwritten.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Called when a session starts, with its checkpoint.
     pub(crate) fn begin_session(&self, from: Option<&Position>) {
-        self.lock_unwritten().new_session = Some(from.map(Position::to_string));
+        self.lock_unwritten_notes().new_session = Some(from.map(Position::to_string));
         // Any request makes the keeper begin, so a full queue does no harm.
         let _ = self.requests.try_send(NoteRequest::Flush(oneshot::channel().0));
     }
 
     /// Signs the receipts for one sink, and notes each row that now has all its signatures.
-    pub(crate) fn sign_receipts(&self, receipts: impl Iterator<Item = Arc<Receipt>>) {
-        let mut unwritten = self.lock_unwritten();
+    pub(crate) fn sign_receipts(&self, receipts: impl Iterator<Item = Arc<DeliveryReceipt>>) {
+        let mut unwritten = self.lock_unwritten_notes();
         let complete = receipts.filter(|receipt| receipt.add_signature() == self.signatures);
         complete.for_each(|receipt| unwritten.add(&receipt));
     }
 
     /// Notes a row that the operator has given up.
-    pub(crate) fn record_given_up_row(&self, receipt: &Receipt) {
-        self.lock_unwritten().add(receipt);
+    pub(crate) fn record_given_up_row(&self, receipt: &DeliveryReceipt) {
+        self.lock_unwritten_notes().add(receipt);
     }
 
     /// Waits a short time for the notes so far to be stored.
     pub(crate) async fn flush(&self) {
         let (done, flushed) = oneshot::channel();
-        if !self.lock_unwritten().allows_checkpoint()
+        if !self.lock_unwritten_notes().allows_checkpoint()
             && self.requests.try_send(NoteRequest::Flush(done)).is_ok()
             && !self.is_slow.load(Ordering::Relaxed)
             && timeout(PATIENCE, flushed).await.is_err()
@@ -155,13 +155,13 @@ impl DeliveryNotes {
     /// position, because the process may end before it hears of the commit. `None` if the commit need not wait.
     pub(crate) fn prepare_commit<'r>(
         &self,
-        receipts: impl Iterator<Item = &'r Receipt>,
+        receipts: impl Iterator<Item = &'r DeliveryReceipt>,
         position: &Position,
         relay: Acks,
     ) -> Option<PreparedNotes> {
         let mut notes = Vec::new();
         receipts.for_each(|receipt| note::append_receipt(&mut notes, receipt));
-        if self.is_slow.load(Ordering::Relaxed) || notes.is_empty() && self.lock_unwritten().allows_checkpoint() {
+        if self.is_slow.load(Ordering::Relaxed) || notes.is_empty() && self.lock_unwritten_notes().allows_checkpoint() {
             return None;
         }
         let ((done, prepared), position) = (oneshot::channel(), position.to_string());
@@ -190,20 +190,21 @@ impl DeliveryNotes {
 
     /// Stores the notes so far, and lists all notes, the earliest first.
     pub(crate) async fn flush_and_list_ids(&self) -> Result<Vec<NoteId>, DeliveryError> {
-        self.request_from_keeper(NoteRequest::List).await
+        self.request_from_store_task(NoteRequest::List).await
     }
 
     pub(crate) async fn read(&self, id: NoteId) -> Result<DeliveryNote, DeliveryError> {
-        self.request_from_keeper(|answer| NoteRequest::Read(id, answer)).await?
+        self.request_from_store_task(|answer| NoteRequest::Read(id, answer))
+            .await?
     }
 
     /// Replaces a note that was read by those of its rows that still need it.
     pub(crate) async fn replace(&self, id: NoteId, rest: DeliveryNote) -> Result<(), DeliveryError> {
-        self.request_from_keeper(|answer| NoteRequest::Replace(id, rest, answer))
+        self.request_from_store_task(|answer| NoteRequest::Replace(id, rest, answer))
             .await?
     }
 
-    async fn request_from_keeper<T>(
+    async fn request_from_store_task<T>(
         &self,
         request: impl FnOnce(oneshot::Sender<T>) -> NoteRequest,
     ) -> Result<T, DeliveryError> {
@@ -219,15 +220,15 @@ impl DeliveryNotes {
 /// The warning of `tailpost check` if the notes cannot be kept beside the checkpoint.
 pub(crate) async fn preflight(pipeline: &Pipeline) -> Option<Finding> {
     pipeline.cleanup.as_ref()?;
-    if let Checkpoint::Shared(place) = &pipeline.checkpoint {
+    if let CheckpointConfig::Shared(place) = &pipeline.checkpoint {
         let mut state = SharedState::new(place, &pipeline.name);
         // The checkpoint's own line reports a store that is away.
         state.read().await.ok()?;
         // No note has the number 0.
         let error = state
-            .list_ids(Shelf::DeliveredRows)
+            .list_ids(DocumentCollection::DeliveredRows)
             .await
-            .and(state.remove(Shelf::DeliveredRows, &[0]).await)
+            .and(state.remove(DocumentCollection::DeliveredRows, &[0]).await)
             .err()?;
         return Some(Finding::warning(
             "clean-up",
@@ -259,7 +260,7 @@ mod tests {
         assert!(!must_wait());
         notes.begin_session(None);
         assert!(must_wait());
-        notes.lock_unwritten().take_new_session_position();
+        notes.lock_unwritten_notes().take_new_session_position();
         assert!(must_wait());
     }
 }

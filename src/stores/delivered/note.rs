@@ -7,7 +7,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
-use crate::model::receipt::{PrintedTable, Receipt, RowPrint, RowTimes, length_prefixed_parts, push_length_prefixed};
+use crate::model::receipt::{
+    DeliveryReceipt, PrintedTable, RowFingerprint, RowTimes, length_prefixed_parts, push_length_prefixed,
+};
 
 const VERSION: u32 = 1;
 /// A note takes no more rows from this size on, so that it fits a Kafka record.
@@ -49,8 +51,8 @@ pub(crate) struct NoteSection {
 }
 
 impl NoteSection {
-    pub(crate) fn row_prints(&self) -> impl Iterator<Item = RowPrint> {
-        length_prefixed_parts(&self.prints).map(|bytes| RowPrint(bytes.into()))
+    pub(crate) fn row_fingerprints(&self) -> impl Iterator<Item = RowFingerprint> {
+        length_prefixed_parts(&self.prints).map(|bytes| RowFingerprint(bytes.into()))
     }
 }
 
@@ -81,7 +83,7 @@ struct StoredSection {
 }
 
 impl DeliveryNote {
-    pub(crate) fn add_row(&mut self, table: &Arc<PrintedTable>, times: RowTimes, print: &RowPrint) {
+    pub(crate) fn add_row(&mut self, table: &Arc<PrintedTable>, times: RowTimes, print: &RowFingerprint) {
         self.bytes += print.0.len() + size_of::<u16>();
         // A row whose print is too long gets no note, and stays.
         let _ = push_length_prefixed(&mut self.ensure_section(table, times).prints, &print.0);
@@ -153,7 +155,7 @@ impl DeliveryNote {
 }
 
 /// Adds the row to the last note, or to a new one if that is full.
-pub(crate) fn append_receipt(notes: &mut Vec<DeliveryNote>, receipt: &Receipt) {
+pub(crate) fn append_receipt(notes: &mut Vec<DeliveryNote>, receipt: &DeliveryReceipt) {
     if notes.last().is_none_or(|last| last.bytes >= FULL_BYTES) {
         notes.push(DeliveryNote::default());
     }
@@ -167,7 +169,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::model::row::Value;
+    use crate::model::row::CellValue;
 
     fn note_of(rows: &[(bool, Vec<u8>, i64)]) -> DeliveryNote {
         let mut note = DeliveryNote::default();
@@ -177,7 +179,7 @@ mod tests {
                 key: vec!["id".to_owned()],
                 content: Vec::new(),
             });
-            let print = RowPrint::new(&[Value::Bytes(key.clone().into())], &[0], &[0]).unwrap();
+            let print = RowFingerprint::new(&[CellValue::Bytes(key.clone().into())], &[0], &[0]).unwrap();
             assert_eq!(print.key_cells().collect::<Vec<_>>(), [key]);
             note.add_row(
                 &table,
@@ -196,7 +198,7 @@ mod tests {
         fn a_delivery_note_round_trips_through_its_text_form(rows in any::<Vec<(bool, Vec<u8>, i64)>>()) {
             let note = note_of(&rows);
             let read = DeliveryNote::parse(&note.to_text()).unwrap();
-            prop_assert_eq!(read.sections.iter().flat_map(NoteSection::row_prints).count(), rows.len());
+            prop_assert_eq!(read.sections.iter().flat_map(NoteSection::row_fingerprints).count(), rows.len());
             prop_assert_eq!(read.sections, note.sections);
         }
 

@@ -5,10 +5,10 @@ use std::{fs, io};
 
 use super::note::NoteId;
 use super::topic::NoteTopic;
-use crate::config::{Checkpoint, Pipeline};
+use crate::config::{CheckpointConfig, Pipeline};
 use crate::model::delivery::DeliveryError;
 use crate::stores::checkpoints::file;
-use crate::stores::shared::{SharedState, Shelf};
+use crate::stores::shared::{DocumentCollection, SharedState};
 
 pub(super) enum NoteStorage {
     /// A folder with one file for each note.
@@ -21,8 +21,8 @@ impl NoteStorage {
     /// The pipeline's places, the best one first.
     pub(super) fn all_for_pipeline(pipeline: &Pipeline, state_dir: &Path) -> Vec<Self> {
         let on_server = match &pipeline.checkpoint {
-            Checkpoint::Shared(place) => Some(Self::Shared(SharedState::new(place, &pipeline.name))),
-            Checkpoint::Kafka(_) | Checkpoint::File => NoteTopic::from_pipeline(pipeline).map(Self::Topic),
+            CheckpointConfig::Shared(place) => Some(Self::Shared(SharedState::new(place, &pipeline.name))),
+            CheckpointConfig::Kafka(_) | CheckpointConfig::File => NoteTopic::from_pipeline(pipeline).map(Self::Topic),
         };
         let folder = Self::Folder(state_dir.join(format!("{}.cleanup", pipeline.name)));
         on_server.into_iter().chain([folder]).collect()
@@ -39,7 +39,7 @@ impl NoteStorage {
                 };
                 run_in_folder(folder, list).await?
             }
-            Self::Shared(state) => state.list_ids(Shelf::DeliveredRows).await?,
+            Self::Shared(state) => state.list_ids(DocumentCollection::DeliveredRows).await?,
             Self::Topic(topic) => topic.list_ids().await?,
         };
         Ok(ids.into_iter().map(NoteId).collect())
@@ -53,7 +53,7 @@ impl NoteStorage {
                 });
                 Ok(read.await?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
             }
-            Self::Shared(state) => state.read_document(Shelf::DeliveredRows, id).await,
+            Self::Shared(state) => state.read_document(DocumentCollection::DeliveredRows, id).await,
             Self::Topic(topic) => topic.read(id).await,
         }
     }
@@ -61,7 +61,7 @@ impl NoteStorage {
     /// The room that is left on a server that the events may need too; `None` if that is not known.
     pub(super) async fn query_free_bytes(&mut self) -> Option<u64> {
         match self {
-            Self::Shared(state) => state.free_bytes(Shelf::DeliveredRows).await.ok()?,
+            Self::Shared(state) => state.free_bytes(DocumentCollection::DeliveredRows).await.ok()?,
             Self::Folder(_) | Self::Topic(_) => None,
         }
     }
@@ -79,7 +79,7 @@ impl NoteStorage {
                 };
                 run_in_folder(folder, write).await
             }
-            Self::Shared(state) => state.put(Shelf::DeliveredRows, &[(id, text)]).await,
+            Self::Shared(state) => state.put(DocumentCollection::DeliveredRows, &[(id, text)]).await,
             Self::Topic(topic) => topic.write_or_remove(id, Some(text)).await,
         }
     }
@@ -90,7 +90,7 @@ impl NoteStorage {
                 let remove = move |folder: &Path| none_if_not_found(fs::remove_file(folder.join(id.to_string())));
                 run_in_folder(folder, remove).await.map(drop)
             }
-            Self::Shared(state) => state.remove(Shelf::DeliveredRows, &[id]).await,
+            Self::Shared(state) => state.remove(DocumentCollection::DeliveredRows, &[id]).await,
             Self::Topic(topic) => topic.write_or_remove(id, None).await,
         }
     }

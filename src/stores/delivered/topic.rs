@@ -9,12 +9,12 @@ use rdkafka::{ClientContext, Message};
 use tokio::sync::oneshot;
 
 use super::storage::run_blocking;
-use crate::clients::kafka::admin::Admin;
+use crate::clients::kafka::admin::KafkaAdmin;
 use crate::clients::kafka::checkpoint_topic::{ensure_checkpoint_topic, validate_checkpoint_topic};
 use crate::clients::kafka::connection::client_config;
 use crate::clients::kafka::login::TokenClient;
 use crate::clients::kafka::remedies::explain_client_error;
-use crate::config::{self, Checkpoint, CheckpointTopic, Pipeline};
+use crate::config::{self, CheckpointConfig, CheckpointTopic, Pipeline};
 use crate::model::delivery::DeliveryError;
 use crate::stores::checkpoints::kafka::for_each_record;
 
@@ -35,14 +35,14 @@ pub(super) struct NoteTopic {
 }
 
 struct TopicAddress {
-    kafka: config::Kafka,
+    kafka: config::KafkaConfig,
     topic: CheckpointTopic,
     key_prefix: String,
 }
 
 impl TopicAddress {
-    fn create_admin_client(&self) -> Result<Admin, String> {
-        Admin::new(&self.kafka).map_err(|error| explain_client_error(&error, &self.kafka))
+    fn create_admin_client(&self) -> Result<KafkaAdmin, String> {
+        KafkaAdmin::new(&self.kafka).map_err(|error| explain_client_error(&error, &self.kafka))
     }
 
     /// The note's name; `None` for a record of another pipeline.
@@ -86,7 +86,7 @@ impl ProducerContext for NoteReports {
 impl NoteTopic {
     /// `None` unless the pipeline's checkpoint is in Kafka.
     pub(super) fn from_pipeline(pipeline: &Pipeline) -> Option<Self> {
-        let (Checkpoint::Kafka(topic), Some(kafka)) = (&pipeline.checkpoint, pipeline.sink.as_kafka()) else {
+        let (CheckpointConfig::Kafka(topic), Some(kafka)) = (&pipeline.checkpoint, pipeline.sink.as_kafka()) else {
             return None;
         };
         let address = TopicAddress {

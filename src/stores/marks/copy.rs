@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::config::Pipeline;
 use crate::model::position::Position;
-use crate::stores::checkpoints::{CheckpointError, CheckpointStore, Heading, file};
+use crate::stores::checkpoints::{CheckpointError, CheckpointOwner, CheckpointStore, file};
 
 /// How old the copy may get while the pipeline runs.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -15,11 +15,11 @@ const INTERVAL: Duration = Duration::from_secs(10);
 /// Wraps a checkpoint store. The copy is written before the checkpoint, so that a first position outlasts an outage of the
 /// store. A failure to write the copy does not stop the pipeline.
 #[derive(Debug)]
-pub(crate) struct WithCopy<S> {
+pub(crate) struct StoreWithLocalCopy<S> {
     store: S,
     folder: PathBuf,
     path: PathBuf,
-    heading: Heading,
+    heading: CheckpointOwner,
     /// The position that this session has last written or tried, and when.
     written: Option<(Position, Instant)>,
     /// The last position of this session.
@@ -29,13 +29,13 @@ pub(crate) struct WithCopy<S> {
     is_needed: bool,
 }
 
-impl<S> WithCopy<S> {
+impl<S> StoreWithLocalCopy<S> {
     pub(crate) fn new(store: S, pipeline: &Pipeline, state_dir: &Path) -> Self {
         Self {
             store,
             folder: state_dir.to_owned(),
             path: super::checkpoint_copy_path(state_dir, &pipeline.name),
-            heading: Heading::from_pipeline(pipeline),
+            heading: CheckpointOwner::from_pipeline(pipeline),
             written: None,
             latest: None,
             has_failed: false,
@@ -76,7 +76,7 @@ impl<S> WithCopy<S> {
     }
 }
 
-impl<S: CheckpointStore> CheckpointStore for WithCopy<S> {
+impl<S: CheckpointStore> CheckpointStore for StoreWithLocalCopy<S> {
     fn is_shared(&self) -> bool {
         self.store.is_shared()
     }

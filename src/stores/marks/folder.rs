@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use super::{Mark, MarkOrigin, MarkSearch, Marks, NoteKind};
+use super::{EarlierRunMark, FoundMarks, MarkOrigin, MarkSearch, StateNoteKind};
 use crate::stores::checkpoints::Document;
 
 /// A checkpoint, its copy, and a checkpoint that `position import` has moved to a server.
@@ -12,7 +12,7 @@ const CHECKPOINT_ENDINGS: [&str; 3] = ["json", "json.copy", "json.moved"];
 /// A larger file is something else than a checkpoint.
 const MOST_BYTES: u64 = 16 << 20;
 
-pub(super) fn find_marks(search: &MarkSearch, marks: &mut Marks) {
+pub(super) fn find_marks(search: &MarkSearch, marks: &mut FoundMarks) {
     let (pipeline, folder) = (&search.pipeline, &search.state_dir);
     let entries = match fs::read_dir(folder) {
         Ok(entries) => entries,
@@ -29,12 +29,14 @@ pub(super) fn find_marks(search: &MarkSearch, marks: &mut Marks) {
         };
         let is_checkpoint = CHECKPOINT_ENDINGS.contains(&ending) && !search.is_sibling_pipeline(name);
         let place = MarkOrigin::File(path.clone());
-        let shows_run = is_checkpoint || ending.ends_with(".settled") || ending == NoteKind::StoodBy.file_suffix();
+        let shows_run = is_checkpoint || ending.ends_with(".settled") || ending == StateNoteKind::StoodBy.file_suffix();
         match is_checkpoint.then(|| try_read_checkpoint(&path)).flatten() {
-            Some(document) => marks.found.push(Mark::from_checkpoint(document, place, pipeline)),
+            Some(document) => marks
+                .found
+                .push(EarlierRunMark::from_checkpoint(document, place, pipeline)),
             // A damaged copy still shows a run. The audit log writes `settled` only after an event.
             None if name == pipeline.name && shows_run => {
-                marks.found.push(Mark::without_checkpoint(pipeline, place));
+                marks.found.push(EarlierRunMark::without_checkpoint(pipeline, place));
             }
             None => {}
         }

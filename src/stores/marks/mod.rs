@@ -14,12 +14,12 @@ use crate::config::Pipeline;
 use crate::model::position::{FlagUse, Position, ReadBy};
 use crate::stores::checkpoints::{self, CheckpointError, Document};
 
-pub(crate) use copy::WithCopy;
-pub(crate) use notes::{NoteKind, StateNote};
+pub(crate) use copy::StoreWithLocalCopy;
+pub(crate) use notes::{StateNote, StateNoteKind};
 
 /// A trace that a pipeline has left.
 #[derive(Debug, Clone)]
-pub(crate) struct Mark {
+pub(crate) struct EarlierRunMark {
     pub(crate) pipeline: String,
     pub(crate) place: MarkOrigin,
     pub(crate) read_by: Option<Arc<ReadBy>>,
@@ -55,7 +55,7 @@ impl fmt::Display for MarkOrigin {
     }
 }
 
-impl Mark {
+impl EarlierRunMark {
     fn from_checkpoint(document: Document, place: MarkOrigin, finder: &Pipeline) -> Self {
         let can_resume = !finder.sink.is_exactly_once();
         Self {
@@ -87,8 +87,8 @@ impl Mark {
 
 /// The result of a search.
 #[derive(Debug, Default)]
-pub(crate) struct Marks {
-    pub(crate) found: Vec<Mark>,
+pub(crate) struct FoundMarks {
+    pub(crate) found: Vec<EarlierRunMark>,
     /// A line for each place that could not be read.
     pub(crate) unread: Vec<String>,
 }
@@ -105,7 +105,7 @@ pub(crate) struct MarkSearch {
 impl MarkSearch {
     /// Finds the marks of all pipelines in the state folder, and in the stores that the pipeline file can reach. Changes
     /// nothing.
-    pub(crate) async fn find_marks(&self) -> Marks {
+    pub(crate) async fn find_marks(&self) -> FoundMarks {
         let mut marks = servers::find_marks(&self.pipeline, &self.state_dir).await;
         folder::find_marks(self, &mut marks);
         marks
@@ -129,7 +129,7 @@ impl MarkSearch {
         read_by.map(|read_by| read_by.flags).unwrap_or_default()
     }
 
-    pub(crate) fn state_note(&self, kind: NoteKind) -> StateNote {
+    pub(crate) fn state_note(&self, kind: StateNoteKind) -> StateNote {
         StateNote::new(&self.state_dir, &self.pipeline.name, kind)
     }
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum NoteKind {
+pub(crate) enum StateNoteKind {
     /// The number of uses of a recovery flag after which a start without a flag has followed.
     FlagsRemoved,
     /// The same number, for the starts that systemd or a container made.
@@ -18,7 +18,7 @@ pub(crate) enum NoteKind {
     Drained,
 }
 
-impl NoteKind {
+impl StateNoteKind {
     pub(super) fn file_suffix(self) -> &'static str {
         match self {
             Self::FlagsRemoved => "flags",
@@ -37,7 +37,7 @@ pub(crate) struct StateNote {
 }
 
 impl StateNote {
-    pub(crate) fn new(state_dir: &Path, pipeline: &str, kind: NoteKind) -> Self {
+    pub(crate) fn new(state_dir: &Path, pipeline: &str, kind: StateNoteKind) -> Self {
         let path = state_dir.join(format!("{pipeline}.{}", kind.file_suffix()));
         Self { path }
     }

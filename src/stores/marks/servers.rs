@@ -7,21 +7,21 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
-use super::{Mark, MarkOrigin, Marks};
+use super::{EarlierRunMark, FoundMarks, MarkOrigin};
 use crate::config::pipeline::NatsBucket;
 use crate::config::{
-    self, Checkpoint, CheckpointTopic, DeadLetterStorage, Pipeline, QueueTarget, SharedStorage, SinkConfig,
+    self, CheckpointConfig, CheckpointTopic, DeadLetterStorage, Pipeline, QueueTarget, SharedStorage, SinkConfig,
 };
 use crate::model::report::error_text::error_chain;
 use crate::stores::checkpoints::{Document, kafka};
-use crate::stores::dead_letters::DeadLetterCensus;
+use crate::stores::dead_letters::DeadLetterCounter;
 use crate::stores::shared::SharedState;
 
 /// How long a start waits for a store that it may never have used.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 enum SearchedStore {
-    Topic(Arc<config::Kafka>, String),
+    Topic(Arc<config::KafkaConfig>, String),
     Shared(Arc<SharedStorage>),
     /// The table with the default name in the source's database, which the source's user may have no right to read.
     SourceTable(Arc<SharedStorage>),
@@ -30,13 +30,13 @@ enum SearchedStore {
     DeadLetters,
 }
 
-pub(super) async fn find_marks(pipeline: &Pipeline, state_dir: &Path) -> Marks {
+pub(super) async fn find_marks(pipeline: &Pipeline, state_dir: &Path) -> FoundMarks {
     let stores = stores_to_search(pipeline);
     let searches = stores.iter().map(|store| {
         let search = Box::pin(store.read_marks(pipeline, state_dir));
         timeout(PATIENCE, search)
     });
-    let mut marks = Marks::default();
+    let mut marks = FoundMarks::default();
     for (store, result) in stores.iter().zip(join_all(searches).await) {
         match (
             result.unwrap_or_else(|_| Err(format!("no answer within {PATIENCE:?}"))),
@@ -56,7 +56,7 @@ pub(super) async fn find_marks(pipeline: &Pipeline, state_dir: &Path) -> Marks {
 fn stores_to_search(pipeline: &Pipeline) -> Vec<SearchedStore> {
     let mut topics = vec![CheckpointTopic::default().name];
     let (mut stores, mut shared) = (Vec::new(), Vec::new());
-    if let Checkpoint::Kafka(topic) = &pipeline.checkpoint {
+    if let CheckpointConfig::Kafka(topic) = &pipeline.checkpoint {
         topics.push(topic.name.clone());
         topics.dedup();
     }
@@ -80,10 +80,11 @@ fn stores_to_search(pipeline: &Pipeline) -> Vec<SearchedStore> {
             shared.push(place.as_ref().clone());
         }
     }
-    if let Checkpoint::Shared(own) = &pipeline.checkpoint {
+    if let CheckpointConfig::Shared(own) = &pipeline.checkpoint {
         stores.push(SearchedStore::Own(Arc::clone(own)));
     }
-    let is_other = |place: &SharedStorage| !matches!(&pipeline.checkpoint, Checkpoint::Shared(own) if **own == *place);
+    let is_other =
+        |place: &SharedStorage| !matches!(&pipeline.checkpoint, CheckpointConfig::Shared(own) if **own == *place);
     let others = shared.into_iter().filter(is_other);
     stores.extend(others.map(|place| SearchedStore::Shared(Arc::new(place))));
     let in_source = pipeline.source.default_state_table().filter(is_other);
@@ -105,7 +106,7 @@ impl SearchedStore {
         })
     }
 
-    async fn read_marks(&self, pipeline: &Pipeline, state_dir: &Path) -> Result<Vec<Mark>, String> {
+    async fn read_marks(&self, pipeline: &Pipeline, state_dir: &Path) -> Result<Vec<EarlierRunMark>, String> {
         let place = self.mark_origin(pipeline, state_dir);
         let documents = match self {
             Self::Topic(cluster, topic) => {
@@ -129,17 +130,17 @@ impl SearchedStore {
             Self::DeadLetters => {
                 let has_some = has_dead_letters(pipeline, state_dir).await?;
                 return Ok(Vec::from_iter(
-                    has_some.then(|| Mark::without_checkpoint(pipeline, place)),
+                    has_some.then(|| EarlierRunMark::without_checkpoint(pipeline, place)),
                 ));
             }
         };
-        let mark = |document| Mark::from_checkpoint(document, place.clone(), pipeline);
+        let mark = |document| EarlierRunMark::from_checkpoint(document, place.clone(), pipeline);
         Ok(documents.into_iter().map(mark).collect())
     }
 }
 
 async fn has_dead_letters(pipeline: &Pipeline, state_dir: &Path) -> Result<bool, String> {
-    let Some(mut census) = DeadLetterCensus::new(pipeline, state_dir) else {
+    let Some(mut census) = DeadLetterCounter::new(pipeline, state_dir) else {
         return Ok(false);
     };
     let counted = tokio::task::spawn_blocking(move || census.count()).await;

@@ -10,14 +10,14 @@ use super::Sequences;
 
 /// Wraps a checkpoint store, and writes the sequence numbers before each save.
 #[derive(Debug)]
-pub(crate) struct WithSequences<S> {
+pub(crate) struct StoreWithSequences<S> {
     pub(crate) store: S,
     /// The sequence numbers to write. `None` if the pipeline has none, or if they are written before each commit of the
     /// sink instead.
     pub(crate) sequences: Option<Arc<Sequences>>,
 }
 
-impl<S: CheckpointStore> CheckpointStore for WithSequences<S> {
+impl<S: CheckpointStore> CheckpointStore for StoreWithSequences<S> {
     fn is_shared(&self) -> bool {
         self.store.is_shared()
     }

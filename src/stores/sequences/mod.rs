@@ -20,13 +20,13 @@ use crate::model::report::error_text::error_chain;
 use crate::model::report::finding::Finding;
 use crate::stores::disk::WrittenPath;
 
-pub(crate) use checkpoint::WithSequences;
-pub(crate) use numbers::{Consequence, Numbers, OutOfSequence};
+pub(crate) use checkpoint::StoreWithSequences;
+pub(crate) use numbers::{OutOfSequence, SequenceFaultAction, SequenceNumbers};
 
-use store::{Mark, RuleName, SequenceStore, SequenceStoreError};
+use store::{RuleName, RulePosition, SequenceStore, SequenceStoreError};
 
 /// The numbers of one validation rule, shared between the processor and the code that writes them to disk.
-pub(crate) type SharedNumbers = Arc<Mutex<Numbers>>;
+pub(crate) type SharedSequenceNumbers = Arc<Mutex<SequenceNumbers>>;
 
 /// The sequence numbers of a pipeline, kept across all its sessions.
 #[derive(Debug)]
@@ -39,7 +39,7 @@ pub(crate) struct Sequences {
 struct SequenceState {
     /// The SQLite file; `None` if it was not needed yet or cannot be opened.
     store: Option<SequenceStore>,
-    rules: Vec<(RuleName, SharedNumbers)>,
+    rules: Vec<(RuleName, SharedSequenceNumbers)>,
     /// The checkpoint that was saved last.
     saved: Option<Position>,
     /// Whether the warning about an unusable file has already been logged.
@@ -97,7 +97,12 @@ impl Sequences {
 
     /// Returns a rule's numbers. The first call in a session reads them from the file, as of the session's checkpoint.
     /// A sink that is recreated within the session gets the same numbers again.
-    pub(crate) fn load_rule_numbers(&self, sink: &str, processor: &str, max_aggregates: usize) -> SharedNumbers {
+    pub(crate) fn load_rule_numbers(
+        &self,
+        sink: &str,
+        processor: &str,
+        max_aggregates: usize,
+    ) -> SharedSequenceNumbers {
         let mut kept = self.lock_state();
         let rule = RuleName {
             sink: sink.to_owned(),
@@ -110,7 +115,7 @@ impl Sequences {
             .read_numbers(&mut kept, &rule, max_aggregates)
             .unwrap_or_else(|error| {
                 kept.close_after_failure(&error);
-                Numbers::new(max_aggregates)
+                SequenceNumbers::new(max_aggregates)
             });
         let numbers = Arc::new(Mutex::new(numbers));
         kept.rules.push((rule, Arc::clone(&numbers)));
@@ -122,11 +127,11 @@ impl Sequences {
         kept: &mut SequenceState,
         rule: &RuleName,
         max_aggregates: usize,
-    ) -> Result<Numbers, SequenceStoreError> {
+    ) -> Result<SequenceNumbers, SequenceStoreError> {
         let from = kept.saved.as_ref().map(position_to_json);
         let store = kept.ensure_store_open(&self.path)?;
         let Some(mark) = store.read_rule_positions(rule)? else {
-            return Ok(Numbers::new(max_aggregates));
+            return Ok(SequenceNumbers::new(max_aggregates));
         };
         let is_at = |position: Option<&String>| position.is_some() && position == from.as_ref();
         let through = match (is_at(Some(&mark.position)), is_at(mark.position_before.as_ref())) {
@@ -140,10 +145,10 @@ impl Sequences {
                      position in the log"
                 );
                 store.delete_rule_numbers(rule)?;
-                return Ok(Numbers::new(max_aggregates));
+                return Ok(SequenceNumbers::new(max_aggregates));
             }
         };
-        Ok(Numbers::from_stored(
+        Ok(SequenceNumbers::from_stored(
             max_aggregates,
             store.read_numbers(rule)?,
             through,
@@ -168,7 +173,7 @@ impl Sequences {
                 (None, Some(at)) => (Some(at.to_string()), position.covers(at)),
                 (None, None) => (None, true),
             };
-            let mark = Mark {
+            let mark = RulePosition {
                 through: last.clone().filter(|_| !is_done),
                 last,
                 position: position_text.clone(),
@@ -202,7 +207,7 @@ impl Sequences {
     }
 }
 
-fn lock_numbers(numbers: &SharedNumbers) -> MutexGuard<'_, Numbers> {
+fn lock_numbers(numbers: &SharedSequenceNumbers) -> MutexGuard<'_, SequenceNumbers> {
     numbers.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use rusqlite::{Connection, OptionalExtension, Transaction, params};
 
-use super::numbers::{Changes, RefusedAt};
+use super::numbers::{RefusedAt, SequenceChanges};
 
 /// The version of the file's format, stored in SQLite's `user_version`.
 const VERSION: i64 = 1;
@@ -53,7 +53,7 @@ pub(super) struct RuleName {
 
 /// Records up to which position a rule's stored numbers are valid.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Mark {
+pub(super) struct RulePosition {
     /// The position of the last event that the stored numbers include.
     pub(super) last: Option<String>,
     /// A copy of `last` if that event comes after the checkpoint `position`; otherwise `None`.
@@ -119,13 +119,13 @@ impl SequenceStore {
         }
     }
 
-    pub(super) fn read_rule_positions(&self, rule: &RuleName) -> Result<Option<Mark>, SequenceStoreError> {
+    pub(super) fn read_rule_positions(&self, rule: &RuleName) -> Result<Option<RulePosition>, SequenceStoreError> {
         let sql =
             "SELECT last, through, position, position_before, refused FROM marks WHERE sink = ?1 AND processor = ?2";
         let mark = self
             .connection
             .query_row(sql, params![rule.sink, rule.processor], |row| {
-                Ok(Mark {
+                Ok(RulePosition {
                     last: row.get(0)?,
                     through: row.get(1)?,
                     position: row.get(2)?,
@@ -164,7 +164,10 @@ impl SequenceStore {
     }
 
     /// Writes the changes of several rules in one transaction.
-    pub(super) fn write_changes(&mut self, all: &[(RuleName, Changes, Mark)]) -> Result<(), SequenceStoreError> {
+    pub(super) fn write_changes(
+        &mut self,
+        all: &[(RuleName, SequenceChanges, RulePosition)],
+    ) -> Result<(), SequenceStoreError> {
         let mut write = || {
             let transaction = self.connection.transaction()?;
             for (rule, changes, mark) in all {
@@ -182,8 +185,8 @@ impl SequenceStore {
 fn write_rule_changes(
     transaction: &Transaction<'_>,
     rule: &RuleName,
-    changes: &Changes,
-    mark: &Mark,
+    changes: &SequenceChanges,
+    mark: &RulePosition,
 ) -> rusqlite::Result<()> {
     let mut set = transaction.prepare_cached("INSERT OR REPLACE INTO numbers VALUES (?1, ?2, ?3, ?4)")?;
     let mut take_away =

@@ -30,16 +30,16 @@ fn at(transaction: u64) -> EventPosition {
     })
 }
 
-fn numbers(sequences: &Sequences, from: Option<&Position>) -> SharedNumbers {
+fn numbers(sequences: &Sequences, from: Option<&Position>) -> SharedSequenceNumbers {
     sequences.begin_session(from);
     sequences.load_rule_numbers("k1", "validate", 10)
 }
 
-fn look_at(numbers: &SharedNumbers, transactions: std::ops::RangeInclusive<u64>) -> usize {
+fn look_at(numbers: &SharedSequenceNumbers, transactions: std::ops::RangeInclusive<u64>) -> usize {
     let mut numbers = lock_numbers(numbers);
     let looked_at = transactions.map(|number| {
         let number_of_event = number as i64;
-        numbers.check_and_record("a", number_of_event, &at(number), |_| Consequence::Passes)
+        numbers.check_and_record("a", number_of_event, &at(number), |_| SequenceFaultAction::Passes)
     });
     looked_at.filter(Result::is_err).count()
 }
@@ -71,7 +71,7 @@ fn a_repeated_sequence_number_is_a_fault_if_the_checkpoint_covers_all_stored_num
     first.write_numbers(&position(3));
     let next = Sequences::new(folder.path(), "orders");
     let kept = numbers(&next, Some(&position(3)));
-    let repeat = lock_numbers(&kept).check_and_record("a", 3, &at(4), |_| Consequence::Passes);
+    let repeat = lock_numbers(&kept).check_and_record("a", 3, &at(4), |_| SequenceFaultAction::Passes);
     assert!(repeat.is_err());
 }
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::config::{Checkpoint, DeadLetterStorage, Pipeline, SharedStorage};
+use crate::config::{CheckpointConfig, DeadLetterStorage, Pipeline, SharedStorage};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::report::finding::Finding;
 
@@ -32,7 +32,7 @@ const NO_DELETE: &str = "the user may not delete from the table, which `tailpost
 
 /// A set of documents of one pipeline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Shelf {
+pub(crate) enum DocumentCollection {
     DeadLetters,
     /// The last replay of each dead letter that it delivered.
     Replayed,
@@ -42,7 +42,7 @@ pub(crate) enum Shelf {
     DeliveredRows,
 }
 
-impl Shelf {
+impl DocumentCollection {
     /// The shelf's name in the store.
     fn name(self) -> &'static str {
         match self {
@@ -95,13 +95,13 @@ trait StateServer {
     /// Saves the checkpoint durably. Returns false, and changes nothing, if `owner` is not its owner.
     async fn save(&mut self, owner: &str, document: &str) -> Result<bool, DeliveryError>;
     /// Adds or replaces documents durably.
-    async fn put(&mut self, shelf: Shelf, documents: &[(i64, String)]) -> Result<(), DeliveryError>;
-    async fn read_document(&mut self, shelf: Shelf, id: i64) -> Result<Option<String>, DeliveryError>;
-    async fn list_ids(&mut self, shelf: Shelf) -> Result<Vec<i64>, DeliveryError>;
-    async fn remove(&mut self, shelf: Shelf, ids: &[i64]) -> Result<(), DeliveryError>;
+    async fn put(&mut self, shelf: DocumentCollection, documents: &[(i64, String)]) -> Result<(), DeliveryError>;
+    async fn read_document(&mut self, shelf: DocumentCollection, id: i64) -> Result<Option<String>, DeliveryError>;
+    async fn list_ids(&mut self, shelf: DocumentCollection) -> Result<Vec<i64>, DeliveryError>;
+    async fn remove(&mut self, shelf: DocumentCollection, ids: &[i64]) -> Result<(), DeliveryError>;
 
     /// The room that the shelf's server has left, in bytes; `None` if it tells no limit.
-    async fn free_bytes(&mut self, _shelf: Shelf) -> Result<Option<u64>, DeliveryError> {
+    async fn free_bytes(&mut self, _shelf: DocumentCollection) -> Result<Option<u64>, DeliveryError> {
         Ok(None)
     }
 }
@@ -189,11 +189,11 @@ impl SharedState {
     operation!(read() -> Option<String>);
     operation!(read_other_pipelines_checkpoints() -> Vec<String>);
     operation!(save(owner: &str, document: &str) -> bool);
-    operation!(put(shelf: Shelf, documents: &[(i64, String)]) -> ());
-    operation!(read_document(shelf: Shelf, id: i64) -> Option<String>);
-    operation!(list_ids(shelf: Shelf) -> Vec<i64>);
-    operation!(remove(shelf: Shelf, ids: &[i64]) -> ());
-    operation!(free_bytes(shelf: Shelf) -> Option<u64>);
+    operation!(put(shelf: DocumentCollection, documents: &[(i64, String)]) -> ());
+    operation!(read_document(shelf: DocumentCollection, id: i64) -> Option<String>);
+    operation!(list_ids(shelf: DocumentCollection) -> Vec<i64>);
+    operation!(remove(shelf: DocumentCollection, ids: &[i64]) -> ());
+    operation!(free_bytes(shelf: DocumentCollection) -> Option<u64>);
 
     fn error_with_store_name(&self, error: DeliveryError) -> DeliveryError {
         let text = format!("cannot use {}: {}", self.place, error.text);
@@ -207,9 +207,9 @@ impl SharedState {
 /// Runs work with a shared store on a thread that may block. The pipeline's own runtime may shut down while that thread
 /// still waits. Connections that the work opens end with this value.
 #[derive(Debug, Default)]
-pub(crate) struct OwnRuntime(Option<tokio::runtime::Runtime>);
+pub(crate) struct DedicatedRuntime(Option<tokio::runtime::Runtime>);
 
-impl OwnRuntime {
+impl DedicatedRuntime {
     pub(crate) fn block_on<T>(
         &mut self,
         work: impl Future<Output = Result<T, DeliveryError>>,
@@ -225,7 +225,7 @@ impl OwnRuntime {
 }
 
 /// An ordinary drop would panic inside another runtime's task.
-impl Drop for OwnRuntime {
+impl Drop for DedicatedRuntime {
     fn drop(&mut self) {
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
@@ -235,7 +235,7 @@ impl Drop for OwnRuntime {
 
 fn configured_shared_stores(pipeline: &Pipeline) -> Vec<(StoreContent, SharedState)> {
     let mut stores = Vec::new();
-    if let Checkpoint::Shared(place) = &pipeline.checkpoint {
+    if let CheckpointConfig::Shared(place) = &pipeline.checkpoint {
         stores.push((StoreContent::Checkpoint, SharedState::new(place, &pipeline.name)));
     }
     if let Some(DeadLetterStorage::Shared(place)) = pipeline.dead_letter.as_ref().map(|config| &config.place) {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rustls::ClientConfig;
 
-use super::{NO_DELETE, NO_PRIMARY, OTHER_TABLE, Shelf, StateServer, StoreContent};
+use super::{DocumentCollection, NO_DELETE, NO_PRIMARY, OTHER_TABLE, StateServer, StoreContent};
 use crate::clients::mysql::account::query_account;
 use crate::clients::mysql::client::MysqlClient;
 use crate::clients::mysql::{MysqlClientError, accepts_writes, quote_string_literal};
@@ -174,7 +174,7 @@ impl StateServer for MysqlState {
         Ok(!self.select_column("id", owned + " FOR UPDATE").await?.is_empty())
     }
 
-    async fn put(&mut self, shelf: Shelf, documents: &[(i64, String)]) -> Result<(), DeliveryError> {
+    async fn put(&mut self, shelf: DocumentCollection, documents: &[(i64, String)]) -> Result<(), DeliveryError> {
         self.require_primary().await?;
         for (id, document) in documents {
             self.upsert_column(shelf.name(), *id, "document", document).await?;
@@ -182,12 +182,12 @@ impl StateServer for MysqlState {
         Ok(())
     }
 
-    async fn read_document(&mut self, shelf: Shelf, id: i64) -> Result<Option<String>, DeliveryError> {
+    async fn read_document(&mut self, shelf: DocumentCollection, id: i64) -> Result<Option<String>, DeliveryError> {
         let condition = format!("{} AND id = {id}", self.pipeline_rows_condition(shelf.name()));
         Ok(self.select_column("document", condition).await?.pop())
     }
 
-    async fn list_ids(&mut self, shelf: Shelf) -> Result<Vec<i64>, DeliveryError> {
+    async fn list_ids(&mut self, shelf: DocumentCollection) -> Result<Vec<i64>, DeliveryError> {
         let ids = self
             .select_column("id", self.pipeline_rows_condition(shelf.name()))
             .await?;
@@ -195,7 +195,7 @@ impl StateServer for MysqlState {
         ids.iter().map(number).collect()
     }
 
-    async fn remove(&mut self, shelf: Shelf, ids: &[i64]) -> Result<(), DeliveryError> {
+    async fn remove(&mut self, shelf: DocumentCollection, ids: &[i64]) -> Result<(), DeliveryError> {
         self.require_primary().await?;
         let ids = Vec::from_iter(ids.iter().map(i64::to_string)).join(", ");
         let sql = format!(

@@ -13,7 +13,7 @@ use futures_util::TryStreamExt;
 use serde::{Deserialize, Serialize};
 
 use super::nats_object::{FailedWrite, NewObject, chunk_subject, metadata_subject};
-use super::{Shelf, StateServer, StoreContent};
+use super::{DocumentCollection, StateServer, StoreContent};
 use crate::clients::nats::{NatsConnection, StreamSettings};
 use crate::config::{NatsBucket, NatsConfig};
 use crate::model::delivery::DeliveryError;
@@ -251,7 +251,7 @@ impl NatsState {
         Err(to_delivery_error("another instance keeps changing the checkpoint"))
     }
 
-    fn object_name_prefix(&self, shelf: Shelf) -> String {
+    fn object_name_prefix(&self, shelf: DocumentCollection) -> String {
         format!("{}/{}/", self.key, shelf.name())
     }
 }
@@ -342,7 +342,7 @@ impl StateServer for NatsState {
             .is_some())
     }
 
-    async fn put(&mut self, shelf: Shelf, documents: &[(i64, String)]) -> Result<(), DeliveryError> {
+    async fn put(&mut self, shelf: DocumentCollection, documents: &[(i64, String)]) -> Result<(), DeliveryError> {
         self.run_while_connected(async {
             let objects = self
                 .open_object_store(true)
@@ -357,7 +357,7 @@ impl StateServer for NatsState {
         .await
     }
 
-    async fn read_document(&mut self, shelf: Shelf, id: i64) -> Result<Option<String>, DeliveryError> {
+    async fn read_document(&mut self, shelf: DocumentCollection, id: i64) -> Result<Option<String>, DeliveryError> {
         self.run_while_connected(async {
             let Some(objects) = self.open_object_store(false).await? else {
                 return Ok(None);
@@ -387,7 +387,7 @@ impl StateServer for NatsState {
         .await
     }
 
-    async fn free_bytes(&mut self, _: Shelf) -> Result<Option<u64>, DeliveryError> {
+    async fn free_bytes(&mut self, _: DocumentCollection) -> Result<Option<u64>, DeliveryError> {
         let account = self
             .run_while_connected(async { self.jetstream.query_account().await.map_err(to_delivery_error) })
             .await?;
@@ -401,7 +401,7 @@ impl StateServer for NatsState {
             .map(|limit| limit.unsigned_abs().saturating_sub(used)))
     }
 
-    async fn list_ids(&mut self, shelf: Shelf) -> Result<Vec<i64>, DeliveryError> {
+    async fn list_ids(&mut self, shelf: DocumentCollection) -> Result<Vec<i64>, DeliveryError> {
         self.run_while_connected(async {
             let Some(objects) = self.open_object_store(false).await? else {
                 return Ok(Vec::new());
@@ -419,7 +419,7 @@ impl StateServer for NatsState {
         .await
     }
 
-    async fn remove(&mut self, shelf: Shelf, ids: &[i64]) -> Result<(), DeliveryError> {
+    async fn remove(&mut self, shelf: DocumentCollection, ids: &[i64]) -> Result<(), DeliveryError> {
         self.run_while_connected(async {
             let Some(objects) = self.open_object_store(false).await? else {
                 return Ok(());

@@ -7,9 +7,9 @@ use tokio_postgres::types::{FromSqlOwned, ToSql, Type};
 use tokio_postgres::{Client, Row};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{NO_DELETE, NO_PRIMARY, OTHER_TABLE, Shelf, StateServer, StoreContent};
+use super::{DocumentCollection, NO_DELETE, NO_PRIMARY, OTHER_TABLE, StateServer, StoreContent};
 use crate::clients::postgres::PostgresClientError;
-use crate::clients::postgres::backend::Backend;
+use crate::clients::postgres::backend::BackendConnection;
 use crate::clients::postgres::endpoint::PostgresEndpoint;
 use crate::clients::postgres::handover::into_tokio_postgres;
 use crate::clients::postgres::login::{self, ConnectionKind};
@@ -176,7 +176,7 @@ impl StateServer for PostgresState {
         Ok(rows.is_some_and(|rows| !rows.is_empty()))
     }
 
-    async fn put(&mut self, shelf: Shelf, documents: &[(i64, String)]) -> Result<(), DeliveryError> {
+    async fn put(&mut self, shelf: DocumentCollection, documents: &[(i64, String)]) -> Result<(), DeliveryError> {
         let sql = "INSERT INTO <table> (pipeline, kind, id, document) SELECT $1, $2, * FROM unnest($3, $4) \
                    ON CONFLICT (pipeline, kind, id) DO UPDATE SET document = excluded.document RETURNING <durable>";
         let (ids, texts): (Vec<i64>, Vec<String>) = documents
@@ -192,16 +192,16 @@ impl StateServer for PostgresState {
         .map(drop)
     }
 
-    async fn read_document(&mut self, shelf: Shelf, id: i64) -> Result<Option<String>, DeliveryError> {
+    async fn read_document(&mut self, shelf: DocumentCollection, id: i64) -> Result<Option<String>, DeliveryError> {
         self.select_document(shelf.name(), id).await
     }
 
-    async fn list_ids(&mut self, shelf: Shelf) -> Result<Vec<i64>, DeliveryError> {
+    async fn list_ids(&mut self, shelf: DocumentCollection) -> Result<Vec<i64>, DeliveryError> {
         let sql = "SELECT id FROM <table> WHERE pipeline = $1 AND kind = $2";
         first_column_values(self.query(sql, shelf.name(), &[]).await?)
     }
 
-    async fn remove(&mut self, shelf: Shelf, ids: &[i64]) -> Result<(), DeliveryError> {
+    async fn remove(&mut self, shelf: DocumentCollection, ids: &[i64]) -> Result<(), DeliveryError> {
         let sql = "DELETE FROM <table> WHERE pipeline = $1 AND kind = $2 AND id = ANY($3)";
         self.query(sql, shelf.name(), &[(&ids, Type::INT8_ARRAY)])
             .await
@@ -210,7 +210,7 @@ impl StateServer for PostgresState {
 }
 
 /// Logs in to the first of the DSN's servers that can be written to.
-async fn connect_to_primary(dsn: &PostgresDsn) -> Result<Backend, DeliveryError> {
+async fn connect_to_primary(dsn: &PostgresDsn) -> Result<BackendConnection, DeliveryError> {
     let tls = tls::client_config(&dsn.ssl, tls::LIBPQ).map_err(|error| DeliveryError::refused(error_chain(&error)))?;
     let mut last = NO_PRIMARY.to_owned();
     for endpoint in PostgresEndpoint::list_from_dsn(dsn) {

@@ -2,7 +2,7 @@
 
 use redis::{Pipeline, Value};
 
-use super::{Shelf, StateServer};
+use super::{DocumentCollection, StateServer};
 use crate::clients::redis::{RedisConnection, RedisNodes, reply_text};
 use crate::config::{RedisConfig, RedisWait};
 use crate::model::delivery::DeliveryError;
@@ -205,7 +205,7 @@ impl StateServer for RedisState {
         Ok(true)
     }
 
-    async fn put(&mut self, shelf: Shelf, documents: &[(i64, String)]) -> Result<(), DeliveryError> {
+    async fn put(&mut self, shelf: DocumentCollection, documents: &[(i64, String)]) -> Result<(), DeliveryError> {
         let mut fields = Vec::new();
         for (id, document) in documents {
             let pieces = document.as_bytes().chunks(PIECE_BYTES).chain([&[][..]]);
@@ -215,7 +215,7 @@ impl StateServer for RedisState {
         self.run_hash_command("HSET", shelf.name(), fields).await.map(drop)
     }
 
-    async fn read_document(&mut self, shelf: Shelf, id: i64) -> Result<Option<String>, DeliveryError> {
+    async fn read_document(&mut self, shelf: DocumentCollection, id: i64) -> Result<Option<String>, DeliveryError> {
         let mut document = Vec::new();
         loop {
             let field = hash_field_name(id, document.len() / PIECE_BYTES);
@@ -229,7 +229,7 @@ impl StateServer for RedisState {
         }
     }
 
-    async fn free_bytes(&mut self, shelf: Shelf) -> Result<Option<u64>, DeliveryError> {
+    async fn free_bytes(&mut self, shelf: DocumentCollection) -> Result<Option<u64>, DeliveryError> {
         let key = state_hash_key(&self.nodes.config, &self.pipeline, shelf.name());
         let connection = ensure_connection(&mut self.connections, &self.nodes, &key).await?;
         let info = connection.fetch_info("memory").await?;
@@ -239,13 +239,13 @@ impl StateServer for RedisState {
             .map(|(limit, used)| limit.saturating_sub(used)))
     }
 
-    async fn list_ids(&mut self, shelf: Shelf) -> Result<Vec<i64>, DeliveryError> {
+    async fn list_ids(&mut self, shelf: DocumentCollection) -> Result<Vec<i64>, DeliveryError> {
         let fields = self.run_hash_command("HKEYS", shelf.name(), None::<&str>).await?;
         let fields = fields.as_sequence().unwrap_or_default().iter();
         Ok(fields.filter_map(|field| reply_text(field)?.parse().ok()).collect())
     }
 
-    async fn remove(&mut self, shelf: Shelf, ids: &[i64]) -> Result<(), DeliveryError> {
+    async fn remove(&mut self, shelf: DocumentCollection, ids: &[i64]) -> Result<(), DeliveryError> {
         for piece in 0.. {
             let fields: Vec<String> = ids.iter().map(|id| hash_field_name(*id, piece)).collect();
             if !matches!(

@@ -12,23 +12,23 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use super::PipelineError;
-use super::parts::Parts;
+use super::parts::PartsFactory;
 use super::sink_progress::SinkIndex;
-use super::tail::{Nowhere, run_without_checkpoint, strip_side_effects, unique_reader_identity};
+use super::tail::{NullCheckpointStore, run_without_checkpoint, strip_side_effects, unique_reader_identity};
 use crate::config::pipeline::OnFault;
-use crate::config::{ErrorPolicy, Pipeline, Processor};
+use crate::config::{ErrorPolicy, Pipeline, ProcessorConfig};
 use crate::model::acks::Acks;
-use crate::model::position::{BackfillPosition, BareIds, Position};
-use crate::processors::{Chain, RefusedEvents};
+use crate::model::position::{BackfillPosition, Position, UnprefixedIdOutbox};
+use crate::processors::{ProcessorChain, RefusedEvents};
 use crate::sinks::{SinkError, SinkParts};
 use crate::sources::backfill::{BackfillPurpose, RowReplay};
 use crate::sources::cleanup::KeptRowSet;
-use crate::sources::database::{SourceMaker, VisitStart};
-use crate::sources::replay::{PipelinePast, PublishedSpan, ReplayFilter, ReplayTally};
+use crate::sources::database::{SourceFactory, TemporaryReaderStart};
+use crate::sources::replay::{PublishHistory, PublishedRange, ReplayFilter, SharedReplayFindings};
 use crate::sources::{LogChannel, SourceError, SourceOptions, TimeRange};
 use crate::status::{PipelineStatus, Totals};
 use crate::stores::checkpoints::CheckpointError;
-use sink::{ReplayMark, ReplaySink};
+use sink::{ReplayRecordChanges, ReplaySink};
 
 /// The time between two log lines about the progress.
 const REPORT: Duration = Duration::from_secs(5);
@@ -44,9 +44,9 @@ pub(crate) struct ReplayRequest {
     pub(crate) to: Option<String>,
     /// The pipeline's checkpoint. Later events are not published yet, so they are left out.
     pub(crate) published: Position,
-    pub(crate) past: PipelinePast,
+    pub(crate) past: PublishHistory,
     pub(crate) refused: Arc<RefusedEvents>,
-    pub(crate) tally: ReplayTally,
+    pub(crate) tally: SharedReplayFindings,
     pub(crate) is_dry_run: bool,
 }
 
@@ -54,7 +54,7 @@ pub(crate) struct ReplayRequest {
 #[derive(Debug)]
 pub(crate) enum ReplayOrigin {
     /// The log that the server has kept.
-    Log(VisitStart),
+    Log(TemporaryReaderStart),
     /// The rows that the outbox tables still have.
     Rows {
         time_column: Option<String>,
@@ -111,19 +111,19 @@ pub(crate) async fn replay(
             )
         }
         ReplayOrigin::Log(_) => {
-            let span = PublishedSpan::new(times, published, past, tally);
+            let span = PublishedRange::new(times, published, past, tally);
             (BackfillPurpose::None, None, Some(ReplayFilter::Log(Box::new(span))))
         }
     };
     let parts = ReplayParts {
-        source: SourceMaker::new(unique_reader_identity(&pipeline, "replay"), &pipeline.source, purpose),
+        source: SourceFactory::new(unique_reader_identity(&pipeline, "replay"), &pipeline.source, purpose),
         from,
         bare_ids: Arc::new(bare_ids.map(OnceLock::from).unwrap_or_default()),
         filter,
         conditions: request.conditions,
         refused: request.refused,
         sink: (!request.is_dry_run).then(|| SinkParts::new(&pipeline, Path::new(""))),
-        mark: ReplayMark::new(request.to.as_deref()),
+        mark: ReplayRecordChanges::new(request.to.as_deref()),
         status: Arc::clone(&status),
     };
     let mut running = Box::pin(run_without_checkpoint(parts, pipeline, &status, true, stop).instrument(span));
@@ -148,7 +148,7 @@ pub(crate) async fn replay(
 fn pipeline_for_replay(pipeline: Pipeline, request: &ReplayRequest) -> Pipeline {
     let start = match &request.origin {
         ReplayOrigin::Log(start) => start,
-        ReplayOrigin::Rows { .. } => &VisitStart::Checkpoint,
+        ReplayOrigin::Rows { .. } => &TemporaryReaderStart::Checkpoint,
     };
     let mut pipeline = strip_side_effects(pipeline, "replay", start);
     // A replay stores nothing. It counts the events that fail.
@@ -164,7 +164,7 @@ fn pipeline_for_replay(pipeline: Pipeline, request: &ReplayRequest) -> Pipeline 
     }
     let has_holes = matches!(request.origin, ReplayOrigin::Rows { kept: Some(_), .. });
     for processor in &mut pipeline.processors {
-        let Processor::Validate(validate) = processor else {
+        let ProcessorConfig::Validate(validate) = processor else {
             continue;
         };
         if let Some(rule) = validate.sequence.as_mut().filter(|_| has_holes) {
@@ -184,30 +184,30 @@ fn pipeline_for_replay(pipeline: Pipeline, request: &ReplayRequest) -> Pipeline 
 }
 
 struct ReplayParts {
-    source: SourceMaker,
+    source: SourceFactory,
     /// The position to start from; `None` for the start of the log that is kept.
     from: Option<Position>,
     /// The checkpoint's choice, so that a replayed event has the id of its first delivery.
-    bare_ids: Arc<OnceLock<BareIds>>,
+    bare_ids: Arc<OnceLock<UnprefixedIdOutbox>>,
     filter: Option<ReplayFilter>,
     conditions: Vec<(String, String)>,
     refused: Arc<RefusedEvents>,
     /// `None` for a dry run.
     sink: Option<SinkParts>,
-    mark: ReplayMark,
+    mark: ReplayRecordChanges,
     status: Arc<PipelineStatus>,
 }
 
-impl Parts for ReplayParts {
-    type Store = Nowhere;
+impl PartsFactory for ReplayParts {
+    type Store = NullCheckpointStore;
     type Sink = ReplaySink;
 
-    fn open_checkpoint_store(&self) -> Result<Nowhere, CheckpointError> {
-        Ok(Nowhere(self.from.clone()))
+    fn open_checkpoint_store(&self) -> Result<NullCheckpointStore, CheckpointError> {
+        Ok(NullCheckpointStore(self.from.clone()))
     }
 
-    fn create_processor_chain(&self, pipeline: &Pipeline) -> Chain {
-        Chain::with_unprefixed_ids(pipeline, Arc::clone(&self.bare_ids)).with_replay_filter(
+    fn create_processor_chain(&self, pipeline: &Pipeline) -> ProcessorChain {
+        ProcessorChain::with_unprefixed_ids(pipeline, Arc::clone(&self.bare_ids)).with_replay_filter(
             pipeline,
             &self.conditions,
             Arc::clone(&self.refused),

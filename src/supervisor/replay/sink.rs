@@ -6,19 +6,19 @@ use std::time::SystemTime;
 use tokio::time::Instant;
 
 use crate::model::acks::{Acks, Seq};
-use crate::model::outgoing::Outgoing;
+use crate::model::outgoing::OutgoingRecord;
 use crate::model::record::{Header, REPLAYED_AT, Record};
 use crate::model::time::calendar::rfc3339;
-use crate::sinks::{AnySink, GivenBack, Sink, SinkError};
+use crate::sinks::{AnySink, ReturnedRecord, Sink, SinkError};
 
 /// The changes that a replay makes to each record.
 #[derive(Debug, Clone)]
-pub(super) struct ReplayMark {
+pub(super) struct ReplayRecordChanges {
     header: Header,
     to: Option<Arc<str>>,
 }
 
-impl ReplayMark {
+impl ReplayRecordChanges {
     pub(super) fn new(to: Option<&str>) -> Self {
         Self {
             header: Header {
@@ -41,7 +41,7 @@ impl ReplayMark {
 }
 
 pub(super) enum ReplaySink {
-    Sending(Box<AnySink>, ReplayMark),
+    Sending(Box<AnySink>, ReplayRecordChanges),
     /// Acknowledges each record without sending it.
     Counting(Acks),
 }
@@ -56,10 +56,10 @@ impl ReplaySink {
 }
 
 impl Sink for ReplaySink {
-    fn send(&mut self, seq: Seq, mut outgoing: Outgoing) -> Result<(), GivenBack> {
+    fn send(&mut self, seq: Seq, mut outgoing: OutgoingRecord) -> Result<(), ReturnedRecord> {
         match self {
             Self::Sending(sink, mark) => {
-                if let Outgoing::Record(record) = &mut outgoing {
+                if let OutgoingRecord::Record(record) = &mut outgoing {
                     mark.apply(record);
                 }
                 sink.send(seq, outgoing)

@@ -137,7 +137,7 @@ fn no_record_overtakes_a_refused_first_batch_of_a_partition() {
 }
 
 #[test]
-fn a_doubtful_record_goes_to_the_partition_of_its_key_after_the_topic_has_grown() {
+fn a_possibly_oversized_record_goes_to_the_partition_of_its_key_after_partitions_are_added() {
     let bed = Bed::new(Db::Postgres);
     bed.kafka
         .create_topic(&bed.events(), 1, &[("max.message.bytes", "16000")]);

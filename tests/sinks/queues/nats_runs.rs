@@ -69,7 +69,7 @@ fn deliver_a_bad_event_and_repeats(nats: &Nats) -> Vec<Record> {
 }
 
 #[test]
-fn runs_keep_their_order_past_a_bad_event_a_reused_id_and_repeats() {
+fn batches_of_one_key_keep_their_order_despite_a_bad_event_a_reused_id_and_duplicates() {
     let nats = Nats::start("");
     nats.create_with("orders", json!({"max_msg_size": 2000}));
     assert!(count_with_header(&deliver_a_bad_event_and_repeats(&nats), CHAINED) > 500);
@@ -77,7 +77,7 @@ fn runs_keep_their_order_past_a_bad_event_a_reused_id_and_repeats() {
 
 #[test]
 #[ignore = "make test-all"]
-fn a_cluster_gets_no_chains_and_gets_atomic_batches_if_the_stream_allows_them() {
+fn a_cluster_batches_one_key_only_if_the_stream_allows_atomic_batches() {
     let [nats, _second, _third] = Nats::cluster("");
     for (replicas, allows) in [(1, false), (3, false), (3, !is_old(&nats))] {
         nats.create_with(
@@ -93,7 +93,7 @@ fn a_cluster_gets_no_chains_and_gets_atomic_batches_if_the_stream_allows_them() 
 
 #[test]
 #[ignore = "make test-all"]
-fn runs_survive_kills_of_tailpost_and_changes_of_the_stream_leader() {
+fn batches_of_one_key_survive_kills_and_changes_of_the_stream_leader() {
     let (bed, [nats, _second, _third]) = (Bed::new(Db::Postgres), Nats::cluster(""));
     nats.create_with(
         "orders",

@@ -141,7 +141,7 @@ fn saving_a_checkpoint_in_the_source_database_does_not_trigger_another_save(db: 
 }
 
 #[test]
-fn a_replay_counts_an_event_as_published_although_the_store_refuses_its_mark() {
+fn a_replay_counts_an_event_as_published_even_if_its_outcome_cannot_be_stored() {
     let (bed, redis) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
     let mut relay = relay(&bed, &redis, "orders", "", "  dead_letter: {type: redis}\n");
     redis.run::<()>(&["SET", "orders", "no stream"]);

@@ -6,7 +6,7 @@ use rdkafka::producer::{BaseRecord, Producer};
 use tailpost::config::{self, CheckpointTopic, Envelope, OnFenced};
 use tailpost::model::position::Position;
 use tailpost::stores::checkpoints::CheckpointError;
-use tailpost::stores::checkpoints::Heading;
+use tailpost::stores::checkpoints::CheckpointOwner;
 use tailpost::stores::checkpoints::kafka::{KafkaStore, WrittenBy};
 
 use super::{ANSWER, Kafka};
@@ -34,7 +34,7 @@ impl<'a> Positions<'a> {
 
     /// Like `store`; `create` says whether the store may create the topic.
     pub fn store_by(&self, pipeline: &str, writer: WrittenBy, create: bool) -> KafkaStore {
-        let kafka = config::Kafka {
+        let kafka = config::KafkaConfig {
             memory: Default::default(),
             id: "k1".to_owned(),
             brokers: self.kafka.brokers.clone(),
@@ -55,7 +55,7 @@ impl<'a> Positions<'a> {
             replication_factor: 1,
             create,
         };
-        KafkaStore::new(Arc::new(kafka), topic, Heading::new(pipeline, "src1"), writer)
+        KafkaStore::new(Arc::new(kafka), topic, CheckpointOwner::new(pipeline, "src1"), writer)
     }
 
     /// The pipeline's last saved position. Reading it fences no instance.

@@ -19,12 +19,12 @@ use tokio_postgres::Client as PostgresClient;
 use crate::model::position::LogCoordinates;
 
 use super::error::DemoError;
-use super::folder::Folder;
-use super::process::Process;
+use super::folder::DemoFolder;
+use super::process::ChildProcess;
 use super::wait;
 
 pub(super) use programs::WantedPrograms;
-pub(super) use script::Script;
+pub(super) use script::DemoScript;
 
 /// The name of the database that holds the demo application's tables.
 const DATABASE: &str = "shop";
@@ -44,7 +44,7 @@ impl DemoDatabase {
         self.wanted_programs().name
     }
 
-    pub(super) fn script(self) -> &'static Script {
+    pub(super) fn script(self) -> &'static DemoScript {
         match self {
             Self::Postgres => &script::POSTGRES,
             Self::Mysql => &script::MYSQL,
@@ -67,14 +67,14 @@ impl DemoDatabase {
 pub(super) struct DemoServer {
     database: DemoDatabase,
     version: String,
-    process: Process,
+    process: ChildProcess,
     /// For PostgreSQL, the folder that holds the Unix socket. For MySQL and MariaDB, the socket itself.
     socket: PathBuf,
 }
 
 impl DemoServer {
     /// Finds the executables, starts an empty database server, and waits until it accepts connections.
-    pub(super) async fn start(database: DemoDatabase, folder: &Folder) -> Result<Self, DemoError> {
+    pub(super) async fn start(database: DemoDatabase, folder: &DemoFolder) -> Result<Self, DemoError> {
         let programs = database.wanted_programs().find()?;
         let (process, socket) = match database {
             DemoDatabase::Postgres => postgres::start_server(&programs, folder).await?,
@@ -183,7 +183,7 @@ impl DemoConnection {
 
 /// Builds a command that runs a server executable as the server's user. It removes the environment variables that start
 /// with a prefix in `settings`, so that the caller's configuration has no effect.
-fn server_command(program: &Path, folder: &Folder, settings: &[&str]) -> Command {
+fn server_command(program: &Path, folder: &DemoFolder, settings: &[&str]) -> Command {
     let mut command = Command::new(program);
     for (name, _) in env::vars_os() {
         let name_begins = |with: &&str| name.as_encoded_bytes().starts_with(with.as_bytes());

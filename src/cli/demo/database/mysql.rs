@@ -8,12 +8,12 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder, Row};
 
 use crate::cli::demo::error::DemoError;
-use crate::cli::demo::folder::Folder;
-use crate::cli::demo::process::{Farewell, Process};
-use crate::config::{MysqlDsn, MysqlHost, Ssl, SslMode};
+use crate::cli::demo::folder::DemoFolder;
+use crate::cli::demo::process::{ChildProcess, StopMethod};
+use crate::config::{MysqlDsn, MysqlHost, SslMode, TlsSettings};
 use crate::model::position::{BinlogCoordinates, LogCoordinates};
 
-use super::programs::{Programs, WantedPrograms, capture_stdout, find_versioned_bin_folders, path_folders};
+use super::programs::{ServerInstallation, WantedPrograms, capture_stdout, find_versioned_bin_folders, path_folders};
 use super::{DemoDatabase, START, USER, server_command};
 
 /// How the demo finds MySQL's executables.
@@ -74,7 +74,11 @@ fn candidate_folders() -> Vec<PathBuf> {
 }
 
 /// Looks for the server's executable in `folder`, and in the `sbin` and `libexec` folders next to it.
-fn find_server_in_folder_or_siblings(folder: &Path, name: &str, is_it: impl Fn(&str) -> bool) -> Option<Programs> {
+fn find_server_in_folder_or_siblings(
+    folder: &Path,
+    name: &str,
+    is_it: impl Fn(&str) -> bool,
+) -> Option<ServerInstallation> {
     let folder = folder.canonicalize().ok()?;
     let home = folder.parent()?;
     let folders = [folder.clone(), home.join("sbin"), home.join("libexec")];
@@ -84,7 +88,7 @@ fn find_server_in_folder_or_siblings(folder: &Path, name: &str, is_it: impl Fn(&
         let said = capture_stdout(Command::new(&program).arg("--no-defaults").arg("--version"))?;
         let version = parse_version_output(&said).filter(|_| is_it(&said))?.to_owned();
         let folder = program.parent()?.to_owned();
-        Some(Programs { folder, version })
+        Some(ServerInstallation { folder, version })
     })
 }
 
@@ -95,7 +99,7 @@ fn parse_version_output(said: &str) -> Option<&str> {
     version.split("-MariaDB").next()
 }
 
-impl Programs {
+impl ServerInstallation {
     /// The server's installation folder, which is passed as `--basedir`.
     fn base_dir(&self) -> PathBuf {
         self.folder.parent().unwrap_or(&self.folder).to_owned()
@@ -111,9 +115,9 @@ fn find_install_db_script(home: &Path) -> Option<PathBuf> {
 /// Initializes an empty data directory and starts the server. Returns its process and the path of its socket.
 pub(super) async fn start_server(
     database: DemoDatabase,
-    programs: &Programs,
-    folder: &Folder,
-) -> Result<(Process, PathBuf), DemoError> {
+    programs: &ServerInstallation,
+    folder: &DemoFolder,
+) -> Result<(ChildProcess, PathBuf), DemoError> {
     let name = database.name();
     let log = folder.path().join("mysql.log");
     let data = folder.path().join("data");
@@ -155,11 +159,11 @@ pub(super) async fn start_server(
             (install, server)
         }
     };
-    let mut install = Process::start(
+    let mut install = ChildProcess::start(
         "the program that creates the system tables",
         &mut install,
         log.clone(),
-        Farewell::Wait,
+        StopMethod::Wait,
     )?;
     install
         .wait_for_success("the system tables to be created", START)
@@ -181,7 +185,7 @@ pub(super) async fn start_server(
         "--performance-schema=OFF",
     ]);
     // SIGKILL is safe: the server has no child processes, and its data is deleted with the demo's folder.
-    let process = Process::start(name, &mut server, log, Farewell::Kill)?;
+    let process = ChildProcess::start(name, &mut server, log, StopMethod::Kill)?;
     Ok((process, socket))
 }
 
@@ -194,7 +198,7 @@ pub(super) fn dsn(socket: &Path) -> MysqlDsn {
         hosts: vec![MysqlHost::Socket(socket.to_owned())],
         database: None,
         connect_timeout: None,
-        ssl: Ssl {
+        ssl: TlsSettings {
             mode: SslMode::Disable,
             root_cert: None,
             client_cert: None,

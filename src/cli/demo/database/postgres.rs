@@ -6,11 +6,11 @@ use std::process::Command;
 use tokio_postgres::{Client, Config, NoTls, Row};
 
 use crate::cli::demo::error::DemoError;
-use crate::cli::demo::folder::Folder;
-use crate::cli::demo::process::{Farewell, Process};
+use crate::cli::demo::folder::DemoFolder;
+use crate::cli::demo::process::{ChildProcess, StopMethod};
 use crate::model::position::{LogCoordinates, Lsn};
 
-use super::programs::{Programs, WantedPrograms, capture_stdout, find_versioned_bin_folders, path_folders};
+use super::programs::{ServerInstallation, WantedPrograms, capture_stdout, find_versioned_bin_folders, path_folders};
 use super::{DATABASE, START, USER, server_command};
 
 /// The port number is only part of the Unix socket's file name. The server opens no TCP port.
@@ -44,7 +44,7 @@ fn candidate_folders() -> Vec<PathBuf> {
         .collect()
 }
 
-fn find_programs_in(folder: &Path) -> Option<Programs> {
+fn find_programs_in(folder: &Path) -> Option<ServerInstallation> {
     // Make the path absolute, because the executables run in another working directory.
     let folder = folder.canonicalize().ok()?;
     if !["initdb", "postgres"].iter().all(|name| folder.join(name).is_file()) {
@@ -52,7 +52,7 @@ fn find_programs_in(folder: &Path) -> Option<Programs> {
     }
     let said = capture_stdout(Command::new(folder.join("postgres")).arg("--version"))?;
     let version = parse_version_output(&said)?.to_owned();
-    Some(Programs { folder, version })
+    Some(ServerInstallation { folder, version })
 }
 
 /// Extracts the version, here `17.5`, from output such as `postgres (PostgreSQL) 17.5 (Debian 17.5-1)`.
@@ -61,7 +61,10 @@ fn parse_version_output(said: &str) -> Option<&str> {
 }
 
 /// Creates a database cluster and starts its server. Returns the process and the folder of its Unix socket.
-pub(super) async fn start_server(programs: &Programs, folder: &Folder) -> Result<(Process, PathBuf), DemoError> {
+pub(super) async fn start_server(
+    programs: &ServerInstallation,
+    folder: &DemoFolder,
+) -> Result<(ChildProcess, PathBuf), DemoError> {
     let data = folder.path().join("data");
     let log = folder.path().join("postgres.log");
     let mut initdb = server_command(&programs.folder.join("initdb"), folder, &["PG"]);
@@ -74,7 +77,7 @@ pub(super) async fn start_server(programs: &Programs, folder: &Folder) -> Result
         "-D",
     ]);
     initdb.arg(&data);
-    let mut initdb = Process::start("initdb", &mut initdb, log.clone(), Farewell::Wait)?;
+    let mut initdb = ChildProcess::start("initdb", &mut initdb, log.clone(), StopMethod::Wait)?;
     initdb
         .wait_for_success("initdb to create a database cluster", START)
         .await?;
@@ -100,7 +103,7 @@ pub(super) async fn start_server(programs: &Programs, folder: &Folder) -> Result
     }
     // SIGQUIT is PostgreSQL's immediate shutdown. SIGKILL would leave child processes and a shared memory segment
     // behind.
-    let process = Process::start(WANTED.name, &mut postgres, log, Farewell::Signal("QUIT"))?;
+    let process = ChildProcess::start(WANTED.name, &mut postgres, log, StopMethod::Signal("QUIT"))?;
     Ok((process, folder.path().to_owned()))
 }
 

@@ -24,12 +24,12 @@ pub(in crate::cli::demo) struct WantedPrograms {
     /// Lists the folders to search for the executables if the environment variable is not set, best first.
     pub(super) candidates: fn() -> Vec<PathBuf>,
     /// Looks for the database server's executables in one folder.
-    pub(super) at: fn(&Path) -> Option<Programs>,
+    pub(super) at: fn(&Path) -> Option<ServerInstallation>,
 }
 
 /// An installation of a database server that was found on this machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Programs {
+pub(super) struct ServerInstallation {
     /// The folder that contains the server's executable.
     pub(super) folder: PathBuf,
     /// The version that the database server reports, such as `17.5`.
@@ -39,7 +39,7 @@ pub(super) struct Programs {
 impl WantedPrograms {
     /// Finds the server's executables. If the environment variable is set, only its folder is searched. Otherwise the
     /// first installation that is new enough wins.
-    pub(super) fn find(&'static self) -> Result<Programs, DemoError> {
+    pub(super) fn find(&'static self) -> Result<ServerInstallation, DemoError> {
         if let Some(folder) = env::var_os(self.variable).filter(|folder| !folder.is_empty()) {
             let path = PathBuf::from(folder);
             let found = (self.at)(&path).ok_or(DemoError::NotItsPrograms { wanted: self, path })?;
@@ -56,7 +56,7 @@ impl WantedPrograms {
         Err(old.unwrap_or(DemoError::NoPrograms { wanted: self }))
     }
 
-    fn require_minimum_version(&'static self, found: Programs) -> Result<Programs, DemoError> {
+    fn require_minimum_version(&'static self, found: ServerInstallation) -> Result<ServerInstallation, DemoError> {
         if parse_major_minor(&found.version) >= self.oldest {
             Ok(found)
         } else {
@@ -130,7 +130,7 @@ mod tests {
             (&mysql::WANTED, "5.7.44"),
             (&mysql::WANTED_MARIADB, "10.5.9"),
         ] {
-            let old = Programs {
+            let old = ServerInstallation {
                 folder: PathBuf::from("/opt/old/bin"),
                 version: version.to_owned(),
             };

@@ -2,7 +2,7 @@
 
 /// The SQL statements and texts of the demo that differ between databases.
 #[derive(Debug)]
-pub(in crate::cli::demo) struct Script {
+pub(in crate::cli::demo) struct DemoScript {
     /// The text of the pipeline file that the demo prints and runs.
     pub(in crate::cli::demo) pipeline: &'static str,
     /// The environment variable from which the pipeline file takes its DSN.
@@ -21,7 +21,7 @@ pub(in crate::cli::demo) struct Script {
     pub(in crate::cli::demo) messages: fn(u64, u64, u64) -> String,
 }
 
-pub(super) const POSTGRES: Script = Script {
+pub(super) const POSTGRES: DemoScript = DemoScript {
     pipeline: include_str!("../pipelines/postgres.yaml"),
     dsn_variable: "POSTGRES_DSN",
     preparations: &[
@@ -85,7 +85,7 @@ GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO tailpost@localhost;
 GRANT SELECT ON shop.outbox TO tailpost@localhost;",
 );
 
-pub(super) const MYSQL: Script = Script {
+pub(super) const MYSQL: DemoScript = DemoScript {
     pipeline: include_str!("../pipelines/mysql.yaml"),
     dsn_variable: "MYSQL_DSN",
     preparations: &[MYSQL_TABLES, MYSQL_USER],
@@ -117,7 +117,7 @@ COMMIT;"#
     },
 };
 
-pub(super) const MARIADB: Script = Script {
+pub(super) const MARIADB: DemoScript = DemoScript {
     preparations: &[
         (
             "In MariaDB, the BLACKHOLE engine is a plugin that must be installed once:",

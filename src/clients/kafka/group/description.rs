@@ -10,7 +10,7 @@ use rdkafka::groups::GroupMemberInfo;
 
 use super::announcement::MachineId;
 use super::{GroupCluster, GroupName};
-use crate::clients::kafka::admin::Admin;
+use crate::clients::kafka::admin::KafkaAdmin;
 use crate::clients::kafka::connection::no_answer_message;
 use crate::clients::kafka::metadata::REQUEST;
 use crate::status::group_view::{GroupMember, PipelineNames};
@@ -48,7 +48,7 @@ pub(super) fn machine_names_for_pipeline<'a>(
 ///
 /// # Errors
 /// The reason why there is no description, with the remedy.
-pub(super) fn fetch_group_description(admin: &Admin, place: &GroupCluster) -> Result<GroupDescription, String> {
+pub(super) fn fetch_group_description(admin: &KafkaAdmin, place: &GroupCluster) -> Result<GroupDescription, String> {
     let id = place.name.consumer_group_id();
     let list = admin.client.inner().fetch_group_list(Some(&id), REQUEST);
     // A failed request for metadata also makes the client learn its brokers again.

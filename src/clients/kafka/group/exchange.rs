@@ -16,9 +16,9 @@ use super::description::{DescribedMember, fetch_group_description};
 use super::files::KnownFiles;
 use super::member::MemberContext;
 use super::monitor::MemberState;
-use super::share::Standing;
+use super::share::ScopeComparison;
 use super::{GroupCluster, offsets};
-use crate::clients::kafka::admin::Admin;
+use crate::clients::kafka::admin::KafkaAdmin;
 use crate::clients::kafka::login::TokenClient;
 use crate::status::group_view::{FileDifference, FileSummaries, PipelineNames};
 
@@ -35,27 +35,27 @@ pub(super) type MemberConsumer = TokenClient<BaseConsumer<MemberContext>>;
 
 /// The results of the comparison that the group's status shows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Compared {
+pub(super) struct FileComparison {
     pub(super) differences: Vec<FileDifference>,
     /// The pipelines that run on another machine than Kafka has assigned.
     pub(super) substitutes: BTreeMap<String, MachineId>,
 }
 
 /// The channels of a [`FileExchange`].
-pub(super) struct ExchangeLink {
+pub(super) struct FileExchangeChannels {
     /// Weak, because the machine leaves the group when the consumer is dropped.
     pub(super) consumer: Weak<MemberConsumer>,
     pub(super) context: Arc<MemberContext>,
     pub(super) offered: watch::Receiver<FileSummaries>,
     pub(super) state: watch::Receiver<MemberState>,
-    pub(super) compared: watch::Sender<Compared>,
+    pub(super) compared: watch::Sender<FileComparison>,
 }
 
 pub(super) struct FileExchange {
     place: GroupCluster,
     machine: MachineId,
-    admin: Arc<Admin>,
-    link: ExchangeLink,
+    admin: Arc<KafkaAdmin>,
+    link: FileExchangeChannels,
     /// The members since the last rebalance, and the time just before Kafka was asked for them.
     described: Option<(Vec<DescribedMember>, Instant)>,
     files: BTreeMap<String, KnownFiles>,
@@ -67,7 +67,12 @@ pub(super) struct FileExchange {
 }
 
 impl FileExchange {
-    pub(super) fn new(place: GroupCluster, machine: MachineId, admin: Arc<Admin>, link: ExchangeLink) -> Self {
+    pub(super) fn new(
+        place: GroupCluster,
+        machine: MachineId,
+        admin: Arc<KafkaAdmin>,
+        link: FileExchangeChannels,
+    ) -> Self {
         Self {
             place,
             machine,
@@ -112,7 +117,7 @@ impl FileExchange {
             self.files.clear();
             self.link
                 .context
-                .update_and_publish_share(|share| share.update_scope_comparisons(BTreeMap::new(), Instant::now()));
+                .update_and_publish_assignment(|share| share.update_scope_comparisons(BTreeMap::new(), Instant::now()));
             return self.report_differences(&[]);
         }
         let Some((members, asked_at)) = self.fetch_stable_members() else {
@@ -123,14 +128,14 @@ impl FileExchange {
         if members.iter().all(|member| member.id != Some(self.machine)) {
             self.link
                 .context
-                .update_and_publish_share(|share| share.stop_awaiting_comparison(asked_at));
+                .update_and_publish_assignment(|share| share.stop_awaiting_comparison(asked_at));
         } else if self.sync_announcements(&members).is_some() {
             let standing =
                 |(name, files): (&String, &KnownFiles)| (name.clone(), files.scope_comparison(Instant::now()));
-            let standings: BTreeMap<String, Option<Standing>> = self.files.iter().map(standing).collect();
+            let standings: BTreeMap<String, Option<ScopeComparison>> = self.files.iter().map(standing).collect();
             self.link
                 .context
-                .update_and_publish_share(|share| share.update_scope_comparisons(standings, asked_at));
+                .update_and_publish_assignment(|share| share.update_scope_comparisons(standings, asked_at));
             self.report_differences(&members);
         }
         self.described = Some((members, asked_at));
@@ -255,7 +260,7 @@ impl FileExchange {
     /// Logs each changed difference, and passes the results on to the status.
     fn report_differences(&mut self, members: &[DescribedMember]) {
         let mut logged = std::mem::take(&mut self.logged_versions);
-        let mut compared = Compared::default();
+        let mut compared = FileComparison::default();
         for (name, files) in &self.files {
             let (versions, before) = (files.versions(members), logged.remove(name));
             compared

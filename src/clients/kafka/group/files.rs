@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::announcement::{Announcement, Announcements, MachineId, encode};
 use super::comparison::{FileVersions, choose_substitute, distinct_scopes_except};
 use super::description::DescribedMember;
-use super::share::Standing;
+use super::share::ScopeComparison;
 use crate::status::group_view::FileSummary;
 
 /// How long a new member's announcement is awaited. It never comes if Kafka refuses that member's write.
@@ -29,11 +29,11 @@ pub(super) struct KnownFiles {
 struct OwnFile {
     summary: FileSummary,
     announcement: Announcement,
-    state: Announcing,
+    state: AnnouncementState,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Announcing {
+enum AnnouncementState {
     /// Kafka knows no subscription of this machine to the control topic yet.
     Unsubscribed,
     Due,
@@ -65,7 +65,7 @@ impl KnownFiles {
                 digest: summary.digest,
                 scope: Some(summary.scope.clone()),
             },
-            state: Announcing::Unsubscribed,
+            state: AnnouncementState::Unsubscribed,
         });
     }
 
@@ -74,10 +74,10 @@ impl KnownFiles {
         let names = self.machine_names(members);
         if let Some(own) = &mut self.own {
             own.state = match own.state {
-                _ if !names.contains_key(&self.machine) => Announcing::Unsubscribed,
-                _ if stored.get(&self.machine) == Some(&own.announcement) => Announcing::Stored,
-                Announcing::Refused => Announcing::Refused,
-                _ => Announcing::Due,
+                _ if !names.contains_key(&self.machine) => AnnouncementState::Unsubscribed,
+                _ if stored.get(&self.machine) == Some(&own.announcement) => AnnouncementState::Stored,
+                AnnouncementState::Refused => AnnouncementState::Refused,
+                _ => AnnouncementState::Due,
             };
         }
         for (id, announcement) in stored {
@@ -107,11 +107,11 @@ impl KnownFiles {
 
     /// Whether Kafka lacks this machine's announcement.
     pub(super) fn is_announcement_due(&self) -> bool {
-        self.is_in_state(Announcing::Due)
+        self.is_in_state(AnnouncementState::Due)
     }
 
     pub(super) fn is_announcement_refused(&self) -> bool {
-        self.is_in_state(Announcing::Refused)
+        self.is_in_state(AnnouncementState::Refused)
     }
 
     /// Whether this machine announces its file without the patterns.
@@ -119,12 +119,14 @@ impl KnownFiles {
         self.own.as_ref().is_some_and(|own| own.announcement.scope.is_none())
     }
 
-    fn is_in_state(&self, state: Announcing) -> bool {
+    fn is_in_state(&self, state: AnnouncementState) -> bool {
         self.own.as_ref().is_some_and(|own| own.state == state)
     }
 
     pub(super) fn mark_announcement_refused(&mut self) {
-        self.own.iter_mut().for_each(|own| own.state = Announcing::Refused);
+        self.own
+            .iter_mut()
+            .for_each(|own| own.state = AnnouncementState::Refused);
     }
 
     /// The text for Kafka: this machine's announcement, and all that it has heard. Leaves this machine's patterns out if
@@ -143,16 +145,16 @@ impl KnownFiles {
     }
 
     /// `None` while an announcement that could change the standing is awaited.
-    pub(super) fn scope_comparison(&self, now: Instant) -> Option<Standing> {
+    pub(super) fn scope_comparison(&self, now: Instant) -> Option<ScopeComparison> {
         // The others cannot know that this machine's file is narrower. If it gave way, nobody would run the pipeline.
         if self.is_announcement_refused() || self.announcement_omits_scope() {
-            return Some(Standing {
+            return Some(ScopeComparison {
                 rivals: Vec::new(),
                 is_substitute: self.substitute == Some(self.machine),
             });
         }
         let is_complete = self.awaited.values().all(|since| *since + AWAITED <= now);
-        is_complete.then(|| Standing {
+        is_complete.then(|| ScopeComparison {
             rivals: distinct_scopes_except(&self.heard, self.machine),
             is_substitute: self.substitute == Some(self.machine),
         })
@@ -244,7 +246,7 @@ mod tests {
             assert_eq!(own.scope_comparison(now).unwrap().rivals, [scope("a b")]);
         }
         own.merge_announcements(written(&mut other), &members(&[1]), now);
-        assert_eq!(own.scope_comparison(now), Some(Standing::default()));
+        assert_eq!(own.scope_comparison(now), Some(ScopeComparison::default()));
         assert_eq!(written(&mut own).len(), 1);
     }
 
@@ -267,7 +269,7 @@ mod tests {
         assert_eq!(written(&mut shortened)[&MachineId(1)].scope, None);
         for mut own in [refused, shortened] {
             own.merge_announcements(written(&mut machine(2, "*")), &members(&[1, 2, 3]), Instant::now());
-            assert_eq!(own.scope_comparison(Instant::now()), Some(Standing::default()));
+            assert_eq!(own.scope_comparison(Instant::now()), Some(ScopeComparison::default()));
         }
     }
 }

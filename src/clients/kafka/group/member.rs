@@ -17,13 +17,13 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::announcement::MachineId;
-use super::exchange::{ExchangeLink, FileExchange, MemberConsumer};
+use super::exchange::{FileExchange, FileExchangeChannels, MemberConsumer};
 use super::monitor::{GroupMonitor, MemberState};
-use super::share::{MachineShare, Proposals};
+use super::share::{MachineAssignment, ProposedPipelines};
 use super::{GroupCluster, GroupName};
-use crate::clients::kafka::admin::Admin;
-use crate::clients::kafka::asking::Asking;
-use crate::clients::kafka::connection::{Trouble, client_config};
+use crate::clients::kafka::admin::KafkaAdmin;
+use crate::clients::kafka::asking::BootstrapState;
+use crate::clients::kafka::connection::{ConnectionProblem, client_config};
 use crate::clients::kafka::login::TokenClient;
 use crate::clients::kafka::metadata::REQUEST;
 use crate::clients::kafka::remedies::explain_client_error;
@@ -46,7 +46,7 @@ const POLL: Duration = Duration::from_millis(100);
 pub(super) struct MemberChannels {
     pub(super) offered: watch::Receiver<FileSummaries>,
     pub(super) running: watch::Receiver<PipelineNames>,
-    pub(super) told: watch::Sender<Proposals>,
+    pub(super) told: watch::Sender<ProposedPipelines>,
     pub(super) view: watch::Sender<GroupView>,
 }
 
@@ -67,7 +67,7 @@ impl MemberTasks {
         let (member, stop) = (link.view.borrow().member.clone(), CancellationToken::new());
         let context = MemberContext {
             group: place.name.clone(),
-            asking: Asking::new(&place.kafka),
+            asking: BootstrapState::new(&place.kafka),
             share: Mutex::default(),
             told: link.told,
             running: link.running,
@@ -90,9 +90,9 @@ impl MemberTasks {
             .set("enable.auto.commit", "false");
         let consumer = settings.create_with_context(context).map_err(rejected)?;
         let consumer: Arc<MemberConsumer> = Arc::new(TokenClient::new(consumer, &place.kafka));
-        let admin = Arc::new(Admin::new(&place.kafka).map_err(rejected)?);
+        let admin = Arc::new(KafkaAdmin::new(&place.kafka).map_err(rejected)?);
         let wanted = subscribed.subscribe();
-        let exchange_link = ExchangeLink {
+        let exchange_link = FileExchangeChannels {
             consumer: Arc::downgrade(&consumer),
             context: Arc::clone(consumer.context()),
             offered: link.offered.clone(),
@@ -156,17 +156,17 @@ fn poll_until_stopped(
             outside_since = Instant::now();
         }
         // The share also changes with time.
-        context.update_and_publish_share(|_| {});
+        context.update_and_publish_assignment(|_| {});
     }
 }
 
 /// Drops the consumer, which revokes its pipelines and leaves the group.
 fn leave_and_drop_consumer(mut consumer: Arc<MemberConsumer>) {
     // Kafka revokes only the pipelines that it has assigned.
-    let substituted = consumer.context().lock_share().pipelines_run_as_substitute();
+    let substituted = consumer.context().lock_assignment().pipelines_run_as_substitute();
     consumer.context().wait_until_ended(&substituted);
     // A consumer without an assignment closes without telling Kafka, so the others would wait for its session to end.
-    if !consumer.context().lock_share().has_assignment() {
+    if !consumer.context().lock_assignment().has_assignment() {
         consumer.unsubscribe();
     }
     // The exchange holds the consumer during each of its requests.
@@ -178,23 +178,23 @@ fn leave_and_drop_consumer(mut consumer: Arc<MemberConsumer>) {
 
 pub(super) struct MemberContext {
     group: GroupName,
-    asking: Asking,
-    share: Mutex<MachineShare>,
-    told: watch::Sender<Proposals>,
+    asking: BootstrapState,
+    share: Mutex<MachineAssignment>,
+    told: watch::Sender<ProposedPipelines>,
     running: watch::Receiver<PipelineNames>,
     state: watch::Sender<MemberState>,
     runtime: Handle,
 }
 
 impl MemberContext {
-    fn lock_share(&self) -> MutexGuard<'_, MachineShare> {
+    fn lock_assignment(&self) -> MutexGuard<'_, MachineAssignment> {
         self.share.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Changes the share, and passes it on to the pipelines.
-    pub(super) fn update_and_publish_share(&self, change: impl FnOnce(&mut MachineShare)) {
+    pub(super) fn update_and_publish_assignment(&self, change: impl FnOnce(&mut MachineAssignment)) {
         // Two threads call this. The lock is held to the end, so that an older share cannot overtake a newer one.
-        let mut share = self.lock_share();
+        let mut share = self.lock_assignment();
         change(&mut share);
         let proposals = share.refresh_proposed_pipelines(Instant::now());
         if *self.told.borrow() != proposals {
@@ -224,7 +224,9 @@ impl ClientContext for MemberContext {
 
     fn error(&self, error: KafkaError, reason: &str) {
         tracing::debug!(%error, reason, "the group's Kafka client reports an error");
-        if let Some(Trouble::Refused(text)) = Trouble::from_error(&error, reason, self.asking.brokers()) {
+        if let Some(ConnectionProblem::Refused(text)) =
+            ConnectionProblem::from_error(&error, reason, self.asking.brokers())
+        {
             return self.record_refusal(text);
         }
         let id = self.group.consumer_group_id();
@@ -257,7 +259,7 @@ impl ConsumerContext for MemberContext {
         // librdkafka waits for this answer. It keeps the group's assignment apart from the partitions that it reads.
         let nothing = TopicPartitionList::new();
         let answered = if event == RDKafkaRespErr::RD_KAFKA_RESP_ERR__ASSIGN_PARTITIONS {
-            self.lock_share().assign(pipelines, Instant::now());
+            self.lock_assignment().assign(pipelines, Instant::now());
             self.state.send_replace(MemberState {
                 is_member: true,
                 refusal: None,
@@ -268,11 +270,11 @@ impl ConsumerContext for MemberContext {
                 pipelines = pipelines.len(),
                 "this machine has lost its place in the group; it keeps its pipelines until it has joined again"
             );
-            self.lock_share().mark_assignment_lost(pipelines);
+            self.lock_assignment().mark_assignment_lost(pipelines);
             self.state.send_modify(|state| state.is_member = false);
             consumer.incremental_unassign(&nothing)
         } else {
-            self.update_and_publish_share(|share| share.revoke(&pipelines));
+            self.update_and_publish_assignment(|share| share.revoke(&pipelines));
             self.wait_until_ended(&pipelines);
             consumer.incremental_unassign(&nothing)
         };

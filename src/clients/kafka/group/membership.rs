@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::member::{MemberChannels, MemberTasks};
-use super::{GroupCluster, GroupLink};
+use super::{GroupChannels, GroupCluster};
 use crate::clients::renewal::CertificateFiles;
 use crate::config;
 use crate::status::group_view::GroupView;
@@ -30,7 +30,7 @@ impl GroupMembership {
         place: GroupCluster,
         member: String,
         stop: CancellationToken,
-    ) -> Result<(Self, GroupLink), String> {
+    ) -> Result<(Self, GroupChannels), String> {
         let (offered, running) = (watch::Sender::default(), watch::Sender::default());
         let channels = MemberChannels {
             offered: offered.subscribe(),
@@ -44,7 +44,7 @@ impl GroupMembership {
             }),
         };
         let (kafka, settings) = watch::channel(Arc::clone(&place.kafka));
-        let link = GroupLink {
+        let link = GroupChannels {
             kafka,
             share: channels.told.subscribe(),
             view: channels.view.subscribe(),
@@ -69,7 +69,7 @@ impl GroupMembership {
 async fn maintain_membership(
     mut tasks: MemberTasks,
     mut place: GroupCluster,
-    mut settings: watch::Receiver<Arc<config::Kafka>>,
+    mut settings: watch::Receiver<Arc<config::KafkaConfig>>,
     channels: MemberChannels,
     stop: CancellationToken,
 ) {

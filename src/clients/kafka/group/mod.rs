@@ -28,7 +28,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use self::share::Proposals;
+use self::share::ProposedPipelines;
 use crate::config;
 use crate::status::group_view::{FileSummaries, GroupView, PipelineNames};
 
@@ -80,24 +80,24 @@ impl GroupName {
 #[derive(Debug, Clone)]
 pub(crate) struct GroupCluster {
     pub(crate) name: GroupName,
-    pub(crate) kafka: Arc<config::Kafka>,
+    pub(crate) kafka: Arc<config::KafkaConfig>,
 }
 
 /// The channels between the membership and the pipelines of this process.
 #[derive(Debug)]
-pub(crate) struct GroupLink {
+pub(crate) struct GroupChannels {
     /// The files that this machine has.
     pub(crate) offered: watch::Sender<FileSummaries>,
     /// Changes when the group changes an answer of [`Self::should_run_here`].
-    pub(crate) share: watch::Receiver<Proposals>,
+    pub(crate) share: watch::Receiver<ProposedPipelines>,
     /// The pipelines that have started and not ended yet.
     pub(crate) running: watch::Sender<PipelineNames>,
     /// The settings for the next consumer, which is made only while the group does not work.
-    pub(crate) kafka: watch::Sender<Arc<config::Kafka>>,
+    pub(crate) kafka: watch::Sender<Arc<config::KafkaConfig>>,
     pub(crate) view: watch::Receiver<GroupView>,
 }
 
-impl GroupLink {
+impl GroupChannels {
     /// Whether this machine must run the pipeline. The answer is for the file that is offered now, so a file that has
     /// become narrower does not run while the group has yet to hear of it.
     pub(crate) fn should_run_here(&self, pipeline: &str) -> bool {

@@ -9,10 +9,10 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::description::{DescribedMember, GroupDescription, fetch_group_description};
-use super::exchange::Compared;
+use super::exchange::FileComparison;
 use super::{GroupCluster, topics};
-use crate::clients::kafka::admin::Admin;
-use crate::clients::kafka::native::creation::Creation;
+use crate::clients::kafka::admin::KafkaAdmin;
+use crate::clients::kafka::native::creation::TopicCreationMode;
 use crate::status::group_view::{FileSummaries, GroupMember, GroupView, PipelineNames};
 
 pub(super) const JOINING: &str = "this machine has not joined the group yet";
@@ -33,12 +33,12 @@ pub(super) struct MemberState {
 
 pub(super) struct GroupMonitor {
     place: GroupCluster,
-    admin: Arc<Admin>,
+    admin: Arc<KafkaAdmin>,
     offered: watch::Receiver<FileSummaries>,
     /// The pipelines to whose topics the consumer subscribes.
     subscribed: watch::Sender<PipelineNames>,
     state: watch::Receiver<MemberState>,
-    compared: watch::Receiver<Compared>,
+    compared: watch::Receiver<FileComparison>,
     view: watch::Sender<GroupView>,
     /// The offered pipelines that no machine has, each with the time since when.
     unassigned: BTreeMap<String, Instant>,
@@ -47,11 +47,11 @@ pub(super) struct GroupMonitor {
 impl GroupMonitor {
     pub(super) fn new(
         place: GroupCluster,
-        admin: Arc<Admin>,
+        admin: Arc<KafkaAdmin>,
         offered: watch::Receiver<FileSummaries>,
         subscribed: watch::Sender<PipelineNames>,
         state: watch::Receiver<MemberState>,
-        compared: watch::Receiver<Compared>,
+        compared: watch::Receiver<FileComparison>,
         view: watch::Sender<GroupView>,
     ) -> Self {
         Self {
@@ -90,8 +90,9 @@ impl GroupMonitor {
             return None;
         }
         let names = offered.clone();
-        let created =
-            self.with_admin(move |admin, place| topics::create_missing_topics(admin, place, &names, Creation::Real));
+        let created = self.with_admin(move |admin, place| {
+            topics::create_missing_topics(admin, place, &names, TopicCreationMode::Real)
+        });
         let failure = created.await.err();
         if *self.subscribed.borrow() != *offered {
             self.subscribed.send_replace(offered.clone());
@@ -101,7 +102,7 @@ impl GroupMonitor {
 
     async fn with_admin<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&Admin, &GroupCluster) -> Result<T, String> + Send + 'static,
+        work: impl FnOnce(&KafkaAdmin, &GroupCluster) -> Result<T, String> + Send + 'static,
     ) -> Result<T, String> {
         let (admin, place) = (Arc::clone(&self.admin), self.place.clone());
         let ended = spawn_blocking(move || work(&admin, &place)).await;
@@ -163,7 +164,7 @@ impl GroupMonitor {
 }
 
 /// The members, each with the pipelines that it runs.
-fn members_after_substitution(description: &GroupDescription, compared: &Compared) -> Vec<GroupMember> {
+fn members_after_substitution(description: &GroupDescription, compared: &FileComparison) -> Vec<GroupMember> {
     let shown = |member: &DescribedMember| {
         let mut shown = member.shown.clone();
         for (pipeline, substitute) in &compared.substitutes {

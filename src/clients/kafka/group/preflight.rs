@@ -10,10 +10,10 @@ use super::comparison::FileVersions;
 use super::description::{DescribedMember, GroupDescription, fetch_group_description, machine_names_for_pipeline};
 use super::topics::create_missing_topics;
 use super::{GroupCluster, offsets};
-use crate::clients::kafka::admin::Admin;
+use crate::clients::kafka::admin::KafkaAdmin;
 use crate::clients::kafka::connection::client_config;
 use crate::clients::kafka::login::TokenClient;
-use crate::clients::kafka::native::creation::Creation;
+use crate::clients::kafka::native::creation::TopicCreationMode;
 use crate::clients::kafka::remedies::explain_client_error;
 use crate::model::report::finding::Finding;
 use crate::status::group_view::{FileDifference, FileSummaries};
@@ -38,8 +38,13 @@ pub(crate) fn preflight(place: &GroupCluster, files: &FileSummaries) -> Vec<Find
 }
 
 fn check_cluster(place: &GroupCluster, files: &FileSummaries) -> Result<(Finding, GroupDescription), String> {
-    let admin = Admin::new(&place.kafka).map_err(|error| explain_client_error(&error, &place.kafka))?;
-    let missing = create_missing_topics(&admin, place, &files.keys().cloned().collect(), Creation::Trial)?;
+    let admin = KafkaAdmin::new(&place.kafka).map_err(|error| explain_client_error(&error, &place.kafka))?;
+    let missing = create_missing_topics(
+        &admin,
+        place,
+        &files.keys().cloned().collect(),
+        TopicCreationMode::Trial,
+    )?;
     let description = fetch_group_description(&admin, place)?;
     check_right_to_join(place)?;
     let (machines, brokers) = (description.members.len(), admin.brokers());

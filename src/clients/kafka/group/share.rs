@@ -13,12 +13,12 @@ const SETTLING: Duration = Duration::from_secs(5);
 /// this time, the last comparison counts.
 const LONGEST_COMPARISON: Duration = Duration::from_secs(5);
 
-/// The pipelines that the group proposes for this machine, each with its [`Standing::rivals`].
-pub(crate) type Proposals = BTreeMap<String, Vec<Scope>>;
+/// The pipelines that the group proposes for this machine, each with its [`ScopeComparison::rivals`].
+pub(crate) type ProposedPipelines = BTreeMap<String, Vec<Scope>>;
 
 /// How this machine's file of a pipeline stands among the other machines' files.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Standing {
+pub(super) struct ScopeComparison {
     /// The scopes of the other machines' files. This machine gives way if any of them selects more than its own file.
     pub(super) rivals: Vec<Scope>,
     /// Whether this machine runs the pipeline for an assignee that gives way.
@@ -26,7 +26,7 @@ pub(super) struct Standing {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct MachineShare {
+pub(super) struct MachineAssignment {
     assigned: PipelineNames,
     /// The pipelines that this machine had when it lost its membership. They keep running, because Kafka may be away for
     /// all machines.
@@ -35,10 +35,10 @@ pub(super) struct MachineShare {
     kept_until: Option<Instant>,
     /// The pipelines whose files were not compared since their assignment, each with the time of that assignment.
     waiting: BTreeMap<String, Instant>,
-    standings: BTreeMap<String, Standing>,
+    standings: BTreeMap<String, ScopeComparison>,
 }
 
-impl MachineShare {
+impl MachineAssignment {
     pub(super) fn assign(&mut self, pipelines: PipelineNames, now: Instant) {
         let new = pipelines.difference(&self.kept);
         self.waiting.extend(new.map(|name| (name.clone(), now)));
@@ -63,7 +63,7 @@ impl MachineShare {
     /// its last standing.
     pub(super) fn update_scope_comparisons(
         &mut self,
-        standings: BTreeMap<String, Option<Standing>>,
+        standings: BTreeMap<String, Option<ScopeComparison>>,
         asked_at: Instant,
     ) {
         self.standings.retain(|name, _| standings.contains_key(name));
@@ -91,7 +91,7 @@ impl MachineShare {
         substituted.map(|(name, _)| name.clone()).collect()
     }
 
-    pub(super) fn refresh_proposed_pipelines(&mut self, now: Instant) -> Proposals {
+    pub(super) fn refresh_proposed_pipelines(&mut self, now: Instant) -> ProposedPipelines {
         self.waiting.retain(|_, since| now < *since + LONGEST_COMPARISON);
         let assigned = self.refresh_assigned_and_kept_pipelines(now).into_iter();
         let compared = assigned.filter(|name| !self.waiting.contains_key(name));
@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn after_a_lost_membership_pipelines_run_until_the_new_assignment_is_stable() {
-        let (mut share, start) = (MachineShare::default(), Instant::now());
+        let (mut share, start) = (MachineAssignment::default(), Instant::now());
         share.assign(names("abcd"), start);
         share.revoke(&names("d"));
         share.mark_assignment_lost(names("abc"));
@@ -139,15 +139,21 @@ mod tests {
         );
     }
 
-    fn proposed(share: &mut MachineShare, now: Instant) -> String {
+    fn proposed(share: &mut MachineAssignment, now: Instant) -> String {
         share.refresh_proposed_pipelines(now).into_keys().collect()
     }
 
     #[test]
     fn a_newly_assigned_pipeline_waits_a_limited_time_for_a_fresh_file_comparison() {
-        let (mut share, before) = (MachineShare::default(), Instant::now());
+        let (mut share, before) = (MachineAssignment::default(), Instant::now());
         let now = before + Duration::from_secs(1);
-        let standings = || [("a".to_owned(), Some(Standing::default())), ("b".to_owned(), None)].into();
+        let standings = || {
+            [
+                ("a".to_owned(), Some(ScopeComparison::default())),
+                ("b".to_owned(), None),
+            ]
+            .into()
+        };
         share.assign(names("ab"), now);
         share.update_scope_comparisons(standings(), before);
         assert_eq!(proposed(&mut share, now), "");
@@ -158,10 +164,10 @@ mod tests {
 
     #[test]
     fn a_running_pipeline_does_not_wait_for_a_file_comparison_when_it_is_assigned() {
-        let (mut share, now) = (MachineShare::default(), Instant::now());
-        let substitute = Standing {
+        let (mut share, now) = (MachineAssignment::default(), Instant::now());
+        let substitute = ScopeComparison {
             is_substitute: true,
-            ..Standing::default()
+            ..ScopeComparison::default()
         };
         share.assign(names("a"), now);
         share.stop_awaiting_comparison(now);

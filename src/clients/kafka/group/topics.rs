@@ -5,9 +5,9 @@ use rdkafka::metadata::MetadataTopic;
 use rdkafka::types::RDKafkaRespErr;
 
 use super::GroupCluster;
-use crate::clients::kafka::admin::Admin;
+use crate::clients::kafka::admin::KafkaAdmin;
 use crate::clients::kafka::metadata::{contains_topic, first_broker_id};
-use crate::clients::kafka::native::creation::{Creation, WantedTopic, create_topic};
+use crate::clients::kafka::native::creation::{TopicCreationMode, WantedTopic, create_topic};
 use crate::model::delivery::DeliveryError;
 use crate::status::group_view::PipelineNames;
 
@@ -16,10 +16,10 @@ use crate::status::group_view::PipelineNames;
 /// # Errors
 /// The reason why the first topic is still missing. A refusal does not keep the other topics from being created.
 pub(super) fn create_missing_topics(
-    admin: &Admin,
+    admin: &KafkaAdmin,
     place: &GroupCluster,
     pipelines: &PipelineNames,
-    creation: Creation,
+    creation: TopicCreationMode,
 ) -> Result<usize, String> {
     let metadata = admin
         .fetch_metadata(None)
@@ -60,7 +60,7 @@ pub(super) fn create_missing_topics(
 }
 
 /// Whether the user may not see this existing topic.
-fn is_topic_access_denied(admin: &Admin, name: &str) -> bool {
+fn is_topic_access_denied(admin: &KafkaAdmin, name: &str) -> bool {
     let is_refused =
         |topic: &MetadataTopic| topic.error() == Some(RDKafkaRespErr::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED);
     let metadata = admin.fetch_metadata(Some(name));

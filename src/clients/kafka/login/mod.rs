@@ -13,10 +13,10 @@ use tokio::runtime::Builder;
 use tokio::time::sleep;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::native::token::{ClientList, HasNativeClient, KafkaToken, Listed};
+use super::native::token::{ClientList, HasNativeClient, KafkaToken, RegisteredClient};
 use crate::clients::aws;
 use crate::clients::backoff::Backoff;
-use crate::clients::kafka::brokers::Brokers;
+use crate::clients::kafka::brokers::BootstrapBrokers;
 use crate::clients::renewal::CertificateFiles;
 use crate::config::{self, KafkaLogin};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
@@ -30,24 +30,24 @@ const LATE_REFUSAL: Duration = Duration::from_secs(30);
 
 /// The feeds of all logins.
 #[derive(Default)]
-struct TokenFeeds(Vec<Weak<TokenFeed>>);
+struct TokenRenewers(Vec<Weak<TokenRenewer>>);
 
 /// A Kafka client that gets tokens for as long as it lives, if its sink has `auth`.
 pub(crate) struct TokenClient<T> {
-    client: Listed<T>,
+    client: RegisteredClient<T>,
     /// librdkafka reads these files only once.
     pub(crate) certificates: CertificateFiles,
-    _feed: Option<Arc<TokenFeed>>,
+    _feed: Option<Arc<TokenRenewer>>,
 }
 
 impl<T: HasNativeClient> TokenClient<T> {
-    pub(crate) fn new(client: T, kafka: &config::Kafka) -> Self {
+    pub(crate) fn new(client: T, kafka: &config::KafkaConfig) -> Self {
         let feed = kafka.auth.as_ref().map(|login| {
             kafka
                 .memory
-                .with_shared_cache(|feeds| TokenFeed::find_or_start(feeds, &kafka.brokers, login))
+                .with_shared_cache(|feeds| TokenRenewer::find_or_start(feeds, &kafka.brokers, login))
         });
-        let client = match feed.as_deref().map(TokenFeed::lock_state) {
+        let client = match feed.as_deref().map(TokenRenewer::lock_state) {
             Some(state) => {
                 let client = state.clients.add(client);
                 if let Some(token) = state.token_or_refusal() {
@@ -74,23 +74,23 @@ impl<T> Deref for TokenClient<T> {
 }
 
 /// Why the clients of these brokers have no valid token, if a failure to fetch one is the cause.
-pub(crate) fn token_fetch_error(brokers: &Brokers) -> Option<DeliveryError> {
-    token_feeds_for(brokers).iter().find_map(|feed| {
+pub(crate) fn token_fetch_error(brokers: &BootstrapBrokers) -> Option<DeliveryError> {
+    token_renewers_for(brokers).iter().find_map(|feed| {
         let state = feed.lock_state();
         state.failure.clone().filter(|_| state.valid_token().is_none())
     })
 }
 
 /// Whether a broker's refusal may be about a token that has expired, which the next token mends.
-pub(crate) fn token_may_have_expired(brokers: &Brokers) -> bool {
-    token_feeds_for(brokers)
+pub(crate) fn token_may_have_expired(brokers: &BootstrapBrokers) -> bool {
+    token_renewers_for(brokers)
         .iter()
         .any(|feed| feed.lock_state().token_may_have_expired())
 }
 
 /// Asks for new tokens, because these brokers have refused a login.
-pub(crate) fn request_new_tokens(brokers: &Brokers) {
-    for feed in token_feeds_for(brokers) {
+pub(crate) fn request_new_tokens(brokers: &BootstrapBrokers) {
+    for feed in token_renewers_for(brokers) {
         feed.lock_state().is_refused = true;
         if let KafkaLogin::AwsIam(identity) = &feed.login {
             aws::force_credential_renewal(identity);
@@ -99,26 +99,26 @@ pub(crate) fn request_new_tokens(brokers: &Brokers) {
 }
 
 /// Whether a client logs in to these brokers with tokens.
-pub(crate) fn uses_token_login(brokers: &Brokers) -> bool {
-    !token_feeds_for(brokers).is_empty()
+pub(crate) fn uses_token_login(brokers: &BootstrapBrokers) -> bool {
+    !token_renewers_for(brokers).is_empty()
 }
 
-fn token_feeds_for(brokers: &Brokers) -> Vec<Arc<TokenFeed>> {
-    let feeds = brokers.memory.with_shared_cache(|TokenFeeds(feeds)| feeds.clone());
+fn token_renewers_for(brokers: &BootstrapBrokers) -> Vec<Arc<TokenRenewer>> {
+    let feeds = brokers.memory.with_shared_cache(|TokenRenewers(feeds)| feeds.clone());
     let alive = feeds.iter().filter_map(Weak::upgrade);
     alive.filter(|feed| feed.brokers == **brokers).collect()
 }
 
 /// The tokens of one login. Its thread ends when the last client is gone.
-struct TokenFeed {
+struct TokenRenewer {
     brokers: String,
     login: KafkaLogin,
-    state: Mutex<FeedState>,
+    state: Mutex<TokenRenewerState>,
     _stop: DropGuard,
 }
 
 #[derive(Default)]
-struct FeedState {
+struct TokenRenewerState {
     clients: ClientList,
     token: Option<KafkaToken>,
     /// The failure of the last attempt to fetch a token.
@@ -129,7 +129,7 @@ struct FeedState {
     is_refused: bool,
 }
 
-impl FeedState {
+impl TokenRenewerState {
     fn valid_token(&self) -> Option<&KafkaToken> {
         self.token.as_ref().filter(|token| token.end > SystemTime::now())
     }
@@ -177,8 +177,8 @@ impl FeedState {
     }
 }
 
-impl TokenFeed {
-    fn find_or_start(TokenFeeds(feeds): &mut TokenFeeds, brokers: &str, login: &KafkaLogin) -> Arc<Self> {
+impl TokenRenewer {
+    fn find_or_start(TokenRenewers(feeds): &mut TokenRenewers, brokers: &str, login: &KafkaLogin) -> Arc<Self> {
         feeds.retain(|feed| feed.strong_count() > 0);
         let mut alive = feeds.iter().filter_map(Weak::upgrade);
         if let Some(feed) = alive.find(|feed| feed.brokers == brokers && feed.login == *login) {
@@ -214,13 +214,13 @@ impl TokenFeed {
         self.lock_state().store_fetch_result(Err(DeliveryError::refused(text)));
     }
 
-    fn lock_state(&self) -> MutexGuard<'_, FeedState> {
+    fn lock_state(&self) -> MutexGuard<'_, TokenRenewerState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Fetches a new token whenever half of the last one's life is over, or a broker has refused it.
-async fn keep_token_renewed(feed: Weak<TokenFeed>, login: KafkaLogin) {
+async fn keep_token_renewed(feed: Weak<TokenRenewer>, login: KafkaLogin) {
     let (mut backoff, mut encodes) = (Backoff::doubling(FIRST_WAIT, LONGEST_WAIT), false);
     loop {
         let asked = SystemTime::now();
@@ -271,7 +271,7 @@ mod tests {
             end: SystemTime::now() + Duration::from_secs(3600),
             extensions: Vec::new(),
         };
-        let mut state = FeedState::default();
+        let mut state = TokenRenewerState::default();
         state.store_fetch_result(Ok(token()));
         state.store_fetch_result(Ok(token()));
         assert!(!state.token_may_have_expired());

@@ -8,12 +8,12 @@ use rdkafka::bindings;
 use rdkafka::client::{Client, ClientContext};
 use rdkafka::error::RDKafkaErrorCode;
 
-use super::owned::Native;
-use super::queue::Queue;
+use super::owned::OwnedNativePtr;
+use super::queue::NativeQueue;
 use crate::clients::kafka::metadata::REQUEST;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Creation {
+pub(crate) enum TopicCreationMode {
     Real,
     /// The broker only says whether it would create the topic.
     Trial,
@@ -30,13 +30,13 @@ pub(crate) struct WantedTopic<'a> {
 
 /// Why a topic was not created.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct CreationError {
+pub(crate) struct TopicCreationError {
     pub(crate) code: RDKafkaErrorCode,
     /// The explanation from the broker or the client; may be empty.
     pub(crate) sentence: String,
 }
 
-impl CreationError {
+impl TopicCreationError {
     /// Whether the cluster's rules forbid the topic in this form.
     pub(crate) fn is_policy_or_config_error(&self) -> bool {
         matches!(
@@ -53,7 +53,7 @@ impl CreationError {
     }
 }
 
-impl fmt::Display for CreationError {
+impl fmt::Display for TopicCreationError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Keep the text on one line, even if the broker sent several.
         let words: Vec<&str> = self.sentence.split_whitespace().collect();
@@ -71,10 +71,10 @@ impl fmt::Display for CreationError {
 pub(crate) fn create_topic(
     client: &Client<impl ClientContext>,
     wanted: WantedTopic<'_>,
-    creation: Creation,
-) -> Result<(), CreationError> {
+    creation: TopicCreationMode,
+) -> Result<(), TopicCreationError> {
     let (topic, options) = (new_topic(wanted)?, create_admin_options(client, creation)?);
-    let queue = Queue::new(client);
+    let queue = NativeQueue::new(client);
     // SAFETY: all four objects outlive the calls, and librdkafka copies the topic and the options. We own the returned
     // event.
     let event = unsafe {
@@ -87,7 +87,7 @@ pub(crate) fn create_topic(
         );
         bindings::rd_kafka_queue_poll(queue.as_ptr(), timeout_ms_for_requests(3))
     };
-    let event = Native::new(event, bindings::rd_kafka_event_destroy).ok_or(CreationError {
+    let event = OwnedNativePtr::new(event, bindings::rd_kafka_event_destroy).ok_or(TopicCreationError {
         code: RDKafkaErrorCode::OperationTimedOut,
         sentence: String::new(),
     })?;
@@ -114,23 +114,26 @@ pub(crate) fn create_topic(
 
 /// # Safety
 /// `sentence` is null or a C string that lives over the call.
-unsafe fn result_from_code(code: bindings::rd_kafka_resp_err_t, sentence: *const c_char) -> Result<(), CreationError> {
+unsafe fn result_from_code(
+    code: bindings::rd_kafka_resp_err_t,
+    sentence: *const c_char,
+) -> Result<(), TopicCreationError> {
     let code = RDKafkaErrorCode::from(code);
     if code == RDKafkaErrorCode::NoError {
         return Ok(());
     }
     // SAFETY: the caller guarantees that a non-null `sentence` is a valid C string.
     let sentence = (!sentence.is_null()).then(|| unsafe { CStr::from_ptr(sentence) }.to_string_lossy().into_owned());
-    Err(CreationError {
+    Err(TopicCreationError {
         code,
         sentence: sentence.unwrap_or_default(),
     })
 }
 
-fn new_topic(wanted: WantedTopic<'_>) -> Result<Native<bindings::rd_kafka_NewTopic_t>, CreationError> {
+fn new_topic(wanted: WantedTopic<'_>) -> Result<OwnedNativePtr<bindings::rd_kafka_NewTopic_t>, TopicCreationError> {
     let c_text = |text: &str| {
         CString::new(text).map_err(|_| {
-            CreationError::invalid_argument("the topic's name or one of its settings contains a zero byte")
+            TopicCreationError::invalid_argument("the topic's name or one of its settings contains a zero byte")
         })
     };
     let name = c_text(wanted.name)?;
@@ -145,8 +148,8 @@ fn new_topic(wanted: WantedTopic<'_>) -> Result<Native<bindings::rd_kafka_NewTop
             reason.len(),
         )
     };
-    let topic = Native::new(topic, bindings::rd_kafka_NewTopic_destroy).ok_or_else(|| {
-        CreationError::invalid_argument(
+    let topic = OwnedNativePtr::new(topic, bindings::rd_kafka_NewTopic_destroy).ok_or_else(|| {
+        TopicCreationError::invalid_argument(
             &CStr::from_bytes_until_nul(&reason)
                 .unwrap_or_default()
                 .to_string_lossy(),
@@ -165,13 +168,13 @@ fn new_topic(wanted: WantedTopic<'_>) -> Result<Native<bindings::rd_kafka_NewTop
 
 fn create_admin_options(
     client: &Client<impl ClientContext>,
-    creation: Creation,
-) -> Result<Native<bindings::rd_kafka_AdminOptions_t>, CreationError> {
+    creation: TopicCreationMode,
+) -> Result<OwnedNativePtr<bindings::rd_kafka_AdminOptions_t>, TopicCreationError> {
     let operation = bindings::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_CREATETOPICS;
     // SAFETY: the client lives over the call.
     let options = unsafe { bindings::rd_kafka_AdminOptions_new(client.native_ptr(), operation) };
-    let options = Native::new(options, bindings::rd_kafka_AdminOptions_destroy)
-        .ok_or_else(|| CreationError::invalid_argument("the Kafka client cannot create topics"))?;
+    let options = OwnedNativePtr::new(options, bindings::rd_kafka_AdminOptions_destroy)
+        .ok_or_else(|| TopicCreationError::invalid_argument("the Kafka client cannot create topics"))?;
     let setters = [
         bindings::rd_kafka_AdminOptions_set_operation_timeout,
         bindings::rd_kafka_AdminOptions_set_request_timeout,
@@ -180,7 +183,7 @@ fn create_admin_options(
     let values = [
         timeout_ms_for_requests(1),
         timeout_ms_for_requests(2),
-        c_int::from(creation == Creation::Trial),
+        c_int::from(creation == TopicCreationMode::Trial),
     ];
     for (set, value) in setters.into_iter().zip(values) {
         let mut reason: [c_char; 256] = [0; 256];

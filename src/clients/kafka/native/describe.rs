@@ -15,9 +15,9 @@ use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
 use super::calls::timeout_ms;
 use super::creation::timeout_ms_for_requests;
-use super::owned::Native;
-use super::queue::Queue;
-use crate::clients::kafka::metadata::TopicShape;
+use super::owned::OwnedNativePtr;
+use super::queue::NativeQueue;
+use crate::clients::kafka::metadata::TopicPartitions;
 use crate::clients::kafka::settings::KafkaSettings;
 
 /// The broker's answer for each name in a request.
@@ -26,7 +26,7 @@ pub(crate) type AnswersByName<T> = HashMap<String, Result<T, Code>>;
 /// A request that is on its way.
 pub(crate) struct PendingAnswers<'client, T> {
     /// `None` if there was nothing to ask.
-    queue: Option<Queue>,
+    queue: Option<NativeQueue>,
     read: unsafe fn(*mut bindings::rd_kafka_event_t) -> AnswersByName<T>,
     client: PhantomData<&'client ()>,
 }
@@ -42,7 +42,7 @@ impl<T> PendingAnswers<'_, T> {
         };
         // SAFETY: the queue is valid, and we own the returned event.
         let event = unsafe { bindings::rd_kafka_queue_poll(queue.as_ptr(), timeout_ms_for_requests(2)) };
-        let event = Native::new(event, bindings::rd_kafka_event_destroy).ok_or(Code::OperationTimedOut)?;
+        let event = OwnedNativePtr::new(event, bindings::rd_kafka_event_destroy).ok_or(Code::OperationTimedOut)?;
         // SAFETY: nothing else uses this queue, so the event is the result that `read` was chosen for.
         unsafe {
             code_to_result(bindings::rd_kafka_event_error(event.as_ptr()))?;
@@ -57,29 +57,29 @@ impl<T> PendingAnswers<'_, T> {
 }
 
 /// Asks for the partitions of topics, which must all differ. The request creates no topic.
-pub(crate) fn request_topic_shapes<'a>(
+pub(crate) fn request_topic_partitions<'a>(
     client: &'a Client<impl ClientContext>,
     broker: i32,
     topics: &[&str],
-) -> PendingAnswers<'a, TopicShape> {
+) -> PendingAnswers<'a, TopicPartitions> {
     let names = to_c_names(topics);
     let send = || {
         let options = options_for_broker(client, Operation::RD_KAFKA_ADMIN_OP_DESCRIBETOPICS, broker)?;
         let (mut pointers, queue) = (
             Vec::from_iter(names.iter().map(|name| name.as_ptr())),
-            Queue::new(client),
+            NativeQueue::new(client),
         );
         // SAFETY: all objects outlive the calls, which copy the names and the options.
         unsafe {
             let list = bindings::rd_kafka_TopicCollection_of_topic_names(pointers.as_mut_ptr(), pointers.len());
-            let list = Native::new(list, bindings::rd_kafka_TopicCollection_destroy)?;
+            let list = OwnedNativePtr::new(list, bindings::rd_kafka_TopicCollection_destroy)?;
             bindings::rd_kafka_DescribeTopics(client.native_ptr(), list.as_ptr(), options.as_ptr(), queue.as_ptr());
         }
         Some(queue)
     };
     PendingAnswers {
         queue: names.first().and_then(|_| send()),
-        read: read_topic_shapes,
+        read: read_topic_partitions,
         client: PhantomData,
     }
 }
@@ -113,11 +113,14 @@ fn request_settings<'a>(
     let resources = Vec::from_iter(to_c_names(names).iter().filter_map(|name| {
         // SAFETY: librdkafka copies the name.
         let resource = unsafe { bindings::rd_kafka_ConfigResource_new(kind, name.as_ptr()) };
-        Native::new(resource, bindings::rd_kafka_ConfigResource_destroy)
+        OwnedNativePtr::new(resource, bindings::rd_kafka_ConfigResource_destroy)
     }));
     let send = || {
         let options = options_for_broker(client, Operation::RD_KAFKA_ADMIN_OP_DESCRIBECONFIGS, broker)?;
-        let (mut list, queue) = (Vec::from_iter(resources.iter().map(Native::as_ptr)), Queue::new(client));
+        let (mut list, queue) = (
+            Vec::from_iter(resources.iter().map(OwnedNativePtr::as_ptr)),
+            NativeQueue::new(client),
+        );
         // SAFETY: all objects outlive the call, which copies the resources and the options.
         unsafe {
             bindings::rd_kafka_DescribeConfigs(
@@ -164,13 +167,13 @@ fn options_for_broker(
     client: &Client<impl ClientContext>,
     operation: Operation,
     broker: i32,
-) -> Option<Native<bindings::rd_kafka_AdminOptions_t>> {
+) -> Option<OwnedNativePtr<bindings::rd_kafka_AdminOptions_t>> {
     let mut reason: [c_char; 256] = [0; 256];
     let (reason, room) = (reason.as_mut_ptr(), reason.len());
     // SAFETY: the client and the options live, and librdkafka writes no more than `room` bytes into `reason`.
     unsafe {
         let options = bindings::rd_kafka_AdminOptions_new(client.native_ptr(), operation);
-        let options = Native::new(options, bindings::rd_kafka_AdminOptions_destroy)?;
+        let options = OwnedNativePtr::new(options, bindings::rd_kafka_AdminOptions_destroy)?;
         // A value that is refused leaves the default, which works too.
         bindings::rd_kafka_AdminOptions_set_request_timeout(options.as_ptr(), timeout_ms_for_requests(1), reason, room);
         bindings::rd_kafka_AdminOptions_set_broker(options.as_ptr(), broker, reason, room);
@@ -180,7 +183,7 @@ fn options_for_broker(
 
 /// # Safety
 /// `event` is a living result of `DescribeTopics`.
-unsafe fn read_topic_shapes(event: *mut bindings::rd_kafka_event_t) -> AnswersByName<TopicShape> {
+unsafe fn read_topic_partitions(event: *mut bindings::rd_kafka_event_t) -> AnswersByName<TopicPartitions> {
     // SAFETY: each list and text lives as long as the event.
     unsafe {
         let result = bindings::rd_kafka_event_DescribeTopics_result(event);
@@ -189,7 +192,7 @@ unsafe fn read_topic_shapes(event: *mut bindings::rd_kafka_event_t) -> AnswersBy
             let partitions = list_to_slice(|count| bindings::rd_kafka_TopicDescription_partitions(topic, count));
             let replicas =
                 |partition| list_to_slice(|count| bindings::rd_kafka_TopicPartitionInfo_replicas(partition, count));
-            let shape = TopicShape {
+            let shape = TopicPartitions {
                 partitions: partitions.len(),
                 is_replicated: partitions.iter().any(|&partition| replicas(partition).len() > 1),
             };

@@ -3,9 +3,9 @@
 use std::ptr::NonNull;
 
 /// An owned librdkafka object, with the function that frees it.
-pub(super) struct Native<T>(NonNull<T>, unsafe extern "C" fn(*mut T));
+pub(super) struct OwnedNativePtr<T>(NonNull<T>, unsafe extern "C" fn(*mut T));
 
-impl<T> Native<T> {
+impl<T> OwnedNativePtr<T> {
     pub(super) fn new(pointer: *mut T, destroy: unsafe extern "C" fn(*mut T)) -> Option<Self> {
         NonNull::new(pointer).map(|pointer| Self(pointer, destroy))
     }
@@ -15,7 +15,7 @@ impl<T> Native<T> {
     }
 }
 
-impl<T> Drop for Native<T> {
+impl<T> Drop for OwnedNativePtr<T> {
     fn drop(&mut self) {
         // SAFETY: we own the object, and nothing refers to it any more.
         unsafe { (self.1)(self.as_ptr()) }

@@ -12,10 +12,10 @@ use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 use rdkafka::error::RDKafkaErrorCode;
 
 use crate::clients::kafka::login::TokenClient;
-use crate::clients::kafka::native::queue::Queue;
+use crate::clients::kafka::native::queue::NativeQueue;
 
 /// The result of one poll.
-pub(crate) enum Polled {
+pub(crate) enum PollOutcome {
     Nothing,
     Record(PolledRecord),
     /// The partition ends at this offset, as far as its leader knows.
@@ -36,14 +36,14 @@ pub(crate) struct PolledRecord {
 /// A consumer together with its event queue. Only this type may poll the consumer.
 pub(crate) struct PolledConsumer<C: ConsumerContext + 'static> {
     // Declared first, so that the queue is dropped before its consumer.
-    queue: Queue,
+    queue: NativeQueue,
     consumer: TokenClient<BaseConsumer<C>>,
 }
 
 impl<C: ConsumerContext + 'static> PolledConsumer<C> {
     /// Returns `None` if the consumer has no group, without which it cannot be assigned partitions.
     pub(crate) fn new(consumer: TokenClient<BaseConsumer<C>>) -> Option<Self> {
-        let queue = Queue::from_consumer(consumer.client())?;
+        let queue = NativeQueue::from_consumer(consumer.client())?;
         Some(Self { queue, consumer })
     }
 
@@ -53,19 +53,19 @@ impl<C: ConsumerContext + 'static> PolledConsumer<C> {
     }
 
     /// Waits for the next record or error. The timeout is rounded down to milliseconds.
-    pub(crate) fn poll(&self, timeout: Duration) -> Polled {
+    pub(crate) fn poll(&self, timeout: Duration) -> PollOutcome {
         let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
         // SAFETY: the queue is valid, and we own the returned event.
         let event = unsafe { bindings::rd_kafka_queue_poll(self.queue.as_ptr(), timeout_ms) };
         let Some(event) = NonNull::new(event).map(ClientEvent) else {
-            return Polled::Nothing;
+            return PollOutcome::Nothing;
         };
         // SAFETY: the event is valid, and the call only reads its type.
         match unsafe { bindings::rd_kafka_event_type(event.0.as_ptr()) } {
-            bindings::RD_KAFKA_EVENT_FETCH => event.copy_record().map_or(Polled::Nothing, Polled::Record),
+            bindings::RD_KAFKA_EVENT_FETCH => event.copy_record().map_or(PollOutcome::Nothing, PollOutcome::Record),
             bindings::RD_KAFKA_EVENT_ERROR => event.classify_error(),
             // Ignore log events, and events of the consumer group, which is not used.
-            _ => Polled::Nothing,
+            _ => PollOutcome::Nothing,
         }
     }
 }
@@ -93,21 +93,21 @@ impl ClientEvent {
     }
 
     /// Interprets an error event. librdkafka reports the end of a partition as an error too.
-    fn classify_error(&self) -> Polled {
+    fn classify_error(&self) -> PollOutcome {
         // SAFETY: the event lives, and is an error.
         let code = RDKafkaErrorCode::from(unsafe { bindings::rd_kafka_event_error(self.0.as_ptr()) });
         if code != RDKafkaErrorCode::PartitionEOF {
-            return Polled::Failed(code);
+            return PollOutcome::Failed(code);
         }
         // SAFETY: the event is valid. The call returns null or an object that we own.
         let Some(partition) = NonNull::new(unsafe { bindings::rd_kafka_event_topic_partition(self.0.as_ptr()) }) else {
-            return Polled::Nothing;
+            return PollOutcome::Nothing;
         };
         // SAFETY: the object is valid until the next statement destroys it.
         let offset = unsafe { partition.as_ref() }.offset;
         // SAFETY: we own the object, and nothing refers to it any more.
         unsafe { bindings::rd_kafka_topic_partition_destroy(partition.as_ptr()) };
-        Polled::End { offset }
+        PollOutcome::End { offset }
     }
 }
 

@@ -8,14 +8,14 @@ use rdkafka::client::{Client, ClientContext};
 use tokio::net::unix::pipe;
 
 /// A handle to a librdkafka queue. It must be dropped before the client that it belongs to.
-pub(crate) struct Queue(NonNull<bindings::rd_kafka_queue_t>);
+pub(crate) struct NativeQueue(NonNull<bindings::rd_kafka_queue_t>);
 
 // SAFETY: librdkafka locks its queues itself, so any thread may use and release a handle.
-unsafe impl Send for Queue {}
+unsafe impl Send for NativeQueue {}
 // SAFETY: librdkafka locks its queues itself, so threads may share a handle.
-unsafe impl Sync for Queue {}
+unsafe impl Sync for NativeQueue {}
 
-impl Queue {
+impl NativeQueue {
     /// An empty queue, for the answers to admin requests.
     pub(crate) fn new<C: ClientContext>(client: &Client<C>) -> Self {
         // SAFETY: the handle is valid for as long as the client lives, over this call at least.
@@ -48,7 +48,7 @@ impl Queue {
     }
 }
 
-impl Drop for Queue {
+impl Drop for NativeQueue {
     fn drop(&mut self) {
         // SAFETY: we own the handle, and nothing refers to it any more.
         unsafe { bindings::rd_kafka_queue_destroy(self.as_ptr()) }
@@ -57,12 +57,12 @@ impl Drop for Queue {
 
 /// A queue for which librdkafka writes a byte to a pipe, once between two polls.
 pub(crate) struct SignallingQueue {
-    pub(crate) queue: Queue,
+    pub(crate) queue: NativeQueue,
     _pipe: pipe::Sender,
 }
 
 impl SignallingQueue {
-    pub(crate) fn new(queue: Queue, pipe: pipe::Sender) -> Self {
+    pub(crate) fn new(queue: NativeQueue, pipe: pipe::Sender) -> Self {
         static WAKE: u8 = 1;
         // SAFETY: the queue is valid and the byte is static. The pipe stays open until `drop` has stopped the writes.
         unsafe {

@@ -117,7 +117,7 @@ impl<C: ClientContext> HasNativeClient for AdminClient<C> {
 pub(crate) struct ClientList(Arc<Mutex<Vec<NativeClient>>>);
 
 /// A client that is in a [`ClientList`] until it is destroyed.
-pub(crate) struct Listed<T> {
+pub(crate) struct RegisteredClient<T> {
     client: T,
     native: NativeClient,
     list: ClientList,
@@ -128,10 +128,10 @@ impl ClientList {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn add<T: HasNativeClient>(&self, client: T) -> Listed<T> {
+    pub(crate) fn add<T: HasNativeClient>(&self, client: T) -> RegisteredClient<T> {
         let native = NativeClient(client.native());
         self.lock().push(native);
-        Listed {
+        RegisteredClient {
             client,
             native,
             list: self.clone(),
@@ -147,7 +147,7 @@ impl ClientList {
     }
 }
 
-impl<T> Listed<T> {
+impl<T> RegisteredClient<T> {
     pub(crate) fn client(&self) -> &T {
         &self.client
     }
@@ -158,7 +158,7 @@ impl<T> Listed<T> {
     }
 }
 
-impl<T> Drop for Listed<T> {
+impl<T> Drop for RegisteredClient<T> {
     fn drop(&mut self) {
         self.list.lock().retain(|client| *client != self.native);
     }

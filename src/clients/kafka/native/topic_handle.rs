@@ -12,7 +12,7 @@ use bytes::Bytes;
 use rdkafka::bindings::{self, rd_kafka_vtype_t as Field, rd_kafka_vu_s__bindgen_ty_1 as Value};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 
-use super::owned::Native;
+use super::owned::OwnedNativePtr;
 use super::token::HasNativeClient;
 use crate::model::record::{Header, Record};
 
@@ -22,7 +22,7 @@ const ANY_PARTITION: i32 = -1;
 /// A topic of one producer, whose opaque values are numbers. The handle keeps the producer alive.
 pub(crate) struct TopicHandle {
     // Declared first, so that the topic is dropped before its producer.
-    topic: Native<bindings::rd_kafka_topic_t>,
+    topic: OwnedNativePtr<bindings::rd_kafka_topic_t>,
     client: *mut bindings::rd_kafka_t,
     _producer: Arc<dyn Send + Sync>,
 }
@@ -43,7 +43,7 @@ impl TopicHandle {
         let (client, name) = (producer.native(), CString::new(name).map_err(|_| invalid())?);
         // SAFETY: the client lives, and librdkafka copies the name.
         let topic = unsafe { bindings::rd_kafka_topic_new(client, name.as_ptr(), ptr::null_mut()) };
-        let topic = Native::new(topic, bindings::rd_kafka_topic_destroy).ok_or_else(invalid)?;
+        let topic = OwnedNativePtr::new(topic, bindings::rd_kafka_topic_destroy).ok_or_else(invalid)?;
         Ok(Self {
             topic,
             client,
@@ -105,13 +105,13 @@ impl TopicHandle {
             field(
                 Field::RD_KAFKA_VTYPE_HEADERS,
                 Value {
-                    headers: headers.as_ref().map_or(ptr::null_mut(), Native::as_ptr),
+                    headers: headers.as_ref().map_or(ptr::null_mut(), OwnedNativePtr::as_ptr),
                 },
             ),
         ];
         // SAFETY: each value has the type of its field, and librdkafka copies the key and the payload.
         let error = unsafe { bindings::rd_kafka_produceva(self.client, fields.as_ptr(), fields.len()) };
-        let Some(error) = Native::new(error, bindings::rd_kafka_error_destroy) else {
+        let Some(error) = OwnedNativePtr::new(error, bindings::rd_kafka_error_destroy) else {
             // The message owns the headers now.
             std::mem::forget(headers);
             return Ok(());
@@ -131,11 +131,11 @@ fn pointer_and_length(bytes: Option<&Bytes>) -> bindings::rd_kafka_vu_s__bindgen
     }
 }
 
-fn copy_headers(headers: &[Header]) -> Option<Native<bindings::rd_kafka_headers_t>> {
+fn copy_headers(headers: &[Header]) -> Option<OwnedNativePtr<bindings::rd_kafka_headers_t>> {
     headers.first()?;
     // SAFETY: the list is ours, and librdkafka copies each name and value by its length.
     unsafe {
-        let list = Native::new(
+        let list = OwnedNativePtr::new(
             bindings::rd_kafka_headers_new(headers.len()),
             bindings::rd_kafka_headers_destroy,
         )?;

@@ -144,7 +144,7 @@ impl MysqlClient {
         capabilities: CapabilityFlags,
     ) -> Result<(), MysqlClientError> {
         let password = dsn.password.as_ref().map(|password| password.expose_secret());
-        let mut login = Login {
+        let mut login = AuthPluginInput {
             password: password.unwrap_or_default().as_bytes(),
             nonce: greeting.nonce(),
             tls: self.transport.is_tls(),
@@ -224,7 +224,7 @@ impl MysqlClient {
 
 /// The data that an authentication method can use.
 #[derive(Debug)]
-struct Login<'a> {
+struct AuthPluginInput<'a> {
     password: &'a [u8],
     /// The random challenge that the server sent for this login.
     nonce: Vec<u8>,
@@ -234,7 +234,7 @@ struct Login<'a> {
     local: bool,
 }
 
-impl Login<'_> {
+impl AuthPluginInput<'_> {
     /// Initializes an authentication method and returns its first response.
     fn start_auth_plugin(&self, plugin: &AuthPlugin<'_>) -> Result<(AuthProc, Response), MysqlClientError> {
         let name = || String::from_utf8_lossy(plugin.as_bytes()).into_owned();
@@ -256,7 +256,7 @@ impl Login<'_> {
     }
 }
 
-impl Context for &Login<'_> {
+impl Context for &AuthPluginInput<'_> {
     fn pass(&self) -> &[u8] {
         self.password
     }
@@ -323,7 +323,7 @@ mod tests {
     #[test]
     fn a_password_goes_in_clear_text_only_to_a_verified_or_local_server() {
         let sent = |verified, local| {
-            let login = Login {
+            let login = AuthPluginInput {
                 password: b"token",
                 nonce: Vec::new(),
                 tls: true,

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use secrecy::SecretString;
 
-use super::syntax::{Setting, ShowableSettings, format_url_host, parse_url_settings, percent_encode};
+use super::syntax::{DsnSetting, ShowableSettings, format_url_host, parse_url_settings, percent_encode};
 use super::{DsnError, frameworks, parse_keyword, require_non_empty, require_readable_file};
-use crate::config::pipeline::{Ssl, SslMode};
+use crate::config::pipeline::{SslMode, TlsSettings};
 use crate::config::suggest::closest_match;
 
 const SHAPE: &str = "a URL (`mysql://user:password@host:3306/database`)";
@@ -31,7 +31,7 @@ pub struct MysqlDsn {
     /// `None` selects tailpost's default timeout.
     pub connect_timeout: Option<Duration>,
     /// The TLS mode and the certificate files.
-    pub ssl: Ssl,
+    pub ssl: TlsSettings,
 }
 
 /// The address of one MySQL server.
@@ -215,7 +215,7 @@ struct MysqlDsnBuilder {
 }
 
 impl MysqlDsnBuilder {
-    fn apply_setting(&mut self, setting: Setting) -> Result<(), DsnError> {
+    fn apply_setting(&mut self, setting: DsnSetting) -> Result<(), DsnError> {
         let option = if setting.number == 0 {
             option_for_url_part(&setting.name)
         } else {
@@ -317,7 +317,7 @@ impl MysqlDsnBuilder {
                 hosts: build_hosts(self.hosts, self.ports, self.socket),
                 database: self.database,
                 connect_timeout: self.connect_timeout,
-                ssl: Ssl {
+                ssl: TlsSettings {
                     mode,
                     root_cert: self.root_cert,
                     client_cert: self.client_cert,
@@ -380,7 +380,7 @@ fn option_for_url_part(name: &str) -> Result<&'static str, DsnError> {
 }
 
 /// Looks up an option from the URL's query string.
-fn look_up_query_option(setting: &Setting, showable: ShowableSettings) -> Result<&'static str, DsnError> {
+fn look_up_query_option(setting: &DsnSetting, showable: ShowableSettings) -> Result<&'static str, DsnError> {
     let name = setting.name.replace('_', "-");
     if let Some(option) = OPTIONS.into_iter().find(|option| *option == name) {
         return Ok(option);

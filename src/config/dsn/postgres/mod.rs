@@ -8,31 +8,31 @@ use tokio_postgres::Config;
 use tokio_postgres::config::{ChannelBinding, Host, LoadBalanceHosts, TargetSessionAttrs};
 
 use super::syntax::{
-    Setting, ShowableSettings, format_url_host, parse_key_value_settings, parse_url_settings, percent_encode,
+    DsnSetting, ShowableSettings, format_url_host, parse_key_value_settings, parse_url_settings, percent_encode,
 };
 use super::{DsnError, frameworks, parse_keyword, require_non_empty, require_readable_file};
 use crate::config::Environment;
-use crate::config::pipeline::{Ssl, SslMode};
+use crate::config::pipeline::{SslMode, TlsSettings};
 use crate::config::suggest::closest_match;
-use crate::model::client_memory::ClientMemory;
+use crate::model::client_memory::ClientCache;
 
 const SHAPE: &str = "a URL (`postgres://user@host:5432/database`) or key=value pairs (`host=... user=...`)";
 
 /// A parsed PostgreSQL DSN. Debug and Display leave out the password.
 #[derive(Clone)]
 pub struct PostgresDsn {
-    /// All settings except certificates. Its `ssl_mode` only says whether to ask for TLS; [`Ssl::mode`] says what is
+    /// All settings except certificates. Its `ssl_mode` only says whether to ask for TLS; [`TlsSettings::mode`] says what is
     /// verified.
     pub config: Config,
     /// The TLS mode and the certificate files.
-    pub ssl: Ssl,
+    pub ssl: TlsSettings,
     /// `target_session_attrs=prefer-standby`, which `config` cannot hold.
     pub prefers_standby: bool,
     /// The application's schema, in which `tailpost init` looks first. It has no effect on a connection.
     pub schema: Option<String>,
     /// The key `auth` beside the DSN.
     pub auth: Option<crate::config::PasswordSource>,
-    pub memory: ClientMemory,
+    pub memory: ClientCache,
 }
 
 const OPTIONS: [&str; 25] = [
@@ -193,7 +193,7 @@ struct PostgresDsnBuilder {
 }
 
 impl PostgresDsnBuilder {
-    fn apply_setting(&mut self, setting: Setting) {
+    fn apply_setting(&mut self, setting: DsnSetting) {
         let name = setting.name.as_str();
         let Some(option) = OPTIONS.into_iter().find(|option| *option == name) else {
             let error = match UNSUPPORTED.into_iter().find(|option| *option == name) {
@@ -461,14 +461,14 @@ impl PostgresDsnBuilder {
             SslMode::Prefer => tokio_postgres::config::SslMode::Prefer,
             SslMode::Require | SslMode::VerifyCa | SslMode::VerifyFull => tokio_postgres::config::SslMode::Require,
         });
-        let ssl = Ssl {
+        let ssl = TlsSettings {
             mode,
             root_cert: self.root_cert,
             client_cert: self.client_cert,
             client_key: self.client_key,
         };
         Ok(PostgresDsn {
-            memory: ClientMemory::default(),
+            memory: ClientCache::default(),
             config: self.config,
             ssl,
             prefers_standby: self.prefers_standby,
@@ -479,7 +479,7 @@ impl PostgresDsnBuilder {
 }
 
 /// Splits a DSN, either a URL or key=value pairs, into its settings.
-fn parse_settings(text: &str) -> Result<Vec<Setting>, DsnError> {
+fn parse_settings(text: &str) -> Result<Vec<DsnSetting>, DsnError> {
     match frameworks::POSTGRES.strip_scheme(text) {
         Some(rest) => parse_url_settings(rest, SHAPE),
         // The text is a URL with another scheme, since the key of a pair never contains a colon.

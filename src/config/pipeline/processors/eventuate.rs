@@ -1,26 +1,26 @@
 //! Keeps the paths into Eventuate's wrapper working: `payload.payload` means `payload`, and `payload.headers` means `headers`.
 
-use crate::config::pipeline::{Mask, MaskRule, Processor, TableLayout};
+use crate::config::pipeline::{MaskConfig, MaskRule, ProcessorConfig, TableLayout};
 use crate::config::syntax::path::EventPath;
 
 const MEMBERS: [&str; 2] = ["payload", TableLayout::HEADERS];
 
 /// Changes the filters and validations only if every outbox is Eventuate's. Masks get a second rule, because the event
 /// itself may have such a member.
-pub(in crate::config) fn adapt_field_paths_to_eventuate(processors: &mut [Processor]) {
-    let outboxes = processors.iter().filter_map(Processor::as_outbox);
+pub(in crate::config) fn adapt_field_paths_to_eventuate(processors: &mut [ProcessorConfig]) {
+    let outboxes = processors.iter().filter_map(ProcessorConfig::as_outbox);
     let are_eventuate: Vec<bool> = outboxes
         .map(|outbox| outbox.layout == Some(TableLayout::Eventuate))
         .collect();
     for processor in processors.iter_mut().filter(|_| are_eventuate.contains(&true)) {
         match processor {
-            Processor::Mask(mask) => add_rules_without_wrapper_prefix(mask),
+            ProcessorConfig::Mask(mask) => add_rules_without_wrapper_prefix(mask),
             _ if are_eventuate.contains(&false) => {}
-            Processor::Filter(filter) => filter
+            ProcessorConfig::Filter(filter) => filter
                 .conditions
                 .iter_mut()
                 .for_each(|condition| strip_wrapper_prefix(&mut condition.field)),
-            Processor::Validate(validate) => {
+            ProcessorConfig::Validate(validate) => {
                 let of_sequence = validate
                     .sequence
                     .iter_mut()
@@ -35,7 +35,7 @@ pub(in crate::config) fn adapt_field_paths_to_eventuate(processors: &mut [Proces
                     .chain(of_unique)
                     .for_each(strip_wrapper_prefix);
             }
-            Processor::Outbox(_) => {}
+            ProcessorConfig::Outbox(_) => {}
         }
     }
 }
@@ -46,7 +46,7 @@ fn strip_wrapper_prefix(path: &mut Vec<String>) {
     }
 }
 
-fn add_rules_without_wrapper_prefix(mask: &mut Mask) {
+fn add_rules_without_wrapper_prefix(mask: &mut MaskConfig) {
     for MaskRule { path, action } in mask.rules.clone() {
         let text = path.to_string();
         let rest = text.strip_prefix("payload.").filter(|rest| {

@@ -9,11 +9,11 @@ use super::{check_processor_id_unique, processor_id_key};
 use crate::config::document::NodeValue;
 use crate::config::error::FileProblem;
 use crate::config::key::{
-    Section, Takes, ValueType, boolean, free_form_mapping_with, keys, keyword_enum, list, mapping, non_empty_text,
-    patterns, scalar, unexpanded_text,
+    AcceptedValue, Section, ValueType, boolean, free_form_mapping_with, keys, keyword_enum, list, mapping,
+    non_empty_text, patterns, scalar, unexpanded_text,
 };
 use crate::config::pipeline::template::warn_of_unknown_source_field;
-use crate::config::reader::{FileField, FileReader, Read};
+use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
 use crate::config::shown::describe_value;
 use crate::config::syntax::pattern::OutboxPattern;
 use crate::config::syntax::route;
@@ -22,7 +22,7 @@ use crate::model::event::Operation;
 /// A processor that decides which changes continue through the pipeline. A change is kept unless a setting here
 /// excludes it.
 #[derive(Debug, Clone)]
-pub struct Filter {
+pub struct FilterConfig {
     /// The processor's name in metrics. The default is `filter`.
     pub id: String,
     /// The tables that the filter applies to; empty means all tables. Changes of other tables pass unfiltered.
@@ -32,13 +32,13 @@ pub struct Filter {
     pub kept_tables: KeptTables,
     /// The operations to keep, such as inserts. `None` keeps all.
     pub operations: Option<Vec<Operation>>,
-    pub conditions: Vec<Condition>,
-    pub demand: Demand,
+    pub conditions: Vec<FilterCondition>,
+    pub demand: MatchMode,
 }
 
 /// Whether a change must meet all of a filter's conditions, or only one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Demand {
+pub enum MatchMode {
     #[default]
     All,
     /// At least one condition must hold, unless the filter has no conditions.
@@ -46,25 +46,25 @@ pub enum Demand {
 }
 
 #[derive(Debug, Clone)]
-pub struct Condition {
+pub struct FilterCondition {
     /// The path of the field to test, as in a sink's template. Never empty.
     pub field: Vec<String>,
-    pub test: Test,
+    pub test: FieldTest,
 }
 
 /// The test that a filter condition applies to a field.
 #[derive(Debug, Clone)]
-pub enum Test {
-    OneOf(Vec<Literal>),
+pub enum FieldTest {
+    OneOf(Vec<FilterLiteral>),
     NoneOf {
-        of: Vec<Literal>,
+        of: Vec<FilterLiteral>,
         /// Whether a missing or null field passes the test.
         or_missing: bool,
     },
     /// Tests whether the field has a non-null value.
     Exists(bool),
     Matches(Regex),
-    Compares(Comparison, Literal),
+    Compares(Comparison, FilterLiteral),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,7 +77,7 @@ pub enum Comparison {
 
 /// A constant from the pipeline file that a filter compares a field with.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Literal {
+pub enum FilterLiteral {
     /// A string that is compared with the field's text.
     Text(String),
     /// An integer that is compared numerically, so `100` equals `100.00`.
@@ -93,7 +93,7 @@ keys! {
         /// The operations to keep: `insert`, `update`, `delete` or `truncate`.
         ops: Option<Vec<Operation>> = operations_value().optional().documented_default("all").only_tailpost(),
         /// The [tests](#filters) that a change must pass.
-        conditions: Vec<Vec<Condition>> = conditions_value().or_empty().named("where").only_tailpost(),
+        conditions: Vec<Vec<FilterCondition>> = conditions_value().or_empty().named("where").only_tailpost(),
         /// With `true`, the filter also applies to outbox events, if it comes before the outbox processor that takes
         /// them. `tables` may then also name message prefixes.
         outboxes: bool = boolean().default(false).only_tailpost(),
@@ -104,36 +104,36 @@ keys! {
         deltaforge_ops: Option<Vec<Operation>> =
             deltaforge_operations_value().or_empty().named("ops").documented_default("all").only_deltaforge(),
         /// The tests that a change must pass, like `where`.
-        fields: Vec<Condition> =
+        fields: Vec<FilterCondition> =
             list("list of tests", mapping(PredicateKeys::section().then(build_predicate))).or_empty().only_deltaforge(),
         /// Whether a change must pass all tests in `fields`, or at least one.
-        demand: Demand =
-            keyword_enum([("all", Demand::All), ("any", Demand::Any)]).default("all").named("match").only_deltaforge(),
+        demand: MatchMode =
+            keyword_enum([("all", MatchMode::All), ("any", MatchMode::Any)]).default("all").named("match").only_deltaforge(),
     }
 }
 
 keys! {
     struct TestKeys {
         /// Passes if the field equals the value.
-        eq: Option<Test> = literal_value().map(|value| Test::OneOf(vec![value])).optional(),
+        eq: Option<FieldTest> = literal_value().map(|value| FieldTest::OneOf(vec![value])).optional(),
         /// Passes if the field differs from the value, or is missing or null.
-        ne: Option<Test> = literal_value().map(|value| not_in_list_or_missing_test(vec![value])).optional(),
+        ne: Option<FieldTest> = literal_value().map(|value| not_in_list_or_missing_test(vec![value])).optional(),
         /// Passes if the field equals one of the values.
-        one_of: Option<Test> = literal_list_value().map(Test::OneOf).optional().named("in"),
+        one_of: Option<FieldTest> = literal_list_value().map(FieldTest::OneOf).optional().named("in"),
         /// Passes if the field equals none of the values, or is missing or null.
-        not_in: Option<Test> = literal_list_value().map(not_in_list_or_missing_test).optional(),
+        not_in: Option<FieldTest> = literal_list_value().map(not_in_list_or_missing_test).optional(),
         /// Passes if the field is greater than the value.
-        gt: Option<Test> = comparison_test_value(Comparison::Greater).optional(),
+        gt: Option<FieldTest> = comparison_test_value(Comparison::Greater).optional(),
         /// Passes if the field is greater than or equal to the value.
-        gte: Option<Test> = comparison_test_value(Comparison::GreaterOrEqual).optional(),
+        gte: Option<FieldTest> = comparison_test_value(Comparison::GreaterOrEqual).optional(),
         /// Passes if the field is less than the value.
-        lt: Option<Test> = comparison_test_value(Comparison::Less).optional(),
+        lt: Option<FieldTest> = comparison_test_value(Comparison::Less).optional(),
         /// Passes if the field is less than or equal to the value.
-        lte: Option<Test> = comparison_test_value(Comparison::LessOrEqual).optional(),
+        lte: Option<FieldTest> = comparison_test_value(Comparison::LessOrEqual).optional(),
         /// With `true`, passes if the field has a value. With `false`, passes if the field is missing or null.
-        exists: Option<Test> = boolean().map(Test::Exists).optional(),
+        exists: Option<FieldTest> = boolean().map(FieldTest::Exists).optional(),
         /// Passes if the regular expression matches the field's whole text.
-        regex: Option<Test> = regex_test_value(route::compile_anchored).optional(),
+        regex: Option<FieldTest> = regex_test_value(route::compile_anchored).optional(),
     }
 }
 
@@ -156,17 +156,21 @@ keys! {
         op: FilterPredicate = keyword_enum(PREDICATES).expecting("`eq` or another test").required().only_deltaforge(),
         // Its type depends on `op`, so `build_predicate` reads it.
         /// The value that the field is compared with.
-        value: () = ValueType::new(Takes::Either(vec![literal_value().takes, literal_list_value().takes]), |_, _| Ok(()))
+        value: () = ValueType::new(AcceptedValue::Either(vec![literal_value().takes, literal_list_value().takes]), |_, _| Ok(()))
             .or_empty()
             .only_deltaforge(),
     }
 }
 
-pub(crate) fn filter_section() -> Section<Filter> {
+pub(crate) fn filter_section() -> Section<FilterConfig> {
     FilterKeys::section().then(build_filter)
 }
 
-fn build_filter(reader: &mut FileReader<'_>, whole: &FileField<'_>, mut keys: FilterKeys) -> Read<Filter> {
+fn build_filter(
+    reader: &mut ConfigReader<'_>,
+    whole: &ConfigField<'_>,
+    mut keys: FilterKeys,
+) -> ReadResult<FilterConfig> {
     check_processor_id_unique(reader, &mut keys.id);
     let is_deltaforge = reader.is_deltaforge();
     if !is_deltaforge && !keys.ops.is_set() && keys.conditions.value.as_ref().is_ok_and(Vec::is_empty) {
@@ -174,7 +178,7 @@ fn build_filter(reader: &mut FileReader<'_>, whole: &FileField<'_>, mut keys: Fi
         return Err(reader.refuse_value(whole, message));
     }
     // The keys of the other format have their defaults here.
-    Ok(Filter {
+    Ok(FilterConfig {
         id: keys.id.value?,
         tables: keys.tables.value?,
         outboxes: keys.outboxes.value? || is_deltaforge,
@@ -196,14 +200,14 @@ fn operations_value() -> ValueType<Vec<Operation>> {
 }
 
 /// The `where` mapping, which lists the tests that each field must pass. Gives one list for each field.
-fn conditions_value() -> ValueType<Vec<Vec<Condition>>> {
+fn conditions_value() -> ValueType<Vec<Vec<FilterCondition>>> {
     free_form_mapping_with(
         "`{field: {test: value}}`",
         field_tests_value(),
         |reader, field, name, tests| {
             let (path, tests) = (read_path(reader, field, name), tests.read(reader, field));
             let path = path?;
-            let condition = move |test| Condition {
+            let condition = move |test| FilterCondition {
                 field: path.clone(),
                 test,
             };
@@ -213,7 +217,7 @@ fn conditions_value() -> ValueType<Vec<Vec<Condition>>> {
 }
 
 /// Parses a dotted field name, such as `before.customer.id`, into a path.
-fn read_path(reader: &mut FileReader<'_>, field: &FileField<'_>, name: &str) -> Read<Vec<String>> {
+fn read_path(reader: &mut ConfigReader<'_>, field: &ConfigField<'_>, name: &str) -> ReadResult<Vec<String>> {
     let path: Vec<String> = name.split('.').map(str::to_owned).collect();
     match path.iter().any(|name| name.is_empty() || name.trim() != name) {
         false => {
@@ -227,7 +231,7 @@ fn read_path(reader: &mut FileReader<'_>, field: &FileField<'_>, name: &str) -> 
     }
 }
 
-fn field_tests_value() -> ValueType<Vec<Test>> {
+fn field_tests_value() -> ValueType<Vec<FieldTest>> {
     const TESTS: &str = "a test such as {eq: placed} (one of eq, ne, in, not_in, exists, regex, gt, gte, lt, lte)";
     mapping(TestKeys::section()).wrap_reader(|reader, field, tests| {
         let keys = match &field.node.value {
@@ -254,35 +258,35 @@ fn field_tests_value() -> ValueType<Vec<Test>> {
     })
 }
 
-fn not_in_list_or_missing_test(of: Vec<Literal>) -> Test {
-    Test::NoneOf { of, or_missing: true }
+fn not_in_list_or_missing_test(of: Vec<FilterLiteral>) -> FieldTest {
+    FieldTest::NoneOf { of, or_missing: true }
 }
 
-fn comparison_test_value(order: Comparison) -> ValueType<Test> {
-    literal_value().map(move |value| Test::Compares(order, value))
+fn comparison_test_value(order: Comparison) -> ValueType<FieldTest> {
+    literal_value().map(move |value| FieldTest::Compares(order, value))
 }
 
-fn regex_test_value(compile: fn(&str) -> Result<regex::Regex, route::RewriteError>) -> ValueType<Test> {
+fn regex_test_value(compile: fn(&str) -> Result<regex::Regex, route::RewriteError>) -> ValueType<FieldTest> {
     unexpanded_text().then(move |reader, field, source| {
         compile(&source)
-            .map(Test::Matches)
+            .map(FieldTest::Matches)
             .map_err(|err| reader.refuse_value(field, err.to_string()))
     })
 }
 
-fn literal_list_value() -> ValueType<Vec<Literal>> {
+fn literal_list_value() -> ValueType<Vec<FilterLiteral>> {
     list("list of values", literal_value()).not_empty("at least one value")
 }
 
-fn literal_value() -> ValueType<Literal> {
+fn literal_value() -> ValueType<FilterLiteral> {
     ValueType::new(scalar(), read_literal)
 }
 
-fn read_literal(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Literal> {
+fn read_literal(reader: &mut ConfigReader<'_>, field: &ConfigField<'_>) -> ReadResult<FilterLiteral> {
     let remedy = match &field.node.value {
-        NodeValue::Text(_) => return Ok(Literal::Text(reader.read_text(field)?.value)),
-        NodeValue::Integer(number) => return Ok(Literal::Integer(*number)),
-        NodeValue::Bool(flag) => return Ok(Literal::Boolean(*flag)),
+        NodeValue::Text(_) => return Ok(FilterLiteral::Text(reader.read_text(field)?.value)),
+        NodeValue::Integer(number) => return Ok(FilterLiteral::Integer(*number)),
+        NodeValue::Bool(flag) => return Ok(FilterLiteral::Boolean(*flag)),
         NodeValue::Null => Some("write `exists: false` for fields that are null".to_owned()),
         NodeValue::Float(_) => Some("quote it, with exactly the same digits as in the field".to_owned()),
         NodeValue::List(_) | NodeValue::Mapping(_) | NodeValue::Tagged => None,
@@ -350,21 +354,25 @@ fn new_row_field_path_value() -> ValueType<Vec<String>> {
 }
 
 /// Builds one DeltaForge filter condition from `{path, op, value}`.
-fn build_predicate(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: PredicateKeys) -> Read<Condition> {
+fn build_predicate(
+    reader: &mut ConfigReader<'_>,
+    whole: &ConfigField<'_>,
+    keys: PredicateKeys,
+) -> ReadResult<FilterCondition> {
     keys.value.value?;
-    let mut read = |test: ValueType<Test>| match whole.child("value") {
+    let mut read = |test: ValueType<FieldTest>| match whole.child("value") {
         Some(value) => test.read(reader, &value),
         None => Err(reader.report_missing_key(whole, "value", "the value to compare the field with")),
     };
     let test = match keys.op.value? {
         // DeltaForge ignores `value` for the existence tests.
-        FilterPredicate::Exists(wanted) => Test::Exists(wanted),
-        FilterPredicate::Equal => read(literal_value().map(|value| Test::OneOf(vec![value])))?,
-        FilterPredicate::NotEqual => read(literal_value().map(|value| Test::NoneOf {
+        FilterPredicate::Exists(wanted) => FieldTest::Exists(wanted),
+        FilterPredicate::Equal => read(literal_value().map(|value| FieldTest::OneOf(vec![value])))?,
+        FilterPredicate::NotEqual => read(literal_value().map(|value| FieldTest::NoneOf {
             of: vec![value],
             or_missing: false,
         }))?,
-        FilterPredicate::In => read(literal_list_value().map(Test::OneOf))?,
+        FilterPredicate::In => read(literal_list_value().map(FieldTest::OneOf))?,
         FilterPredicate::NotIn => read(literal_list_value().map(not_in_list_or_missing_test))?,
         FilterPredicate::Compares(order) => read(comparison_test_value(order))?,
         // In DeltaForge, the regular expression may match anywhere in the text.
@@ -378,5 +386,5 @@ fn build_predicate(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: Pre
         }
     };
     let field = keys.path.value?;
-    Ok(Condition { field, test })
+    Ok(FilterCondition { field, test })
 }

@@ -6,10 +6,10 @@ use super::{check_processor_id_unique, processor_id_key};
 use crate::config::document::NodeValue;
 use crate::config::error::FileProblem;
 use crate::config::key::{
-    KeyValue, Section, Takes, ValueType, integer, keys, keyword_enum, list, mapping, patterns, secret, text,
+    AcceptedValue, KeyValue, Section, ValueType, integer, keys, keyword_enum, list, mapping, patterns, secret, text,
     text_format,
 };
-use crate::config::reader::{FileField, FileReader, Read};
+use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
 use crate::config::shown::describe_value;
 use crate::config::syntax::path::EventPath;
 use crate::config::syntax::pattern::OutboxPattern;
@@ -17,7 +17,7 @@ use crate::config::syntax::pattern::OutboxPattern;
 keys! {
     /// A processor that removes or changes sensitive values in an event before later steps see them.
     #[derive(Debug, Clone)]
-    pub struct Mask from MaskKeys {
+    pub struct MaskConfig from MaskKeys {
         id: String = processor_id_key("mask"),
         /// The outboxes (message prefixes or tables) and ordinary tables whose events are masked. Other events pass
         /// unchanged.
@@ -116,7 +116,7 @@ enum ActionKind {
 /// for the masked values.
 const LEAST_KEY_BYTES: usize = 16;
 
-pub(crate) fn mask_section() -> Section<Mask> {
+pub(crate) fn mask_section() -> Section<MaskConfig> {
     MaskKeys::section()
         .check(|reader, _, keys| check_processor_id_unique(reader, &mut keys.id))
         .build()
@@ -124,10 +124,10 @@ pub(crate) fn mask_section() -> Section<Mask> {
 
 /// Rejects rules that can never be applied, because another rule always comes first.
 fn refuse_shadowed_rules(
-    reader: &mut FileReader<'_>,
-    field: &FileField<'_>,
+    reader: &mut ConfigReader<'_>,
+    field: &ConfigField<'_>,
     rules: Vec<MaskRule>,
-) -> Read<Vec<MaskRule>> {
+) -> ReadResult<Vec<MaskRule>> {
     let items = reader.read_list(field)?;
     let mut result = Ok(());
     for (index, (item, rule)) in items.iter().zip(&rules).enumerate() {
@@ -147,7 +147,7 @@ fn refuse_shadowed_rules(
 }
 
 /// Checks that a rule has the parameter of its action, and no parameter of another action.
-fn build_rule(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: MaskRuleKeys) -> Read<MaskRule> {
+fn build_rule(reader: &mut ConfigReader<'_>, whole: &ConfigField<'_>, keys: MaskRuleKeys) -> ReadResult<MaskRule> {
     let kind = keys.action.value?;
     let mut parameter = |mut key: KeyValue<Option<MaskAction>>, needed_by: ActionKind, word: &str| {
         key.refuse_unless(
@@ -196,14 +196,14 @@ pub(crate) fn event_path_value() -> ValueType<EventPath> {
 fn replacement_value() -> ValueType<MaskValue> {
     let takes = vec![
         text().takes,
-        Takes::Number(f64::MIN..=f64::MAX),
-        Takes::Boolean,
-        Takes::Null,
+        AcceptedValue::Number(f64::MIN..=f64::MAX),
+        AcceptedValue::Boolean,
+        AcceptedValue::Null,
     ];
-    ValueType::new(Takes::Either(takes), read_value)
+    ValueType::new(AcceptedValue::Either(takes), read_value)
 }
 
-fn read_value(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<MaskValue> {
+fn read_value(reader: &mut ConfigReader<'_>, field: &ConfigField<'_>) -> ReadResult<MaskValue> {
     let number = match &field.node.value {
         NodeValue::Text(_) => return Ok(MaskValue::Text(reader.read_text(field)?.value)),
         NodeValue::Bool(_) => return reader.read_boolean(field).map(MaskValue::Boolean),

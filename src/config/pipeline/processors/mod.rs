@@ -8,35 +8,37 @@ pub(super) mod order;
 mod outbox;
 mod validate;
 
-use crate::config::key::{Choice, Key, KeyValue, TypeKey, ValueType, list, non_empty_text};
-use crate::config::reader::{FileField, FileReader, Read};
+use crate::config::key::{ConfigKey, KeyValue, TypeChoice, TypeKey, ValueType, list, non_empty_text};
+use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
 use crate::config::syntax::pattern::OutboxPattern;
-use order::Inspector;
+use order::InspectingProcessor;
 
-pub use filter::{Comparison, Condition, Demand, Filter, KeptTables, Literal, Test};
+pub use filter::{Comparison, FieldTest, FilterCondition, FilterConfig, FilterLiteral, KeptTables, MatchMode};
 pub use library::{TableLayout, find_column, is_same_column};
-pub use mask::{Mask, MaskAction, MaskRule, MaskValue, OnMismatch};
+pub use mask::{MaskAction, MaskConfig, MaskRule, MaskValue, OnMismatch};
 pub use outbox::{
-    Columns, EventIdField, HeaderNames, HeadersAs, Idempotency, IdempotencyKey, JsonAs, KeyAs, LeftOut, OnMissing,
-    OnNull, OnUpdate, Outbox, PayloadAs, RetryColumns, TimestampColumn, TopicRule,
+    EventIdField, HeaderEncoding, HeaderNames, IdempotencyConfig, IdempotencyKey, JsonFieldEncoding, KeyEncoding,
+    OmittedMembers, OnMissing, OnNull, OnUpdate, OutboxColumns, OutboxConfig, PayloadEncoding, RetryColumns,
+    TimestampColumn, TopicRule,
 };
 pub(in crate::config) use validate::load_schema_folder;
 pub use validate::{
-    OnFault, OnMissingSchema, Requirement, SchemaRegistry, SchemaStorage, Schemas, Sequence, Unique, Validate,
+    OnFault, OnMissingSchema, PayloadRequirement, SchemaRegistry, SchemaStorage, SchemasConfig, SequenceConfig,
+    UniqueConfig, ValidateConfig,
 };
 
 /// A step between source and sink that turns events into records, or filters, masks or validates them.
 #[derive(Debug, Clone)]
-pub enum Processor {
-    Outbox(Box<Outbox>),
-    Filter(Box<Filter>),
-    Mask(Box<Mask>),
-    Validate(Box<Validate>),
+pub enum ProcessorConfig {
+    Outbox(Box<OutboxConfig>),
+    Filter(Box<FilterConfig>),
+    Mask(Box<MaskConfig>),
+    Validate(Box<ValidateConfig>),
 }
 
-impl Processor {
+impl ProcessorConfig {
     /// Returns the settings of an outbox processor, or `None` for any other processor type.
-    pub fn as_outbox(&self) -> Option<&Outbox> {
+    pub fn as_outbox(&self) -> Option<&OutboxConfig> {
         match self {
             Self::Outbox(outbox) => Some(outbox),
             Self::Filter(_) | Self::Mask(_) | Self::Validate(_) => None,
@@ -44,26 +46,26 @@ impl Processor {
     }
 }
 
-pub(super) fn processors_value() -> ValueType<Vec<Processor>> {
+pub(super) fn processors_value() -> ValueType<Vec<ProcessorConfig>> {
     let types = TypeKey {
         what: "processor type",
         meaning: "`outbox` turns outbox events into records. `filter` drops events. `mask` hides sensitive values. \
                   `validate` checks events.",
         choices: vec![
-            Choice::new(
+            TypeChoice::new(
                 &["outbox"],
-                outbox::outbox_section().map(Box::new).map(Processor::Outbox),
+                outbox::outbox_section().map(Box::new).map(ProcessorConfig::Outbox),
             ),
-            Choice::new(
+            TypeChoice::new(
                 &["filter"],
-                filter::filter_section().map(Box::new).map(Processor::Filter),
+                filter::filter_section().map(Box::new).map(ProcessorConfig::Filter),
             ),
-            Choice::new(&["mask"], mask::mask_section().map(Box::new).map(Processor::Mask)),
-            Choice::new(
+            TypeChoice::new(&["mask"], mask::mask_section().map(Box::new).map(ProcessorConfig::Mask)),
+            TypeChoice::new(
                 &["validate"],
                 validate::validate_processor_section()
                     .map(Box::new)
-                    .map(Processor::Validate),
+                    .map(ProcessorConfig::Validate),
             ),
         ],
         unsupported: &["javascript", "flatten"],
@@ -73,14 +75,14 @@ pub(super) fn processors_value() -> ValueType<Vec<Processor>> {
 }
 
 /// The key `id` of a processor.
-pub(super) fn processor_id_key(default: &str) -> Key<String> {
+pub(super) fn processor_id_key(default: &str) -> ConfigKey<String> {
     non_empty_text()
         .default(default)
         .meaning("The processor's name in metrics. Two processors must not set the same id.")
 }
 
 /// Rejects an id that another processor also sets. Processors with the default id share that id in metrics.
-pub(super) fn check_processor_id_unique(reader: &mut FileReader<'_>, id: &mut KeyValue<String>) {
+pub(super) fn check_processor_id_unique(reader: &mut ConfigReader<'_>, id: &mut KeyValue<String>) {
     if let (Ok(name), true) = (&id.value, id.is_set()) {
         let is_new = reader.facts.processor_ids.insert(name.clone());
         id.refuse_unless(
@@ -94,18 +96,18 @@ pub(super) fn check_processor_id_unique(reader: &mut FileReader<'_>, id: &mut Ke
 /// Notes outbox processors that no event can reach, and records which outbox processors precede each `mask` and
 /// `validate` processor.
 fn record_processor_order(
-    reader: &mut FileReader<'_>,
-    field: &FileField<'_>,
-    processors: Vec<Processor>,
-) -> Read<Vec<Processor>> {
+    reader: &mut ConfigReader<'_>,
+    field: &ConfigField<'_>,
+    processors: Vec<ProcessorConfig>,
+) -> ReadResult<Vec<ProcessorConfig>> {
     let mut takes_all: Option<usize> = None;
     let mut outboxes: Vec<(usize, Vec<OutboxPattern>)> = Vec::new();
     for (index, (item, processor)) in reader.read_list(field)?.into_iter().zip(&processors).enumerate() {
         let (kind, tables) = match processor {
-            Processor::Mask(mask) => ("mask", &mask.tables),
-            Processor::Validate(validate) => ("validate", &validate.tables),
-            Processor::Filter(_) => continue,
-            Processor::Outbox(outbox) => {
+            ProcessorConfig::Mask(mask) => ("mask", &mask.tables),
+            ProcessorConfig::Validate(validate) => ("validate", &validate.tables),
+            ProcessorConfig::Filter(_) => continue,
+            ProcessorConfig::Outbox(outbox) => {
                 if let Some(earlier) = takes_all {
                     reader.add_warning(
                         &item,
@@ -121,7 +123,7 @@ fn record_processor_order(
                 continue;
             }
         };
-        reader.facts.inspectors.push(Inspector {
+        reader.facts.inspectors.push(InspectingProcessor {
             at: item.at,
             kind,
             tables: tables.clone(),

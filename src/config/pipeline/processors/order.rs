@@ -1,11 +1,11 @@
 //! Checks the order of processors. An outbox processor consumes its events, so later processors never see them.
 
 use crate::config::pipeline::SourceConfig;
-use crate::config::reader::{FileReader, KeyLocation};
+use crate::config::reader::{ConfigReader, KeyLocation};
 use crate::config::syntax::pattern::OutboxPattern;
 
 /// A `mask` or `validate` processor, which must see outbox events before an outbox processor consumes them.
-pub(in crate::config) struct Inspector {
+pub(in crate::config) struct InspectingProcessor {
     pub(in crate::config) at: KeyLocation,
     /// The processor's `type` in the pipeline file.
     pub(in crate::config) kind: &'static str,
@@ -15,7 +15,7 @@ pub(in crate::config) struct Inspector {
 }
 
 /// An outbox pattern that the source selects.
-struct Selected {
+struct SelectedOutbox {
     pattern: OutboxPattern,
     /// Whether the pattern selects message prefixes. If not, it selects tables.
     is_prefix: bool,
@@ -24,16 +24,16 @@ struct Selected {
 /// Rejects a `mask` or `validate` processor if earlier outbox processors consume all outboxes that it applies to. Adds
 /// a note if they consume only some.
 pub(in crate::config) fn check_processor_order(
-    reader: &mut FileReader<'_>,
+    reader: &mut ConfigReader<'_>,
     source: &SourceConfig,
-    inspectors: &[Inspector],
+    inspectors: &[InspectingProcessor],
 ) {
     let outboxes = selected_outboxes(source);
     for inspector in inspectors {
-        let is_for = |outbox: &&Selected| {
+        let is_for = |outbox: &&SelectedOutbox| {
             inspector.tables.is_empty() || inspector.tables.iter().any(|pattern| patterns_overlap(pattern, outbox))
         };
-        let wanted: Vec<&Selected> = outboxes.iter().filter(is_for).collect();
+        let wanted: Vec<&SelectedOutbox> = outboxes.iter().filter(is_for).collect();
         let taken = wanted.iter().filter_map(|outbox| {
             let earlier = inspector
                 .earlier
@@ -60,7 +60,7 @@ pub(in crate::config) fn check_processor_order(
 
 /// Adds a note for each processor's `tables` pattern that certainly matches no outbox of the source.
 pub(in crate::config) fn warn_of_unmatched_patterns(
-    reader: &mut FileReader<'_>,
+    reader: &mut ConfigReader<'_>,
     source: &SourceConfig,
     named: &[(KeyLocation, OutboxPattern)],
 ) {
@@ -70,7 +70,8 @@ pub(in crate::config) fn warn_of_unmatched_patterns(
         .map(|outbox| format!("`{}`", outbox.pattern.as_str()))
         .collect();
     for (field, pattern) in named {
-        let is_other = |outbox: &Selected| can_decide_overlap(pattern, outbox) && !patterns_overlap(pattern, outbox);
+        let is_other =
+            |outbox: &SelectedOutbox| can_decide_overlap(pattern, outbox) && !patterns_overlap(pattern, outbox);
         if !outboxes.is_empty() && outboxes.iter().all(is_other) {
             let message = format!(
                 "matches no outbox of the source, which has {}: events that no processor takes are unroutable",
@@ -83,7 +84,7 @@ pub(in crate::config) fn warn_of_unmatched_patterns(
 
 /// Whether the result of [`patterns_overlap`] is certain. It is certain for two plain names, and for a name and a wildcard
 /// pattern that both have or both lack a schema.
-fn can_decide_overlap(pattern: &OutboxPattern, outbox: &Selected) -> bool {
+fn can_decide_overlap(pattern: &OutboxPattern, outbox: &SelectedOutbox) -> bool {
     let has_dot = |pattern: &OutboxPattern| pattern.as_str().contains('.');
     match (pattern.is_literal(), outbox.pattern.is_literal()) {
         (true, true) => true,
@@ -92,11 +93,11 @@ fn can_decide_overlap(pattern: &OutboxPattern, outbox: &Selected) -> bool {
     }
 }
 
-fn selected_outboxes(source: &SourceConfig) -> Vec<Selected> {
+fn selected_outboxes(source: &SourceConfig) -> Vec<SelectedOutbox> {
     let pattern = |text: &str, is_prefix| {
         // Every prefix pattern and every table pattern is also a valid outbox pattern.
         let pattern = OutboxPattern::parse(text).ok()?;
-        Some(Selected { pattern, is_prefix })
+        Some(SelectedOutbox { pattern, is_prefix })
     };
     let (prefixes, tables) = match source {
         SourceConfig::Postgres(postgres) => (&postgres.outbox.prefixes[..], &postgres.outbox.tables),
@@ -109,13 +110,13 @@ fn selected_outboxes(source: &SourceConfig) -> Vec<Selected> {
 }
 
 /// Estimates whether two patterns select a common outbox, by testing whether either pattern matches the other's text.
-fn patterns_overlap(pattern: &OutboxPattern, outbox: &Selected) -> bool {
+fn patterns_overlap(pattern: &OutboxPattern, outbox: &SelectedOutbox) -> bool {
     matches_outbox_name(pattern, outbox.pattern.as_str(), outbox.is_prefix)
         || matches_outbox_name(&outbox.pattern, pattern.as_str(), outbox.is_prefix)
 }
 
 /// Whether an outbox processor with these `tables` consumes every event that the source's outbox pattern selects.
-fn covers_whole_outbox(tables: &[OutboxPattern], outbox: &Selected) -> bool {
+fn covers_whole_outbox(tables: &[OutboxPattern], outbox: &SelectedOutbox) -> bool {
     let covers = |pattern: &OutboxPattern| {
         // A `?` would match the character `*` in the other pattern, but not all the names that the `*` stands for.
         let can_tell = outbox.pattern.is_literal() || !pattern.as_str().contains('?');

@@ -7,14 +7,14 @@ use reqwest::Url;
 use super::mask::event_path_value;
 use super::{check_processor_id_unique, processor_id_key};
 use crate::config::key::{
-    Key, Section, ValueType, integer, keys, keyword_enum, list, mapping, non_empty_text, patterns,
+    ConfigKey, Section, ValueType, integer, keys, keyword_enum, list, mapping, non_empty_text, patterns,
 };
 use crate::config::payload_schemas::PayloadSchemas;
 use crate::config::pipeline::http_client::{USE_AUTH, base_url_value, http_auth_key};
 use crate::config::pipeline::template::template_value;
 use crate::config::pipeline::tls::tls_key;
-use crate::config::pipeline::{HttpAuth, Ssl};
-use crate::config::reader::{FileField, FileReader, Read};
+use crate::config::pipeline::{HttpAuth, TlsSettings};
+use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
 use crate::config::shown::quote_or_redact;
 use crate::config::syntax::path::EventPath;
 use crate::config::syntax::pattern::{OutboxPattern, PrefixPattern};
@@ -23,27 +23,27 @@ use crate::config::syntax::template::Template;
 
 /// A processor that lets an event continue only if the event meets the configured rules.
 #[derive(Debug, Clone)]
-pub struct Validate {
+pub struct ValidateConfig {
     /// The processor's name in metrics. The default is `validate`.
     pub id: String,
     /// The outboxes and ordinary tables whose events are validated; empty means all. Other events pass unchecked.
     pub tables: Vec<OutboxPattern>,
     /// The JSON Schemas that payloads must match. `None` disables schema validation.
-    pub schemas: Option<Schemas>,
+    pub schemas: Option<SchemasConfig>,
     /// The path of the field that holds the event's type, as a list of names. Never empty.
     pub event_type: Vec<String>,
     /// The path of the field that holds the event's payload, as a list of names. Never empty.
     pub payload: Vec<String>,
-    pub require: Vec<Requirement>,
-    pub sequence: Option<Sequence>,
-    pub unique: Option<Unique>,
+    pub require: Vec<PayloadRequirement>,
+    pub sequence: Option<SequenceConfig>,
+    pub unique: Option<UniqueConfig>,
     /// The paths of fields that must be present and non-null in the event itself.
     pub require_fields: Vec<Vec<String>>,
 }
 
 /// The JSON Schemas for payloads, and the rules for choosing the schema of an event.
 #[derive(Debug, Clone)]
-pub struct Schemas {
+pub struct SchemasConfig {
     pub place: SchemaStorage,
     /// The path of the field that holds the schema version. If the field is not configured, missing or null,
     /// `default_version` applies.
@@ -104,14 +104,14 @@ keys! {
         on_missing_schema: OnMissingSchema =
             keyword_enum([("reject", OnMissingSchema::Reject), ("allow", OnMissingSchema::Allow)]).default("reject"),
         /// Values that payloads must contain.
-        require: Vec<Requirement> =
+        require: Vec<PayloadRequirement> =
             list("list of requirements", mapping(RequirementKeys::section().build())).not_empty(ITEMS).or_empty(),
         /// Members or columns of the event itself, outside the payload, that must exist and must not be null.
         require_fields: Vec<Vec<String>> = field_paths_value().or_empty(),
         /// Checks that [sequence numbers](#sequence-numbers) increase by one within each aggregate.
-        sequence: Option<Sequence> = mapping(SequenceKeys::section().build()).optional(),
+        sequence: Option<SequenceConfig> = mapping(SequenceKeys::section().build()).optional(),
         /// Checks that events with the same idempotency key have [the same payload](#unique-idempotency-keys).
-        unique: Option<Unique> = mapping(UniqueKeys::section().build()).optional(),
+        unique: Option<UniqueConfig> = mapping(UniqueKeys::section().build()).optional(),
     }
 }
 
@@ -134,14 +134,14 @@ keys! {
         /// The subject of an event's schema, such as `${event_type}-value`.
         subject: Option<Template> = template_value().optional().documented_default("the event type"),
         auth: Option<HttpAuth> = http_auth_key(),
-        tls: Ssl = tls_key(),
+        tls: TlsSettings = tls_key(),
     }
 }
 
 keys! {
     /// A rule that requires certain values in the payloads of certain event types.
     #[derive(Debug, Clone)]
-    pub struct Requirement from RequirementKeys {
+    pub struct PayloadRequirement from RequirementKeys {
         /// The event types that the requirement applies to.
         event_types: Option<Vec<PrefixPattern>> = patterns(PrefixPattern::parse)
             .not_empty("at least one pattern")
@@ -157,7 +157,7 @@ keys! {
 keys! {
     /// A rule that the sequence number must increase by one from event to event within each aggregate.
     #[derive(Debug, Clone, PartialEq, Eq)]
-    pub struct Sequence from SequenceKeys {
+    pub struct SequenceConfig from SequenceKeys {
         /// The field with the event's sequence number.
         field: Vec<String> = field_path_value().expecting("the name of the field with the sequence number").required(),
         /// The fields that identify an aggregate. Each aggregate has its own sequence.
@@ -176,7 +176,7 @@ keys! {
 keys! {
     /// Events with the same idempotency key must have the same payload.
     #[derive(Debug, Clone, PartialEq, Eq)]
-    pub struct Unique from UniqueKeys {
+    pub struct UniqueConfig from UniqueKeys {
         /// The fields that make up the idempotency key.
         key: Vec<Vec<String>> = field_paths_value().expecting("a list of the fields that make up the idempotency key").required(),
         /// tailpost takes this action when a known idempotency key arrives with a different payload.
@@ -190,14 +190,14 @@ keys! {
 const FOLDER_VERSION: &str = "1.0.0";
 const ITEMS: &str = "at least one item";
 
-pub(crate) fn validate_processor_section() -> Section<Validate> {
+pub(crate) fn validate_processor_section() -> Section<ValidateConfig> {
     ValidateKeys::section()
         .check(check_key_combinations)
         .then(build_validate_processor)
 }
 
 /// Rejects keys that have no effect without another key.
-fn check_key_combinations(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut ValidateKeys) {
+fn check_key_combinations(reader: &mut ConfigReader<'_>, _: &ConfigField<'_>, keys: &mut ValidateKeys) {
     let needs = |other: &str| format!("has no effect without {other}");
     check_processor_id_unique(reader, &mut keys.id);
     if let (Ok(Some(SchemaStorage::Registry(_))), Ok(Some(version)), Some(at)) = (
@@ -223,7 +223,11 @@ fn check_key_combinations(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: 
         .refuse_unless(has_schemas, reader, &needs("`schemas`"));
 }
 
-fn build_validate_processor(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: ValidateKeys) -> Read<Validate> {
+fn build_validate_processor(
+    reader: &mut ConfigReader<'_>,
+    whole: &ConfigField<'_>,
+    keys: ValidateKeys,
+) -> ReadResult<ValidateConfig> {
     let checks_payload = keys.schemas.is_set() || keys.require.is_set() || keys.unique.is_set();
     if !checks_payload && !keys.require_fields.is_set() && !keys.sequence.is_set() {
         let message = "the processor has no rule and would accept every event: expected `schemas`, `require`, \
@@ -232,7 +236,7 @@ fn build_validate_processor(reader: &mut FileReader<'_>, whole: &FileField<'_>, 
     }
     let (version, default_version) = (keys.version.value?, keys.default_version.value?);
     let on_missing = keys.on_missing_schema.value?;
-    let schemas = keys.schemas.value?.map(|place| Schemas {
+    let schemas = keys.schemas.value?.map(|place| SchemasConfig {
         default_version: default_version.unwrap_or_else(|| match place {
             SchemaStorage::Registry(_) => SchemaVersion::Latest.to_string(),
             SchemaStorage::Folder(_) => FOLDER_VERSION.to_owned(),
@@ -241,7 +245,7 @@ fn build_validate_processor(reader: &mut FileReader<'_>, whole: &FileField<'_>, 
         version,
         on_missing,
     });
-    Ok(Validate {
+    Ok(ValidateConfig {
         id: keys.id.value?,
         tables: keys.tables.value?,
         schemas,
@@ -256,10 +260,10 @@ fn build_validate_processor(reader: &mut FileReader<'_>, whole: &FileField<'_>, 
 
 /// `schemas` must have exactly one of `folder` and `registry`.
 fn choose_schema_storage(
-    reader: &mut FileReader<'_>,
-    whole: &FileField<'_>,
+    reader: &mut ConfigReader<'_>,
+    whole: &ConfigField<'_>,
     keys: SchemaStorageKeys,
-) -> Read<SchemaStorage> {
+) -> ReadResult<SchemaStorage> {
     if let Some(at) = keys.registry.location().filter(|_| keys.folder.is_set()) {
         return Err(reader.refuse_value(at, "clashes with `folder`: set only one of `folder` and `registry`"));
     }
@@ -275,10 +279,10 @@ fn choose_schema_storage(
 
 /// Loads and compiles the schemas in a folder. Each invalid file is reported as a violation.
 pub(in crate::config) fn load_schema_folder(
-    reader: &mut FileReader<'_>,
-    field: &FileField<'_>,
+    reader: &mut ConfigReader<'_>,
+    field: &ConfigField<'_>,
     folder: String,
-) -> Read<PayloadSchemas> {
+) -> ReadResult<PayloadSchemas> {
     let folder = reader.folder.join(folder);
     reader.environment.track_input_path(&folder);
     PayloadSchemas::read(&folder).map_err(|faults| {
@@ -291,7 +295,7 @@ pub(in crate::config) fn load_schema_folder(
 }
 
 /// The action for an event that breaks the rule `sequence` or `unique`.
-fn fault_action_key() -> Key<OnFault> {
+fn fault_action_key() -> ConfigKey<OnFault> {
     let action = keyword_enum([
         ("ignore", OnFault::Ignore),
         ("warn", OnFault::Warn),
@@ -308,7 +312,7 @@ fn fault_action_key() -> Key<OnFault> {
 }
 
 /// The number of aggregates or keys that a `sequence` or `unique` rule remembers.
-fn capacity_key() -> Key<usize> {
+fn capacity_key() -> ConfigKey<usize> {
     integer(1..=10_000_000).default(100_000)
 }
 

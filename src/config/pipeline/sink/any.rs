@@ -1,18 +1,19 @@
 //! The settings of a sink of any type, and the facts that all types have.
 
 use crate::config::pipeline::{
-    Envelope, File, Http, Kafka, Ordering, QueueConfig, QueueTarget, RedisConfig, SinkPayload, Stdout,
+    Envelope, FileSinkConfig, HttpSinkConfig, KafkaConfig, OrderingConfig, QueueConfig, QueueTarget, RedisConfig,
+    SinkPayload, StdoutSinkConfig,
 };
 use crate::config::syntax::template::Template;
 
 /// One configured target that records are sent to.
 #[derive(Debug, Clone)]
 pub enum SinkConfig {
-    Kafka(Kafka),
-    Http(Box<Http>),
+    Kafka(KafkaConfig),
+    Http(Box<HttpSinkConfig>),
     Queue(Box<QueueConfig>),
-    File(File),
-    Stdout(Stdout),
+    File(FileSinkConfig),
+    Stdout(StdoutSinkConfig),
 }
 
 impl SinkConfig {
@@ -27,7 +28,7 @@ impl SinkConfig {
         }
     }
 
-    pub fn as_kafka(&self) -> Option<&Kafka> {
+    pub fn as_kafka(&self) -> Option<&KafkaConfig> {
         match self {
             Self::Kafka(kafka) => Some(kafka),
             Self::Http(_) | Self::Queue(_) | Self::File(_) | Self::Stdout(_) => None,
@@ -73,12 +74,12 @@ impl SinkConfig {
             Self::Kafka(kafka) => kafka.topic.as_ref(),
             Self::Http(_) => None,
             Self::Queue(queue) => queue.topic.as_ref(),
-            Self::File(File { lines, .. }) | Self::Stdout(lines) => Some(&lines.topic),
+            Self::File(FileSinkConfig { lines, .. }) | Self::Stdout(lines) => Some(&lines.topic),
         }
     }
 
     /// Which events the delivery engine keeps in order; `None` if the sink does not use the engine.
-    pub fn ordering(&self) -> Option<&Ordering> {
+    pub fn ordering(&self) -> Option<&OrderingConfig> {
         match self {
             Self::Http(http) => Some(&http.ordering),
             Self::Queue(queue) if !self.is_exactly_once() => Some(&queue.sending.ordering),
@@ -91,7 +92,7 @@ impl SinkConfig {
             Self::Kafka(kafka) => &kafka.payload,
             Self::Http(http) => &http.payload,
             Self::Queue(queue) => &queue.payload,
-            Self::File(File { lines, .. }) | Self::Stdout(lines) => &lines.payload,
+            Self::File(FileSinkConfig { lines, .. }) | Self::Stdout(lines) => &lines.payload,
         }
     }
 

@@ -5,11 +5,11 @@ use std::time::Duration;
 use reqwest::Url;
 
 use super::queue::{self, RequestSizes};
-use crate::config::key::{Key, Section, ValueType, constant_section, keys, size, text_format, validated_text};
+use crate::config::key::{ConfigKey, Section, ValueType, constant_section, keys, size, text_format, validated_text};
 use crate::config::pipeline::http_client::base_url_value;
 use crate::config::pipeline::login::aws_identity_section;
 use crate::config::pipeline::tls::tls_key;
-use crate::config::pipeline::{AwsIdentity, QueueTarget, SinkConfig, Ssl};
+use crate::config::pipeline::{AwsIdentity, QueueTarget, SinkConfig, TlsSettings};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AwsService {
@@ -34,7 +34,7 @@ keys! {
         endpoint: Option<Url> = base_url_value("an http or https URL", "the URL contains credentials: remove them")
             .optional()
             .documented_default("`AWS_ENDPOINT_URL`, or the region's endpoint"),
-        tls: Ssl = tls_key().meaning("Certificate files in PEM format, used for an `https` endpoint."),
+        tls: TlsSettings = tls_key().meaning("Certificate files in PEM format, used for an `https` endpoint."),
         connect_timeout: Duration = super::sending::connect_timeout_key(),
         /// The size limit for a message with its attributes, and for a batch. A larger event is
         /// [`rejected`](pipeline-file.md#specerrors).
@@ -70,7 +70,7 @@ pub(super) fn sqs_section() -> Section<SinkConfig> {
 }
 
 pub(super) fn sns_section() -> Section<SinkConfig> {
-    let account: Key<String> = account_id_value()
+    let account: ConfigKey<String> = account_id_value()
         .required()
         .named("account")
         .meaning("The account that owns the topics.");

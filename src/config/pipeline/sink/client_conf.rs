@@ -8,10 +8,10 @@ use secrecy::{ExposeSecret, SecretString};
 use crate::config::document::NodeValue;
 use crate::config::error::FileProblem;
 use crate::config::key::{
-    SectionPart, Takes, ValueType, describe_free_form_mapping, integer, scalar, secret, text_format,
+    AcceptedValue, SectionPart, ValueType, describe_free_form_mapping, integer, scalar, secret, text_format,
 };
 use crate::config::pipeline::facts::TRANSACTION_TIMEOUT_MS;
-use crate::config::reader::{FileField, FileReader, Read};
+use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
 
 const IDEMPOTENCE: &str = "the sink's own idempotent producer";
 const RETRIES: &str = "the sink's own retries, which continue until the pipeline stops";
@@ -92,8 +92,8 @@ pub(super) fn client_conf_value() -> ValueType<Vec<(String, SecretString)>> {
 }
 
 fn transaction_timeout_value() -> ValueType<String> {
-    let takes = Takes::Either(vec![
-        Takes::Integer(TRANSACTION_TIMEOUT_RANGE),
+    let takes = AcceptedValue::Either(vec![
+        AcceptedValue::Integer(TRANSACTION_TIMEOUT_RANGE),
         text_format("text", "^[0-9]+$"),
     ]);
     ValueType::new(takes, |reader, field| {
@@ -104,7 +104,7 @@ fn transaction_timeout_value() -> ValueType<String> {
     })
 }
 
-fn read_properties(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Vec<(String, SecretString)>> {
+fn read_properties(reader: &mut ConfigReader<'_>, field: &ConfigField<'_>) -> ReadResult<Vec<(String, SecretString)>> {
     let mut mapping = reader.read_mapping(field)?;
     let mut mechanism_field = None;
     let properties: Vec<_> = mapping
@@ -136,7 +136,7 @@ fn read_properties(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<V
 }
 
 /// Returns the message for a SASL mechanism that `client_conf` cannot set up.
-fn sasl_mechanism_error(properties: &[Read<(String, SecretString)>]) -> Option<&'static str> {
+fn sasl_mechanism_error(properties: &[ReadResult<(String, SecretString)>]) -> Option<&'static str> {
     let value = |wanted: &str| {
         let (_, value) = properties.iter().flatten().find(|(name, _)| name == wanted)?;
         Some(value.expose_secret().to_ascii_uppercase())
@@ -158,7 +158,7 @@ fn sasl_mechanism_error(properties: &[Read<(String, SecretString)>]) -> Option<&
 
 /// Reads a librdkafka property's value as a string. A decimal number must be quoted, because parsing could change its
 /// digits.
-fn read_property(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<String> {
+fn read_property(reader: &mut ConfigReader<'_>, field: &ConfigField<'_>) -> ReadResult<String> {
     match &field.node.value {
         NodeValue::Integer(number) => Ok(number.to_string()),
         NodeValue::Bool(flag) => Ok(flag.to_string()),
@@ -171,7 +171,7 @@ fn read_property(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<Str
 }
 
 /// Reads an integer, which may be quoted, as is common for librdkafka properties.
-fn read_count(reader: &mut FileReader<'_>, field: &FileField<'_>, range: RangeInclusive<i64>) -> Read<i64> {
+fn read_count(reader: &mut ConfigReader<'_>, field: &ConfigField<'_>, range: RangeInclusive<i64>) -> ReadResult<i64> {
     let quoted = match &field.node.value {
         NodeValue::Text(text) => text.parse::<i64>().ok(),
         _ => None,

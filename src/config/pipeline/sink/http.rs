@@ -10,21 +10,21 @@ use serde_json::{Value, json};
 use crate::config::document::NodeValue;
 use crate::config::error::FileProblem;
 use crate::config::key::{
-    Key, Section, StandIn, ValueType, integer, keys, keyword_enum, list, mapping, parsed_text, secret, size,
+    ConfigKey, Section, StandIn, ValueType, integer, keys, keyword_enum, list, mapping, parsed_text, secret, size,
     text_format,
 };
 use crate::config::pipeline::http_client::{USE_AUTH, headers_value, http_auth_key};
 use crate::config::pipeline::template::{explain_field_is_no_variable, template_with_metadata_value};
 use crate::config::pipeline::tls::tls_key;
-use crate::config::pipeline::{Envelope, HttpAuth, Ordering, Retry, SinkConfig, SinkPayload, Ssl};
-use crate::config::reader::{FileField, FileReader, Read};
+use crate::config::pipeline::{Envelope, HttpAuth, OrderingConfig, RetryConfig, SinkConfig, SinkPayload, TlsSettings};
+use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
 use crate::config::shown::describe_value;
-use crate::config::syntax::template::{Part, Template};
+use crate::config::syntax::template::{Template, TemplatePart};
 
 keys! {
     /// A sink of type `http`, which sends one request per event or per batch of events.
     #[derive(Debug, Clone)]
-    pub struct Http from HttpKeys {
+    pub struct HttpSinkConfig from HttpKeys {
         id: String = super::sink_id_key(),
         /// The `http` or `https` URL that each event is sent to. Event fields may appear only after the host, and their
         /// values are percent-encoded.
@@ -34,16 +34,16 @@ keys! {
         envelope: Envelope = super::envelope_key(),
         payload: SinkPayload = super::payload_section(),
         /// The HTTP method of each request.
-        method: Method =
-            keyword_enum([("POST", Method::Post), ("PUT", Method::Put), ("PATCH", Method::Patch)]).default("POST"),
+        method: HttpMethod =
+            keyword_enum([("POST", HttpMethod::Post), ("PUT", HttpMethod::Put), ("PATCH", HttpMethod::Patch)]).default("POST"),
         /// Headers to send with each request. They replace an event's headers of the same name.
         headers: Vec<(String, SecretString)> = headers_value().or_empty(),
         auth: Option<HttpAuth> = http_auth_key(),
         // The TLS settings: how to verify the server, and the client certificate.
-        tls: Ssl = tls_key(),
+        tls: TlsSettings = tls_key(),
         /// With `payload`, the body is the record's value, and the record's headers become request headers. With
         /// `envelope`, the body is a JSON object with `key`, `timestamp_ms`, `headers` and `value`.
-        body: Body = keyword_enum([("payload", Body::Payload), ("envelope", Body::Envelope)]).default("payload"),
+        body: HttpBodyFormat = keyword_enum([("payload", HttpBodyFormat::Payload), ("envelope", HttpBodyFormat::Envelope)]).default("payload"),
         /// Sends [several events](#http) in one request.
         batch: Option<HttpBatch> = mapping(BatchKeys::section().build()).optional(),
         /// The maximum number of concurrent requests. Requests with the same ordering key never run concurrently.
@@ -64,13 +64,13 @@ keys! {
         /// combined with `batch`.
         signature: Vec<SecretString> =
             mapping(SignatureKeys::section().then(|_, _, keys| keys.secrets.value)).or_empty(),
-        ordering: Ordering = super::sending::ordering_section(),
-        retry: Retry = super::sending::retry_key(),
+        ordering: OrderingConfig = super::sending::ordering_section(),
+        retry: RetryConfig = super::sending::retry_key(),
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Method {
+pub enum HttpMethod {
     Post,
     Put,
     Patch,
@@ -78,7 +78,7 @@ pub enum Method {
 
 /// The format of an event in the body of an HTTP request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Body {
+pub enum HttpBodyFormat {
     /// The body is the record's value, unchanged. The record's headers become request headers.
     Payload,
     /// The body is a JSON object with the record's key, headers and value.
@@ -86,7 +86,7 @@ pub enum Body {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum BatchForm {
+pub enum BatchFormat {
     /// The request body is a JSON array of events.
     Array,
     /// The request body has one JSON value per line.
@@ -122,8 +122,8 @@ keys! {
         /// The maximum total size of the values in one request. A larger event is sent alone.
         max_bytes: u64 = size(1..=1 << 30).default("1MiB"),
         /// The format of the body: `array` is a JSON array, and `ndjson` has one JSON value per line.
-        form: BatchForm =
-            keyword_enum([("array", BatchForm::Array), ("ndjson", BatchForm::Lines)]).default("array").named("as"),
+        form: BatchFormat =
+            keyword_enum([("array", BatchFormat::Array), ("ndjson", BatchFormat::Lines)]).default("array").named("as"),
     }
 }
 
@@ -146,7 +146,7 @@ pub(super) fn http_section() -> Section<SinkConfig> {
         .map(|http| SinkConfig::Http(Box::new(http)))
 }
 
-fn refuse_signature_with_batch(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut HttpKeys) {
+fn refuse_signature_with_batch(reader: &mut ConfigReader<'_>, _: &ConfigField<'_>, keys: &mut HttpKeys) {
     if let (Ok(Some(_)), Some(at)) = (&keys.batch.value, keys.signature.location()) {
         let message =
             "clashes with `batch`: a signature covers only one event and its id; remove `signature` or `batch`";
@@ -155,7 +155,7 @@ fn refuse_signature_with_batch(reader: &mut FileReader<'_>, _: &FileField<'_>, k
 }
 
 /// Rejects a status that is in two of the lists `success`, `retry_on` and `halt_on`.
-fn check_status_lists_disjoint(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut HttpKeys) {
+fn check_status_lists_disjoint(reader: &mut ConfigReader<'_>, _: &ConfigField<'_>, keys: &mut HttpKeys) {
     let pairs = [
         ("success", &keys.success, &keys.retry_on),
         ("success", &keys.success, &keys.halt_on),
@@ -181,9 +181,9 @@ const URL: &str = "an http or https URL whose host is the same for all events";
 
 /// Checks the URL template. Event fields may appear only after the host, so that an event can never choose the server
 /// that it is sent to.
-fn check_url(reader: &mut FileReader<'_>, field: &FileField<'_>, template: Template) -> Read<Template> {
+fn check_url(reader: &mut ConfigReader<'_>, field: &ConfigField<'_>, template: Template) -> ReadResult<Template> {
     let beginning = match template.parts().first() {
-        Some(Part::Literal(text)) => text.as_str(),
+        Some(TemplatePart::Literal(text)) => text.as_str(),
         _ => "",
     };
     let authority = beginning
@@ -232,7 +232,7 @@ fn status_set_value() -> ValueType<StatusSet> {
 }
 
 /// A list of statuses whose default is shown as it is written in YAML, without quotes.
-fn status_set_key(default: Value) -> Key<StatusSet> {
+fn status_set_key(default: Value) -> ConfigKey<StatusSet> {
     let shown = format!("`{default}`").replace('"', "").replace(',', ", ");
     status_set_value().default(default).documented_default(shown)
 }

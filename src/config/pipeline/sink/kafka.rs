@@ -5,19 +5,20 @@ use secrecy::{ExposeSecret, SecretString};
 use super::client_conf::client_conf_value;
 use crate::config::error::FileProblem;
 use crate::config::key::{
-    Key, Section, ValueType, boolean, integer, keys, keyword_enum, mapping, parsed_text, text_format, validated_text,
+    ConfigKey, Section, ValueType, boolean, integer, keys, keyword_enum, mapping, parsed_text, text_format,
+    validated_text,
 };
 use crate::config::pipeline::login::{client_memory_section, kafka_login_key};
 use crate::config::pipeline::template::{register_constant_topic, topic_with_metadata_value};
 use crate::config::pipeline::{Envelope, KafkaLogin, SinkConfig, SinkPayload, ignored_deltaforge_key};
-use crate::config::reader::{FileField, FileReader, Read};
+use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
 use crate::config::syntax::template::Template;
-use crate::model::client_memory::ClientMemory;
+use crate::model::client_memory::ClientCache;
 
 keys! {
     /// A sink of type `kafka`.
     #[derive(Debug, Clone)]
-    pub struct Kafka from KafkaKeys {
+    pub struct KafkaConfig from KafkaKeys {
         id: String = super::sink_id_key(),
         /// The Kafka brokers, as a comma-separated list of `host:port`.
         brokers: String = brokers_value().required(),
@@ -46,11 +47,11 @@ keys! {
         /// This key applies when another instance fences this instance twice in a row. `stand_by` waits and retries at
         /// long intervals. `stop` stops the pipeline.
         on_fenced: OnFenced = keyword_enum([("stand_by", OnFenced::StandBy), ("stop", OnFenced::Stop)]).default("stand_by"),
-        memory: ClientMemory = client_memory_section(),
+        memory: ClientCache = client_memory_section(),
     }
 }
 
-impl Kafka {
+impl KafkaConfig {
     /// Whether both sinks have the same brokers, login and client properties.
     pub fn has_same_connection(&self, other: &Self) -> bool {
         fn expose_property((name, value): &(String, SecretString)) -> (&str, &str) {
@@ -105,7 +106,7 @@ pub(super) fn kafka_section() -> Section<SinkConfig> {
 }
 
 /// Rejects `auth` if `client_conf` asks for another login, or for none.
-fn check_login_conflicts(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut KafkaKeys) {
+fn check_login_conflicts(reader: &mut ConfigReader<'_>, _: &ConfigField<'_>, keys: &mut KafkaKeys) {
     let clashes = |(name, value): &&(String, SecretString)| match name.as_str() {
         "security.protocol" => !value.expose_secret().to_ascii_uppercase().starts_with("SASL"),
         name => name.contains("sasl."),
@@ -152,7 +153,7 @@ fn is_broker_address(broker: &str) -> bool {
     host_is_sound && digits && port.parse::<u16>().is_ok_and(|port| port > 0)
 }
 
-fn read_encoding(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<()> {
+fn read_encoding(reader: &mut ConfigReader<'_>, field: &ConfigField<'_>) -> ReadResult<()> {
     let text = reader.read_text(field)?;
     match text.value.as_str() {
         "json" => Ok(()),
@@ -171,7 +172,7 @@ fn read_encoding(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<()>
 }
 
 /// The key `replication_factor`, for topics that tailpost creates.
-pub(in crate::config::pipeline) fn replication_factor_key() -> Key<i32> {
+pub(in crate::config::pipeline) fn replication_factor_key() -> ConfigKey<i32> {
     let factor = integer(-1..=1000).then(|reader, field, factor| match factor {
         0 => Err(reader.report_unexpected(field, "1 or more, or -1 for the broker's default", "0".to_owned())),
         factor => Ok(factor),

@@ -10,7 +10,7 @@ use crate::config::syntax::template::Template;
 keys! {
     /// A sink of type `stdout`, which writes one line of JSON per event to standard output.
     #[derive(Debug, Clone)]
-    pub struct Stdout from LinesKeys {
+    pub struct StdoutSinkConfig from LinesKeys {
         id: String = super::sink_id_key(),
         // The topic template for events that have no topic of their own.
         topic: Template = topic_with_metadata_value().default("events").meaning(super::TOPIC),
@@ -24,10 +24,10 @@ keys! {
     /// A sink of type `file`, which appends one line of JSON per event. The line is synced to disk before the event counts
     /// as published.
     #[derive(Debug, Clone)]
-    pub struct File from FileSinkKeys {
+    pub struct FileSinkConfig from FileSinkKeys {
         /// The file that lines are appended to. tailpost creates it if it is missing.
         path: PathBuf = file_path().expecting("the path of the file to append lines to").required(),
-        lines: Stdout = LinesKeys::section().build(),
+        lines: StdoutSinkConfig = LinesKeys::section().build(),
     }
 }
 

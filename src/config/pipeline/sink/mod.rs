@@ -15,22 +15,22 @@ mod sending;
 use super::facts::SinkFacts;
 use super::required_config_section;
 use super::template::template_with_metadata_value;
-use crate::config::key::{Choice, Key, KeyValue, Section, TypeKey, ValueType, boolean, keys, non_empty_text};
+use crate::config::key::{ConfigKey, KeyValue, Section, TypeChoice, TypeKey, ValueType, boolean, keys, non_empty_text};
 use crate::config::pipeline::Envelope;
-use crate::config::reader::{KeyLocation, Read};
+use crate::config::reader::{KeyLocation, ReadResult};
 use crate::config::syntax::template::Template;
 
 pub use any::SinkConfig;
 pub use aws::{AwsConfig, AwsService};
-pub use http::{BatchForm, Body, Http, HttpBatch, Method, StatusSet};
+pub use http::{BatchFormat, HttpBatch, HttpBodyFormat, HttpMethod, HttpSinkConfig, StatusSet};
 pub(super) use kafka::replication_factor_key;
-pub use kafka::{CreateTopics, Kafka, OnFenced};
-pub use lines::{File, Stdout};
+pub use kafka::{CreateTopics, KafkaConfig, OnFenced};
+pub use lines::{FileSinkConfig, StdoutSinkConfig};
 pub use nats::{NatsConfig, NatsLogin};
-pub use queue::{HostPort, QueueConfig, QueueSending, QueueServers, QueueTarget};
+pub use queue::{HostPort, QueueConfig, QueueSendConfig, QueueServers, QueueTarget};
 pub use rabbitmq::RabbitmqConfig;
 pub use redis::{RedisConfig, RedisEntry, RedisSentinel, RedisTopology, RedisTrim, RedisWait, hash_tag};
-pub use sending::{Ordering, Retry};
+pub use sending::{OrderingConfig, RetryConfig};
 
 /// Where one sink takes its records' values from.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -45,7 +45,7 @@ pub enum SinkPayload {
 }
 
 /// Lists all sink types: the value of `type`, the sink's capabilities, and the keys of its `config`.
-fn sink_types() -> Vec<Choice<SinkReading>> {
+fn sink_types() -> Vec<TypeChoice<ParsedSink>> {
     vec![
         sink_type(&["kafka"], SinkKind::Kafka, kafka::kafka_section()),
         sink_type(&["http"], SinkKind::Http, http::http_section()),
@@ -82,7 +82,7 @@ keys! {
 }
 
 /// The key `id`, which each sink type must declare.
-fn sink_id_key() -> Key<String> {
+fn sink_id_key() -> ConfigKey<String> {
     non_empty_text()
         .or_else(|reader| reader.facts.sink_type.to_owned())
         .documented_default("the sink's `type`")
@@ -90,14 +90,14 @@ fn sink_id_key() -> Key<String> {
 }
 
 /// The key `key`, which each sink type must declare.
-fn key_template_key() -> Key<Option<Template>> {
+fn key_template_key() -> ConfigKey<Option<Template>> {
     template_with_metadata_value()
         .optional()
         .meaning("The key for records that have no key of their own.")
 }
 
 /// The key `envelope`, which each sink type must declare.
-fn envelope_key() -> Key<Envelope> {
+fn envelope_key() -> ConfigKey<Envelope> {
     let meaning = "The format that wraps changes of ordinary tables, and outbox payloads without `raw_payload: true`.";
     super::envelope::envelope_value().default("native").meaning(meaning)
 }
@@ -129,8 +129,8 @@ const TOPIC: &str = "The topic for changes of ordinary tables, and for outbox ev
 
 /// A parsed sink, plus the facts that other sections are checked against. The facts are available even if the sink is
 /// invalid.
-pub(super) struct SinkReading {
-    pub(super) sink: Read<SinkConfig>,
+pub(super) struct ParsedSink {
+    pub(super) sink: ReadResult<SinkConfig>,
     pub(super) kind: SinkKind,
     pub(super) facts: SinkFacts,
     /// The location of the sink's entry in the list.
@@ -138,13 +138,13 @@ pub(super) struct SinkReading {
     pub(super) required: KeyValue<bool>,
 }
 
-impl SinkReading {
+impl ParsedSink {
     pub(super) fn is_required(&self) -> bool {
         self.required.value.unwrap_or(true)
     }
 }
 
-pub(super) fn sink_value() -> ValueType<SinkReading> {
+pub(super) fn sink_value() -> ValueType<ParsedSink> {
     let types = TypeKey {
         what: "sink type",
         meaning: "The kind of target that records are sent to.",
@@ -155,7 +155,7 @@ pub(super) fn sink_value() -> ValueType<SinkReading> {
     types.into_mapping_value()
 }
 
-fn sink_type(words: &'static [&'static str], kind: SinkKind, own_keys: Section<SinkConfig>) -> Choice<SinkReading> {
+fn sink_type(words: &'static [&'static str], kind: SinkKind, own_keys: Section<SinkConfig>) -> TypeChoice<ParsedSink> {
     let own_keys = own_keys.before_reading(move |reader| reader.facts.sink_type = words[0]);
     let entry = required_config_section(SinkKeys::section(own_keys), "a mapping with the sink's keys").then(
         move |reader, entry, keys| {
@@ -163,7 +163,7 @@ fn sink_type(words: &'static [&'static str], kind: SinkKind, own_keys: Section<S
             if kind == SinkKind::Queue {
                 reader.facts.queue_sinks.push((words[0], sink.clone()));
             }
-            Ok(SinkReading {
+            Ok(ParsedSink {
                 sink,
                 kind,
                 facts: std::mem::take(&mut reader.facts.sink),
@@ -172,7 +172,7 @@ fn sink_type(words: &'static [&'static str], kind: SinkKind, own_keys: Section<S
             })
         },
     );
-    let choice = Choice::new(words, entry);
+    let choice = TypeChoice::new(words, entry);
     match kind {
         SinkKind::Queue => choice.refuse_in_deltaforge(
             "tailpost's keys and messages differ from DeltaForge's: change the file to `apiVersion: tailpost/v1`",

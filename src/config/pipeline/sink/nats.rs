@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use secrecy::SecretString;
 
-use super::queue::{self, RequestSizes, UrlForm};
+use super::queue::{self, RequestSizes, ServerUrlSyntax};
 use crate::config::key::{Section, boolean, file_path, integer, keys, secret, text_format, validated_text};
 use crate::config::pipeline::{QueueServers, QueueTarget, SinkConfig};
-use crate::config::reader::{FileField, FileReader, Read};
+use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
 
 #[derive(Debug, Clone)]
 pub enum NatsLogin {
@@ -18,7 +18,7 @@ pub enum NatsLogin {
     CredentialsFile(PathBuf),
 }
 
-const URLS: UrlForm = UrlForm {
+const URLS: ServerUrlSyntax = ServerUrlSyntax {
     plain: ("nats", 4222),
     secure: ("tls", 4222),
     allows_path: str::is_empty,
@@ -90,7 +90,11 @@ pub(super) fn nats_section() -> Section<SinkConfig> {
     queue::queue_sink_section(nats.build().map(QueueTarget::Nats), "subject", SIZES)
 }
 
-fn choose_login(reader: &mut FileReader<'_>, _: &FileField<'_>, mut keys: LoginKeys) -> Read<Option<NatsLogin>> {
+fn choose_login(
+    reader: &mut ConfigReader<'_>,
+    _: &ConfigField<'_>,
+    mut keys: LoginKeys,
+) -> ReadResult<Option<NatsLogin>> {
     let is_first = !keys.token.is_set() && !keys.nkey_seed.is_set();
     keys.nkey_seed.refuse_unless(!keys.token.is_set(), reader, ONE_LOGIN);
     keys.credentials_file.refuse_unless(is_first, reader, ONE_LOGIN);

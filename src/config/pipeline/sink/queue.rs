@@ -8,21 +8,23 @@ use reqwest::Url;
 use secrecy::SecretString;
 
 use super::sending;
-use crate::config::key::{Key, Section, ValueType, integer, keys, non_empty_text, secret, text_format, validated_text};
+use crate::config::key::{
+    ConfigKey, Section, ValueType, integer, keys, non_empty_text, secret, text_format, validated_text,
+};
 use crate::config::pipeline::template::template_with_metadata_value;
 use crate::config::pipeline::tls::tls_key;
 use crate::config::pipeline::{
-    AwsConfig, AwsService, Envelope, NatsConfig, Ordering, RabbitmqConfig, RedisConfig, Retry, SinkConfig, SinkPayload,
-    Ssl,
+    AwsConfig, AwsService, Envelope, NatsConfig, OrderingConfig, RabbitmqConfig, RedisConfig, RetryConfig, SinkConfig,
+    SinkPayload, TlsSettings,
 };
-use crate::config::reader::{FileField, FileReader, Read};
+use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
 use crate::config::syntax::template::Template;
-use crate::model::client_memory::ClientMemory;
+use crate::model::client_memory::ClientCache;
 
 keys! {
     /// A sink of type `nats`, `rabbitmq`, `sqs`, `sns` or `redis`.
     #[derive(Debug, Clone)]
-    pub struct QueueConfig from QueueKeys(target: Section<QueueTarget>, topic: Key<Option<Template>>, sizes: RequestSizes) {
+    pub struct QueueConfig from QueueKeys(target: Section<QueueTarget>, topic: ConfigKey<Option<Template>>, sizes: RequestSizes) {
         id: String = super::sink_id_key(),
         target: QueueTarget = target,
         // The template for events that have no topic of their own. The target calls its topics subjects, routing keys,
@@ -31,7 +33,7 @@ keys! {
         key: Option<Template> = super::key_template_key(),
         envelope: Envelope = super::envelope_key(),
         payload: SinkPayload = super::payload_section(),
-        sending: QueueSending = SendingKeys::section(sizes).build(),
+        sending: QueueSendConfig = SendingKeys::section(sizes).build(),
     }
 }
 
@@ -61,9 +63,9 @@ impl QueueTarget {
 pub struct QueueServers {
     /// The servers to try; never empty.
     pub addresses: Vec<HostPort>,
-    pub memory: ClientMemory,
+    pub memory: ClientCache,
     /// `None` for a connection without TLS.
-    pub tls: Option<Ssl>,
+    pub tls: Option<TlsSettings>,
     pub username: Option<String>,
     pub password: Option<SecretString>,
     /// The URL's path without its first slash, decoded: RabbitMQ's virtual host, or the number of a Redis database.
@@ -98,13 +100,13 @@ impl fmt::Display for HostPort {
 keys! {
     /// How the delivery engine sends to a queue.
     #[derive(Debug, Clone)]
-    pub struct QueueSending from SendingKeys(sizes: RequestSizes) {
+    pub struct QueueSendConfig from SendingKeys(sizes: RequestSizes) {
         /// The maximum number of records that are sent together. tailpost never waits to fill a batch.
         batch_size: usize = integer(1..=sizes.largest_batch).default(sizes.batch),
         /// The maximum number of batches that wait for an answer at the same time.
         concurrency: usize = integer(1..=1000).default(sizes.concurrency),
-        ordering: Ordering = sending::ordering_section(),
-        retry: Retry = sending::retry_key(),
+        ordering: OrderingConfig = sending::ordering_section(),
+        retry: RetryConfig = sending::retry_key(),
     }
 }
 
@@ -135,7 +137,7 @@ pub(super) fn queue_sink_section(
 }
 
 /// Rejects a queue or topic to which no event could be sent.
-fn check_aws_queue_or_topic_name(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut QueueKeys) {
+fn check_aws_queue_or_topic_name(reader: &mut ConfigReader<'_>, _: &ConfigField<'_>, keys: &mut QueueKeys) {
     if let (Ok(QueueTarget::Aws(_)), Ok(Some(topic))) = (&keys.target.value, &keys.topic.value) {
         let is_name = AwsConfig::is_valid_target_name(&topic.render_with_all_fields_as("a"));
         let message = format!(
@@ -147,8 +149,8 @@ fn check_aws_queue_or_topic_name(reader: &mut FileReader<'_>, _: &FileField<'_>,
     }
 }
 
-fn check_keys_that_need_an_order(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: &mut QueueKeys) {
-    if matches!(&keys.sending.value, Ok(sending) if sending.ordering == Ordering::Unordered) {
+fn check_keys_that_need_an_order(reader: &mut ConfigReader<'_>, whole: &ConfigField<'_>, keys: &mut QueueKeys) {
+    if matches!(&keys.sending.value, Ok(sending) if sending.ordering == OrderingConfig::Unordered) {
         for field in ["max_in_flight_per_key", "runs_on_old_server"]
             .into_iter()
             .filter_map(|name| whole.child(name))
@@ -159,7 +161,7 @@ fn check_keys_that_need_an_order(reader: &mut FileReader<'_>, whole: &FileField<
 }
 
 /// Rejects the keys of the delivery engine for a sink that does not use it.
-fn check_exactly_once(reader: &mut FileReader<'_>, whole: &FileField<'_>, _: &mut QueueKeys) {
+fn check_exactly_once(reader: &mut ConfigReader<'_>, whole: &ConfigField<'_>, _: &mut QueueKeys) {
     if !matches!(reader.facts.sink.exactly_once, Ok(true)) {
         return;
     }
@@ -171,7 +173,7 @@ fn check_exactly_once(reader: &mut FileReader<'_>, whole: &FileField<'_>, _: &mu
 }
 
 /// The key `id_prefix`, for targets that drop a message whose id they have seen.
-pub(super) fn id_prefix_key() -> Key<String> {
+pub(super) fn id_prefix_key() -> ConfigKey<String> {
     const EXPECTED: &str = "at most 32 printable ASCII characters, without spaces";
     let is_prefix = |text: &str| text.len() <= 32 && text.bytes().all(|byte| byte.is_ascii_graphic());
     validated_text(text_format("text", "^[!-~]{0,32}$"), EXPECTED, is_prefix)
@@ -183,7 +185,7 @@ pub(super) fn id_prefix_key() -> Key<String> {
 }
 
 /// The key `max_in_flight_per_key`, for targets that can refuse one message and take the next.
-pub(super) fn max_in_flight_per_key(sizes: RequestSizes) -> Key<usize> {
+pub(super) fn max_in_flight_per_key(sizes: RequestSizes) -> ConfigKey<usize> {
     integer(1..=sizes.largest_batch).default(1).meaning(
         "The maximum number of one ordering key's events in a batch. Above 1, [a busy \
          key](../connect/queues.md#a-busy-key) is faster, but an event can overtake an earlier one that the target \
@@ -193,7 +195,7 @@ pub(super) fn max_in_flight_per_key(sizes: RequestSizes) -> Key<usize> {
 
 /// The URLs of one kind of server.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct UrlForm {
+pub(super) struct ServerUrlSyntax {
     /// The scheme without TLS, and its default port.
     pub(super) plain: (&'static str, u16),
     pub(super) secure: (&'static str, u16),
@@ -204,13 +206,13 @@ pub(super) struct UrlForm {
 }
 
 keys! {
-    struct ServerKeys(form: UrlForm) {
+    struct ServerKeys(form: ServerUrlSyntax) {
         url: ServerUrls = server_urls_value(form).required().meaning(form.meaning),
         /// The user name, if `url` has none.
         username: Option<String> = non_empty_text().optional(),
         /// The password, if `url` has none. Take it from the environment or a file.
         password: Option<SecretString> = secret("text").map(SecretString::from).optional(),
-        tls: Ssl = tls_key().meaning("Certificate files in PEM format. Needs a `url` with the scheme for TLS."),
+        tls: TlsSettings = tls_key().meaning("Certificate files in PEM format. Needs a `url` with the scheme for TLS."),
         connect_timeout: Duration = sending::connect_timeout_key(),
     }
 }
@@ -224,7 +226,7 @@ struct ServerUrls {
     path: String,
 }
 
-pub(super) fn servers_section(form: UrlForm) -> Section<QueueServers> {
+pub(super) fn servers_section(form: ServerUrlSyntax) -> Section<QueueServers> {
     ServerKeys::section(form).then(move |reader, _, mut keys| {
         let url = keys.url.value?;
         let twice = "is also given in `url`: remove one of the two";
@@ -244,10 +246,10 @@ pub(super) fn servers_section(form: UrlForm) -> Section<QueueServers> {
     })
 }
 
-fn server_urls_value(form: UrlForm) -> ValueType<ServerUrls> {
+fn server_urls_value(form: ServerUrlSyntax) -> ValueType<ServerUrls> {
     // No message shows the text, because it can contain a password.
     let urls = secret(form.expected).with_stand_in(format!("{}://unset#.invalid", form.secure.0));
-    urls.then(move |reader, field, text| -> Read<ServerUrls> {
+    urls.then(move |reader, field, text| -> ReadResult<ServerUrls> {
         let mut all: Option<ServerUrls> = None;
         for text in text.split(',') {
             let Some(next) = parse_server_url(text.trim(), form) else {
@@ -279,7 +281,7 @@ fn url_settings_agree(first: &ServerUrls, next: &ServerUrls) -> bool {
         && (next.path.is_empty() || next.path == first.path)
 }
 
-fn parse_server_url(text: &str, form: UrlForm) -> Option<ServerUrls> {
+fn parse_server_url(text: &str, form: ServerUrlSyntax) -> Option<ServerUrls> {
     let url = Url::parse(text).ok()?;
     let schemes = [form.plain, form.secure];
     let (scheme, port) = schemes.into_iter().find(|(scheme, _)| *scheme == url.scheme())?;

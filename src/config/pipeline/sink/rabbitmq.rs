@@ -1,12 +1,12 @@
 //! The settings of a sink of type `rabbitmq`.
 
-use super::queue::{self, RequestSizes, UrlForm};
+use super::queue::{self, RequestSizes, ServerUrlSyntax};
 use crate::config::key::{Section, ValueType, boolean, keys, text_format, validated_text};
 use crate::config::pipeline::template::template_with_metadata_value;
 use crate::config::pipeline::{QueueServers, QueueTarget, SinkConfig};
-use crate::config::syntax::template::{Part, Template};
+use crate::config::syntax::template::{Template, TemplatePart};
 
-const URLS: UrlForm = UrlForm {
+const URLS: ServerUrlSyntax = ServerUrlSyntax {
     plain: ("amqp", 5672),
     secure: ("amqps", 5671),
     allows_path: |vhost| vhost.len() <= 255,
@@ -47,7 +47,7 @@ pub(super) fn rabbitmq_section() -> Section<SinkConfig> {
 
 fn exchange_value() -> ValueType<Template> {
     template_with_metadata_value().then(|reader, field, template| {
-        let has_slash = |part: &Part| matches!(part, Part::Literal(text) if text.contains('/'));
+        let has_slash = |part: &TemplatePart| matches!(part, TemplatePart::Literal(text) if text.contains('/'));
         match template.parts().iter().any(has_slash) {
             true => Err(reader.refuse_value(field, "the exchange's name has a slash: expected a name without `/`")),
             false => Ok(template),

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use secrecy::SecretString;
 
-use super::queue::{self, RequestSizes, UrlForm};
+use super::queue::{self, RequestSizes, ServerUrlSyntax};
 use crate::config::key::{
     DAY, SECOND, Section, boolean, duration, integer, keys, keyword_enum, mapping, non_empty_text, secret, text,
 };
 use crate::config::pipeline::{QueueServers, QueueTarget, SinkConfig};
-use crate::config::reader::{FileField, FileReader};
+use crate::config::reader::{ConfigField, ConfigReader};
 
 /// Says whether [`RedisConfig::servers`] lists one server, sentinels, or nodes of a cluster.
 #[derive(Debug, Clone)]
@@ -44,7 +44,7 @@ pub fn hash_tag(key: &str) -> Option<&str> {
     rest.split_once('}').map(|(tag, _)| tag).filter(|tag| !tag.is_empty())
 }
 
-const URLS: UrlForm = UrlForm {
+const URLS: ServerUrlSyntax = ServerUrlSyntax {
     plain: ("redis", 6379),
     secure: ("rediss", 6379),
     allows_path: |database| database.is_empty() || database.parse::<u16>().is_ok(),
@@ -148,7 +148,7 @@ fn trim_section() -> Section<Option<RedisTrim>> {
     })
 }
 
-fn check_urls_match_topology(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: &mut RedisKeys) {
+fn check_urls_match_topology(reader: &mut ConfigReader<'_>, whole: &ConfigField<'_>, keys: &mut RedisKeys) {
     let (Ok(servers), Ok(topology), Some(url)) = (&keys.servers.value, &keys.topology.value, whole.child("url")) else {
         return;
     };
@@ -165,7 +165,7 @@ fn check_urls_match_topology(reader: &mut FileReader<'_>, whole: &FileField<'_>,
 }
 
 /// Rejects `exactly_once` where the promise cannot be kept.
-fn check_exactly_once(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: &mut RedisKeys) {
+fn check_exactly_once(reader: &mut ConfigReader<'_>, whole: &ConfigField<'_>, keys: &mut RedisKeys) {
     reader.facts.sink.exactly_once = keys.exactly_once.value;
     let (Ok(true), Some(at)) = (keys.exactly_once.value, keys.exactly_once.location()) else {
         return;

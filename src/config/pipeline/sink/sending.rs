@@ -4,18 +4,18 @@ use std::time::Duration;
 
 use crate::config::document::NodeValue;
 use crate::config::key::{
-    DAY, HOUR, Key, MILLISECOND, SECOND, Section, ValueType, duration, integer, keys, keyword_enum, mapping,
+    ConfigKey, DAY, HOUR, MILLISECOND, SECOND, Section, ValueType, duration, integer, keys, keyword_enum, mapping,
 };
-use crate::config::pipeline::Restart;
+use crate::config::pipeline::BackoffConfig;
 use crate::config::pipeline::delivery::backoff_section;
 use crate::config::pipeline::template::template_with_metadata_value;
-use crate::config::reader::{FileField, FileReader, Read};
+use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
 use crate::config::shown::describe_value;
 use crate::config::syntax::template::Template;
 
 /// Defines which events the delivery engine delivers in commit order.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Ordering {
+pub enum OrderingConfig {
     /// Keep the order among events with the same record key. Events without a key are unordered.
     Key,
     /// Keep the order among events for which the template gives the same text. Events for which it gives no text are
@@ -31,8 +31,8 @@ keys! {
     struct OrderingKeys {
         /// [Which events stay in order](#order-and-retries): events with the same record key (`key`), all events
         /// (`source`), or no events (`none`).
-        ordering: Ordering =
-            keyword_enum([("key", Ordering::Key), ("source", Ordering::Source), ("none", Ordering::Unordered)]).default("key"),
+        ordering: OrderingConfig =
+            keyword_enum([("key", OrderingConfig::Key), ("source", OrderingConfig::Source), ("none", OrderingConfig::Unordered)]).default("key"),
         /// Orders events by this text instead of the record's key. Needs `ordering: key`.
         ordering_key: Option<Template> = template_with_metadata_value().optional(),
     }
@@ -41,7 +41,7 @@ keys! {
 keys! {
     /// How often and when a failed delivery is retried.
     #[derive(Debug, Clone, Copy, PartialEq)]
-    pub struct Retry from RetryKeys {
+    pub struct RetryConfig from RetryKeys {
         /// The number of attempts after which an event is [`rejected`](pipeline-file.md#specerrors).
         max_attempts: Option<u32> = max_attempts_value()
             .default(MAX_ATTEMPTS)
@@ -51,37 +51,41 @@ keys! {
         /// An event that the target has not accepted within this time is [`rejected`](pipeline-file.md#specerrors),
         /// even if the target is only unavailable.
         give_up_after: Option<Duration> = duration(SECOND..=30 * DAY).optional().documented_default("no limit"),
-        delays: Restart = backoff_section("1s", "1m", [0.75, 1.25]),
+        delays: BackoffConfig = backoff_section("1s", "1m", [0.75, 1.25]),
     }
 }
 
 const MAX_ATTEMPTS: u32 = 5;
 
-pub(super) fn connect_timeout_key() -> Key<Duration> {
+pub(super) fn connect_timeout_key() -> ConfigKey<Duration> {
     let timeout = duration(MILLISECOND..=HOUR).default("10s");
     timeout.meaning("How long it may take to connect to the target.")
 }
 
-pub(super) fn ordering_section() -> Section<Ordering> {
+pub(super) fn ordering_section() -> Section<OrderingConfig> {
     OrderingKeys::section().then(resolve_ordering)
 }
 
-pub(super) fn retry_key() -> Key<Retry> {
+pub(super) fn retry_key() -> ConfigKey<RetryConfig> {
     let retry = mapping(retry_section()).or_empty_mapping();
     retry.meaning("[How often and when](#order-and-retries) a failed delivery is retried.")
 }
 
-fn resolve_ordering(reader: &mut FileReader<'_>, _: &FileField<'_>, mut keys: OrderingKeys) -> Read<Ordering> {
+fn resolve_ordering(
+    reader: &mut ConfigReader<'_>,
+    _: &ConfigField<'_>,
+    mut keys: OrderingKeys,
+) -> ReadResult<OrderingConfig> {
     let ordering = keys.ordering.value?;
     keys.ordering_key.refuse_unless(
-        ordering == Ordering::Key,
+        ordering == OrderingConfig::Key,
         reader,
         "has no effect without `ordering: key`",
     );
-    Ok(keys.ordering_key.value?.map_or(ordering, Ordering::Template))
+    Ok(keys.ordering_key.value?.map_or(ordering, OrderingConfig::Template))
 }
 
-fn retry_section() -> Section<Retry> {
+fn retry_section() -> Section<RetryConfig> {
     RetryKeys::section()
         .check(|reader, _, keys| reader.facts.sink.sets_max_attempts = keys.max_attempts.is_set())
         .build()
@@ -99,7 +103,7 @@ fn max_attempts_value() -> ValueType<Option<u32>> {
     integer(1..=1_000_000).map(Some).or(unlimited, is_word)
 }
 
-impl Default for Retry {
+impl Default for RetryConfig {
     fn default() -> Self {
         retry_section().into_default_settings()
     }

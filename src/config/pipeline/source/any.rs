@@ -3,17 +3,19 @@
 use std::time::Duration;
 
 use crate::config::outbox_fields::OutboxFields;
-use crate::config::pipeline::{Mysql, OnUpdate, Postgres, Processor, SharedStorage, StateTable};
+use crate::config::pipeline::{
+    MysqlSourceConfig, OnUpdate, PostgresSourceConfig, ProcessorConfig, SharedStorage, StateTable,
+};
 use crate::config::syntax::pattern::NamePattern;
-use crate::model::position::BareIds;
+use crate::model::position::UnprefixedIdOutbox;
 use crate::model::scope::Scope;
 
 /// The database whose log the pipeline reads.
 #[derive(Debug, Clone)]
 pub enum SourceConfig {
-    Postgres(Box<Postgres>),
+    Postgres(Box<PostgresSourceConfig>),
     /// A MySQL or MariaDB server. tailpost learns from the server which of the two it is.
-    Mysql(Box<Mysql>),
+    Mysql(Box<MysqlSourceConfig>),
 }
 
 impl SourceConfig {
@@ -92,7 +94,7 @@ impl SourceConfig {
     }
 
     /// The outbox whose ids a new pipeline sends bare: the first prefix, or else the first table, unless it has a wildcard.
-    pub fn outbox_with_bare_ids(&self) -> BareIds {
+    pub fn outbox_with_bare_ids(&self) -> UnprefixedIdOutbox {
         let (prefix, default_schema) = match self {
             Self::Postgres(postgres) => (postgres.outbox.prefixes.first(), Some("public")),
             Self::Mysql(mysql) => (None, mysql.dsn.database.as_deref()),
@@ -104,9 +106,9 @@ impl SourceConfig {
             false => Some(format!("{}.{table}", default_schema?)),
         });
         match prefix {
-            Some(prefix) if prefix.is_literal() => BareIds::Prefix(prefix.to_string()),
-            Some(_) => BareIds::None,
-            None => table.map_or(BareIds::None, BareIds::Table),
+            Some(prefix) if prefix.is_literal() => UnprefixedIdOutbox::Prefix(prefix.to_string()),
+            Some(_) => UnprefixedIdOutbox::None,
+            None => table.map_or(UnprefixedIdOutbox::None, UnprefixedIdOutbox::Table),
         }
     }
 
@@ -160,7 +162,7 @@ impl SourceConfig {
     }
 
     /// Describes the mistake if the file has only one of an outbox and an outbox processor.
-    pub(crate) fn outbox_mismatch(&self, processors: &[Processor]) -> Option<&'static str> {
+    pub(crate) fn outbox_mismatch(&self, processors: &[ProcessorConfig]) -> Option<&'static str> {
         let has_processor = processors.iter().any(|processor| processor.as_outbox().is_some());
         match (self.selects_outboxes(), has_processor) {
             (true, false) => Some(

@@ -1,6 +1,6 @@
 //! Gives `outbox.tables` of a DeltaForge file its meaning there: it marks the outboxes among `tables`, and adds none.
 
-use crate::config::reader::{FileReader, KeyLocation};
+use crate::config::reader::{ConfigReader, KeyLocation};
 use crate::config::syntax::pattern::NamePattern;
 
 /// Narrows each outbox pattern to the tables that `tables` lists. Returns the replaced patterns, as they were written.
@@ -24,7 +24,7 @@ pub(super) fn narrow_to_listed_tables(outboxes: &mut Vec<NamePattern>, tables: &
 
 /// Adds a note for each outbox pattern that selects more than `tables` lists.
 pub(super) fn warn_of_outboxes_not_in_tables(
-    reader: &mut FileReader<'_>,
+    reader: &mut ConfigReader<'_>,
     at: &KeyLocation,
     outboxes: &[NamePattern],
     tables: &[NamePattern],

@@ -10,17 +10,17 @@ use crate::config::document::NodeValue;
 use crate::config::dsn::DsnError;
 use crate::config::error::FileProblem;
 use crate::config::key::{
-    Choice, Key, Section, SectionPart, StandIn, Takes, TypeKey, ValueType, is_mapping, is_text, non_empty_text,
-    patterns, secret, size,
+    AcceptedValue, ConfigKey, Section, SectionPart, StandIn, TypeChoice, TypeKey, ValueType, is_mapping, is_text,
+    non_empty_text, patterns, secret, size,
 };
-use crate::config::reader::{FileField, FileReader, Read, Reported};
+use crate::config::reader::{ConfigField, ConfigReader, ReadResult, ViolationReported};
 use crate::config::syntax::pattern::NamePattern;
 
 pub use any::SourceConfig;
 pub(super) use mysql::dsn_section as mysql_dsn;
-pub use mysql::{GtidStart, Mysql, MysqlStart, ParseGtidStartError};
+pub use mysql::{GtidStart, MysqlSourceConfig, MysqlStart, ParseGtidStartError};
 pub(super) use postgres::dsn_section as postgres_dsn;
-pub use postgres::{OutboxSelection, Postgres, SlotKind, Start};
+pub use postgres::{OutboxSelection, PostgresSourceConfig, PostgresStart, SlotKind};
 
 pub(super) fn source_value() -> ValueType<SourceConfig> {
     const CONFIG: &str = "a mapping with dsn, and outbox or tables";
@@ -29,11 +29,11 @@ pub(super) fn source_value() -> ValueType<SourceConfig> {
         meaning: "The kind of database. `mysql` and `mariadb` mean the same, because tailpost asks the server which \
                   of the two it is.",
         choices: vec![
-            Choice::new(
+            TypeChoice::new(
                 &["postgres"],
                 required_config_section(postgres::postgres_section(), CONFIG),
             ),
-            Choice::new(
+            TypeChoice::new(
                 &["mysql", "mariadb"],
                 required_config_section(mysql::mysql_section(), CONFIG),
             ),
@@ -49,10 +49,10 @@ pub(super) fn source_value() -> ValueType<SourceConfig> {
     source.expecting("a mapping with type and config")
 }
 
-fn guess_database(source: &FileField<'_>) -> Option<&'static str> {
+fn guess_database(source: &ConfigField<'_>) -> Option<&'static str> {
     let key = |name| source.child("config")?.child(name);
     let prefixes = key("outbox").and_then(|outbox| outbox.child("prefixes"));
-    let names_postgres = |dsn: FileField<'_>| matches!(&dsn.node.value, NodeValue::Text(text) if text.to_lowercase().contains("postgres"));
+    let names_postgres = |dsn: ConfigField<'_>| matches!(&dsn.node.value, NodeValue::Text(text) if text.to_lowercase().contains("postgres"));
     Some(
         if prefixes.or(key("slot")).or(key("publication")).is_some() || key("dsn").is_some_and(names_postgres) {
             "postgres"
@@ -62,7 +62,7 @@ fn guess_database(source: &FileField<'_>) -> Option<&'static str> {
     )
 }
 
-fn source_id_key() -> Key<String> {
+fn source_id_key() -> ConfigKey<String> {
     let meaning = "The source's name in the checkpoint, and in `source.name` of an envelope.";
     non_empty_text()
         .or_else(|reader| reader.facts.pipeline_name.clone())
@@ -70,7 +70,11 @@ fn source_id_key() -> Key<String> {
         .meaning(meaning)
 }
 
-fn dsn_key<D: 'static>(expected: &'static str, scheme: &str, parse: fn(&str) -> Result<D, Vec<DsnError>>) -> Key<D> {
+fn dsn_key<D: 'static>(
+    expected: &'static str,
+    scheme: &str,
+    parse: fn(&str) -> Result<D, Vec<DsnError>>,
+) -> ConfigKey<D> {
     let stand_in = StandIn(format!("{scheme}://user@unset#.invalid/unset"));
     let dsn = secret(expected)
         .with_stand_in(&stand_in.0)
@@ -100,14 +104,14 @@ fn dsn_key<D: 'static>(expected: &'static str, scheme: &str, parse: fn(&str) -> 
 }
 
 /// The key `outbox.tables`.
-fn outbox_tables_key() -> Key<Vec<NamePattern>> {
+fn outbox_tables_key() -> ConfigKey<Vec<NamePattern>> {
     patterns(NamePattern::parse).or_empty().named("tables").meaning(
         "The outbox tables. Each INSERT into them is an event. The application may delete the row at once, and in \
          MySQL the table need not store rows at all (`ENGINE = BLACKHOLE`).",
     )
 }
 
-fn tables_key() -> Key<Vec<NamePattern>> {
+fn tables_key() -> ConfigKey<Vec<NamePattern>> {
     let tables = patterns(NamePattern::parse).then(|reader, field, tables| {
         if tables.is_empty() && reader.is_deltaforge() {
             reader.add_warning(
@@ -126,7 +130,7 @@ fn tables_key() -> Key<Vec<NamePattern>> {
     )
 }
 
-fn max_message_bytes_key() -> Key<u64> {
+fn max_message_bytes_key() -> ConfigKey<u64> {
     // Neither PostgreSQL nor MySQL allows a message or field above 1 GiB.
     size(1024..=1 << 30).default("64MiB").meaning(
         "The maximum size of a message or row. tailpost discards the content of a larger event, and the event is \
@@ -142,7 +146,7 @@ fn start_section<T: 'static>(value: fn() -> ValueType<T>) -> Section<T> {
          but a slot that exists is read from its position. A mapping gives an exact position, or asks for a backfill.",
     );
     let synonym = value()
-        .documented_as(Takes::Anything)
+        .documented_as(AcceptedValue::Anything)
         .optional()
         .named("start_position")
         .meaning("Means the same as `start`.")
@@ -163,7 +167,7 @@ fn start_section<T: 'static>(value: fn() -> ValueType<T>) -> Section<T> {
 }
 
 /// The key `start.backfill`.
-fn backfill_key() -> Key<Option<()>> {
+fn backfill_key() -> ConfigKey<Option<()>> {
     super::past::backfill_value().optional().meaning(
         "[Publish the rows](../operate/backfill.md) that the tables have at the first start, and then the log. Write \
          `true`, or a mapping. Cannot be combined with a position.",
@@ -187,7 +191,7 @@ fn keyword_or_position_value<T: 'static>(
 }
 
 /// Reports a source that selects nothing. `keys` lists the keys that could select something.
-fn report_nothing_to_publish(reader: &mut FileReader<'_>, config: &FileField<'_>, keys: &str) -> Reported {
+fn report_nothing_to_publish(reader: &mut ConfigReader<'_>, config: &ConfigField<'_>, keys: &str) -> ViolationReported {
     reader.refuse_value(config, format!("nothing to publish: add at least one entry to {keys}"))
 }
 
@@ -203,19 +207,19 @@ fn section_refusing_key_of_other_database(database: &'static str, name: &'static
 }
 
 /// DeltaForge's `snapshot` and `on_schema_drift`. They are accepted only if they ask for what tailpost does anyway.
-fn deltaforge_keys() -> [Key<()>; 2] {
-    let snapshot = ValueType::new(Takes::Anything, read_deltaforge_snapshot)
+fn deltaforge_keys() -> [ConfigKey<()>; 2] {
+    let snapshot = ValueType::new(AcceptedValue::Anything, read_deltaforge_snapshot)
         .or_empty()
         .named("snapshot")
         .meaning("Has no effect if the value, or its `mode`, is `never`. Other modes are refused.");
-    let on_schema_drift = ValueType::new(Takes::Anything, read_on_schema_drift)
+    let on_schema_drift = ValueType::new(AcceptedValue::Anything, read_on_schema_drift)
         .or_empty()
         .named("on_schema_drift")
         .meaning("Has no effect if the value is `adapt`. Other values are refused.");
-    [snapshot, on_schema_drift].map(Key::only_deltaforge)
+    [snapshot, on_schema_drift].map(ConfigKey::only_deltaforge)
 }
 
-fn read_on_schema_drift(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<()> {
+fn read_on_schema_drift(reader: &mut ConfigReader<'_>, field: &ConfigField<'_>) -> ReadResult<()> {
     if reader.read_keyword(field, &[("adapt", true), ("halt", false)])? {
         reader.add_warning(field, IGNORED);
         return Ok(());
@@ -227,7 +231,7 @@ fn read_on_schema_drift(reader: &mut FileReader<'_>, field: &FileField<'_>) -> R
 
 /// Reads DeltaForge's `snapshot`, which is a mode or a mapping with `mode`. Other keys are ignored, because they only
 /// tune a snapshot.
-fn read_deltaforge_snapshot(reader: &mut FileReader<'_>, field: &FileField<'_>) -> Read<()> {
+fn read_deltaforge_snapshot(reader: &mut ConfigReader<'_>, field: &ConfigField<'_>) -> ReadResult<()> {
     let mode = match &field.node.value {
         NodeValue::Mapping(_) => reader.read_mapping(field)?.take("mode"),
         _ => Some(field.clone()),

@@ -15,14 +15,14 @@ use crate::config::key::{
     non_empty_text, parsed_text, text_format, validated_text,
 };
 use crate::config::pipeline::{OnUpdate, SourceConfig, StateTable};
-use crate::config::reader::{FileField, FileReader, Read};
+use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
 use crate::config::syntax::pattern::NamePattern;
 use crate::model::position::gtid::{GtidSet, MariadbGtids};
 
 keys! {
     /// `spec.source` of type `mysql` or `mariadb`.
     #[derive(Debug, Clone)]
-    pub struct Mysql from MysqlKeys {
+    pub struct MysqlSourceConfig from MysqlKeys {
         id: String = super::source_id_key(),
         dsn: MysqlDsn = dsn_section(),
         // Tables whose INSERTs are outbox messages.
@@ -184,10 +184,10 @@ fn start_value() -> ValueType<MysqlStart> {
 
 /// A start position is either a GTID set, or a binlog file with an offset.
 fn build_start_position(
-    reader: &mut FileReader<'_>,
-    whole: &FileField<'_>,
+    reader: &mut ConfigReader<'_>,
+    whole: &ConfigField<'_>,
     keys: BinlogPositionKeys,
-) -> Read<MysqlStart> {
+) -> ReadResult<MysqlStart> {
     if keys.backfill.value?.is_some() {
         return match keys.gtid.is_set() || keys.file.is_set() || keys.pos.is_set() {
             true => Err(reader.refuse_value(whole, BACKFILL_ALONE)),

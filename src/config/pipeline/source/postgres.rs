@@ -11,7 +11,7 @@ use super::{
 use crate::config::OutboxFields;
 use crate::config::dsn::PostgresDsn;
 use crate::config::key::{
-    Key, Section, ValueType, boolean, constant_section, keys, keyword_enum, mapping, mapping_of_alternatives,
+    ConfigKey, Section, ValueType, boolean, constant_section, keys, keyword_enum, mapping, mapping_of_alternatives,
     parsed_text, patterns, text_format, validated_text,
 };
 use crate::config::pipeline::{OnUpdate, SourceConfig, StateTable};
@@ -21,13 +21,13 @@ use crate::model::position::Lsn;
 keys! {
     /// `spec.source` of type `postgres`.
     #[derive(Debug, Clone)]
-    pub struct Postgres from PostgresKeys {
+    pub struct PostgresSourceConfig from PostgresKeys {
         id: String = super::source_id_key(),
         dsn: PostgresDsn = dsn_section(),
         outbox: OutboxSelection = mapping(OutboxSelectionKeys::section().build()).or_empty_mapping(),
         // Ordinary tables whose changes are published.
         tables: Vec<NamePattern> = super::tables_key(),
-        start: Start = super::start_section(start_value),
+        start: PostgresStart = super::start_section(start_value),
         // Size limit for a message or row. Larger ones are discarded while they are received, and reported as
         // `rejected`.
         max_message_bytes: u64 = super::max_message_bytes_key(),
@@ -56,7 +56,7 @@ keys! {
     }
 }
 
-impl Postgres {
+impl PostgresSourceConfig {
     /// The most characters in a slot's name.
     pub const LONGEST_SLOT: usize = 63;
 
@@ -99,7 +99,7 @@ impl SlotKind {
 
 /// Where to start in the PostgreSQL log when there is no checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Start {
+pub enum PostgresStart {
     /// Start at the oldest change that the replication slot still has.
     Earliest,
     /// Start at the end of the log, as of the pipeline's first start.
@@ -160,8 +160,8 @@ pub(super) fn postgres_section() -> Section<SourceConfig> {
         .map(|postgres| SourceConfig::Postgres(Box::new(postgres)))
 }
 
-fn or_default_object_name(name: ValueType<String>) -> Key<String> {
-    name.or_else(|reader| Postgres::default_object_name(&reader.facts.pipeline_name))
+fn or_default_object_name(name: ValueType<String>) -> ConfigKey<String> {
+    name.or_else(|reader| PostgresSourceConfig::default_object_name(&reader.facts.pipeline_name))
         .documented_default("`tailpost_NAME_HASH`, from `metadata.name` and its hash")
 }
 
@@ -169,7 +169,7 @@ fn slot_name_value() -> ValueType<String> {
     const SLOT: &str = "a slot name of a-z, 0-9 and `_`, 1 to 63 characters";
     validated_text(text_format("name", "^[a-z0-9_]{1,63}$"), SLOT, |name| {
         let legal = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
-        (1..=Postgres::LONGEST_SLOT).contains(&name.len()) && name.bytes().all(legal)
+        (1..=PostgresSourceConfig::LONGEST_SLOT).contains(&name.len()) && name.bytes().all(legal)
     })
 }
 
@@ -180,7 +180,7 @@ fn publication_name_value() -> ValueType<String> {
     })
 }
 
-fn start_value() -> ValueType<Start> {
+fn start_value() -> ValueType<PostgresStart> {
     // `lsn` is reported as missing only if the mapping has no MySQL position either.
     let position = LsnKeys::section()
         .with_validation_only_keys(
@@ -188,13 +188,13 @@ fn start_value() -> ValueType<Start> {
                 .map(|name| section_refusing_key_of_other_database("MySQL", name, format!("`start.{name}`"))),
         )
         .then(|reader, whole, keys| match (keys.lsn.value?, keys.backfill.value?) {
-            (Some(lsn), None) => Ok(Start::Lsn(lsn)),
+            (Some(lsn), None) => Ok(PostgresStart::Lsn(lsn)),
             // An existing slot may hold changes whose rows are gone, so the log is read from the slot's position.
-            (None, Some(())) => Ok(Start::Earliest),
+            (None, Some(())) => Ok(PostgresStart::Earliest),
             (Some(_), Some(())) => Err(reader.refuse_value(whole, BACKFILL_ALONE)),
             (None, None) => Err(reader.report_missing_key(whole, "lsn", LSN)),
         });
-    let word = keyword_enum([("earliest", Start::Earliest), ("latest", Start::Latest)]);
+    let word = keyword_enum([("earliest", PostgresStart::Earliest), ("latest", PostgresStart::Latest)]);
     keyword_or_position_value(word, mapping_of_alternatives(&["lsn", "backfill"], position), START)
 }
 

@@ -9,7 +9,7 @@ use std::fs;
 use super::at_root;
 use super::rows::{self, KeyText, Row};
 use super::walk::{self, Entry};
-use crate::config::key::description::Takes;
+use crate::config::key::description::AcceptedValue;
 
 /// Each table's name, and the link to it from `docs/reference`. The order decides which table describes a shared key.
 const TABLES: &[(&str, &str)] = &[
@@ -147,7 +147,8 @@ fn the_documentation_tables_match_the_key_declarations() {
 fn every_declared_key_has_documentation_text() {
     for Entry { at, key, .. } in walk::all() {
         // That a mapping is called `config` says it all.
-        let says_enough = matches!(key.takes, Takes::Mapping(_)) || key.is_deltaforge_only() || key.name == "[]";
+        let says_enough =
+            matches!(key.takes, AcceptedValue::Mapping(_)) || key.is_deltaforge_only() || key.name == "[]";
         assert!(says_enough || !key.meaning.is_empty(), "{}", at.typed);
     }
 }

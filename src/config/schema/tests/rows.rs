@@ -1,7 +1,7 @@
 //! Turns the descriptions of keys into the rows of the reference's tables.
 
 use super::walk::{self, Entry};
-use crate::config::key::description::{Absent, KeyDescription, Tagged, Takes};
+use crate::config::key::description::{AcceptedValue, KeyDescription, TaggedMapping, WhenAbsent};
 use crate::config::pipeline;
 use crate::config::schema::json::WITHOUT_EFFECT;
 
@@ -25,11 +25,11 @@ pub(super) struct KeyText {
 impl Row {
     fn new(path: String, key: &KeyDescription) -> Self {
         let default = match &key.absent {
-            Absent::Refused => "required".to_owned(),
-            Absent::Nothing => String::new(),
-            Absent::Value(serde_json::Value::String(text)) => format!("`{text}`"),
-            Absent::Value(value) => format!("`{value}`"),
-            Absent::Words(words) => words.clone(),
+            WhenAbsent::Refused => "required".to_owned(),
+            WhenAbsent::Nothing => String::new(),
+            WhenAbsent::Value(serde_json::Value::String(text)) => format!("`{text}`"),
+            WhenAbsent::Value(value) => format!("`{value}`"),
+            WhenAbsent::Words(words) => words.clone(),
         };
         let text = KeyText {
             name: key.name,
@@ -46,13 +46,13 @@ impl Row {
 }
 
 /// A range such as "`1s` to `1h`" shows its type by itself.
-fn short_type(takes: &Takes) -> String {
+fn short_type(takes: &AcceptedValue) -> String {
     let text = takes.describe_in_markdown();
     let range = ["whole number from ", "duration from ", "size from "]
         .iter()
         .find_map(|kind| text.strip_prefix(kind));
     match takes {
-        Takes::Boolean => "boolean".to_owned(),
+        AcceptedValue::Boolean => "boolean".to_owned(),
         _ => range.unwrap_or(&text).to_owned(),
     }
 }
@@ -66,12 +66,14 @@ pub(super) fn tables() -> Vec<(String, Vec<Row>)> {
         ("deltaforge/v1".to_owned(), deltaforge_rows()),
     ];
     for key in &file {
-        let Takes::Mapping(parts) = &key.takes else { continue };
+        let AcceptedValue::Mapping(parts) = &key.takes else {
+            continue;
+        };
         tables.push((key.name.to_owned(), own_rows(parts)));
         for part in parts.iter().filter(|part| !part.is_deltaforge_only()) {
             let name = format!("{}.{}", key.name, part.name);
             match &part.takes {
-                Takes::List(list) => tables.extend(table_for_each_type(&name, &list.of)),
+                AcceptedValue::List(list) => tables.extend(table_for_each_type(&name, &list.of)),
                 takes => tables.push((name, rows_below("", takes))),
             }
         }
@@ -80,8 +82,8 @@ pub(super) fn tables() -> Vec<(String, Vec<Row>)> {
     tables
 }
 
-fn table_for_each_type(name: &str, item: &Takes) -> Vec<(String, Vec<Row>)> {
-    let Takes::Tagged(tagged) = item else {
+fn table_for_each_type(name: &str, item: &AcceptedValue) -> Vec<(String, Vec<Row>)> {
+    let AcceptedValue::Tagged(tagged) = item else {
         panic!("the items of `{name}` have no `type`");
     };
     let mut common = tagged_rows("", tagged);
@@ -117,19 +119,19 @@ fn all_rows(prefix: &str, keys: &[KeyDescription]) -> Vec<Row> {
     rows
 }
 
-fn rows_below(prefix: &str, takes: &Takes) -> Vec<Row> {
-    let of_kind = |kind: &Takes| match kind {
-        Takes::Mapping(keys) => all_rows(prefix, keys),
-        Takes::Open(open) => all_rows(prefix, &open.known),
-        Takes::List(list) => rows_below(&format!("{}[].", prefix.trim_end_matches('.')), &list.of),
-        Takes::Tagged(tagged) => tagged_rows(prefix, tagged),
+fn rows_below(prefix: &str, takes: &AcceptedValue) -> Vec<Row> {
+    let of_kind = |kind: &AcceptedValue| match kind {
+        AcceptedValue::Mapping(keys) => all_rows(prefix, keys),
+        AcceptedValue::Open(open) => all_rows(prefix, &open.known),
+        AcceptedValue::List(list) => rows_below(&format!("{}[].", prefix.trim_end_matches('.')), &list.of),
+        AcceptedValue::Tagged(tagged) => tagged_rows(prefix, tagged),
         _ => Vec::new(),
     };
     takes.alternatives().into_iter().flat_map(of_kind).collect()
 }
 
 /// Gives a key that several types share one row. The keys of all types come first.
-fn tagged_rows(prefix: &str, tagged: &Tagged) -> Vec<Row> {
+fn tagged_rows(prefix: &str, tagged: &TaggedMapping) -> Vec<Row> {
     let mut merged: Vec<(Row, Vec<&'static str>)> = Vec::new();
     for variant in &tagged.variants {
         for row in all_rows(prefix, &variant.keys) {

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use super::walk::{self, Entry};
 use super::{parsed, refusals, yaml_files};
 use crate::config::error::FileProblem;
-use crate::config::key::description::{Absent, Takes};
-use crate::config::{ConfigError, Loaded, load_text};
+use crate::config::key::description::{AcceptedValue, WhenAbsent};
+use crate::config::{ConfigError, LoadedPipeline, load_text};
 
 const FILES: &str = "src/config/schema/tests/files";
 
@@ -29,7 +29,7 @@ fn assert_none(faults: &BTreeSet<String>) {
     assert!(faults.is_empty(), "{}", lines.join("\n"));
 }
 
-fn load(document: &Value) -> Result<Loaded, ConfigError> {
+fn load(document: &Value) -> Result<LoadedPipeline, ConfigError> {
     // JSON is YAML.
     load_text(Path::new("file.yaml"), &document.to_string(), &BTreeMap::new())
 }
@@ -56,8 +56,8 @@ fn the_reader_and_the_json_schema_agree_on_the_bounds_of_whole_numbers_and_sizes
             .filter(|entry| entry.is_there && entry.mapping.is_some())
         {
             let (least, most) = match &entry.key.takes {
-                Takes::Integer(range) => (*range.start(), *range.end()),
-                Takes::Size(range) => (*range.start() as i64, *range.end() as i64),
+                AcceptedValue::Integer(range) => (*range.start(), *range.end()),
+                AcceptedValue::Size(range) => (*range.start() as i64, *range.end() as i64),
                 _ => continue,
             };
             if !tested.insert(entry.at.typed.clone()) {
@@ -90,7 +90,7 @@ fn omitting_a_key_equals_setting_its_documented_default() {
     for (_, text) in yaml_files(FILES) {
         let document = parsed(&text);
         for entry in walk::of(&document).into_iter().filter(|entry| entry.is_there) {
-            let Absent::Value(default) = &entry.key.absent else {
+            let WhenAbsent::Value(default) = &entry.key.absent else {
                 continue;
             };
             let (mut with, mut without) = (document.clone(), document.clone());

@@ -2,7 +2,9 @@
 
 use serde_json::{Map, Value};
 
-use crate::config::key::description::{Absent, Files, KeyDescription, List, OpenMapping, Takes};
+use crate::config::key::description::{
+    AcceptedValue, AllowedFormats, KeyDescription, ListDescription, OpenMapping, WhenAbsent,
+};
 use crate::config::pipeline;
 
 /// A key of the description, or what stands for all items of a list.
@@ -65,13 +67,13 @@ impl At {
 }
 
 /// Describes the items of a list, or the values of a mapping whose keys the user chooses, as if they were a key.
-fn any_item(takes: &Takes) -> KeyDescription {
+fn any_item(takes: &AcceptedValue) -> KeyDescription {
     KeyDescription {
         name: "[]",
         takes: takes.clone(),
         meaning: "",
-        absent: Absent::Nothing,
-        files: Files::All,
+        absent: WhenAbsent::Nothing,
+        files: AllowedFormats::All,
     }
 }
 
@@ -81,15 +83,19 @@ pub(super) fn all() -> Vec<Entry> {
         not_in: None,
         entries: Vec::new(),
     };
-    walk.kinds(&At::default(), &Takes::Mapping(pipeline::key_descriptions()), Part::All);
+    walk.kinds(
+        &At::default(),
+        &AcceptedValue::Mapping(pipeline::key_descriptions()),
+        Part::All,
+    );
     walk.entries
 }
 
 /// The keys that count in a document, those that it leaves out too.
 pub(super) fn of(document: &Value) -> Vec<Entry> {
     let not_in = match document["apiVersion"] == "deltaforge/v1" {
-        true => Files::Own,
-        false => Files::Deltaforge,
+        true => AllowedFormats::Own,
+        false => AllowedFormats::Deltaforge,
     };
     let mut walk = Walk {
         not_in: Some(not_in),
@@ -97,7 +103,7 @@ pub(super) fn of(document: &Value) -> Vec<Entry> {
     };
     walk.kinds(
         &At::default(),
-        &Takes::Mapping(pipeline::key_descriptions()),
+        &AcceptedValue::Mapping(pipeline::key_descriptions()),
         Part::Of(document),
     );
     walk.entries
@@ -113,16 +119,16 @@ enum Part<'d> {
 
 struct Walk {
     /// Keys of these files are passed over.
-    not_in: Option<Files>,
+    not_in: Option<AllowedFormats>,
     entries: Vec<Entry>,
 }
 
 impl Walk {
-    fn kinds(&mut self, at: &At, takes: &Takes, part: Part<'_>) {
+    fn kinds(&mut self, at: &At, takes: &AcceptedValue, part: Part<'_>) {
         for kind in takes.alternatives() {
             match kind {
-                Takes::Mapping(keys) => self.mapping(at, keys, part),
-                Takes::Tagged(tagged) => {
+                AcceptedValue::Mapping(keys) => self.mapping(at, keys, part),
+                AcceptedValue::Tagged(tagged) => {
                     for variant in &tagged.variants {
                         let counts = match part {
                             Part::All => true,
@@ -135,8 +141,8 @@ impl Walk {
                         }
                     }
                 }
-                Takes::List(list) => self.list(at, list, part),
-                Takes::Open(open) => self.open(at, open, part),
+                AcceptedValue::List(list) => self.list(at, list, part),
+                AcceptedValue::Open(open) => self.open(at, open, part),
                 _ => {}
             }
         }
@@ -194,7 +200,7 @@ impl Walk {
         }
     }
 
-    fn list(&mut self, at: &At, list: &List, part: Part<'_>) {
+    fn list(&mut self, at: &At, list: &ListDescription, part: Part<'_>) {
         let parts: Vec<Part<'_>> = match part {
             Part::All => vec![Part::All],
             Part::Of(Value::Array(values)) => values.iter().map(Part::Of).collect(),

@@ -1,6 +1,6 @@
 //! Processors of type `filter`.
 
-use crate::config::pipeline::{Comparison, Demand, Filter, Literal, Test};
+use crate::config::pipeline::{Comparison, FieldTest, FilterConfig, FilterLiteral, MatchMode};
 use crate::config::tests::*;
 use crate::model::event::Operation;
 
@@ -25,32 +25,32 @@ fn theirs(keys: &str) -> String {
     file("deltaforge/v1", keys)
 }
 
-fn filter(text: &str) -> Filter {
-    let Processor::Filter(filter) = &loaded(text).pipeline.processors[0] else {
+fn filter(text: &str) -> FilterConfig {
+    let ProcessorConfig::Filter(filter) = &loaded(text).pipeline.processors[0] else {
         panic!("a filter")
     };
-    Filter::clone(filter)
+    FilterConfig::clone(filter)
 }
 
 /// Conditions in one line each.
-fn conditions(filter: &Filter) -> Vec<String> {
-    let literal = |literal: &Literal| match literal {
-        Literal::Text(text) => format!("'{text}'"),
-        Literal::Integer(number) => number.to_string(),
-        Literal::Boolean(flag) => flag.to_string(),
+fn conditions(filter: &FilterConfig) -> Vec<String> {
+    let literal = |literal: &FilterLiteral| match literal {
+        FilterLiteral::Text(text) => format!("'{text}'"),
+        FilterLiteral::Integer(number) => number.to_string(),
+        FilterLiteral::Boolean(flag) => flag.to_string(),
     };
-    let literals = |of: &[Literal]| of.iter().map(literal).collect::<Vec<_>>().join("|");
-    let line = |condition: &pipeline::Condition| {
+    let literals = |of: &[FilterLiteral]| of.iter().map(literal).collect::<Vec<_>>().join("|");
+    let line = |condition: &pipeline::FilterCondition| {
         let test = match &condition.test {
-            Test::OneOf(of) => format!("= {}", literals(of)),
-            Test::NoneOf { of, or_missing: true } => format!("!= {} or missing", literals(of)),
-            Test::NoneOf { of, or_missing: false } => format!("!= {}", literals(of)),
-            Test::Exists(wanted) => format!("exists {wanted}"),
-            Test::Matches(regex) => format!("~ {regex}"),
-            Test::Compares(Comparison::Less, bound) => format!("< {}", literal(bound)),
-            Test::Compares(Comparison::LessOrEqual, bound) => format!("<= {}", literal(bound)),
-            Test::Compares(Comparison::Greater, bound) => format!("> {}", literal(bound)),
-            Test::Compares(Comparison::GreaterOrEqual, bound) => format!(">= {}", literal(bound)),
+            FieldTest::OneOf(of) => format!("= {}", literals(of)),
+            FieldTest::NoneOf { of, or_missing: true } => format!("!= {} or missing", literals(of)),
+            FieldTest::NoneOf { of, or_missing: false } => format!("!= {}", literals(of)),
+            FieldTest::Exists(wanted) => format!("exists {wanted}"),
+            FieldTest::Matches(regex) => format!("~ {regex}"),
+            FieldTest::Compares(Comparison::Less, bound) => format!("< {}", literal(bound)),
+            FieldTest::Compares(Comparison::LessOrEqual, bound) => format!("<= {}", literal(bound)),
+            FieldTest::Compares(Comparison::Greater, bound) => format!("> {}", literal(bound)),
+            FieldTest::Compares(Comparison::GreaterOrEqual, bound) => format!(">= {}", literal(bound)),
         };
         format!("{} {test}", condition.field.join("/"))
     };
@@ -65,7 +65,7 @@ fn every_key_of_a_filter_is_read() {
     let found = filter(&ours(keys.replace("|${b}", "|b").as_str()));
     assert_eq!(
         (found.id.as_str(), found.outboxes, found.demand),
-        ("placed", true, Demand::All)
+        ("placed", true, MatchMode::All)
     );
     assert!(found.tables[0].matches_table("public", "orders") && found.tables[1].matches_prefix("lines"));
     let all = [
@@ -102,7 +102,7 @@ fn every_key_of_a_filter_is_read() {
 fn a_filter_value_expands_variables_and_a_regex_keeps_its_dollar_sign() {
     let text = ours("where: {region: {eq: '${REGION}'}, kind: {regex: '[a-z]+$'}}");
     let loaded = load_with(&text, &variables(&[("REGION", "eu")])).unwrap();
-    let Processor::Filter(filter) = &loaded.pipeline.processors[0] else {
+    let ProcessorConfig::Filter(filter) = &loaded.pipeline.processors[0] else {
         panic!("a filter")
     };
     assert_eq!(conditions(filter), ["region = 'eu'", r"kind ~ \A(?:[a-z]+$)\z"]);
@@ -228,7 +228,7 @@ fn a_filter_in_deltaforge_syntax_is_read_into_operations_tables_and_conditions()
     let found = filter(&theirs(keys));
     assert_eq!(
         (found.id.as_str(), found.outboxes, found.demand),
-        ("only-active", true, Demand::Any)
+        ("only-active", true, MatchMode::Any)
     );
     assert_eq!(
         found.operations.as_deref(),
@@ -250,7 +250,7 @@ fn a_filter_in_deltaforge_syntax_is_read_into_operations_tables_and_conditions()
         ]
     );
     let least = filter(&theirs("ops: []"));
-    assert_eq!((least.operations, least.demand), (None, Demand::All));
+    assert_eq!((least.operations, least.demand), (None, MatchMode::All));
     assert_eq!(filter(&theirs("ops: [read]")).operations.as_deref(), Some(&[][..]));
 }
 

@@ -2,7 +2,7 @@
 
 use secrecy::ExposeSecret;
 
-use crate::config::pipeline::{Mask, MaskAction, MaskValue, OnMismatch};
+use crate::config::pipeline::{MaskAction, MaskConfig, MaskValue, OnMismatch};
 use crate::config::tests::*;
 
 /// A file whose only processor has these keys, before outboxes and an ordinary table.
@@ -22,8 +22,8 @@ fn with_rules(rules: &[&str]) -> String {
     ))
 }
 
-fn mask(loaded: &Loaded) -> &Mask {
-    let Processor::Mask(mask) = &loaded.pipeline.processors[0] else {
+fn mask(loaded: &LoadedPipeline) -> &MaskConfig {
+    let ProcessorConfig::Mask(mask) = &loaded.pipeline.processors[0] else {
         panic!("a mask")
     };
     mask

@@ -1,8 +1,8 @@
 //! What an outbox processor takes over from Debezium's event router.
 
 use crate::config::pipeline::{
-    HeaderNames, HeadersAs, KeyAs, LeftOut, OnMissing, OnNull, OnUpdate, PayloadAs, SourceConfig, TimeUnit,
-    TimestampColumn, TopicRule,
+    HeaderEncoding, HeaderNames, KeyEncoding, OmittedMembers, OnMissing, OnNull, OnUpdate, PayloadEncoding,
+    SourceConfig, TimeUnit, TimestampColumn, TopicRule,
 };
 use crate::config::tests::*;
 
@@ -100,10 +100,10 @@ fn settings_for_headers_record_key_and_payload_format_are_read() {
     };
     assert_eq!(outbox.header_names, names);
     assert_eq!((outbox.on_missing, outbox.on_null), (OnMissing::Reject, OnNull::Keep));
-    assert_eq!((outbox.key_as, outbox.keep_empty_key), (KeyAs::Json, true));
+    assert_eq!((outbox.key_as, outbox.keep_empty_key), (KeyEncoding::Json, true));
     assert_eq!(
         (outbox.payload_as, outbox.tombstone_on_empty),
-        (PayloadAs::JsonString, true)
+        (PayloadEncoding::JsonString, true)
     );
 }
 
@@ -118,11 +118,14 @@ fn the_keys_for_debezium_formats_are_read() {
     let with_schemas = outbox(&with_schemas);
     assert_eq!(with_schemas.key_schema.as_deref(), Some(schema));
     assert_eq!(with_schemas.payload_schema.as_deref(), Some(schema));
-    assert_eq!(with_schemas.headers_as, HeadersAs::Json);
-    for (word, form) in [("compact", PayloadAs::Compact), ("expanded", PayloadAs::Expanded)] {
+    assert_eq!(with_schemas.headers_as, HeaderEncoding::Json);
+    for (word, form) in [
+        ("compact", PayloadEncoding::Compact),
+        ("expanded", PayloadEncoding::Expanded),
+    ] {
         let keys = format!("raw_payload: true\npayload_as: {word}\ndrop_null_members: true");
         let loaded = loaded(&outbox_with(&keys));
-        let left_out = LeftOut {
+        let left_out = OmittedMembers {
             null_members: true,
             empty_arrays: false,
         };
@@ -132,7 +135,7 @@ fn the_keys_for_debezium_formats_are_read() {
     let defaults = outbox(&defaults);
     assert_eq!(
         (defaults.headers_as, defaults.left_out),
-        (HeadersAs::Text, LeftOut::default())
+        (HeaderEncoding::Text, OmittedMembers::default())
     );
     assert_eq!((&defaults.key_schema, &defaults.payload_schema), (&None, &None));
 }

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::config::pipeline::{OnFault, OnMissingSchema, SchemaStorage, Sequence, Validate};
+use crate::config::pipeline::{OnFault, OnMissingSchema, SchemaStorage, SequenceConfig, ValidateConfig};
 use crate::config::tests::*;
 
 /// A file whose first processor has these keys.
@@ -18,8 +18,8 @@ fn file(keys: &str) -> String {
     )
 }
 
-fn validate(loaded: &Loaded) -> &Validate {
-    let Processor::Validate(validate) = &loaded.pipeline.processors[0] else {
+fn validate(loaded: &LoadedPipeline) -> &ValidateConfig {
+    let ProcessorConfig::Validate(validate) = &loaded.pipeline.processors[0] else {
         panic!("a validate")
     };
     validate
@@ -91,7 +91,7 @@ fn every_key_of_a_sequence_rule_is_read() {
     let all = loaded(&file(
         "sequence: {field: meta.no, per: [kind, id], on_repeat: ignore, on_gap: halt, on_backwards: warn, max_aggregates: 5}",
     ));
-    let expected = Sequence {
+    let expected = SequenceConfig {
         field: vec!["meta".to_owned(), "no".to_owned()],
         per: vec![path("kind"), path("id")],
         on_repeat: OnFault::Ignore,
@@ -101,7 +101,7 @@ fn every_key_of_a_sequence_rule_is_read() {
     };
     assert_eq!(validate(&all).sequence, Some(expected));
     let least = loaded(&file("sequence: {field: no}"));
-    let expected = Sequence {
+    let expected = SequenceConfig {
         field: path("no"),
         per: vec![path("aggregate_id")],
         on_repeat: OnFault::Warn,

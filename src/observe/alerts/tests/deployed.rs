@@ -162,14 +162,14 @@ fn each_cli_alert_has_a_prometheus_rule_with_the_same_threshold() {
             other => panic!("{text} compares with {other}"),
         }
     };
-    let default = Thresholds::default();
-    let count = |limit: Limit<u64>| match limit {
-        Limit::At(count) => count as f64,
-        Limit::Off => f64::INFINITY,
+    let default = AlertThresholds::default();
+    let count = |limit: AlertLimit<u64>| match limit {
+        AlertLimit::At(count) => count as f64,
+        AlertLimit::Off => f64::INFINITY,
     };
-    let seconds = |limit: Limit<Duration>| match limit {
-        Limit::At(age) => age.as_secs_f64(),
-        Limit::Off => f64::INFINITY,
+    let seconds = |limit: AlertLimit<Duration>| match limit {
+        AlertLimit::At(age) => age.as_secs_f64(),
+        AlertLimit::Off => f64::INFINITY,
     };
     assert_eq!(limit_of(AlertKind::DeadLetters), count(default.dead_letters));
     assert_eq!(limit_of(AlertKind::Skipped), count(default.skipped));
@@ -181,7 +181,7 @@ fn each_cli_alert_has_a_prometheus_rule_with_the_same_threshold() {
     );
     assert_eq!(limit_of(AlertKind::Stalled), seconds(default.stalled));
     assert_eq!(limit_of(AlertKind::Lag), count(default.lag));
-    let Limit::At(stalled) = default.stalled else {
+    let AlertLimit::At(stalled) = default.stalled else {
         panic!("off")
     };
     let down_for = rules[&name(AlertKind::Down)].1.clone();

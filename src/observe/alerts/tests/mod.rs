@@ -19,7 +19,7 @@ fn found(pipeline: PipelineReport, now: u64) -> Vec<(AlertKind, String)> {
         pipelines: vec![pipeline],
         ..Report::default()
     };
-    let alerts = find_alerts(&report, &Thresholds::default());
+    let alerts = find_alerts(&report, &AlertThresholds::default());
     alerts.into_iter().map(|alert| (alert.alert, alert.text)).collect()
 }
 
@@ -169,9 +169,9 @@ fn an_event_left_out_by_the_config_alerts_but_a_foreign_prefix_does_not() {
 
 #[test]
 fn a_limit_that_is_off_raises_no_alert() {
-    let overrides = Overrides {
-        dead_letters: Some(Limit::Off),
-        ..Overrides::default()
+    let overrides = AlertOverrides {
+        dead_letters: Some(AlertLimit::Off),
+        ..AlertOverrides::default()
     };
     let report = Report {
         pipelines: vec![PipelineReport {
@@ -184,10 +184,10 @@ fn a_limit_that_is_off_raises_no_alert() {
         ..Report::default()
     };
     assert_eq!(
-        find_alerts(&report, &Thresholds::default().with_overrides(&overrides)),
+        find_alerts(&report, &AlertThresholds::default().with_overrides(&overrides)),
         []
     );
-    let [alert] = &find_alerts(&report, &Thresholds::default())[..] else {
+    let [alert] = &find_alerts(&report, &AlertThresholds::default())[..] else {
         panic!("one alert")
     };
     assert!(
@@ -210,7 +210,7 @@ fn in_flight_events_count_toward_the_pending_alert_once_overdue() {
         let mut pipeline = streaming();
         pipeline.states.claimed = 5000;
         pipeline.oldest_unpublished_seconds = seconds;
-        let alerts = find_pipeline_alerts(&pipeline, pipeline.since, &Thresholds::default());
+        let alerts = find_pipeline_alerts(&pipeline, pipeline.since, &AlertThresholds::default());
         assert_eq!(alerts.iter().map(|alert| alert.alert).collect::<Vec<_>>(), expected);
     }
 }

@@ -2,28 +2,28 @@
 
 use std::sync::Arc;
 
-use super::context::{Damage, EventContext};
+use super::context::{EventContext, IncompleteReason};
 use super::event_position::PositionDetails;
 use super::masks::{self, AppliedMasks};
 use super::rows::RowShape;
-use crate::config::{Pipeline, Processor, SourceConfig, TableLayout};
+use crate::config::{Pipeline, ProcessorConfig, SourceConfig, TableLayout};
 use crate::model::dead_letter::StoredEvent;
 use crate::model::dead_letter::dead_letter_headers::{CONTEXT, PREFIX, TABLE};
-use crate::model::event::{Change, ChangeEvent, LogMessage, ReplicationOrigin, Selection};
+use crate::model::event::{Change, ChangeEvent, LogMessage, ReplicationOrigin, SelectedAs};
 use crate::model::position::Lsn;
 
 /// An event, and the processors that it still has to go through.
 #[derive(Debug)]
-pub(crate) struct Revived {
+pub(crate) struct RestoredEvent {
     pub(crate) event: ChangeEvent,
-    pub(crate) processors: Vec<Processor>,
+    pub(crate) processors: Vec<ProcessorConfig>,
 }
 
 /// Why a dead letter cannot go through the processors again.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum RevivalError {
+pub(crate) enum RestoreError {
     #[error(transparent)]
-    Damaged(Damage),
+    Damaged(IncompleteReason),
     #[error("the original event cannot be rebuilt from the dead letter's value and headers")]
     Malformed,
     #[error("an earlier version of tailpost stored this dead letter without the columns of its table")]
@@ -46,9 +46,9 @@ impl StoredEvent<'_> {
         &self,
         pipeline: &Pipeline,
         is_masked: Option<bool>,
-    ) -> Result<Revived, RevivalError> {
+    ) -> Result<RestoredEvent, RestoreError> {
         let (event, applied) = match self.header_text(CONTEXT) {
-            Some(context) => self.rebuild_event(serde_json::from_str(context).map_err(|_| RevivalError::Malformed)?)?,
+            Some(context) => self.rebuild_event(serde_json::from_str(context).map_err(|_| RestoreError::Malformed)?)?,
             None => {
                 let (event, _) = self.rebuild_event(self.guessed_context(&pipeline.source)?)?;
                 let applied = assumed_applied_rules(&pipeline.processors, &event, is_masked)?;
@@ -57,7 +57,7 @@ impl StoredEvent<'_> {
         };
         let mut processors = pipeline.processors.clone();
         masks::remove_applied_rules(&mut processors, &event, applied);
-        Ok(Revived { event, processors })
+        Ok(RestoredEvent { event, processors })
     }
 
     /// Whether the dead letter has a library's own row, which the source has read whole and could not unpack.
@@ -66,13 +66,13 @@ impl StoredEvent<'_> {
     }
 
     /// The event, and the mask rules that it has been through.
-    fn rebuild_event(&self, mut context: EventContext) -> Result<(ChangeEvent, Vec<String>), RevivalError> {
+    fn rebuild_event(&self, mut context: EventContext) -> Result<(ChangeEvent, Vec<String>), RestoreError> {
         if self.is_layout_mismatch() {
             // No mask has reached into the row.
             (context.damage, context.masked) = (None, Vec::new());
         }
         if let Some(damage) = context.damage {
-            return Err(RevivalError::Damaged(damage));
+            return Err(RestoreError::Damaged(damage));
         }
         let (selection, change) = match (self.header_text(PREFIX), &context.row) {
             (Some(prefix), None) => {
@@ -80,19 +80,19 @@ impl StoredEvent<'_> {
                     prefix: Arc::from(prefix),
                     content: self.value.clone(),
                 };
-                (Selection::Outbox, Change::Message(message))
+                (SelectedAs::Outbox, Change::Message(message))
             }
             (None, Some(shape)) => {
-                let (selection, row) = shape.rebuild_change(self.value).ok_or(RevivalError::Malformed)?;
+                let (selection, row) = shape.rebuild_change(self.value).ok_or(RestoreError::Malformed)?;
                 (selection, Change::Row(row))
             }
-            _ => return Err(RevivalError::Malformed),
+            _ => return Err(RestoreError::Malformed),
         };
         let event = ChangeEvent {
             position: context
                 .place
                 .parse_position(self.position)
-                .ok_or(RevivalError::Malformed)?,
+                .ok_or(RestoreError::Malformed)?,
             commit_time_us: context.commit_time_us,
             selection,
             change,
@@ -106,12 +106,12 @@ impl StoredEvent<'_> {
 
     /// The context of a dead letter of an earlier version. Only its error text tells an outbox from an ordinary table, and a mask's
     /// failure from another; these texts are stored, so they no longer change.
-    fn guessed_context(&self, source: &SourceConfig) -> Result<EventContext, RevivalError> {
+    fn guessed_context(&self, source: &SourceConfig) -> Result<EventContext, RestoreError> {
         if !self.error.starts_with("outbox ") {
-            return Err(RevivalError::OldChange);
+            return Err(RestoreError::OldChange);
         }
         if self.error.contains("` cannot be masked: ") {
-            return Err(RevivalError::OldMaskFailure);
+            return Err(RestoreError::OldMaskFailure);
         }
         let row = self.header_text(TABLE).map(|name| {
             let (schema, table) = name.split_once('.')?;
@@ -121,7 +121,7 @@ impl StoredEvent<'_> {
             commit_time_us: self.timestamp_ms.saturating_mul(1000),
             place: PositionDetails::default(),
             origin: None,
-            row: row.map(|shape| shape.ok_or(RevivalError::Malformed)).transpose()?,
+            row: row.map(|shape| shape.ok_or(RestoreError::Malformed)).transpose()?,
             masked: Vec::new(),
             damage: None,
         })
@@ -136,17 +136,17 @@ impl StoredEvent<'_> {
 /// The rules that a dead letter without a context counts as having been through. Without the operator's word none does, provided
 /// that a second application would do no harm.
 fn assumed_applied_rules(
-    processors: &[Processor],
+    processors: &[ProcessorConfig],
     event: &ChangeEvent,
     is_masked: Option<bool>,
-) -> Result<Vec<String>, RevivalError> {
+) -> Result<Vec<String>, RestoreError> {
     let masks = AppliedMasks::new(processors);
     let mut rules = masks.rules_for(event);
     match is_masked {
         Some(true) => Ok(rules.map(masks::rule_name).collect()),
         Some(false) => Ok(Vec::new()),
         None => match rules.find(|rule| !masks::is_idempotent(rule)).map(masks::rule_name) {
-            Some(rule) => Err(RevivalError::UnknownMasking { rule }),
+            Some(rule) => Err(RestoreError::UnknownMasking { rule }),
             None => Ok(Vec::new()),
         },
     }

@@ -9,10 +9,10 @@ use super::*;
 use crate::config;
 use crate::model::event::Operation;
 use crate::model::record::Record;
-use crate::model::row::{ColumnKind, Value};
+use crate::model::row::{CellValue, ColumnKind};
 use crate::processors::envelope::ChangeWriter;
 use crate::processors::tests::sample::{message, outbox_row, published, row, table, text};
-use crate::processors::{Chain, DeadLetters};
+use crate::processors::{DeadLetterBuilder, ProcessorChain};
 use crate::stores::dead_letters::StoredDeadLetter;
 
 const HASH: &str = "{path: payload.email, action: hash, key: 0123456789abcdef0123}";
@@ -40,8 +40,8 @@ fn mask(rules: &[&str]) -> String {
 
 fn dead_letter(processors: &[&str], event: ChangeEvent) -> StoredDeadLetter {
     let pipeline = pipeline(processors);
-    let error = Chain::new(&pipeline).process(event).unwrap_err();
-    let mut letters = DeadLetters::new(&pipeline).unwrap();
+    let error = ProcessorChain::new(&pipeline).process(event).unwrap_err();
+    let mut letters = DeadLetterBuilder::new(&pipeline).unwrap();
     StoredDeadLetter::from(&letters.build_for_event(&error, SystemTime::now()).unwrap())
 }
 
@@ -50,19 +50,19 @@ fn without_context(mut letter: StoredDeadLetter) -> StoredDeadLetter {
     letter
 }
 
-fn replay(letter: &StoredDeadLetter, processors: &[&str], is_masked: Option<bool>) -> Result<Record, RevivalError> {
+fn replay(letter: &StoredDeadLetter, processors: &[&str], is_masked: Option<bool>) -> Result<Record, RestoreError> {
     let pipeline = pipeline(processors);
-    let Revived { event, processors } = letter
+    let RestoredEvent { event, processors } = letter
         .stored_event()
         .unwrap()
         .restore_for_replay(&pipeline, is_masked)?;
     Ok(published(
-        Chain::new(&Pipeline { processors, ..pipeline }).process(event),
+        ProcessorChain::new(&Pipeline { processors, ..pipeline }).process(event),
     ))
 }
 
 fn first_delivery(processors: &[&str], event: ChangeEvent) -> Record {
-    published(Chain::new(&pipeline(processors)).process(event))
+    published(ProcessorChain::new(&pipeline(processors)).process(event))
 }
 
 #[test]
@@ -96,12 +96,12 @@ fn each_mask_rule_is_applied_once_wherever_the_event_failed() {
 fn an_event_with_a_mask_path_mismatch_fails_again_on_replay() {
     let processors = [&mask(&[&HASH.replace("email", "card.n")]), LENIENT];
     let (letter, pipeline) = (dead_letter(&processors, message(CONTENT)), pipeline(&processors));
-    let Revived { event, processors } = letter
+    let RestoredEvent { event, processors } = letter
         .stored_event()
         .unwrap()
         .restore_for_replay(&pipeline, None)
         .unwrap();
-    let error = Chain::new(&Pipeline { processors, ..pipeline })
+    let error = ProcessorChain::new(&Pipeline { processors, ..pipeline })
         .process(event)
         .unwrap_err();
     assert_eq!(error.to_string(), letter.error);
@@ -117,11 +117,11 @@ fn an_event_that_a_failing_mask_has_damaged_is_not_replayed() {
         let letter = dead_letter(&[&mask(&[rule]), LENIENT], message(content));
         assert_eq!(
             replay(&letter, &[LENIENT], None),
-            Err(RevivalError::Damaged(Damage::HalfMasked))
+            Err(RestoreError::Damaged(IncompleteReason::HalfMasked))
         );
         assert_eq!(
             replay(&without_context(letter), &[LENIENT], None),
-            Err(RevivalError::OldMaskFailure)
+            Err(RestoreError::OldMaskFailure)
         );
     }
 }
@@ -135,7 +135,7 @@ fn replay_without_context_needs_the_operator_to_state_if_the_event_was_masked() 
         let letter = without_context(dead_letter(broken, message(CONTENT)));
         let unknown = replay(&letter, &mended, None);
         assert!(
-            matches!(unknown, Err(RevivalError::UnknownMasking { .. })),
+            matches!(unknown, Err(RestoreError::UnknownMasking { .. })),
             "{unknown:?}"
         );
         assert_eq!(replay(&letter, &mended, Some(is_masked)), expected);
@@ -145,10 +145,14 @@ fn replay_without_context_needs_the_operator_to_state_if_the_event_was_masked() 
 #[test]
 fn a_row_stored_without_context_infers_its_column_types_from_json() {
     let event = outbox_row(&[
-        ("id", ColumnKind::Binary, Value::Bytes(Bytes::from_static(&[0xab; 16]))),
+        (
+            "id",
+            ColumnKind::Binary,
+            CellValue::Bytes(Bytes::from_static(&[0xab; 16])),
+        ),
         ("aggregate_id", ColumnKind::Integer, text("42")),
         ("aggregate_type", ColumnKind::Text, text("a \"b\"")),
-        ("event_type", ColumnKind::Text, Value::Null),
+        ("event_type", ColumnKind::Text, CellValue::Null),
         ("urgent", ColumnKind::Boolean, text("t")),
         ("payload", ColumnKind::Json, text(" {\"a\": 1.50}\n")),
     ]);
@@ -164,20 +168,20 @@ fn replay_refuses_a_dead_letter_with_a_malformed_context() {
         let mut letter = dead_letter(&[STRICT], event.clone());
         let (_, context) = letter.notes.iter_mut().find(|(name, _)| name == CONTEXT).unwrap();
         *context = context.replacen(old, new, 1);
-        assert_eq!(replay(&letter, &[LENIENT], None), Err(RevivalError::Malformed), "{old}");
+        assert_eq!(replay(&letter, &[LENIENT], None), Err(RestoreError::Malformed), "{old}");
     }
 }
 
-fn any_cell() -> impl Strategy<Value = Value> {
+fn any_cell() -> impl Strategy<Value = CellValue> {
     let texts = [
         "null", " [1] ", "\"a\"", "{", "t", "true", "007", "-1.5e3", "NaN", "\\x00", "", "ö\n",
     ];
     let bytes = || prop::collection::vec(any::<u8>(), 0..4).prop_map(Bytes::from);
     prop_oneof![
         4 => prop::sample::select(texts.to_vec()).prop_map(text),
-        1 => bytes().prop_map(Value::Text),
-        1 => bytes().prop_map(Value::Bytes),
-        1 => prop::sample::select(vec![Value::Null, Value::Unchanged, Value::Absent]),
+        1 => bytes().prop_map(CellValue::Text),
+        1 => bytes().prop_map(CellValue::Bytes),
+        1 => prop::sample::select(vec![CellValue::Null, CellValue::Unchanged, CellValue::Absent]),
     ]
 }
 
@@ -193,8 +197,8 @@ proptest! {
         let columns: Vec<_> = names.into_iter().zip(cells.iter().map(|(kind, ..)| kinds[*kind])).collect();
         let (before, after): (Vec<_>, Vec<_>) = cells.into_iter().map(|(_, old, new)| (old, new)).unzip();
         let event = match is_outbox {
-            true => row(Selection::Outbox, Operation::Insert, &table("t", &columns), None, Some(after)),
-            false => row(Selection::Table, Operation::Update, &table("t", &columns), Some(before), Some(after)),
+            true => row(SelectedAs::Outbox, Operation::Insert, &table("t", &columns), None, Some(after)),
+            false => row(SelectedAs::Table, Operation::Update, &table("t", &columns), Some(before), Some(after)),
         };
         let Change::Row(change) = &event.change else { unreachable!() };
         let mut writer = ChangeWriter::native("s");

@@ -22,9 +22,9 @@ use crate::model::event::{ChangeEvent, Operation, ReplicationOrigin, RowChange};
 use crate::model::position::{
     DatabaseKind, EventPosition, Lsn, MysqlEventPosition, PostgresEventPosition, TransactionId,
 };
-use crate::model::row::{Column, Row, Table, Value};
-use crate::processors::error::Problem;
-use crate::processors::field::{Field, cell_or_old_value};
+use crate::model::row::{CellValue, Column, Row, Table};
+use crate::processors::error::EventProblem;
+use crate::processors::field::{FieldValue, cell_or_old_value};
 use crate::processors::outbox::OutboxChange;
 
 /// The placeholder that Debezium's connectors write for an unchanged value that the log does not contain.
@@ -33,14 +33,14 @@ const UNAVAILABLE: &str = "__debezium_unavailable_value";
 /// Writes the changes of one source as JSON objects.
 #[derive(Debug, Clone)]
 pub(in crate::processors) struct ChangeWriter {
-    shape: ChangeShape,
+    shape: ChangeFormat,
     /// The source's name in the pipeline file, as a JSON string.
     name: Vec<u8>,
-    table: Option<TableText>,
+    table: Option<TableJsonFragments>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ChangeShape {
+enum ChangeFormat {
     Native,
     /// Debezium's form adds members to `source`, timestamps in three units, and `transaction`. It writes null for an
     /// old row's missing cells, and a placeholder for unchanged cells.
@@ -49,7 +49,7 @@ enum ChangeShape {
 
 /// The JSON fragments that all changes of a table share, built once.
 #[derive(Debug, Clone)]
-struct TableText {
+struct TableJsonFragments {
     /// Keeps the table alive, because tables are compared by address and a freed address could be reused.
     table: Arc<Table>,
     /// Each column's name as a JSON string, followed by a colon.
@@ -59,7 +59,7 @@ struct TableText {
 }
 
 /// How to write a cell whose value the log does not contain.
-enum Unlogged<'u, 'a> {
+enum UnloggedCellFormat<'u, 'a> {
     LeftOut,
     /// Omit the cell. If an UPDATE left the cell unchanged, add its column to this list.
     Noted(&'u mut Vec<&'a Column>),
@@ -70,14 +70,14 @@ enum Unlogged<'u, 'a> {
 
 impl ChangeWriter {
     pub(in crate::processors) fn native(source_id: &str) -> Self {
-        Self::new(ChangeShape::Native, source_id)
+        Self::new(ChangeFormat::Native, source_id)
     }
 
     pub(super) fn debezium(source_id: &str) -> Self {
-        Self::new(ChangeShape::Debezium, source_id)
+        Self::new(ChangeFormat::Debezium, source_id)
     }
 
-    fn new(shape: ChangeShape, source_id: &str) -> Self {
+    fn new(shape: ChangeFormat, source_id: &str) -> Self {
         let mut name = Vec::new();
         json::write_string(&mut name, source_id);
         Self {
@@ -93,7 +93,7 @@ impl ChangeWriter {
         out: &mut Vec<u8>,
         event: &ChangeEvent,
         change: &RowChange,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), EventProblem> {
         self.write_row_with(out, event, change, write_cell_or_fail)
     }
 
@@ -111,7 +111,13 @@ impl ChangeWriter {
         let text = self.cached_table_json(event, &change.table);
         let (before, after) = (change.before.as_ref(), change.after.as_ref());
         let mut out = Vec::with_capacity(estimate_row_json_size(after.or(before)));
-        let Ok(()) = text.write_row(&mut out, after.or(before), before, Unlogged::LeftOut, write_cell_or_hex);
+        let Ok(()) = text.write_row(
+            &mut out,
+            after.or(before),
+            before,
+            UnloggedCellFormat::LeftOut,
+            write_cell_or_hex,
+        );
         Bytes::from(out)
     }
 
@@ -130,8 +136,8 @@ impl ChangeWriter {
         };
         let mut noted = Vec::new();
         let (of_old, of_new) = match shape {
-            ChangeShape::Native => (Unlogged::LeftOut, Unlogged::Noted(&mut noted)),
-            ChangeShape::Debezium => (Unlogged::Null, Unlogged::Placeholder),
+            ChangeFormat::Native => (UnloggedCellFormat::LeftOut, UnloggedCellFormat::Noted(&mut noted)),
+            ChangeFormat::Debezium => (UnloggedCellFormat::Null, UnloggedCellFormat::Placeholder),
         };
         out.extend_from_slice(b"{\"before\":");
         text.write_row(out, before, None, of_old, write_cell)?;
@@ -160,8 +166,8 @@ impl ChangeWriter {
         out: &mut Vec<u8>,
         event: &ChangeEvent,
         change: OutboxChange<'_>,
-        payload: Field<'_>,
-    ) -> Result<(), Problem> {
+        payload: FieldValue<'_>,
+    ) -> Result<(), EventProblem> {
         out.extend_from_slice(b"{\"before\":null,\"after\":");
         write_payload(out, payload)?;
         out.extend_from_slice(b",\"source\":");
@@ -179,26 +185,33 @@ impl ChangeWriter {
     }
 
     /// The row's key columns as a JSON object; `None` if the table or the change has no key.
-    pub(super) fn key_json(&mut self, event: &ChangeEvent, change: &RowChange) -> Result<Option<Bytes>, Problem> {
+    pub(super) fn key_json(&mut self, event: &ChangeEvent, change: &RowChange) -> Result<Option<Bytes>, EventProblem> {
         let (Some(row), true) = (change.after.as_ref().or(change.before.as_ref()), change.table.keyed) else {
             return Ok(None);
         };
         let text = self.cached_table_json(event, &change.table);
         let mut out = Vec::with_capacity(64);
         let (old, is_key) = (change.before.as_ref(), |column: &Column| column.key);
-        text.write_members(&mut out, row, old, is_key, Unlogged::LeftOut, write_cell_or_fail)?;
+        text.write_members(
+            &mut out,
+            row,
+            old,
+            is_key,
+            UnloggedCellFormat::LeftOut,
+            write_cell_or_fail,
+        )?;
         Ok((out != b"{}").then(|| Bytes::from(out)))
     }
 
-    fn cached_table_json(&mut self, event: &ChangeEvent, table: &Arc<Table>) -> &TableText {
+    fn cached_table_json(&mut self, event: &ChangeEvent, table: &Arc<Table>) -> &TableJsonFragments {
         let known = self.table.take().filter(|known| Arc::ptr_eq(&known.table, table));
         self.table
-            .insert(known.unwrap_or_else(|| TableText::new(self.shape, &self.name, &event.position, table)))
+            .insert(known.unwrap_or_else(|| TableJsonFragments::new(self.shape, &self.name, &event.position, table)))
     }
 }
 
-impl TableText {
-    fn new(shape: ChangeShape, name: &[u8], position: &EventPosition, table: &Arc<Table>) -> Self {
+impl TableJsonFragments {
+    fn new(shape: ChangeFormat, name: &[u8], position: &EventPosition, table: &Arc<Table>) -> Self {
         let mut source = Vec::new();
         write_common_source_fields(&mut source, shape, name, position);
         let schema = match position.database_kind() {
@@ -231,7 +244,7 @@ impl TableText {
         out: &mut Vec<u8>,
         row: Option<&Row>,
         old: Option<&Row>,
-        unlogged: Unlogged<'_, 'a>,
+        unlogged: UnloggedCellFormat<'_, 'a>,
         write_cell: impl CellWriter<E>,
     ) -> Result<(), E> {
         match row {
@@ -251,7 +264,7 @@ impl TableText {
         row: &Row,
         old: Option<&Row>,
         wanted: impl Fn(&Column) -> bool,
-        mut unlogged: Unlogged<'_, 'a>,
+        mut unlogged: UnloggedCellFormat<'_, 'a>,
         write_cell: impl CellWriter<E>,
     ) -> Result<(), E> {
         out.push(b'{');
@@ -261,14 +274,14 @@ impl TableText {
                 continue;
             }
             let value = match (cell_or_old_value(row, old, at), &mut unlogged) {
-                (None, _) | (Some(Value::Absent | Value::Unchanged), Unlogged::LeftOut) => continue,
-                (Some(Value::Absent | Value::Unchanged), Unlogged::Null) => Some(&Value::Null),
-                (Some(Value::Absent), _) => continue,
-                (Some(Value::Unchanged), Unlogged::Noted(columns)) => {
+                (None, _) | (Some(CellValue::Absent | CellValue::Unchanged), UnloggedCellFormat::LeftOut) => continue,
+                (Some(CellValue::Absent | CellValue::Unchanged), UnloggedCellFormat::Null) => Some(&CellValue::Null),
+                (Some(CellValue::Absent), _) => continue,
+                (Some(CellValue::Unchanged), UnloggedCellFormat::Noted(columns)) => {
                     columns.push(column);
                     continue;
                 }
-                (Some(Value::Unchanged), Unlogged::Placeholder) => None,
+                (Some(CellValue::Unchanged), UnloggedCellFormat::Placeholder) => None,
                 (value, _) => value,
             };
             if !first {
@@ -294,15 +307,15 @@ pub(super) fn estimate_json_size(change: &RowChange) -> usize {
 /// Estimates the size of a row as JSON, in bytes.
 fn estimate_row_json_size(row: Option<&Row>) -> usize {
     let cells = row.iter().flat_map(|row| &row.values).map(|value| match value {
-        Value::Text(bytes) => bytes.len() + 24,
-        Value::Bytes(bytes) => bytes.len() * 2 + 24,
-        Value::Null | Value::Unchanged | Value::Absent => 24,
+        CellValue::Text(bytes) => bytes.len() + 24,
+        CellValue::Bytes(bytes) => bytes.len() * 2 + 24,
+        CellValue::Null | CellValue::Unchanged | CellValue::Absent => 24,
     });
     cells.sum()
 }
 
 /// Writes the first members of `source`, which all databases have in common.
-fn write_common_source_fields(out: &mut Vec<u8>, shape: ChangeShape, name: &[u8], position: &EventPosition) {
+fn write_common_source_fields(out: &mut Vec<u8>, shape: ChangeFormat, name: &[u8], position: &EventPosition) {
     out.extend_from_slice(b"{\"version\":");
     json::write_string(out, env!("CARGO_PKG_VERSION"));
     out.extend_from_slice(b",\"connector\":");
@@ -310,9 +323,9 @@ fn write_common_source_fields(out: &mut Vec<u8>, shape: ChangeShape, name: &[u8]
     out.extend_from_slice(b",\"name\":");
     out.extend_from_slice(name);
     match (shape, position.is_backfilled()) {
-        (ChangeShape::Debezium, false) => out.extend_from_slice(b",\"snapshot\":\"false\""),
-        (ChangeShape::Debezium, true) => out.extend_from_slice(b",\"snapshot\":\"true\""),
-        (ChangeShape::Native, _) => {}
+        (ChangeFormat::Debezium, false) => out.extend_from_slice(b",\"snapshot\":\"false\""),
+        (ChangeFormat::Debezium, true) => out.extend_from_slice(b",\"snapshot\":\"true\""),
+        (ChangeFormat::Native, _) => {}
     }
 }
 
@@ -320,11 +333,11 @@ fn write_common_source_fields(out: &mut Vec<u8>, shape: ChangeShape, name: &[u8]
 const READ: &str = "r";
 
 /// Writes the rest of `source` after the table's name, and then the members that follow `source`.
-fn write_fields_after_table_name(out: &mut Vec<u8>, shape: ChangeShape, event: &ChangeEvent, operation: Operation) {
+fn write_fields_after_table_name(out: &mut Vec<u8>, shape: ChangeFormat, event: &ChangeEvent, operation: Operation) {
     match event.position.whole_change_position() {
         EventPosition::Postgres(position) => {
             write_lsn(out, shape, position);
-            if shape == ChangeShape::Debezium {
+            if shape == ChangeFormat::Debezium {
                 write_origin(out, event.replicated_from.as_deref());
             }
         }
@@ -344,16 +357,16 @@ fn write_fields_after_table_name(out: &mut Vec<u8>, shape: ChangeShape, event: &
     out.extend_from_slice(letter.as_bytes());
     out.push(b'"');
     out.extend_from_within(times);
-    if shape == ChangeShape::Debezium {
+    if shape == ChangeFormat::Debezium {
         out.extend_from_slice(b",\"transaction\":null");
     }
 }
 
-fn write_times(out: &mut Vec<u8>, shape: ChangeShape, micros: i64) {
+fn write_times(out: &mut Vec<u8>, shape: ChangeFormat, micros: i64) {
     let mut digits = itoa::Buffer::new();
     out.extend_from_slice(b",\"ts_ms\":");
     out.extend_from_slice(digits.format(micros.div_euclid(1000)).as_bytes());
-    if shape == ChangeShape::Debezium {
+    if shape == ChangeFormat::Debezium {
         out.extend_from_slice(b",\"ts_us\":");
         out.extend_from_slice(digits.format(micros).as_bytes());
         out.extend_from_slice(b",\"ts_ns\":");
@@ -361,7 +374,7 @@ fn write_times(out: &mut Vec<u8>, shape: ChangeShape, micros: i64) {
     }
 }
 
-fn write_lsn(out: &mut Vec<u8>, shape: ChangeShape, position: &PostgresEventPosition) {
+fn write_lsn(out: &mut Vec<u8>, shape: ChangeFormat, position: &PostgresEventPosition) {
     let Lsn(lsn) = position.partial.map_or(position.base, |partial| partial.change);
     let mut digits = itoa::Buffer::new();
     out.extend_from_slice(b",\"lsn\":");
@@ -371,7 +384,7 @@ fn write_lsn(out: &mut Vec<u8>, shape: ChangeShape, position: &PostgresEventPosi
         Some(id) => out.extend_from_slice(digits.format(id).as_bytes()),
         None => out.extend_from_slice(b"null"),
     }
-    if shape == ChangeShape::Debezium {
+    if shape == ChangeFormat::Debezium {
         write_debezium_sequence(out, position.last_event_end, Lsn(lsn));
         out.extend_from_slice(b",\"xmin\":null");
     }
@@ -404,7 +417,7 @@ fn write_debezium_sequence(out: &mut Vec<u8>, Lsn(before): Lsn, Lsn(lsn): Lsn) {
     out.extend_from_slice(b"\\\"]\"");
 }
 
-fn write_binlog_position(out: &mut Vec<u8>, shape: ChangeShape, position: &MysqlEventPosition) {
+fn write_binlog_position(out: &mut Vec<u8>, shape: ChangeFormat, position: &MysqlEventPosition) {
     let transaction = &position.transaction;
     let mut digits = itoa::Buffer::new();
     out.extend_from_slice(b",\"server_id\":");
@@ -418,13 +431,13 @@ fn write_binlog_position(out: &mut Vec<u8>, shape: ChangeShape, position: &Mysql
     json::write_string(out, &transaction.file);
     out.extend_from_slice(b",\"pos\":");
     let pos = match shape {
-        ChangeShape::Native => position.pos,
-        ChangeShape::Debezium => position.event_start(),
+        ChangeFormat::Native => position.pos,
+        ChangeFormat::Debezium => position.event_start(),
     };
     out.extend_from_slice(digits.format(pos).as_bytes());
     out.extend_from_slice(b",\"row\":");
     out.extend_from_slice(digits.format(position.index).as_bytes());
-    if shape == ChangeShape::Debezium {
+    if shape == ChangeFormat::Debezium {
         out.extend_from_slice(b",\"sequence\":null,\"thread\":null,\"query\":null");
     }
 }

@@ -2,9 +2,9 @@ use proptest::prelude::*;
 use serde_json::Value as Json;
 
 use super::*;
-use crate::model::event::{Change, Selection};
+use crate::model::event::{Change, SelectedAs};
 use crate::model::row::ColumnKind;
-use crate::processors::ErrorKind;
+use crate::processors::ProcessErrorKind;
 use crate::processors::tests::sample::*;
 
 fn envelope(event: ChangeEvent) -> String {
@@ -21,7 +21,7 @@ fn source(table: &str) -> String {
 
 #[test]
 fn cells_are_written_as_json_by_column_type_without_reformatting() {
-    let bytes = Value::Bytes(Bytes::from_static(b"\x00\xff"));
+    let bytes = CellValue::Bytes(Bytes::from_static(b"\x00\xff"));
     let cells = [
         (
             "id",
@@ -47,7 +47,7 @@ fn cells_are_written_as_json_by_column_type_without_reformatting() {
             "{\"a\": 1, \"a\":2}",
         ),
         ("bytes", ColumnKind::Binary, bytes, "\"\\\\x00ff\""),
-        ("none", ColumnKind::Binary, Value::Bytes(Bytes::new()), "\"\\\\x\""),
+        ("none", ColumnKind::Binary, CellValue::Bytes(Bytes::new()), "\"\\\\x\""),
         (
             "uuid",
             ColumnKind::Uuid,
@@ -56,7 +56,7 @@ fn cells_are_written_as_json_by_column_type_without_reformatting() {
         ),
         ("a \"b\"", ColumnKind::Text, text("é\n\\"), "\"é\\n\\\\\""),
         ("empty", ColumnKind::Text, text(""), "\"\""),
-        ("null", ColumnKind::Text, Value::Null, "null"),
+        ("null", ColumnKind::Text, CellValue::Null, "null"),
     ];
     let columns: Vec<_> = cells.iter().map(|(name, kind, ..)| (*name, *kind)).collect();
     let values = cells.iter().map(|(_, _, value, _)| value.clone()).collect();
@@ -65,7 +65,7 @@ fn cells_are_written_as_json_by_column_type_without_reformatting() {
         .map(|(name, _, _, json)| format!("{}:{json}", Json::from(*name)))
         .collect();
     let event = row(
-        Selection::Table,
+        SelectedAs::Table,
         Operation::Insert,
         &table("orders", &columns),
         None,
@@ -82,7 +82,7 @@ fn cells_are_written_as_json_by_column_type_without_reformatting() {
 #[test]
 fn each_operation_writes_its_before_and_after_rows() {
     let table = table("orders", &[("id", ColumnKind::Integer), ("note", ColumnKind::Text)]);
-    let old = || Some(vec![text("1"), Value::Absent]);
+    let old = || Some(vec![text("1"), CellValue::Absent]);
     let new = || Some(vec![text("1"), text("x")]);
     let cases = [
         (Operation::Insert, None, new(), "null", r#"{"id":1,"note":"x"}"#, "c"),
@@ -104,7 +104,7 @@ fn each_operation_writes_its_before_and_after_rows() {
             source("orders")
         );
         assert_eq!(
-            envelope(row(Selection::Table, operation, &table, before, after)),
+            envelope(row(SelectedAs::Table, operation, &table, before, after)),
             expected
         );
     }
@@ -118,10 +118,10 @@ fn unchanged_cells_come_from_the_old_row_or_are_listed_as_unchanged() {
         ("b\"", ColumnKind::Text),
         ("c", ColumnKind::Text),
     ];
-    let new = || Some(vec![text("1"), Value::Unchanged, Value::Unchanged, text("x")]);
+    let new = || Some(vec![text("1"), CellValue::Unchanged, CellValue::Unchanged, text("x")]);
     let update = |old| {
         envelope(row(
-            Selection::Table,
+            SelectedAs::Table,
             Operation::Update,
             &table("orders", &columns),
             old,
@@ -134,7 +134,7 @@ fn unchanged_cells_come_from_the_old_row_or_are_listed_as_unchanged() {
         without.ends_with(r#""ts_ms":1700000000123,"unchanged":["a","b\""]}"#),
         "{without}"
     );
-    let with = update(Some(vec![text("1"), text("A"), Value::Absent, text("w")]));
+    let with = update(Some(vec![text("1"), text("A"), CellValue::Absent, text("w")]));
     assert!(with.contains(r#""after":{"id":1,"a":"A","c":"x"}"#), "{with}");
     assert!(with.ends_with(r#","unchanged":["b\""]}"#), "{with}");
 }
@@ -142,10 +142,10 @@ fn unchanged_cells_come_from_the_old_row_or_are_listed_as_unchanged() {
 #[test]
 fn a_non_utf8_text_cell_makes_the_event_invalid() {
     let table = table("orders", &[("note", ColumnKind::Text)]);
-    let cell = Value::Text(Bytes::from_static(b"secret\xff"));
-    let event = row(Selection::Table, Operation::Insert, &table, None, Some(vec![cell]));
+    let cell = CellValue::Text(Bytes::from_static(b"secret\xff"));
+    let event = row(SelectedAs::Table, Operation::Insert, &table, None, Some(vec![cell]));
     let (kind, text) = failed(chain(vec![], &sink(Some("t"), None)).process(event));
-    assert_eq!(kind, ErrorKind::Invalid);
+    assert_eq!(kind, ProcessErrorKind::Invalid);
     assert!(
         text.starts_with("row of `public.orders` at ") && text.contains("`note` is not valid text"),
         "{text}"
@@ -156,7 +156,13 @@ fn a_non_utf8_text_cell_makes_the_event_invalid() {
 #[test]
 fn a_non_transactional_event_has_no_transaction() {
     let table = table("orders", &[("id", ColumnKind::Integer)]);
-    let mut event = row(Selection::Table, Operation::Insert, &table, None, Some(vec![text("1")]));
+    let mut event = row(
+        SelectedAs::Table,
+        Operation::Insert,
+        &table,
+        None,
+        Some(vec![text("1")]),
+    );
     if let EventPosition::Postgres(position) = &mut event.position {
         position.xid = None;
     }
@@ -170,7 +176,7 @@ fn the_envelope_uses_the_new_column_names_after_a_table_definition_changes() {
     for columns in [["id", "a"], ["id", "b"]] {
         let table = table("orders", &columns.map(|name| (name, ColumnKind::Text)));
         let event = row(
-            Selection::Table,
+            SelectedAs::Table,
             Operation::Insert,
             &table,
             None,
@@ -195,12 +201,12 @@ fn kind() -> impl Strategy<Value = ColumnKind> {
     ])
 }
 
-fn value() -> impl Strategy<Value = Value> {
+fn value() -> impl Strategy<Value = CellValue> {
     prop_oneof![
         any::<String>().prop_map(|cell| text(&cell)),
         "[-+]?[0-9]{0,20}(\\.[0-9]{0,4})?".prop_map(|cell| text(&cell)),
-        prop::collection::vec(any::<u8>(), 0..20).prop_map(|bytes| Value::Bytes(bytes.into())),
-        prop::sample::select(vec![Value::Null, Value::Unchanged, Value::Absent]),
+        prop::collection::vec(any::<u8>(), 0..20).prop_map(|bytes| CellValue::Bytes(bytes.into())),
+        prop::sample::select(vec![CellValue::Null, CellValue::Unchanged, CellValue::Absent]),
     ]
 }
 
@@ -213,7 +219,7 @@ proptest! {
         let columns: Vec<_> = cells.iter().map(|(name, kind, ..)| (name.as_str(), *kind)).collect();
         let old = cells.iter().map(|(_, _, old, _)| old.clone()).collect();
         let new = cells.iter().map(|(_, _, _, new)| new.clone()).collect();
-        let event = row(Selection::Table, operation, &table("orders", &columns), Some(old), Some(new));
+        let event = row(SelectedAs::Table, operation, &table("orders", &columns), Some(old), Some(new));
         let json: Json = serde_json::from_str(&envelope(event)).unwrap();
         prop_assert_eq!(&json["op"], operation.op_code());
     }
@@ -222,7 +228,7 @@ proptest! {
     fn numbers_keep_their_digits(digits in "-?(0|[1-9][0-9]{0,40})", fraction in "\\.[0-9]{1,40}") {
         let columns = [("i", ColumnKind::Integer), ("n", ColumnKind::Numeric), ("f", ColumnKind::Float)];
         let values = vec![text(&digits), text(&format!("{digits}{fraction}")), text(&format!("{digits}{fraction}"))];
-        let value = envelope(row(Selection::Table, Operation::Insert, &table("t", &columns), None, Some(values)));
+        let value = envelope(row(SelectedAs::Table, Operation::Insert, &table("t", &columns), None, Some(values)));
         let after = format!(r#""after":{{"i":{digits},"n":"{digits}{fraction}","f":{digits}{fraction}}}"#);
         prop_assert!(value.contains(&after), "{}", value);
     }
@@ -233,8 +239,8 @@ proptest! {
             operation: Operation::Insert,
             table: table("t", &[("c", kind)]),
             before: None,
-            after: Some(Row { values: vec![Value::Text(bytes.into())] }),
+            after: Some(Row { values: vec![CellValue::Text(bytes.into())] }),
         };
-        let _ = chain(vec![], &sink(Some("t"), None)).process(event(Selection::Table, Change::Row(change)));
+        let _ = chain(vec![], &sink(Some("t"), None)).process(event(SelectedAs::Table, Change::Row(change)));
     }
 }

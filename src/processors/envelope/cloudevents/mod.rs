@@ -26,8 +26,8 @@ use crate::model::event::{ChangeEvent, Operation, RowChange};
 use crate::model::record::Header;
 use crate::model::row::{ColumnKind, Table};
 use crate::model::time::calendar::rfc3339_micros;
-use crate::processors::error::Problem;
-use crate::processors::field::Field;
+use crate::processors::error::EventProblem;
+use crate::processors::field::FieldValue;
 use crate::processors::outbox::OutboxChange;
 
 const SPEC_VERSION: &str = "1.0";
@@ -48,7 +48,7 @@ pub(in crate::processors) struct CloudEventWriter {
 
 /// The CloudEvents attributes that vary between events. The constant `specversion` is always written before them.
 #[derive(Debug, Clone, Copy)]
-enum Attribute {
+enum CloudEventAttribute {
     Id,
     Source,
     Type,
@@ -57,7 +57,7 @@ enum Attribute {
     DataContentType,
 }
 
-impl Attribute {
+impl CloudEventAttribute {
     fn name(self) -> &'static str {
         match self {
             Self::Id => "id",
@@ -95,21 +95,21 @@ impl AttributeHeaders {
         }
     }
 
-    fn header_name(&self, attribute: Attribute) -> &Arc<str> {
+    fn header_name(&self, attribute: CloudEventAttribute) -> &Arc<str> {
         match attribute {
-            Attribute::Id => &self.id,
-            Attribute::Source => &self.source,
-            Attribute::Type => &self.kind,
-            Attribute::Subject => &self.subject,
-            Attribute::Time => &self.time,
-            Attribute::DataContentType => &self.content_type,
+            CloudEventAttribute::Id => &self.id,
+            CloudEventAttribute::Source => &self.source,
+            CloudEventAttribute::Type => &self.kind,
+            CloudEventAttribute::Subject => &self.subject,
+            CloudEventAttribute::Time => &self.time,
+            CloudEventAttribute::DataContentType => &self.content_type,
         }
     }
 }
 
 /// Encodes a CloudEvents attribute: as a JSON member with a leading comma in structured mode, or as a header's value in
 /// binary mode.
-fn encode_attribute(mode: CloudEventsMode, attribute: Attribute, text: &str) -> Bytes {
+fn encode_attribute(mode: CloudEventsMode, attribute: CloudEventAttribute, text: &str) -> Bytes {
     match mode {
         CloudEventsMode::Structured => {
             let mut out = Vec::new();
@@ -120,7 +120,7 @@ fn encode_attribute(mode: CloudEventsMode, attribute: Attribute, text: &str) -> 
     }
 }
 
-fn write_member(out: &mut Vec<u8>, attribute: Attribute, text: &str) {
+fn write_member(out: &mut Vec<u8>, attribute: CloudEventAttribute, text: &str) {
     out.extend_from_slice(b",\"");
     out.extend_from_slice(attribute.name().as_bytes());
     out.extend_from_slice(b"\":");
@@ -148,7 +148,7 @@ struct OriginCache {
 /// The `source`, `subject` and `type` attributes for one table or message prefix, encoded once.
 #[derive(Debug, Clone)]
 struct OriginAttributes {
-    of: OriginOf,
+    of: OriginCacheKey,
     source: Bytes,
     subject: Bytes,
     created: Bytes,
@@ -158,7 +158,7 @@ struct OriginAttributes {
 }
 
 #[derive(Debug, Clone)]
-enum OriginOf {
+enum OriginCacheKey {
     /// Keeps the table alive, because tables are compared by address and a freed address could be reused.
     Table(Arc<Table>),
     Prefix(Arc<str>),
@@ -166,18 +166,20 @@ enum OriginOf {
 
 impl OriginCache {
     fn table_attributes(&mut self, table: &Arc<Table>) -> &OriginAttributes {
-        let is_last = |last: &OriginAttributes| matches!(&last.of, OriginOf::Table(known) if Arc::ptr_eq(known, table));
+        let is_last =
+            |last: &OriginAttributes| matches!(&last.of, OriginCacheKey::Table(known) if Arc::ptr_eq(known, table));
         let origin = self.last.take().filter(is_last).unwrap_or_else(|| {
             let name = format!("{}.{}", table.schema, table.name);
-            self.build_attributes(OriginOf::Table(Arc::clone(table)), &name)
+            self.build_attributes(OriginCacheKey::Table(Arc::clone(table)), &name)
         });
         self.last.insert(origin)
     }
 
     fn prefix_attributes(&mut self, prefix: &Arc<str>) -> &OriginAttributes {
-        let is_last = |last: &OriginAttributes| matches!(&last.of, OriginOf::Prefix(known) if known == prefix);
+        let is_last = |last: &OriginAttributes| matches!(&last.of, OriginCacheKey::Prefix(known) if known == prefix);
         let origin = self.last.take().filter(is_last);
-        let origin = origin.unwrap_or_else(|| self.build_attributes(OriginOf::Prefix(Arc::clone(prefix)), prefix));
+        let origin =
+            origin.unwrap_or_else(|| self.build_attributes(OriginCacheKey::Prefix(Arc::clone(prefix)), prefix));
         self.last.insert(origin)
     }
 
@@ -188,7 +190,7 @@ impl OriginCache {
         }
     }
 
-    fn build_attributes(&self, of: OriginOf, name: &str) -> OriginAttributes {
+    fn build_attributes(&self, of: OriginCacheKey, name: &str) -> OriginAttributes {
         let own_source = || {
             format!(
                 "/tailpost/{}/{}",
@@ -204,12 +206,12 @@ impl OriginCache {
                 ChangeTypes::TableAndOperation => format!("{prefix}.{name}.{word}"),
                 ChangeTypes::Operation => format!("{prefix}.{word}"),
             };
-            encode_attribute(self.mode, Attribute::Type, &text)
+            encode_attribute(self.mode, CloudEventAttribute::Type, &text)
         };
         OriginAttributes {
             of,
-            source: encode_attribute(self.mode, Attribute::Source, &source),
-            subject: encode_attribute(self.mode, Attribute::Subject, &name),
+            source: encode_attribute(self.mode, CloudEventAttribute::Source, &source),
+            subject: encode_attribute(self.mode, CloudEventAttribute::Subject, &name),
             created: kind("created"),
             updated: kind("updated"),
             deleted: kind("deleted"),
@@ -259,7 +261,7 @@ enum AttributeOutput<'p> {
 }
 
 impl CloudEventAttributes<'_> {
-    fn write_to(&self, names: &AttributeHeaders, mut place: AttributeOutput<'_>) -> Result<(), Problem> {
+    fn write_to(&self, names: &AttributeHeaders, mut place: AttributeOutput<'_>) -> Result<(), EventProblem> {
         match &mut place {
             AttributeOutput::Members(out) => {
                 out.extend_from_slice(b"{\"specversion\":");
@@ -272,13 +274,13 @@ impl CloudEventAttributes<'_> {
         }
         let time = rfc3339_micros(self.time_us);
         let all = [
-            (Attribute::Id, Some(AttributeText::Plain(self.id))),
-            (Attribute::Source, Some(AttributeText::Encoded(self.source))),
-            (Attribute::Type, Some(self.kind)),
-            (Attribute::Subject, self.subject),
-            (Attribute::Time, Some(AttributeText::Plain(&time))),
+            (CloudEventAttribute::Id, Some(AttributeText::Plain(self.id))),
+            (CloudEventAttribute::Source, Some(AttributeText::Encoded(self.source))),
+            (CloudEventAttribute::Type, Some(self.kind)),
+            (CloudEventAttribute::Subject, self.subject),
+            (CloudEventAttribute::Time, Some(AttributeText::Plain(&time))),
             (
-                Attribute::DataContentType,
+                CloudEventAttribute::DataContentType,
                 self.content_type.map(AttributeText::Encoded),
             ),
         ];
@@ -287,7 +289,7 @@ impl CloudEventAttributes<'_> {
             if let AttributeText::Plain(text) = text
                 && !is_legal_attribute_text(text)
             {
-                return Err(Problem::IllegalAttribute {
+                return Err(EventProblem::IllegalAttribute {
                     attribute: attribute.name(),
                 });
             }
@@ -309,7 +311,7 @@ impl CloudEventAttributes<'_> {
 
 impl CloudEventWriter {
     pub(super) fn new(config: &pipeline::CloudEvents, source_id: &str) -> Self {
-        let content_type = |text| encode_attribute(config.mode, Attribute::DataContentType, text);
+        let content_type = |text| encode_attribute(config.mode, CloudEventAttribute::DataContentType, text);
         Self {
             mode: config.mode,
             changes: ChangeWriter::native(source_id),
@@ -340,7 +342,7 @@ impl CloudEventWriter {
         event: &ChangeEvent,
         change: &RowChange,
         headers: &mut Vec<Header>,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), EventProblem> {
         let origin = self.origins.table_attributes(&change.table);
         let id = event.position.to_string();
         let attributes = CloudEventAttributes {
@@ -373,11 +375,11 @@ impl CloudEventWriter {
         event: &ChangeEvent,
         outbox: OutboxEvent<'_>,
         headers: &mut Vec<Header>,
-    ) -> Result<Option<Bytes>, Problem> {
+    ) -> Result<Option<Bytes>, EventProblem> {
         match self.mode {
             CloudEventsMode::Structured => {
                 let mut out = Vec::with_capacity(512);
-                let data = Data::from_payload(outbox.payload);
+                let data = CloudEventData::from_payload(outbox.payload);
                 self.write_outbox_attributes(event, outbox, Some(data.is_json()), AttributeOutput::Members(&mut out))?;
                 data.write(&mut out)?;
                 out.push(b'}');
@@ -401,7 +403,7 @@ impl CloudEventWriter {
         outbox: OutboxEvent<'_>,
         value: Option<&Bytes>,
         headers: &mut Vec<Header>,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), EventProblem> {
         match self.mode {
             CloudEventsMode::Structured => Ok(()),
             CloudEventsMode::Binary => {
@@ -419,7 +421,7 @@ impl CloudEventWriter {
         outbox: OutboxEvent<'_>,
         is_json: Option<bool>,
         place: AttributeOutput<'_>,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), EventProblem> {
         let event_type = outbox.event_type.filter(|text| !text.is_empty());
         let prefixed = event_type.and_then(|text| self.origins.prefixed_event_type(text));
         let origin = self.origins.outbox_attributes(outbox.change);
@@ -458,20 +460,22 @@ impl CloudEventWriter {
 
 /// A payload as the data of a CloudEvent: either JSON or other bytes.
 #[derive(Debug, Clone, Copy)]
-enum Data<'a> {
-    Json(Field<'a>),
+enum CloudEventData<'a> {
+    Json(FieldValue<'a>),
     Bytes(&'a [u8]),
 }
 
-impl<'a> Data<'a> {
-    fn from_payload(payload: Field<'a>) -> Self {
+impl<'a> CloudEventData<'a> {
+    fn from_payload(payload: FieldValue<'a>) -> Self {
         let unclear = match payload {
-            Field::Cell {
+            FieldValue::Cell {
                 text,
                 kind: ColumnKind::Text,
             } => text,
-            Field::Binary(bytes) => bytes,
-            Field::Missing | Field::Null | Field::Json { .. } | Field::Cell { .. } => return Self::Json(payload),
+            FieldValue::Binary(bytes) => bytes,
+            FieldValue::Missing | FieldValue::Null | FieldValue::Json { .. } | FieldValue::Cell { .. } => {
+                return Self::Json(payload);
+            }
         };
         match is_json(unclear) {
             true => Self::Json(payload),
@@ -484,7 +488,7 @@ impl<'a> Data<'a> {
     }
 
     /// Appends the `data` or `data_base64` member, which is the last member of the CloudEvent.
-    fn write(self, out: &mut Vec<u8>) -> Result<(), Problem> {
+    fn write(self, out: &mut Vec<u8>) -> Result<(), EventProblem> {
         match self {
             Self::Json(payload) => {
                 out.extend_from_slice(b",\"data\":");

@@ -2,11 +2,11 @@ use proptest::prelude::*;
 use serde_json::Value as Json;
 
 use super::*;
-use crate::config::pipeline::{Envelope as Config, PayloadAs, TimestampColumn};
-use crate::model::event::{Change, Selection};
+use crate::config::pipeline::{Envelope as Config, PayloadEncoding, TimestampColumn};
+use crate::model::event::{Change, SelectedAs};
 use crate::model::record::Record;
-use crate::model::row::Value;
-use crate::processors::ErrorKind;
+use crate::model::row::CellValue;
+use crate::processors::ProcessErrorKind;
 use crate::processors::tests::sample::*;
 
 const TIME: &str = "2023-11-14T22:13:20.123456Z";
@@ -30,21 +30,21 @@ fn binary() -> pipeline::CloudEvents {
 }
 
 /// An outbox processor that adds no headers of its own.
-fn quiet(raw_payload: bool) -> pipeline::Outbox {
+fn quiet(raw_payload: bool) -> pipeline::OutboxConfig {
     let header_names = pipeline::HeaderNames {
         event_id: None,
         aggregate_type: None,
         aggregate_id: None,
         event_type: None,
     };
-    pipeline::Outbox {
+    pipeline::OutboxConfig {
         header_names,
         raw_payload,
         ..outbox()
     }
 }
 
-fn process_by(outbox: pipeline::Outbox, config: pipeline::CloudEvents, event: ChangeEvent) -> Record {
+fn process_by(outbox: pipeline::OutboxConfig, config: pipeline::CloudEvents, event: ChangeEvent) -> Record {
     published(chain(vec![outbox], &sink_in(Config::CloudEvents(config))).process(event))
 }
 
@@ -70,10 +70,10 @@ fn orders(operation: Operation) -> ChangeEvent {
     let table = table("orders", &[("id", ColumnKind::Integer)]);
     let (old, new) = (Some(vec![text("1")]), Some(vec![text("2")]));
     match operation {
-        Operation::Insert => row(Selection::Table, operation, &table, None, new),
-        Operation::Update => row(Selection::Table, operation, &table, old, new),
-        Operation::Delete => row(Selection::Table, operation, &table, old, None),
-        Operation::Truncate => row(Selection::Table, operation, &table, None, None),
+        Operation::Insert => row(SelectedAs::Table, operation, &table, None, new),
+        Operation::Update => row(SelectedAs::Table, operation, &table, old, new),
+        Operation::Delete => row(SelectedAs::Table, operation, &table, old, None),
+        Operation::Truncate => row(SelectedAs::Table, operation, &table, None, None),
     }
 }
 
@@ -184,7 +184,7 @@ fn an_outbox_event_with_missing_fields_gets_default_attributes() {
 
 #[test]
 fn non_json_payload_bytes_are_written_as_data_base64() {
-    let bytes = |bytes: &'static [u8]| Value::Bytes(Bytes::from_static(bytes));
+    let bytes = |bytes: &'static [u8]| CellValue::Bytes(Bytes::from_static(bytes));
     for (kind, cell, data) in [
         (
             ColumnKind::Json,
@@ -214,7 +214,7 @@ fn non_json_payload_bytes_are_written_as_data_base64() {
         ),
         (ColumnKind::Numeric, text("1.50"), r#""application/json","data":"1.50""#),
         (ColumnKind::Boolean, text("t"), r#""application/json","data":true"#),
-        (ColumnKind::Text, Value::Null, r#""application/json","data":null"#),
+        (ColumnKind::Text, CellValue::Null, r#""application/json","data":null"#),
     ] {
         let event = outbox_row(&[("id", ColumnKind::Integer, text("1")), ("payload", kind, cell)]);
         assert_eq!(
@@ -247,13 +247,13 @@ fn binary_mode_leaves_the_payload_unchanged() {
             (text("plain"), Some("application/octet-stream")),
             (text("{\"a\" :1}"), Some("application/json")),
             (
-                Value::Bytes(Bytes::from_static(b"\x00\xff")),
+                CellValue::Bytes(Bytes::from_static(b"\x00\xff")),
                 Some("application/octet-stream"),
             ),
-            (Value::Null, None),
+            (CellValue::Null, None),
         ] {
             let bytes = match &cell {
-                Value::Text(bytes) | Value::Bytes(bytes) => Some(bytes.clone()),
+                CellValue::Text(bytes) | CellValue::Bytes(bytes) => Some(bytes.clone()),
                 _ => None,
             };
             let record = process_by(
@@ -265,8 +265,8 @@ fn binary_mode_leaves_the_payload_unchanged() {
             assert_eq!(header(&record, "content-type"), content_type);
         }
     }
-    let shaped = pipeline::Outbox {
-        payload_as: PayloadAs::JsonString,
+    let shaped = pipeline::OutboxConfig {
+        payload_as: PayloadEncoding::JsonString,
         ..quiet(true)
     };
     let record = process_by(shaped, binary(), message("plain"));
@@ -287,13 +287,13 @@ fn a_raw_payload_is_not_wrapped_in_structured_mode() {
 
 #[test]
 fn the_timestamp_column_sets_ce_time_and_the_record_timestamp() {
-    let outbox = pipeline::Outbox {
-        columns: pipeline::Columns {
+    let outbox = pipeline::OutboxConfig {
+        columns: pipeline::OutboxColumns {
             timestamp: Some(TimestampColumn {
                 name: "at".to_owned(),
                 unit: None,
             }),
-            ..pipeline::Columns::default()
+            ..pipeline::OutboxColumns::default()
         },
         ..quiet(false)
     };
@@ -308,14 +308,14 @@ fn the_timestamp_column_sets_ce_time_and_the_record_timestamp() {
 
 #[test]
 fn processor_headers_come_first_and_event_headers_cannot_duplicate_ce_headers() {
-    let outbox = pipeline::Outbox {
+    let outbox = pipeline::OutboxConfig {
         additional_headers: vec![("ce_tenant".to_owned(), "tenant".to_owned())],
-        columns: pipeline::Columns {
+        columns: pipeline::OutboxColumns {
             headers: Some("meta".to_owned()),
-            ..pipeline::Columns::default()
+            ..pipeline::OutboxColumns::default()
         },
         raw_payload: true,
-        ..pipeline::Outbox {
+        ..pipeline::OutboxConfig {
             header_names: pipeline::HeaderNames::default(),
             ..quiet(true)
         }
@@ -343,7 +343,15 @@ fn processor_headers_come_first_and_event_headers_cannot_duplicate_ce_headers() 
 #[test]
 fn illegal_characters_in_table_names_are_percent_encoded() {
     let table = table("ord ers/é%\u{1}", &[("id", ColumnKind::Integer)]);
-    let event = || row(Selection::Table, Operation::Insert, &table, None, Some(vec![text("1")]));
+    let event = || {
+        row(
+            SelectedAs::Table,
+            Operation::Insert,
+            &table,
+            None,
+            Some(vec![text("1")]),
+        )
+    };
     let record = process(binary(), event());
     assert_eq!(
         header(&record, "ce_source"),
@@ -374,7 +382,7 @@ fn an_illegal_cloudevents_attribute_makes_the_event_invalid() {
             for config in [structured(), binary()] {
                 let mut chain = chain(vec![quiet(false)], &sink_in(Config::CloudEvents(config)));
                 let (kind, text) = failed(chain.process(message(content.clone())));
-                assert_eq!(kind, ErrorKind::Invalid);
+                assert_eq!(kind, ProcessErrorKind::Invalid);
                 assert!(text.contains(&format!("attribute `{attribute}` has")), "{text}");
             }
         }
@@ -391,7 +399,13 @@ fn interleaved_tables_and_prefixes_each_get_their_own_ce_source() {
         for (event, source) in [
             (orders(Operation::Insert), "/tailpost/pg1/public.orders"),
             (
-                row(Selection::Table, Operation::Insert, &other, None, Some(vec![text("1")])),
+                row(
+                    SelectedAs::Table,
+                    Operation::Insert,
+                    &other,
+                    None,
+                    Some(vec![text("1")]),
+                ),
                 "/tailpost/pg1/public.lines",
             ),
             (message_to("a", "1"), "/tailpost/pg1/a"),
@@ -413,8 +427,8 @@ proptest! {
         id in any::<Option<String>>(),
         name in any::<String>(),
     ) {
-        let id = id.map_or(Value::Null, |id| text(&id));
-        let cells = [("id", ColumnKind::Text, id), ("payload", ColumnKind::Binary, Value::Bytes(content.clone().into()))];
+        let id = id.map_or(CellValue::Null, |id| text(&id));
+        let cells = [("id", ColumnKind::Text, id), ("payload", ColumnKind::Binary, CellValue::Bytes(content.clone().into()))];
         let mut event = outbox_row(&cells);
         if let Change::Row(row) = &mut event.change {
             row.table = Arc::new(Table { name, ..Table::clone(&row.table) });

@@ -5,10 +5,10 @@ use secrecy::SecretString;
 
 use super::*;
 use crate::config::pipeline::MaskRule;
-use crate::model::event::{Operation, Origin, Oversized, Selection};
+use crate::model::event::{ChangeOrigin, Operation, OversizedChange, SelectedAs};
 use crate::processors::tests::sample;
 use crate::processors::tests::sample::*;
-use crate::processors::{Chain, ErrorKind};
+use crate::processors::{ProcessErrorKind, ProcessorChain};
 
 pub(super) fn rule(path: &str, action: MaskAction) -> MaskRule {
     MaskRule {
@@ -25,8 +25,8 @@ pub(super) fn hash() -> MaskAction {
     MaskAction::Hash(SecretString::from("0123456789abcdef"))
 }
 
-pub(super) fn mask(rules: Vec<MaskRule>) -> pipeline::Mask {
-    pipeline::Mask {
+pub(super) fn mask(rules: Vec<MaskRule>) -> pipeline::MaskConfig {
+    pipeline::MaskConfig {
         id: "mask".to_owned(),
         tables: Vec::new(),
         rules,
@@ -34,16 +34,16 @@ pub(super) fn mask(rules: Vec<MaskRule>) -> pipeline::Mask {
     }
 }
 
-fn masked(config: &pipeline::Mask, event: ChangeEvent) -> ChangeEvent {
+fn masked(config: &pipeline::MaskConfig, event: ChangeEvent) -> ChangeEvent {
     match MaskProcessor::new(config).process(event).expect("an event") {
-        Step::Pass(event) => event,
+        StepOutcome::Pass(event) => event,
         other => panic!("{other:?}"),
     }
 }
 
-fn refused(config: &pipeline::Mask, event: ChangeEvent) -> ProcessError {
+fn refused(config: &pipeline::MaskConfig, event: ChangeEvent) -> ProcessError {
     let error = MaskProcessor::new(config).process(event).expect_err("an error");
-    assert_eq!(error.kind(), ErrorKind::Invalid);
+    assert_eq!(error.kind(), ProcessErrorKind::Invalid);
     assert_eq!(error.dead_letter_reason().label(), "poison_message");
     error
 }
@@ -60,17 +60,17 @@ fn message_after(rules: Vec<MaskRule>, text: &str) -> String {
 }
 
 /// Applies a rule to the column `c`, and returns its cell.
-fn cell_after(action: MaskAction, value: Value, kind: ColumnKind) -> Value {
+fn cell_after(action: MaskAction, value: CellValue, kind: ColumnKind) -> CellValue {
     let event = masked(&mask(vec![rule("c", action)]), outbox_row(&[("c", kind, value)]));
     after(&event)[0].clone()
 }
 
 /// Builds a text cell, for tests in which a variable shadows `text`.
-fn cell(of: &str) -> Value {
+fn cell(of: &str) -> CellValue {
     text(of)
 }
 
-fn after(event: &ChangeEvent) -> &[Value] {
+fn after(event: &ChangeEvent) -> &[CellValue] {
     match &event.change {
         Change::Row(row) => &row.after.as_ref().unwrap().values,
         other => panic!("{other:?}"),
@@ -157,9 +157,12 @@ fn a_masked_value_is_encoded_for_its_column_type() {
         replaced(MaskValue::Number("0".to_owned()), ColumnKind::Numeric),
         text("0")
     );
-    assert_eq!(replaced(MaskValue::Null, ColumnKind::Text), Value::Null);
-    let bytes = || Value::Bytes(Bytes::from_static(b"\x00\xff"));
-    assert_eq!(cell_after(MaskAction::Remove, bytes(), ColumnKind::Binary), Value::Null);
+    assert_eq!(replaced(MaskValue::Null, ColumnKind::Text), CellValue::Null);
+    let bytes = || CellValue::Bytes(Bytes::from_static(b"\x00\xff"));
+    assert_eq!(
+        cell_after(MaskAction::Remove, bytes(), ColumnKind::Binary),
+        CellValue::Null
+    );
     assert_eq!(
         cell_after(hash(), bytes(), ColumnKind::Binary),
         cell_after(hash(), text("00ff"), ColumnKind::Text)
@@ -168,11 +171,14 @@ fn a_masked_value_is_encoded_for_its_column_type() {
         assert_eq!(cell_after(MaskAction::Round(0), text("2.5"), kind), text("3"));
     }
     for action in [hash(), MaskAction::Round(1)] {
-        assert_eq!(cell_after(action.clone(), Value::Null, ColumnKind::Text), Value::Null);
+        assert_eq!(
+            cell_after(action.clone(), CellValue::Null, ColumnKind::Text),
+            CellValue::Null
+        );
         assert_eq!(cell_after(action, text("null"), ColumnKind::Json), text("null"));
     }
     for action in [hash(), MaskAction::Remove, replaced_by("x"), MaskAction::Round(1)] {
-        for unknown in [Value::Unchanged, Value::Absent] {
+        for unknown in [CellValue::Unchanged, CellValue::Absent] {
             assert_eq!(cell_after(action.clone(), unknown.clone(), ColumnKind::Text), unknown);
         }
     }
@@ -200,13 +206,13 @@ fn the_old_and_new_row_of_a_table_change_are_both_masked() {
             (operation != Operation::Delete).then(|| cells("new", r#"{ "phones": [{"number":2 }, {"number":3}]}"#));
         let event = masked(
             &config,
-            row(Selection::Table, operation, &table, before.flatten(), new.flatten()),
+            row(SelectedAs::Table, operation, &table, before.flatten(), new.flatten()),
         );
         let Change::Row(row) = &event.change else {
             panic!("a row")
         };
         let values = |row: &Option<crate::model::row::Row>| row.as_ref().map(|row| row.values.clone());
-        let null_and = |doc: &str| vec![text("7"), Value::Null, text(doc)];
+        let null_and = |doc: &str| vec![text("7"), CellValue::Null, text(doc)];
         assert_eq!(
             values(&row.before),
             (operation != Operation::Insert).then(|| null_and(r#"{"phones": [{"number": "x"}]}"#))
@@ -225,13 +231,13 @@ fn json_is_masked_in_a_column_of_any_type() {
         (text(r#" {"email":1, "a":2}"#), ColumnKind::Text, text(r#" {"a":2}"#)),
         (text(r#"{"email":1}"#), ColumnKind::Json, text("{}")),
         (
-            Value::Bytes(Bytes::from_static(br#"{"email":1}"#)),
+            CellValue::Bytes(Bytes::from_static(br#"{"email":1}"#)),
             ColumnKind::Binary,
-            Value::Bytes(Bytes::from_static(b"{}")),
+            CellValue::Bytes(Bytes::from_static(b"{}")),
         ),
         (text(""), ColumnKind::Text, text("")),
         (text("null"), ColumnKind::Json, text("null")),
-        (Value::Null, ColumnKind::Text, Value::Null),
+        (CellValue::Null, ColumnKind::Text, CellValue::Null),
     ] {
         let event = masked(
             &config,
@@ -251,13 +257,13 @@ fn an_unknown_mask_column_is_reported_once() {
     let with = |columns: &[&str]| {
         let cells: Vec<_> = columns
             .iter()
-            .map(|name| (*name, ColumnKind::Text, Value::Null))
+            .map(|name| (*name, ColumnKind::Text, CellValue::Null))
             .collect();
         outbox_row(&cells)
     };
     for tables in [Vec::new(), vec![pattern("orders_outbox")]] {
         let is_meant = !tables.is_empty();
-        let mut mask = MaskProcessor::new(&pipeline::Mask {
+        let mut mask = MaskProcessor::new(&pipeline::MaskConfig {
             tables,
             ..mask(rules.clone())
         });
@@ -277,7 +283,7 @@ fn an_unknown_mask_column_is_reported_once() {
         // The column was renamed.
         assert_eq!(idle_after(with(&["e_mail"])), [idle("email")]);
     }
-    let others = pipeline::Mask {
+    let others = pipeline::MaskConfig {
         tables: vec![pattern("customers")],
         ..mask(rules)
     };
@@ -288,16 +294,22 @@ fn an_unknown_mask_column_is_reported_once() {
 
 #[test]
 fn only_events_of_the_configured_tables_are_masked() {
-    let config = pipeline::Mask {
+    let config = pipeline::MaskConfig {
         tables: vec![pattern("outbox"), pattern("public.customers")],
         ..mask(vec![rule("a", MaskAction::Remove)])
     };
     let text_of = |event| content(&masked(&config, event)).to_owned();
     assert_eq!(text_of(message_to("outbox", r#"{"a":1}"#)), "{}");
     assert_eq!(text_of(message_to("other", r#"{"a":1}"#)), r#"{"a":1}"#);
-    for (name, expected) in [("customers", Value::Null), ("orders", text("1"))] {
+    for (name, expected) in [("customers", CellValue::Null), ("orders", text("1"))] {
         let table = table(name, &[("a", ColumnKind::Text)]);
-        let event = row(Selection::Table, Operation::Insert, &table, None, Some(vec![text("1")]));
+        let event = row(
+            SelectedAs::Table,
+            Operation::Insert,
+            &table,
+            None,
+            Some(vec![text("1")]),
+        );
         assert_eq!(after(&masked(&config, event)), [expected], "{name}");
     }
 }
@@ -308,16 +320,16 @@ fn masking_accepts_outbox_updates_and_deletes_truncates_and_oversized_events() {
     let table = table("orders_outbox", &[("payload", ColumnKind::Text)]);
     let no_json = || Some(vec![text("no json")]);
     for operation in [Operation::Update, Operation::Delete, Operation::Truncate] {
-        masked(&config, row(Selection::Outbox, operation, &table, no_json(), None));
+        masked(&config, row(SelectedAs::Outbox, operation, &table, no_json(), None));
     }
-    masked(&config, row(Selection::Table, Operation::Truncate, &table, None, None));
-    let oversized = Oversized {
+    masked(&config, row(SelectedAs::Table, Operation::Truncate, &table, None, None));
+    let oversized = OversizedChange {
         outline: None,
-        origin: Origin::Prefix("outbox".to_owned()),
+        origin: ChangeOrigin::Prefix("outbox".to_owned()),
         bytes: 2,
         limit: 1,
     };
-    masked(&config, event(Selection::Outbox, Change::Oversized(oversized)));
+    masked(&config, event(SelectedAs::Outbox, Change::Oversized(oversized)));
 }
 
 #[test]
@@ -379,7 +391,7 @@ fn a_value_that_its_rule_cannot_be_applied_to_rejects_its_event() {
             error.contains(expected) && error.contains("`on_mismatch: ignore`"),
             "{text}: {error}"
         );
-        let ignoring = pipeline::Mask {
+        let ignoring = pipeline::MaskConfig {
             on_mismatch: OnMismatch::Ignore,
             ..rejecting
         };
@@ -400,7 +412,7 @@ fn a_value_that_its_rule_cannot_be_applied_to_rejects_its_event() {
 #[test]
 fn invalid_json_rejects_its_event_despite_on_mismatch() {
     for on_mismatch in [OnMismatch::Reject, OnMismatch::Ignore] {
-        let config = pipeline::Mask {
+        let config = pipeline::MaskConfig {
             on_mismatch,
             ..mask(vec![rule("payload.email", MaskAction::Remove)])
         };
@@ -413,12 +425,12 @@ fn invalid_json_rejects_its_event_despite_on_mismatch() {
         }
         let error = refused(&config, outbox_row(&[("payload", ColumnKind::Text, text("secret"))]));
         assert!(error.to_string().contains("the column is not JSON"), "{error}");
-        let whole = pipeline::Mask {
+        let whole = pipeline::MaskConfig {
             rules: vec![rule("payload", MaskAction::Remove)],
             ..config
         };
         let event = masked(&whole, outbox_row(&[("payload", ColumnKind::Text, text("secret"))]));
-        assert_eq!(after(&event), [Value::Null], "a whole column need not be JSON");
+        assert_eq!(after(&event), [CellValue::Null], "a whole column need not be JSON");
     }
 }
 
@@ -450,14 +462,14 @@ fn a_rejected_event_is_still_masked_by_every_applicable_rule() {
         &mask(vec![rule("c", MaskAction::Round(1))]),
         outbox_row(&[("c", ColumnKind::Text, cell("secret"))]),
     );
-    assert_eq!(after(&error.change), [Value::Null]);
+    assert_eq!(after(&error.change), [CellValue::Null]);
 }
 
 /// A chain of the mask, then an outbox processor and a sink that accept everything.
-fn chain_of(config: pipeline::Mask, outbox: pipeline::Outbox) -> Chain {
+fn chain_of(config: pipeline::MaskConfig, outbox: pipeline::OutboxConfig) -> ProcessorChain {
     let processors = [
-        pipeline::Processor::Mask(Box::new(config)),
-        pipeline::Processor::Outbox(Box::new(outbox)),
+        pipeline::ProcessorConfig::Mask(Box::new(config)),
+        pipeline::ProcessorConfig::Outbox(Box::new(outbox)),
     ];
     sample::chain_of(&processors, &sink(Some("t"), None))
 }
@@ -479,7 +491,7 @@ fn later_processors_see_only_the_masked_event() {
     assert!(!format!("{record:?}").contains("secret"));
 
     // If a later processor refuses the event, the dead letter has the masked event.
-    let strict = pipeline::Outbox {
+    let strict = pipeline::OutboxConfig {
         strict: true,
         ..outbox()
     };
@@ -500,7 +512,7 @@ fn a_rejected_event_keeps_its_topic_key_and_headers() {
 
     let table = table("orders", &[("id", ColumnKind::Integer), ("payload", ColumnKind::Text)]);
     let cells = Some(vec![cell("7"), cell("no json")]);
-    let change = row(Selection::Table, Operation::Insert, &table, None, cells);
+    let change = row(SelectedAs::Table, Operation::Insert, &table, None, cells);
     let error = chain_of(config, outbox()).process(change).unwrap_err();
     assert_eq!(error.outline.topic.as_deref(), Some("t"));
     assert_eq!(error.outline.key.as_deref(), Some(&br#"{"id":7}"#[..]));

@@ -60,8 +60,8 @@ proptest! {
             let cell = text(&document);
             let event = outbox_row(&[("doc", ColumnKind::Text, cell)]);
             match MaskProcessor::new(&config).process(event).unwrap() {
-                Step::Pass(ChangeEvent { change: Change::Row(row), .. }) => match &row.after.unwrap().values[0] {
-                    Value::Text(text) => text.clone(),
+                StepOutcome::Pass(ChangeEvent { change: Change::Row(row), .. }) => match &row.after.unwrap().values[0] {
+                    CellValue::Text(text) => text.clone(),
                     other => panic!("{other:?}"),
                 },
                 other => panic!("{other:?}"),
@@ -69,7 +69,7 @@ proptest! {
         } else {
             let config = mask(vec![rule("a.s", one), rule("b[*].s", other)]);
             match MaskProcessor::new(&config).process(message(document.clone())).unwrap() {
-                Step::Pass(ChangeEvent { change: Change::Message(message), .. }) => message.content,
+                StepOutcome::Pass(ChangeEvent { change: Change::Message(message), .. }) => message.content,
                 other => panic!("{other:?}"),
             }
         };

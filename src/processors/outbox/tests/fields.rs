@@ -58,14 +58,14 @@ fn the_event_id_comes_from_the_id_field_or_else_the_log_position() {
 #[test]
 fn half_a_surrogate_pair_is_invalid_only_where_text_is_needed() {
     let (kind, text) = error(outbox(), r#"{"payload":1,"aggregate_type":"se\ud800cret"}"#);
-    assert_eq!(kind, ErrorKind::Invalid);
+    assert_eq!(kind, ProcessErrorKind::Invalid);
     assert!(
         text.contains("`aggregate_type` is not valid text") && !text.contains("cret"),
         "{text}"
     );
     assert_eq!(
         error(with_topic("${a}"), r#"{"payload":1,"a":"\udc00"}"#).0,
-        ErrorKind::Invalid
+        ProcessErrorKind::Invalid
     );
     assert_eq!(
         process(outbox(), r#"{"payload":"\ud800","\ud800":1,"x":"\udc00"}"#)
@@ -77,7 +77,7 @@ fn half_a_surrogate_pair_is_invalid_only_where_text_is_needed() {
 
 #[test]
 fn outbox_row_columns_supply_the_topic_key_and_headers() {
-    let uuid = Value::Bytes(Bytes::from_static(&[0xAB; 16]));
+    let uuid = CellValue::Bytes(Bytes::from_static(&[0xAB; 16]));
     let cells = [
         ("id", ColumnKind::Uuid, text("11111111-2222-3333-4444-555555555555")),
         ("aggregate_type", ColumnKind::Text, text("Order")),
@@ -132,8 +132,8 @@ fn columns_are_looked_up_anew_when_the_table_changes() {
 fn an_insert_without_a_row_is_invalid() {
     let table = table("orders_outbox", &[("payload", ColumnKind::Text)]);
     for after in [None, Some(vec![])] {
-        let event = row(Selection::Outbox, Operation::Insert, &table, None, after);
-        assert_eq!(failed(only(outbox()).process(event)).0, ErrorKind::Invalid);
+        let event = row(SelectedAs::Outbox, Operation::Insert, &table, None, after);
+        assert_eq!(failed(only(outbox()).process(event)).0, ProcessErrorKind::Invalid);
     }
 }
 
@@ -152,16 +152,16 @@ fn on_missing_reject_refuses_an_event_that_lacks_a_configured_field() {
         name: "at".to_owned(),
         unit: None,
     };
-    let columns = Columns {
+    let columns = OutboxColumns {
         timestamp: Some(time),
         partition: Some("part".to_owned()),
         headers: Some("meta".to_owned()),
         trace: Some("span".to_owned()),
-        ..Columns::default()
+        ..OutboxColumns::default()
     };
     let config = |on_missing, key| Config {
         columns: columns.clone(),
-        idempotency: Some(pipeline::Idempotency {
+        idempotency: Some(pipeline::IdempotencyConfig {
             header: "once".to_owned(),
             key,
         }),
@@ -185,7 +185,7 @@ fn on_missing_reject_refuses_an_event_that_lacks_a_configured_field() {
             process(config(OnMissing::Reject, key.clone()), full);
             process(config(OnMissing::Skip, key.clone()), &without);
             let (kind, text) = error(config(OnMissing::Reject, key), &without);
-            assert_eq!(kind, ErrorKind::Invalid);
+            assert_eq!(kind, ProcessErrorKind::Invalid);
             assert!(
                 text.contains(&format!("there is no field `{field}` for {place}")),
                 "{text}"
@@ -197,12 +197,12 @@ fn on_missing_reject_refuses_an_event_that_lacks_a_configured_field() {
 #[test]
 fn the_record_timestamp_comes_from_the_event_field_if_present() {
     let config = |unit| Config {
-        columns: Columns {
+        columns: OutboxColumns {
             timestamp: Some(TimestampColumn {
                 name: "at".to_owned(),
                 unit,
             }),
-            ..Columns::default()
+            ..OutboxColumns::default()
         },
         ..outbox()
     };
@@ -232,7 +232,7 @@ fn the_record_timestamp_comes_from_the_event_field_if_present() {
         "true",
     ] {
         let (kind, text) = failed(of_message(None, at));
-        assert_eq!(kind, ErrorKind::Invalid);
+        assert_eq!(kind, ProcessErrorKind::Invalid);
         assert!(text.contains("`at` is not a time after 1970"), "{text}");
     }
     let cells = [
@@ -247,9 +247,9 @@ fn the_record_timestamp_comes_from_the_event_field_if_present() {
 fn a_record_goes_to_the_partition_that_the_event_names() {
     let partition = |number: &str| {
         let config = Config {
-            columns: Columns {
+            columns: OutboxColumns {
                 partition: Some("part".to_owned()),
-                ..Columns::default()
+                ..OutboxColumns::default()
             },
             ..outbox()
         };
@@ -261,7 +261,7 @@ fn a_record_goes_to_the_partition_that_the_event_names() {
     assert_eq!(process(outbox(), r#"{"part": 2, "payload": 1}"#).partition, None);
     for number in ["-1", "1.0", "2147483648", r#""a""#, r#""""#, "true", "{}", "[1]"] {
         let (kind, text) = failed(partition(number));
-        assert_eq!(kind, ErrorKind::Invalid, "{number}");
+        assert_eq!(kind, ProcessErrorKind::Invalid, "{number}");
         assert!(text.contains("`part` is not a valid partition"), "{text}");
     }
 }

@@ -61,19 +61,19 @@ fn additional_headers_follow_on_missing_and_on_null() {
         Some("1")
     );
     let (kind, text) = error(config(OnMissing::Reject, OnNull::Keep), without);
-    assert_eq!(kind, ErrorKind::Invalid);
+    assert_eq!(kind, ProcessErrorKind::Invalid);
     assert!(text.contains("there is no field `b` for the header `x-b`"), "{text}");
 }
 
 #[test]
 fn header_values_are_json_encoded_if_configured() {
     let config = || Config {
-        headers_as: HeadersAs::Json,
+        headers_as: HeaderEncoding::Json,
         on_null: OnNull::Keep,
-        columns: Columns {
+        columns: OutboxColumns {
             headers: Some("meta".to_owned()),
             trace: Some("trace".to_owned()),
-            ..Columns::default()
+            ..OutboxColumns::default()
         },
         additional_headers: ["n", "s", "b", "none", "missing", "o"]
             .map(|name| (format!("x-{name}"), name.to_owned()))
@@ -123,7 +123,7 @@ fn header_values_are_json_encoded_if_configured() {
         ("event_type", ColumnKind::Text, text("5")),
         ("n", ColumnKind::Numeric, text("12.50")),
         ("b", ColumnKind::Boolean, text("t")),
-        ("none", ColumnKind::Text, Value::Null),
+        ("none", ColumnKind::Text, CellValue::Null),
         ("payload", ColumnKind::Text, text("x")),
     ];
     let record = published(only(config()).process(outbox_row(&cells)));
@@ -153,9 +153,9 @@ fn a_json_field_can_be_copied_verbatim_to_a_header_and_an_envelope_field() {
         },
         additional_headers: vec![("x".to_owned(), "j".to_owned())],
         envelope_fields: vec![("m".to_owned(), "j".to_owned())],
-        columns: Columns {
+        columns: OutboxColumns {
             headers: Some("more".to_owned()),
-            ..Columns::default()
+            ..OutboxColumns::default()
         },
         ..outbox()
     };
@@ -170,38 +170,44 @@ fn a_json_field_can_be_copied_verbatim_to_a_header_and_an_envelope_field() {
         let cells = [("j", kind, text(written)), ("payload", ColumnKind::Text, text("1"))];
         outbox_row(&cells)
     };
-    use crate::config::pipeline::HeadersAs::Json;
-    use crate::config::pipeline::JsonAs::{Compact, Value};
+    use crate::config::pipeline::HeaderEncoding::Json;
+    use crate::config::pipeline::JsonFieldEncoding::{Compact, Value};
     for (written, json_as, headers_as, header, value) in [
         (
             r#"{"a": 1}"#,
-            JsonAs::Text,
-            HeadersAs::Text,
+            JsonFieldEncoding::Text,
+            HeaderEncoding::Text,
             Some(r#"{"a": 1}"#),
             r#"{"payload":1,"m":"{\"a\": 1}"}"#,
         ),
         (
             r#"[1, 2]"#,
             Compact,
-            HeadersAs::Text,
+            HeaderEncoding::Text,
             Some("[1,2]"),
             r#"{"payload":1,"m":"[1,2]"}"#,
         ),
         (
             r#""s""#,
-            JsonAs::Text,
-            HeadersAs::Text,
+            JsonFieldEncoding::Text,
+            HeaderEncoding::Text,
             Some(r#""s""#),
             r#"{"payload":1,"m":"\"s\""}"#,
         ),
         (
             "null",
-            JsonAs::Text,
-            HeadersAs::Text,
+            JsonFieldEncoding::Text,
+            HeaderEncoding::Text,
             Some("null"),
             r#"{"payload":1,"m":"null"}"#,
         ),
-        ("5", JsonAs::Text, Json, Some(r#""5""#), r#"{"payload":1,"m":"5"}"#),
+        (
+            "5",
+            JsonFieldEncoding::Text,
+            Json,
+            Some(r#""5""#),
+            r#"{"payload":1,"m":"5"}"#,
+        ),
         (
             r#"{"a": 1}"#,
             Compact,
@@ -215,29 +221,29 @@ fn a_json_field_can_be_copied_verbatim_to_a_header_and_an_envelope_field() {
     }
     let object = || cell(ColumnKind::Json, r#"{"a": 1}"#);
     check(
-        config(Value, HeadersAs::Text),
+        config(Value, HeaderEncoding::Text),
         object(),
         None,
         r#"{"payload":1,"m":{"a": 1}}"#,
     );
     let null = cell(ColumnKind::Json, "null");
     check(
-        config(Value, HeadersAs::Text),
+        config(Value, HeaderEncoding::Text),
         null,
         Some(None),
         r#"{"payload":1,"m":null}"#,
     );
     let other = cell(ColumnKind::Text, r#"{"a": 1}"#);
     check(
-        config(Compact, HeadersAs::Text),
+        config(Compact, HeaderEncoding::Text),
         other,
         Some(Some(r#"{"a": 1}"#)),
         r#"{"payload":1,"m":"{\"a\": 1}"}"#,
     );
     for (j, headers_as, header) in [
-        (r#"{"a": 1}"#, HeadersAs::Text, r#"{"a":1}"#),
+        (r#"{"a": 1}"#, HeaderEncoding::Text, r#"{"a":1}"#),
         (r#"{"a": 1}"#, Json, r#"{"a":1}"#),
-        (r#""s""#, HeadersAs::Text, "s"),
+        (r#""s""#, HeaderEncoding::Text, "s"),
     ] {
         let event = message(format!(r#"{{"j": {j}, "payload": 1}}"#));
         let value = format!(r#"{{"payload":1,"m":{}}}"#, j.replace(' ', ""));
@@ -255,10 +261,10 @@ fn a_json_field_can_be_copied_verbatim_to_a_header_and_an_envelope_field() {
 #[test]
 fn the_headers_and_trace_fields_of_an_event_become_record_headers() {
     let config = || Config {
-        columns: Columns {
+        columns: OutboxColumns {
             headers: Some("meta".to_owned()),
             trace: Some("span".to_owned()),
-            ..Columns::default()
+            ..OutboxColumns::default()
         },
         header_names: HeaderNames {
             event_id: None,
@@ -280,7 +286,7 @@ fn the_headers_and_trace_fields_of_an_event_become_record_headers() {
         process(config(), r#"{"payload": 1, "meta": null, "span": {}}"#).headers,
         []
     );
-    for null in [Value::Null, text(" null ")] {
+    for null in [CellValue::Null, text(" null ")] {
         let cells = [
             ("meta", ColumnKind::Json, null),
             ("payload", ColumnKind::Text, text("x")),
@@ -288,6 +294,6 @@ fn the_headers_and_trace_fields_of_an_event_become_record_headers() {
         assert_eq!(published(only(config()).process(outbox_row(&cells))).headers, []);
     }
     let (kind, text) = error(config(), r#"{"payload": 1, "meta": [1]}"#);
-    assert_eq!(kind, ErrorKind::Invalid);
+    assert_eq!(kind, ProcessErrorKind::Invalid);
     assert!(text.contains("`meta` holds no headers"), "{text}");
 }

@@ -49,7 +49,7 @@ fn keys_are_json_encoded_or_kept_empty_if_configured() {
         key.map(|key| String::from_utf8(key.to_vec()).unwrap())
     };
     let json = |keep_empty_key| Config {
-        key_as: KeyAs::Json,
+        key_as: KeyEncoding::Json,
         keep_empty_key,
         ..outbox()
     };
@@ -86,7 +86,7 @@ fn keys_are_json_encoded_or_kept_empty_if_configured() {
 fn key_schema_wraps_the_key_in_a_schema_envelope() {
     let key = |id: &str| {
         let config = Config {
-            key_as: KeyAs::Json,
+            key_as: KeyEncoding::Json,
             key_schema: Some(r#"{"type": "string", "optional": true}"#.to_owned()),
             ..outbox()
         };
@@ -105,7 +105,7 @@ fn key_schema_wraps_the_key_in_a_schema_envelope() {
 fn a_json_key_is_encoded_by_its_column_type() {
     let key = |kind: ColumnKind, cell: &str| {
         let config = Config {
-            key_as: KeyAs::Json,
+            key_as: KeyEncoding::Json,
             ..outbox()
         };
         let cells = [

@@ -11,11 +11,12 @@ use bytes::Bytes;
 
 use super::*;
 use crate::config::pipeline::{
-    Columns, HeaderNames, JsonAs, KeyAs, LeftOut, OnNull, Outbox as Config, PayloadAs, TimeUnit, TimestampColumn,
+    HeaderNames, JsonFieldEncoding, KeyEncoding, OmittedMembers, OnNull, OutboxColumns, OutboxConfig as Config,
+    PayloadEncoding, TimeUnit, TimestampColumn,
 };
-use crate::config::{Rewrite, Route};
-use crate::model::row::{ColumnKind, Value};
-use crate::processors::ErrorKind;
+use crate::config::{RegexRewrite, Route};
+use crate::model::row::{CellValue, ColumnKind};
+use crate::processors::ProcessErrorKind;
 use crate::processors::tests::sample::*;
 
 const ORDER: &str =
@@ -25,7 +26,7 @@ fn process(config: Config, content: &str) -> Record {
     published(only(config).process(message(content.to_owned())))
 }
 
-fn error(config: Config, content: &str) -> (ErrorKind, String) {
+fn error(config: Config, content: &str) -> (ProcessErrorKind, String) {
     failed(only(config).process(message(content.to_owned())))
 }
 
@@ -45,7 +46,7 @@ fn strict(topic: Option<&str>) -> Config {
 }
 
 fn with_route(regex: &str, replacement: &str) -> Config {
-    let rewrite = Rewrite::new(regex, &template(replacement)).unwrap();
+    let rewrite = RegexRewrite::new(regex, &template(replacement)).unwrap();
     Config {
         topic: Some(TopicRule::Route(Route::new("event_type".to_owned(), rewrite))),
         default_topic: None,
@@ -53,7 +54,7 @@ fn with_route(regex: &str, replacement: &str) -> Config {
     }
 }
 
-fn with_members(payload_as: PayloadAs) -> Config {
+fn with_members(payload_as: PayloadEncoding) -> Config {
     let members = ["event_type", "n", "none", "nothing"];
     Config {
         payload_as,

@@ -77,7 +77,7 @@ fn a_message_that_is_not_a_json_object_is_used_whole_as_the_payload() {
 fn a_missing_payload_is_invalid_and_a_null_one_a_tombstone() {
     for content in ["{}", r#"{"aggregate_id":"1","Payload":2}"#] {
         let (kind, text) = error(outbox(), content);
-        assert_eq!(kind, ErrorKind::Invalid);
+        assert_eq!(kind, ProcessErrorKind::Invalid);
         assert!(
             text.contains("`payload`") && text.contains("`columns.payload`"),
             "{text}"
@@ -90,18 +90,18 @@ fn a_missing_payload_is_invalid_and_a_null_one_a_tombstone() {
     );
 
     let cell = |value| published(only(outbox()).process(outbox_row(&[("payload", ColumnKind::Text, value)]))).value;
-    assert_eq!(cell(Value::Null), None);
+    assert_eq!(cell(CellValue::Null), None);
     assert_eq!(cell(text("")).as_deref(), Some(&b""[..]));
     assert_eq!(
-        cell(Value::Bytes(Bytes::from_static(b"\\\0"))).as_deref(),
+        cell(CellValue::Bytes(Bytes::from_static(b"\\\0"))).as_deref(),
         Some(&b"\\\0"[..])
     );
     for absent in [
         outbox_row(&[("id", ColumnKind::Text, text("1"))]),
-        outbox_row(&[("payload", ColumnKind::Text, Value::Absent)]),
-        outbox_row(&[("payload", ColumnKind::Text, Value::Unchanged)]),
+        outbox_row(&[("payload", ColumnKind::Text, CellValue::Absent)]),
+        outbox_row(&[("payload", ColumnKind::Text, CellValue::Unchanged)]),
     ] {
-        assert_eq!(failed(only(outbox()).process(absent)).0, ErrorKind::Invalid);
+        assert_eq!(failed(only(outbox()).process(absent)).0, ProcessErrorKind::Invalid);
     }
     let json_null = outbox_row(&[("payload", ColumnKind::Json, text("null"))]);
     assert_eq!(
@@ -164,9 +164,13 @@ fn enveloped_payloads_are_json_or_become_a_json_string() {
         (ColumnKind::Text, text("{a}"), "\"{a}\""),
         (ColumnKind::Numeric, text("1.10"), "\"1.10\""),
         (ColumnKind::Boolean, text("f"), "false"),
-        (ColumnKind::Binary, Value::Bytes(Bytes::from_static(b"[1]")), "[1]"),
-        (ColumnKind::Binary, Value::Bytes(Bytes::from_static(b"[1")), "\"[1\""),
-        (ColumnKind::Text, Value::Null, "null"),
+        (ColumnKind::Binary, CellValue::Bytes(Bytes::from_static(b"[1]")), "[1]"),
+        (
+            ColumnKind::Binary,
+            CellValue::Bytes(Bytes::from_static(b"[1")),
+            "\"[1\"",
+        ),
+        (ColumnKind::Text, CellValue::Null, "null"),
     ] {
         let value = published(only(config()).process(outbox_row(&[("payload", kind, cell)])))
             .value
@@ -183,11 +187,11 @@ fn a_non_utf8_payload_in_an_envelope_makes_the_event_invalid() {
         raw_payload: false,
         ..outbox()
     };
-    let bytes = || Value::Bytes(Bytes::from_static(b"\xff"));
+    let bytes = || CellValue::Bytes(Bytes::from_static(b"\xff"));
     let row = outbox_row(&[("payload", ColumnKind::Binary, bytes())]);
     for event in [message(&b"\xff"[..]), row] {
         let (kind, text) = failed(only(config()).process(event));
-        assert_eq!(kind, ErrorKind::Invalid);
+        assert_eq!(kind, ProcessErrorKind::Invalid);
         assert!(text.contains("`raw_payload: true`"), "{text}");
     }
 }
@@ -201,36 +205,43 @@ fn envelope_fields_are_written_next_to_the_payload() {
     };
     let with =
         |payload: &str| format!(r#"{{"payload":{payload},"my event_type":"a\"b","my n":1.50,"my nothing":null}}"#);
-    for form in [PayloadAs::Raw, PayloadAs::Text, PayloadAs::JsonString] {
+    for form in [PayloadEncoding::Raw, PayloadEncoding::Text, PayloadEncoding::JsonString] {
         assert_eq!(value(form, "null"), with("null"), "{form:?}");
     }
-    assert_eq!(value(PayloadAs::Raw, r#"{"a": 1.0}"#), with(r#"{"a": 1.0}"#));
-    assert_eq!(value(PayloadAs::Raw, r#""x""#), with(r#""x""#));
-    assert_eq!(value(PayloadAs::JsonString, r#"{"a": 1}"#), with(r#""{\"a\": 1}""#));
-    assert_eq!(value(PayloadAs::JsonString, r#""x""#), with(r#""x""#));
-    assert_eq!(value(PayloadAs::Text, r#""{\"a\": 1}""#), with(r#""{\"a\": 1}""#));
-    for form in [PayloadAs::Compact, PayloadAs::Expanded] {
-        assert_eq!(value(form, "null"), with("null"), "{form:?}");
-    }
-    assert_eq!(value(PayloadAs::Compact, r#"{"a": 1.50}"#), with(r#"{"a":1.50}"#));
-    assert_eq!(value(PayloadAs::Expanded, r#"{"a": 1.50}"#), with(r#"{"a":1.5}"#));
+    assert_eq!(value(PayloadEncoding::Raw, r#"{"a": 1.0}"#), with(r#"{"a": 1.0}"#));
+    assert_eq!(value(PayloadEncoding::Raw, r#""x""#), with(r#""x""#));
     assert_eq!(
-        value(PayloadAs::Expanded, r#"{"a": [1, ""]}"#),
+        value(PayloadEncoding::JsonString, r#"{"a": 1}"#),
+        with(r#""{\"a\": 1}""#)
+    );
+    assert_eq!(value(PayloadEncoding::JsonString, r#""x""#), with(r#""x""#));
+    assert_eq!(value(PayloadEncoding::Text, r#""{\"a\": 1}""#), with(r#""{\"a\": 1}""#));
+    for form in [PayloadEncoding::Compact, PayloadEncoding::Expanded] {
+        assert_eq!(value(form, "null"), with("null"), "{form:?}");
+    }
+    assert_eq!(value(PayloadEncoding::Compact, r#"{"a": 1.50}"#), with(r#"{"a":1.50}"#));
+    assert_eq!(value(PayloadEncoding::Expanded, r#"{"a": 1.50}"#), with(r#"{"a":1.5}"#));
+    assert_eq!(
+        value(PayloadEncoding::Expanded, r#"{"a": [1, ""]}"#),
         with(r#""{\"a\": [1, \"\"]}""#)
     );
     let text = outbox_row(&[("payload", ColumnKind::Text, text("{oops"))]);
-    let config = with_members(PayloadAs::Compact);
+    let config = with_members(PayloadEncoding::Compact);
     let record = published(only(config).process(text));
     assert_eq!(record.value.as_deref(), Some(&br#"{"payload":"{oops"}"#[..]));
 }
 
 #[test]
 fn a_non_utf8_payload_with_envelope_fields_fails_and_names_the_field() {
-    for form in [PayloadAs::Raw, PayloadAs::Compact, PayloadAs::JsonString] {
-        let bytes = Value::Bytes(Bytes::from_static(b"\xff"));
+    for form in [
+        PayloadEncoding::Raw,
+        PayloadEncoding::Compact,
+        PayloadEncoding::JsonString,
+    ] {
+        let bytes = CellValue::Bytes(Bytes::from_static(b"\xff"));
         let row = outbox_row(&[("payload", ColumnKind::Binary, bytes)]);
         let (kind, text) = failed(only(with_members(form)).process(row));
-        assert_eq!(kind, ErrorKind::Invalid);
+        assert_eq!(kind, ProcessErrorKind::Invalid);
         assert!(
             text.contains("`payload` is not valid text: its bytes are not UTF-8") && !text.contains("raw_payload"),
             "{form:?}: {text}"
@@ -241,8 +252,8 @@ fn a_non_utf8_payload_with_envelope_fields_fails_and_names_the_field() {
 #[test]
 fn null_payload_members_are_omitted_if_configured() {
     let config = Config {
-        payload_as: PayloadAs::Compact,
-        left_out: LeftOut {
+        payload_as: PayloadEncoding::Compact,
+        left_out: OmittedMembers {
             null_members: true,
             empty_arrays: false,
         },
@@ -266,13 +277,13 @@ fn envelope_fields_are_encoded_by_their_column_types() {
         ("t", ColumnKind::Text, text("7")),
         ("i", ColumnKind::Integer, text("9007199254740993")),
         ("b", ColumnKind::Boolean, text("t")),
-        ("j", ColumnKind::Json, Value::Null),
+        ("j", ColumnKind::Json, CellValue::Null),
     ];
     let record = published(only(config.clone()).process(outbox_row(&cells)));
     let expected = r#"{"payload":{"a": 1},"t":"7","i":9007199254740993,"b":true,"j":null}"#;
     assert_eq!(record.value.as_deref(), Some(expected.as_bytes()));
     let (kind, text) = failed(only(config).process(outbox_row(&cells[..4])));
-    assert_eq!(kind, ErrorKind::Invalid);
+    assert_eq!(kind, ProcessErrorKind::Invalid);
     assert!(
         text.contains("there is no field `j` for the value's member `j`"),
         "{text}"

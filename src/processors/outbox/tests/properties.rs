@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 
-use crate::config::pipeline::{LeftOut, Outbox as Config, PayloadAs};
+use crate::config::pipeline::{OmittedMembers, OutboxConfig as Config, PayloadEncoding};
 use crate::json;
 use crate::processors::outbox::*;
 use crate::processors::tests::sample::*;
@@ -55,7 +55,7 @@ proptest! {
         let members: Vec<_> = members.iter().map(|(name, value)| format!("\"{name}\":{value}")).collect();
         let config = Config { raw_payload: raw, strict, ..outbox_with_topic("${a}") };
         let outcome = only(config).process(message(format!("{{{}}}", members.join(","))));
-        if let Ok(Outcome::Publish(record)) = outcome {
+        if let Ok(ProcessOutcome::Publish(record)) = outcome {
             let legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
             prop_assert!((1..=249).contains(&record.topic.len()) && record.topic.bytes().all(legal));
             prop_assert!(!matches!(&*record.topic, "." | ".."));
@@ -81,13 +81,13 @@ proptest! {
     fn each_payload_format_gives_json_and_compacting_keeps_the_tokens(
         payload in any_json(), null_members: bool, empty_arrays: bool,
     ) {
-        let left_out = LeftOut { null_members, empty_arrays };
-        for payload_as in [PayloadAs::JsonString, PayloadAs::Compact, PayloadAs::Expanded] {
+        let left_out = OmittedMembers { null_members, empty_arrays };
+        for payload_as in [PayloadEncoding::JsonString, PayloadEncoding::Compact, PayloadEncoding::Expanded] {
             let config = Config { payload_as, left_out, ..outbox() };
             if let Some(value) = process(config, &format!("{{\"payload\":{payload}}}")).value {
                 let value = std::str::from_utf8(&value).unwrap();
                 prop_assert!(json::is_valid_json(value), "{:?}: {}", payload_as, value);
-                if payload_as == PayloadAs::Compact && left_out == LeftOut::default() {
+                if payload_as == PayloadEncoding::Compact && left_out == OmittedMembers::default() {
                     let mut is_text = false;
                     let mut is_escaped = false;
                     let is_token = |character: &char| {

@@ -55,7 +55,7 @@ fn topic_precedence_is_template_then_column_then_default_then_sink() {
     );
 
     let (kind, text) = failed(topic(no_default(), Some("${source.schema}"), none));
-    assert_eq!(kind, ErrorKind::Unroutable);
+    assert_eq!(kind, ProcessErrorKind::Unroutable);
     assert!(
         text.ends_with(
             "the event has no topic: the processor's `topic` finds no text in `t`, the field `topic` holds no topic, \
@@ -73,7 +73,7 @@ fn topic_precedence_is_template_then_column_then_default_then_sink() {
         None,
         none,
     ));
-    assert_eq!(kind, ErrorKind::Unroutable);
+    assert_eq!(kind, ProcessErrorKind::Unroutable);
     assert!(
         text.contains("the processor has no `topic`") && text.contains("the sink has no `topic`"),
         "{text}"
@@ -105,7 +105,7 @@ fn an_outbox_event_never_falls_back_to_the_sink_topic_for_table_changes() {
             "${op}",
         ] {
             let (kind, text) = failed(process(topic));
-            assert_eq!(kind, ErrorKind::Unroutable);
+            assert_eq!(kind, ProcessErrorKind::Unroutable);
             for part in ["the sink's `topic` uses no field of the event", "default_topic"] {
                 assert!(text.contains(part), "{text}");
             }
@@ -120,7 +120,7 @@ fn an_outbox_event_never_falls_back_to_the_sink_topic_for_table_changes() {
         // Changes of ordinary tables still go to that topic.
         let topic = sink(Some("cdc.${source.table}"), None);
         let change = row(
-            Selection::Table,
+            SelectedAs::Table,
             Operation::Insert,
             &table("orders", &[("id", ColumnKind::Integer)]),
             None,
@@ -153,11 +153,11 @@ fn an_illegal_kafka_topic_is_unroutable_and_no_fallback_topic_is_used() {
     for value in [" ", "a b", "..", "é", "a/b", &"x".repeat(250)] {
         let content = format!("{{\"payload\":1,\"t\":\"{value}\",\"topic\":\"fine\"}}");
         let (kind, text) = error(with_topic("${t}"), &content);
-        assert_eq!(kind, ErrorKind::Unroutable, "{value}");
+        assert_eq!(kind, ProcessErrorKind::Unroutable, "{value}");
         assert!(text.contains("`topic: ${t}`"), "{text}");
         assert!(value == " " || value == ".." || !text.contains(value), "{text}");
         let (kind, text) = error(outbox(), &content.replace("fine", value));
-        assert_eq!(kind, ErrorKind::Unroutable);
+        assert_eq!(kind, ProcessErrorKind::Unroutable);
         assert!(
             text.contains("the field `topic` gives a topic that kafka does not allow"),
             "{text}"
@@ -167,7 +167,7 @@ fn an_illegal_kafka_topic_is_unroutable_and_no_fallback_topic_is_used() {
         default_topic: Some("a, b".to_owned()),
         ..outbox()
     };
-    assert_eq!(error(blank, "x").0, ErrorKind::Unroutable);
+    assert_eq!(error(blank, "x").0, ProcessErrorKind::Unroutable);
 }
 
 #[test]
@@ -177,7 +177,7 @@ fn strict_mode_requires_all_fields_and_a_topic_from_the_template_or_column() {
     assert_eq!(&*process(strict(Some("${x}")), &own).topic, "own");
 
     let (kind, text) = error(strict(Some("${x}")), ORDER);
-    assert_eq!(kind, ErrorKind::Invalid);
+    assert_eq!(kind, ProcessErrorKind::Invalid);
     assert!(
         text.contains("`strict` found no topic: the processor's `topic` finds no text in `x`"),
         "{text}"
@@ -186,18 +186,18 @@ fn strict_mode_requires_all_fields_and_a_topic_from_the_template_or_column() {
         text.contains("would send all such events to `default_topic` or the sink's `topic`, where"),
         "{text}"
     );
-    assert_eq!(error(strict(None), ORDER).0, ErrorKind::Invalid);
+    assert_eq!(error(strict(None), ORDER).0, ProcessErrorKind::Invalid);
 
     for field in ["aggregate_type", "aggregate_id", "event_type", "payload"] {
         let content = ORDER.replace(&format!("\"{field}\""), "\"other\"");
         let (kind, text) = error(strict(Some("t")), &content);
-        assert_eq!(kind, ErrorKind::Invalid);
+        assert_eq!(kind, ProcessErrorKind::Invalid);
         assert!(text.contains(&format!("`{field}`")), "{text}");
     }
     for value in ["null", "\"\"", "{}"] {
         assert_eq!(
             error(strict(Some("t")), &ORDER.replace("42", value)).0,
-            ErrorKind::Invalid
+            ProcessErrorKind::Invalid
         );
     }
     let (_, text) = error(strict(Some("t")), r#"{"payload":1}"#);
@@ -205,7 +205,7 @@ fn strict_mode_requires_all_fields_and_a_topic_from_the_template_or_column() {
         text.contains("in `aggregate_type`, `aggregate_id`, `event_type`: expected"),
         "{text}"
     );
-    assert_eq!(error(strict(Some("t")), "no object").0, ErrorKind::Invalid);
+    assert_eq!(error(strict(Some("t")), "no object").0, ProcessErrorKind::Invalid);
     assert_eq!(
         process(strict(Some("t")), &ORDER.replace(r#"{"total":1.50}"#, "null")).value,
         None
@@ -222,16 +222,16 @@ fn a_route_derives_the_topic_from_one_field() {
     assert_eq!(&*published(topic(r#""sales.order""#)).topic, "order.from.sales");
     assert_eq!(&*published(topic("1.5")).topic, "5.from.1");
     let (kind, text) = failed(topic(r#""nodots""#));
-    assert_eq!(kind, ErrorKind::Unroutable);
+    assert_eq!(kind, ProcessErrorKind::Unroutable);
     assert!(
         text.contains("`route.regex` does not match the value of `event_type`"),
         "{text}"
     );
     let (kind, text) = failed(topic("null"));
-    assert_eq!(kind, ErrorKind::Unroutable);
+    assert_eq!(kind, ProcessErrorKind::Unroutable);
     assert!(text.contains("`route` finds no text in `event_type`"), "{text}");
     let (kind, text) = failed(topic(r#""a b.c""#));
-    assert_eq!(kind, ErrorKind::Unroutable);
+    assert_eq!(kind, ProcessErrorKind::Unroutable);
     assert!(
         text.contains("the processor's `route` gives a topic that kafka does not allow"),
         "{text}"
@@ -259,13 +259,13 @@ fn an_event_not_matching_the_route_fails_unless_the_processor_has_a_fallback_top
     };
     for event_type in [r#""a""#, "null"] {
         let (kind, text) = failed(topic(|_| {}, event_type));
-        assert_eq!(kind, ErrorKind::Unroutable);
+        assert_eq!(kind, ProcessErrorKind::Unroutable);
         assert!(
             text.contains(" `event_type`. Remedy: correct the processor's `route`, or keep"),
             "{text}"
         );
         let (kind, text) = failed(topic(|config| config.strict = true, event_type));
-        assert_eq!(kind, ErrorKind::Invalid);
+        assert_eq!(kind, ProcessErrorKind::Invalid);
         assert!(!text.contains("`topic`"), "{text}");
         for part in [
             "correct the processor's `route`",
@@ -283,11 +283,11 @@ fn an_event_not_matching_the_route_fails_unless_the_processor_has_a_fallback_top
 #[test]
 fn a_standard_name_in_a_template_follows_columns_unless_the_event_has_that_field() {
     let config = || Config {
-        columns: Columns {
+        columns: OutboxColumns {
             aggregate_type: "kind".to_owned(),
             event_type: "meta.event".to_owned(),
             payload: "body".to_owned(),
-            ..Columns::default()
+            ..OutboxColumns::default()
         },
         key: Some(template("${payload.n}")),
         ..with_topic("${aggregate_type}.${event_type}")

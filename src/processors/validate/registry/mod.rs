@@ -9,11 +9,11 @@ use std::sync::Arc;
 use hashlink::LruCache;
 
 use super::field_text;
-use crate::clients::schema_registry::{Known, RegistryAnswer, SchemaId, SchemaQuestion};
+use crate::clients::schema_registry::{CachedAnswerKind, RegistryAnswer, SchemaId, SchemaRequest};
 use crate::config::SchemaRegistry;
 use crate::config::syntax::schema_version::SchemaVersion;
-use crate::processors::field::{FieldPath, Fields, Names, Text};
-use crate::processors::template::{Compiled, Rendering};
+use crate::processors::field::{EventFields, FieldPath, FieldRegistry, FieldText};
+use crate::processors::template::{CompiledTemplate, RenderOutcome};
 
 /// The maximum number of registry answers in the cache.
 const MOST_KNOWN: usize = 1000;
@@ -28,13 +28,13 @@ pub(super) struct RegistrySchemas {
     known: LruCache<SchemaId, CachedSchema>,
     /// The id of the schema that was last found in the cache.
     last: Option<SchemaId>,
-    question: Option<SchemaQuestion>,
+    question: Option<SchemaRequest>,
     /// Whether the registry has already answered for the current event. That answer is final for the event.
     is_answered: bool,
 }
 
 struct SubjectTemplate {
-    template: Compiled<FieldPath>,
+    template: CompiledTemplate<FieldPath>,
     fields: Vec<FieldPath>,
 }
 
@@ -50,10 +50,10 @@ impl CachedSchema {
 }
 
 impl RegistrySchemas {
-    pub(super) fn new(registry: &Arc<SchemaRegistry>, names: &mut Names) -> Self {
+    pub(super) fn new(registry: &Arc<SchemaRegistry>, names: &mut FieldRegistry) -> Self {
         let subject = registry.subject.as_ref().map(|template| {
             let mut fields = Vec::new();
-            let template = Compiled::new(template, |path| {
+            let template = CompiledTemplate::new(template, |path| {
                 fields.push(names.register_path(path));
                 names.register_path(path)
             });
@@ -82,7 +82,7 @@ impl RegistrySchemas {
     ///
     /// # Errors
     /// The event lacks a field that the subject needs. The error text names the field.
-    pub(super) fn subject(&self, fields: &Fields<'_>, event_type: Option<&str>) -> Result<String, String> {
+    pub(super) fn subject(&self, fields: &EventFields<'_>, event_type: Option<&str>) -> Result<String, String> {
         let Some(subject) = &self.subject else {
             return event_type
                 .map(str::to_owned)
@@ -91,11 +91,11 @@ impl RegistrySchemas {
         let mut text = String::new();
         let rendering = subject.template.render(&mut text, |path, _| {
             let text = field_text(fields, path);
-            Ok(text.map(|text| Text::Made(text.into_owned())))
+            Ok(text.map(|text| FieldText::Made(text.into_owned())))
         });
         match rendering {
-            Ok(Rendering::Whole) => Ok(text),
-            Ok(Rendering::Lacks(field)) => Err(format!("an event without `{field}`")),
+            Ok(RenderOutcome::Whole) => Ok(text),
+            Ok(RenderOutcome::Lacks(field)) => Err(format!("an event without `{field}`")),
             // This case cannot occur, because the closure above never returns an error.
             Err(problem) => Err(problem.to_string()),
         }
@@ -115,8 +115,8 @@ impl RegistrySchemas {
                 self.last = Some(id);
                 return Some(answer);
             }
-            Some(_) => Known::Old,
-            None => Known::Nothing,
+            Some(_) => CachedAnswerKind::Old,
+            None => CachedAnswerKind::Nothing,
         };
         self.request_schema(id, known);
         None
@@ -130,14 +130,14 @@ impl RegistrySchemas {
         };
         let can_change = self.known.get(&id).is_some_and(|kept| kept.can_change(&id));
         if can_change {
-            self.request_schema(id, Known::Doubted);
+            self.request_schema(id, CachedAnswerKind::Doubted);
         }
         can_change
     }
 
-    fn request_schema(&mut self, id: SchemaId, known: Known) {
+    fn request_schema(&mut self, id: SchemaId, known: CachedAnswerKind) {
         let registry = Arc::clone(&self.registry);
-        self.question = Some(SchemaQuestion { registry, id, known });
+        self.question = Some(SchemaRequest { registry, id, known });
     }
 
     /// Records that the current event is finished, so the next event may ask the registry again.
@@ -146,12 +146,12 @@ impl RegistrySchemas {
         self.last = None;
     }
 
-    pub(super) fn pending_schema_request(&self) -> Option<&SchemaQuestion> {
+    pub(super) fn pending_schema_request(&self) -> Option<&SchemaRequest> {
         self.question.as_ref()
     }
 
     pub(super) fn accept_registry_answer(&mut self, answer: RegistryAnswer) {
-        let Some(SchemaQuestion { id, .. }) = self.question.take() else {
+        let Some(SchemaRequest { id, .. }) = self.question.take() else {
             return;
         };
         self.is_answered = true;

@@ -1,14 +1,14 @@
 use serde_json::json;
 
 use super::*;
-use crate::clients::schema_registry::Fetched;
-use crate::config::pipeline::{self, OnMissingSchema, SchemaStorage, Ssl, SslMode};
+use crate::clients::schema_registry::FetchedSchema;
+use crate::config::pipeline::{self, OnMissingSchema, SchemaStorage, SslMode, TlsSettings};
 use crate::config::syntax::template::Template;
 use crate::processors::tests::sample::message;
 use crate::processors::validate::ValidateProcessor;
-use crate::processors::{ProcessEvent, Step};
+use crate::processors::{ProcessEvent, StepOutcome};
 
-const SSL: Ssl = Ssl {
+const SSL: TlsSettings = TlsSettings {
     mode: SslMode::VerifyFull,
     root_cert: None,
     client_cert: None,
@@ -23,10 +23,10 @@ fn validate(subject: Option<&str>, on_missing: OnMissingSchema) -> ValidateProce
         auth: None,
         tls: SSL,
     };
-    ValidateProcessor::new(&pipeline::Validate {
+    ValidateProcessor::new(&pipeline::ValidateConfig {
         id: "validate".to_owned(),
         tables: Vec::new(),
-        schemas: Some(pipeline::Schemas {
+        schemas: Some(pipeline::SchemasConfig {
             place: SchemaStorage::Registry(Arc::new(registry)),
             version: Some(name("version")),
             default_version: "latest".to_owned(),
@@ -44,7 +44,7 @@ fn validate(subject: Option<&str>, on_missing: OnMissingSchema) -> ValidateProce
 /// A schema that accepts only this number.
 fn only(version: u32, number: i64) -> RegistryAnswer {
     let validator = jsonschema::options().build(&json!({"const": number})).unwrap();
-    RegistryAnswer::Schema(Arc::new(Fetched { version, validator }))
+    RegistryAnswer::Schema(Arc::new(FetchedSchema { version, validator }))
 }
 
 /// Processes an event. Each time the processor asks the registry, checks the question and gives the next answer.
@@ -52,14 +52,14 @@ fn process(
     validate: &mut ValidateProcessor,
     version: &str,
     payload: i64,
-    answers: Vec<(&str, Known, RegistryAnswer)>,
+    answers: Vec<(&str, CachedAnswerKind, RegistryAnswer)>,
 ) -> Result<(), String> {
     let content = format!(r#"{{"event_type": "paid", "version": {version}, "payload": {payload}}}"#);
     let mut event = message(content);
     let mut answers = answers.into_iter();
     loop {
         match validate.process(event) {
-            Ok(Step::Wait(waiting)) => {
+            Ok(StepOutcome::Wait(waiting)) => {
                 let (id, known, answer) = answers.next().expect("no more questions");
                 let question = validate.pending_schema_request().expect("a question");
                 let found = format!("{}/{}", question.id.subject, question.id.version);
@@ -70,7 +70,7 @@ fn process(
             end => {
                 assert_eq!(answers.count(), 0, "a question less");
                 return match end {
-                    Ok(Step::Pass(_)) => Ok(()),
+                    Ok(StepOutcome::Pass(_)) => Ok(()),
                     Ok(other) => panic!("{other:?}"),
                     Err(error) => Err(error.problem.to_string()),
                 };
@@ -82,7 +82,7 @@ fn process(
 #[test]
 fn a_numbered_schema_version_is_fetched_only_once() {
     let mut validate = validate(None, OnMissingSchema::Reject);
-    let first = vec![("paid/2", Known::Nothing, only(2, 7))];
+    let first = vec![("paid/2", CachedAnswerKind::Nothing, only(2, 7))];
     assert_eq!(process(&mut validate, "2", 7, first), Ok(()));
     validate.mark_schemas_stale();
     let refused = process(&mut validate, "\"2\"", 8, Vec::new()).unwrap_err();
@@ -95,20 +95,20 @@ fn a_numbered_schema_version_is_fetched_only_once() {
 #[test]
 fn the_latest_schema_is_refetched_when_stale_or_before_refusing_a_payload() {
     let mut validate = validate(None, OnMissingSchema::Reject);
-    let first = vec![("paid/latest", Known::Nothing, only(1, 7))];
+    let first = vec![("paid/latest", CachedAnswerKind::Nothing, only(1, 7))];
     assert_eq!(process(&mut validate, "null", 7, first), Ok(()));
     assert_eq!(process(&mut validate, "null", 7, Vec::new()), Ok(()));
-    let newer = vec![("paid/latest", Known::Doubted, only(2, 8))];
+    let newer = vec![("paid/latest", CachedAnswerKind::Doubted, only(2, 8))];
     assert_eq!(process(&mut validate, "null", 8, newer), Ok(()));
     validate.mark_schemas_stale();
-    let old = vec![("paid/latest", Known::Old, RegistryAnswer::Unchanged)];
+    let old = vec![("paid/latest", CachedAnswerKind::Old, RegistryAnswer::Unchanged)];
     assert_eq!(process(&mut validate, "null", 8, old), Ok(()));
-    let same = vec![("paid/latest", Known::Doubted, RegistryAnswer::Unchanged)];
+    let same = vec![("paid/latest", CachedAnswerKind::Doubted, RegistryAnswer::Unchanged)];
     let refused = process(&mut validate, "null", 7, same).unwrap_err();
     assert!(refused.contains("its schema `paid/2`"), "{refused}");
     // A schema that was just fetched is not fetched again when the payload fails.
     validate.mark_schemas_stale();
-    let other = vec![("paid/latest", Known::Old, only(3, 9))];
+    let other = vec![("paid/latest", CachedAnswerKind::Old, only(3, 9))];
     assert!(
         process(&mut validate, "null", 8, other)
             .unwrap_err()
@@ -120,16 +120,19 @@ fn the_latest_schema_is_refetched_when_stale_or_before_refusing_a_payload() {
 fn a_missing_schema_follows_its_policy_and_can_be_registered_later() {
     let missing = |known| ("paid/1", known, RegistryAnswer::Missing);
     let mut reject = validate(None, OnMissingSchema::Reject);
-    let refused = process(&mut reject, "1", 7, vec![missing(Known::Nothing)]).unwrap_err();
+    let refused = process(&mut reject, "1", 7, vec![missing(CachedAnswerKind::Nothing)]).unwrap_err();
     let expected = "there is no schema of version `1` for subject `paid`. Remedy: add the schema, or set `on_missing_schema: allow`";
     assert_eq!(refused, expected);
-    let come = vec![("paid/1", Known::Doubted, only(1, 7))];
+    let come = vec![("paid/1", CachedAnswerKind::Doubted, only(1, 7))];
     assert_eq!(process(&mut reject, "1", 7, come), Ok(()));
     let mut allow = validate(None, OnMissingSchema::Allow);
-    assert_eq!(process(&mut allow, "1", 7, vec![missing(Known::Nothing)]), Ok(()));
+    assert_eq!(
+        process(&mut allow, "1", 7, vec![missing(CachedAnswerKind::Nothing)]),
+        Ok(())
+    );
     assert_eq!(process(&mut allow, "1", 8, Vec::new()), Ok(()));
     allow.mark_schemas_stale();
-    let come = vec![("paid/1", Known::Old, only(1, 7))];
+    let come = vec![("paid/1", CachedAnswerKind::Old, only(1, 7))];
     assert!(process(&mut allow, "1", 8, come).is_err());
 }
 
@@ -147,7 +150,7 @@ fn a_non_json_schema_is_refused_and_the_error_names_its_type() {
     let mut validate = validate(None, OnMissingSchema::Allow);
     let avro = vec![(
         "paid/1",
-        Known::Nothing,
+        CachedAnswerKind::Nothing,
         RegistryAnswer::Unusable("is of type AVRO: expected JSON".to_owned()),
     )];
     let refused = process(&mut validate, "1", 7, avro).unwrap_err();
@@ -158,7 +161,7 @@ fn a_non_json_schema_is_refused_and_the_error_names_its_type() {
 #[test]
 fn the_registry_subject_is_rendered_from_event_fields() {
     let mut named = validate(Some("shop.${event_type}-value"), OnMissingSchema::Reject);
-    let first = vec![("shop.paid-value/3", Known::Nothing, only(3, 7))];
+    let first = vec![("shop.paid-value/3", CachedAnswerKind::Nothing, only(3, 7))];
     assert_eq!(process(&mut named, "3", 7, first), Ok(()));
     let mut lacking = validate(Some("${aggregate_type}-value"), OnMissingSchema::Reject);
     let refused = process(&mut lacking, "3", 7, Vec::new()).unwrap_err();
@@ -168,7 +171,7 @@ fn the_registry_subject_is_rendered_from_event_fields() {
 #[test]
 fn an_invalid_schema_version_does_not_refetch_the_schema_of_the_previous_event() {
     let mut validate = validate(None, OnMissingSchema::Reject);
-    let first = vec![("paid/latest", Known::Nothing, only(1, 7))];
+    let first = vec![("paid/latest", CachedAnswerKind::Nothing, only(1, 7))];
     assert_eq!(process(&mut validate, "null", 7, first), Ok(()));
     let refused = process(&mut validate, "\"no version\"", 7, Vec::new()).unwrap_err();
     assert!(refused.starts_with("there is no schema of version"), "{refused}");

@@ -7,9 +7,9 @@ use super::{field_text, remembered};
 use crate::config::pipeline::{self, OnFault};
 use crate::model::position::EventPosition;
 use crate::model::sequence_fault::SequenceFault;
-use crate::processors::error::Problem;
-use crate::processors::field::{Field, FieldPath, Fields, Names};
-use crate::stores::sequences::{Consequence, Numbers, OutOfSequence, SharedNumbers};
+use crate::processors::error::EventProblem;
+use crate::processors::field::{EventFields, FieldPath, FieldRegistry, FieldValue};
+use crate::stores::sequences::{OutOfSequence, SequenceFaultAction, SequenceNumbers, SharedSequenceNumbers};
 
 /// Checks each event's sequence number, and applies the configured action to a repeat, a gap or a lower number.
 #[derive(Debug)]
@@ -21,7 +21,7 @@ pub(in crate::processors) struct SequenceRule {
     on_gap: OnFault,
     on_backwards: OnFault,
     max_aggregates: usize,
-    numbers: SharedNumbers,
+    numbers: SharedSequenceNumbers,
     seen: SequenceFaults,
 }
 
@@ -35,7 +35,7 @@ pub(crate) struct SequenceFaults {
 
 impl SequenceRule {
     /// Creates the rule. It keeps its numbers only in memory, until `keep` is called.
-    pub(super) fn new(config: &pipeline::Sequence, names: &mut Names) -> Self {
+    pub(super) fn new(config: &pipeline::SequenceConfig, names: &mut FieldRegistry) -> Self {
         Self {
             field: names.register_path(&config.field),
             name: config.field.join("."),
@@ -44,7 +44,7 @@ impl SequenceRule {
             on_gap: config.on_gap,
             on_backwards: config.on_backwards,
             max_aggregates: config.max_aggregates,
-            numbers: Arc::new(Mutex::new(Numbers::new(config.max_aggregates))),
+            numbers: Arc::new(Mutex::new(SequenceNumbers::new(config.max_aggregates))),
             seen: SequenceFaults::default(),
         }
     }
@@ -54,7 +54,7 @@ impl SequenceRule {
     }
 
     /// Makes the rule use these numbers, which are kept across restarts.
-    pub(in crate::processors) fn use_stored_numbers(&mut self, numbers: SharedNumbers) {
+    pub(in crate::processors) fn use_stored_numbers(&mut self, numbers: SharedSequenceNumbers) {
         self.numbers = numbers;
     }
 
@@ -66,24 +66,28 @@ impl SequenceRule {
     ///
     /// # Errors
     /// The field is not an integer, or the number is out of sequence and the configured action rejects the event.
-    pub(super) fn check_sequence_number(&mut self, fields: &Fields<'_>, at: &EventPosition) -> Result<(), Problem> {
+    pub(super) fn check_sequence_number(
+        &mut self,
+        fields: &EventFields<'_>,
+        at: &EventPosition,
+    ) -> Result<(), EventProblem> {
         let field = fields.field_at_path(&self.field);
-        if field == Field::Missing || field.is_null() {
+        if field == FieldValue::Missing || field.is_null() {
             return Ok(());
         }
         let number = field_text(fields, &self.field).and_then(|text| text.parse::<i64>().ok());
         let Some(number) = number else {
             let field = self.name.clone();
-            return Err(Problem::NoSequenceNumber { field });
+            return Err(EventProblem::NoSequenceNumber { field });
         };
         let Some(aggregate) = remembered::composite_key(&self.per, fields) else {
             return Ok(());
         };
         let mut numbers = self.numbers.lock().unwrap_or_else(PoisonError::into_inner);
         let looked_at = numbers.check_and_record(&aggregate, number, at, |fault| match self.fault_policy(fault) {
-            OnFault::Ignore | OnFault::Warn => Consequence::Passes,
-            OnFault::DeadLetter => Consequence::Refused,
-            OnFault::Halt => Consequence::Halts,
+            OnFault::Ignore | OnFault::Warn => SequenceFaultAction::Passes,
+            OnFault::DeadLetter => SequenceFaultAction::Refused,
+            OnFault::Halt => SequenceFaultAction::Halts,
         });
         drop(numbers);
         let Err(OutOfSequence { fault, highest }) = looked_at else {
@@ -91,7 +95,7 @@ impl SequenceRule {
         };
         *self.seen.counts.entry(fault).or_default() += 1;
         let action = self.fault_policy(fault);
-        let problem = Problem::OutOfSequence {
+        let problem = EventProblem::OutOfSequence {
             field: self.name.clone(),
             number,
             highest,

@@ -1,20 +1,20 @@
 use super::*;
-use crate::config::pipeline::Sequence;
+use crate::config::pipeline::SequenceConfig;
 use crate::processors::tests::sample::message;
 use crate::processors::validate::ValidateProcessor;
-use crate::processors::{ProcessEvent, Step};
+use crate::processors::{ProcessEvent, StepOutcome};
 
 fn validate(actions: [OnFault; 3], require_fields: &[&str]) -> ValidateProcessor {
     let path = |text: &str| vec![text.to_owned()];
     let [on_repeat, on_gap, on_backwards] = actions;
-    ValidateProcessor::new(&pipeline::Validate {
+    ValidateProcessor::new(&pipeline::ValidateConfig {
         id: "validate".to_owned(),
         tables: Vec::new(),
         schemas: None,
         event_type: path("event_type"),
         payload: path("payload"),
         require: Vec::new(),
-        sequence: Some(Sequence {
+        sequence: Some(SequenceConfig {
             field: path("no"),
             per: vec![path("kind"), path("id")],
             on_repeat,
@@ -30,7 +30,7 @@ fn validate(actions: [OnFault; 3], require_fields: &[&str]) -> ValidateProcessor
 /// The reason why the event is refused; `None` if it passes.
 fn refusal(validate: &mut ValidateProcessor, event: &str) -> Option<String> {
     match validate.process(message(event.to_owned())) {
-        Ok(Step::Pass(_)) => None,
+        Ok(StepOutcome::Pass(_)) => None,
         Ok(other) => panic!("{other:?}"),
         Err(error) => {
             assert_eq!(error.dead_letter_reason().label(), "schema_validation_failed");

@@ -14,16 +14,16 @@ use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, Header
 use secrecy::{ExposeSecret, SecretString};
 use sha2::Sha256;
 
-use crate::config::{self, BatchForm, Body, HttpAuth, RESERVED_HEADERS};
+use crate::config::{self, BatchFormat, HttpAuth, HttpBodyFormat, RESERVED_HEADERS};
 use crate::model::record::{Header, Record};
 use crate::sinks::engine::QueuedRecord;
 use crate::sinks::json_line;
 
 /// The settings that are used to build every request.
 #[derive(Debug)]
-pub(super) struct RequestMaker {
-    body: Body,
-    batch: Option<BatchForm>,
+pub(super) struct HttpRequestFactory {
+    body: HttpBodyFormat,
+    batch: Option<BatchFormat>,
     /// Headers from the pipeline file. They override an event's headers of the same name.
     headers: HeaderMap,
     secrets: Vec<SecretString>,
@@ -36,8 +36,8 @@ pub(super) struct NotBatchable {
     pub(super) index: usize,
 }
 
-impl RequestMaker {
-    pub(super) fn new(config: &config::Http) -> Self {
+impl HttpRequestFactory {
+    pub(super) fn new(config: &config::HttpSinkConfig) -> Self {
         let mut headers = HeaderMap::new();
         for (name, value) in &config.headers {
             // Loading the pipeline file has already checked that these headers are valid in HTTP.
@@ -75,34 +75,34 @@ impl RequestMaker {
         let Some(form) = self.batch else {
             return Ok(match (items.first(), self.body) {
                 (None, _) => Bytes::new(),
-                (Some(item), Body::Payload) => item.record.value.clone().unwrap_or_default(),
-                (Some(item), Body::Envelope) => {
+                (Some(item), HttpBodyFormat::Payload) => item.record.value.clone().unwrap_or_default(),
+                (Some(item), HttpBodyFormat::Envelope) => {
                     json_line::write_record(&mut out, &item.record, false);
                     Bytes::from(out)
                 }
             });
         };
-        if form == BatchForm::Array {
+        if form == BatchFormat::Array {
             out.push(b'[');
         }
         for (index, item) in items.iter().enumerate() {
-            if index > 0 && form == BatchForm::Array {
+            if index > 0 && form == BatchFormat::Array {
                 out.push(b',');
             }
             match (self.body, &item.record.value) {
-                (Body::Envelope, _) => json_line::write_record(&mut out, &item.record, false),
-                (Body::Payload, None) => out.extend_from_slice(b"null"),
-                (Body::Payload, Some(value)) if json_line::is_json(value) => match form {
-                    BatchForm::Array => out.extend_from_slice(value),
-                    BatchForm::Lines => json_line::write_in_one_line(&mut out, value),
+                (HttpBodyFormat::Envelope, _) => json_line::write_record(&mut out, &item.record, false),
+                (HttpBodyFormat::Payload, None) => out.extend_from_slice(b"null"),
+                (HttpBodyFormat::Payload, Some(value)) if json_line::is_json(value) => match form {
+                    BatchFormat::Array => out.extend_from_slice(value),
+                    BatchFormat::Lines => json_line::write_in_one_line(&mut out, value),
                 },
-                (Body::Payload, Some(_)) => return Err(NotBatchable { index }),
+                (HttpBodyFormat::Payload, Some(_)) => return Err(NotBatchable { index }),
             }
-            if form == BatchForm::Lines {
+            if form == BatchFormat::Lines {
                 out.push(b'\n');
             }
         }
-        if form == BatchForm::Array {
+        if form == BatchFormat::Array {
             out.push(b']');
         }
         Ok(Bytes::from(out))
@@ -112,17 +112,17 @@ impl RequestMaker {
     pub(super) fn build_headers(&self, items: &[QueuedRecord], body: &[u8], now: u64) -> HeaderMap {
         let mut headers = HeaderMap::new();
         let default = match self.batch {
-            Some(BatchForm::Lines) => "application/x-ndjson",
-            Some(BatchForm::Array)
-                if self.body == Body::Payload && items.iter().all(|item| is_cloud_event(&item.record)) =>
+            Some(BatchFormat::Lines) => "application/x-ndjson",
+            Some(BatchFormat::Array)
+                if self.body == HttpBodyFormat::Payload && items.iter().all(|item| is_cloud_event(&item.record)) =>
             {
                 "application/cloudevents-batch+json"
             }
-            Some(BatchForm::Array) | None => "application/json",
+            Some(BatchFormat::Array) | None => "application/json",
         };
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(default));
         if let (None, [item]) = (self.batch, items) {
-            if self.body == Body::Payload {
+            if self.body == HttpBodyFormat::Payload {
                 add_record_headers(&mut headers, &item.record);
             }
             self.add_signature_headers(&mut headers, &item.record, body, now);

@@ -2,10 +2,10 @@ use std::sync::Arc;
 
 use super::*;
 use crate::model::acks::Seq;
-use crate::model::record::{About, OrderingKey};
+use crate::model::record::{EventMetadata, OrderingKey};
 
-fn requests(body: Body, batch: Option<BatchForm>) -> RequestMaker {
-    RequestMaker {
+fn requests(body: HttpBodyFormat, batch: Option<BatchFormat>) -> HttpRequestFactory {
+    HttpRequestFactory {
         body,
         batch,
         headers: HeaderMap::new(),
@@ -29,7 +29,7 @@ fn item(value: Option<&'static [u8]>, headers: &[(&str, Option<&'static [u8]>)])
                 })
                 .collect(),
             timestamp_ms: 5,
-            about: Some(Box::new(About {
+            about: Some(Box::new(EventMetadata {
                 event_id: "msg_2KWPBgLlAfxdpx2AI54pPJ85f4W".to_owned(),
                 id_scope: None,
                 event_type: None,
@@ -43,7 +43,7 @@ fn item(value: Option<&'static [u8]>, headers: &[(&str, Option<&'static [u8]>)])
     )
 }
 
-fn body(requests: &RequestMaker, values: &[&'static [u8]]) -> Result<String, NotBatchable> {
+fn body(requests: &HttpRequestFactory, values: &[&'static [u8]]) -> Result<String, NotBatchable> {
     let items: Vec<QueuedRecord> = values.iter().map(|value| item(Some(value), &[])).collect();
     let body = requests.build_body(&items)?;
     Ok(String::from_utf8(body.to_vec()).unwrap())
@@ -51,7 +51,7 @@ fn body(requests: &RequestMaker, values: &[&'static [u8]]) -> Result<String, Not
 
 #[test]
 fn the_body_of_a_single_event_is_its_unchanged_value() {
-    let requests = requests(Body::Payload, None);
+    let requests = requests(HttpBodyFormat::Payload, None);
     assert_eq!(
         requests.build_body(&[item(Some(b"\xff{ "), &[])]).unwrap(),
         Bytes::from_static(b"\xff{ ")
@@ -62,14 +62,14 @@ fn the_body_of_a_single_event_is_its_unchanged_value() {
 #[test]
 fn a_batch_body_is_a_json_array_or_json_lines_as_configured() {
     let values: [&[u8]; 2] = [b"{\"a\" : 1.50}", b"{\n\"b\": \"\\n\"}"];
-    let array = requests(Body::Payload, Some(BatchForm::Array));
+    let array = requests(HttpBodyFormat::Payload, Some(BatchFormat::Array));
     assert_eq!(body(&array, &values).unwrap(), "[{\"a\" : 1.50},{\n\"b\": \"\\n\"}]");
-    let lines = requests(Body::Payload, Some(BatchForm::Lines));
+    let lines = requests(HttpBodyFormat::Payload, Some(BatchFormat::Lines));
     assert_eq!(body(&lines, &values).unwrap(), "{\"a\" : 1.50}\n{ \"b\": \"\\n\"}\n");
     for requests in [array, lines] {
         assert_eq!(body(&requests, &[b"{}", b"{", b"{}"]), Err(NotBatchable { index: 1 }));
     }
-    let envelopes = requests(Body::Envelope, Some(BatchForm::Lines));
+    let envelopes = requests(HttpBodyFormat::Envelope, Some(BatchFormat::Lines));
     assert_eq!(
         body(&envelopes, &[b"{}", b"{"]).unwrap(),
         "{\"key\":\"7\",\"timestamp_ms\":5,\"headers\":{},\"value\":{}}\n\
@@ -79,9 +79,9 @@ fn a_batch_body_is_a_json_array_or_json_lines_as_configured() {
 
 #[test]
 fn event_headers_become_request_headers_where_http_allows() {
-    let requests = RequestMaker {
+    let requests = HttpRequestFactory {
         headers: HeaderMap::from_iter([(HeaderName::from_static("x-fixed"), HeaderValue::from_static("file"))]),
-        ..requests(Body::Payload, None)
+        ..requests(HttpBodyFormat::Payload, None)
     };
     let item = item(
         Some(b"{}"),
@@ -113,7 +113,7 @@ fn event_headers_become_request_headers_where_http_allows() {
     assert_eq!(all("x-odd"), ["%2050%25 %C3%A9%0A%20"]);
     assert_eq!(all("ce-type"), ["a%20%22b%22"]);
     assert_eq!(headers.len(), 7);
-    let none = super::tests::requests(Body::Envelope, None).build_headers(&[item], b"{}", 0);
+    let none = super::tests::requests(HttpBodyFormat::Envelope, None).build_headers(&[item], b"{}", 0);
     assert_eq!(none.len(), 1, "they are in the body: {none:?}");
 }
 
@@ -121,9 +121,9 @@ fn event_headers_become_request_headers_where_http_allows() {
 fn the_signature_matches_the_standard_webhooks_example() {
     // From the README of standard-webhooks' own libraries: https://github.com/standard-webhooks/standard-webhooks
     let secrets = ["whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw", "sixteen bytes and"];
-    let requests = RequestMaker {
+    let requests = HttpRequestFactory {
         secrets: secrets.map(SecretString::from).to_vec(),
-        ..requests(Body::Payload, None)
+        ..requests(HttpBodyFormat::Payload, None)
     };
     let mut item = item(Some(b"{\"test\": 2432232314}"), &[]);
     item.record.about.as_mut().unwrap().event_id = "msg_p5jXN8AQM9LWM0D4loKWxJek".to_owned();
@@ -161,7 +161,7 @@ fn authentication_is_kept_out_of_logs() {
         ),
         ("{type: bearer, token: t0ken}", "Bearer t0ken"),
     ] {
-        let requests = RequestMaker::new(&config(auth));
+        let requests = HttpRequestFactory::new(&config(auth));
         let headers = requests.build_headers(&[item(None, &[])], b"", 0);
         assert_eq!(headers[AUTHORIZATION].to_str().unwrap(), expected);
         assert!(!format!("{headers:?}{requests:?}").contains("t0ken"), "{headers:?}");
@@ -172,9 +172,9 @@ fn authentication_is_kept_out_of_logs() {
 fn a_base64_secret_without_its_prefix_signs_with_both_its_raw_and_decoded_bytes() {
     let secret = "MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
     let signature = |secret: &str| {
-        let requests = RequestMaker {
+        let requests = HttpRequestFactory {
             secrets: vec![secret.into()],
-            ..requests(Body::Payload, None)
+            ..requests(HttpBodyFormat::Payload, None)
         };
         requests.build_headers(&[item(None, &[])], b"1", 1)["webhook-signature"]
             .to_str()
@@ -194,7 +194,7 @@ fn an_array_of_cloud_events_has_the_content_type_of_a_batch() {
         )
     };
     let content_type = |items: &[QueuedRecord]| {
-        requests(Body::Payload, Some(BatchForm::Array)).build_headers(items, b"", 0)[CONTENT_TYPE].clone()
+        requests(HttpBodyFormat::Payload, Some(BatchFormat::Array)).build_headers(items, b"", 0)[CONTENT_TYPE].clone()
     };
     assert_eq!(content_type(&[event(), event()]), "application/cloudevents-batch+json");
     assert_eq!(content_type(&[event(), item(Some(b"{}"), &[])]), "application/json");

@@ -12,10 +12,10 @@ use tokio::time::sleep;
 
 use super::producer::Producer;
 use super::request_limit;
-use crate::clients::kafka::admin::AdminOnDemand;
+use crate::clients::kafka::admin::LazyKafkaAdmin;
 use crate::clients::kafka::connection::RENEWED;
 use crate::clients::kafka::native::calls::has_received_metadata;
-use crate::clients::kafka::obstacle::Obstacle;
+use crate::clients::kafka::obstacle::SinkWaitReason;
 use crate::clients::kafka::replicas;
 use crate::clients::kafka::service::KafkaService;
 use crate::config;
@@ -49,7 +49,11 @@ enum ClusterFinding {
 }
 
 /// Keeps the cause of the producer's wait up to date, until the producer is gone.
-pub(super) async fn watch_for_stalls(producer: Weak<Producer>, config: Arc<config::Kafka>, admin: AdminOnDemand) {
+pub(super) async fn watch_for_stalls(
+    producer: Weak<Producer>,
+    config: Arc<config::KafkaConfig>,
+    admin: LazyKafkaAdmin,
+) {
     let mut looks = 0_u32;
     loop {
         sleep(LOOK).await;
@@ -60,13 +64,13 @@ pub(super) async fn watch_for_stalls(producer: Weak<Producer>, config: Arc<confi
             if has_received_metadata(producer.client()) {
                 context.note_accepted_login();
             }
-            looks = match context.pulse.check_stall_or_swap_generations() {
+            looks = match context.pulse.has_stalled_record_or_rotate() {
                 true => looks.saturating_add(1),
                 false => 0,
             };
             let obstacle = context.obstacle();
-            let is_stalled = looks > 0 || matches!(obstacle, Some(Obstacle::SlowCall(_)));
-            if !is_stalled && obstacle != Some(Obstacle::NoAnswer) && !context.has_wait_cause() {
+            let is_stalled = looks > 0 || matches!(obstacle, Some(SinkWaitReason::SlowCall(_)));
+            if !is_stalled && obstacle != Some(SinkWaitReason::NoAnswer) && !context.has_wait_cause() {
                 continue;
             }
             if producer.certificates.have_changed() {
@@ -93,11 +97,11 @@ pub(super) async fn watch_for_stalls(producer: Weak<Producer>, config: Arc<confi
 }
 
 /// Queries the cluster for the reason why the producer waits. This call blocks.
-fn diagnose_wait_cause(kafka: &config::Kafka, admin: &AdminOnDemand, stall: Option<&Stall>) -> ClusterFinding {
+fn diagnose_wait_cause(kafka: &config::KafkaConfig, admin: &LazyKafkaAdmin, stall: Option<&Stall>) -> ClusterFinding {
     let metadata = match reachability::fetch_cluster_metadata(kafka, LOOK * 2) {
         Ok(metadata) => metadata,
-        Err(reachability::Unreached::NoAnswer(_)) => return ClusterFinding::NoAnswer,
-        Err(reachability::Unreached::Advertised(fault)) => return ClusterFinding::Answers(Some(fault)),
+        Err(reachability::UnreachableReason::NoAnswer(_)) => return ClusterFinding::NoAnswer,
+        Err(reachability::UnreachableReason::Advertised(fault)) => return ClusterFinding::Answers(Some(fault)),
     };
     let (Some(Stall { destinations, suspect }), Some(broker)) = (stall, metadata.brokers().first()) else {
         return ClusterFinding::Answers(None);

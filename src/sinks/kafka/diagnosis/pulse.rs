@@ -16,8 +16,8 @@ pub(crate) const SEQ: usize = GROUP_END - 1;
 
 /// Counters and flags that show whether a producer makes progress.
 #[derive(Debug, Default)]
-pub(crate) struct Pulse {
-    generations: [Generation; 2],
+pub(crate) struct ProducerActivity {
+    generations: [OutstandingRecords; 2],
     is_second_young: AtomicBool,
     /// Total number of delivery reports received.
     pub(crate) reports: AtomicU64,
@@ -28,13 +28,13 @@ pub(crate) struct Pulse {
 }
 
 #[derive(Debug, Default)]
-struct Generation {
+struct OutstandingRecords {
     outstanding: AtomicUsize,
     /// Size in bytes of the largest record that was passed to `note_large_record`.
     largest: AtomicU64,
 }
 
-impl Pulse {
+impl ProducerActivity {
     /// Counts a record that is about to be sent. Returns the opaque value to send it with.
     pub(crate) fn track_record(&self, opaque: usize) -> usize {
         let opaque = match self.is_second_young.load(Ordering::Relaxed) {
@@ -64,8 +64,8 @@ impl Pulse {
     }
 
     /// Whether a record from before the last swap still waits. If none does, the generations swap.
-    pub(crate) fn check_stall_or_swap_generations(&self) -> bool {
-        let old = self.old_generation();
+    pub(crate) fn has_stalled_record_or_rotate(&self) -> bool {
+        let old = self.older_records();
         if old.outstanding.load(Ordering::Acquire) > 0 {
             return true;
         }
@@ -76,14 +76,14 @@ impl Pulse {
 
     /// Bytes of the largest noted record in the old generation; 0 if there is none.
     pub(crate) fn largest_old_record_bytes(&self) -> u64 {
-        self.old_generation().largest.load(Ordering::Relaxed)
+        self.older_records().largest.load(Ordering::Relaxed)
     }
 
-    fn old_generation(&self) -> &Generation {
+    fn older_records(&self) -> &OutstandingRecords {
         &self.generations[usize::from(!self.is_second_young.load(Ordering::Relaxed))]
     }
 
-    fn generation(&self, opaque: usize) -> &Generation {
+    fn generation(&self, opaque: usize) -> &OutstandingRecords {
         &self.generations[usize::from(opaque & SECOND != 0)]
     }
 }
@@ -94,28 +94,28 @@ mod tests {
 
     #[test]
     fn one_stalled_record_is_detected_while_other_records_are_delivered() {
-        let pulse = Pulse::default();
+        let pulse = ProducerActivity::default();
         let stuck = pulse.track_record(0);
         pulse.note_large_record(stuck, 2_000_000);
-        assert!(!pulse.check_stall_or_swap_generations());
+        assert!(!pulse.has_stalled_record_or_rotate());
         for seq in 1..5 {
             let opaque = pulse.track_record(seq);
             assert_eq!((opaque & SEQ, pulse.outstanding_count()), (seq, 2));
             pulse.untrack_record(opaque);
-            assert!(pulse.check_stall_or_swap_generations());
+            assert!(pulse.has_stalled_record_or_rotate());
         }
         assert_eq!(pulse.largest_old_record_bytes(), 2_000_000);
         pulse.untrack_record(stuck);
-        assert!(!pulse.check_stall_or_swap_generations() && !pulse.check_stall_or_swap_generations());
+        assert!(!pulse.has_stalled_record_or_rotate() && !pulse.has_stalled_record_or_rotate());
         assert_eq!((pulse.outstanding_count(), pulse.largest_old_record_bytes()), (0, 0));
     }
 
     #[test]
     fn a_steadily_delivered_stream_is_not_seen_as_stalled() {
-        let pulse = Pulse::default();
+        let pulse = ProducerActivity::default();
         let mut before = pulse.track_record(0);
         for seq in 1..5 {
-            assert!(!pulse.check_stall_or_swap_generations());
+            assert!(!pulse.has_stalled_record_or_rotate());
             let next = pulse.track_record(seq);
             pulse.untrack_record(std::mem::replace(&mut before, next));
         }

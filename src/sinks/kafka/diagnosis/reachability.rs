@@ -11,10 +11,10 @@ use rdkafka::metadata::Metadata;
 use rdkafka::producer::{BaseProducer, DeliveryResult, Producer as _, ProducerContext};
 use rdkafka::{ClientContext, Statistics};
 
-use crate::clients::kafka::brokers::Brokers;
-use crate::clients::kafka::connection::{Trouble, client_config, no_answer_message};
+use crate::clients::kafka::brokers::BootstrapBrokers;
+use crate::clients::kafka::connection::{ConnectionProblem, client_config, no_answer_message};
 use crate::clients::kafka::login::TokenClient;
-use crate::clients::kafka::native::queue::Queue;
+use crate::clients::kafka::native::queue::NativeQueue;
 use crate::clients::kafka::service::KafkaService;
 use crate::config;
 use crate::sinks::kafka::error::client_error;
@@ -27,7 +27,7 @@ const STATISTICS_INTERVAL_MS: &str = "200";
 
 /// Why a cluster cannot be used. The texts are the same as a running sink shows.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Unreached {
+pub(crate) enum UnreachableReason {
     /// The brokers refuse the client or do not answer.
     #[error("{0}")]
     NoAnswer(String),
@@ -37,21 +37,21 @@ pub(crate) enum Unreached {
 }
 
 /// Keeps what the client reports.
-struct ReportWatch {
-    brokers: Brokers,
+struct ReachabilityContext {
+    brokers: BootstrapBrokers,
     /// The first refusal.
     refusal: OnceLock<String>,
     /// The advertised addresses that the client learned by its own requests, as `host:port`.
     learned: Mutex<Vec<String>>,
 }
 
-impl ClientContext for ReportWatch {
+impl ClientContext for ReachabilityContext {
     fn log(&self, _: RDKafkaLogLevel, facility: &str, message: &str) {
         tracing::debug!(target: "librdkafka", "librdkafka: {facility} {message}");
     }
 
     fn error(&self, error: KafkaError, reason: &str) {
-        if let Some(Trouble::Refused(text)) = Trouble::from_error(&error, reason, &self.brokers) {
+        if let Some(ConnectionProblem::Refused(text)) = ConnectionProblem::from_error(&error, reason, &self.brokers) {
             self.refusal.get_or_init(|| text);
         }
     }
@@ -63,25 +63,28 @@ impl ClientContext for ReportWatch {
     }
 }
 
-impl ProducerContext for ReportWatch {
+impl ProducerContext for ReachabilityContext {
     type DeliveryOpaque = ();
 
     fn delivery(&self, _: &DeliveryResult<'_>, (): ()) {}
 }
 
 /// Asks the configured brokers for the cluster's metadata, and tries the advertised addresses. This call blocks.
-pub(crate) fn fetch_cluster_metadata(kafka: &config::Kafka, patience: Duration) -> Result<Metadata, Unreached> {
-    let watch = ReportWatch {
-        brokers: Brokers::from_config(kafka),
+pub(crate) fn fetch_cluster_metadata(
+    kafka: &config::KafkaConfig,
+    patience: Duration,
+) -> Result<Metadata, UnreachableReason> {
+    let watch = ReachabilityContext {
+        brokers: BootstrapBrokers::from_config(kafka),
         refusal: OnceLock::new(),
         learned: Mutex::default(),
     };
     let client: BaseProducer<_> = client_config(kafka)
         .set("statistics.interval.ms", STATISTICS_INTERVAL_MS)
         .create_with_context(watch)
-        .map_err(|error| Unreached::NoAnswer(client_error(&error, kafka).to_string()))?;
+        .map_err(|error| UnreachableReason::NoAnswer(client_error(&error, kafka).to_string()))?;
     let client = TokenClient::new(client, kafka);
-    let (reports, watch) = (Queue::main(client.client()), client.context());
+    let (reports, watch) = (NativeQueue::main(client.client()), client.context());
     let (deadline, mut limit) = (Instant::now() + patience, FIRST_ATTEMPT);
     while !limit.is_zero() {
         if let Ok(metadata) = client.client().fetch_metadata(None, limit) {
@@ -93,7 +96,7 @@ pub(crate) fn fetch_cluster_metadata(kafka: &config::Kafka, patience: Duration) 
             client.poll(Duration::ZERO);
         }
         if let Some(refusal) = watch.refusal.get() {
-            return Err(Unreached::NoAnswer(refusal.clone()));
+            return Err(UnreachableReason::NoAnswer(refusal.clone()));
         }
         // librdkafka asks for the brokers by itself. After that answer it closes the connection to the configured
         // address, and our request is lost if its answer has not arrived yet.
@@ -101,17 +104,19 @@ pub(crate) fn fetch_cluster_metadata(kafka: &config::Kafka, patience: Duration) 
         check_advertised_addresses(learned, &kafka.brokers)?;
         limit = deadline.saturating_duration_since(Instant::now());
     }
-    Err(Unreached::NoAnswer(no_answer_message(&Brokers::from_config(kafka))))
+    Err(UnreachableReason::NoAnswer(no_answer_message(
+        &BootstrapBrokers::from_config(kafka),
+    )))
 }
 
 /// Fails if there are advertised addresses, and none accepts a connection.
-fn check_advertised_addresses(mut advertised: Vec<String>, brokers: &str) -> Result<(), Unreached> {
+fn check_advertised_addresses(mut advertised: Vec<String>, brokers: &str) -> Result<(), UnreachableReason> {
     if advertised.is_empty() || advertised.iter().any(|address| accepts_tcp_connections(address)) {
         return Ok(());
     }
     advertised.sort();
     let advertised = advertised.join(", ");
-    Err(Unreached::Advertised(format!(
+    Err(UnreachableReason::Advertised(format!(
         "Kafka at {brokers} answers, but sends its clients to {advertised}, which cannot be reached from here. \
          Remedy: {}",
         KafkaService::from_addresses(&advertised).advertised_address_remedy()

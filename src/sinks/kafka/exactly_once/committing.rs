@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 
 use super::budget::TransactionBudget;
-use crate::clients::kafka::obstacle::Obstacle;
+use crate::clients::kafka::obstacle::SinkWaitReason;
 use crate::clients::kafka::transaction;
 use crate::clients::kafka::transaction::{TransactionError, TransactionErrorKind};
 use crate::config::{self, CheckpointTopic};
@@ -26,7 +26,7 @@ use crate::sinks::kafka::client::transaction_timeout;
 use crate::sinks::kafka::diagnosis::pulse::POSITION;
 use crate::sinks::kafka::error::{KafkaSinkError, transaction_error};
 use crate::sinks::kafka::producer::{Producer, SharedProducer};
-use crate::stores::checkpoints::Heading;
+use crate::stores::checkpoints::CheckpointOwner;
 use crate::stores::checkpoints::kafka::{PARTITION, PositionRecord};
 
 /// Minimum time that closing allows for aborting an open transaction. Without an abort, readers wait until the
@@ -39,12 +39,12 @@ const TROUBLE: Duration = Duration::from_secs(3);
 #[derive(Debug, Clone)]
 pub struct PositionTarget {
     pub topic: CheckpointTopic,
-    pub heading: Heading,
+    pub heading: CheckpointOwner,
     pub(crate) budget: TransactionBudget,
 }
 
 /// The state of the sink's current transaction, and the blocking call in progress.
-pub(crate) struct Transactions {
+pub(crate) struct KafkaTransactionState {
     pub(crate) positions: PositionTarget,
     transactional_id: String,
     /// The age at which the brokers abort a transaction.
@@ -53,7 +53,7 @@ pub(crate) struct Transactions {
     open: bool,
     /// The size of the open transaction's records, and the time of the first one.
     filled: Option<(u64, Instant)>,
-    under_way: Option<UnderWay>,
+    under_way: Option<RunningTransactionCall>,
     /// The error that kept a commit from starting. `settled` returns it.
     failed: Option<KafkaSinkError>,
     /// Set when the sink closes, to stop the retries of a running call.
@@ -61,18 +61,18 @@ pub(crate) struct Transactions {
 }
 
 /// A transaction call that runs on a blocking thread.
-struct UnderWay {
-    call: Call,
+struct RunningTransactionCall {
+    call: TransactionCall,
     task: JoinHandle<Result<(), TransactionError>>,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Call {
+enum TransactionCall {
     Init,
     Commit { last: Seq },
 }
 
-impl Call {
+impl TransactionCall {
     /// Names the call in error messages.
     fn action_text(self) -> &'static str {
         match self {
@@ -110,8 +110,8 @@ impl Call {
     }
 }
 
-impl Transactions {
-    pub(crate) fn new(positions: PositionTarget, kafka: &config::Kafka) -> Self {
+impl KafkaTransactionState {
+    pub(crate) fn new(positions: PositionTarget, kafka: &config::KafkaConfig) -> Self {
         Self {
             timeout: transaction_timeout(kafka),
             positions,
@@ -143,7 +143,7 @@ impl Transactions {
     /// Starts to initialise transactions, which fences older producers with the same transactional id.
     pub(crate) fn start_init(&mut self, producer: &SharedProducer) {
         // No time limit: the instance waits for its brokers however long they are down.
-        self.spawn_call(Call::Init, producer, None);
+        self.spawn_call(TransactionCall::Init, producer, None);
     }
 
     /// Adds the checkpoint to the transaction and starts the commit.
@@ -154,7 +154,7 @@ impl Transactions {
         }
         self.open = true;
         // Give up after the transaction timeout: by then the brokers have aborted the transaction, or never knew of it.
-        self.spawn_call(Call::Commit { last: seq }, producer, Some(self.timeout));
+        self.spawn_call(TransactionCall::Commit { last: seq }, producer, Some(self.timeout));
     }
 
     fn produce_checkpoint(
@@ -198,7 +198,7 @@ impl Transactions {
 
     /// Retries a call on a blocking thread until its outcome is known. If the call succeeds, begins the next
     /// transaction.
-    fn spawn_call(&mut self, call: Call, producer: &SharedProducer, patience: Option<Duration>) {
+    fn spawn_call(&mut self, call: TransactionCall, producer: &SharedProducer, patience: Option<Duration>) {
         let (producer, is_over) = (Arc::clone(producer), Arc::clone(&self.is_over));
         let id = self.transactional_id.clone();
         let task = tokio::task::spawn_blocking(move || {
@@ -222,17 +222,18 @@ impl Transactions {
                     // If no broker answers at all, the status keeps showing that problem.
                     if !context.pulse.unreachable.load(Ordering::Relaxed) {
                         is_reported = true;
-                        context.set_obstacle(Some(Obstacle::SlowCall(call.still_waiting_text(&id, error.code))));
+                        context
+                            .set_wait_reason(Some(SinkWaitReason::SlowCall(call.still_waiting_text(&id, error.code))));
                     }
                     context.pulse.doubted.store(true, Ordering::Relaxed);
                 },
             );
             if known.is_ok() && is_reported {
-                context.set_obstacle(None);
+                context.set_wait_reason(None);
             }
             known.and_then(|()| transaction::begin(&**producer))
         });
-        self.under_way = Some(UnderWay { call, task });
+        self.under_way = Some(RunningTransactionCall { call, task });
     }
 
     /// Waits for the running call, and acknowledges the records that it committed. Cancel safe.
@@ -244,15 +245,15 @@ impl Transactions {
         if let Some(error) = self.failed.take() {
             return Err(error);
         }
-        let Some(UnderWay { call, task }) = &mut self.under_way else {
+        let Some(RunningTransactionCall { call, task }) = &mut self.under_way else {
             return Ok(());
         };
         let ended = task.await;
         let call = *call;
         self.under_way = None;
         match (ended, call) {
-            (Ok(Ok(())), Call::Init) => Ok(()),
-            (Ok(Ok(())), Call::Commit { last }) => {
+            (Ok(Ok(())), TransactionCall::Init) => Ok(()),
+            (Ok(Ok(())), TransactionCall::Commit { last }) => {
                 self.open = false;
                 if let Some((bytes, begun)) = self.filled.take() {
                     self.positions.budget.adjust_after_commit(bytes, begun.elapsed());
@@ -283,9 +284,9 @@ impl Transactions {
     pub(crate) async fn abort_open_transaction(&mut self, producer: &SharedProducer, deadline: Instant) {
         self.is_over.store(true, Ordering::Relaxed);
         let deadline = deadline.max(Instant::now() + ABORT);
-        if let Some(UnderWay { call, task }) = &mut self.under_way {
+        if let Some(RunningTransactionCall { call, task }) = &mut self.under_way {
             match (timeout_at(deadline, task).await, *call) {
-                (Ok(Ok(Ok(()))), Call::Commit { .. }) => self.open = false,
+                (Ok(Ok(Ok(()))), TransactionCall::Commit { .. }) => self.open = false,
                 (Ok(Ok(Err(error))), _) if error.kind == TransactionErrorKind::Abortable => {}
                 // No abort is possible: the call is still running, or the producer is unusable.
                 _ => return,
@@ -310,7 +311,7 @@ impl Transactions {
     }
 }
 
-impl Drop for Transactions {
+impl Drop for KafkaTransactionState {
     fn drop(&mut self) {
         if let Some((bytes, begun)) = self.filled {
             self.positions.budget.adjust_after_failure(bytes, begun.elapsed());

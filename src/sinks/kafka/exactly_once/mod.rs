@@ -17,10 +17,10 @@ use crate::config::CheckpointTopic;
 use crate::model::acks::Seq;
 use crate::model::delivery::DeliveryError;
 use crate::model::position::Position;
-use crate::sinks::{ExactlyOnce, Fencing, SinkError};
+use crate::sinks::{ExactlyOnce, FenceFuture, SinkError};
 
 impl ExactlyOnce for KafkaSink {
-    fn fence(&mut self) -> Fencing<'_> {
+    fn fence(&mut self) -> FenceFuture<'_> {
         Box::pin(self.init_transactions())
     }
 
@@ -79,7 +79,7 @@ impl KafkaSink {
                 Ok(Ok(service)) => {
                     context.asking.set_service(service);
                     context.remember_destination_topic(&Arc::from(topic.name.as_str()));
-                    context.set_obstacle(None);
+                    context.set_wait_reason(None);
                     return Ok(());
                 }
                 Ok(Err(error)) => error,
@@ -88,7 +88,7 @@ impl KafkaSink {
             if let Some(refusal) = context.producer_failure() {
                 return Err(refusal);
             }
-            context.set_obstacle(Some(error.into_reason_to_wait()?));
+            context.set_wait_reason(Some(error.into_reason_to_wait()?));
             sleep(RETRY).await;
         }
     }

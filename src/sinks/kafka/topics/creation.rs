@@ -6,7 +6,7 @@ use rdkafka::client::{Client, ClientContext};
 use rdkafka::error::RDKafkaErrorCode;
 
 use crate::clients::kafka::metadata::unavailable_error;
-use crate::clients::kafka::native::creation::{Creation, CreationError, WantedTopic, create_topic};
+use crate::clients::kafka::native::creation::{TopicCreationError, TopicCreationMode, WantedTopic, create_topic};
 use crate::clients::kafka::native::describe::check_partitions_are_open;
 use crate::config;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
@@ -22,8 +22,8 @@ pub(crate) fn create_event_topic(
     client: &Client<impl ClientContext>,
     name: &str,
     wanted: config::CreateTopics,
-    creation: Creation,
-) -> Result<(), CreationError> {
+    creation: TopicCreationMode,
+) -> Result<(), TopicCreationError> {
     let topic = WantedTopic {
         name,
         partitions: wanted.partitions,
@@ -36,7 +36,7 @@ pub(crate) fn create_event_topic(
     }
 }
 
-pub(crate) fn creation_failure(name: &str, error: &CreationError) -> DeliveryError {
+pub(crate) fn creation_failure(name: &str, error: &TopicCreationError) -> DeliveryError {
     use RDKafkaErrorCode as Code;
     let text = format!("cannot create topic `{name}`: {error}");
     match error.code {
@@ -63,7 +63,7 @@ pub(crate) fn creation_failure(name: &str, error: &CreationError) -> DeliveryErr
 /// the next, which ends the session: see `missing_offset_error`. The wait is limited so that an offline partition
 /// does not block the others.
 pub(super) fn wait_for_partitions_online(client: &Client<impl ClientContext>, topic: &str, partitions: usize) {
-    let mut patience = Patience::new(Instant::now());
+    let mut patience = PartitionDeadline::new(Instant::now());
     while let Some(left) = Some(patience.time_left(Instant::now())).filter(|left| !left.is_zero())
         && let Err(code) = check_partitions_are_open(client, topic, partitions, left)
     {
@@ -83,12 +83,12 @@ fn is_partition_being_created(code: RDKafkaErrorCode) -> bool {
 
 /// The deadline for a topic's partitions to open. It is extended while the leaders answer, because opening many
 /// partitions takes time.
-struct Patience {
+struct PartitionDeadline {
     until: Instant,
     at_most: Instant,
 }
 
-impl Patience {
+impl PartitionDeadline {
     fn new(now: Instant) -> Self {
         Self {
             until: now + ONLINE,
@@ -116,7 +116,7 @@ mod tests {
         let begun = Instant::now();
         let after = |seconds| begun + Duration::from_secs(seconds);
         let gives_up_after = |is_being_made: bool| {
-            let mut patience = Patience::new(begun);
+            let mut patience = PartitionDeadline::new(begun);
             (1..).find(|seconds| {
                 patience.extend_if_being_created(after(*seconds), is_being_made);
                 patience.time_left(after(*seconds)).is_zero()

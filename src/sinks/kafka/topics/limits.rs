@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use super::risks::topic_risk_findings;
 use super::timestamps::TimestampRange;
-use crate::clients::kafka::metadata::TopicShape;
+use crate::clients::kafka::metadata::TopicPartitions;
 use crate::clients::kafka::settings::KafkaSettings;
 use crate::config;
 use crate::model::report::finding::Finding;
@@ -15,7 +15,7 @@ const DEFAULT_LIMIT: u64 = 1_048_588;
 
 /// The settings of the broker that answers the look-ups.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct BrokerFacts {
+pub(super) struct BrokerSettings {
     pub(super) id: i32,
     pub(super) request_limit: Option<u64>,
     /// False only if the broker or `client_conf` says so.
@@ -47,10 +47,10 @@ impl TopicLimits {
     /// `settings` is empty if they may not be read.
     pub(super) fn new(
         name: &str,
-        shape: TopicShape,
+        shape: TopicPartitions,
         settings: &KafkaSettings,
         request_limit: Option<u64>,
-        kafka: &config::Kafka,
+        kafka: &config::KafkaConfig,
     ) -> Self {
         let limit: Option<u64> = settings.numeric_value("max.message.bytes");
         // A batch must also fit into one segment.

@@ -12,10 +12,12 @@ use rdkafka::metadata::Metadata;
 use rdkafka::producer::Producer as _;
 
 use super::creation::{create_event_topic, creation_failure, wait_for_partitions_online};
-use super::limits::{BrokerFacts, TopicLimits};
-use crate::clients::kafka::metadata::{REQUEST, TopicShape, contains_topic, first_broker_id, unavailable_error};
-use crate::clients::kafka::native::creation::Creation;
-use crate::clients::kafka::native::describe::{request_broker_settings, request_topic_settings, request_topic_shapes};
+use super::limits::{BrokerSettings, TopicLimits};
+use crate::clients::kafka::metadata::{REQUEST, TopicPartitions, contains_topic, first_broker_id, unavailable_error};
+use crate::clients::kafka::native::creation::TopicCreationMode;
+use crate::clients::kafka::native::describe::{
+    request_broker_settings, request_topic_partitions, request_topic_settings,
+};
 use crate::clients::kafka::obstacle::LookupError;
 use crate::clients::kafka::settings::KafkaSettings;
 use crate::config;
@@ -34,14 +36,14 @@ const BROKER_FACTS_VALID: Duration = Duration::from_secs(5);
 
 /// The policy for a record whose topic does not exist and is not created automatically.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum UnknownTopics {
+pub enum UnknownTopicPolicy {
     /// The record waits until its topic exists.
     Wait,
     /// The record is rejected, unless it is for the topic `except`: a dead letter waits for the dead-letter topic.
     Reject { except: Option<String> },
 }
 
-impl UnknownTopics {
+impl UnknownTopicPolicy {
     fn rejects(&self, topic: &str) -> bool {
         match self {
             Self::Wait => false,
@@ -53,15 +55,15 @@ impl UnknownTopics {
 /// One look-up, over the producer's own connections. So the producer learns the same partitions.
 pub(super) struct TopicLookup {
     pub(super) producer: SharedProducer,
-    pub(super) kafka: Arc<config::Kafka>,
-    pub(super) unknown: UnknownTopics,
+    pub(super) kafka: Arc<config::KafkaConfig>,
+    pub(super) unknown: UnknownTopicPolicy,
     pub(super) needed: Arc<str>,
     /// The age of the record that waits.
     pub(super) record_age: Duration,
     /// Whether the last look-up of `needed` did not find it.
     pub(super) was_missing: bool,
     pub(super) others: Vec<Arc<str>>,
-    pub(super) broker: Option<BrokerFacts>,
+    pub(super) broker: Option<BrokerSettings>,
 }
 
 pub(super) struct LookupResults {
@@ -69,7 +71,7 @@ pub(super) struct LookupResults {
     pub(super) needed: Result<TopicLimits, DeliveryError>,
     /// The same for each other topic with a clear answer.
     pub(super) others: Vec<(Arc<str>, Result<TopicLimits, DeliveryError>)>,
-    pub(super) broker: Option<BrokerFacts>,
+    pub(super) broker: Option<BrokerSettings>,
 }
 
 impl TopicLookup {
@@ -78,18 +80,20 @@ impl TopicLookup {
     pub(super) fn run(mut self) -> Result<LookupResults, LookupError> {
         self.broker
             .take_if(|facts| facts.read_at.elapsed() > BROKER_FACTS_VALID);
-        let (broker, shape) = match self.create_needed_if_missing() {
-            Err(LookupError::Answered(error)) if error.kind.is_record_fault() => return Ok(self.rejection_only(error)),
-            is_created => self.wait_for_needed(is_created?)?,
+        let (broker, shape) = match self.create_needed_topic_if_missing() {
+            Err(LookupError::Answered(error)) if error.kind.is_record_fault() => {
+                return Ok(self.results_with_rejection(error));
+            }
+            is_created => self.wait_for_needed_topic(is_created?)?,
         };
         match shape {
             Err(error) if !error.kind.is_record_fault() => Err(error.into()),
-            Err(error) if self.others.is_empty() => Ok(self.rejection_only(error)),
+            Err(error) if self.others.is_empty() => Ok(self.results_with_rejection(error)),
             shape => self.read_all_limits(broker, shape),
         }
     }
 
-    fn rejection_only(&self, error: DeliveryError) -> LookupResults {
+    fn results_with_rejection(&self, error: DeliveryError) -> LookupResults {
         LookupResults {
             needed: Err(error),
             others: Vec::new(),
@@ -98,7 +102,7 @@ impl TopicLookup {
     }
 
     /// Returns whether `create_topics` has created the topic.
-    fn create_needed_if_missing(&self) -> Result<bool, LookupError> {
+    fn create_needed_topic_if_missing(&self) -> Result<bool, LookupError> {
         let Some(wanted) = self.kafka.create_topics else {
             return Ok(false);
         };
@@ -106,24 +110,28 @@ impl TopicLookup {
         // A request for this topic's metadata would make the broker create it with its own defaults.
         let described = self
             .broker
-            .and_then(|broker| request_topic_shapes(client, broker.id, &[name]).wait().ok());
+            .and_then(|broker| request_topic_partitions(client, broker.id, &[name]).wait().ok());
         let exists = match described {
             Some(shapes) => shapes.values().any(Result::is_ok),
             None => contains_topic(&self.fetch_metadata_and_broker_id(None)?.0, name),
         };
         if !exists {
-            create_event_topic(client, name, wanted, Creation::Real).map_err(|error| creation_failure(name, &error))?;
+            create_event_topic(client, name, wanted, TopicCreationMode::Real)
+                .map_err(|error| creation_failure(name, &error))?;
         }
         Ok(!exists)
     }
 
     /// Asks for the topic until it exists, or nobody seems to create it. Also returns the broker that has answered.
-    fn wait_for_needed(&mut self, is_created: bool) -> Result<(i32, Result<TopicShape, DeliveryError>), LookupError> {
+    fn wait_for_needed_topic(
+        &mut self,
+        is_created: bool,
+    ) -> Result<(i32, Result<TopicPartitions, DeliveryError>), LookupError> {
         let mut missing_since = None;
         loop {
             let (metadata, broker) = self.fetch_metadata_and_broker_id(Some(&self.needed))?;
             let topic = metadata.topics().iter().find(|topic| topic.name() == &*self.needed);
-            let code = match topic.map(|topic| (topic.error(), TopicShape::from(topic))) {
+            let code = match topic.map(|topic| (topic.error(), TopicPartitions::from(topic))) {
                 Some((None, shape)) => {
                     if is_created || self.was_missing || missing_since.is_some() {
                         wait_for_partitions_online(self.producer.client(), &self.needed, shape.partitions);
@@ -136,7 +144,7 @@ impl TopicLookup {
             let patience = match code {
                 Code::TopicAuthorizationFailed | Code::InvalidTopic => Duration::ZERO,
                 _ if self.was_missing && !is_created => Duration::ZERO,
-                _ if is_created || self.fetch_broker_facts(broker).may_create_topics => CREATION,
+                _ if is_created || self.fetch_broker_settings(broker).may_create_topics => CREATION,
                 _ => SPREADING.saturating_sub(self.record_age),
             };
             if missing_since.get_or_insert_with(Instant::now).elapsed() >= patience {
@@ -164,7 +172,7 @@ impl TopicLookup {
         Ok((metadata, if is_listed { answering } else { first }))
     }
 
-    fn fetch_broker_facts(&mut self, id: i32) -> BrokerFacts {
+    fn fetch_broker_settings(&mut self, id: i32) -> BrokerSettings {
         *self.broker.get_or_insert_with(|| {
             let mut may_create_topics = client_setting(&self.kafka, &["allow.auto.create.topics"]) != Some("false");
             let request_limit = find_request_limit(self.producer.context().asking.service(), &self.kafka, || {
@@ -174,7 +182,7 @@ impl TopicLookup {
                 may_create_topics &= settings.text_value("auto.create.topics.enable") != Some("false");
                 settings
             });
-            BrokerFacts {
+            BrokerSettings {
                 id,
                 request_limit,
                 may_create_topics,
@@ -187,14 +195,14 @@ impl TopicLookup {
     fn read_all_limits(
         mut self,
         broker: i32,
-        needed: Result<TopicShape, DeliveryError>,
+        needed: Result<TopicPartitions, DeliveryError>,
     ) -> Result<LookupResults, LookupError> {
         let producer = Arc::clone(&self.producer);
         let mut names = Vec::from_iter(self.others.iter().map(|name| &**name));
-        let shapes = request_topic_shapes(producer.client(), broker, &names);
+        let shapes = request_topic_partitions(producer.client(), broker, &names);
         names.push(&self.needed);
         let settings = request_topic_settings(producer.client(), broker, &names);
-        let request_limit = self.fetch_broker_facts(broker).request_limit;
+        let request_limit = self.fetch_broker_settings(broker).request_limit;
         let (shapes, mut settings) = (shapes.wait().unwrap_or_default(), settings.wait());
         let mut limits = |name: &str, shape| {
             let answer = settings

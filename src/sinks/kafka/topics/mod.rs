@@ -26,8 +26,8 @@ use crate::clients::kafka::obstacle::LookupError;
 use crate::config;
 use crate::model::delivery::DeliveryError;
 use crate::model::record::Record;
-use limits::{BrokerFacts, TopicLimits};
-pub use lookup::UnknownTopics;
+use limits::{BrokerSettings, TopicLimits};
+pub use lookup::UnknownTopicPolicy;
 use lookup::{LookupResults, TopicLookup};
 use timestamps::now_ms;
 
@@ -76,22 +76,26 @@ struct NeededTopic {
 }
 
 pub(super) struct TopicCatalog {
-    kafka: Arc<config::Kafka>,
-    unknown: UnknownTopics,
+    kafka: Arc<config::KafkaConfig>,
+    unknown: UnknownTopicPolicy,
     known: HashMap<Arc<str>, KnownTopic>,
     missing: HashMap<Arc<str>, MissingTopic>,
     /// The topics of the events that follow, and those that have rejected a record since their last look-up.
     wanted: HashSet<Arc<str>>,
     remembered: RememberedTopics,
     needed: Option<NeededTopic>,
-    broker: Option<BrokerFacts>,
+    broker: Option<BrokerSettings>,
     /// When the relay last ran out of events.
     idle_at: Instant,
     refresh_ms: i64,
 }
 
 impl TopicCatalog {
-    pub(super) fn new(kafka: &Arc<config::Kafka>, unknown: UnknownTopics, remembered: RememberedTopics) -> Self {
+    pub(super) fn new(
+        kafka: &Arc<config::KafkaConfig>,
+        unknown: UnknownTopicPolicy,
+        remembered: RememberedTopics,
+    ) -> Self {
         let refresh_ms = client_setting(kafka, &["topic.metadata.refresh.interval.ms"]).and_then(|ms| ms.parse().ok());
         Self {
             kafka: Arc::clone(kafka),
@@ -125,7 +129,7 @@ impl TopicCatalog {
             .map(|topic| topic.read_at)
             .or_else(|| Some(self.missing.get(name)?.read_at));
         self.wanted.insert(Arc::clone(name));
-        read_at.is_some_and(|at| are_facts_current(at, self.idle_at, waiting_since, Instant::now()))
+        read_at.is_some_and(|at| is_topic_lookup_current(at, self.idle_at, waiting_since, Instant::now()))
     }
 
     pub(super) fn note_relay_idle(&mut self) {
@@ -189,14 +193,14 @@ impl TopicCatalog {
         };
         match ended.map_err(|panic| unavailable_error(panic.to_string()))? {
             Ok(results) => {
-                producer.context().set_obstacle(None);
+                producer.context().set_wait_reason(None);
                 if let Some(broker) = results.broker {
                     producer.context().note_request_limit(broker.request_limit);
                 }
                 self.store_results(needed.name, results)?;
             }
             Err(error) => {
-                producer.context().set_obstacle(Some(error.into_reason_to_wait()?));
+                producer.context().set_wait_reason(Some(error.into_reason_to_wait()?));
                 self.needed = Some(NeededTopic {
                     delay: RETRY,
                     task: None,
@@ -297,7 +301,7 @@ impl TopicCatalog {
 }
 
 /// A look-up that was made while this record waited always counts, however long its other checks take.
-fn are_facts_current(read_at: Instant, idle_at: Instant, waiting_since: Option<Instant>, now: Instant) -> bool {
+fn is_topic_lookup_current(read_at: Instant, idle_at: Instant, waiting_since: Option<Instant>, now: Instant) -> bool {
     read_at > idle_at && waiting_since.unwrap_or(now).saturating_duration_since(read_at) < CURRENT
 }
 
@@ -323,12 +327,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn facts_expire_with_time_or_idleness_but_not_while_their_record_waits() {
+    fn a_topic_lookup_expires_with_time_or_idleness_but_not_while_its_record_waits() {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
-        assert!(are_facts_current(at(10), at(0), None, at(11)));
-        assert!(!are_facts_current(at(10), at(0), None, at(12)));
-        assert!(!are_facts_current(at(10), at(11), None, at(11)));
-        assert!(are_facts_current(at(10), at(0), Some(at(9)), at(100)));
+        assert!(is_topic_lookup_current(at(10), at(0), None, at(11)));
+        assert!(!is_topic_lookup_current(at(10), at(0), None, at(12)));
+        assert!(!is_topic_lookup_current(at(10), at(11), None, at(11)));
+        assert!(is_topic_lookup_current(at(10), at(0), Some(at(9)), at(100)));
     }
 }

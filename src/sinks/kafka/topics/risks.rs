@@ -1,12 +1,12 @@
 //! The settings under which Kafka acknowledges a record and may then drop it, or refuses one that seems to fit.
 
-use crate::clients::kafka::metadata::TopicShape;
+use crate::clients::kafka::metadata::TopicPartitions;
 use crate::clients::kafka::settings::KafkaSettings;
 use crate::model::report::finding::Finding;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
-pub(crate) fn topic_risk_findings(name: &str, shape: TopicShape, settings: &KafkaSettings) -> Vec<Finding> {
+pub(crate) fn topic_risk_findings(name: &str, shape: TopicPartitions, settings: &KafkaSettings) -> Vec<Finding> {
     // Without a limit, these settings are -1.
     let limit = |name| settings.numeric_value::<u64>(name);
     let forgets_soon = limit("retention.bytes").is_some() || limit("retention.ms").is_some_and(|ms| ms < DAY_MS);

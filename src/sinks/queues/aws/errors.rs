@@ -5,7 +5,7 @@
 use crate::clients::aws::AwsFailure;
 use crate::model::delivery::RecordFault;
 use crate::model::report::error_text::one_line_excerpt;
-use crate::sinks::engine::{AnswerVerdict, Failed};
+use crate::sinks::engine::{AnswerVerdict, AttemptFailure};
 
 /// Why a request failed as a whole.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ impl CallError {
     pub(super) fn verdict(&self, subject: &str) -> AnswerVerdict {
         match self {
             Self::Transport(AwsFailure::Unsent(error)) => error.clone().into(),
-            Self::Transport(AwsFailure::Cut(why)) => AnswerVerdict::retry_later(Failed::Cut, why.clone()),
+            Self::Transport(AwsFailure::Cut(why)) => AnswerVerdict::retry_later(AttemptFailure::Cut, why.clone()),
             Self::Service(error) => error.verdict(subject),
         }
     }
@@ -154,13 +154,13 @@ impl AwsError {
         let verdict = match cause {
             AwsCause::TooLarge => AnswerVerdict::refused(RecordFault::TooLarge, why),
             AwsCause::BadMessage => AnswerVerdict::refused(RecordFault::Refused, why),
-            AwsCause::Missing => AnswerVerdict::retry_later(Failed::Missing, why),
+            AwsCause::Missing => AnswerVerdict::retry_later(AttemptFailure::Missing, why),
             AwsCause::NoPermission | AwsCause::NoKeyPermission | AwsCause::BadCredentials => {
                 AnswerVerdict::forbidden(why)
             }
-            AwsCause::Throttled => AnswerVerdict::retry_later(Failed::Overloaded, why),
+            AwsCause::Throttled => AnswerVerdict::retry_later(AttemptFailure::Overloaded, why),
             AwsCause::Expired | AwsCause::UnusableKey | AwsCause::Unknown => {
-                AnswerVerdict::retry_later(Failed::Busy, why)
+                AnswerVerdict::retry_later(AttemptFailure::Busy, why)
             }
         };
         verdict.with_target_message(if may_quote_event { &self.message } else { "" })

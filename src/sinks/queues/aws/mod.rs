@@ -14,7 +14,7 @@ use crate::clients::aws::{self, AwsClient};
 use crate::config::{AwsConfig, AwsService};
 use crate::model::delivery::{DeliveryError, RecordFault};
 use crate::model::record::Record;
-use crate::sinks::engine::{AnswerVerdict, Failed, Job, TargetClient, Verdicts};
+use crate::sinks::engine::{AnswerVerdict, AttemptFailure, AttemptVerdicts, DeliveryJob, TargetClient};
 use entry::AwsEntry;
 use errors::{AwsCause, AwsError, CallError};
 
@@ -46,13 +46,13 @@ impl TargetClient for AwsSender {
         Ok(())
     }
 
-    async fn attempt(&self, job: &Job) -> Verdicts {
+    async fn attempt(&self, job: &DeliveryJob) -> AttemptVerdicts {
         let Some(topic) = job.records().next().map(|record| &record.topic) else {
-            return Verdicts::All(AnswerVerdict::Accepted);
+            return AttemptVerdicts::All(AnswerVerdict::Accepted);
         };
         let client = match self.client.lease(|_| true, connect(&self.config)).await {
             Ok(client) => client,
-            Err(error) => return Verdicts::All(error.into()),
+            Err(error) => return AttemptVerdicts::All(error.into()),
         };
         let entries: Vec<AwsEntry<'_>> = job
             .records()
@@ -62,7 +62,7 @@ impl TargetClient for AwsSender {
         let sent = match self.check_name_and_size(topic, &entries) {
             Some(verdict) => {
                 client.keep_connection();
-                return Verdicts::All(verdict);
+                return AttemptVerdicts::All(verdict);
             }
             None => self.send_batch(&client, topic, &entries).await,
         };
@@ -75,17 +75,18 @@ impl TargetClient for AwsSender {
             _ => client.keep_connection(),
         }
         match sent {
-            Ok(answer) => Verdicts::Each((0..count).map(|id| answer.entry_verdict(id, &subject)).collect()),
+            Ok(answer) => AttemptVerdicts::Each((0..count).map(|id| answer.entry_verdict(id, &subject)).collect()),
             Err(error) => match error.verdict(&subject) {
                 missing @ AnswerVerdict::Later {
-                    how: Failed::Missing, ..
-                } => Verdicts::Each(vec![missing; count]),
-                verdict => Verdicts::All(verdict),
+                    how: AttemptFailure::Missing,
+                    ..
+                } => AttemptVerdicts::Each(vec![missing; count]),
+                verdict => AttemptVerdicts::All(verdict),
             },
         }
     }
 
-    fn target_name(&self, job: &Job) -> String {
+    fn target_name(&self, job: &DeliveryJob) -> String {
         self.describe_destination(job.records().next().map_or("", |record| &record.topic))
     }
 
@@ -188,7 +189,7 @@ impl BatchAnswer {
             Some((_, error)) => error.verdict(subject),
             None if self.accepted.contains(&id) => AnswerVerdict::Accepted,
             None => AnswerVerdict::retry_later(
-                Failed::Busy,
+                AttemptFailure::Busy,
                 format!(
                     "{subject} does not answer for a message of the batch, expected a result. Remedy: check \
                      `endpoint` of the sink"

@@ -4,7 +4,7 @@ use serde::Deserialize;
 
 use crate::clients::nats::ApiError;
 use crate::model::delivery::RecordFault;
-use crate::sinks::engine::{AnswerVerdict, Failed};
+use crate::sinks::engine::{AnswerVerdict, AttemptFailure};
 
 #[derive(Debug, Deserialize)]
 struct PublishAnswer<'a> {
@@ -59,7 +59,7 @@ pub(super) fn parse_publish_answer(name: &str, subject: &str, answer: &[u8]) -> 
                  does so after a stream was full. Remedy: wait for the stream's `duplicate_window`, or upgrade the \
                  servers"
             );
-            return StreamAnswer::Clear(AnswerVerdict::retry_later(Failed::Busy, why));
+            return StreamAnswer::Clear(AnswerVerdict::retry_later(AttemptFailure::Busy, why));
         }
         _ => return StreamAnswer::NoStream,
     };
@@ -76,24 +76,30 @@ pub(super) fn parse_publish_answer(name: &str, subject: &str, answer: &[u8]) -> 
         (_, 10054) => too_large("raise `max_msg_size` of the stream"),
         (_, 10097) => too_large("give the event smaller headers"),
         (_, 10077) if error.description.ends_with(" large") => too_large("make the event smaller"),
-        (_, 10060) => later(Failed::Missing, "correct `stream` of the sink, or the subject"),
+        (_, 10060) => later(AttemptFailure::Missing, "correct `stream` of the sink, or the subject"),
         // The last id or the last sequence number is not the expected one.
         (_, 10070 | 10071) => return StreamAnswer::RunBroken,
         // All other answers are waited for.
         (_, 10077) => {
-            let otherwise = later(Failed::Busy, "let the stream's consumers catch up, or raise its limits");
+            let otherwise = later(
+                AttemptFailure::Busy,
+                "let the stream's consumers catch up, or raise its limits",
+            );
             return StreamAnswer::NoRoom {
                 stream: stream.into_owned(),
                 otherwise,
             };
         }
         (_, 10002) => later(
-            Failed::Busy,
+            AttemptFailure::Busy,
             "let the consumers catch up, or raise the limits of the account",
         ),
-        (_, 10109) => later(Failed::Busy, "replace the sealed stream by a new one"),
-        (429, _) => later(Failed::Overloaded, "lower `concurrency` or `batch_size` of the sink"),
-        _ => later(Failed::Busy, "check the stream's settings and the server's log"),
+        (_, 10109) => later(AttemptFailure::Busy, "replace the sealed stream by a new one"),
+        (429, _) => later(
+            AttemptFailure::Overloaded,
+            "lower `concurrency` or `batch_size` of the sink",
+        ),
+        _ => later(AttemptFailure::Busy, "check the stream's settings and the server's log"),
     })
 }
 
@@ -120,7 +126,7 @@ mod tests {
             else {
                 panic!("{code}")
             };
-            assert!(how == Failed::Busy && why.contains("own words"), "{why}");
+            assert!(how == AttemptFailure::Busy && why.contains("own words"), "{why}");
         }
     }
 }

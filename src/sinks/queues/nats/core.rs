@@ -7,7 +7,7 @@ use crate::clients::nats::{CorePublisher, permission_error};
 use crate::config::NatsConfig;
 use crate::model::delivery::DeliveryError;
 use crate::model::record::Record;
-use crate::sinks::engine::{AnswerVerdict, Job, TargetClient, Verdicts};
+use crate::sinks::engine::{AnswerVerdict, AttemptVerdicts, DeliveryJob, TargetClient};
 
 #[derive(Debug)]
 pub(in crate::sinks::queues) struct CoreClient {
@@ -22,10 +22,10 @@ impl TargetClient for CoreClient {
         Ok(())
     }
 
-    async fn attempt(&self, job: &Job) -> Verdicts {
+    async fn attempt(&self, job: &DeliveryJob) -> AttemptVerdicts {
         let mut publisher = match self.take_publisher().await {
             Ok(publisher) => publisher,
-            Err(error) => return Verdicts::All(error.into()),
+            Err(error) => return AttemptVerdicts::All(error.into()),
         };
         let (is_run, mut verdicts) = (job.repeats_a_key(), Vec::<AnswerVerdict>::new());
         for record in job.records() {
@@ -36,7 +36,7 @@ impl TargetClient for CoreClient {
         }
         let mut violations = match publisher.flush_messages(&self.config).await {
             Ok(violations) => violations,
-            Err(error) => return Verdicts::All(AnswerVerdict::connection_broken(&self.name, &error)),
+            Err(error) => return AttemptVerdicts::All(AnswerVerdict::connection_broken(&self.name, &error)),
         };
         if violations.is_empty() {
             self.return_publisher(publisher);
@@ -58,7 +58,7 @@ impl TargetClient for CoreClient {
                 }
             }
         }
-        Verdicts::Each(verdicts)
+        AttemptVerdicts::Each(verdicts)
     }
 
     /// One connection keeps the order. A run has one subject, because the user may lack the permission for another.
@@ -67,7 +67,7 @@ impl TargetClient for CoreClient {
         1 + records.take_while(|record| record.topic == first.topic).count()
     }
 
-    fn target_name(&self, _: &Job) -> String {
+    fn target_name(&self, _: &DeliveryJob) -> String {
         self.name.clone()
     }
 }

@@ -11,15 +11,15 @@ use tokio::time::{Instant, timeout_at};
 
 use super::answers::{self, StreamAnswer};
 use super::requests::SendingTurn;
-use super::runs::{KnownStreams, postpone_unstored};
-use super::sight::StreamSight;
+use super::runs::{KnownStreams, postpone_unstored_records};
+use super::sight::StreamVisibility;
 use super::{build_headers, no_stream_text, refuse_invalid_subject, too_large_verdict};
 use crate::clients::nats::{NatsConnection, header_bytes};
 use crate::config::NatsConfig;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use crate::model::record::Record;
-use crate::sinks::engine::{AnswerVerdict, Failed, Job, TargetClient, Verdicts};
-use crate::sinks::queues::link::{Lease, SharedConnection};
+use crate::sinks::engine::{AnswerVerdict, AttemptFailure, AttemptVerdicts, DeliveryJob, TargetClient};
+use crate::sinks::queues::link::{ConnectionLease, SharedConnection};
 
 /// A subject that only a plain subscriber listens to gets no answer at all. After this time, its stream is looked up.
 const SILENCE: Duration = Duration::from_secs(2);
@@ -36,13 +36,13 @@ pub(in crate::sinks::queues) struct JetstreamClient {
     questions: SharedConnection<NatsConnection>,
     /// A user may be allowed to list the streams and not to read their settings. That refusal must fail no other question.
     pub(super) run_questions: SharedConnection<NatsConnection>,
-    sight: Mutex<StreamSight>,
+    sight: Mutex<StreamVisibility>,
     known_streams: Mutex<KnownStreams>,
     sending_turn: Mutex<SendingTurn>,
 }
 
 /// For some subjects, whether each has a stream.
-type Lookups<'a> = HashMap<&'a str, Result<bool, DeliveryError>>;
+type StreamLookups<'a> = HashMap<&'a str, Result<bool, DeliveryError>>;
 
 impl TargetClient for JetstreamClient {
     async fn connect(&self) -> Result<(), DeliveryError> {
@@ -50,14 +50,14 @@ impl TargetClient for JetstreamClient {
         Ok(())
     }
 
-    async fn attempt(&self, job: &Job) -> Verdicts {
+    async fn attempt(&self, job: &DeliveryJob) -> AttemptVerdicts {
         // The engine's own time limit would also discard the answers that have come.
         let end = Instant::now() + self.attempt_timeout.mul_f64(0.95);
         let connection = match self.lease_connection(&self.connection).await {
             Ok(connection) => connection,
-            Err(error) => return Verdicts::All(error.into()),
+            Err(error) => return AttemptVerdicts::All(error.into()),
         };
-        let (mut answers, mut lookups) = (vec![None; job.items.len()], Lookups::new());
+        let (mut answers, mut lookups) = (vec![None; job.items.len()], StreamLookups::new());
         let is_run = job.repeats_a_key();
         let publishing = async {
             match is_run {
@@ -72,7 +72,7 @@ impl TargetClient for JetstreamClient {
             error = connection.wait_for_failure() => Some(error),
         };
         if is_run {
-            postpone_unstored(&mut answers);
+            postpone_unstored_records(&mut answers);
         }
         connection.update_known_servers(&self.config);
         // A server that is cut off from its cluster still takes connections.
@@ -90,10 +90,10 @@ impl TargetClient for JetstreamClient {
             (None, Some(error)) if error.kind == DeliveryErrorKind::Refused => {
                 AnswerVerdict::forbidden(error.text.clone())
             }
-            (None, Some(error)) => AnswerVerdict::retry_later(Failed::Cut, error.text.clone()),
+            (None, Some(error)) => AnswerVerdict::retry_later(AttemptFailure::Cut, error.text.clone()),
             (answer, _) => self.no_stream_verdict(&record.topic, answer.is_none(), &lookups),
         };
-        Verdicts::Each(job.records().zip(answers).map(verdict).collect())
+        AttemptVerdicts::Each(job.records().zip(answers).map(verdict).collect())
     }
 
     fn run_length(&self, records: &mut dyn Iterator<Item = &Record>) -> usize {
@@ -102,7 +102,7 @@ impl TargetClient for JetstreamClient {
             .map_or(0, |plan| plan.length)
     }
 
-    fn target_name(&self, _: &Job) -> String {
+    fn target_name(&self, _: &DeliveryJob) -> String {
         self.name.clone()
     }
 }
@@ -125,7 +125,7 @@ impl JetstreamClient {
     pub(super) async fn lease_connection<'a>(
         &self,
         shared: &'a SharedConnection<NatsConnection>,
-    ) -> Result<Lease<'a, NatsConnection>, DeliveryError> {
+    ) -> Result<ConnectionLease<'a, NatsConnection>, DeliveryError> {
         shared
             .lease(NatsConnection::is_open, NatsConnection::connect(&self.config))
             .await
@@ -135,9 +135,9 @@ impl JetstreamClient {
     async fn publish_job<'a>(
         &self,
         connection: &NatsConnection,
-        job: &'a Job,
+        job: &'a DeliveryJob,
         answers: &mut [Option<StreamAnswer>],
-        lookups: &mut Lookups<'a>,
+        lookups: &mut StreamLookups<'a>,
     ) {
         let headers = job
             .records()
@@ -181,15 +181,17 @@ impl JetstreamClient {
         }
         self.refuse_oversized(job, answers).await;
         if let Some((record, Some(StreamAnswer::Clear(AnswerVerdict::Accepted)))) = job.records().zip(&*answers).next()
-            && self.lock_stream_sight().try_sample_subject_for_lookup(&record.topic)
+            && self
+                .lock_stream_visibility()
+                .try_sample_subject_for_lookup(&record.topic)
         {
             let found = self.look_up_streams([&*record.topic].into()).await;
-            self.lock_stream_sight()
+            self.lock_stream_visibility()
                 .note_lookup_result(found.into_values().flatten().next());
         }
     }
 
-    fn lock_stream_sight(&self) -> MutexGuard<'_, StreamSight> {
+    fn lock_stream_visibility(&self) -> MutexGuard<'_, StreamVisibility> {
         self.sight.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -205,7 +207,7 @@ impl JetstreamClient {
     pub(super) fn prepare_requests(
         &self,
         connection: &NatsConnection,
-        job: &Job,
+        job: &DeliveryJob,
         headers: Vec<HeaderMap>,
     ) -> Vec<impl Future<Output = StreamAnswer>> {
         job.records()
@@ -222,7 +224,8 @@ impl JetstreamClient {
         let request = request.payload(record.value.clone().unwrap_or_default());
         match connection.client.send_request(record.topic.to_string(), request).await {
             Ok(answer) => {
-                self.lock_known_streams().note_answer(&record.topic, &answer.payload);
+                self.lock_known_streams()
+                    .learn_stream_from_answer(&record.topic, &answer.payload);
                 answers::parse_publish_answer(&self.name, &record.topic, &answer.payload)
             }
             Err(error) => StreamAnswer::Clear(match error.kind() {
@@ -235,12 +238,12 @@ impl JetstreamClient {
         }
     }
 
-    async fn look_up_streams<'a>(&self, subjects: HashSet<&'a str>) -> Lookups<'a> {
-        if self.lock_stream_sight().is_partial {
-            return Lookups::new();
+    async fn look_up_streams<'a>(&self, subjects: HashSet<&'a str>) -> StreamLookups<'a> {
+        if self.lock_stream_visibility().is_partial {
+            return StreamLookups::new();
         }
         let Ok(questions) = self.lease_connection(&self.questions).await else {
-            return Lookups::new();
+            return StreamLookups::new();
         };
         let asked: Vec<_> = subjects
             .iter()
@@ -257,14 +260,16 @@ impl JetstreamClient {
     }
 
     /// Tells a subject without a stream from a stream that is only away, for example during an election.
-    fn no_stream_verdict(&self, subject: &str, is_silent: bool, lookups: &Lookups<'_>) -> AnswerVerdict {
+    fn no_stream_verdict(&self, subject: &str, is_silent: bool, lookups: &StreamLookups<'_>) -> AnswerVerdict {
         let (name, limit) = (&self.name, self.attempt_timeout);
         let remedy = match lookups.get(subject) {
-            Some(Ok(false)) => return AnswerVerdict::retry_later(Failed::Missing, no_stream_text(name, subject)),
+            Some(Ok(false)) => {
+                return AnswerVerdict::retry_later(AttemptFailure::Missing, no_stream_text(name, subject));
+            }
             _ if is_silent => {
                 let why =
                     format!("{name} did not answer within {limit:?} (`retry.attempt_timeout`) for subject `{subject}`");
-                return AnswerVerdict::retry_later(Failed::TimedOut, why);
+                return AnswerVerdict::retry_later(AttemptFailure::TimedOut, why);
             }
             Some(Err(error)) if error.kind == DeliveryErrorKind::Refused => {
                 "create the stream, or start its servers. tailpost can tell these cases apart only if the user may \
@@ -273,13 +278,13 @@ impl JetstreamClient {
             _ => "start the servers of the stream with JetStream enabled, and let no subscriber reply to the subject",
         };
         AnswerVerdict::retry_later(
-            Failed::Busy,
+            AttemptFailure::Busy,
             format!("no stream on {name} answers for subject `{subject}`. Remedy: {remedy}"),
         )
     }
 
     /// Refuses each message that is larger than its whole stream. The server answers as if the stream were full.
-    async fn refuse_oversized(&self, job: &Job, answers: &mut [Option<StreamAnswer>]) {
+    async fn refuse_oversized(&self, job: &DeliveryJob, answers: &mut [Option<StreamAnswer>]) {
         let mut limits = HashMap::new();
         for (item, answer) in job.items.iter().zip(answers) {
             let (record, Some(StreamAnswer::NoRoom { stream, .. })) = (&item.record, &answer) else {

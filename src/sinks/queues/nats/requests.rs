@@ -10,7 +10,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio::task::unconstrained;
 
 use crate::model::acks::Seq;
-use crate::sinks::engine::Job;
+use crate::sinks::engine::DeliveryJob;
 use crate::sinks::queues::message::event_id;
 
 /// The size of each of the two generations of remembered ids.
@@ -27,7 +27,7 @@ pub(super) struct SendingTurn {
 
 impl SendingTurn {
     /// Remembers the job's ids, and returns the index of the first record whose id another record has had.
-    pub(super) fn note_ids_and_find_reused(&mut self, job: &Job) -> Option<usize> {
+    pub(super) fn note_ids_and_find_reused(&mut self, job: &DeliveryJob) -> Option<usize> {
         if self.newer_ids.len() + job.items.len() > REMEMBERED_IDS {
             mem::swap(&mut self.newer_ids, &mut self.older_ids);
             self.newer_ids.clear();

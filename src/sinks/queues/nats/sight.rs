@@ -7,14 +7,14 @@ use std::sync::Arc;
 const MOST_SAMPLES: usize = 64;
 
 #[derive(Debug, Default)]
-pub(super) struct StreamSight {
+pub(super) struct StreamVisibility {
     sampled: HashSet<Arc<str>>,
     is_settled: bool,
     /// Whether a look-up has missed a stream that acknowledges. No look-up then proves that a stream is missing.
     pub(super) is_partial: bool,
 }
 
-impl StreamSight {
+impl StreamVisibility {
     /// Whether to look up this subject, which a stream has just acknowledged.
     pub(super) fn try_sample_subject_for_lookup(&mut self, subject: &Arc<str>) -> bool {
         !self.is_settled && self.sampled.len() < MOST_SAMPLES && self.sampled.insert(Arc::clone(subject))

@@ -19,9 +19,9 @@ use super::message::{event_id, printable_or_hashed_id};
 use crate::config::RabbitmqConfig;
 use crate::model::delivery::{DeliveryError, RecordFault};
 use crate::model::record::{Header, Record};
-use crate::sinks::engine::{AnswerVerdict, Failed, Job, TargetClient, Verdicts};
+use crate::sinks::engine::{AnswerVerdict, AttemptFailure, AttemptVerdicts, DeliveryJob, TargetClient};
 use connection::AmqpConnection;
-use probes::Probes;
+use probes::TopicProbes;
 
 pub(super) use preflight::{non_persistent_warning, preflight};
 
@@ -37,7 +37,7 @@ pub(super) struct RabbitmqClient {
     /// The exchange for a topic that names none, as `dlq replay --to` may give it.
     exchange: String,
     connection: SharedConnection<AmqpConnection>,
-    probes: Mutex<Probes>,
+    probes: Mutex<TopicProbes>,
 }
 
 impl TargetClient for RabbitmqClient {
@@ -50,29 +50,29 @@ impl TargetClient for RabbitmqClient {
         Ok(())
     }
 
-    async fn attempt(&self, job: &Job) -> Verdicts {
+    async fn attempt(&self, job: &DeliveryJob) -> AttemptVerdicts {
         let connect = AmqpConnection::connect(&self.config.servers);
         let connection = match self.connection.lease(AmqpConnection::is_open, connect).await {
             Ok(connection) => connection,
-            Err(error) => return Verdicts::All(error.into()),
+            Err(error) => return AttemptVerdicts::All(error.into()),
         };
         let verdicts = tokio::select! {
             biased; // nothing is sent into a blocked connection, where it would wait and become a duplicate
-            reason = connection.wait_until_blocked() => Verdicts::All(AnswerVerdict::retry_later(Failed::Overloaded, format!(
+            reason = connection.wait_until_blocked() => AttemptVerdicts::All(AnswerVerdict::retry_later(AttemptFailure::Overloaded, format!(
                 "{} blocks publishers (`{reason}`), expected free memory and disk. Remedy: let the consumers catch \
                  up, or raise the server's limit", self.name
             ))),
-            verdicts = self.publish_job(&connection, job) => Verdicts::Each(verdicts),
+            verdicts = self.publish_job(&connection, job) => AttemptVerdicts::Each(verdicts),
         };
         let is_denied = |verdict: &AnswerVerdict| matches!(verdict, AnswerVerdict::Forbidden { .. });
         // A token's rights are those of the login, so only a new connection can have new rights.
-        if !matches!(&verdicts, Verdicts::Each(verdicts) if verdicts.iter().any(is_denied)) {
+        if !matches!(&verdicts, AttemptVerdicts::Each(verdicts) if verdicts.iter().any(is_denied)) {
             connection.keep_connection();
         }
         verdicts
     }
 
-    fn target_name(&self, _: &Job) -> String {
+    fn target_name(&self, _: &DeliveryJob) -> String {
         self.name.clone()
     }
 }
@@ -89,12 +89,12 @@ impl RabbitmqClient {
         }
     }
 
-    fn lock_probes(&self) -> MutexGuard<'_, Probes> {
+    fn lock_probes(&self) -> MutexGuard<'_, TopicProbes> {
         self.probes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A retry goes in parts that double in size, so a queue that is still full rejects only a few messages.
-    async fn publish_job(&self, connection: &AmqpConnection, job: &Job) -> Vec<AnswerVerdict> {
+    async fn publish_job(&self, connection: &AmqpConnection, job: &DeliveryJob) -> Vec<AnswerVerdict> {
         let all: Vec<&Record> = job.records().collect();
         if !job.is_retry() {
             return self.publish_all(connection, &all).await;
@@ -165,7 +165,13 @@ impl RabbitmqClient {
         if !channel.status().connected() {
             // A returned message may have gone down with a later confirm, so no confirm of this batch proves anything.
             let failed = verdicts.iter().find(|verdict| **verdict != AnswerVerdict::Accepted);
-            let is_cut = matches!(failed, Some(AnswerVerdict::Later { how: Failed::Cut, .. }) | None);
+            let is_cut = matches!(
+                failed,
+                Some(AnswerVerdict::Later {
+                    how: AttemptFailure::Cut,
+                    ..
+                }) | None
+            );
             let unproved = if is_cut {
                 AnswerVerdict::connection_broken(&self.name, &"the channel is closed")
             } else {
@@ -262,7 +268,7 @@ impl RabbitmqClient {
              Remedy: create the queue and bind it",
             self.name
         );
-        AnswerVerdict::retry_later(Failed::Missing, why)
+        AnswerVerdict::retry_later(AttemptFailure::Missing, why)
     }
 
     fn nack_verdict(&self, record: &Record) -> AnswerVerdict {
@@ -273,7 +279,7 @@ impl RabbitmqClient {
              catch up, raise its length limit, or start its node",
             self.name
         );
-        AnswerVerdict::retry_later(Failed::Busy, why)
+        AnswerVerdict::retry_later(AttemptFailure::Busy, why)
     }
 
     /// The verdict for a message whose channel or connection was closed before its confirm.
@@ -292,7 +298,7 @@ impl RabbitmqClient {
             )),
             _ if is_batch => AnswerVerdict::Suspect,
             404 => AnswerVerdict::retry_later(
-                Failed::Missing,
+                AttemptFailure::Missing,
                 format!("{said}, expected an exchange. Remedy: create the exchange"),
             ),
             406 if said.contains("message size") => AnswerVerdict::refused(
@@ -300,7 +306,7 @@ impl RabbitmqClient {
                 format!("{said}, expected a smaller message. Remedy: raise `max_message_size` of the server"),
             ),
             _ => AnswerVerdict::retry_later(
-                Failed::Busy,
+                AttemptFailure::Busy,
                 format!("{said}, expected a confirm. Remedy: check the server's log"),
             ),
         }

@@ -10,4 +10,4 @@ mod writer;
 pub(super) use preflight::preflight;
 pub(super) use streams::RedisStreams;
 pub(in crate::sinks) use transactions::{RedisTransactionParts, RedisTransactions};
-pub(in crate::sinks) use trim::AgedStreams;
+pub(in crate::sinks) use trim::StreamsToTrim;

@@ -6,20 +6,20 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::entry;
-use super::trim::{AgedStreams, check_version};
+use super::trim::{StreamsToTrim, check_version};
 use crate::clients::redis::{
     PackedCommands, RedisConnection, RedisFailure, RedisNodes, hash_slot, spawn_replica_watch,
 };
 use crate::config::{RedisConfig, RedisTopology, hash_tag};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
-use crate::sinks::engine::{AnswerVerdict, BatchTopics, Failed, Job, TargetClient, Verdicts};
+use crate::sinks::engine::{AnswerVerdict, AttemptFailure, AttemptVerdicts, BatchTopics, DeliveryJob, TargetClient};
 use crate::sinks::queues::ONE_TOPIC;
 use crate::status::PipelineStatus;
 
 #[derive(Debug)]
 pub(in crate::sinks::queues) struct RedisStreams {
     nodes: RedisNodes,
-    aged: AgedStreams,
+    aged: StreamsToTrim,
     idle: Mutex<Vec<PrimaryConnection>>,
     _replica_watch: Option<AbortOnDropHandle<()>>,
 }
@@ -33,9 +33,9 @@ struct PrimaryConnection {
 }
 
 /// Closes the idle connections when an attempt fails or times out. They may lead to the same frozen or replaced server.
-struct Suspicion<'a>(Option<&'a RedisStreams>);
+struct CloseIdleGuard<'a>(Option<&'a RedisStreams>);
 
-impl Drop for Suspicion<'_> {
+impl Drop for CloseIdleGuard<'_> {
     fn drop(&mut self) {
         if let Some(streams) = self.0 {
             streams.idle.lock().unwrap_or_else(PoisonError::into_inner).clear();
@@ -52,17 +52,17 @@ impl TargetClient for RedisStreams {
         Ok(())
     }
 
-    async fn attempt(&self, job: &Job) -> Verdicts {
+    async fn attempt(&self, job: &DeliveryJob) -> AttemptVerdicts {
         let first = job.records().next().map_or("", |record| &record.topic);
         let mut primary = match self
             .take_connection(&entry::stream_key(&self.nodes.config, first))
             .await
         {
             Ok(primary) => primary,
-            Err(failure) => return Verdicts::All(failure.error.into()),
+            Err(failure) => return AttemptVerdicts::All(failure.error.into()),
         };
         self.aged.remember_topics(job.records().map(|record| &record.topic));
-        let mut suspicion = Suspicion(Some(self));
+        let mut suspicion = CloseIdleGuard(Some(self));
         match self.append_job_records(&mut primary, job).await {
             Ok(verdicts) => {
                 suspicion.0 = None;
@@ -71,7 +71,7 @@ impl TargetClient for RedisStreams {
             }
             // The server refuses the whole transaction for one forbidden key, and does not name it.
             Err(failure) if failure.code.as_deref() == Some("NOPERM") => {
-                Verdicts::All(match job.records().all(|record| &*record.topic == first) {
+                AttemptVerdicts::All(match job.records().all(|record| &*record.topic == first) {
                     true => AnswerVerdict::forbidden(format!("cannot add to stream `{first}`: {}", failure.error)),
                     false => AnswerVerdict::Suspect,
                 })
@@ -80,18 +80,22 @@ impl TargetClient for RedisStreams {
                 if failure.error.text.contains("OOM ") {
                     self.aged.trim(&self.nodes).await;
                 }
-                Verdicts::All(failure_verdict(failure))
+                AttemptVerdicts::All(failure_verdict(failure))
             }
         }
     }
 
-    fn target_name(&self, _: &Job) -> String {
+    fn target_name(&self, _: &DeliveryJob) -> String {
         format!("Redis {}", self.nodes.config.servers)
     }
 }
 
 impl RedisStreams {
-    pub(in crate::sinks::queues) fn new(config: &RedisConfig, aged: AgedStreams, status: Arc<PipelineStatus>) -> Self {
+    pub(in crate::sinks::queues) fn new(
+        config: &RedisConfig,
+        aged: StreamsToTrim,
+        status: Arc<PipelineStatus>,
+    ) -> Self {
         Self {
             aged,
             _replica_watch: spawn_replica_watch(config, Arc::clone(&status)),
@@ -130,14 +134,18 @@ impl RedisStreams {
         })
     }
 
-    async fn append_job_records(&self, primary: &mut PrimaryConnection, job: &Job) -> Result<Verdicts, RedisFailure> {
+    async fn append_job_records(
+        &self,
+        primary: &mut PrimaryConnection,
+        job: &DeliveryJob,
+    ) -> Result<AttemptVerdicts, RedisFailure> {
         let (config, connection) = (&self.nodes.config, &mut primary.connection);
         // The limit is never below the size of a batch, so a record that is too large is alone.
         if let Err(error) = job
             .records()
             .try_for_each(|record| entry::check_size(record, primary.size_limit))
         {
-            return Ok(Verdicts::All(error.into()));
+            return Ok(AttemptVerdicts::All(error.into()));
         }
         if job.is_retry() {
             // While replicas are missing, each further attempt would only add the entries once more.
@@ -156,13 +164,13 @@ impl RedisStreams {
         })?;
         connection.wait_for_durability(config.wait).await?;
         if failures.is_empty() {
-            return Ok(Verdicts::All(AnswerVerdict::Accepted));
+            return Ok(AttemptVerdicts::All(AnswerVerdict::Accepted));
         }
         let mut verdicts = vec![AnswerVerdict::Accepted; job.items.len()];
         for (index, failure) in failures {
             verdicts[index] = failure_verdict(failure);
         }
-        Ok(Verdicts::Each(verdicts))
+        Ok(AttemptVerdicts::Each(verdicts))
     }
 }
 
@@ -173,9 +181,9 @@ fn failure_verdict(RedisFailure { error, code, .. }: RedisFailure) -> AnswerVerd
         _ => return error.into(),
     }
     let how = match code.as_deref() {
-        None => Failed::Cut,
-        Some("OOM" | "NOREPLICAS" | "MISCONF" | "LOADING" | "BUSY") => Failed::Overloaded,
-        Some(_) => Failed::Busy,
+        None => AttemptFailure::Cut,
+        Some("OOM" | "NOREPLICAS" | "MISCONF" | "LOADING" | "BUSY") => AttemptFailure::Overloaded,
+        Some(_) => AttemptFailure::Busy,
     };
     AnswerVerdict::retry_later(how, error.text)
 }

@@ -14,19 +14,19 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 
 use super::entry;
-use super::trim::AgedStreams;
-use super::writer::{RedisCommit, RedisWriter, WriterAnswer, WriterRequest};
+use super::trim::StreamsToTrim;
+use super::writer::{RedisCommit, RedisWriter, WriterRequest, WriterResponder};
 use crate::clients::redis::{PackedCommands, RedisNodes};
-use crate::config::{Pipeline, QueueSending, RedisConfig};
+use crate::config::{Pipeline, QueueSendConfig, RedisConfig};
 use crate::model::acks::{Acks, Seq};
 use crate::model::dead_letter::DeadLetter;
 use crate::model::delivery::DeliveryError;
-use crate::model::outgoing::Outgoing;
+use crate::model::outgoing::OutgoingRecord;
 use crate::model::position::Position;
 use crate::model::record::Record;
-use crate::sinks::dead_letter_store::DeadLetterMedium;
-use crate::sinks::{ExactlyOnce, Fencing, GivenBack, NotTaken, Sink, SinkError};
-use crate::stores::checkpoints::Heading;
+use crate::sinks::dead_letter_store::DeadLetterWriter;
+use crate::sinks::{ExactlyOnce, FenceFuture, ReturnReason, ReturnedRecord, Sink, SinkError};
+use crate::stores::checkpoints::CheckpointOwner;
 use crate::stores::shared::RedisCheckpoint;
 
 /// The size at which a transaction is committed. Redis does nothing else while it runs one.
@@ -38,22 +38,22 @@ const MOST_KNOWN: usize = 100_000;
 #[derive(Debug)]
 pub(in crate::sinks) struct RedisTransactionParts {
     pub(super) nodes: RedisNodes,
-    pub(super) aged: AgedStreams,
+    pub(super) aged: StreamsToTrim,
     pub(super) checkpoint: RedisCheckpoint,
     /// The most records and dead letters in one transaction.
     most_records: usize,
-    heading: Heading,
+    heading: CheckpointOwner,
 }
 
 impl RedisTransactionParts {
-    pub(in crate::sinks) fn new(config: &RedisConfig, sending: &QueueSending, pipeline: &Pipeline) -> Self {
+    pub(in crate::sinks) fn new(config: &RedisConfig, sending: &QueueSendConfig, pipeline: &Pipeline) -> Self {
         Self {
             nodes: RedisNodes::new(config.clone()),
-            aged: AgedStreams::for_pipeline(pipeline),
+            aged: StreamsToTrim::for_pipeline(pipeline),
             checkpoint: RedisCheckpoint::new(config, &pipeline.name),
             // Transactions cannot overlap, so one transaction takes the place of all concurrent batches.
             most_records: sending.batch_size.saturating_mul(sending.concurrency),
-            heading: Heading::from_pipeline(pipeline),
+            heading: CheckpointOwner::from_pipeline(pipeline),
         }
     }
 }
@@ -62,7 +62,7 @@ pub(in crate::sinks) struct RedisTransactions {
     parts: Arc<RedisTransactionParts>,
     acks: Acks,
     /// The store for dead letters, until the writer takes it.
-    dead_letters: Option<DeadLetterMedium>,
+    dead_letters: Option<DeadLetterWriter>,
     /// `None` until older instances are shut out.
     writer: Option<RunningWriter>,
     /// The request for which [`Sink::ready`] waits.
@@ -70,7 +70,7 @@ pub(in crate::sinks) struct RedisTransactions {
     size_limit: usize,
     /// The topics whose keys were streams or missing when they were looked up.
     known: HashSet<Arc<str>>,
-    open: Uncommitted,
+    open: UncommittedWrites,
 }
 
 struct RunningWriter {
@@ -85,7 +85,7 @@ struct AwaitedAnswer {
 }
 
 #[derive(Debug, Default)]
-struct Uncommitted {
+struct UncommittedWrites {
     /// The entries that the writer does not have yet.
     entries: PackedCommands,
     topics: HashSet<Arc<str>>,
@@ -98,7 +98,7 @@ struct Uncommitted {
 impl RedisTransactions {
     pub(in crate::sinks) fn new(
         parts: Arc<RedisTransactionParts>,
-        dead_letters: Option<DeadLetterMedium>,
+        dead_letters: Option<DeadLetterWriter>,
         acks: Acks,
     ) -> Self {
         Self {
@@ -109,19 +109,19 @@ impl RedisTransactions {
             awaited: None,
             size_limit: 0,
             known: HashSet::new(),
-            open: Uncommitted::default(),
+            open: UncommittedWrites::default(),
         }
     }
 
     /// Whether the open transaction can take this. If the answer needs Redis, a lookup is started.
-    fn try_admit_record(&mut self, outgoing: &Outgoing) -> Result<(), NotTaken> {
+    fn try_admit_record(&mut self, outgoing: &OutgoingRecord) -> Result<(), ReturnReason> {
         if self.open.count >= self.parts.most_records || self.open.bytes >= MOST_BYTES {
-            return Err(NotTaken::CommitFirst);
+            return Err(ReturnReason::CommitFirst);
         }
-        let Outgoing::Record(record) = outgoing else {
+        let OutgoingRecord::Record(record) = outgoing else {
             return Ok(());
         };
-        entry::check_size(record, self.size_limit).map_err(NotTaken::Rejected)?;
+        entry::check_size(record, self.size_limit).map_err(ReturnReason::Rejected)?;
         if self.open.topics.contains(&record.topic) {
             return Ok(());
         }
@@ -131,7 +131,7 @@ impl RedisTransactions {
             return Ok(());
         }
         self.send_awaited_request(Some(Arc::clone(&topic)), |answer| WriterRequest::LookUp(topic, answer));
-        Err(NotTaken::NoRoom)
+        Err(ReturnReason::NoRoom)
     }
 
     fn add_record(&mut self, record: &Record) {
@@ -143,7 +143,11 @@ impl RedisTransactions {
     }
 
     /// Sends a request for whose answer [`Sink::ready`] waits.
-    fn send_awaited_request(&mut self, topic: Option<Arc<str>>, request: impl FnOnce(WriterAnswer) -> WriterRequest) {
+    fn send_awaited_request(
+        &mut self,
+        topic: Option<Arc<str>>,
+        request: impl FnOnce(WriterResponder) -> WriterRequest,
+    ) {
         let (sender, answer) = oneshot::channel();
         self.send_request(request(sender));
         self.awaited = Some(AwaitedAnswer { answer, topic });
@@ -158,16 +162,16 @@ impl RedisTransactions {
 }
 
 impl Sink for RedisTransactions {
-    fn send(&mut self, seq: Seq, outgoing: Outgoing) -> Result<(), GivenBack> {
+    fn send(&mut self, seq: Seq, outgoing: OutgoingRecord) -> Result<(), ReturnedRecord> {
         if let Err(reason) = self.try_admit_record(&outgoing) {
             let outgoing = Box::new(outgoing);
-            return Err(GivenBack { outgoing, reason });
+            return Err(ReturnedRecord { outgoing, reason });
         }
         self.open.count += 1;
         self.open.bytes += outgoing.record().byte_len();
         match outgoing {
-            Outgoing::Record(record) => self.add_record(&record),
-            Outgoing::DeadLetter(dead_letter) => self.open.dead_letters.push(*dead_letter),
+            OutgoingRecord::Record(record) => self.add_record(&record),
+            OutgoingRecord::DeadLetter(dead_letter) => self.open.dead_letters.push(*dead_letter),
         }
         // The record counts as settled only after the commit.
         self.acks.report_acked(seq);
@@ -207,7 +211,7 @@ impl Sink for RedisTransactions {
 }
 
 impl ExactlyOnce for RedisTransactions {
-    fn fence(&mut self) -> Fencing<'_> {
+    fn fence(&mut self) -> FenceFuture<'_> {
         Box::pin(async move {
             let (parts, acks) = (Arc::clone(&self.parts), self.acks.clone());
             let (writer, size_limit) = RedisWriter::connect(parts, self.dead_letters.take(), acks).await?;

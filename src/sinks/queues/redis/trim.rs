@@ -12,9 +12,9 @@ const MOST_TOPICS: usize = 10_000;
 
 /// The topics that the pipeline file names, and those that have got events. All sessions share them.
 #[derive(Debug, Clone)]
-pub(in crate::sinks) struct AgedStreams(Option<Arc<Mutex<HashSet<Arc<str>>>>>);
+pub(in crate::sinks) struct StreamsToTrim(Option<Arc<Mutex<HashSet<Arc<str>>>>>);
 
-impl AgedStreams {
+impl StreamsToTrim {
     pub(in crate::sinks) fn for_pipeline(pipeline: &Pipeline) -> Self {
         let has_age = matches!(pipeline.sink.queue_target(), Some(QueueTarget::Redis(redis)) if has_max_age(redis));
         Self(has_age.then(|| {

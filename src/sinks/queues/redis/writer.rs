@@ -21,22 +21,22 @@ use crate::model::acks::{Acks, Seq};
 use crate::model::dead_letter::DeadLetter;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::failpoint;
-use crate::sinks::dead_letter_store::DeadLetterMedium;
-use crate::sinks::worker::Medium;
+use crate::sinks::dead_letter_store::DeadLetterWriter;
+use crate::sinks::worker::BlockingWriter;
 use crate::stores::shared::new_owner_id;
 
 /// How long Redis may take for one step, including the wait for its replicas.
 const STEP: Duration = Duration::from_secs(30);
 
 /// Receives the result of a request.
-pub(super) type WriterAnswer = oneshot::Sender<Result<(), DeliveryError>>;
+pub(super) type WriterResponder = oneshot::Sender<Result<(), DeliveryError>>;
 
 pub(super) enum WriterRequest {
     /// More entries for the open transaction. A failure is the answer to the next request that has one.
     Entries(PackedCommands),
     /// Asks whether this topic's key can take entries.
-    LookUp(Arc<str>, WriterAnswer),
-    Commit(Box<RedisCommit>, WriterAnswer),
+    LookUp(Arc<str>, WriterResponder),
+    Commit(Box<RedisCommit>, WriterResponder),
 }
 
 /// The end of a transaction.
@@ -60,7 +60,7 @@ pub(super) struct RedisWriter {
     owner: String,
     /// The checkpoint before the open transaction.
     document: Option<String>,
-    dead_letters: Option<DeadLetterMedium>,
+    dead_letters: Option<DeadLetterWriter>,
     acks: Acks,
 }
 
@@ -68,7 +68,7 @@ impl RedisWriter {
     /// Becomes the owner of the checkpoint. Also returns the server's size limit for a record.
     pub(super) async fn connect(
         parts: Arc<RedisTransactionParts>,
-        dead_letters: Option<DeadLetterMedium>,
+        dead_letters: Option<DeadLetterWriter>,
         acks: Acks,
     ) -> Result<(Self, usize), DeliveryError> {
         with_timeout(Box::pin(async move {

@@ -4,18 +4,18 @@ use std::mem;
 use std::sync::Arc;
 
 use super::BinlogAssembler;
-use super::columns::PlannedTable;
+use super::columns::TableWithPlan;
 use super::open_transaction::OpenTransaction;
-use crate::model::event::{Change, ChangeEvent, Operation, Origin, Oversized, RowChange, Selection};
-use crate::model::row::{NameCase, Row, Table, Value};
+use crate::model::event::{Change, ChangeEvent, ChangeOrigin, Operation, OversizedChange, RowChange, SelectedAs};
+use crate::model::row::{CellValue, NameCase, Row, Table};
 use crate::model::skip::SkipReason;
-use crate::sources::mysql::binlog::{EventHeader, EventKind, Query, RowsEvent, RowsHead, RowsKind};
+use crate::sources::mysql::binlog::{EventHeader, EventKind, QueryEvent, RowsEvent, RowsHeader, RowsKind};
 use crate::sources::mysql::error::MysqlError;
-use crate::sources::mysql::rows::{RowError, RowPair, Rows, count_rows};
-use crate::sources::mysql::sql::statement::{Statement, TableName, Verb};
+use crate::sources::mysql::rows::{RowError, RowIterator, RowPair, count_rows};
+use crate::sources::mysql::sql::statement::{Statement, TableName, WriteKeyword};
 
 impl BinlogAssembler {
-    pub(super) fn handle_query(&mut self, header: &EventHeader, query: &Query) -> Result<(), MysqlError> {
+    pub(super) fn handle_query(&mut self, header: &EventHeader, query: &QueryEvent) -> Result<(), MysqlError> {
         let place = self.place.clone();
         let statement =
             Statement::parse(&query.text, &query.schema).map_err(|source| MysqlError::Xid { place, source })?;
@@ -93,16 +93,16 @@ impl BinlogAssembler {
     pub(super) fn push_row_changes(
         &mut self,
         group: &mut OpenTransaction,
-        table: &PlannedTable,
+        table: &TableWithPlan,
         rows: RowsEvent,
         first_index: u32,
     ) -> Result<(), MysqlError> {
         let (name, plan, selection) = (&table.name, &table.plan, table.selection);
         let operation = rows_kind_to_operation(rows.head.kind);
-        if selection == Selection::Outbox && operation != Operation::Insert {
+        if selection == SelectedAs::Outbox && operation != Operation::Insert {
             return self.handle_outbox_update_or_delete(group, table, &rows);
         }
-        let walk = Rows::new(plan, rows.head.kind, rows.body);
+        let walk = RowIterator::new(plan, rows.head.kind, rows.body);
         let mut walk = walk.map_err(|source| self.unreadable_row_error(group, name, source))?;
         let ahead = walk.skip_rows(group.already_processed_rows_to_skip(name));
         let ahead = ahead.map_err(|source| self.unreadable_row_error(group, name, source))?;
@@ -120,13 +120,13 @@ impl BinlogAssembler {
                 continue;
             }
             let row = row.map_err(|source| self.unreadable_row_error(group, name, source))?;
-            if selection == Selection::Outbox && self.should_skip_incomplete_row(plan.table(), row.after.as_ref())? {
+            if selection == SelectedAs::Outbox && self.should_skip_incomplete_row(plan.table(), row.after.as_ref())? {
                 group.add_row_count(name, 1);
                 self.held.count_skipped(SkipReason::Invalid, 1);
                 continue;
             }
             if group.has_outbox_update
-                && selection == Selection::Outbox
+                && selection == SelectedAs::Outbox
                 && row.after.as_ref().is_some_and(|row| {
                     plan.is_history_row(row)
                         || group
@@ -155,7 +155,7 @@ impl BinlogAssembler {
                     .iter()
                     .cloned()
                     .chain(flaws.into_iter().flatten())
-                    .fold(change, Change::with_flaw);
+                    .fold(change, Change::with_unreadable_reason);
             }
             self.push_change(group, name, selection, index, change)?;
             index = index.saturating_add(1);
@@ -177,7 +177,7 @@ impl BinlogAssembler {
     fn handle_outbox_update_or_delete(
         &mut self,
         group: &mut OpenTransaction,
-        table: &PlannedTable,
+        table: &TableWithPlan,
         rows: &RowsEvent,
     ) -> Result<(), MysqlError> {
         let (name, plan) = (&table.name, &table.plan);
@@ -185,7 +185,7 @@ impl BinlogAssembler {
         group.has_outbox_update |= operation == Operation::Update;
         if operation == Operation::Update && plan.may_have_custom_period_columns() {
             // MariaDB logs each history row right after the update of its row.
-            let updates = Rows::new(plan, rows.head.kind, rows.body.clone());
+            let updates = RowIterator::new(plan, rows.head.kind, rows.body.clone());
             group.last_update = updates.ok().and_then(|updates| updates.last()?.ok()).map(Box::new);
         }
         let count = count_rows(plan, rows.head.kind, &rows.body);
@@ -202,7 +202,7 @@ impl BinlogAssembler {
     /// Whether to skip an outbox row because the binlog omits one of its columns. The omitted value is unknown, not
     /// NULL, so this is an error without `--accept-gap`.
     fn should_skip_incomplete_row(&self, table: &Table, row: Option<&Row>) -> Result<bool, MysqlError> {
-        let absent = row.and_then(|row| row.values.iter().position(|value| *value == Value::Absent));
+        let absent = row.and_then(|row| row.values.iter().position(|value| *value == CellValue::Absent));
         let Some(absent) = absent else {
             return Ok(false);
         };
@@ -265,7 +265,7 @@ impl BinlogAssembler {
             self.push_change(
                 group,
                 name,
-                Selection::Outbox,
+                SelectedAs::Outbox,
                 index,
                 change_without_rows(operation, Arc::clone(table)),
             )?;
@@ -277,7 +277,7 @@ impl BinlogAssembler {
         &mut self,
         group: &mut OpenTransaction,
         table: &Arc<str>,
-        selection: Selection,
+        selection: SelectedAs,
         index: u32,
         change: Change,
     ) -> Result<(), MysqlError> {
@@ -326,18 +326,18 @@ impl BinlogAssembler {
     pub(super) fn handle_oversized_row(
         &mut self,
         group: &mut OpenTransaction,
-        table: &PlannedTable,
-        head: &RowsHead,
+        table: &TableWithPlan,
+        head: &RowsHeader,
         bytes: u64,
         first_cells: Option<Row>,
     ) -> Result<(), MysqlError> {
-        let PlannedTable { name, plan, selection } = table;
+        let TableWithPlan { name, plan, selection } = table;
         let operation = rows_kind_to_operation(head.kind);
         if self.try_skip_row(group, name, *selection, operation) {
             return Ok(());
         }
         let change = match (selection, operation) {
-            (Selection::Outbox, Operation::Update) => change_without_rows(operation, Arc::clone(plan.table())),
+            (SelectedAs::Outbox, Operation::Update) => change_without_rows(operation, Arc::clone(plan.table())),
             _ => self.oversized_change(table, bytes, first_cells),
         };
         self.push_change(group, name, *selection, 0, change)
@@ -349,10 +349,10 @@ impl BinlogAssembler {
         &mut self,
         group: &mut OpenTransaction,
         table: &Arc<str>,
-        selection: Selection,
+        selection: SelectedAs,
         operation: Operation,
     ) -> bool {
-        if let (Selection::Outbox, Some(reason)) = (selection, self.tables.outbox_operation_skip_reason(operation)) {
+        if let (SelectedAs::Outbox, Some(reason)) = (selection, self.tables.outbox_operation_skip_reason(operation)) {
             self.skip_rows(group, table, 1, reason);
             return true;
         }
@@ -364,10 +364,10 @@ impl BinlogAssembler {
         false
     }
 
-    fn oversized_change(&self, table: &PlannedTable, bytes: u64, inserted: Option<Row>) -> Change {
-        Change::Oversized(Oversized {
-            origin: Origin::Table(table.name.to_string()),
-            outline: inserted.map(|row| Oversized::partial_insert(table.plan.table(), row.values)),
+    fn oversized_change(&self, table: &TableWithPlan, bytes: u64, inserted: Option<Row>) -> Change {
+        Change::Oversized(OversizedChange {
+            origin: ChangeOrigin::Table(table.name.to_string()),
+            outline: inserted.map(|row| OversizedChange::partial_insert(table.plan.table(), row.values)),
             bytes,
             limit: self.options.max_message_bytes,
         })
@@ -377,7 +377,7 @@ impl BinlogAssembler {
     fn handle_statement_change(
         &mut self,
         group: &mut OpenTransaction,
-        verb: Verb,
+        verb: WriteKeyword,
         target: Option<&TableName>,
     ) -> Result<(), MysqlError> {
         if group.done {
@@ -386,13 +386,15 @@ impl BinlogAssembler {
         let selected = target.and_then(|table| Some((table, self.tables.selection_of_name(table)?)));
         match (selected, verb) {
             // Only INSERTs into an outbox produce events, so an UPDATE or DELETE without rows loses nothing.
-            (Some((table, Selection::Outbox)), Verb::Update) => {
+            (Some((table, SelectedAs::Outbox)), WriteKeyword::Update) => {
                 match self.tables.outbox_operation_skip_reason(Operation::Update) {
                     Some(reason) => self.held.count_skipped(reason, 1),
-                    None => return self.push_change_without_rows(group, Selection::Outbox, table, Operation::Update),
+                    None => return self.push_change_without_rows(group, SelectedAs::Outbox, table, Operation::Update),
                 }
             }
-            (Some((_, Selection::Outbox)), Verb::Delete) => self.held.count_skipped(SkipReason::OutboxDelete, 1),
+            (Some((_, SelectedAs::Outbox)), WriteKeyword::Delete) => {
+                self.held.count_skipped(SkipReason::OutboxDelete, 1)
+            }
             (Some((table, _)), verb) => {
                 if !self.is_gap_accepted() {
                     return Err(MysqlError::StatementForm {
@@ -440,7 +442,7 @@ impl BinlogAssembler {
     fn push_change_without_rows(
         &mut self,
         group: &mut OpenTransaction,
-        selection: Selection,
+        selection: SelectedAs,
         table: &TableName,
         operation: Operation,
     ) -> Result<(), MysqlError> {

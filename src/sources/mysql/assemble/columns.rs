@@ -6,24 +6,24 @@ use bytes::Bytes;
 
 use super::BinlogAssembler;
 use super::open_transaction::OpenTransaction;
-use super::tables::{Missing, PlanFailure, TableAnswer};
-use crate::model::event::Selection;
+use super::tables::{MissingPlanInput, PlanFailure, TableLookupResult};
+use crate::model::event::SelectedAs;
 use crate::model::position::{KeptTable, TableId};
 use crate::sources::capture::RenamedOutbox;
-use crate::sources::mysql::binlog::{EventHeader, Query, RowsHead, RowsKind};
+use crate::sources::mysql::binlog::{EventHeader, QueryEvent, RowsHeader, RowsKind};
 use crate::sources::mysql::error::MysqlError;
-use crate::sources::mysql::history::{NamelessMap, Resolved, Seed};
+use crate::sources::mysql::history::{InitialTableDefinition, MapWithoutColumnNames, ResolvedColumns};
 use crate::sources::mysql::rows::{GuessedColumn, RetypedColumn, TableMap, TablePlan};
-use crate::sources::mysql::sql::ddl::{Ddl, Dialect, fold_name_case, split_schema_and_table};
+use crate::sources::mysql::sql::ddl::{Ddl, DdlDialect, fold_name_case, split_schema_and_table};
 
 const MAX_FORMER_OUTBOXES: usize = 256;
 
 /// A selected table together with the plan for decoding its rows.
 #[derive(Debug)]
-pub(super) struct PlannedTable {
+pub(super) struct TableWithPlan {
     /// The table's name as `schema.table`.
     pub(super) name: Arc<str>,
-    pub(super) selection: Selection,
+    pub(super) selection: SelectedAs,
     pub(super) plan: Arc<TablePlan>,
 }
 
@@ -37,7 +37,7 @@ pub(crate) enum UnknownTable {
     Counter { name: Arc<str> },
     /// The table map has no column names. Pass the lookup's result to [`BinlogAssembler::apply_column_names`].
     Names {
-        asked: Box<NamelessMap>,
+        asked: Box<MapWithoutColumnNames>,
         kept: Option<KeptTable>,
     },
 }
@@ -49,7 +49,7 @@ impl BinlogAssembler {
     }
 
     /// Stores a table's description from information_schema, then processes the rows that waited for it.
-    pub(crate) fn apply_table_description(&mut self, id: u64, answer: TableAnswer) -> Result<(), MysqlError> {
+    pub(crate) fn apply_table_description(&mut self, id: u64, answer: TableLookupResult) -> Result<(), MysqlError> {
         self.tables.store_schema_description(id, answer);
         self.process_waiting_rows_event()
     }
@@ -65,7 +65,11 @@ impl BinlogAssembler {
     }
 
     /// Stores the column names that were found for a table, then processes the rows that waited for them.
-    pub(crate) fn apply_column_names(&mut self, asked: &NamelessMap, resolved: Resolved) -> Result<(), MysqlError> {
+    pub(crate) fn apply_column_names(
+        &mut self,
+        asked: &MapWithoutColumnNames,
+        resolved: ResolvedColumns,
+    ) -> Result<(), MysqlError> {
         self.tables
             .plan_with_resolved_columns(asked.id, &asked.map, &resolved)
             .map_err(|failure| self.plan_error(&asked.table, failure))?;
@@ -83,7 +87,7 @@ impl BinlogAssembler {
     }
 
     /// Tells the assembler that the server does not log column names.
-    pub(crate) fn expect_maps_without_column_names(&mut self, seeds: Vec<Seed>) {
+    pub(crate) fn expect_maps_without_column_names(&mut self, seeds: Vec<InitialTableDefinition>) {
         self.history.start_tracking_tables(seeds);
         if self.history.apply_due_table_definitions(&self.position.place) {
             self.position.tables = self.history.tables_for_checkpoint();
@@ -96,11 +100,11 @@ impl BinlogAssembler {
         self.moved = true;
     }
 
-    pub(super) fn handle_ddl(&mut self, header: &EventHeader, query: &Query) {
-        let dialect = Dialect {
+    pub(super) fn handle_ddl(&mut self, header: &EventHeader, query: &QueryEvent) {
+        let dialect = DdlDialect {
             is_mariadb: self.tables.is_mariadb(),
             name_case: self.tables.name_case(),
-            ..Dialect::default()
+            ..DdlDialect::default()
         };
         for ddl in Ddl::parse_query_event(header, query, dialect) {
             let selection = |name: &str| {
@@ -113,7 +117,7 @@ impl BinlogAssembler {
                 self.former_outboxes.retain(|name, _| !ddl.changes_table(name));
             }
             if let Ddl::Rename { from, to } = &ddl
-                && (selection(from), selection(to)) == (Some(Selection::Outbox), None)
+                && (selection(from), selection(to)) == (Some(SelectedAs::Outbox), None)
                 && self.former_outboxes.len() < MAX_FORMER_OUTBOXES
             {
                 self.former_outboxes.insert(to.clone(), from.clone());
@@ -130,9 +134,9 @@ impl BinlogAssembler {
     pub(super) fn resolve_planned_table(
         &mut self,
         group: &OpenTransaction,
-        head: &RowsHead,
+        head: &RowsHeader,
         body: Option<&Bytes>,
-    ) -> Result<Option<PlannedTable>, MysqlError> {
+    ) -> Result<Option<TableWithPlan>, MysqlError> {
         // Skip the rows of an already processed transaction, unless it is a prepared XA transaction. Also skip the
         // dummy rows event that ends a statement which changed nothing.
         if (group.done && group.xa.is_none()) || head.is_dummy() {
@@ -157,7 +161,7 @@ impl BinlogAssembler {
         let name = Arc::clone(&described.name);
         while self.unknown_table.is_none() {
             match self.tables.cached_or_new_plan(head.table_id) {
-                Ok(plan) => return Ok(Some(PlannedTable { name, selection, plan })),
+                Ok(plan) => return Ok(Some(TableWithPlan { name, selection, plan })),
                 Err(missing) => self.supply_missing_plan_input(missing, group, head.table_id, &name, selection)?,
             }
         }
@@ -168,34 +172,34 @@ impl BinlogAssembler {
     #[cold]
     fn supply_missing_plan_input(
         &mut self,
-        missing: Missing,
+        missing: MissingPlanInput,
         group: &OpenTransaction,
         id: u64,
         name: &Arc<str>,
-        selection: Selection,
+        selection: SelectedAs,
     ) -> Result<(), MysqlError> {
         match missing {
-            Missing::Names(map) => return self.supply_column_names(group, id, name, map),
-            Missing::Description => {
+            MissingPlanInput::Names(map) => return self.supply_column_names(group, id, name, map),
+            MissingPlanInput::Description => {
                 self.unknown_table = Some(UnknownTable::Types {
                     id,
                     name: Arc::clone(name),
                 })
             }
-            Missing::Counter => self.unknown_table = Some(UnknownTable::Counter { name: Arc::clone(name) }),
-            Missing::Guess(guessed) => {
+            MissingPlanInput::Counter => self.unknown_table = Some(UnknownTable::Counter { name: Arc::clone(name) }),
+            MissingPlanInput::Guess(guessed) => {
                 self.check_guessed_columns(selection, name, &guessed.columns)?;
                 self.tables.store_guessed_definition(id, guessed.table);
             }
-            Missing::GuessOfGone(guessed) => {
+            MissingPlanInput::GuessOfGone(guessed) => {
                 self.warn_of_guessed_columns(name, &guessed.columns);
                 self.tables.store_guessed_definition(id, guessed.table);
             }
-            Missing::Retyped(columns) => {
+            MissingPlanInput::Retyped(columns) => {
                 self.check_retyped_columns(selection, name, &columns)?;
                 self.tables.forget_table_definition(name);
             }
-            Missing::Failed(failure) => return Err(self.plan_error(name, failure)),
+            MissingPlanInput::Failed(failure) => return Err(self.plan_error(name, failure)),
         }
         Ok(())
     }
@@ -223,7 +227,7 @@ impl BinlogAssembler {
                 .plan_with_resolved_columns(id, &map, &kept.into())
                 .map_err(|failure| self.plan_error(name, failure));
         }
-        let asked = NamelessMap {
+        let asked = MapWithoutColumnNames {
             table,
             id,
             map,
@@ -245,13 +249,13 @@ impl BinlogAssembler {
     /// Fails if such a column is part of a record's key, whose format must not change silently.
     fn check_guessed_columns(
         &self,
-        selection: Selection,
+        selection: SelectedAs,
         table: &Arc<str>,
         columns: &[GuessedColumn],
     ) -> Result<(), MysqlError> {
         for column in columns {
             // An outbox needs no error: 16 bytes used as its id or key give the same text as a UUID.
-            let is_key = column.key && selection == Selection::Table;
+            let is_key = column.key && selection == SelectedAs::Table;
             if is_key && !self.is_gap_accepted() {
                 return Err(MysqlError::KeyForm {
                     table: table.to_string(),
@@ -292,12 +296,12 @@ impl BinlogAssembler {
     /// Fails if such a column is part of a record's key, like [`Self::check_guessed_columns`].
     fn check_retyped_columns(
         &self,
-        selection: Selection,
+        selection: SelectedAs,
         table: &Arc<str>,
         columns: &[RetypedColumn],
     ) -> Result<(), MysqlError> {
         for column in columns {
-            let is_key = column.key && selection == Selection::Table;
+            let is_key = column.key && selection == SelectedAs::Table;
             if is_key && !self.is_gap_accepted() {
                 return Err(MysqlError::KeyRetyped {
                     table: table.to_string(),

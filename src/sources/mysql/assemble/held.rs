@@ -31,7 +31,7 @@ pub(crate) struct HeldEvents {
 
 /// The error for a rollback that undoes events which were already emitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct TooLate {
+pub(crate) struct LateRollbackError {
     /// Number of undone events that this session emitted.
     pub(crate) emitted: u64,
     /// Number of undone rows that an earlier session processed. That session emitted later events, but may have
@@ -103,7 +103,7 @@ impl HeldEvents {
     ///
     /// # Errors
     /// Fails if some of these events were already emitted. The others are still discarded.
-    pub(crate) fn roll_back_to(&mut self, name: &str) -> Result<(), TooLate> {
+    pub(crate) fn roll_back_to(&mut self, name: &str) -> Result<(), LateRollbackError> {
         let at = self.savepoints.iter().position(|(known, _)| known == name);
         let before = at
             .and_then(|at| self.savepoints.get(at))
@@ -117,11 +117,11 @@ impl HeldEvents {
     ///
     /// # Errors
     /// Fails if some events were already emitted. The others are still discarded.
-    pub(crate) fn roll_back(&mut self) -> Result<(), TooLate> {
+    pub(crate) fn roll_back(&mut self) -> Result<(), LateRollbackError> {
         self.discard_after(0)
     }
 
-    fn discard_after(&mut self, before: u64) -> Result<(), TooLate> {
+    fn discard_after(&mut self, before: u64) -> Result<(), LateRollbackError> {
         let out_of_reach = self.emitted_or_processed_count();
         let kept = usize::try_from(before.saturating_sub(out_of_reach)).unwrap_or(usize::MAX);
         let discarded = self.events.len().saturating_sub(kept);
@@ -132,7 +132,7 @@ impl HeldEvents {
             0 => Ok(()),
             events => {
                 let emitted = events.min(self.emitted);
-                Err(TooLate {
+                Err(LateRollbackError {
                     emitted,
                     processed_earlier: events - emitted,
                 })

@@ -2,22 +2,22 @@
 
 use bytes::Bytes;
 
-use super::columns::PlannedTable;
+use super::columns::TableWithPlan;
 use super::open_transaction::OpenTransaction;
 use super::{BinlogAssembler, max_whole_event_bytes};
 use crate::sources::mysql::binlog::{EventHeader, LargeBody, RowsEvent};
 use crate::sources::mysql::error::MysqlError;
-use crate::sources::mysql::rows::{CutRow, RowCutter};
+use crate::sources::mysql::rows::{RowSplitter, SplitRow};
 
 #[derive(Debug)]
 pub(super) struct LargeRows {
     body: LargeBody,
     /// `None` until the table's plan is known.
-    cutting: Option<(PlannedTable, RowCutter)>,
+    cutting: Option<(TableWithPlan, RowSplitter)>,
     next_index: u32,
 }
 
-enum LargeStep {
+enum LargeEventStep {
     Advanced,
     NeedsBytes,
     /// The event's rows need not be read, for example because their table is not selected.
@@ -59,16 +59,16 @@ impl BinlogAssembler {
         let step = self.process_large_rows_part(&mut group, &mut large);
         self.group = Some(group);
         let goes_on = match step? {
-            LargeStep::Advanced => true,
-            LargeStep::Unwanted => return Ok(true),
-            LargeStep::NeedsBytes if large.body.is_complete() => {
+            LargeEventStep::Advanced => true,
+            LargeEventStep::Unwanted => return Ok(true),
+            LargeEventStep::NeedsBytes if large.body.is_complete() => {
                 large.body.finish().map_err(|source| self.decode_error(source))?;
                 return match large.cutting.is_some_and(|(_, cutter)| cutter.is_between_rows()) {
                     true => Ok(true),
                     false => Err(self.unexpected_event_error("the end of a rows event", "the rest of its last row")),
                 };
             }
-            LargeStep::NeedsBytes => {
+            LargeEventStep::NeedsBytes => {
                 let piece = self
                     .payload
                     .as_mut()
@@ -91,11 +91,11 @@ impl BinlogAssembler {
         &mut self,
         group: &mut OpenTransaction,
         large: &mut LargeRows,
-    ) -> Result<LargeStep, MysqlError> {
+    ) -> Result<LargeEventStep, MysqlError> {
         let head = large.body.head;
         let Some((table, cutter)) = &mut large.cutting else {
             large.cutting = self.resolve_planned_table(group, &head, None)?.map(|table| {
-                let cutter = RowCutter::new(
+                let cutter = RowSplitter::new(
                     table.plan.clone(),
                     head.kind,
                     max_whole_event_bytes(self.options.max_message_bytes),
@@ -103,31 +103,31 @@ impl BinlogAssembler {
                 (table, cutter)
             });
             return Ok(if large.cutting.is_some() || self.unknown_table.is_some() {
-                LargeStep::Advanced
+                LargeEventStep::Advanced
             } else {
-                LargeStep::Unwanted
+                LargeEventStep::Unwanted
             });
         };
         match cutter
             .next_row()
             .map_err(|source| self.unreadable_row_error(group, &table.name, source))?
         {
-            Some(CutRow::Whole(body)) => {
+            Some(SplitRow::Whole(body)) => {
                 self.push_row_changes(group, table, RowsEvent { head, body }, large.next_index)?
             }
-            Some(CutRow::Oversized(bytes, first_cells)) => {
+            Some(SplitRow::Oversized(bytes, first_cells)) => {
                 self.handle_oversized_row(group, table, &head, bytes, first_cells)?
             }
             None => {
                 let Some(piece) = large.body.next_piece().map_err(|source| self.decode_error(source))? else {
-                    return Ok(LargeStep::NeedsBytes);
+                    return Ok(LargeEventStep::NeedsBytes);
                 };
                 self.count_bytes_read(piece.len());
                 cutter.push(&piece);
-                return Ok(LargeStep::Advanced);
+                return Ok(LargeEventStep::Advanced);
             }
         }
         large.next_index = large.next_index.saturating_add(1);
-        Ok(LargeStep::Advanced)
+        Ok(LargeEventStep::Advanced)
     }
 }

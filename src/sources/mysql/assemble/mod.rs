@@ -35,7 +35,7 @@ use crate::model::position::gtid::{GtidSet, MariadbGtids};
 use crate::model::position::{BinlogCoordinates, FileMark, MysqlBase, MysqlPosition, Position};
 use crate::model::skip::SkipCounts;
 use crate::sources::capture::RenamedOutbox;
-use crate::sources::select::Selector;
+use crate::sources::select::ChangeSelector;
 
 use self::large::LargeRows;
 use super::binlog::{
@@ -43,11 +43,11 @@ use super::binlog::{
     PayloadReader, RowsEvent,
 };
 use super::error::MysqlError;
-use super::history::Tracker;
+use super::history::SchemaTracker;
 use super::rows::MapFlavor;
 use held::{HeldEvents, event_memory_bytes};
 use open_transaction::OpenTransaction;
-use tables::Tables;
+use tables::BinlogTables;
 use xa::PreparedTransactions;
 
 pub(super) use self::columns::UnknownTable;
@@ -67,7 +67,7 @@ const MAX_EVENT_BYTES: u64 = (1 << 30) + (1 << 20);
 pub(super) struct BinlogAssembler {
     options: AssemblerOptions,
     decoder: EventDecoder,
-    tables: Tables,
+    tables: BinlogTables,
     /// The position after all finished transactions. It also lists the partly processed transactions.
     position: MysqlPosition,
     /// The current read position, just after the last complete binlog event.
@@ -87,10 +87,10 @@ pub(super) struct BinlogAssembler {
     /// The rows event that waits for the lookup of its table's columns. An oversized event waits in `large` instead.
     waiting: Option<RowsEvent>,
     large: Option<Box<LargeRows>>,
-    history: Tracker,
+    history: SchemaTracker,
     /// Maps the new name to the old name for each outbox table that was renamed and is no longer selected.
     former_outboxes: HashMap<String, String>,
-    news: TableNews,
+    news: TableChangeNotices,
     /// The GTIDs that were read while the position was still a file and an offset.
     seen_gtids: GtidSet,
     gtid_switch: Option<GtidSwitch>,
@@ -103,7 +103,7 @@ pub(super) struct BinlogAssembler {
     bytes_read: u64,
     /// Whether the position moved since the last batch.
     moved: bool,
-    warned: Warned,
+    warned: LoggedWarnings,
 }
 
 /// The assembler's fixed settings.
@@ -123,7 +123,7 @@ pub(super) struct AssemblerOptions {
 
 /// Changes to the selected tables that the assembler found and the stream must report.
 #[derive(Debug, Default)]
-pub(super) struct TableNews {
+pub(super) struct TableChangeNotices {
     /// Whether a DDL statement affected a selected table.
     pub(super) has_ddl: bool,
     /// Outbox tables that were renamed to an unselected name and then got their first row.
@@ -132,14 +132,14 @@ pub(super) struct TableNews {
 
 /// Records which messages were already logged, so that each is logged only once.
 #[derive(Debug, Default)]
-struct Warned {
+struct LoggedWarnings {
     statement_form: bool,
     unknown_events: Vec<u8>,
     xa: bool,
 }
 
 impl BinlogAssembler {
-    pub(super) fn new(selector: Selector, position: MysqlPosition, options: AssemblerOptions) -> Self {
+    pub(super) fn new(selector: ChangeSelector, position: MysqlPosition, options: AssemblerOptions) -> Self {
         let (_, begin) = position.stream_start();
         let place = begin.clone();
         let behind = match (&position.base, &position.reread) {
@@ -148,8 +148,8 @@ impl BinlogAssembler {
         };
         Self {
             decoder: EventDecoder::new(max_whole_event_bytes(options.max_message_bytes)),
-            history: Tracker::new(selector.clone(), position.tables.as_deref()),
-            tables: Tables::new(selector),
+            history: SchemaTracker::new(selector.clone(), position.tables.as_deref()),
+            tables: BinlogTables::new(selector),
             place,
             behind,
             position,
@@ -163,7 +163,7 @@ impl BinlogAssembler {
             unknown_table: None,
             large: None,
             former_outboxes: HashMap::new(),
-            news: TableNews::default(),
+            news: TableChangeNotices::default(),
             seen_gtids: GtidSet::new(),
             gtid_switch: None,
             events: VecDeque::new(),
@@ -172,7 +172,7 @@ impl BinlogAssembler {
             read_bytes: 0,
             bytes_read: 0,
             moved: false,
-            warned: Warned::default(),
+            warned: LoggedWarnings::default(),
         }
     }
 
@@ -268,7 +268,7 @@ impl BinlogAssembler {
         (self.events.len(), bytes)
     }
 
-    pub(super) fn take_ddl_and_rename_notices(&mut self) -> TableNews {
+    pub(super) fn take_ddl_and_rename_notices(&mut self) -> TableChangeNotices {
         mem::take(&mut self.news)
     }
 

@@ -43,7 +43,7 @@ pub(crate) struct OpenTransaction {
 
 /// The facts about a transaction that are known at its start, from its GTID event.
 #[derive(Debug)]
-pub(crate) struct Beginning {
+pub(crate) struct TransactionHeader {
     pub(crate) id: TransactionId,
     pub(crate) server_id: u32,
     pub(crate) commit_time_us: i64,
@@ -56,8 +56,8 @@ pub(crate) struct Beginning {
 
 impl OpenTransaction {
     /// Starts a transaction. `position` tells which of its rows an earlier session already processed.
-    pub(crate) fn new(beginning: Beginning, position: &MysqlPosition) -> Self {
-        let Beginning {
+    pub(crate) fn new(beginning: TransactionHeader, position: &MysqlPosition) -> Self {
+        let TransactionHeader {
             id,
             server_id,
             commit_time_us,

@@ -4,8 +4,8 @@ use std::mem;
 use std::sync::Arc;
 
 use super::BinlogAssembler;
-use super::held::{TooLate, event_memory_bytes};
-use super::open_transaction::{Beginning, OpenTransaction};
+use super::held::{LateRollbackError, event_memory_bytes};
+use super::open_transaction::{OpenTransaction, TransactionHeader};
 use super::xa::PreparedTransaction;
 use crate::model::position::{
     BinlogCoordinates, EventPosition, LastTransaction, MysqlBase, MysqlTransaction, RereadFrom, TransactionId,
@@ -39,7 +39,7 @@ impl BinlogAssembler {
             (MysqlBase::Mariadb(_), _) => return Err(self.unexpected_event_error("a MySQL GTID", "a MariaDB GTID")),
         };
         let commit_time_us = event.committed_us(header);
-        self.begin_transaction(Beginning {
+        self.begin_transaction(TransactionHeader {
             id,
             server_id: header.server_id,
             commit_time_us,
@@ -63,7 +63,7 @@ impl BinlogAssembler {
             MysqlBase::File(_) => self.is_before_resume_position(&start),
             MysqlBase::Gtids(_) => return Err(self.unexpected_event_error("a MariaDB GTID", "a MySQL GTID")),
         };
-        self.begin_transaction(Beginning {
+        self.begin_transaction(TransactionHeader {
             id: TransactionId::Mariadb(gtid),
             server_id: header.server_id,
             commit_time_us: header.time_us(),
@@ -75,7 +75,7 @@ impl BinlogAssembler {
         })
     }
 
-    fn begin_transaction(&mut self, beginning: Beginning) -> Result<(), MysqlError> {
+    fn begin_transaction(&mut self, beginning: TransactionHeader) -> Result<(), MysqlError> {
         if let Some(open) = &self.group {
             let found = format!("the start of transaction {}", beginning.id);
             tracing::debug!(open = %open.id, "a new transaction starts in the binlog before the open transaction has ended");
@@ -141,13 +141,13 @@ impl BinlogAssembler {
     pub(super) fn check_late_rollback(
         &self,
         group: &OpenTransaction,
-        undone: Result<(), TooLate>,
+        undone: Result<(), LateRollbackError>,
     ) -> Result<(), MysqlError> {
         match undone {
             // An earlier session got past this rollback to a later row, which was emitted at the commit. So the undone
             // rows were never published.
-            Err(TooLate { emitted: 0, .. }) if group.has_already_processed_rows_to_skip() => Ok(()),
-            Err(TooLate {
+            Err(LateRollbackError { emitted: 0, .. }) if group.has_already_processed_rows_to_skip() => Ok(()),
+            Err(LateRollbackError {
                 emitted,
                 processed_earlier,
             }) if !self.is_gap_accepted() => Err(MysqlError::RolledBack {

@@ -3,7 +3,7 @@
 use std::io;
 
 use super::kind::EventKind;
-use super::rows::RowsHead;
+use super::rows::RowsHeader;
 use crate::model::position::gtid::ParseGtidError;
 use crate::sources::mysql::binlog::xid::XidError;
 
@@ -100,7 +100,7 @@ pub enum BinlogError {
         size: u64,
         limit: usize,
         /// The table and the kind of change, if the oversized event is a rows event.
-        rows: Option<RowsHead>,
+        rows: Option<RowsHeader>,
     },
     #[error("cannot continue to read binlog event {kind} after an earlier error in the same event")]
     AfterError { kind: EventKind },

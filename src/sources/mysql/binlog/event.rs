@@ -6,18 +6,18 @@ use super::error::BinlogError;
 use super::format::FormatDescription;
 use super::gtid::GtidEvent;
 use super::mariadb::MariadbGtidEvent;
-use super::payload::Payload;
-use super::position_events::{Heartbeat, Rotate};
+use super::payload::TransactionPayload;
+use super::position_events::{Heartbeat, RotateEvent};
 use super::reader::EventReader;
 use super::rows::{RowsEvent, TableMapEvent};
-use super::statement::Query;
+use super::statement::QueryEvent;
 use crate::model::position::gtid::MariadbGtid;
 use crate::sources::mysql::binlog::xid::XaPrepareEvent;
 
 /// A decoded binlog event, without its header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum BinlogEvent {
-    Rotate(Rotate),
+    Rotate(RotateEvent),
     FormatDescription(FormatDescription),
     /// The GTIDs of all transactions before this binlog file, in the encoding that
     /// [`GtidSet::decode`](crate::model::position::gtid::GtidSet) reads.
@@ -26,7 +26,7 @@ pub(crate) enum BinlogEvent {
     MariadbGtid(MariadbGtidEvent),
     /// MariaDB's GTID state before this binlog file. The last GTID of each domain is that domain's position.
     MariadbGtidList(Vec<MariadbGtid>),
-    Query(Query),
+    Query(QueryEvent),
     /// The commit of a transaction, with the storage engine's transaction number.
     Xid(u64),
     /// The prepare step of an XA transaction, which follows its last rows event.
@@ -34,7 +34,7 @@ pub(crate) enum BinlogEvent {
     Heartbeat(Heartbeat),
     TableMap(TableMapEvent),
     Rows(RowsEvent),
-    TransactionPayload(Payload),
+    TransactionPayload(TransactionPayload),
     /// The server reports that events are missing from the binlog.
     Incident(Incident),
     /// The binlog file is encrypted on the server's disk. The replication stream still carries decrypted events.

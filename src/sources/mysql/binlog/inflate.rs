@@ -22,13 +22,13 @@ const CHUNK_LEN: usize = 64 << 10;
 
 /// The compressed part of a MariaDB binlog event, which extends to the end of the event.
 #[derive(Debug)]
-pub(super) struct Compressed<'e> {
+pub(super) struct CompressedBody<'e> {
     kind: EventKind,
     expanded_len: u32,
     stream: &'e [u8],
 }
 
-impl<'e> Compressed<'e> {
+impl<'e> CompressedBody<'e> {
     pub(super) fn parse(reader: &mut EventReader<'e>) -> Result<Self, BinlogError> {
         let first = reader.u8("compression")?;
         if first & (COMPRESSED | ALGORITHM) != COMPRESSED {

@@ -11,13 +11,13 @@ use super::error::BinlogError;
 use super::format::Checksum;
 use super::header::EventHeader;
 use super::reader::EventReader;
-use super::rows::{RowsHead, is_compressed};
+use super::rows::{RowsHeader, is_compressed};
 
 const PIECE_LEN: usize = 64 << 10;
 
 #[derive(Debug)]
 pub(crate) struct LargeBody {
-    pub(crate) head: RowsHead,
+    pub(crate) head: RowsHeader,
     header: EventHeader,
     /// The offset in the binlog event up to which bytes have been pushed.
     given: usize,
@@ -43,7 +43,7 @@ impl LargeBody {
     /// of the body.
     pub(super) fn new(
         header: EventHeader,
-        head: RowsHead,
+        head: RowsHeader,
         lead: Range<usize>,
         has_checksum: bool,
         reader: &mut EventReader<'_>,

@@ -45,8 +45,8 @@ pub(crate) use mariadb::MariadbGtidEvent;
 pub(crate) use payload::{PayloadEvent, PayloadReader};
 pub(crate) use position_events::{Heartbeat, HeartbeatPosition};
 pub(crate) use rows::RowsEvent;
-pub(crate) use statement::Query;
+pub(crate) use statement::QueryEvent;
 
 pub use error::BinlogError;
 pub use kind::EventKind;
-pub use rows::{RowsHead, RowsKind};
+pub use rows::{RowsHeader, RowsKind};

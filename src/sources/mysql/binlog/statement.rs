@@ -7,7 +7,7 @@ use bytes::{Buf, Bytes};
 
 use super::error::BinlogError;
 use super::format::FormatDescription;
-use super::inflate::Compressed;
+use super::inflate::CompressedBody;
 use super::kind::EventKind;
 use super::reader::EventReader;
 
@@ -17,7 +17,7 @@ const POST_HEADER_LEN: u8 = 4 + 4 + 1 + 2 + 2;
 
 /// A QUERY event: an SQL statement that the binlog holds as text.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Query {
+pub(crate) struct QueryEvent {
     /// The id of the client connection that ran the statement.
     pub thread_id: u32,
     /// The error code if the statement failed after it had changed data; otherwise 0.
@@ -101,7 +101,7 @@ impl ClientSession {
     }
 }
 
-impl Query {
+impl QueryEvent {
     pub(crate) fn session(&self) -> ClientSession {
         let (mut session, mut rest) = (ClientSession::default(), &self.variables[..]);
         while session.read_status_variable(&mut rest).is_some() {}
@@ -135,7 +135,7 @@ impl Query {
             return Err(reader.invalid_field_error("schema name terminator", end, "a zero byte"));
         }
         let text = if kind == EventKind::QUERY_COMPRESSED {
-            let compressed = Compressed::parse(reader)?;
+            let compressed = CompressedBody::parse(reader)?;
             let size = compressed.len();
             if size > max_event_bytes as u64 {
                 return Err(BinlogError::Expands {
@@ -180,7 +180,7 @@ mod tests {
     #[test]
     fn plain_load_and_compressed_query_events_decode_to_the_same_query() {
         let text = b"load data ...";
-        let expected = Query {
+        let expected = QueryEvent {
             thread_id: 7,
             error_code: 1_062,
             variables: Bytes::from_static(b"abc"),

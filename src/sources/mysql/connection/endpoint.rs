@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rustls::ClientConfig;
 
-use super::server::Variables;
+use super::server::ServerVariables;
 use crate::clients::mysql::MysqlClientError;
 use crate::clients::mysql::client::MysqlClient;
 use crate::clients::tls;
@@ -92,7 +92,7 @@ impl MysqlEndpoint {
 
     async fn connect_if_usable(&self, galera_node: Option<&str>) -> Result<MysqlClient, MysqlError> {
         let mut client = self.connect().await?;
-        let variables = Variables::query(&mut client).await?;
+        let variables = ServerVariables::query(&mut client).await?;
         check_galera_node(&variables, galera_node)?;
         match self.dsn.hosts.len() == 1 || galera_node.is_some() || variables.accepts_writes() {
             true => Ok(client),
@@ -107,7 +107,7 @@ impl MysqlEndpoint {
             .query("set the connection's character set", "SET NAMES utf8mb4")
             .await?;
         if let Some(node) = &self.galera_node {
-            check_galera_node(&Variables::query(&mut client).await?, Some(node))?;
+            check_galera_node(&ServerVariables::query(&mut client).await?, Some(node))?;
         }
         Ok(client)
     }
@@ -117,7 +117,7 @@ impl MysqlEndpoint {
     }
 }
 
-fn check_galera_node(variables: &Variables, wanted: Option<&str>) -> Result<(), MysqlError> {
+fn check_galera_node(variables: &ServerVariables, wanted: Option<&str>) -> Result<(), MysqlError> {
     match (variables.galera_node(), wanted) {
         (Some(node), None) => Err(MysqlError::Galera { node: node.to_owned() }),
         (found, Some(expected)) if found != wanted => Err(MysqlError::OtherNode {
@@ -133,7 +133,7 @@ mod tests {
     use std::io;
 
     use super::*;
-    use crate::sources::Recovery;
+    use crate::sources::RecoveryAction;
 
     fn tried(host: &str, error: MysqlError) -> TriedServer {
         let name = host.to_owned();
@@ -160,15 +160,15 @@ mod tests {
         let all = |tried: Vec<TriedServer>| MysqlError::NoServer { tried }.recovery();
         assert_eq!(
             all(vec![tried("db1", refused()), tried("db2", wrong_password())]),
-            Recovery::Retry
+            RecoveryAction::Retry
         );
         assert_eq!(
             all(vec![tried("db1", wrong_password()), tried("db2", MysqlError::ReadOnly)]),
-            Recovery::Retry
+            RecoveryAction::Retry
         );
         assert_eq!(
             all(vec![tried("db1", wrong_password()), tried("db2", wrong_password())]),
-            Recovery::Halt
+            RecoveryAction::Halt
         );
     }
 
@@ -186,7 +186,7 @@ mod tests {
     /// These servers cannot be started in the tests; the values are those that their documentation describes.
     #[test]
     fn a_percona_cluster_node_is_refused_and_an_aurora_reader_counts_as_read_only() {
-        let server = Variables::from_pairs;
+        let server = ServerVariables::from_pairs;
         let percona = server(&[
             ("wsrep_provider", "/usr/lib/galera4/libgalera_smm.so"),
             ("wsrep_node_name", "pxc1"),

@@ -1,53 +1,55 @@
 //! Detects a managed MySQL or MariaDB service, and adapts the advice in error messages to that service.
 
-use super::server::Variables;
-use crate::sources::Hosting;
+use super::server::ServerVariables;
+use crate::sources::DatabaseHosting;
 
 pub(crate) const SET_RDS_RETENTION: &str = "CALL mysql.rds_set_configuration('binlog retention hours', 168)";
 
-pub(crate) fn detect_hosting(variables: &Variables) -> Hosting {
+pub(crate) fn detect_hosting(variables: &ServerVariables) -> DatabaseHosting {
     let has = |name| variables.get(name).is_some();
     let contains = |name, mark| variables.get(name).is_some_and(|value| value.contains(mark));
     if has("aurora_version") {
-        Hosting::Aurora
+        DatabaseHosting::Aurora
     } else if contains("basedir", "/rdsdbbin/") {
-        Hosting::Rds
+        DatabaseHosting::Rds
     } else if contains("version", "-google") || has("cloudsql_iam_authentication") {
-        Hosting::CloudSql
+        DatabaseHosting::CloudSql
     } else if contains("version", "-azure") || has("aad_auth_only") {
-        Hosting::Azure
+        DatabaseHosting::Azure
     } else {
-        Hosting::SelfManaged
+        DatabaseHosting::SelfManaged
     }
 }
 
 /// Returns the advice for changing a setting on the running server. `value` must be in SQL syntax.
-pub(crate) fn global_variable_remedy(hosting: Hosting, name: &str, value: &str) -> String {
+pub(crate) fn global_variable_remedy(hosting: DatabaseHosting, name: &str, value: &str) -> String {
     let setting = format!("{name} = {value}");
     hosting.remedy(&format!("set {setting}"), &format!("SET GLOBAL {setting}"))
 }
 
 /// Returns the advice for a `change` of settings that needs a server restart.
-pub(crate) fn change_and_restart_remedy(hosting: Hosting, change: &str) -> String {
+pub(crate) fn change_and_restart_remedy(hosting: DatabaseHosting, change: &str) -> String {
     hosting.remedy(change, &format!("{change} in the server's option file")) + ", then restart the server"
 }
 
-pub(crate) fn enable_binlog_remedy(hosting: Hosting) -> String {
+pub(crate) fn enable_binlog_remedy(hosting: DatabaseHosting) -> String {
     match hosting {
-        Hosting::Rds => "on Amazon RDS, switch automated backups on (a backup retention period above 0)".to_owned(),
-        Hosting::CloudSql => "on Cloud SQL, switch point-in-time recovery on (--enable-bin-log)".to_owned(),
-        Hosting::Aurora => change_and_restart_remedy(hosting, "set binlog_format = ROW"),
+        DatabaseHosting::Rds => {
+            "on Amazon RDS, switch automated backups on (a backup retention period above 0)".to_owned()
+        }
+        DatabaseHosting::CloudSql => "on Cloud SQL, switch point-in-time recovery on (--enable-bin-log)".to_owned(),
+        DatabaseHosting::Aurora => change_and_restart_remedy(hosting, "set binlog_format = ROW"),
         _ => change_and_restart_remedy(hosting, "set log_bin = ON"),
     }
 }
 
-pub(crate) fn longer_retention_remedy(hosting: Hosting) -> String {
+pub(crate) fn longer_retention_remedy(hosting: DatabaseHosting) -> String {
     const RAISE: &str = "raise binlog_expire_logs_seconds";
     match hosting {
-        Hosting::Rds | Hosting::Aurora => {
+        DatabaseHosting::Rds | DatabaseHosting::Aurora => {
             format!("on Amazon RDS and Aurora, keep the binlog longer with {SET_RDS_RETENTION}")
         }
-        Hosting::CloudSql => {
+        DatabaseHosting::CloudSql => {
             "on Cloud SQL, keep transaction logs for more days (--retained-transaction-log-days)".to_owned()
         }
         _ => hosting.remedy(RAISE, RAISE),
@@ -94,7 +96,7 @@ mod tests {
                 "binlog_expire_logs_seconds",
             ),
         ] {
-            let hosting = detect_hosting(&Variables::from_pairs(&[mark]));
+            let hosting = detect_hosting(&ServerVariables::from_pairs(&[mark]));
             let found = "MIXED".to_owned();
             for (remedy, expected) in [
                 (MysqlError::BinlogOff { hosting }.to_string(), binlog_on),
@@ -103,7 +105,7 @@ mod tests {
             ] {
                 let is_refused = remedy.contains("SET GLOBAL") || remedy.contains("option file");
                 assert!(remedy.contains(expected), "{remedy}");
-                assert!(!is_refused || hosting == Hosting::SelfManaged, "{remedy}");
+                assert!(!is_refused || hosting == DatabaseHosting::SelfManaged, "{remedy}");
             }
         }
     }

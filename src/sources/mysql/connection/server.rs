@@ -12,7 +12,7 @@ use crate::config::NamePattern;
 use crate::model::position::gtid::{GtidSet, MariadbGtid, MariadbGtids};
 use crate::model::position::{BinlogCoordinates, ServerIdentity};
 use crate::model::row::NameCase;
-use crate::sources::Hosting;
+use crate::sources::DatabaseHosting;
 use crate::sources::mysql::error::MysqlError;
 
 /// Whether the server is MySQL or MariaDB. They differ in GTIDs and in some binlog events.
@@ -33,10 +33,10 @@ impl Flavor {
 
 /// The identity, settings and binlog state of a supported server.
 #[derive(Debug, Clone)]
-pub(crate) struct MysqlFacts {
+pub(crate) struct MysqlServerInfo {
     pub(crate) flavor: Flavor,
     pub(crate) identity: ServerIdentity,
-    pub(crate) variables: Variables,
+    pub(crate) variables: ServerVariables,
     pub(crate) gtids: LogGtids,
     /// The binlog's files with their sizes in bytes, oldest first; never empty.
     pub(crate) files: Vec<BinlogCoordinates>,
@@ -65,14 +65,14 @@ pub(crate) enum LogGtids {
     Off,
 }
 
-impl MysqlFacts {
+impl MysqlServerInfo {
     /// Queries all facts that are needed to decide where to start reading.
     ///
     /// # Errors
     /// Fails if a query fails, or if the server is too old or writes no binlog.
     pub(crate) async fn query(client: &mut MysqlClient) -> Result<Self, MysqlError> {
         let flavor = flavor_from_version(client.version())?;
-        let variables = Variables::query(client).await?;
+        let variables = ServerVariables::query(client).await?;
         // An Aurora reader instance has no binlog. The cluster's address briefly points to a reader after a fail-over.
         if variables.is_on("innodb_read_only") {
             return Err(MysqlError::ReadOnly);
@@ -169,7 +169,7 @@ pub(crate) async fn query_binlog_files(client: &mut MysqlClient) -> Result<Vec<B
 
 /// Whether the server has prepared or committed an XA transaction since it was started.
 pub(crate) async fn has_run_xa_transactions(client: &mut MysqlClient) -> Result<bool, MysqlError> {
-    let counters = Variables::from_show_statement(client, "SHOW GLOBAL STATUS LIKE 'Com_xa_%'").await?;
+    let counters = ServerVariables::from_show_statement(client, "SHOW GLOBAL STATUS LIKE 'Com_xa_%'").await?;
     Ok(["com_xa_prepare", "com_xa_commit"]
         .iter()
         .any(|name| counters.get(name) != Some("0")))
@@ -217,9 +217,9 @@ pub(crate) async fn check_event_starts_at(
 
 /// The server's settings as text. A setting that the server does not know is absent.
 #[derive(Debug, Clone)]
-pub(crate) struct Variables(HashMap<String, String>);
+pub(crate) struct ServerVariables(HashMap<String, String>);
 
-impl From<HashMap<String, String>> for Variables {
+impl From<HashMap<String, String>> for ServerVariables {
     fn from(variables: HashMap<String, String>) -> Self {
         Self(variables)
     }
@@ -236,7 +236,7 @@ const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('log_bin'
      'binlog_row_event_fragment_threshold') OR Variable_name LIKE 'replicate%' \
      OR Variable_name LIKE 'rpl_semi_sync%'";
 
-impl Variables {
+impl ServerVariables {
     pub(crate) async fn query(client: &mut MysqlClient) -> Result<Self, MysqlError> {
         Self::from_show_statement(client, VARIABLES).await
     }
@@ -287,7 +287,7 @@ impl Variables {
         }
     }
 
-    pub(crate) fn hosting(&self) -> Hosting {
+    pub(crate) fn hosting(&self) -> DatabaseHosting {
         managed::detect_hosting(self)
     }
 
@@ -437,7 +437,8 @@ mod tests {
     #[test]
     fn a_binlog_stored_in_innodb_is_refused_with_an_error_that_names_the_setting() {
         let with = |engine| {
-            Variables::from_pairs(&[("log_bin", "ON"), ("binlog_storage_engine", engine)]).check_file_binlog_enabled()
+            ServerVariables::from_pairs(&[("log_bin", "ON"), ("binlog_storage_engine", engine)])
+                .check_file_binlog_enabled()
         };
         let error = with("innodb").unwrap_err().to_string();
         assert!(

@@ -2,10 +2,10 @@
 
 use super::{MysqlDiscovery, quote_name};
 use crate::clients::mysql::MysqlClientError;
-use crate::sources::Hosting;
+use crate::sources::DatabaseHosting;
 use crate::sources::discovery::{NEW_OUTBOX, NewOutbox, OutboxPlan, ServerSetup};
 use crate::sources::mysql::connection::managed::global_variable_remedy;
-use crate::sources::mysql::connection::server::Variables;
+use crate::sources::mysql::connection::server::ServerVariables;
 use crate::sources::mysql::error::MysqlError;
 use crate::sources::mysql::history::schema::quoted_table;
 use crate::sources::mysql::start::session::{is_full_row_image, register_as_replica};
@@ -74,7 +74,7 @@ impl MysqlDiscovery {
     }
 
     async fn plan_binlog_access(&mut self) -> Result<ServerSetup, MysqlError> {
-        let mut setup = plan_binlog_settings(&Variables::query(&mut self.client).await?);
+        let mut setup = plan_binlog_settings(&ServerVariables::query(&mut self.client).await?);
         // The id is random, so that no replica loses its entry in the server's list. Our entry ends with the connection.
         let mut replica = self.endpoint.connect().await?;
         let registered = register_as_replica(&mut replica, rand::random_range(1 << 31..u32::MAX)).await;
@@ -117,7 +117,7 @@ fn is_denial(error: &MysqlClientError) -> bool {
     matches!(error, MysqlClientError::Server { source, .. } if DENIED.contains(&source.code))
 }
 
-fn plan_binlog_settings(variables: &Variables) -> ServerSetup {
+fn plan_binlog_settings(variables: &ServerVariables) -> ServerSetup {
     let mut setup = ServerSetup::default();
     setup.other_steps.extend(
         variables
@@ -130,7 +130,7 @@ fn plan_binlog_settings(variables: &Variables) -> ServerSetup {
             return;
         }
         let change = global_variable_remedy(variables.hosting(), name, value);
-        if variables.hosting() == Hosting::SelfManaged {
+        if variables.hosting() == DatabaseHosting::SelfManaged {
             setup.statements.push(change);
             setup.other_steps.push(format!(
                 "also put {name} = {value} into the server's option file, and let the application reconnect"
@@ -151,7 +151,7 @@ mod tests {
     #[test]
     fn a_wrong_binlog_format_gives_sql_except_on_a_managed_service() {
         let plan = |basedir| {
-            plan_binlog_settings(&Variables::from_pairs(&[
+            plan_binlog_settings(&ServerVariables::from_pairs(&[
                 ("log_bin", "ON"),
                 ("binlog_format", "MIXED"),
                 ("basedir", basedir),

@@ -5,25 +5,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Resolved;
+use super::ResolvedColumns;
 use crate::model::position::{BinlogCoordinates, DescribedColumn, KeptTable};
 use crate::sources::mysql::rows::TableMap;
-use crate::sources::mysql::sql::ddl::{Clause, Ddl, split_schema_and_table};
+use crate::sources::mysql::sql::ddl::{AlterClause, Ddl, split_schema_and_table};
 
 /// The facts that are certain about a table's former columns.
 #[derive(Debug, Clone)]
-pub(super) struct Sketch {
+pub(super) struct InferredColumns {
     /// The columns whose order relative to each other is known.
-    ordered: Vec<Former>,
+    ordered: Vec<FormerColumn>,
     /// The columns whose place in the table is unknown.
-    loose: Vec<Former>,
+    loose: Vec<FormerColumn>,
     pub(super) charset: Option<String>,
     /// The binlog position after the earliest statement that made the column order uncertain.
     doubt: Option<BinlogCoordinates>,
 }
 
 #[derive(Debug, Clone)]
-struct Former {
+struct FormerColumn {
     column: DescribedColumn,
     /// Whether the column was redefined later, so that `column` has the newer type.
     is_redefined: bool,
@@ -31,7 +31,7 @@ struct Former {
     is_optional: bool,
 }
 
-impl From<DescribedColumn> for Former {
+impl From<DescribedColumn> for FormerColumn {
     fn from(column: DescribedColumn) -> Self {
         Self {
             column,
@@ -41,10 +41,10 @@ impl From<DescribedColumn> for Former {
     }
 }
 
-impl From<KeptTable> for Sketch {
+impl From<KeptTable> for InferredColumns {
     fn from(table: KeptTable) -> Self {
         Self {
-            ordered: table.columns.into_iter().map(Former::from).collect(),
+            ordered: table.columns.into_iter().map(FormerColumn::from).collect(),
             loose: Vec::new(),
             charset: table.charset,
             doubt: None,
@@ -70,7 +70,10 @@ pub(super) fn source_and_target_tables(ddl: &Ddl) -> Option<(String, &String)> {
 }
 
 /// Undoes DDL statements, newest first. `statements` lists them oldest first, each with its end position in the binlog.
-pub(super) fn undo_statements(sketches: &mut BTreeMap<String, Sketch>, statements: &[(BinlogCoordinates, Ddl)]) {
+pub(super) fn undo_statements(
+    sketches: &mut BTreeMap<String, InferredColumns>,
+    statements: &[(BinlogCoordinates, Ddl)],
+) {
     let mut copied = BTreeSet::new();
     for (place, ddl) in statements.iter().rev() {
         if let Ddl::CopyTrigger { table } = ddl {
@@ -103,11 +106,11 @@ pub(super) fn undo_statements(sketches: &mut BTreeMap<String, Sketch>, statement
 }
 
 /// A state of the search for the column order: how many `ordered` and how many `loose` columns are already placed.
-type Used = (usize, usize);
+type PlacedColumnCounts = (usize, usize);
 
-impl Sketch {
+impl InferredColumns {
     /// Returns the columns before an ALTER TABLE, or `None` if the statement cannot have produced the current columns.
-    fn undo_alter(self, clauses: &[Clause], place: &BinlogCoordinates) -> Option<Self> {
+    fn undo_alter(self, clauses: &[AlterClause], place: &BinlogCoordinates) -> Option<Self> {
         let has = |name: &str| self.all_columns().any(|former| former.column.is_named(name));
         if clauses
             .iter()
@@ -127,13 +130,13 @@ impl Sketch {
                 .iter()
                 .find(|clause| resulting_column(clause).is_some_and(|(name, _)| former.column.is_named(name)))
             {
-                Some(Clause::Add { if_missing: false, .. }) => continue,
-                Some(Clause::Add { .. }) => {
+                Some(AlterClause::Add { if_missing: false, .. }) => continue,
+                Some(AlterClause::Add { .. }) => {
                     former.is_optional = true;
                     before.doubt = Some(place.clone());
                 }
-                Some(Clause::Rename { name, .. }) => former.column.name.clone_from(name),
-                Some(Clause::Redefine { name, definition, .. }) => {
+                Some(AlterClause::Rename { name, .. }) => former.column.name.clone_from(name),
+                Some(AlterClause::Redefine { name, definition, .. }) => {
                     former.column.name.clone_from(name);
                     former.is_redefined = true;
                     if !definition.column.lacks_charset() {
@@ -155,17 +158,17 @@ impl Sketch {
         }
         for clause in clauses {
             match clause {
-                Clause::Drop { name, if_exists } => {
+                AlterClause::Drop { name, if_exists } => {
                     // This DROP removed the column, so a later DROP IF EXISTS of the same name had no effect.
                     before.loose.retain(|former| !former.column.is_named(name));
-                    before.loose.push(Former {
+                    before.loose.push(FormerColumn {
                         is_optional: *if_exists,
                         ..DescribedColumn::untyped(name.clone()).into()
                     });
                     before.doubt = Some(place.clone());
                 }
-                Clause::DefaultCharset(_) => before.charset = None,
-                Clause::ConvertTo(_) => {
+                AlterClause::DefaultCharset(_) => before.charset = None,
+                AlterClause::ConvertTo(_) => {
                     before.charset = None;
                     before
                         .ordered
@@ -179,7 +182,7 @@ impl Sketch {
         Some(before)
     }
 
-    fn all_columns(&self) -> impl Iterator<Item = &Former> {
+    fn all_columns(&self) -> impl Iterator<Item = &FormerColumn> {
         self.ordered.iter().chain(&self.loose)
     }
 
@@ -201,7 +204,7 @@ impl Sketch {
 
     /// Whether the table may have had columns with these names, in this order.
     pub(super) fn is_consistent_with(&self, columns: &[DescribedColumn]) -> bool {
-        let index = |former: &Former| columns.iter().position(|column| column.is_named(&former.column.name));
+        let index = |former: &FormerColumn| columns.iter().position(|column| column.is_named(&former.column.name));
         self.all_columns()
             .all(|former| former.is_optional || index(former).is_some())
             && self.all_columns().filter_map(index).count() == columns.len()
@@ -209,12 +212,12 @@ impl Sketch {
     }
 
     /// Names the columns of a table map. Returns `None` if no order of the columns fits the map's types.
-    pub(super) fn resolve_map_columns(&self, map: &TableMap) -> Option<Resolved> {
+    pub(super) fn resolve_map_columns(&self, map: &TableMap) -> Option<ResolvedColumns> {
         let mut visible_counts = (1..=map.column_count())
             .rev()
             .filter(|count| map.may_be_hidden_columns_from(*count));
         let candidates = visible_counts.find_map(|count| self.column_candidates(map, count))?;
-        let all: Vec<&Former> = self.all_columns().collect();
+        let all: Vec<&FormerColumn> = self.all_columns().collect();
         let mut doubtful = BTreeSet::new();
         let mut columns = Vec::new();
         for (index, candidates) in candidates.iter().enumerate() {
@@ -232,7 +235,7 @@ impl Sketch {
             Some(place) => {
                 let cause =
                     format!("the ALTER TABLE that ends at {place} does not show the previous order of the columns");
-                Resolved::with_unknown_columns(columns, Some(doubtful.into_iter().collect()), &cause)
+                ResolvedColumns::with_unknown_columns(columns, Some(doubtful.into_iter().collect()), &cause)
             }
             None => KeptTable {
                 columns: columns.into_iter().collect::<Option<_>>()?,
@@ -280,7 +283,12 @@ impl Sketch {
     }
 
     /// Returns the former columns that can be at `index` in the table map, each with the next search state.
-    fn next_search_steps(&self, map: &TableMap, index: usize, (ordered, loose): Used) -> Vec<(usize, Used)> {
+    fn next_search_steps(
+        &self,
+        map: &TableMap,
+        index: usize,
+        (ordered, loose): PlacedColumnCounts,
+    ) -> Vec<(usize, PlacedColumnCounts)> {
         let mut steps = Vec::new();
         if loose < self.loose.len() {
             steps.extend((0..self.loose.len()).map(|which| (self.ordered.len() + which, (ordered, loose + 1))));
@@ -298,13 +306,13 @@ impl Sketch {
 }
 
 /// Returns the name of the column that a clause produces, and whether that column certainly exists afterwards.
-fn resulting_column(clause: &Clause) -> Option<(&str, bool)> {
+fn resulting_column(clause: &AlterClause) -> Option<(&str, bool)> {
     match clause {
-        Clause::Add { definition, .. } => Some((&definition.column.name, true)),
-        Clause::Redefine {
+        AlterClause::Add { definition, .. } => Some((&definition.column.name, true)),
+        AlterClause::Redefine {
             definition, if_exists, ..
         } => Some((&definition.column.name, !if_exists)),
-        Clause::Rename { to, if_exists, .. } => Some((to, !if_exists)),
+        AlterClause::Rename { to, if_exists, .. } => Some((to, !if_exists)),
         _ => None,
     }
 }

@@ -6,16 +6,16 @@
 
 use std::cmp::Ordering;
 
-use super::backward::Sketch;
-use super::{NamelessMap, Resolved};
+use super::backward::InferredColumns;
+use super::{MapWithoutColumnNames, ResolvedColumns};
 use crate::model::position::KeptTable;
 
 /// Facts about how a table changed after a row was written.
 #[derive(Debug, Default)]
-pub(super) struct Afterwards {
+pub(super) struct LaterTableChanges {
     /// The columns traced back from the current table. `None` if the table and its copies were dropped or are hidden
     /// from the user.
-    pub(super) sketch: Option<Sketch>,
+    pub(super) sketch: Option<InferredColumns>,
     /// The row's commit time compared with the table's last change, in whole seconds. `None` if logged DDL follows the
     /// row.
     pub(super) row_time: Option<Ordering>,
@@ -25,7 +25,11 @@ pub(super) struct Afterwards {
     pub(super) schema_charset: Option<String>,
 }
 
-pub(super) fn choose_columns(asked: &NamelessMap, kept: Option<KeptTable>, afterwards: &Afterwards) -> Resolved {
+pub(super) fn choose_columns(
+    asked: &MapWithoutColumnNames,
+    kept: Option<KeptTable>,
+    afterwards: &LaterTableChanges,
+) -> ResolvedColumns {
     let agree = kept
         .as_ref()
         .zip(afterwards.sketch.as_ref())
@@ -46,14 +50,19 @@ pub(super) fn choose_columns(asked: &NamelessMap, kept: Option<KeptTable>, after
         (None, Some(traced)) => traced,
         (None, None) => {
             let cause = "the table was later dropped, or was altered by a statement that is missing from the binlog";
-            Resolved::with_unknown_columns(vec![None; asked.map.column_count()], None, cause)
+            ResolvedColumns::with_unknown_columns(vec![None; asked.map.column_count()], None, cause)
         }
     }
 }
 
 /// Chooses the columns when an ALTER TABLE is missing from the binlog, and both the old and the new columns fit the
 /// row's types.
-fn resolve_unlogged_alter(asked: &NamelessMap, kept: KeptTable, traced: Resolved, afterwards: &Afterwards) -> Resolved {
+fn resolve_unlogged_alter(
+    asked: &MapWithoutColumnNames,
+    kept: KeptTable,
+    traced: ResolvedColumns,
+    afterwards: &LaterTableChanges,
+) -> ResolvedColumns {
     // Prefer the longer column list. The shorter list fits only if the remaining columns are assumed to be hidden.
     match kept.columns.len().cmp(&traced.table.columns.len()) {
         Ordering::Greater => return kept.into(),
@@ -78,7 +87,7 @@ fn resolve_unlogged_alter(asked: &NamelessMap, kept: KeptTable, traced: Resolved
             }
             doubtful.sort();
             doubtful.dedup();
-            Resolved::with_unknown_columns(
+            ResolvedColumns::with_unknown_columns(
                 columns,
                 Some(doubtful),
                 "an ALTER TABLE that is missing from the binlog may have run before or after the row was written",
@@ -89,7 +98,11 @@ fn resolve_unlogged_alter(asked: &NamelessMap, kept: KeptTable, traced: Resolved
 
 /// Adds the facts that DDL does not state: a charset inherited from the schema, and a unique key that serves as the
 /// primary key.
-fn fill_in_types_charsets_and_key(mut kept: KeptTable, asked: &NamelessMap, afterwards: &Afterwards) -> KeptTable {
+fn fill_in_types_charsets_and_key(
+    mut kept: KeptTable,
+    asked: &MapWithoutColumnNames,
+    afterwards: &LaterTableChanges,
+) -> KeptTable {
     let sketch = afterwards.sketch.as_ref();
     let is_current = afterwards.row_time.is_some_and(Ordering::is_ge);
     let has_key = kept.columns.iter().any(|column| column.key);

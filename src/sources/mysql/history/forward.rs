@@ -1,7 +1,7 @@
 //! Applies DDL statements to the known columns of tables.
 
 use crate::model::position::{CheckpointTables, DescribedColumn, KeptTable};
-use crate::sources::mysql::sql::ddl::{Clause, ColumnPosition, Ddl, ParsedColumn};
+use crate::sources::mysql::sql::ddl::{AlterClause, ColumnPosition, Ddl, ParsedColumn};
 
 /// Applies one DDL statement to the known tables. Removes a table if its new columns cannot be determined.
 pub(super) fn apply_ddl(tables: &mut CheckpointTables, ddl: &Ddl) {
@@ -24,7 +24,7 @@ pub(super) fn apply_ddl(tables: &mut CheckpointTables, ddl: &Ddl) {
 
 /// Returns a table's columns after the clauses, or `None` if the clauses cannot have run on these columns. Like the
 /// server, applies drops and changes first, using the old names. Additions and moves follow, using the new names.
-fn table_after_alter(before: &KeptTable, clauses: &[Clause]) -> Option<KeptTable> {
+fn table_after_alter(before: &KeptTable, clauses: &[AlterClause]) -> Option<KeptTable> {
     // A new default charset applies to all clauses, wherever it appears in the statement.
     let charset = clauses
         .iter()
@@ -32,7 +32,7 @@ fn table_after_alter(before: &KeptTable, clauses: &[Clause]) -> Option<KeptTable
         .find_map(default_charset_set_by)
         .or(before.charset.as_ref());
     let defined = |definition: &ParsedColumn| column_with_default_charset(definition, charset.map(String::as_str));
-    let keeps_key = !clauses.contains(&Clause::DropPrimaryKey);
+    let keeps_key = !clauses.contains(&AlterClause::DropPrimaryKey);
     let mut slots: Vec<_> = before
         .columns
         .iter()
@@ -43,11 +43,11 @@ fn table_after_alter(before: &KeptTable, clauses: &[Clause]) -> Option<KeptTable
             })
         })
         .collect();
-    let redefines_added = |clause: &Clause| redefines_added_column(clause, clauses, &before.columns);
+    let redefines_added = |clause: &AlterClause| redefines_added_column(clause, clauses, &before.columns);
     for clause in clauses.iter().filter(|clause| !redefines_added(clause)) {
-        let (Clause::Drop { name, if_exists }
-        | Clause::Redefine { name, if_exists, .. }
-        | Clause::Rename { name, if_exists, .. }) = clause
+        let (AlterClause::Drop { name, if_exists }
+        | AlterClause::Redefine { name, if_exists, .. }
+        | AlterClause::Rename { name, if_exists, .. }) = clause
         else {
             continue;
         };
@@ -57,11 +57,11 @@ fn table_after_alter(before: &KeptTable, clauses: &[Clause]) -> Option<KeptTable
             None => return None,
         };
         *slot = match clause {
-            Clause::Redefine { definition, .. } => Some(DescribedColumn {
+            AlterClause::Redefine { definition, .. } => Some(DescribedColumn {
                 key: slot.as_ref()?.key || definition.column.key,
                 ..defined(definition)
             }),
-            Clause::Rename { to, .. } => Some(DescribedColumn {
+            AlterClause::Rename { to, .. } => Some(DescribedColumn {
                 name: to.clone(),
                 ..slot.take()?
             }),
@@ -71,7 +71,7 @@ fn table_after_alter(before: &KeptTable, clauses: &[Clause]) -> Option<KeptTable
     let mut columns: Vec<_> = slots.into_iter().flatten().collect();
     for clause in clauses {
         let (column, place) = match clause {
-            Clause::Add { definition, if_missing } => {
+            AlterClause::Add { definition, if_missing } => {
                 let is_in = |columns| column_index(columns, &definition.column.name).is_some();
                 match (is_in(&columns), *if_missing) {
                     (true, false) => return None,
@@ -79,11 +79,11 @@ fn table_after_alter(before: &KeptTable, clauses: &[Clause]) -> Option<KeptTable
                     _ => (defined(definition), &definition.place),
                 }
             }
-            Clause::Redefine { definition, .. } if redefines_added(clause) => {
+            AlterClause::Redefine { definition, .. } if redefines_added(clause) => {
                 columns.remove(column_index(&columns, &definition.column.name)?);
                 (defined(definition), &definition.place)
             }
-            Clause::Redefine { name, definition, .. }
+            AlterClause::Redefine { name, definition, .. }
                 if definition.place.is_some() && column_index(&before.columns, name).is_some() =>
             {
                 (
@@ -107,9 +107,9 @@ fn table_after_alter(before: &KeptTable, clauses: &[Clause]) -> Option<KeptTable
 }
 
 /// Returns the table's default charset after the clause, or `None` if the clause does not set it.
-fn default_charset_set_by(clause: &Clause) -> Option<&String> {
+fn default_charset_set_by(clause: &AlterClause) -> Option<&String> {
     match clause {
-        Clause::DefaultCharset(charset) | Clause::ConvertTo(charset) => Some(charset),
+        AlterClause::DefaultCharset(charset) | AlterClause::ConvertTo(charset) => Some(charset),
         _ => None,
     }
 }
@@ -134,8 +134,8 @@ fn insertion_index(columns: &[DescribedColumn], place: Option<&ColumnPosition>) 
 
 /// Whether the clause redefines a column that the same statement adds. MariaDB allows this, and the clause then
 /// replaces the ADD.
-fn redefines_added_column(clause: &Clause, clauses: &[Clause], before: &[DescribedColumn]) -> bool {
-    let Clause::Redefine {
+fn redefines_added_column(clause: &AlterClause, clauses: &[AlterClause], before: &[DescribedColumn]) -> bool {
+    let AlterClause::Redefine {
         name,
         definition,
         if_exists: false,
@@ -145,20 +145,20 @@ fn redefines_added_column(clause: &Clause, clauses: &[Clause], before: &[Describ
         return false;
     };
     let old = before.iter().find(|column| column.is_named(name));
-    let adds_it = |other: &Clause| matches!(other, Clause::Add { definition: added, .. } if added.column.is_named(&definition.column.name));
+    let adds_it = |other: &AlterClause| matches!(other, AlterClause::Add { definition: added, .. } if added.column.is_named(&definition.column.name));
     clauses.iter().any(adds_it)
         && old.is_none_or(|old| {
             clauses
                 .iter()
-                .any(|other| matches!(other, Clause::Drop { name, .. } if old.is_named(name)))
+                .any(|other| matches!(other, AlterClause::Drop { name, .. } if old.is_named(name)))
         })
 }
 
-fn apply_table_clauses(column: &mut DescribedColumn, clauses: &[Clause]) {
+fn apply_table_clauses(column: &mut DescribedColumn, clauses: &[AlterClause]) {
     for clause in clauses {
         match clause {
-            Clause::AddPrimaryKey(names) => column.key |= names.iter().any(|name| column.is_named(name)),
-            Clause::ConvertTo(charset) if column.charset.as_ref().is_some_and(|own| own != "binary") => {
+            AlterClause::AddPrimaryKey(names) => column.key |= names.iter().any(|name| column.is_named(name)),
+            AlterClause::ConvertTo(charset) if column.charset.as_ref().is_some_and(|own| own != "binary") => {
                 column.charset = Some(charset.clone())
             }
             _ => {}

@@ -22,16 +22,16 @@ pub(super) mod schema;
 mod tests;
 mod tracker;
 
-pub(super) use resolver::Resolver;
-pub(super) use tracker::{Seed, Tracker};
+pub(super) use resolver::ColumnNameResolver;
+pub(super) use tracker::{InitialTableDefinition, SchemaTracker};
 
 use super::rows::TableMap;
-use crate::model::event::Flaw;
+use crate::model::event::UnreadableReason;
 use crate::model::position::{BinlogCoordinates, DescribedColumn, KeptTable};
 
 /// A table description (table map) without column names, and its position in the binlog.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct NamelessMap {
+pub(super) struct MapWithoutColumnNames {
     /// The table's name as `schema.table`, normalized by [`ddl::fold_name_case`](super::sql::ddl::fold_name_case).
     pub(super) table: String,
     pub(super) id: u64,
@@ -43,21 +43,21 @@ pub(super) struct NamelessMap {
     pub(super) commit_time_us: i64,
 }
 
-/// The columns that were found for a [`NamelessMap`].
+/// The columns that were found for a [`MapWithoutColumnNames`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Resolved {
+pub(super) struct ResolvedColumns {
     pub(super) table: KeptTable,
     /// Set if the names of some columns could not be determined.
-    pub(super) flaw: Option<Flaw>,
+    pub(super) flaw: Option<UnreadableReason>,
 }
 
-impl From<KeptTable> for Resolved {
+impl From<KeptTable> for ResolvedColumns {
     fn from(table: KeptTable) -> Self {
         Self { table, flaw: None }
     }
 }
 
-impl Resolved {
+impl ResolvedColumns {
     /// Builds a result in which each unknown (`None`) column is named by its number. `doubtful` lists the possible
     /// names of those columns; `None` means any name.
     fn with_unknown_columns(columns: Vec<Option<DescribedColumn>>, doubtful: Option<Vec<String>>, cause: &str) -> Self {
@@ -79,7 +79,7 @@ impl Resolved {
                 columns: numbered.collect(),
                 ..KeptTable::default()
             },
-            flaw: Some(Flaw {
+            flaw: Some(UnreadableReason {
                 columns: doubtful,
                 reason,
             }),

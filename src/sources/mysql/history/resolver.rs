@@ -3,29 +3,29 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::backward::{Sketch, source_and_target_tables, undo_statements};
-use super::decide::{Afterwards, choose_columns};
+use super::backward::{InferredColumns, source_and_target_tables, undo_statements};
+use super::decide::{LaterTableChanges, choose_columns};
 use super::log_reader::LogReader;
-use super::scan::Scan;
-use super::schema::{Presence, SchemaConnection};
-use super::{NamelessMap, Resolved, forward};
-use crate::model::event::Flaw;
+use super::scan::DdlScan;
+use super::schema::{SchemaConnection, TablePresence};
+use super::{MapWithoutColumnNames, ResolvedColumns, forward};
+use crate::model::event::UnreadableReason;
 use crate::model::position::{BinlogCoordinates, CheckpointTables, KeptTable, LogCoordinates, TableId};
 use crate::model::report::error_text::error_chain;
-use crate::sources::Recovery;
+use crate::sources::RecoveryAction;
 use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
 use crate::sources::mysql::error::MysqlError;
 use crate::sources::mysql::sql::ddl::Ddl;
-use crate::sources::select::Selector;
+use crate::sources::select::ChangeSelector;
 
 /// Finds column names for the table maps of one stream, which must come in binlog order. Caches its binlog scans for
 /// the next map.
 #[derive(Debug)]
-pub(crate) struct Resolver {
+pub(crate) struct ColumnNameResolver {
     endpoint: MysqlEndpoint,
-    selector: Selector,
+    selector: ChangeSelector,
     /// The cached scan of the binlog from a recent table map onward, and the position where the scan started.
-    ahead: Option<(LogCoordinates, Scan)>,
+    ahead: Option<(LogCoordinates, DdlScan)>,
     /// The tables' columns at the start of the cached scan. Covers only tables whose CREATE TABLE is still in the
     /// binlog.
     replayed: Option<CheckpointTables>,
@@ -33,16 +33,16 @@ pub(crate) struct Resolver {
 
 /// A range of rows for which some column names cannot be determined.
 #[derive(Debug)]
-pub(crate) struct FlawedRows {
+pub(crate) struct UnresolvableRows {
     pub table: String,
-    pub flaw: Flaw,
+    pub flaw: UnreadableReason,
     pub from: BinlogCoordinates,
     /// The start position that skips these rows.
     pub behind: BinlogCoordinates,
 }
 
-impl Resolver {
-    pub(crate) fn new(endpoint: MysqlEndpoint, selector: Selector) -> Self {
+impl ColumnNameResolver {
+    pub(crate) fn new(endpoint: MysqlEndpoint, selector: ChangeSelector) -> Self {
         Self {
             endpoint,
             selector,
@@ -54,15 +54,15 @@ impl Resolver {
     /// Finds the column names for a table map. `kept` holds the columns that the stream has tracked up to this map.
     pub(crate) async fn resolve_columns(
         &mut self,
-        asked: &NamelessMap,
+        asked: &MapWithoutColumnNames,
         mut kept: Option<KeptTable>,
-    ) -> Result<Resolved, MysqlError> {
+    ) -> Result<ResolvedColumns, MysqlError> {
         let mut catalog = SchemaConnection::connect(&self.endpoint).await?;
         let present = catalog.query_table(&asked.table).await?;
         catalog.close().await;
-        let is_hidden = matches!(present, Presence::Hidden);
+        let is_hidden = matches!(present, TablePresence::Hidden);
         let is_unchanged = |kept: &KeptTable| {
-            is_hidden || matches!(&present, Presence::There(now) if now.table.columns == kept.columns)
+            is_hidden || matches!(&present, TablePresence::There(now) if now.table.columns == kept.columns)
         };
         let mut resolved =
             match kept.take_if(|kept| is_unchanged(kept) && asked.map.may_match_all_columns(&kept.columns)) {
@@ -84,9 +84,9 @@ impl Resolver {
 
     async fn infer_columns_from_ddl_history(
         &mut self,
-        asked: &NamelessMap,
+        asked: &MapWithoutColumnNames,
         mut kept: Option<KeptTable>,
-    ) -> Result<Resolved, MysqlError> {
+    ) -> Result<ResolvedColumns, MysqlError> {
         let (begin, mut scan) = match self.ahead.take() {
             Some((begin, scan)) if (begin..=scan.end.log_coordinates()).contains(&asked.start.log_coordinates()) => {
                 (begin, scan)
@@ -94,7 +94,7 @@ impl Resolver {
             _ => {
                 tracing::info!(table = asked.table, from = %asked.start, "reading ahead in the binlog to learn the table's columns");
                 self.replayed = None;
-                (asked.start.log_coordinates(), Scan::new(asked.start.clone()))
+                (asked.start.log_coordinates(), DdlScan::new(asked.start.clone()))
             }
         };
         let afterwards = self.derive_past_columns_from_catalog(asked, &mut scan).await?;
@@ -125,9 +125,9 @@ impl Resolver {
     /// table map.
     async fn derive_past_columns_from_catalog(
         &self,
-        asked: &NamelessMap,
-        scan: &mut Scan,
-    ) -> Result<Afterwards, MysqlError> {
+        asked: &MapWithoutColumnNames,
+        scan: &mut DdlScan,
+    ) -> Result<LaterTableChanges, MysqlError> {
         let mut family = BTreeSet::from([asked.table.clone()]);
         loop {
             let mut catalog = SchemaConnection::connect(&self.endpoint).await?;
@@ -151,13 +151,13 @@ impl Resolver {
             }
             let changed_s = snapshot.tables.get(&asked.table).and_then(|present| present.changed_s);
             let changed_s = changed_s.filter(|_| !later.iter().any(|(_, ddl)| ddl.changes_table(&asked.table)));
-            let mut sketches: BTreeMap<_, Sketch> = snapshot
+            let mut sketches: BTreeMap<_, InferredColumns> = snapshot
                 .tables
                 .into_iter()
                 .map(|(name, present)| (name, present.table.into()))
                 .collect();
             undo_statements(&mut sketches, later);
-            return Ok(Afterwards {
+            return Ok(LaterTableChanges {
                 sketch: sketches.remove(&asked.table),
                 row_time: changed_s.map(|changed_s| asked.commit_time_us.div_euclid(1_000_000).cmp(&changed_s)),
                 id_changes: scan.last_maps.get(&asked.table).is_some_and(|(id, _)| *id != asked.id),
@@ -166,7 +166,7 @@ impl Resolver {
         }
     }
 
-    async fn extend_scan(&self, scan: &mut Scan, until: LogCoordinates) -> Result<(), MysqlError> {
+    async fn extend_scan(&self, scan: &mut DdlScan, until: LogCoordinates) -> Result<(), MysqlError> {
         if scan.end.log_coordinates() >= until {
             return Ok(());
         }
@@ -188,7 +188,7 @@ impl Resolver {
         catalog.close().await;
         let mut tables = CheckpointTables::new();
         for file_end in files {
-            let mut scan = Scan::new(BinlogCoordinates {
+            let mut scan = DdlScan::new(BinlogCoordinates {
                 pos: BinlogCoordinates::FILE_START,
                 ..file_end.clone()
             });
@@ -198,7 +198,7 @@ impl Resolver {
                     .iter()
                     .for_each(|(_, ddl)| forward::apply_ddl(&mut tables, ddl)),
                 // The binlog file was purged in the meantime, or was written under another `gtid_mode`.
-                Err(error) if error.recovery() == Recovery::Halt => {
+                Err(error) if error.recovery() == RecoveryAction::Halt => {
                     tracing::debug!(error = %error_chain(&error), "cannot search an old binlog file for DDL statements");
                     tables.clear();
                 }
@@ -214,8 +214,8 @@ impl Resolver {
         &mut self,
         from: BinlogCoordinates,
         until: LogCoordinates,
-    ) -> Result<Option<Vec<FlawedRows>>, MysqlError> {
-        let (begin, mut scan) = (from.log_coordinates(), Scan::new(from));
+    ) -> Result<Option<Vec<UnresolvableRows>>, MysqlError> {
+        let (begin, mut scan) = (from.log_coordinates(), DdlScan::new(from));
         self.extend_scan(&mut scan, until).await?;
         if scan.maps.len() >= super::scan::MAX_MAPS {
             return Ok(None);
@@ -231,14 +231,15 @@ impl Resolver {
                 .skip(applied)
                 .for_each(|(_, ddl)| forward::apply_ddl(&mut tables, ddl));
             applied = count;
-            let Resolved { table, flaw } = self.resolve_columns(asked, tables.get(&asked.table).cloned()).await?;
+            let ResolvedColumns { table, flaw } =
+                self.resolve_columns(asked, tables.get(&asked.table).cloned()).await?;
             let Some(flaw) = flaw else {
                 tables.insert(asked.table.clone(), table);
                 continue;
             };
             let next_map = maps.iter().skip(index + 1).find(|next| next.table == asked.table);
             let behind = next_map.map_or(&end, |next| &next.start).clone();
-            flawed.push(FlawedRows {
+            flawed.push(UnresolvableRows {
                 table: asked.table.clone(),
                 flaw,
                 from: asked.start.clone(),

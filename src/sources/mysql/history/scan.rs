@@ -2,33 +2,33 @@
 
 use std::collections::HashMap;
 
-use super::NamelessMap;
+use super::MapWithoutColumnNames;
 use super::log_reader::LogReader;
 use crate::model::position::{BinlogCoordinates, LogCoordinates};
 use crate::sources::mysql::binlog::BinlogEvent;
 use crate::sources::mysql::error::MysqlError;
 use crate::sources::mysql::rows::{MapFlavor, TableMap};
-use crate::sources::mysql::sql::ddl::{Ddl, Dialect, fold_name_case, split_schema_and_table};
+use crate::sources::mysql::sql::ddl::{Ddl, DdlDialect, fold_name_case, split_schema_and_table};
 use crate::sources::mysql::sql::statement::Statement;
-use crate::sources::select::Selector;
+use crate::sources::select::ChangeSelector;
 
 /// These two limits bound the memory of a binlog scan.
 const MAX_STATEMENTS: usize = 200_000;
 pub(super) const MAX_MAPS: usize = 20_000;
 
 #[derive(Debug)]
-pub(super) struct Scan {
+pub(super) struct DdlScan {
     /// The position where the next read continues.
     pub(super) end: BinlogCoordinates,
     /// The DDL statements in the pipeline's schemas, each with its end position.
     pub(super) statements: Vec<(BinlogCoordinates, Ddl)>,
     /// The first table map of each selected table, and the first after each change of the table's id or column types.
-    pub(super) maps: Vec<NamelessMap>,
+    pub(super) maps: Vec<MapWithoutColumnNames>,
     /// The table id and the raw bytes of the latest table map of each selected table.
     pub(super) last_maps: HashMap<String, (u64, Vec<u8>)>,
 }
 
-impl Scan {
+impl DdlScan {
     pub(super) fn new(from: BinlogCoordinates) -> Self {
         Self {
             end: from,
@@ -43,11 +43,11 @@ impl Scan {
         &mut self,
         mut reader: LogReader,
         until: LogCoordinates,
-        selector: &Selector,
+        selector: &ChangeSelector,
     ) -> Result<(), MysqlError> {
-        let mut dialect = Dialect {
+        let mut dialect = DdlDialect {
             name_case: selector.name_case(),
-            ..Dialect::default()
+            ..DdlDialect::default()
         };
         let mut flavor = MapFlavor::MySql;
         let (mut start, mut commit_time_us) = (self.end.clone(), 0);
@@ -98,7 +98,7 @@ impl Scan {
                         && !map.has_column_names()
                         && self.maps.len() < MAX_MAPS
                     {
-                        self.maps.push(NamelessMap {
+                        self.maps.push(MapWithoutColumnNames {
                             table,
                             id,
                             map,
@@ -116,7 +116,7 @@ impl Scan {
     }
 
     /// Returns the number of DDL statements that came before a table map.
-    pub(super) fn ddl_count_before(&self, asked: &NamelessMap) -> usize {
+    pub(super) fn ddl_count_before(&self, asked: &MapWithoutColumnNames) -> usize {
         let place = LogCoordinates {
             offset: asked.pos,
             ..asked.start.log_coordinates()

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::clients::mysql::MysqlClientError;
 use crate::clients::mysql::client::MysqlClient;
 use crate::model::position::{BinlogCoordinates, KeptTable, LogCoordinates};
-use crate::sources::mysql::assemble::tables::TableAnswer;
+use crate::sources::mysql::assemble::tables::TableLookupResult;
 use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
 use crate::sources::mysql::connection::server::{query_binlog_files, quote_literal};
 use crate::sources::mysql::error::MysqlError;
@@ -20,7 +20,7 @@ const NOT_THERE: [u16; 2] = [1049, 1146];
 pub(crate) struct SchemaConnection(MysqlClient);
 
 #[derive(Debug)]
-pub(crate) enum Presence {
+pub(crate) enum TablePresence {
     There(PresentTable),
     Gone,
     /// The user may not see the table, so it is unknown whether the table exists.
@@ -43,16 +43,16 @@ pub(crate) struct CatalogSnapshot {
 }
 
 /// Looks up a table whose binlog description has column names but lacks a type. Uses a separate connection.
-pub(crate) async fn describe_table(endpoint: &MysqlEndpoint, table: &str) -> Result<TableAnswer, MysqlError> {
+pub(crate) async fn describe_table(endpoint: &MysqlEndpoint, table: &str) -> Result<TableLookupResult, MysqlError> {
     let mut catalog = SchemaConnection::connect(endpoint).await?;
     let presence = catalog.query_table(table).await?;
     catalog.close().await;
     Ok(match presence {
-        Presence::There(present) => TableAnswer::Table(DescribedTable {
+        TablePresence::There(present) => TableLookupResult::Table(DescribedTable {
             columns: present.table.columns,
         }),
-        Presence::Gone => TableAnswer::Gone,
-        Presence::Hidden => TableAnswer::Hidden,
+        TablePresence::Gone => TableLookupResult::Gone,
+        TablePresence::Hidden => TableLookupResult::Hidden,
     })
 }
 
@@ -85,7 +85,7 @@ impl SchemaConnection {
         query_binlog_files(&mut self.0).await
     }
 
-    pub(crate) async fn query_table(&mut self, table: &str) -> Result<Presence, MysqlError> {
+    pub(crate) async fn query_table(&mut self, table: &str) -> Result<TablePresence, MysqlError> {
         const ACTION: &str = "read a table's columns from information_schema";
         let (schema, name) = split_schema_and_table(table);
         let condition = format!(
@@ -109,14 +109,16 @@ impl SchemaConnection {
         let columns: Vec<_> = columns.collect();
         if columns.is_empty() {
             // A table that had no columns but can be opened now was only just created, so it counts as gone too.
-            return Ok(probe_table_access(&mut self.0, table).await?.unwrap_or(Presence::Gone));
+            return Ok(probe_table_access(&mut self.0, table)
+                .await?
+                .unwrap_or(TablePresence::Gone));
         }
         let statement = format!(
             "SELECT SUBSTRING_INDEX(TABLE_COLLATION, '_', 1), FLOOR(UNIX_TIMESTAMP(CREATE_TIME)) FROM information_schema.TABLES \
              WHERE {condition}"
         );
         let mut cells = self.0.query(ACTION, &statement).await?.into_iter().flatten();
-        Ok(Presence::There(PresentTable {
+        Ok(TablePresence::There(PresentTable {
             table: KeptTable {
                 columns,
                 charset: cells.next().flatten(),
@@ -143,7 +145,7 @@ impl SchemaConnection {
             // An ALTER TABLE reaches the binlog and information_schema at different moments. Opening the table waits
             // until both show it.
             probe_table_access(&mut self.0, name).await?;
-            if let Presence::There(present) = self.query_table(name).await? {
+            if let TablePresence::There(present) = self.query_table(name).await? {
                 tables.insert(name.clone(), present);
             }
             probe_table_access(&mut self.0, name).await?;
@@ -170,12 +172,17 @@ impl SchemaConnection {
 
 /// Opens a table without reading a row. Returns `None` on success, or else whether the table is missing or hidden from
 /// the user. information_schema alone cannot tell these two cases apart.
-pub(crate) async fn probe_table_access(client: &mut MysqlClient, table: &str) -> Result<Option<Presence>, MysqlError> {
+pub(crate) async fn probe_table_access(
+    client: &mut MysqlClient,
+    table: &str,
+) -> Result<Option<TablePresence>, MysqlError> {
     let statement = format!("SELECT 1 FROM {} LIMIT 0", quoted_table(table));
     match client.query("check whether a table exists", &statement).await {
         Ok(_) => Ok(None),
-        Err(MysqlClientError::Server { source, .. }) if NOT_THERE.contains(&source.code) => Ok(Some(Presence::Gone)),
-        Err(MysqlClientError::Server { source, .. }) if !source.is_transient() => Ok(Some(Presence::Hidden)),
+        Err(MysqlClientError::Server { source, .. }) if NOT_THERE.contains(&source.code) => {
+            Ok(Some(TablePresence::Gone))
+        }
+        Err(MysqlClientError::Server { source, .. }) if !source.is_transient() => Ok(Some(TablePresence::Hidden)),
         Err(error) => Err(error.into()),
     }
 }

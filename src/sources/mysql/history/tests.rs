@@ -9,8 +9,8 @@ use super::*;
 use crate::config::NamePattern;
 use crate::model::position::CheckpointTables;
 use crate::sources::mysql::rows::MapFlavor;
-use crate::sources::mysql::sql::ddl::{Ddl, Dialect};
-use crate::sources::select::Selector;
+use crate::sources::mysql::sql::ddl::{Ddl, DdlDialect};
+use crate::sources::select::ChangeSelector;
 
 const CREATE: &str = "CREATE TABLE t (id INT PRIMARY KEY, a DATE, b DATE, n INT)";
 /// The table map of that table.
@@ -26,7 +26,7 @@ fn place() -> BinlogCoordinates {
 fn parsed(statements: &str) -> Vec<Ddl> {
     statements
         .split(';')
-        .flat_map(|text| Ddl::parse_text(text, Dialect::default()))
+        .flat_map(|text| Ddl::parse_text(text, DdlDialect::default()))
         .collect()
 }
 
@@ -126,8 +126,8 @@ fn a_table_is_forgotten_when_ddl_leaves_its_columns_unknown() {
 #[test]
 fn a_checkpoint_holds_a_bounded_number_of_table_definitions_including_the_outbox() {
     let pattern = |text| vec![NamePattern::parse(text).unwrap()];
-    let mut tracker = Tracker::new(
-        Selector::from_patterns(Vec::new(), pattern("s.t"), pattern("s.a*")),
+    let mut tracker = SchemaTracker::new(
+        ChangeSelector::from_patterns(Vec::new(), pattern("s.t"), pattern("s.a*")),
         None,
     );
     tracker.start_tracking_tables(Vec::new());

@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::forward;
-use crate::model::event::Selection;
+use crate::model::event::SelectedAs;
 use crate::model::position::{BinlogCoordinates, CheckpointTables, KeptTable, LogCoordinates};
 use crate::sources::mysql::sql::ddl::{Ddl, split_schema_and_table};
-use crate::sources::select::Selector;
+use crate::sources::select::ChangeSelector;
 
 /// Maximum number of unselected tables to track. Each online schema change needs one or two.
 const MAX_SHADOWS: usize = 16;
@@ -19,7 +19,7 @@ const COLUMN_BYTES: usize = 48;
 
 /// A table's definition from information_schema, read while the end of the binlog was between `from` and `to`.
 #[derive(Debug, Clone)]
-pub(crate) struct Seed {
+pub(crate) struct InitialTableDefinition {
     pub name: String,
     pub table: KeptTable,
     pub from: LogCoordinates,
@@ -27,18 +27,18 @@ pub(crate) struct Seed {
 }
 
 #[derive(Debug)]
-pub(crate) struct Tracker {
-    selector: Selector,
+pub(crate) struct SchemaTracker {
+    selector: ChangeSelector,
     /// Whether the server writes, or has written, table maps without column names.
     is_needed: bool,
     tables: CheckpointTables,
     /// The names of the tracked tables that are not selected, oldest first.
     shadows: VecDeque<String>,
-    seeds: Vec<Seed>,
+    seeds: Vec<InitialTableDefinition>,
 }
 
-impl Tracker {
-    pub(crate) fn new(selector: Selector, saved: Option<&CheckpointTables>) -> Self {
+impl SchemaTracker {
+    pub(crate) fn new(selector: ChangeSelector, saved: Option<&CheckpointTables>) -> Self {
         Self {
             selector,
             is_needed: false,
@@ -50,7 +50,7 @@ impl Tracker {
 
     /// Starts tracking new tables. Each seed (a definition from information_schema) takes effect once the stream
     /// reaches its position, so the columns of idle tables are saved too.
-    pub(crate) fn start_tracking_tables(&mut self, seeds: Vec<Seed>) {
+    pub(crate) fn start_tracking_tables(&mut self, seeds: Vec<InitialTableDefinition>) {
         (self.is_needed, self.seeds) = (true, seeds);
     }
 
@@ -111,7 +111,7 @@ impl Tracker {
                     .any(resembles))
     }
 
-    fn selection(&self, name: &str) -> Option<Selection> {
+    fn selection(&self, name: &str) -> Option<SelectedAs> {
         let (schema, table) = split_schema_and_table(name);
         self.selector.table_selection(schema, table)
     }
@@ -121,7 +121,7 @@ impl Tracker {
         let (outboxes, others): (Vec<_>, Vec<_>) = self
             .tables
             .iter()
-            .partition(|(name, _)| self.selection(name) == Some(Selection::Outbox));
+            .partition(|(name, _)| self.selection(name) == Some(SelectedAs::Outbox));
         let mut room = MAX_SAVED_BYTES;
         let mut saved = CheckpointTables::new();
         for (name, table) in outboxes.into_iter().chain(others) {

@@ -16,7 +16,7 @@ use crate::clients::mysql::client::MysqlClient;
 use crate::model::report::error_text::error_chain;
 use crate::sources::mysql::connection::server::quote_literal;
 use crate::sources::mysql::error::MysqlError;
-use crate::sources::ownership::{Badge, Holder, OwnershipError, PipelineIdentity, SECOND_LOOK};
+use crate::sources::ownership::{IdentityLocks, LockHolder, OwnershipError, PipelineIdentity, SECOND_LOOK};
 
 /// The server closes the lock's connection after this much time without a request.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -32,18 +32,18 @@ const TAKING: &str = "take the pipeline's lock";
 
 /// The named lock of one pipeline.
 #[derive(Debug, Clone)]
-pub(crate) struct Lock {
+pub(crate) struct PipelineLock {
     /// The same in every version of tailpost, so that an old and a new one never run together.
     name: String,
-    badge: Badge,
+    badge: IdentityLocks,
 }
 
 /// The time of the last successful lock check. It is taken before the query is sent, because the server's idle timeout
 /// cannot start earlier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct SeenAt(Instant);
+pub(crate) struct LockVerifiedAt(Instant);
 
-impl SeenAt {
+impl LockVerifiedAt {
     pub(crate) fn now() -> Self {
         Self(Instant::now())
     }
@@ -53,8 +53,8 @@ impl SeenAt {
     }
 }
 
-impl Lock {
-    pub(crate) fn new(pipeline: &str, badge: Badge) -> Self {
+impl PipelineLock {
+    pub(crate) fn new(pipeline: &str, badge: IdentityLocks) -> Self {
         // Hash the pipeline's name: a lock name may have at most 64 characters, and the pipeline's name alone can be
         // that long.
         let digest = Sha256::digest(pipeline.as_bytes());
@@ -86,14 +86,14 @@ impl Lock {
                 &timeout,
             )
             .await?;
-        let seen = SeenAt::now();
+        let seen = LockVerifiedAt::now();
         let name = quote_literal(&self.name);
         // The badge comes first, so that nobody sees the lock without it. Wait up to one second for the lock, because our
         // own previous connection may still be closing.
         let badge = self
             .badge
             .locks_to_hold()
-            .map(|number| format!("GET_LOCK({}, 0)", badge_lock_name_sql(number, "CONNECTION_ID()")));
+            .map(|number| format!("GET_LOCK({}, 0)", identity_lock_name_sql(number, "CONNECTION_ID()")));
         let badge = format!("SELECT {}", badge.collect::<Vec<_>>().join(", "));
         client.query(TAKING, &badge).await.map_err(explain_lock_denial)?;
         let statement = format!("SELECT GET_LOCK({name}, 1)");
@@ -141,10 +141,10 @@ impl Lock {
             found = self.query_holder(client).await?;
         }
         Ok(found.map(|(connection, holder)| match holder {
-            Holder::Unknown if !has_checkpoint => MysqlError::LockBusy { connection },
-            Holder::Similar if !identity.shares_checkpoint() => MysqlError::LockBusy { connection },
-            Holder::SamePipeline | Holder::Similar | Holder::Unknown => MysqlError::InUse { connection },
-            Holder::OtherName | Holder::OtherScope => MysqlError::from(Box::new(OwnershipError::LockOfOther {
+            LockHolder::Unknown if !has_checkpoint => MysqlError::LockBusy { connection },
+            LockHolder::Similar if !identity.shares_checkpoint() => MysqlError::LockBusy { connection },
+            LockHolder::SamePipeline | LockHolder::Similar | LockHolder::Unknown => MysqlError::InUse { connection },
+            LockHolder::OtherName | LockHolder::OtherScope => MysqlError::from(Box::new(OwnershipError::LockOfOther {
                 name: identity.name().to_owned(),
                 own: identity.scope().clone(),
                 connection,
@@ -153,12 +153,15 @@ impl Lock {
     }
 
     /// The id of the connection that holds the lock, and whose it is; `None` if the lock is free.
-    pub(crate) async fn query_holder(&self, client: &mut MysqlClient) -> Result<Option<(String, Holder)>, MysqlError> {
+    pub(crate) async fn query_holder(
+        &self,
+        client: &mut MysqlClient,
+    ) -> Result<Option<(String, LockHolder)>, MysqlError> {
         let holder = format!("IS_USED_LOCK({})", quote_literal(&self.name));
         let badge = self
             .badge
             .locks_to_query()
-            .map(|number| format!(", IS_USED_LOCK({})", badge_lock_name_sql(number, &holder)));
+            .map(|number| format!(", IS_USED_LOCK({})", identity_lock_name_sql(number, &holder)));
         let statement = format!("SELECT {holder}{}", badge.collect::<String>());
         let rows = client.query("check the pipeline's lock", &statement).await?;
         let mut cells = rows.into_iter().flatten();
@@ -184,15 +187,15 @@ impl Lock {
 /// The pipeline's lock together with the connection that holds it.
 #[derive(Debug)]
 pub(crate) struct HeldLock {
-    lock: Lock,
+    lock: PipelineLock,
     /// The lock's connection. Other statements may use it between lock checks, and they also keep it alive.
     pub(crate) client: MysqlClient,
-    seen: SeenAt,
+    seen: LockVerifiedAt,
     timer: Interval,
 }
 
 impl HeldLock {
-    pub(crate) fn last_verified_at(&self) -> SeenAt {
+    pub(crate) fn last_verified_at(&self) -> LockVerifiedAt {
         self.seen
     }
 
@@ -212,8 +215,8 @@ impl HeldLock {
     ///
     /// # Errors
     /// Returns [`MysqlError::LockLost`] if the lock is lost or the server does not answer.
-    pub(crate) async fn verify_held(&mut self) -> Result<SeenAt, MysqlError> {
-        let seen = SeenAt::now();
+    pub(crate) async fn verify_held(&mut self) -> Result<LockVerifiedAt, MysqlError> {
+        let seen = LockVerifiedAt::now();
         match timeout(ANSWER, self.lock.is_held(&mut self.client)).await {
             Ok(Ok(true)) => {
                 self.seen = seen;
@@ -245,7 +248,7 @@ impl HeldLock {
 }
 
 /// The SQL for the name of a badge's lock. A named lock has one holder, so the name includes the connection's id.
-fn badge_lock_name_sql(number: i64, connection: &str) -> String {
+fn identity_lock_name_sql(number: i64, connection: &str) -> String {
     format!("CONCAT('tailpost.{number:016x}.', COALESCE({connection}, 0))")
 }
 
@@ -281,7 +284,7 @@ pub(crate) fn no_answer_reason() -> String {
 mod tests {
     use super::*;
     use crate::clients::mysql::packet::MysqlServerError;
-    use crate::sources::Recovery;
+    use crate::sources::RecoveryAction;
 
     /// These servers cannot be started in the tests; the errors are those that their users report.
     #[test]
@@ -307,8 +310,11 @@ mod tests {
         ] {
             let error = denied(code, message);
             assert!(error.to_string().contains(remedy), "{error}");
-            assert_eq!(error.recovery(), Recovery::Halt);
+            assert_eq!(error.recovery(), RecoveryAction::Halt);
         }
-        assert_eq!(denied(1053, "Server shutdown in progress").recovery(), Recovery::Retry);
+        assert_eq!(
+            denied(1053, "Server shutdown in progress").recovery(),
+            RecoveryAction::Retry
+        );
     }
 }

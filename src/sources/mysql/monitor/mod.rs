@@ -11,18 +11,18 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::assemble::GtidSwitch;
-use super::connection::server::{Variables, parse_first_row_cell, query_binlog_files};
+use super::connection::server::{ServerVariables, parse_first_row_cell, query_binlog_files};
 use super::error::MysqlError;
-use super::stream::progress::LogEnd;
-use super::stream::semi_sync::{self, WaitPoint};
+use super::stream::progress::ReportedBinlogEnd;
+use super::stream::semi_sync::{self, SemiSyncWaitPoint};
 use crate::clients::mysql::MysqlClientError;
 use crate::clients::mysql::client::MysqlClient;
 use crate::model::batch::LogBatch;
 use crate::model::position::{BinlogCoordinates, LogCoordinates};
 use crate::model::report::error_text::error_chain;
 use crate::sources::BatchSender;
-use crate::status::{RetainedLog, SourceView};
-use lock::{HeldLock, SeenAt};
+use crate::status::{RetainedLog, SourceStatus};
+use lock::{HeldLock, LockVerifiedAt};
 
 /// The monitor queries the end of the binlog once per this number of lock checks.
 const LOOKS_PER_LISTING: u32 = 2;
@@ -32,14 +32,14 @@ const LOOKS_PER_LISTING: u32 = 2;
 struct MysqlObservation {
     lock: LockState,
     /// The end of the binlog, or `None` if it was not queried yet.
-    log_end: Option<LogEnd>,
-    wait_point: Option<WaitPoint>,
+    log_end: Option<ReportedBinlogEnd>,
+    wait_point: Option<SemiSyncWaitPoint>,
     gtid_switch: Option<GtidSwitch>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum LockState {
-    Held(SeenAt),
+    Held(LockVerifiedAt),
     Lost { reason: String },
 }
 
@@ -47,7 +47,7 @@ enum LockState {
 #[derive(Debug)]
 pub(super) struct MysqlMonitor {
     held: HeldLock,
-    view: SourceView,
+    view: SourceStatus,
     observed: watch::Sender<MysqlObservation>,
     /// Whether the position has no GTIDs and the monitor still waits for the server to enable them.
     awaits_gtids: bool,
@@ -55,7 +55,7 @@ pub(super) struct MysqlMonitor {
 
 /// The binlog stream's handle for reading the monitor's observations.
 #[derive(Debug)]
-pub(super) struct Watched {
+pub(super) struct MonitorHandle {
     news: watch::Receiver<MysqlObservation>,
     lock: LockView,
 }
@@ -67,10 +67,10 @@ pub(super) struct LockView(watch::Receiver<MysqlObservation>);
 impl MysqlMonitor {
     pub(super) fn new(
         held: HeldLock,
-        view: SourceView,
-        wait_point: Option<WaitPoint>,
+        view: SourceStatus,
+        wait_point: Option<SemiSyncWaitPoint>,
         awaits_gtids: bool,
-    ) -> (Self, Watched) {
+    ) -> (Self, MonitorHandle) {
         let (observed, news) = watch::channel(MysqlObservation {
             lock: LockState::Held(held.last_verified_at()),
             log_end: None,
@@ -85,7 +85,7 @@ impl MysqlMonitor {
                 observed,
                 awaits_gtids,
             },
-            Watched { news, lock },
+            MonitorHandle { news, lock },
         )
     }
 
@@ -126,7 +126,9 @@ impl MysqlMonitor {
 
     async fn refresh_server_state(&mut self, looks: u32) -> Result<(), MysqlError> {
         let client = &mut self.held.client;
-        let wait_point = WaitPoint::from_variables(&Variables::from_show_statement(client, semi_sync::SETTINGS).await?);
+        let wait_point = SemiSyncWaitPoint::from_variables(
+            &ServerVariables::from_show_statement(client, semi_sync::SETTINGS).await?,
+        );
         self.observed.send_modify(|observed| observed.wait_point = wait_point);
         if self.awaits_gtids
             && let Some(switch) = query_executed_gtids_and_log_end(client).await?
@@ -148,7 +150,7 @@ impl MysqlMonitor {
             });
         }
         let files: Vec<LogCoordinates> = files.iter().map(BinlogCoordinates::log_coordinates).collect();
-        let end = files.last().map(|place| LogEnd { place: *place, asked });
+        let end = files.last().map(|place| ReportedBinlogEnd { place: *place, asked });
         self.observed.send_modify(|observed| observed.log_end = end);
         self.view.set_log_files(files);
         Ok(())
@@ -177,8 +179,8 @@ pub(super) async fn query_executed_gtids_and_log_end(
     Ok(end.map(|end| GtidSwitch { executed, end }))
 }
 
-impl Watched {
-    pub(super) fn semi_sync_wait_point(&self) -> Option<WaitPoint> {
+impl MonitorHandle {
+    pub(super) fn semi_sync_wait_point(&self) -> Option<SemiSyncWaitPoint> {
         self.news.borrow().wait_point
     }
 
@@ -192,13 +194,13 @@ impl Watched {
         let _ = self.news.changed().await;
     }
 
-    /// Returns a separate view of the lock, which can be used while [`Watched::wait_for_observation`] is awaited.
+    /// Returns a separate view of the lock, which can be used while [`MonitorHandle::wait_for_observation`] is awaited.
     pub(super) fn lock_view(&self) -> LockView {
         self.lock.clone()
     }
 
     /// The end of the binlog as the server last reported it.
-    pub(super) fn log_end(&self) -> Option<LogEnd> {
+    pub(super) fn log_end(&self) -> Option<ReportedBinlogEnd> {
         self.news.borrow().log_end
     }
 
@@ -250,19 +252,19 @@ mod tests {
     use crate::model::position::{ByFile, MysqlBase, MysqlPosition, Position, ServerIdentity};
     use crate::model::skip::SkipCounts;
 
-    fn seen_now() -> (watch::Sender<MysqlObservation>, Watched) {
+    fn seen_now() -> (watch::Sender<MysqlObservation>, MonitorHandle) {
         let (sender, news) = watch::channel(MysqlObservation {
-            lock: LockState::Held(SeenAt::now()),
+            lock: LockState::Held(LockVerifiedAt::now()),
             log_end: None,
             wait_point: None,
             gtid_switch: None,
         });
         let lock = LockView(news.clone());
-        (sender, Watched { news, lock })
+        (sender, MonitorHandle { news, lock })
     }
 
     fn look(sender: &watch::Sender<MysqlObservation>) {
-        sender.send_modify(|observed| observed.lock = LockState::Held(SeenAt::now()));
+        sender.send_modify(|observed| observed.lock = LockState::Held(LockVerifiedAt::now()));
     }
 
     fn lost(sender: &watch::Sender<MysqlObservation>) {
@@ -351,7 +353,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn recheck_lock_ignores_a_check_that_started_before_the_call() {
         let (sender, mut watched) = seen_now();
-        let early = SeenAt::now();
+        let early = LockVerifiedAt::now();
         advance(Duration::from_secs(30)).await;
         let asked = Instant::now();
         let answer = async { watched.recheck_lock().await.map(|()| asked.elapsed()) };

@@ -2,12 +2,12 @@
 
 use crate::clients::mysql::client::MysqlClient;
 use crate::config;
-use crate::model::event::Selection;
+use crate::model::event::SelectedAs;
 use crate::sources::mysql::assemble::tables::TABLE_TYPES;
 use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
-use crate::sources::mysql::connection::server::{Variables, table_patterns_condition};
+use crate::sources::mysql::connection::server::{ServerVariables, table_patterns_condition};
 use crate::sources::mysql::error::MysqlError;
-use crate::sources::select::Selector;
+use crate::sources::select::ChangeSelector;
 use crate::status::OutboxSize;
 
 const ACTION: &str = "read the sizes of the outbox tables";
@@ -17,15 +17,18 @@ const ACTION: &str = "read the sizes of the outbox tables";
 const SETTINGS: &str = "SET SESSION lock_wait_timeout = 1 /*!80003 , SESSION information_schema_stats_expiry = 0 */";
 
 /// Queries the sizes of the outbox tables over a separate connection.
-pub(crate) async fn fetch_outbox_sizes(config: &config::Mysql) -> Result<Vec<OutboxSize>, MysqlError> {
+pub(crate) async fn fetch_outbox_sizes(config: &config::MysqlSourceConfig) -> Result<Vec<OutboxSize>, MysqlError> {
     let (_, mut client) = MysqlEndpoint::connect_to_first_usable(&config.dsn, config.galera_node.as_deref()).await?;
     let sizes = query_outbox_sizes(&mut client, config).await;
     client.close().await;
     sizes
 }
 
-async fn query_outbox_sizes(client: &mut MysqlClient, config: &config::Mysql) -> Result<Vec<OutboxSize>, MysqlError> {
-    let selector = Selector::for_mysql(config).with_name_case(Variables::query(client).await?.name_case());
+async fn query_outbox_sizes(
+    client: &mut MysqlClient,
+    config: &config::MysqlSourceConfig,
+) -> Result<Vec<OutboxSize>, MysqlError> {
+    let selector = ChangeSelector::for_mysql(config).with_name_case(ServerVariables::query(client).await?.name_case());
     client.query(ACTION, SETTINGS).await?;
     let statement = format!(
         "SELECT TABLE_SCHEMA, TABLE_NAME, TABLE_ROWS, DATA_LENGTH + INDEX_LENGTH FROM information_schema.TABLES \
@@ -41,7 +44,7 @@ async fn query_outbox_sizes(client: &mut MysqlClient, config: &config::Mysql) ->
             rows: rows.parse().ok()?,
             bytes: bytes.parse().ok()?,
         };
-        (selector.table_selection(schema, name) == Some(Selection::Outbox)).then_some(size)
+        (selector.table_selection(schema, name) == Some(SelectedAs::Outbox)).then_some(size)
     });
     Ok(sizes.collect())
 }

@@ -6,19 +6,19 @@ mod tables;
 
 use super::connection::endpoint::MysqlEndpoint;
 use super::connection::managed;
-use super::connection::server::{Flavor, LogGtids, MysqlFacts, Variables};
+use super::connection::server::{Flavor, LogGtids, MysqlServerInfo, ServerVariables};
 use super::error::MysqlError;
 use super::monitor::coverage::grant_select_statement;
-use super::monitor::lock::Lock;
-use super::start::ownership::BinlogClaimant;
+use super::monitor::lock::PipelineLock;
+use super::start::ownership::BinlogOwnershipCheck;
 use super::start::session::{is_full_row_image, register_as_replica};
-use super::stream::semi_sync::WaitPoint;
+use super::stream::semi_sync::SemiSyncWaitPoint;
 use crate::clients::mysql::MysqlClientError;
 use crate::clients::mysql::client::MysqlClient;
 use crate::config::{self, MysqlHost};
 use crate::model::report::error_text::error_chain;
 use crate::model::report::finding::Finding;
-use crate::sources::{Beginning, PipelineIdentity};
+use crate::sources::{PipelineIdentity, PositionOrMarks};
 
 pub use self::tables::FirstStart;
 
@@ -29,10 +29,10 @@ const PRIVILEGE_MISSING: u16 = 1227;
 /// Runs all checks without changing anything on the server. `first_start` is `None` if there is a checkpoint, and
 /// `beginning` is `None` if the checkpoint could not be read.
 pub(crate) async fn preflight(
-    config: &config::Mysql,
+    config: &config::MysqlSourceConfig,
     identity: &PipelineIdentity,
     first_start: Option<FirstStart<'_>>,
-    beginning: Option<&Beginning>,
+    beginning: Option<&PositionOrMarks>,
 ) -> Vec<Finding> {
     let mut findings = Vec::new();
     if let Err(error) = Box::pin(run_checks(config, identity, first_start, beginning, &mut findings)).await {
@@ -53,7 +53,7 @@ pub(crate) async fn preflight(
 }
 
 /// A missing privilege has ended the checks, so this remedy also has the privileges that later checks would ask for.
-fn all_grants_remedy(config: &config::Mysql, code: u16) -> String {
+fn all_grants_remedy(config: &config::MysqlSourceConfig, code: u16) -> String {
     let mut grants = vec!["GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* to the DSN's user".to_owned()];
     grants.extend(
         config
@@ -71,10 +71,10 @@ fn all_grants_remedy(config: &config::Mysql, code: u16) -> String {
 }
 
 async fn run_checks(
-    config: &config::Mysql,
+    config: &config::MysqlSourceConfig,
     identity: &PipelineIdentity,
     first_start: Option<FirstStart<'_>>,
-    beginning: Option<&Beginning>,
+    beginning: Option<&PositionOrMarks>,
     findings: &mut Vec<Finding>,
 ) -> Result<(), MysqlError> {
     let (endpoint, mut client) =
@@ -84,7 +84,7 @@ async fn run_checks(
         (false, MysqlHost::Socket(_)) => "over a socket file",
         (false, MysqlHost::Tcp { .. }) => "not encrypted",
     };
-    let facts = MysqlFacts::query(&mut client).await?;
+    let facts = MysqlServerInfo::query(&mut client).await?;
     findings.push(Finding::good(
         format!("{} {}", facts.flavor.name(), endpoint.host()),
         format!("version {}, {encrypted}", client.version()),
@@ -92,7 +92,7 @@ async fn run_checks(
     findings.extend(facts.variables.hosting().managed_service_finding());
     check_failover_servers(config, &endpoint, findings).await?;
     check_replication_privilege(config, &endpoint, findings).await;
-    if let Err(error) = Lock::check_locking_allowed(&mut client).await {
+    if let Err(error) = PipelineLock::check_locking_allowed(&mut client).await {
         findings.push(Finding::bad("lock", error_chain(&error)));
     }
     findings.extend(check_server_id_conflict(&mut client, config, identity, facts.flavor).await);
@@ -101,7 +101,7 @@ async fn run_checks(
     check_gtids(config, &facts, findings);
     findings.extend(retention::check_binlog_retention(&mut client, &facts.variables).await?);
     check_durability(&facts, findings);
-    let claimant = BinlogClaimant {
+    let claimant = BinlogOwnershipCheck {
         identity,
         endpoint: &endpoint,
     };
@@ -126,7 +126,7 @@ async fn run_checks(
 
 /// Checks the DSN's other servers, to which the pipeline may have to fail over.
 async fn check_failover_servers(
-    config: &config::Mysql,
+    config: &config::MysqlSourceConfig,
     endpoint: &MysqlEndpoint,
     findings: &mut Vec<Finding>,
 ) -> Result<(), MysqlError> {
@@ -136,8 +136,8 @@ async fn check_failover_servers(
         }
         let asked = async {
             let mut client = other.connect().await?;
-            let writes = Variables::query(&mut client).await?.accepts_writes();
-            Ok::<_, MysqlError>((writes, MysqlFacts::query(&mut client).await?))
+            let writes = ServerVariables::query(&mut client).await?.accepts_writes();
+            Ok::<_, MysqlError>((writes, MysqlServerInfo::query(&mut client).await?))
         };
         let subject = format!("fail-over server {}", other.host());
         findings.push(match asked.await {
@@ -173,7 +173,11 @@ async fn check_failover_servers(
 }
 
 /// Tests the user's replication privilege by registering as a replica.
-async fn check_replication_privilege(config: &config::Mysql, endpoint: &MysqlEndpoint, findings: &mut Vec<Finding>) {
+async fn check_replication_privilege(
+    config: &config::MysqlSourceConfig,
+    endpoint: &MysqlEndpoint,
+    findings: &mut Vec<Finding>,
+) {
     let tried = async {
         let mut client = endpoint.connect().await?;
         // Register with a different `server_id`, so that a running pipeline stays in the server's list of replicas.
@@ -189,7 +193,7 @@ async fn check_replication_privilege(config: &config::Mysql, endpoint: &MysqlEnd
 /// id.
 async fn check_server_id_conflict(
     client: &mut MysqlClient,
-    config: &config::Mysql,
+    config: &config::MysqlSourceConfig,
     identity: &PipelineIdentity,
     flavor: Flavor,
 ) -> Option<Finding> {
@@ -209,7 +213,10 @@ async fn check_server_id_conflict(
     let wanted = config.server_id.to_string();
     let cell = |row: &[Option<String>], column: usize| row.get(column).cloned().flatten().unwrap_or_default();
     let found = replicas?.into_iter().find(|row| cell(row, 0) == wanted)?;
-    if !matches!(Lock::for_pipeline(identity).query_holder(client).await, Ok(None)) {
+    if !matches!(
+        PipelineLock::for_pipeline(identity).query_holder(client).await,
+        Ok(None)
+    ) {
         // The pipeline is running, so the replica with this id is the pipeline itself.
         return None;
     }
@@ -224,7 +231,7 @@ async fn check_server_id_conflict(
     ))
 }
 
-fn check_binlog_format(config: &config::Mysql, facts: &MysqlFacts, findings: &mut Vec<Finding>) {
+fn check_binlog_format(config: &config::MysqlSourceConfig, facts: &MysqlServerInfo, findings: &mut Vec<Finding>) {
     let hosting = facts.variables.hosting();
     let set = |name, value| managed::global_variable_remedy(hosting, name, value);
     let setting = |name: &str| facts.variables.get(name).unwrap_or_default();
@@ -301,7 +308,7 @@ fn check_binlog_format(config: &config::Mysql, facts: &MysqlFacts, findings: &mu
 
 /// Warns if `binlog_row_event_fragment_threshold` is below its default, which equals the largest packet size. MariaDB
 /// 12.3 splits larger rows events into fragments.
-fn check_fragment_threshold(variables: &Variables) -> Option<Finding> {
+fn check_fragment_threshold(variables: &ServerVariables) -> Option<Finding> {
     const SETTING: &str = "binlog_row_event_fragment_threshold";
     const DEFAULT: u64 = 1 << 30;
     let bytes = variables
@@ -317,7 +324,7 @@ fn check_fragment_threshold(variables: &Variables) -> Option<Finding> {
     Some(Finding::warning(SETTING, text))
 }
 
-fn check_gtids(config: &config::Mysql, facts: &MysqlFacts, findings: &mut Vec<Finding>) {
+fn check_gtids(config: &config::MysqlSourceConfig, facts: &MysqlServerInfo, findings: &mut Vec<Finding>) {
     findings.push(match (&facts.gtids, facts.variables.get("gtid_mode")) {
         (LogGtids::Mysql { .. }, _) => Finding::good("gtid_mode", "ON"),
         (LogGtids::Mariadb { newest, .. }, _) => Finding::good("GTIDs", format!("the newest is {newest}")),
@@ -343,10 +350,10 @@ fn check_gtids(config: &config::Mysql, facts: &MysqlFacts, findings: &mut Vec<Fi
 
 /// Checks the settings that decide whether a crash of the server's machine can lose transactions that were already
 /// published.
-fn check_durability(facts: &MysqlFacts, findings: &mut Vec<Finding>) {
+fn check_durability(facts: &MysqlServerInfo, findings: &mut Vec<Finding>) {
     const SEMI_SYNC: &str = "semi-synchronous replication";
-    findings.extend(WaitPoint::from_variables(&facts.variables).map(|wait_point| {
-        match wait_point == WaitPoint::AfterSync && facts.gtids != LogGtids::Off {
+    findings.extend(SemiSyncWaitPoint::from_variables(&facts.variables).map(|wait_point| {
+        match wait_point == SemiSyncWaitPoint::AfterSync && facts.gtids != LogGtids::Off {
             true => Finding::good(
                 SEMI_SYNC,
                 "tailpost publishes an event only after its transaction is committed",
@@ -379,7 +386,7 @@ mod tests {
     #[test]
     fn a_lowered_row_event_fragment_threshold_gives_a_warning() {
         let at = |bytes| {
-            check_fragment_threshold(&Variables::from_pairs(&[(
+            check_fragment_threshold(&ServerVariables::from_pairs(&[(
                 "binlog_row_event_fragment_threshold",
                 bytes,
             )]))
@@ -391,7 +398,10 @@ mod tests {
                 .contains("binlog_row_event_fragment_threshold = 1073741824")
         );
         assert_eq!(
-            (at("1073741824"), check_fragment_threshold(&Variables::from_pairs(&[]))),
+            (
+                at("1073741824"),
+                check_fragment_threshold(&ServerVariables::from_pairs(&[]))
+            ),
             (None, None)
         );
     }

@@ -3,21 +3,21 @@
 use crate::clients::mysql::MysqlClientError;
 use crate::clients::mysql::client::MysqlClient;
 use crate::model::report::finding::Finding;
-use crate::sources::Hosting;
+use crate::sources::DatabaseHosting;
 use crate::sources::mysql::connection::managed::{SET_RDS_RETENTION, longer_retention_remedy};
-use crate::sources::mysql::connection::server::Variables;
+use crate::sources::mysql::connection::server::ServerVariables;
 use crate::sources::mysql::error::MysqlError;
 
 const DAY_SECONDS: f64 = 86_400.0;
 
 pub(super) async fn check_binlog_retention(
     client: &mut MysqlClient,
-    variables: &Variables,
+    variables: &ServerVariables,
 ) -> Result<Vec<Finding>, MysqlError> {
     Ok(match variables.hosting() {
-        Hosting::Rds | Hosting::Aurora => vec![check_rds_retention(client).await?],
-        Hosting::CloudSql => {
-            let remedy = longer_retention_remedy(Hosting::CloudSql);
+        DatabaseHosting::Rds | DatabaseHosting::Aurora => vec![check_rds_retention(client).await?],
+        DatabaseHosting::CloudSql => {
+            let remedy = longer_retention_remedy(DatabaseHosting::CloudSql);
             let text = format!(
                 "the server does not show how long the service keeps the binlog. Remedy: if tailpost must survive a \
                  longer outage, {remedy}"
@@ -60,7 +60,7 @@ async fn check_rds_retention(client: &mut MysqlClient) -> Result<Finding, MysqlE
     })
 }
 
-fn check_retention_settings(variables: &Variables) -> Vec<Finding> {
+fn check_retention_settings(variables: &ServerVariables) -> Vec<Finding> {
     const AUTO_PURGE: &str = "binlog_expire_logs_auto_purge";
     const READERS: &str = "slave_connections_needed_for_purge";
     let positive = |name| variables.get(name)?.parse::<f64>().ok().filter(|number| *number > 0.0);
@@ -75,7 +75,7 @@ fn check_retention_settings(variables: &Variables) -> Vec<Finding> {
             "OFF: the server never removes expired binlog files. Remedy: purge them yourself, or set this variable to \
              ON",
         ),
-        _ if seconds.is_none() && variables.hosting() == Hosting::Azure => Finding::warning(
+        _ if seconds.is_none() && variables.hosting() == DatabaseHosting::Azure => Finding::warning(
             "binlog_expire_logs_seconds",
             "0: Azure removes a binlog file as soon as nothing reads it, so events are lost while tailpost is \
              stopped. Remedy: set a time that is longer than any outage in the server parameters",
@@ -136,7 +136,7 @@ mod tests {
             let zeros = names.iter().map(|name| ((*name).to_owned(), "0".to_owned()));
             format!(
                 "{:?}",
-                check_retention_settings(&Variables::from(zeros.collect::<HashMap<_, _>>()))
+                check_retention_settings(&ServerVariables::from(zeros.collect::<HashMap<_, _>>()))
             )
         };
         assert!(text(&["binlog_expire_logs_seconds"]).contains("never removes"));

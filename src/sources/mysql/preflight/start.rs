@@ -4,40 +4,40 @@ use crate::clients::mysql::client::MysqlClient;
 use crate::config::{self, MysqlStart};
 use crate::model::position::LogPosition;
 use crate::model::report::finding::Finding;
-use crate::sources::mysql::connection::server::MysqlFacts;
+use crate::sources::mysql::connection::server::MysqlServerInfo;
 use crate::sources::mysql::error::MysqlError;
-use crate::sources::mysql::monitor::lock::Lock;
+use crate::sources::mysql::monitor::lock::PipelineLock;
 use crate::sources::mysql::start::given_position::resolve_start_position;
 use crate::sources::mysql::start::identity::find_binlog_mismatch;
-use crate::sources::mysql::start::ownership::{BinlogClaimant, EarlierRun, first_start_notice};
+use crate::sources::mysql::start::ownership::{BinlogOwnershipCheck, EarlierRun, first_start_notice};
 use crate::sources::mysql::start::setup::{plan_start, plan_start_after_binlog_mismatch};
-use crate::sources::{Beginning, OperatorWord, Recovery};
+use crate::sources::{PositionOrMarks, RecoveryAction, RecoveryOverride};
 
 /// Adds the findings about where the pipeline would begin.
 ///
 /// # Errors
 /// The error with which a start would halt.
 pub(super) async fn check_start_position(
-    claimant: BinlogClaimant<'_>,
-    config: &config::Mysql,
+    claimant: BinlogOwnershipCheck<'_>,
+    config: &config::MysqlSourceConfig,
     client: &mut MysqlClient,
-    beginning: &Beginning,
+    beginning: &PositionOrMarks,
     findings: &mut Vec<Finding>,
 ) -> Result<(), MysqlError> {
-    let BinlogClaimant { identity, endpoint } = claimant;
-    let (mut from, word) = (beginning.from.as_ref(), OperatorWord::Nothing);
+    let BinlogOwnershipCheck { identity, endpoint } = claimant;
+    let (mut from, word) = (beginning.from.as_ref(), RecoveryOverride::Nothing);
     let admission = claimant
         .admit_pipeline(from, beginning.marks.found.clone(), word)
         .await?;
     findings.extend(admission.terms.findings());
     // A server that refuses locks has its own finding.
-    if let Ok(Some(error)) = Lock::for_pipeline(identity)
+    if let Ok(Some(error)) = PipelineLock::for_pipeline(identity)
         .error_if_held_by_other(client, identity, from.is_some())
         .await
     {
         match error.recovery() {
-            Recovery::Halt => return Err(error),
-            Recovery::WaitForReader => findings.push(Finding::warning("lock", error.to_string())),
+            RecoveryAction::Halt => return Err(error),
+            RecoveryAction::WaitForReader => findings.push(Finding::warning("lock", error.to_string())),
             _ if from.is_none() => {
                 let text = "none, but another instance of this pipeline is running. Remedy: give both one checkpoint on a server";
                 findings.push(Finding::warning("checkpoint", text));
@@ -56,7 +56,7 @@ pub(super) async fn check_start_position(
     }
     match from.map(|from| from.log_position()) {
         Some(LogPosition::Mysql(saved)) => {
-            let facts = MysqlFacts::query(client).await?;
+            let facts = MysqlServerInfo::query(client).await?;
             match find_binlog_mismatch(endpoint, &facts, saved).await? {
                 Some(mismatch) => plan_start_after_binlog_mismatch(saved, &facts, mismatch, None, word)?,
                 None => plan_start(Some(saved), &facts, &config.start, None, word, None)?,

@@ -8,14 +8,14 @@ use crate::clients::mysql::MysqlClientError;
 use crate::clients::mysql::client::MysqlClient;
 use crate::config::pipeline::EventIdField;
 use crate::config::{self, MysqlStart};
-use crate::model::event::{Flaw, Selection};
+use crate::model::event::{SelectedAs, UnreadableReason};
 use crate::model::report::diagnosis::Diagnosis;
 use crate::model::report::error_text::error_chain;
-use crate::model::report::finding::{Finding, Verdict};
+use crate::model::report::finding::{Finding, FindingLevel};
 use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
-use crate::sources::mysql::connection::server::MysqlFacts;
+use crate::sources::mysql::connection::server::MysqlServerInfo;
 use crate::sources::mysql::error::MysqlError;
-use crate::sources::mysql::history::Resolver;
+use crate::sources::mysql::history::ColumnNameResolver;
 use crate::sources::mysql::history::log_reader::LogReader;
 use crate::sources::mysql::history::schema::quoted_table;
 use crate::sources::mysql::monitor::auto_increment;
@@ -23,7 +23,7 @@ use crate::sources::mysql::monitor::coverage::{self, ListedTable};
 use crate::sources::mysql::sql::ddl::split_schema_and_table;
 use crate::sources::mysql::start::given_position::resolve_start_position;
 use crate::sources::mysql::start::identity::next_transaction;
-use crate::sources::select::Selector;
+use crate::sources::select::ChangeSelector;
 
 /// Maximum time that `tailpost check` spends reading the binlog.
 const PREVIEW: Duration = Duration::from_secs(120);
@@ -33,13 +33,13 @@ const PREVIEW: Duration = Duration::from_secs(120);
 pub struct FirstStart<'a> {
     /// Rates rows with unknown column names: good if the pipeline does not need those columns, bad if such a row would
     /// halt it.
-    pub judge: &'a dyn Fn(&Flaw, Selection) -> Verdict,
+    pub judge: &'a dyn Fn(&UnreadableReason, SelectedAs) -> FindingLevel,
 }
 
 pub(super) async fn check_table_selection(
     client: &mut MysqlClient,
-    config: &config::Mysql,
-    facts: &MysqlFacts,
+    config: &config::MysqlSourceConfig,
+    facts: &MysqlServerInfo,
     is_first_start: bool,
     findings: &mut Vec<Finding>,
 ) -> Result<(), MysqlError> {
@@ -47,7 +47,7 @@ pub(super) async fn check_table_selection(
     // Report the outboxes only if there is no fault. Otherwise "rows go to the binlog" could be untrue.
     for table in tables
         .iter()
-        .filter(|table| table.selection == Some(Selection::Outbox) && comparison.faults.is_empty())
+        .filter(|table| table.selection == Some(SelectedAs::Outbox) && comparison.faults.is_empty())
     {
         findings.push(outbox_engine_finding(table));
         let name_case = facts.variables.name_case();
@@ -63,7 +63,7 @@ pub(super) async fn check_table_selection(
     if facts.variables.get("innodb_native_foreign_keys") == Some("OFF") {
         return Ok(());
     }
-    for table in tables.iter().filter(|table| table.selection == Some(Selection::Table)) {
+    for table in tables.iter().filter(|table| table.selection == Some(SelectedAs::Table)) {
         if has_cascading_foreign_key(client, &table.full_name()).await? {
             let text = "this server does not write changes by a foreign key's CASCADE or SET NULL to its binlog, so they \
                  are not published. Remedy: let the application change those rows itself";
@@ -88,20 +88,20 @@ async fn has_cascading_foreign_key(client: &mut MysqlClient, table: &str) -> Res
 /// Looks for rows that a first start would read but whose column names it could not determine.
 pub(super) async fn check_unresolvable_rows(
     endpoint: &MysqlEndpoint,
-    config: &config::Mysql,
-    facts: &MysqlFacts,
+    config: &config::MysqlSourceConfig,
+    facts: &MysqlServerInfo,
     first_start: FirstStart<'_>,
 ) -> Result<Vec<Finding>, MysqlError> {
     const SUBJECT: &str = "old rows";
     if config.start == MysqlStart::Latest {
         return Ok(Vec::new());
     }
-    let selector = Selector::for_mysql(config).with_name_case(facts.variables.name_case());
+    let selector = ChangeSelector::for_mysql(config).with_name_case(facts.variables.name_case());
     let previewing = Box::pin(async {
         let position = resolve_start_position(config, config.start.clone()).await?;
         let first = next_transaction(&mut LogReader::open_after(endpoint, position.stream_start()).await?).await?;
         let from = first.map_or_else(|| facts.binlog_end(), |first| first.start);
-        Resolver::new(endpoint.clone(), selector.clone())
+        ColumnNameResolver::new(endpoint.clone(), selector.clone())
             .find_unresolvable_rows(from, facts.binlog_end().log_coordinates())
             .await
     });
@@ -130,7 +130,7 @@ pub(super) async fn check_unresolvable_rows(
             rows,
         ))
     });
-    let mut invalid: Vec<_> = judged.filter(|(verdict, _)| *verdict != Verdict::Good).collect();
+    let mut invalid: Vec<_> = judged.filter(|(verdict, _)| *verdict != FindingLevel::Good).collect();
     let Some(behind) = invalid
         .iter()
         .map(|(_, rows)| rows.behind.clone())

@@ -58,4 +58,4 @@ pub(in crate::sources) use float::{write_double, write_float};
 pub(super) use jsonb::render as render_json;
 pub(crate) use plan::TablePlan;
 pub(crate) use table_map::{GuessedColumn, GuessedTable, MapFlavor, RetypedColumn, TableMap};
-pub(crate) use walk::{CutRow, RowCutter, RowPair, Rows, count_rows};
+pub(crate) use walk::{RowIterator, RowPair, RowSplitter, SplitRow, count_rows};

@@ -7,9 +7,9 @@ use jiff::Timestamp;
 use super::setup::plan_start;
 use crate::config::{self, MysqlStart};
 use crate::model::position::{BinlogCoordinates, MysqlPosition};
-use crate::sources::OperatorWord;
+use crate::sources::RecoveryOverride;
 use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
-use crate::sources::mysql::connection::server::{Flavor, MysqlFacts, check_event_starts_at, query_gtids_at};
+use crate::sources::mysql::connection::server::{Flavor, MysqlServerInfo, check_event_starts_at, query_gtids_at};
 use crate::sources::mysql::error::MysqlError;
 use crate::sources::mysql::history::log_reader::LogReader;
 
@@ -18,11 +18,11 @@ use crate::sources::mysql::history::log_reader::LogReader;
 /// # Errors
 /// Fails if the server cannot be queried or its binlog has no such position.
 pub(crate) async fn resolve_start_position(
-    config: &config::Mysql,
+    config: &config::MysqlSourceConfig,
     start: MysqlStart,
 ) -> Result<MysqlPosition, MysqlError> {
     let (_, mut client) = MysqlEndpoint::connect_to_first_usable(&config.dsn, config.galera_node.as_deref()).await?;
-    let facts = MysqlFacts::query(&mut client).await?;
+    let facts = MysqlServerInfo::query(&mut client).await?;
     let place = match &start {
         MysqlStart::File { file, position } => Some(BinlogCoordinates {
             file: file.as_str().into(),
@@ -34,7 +34,7 @@ pub(crate) async fn resolve_start_position(
         (Some(place), Flavor::Mariadb) => query_gtids_at(&mut client, place).await?,
         _ => None,
     };
-    let plan = plan_start(None, &facts, &start, gtids.as_ref(), OperatorWord::Nothing, None)?;
+    let plan = plan_start(None, &facts, &start, gtids.as_ref(), RecoveryOverride::Nothing, None)?;
     if let (Some(place), Flavor::Mysql) = (place, facts.flavor) {
         check_event_starts_at(&mut client, place).await?;
     }
@@ -46,12 +46,12 @@ pub(crate) async fn resolve_start_position(
 /// # Errors
 /// Fails if the server's binlog cannot be read.
 pub(crate) async fn find_binlog_file_at(
-    config: &config::Mysql,
+    config: &config::MysqlSourceConfig,
     time: SystemTime,
 ) -> Result<(String, Timestamp), MysqlError> {
     let (endpoint, mut client) =
         MysqlEndpoint::connect_to_first_usable(&config.dsn, config.galera_node.as_deref()).await?;
-    let facts = MysqlFacts::query(&mut client).await?;
+    let facts = MysqlServerInfo::query(&mut client).await?;
     // The rows of an XA transaction may be in any file before that of its commit.
     let runs_xa = crate::sources::mysql::connection::server::has_run_xa_transactions(&mut client).await?;
     client.close().await;

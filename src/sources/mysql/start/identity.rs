@@ -10,7 +10,7 @@ use crate::model::position::{BinlogCoordinates, FileMark, LastTransaction, Mysql
 use crate::sources::mysql::binlog::BinlogEvent;
 use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
 use crate::sources::mysql::connection::refusal::CANNOT_STREAM;
-use crate::sources::mysql::connection::server::{LogGtids, MysqlFacts};
+use crate::sources::mysql::connection::server::{LogGtids, MysqlServerInfo};
 use crate::sources::mysql::error::MysqlError;
 use crate::sources::mysql::history::log_reader::{LogReader, TransactionStart};
 
@@ -44,7 +44,7 @@ pub(crate) async fn explain_binlog_reset(
     }
     let compared = async {
         let mut client = endpoint.connect().await?;
-        let server = MysqlFacts::query(&mut client).await?;
+        let server = MysqlServerInfo::query(&mut client).await?;
         client.close().await;
         find_binlog_mismatch(endpoint, &server, saved).await
     };
@@ -65,7 +65,7 @@ fn mismatch_with_evidence(evidence: String) -> Option<BinlogMismatch> {
 /// Compares a saved position with the server's binlog. Returns `None` if no mismatch is found.
 pub(crate) async fn find_binlog_mismatch(
     endpoint: &MysqlEndpoint,
-    server: &MysqlFacts,
+    server: &MysqlServerInfo,
     saved: &MysqlPosition,
 ) -> Result<Option<BinlogMismatch>, MysqlError> {
     let is_same_server = saved.server.is_same(&server.identity);
@@ -152,7 +152,7 @@ pub(crate) async fn find_binlog_mismatch(
 
 /// Whether the binlog starts exactly after the saved transactions, as after a restore. Then no transaction in it can be
 /// mistaken for a processed one.
-fn binlog_starts_right_after(server: &MysqlFacts, base: &MysqlBase) -> bool {
+fn binlog_starts_right_after(server: &MysqlServerInfo, base: &MysqlBase) -> bool {
     match (base, &server.gtids) {
         (MysqlBase::Gtids(done), LogGtids::Mysql { purged, .. }) => !done.is_empty() && done == purged,
         (MysqlBase::Mariadb(done), LogGtids::Mariadb { oldest, .. }) => !done.is_empty() && done == oldest,
@@ -161,7 +161,7 @@ fn binlog_starts_right_after(server: &MysqlFacts, base: &MysqlBase) -> bool {
 }
 
 /// Whether one of these GTIDs comes after the start of the server's binlog.
-fn has_unpurged_gtids(server: &MysqlFacts, base: &MysqlBase) -> bool {
+fn has_unpurged_gtids(server: &MysqlServerInfo, base: &MysqlBase) -> bool {
     match (base, &server.gtids) {
         (MysqlBase::Gtids(done), LogGtids::Mysql { purged, .. }) => !done.difference(purged).is_empty(),
         (MysqlBase::Mariadb(done), LogGtids::Mariadb { oldest, newest, .. }) => {
@@ -212,7 +212,7 @@ async fn find_mismatch_in_last_read_file(
 /// replica preserves the commit time.
 async fn find_mismatch_by_gtid(
     endpoint: &MysqlEndpoint,
-    server: &MysqlFacts,
+    server: &MysqlServerInfo,
     saved: &MysqlPosition,
 ) -> Result<Option<BinlogMismatch>, MysqlError> {
     let Some(last) = &saved.mark.last_transaction else {

@@ -7,18 +7,18 @@ use super::setup::plan_start;
 use crate::clients::mysql::client::MysqlClient;
 use crate::config::MysqlStart;
 use crate::model::position::{LogPosition, MysqlPosition, Position};
-use crate::sources::OperatorWord;
+use crate::sources::RecoveryOverride;
 use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
-use crate::sources::mysql::connection::server::MysqlFacts;
+use crate::sources::mysql::connection::server::MysqlServerInfo;
 use crate::sources::mysql::error::MysqlError;
 use crate::sources::mysql::history::log_reader::LogReader;
-use crate::sources::mysql::monitor::lock::Lock;
-use crate::sources::ownership::{Admission, Badge, EarlierRuns, PipelineIdentity};
-use crate::stores::marks::Mark;
+use crate::sources::mysql::monitor::lock::PipelineLock;
+use crate::sources::ownership::{EarlierRuns, IdentityLocks, PipelineIdentity, ReadAdmission};
+use crate::stores::marks::EarlierRunMark;
 
 /// A pipeline that wants to read one server's binlog.
 #[derive(Clone, Copy)]
-pub(crate) struct BinlogClaimant<'a> {
+pub(crate) struct BinlogOwnershipCheck<'a> {
     pub(crate) identity: &'a PipelineIdentity,
     pub(crate) endpoint: &'a MysqlEndpoint,
 }
@@ -26,7 +26,7 @@ pub(crate) struct BinlogClaimant<'a> {
 /// The terms for a start, with what is known of earlier runs.
 #[derive(Debug)]
 pub(crate) struct BinlogAdmission {
-    pub(crate) terms: Admission,
+    pub(crate) terms: ReadAdmission,
     pub(crate) earlier: EarlierRun,
 }
 
@@ -41,21 +41,21 @@ pub(crate) enum EarlierRun {
     Skipped { gap: String },
 }
 
-impl BinlogClaimant<'_> {
+impl BinlogOwnershipCheck<'_> {
     /// Refuses a checkpoint that is plainly another pipeline's, or another server's.
     pub(crate) async fn refuse_foreign_checkpoint(
         self,
         client: &mut MysqlClient,
         saved: Position,
-        word: OperatorWord,
+        word: RecoveryOverride,
     ) -> Result<(), MysqlError> {
         let terms = self
             .identity
             .admit_pipeline(None, Some(&saved), &EarlierRuns::default(), word)?;
-        let (LogPosition::Mysql(saved), OperatorWord::Nothing) = (saved.log_position(), terms.word) else {
+        let (LogPosition::Mysql(saved), RecoveryOverride::Nothing) = (saved.log_position(), terms.word) else {
             return Ok(());
         };
-        let facts = MysqlFacts::query(client).await?;
+        let facts = MysqlServerInfo::query(client).await?;
         match saved.server.is_same(&facts.identity) {
             true => Ok(()),
             false => other_server_error(saved, &facts).map_or(Ok(()), Err),
@@ -69,13 +69,13 @@ impl BinlogClaimant<'_> {
     pub(crate) async fn admit_pipeline(
         self,
         from: Option<&Position>,
-        marks: Vec<Mark>,
-        word: OperatorWord,
+        marks: Vec<EarlierRunMark>,
+        word: RecoveryOverride,
     ) -> Result<BinlogAdmission, MysqlError> {
         let mut runs = self.identity.classify_marks(marks, None);
         if !runs.own.is_empty() || !runs.alike.is_empty() {
             let mut client = self.endpoint.connect().await?;
-            let facts = MysqlFacts::query(&mut client).await?;
+            let facts = MysqlServerInfo::query(&mut client).await?;
             runs.own = self.drop_other_server_marks(runs.own, &facts).await?;
             let alike = self.drop_other_server_marks(runs.alike, &facts).await?;
             runs.alike = self.drop_running_pipeline_marks(alike, &mut client).await?;
@@ -97,18 +97,22 @@ impl BinlogClaimant<'_> {
         });
         let earlier = match (terms.word, resumable, obstacle) {
             (_, None, None) => EarlierRun::None,
-            (OperatorWord::FromSlot, ..) => EarlierRun::Skipped {
+            (RecoveryOverride::FromSlot, ..) => EarlierRun::Skipped {
                 gap: "the marks of an earlier run are set aside because of --from-slot".to_owned(),
             },
             (_, Some(continued), _) => continued,
-            (OperatorWord::AcceptGap, None, Some(error)) => EarlierRun::Skipped { gap: error.to_string() },
-            (OperatorWord::Nothing, None, Some(error)) => return Err(error.into()),
+            (RecoveryOverride::AcceptGap, None, Some(error)) => EarlierRun::Skipped { gap: error.to_string() },
+            (RecoveryOverride::Nothing, None, Some(error)) => return Err(error.into()),
         };
         Ok(BinlogAdmission { terms, earlier })
     }
 
     /// Drops the marks of other servers, such as those of a staging system with the same names.
-    async fn drop_other_server_marks(self, marks: Vec<Mark>, facts: &MysqlFacts) -> Result<Vec<Mark>, MysqlError> {
+    async fn drop_other_server_marks(
+        self,
+        marks: Vec<EarlierRunMark>,
+        facts: &MysqlServerInfo,
+    ) -> Result<Vec<EarlierRunMark>, MysqlError> {
         let mut kept = Vec::new();
         for mark in marks {
             let counts = match mark.position().map(Position::log_position) {
@@ -133,12 +137,15 @@ impl BinlogClaimant<'_> {
     /// Drops the marks of the pipelines that are reading these tables now.
     async fn drop_running_pipeline_marks(
         self,
-        marks: Vec<Mark>,
+        marks: Vec<EarlierRunMark>,
         client: &mut MysqlClient,
-    ) -> Result<Vec<Mark>, MysqlError> {
+    ) -> Result<Vec<EarlierRunMark>, MysqlError> {
         let mut kept = Vec::new();
         for mark in marks {
-            let lock = Lock::new(&mark.pipeline, Badge::new(&mark.pipeline, self.identity.scope()));
+            let lock = PipelineLock::new(
+                &mark.pipeline,
+                IdentityLocks::new(&mark.pipeline, self.identity.scope()),
+            );
             let holder = lock.query_holder(client).await?;
             let is_running = holder.is_some_and(|(_, holder)| !holder.is_other_pipeline());
             kept.extend((!is_running).then_some(mark));
@@ -148,13 +155,13 @@ impl BinlogClaimant<'_> {
 }
 
 /// The error for a position with transactions or files that this server never had.
-fn other_server_error(saved: &MysqlPosition, facts: &MysqlFacts) -> Option<MysqlError> {
+fn other_server_error(saved: &MysqlPosition, facts: &MysqlServerInfo) -> Option<MysqlError> {
     let planned = plan_start(
         Some(saved),
         facts,
         &MysqlStart::Earliest,
         None,
-        OperatorWord::Nothing,
+        RecoveryOverride::Nothing,
         None,
     );
     planned.err().filter(|error| {

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::identity;
-use super::ownership::BinlogClaimant;
+use super::ownership::BinlogOwnershipCheck;
 use super::setup::{plan_start, plan_start_after_binlog_mismatch};
 use crate::clients::mysql::MysqlClientError;
 use crate::clients::mysql::client::{MysqlClient, StartedDump};
 use crate::clients::password::MYSQL_ACCESS_DENIED;
 use crate::config::{self, MysqlStart};
-use crate::model::event::Selection;
+use crate::model::event::SelectedAs;
 use crate::model::position::{BinlogCoordinates, MysqlBase, MysqlPosition};
 use crate::model::report::error_text::error_chain;
 use crate::model::row::NameCase;
@@ -18,16 +18,16 @@ use crate::sources::capture::CaptureComparison;
 use crate::sources::mysql::assemble::GtidSwitch;
 use crate::sources::mysql::connection::dump;
 use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
-use crate::sources::mysql::connection::server::{Flavor, MysqlFacts, check_event_starts_at, query_gtids_at};
+use crate::sources::mysql::connection::server::{Flavor, MysqlServerInfo, check_event_starts_at, query_gtids_at};
 use crate::sources::mysql::error::MysqlError;
-use crate::sources::mysql::history::Seed;
+use crate::sources::mysql::history::InitialTableDefinition;
 use crate::sources::mysql::history::schema::SchemaConnection;
 use crate::sources::mysql::monitor;
 use crate::sources::mysql::monitor::coverage::{self, ListedTable};
-use crate::sources::mysql::monitor::lock::{HeldLock, Lock};
+use crate::sources::mysql::monitor::lock::{HeldLock, PipelineLock};
 use crate::sources::mysql::sql::ddl::fold_name_case;
-use crate::sources::{LogChannel, OperatorWord, PipelineIdentity, SourceOptions};
-use crate::stores::marks::NoteKind;
+use crate::sources::{LogChannel, PipelineIdentity, RecoveryOverride, SourceOptions};
+use crate::stores::marks::StateNoteKind;
 
 /// The server sends a heartbeat after this much time without an event.
 pub(crate) const HEARTBEAT: Duration = Duration::from_secs(1);
@@ -41,7 +41,7 @@ pub(crate) struct MysqlConnection {
     pub(crate) held: HeldLock,
     pub(crate) started: StartedDump,
     pub(crate) endpoint: MysqlEndpoint,
-    pub(crate) facts: MysqlFacts,
+    pub(crate) facts: MysqlServerInfo,
     pub(crate) position: MysqlPosition,
     /// A description of the gap in the binlog that the operator accepted, if any.
     pub(crate) gap: Option<String>,
@@ -49,13 +49,13 @@ pub(crate) struct MysqlConnection {
     pub(crate) log_end: BinlogCoordinates,
     pub(crate) comparison: CaptureComparison,
     /// The selected tables' definitions from information_schema, or `None` if the server logs column names.
-    pub(crate) seeds: Option<Vec<Seed>>,
+    pub(crate) seeds: Option<Vec<InitialTableDefinition>>,
     pub(crate) gtid_switch: Option<GtidSwitch>,
 }
 
 /// A server on which this instance holds the pipeline's lock.
 #[derive(Debug)]
-pub(crate) struct Locked {
+pub(crate) struct LockedServer {
     pub(crate) held: HeldLock,
     pub(crate) endpoint: MysqlEndpoint,
 }
@@ -66,14 +66,14 @@ pub(crate) struct Locked {
 /// Returns [`MysqlError::InUse`] if another instance holds the lock. A foreign checkpoint is refused before the lock is
 /// taken, because its own pipeline needs that lock.
 pub(crate) async fn connect_and_lock(
-    config: &config::Mysql,
+    config: &config::MysqlSourceConfig,
     identity: &PipelineIdentity,
-    word: OperatorWord,
+    word: RecoveryOverride,
     log: &LogChannel,
-) -> Result<Locked, MysqlError> {
+) -> Result<LockedServer, MysqlError> {
     let (endpoint, mut client) =
         MysqlEndpoint::connect_to_first_usable(&config.dsn, config.galera_node.as_deref()).await?;
-    let claimant = BinlogClaimant {
+    let claimant = BinlogOwnershipCheck {
         identity,
         endpoint: &endpoint,
     };
@@ -83,36 +83,36 @@ pub(crate) async fn connect_and_lock(
             claimant.refuse_foreign_checkpoint(asking, saved, word)
         })
         .await?;
-    let held = Lock::for_pipeline(identity)
+    let held = PipelineLock::for_pipeline(identity)
         .acquire(client, identity, identity.has_checkpoint(log))
         .await;
     // If this instance finds no checkpoint at its take-over, it must not skip to the end of the binlog.
     let is_taken = matches!(held, Err(MysqlError::InUse { .. } | MysqlError::LockBusy { .. }));
     if is_taken && config.start == MysqlStart::Latest {
-        identity.write_note_for_later_starts(NoteKind::StoodBy, "another instance of this pipeline has run");
+        identity.write_note_for_later_starts(StateNoteKind::StoodBy, "another instance of this pipeline has run");
     }
-    Ok(Locked { held: held?, endpoint })
+    Ok(LockedServer { held: held?, endpoint })
 }
 
 /// Decides the start position and starts the binlog stream.
 ///
 /// `refused` is the server's error from the previous attempt, if the operator accepted such a gap with `--accept-gap`.
 pub(crate) async fn open_binlog_stream(
-    config: &config::Mysql,
-    locked: Locked,
+    config: &config::MysqlSourceConfig,
+    locked: LockedServer,
     from: Option<&MysqlPosition>,
     options: SourceOptions,
     refused: Option<&MysqlError>,
 ) -> Result<MysqlConnection, MysqlError> {
-    let Locked { mut held, endpoint } = locked;
+    let LockedServer { mut held, endpoint } = locked;
     let control = &mut held.client;
     // Query the server only after reading the checkpoint. The previous instance may have saved a position that is newer
     // than an earlier answer.
-    let facts = MysqlFacts::query(control).await?;
+    let facts = MysqlServerInfo::query(control).await?;
     if !options.again {
         check_binlog_format(config, &facts)?;
     }
-    let fresh = from.is_none() || options.word == OperatorWord::FromSlot;
+    let fresh = from.is_none() || options.word == RecoveryOverride::FromSlot;
     if fresh && config.start != MysqlStart::Earliest {
         warn_of_prepared_xa(control).await;
     }
@@ -193,8 +193,8 @@ async fn query_missing_table_definitions(
     mut tables: Vec<ListedTable>,
     position: &MysqlPosition,
     case: NameCase,
-) -> Result<Vec<Seed>, MysqlError> {
-    tables.sort_by_key(|table| table.selection != Some(Selection::Outbox));
+) -> Result<Vec<InitialTableDefinition>, MysqlError> {
+    tables.sort_by_key(|table| table.selection != Some(SelectedAs::Outbox));
     let names = tables
         .iter()
         .take(MAX_SEEDS)
@@ -208,12 +208,15 @@ async fn query_missing_table_definitions(
     let mut catalog = SchemaConnection::connect(endpoint).await?;
     let snapshot = catalog.snapshot_tables(&names).await?;
     catalog.close().await;
-    let seeds = snapshot.tables.into_iter().map(|(name, present)| Seed {
-        name,
-        table: present.table,
-        from: snapshot.from,
-        to: snapshot.to,
-    });
+    let seeds = snapshot
+        .tables
+        .into_iter()
+        .map(|(name, present)| InitialTableDefinition {
+            name,
+            table: present.table,
+            from: snapshot.from,
+            to: snapshot.to,
+        });
     Ok(seeds.collect())
 }
 
@@ -237,7 +240,7 @@ pub(crate) async fn register_as_replica(client: &mut MysqlClient, server_id: u32
 
 /// Checks that the server's global binlog format settings are usable. Applications can override them per connection, so
 /// each row is checked too.
-fn check_binlog_format(config: &config::Mysql, facts: &MysqlFacts) -> Result<(), MysqlError> {
+fn check_binlog_format(config: &config::MysqlSourceConfig, facts: &MysqlServerInfo) -> Result<(), MysqlError> {
     // `binlog_format` is deprecated. A server without this setting supports only row format.
     if let Some(found) = facts.variables.get("binlog_format").filter(|format| *format != "ROW") {
         return Err(MysqlError::BinlogFormat {

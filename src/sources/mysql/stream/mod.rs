@@ -22,9 +22,9 @@ use super::assemble::{BinlogAssembler, UnknownTable};
 use super::connection::endpoint::MysqlEndpoint;
 use super::connection::server::Flavor;
 use super::error::MysqlError;
-use super::history::Resolver;
+use super::history::ColumnNameResolver;
 use super::history::schema;
-use super::monitor::Watched;
+use super::monitor::MonitorHandle;
 use super::monitor::auto_increment;
 use crate::clients::mysql::MysqlClientError;
 use crate::clients::mysql::client::StartedDump;
@@ -34,9 +34,9 @@ use crate::config;
 use crate::model::batch::LogBatch;
 use crate::model::position::{BinlogCoordinates, MysqlPosition};
 use crate::sources::read_ahead::SMALL_READ;
-use crate::sources::select::Selector;
-use crate::sources::{CaptureReport, Hosting, LogChannel};
-use pace::Pace;
+use crate::sources::select::ChangeSelector;
+use crate::sources::{CaptureReport, DatabaseHosting, LogChannel};
+use pace::ReadRate;
 use progress::{BinlogProgress, ReadProgress};
 use semi_sync::CommitGate;
 
@@ -77,7 +77,7 @@ pub(super) struct BinlogStream {
     message_limit: u64,
     /// A large event that is still being received.
     large: Option<LargeEventReader>,
-    pace: Pace,
+    pace: ReadRate,
     heard: Instant,
     timer: Interval,
     /// Whether the server has accepted the start position and the start of streaming was announced.
@@ -86,7 +86,7 @@ pub(super) struct BinlogStream {
     /// should clear.
     troubled: bool,
     progress: BinlogProgress,
-    resolver: Resolver,
+    resolver: ColumnNameResolver,
     gate: CommitGate,
 }
 
@@ -106,11 +106,11 @@ struct LargeEventReader {
 /// The settings and shared handles of a binlog stream.
 #[derive(Debug)]
 pub(super) struct BinlogStreamOptions {
-    pub(super) config: Arc<config::Mysql>,
+    pub(super) config: Arc<config::MysqlSourceConfig>,
     pub(super) endpoint: MysqlEndpoint,
     pub(super) flavor: Flavor,
-    pub(super) hosting: Hosting,
-    pub(super) selector: Selector,
+    pub(super) hosting: DatabaseHosting,
+    pub(super) selector: ChangeSelector,
     pub(super) report: CaptureReport,
     /// Wakes the task that checks the selected tables after DDL.
     pub(super) ddl_seen: Arc<Notify>,
@@ -160,12 +160,12 @@ impl BinlogStream {
             assembler,
             message_limit: options.config.max_message_bytes,
             large: None,
-            pace: Pace::new(Instant::now()),
+            pace: ReadRate::new(Instant::now()),
             heard: Instant::now(),
             timer,
             begun: false,
             troubled: true,
-            resolver: Resolver::new(options.endpoint.clone(), options.selector.clone()),
+            resolver: ColumnNameResolver::new(options.endpoint.clone(), options.selector.clone()),
             gate: CommitGate::new(options.endpoint.clone(), options.flavor),
             progress: BinlogProgress::new(options.progress_timeout, Instant::now()),
         }
@@ -176,7 +176,7 @@ impl BinlogStream {
     pub(super) async fn run(
         mut self,
         log: &mut LogChannel,
-        mut watched: Watched,
+        mut watched: MonitorHandle,
         options: &BinlogStreamOptions,
     ) -> Result<BinlogStreamEnd, MysqlError> {
         let end = 'stream: loop {
@@ -309,7 +309,7 @@ impl BinlogStream {
         &mut self,
         mut batch: LogBatch,
         log: &mut LogChannel,
-        watched: &mut Watched,
+        watched: &mut MonitorHandle,
         options: &BinlogStreamOptions,
     ) -> Result<BinlogHandOver, MysqlError> {
         let (since, mut pause) = (Instant::now(), None);
@@ -327,7 +327,7 @@ impl BinlogStream {
                 let reason = "a transaction waits for a semi-synchronous replica, so its events cannot be published yet. Remedy: \
                      bring that replica back online";
                 self.troubled = true;
-                if log.view.set_trouble(Some(reason.to_owned())) {
+                if log.view.set_problem(Some(reason.to_owned())) {
                     tracing::warn!("{reason}");
                 }
             }
@@ -353,7 +353,7 @@ impl BinlogStream {
     }
 
     /// Fails if the server's binlog has kept growing while this stream received none of it.
-    fn check_not_stalled(&mut self, watched: &Watched, log: &LogChannel) -> Result<(), MysqlError> {
+    fn check_not_stalled(&mut self, watched: &MonitorHandle, log: &LogChannel) -> Result<(), MysqlError> {
         // No progress is expected while the server still searches for the start position.
         if !self.begun {
             return Ok(());
@@ -368,12 +368,12 @@ impl BinlogStream {
                 waited,
             };
             // A reconnect may not help, so keep the problem in the pipeline's status until reading advances.
-            log.view.set_trouble(Some(error.to_string()));
+            log.view.set_problem(Some(error.to_string()));
             return Err(error);
         }
         if self.troubled && self.progress.has_progressed() {
             self.troubled = false;
-            if log.view.set_trouble(None) {
+            if log.view.set_problem(None) {
                 tracing::info!("replication resumed");
             }
         }
@@ -385,7 +385,7 @@ impl BinlogStream {
         &mut self,
         batch: LogBatch,
         log: &mut LogChannel,
-        watched: &mut Watched,
+        watched: &mut MonitorHandle,
         options: &BinlogStreamOptions,
     ) -> Result<BinlogHandOver, MysqlError> {
         let since = Instant::now();
@@ -425,7 +425,7 @@ impl BinlogStream {
         mut batch: Option<LogBatch>,
         error: MysqlError,
         log: &mut LogChannel,
-        watched: &mut Watched,
+        watched: &mut MonitorHandle,
     ) -> Result<BinlogStreamEnd, MysqlError> {
         tracing::warn!(error = %error, "database connection closed until there is room in the in-flight window");
         log.view.set_waiting(error.to_string());
@@ -461,7 +461,7 @@ enum BinlogHandOver {
 async fn read_from_socket(
     transport: &mut Transport,
     buffer: &mut BytesMut,
-    pace: &Pace,
+    pace: &ReadRate,
     busy_chunk: usize,
 ) -> Result<usize, MysqlError> {
     let reading = |source| {

@@ -21,7 +21,7 @@ pub(crate) struct ReadProgress {
 
 /// The end of the binlog as the server reported it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct LogEnd {
+pub(crate) struct ReportedBinlogEnd {
     pub(crate) place: LogCoordinates,
     /// The time when the query was sent. The reported end is at least this recent.
     pub(crate) asked: Instant,
@@ -70,7 +70,7 @@ impl BinlogProgress {
         &mut self,
         now: Instant,
         reached: ReadProgress,
-        end: Option<LogEnd>,
+        end: Option<ReportedBinlogEnd>,
     ) -> Option<Duration> {
         let awake = now.saturating_duration_since(self.looked).min(LONGEST);
         self.looked = now;
@@ -149,8 +149,8 @@ mod tests {
         }
     }
 
-    fn end_at(offset: u64, asked: Instant) -> LogEnd {
-        LogEnd {
+    fn end_at(offset: u64, asked: Instant) -> ReportedBinlogEnd {
+        ReportedBinlogEnd {
             place: place(offset),
             asked,
         }

@@ -16,7 +16,7 @@ use crate::model::position::{
 };
 use crate::model::skip::SkipCounts;
 use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
-use crate::sources::mysql::connection::server::{Flavor, Variables, parse_first_row_cell};
+use crate::sources::mysql::connection::server::{Flavor, ServerVariables, parse_first_row_cell};
 use crate::sources::mysql::error::MysqlError;
 
 pub(crate) const SETTINGS: &str = "SHOW GLOBAL VARIABLES LIKE 'rpl_semi_sync%'";
@@ -26,7 +26,7 @@ const GRACE: Duration = Duration::from_millis(5);
 
 /// The point in a commit at which a transaction waits for a semi-synchronous replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum WaitPoint {
+pub(crate) enum SemiSyncWaitPoint {
     /// The transaction waits before other database sessions can see it.
     AfterSync,
     /// The transaction waits after other database sessions can see it. The server then reports only how many sessions
@@ -34,9 +34,9 @@ pub(crate) enum WaitPoint {
     AfterCommit,
 }
 
-impl WaitPoint {
+impl SemiSyncWaitPoint {
     /// Reads the wait point from the server's settings. Returns `None` if semi-synchronous replication is off.
-    pub(crate) fn from_variables(variables: &Variables) -> Option<Self> {
+    pub(crate) fn from_variables(variables: &ServerVariables) -> Option<Self> {
         let is_after_commit = semi_sync_setting(variables, "wait_point") == Some("AFTER_COMMIT");
         (semi_sync_setting(variables, "enabled")? == "ON").then_some(if is_after_commit {
             Self::AfterCommit
@@ -47,7 +47,7 @@ impl WaitPoint {
 }
 
 /// Returns a semi-synchronous replication setting. MySQL names these with either `source` or `master`.
-fn semi_sync_setting<'a>(variables: &'a Variables, name: &str) -> Option<&'a str> {
+fn semi_sync_setting<'a>(variables: &'a ServerVariables, name: &str) -> Option<&'a str> {
     ["source", "master"]
         .iter()
         .find_map(|role| variables.get(&format!("rpl_semi_sync_{role}_{name}")))
@@ -55,7 +55,7 @@ fn semi_sync_setting<'a>(variables: &'a Variables, name: &str) -> Option<&'a str
 
 /// The transactions that are known to be committed.
 #[derive(Debug)]
-enum Committed {
+enum CommittedTransactions {
     Gtids(GtidSet),
     /// All transactions that begin before this binlog position.
     Before(LogCoordinates),
@@ -66,7 +66,7 @@ pub(crate) struct CommitGate {
     endpoint: MysqlEndpoint,
     flavor: Flavor,
     client: Option<MysqlClient>,
-    committed: Committed,
+    committed: CommittedTransactions,
     /// A position that was read while commits waited for a replica. It counts as committed once the server's number of
     /// finished waits reaches the second value.
     awaited: Option<(LogCoordinates, u64)>,
@@ -78,7 +78,7 @@ impl CommitGate {
             endpoint,
             flavor,
             client: None,
-            committed: Committed::Before(LogCoordinates::default()),
+            committed: CommittedTransactions::Before(LogCoordinates::default()),
             awaited: None,
         }
     }
@@ -137,16 +137,16 @@ impl CommitGate {
 
     fn is_transaction_committed(&self, transaction: &TransactionId, start: LogCoordinates) -> bool {
         match (&self.committed, transaction) {
-            (Committed::Gtids(executed), TransactionId::Gtid(gtid)) => executed.contains(gtid),
-            (Committed::Gtids(_), _) => false,
-            (Committed::Before(end), _) => start < *end,
+            (CommittedTransactions::Gtids(executed), TransactionId::Gtid(gtid)) => executed.contains(gtid),
+            (CommittedTransactions::Gtids(_), _) => false,
+            (CommittedTransactions::Before(end), _) => start < *end,
         }
     }
 
     /// Asks the server which transactions are committed. `read` is the position that the stream has reached.
     pub(crate) async fn refresh_committed(
         &mut self,
-        wait_point: WaitPoint,
+        wait_point: SemiSyncWaitPoint,
         has_gtids: bool,
         read: LogCoordinates,
     ) -> Result<(), MysqlError> {
@@ -169,29 +169,32 @@ impl CommitGate {
     async fn query_committed(
         &mut self,
         client: &mut MysqlClient,
-        wait_point: WaitPoint,
+        wait_point: SemiSyncWaitPoint,
         has_gtids: bool,
         read: LogCoordinates,
     ) -> Result<(), MysqlError> {
         match (wait_point, self.flavor) {
-            (WaitPoint::AfterSync, Flavor::Mysql) if has_gtids => {
+            (SemiSyncWaitPoint::AfterSync, Flavor::Mysql) if has_gtids => {
                 let rows = client
                     .query("read the server's GTIDs", "SELECT @@GLOBAL.gtid_executed")
                     .await?;
-                self.committed = Committed::Gtids(parse_first_row_cell(&rows, 0, "gtid_executed", "a GTID set")?);
+                self.committed =
+                    CommittedTransactions::Gtids(parse_first_row_cell(&rows, 0, "gtid_executed", "a GTID set")?);
             }
             // Unlike `gtid_binlog_pos`, the binlog snapshot position advances only at the commit.
-            (WaitPoint::AfterSync, Flavor::Mariadb) => {
-                let status = Variables::from_show_statement(client, "SHOW STATUS LIKE 'binlog_snapshot%'").await?;
+            (SemiSyncWaitPoint::AfterSync, Flavor::Mariadb) => {
+                let status =
+                    ServerVariables::from_show_statement(client, "SHOW STATUS LIKE 'binlog_snapshot%'").await?;
                 let place = BinlogCoordinates {
                     file: status.get("binlog_snapshot_file").unwrap_or_default().into(),
                     pos: status.parse("binlog_snapshot_position", "a number")?,
                 };
-                self.committed = Committed::Before(place.log_coordinates());
+                self.committed = CommittedTransactions::Before(place.log_coordinates());
             }
             _ => {
                 sleep(GRACE).await;
-                let status = Variables::from_show_statement(client, "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync%'").await?;
+                let status =
+                    ServerVariables::from_show_statement(client, "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync%'").await?;
                 let count = |name| {
                     semi_sync_setting(&status, name)
                         .and_then(|count| count.parse::<u64>().ok())
@@ -200,7 +203,7 @@ impl CommitGate {
                 let (waiting, ended) = (count("wait_sessions"), count("yes_tx") + count("no_tx"));
                 let (place, enough) = *self.awaited.get_or_insert((read, ended + waiting));
                 if waiting == 0 || ended >= enough {
-                    (self.committed, self.awaited) = (Committed::Before(place), None);
+                    (self.committed, self.awaited) = (CommittedTransactions::Before(place), None);
                 }
             }
         }

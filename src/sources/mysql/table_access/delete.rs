@@ -1,11 +1,11 @@
 //! Deletes rows without harm to the application's own rows and transactions.
 
-use super::MysqlTables;
+use super::MysqlTableConnection;
 use super::lock_watch::ER_LOCK_WAIT_TIMEOUT;
 use crate::clients::mysql::MysqlClientError;
 use crate::sources::mysql::connection::server::{Flavor, parse_first_row_cell, quote_literal};
 use crate::sources::mysql::error::MysqlError;
-use crate::sources::table_access::{Deletion, TableDescription};
+use crate::sources::table_access::{DeleteOutcome, TableDescription};
 
 const ER_LOCK_DEADLOCK: u16 = 1213;
 const ER_LOCK_NOWAIT: u16 = 3572;
@@ -13,7 +13,7 @@ const GAVE_WAY: [u16; 3] = [ER_LOCK_WAIT_TIMEOUT, ER_LOCK_DEADLOCK, ER_LOCK_NOWA
 /// A foreign key's error with and without its name, and a trigger's SIGNAL.
 const ROW_MUST_STAY: [u16; 3] = [1451, 1217, 1644];
 
-impl MysqlTables {
+impl MysqlTableConnection {
     /// MariaDB shows a key's rule only to a user who may change its table, so a key without a rule counts too. It opens each
     /// table that the query may concern, so only the outbox's own database is searched there.
     pub(in crate::sources) async fn find_cascading_foreign_key(
@@ -86,7 +86,7 @@ impl MysqlTables {
         &mut self,
         table: &TableDescription,
         condition: &str,
-    ) -> Result<Deletion, MysqlError> {
+    ) -> Result<DeleteOutcome, MysqlError> {
         const ACTION: &str = "delete delivered rows";
         let deleting = async {
             self.client.query(ACTION, "BEGIN").await?;
@@ -99,16 +99,16 @@ impl MysqlTables {
             parse_first_row_cell(&count, 0, "ROW_COUNT()", "a number")
         };
         let error: MysqlError = match deleting.await {
-            Ok(rows) => return Ok(Deletion::Rows(rows)),
+            Ok(rows) => return Ok(DeleteOutcome::Rows(rows)),
             Err(error) => error,
         };
         self.client.query(ACTION, "ROLLBACK").await?;
         match &error {
             MysqlError::Client(MysqlClientError::Server { source, .. }) if GAVE_WAY.contains(&source.code) => {
-                Ok(Deletion::GaveWay)
+                Ok(DeleteOutcome::GaveWay)
             }
             MysqlError::Client(MysqlClientError::Server { source, .. }) if ROW_MUST_STAY.contains(&source.code) => {
-                Ok(Deletion::Refused(Box::new(error.into())))
+                Ok(DeleteOutcome::Refused(Box::new(error.into())))
             }
             _ => Err(error),
         }

@@ -11,23 +11,26 @@ use tokio::time::sleep;
 
 use super::connection::endpoint::MysqlEndpoint;
 use super::connection::server::{
-    Flavor, LogGtids, MysqlFacts, Variables, has_run_xa_transactions, query_binlog_files, query_gtids_at, quote_literal,
+    Flavor, LogGtids, MysqlServerInfo, ServerVariables, has_run_xa_transactions, query_binlog_files, query_gtids_at,
+    quote_literal,
 };
 use super::error::MysqlError;
-use super::history::schema::{Presence, SchemaConnection, quoted_table};
+use super::history::schema::{SchemaConnection, TablePresence, quoted_table};
 use super::monitor::coverage::{self, ListedTable};
 use crate::clients::mysql::MysqlClientError;
 use crate::clients::mysql::client::MysqlClient;
 use crate::config;
-use crate::model::event::Selection;
+use crate::model::event::SelectedAs;
 use crate::model::position::gtid::MariadbGtids;
 use crate::model::position::{BinlogCoordinates, DatabaseKind, DescribedColumn, MysqlBase, Position};
 use crate::model::row::{Column, ColumnKind, Table};
 use crate::sources::SourceError;
-use crate::sources::select::Selector;
-use crate::sources::table_access::{Cells, ColumnUse, Dialect, LogEnd, StoredColumn, TableDescription, TableError};
+use crate::sources::select::ChangeSelector;
+use crate::sources::table_access::{
+    CatalogColumn, ColumnUse, LogEnd, QueryRow, SqlDialect, TableDescription, TableError,
+};
 use lock_watch::MysqlLockWatch;
-use swap_watch::SwapWatch;
+use swap_watch::TableSwapDetector;
 
 const READ: &str = "read a table's rows";
 const COMMIT_POLL: Duration = Duration::from_millis(50);
@@ -42,30 +45,30 @@ const SETTINGS: [&str; 3] = [
     "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED",
 ];
 
-pub(in crate::sources) struct MysqlTables {
+pub(in crate::sources) struct MysqlTableConnection {
     client: MysqlClient,
     endpoint: MysqlEndpoint,
-    facts: MysqlFacts,
-    selector: Selector,
-    swaps: SwapWatch,
+    facts: MysqlServerInfo,
+    selector: ChangeSelector,
+    swaps: TableSwapDetector,
 }
 
-impl MysqlTables {
-    pub(in crate::sources) async fn connect(config: &config::Mysql) -> Result<Self, MysqlError> {
+impl MysqlTableConnection {
+    pub(in crate::sources) async fn connect(config: &config::MysqlSourceConfig) -> Result<Self, MysqlError> {
         let (endpoint, mut client) =
             MysqlEndpoint::connect_to_first_usable(&config.dsn, config.galera_node.as_deref()).await?;
-        let facts = MysqlFacts::query(&mut client).await?;
+        let facts = MysqlServerInfo::query(&mut client).await?;
         for statement in SETTINGS {
             client
                 .query("prepare the connection for reading rows", statement)
                 .await?;
         }
         Ok(Self {
-            selector: Selector::for_mysql(config).with_name_case(facts.variables.name_case()),
+            selector: ChangeSelector::for_mysql(config).with_name_case(facts.variables.name_case()),
             client,
             endpoint,
             facts,
-            swaps: SwapWatch::default(),
+            swaps: TableSwapDetector::default(),
         })
     }
 
@@ -80,7 +83,7 @@ impl MysqlTables {
             Flavor::Mariadb => &["SHOW ALL SLAVES STATUS"],
         };
         // Group Replication lists its own channels on the primary too.
-        let is_of_group = |channel: &Variables| {
+        let is_of_group = |channel: &ServerVariables| {
             channel
                 .get("channel_name")
                 .is_some_and(|name| name.starts_with("group_replication_"))
@@ -93,7 +96,7 @@ impl MysqlTables {
             return Ok(true);
         }
         // MariaDB lists its channels only with the privilege SLAVE MONITOR. These counters need none.
-        let status = Variables::from_show_statement(&mut self.client, "SHOW STATUS LIKE 'Slave%'").await?;
+        let status = ServerVariables::from_show_statement(&mut self.client, "SHOW STATUS LIKE 'Slave%'").await?;
         let is_set = |name| status.get(name).and_then(|text| text.parse::<f64>().ok()) > Some(0.0);
         Ok(is_set("slaves_running") || is_set("slave_heartbeat_period"))
     }
@@ -130,11 +133,11 @@ impl MysqlTables {
                 continue;
             };
             match catalog.query_table(&listed.full_name()).await? {
-                Presence::There(present) => {
+                TablePresence::There(present) => {
                     tables.push(self.describe_table(&listed, selection, &present.table.columns).await?)
                 }
-                Presence::Gone => {}
-                Presence::Hidden => {
+                TablePresence::Gone => {}
+                TablePresence::Hidden => {
                     return Err(MysqlError::ColumnsHidden {
                         table: listed.full_name(),
                     });
@@ -148,10 +151,10 @@ impl MysqlTables {
     async fn describe_table(
         &mut self,
         listed: &ListedTable,
-        selection: Selection,
+        selection: SelectedAs,
         described: &[DescribedColumn],
     ) -> Result<TableDescription, MysqlError> {
-        let (columns, mut stored): (Vec<Column>, Vec<StoredColumn>) = described.iter().map(describe_column).unzip();
+        let (columns, mut stored): (Vec<Column>, Vec<CatalogColumn>) = described.iter().map(describe_column).unzip();
         let of_table = format!(
             "TABLE_SCHEMA = {} AND TABLE_NAME = {}",
             quote_literal(&listed.schema),
@@ -185,7 +188,7 @@ impl MysqlTables {
             quoted_table(&listed.full_name())
         );
         Ok(TableDescription {
-            dialect: Dialect::Mysql,
+            dialect: SqlDialect::Mysql,
             name: listed.full_name().into(),
             quoted: quoted_table(&listed.full_name()),
             partitions: Vec::new(),
@@ -234,7 +237,7 @@ impl MysqlTables {
         let mut hidden = Vec::new();
         for name in unseen {
             let mut catalog = SchemaConnection::connect(&self.endpoint).await?;
-            hidden.extend(matches!(catalog.query_table(name).await?, Presence::Hidden).then(|| name.to_owned()));
+            hidden.extend(matches!(catalog.query_table(name).await?, TablePresence::Hidden).then(|| name.to_owned()));
             catalog.close().await;
         }
         Ok(hidden)
@@ -262,7 +265,7 @@ impl MysqlTables {
         Ok(())
     }
 
-    async fn list_prepared_transactions(&mut self) -> Result<Vec<Cells>, MysqlError> {
+    async fn list_prepared_transactions(&mut self) -> Result<Vec<QueryRow>, MysqlError> {
         let mut ids = Vec::new();
         self.for_each_row("XA RECOVER", &mut |cells| ids.push(cells)).await?;
         Ok(ids)
@@ -273,7 +276,7 @@ impl MysqlTables {
         tables: &[&TableDescription],
         since: Option<&Position>,
     ) -> Result<(), SourceError> {
-        self.swaps = SwapWatch::begin(&mut self.client, tables).await?;
+        self.swaps = TableSwapDetector::begin(&mut self.client, tables).await?;
         // A condition with NOW() must choose the same rows in each query. MariaDB's `secure_timestamp` forbids this.
         let _ = self.client.query(READ, "SET timestamp = UNIX_TIMESTAMP(NOW(6))").await;
         let since = match since {
@@ -301,7 +304,8 @@ impl MysqlTables {
 
     /// Whether MariaDB's current snapshot has all transactions up to these GTIDs.
     async fn snapshot_includes_gtids(&mut self, wanted: &MariadbGtids) -> Result<bool, MysqlError> {
-        let status = Variables::from_show_statement(&mut self.client, "SHOW STATUS LIKE 'binlog_snapshot_%'").await?;
+        let status =
+            ServerVariables::from_show_statement(&mut self.client, "SHOW STATUS LIKE 'binlog_snapshot_%'").await?;
         let place = BinlogCoordinates {
             file: status.get("binlog_snapshot_file").unwrap_or_default().into(),
             pos: status.parse("binlog_snapshot_position", "a number")?,
@@ -361,7 +365,7 @@ impl MysqlTables {
     pub(in crate::sources) async fn for_each_row(
         &mut self,
         statement: &str,
-        take: &mut (dyn FnMut(Cells) + Send),
+        take: &mut (dyn FnMut(QueryRow) + Send),
     ) -> Result<(), MysqlError> {
         Ok(self.client.for_each_row(READ, statement, take).await?)
     }
@@ -375,7 +379,7 @@ fn has_engine(table: &ListedTable, name: &str) -> bool {
 }
 
 /// Describes a column with the kind that the binlog's decoder gives it.
-fn describe_column(described: &DescribedColumn) -> (Column, StoredColumn) {
+fn describe_column(described: &DescribedColumn) -> (Column, CatalogColumn) {
     let quoted = format!("`{}`", described.name.replace('`', "``"));
     let type_name = described.column_type.split(['(', ' ']).next().unwrap_or_default();
     let (kind, usable_as) = match type_name {
@@ -417,7 +421,7 @@ fn describe_column(described: &DescribedColumn) -> (Column, StoredColumn) {
         kind,
         key: described.key,
     };
-    let stored = StoredColumn {
+    let stored = CatalogColumn {
         quoted,
         selected,
         usable_as,

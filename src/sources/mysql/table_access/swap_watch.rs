@@ -16,13 +16,13 @@ const ACTION: &str = "look whether a table was replaced";
 const MOST_PREPARED: usize = 300;
 
 #[derive(Debug, Default)]
-pub(crate) struct SwapWatch {
+pub(crate) struct TableSwapDetector {
     /// The tables with a prepared statement. Empty if there are too many; then any migration on the server counts.
     prepared: Vec<Arc<str>>,
     counters: Vec<Vec<Option<String>>>,
 }
 
-impl SwapWatch {
+impl TableSwapDetector {
     pub(crate) async fn begin(client: &mut MysqlClient, tables: &[&TableDescription]) -> Result<Self, MysqlError> {
         let mut watch = Self::default();
         for (number, table) in tables.iter().enumerate().filter(|_| tables.len() <= MOST_PREPARED) {

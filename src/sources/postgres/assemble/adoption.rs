@@ -12,11 +12,11 @@ use bytes::Bytes;
 
 use super::rows::{RowOutcome, RowParts};
 use super::{PgoutputAssembler, unexpected_message_error};
-use crate::model::event::{Change, Operation, Origin, Selection};
+use crate::model::event::{Change, ChangeOrigin, Operation, SelectedAs};
 use crate::model::position::{Lsn, PostgresPosition};
-use crate::model::row::{Table, Value};
+use crate::model::row::{CellValue, Table};
 use crate::sources::postgres::error::PostgresError;
-use crate::sources::postgres::monitor::lookup::Lookup;
+use crate::sources::postgres::monitor::lookup::CatalogLookup;
 use crate::sources::postgres::pgoutput::relation::RelationName;
 use crate::sources::postgres::pgoutput::{LogicalMessage, RelationColumn, RelationMessage, ReplicaIdentity, decode};
 use crate::sources::postgres::publication::adoption::{AdoptionStep, CopiedColumn, CopySnapshot, Marker, ROW_PREFIX};
@@ -50,18 +50,18 @@ pub(super) struct Adoptions {
 struct HeldChange {
     xid: u32,
     commit_time_us: i64,
-    selection: Selection,
+    selection: SelectedAs,
     change: Change,
 }
 
 #[derive(Debug)]
 struct CopyInProgress {
     table: Arc<Table>,
-    selection: Selection,
+    selection: SelectedAs,
     snapshot: CopySnapshot,
     /// Counts the outbox rows that are both in the copy and held back. The held-back version is published, because it
     /// is the row as inserted.
-    also_held: HashMap<Vec<Value>, usize>,
+    also_held: HashMap<Vec<CellValue>, usize>,
 }
 
 impl Adoptions {
@@ -97,7 +97,7 @@ impl Adoptions {
 
 impl CopyInProgress {
     /// The cells that identify an inserted row: its key, or all cells if the table has no key.
-    fn identifying_cells(&self, change: &Change) -> Option<Vec<Value>> {
+    fn identifying_cells(&self, change: &Change) -> Option<Vec<CellValue>> {
         let Change::Row(row) = change.readable_part() else {
             return None;
         };
@@ -167,7 +167,7 @@ impl PgoutputAssembler {
         ) {
             match self.adoptions.is_genuine {
                 None => {
-                    self.lookup = Some(Lookup::Adoption { xid: unit.xid });
+                    self.lookup = Some(CatalogLookup::Adoption { xid: unit.xid });
                     return Ok(());
                 }
                 Some(true) => self.apply_adoption_marker(marker, unit.commit),
@@ -202,7 +202,7 @@ impl PgoutputAssembler {
                 self.adoptions.added_at.entry(relation).or_insert(commit);
                 if is_child {
                     self.tables.known.parents.insert(relation, selected_as);
-                } else if selection == Selection::Outbox {
+                } else if selection == SelectedAs::Outbox {
                     self.tables.known.outboxes.insert(relation, selected_as);
                 }
             }
@@ -218,7 +218,7 @@ impl PgoutputAssembler {
                     also_held: HashMap::new(),
                 };
                 for held in self.adoptions.pending.get(&relation).into_iter().flatten().flatten() {
-                    if selection == Selection::Outbox
+                    if selection == SelectedAs::Outbox
                         && copy.snapshot.contains(held.xid)
                         && let Some(identity) = copy.identifying_cells(&held.change)
                     {
@@ -280,13 +280,13 @@ impl PgoutputAssembler {
     pub(super) fn apply_oversized_copied_row(
         &mut self,
         lsn: Lsn,
-        change: impl Fn(Origin) -> Change,
+        change: impl Fn(ChangeOrigin) -> Change,
     ) -> Result<(), PostgresError> {
         if let (Some(index), Some(copy)) = (
             self.assign_change_index(lsn, "a transactional message")?,
             &self.adoptions.copy,
         ) {
-            let origin = Origin::Table(RelationName::from_table(&copy.table).to_string());
+            let origin = ChangeOrigin::Table(RelationName::from_table(&copy.table).to_string());
             self.emit_or_skip_change(lsn, index, RowOutcome::Event(copy.selection, change(origin)));
         }
         Ok(())
@@ -299,7 +299,7 @@ impl PgoutputAssembler {
         &mut self,
         lsn: Lsn,
         relation: u32,
-        selection: Selection,
+        selection: SelectedAs,
         mut change: Change,
     ) -> Result<(), PostgresError> {
         let (Some(unit), Some(held)) = (&self.unit, self.adoptions.pending.get_mut(&relation)) else {
@@ -356,7 +356,7 @@ impl PgoutputAssembler {
             stretch.1 = Some(end);
         }
         // An ordinary table's copy already shows the result of the changes in its snapshot.
-        let copy = mem::take(&mut self.adoptions.copy).filter(|copy| copy.selection == Selection::Table);
+        let copy = mem::take(&mut self.adoptions.copy).filter(|copy| copy.selection == SelectedAs::Table);
         self.emit_held_changes(unit.commit, held, copy.map(|copy| copy.snapshot))
     }
 

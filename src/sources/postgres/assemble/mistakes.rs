@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::mem;
 
 use crate::model::report::error_text::one_line_excerpt;
-use crate::sources::select::Selector;
+use crate::sources::select::ChangeSelector;
 
 /// The maximum number of prefixes to warn about. An application that keeps inventing prefixes must not fill the memory
 /// or the log.
@@ -21,7 +21,7 @@ pub(super) struct MessageMistakes {
 impl MessageMistakes {
     /// Warns once for each prefix that is nearly a selected one.
     #[cold]
-    pub(super) fn warn_of_similar_prefix(&mut self, prefix: &str, selector: &Selector) {
+    pub(super) fn warn_of_similar_prefix(&mut self, prefix: &str, selector: &ChangeSelector) {
         if self.near_prefixes.len() >= MAX_PREFIXES {
             return;
         }
@@ -60,7 +60,8 @@ mod tests {
 
     #[test]
     fn the_remembered_prefixes_are_bounded_in_number_and_length() {
-        let selector = Selector::from_patterns(vec![PrefixPattern::parse("outbox").unwrap()], Vec::new(), Vec::new());
+        let selector =
+            ChangeSelector::from_patterns(vec![PrefixPattern::parse("outbox").unwrap()], Vec::new(), Vec::new());
         let mut mistakes = MessageMistakes::default();
         for number in 0..1000 {
             mistakes.warn_of_similar_prefix(&format!("outbox.{number}{}", "x".repeat(1000)), &selector);

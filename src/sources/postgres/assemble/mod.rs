@@ -23,7 +23,8 @@ use bytes::Bytes;
 use crate::clients::postgres::PostgresClientError;
 use crate::model::batch::LogBatch;
 use crate::model::event::{
-    Change, ChangeEvent, Flaw, LogMessage, Operation, Origin, Oversized, ReplicationOrigin, Selection,
+    Change, ChangeEvent, ChangeOrigin, LogMessage, Operation, OversizedChange, ReplicationOrigin, SelectedAs,
+    UnreadableReason,
 };
 use crate::model::position::{
     EventPosition, Landmark, Lsn, Partial, Position, PostgresEventPosition, PostgresPosition, PublicationRevision,
@@ -35,15 +36,15 @@ use self::mistakes::MessageMistakes;
 use self::rows::{RowOutcome, RowParts};
 use self::tables::StreamTables;
 use super::error::PostgresError;
-use super::monitor::lookup::{Lookup, LookupAnswer};
-use super::pgoutput::encoding::{Encoding, Transcoded, Transcoder};
+use super::monitor::lookup::{CatalogLookup, LookupAnswer};
+use super::pgoutput::encoding::{Encoding, TranscodedMessage, Transcoder};
 use super::pgoutput::oversized::OversizedHead;
 use super::pgoutput::{LogicalMessage, decode};
 use super::publication::adoption::is_adoption_message_prefix;
-use super::start::recognition::{Recognised, Recognition, message_landmark};
+use super::start::recognition::{SameLogCheck, SameLogStatus, message_landmark};
 use super::stream::socket::BACKLOG_LAG;
 use crate::sources::capture::RenamedOutbox;
-use crate::sources::select::Selector;
+use crate::sources::select::ChangeSelector;
 
 pub(super) use self::tables::KnownTables;
 
@@ -53,21 +54,21 @@ const PREFIX_CACHE: usize = 1024;
 /// Builds batches of change events out of a replication stream.
 #[derive(Debug)]
 pub(super) struct PgoutputAssembler {
-    selector: Selector,
+    selector: ChangeSelector,
     tables: StreamTables,
     /// `None` if the database is in UTF-8.
     transcoder: Option<Transcoder>,
     adoptions: Adoptions,
     /// An open catalog lookup, which must be answered before the next message is applied.
-    lookup: Option<Lookup>,
+    lookup: Option<CatalogLookup>,
     /// The message to apply again after the lookup is answered, with its start LSN and send time.
     deferred: Option<(Lsn, i64, Bytes)>,
     prefixes: HashMap<Box<str>, Option<Arc<str>>>,
     mistakes: MessageMistakes,
     position: PostgresPosition,
     /// The comparison with the log before the position; `None` once that log is recognised.
-    recognition: Option<Recognition>,
-    unit: Option<Unit>,
+    recognition: Option<SameLogCheck>,
+    unit: Option<CurrentTransaction>,
     events: Vec<ChangeEvent>,
     skipped: SkipCounts,
     /// The size of the events in the current batch. `read_bytes` also counts the messages that were skipped.
@@ -80,7 +81,7 @@ pub(super) struct PgoutputAssembler {
 
 /// The transaction that is being received.
 #[derive(Debug)]
-struct Unit {
+struct CurrentTransaction {
     commit: Lsn,
     commit_time_us: i64,
     xid: u32,
@@ -94,7 +95,7 @@ struct Unit {
     has_events: bool,
 }
 
-impl Unit {
+impl CurrentTransaction {
     fn landmark(&self) -> Landmark {
         Landmark::Transaction {
             commit: self.commit,
@@ -112,11 +113,11 @@ pub(super) struct DatabaseFacts {
     pub(super) tables: KnownTables,
     /// Whether the stream starts before the checkpoint, to recognise the log or to read the addition of a new table again.
     pub(super) rereads: bool,
-    pub(super) recognition: Option<Recognition>,
+    pub(super) recognition: Option<SameLogCheck>,
 }
 
 impl PgoutputAssembler {
-    pub(super) fn new(database: &str, selector: Selector, position: PostgresPosition) -> Self {
+    pub(super) fn new(database: &str, selector: ChangeSelector, position: PostgresPosition) -> Self {
         Self {
             tables: StreamTables::new(database, selector.clone()),
             selector,
@@ -156,7 +157,7 @@ impl PgoutputAssembler {
     #[inline]
     fn compare_landmark(&mut self, found: impl FnOnce() -> Landmark) -> Result<(), PostgresError> {
         if let Some(recognition) = &mut self.recognition
-            && recognition.observe_landmark(found())? == Recognised::Yes
+            && recognition.observe_landmark(found())? == SameLogStatus::Yes
         {
             self.recognition = None;
         }
@@ -259,7 +260,7 @@ impl PgoutputAssembler {
             return Ok(());
         }
         if let Some(recognition) = &self.recognition
-            && recognition.observe_log_sent_up_to(end)? == Recognised::Yes
+            && recognition.observe_log_sent_up_to(end)? == SameLogStatus::Yes
         {
             self.recognition = None;
         }
@@ -299,7 +300,7 @@ impl PgoutputAssembler {
         if let Some(event) = self.events.get_mut(before).filter(|_| transcoded.has_bad_content) {
             let reason = "the text of the message cannot be converted from the database's encoding to UTF-8. Remedy: fix the \
                  application that writes the message";
-            event.change = event.change.clone().with_flaw(Flaw {
+            event.change = event.change.clone().with_unreadable_reason(UnreadableReason {
                 columns: None,
                 reason: reason.to_owned(),
             });
@@ -308,16 +309,16 @@ impl PgoutputAssembler {
     }
 
     /// Converts a message to UTF-8. Returns `None` if the server must first be asked for some characters.
-    fn transcode(&mut self, payload: &Bytes) -> Option<Transcoded> {
+    fn transcode(&mut self, payload: &Bytes) -> Option<TranscodedMessage> {
         let Some(transcoder) = &mut self.transcoder else {
-            return Some(Transcoded {
+            return Some(TranscodedMessage {
                 payload: payload.clone(),
                 has_bad_content: false,
             });
         };
         transcoder
             .transcode_message(payload)
-            .map_err(|missing| self.lookup = Some(Lookup::Characters(missing)))
+            .map_err(|missing| self.lookup = Some(CatalogLookup::Characters(missing)))
             .ok()
     }
 
@@ -399,7 +400,7 @@ impl PgoutputAssembler {
     }
 
     /// The catalog lookup that must be answered before the next message is applied.
-    pub(super) fn pending_lookup(&self) -> Option<&Lookup> {
+    pub(super) fn pending_lookup(&self) -> Option<&CatalogLookup> {
         self.lookup.as_ref()
     }
 
@@ -432,7 +433,7 @@ impl PgoutputAssembler {
         limit: u64,
     ) -> Result<(), PostgresError> {
         let oversized = |origin| {
-            Change::Oversized(Oversized {
+            Change::Oversized(OversizedChange {
                 origin,
                 bytes,
                 limit,
@@ -449,7 +450,7 @@ impl PgoutputAssembler {
                     None => String::from_utf8_lossy(prefix).into_owned(),
                     Some(Ok(prefix)) => prefix,
                     Some(Err(missing)) => {
-                        self.lookup = Some(Lookup::Characters(missing));
+                        self.lookup = Some(CatalogLookup::Characters(missing));
                         return Ok(());
                     }
                 };
@@ -470,8 +471,8 @@ impl PgoutputAssembler {
                 match self.resolve_selected_prefix(prefix) {
                     None => self.count_skipped(self.selector.unselected_prefix_reason(prefix)),
                     Some(prefix) => {
-                        let origin = Origin::Prefix(prefix.to_string());
-                        self.push_event(start, index, sent_us, Selection::Outbox, oversized(origin));
+                        let origin = ChangeOrigin::Prefix(prefix.to_string());
+                        self.push_event(start, index, sent_us, SelectedAs::Outbox, oversized(origin));
                     }
                 }
                 if let Some(index) = index {
@@ -484,13 +485,13 @@ impl PgoutputAssembler {
                 inserted,
             } => {
                 self.apply_row_with_decoder(start, *relation, *operation, |table| {
-                    Ok(Change::Oversized(Oversized {
-                        origin: Origin::Table(format!("{}.{}", table.schema, table.name)),
+                    Ok(Change::Oversized(OversizedChange {
+                        origin: ChangeOrigin::Table(format!("{}.{}", table.schema, table.name)),
                         bytes,
                         limit,
                         outline: inserted
                             .as_ref()
-                            .map(|tuple| Oversized::partial_insert(table, tuple.leading_readable_values(table))),
+                            .map(|tuple| OversizedChange::partial_insert(table, tuple.leading_readable_values(table))),
                     }))
                 })?;
             }
@@ -528,7 +529,7 @@ impl PgoutputAssembler {
             self.position.partial = None;
         }
         let has_events = partial.is_some();
-        self.unit = Some(Unit {
+        self.unit = Some(CurrentTransaction {
             commit,
             commit_time_us,
             xid,
@@ -600,7 +601,7 @@ impl PgoutputAssembler {
                     lsn,
                     index,
                     sent_us,
-                    Selection::Outbox,
+                    SelectedAs::Outbox,
                     Change::Message(LogMessage { prefix, content }),
                 );
             }
@@ -621,7 +622,7 @@ impl PgoutputAssembler {
     }
 
     /// Adds an event to the batch. A message outside a transaction has no commit time and gets `sent_us` instead.
-    fn push_event(&mut self, lsn: Lsn, index: Option<u32>, sent_us: i64, selection: Selection, change: Change) {
+    fn push_event(&mut self, lsn: Lsn, index: Option<u32>, sent_us: i64, selection: SelectedAs, change: Change) {
         let last_event_end = self.position.last_event_end;
         let (position, commit_time_us) = match (&mut self.unit, index) {
             (Some(unit), Some(index)) => {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::PgoutputAssembler;
 use super::tables::TableChoice;
-use crate::model::event::{Change, Flaw, Operation, RowChange, Selection};
+use crate::model::event::{Change, Operation, RowChange, SelectedAs, UnreadableReason};
 use crate::model::position::Lsn;
 use crate::model::row::Table;
 use crate::model::skip::SkipReason;
@@ -19,7 +19,7 @@ pub(super) struct RowParts {
 }
 
 pub(super) enum RowOutcome {
-    Event(Selection, Change),
+    Event(SelectedAs, Change),
     Skip(SkipReason),
 }
 
@@ -59,7 +59,7 @@ impl RowParts {
             after,
         });
         Ok(columns.into_iter().fold(change, |change, column| {
-            change.with_flaw(Flaw {
+            change.with_unreadable_reason(UnreadableReason {
                 reason: format!(
                     "column `{column}` cannot be converted from the database's encoding to UTF-8. Remedy: fix the \
                      application that writes the column"
@@ -121,14 +121,14 @@ impl PgoutputAssembler {
             }
             // Skip the TRUNCATE of a child table. Under the parent's name, it would tell consumers that the whole
             // parent is empty.
-            TableChoice::Child(Selection::Table) if operation == Operation::Truncate => {
+            TableChoice::Child(SelectedAs::Table) if operation == Operation::Truncate => {
                 return Ok(RowOutcome::Skip(SkipReason::UnlistedTable));
             }
             TableChoice::Named(selection) | TableChoice::Child(selection) | TableChoice::Doubtful(selection, _) => {
                 *selection
             }
         };
-        if selection == Selection::Outbox {
+        if selection == SelectedAs::Outbox {
             if let Some(reason) = self.selector.outbox_operation_skip_reason(operation) {
                 return Ok(RowOutcome::Skip(reason));
             }
@@ -144,7 +144,7 @@ impl PgoutputAssembler {
         }
         let change = read(table).map_err(|source| PostgresError::Row { lsn, source })?;
         Ok(match choice {
-            TableChoice::Doubtful(_, flaw) => RowOutcome::Event(selection, change.with_flaw(flaw.clone())),
+            TableChoice::Doubtful(_, flaw) => RowOutcome::Event(selection, change.with_unreadable_reason(flaw.clone())),
             _ => RowOutcome::Event(selection, change),
         })
     }

@@ -6,13 +6,13 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
-use crate::model::event::{Flaw, Operation, Selection};
+use crate::model::event::{Operation, SelectedAs, UnreadableReason};
 use crate::model::row::Table;
 use crate::sources::capture::RenamedOutbox;
-use crate::sources::postgres::monitor::lookup::{CatalogEntry, Lookup};
+use crate::sources::postgres::monitor::lookup::{CatalogEntry, CatalogLookup};
 use crate::sources::postgres::pgoutput::relation::{RelationName, Relations, UnknownRelation};
 use crate::sources::postgres::pgoutput::{RelationMessage, ReplicaIdentity};
-use crate::sources::select::Selector;
+use crate::sources::select::ChangeSelector;
 
 /// Facts about selected tables that the catalog forgets when a table is renamed or dropped.
 #[derive(Debug, Default)]
@@ -29,16 +29,16 @@ pub(crate) struct KnownTables {
 pub(super) enum TableChoice {
     Unselected,
     /// A pattern matches the relation's own name.
-    Named(Selection),
+    Named(SelectedAs),
     /// The relation inherits from a selected table, and its rows arrive under that table's name.
-    Child(Selection),
+    Child(SelectedAs),
     /// The table was dropped, and its columns suggest that it was a child of a selected table.
-    Doubtful(Selection, Flaw),
+    Doubtful(SelectedAs, UnreadableReason),
 }
 
 #[derive(Debug)]
 pub(super) struct StreamTables {
-    selector: Selector,
+    selector: ChangeSelector,
     pub(super) relations: Relations,
     pub(super) known: KnownTables,
     /// Renamed outboxes that have not been reported yet.
@@ -51,7 +51,7 @@ pub(super) struct StreamTables {
 }
 
 impl StreamTables {
-    pub(super) fn new(database: &str, selector: Selector) -> Self {
+    pub(super) fn new(database: &str, selector: ChangeSelector) -> Self {
         Self {
             selector,
             relations: Relations::new(database.to_owned()),
@@ -64,7 +64,7 @@ impl StreamTables {
     }
 
     /// Processes a table description from the stream. Pass the answer to the returned lookup to [`Self::apply_catalog_entry`].
-    pub(super) fn apply_relation_message(&mut self, relation: &RelationMessage<'_>) -> Option<Lookup> {
+    pub(super) fn apply_relation_message(&mut self, relation: &RelationMessage<'_>) -> Option<CatalogLookup> {
         let name = RelationName::from_table(self.relations.register_relation(relation));
         let selection = self.selection(&name);
         self.choices.insert(
@@ -74,14 +74,14 @@ impl StreamTables {
         self.last_identity = relation.identity;
         let needs_catalog = match selection {
             // An outbox event has its own key, so only the clean-up needs the table's primary key.
-            Some(Selection::Outbox) => {
+            Some(SelectedAs::Outbox) => {
                 self.known.outboxes.insert(relation.id, name);
                 self.lacks_outbox_key(relation.id)
             }
-            Some(Selection::Table) => relation.identity == ReplicaIdentity::Full,
+            Some(SelectedAs::Table) => relation.identity == ReplicaIdentity::Full,
             None => self.selector.has_tables(),
         };
-        needs_catalog.then_some(Lookup::Table(relation.id))
+        needs_catalog.then_some(CatalogLookup::Table(relation.id))
     }
 
     /// Takes the catalog's entry for the relation that was described last; `None` if it was dropped.
@@ -94,7 +94,7 @@ impl StreamTables {
         }
         let is_ordinary = matches!(
             self.choices.get(&id),
-            Some(TableChoice::Named(Selection::Table) | TableChoice::Child(Selection::Table))
+            Some(TableChoice::Named(SelectedAs::Table) | TableChoice::Child(SelectedAs::Table))
         );
         if is_ordinary && self.last_identity == ReplicaIdentity::Full {
             self.apply_primary_key(id, entry);
@@ -130,7 +130,7 @@ impl StreamTables {
         );
         Some((
             parent.clone(),
-            TableChoice::Doubtful(selection, Flaw { columns: None, reason }),
+            TableChoice::Doubtful(selection, UnreadableReason { columns: None, reason }),
         ))
     }
 
@@ -176,7 +176,7 @@ impl StreamTables {
         }
     }
 
-    pub(super) fn selection(&self, table: &RelationName) -> Option<Selection> {
+    pub(super) fn selection(&self, table: &RelationName) -> Option<SelectedAs> {
         self.selector.table_selection(&table.schema, &table.name)
     }
 }

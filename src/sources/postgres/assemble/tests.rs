@@ -38,8 +38,8 @@ enum Kind {
     TruncateBoth,
 }
 
-fn selector() -> Selector {
-    Selector::from_patterns(
+fn selector() -> ChangeSelector {
+    ChangeSelector::from_patterns(
         vec![PrefixPattern::parse("outbox").unwrap()],
         vec![NamePattern::parse("s.outbox").unwrap()],
         vec![NamePattern::parse("s.t").unwrap()],
@@ -357,7 +357,7 @@ fn resuming_with_fewer_selected_tables_neither_skips_nor_repeats_rows() {
     let Position::Postgres(after_second) = end.after_event(&all[1].position) else {
         panic!("a place in the WAL")
     };
-    let fewer = Selector::from_patterns(vec![], vec![NamePattern::parse("s.outbox").unwrap()], vec![]);
+    let fewer = ChangeSelector::from_patterns(vec![], vec![NamePattern::parse("s.outbox").unwrap()], vec![]);
     let mut resumed = PgoutputAssembler::new("d", fewer, after_second);
     feed(&mut resumed, &units, usize::MAX, |_| {});
     let mut rest = Vec::new();
@@ -386,7 +386,7 @@ fn unselected_changes_are_counted_by_reason() {
     }];
     let mut assembler = PgoutputAssembler::new(
         "d",
-        Selector::from_patterns(vec![], vec![NamePattern::parse("s.outbox").unwrap()], vec![]),
+        ChangeSelector::from_patterns(vec![], vec![NamePattern::parse("s.outbox").unwrap()], vec![]),
         start(),
     );
     feed(&mut assembler, &units, usize::MAX, |_| {});
@@ -421,7 +421,7 @@ fn an_outbox_update_is_emitted_without_row_data() {
     };
     assert_eq!((row.operation, row.table.name.as_str()), (Operation::Update, "outbox"));
     assert!(row.before.is_none() && row.after.is_none());
-    assert_eq!(event.selection, Selection::Outbox);
+    assert_eq!(event.selection, SelectedAs::Outbox);
 }
 
 #[test]

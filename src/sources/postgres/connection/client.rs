@@ -14,7 +14,7 @@ use tokio_postgres::error::SqlState;
 
 use crate::clients::postgres::PostgresClientError;
 use crate::clients::postgres::backend::{
-    Backend, PostgresTextRow, log_notice, parse_error_fields, server_error, unexpected_message_error,
+    BackendConnection, PostgresTextRow, log_notice, parse_error_fields, server_error, unexpected_message_error,
 };
 use crate::clients::postgres::endpoint::PostgresEndpoint;
 use crate::clients::postgres::login::{self, ConnectionKind, SettingScope, disable_timeouts_sql};
@@ -37,7 +37,7 @@ pub(crate) const TEXT_SETTINGS: [(&str, &str); 6] = [
 /// An authenticated connection in replication mode.
 #[derive(Debug)]
 pub(crate) struct ReplicationClient {
-    backend: Backend,
+    backend: BackendConnection,
 }
 
 impl ReplicationClient {
@@ -105,7 +105,11 @@ impl ReplicationClient {
     ///
     /// # Errors
     /// The server refuses to stream from the slot; see [`PostgresError::recovery`].
-    pub(crate) async fn start_replication(self, command: &[u8], following: &[u8]) -> Result<Backend, PostgresError> {
+    pub(crate) async fn start_replication(
+        self,
+        command: &[u8],
+        following: &[u8],
+    ) -> Result<BackendConnection, PostgresError> {
         let mut backend = self.backend;
         let mut out = BytesMut::new();
         out.put_u8(b'Q');

@@ -28,7 +28,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An ordinary connection to one of the DSN's servers.
 #[derive(Debug)]
-pub(crate) struct Control {
+pub(crate) struct ControlConnection {
     client: Client,
     /// The task that drives the connection. Its result says why the connection ended.
     driver: JoinHandle<Result<(), tokio_postgres::Error>>,
@@ -78,7 +78,7 @@ pub(crate) fn is_slot_lost_or_at_risk(wal_status: &str) -> bool {
 
 /// The state of the walsender, the server process that sends the replication stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Walsender {
+pub(crate) enum WalsenderState {
     Gone,
     /// The walsender is reading and decoding the log.
     AtWork,
@@ -88,7 +88,7 @@ pub(crate) enum Walsender {
     HeldBack(String),
 }
 
-impl Control {
+impl ControlConnection {
     /// # Errors
     /// The server is unreachable, which is retried, or refuses the log-in, which needs an operator.
     pub(crate) async fn connect(
@@ -251,28 +251,28 @@ impl Control {
     }
 
     /// Reads the state of the walsender with this `pid`. The process must belong to our own role.
-    pub(crate) async fn query_walsender(&self, pid: i32) -> Result<Walsender, PostgresError> {
+    pub(crate) async fn query_walsender(&self, pid: i32) -> Result<WalsenderState, PostgresError> {
         const ACTION: &str = "read the state of the walsender process from pg_stat_activity";
         let sql = "SELECT wait_event_type, wait_event FROM pg_stat_activity WHERE pid = $1";
         let rows = self.query_rows(ACTION, sql, &[&pid]).await?;
         let Some(row) = rows.first() else {
-            return Ok(Walsender::Gone);
+            return Ok(WalsenderState::Gone);
         };
         let kind: Option<String> = column_value(row, 0, ACTION)?;
         let event: Option<String> = column_value(row, 1, ACTION)?;
         Ok(match (kind.as_deref(), event.as_deref()) {
-            (_, Some("WaitForStandbyConfirmation")) => Walsender::HeldBack(format!(
+            (_, Some("WaitForStandbyConfirmation")) => WalsenderState::HeldBack(format!(
                 "the server sends no changes until the standbys in synchronized_standby_slots ({}) have received \
                  them. Remedy: start these standbys, or remove them from that setting",
                 self.query_setting("synchronized_standby_slots").await?
             )),
-            (Some("Lock"), event) => Walsender::HeldBack(format!(
+            (Some("Lock"), event) => WalsenderState::HeldBack(format!(
                 "the server's walsender process {pid} waits for a lock ({}). Remedy: find the process that holds the \
                  lock with pg_blocking_pids({pid}), and end it",
                 event.unwrap_or_default()
             )),
-            (Some("Client" | "Activity"), _) => Walsender::Waits,
-            _ => Walsender::AtWork,
+            (Some("Client" | "Activity"), _) => WalsenderState::Waits,
+            _ => WalsenderState::AtWork,
         })
     }
 
@@ -381,7 +381,7 @@ impl Control {
     }
 }
 
-impl Drop for Control {
+impl Drop for ControlConnection {
     fn drop(&mut self) {
         self.driver.abort();
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use rustls::ClientConfig;
 
-use super::control::{Control, first_cell};
+use super::control::{ControlConnection, first_cell};
 use crate::clients::postgres::endpoint::PostgresEndpoint;
 use crate::config::PostgresDsn;
 use crate::sources::postgres::error::PostgresError;
@@ -23,20 +23,20 @@ const PROBES: usize = 10;
 /// # Errors
 /// [`PostgresError::SharedSession`]
 pub(crate) async fn check_session_not_shared(
-    control: &Control,
+    control: &ControlConnection,
     dsn: &PostgresDsn,
     endpoint: &PostgresEndpoint,
     tls: &Arc<ClientConfig>,
 ) -> Result<(), PostgresError> {
     const ACTION: &str = "check whether the pooler shares sessions between clients";
-    async fn query_backend_pid(control: &Control) -> Result<i32, PostgresError> {
+    async fn query_backend_pid(control: &ControlConnection) -> Result<i32, PostgresError> {
         first_cell(
             &control.query_rows(ACTION, "SELECT pg_backend_pid()", &[]).await?,
             ACTION,
         )
     }
     let before = query_backend_pid(control).await?;
-    let other = Control::connect(dsn, endpoint, tls).await?;
+    let other = ControlConnection::connect(dsn, endpoint, tls).await?;
     for _ in 0..PROBES {
         other.execute(ACTION, "BEGIN").await?;
         let is_own = query_backend_pid(&other).await? != before && query_backend_pid(control).await? == before;
@@ -55,7 +55,7 @@ pub(crate) async fn check_session_not_shared(
 mod tests {
     use super::*;
     use crate::clients::postgres::PostgresServerError;
-    use crate::sources::Recovery;
+    use crate::sources::RecoveryAction;
 
     fn error(code: &str, message: &str, routine: &str) -> PostgresServerError {
         PostgresServerError {
@@ -69,16 +69,19 @@ mod tests {
     #[test]
     fn a_login_refused_by_the_pooler_halts_but_a_full_pooler_is_retried() {
         for (message, expected) in [
-            ("unsupported startup parameter in options: work_mem", Recovery::Halt),
-            ("SASL authentication failed", Recovery::Halt),
-            ("no such database: shop", Recovery::Halt),
-            ("no more connections allowed (max_client_conn)", Recovery::Retry),
-            ("query_wait_timeout", Recovery::Retry),
+            (
+                "unsupported startup parameter in options: work_mem",
+                RecoveryAction::Halt,
+            ),
+            ("SASL authentication failed", RecoveryAction::Halt),
+            ("no such database: shop", RecoveryAction::Halt),
+            ("no more connections allowed (max_client_conn)", RecoveryAction::Retry),
+            ("query_wait_timeout", RecoveryAction::Retry),
         ] {
             let error = error("08P01", message, "");
             assert_eq!(
                 error.to_string().contains("PgBouncer"),
-                expected == Recovery::Halt,
+                expected == RecoveryAction::Halt,
                 "{error}"
             );
             assert_eq!(

@@ -11,56 +11,56 @@ use rustls::ClientConfig;
 use tokio_postgres::config::TargetSessionAttrs;
 
 use super::client::ReplicationClient;
-use super::control::{Control, SlotFacts, check_session_attributes};
+use super::control::{ControlConnection, SlotFacts, check_session_attributes};
 use super::managed;
 use crate::clients::postgres::PostgresClientError;
 use crate::clients::postgres::endpoint::{PostgresEndpoint, session_attrs_to_try};
 use crate::clients::tls;
 use crate::config;
 use crate::model::report::error_text::error_chain;
-use crate::sources::Recovery;
+use crate::sources::RecoveryAction;
 use crate::sources::postgres::OLDEST_VERSION;
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::pgoutput::encoding::Encoding;
 use crate::sources::postgres::start::setup::ClusterFacts;
 use crate::sources::postgres::start::timeline::TimelineHistory;
 use crate::sources::postgres::start::wal_level;
-use crate::sources::postgres::stream::starter::Starter;
+use crate::sources::postgres::stream::starter::ReplicationStarter;
 
 /// The state of a search for a usable server among those in the DSN.
 pub(crate) struct ServerChoice<'a> {
-    config: &'a Arc<config::Postgres>,
+    config: &'a Arc<config::PostgresSourceConfig>,
     tls: Arc<ClientConfig>,
     /// The DSN has more than one server.
     several: bool,
-    untried: VecDeque<Candidate>,
+    untried: VecDeque<CandidateServer>,
     /// The error to report if no server is usable.
     failure: Option<PostgresError>,
 }
 
 /// A server to try, and the role (such as primary or standby) that it must have in this round.
-struct Candidate {
+struct CandidateServer {
     endpoint: PostgresEndpoint,
     attributes: TargetSessionAttrs,
 }
 
 /// A server that passed the checks, with an open connection to it.
 pub(crate) struct ReachedServer {
-    pub(crate) starter: Starter,
-    pub(crate) control: Control,
+    pub(crate) starter: ReplicationStarter,
+    pub(crate) control: ControlConnection,
     pub(crate) in_recovery: bool,
     pub(crate) database: String,
     pub(crate) slot: Option<SlotFacts>,
 }
 
 impl<'a> ServerChoice<'a> {
-    pub(crate) fn new(config: &'a Arc<config::Postgres>) -> Result<Self, PostgresError> {
+    pub(crate) fn new(config: &'a Arc<config::PostgresSourceConfig>) -> Result<Self, PostgresError> {
         let endpoints = PostgresEndpoint::list_from_dsn(&config.dsn);
         let round = |attributes| {
             endpoints
                 .iter()
                 .cloned()
-                .map(move |endpoint| Candidate { endpoint, attributes })
+                .map(move |endpoint| CandidateServer { endpoint, attributes })
         };
         Ok(Self {
             config,
@@ -95,7 +95,7 @@ impl<'a> ServerChoice<'a> {
         }
         tracing::debug!(error = %error_chain(&error), "cannot use this PostgreSQL server; trying the next server in the DSN");
         // Prefer a temporary error, so that the pipeline retries whatever is wrong with the other servers.
-        if self.failure.is_none() || error.recovery() == Recovery::Retry {
+        if self.failure.is_none() || error.recovery() == RecoveryAction::Retry {
             self.failure = Some(error);
         }
         Ok(())
@@ -104,11 +104,11 @@ impl<'a> ServerChoice<'a> {
     /// Connects to a server, checks its settings, and reads its identity and the slot's state.
     async fn connect_and_inspect(
         &self,
-        candidate: &Candidate,
+        candidate: &CandidateServer,
     ) -> Result<(ReachedServer, ReplicationClient), PostgresError> {
         let config = self.config;
-        let Candidate { endpoint, attributes } = candidate;
-        let control = Control::connect(&config.dsn, endpoint, &self.tls).await?;
+        let CandidateServer { endpoint, attributes } = candidate;
+        let control = ControlConnection::connect(&config.dsn, endpoint, &self.tls).await?;
         let in_recovery = control.is_in_recovery().await?;
         check_session_attributes(*attributes, in_recovery)?;
         if control.version() < OLDEST_VERSION {
@@ -146,7 +146,7 @@ impl<'a> ServerChoice<'a> {
             _ => {}
         }
         let reached = ReachedServer {
-            starter: Starter {
+            starter: ReplicationStarter {
                 config: Arc::clone(config),
                 endpoint: endpoint.clone(),
                 tls: Arc::clone(&self.tls),

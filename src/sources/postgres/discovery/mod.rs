@@ -7,7 +7,7 @@ use std::sync::Arc;
 use rustls::ClientConfig;
 
 use super::OLDEST_VERSION;
-use super::connection::control::{Control, check_session_attributes, column_value, quote_identifier};
+use super::connection::control::{ControlConnection, check_session_attributes, column_value, quote_identifier};
 use super::error::PostgresError;
 use super::publication::catalog::GENERATED_COLUMNS;
 use crate::clients::postgres::PostgresClientError;
@@ -32,7 +32,7 @@ ORDER BY 1, 2, a.attnum";
 pub(crate) struct PostgresDiscovery {
     pub(in crate::sources) dsn: PostgresDsn,
     pub(in crate::sources) database: String,
-    control: Control,
+    control: ControlConnection,
     endpoint: PostgresEndpoint,
     tls: Arc<ClientConfig>,
 }
@@ -56,7 +56,7 @@ impl PostgresDiscovery {
 
     async fn connect_to(dsn: &PostgresDsn, endpoint: PostgresEndpoint) -> Result<Self, PostgresError> {
         let tls = tls::client_config(&dsn.ssl, tls::LIBPQ)?;
-        let control = Control::connect(dsn, &endpoint, &tls).await?;
+        let control = ControlConnection::connect(dsn, &endpoint, &tls).await?;
         if control.version() < OLDEST_VERSION {
             return Err(PostgresError::Version {
                 found: control.query_setting("server_version").await?,

@@ -6,7 +6,7 @@ use super::PostgresDiscovery;
 use crate::clients::postgres::PostgresClientError;
 use crate::config;
 use crate::model::report::error_text::error_chain;
-use crate::sources::Hosting;
+use crate::sources::DatabaseHosting;
 use crate::sources::discovery::{FoundTable, NewOutbox, OutboxPlan, ServerSetup};
 use crate::sources::postgres::connection::client::ReplicationClient;
 use crate::sources::postgres::connection::control::{column_value, first_cell, quote_identifier};
@@ -20,7 +20,7 @@ const ACTION: &str = "find out what the database lacks";
 impl PostgresDiscovery {
     pub(in crate::sources) async fn plan_setup(
         &self,
-        config: &config::Postgres,
+        config: &config::PostgresSourceConfig,
         outbox: &OutboxPlan,
     ) -> Result<ServerSetup, PostgresError> {
         let mut setup = ServerSetup::default();
@@ -50,7 +50,7 @@ impl PostgresDiscovery {
         match wal_level::check(&self.control, self.control.is_in_recovery().await?).await {
             Ok(_) => {}
             Err(PostgresError::WalLevel {
-                hosting: Hosting::SelfManaged,
+                hosting: DatabaseHosting::SelfManaged,
                 ..
             }) => {
                 setup.statements.push(managed::SET_WAL_LEVEL.to_owned());
@@ -73,10 +73,11 @@ impl PostgresDiscovery {
         };
         match managed::add_hosting_remedy(&self.control, error).await {
             PostgresError::Client(PostgresClientError::Server { source, .. })
-                if source.code == SqlState::INSUFFICIENT_PRIVILEGE.code() && source.hosting != Hosting::Neon =>
+                if source.code == SqlState::INSUFFICIENT_PRIVILEGE.code()
+                    && source.hosting != DatabaseHosting::Neon =>
             {
                 setup.statements.push(match source.hosting {
-                    Hosting::Rds | Hosting::Aurora => format!("GRANT rds_replication TO {role}"),
+                    DatabaseHosting::Rds | DatabaseHosting::Aurora => format!("GRANT rds_replication TO {role}"),
                     _ => format!("ALTER ROLE {role} REPLICATION"),
                 });
             }

@@ -3,8 +3,8 @@
 //! The server writes such a transaction to its disk, whichever tables it changes. At the commit it reads all of it again,
 //! and sends no later transaction meanwhile.
 
-use crate::sources::postgres::connection::control::{Control, Walsender};
-use crate::status::SourceView;
+use crate::sources::postgres::connection::control::{ControlConnection, WalsenderState};
+use crate::status::SourceStatus;
 
 /// The slot's counters in `pg_stat_replication_slots`.
 #[derive(Debug, Clone, Copy)]
@@ -15,7 +15,7 @@ struct DecodingCounters {
 
 impl DecodingCounters {
     /// `None` after any failure: the stream does not need these counters.
-    async fn query(control: &Control, slot: &str) -> Option<Self> {
+    async fn query(control: &ControlConnection, slot: &str) -> Option<Self> {
         let sql = "SELECT spill_bytes, total_txns FROM pg_stat_replication_slots WHERE slot_name = $1";
         let row = control
             .query_rows("read the slot's statistics", sql, &[&slot])
@@ -29,22 +29,22 @@ impl DecodingCounters {
     }
 
     /// No counter moves while the server reads the transaction again.
-    fn show_large_transaction(self, before: Self, was_decoding: bool, walsender: &Walsender) -> bool {
+    fn show_large_transaction(self, before: Self, was_decoding: bool, walsender: &WalsenderState) -> bool {
         let is_on_same_transaction =
-            *walsender == Walsender::AtWork && self.finished_transactions == before.finished_transactions;
+            *walsender == WalsenderState::AtWork && self.finished_transactions == before.finished_transactions;
         self.spilled_bytes > before.spilled_bytes || (was_decoding && is_on_same_transaction)
     }
 }
 
 /// Clears the status when it is dropped.
 pub(super) struct LargeTransactionWatch<'a> {
-    view: &'a SourceView,
+    view: &'a SourceStatus,
     before: Option<DecodingCounters>,
     is_decoding: bool,
 }
 
 impl<'a> LargeTransactionWatch<'a> {
-    pub(super) fn new(view: &'a SourceView) -> Self {
+    pub(super) fn new(view: &'a SourceStatus) -> Self {
         Self {
             view,
             before: None,
@@ -52,7 +52,7 @@ impl<'a> LargeTransactionWatch<'a> {
         }
     }
 
-    pub(super) async fn update_status(&mut self, control: &Control, slot: &str, walsender: &Walsender) {
+    pub(super) async fn update_status(&mut self, control: &ControlConnection, slot: &str, walsender: &WalsenderState) {
         let now = DecodingCounters::query(control, slot).await;
         self.is_decoding = now
             .zip(self.before)
@@ -73,18 +73,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_spilled_transaction_is_shown_until_the_walsender_finishes_it_or_rests() {
+    fn a_spilled_transaction_is_shown_until_the_walsender_finishes_it_or_is_idle() {
         let counters = |spilled_bytes, finished_transactions| DecodingCounters {
             spilled_bytes,
             finished_transactions,
         };
         for (now, was_decoding, walsender, expected) in [
-            (counters(9, 2), false, Walsender::Waits, true),
-            (counters(5, 1), true, Walsender::AtWork, true),
-            (counters(5, 2), true, Walsender::AtWork, false),
-            (counters(5, 1), true, Walsender::Waits, false),
-            (counters(5, 1), false, Walsender::AtWork, false),
-            (counters(0, 0), false, Walsender::AtWork, false),
+            (counters(9, 2), false, WalsenderState::Waits, true),
+            (counters(5, 1), true, WalsenderState::AtWork, true),
+            (counters(5, 2), true, WalsenderState::AtWork, false),
+            (counters(5, 1), true, WalsenderState::Waits, false),
+            (counters(5, 1), false, WalsenderState::AtWork, false),
+            (counters(0, 0), false, WalsenderState::AtWork, false),
         ] {
             let found = now.show_large_transaction(counters(5, 1), was_decoding, &walsender);
             assert_eq!(found, expected, "{now:?}, {was_decoding}, {walsender:?}");

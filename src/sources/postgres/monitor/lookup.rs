@@ -3,15 +3,15 @@
 use tokio::sync::{mpsc, oneshot};
 
 use crate::clients::postgres::PostgresClientError;
-use crate::sources::Recovery;
-use crate::sources::postgres::connection::control::{Control, column_value};
+use crate::sources::RecoveryAction;
+use crate::sources::postgres::connection::control::{ControlConnection, column_value};
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::pgoutput::encoding::Character;
 use crate::sources::postgres::pgoutput::relation::RelationName;
 use crate::sources::postgres::publication::journal;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Lookup {
+pub(crate) enum CatalogLookup {
     /// Asks for the catalog entry of the table with this id.
     Table(u32),
     /// Asks for the UTF-8 form of these characters.
@@ -20,7 +20,7 @@ pub(crate) enum Lookup {
     Adoption { xid: u32 },
 }
 
-/// The answer to the [`Lookup`] of the same name.
+/// The answer to the [`CatalogLookup`] of the same name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum LookupAnswer {
     /// `None` if the table was dropped.
@@ -48,7 +48,7 @@ pub(crate) type LookupRequests = mpsc::Receiver<LookupRequest>;
 
 #[derive(Debug)]
 pub(crate) struct LookupRequest {
-    lookup: Lookup,
+    lookup: CatalogLookup,
     answer: oneshot::Sender<Result<LookupAnswer, PostgresError>>,
 }
 
@@ -61,7 +61,7 @@ pub(crate) fn channel() -> (CatalogLookups, LookupRequests) {
 impl CatalogLookups {
     /// # Errors
     /// The server reports a permanent error. After a connection failure, the lookup is retried instead.
-    pub(crate) async fn request_lookup(&self, lookup: Lookup) -> Result<LookupAnswer, PostgresError> {
+    pub(crate) async fn request_lookup(&self, lookup: CatalogLookup) -> Result<LookupAnswer, PostgresError> {
         let (answer, answered) = oneshot::channel();
         if self.0.send(LookupRequest { lookup, answer }).await.is_err() {
             return Err(PostgresError::Client(PostgresClientError::Closed));
@@ -76,20 +76,22 @@ impl LookupRequest {
     /// Answers the request, or returns it with the error if the connection fails.
     pub(crate) async fn query_and_answer(
         self,
-        control: &Control,
+        control: &ControlConnection,
         publication: &str,
     ) -> Result<(), (Self, PostgresError)> {
         let found = match &self.lookup {
-            Lookup::Table(relation) => query_catalog_entry(control, *relation, publication)
+            CatalogLookup::Table(relation) => query_catalog_entry(control, *relation, publication)
                 .await
                 .map(|entry| LookupAnswer::Table(*relation, entry)),
-            Lookup::Characters(wanted) => convert_characters(control, wanted).await.map(LookupAnswer::Characters),
-            Lookup::Adoption { xid } => journal::journal_lists_transaction(control, publication, *xid)
+            CatalogLookup::Characters(wanted) => {
+                convert_characters(control, wanted).await.map(LookupAnswer::Characters)
+            }
+            CatalogLookup::Adoption { xid } => journal::journal_lists_transaction(control, publication, *xid)
                 .await
                 .map(|is_genuine| LookupAnswer::Adoption { is_genuine }),
         };
         match found {
-            Err(error) if error.recovery() == Recovery::Retry => return Err((self, error)),
+            Err(error) if error.recovery() == RecoveryAction::Retry => return Err((self, error)),
             // The stream may have ended.
             found => drop(self.answer.send(found)),
         }
@@ -105,7 +107,7 @@ WHERE c.oid = $1 AND c.relispartition AND p.pubname = $2 AND p.pubviaroot AND ag
   AND NOT EXISTS (SELECT FROM pg_publication_rel WHERE prpubid = p.oid AND prrelid IN (c.oid, pg_partition_root(c.oid)))";
 
 async fn query_catalog_entry(
-    control: &Control,
+    control: &ControlConnection,
     relation: u32,
     publication: &str,
 ) -> Result<Option<CatalogEntry>, PostgresError> {
@@ -141,7 +143,7 @@ async fn query_catalog_entry(
 /// Asks the server to convert characters to UTF-8. One unconvertible character fails the whole statement, so a failed
 /// list is split in half and retried.
 async fn convert_characters(
-    control: &Control,
+    control: &ControlConnection,
     wanted: &[Character],
 ) -> Result<Vec<(Character, Option<String>)>, PostgresError> {
     const ACTION: &str = "convert characters to UTF-8";

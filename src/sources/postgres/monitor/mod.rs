@@ -18,17 +18,17 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_postgres::error::SqlState;
 use tokio_util::sync::CancellationToken;
 
-use super::connection::control::{Control, Walsender};
+use super::connection::control::{ControlConnection, WalsenderState};
 use super::error::PostgresError;
-use super::publication::adoption::Adopter;
-use super::stream::starter::Starter;
+use super::publication::adoption::TableAdopter;
+use super::stream::starter::ReplicationStarter;
 use super::stream::synchronous;
 use crate::clients::postgres::PostgresClientError;
 use crate::model::position::{LogCoordinates, Lsn, PublicationRevision};
 use crate::model::report::error_text::error_chain;
 use crate::sources::CaptureReport;
-use crate::sources::select::Selector;
-use crate::status::{RetainedLog, SourceView};
+use crate::sources::select::ChangeSelector;
+use crate::status::{RetainedLog, SourceStatus};
 use large_transaction::LargeTransactionWatch;
 use lookup::{LookupRequest, LookupRequests};
 use table_watch::TableWatch;
@@ -46,7 +46,7 @@ pub(super) struct PostgresObservation {
     pub(super) active_pid: Option<i32>,
     pub(super) log_end: Lsn,
     /// The state of the server process that sends our stream.
-    pub(super) walsender: Option<Walsender>,
+    pub(super) walsender: Option<WalsenderState>,
     pub(super) shutting_down: bool,
     pub(super) slot_confirmed: Lsn,
     pub(super) slot_restart: Lsn,
@@ -85,9 +85,9 @@ impl PostgresObservation {
 /// The task that polls the server while the stream runs.
 #[derive(Debug)]
 pub(super) struct PostgresMonitor {
-    pub(super) starter: Starter,
-    pub(super) selector: Selector,
-    pub(super) view: SourceView,
+    pub(super) starter: ReplicationStarter,
+    pub(super) selector: ChangeSelector,
+    pub(super) view: SourceStatus,
     pub(super) report: CaptureReport,
     /// The publication's state when the stream started.
     pub(super) revision: Option<PublicationRevision>,
@@ -98,17 +98,17 @@ impl PostgresMonitor {
     /// Polls the server until `stop` is cancelled, and reconnects when the connection is lost.
     pub(super) async fn run(
         self,
-        control: Control,
+        control: ControlConnection,
         observed: watch::Sender<PostgresObservation>,
         requests: LookupRequests,
         stop: CancellationToken,
     ) {
-        let Starter {
+        let ReplicationStarter {
             config, endpoint, tls, ..
         } = &self.starter;
         let (mut tables, adopting) = TableWatch::new(
             self.revision,
-            Adopter {
+            TableAdopter {
                 starter: &self.starter,
                 selector: &self.selector,
                 report: &self.report,
@@ -121,7 +121,7 @@ impl PostgresMonitor {
             loop {
                 let connection = match control.take() {
                     Some(connection) => Ok(connection),
-                    None => Control::connect(&config.dsn, endpoint, tls).await,
+                    None => ControlConnection::connect(&config.dsn, endpoint, tls).await,
                 };
                 let ended = match connection {
                     Ok(connection) => {
@@ -149,7 +149,7 @@ impl PostgresMonitor {
 
     async fn poll_until_error(
         &self,
-        mut control: Control,
+        mut control: ControlConnection,
         observed: &watch::Sender<PostgresObservation>,
         asked: &mut OpenLookups,
         tables: &mut TableWatch<'_>,
@@ -195,7 +195,7 @@ impl PostgresMonitor {
     /// standby.
     async fn allow_confirm_unless_sync_standby(
         &self,
-        control: &Control,
+        control: &ControlConnection,
         observed: &watch::Sender<PostgresObservation>,
         warned: &mut Option<String>,
     ) -> Result<(), PostgresError> {
@@ -216,7 +216,7 @@ impl PostgresMonitor {
 
     async fn poll_server(
         &self,
-        control: &Control,
+        control: &ControlConnection,
         observed: &watch::Sender<PostgresObservation>,
         tables: &mut TableWatch<'_>,
         decoding: &mut LargeTransactionWatch<'_>,

@@ -4,10 +4,10 @@ use crate::clients::postgres::PostgresClientError;
 use crate::clients::postgres::endpoint::PostgresEndpoint;
 use crate::clients::tls;
 use crate::config::{self, NamePattern};
-use crate::model::event::Selection;
-use crate::sources::postgres::connection::control::{Control, column_value};
+use crate::model::event::SelectedAs;
+use crate::sources::postgres::connection::control::{ControlConnection, column_value};
 use crate::sources::postgres::error::PostgresError;
-use crate::sources::select::Selector;
+use crate::sources::select::ChangeSelector;
 use crate::status::OutboxSize;
 
 const ACTION: &str = "read the sizes of the outbox tables";
@@ -27,11 +27,13 @@ SELECT f.schema, f.name,
 FROM family f JOIN pg_class c ON c.oid = f.member AND c.relkind = 'r' GROUP BY 1, 2 ORDER BY 1, 2";
 
 /// Reads the outbox sizes over a new connection to the first reachable server of the DSN.
-pub(crate) async fn fetch_outbox_sizes(config: &config::Postgres) -> Result<Vec<OutboxSize>, PostgresError> {
+pub(crate) async fn fetch_outbox_sizes(
+    config: &config::PostgresSourceConfig,
+) -> Result<Vec<OutboxSize>, PostgresError> {
     let tls = tls::client_config(&config.dsn.ssl, tls::LIBPQ)?;
     let mut last = PostgresError::Client(PostgresClientError::Closed);
     for endpoint in PostgresEndpoint::list_from_dsn(&config.dsn) {
-        match Control::connect(&config.dsn, &endpoint, &tls).await {
+        match ControlConnection::connect(&config.dsn, &endpoint, &tls).await {
             Ok(control) => return query_outbox_sizes(&control, config).await,
             Err(error) => last = error,
         }
@@ -39,7 +41,10 @@ pub(crate) async fn fetch_outbox_sizes(config: &config::Postgres) -> Result<Vec<
     Err(last)
 }
 
-async fn query_outbox_sizes(control: &Control, config: &config::Postgres) -> Result<Vec<OutboxSize>, PostgresError> {
+async fn query_outbox_sizes(
+    control: &ControlConnection,
+    config: &config::PostgresSourceConfig,
+) -> Result<Vec<OutboxSize>, PostgresError> {
     // Reading a size waits for a table that a migration has locked, and would make the next migration wait in turn.
     // The setting is local, because a pooler may give this connection to the application next.
     control
@@ -51,12 +56,12 @@ async fn query_outbox_sizes(control: &Control, config: &config::Postgres) -> Res
         .iter()
         .map(NamePattern::to_sql_like_patterns)
         .unzip();
-    let selector = Selector::for_postgres(config);
+    let selector = ChangeSelector::for_postgres(config);
     let mut sizes = Vec::new();
     for row in control.query_rows(ACTION, SIZES, &[&schemas, &names]).await? {
         let (schema, name): (String, String) = (column_value(&row, 0, ACTION)?, column_value(&row, 1, ACTION)?);
         let count = |index| column_value::<i64>(&row, index, ACTION).map(|count| u64::try_from(count).unwrap_or(0));
-        if selector.table_selection(&schema, &name) == Some(Selection::Outbox) {
+        if selector.table_selection(&schema, &name) == Some(SelectedAs::Outbox) {
             sizes.push(OutboxSize {
                 table: format!("{schema}.{name}"),
                 rows: count(2)?,

@@ -16,11 +16,11 @@ use crate::model::position::Lsn;
 use crate::model::report::error_text::error_chain;
 use crate::model::report::finding::Finding;
 use crate::sources::SourceError;
-use crate::sources::postgres::connection::control::{Control, SlotFacts, quote_identifier, quote_literal};
+use crate::sources::postgres::connection::control::{ControlConnection, SlotFacts, quote_identifier, quote_literal};
 use crate::sources::postgres::connection::server_choice::ServerChoice;
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::pgoutput::wire::EPOCH_US;
-use crate::status::Access;
+use crate::status::RequiredAccess;
 use crate::status::{PipelineStatus, State};
 
 /// The most log that one query looks through. The server keeps the query's rows in a temporary file.
@@ -32,7 +32,7 @@ const REMINDER: Duration = Duration::from_secs(600);
 
 /// Creates the second slot as a copy of the pipeline's slot, or warns of one that is no longer wanted. A failure does not
 /// stop the pipeline. Returns true if the slot is new.
-pub(crate) async fn prepare_replay_slot(control: &Control, config: &config::Postgres) -> bool {
+pub(crate) async fn prepare_replay_slot(control: &ControlConnection, config: &config::PostgresSourceConfig) -> bool {
     let name = config.replay_slot_name();
     let prepared = match config.replay_keep {
         _ if config.slot_kind.is_temporary() => return false,
@@ -54,7 +54,10 @@ fn unused_slot_warning(name: &str) -> String {
 }
 
 /// Returns true if the slot had to be created.
-async fn ensure_slot(control: &Control, config: &config::Postgres) -> Result<bool, PostgresError> {
+async fn ensure_slot(
+    control: &ControlConnection,
+    config: &config::PostgresSourceConfig,
+) -> Result<bool, PostgresError> {
     let name = config.replay_slot_name();
     match control.query_slot(&name).await? {
         Some(slot) if slot.invalidation_cause().is_none() => return Ok(false),
@@ -78,7 +81,7 @@ async fn ensure_slot(control: &Control, config: &config::Postgres) -> Result<boo
 
 /// Moves the second slot of one pipeline.
 pub(crate) struct ReplaySlot {
-    pub(crate) config: Arc<config::Postgres>,
+    pub(crate) config: Arc<config::PostgresSourceConfig>,
     pub(crate) keep: Duration,
     pub(crate) status: Arc<PipelineStatus>,
 }
@@ -114,7 +117,7 @@ impl ReplaySlot {
         let advanced = Box::pin(advancing).await.map_err(SourceError::Postgres);
         let denial = advanced.as_ref().err().filter(|error| error.is_access_denied());
         let denial = denial.map(|error| format!("cannot advance the slot for replays: {}", error_chain(error)));
-        self.status.set_denial(Access::ReplaySlot, denial);
+        self.status.set_denial(RequiredAccess::ReplaySlot, denial);
         match advanced {
             Ok(()) => *warned = None,
             Err(_) if warned.is_some_and(|at| at.elapsed() < REMINDER) => {}
@@ -130,7 +133,7 @@ impl ReplaySlot {
 }
 
 /// Moves the slot up to the first transaction that is younger than `keep`, but not past the pipeline's slot.
-async fn advance_slot(control: &Control, slot: &ReplaySlot, published: Lsn) -> Result<(), PostgresError> {
+async fn advance_slot(control: &ControlConnection, slot: &ReplaySlot, published: Lsn) -> Result<(), PostgresError> {
     let (config, name) = (&slot.config, slot.config.replay_slot_name());
     if ensure_slot(control, config).await? {
         slot.status.record_replay_slot_created();
@@ -170,7 +173,10 @@ async fn advance_slot(control: &Control, slot: &ReplaySlot, published: Lsn) -> R
     Ok(())
 }
 
-async fn query_retained_bytes(control: &Control, slot: Option<&SlotFacts>) -> Result<Option<u64>, PostgresError> {
+async fn query_retained_bytes(
+    control: &ControlConnection,
+    slot: Option<&SlotFacts>,
+) -> Result<Option<u64>, PostgresError> {
     let end = control.query_log_end().await?;
     Ok(slot.and_then(|slot| Some(end.0.saturating_sub(slot.restart?.0))))
 }
@@ -178,8 +184,8 @@ async fn query_retained_bytes(control: &Control, slot: Option<&SlotFacts>) -> Re
 /// The start of the first commit record before `until` that is not older than `oldest`. A slot at that position still
 /// has the transaction.
 async fn find_first_commit_since(
-    control: &Control,
-    config: &config::Postgres,
+    control: &ControlConnection,
+    config: &config::PostgresSourceConfig,
     oldest: Timestamp,
     until: Lsn,
 ) -> Result<Option<Lsn>, PostgresError> {
@@ -207,8 +213,8 @@ async fn find_first_commit_since(
 
 /// The line of `tailpost check` about the second slot; `None` if it is neither wanted nor there.
 pub(crate) async fn check_replay_slot(
-    control: &Control,
-    config: &config::Postgres,
+    control: &ControlConnection,
+    config: &config::PostgresSourceConfig,
 ) -> Result<Option<Finding>, PostgresError> {
     const SUBJECT: &str = "replay";
     let name = config.replay_slot_name();

@@ -7,17 +7,17 @@ use tokio::time::Instant;
 
 use crate::model::position::PublicationRevision;
 use crate::model::report::error_text::error_chain;
-use crate::sources::postgres::connection::control::Control;
+use crate::sources::postgres::connection::control::ControlConnection;
 use crate::sources::postgres::error::PostgresError;
-use crate::sources::postgres::publication::adoption::Adopter;
-use crate::sources::postgres::publication::{Survey, query_catalog_fingerprint};
+use crate::sources::postgres::publication::adoption::TableAdopter;
+use crate::sources::postgres::publication::{PublicationCoverage, query_catalog_fingerprint};
 
 /// The interval between full comparisons of the tables. They find changes that the catalog fingerprint misses, such as
 /// a renamed column.
 const FULL_COMPARISON: Duration = Duration::from_secs(30);
 
 pub(crate) struct TableWatch<'a> {
-    adopter: Adopter<'a>,
+    adopter: TableAdopter<'a>,
     wake_adopter: mpsc::Sender<()>,
     obstacles: watch::Receiver<Vec<String>>,
     /// The catalog's fingerprint at the last comparison that left nothing to do, and its time.
@@ -28,7 +28,10 @@ pub(crate) struct TableWatch<'a> {
 
 impl<'a> TableWatch<'a> {
     /// Returns the watcher, and the future that adds new tables to the publication.
-    pub(crate) fn new(revision: Option<PublicationRevision>, adopter: Adopter<'a>) -> (Self, impl Future<Output = ()>) {
+    pub(crate) fn new(
+        revision: Option<PublicationRevision>,
+        adopter: TableAdopter<'a>,
+    ) -> (Self, impl Future<Output = ()>) {
         let (wake_adopter, mut woken) = mpsc::channel(1);
         let (sender, obstacles) = watch::channel(Vec::new());
         let adopting = async move {
@@ -54,8 +57,8 @@ impl<'a> TableWatch<'a> {
         )
     }
 
-    pub(crate) async fn poll_tables(&mut self, control: &Control) -> Result<(), PostgresError> {
-        let Adopter {
+    pub(crate) async fn poll_tables(&mut self, control: &ControlConnection) -> Result<(), PostgresError> {
+        let TableAdopter {
             starter,
             selector,
             report,
@@ -72,7 +75,7 @@ impl<'a> TableWatch<'a> {
         {
             return Ok(());
         }
-        let survey = Survey::read(control, &starter.config, selector).await?;
+        let survey = PublicationCoverage::read(control, &starter.config, selector).await?;
         if let Some(doubt) = survey.missed_rows_warning(std::mem::replace(&mut self.revision, survey.revision()), None)
         {
             tracing::warn!("{doubt}");

@@ -52,7 +52,7 @@ pub(crate) type Character = Vec<u8>;
 
 /// A pgoutput message with its text in UTF-8. A cell that could not be converted keeps its bytes and is marked as binary.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Transcoded {
+pub(crate) struct TranscodedMessage {
     pub(crate) payload: Bytes,
     /// Whether this is a logical message with JSON content that could not be converted to UTF-8.
     pub(crate) has_bad_content: bool,
@@ -85,8 +85,8 @@ impl Transcoder {
     ///
     /// # Errors
     /// Returns the unknown characters, which the caller must first look up on the server.
-    pub(crate) fn transcode_message(&mut self, payload: &Bytes) -> Result<Transcoded, Vec<Character>> {
-        let mut rewriter = Rewriter {
+    pub(crate) fn transcode_message(&mut self, payload: &Bytes) -> Result<TranscodedMessage, Vec<Character>> {
+        let mut rewriter = MessageRewriter {
             transcoder: self,
             rest: payload,
             out: Vec::with_capacity(payload.len()),
@@ -97,7 +97,7 @@ impl Transcoder {
             None => payload.clone(),
         };
         let has_bad_content = rewriter.has_bad_content;
-        self.fail_on_unknown_characters(Transcoded {
+        self.fail_on_unknown_characters(TranscodedMessage {
             payload,
             has_bad_content,
         })
@@ -155,14 +155,14 @@ impl Transcoder {
 }
 
 /// Copies one pgoutput message. Each step returns `None` if the message is truncated.
-struct Rewriter<'a> {
+struct MessageRewriter<'a> {
     transcoder: &'a mut Transcoder,
     rest: &'a [u8],
     out: Vec<u8>,
     has_bad_content: bool,
 }
 
-impl<'a> Rewriter<'a> {
+impl<'a> MessageRewriter<'a> {
     fn rewrite_message(&mut self) -> Option<()> {
         match self.copy_bytes(1)? {
             // A logical message has flags, an LSN, a prefix and content.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::bytea::{self, ByteaError};
 use super::reader::MessageReader;
-use crate::model::row::{Column, ColumnKind, Row, Table, Value};
+use crate::model::row::{CellValue, Column, ColumnKind, Row, Table};
 
 /// A row's cells, in the order of its relation's columns.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -92,7 +92,7 @@ impl Tuple {
     }
 
     /// The values up to the first cell that is cut off or cannot be read.
-    pub(crate) fn leading_readable_values(&self, table: &Table) -> Vec<Value> {
+    pub(crate) fn leading_readable_values(&self, table: &Table) -> Vec<CellValue> {
         let cells = table.columns.iter().zip(self.cells());
         cells
             .map_while(|(column, cell)| self.decode_cell(cell, column, table).ok())
@@ -122,31 +122,31 @@ impl Tuple {
                         if self.decode_cell(cell, column, table).is_err() =>
                     {
                         bad_columns.push(column.name.clone());
-                        Value::Bytes(self.cells.slice_ref(bytes))
+                        CellValue::Bytes(self.cells.slice_ref(bytes))
                     }
                     _ => self.decode_cell(cell, column, table)?,
                 }
             } else {
-                Value::Absent
+                CellValue::Absent
             });
         }
         Ok(Row { values })
     }
 
-    fn decode_cell(&self, cell: TupleCell<'_>, column: &Column, table: &Table) -> Result<Value, TupleError> {
+    fn decode_cell(&self, cell: TupleCell<'_>, column: &Column, table: &Table) -> Result<CellValue, TupleError> {
         let names = || (full_name(table), column.name.clone());
         match cell {
-            TupleCell::Null => Ok(Value::Null),
-            TupleCell::Unchanged => Ok(Value::Unchanged),
+            TupleCell::Null => Ok(CellValue::Null),
+            TupleCell::Unchanged => Ok(CellValue::Unchanged),
             TupleCell::Text(text) if column.kind == ColumnKind::Binary => bytea::parse(self.cells.slice_ref(text))
-                .map(Value::Bytes)
+                .map(CellValue::Bytes)
                 .map_err(|source| {
                     let (table, column) = names();
                     TupleError::Bytea { table, column, source }
                 }),
             // Test for ASCII first, because that is faster than validating UTF-8.
             TupleCell::Text(text) if text.is_ascii() || str::from_utf8(text).is_ok() => {
-                Ok(Value::Text(self.cells.slice_ref(text)))
+                Ok(CellValue::Text(self.cells.slice_ref(text)))
             }
             TupleCell::Text(_) => {
                 let (table, column) = names();
@@ -225,8 +225,8 @@ mod tests {
         }
     }
 
-    fn text(text: &'static str) -> Value {
-        Value::Text(Bytes::from_static(text.as_bytes()))
+    fn text(text: &'static str) -> CellValue {
+        CellValue::Text(Bytes::from_static(text.as_bytes()))
     }
 
     #[test]
@@ -247,10 +247,10 @@ mod tests {
                 TupleCell::Text(b"\\x00ff")
             ],
         );
-        let body = Value::Bytes(Bytes::from_static(b"\0\xFF"));
+        let body = CellValue::Bytes(Bytes::from_static(b"\0\xFF"));
         assert_eq!(
             tuple.to_row(&table).unwrap().values,
-            [text("12"), Value::Null, Value::Unchanged, body]
+            [text("12"), CellValue::Null, CellValue::Unchanged, body]
         );
     }
 
@@ -259,9 +259,9 @@ mod tests {
         let table = table(&[("note", ColumnKind::Text, false), ("id", ColumnKind::Integer, true)]);
         let tuple = tuple(2, b"nt\0\0\0\x017");
         let key = OldTuple::Key(tuple.clone()).to_row(&table).unwrap();
-        assert_eq!(key.values, [Value::Absent, text("7")]);
+        assert_eq!(key.values, [CellValue::Absent, text("7")]);
         let full = OldTuple::Full(tuple).to_row(&table).unwrap();
-        assert_eq!(full.values, [Value::Null, text("7")]);
+        assert_eq!(full.values, [CellValue::Null, text("7")]);
     }
 
     #[test]
@@ -325,7 +325,7 @@ mod tests {
             let utf8 = str::from_utf8(&content).is_ok();
             let row = tuple.to_row(&table(&[("c", ColumnKind::Text, false)]));
             let values = row.ok().map(|row| row.values);
-            prop_assert_eq!(values, utf8.then(|| vec![Value::Text(Bytes::from(content))]));
+            prop_assert_eq!(values, utf8.then(|| vec![CellValue::Text(Bytes::from(content))]));
             let _ = tuple.to_row(&table(&[("c", ColumnKind::Binary, false)]));
         }
     }

@@ -2,7 +2,7 @@
 
 use crate::config;
 use crate::model::report::finding::Finding;
-use crate::sources::postgres::connection::control::{Control, SLOTS_FOLLOW, SlotFacts, quote_identifier};
+use crate::sources::postgres::connection::control::{ControlConnection, SLOTS_FOLLOW, SlotFacts, quote_identifier};
 use crate::sources::postgres::error::PostgresError;
 
 const SUBJECT: &str = "failover";
@@ -14,8 +14,8 @@ const STANDBYS: &str = "SELECT (SELECT count(*) FROM pg_replication_slots WHERE 
 
 /// Checks the failover settings of a primary. Warnings are given only if it has a standby.
 pub(super) async fn check_primary(
-    control: &Control,
-    config: &config::Postgres,
+    control: &ControlConnection,
+    config: &config::PostgresSourceConfig,
     slot: Option<&SlotFacts>,
     findings: &mut Vec<Finding>,
 ) -> Result<(), PostgresError> {
@@ -71,8 +71,8 @@ pub(super) async fn check_primary(
 
 /// Checks that a standby in the DSN has a usable copy of the slot.
 pub(super) async fn check_standby(
-    control: &Control,
-    config: &config::Postgres,
+    control: &ControlConnection,
+    config: &config::PostgresSourceConfig,
     findings: &mut Vec<Finding>,
 ) -> Result<(), PostgresError> {
     if control.version() < SLOTS_FOLLOW {

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use rustls::ClientConfig;
 
 use super::connection::client::ReplicationClient;
-use super::connection::control::{Control, check_session_attributes};
+use super::connection::control::{ControlConnection, check_session_attributes};
 use super::connection::server_choice::identify_system;
 use super::connection::{managed, pooler};
 use super::error::PostgresError;
 use super::monitor::replay_slot;
-use super::start::ownership::SlotClaimant;
+use super::start::ownership::SlotOwnershipCheck;
 use super::start::wal_level;
 use super::stream::synchronous;
 use super::{OLDEST_VERSION, publication};
@@ -22,14 +22,14 @@ use crate::clients::tls;
 use crate::config;
 use crate::model::report::error_text::error_chain;
 use crate::model::report::finding::Finding;
-use crate::sources::{Beginning, PipelineIdentity, Recovery};
+use crate::sources::{PipelineIdentity, PositionOrMarks, RecoveryAction};
 
 /// Checks the servers, the publication and the slot, without changing them. `beginning` is `None` if the checkpoint could
 /// not be read.
 pub(crate) async fn preflight(
-    config: &config::Postgres,
+    config: &config::PostgresSourceConfig,
     identity: &PipelineIdentity,
-    beginning: Option<&Beginning>,
+    beginning: Option<&PositionOrMarks>,
 ) -> Vec<Finding> {
     let mut findings = Vec::new();
     let tls = match tls::client_config(&config.dsn.ssl, tls::LIBPQ) {
@@ -51,7 +51,7 @@ pub(crate) async fn preflight(
         {
             Ok(()) => {}
             // With several servers in the DSN, one that is down or is not the primary is only a warning.
-            Err(error) if several && error.recovery() == Recovery::Retry => {
+            Err(error) if several && error.recovery() == RecoveryAction::Retry => {
                 findings.push(Finding::warning(
                     format!("PostgreSQL {}", endpoint.address()),
                     error_chain(&error),
@@ -67,14 +67,14 @@ pub(crate) async fn preflight(
 }
 
 async fn check_server(
-    config: &config::Postgres,
+    config: &config::PostgresSourceConfig,
     endpoint: &PostgresEndpoint,
     several: bool,
-    (identity, beginning): (&PipelineIdentity, Option<&Beginning>),
+    (identity, beginning): (&PipelineIdentity, Option<&PositionOrMarks>),
     tls: &Arc<ClientConfig>,
     findings: &mut Vec<Finding>,
 ) -> Result<(), PostgresError> {
-    let control = Control::connect(&config.dsn, endpoint, tls).await?;
+    let control = ControlConnection::connect(&config.dsn, endpoint, tls).await?;
     let in_recovery = control.is_in_recovery().await?;
     // With several servers, a standby is checked for a future promotion even if `target_session_attrs` excludes it.
     if !(several && in_recovery) {
@@ -127,7 +127,7 @@ async fn check_server(
     let Some(mut client) = replication else {
         return Ok(());
     };
-    let claimant = SlotClaimant {
+    let claimant = SlotOwnershipCheck {
         identity,
         config,
         control: &control,
@@ -142,7 +142,7 @@ async fn check_server(
 }
 
 async fn check_settings(
-    control: &Control,
+    control: &ControlConnection,
     in_recovery: bool,
     findings: &mut Vec<Finding>,
 ) -> Result<(), PostgresError> {
@@ -182,7 +182,7 @@ async fn check_settings(
 }
 
 async fn check_free_capacity(
-    control: &Control,
+    control: &ControlConnection,
     needs_slot: bool,
     findings: &mut Vec<Finding>,
 ) -> Result<(), PostgresError> {

@@ -1,38 +1,38 @@
 //! Predicts what a start would decide about the slot and the checkpoint.
 
-use crate::config::Start;
+use crate::config::PostgresStart;
 use crate::model::position::{LogPosition, Lsn, Position, PostgresPosition};
 use crate::model::report::error_text::error_chain;
 use crate::model::report::finding::Finding;
 use crate::sources::postgres::connection::client::ReplicationClient;
 use crate::sources::postgres::connection::control::SlotFacts;
 use crate::sources::postgres::error::PostgresError;
-use crate::sources::postgres::publication::Survey;
+use crate::sources::postgres::publication::PublicationCoverage;
 use crate::sources::postgres::publication::age::check_publication_age;
-use crate::sources::postgres::start::ownership::SlotClaimant;
-use crate::sources::postgres::start::recognition::Recognition;
+use crate::sources::postgres::start::ownership::SlotOwnershipCheck;
+use crate::sources::postgres::start::recognition::SameLogCheck;
 use crate::sources::postgres::start::setup::{
     PostgresStartPlan, StartSettings, check_slot_kind, how_to_keep_slots, plan_start,
 };
 use crate::sources::postgres::start::{notice, trial};
-use crate::sources::select::Selector;
-use crate::sources::{Beginning, OperatorWord, Recovery};
+use crate::sources::select::ChangeSelector;
+use crate::sources::{PositionOrMarks, RecoveryAction, RecoveryOverride};
 
 /// Adds the findings about the slot. `connect` opens a second replication connection, if one is needed.
 ///
 /// # Errors
 /// The error with which a start would halt.
 pub(super) async fn add_slot_findings(
-    claimant: SlotClaimant<'_>,
+    claimant: SlotOwnershipCheck<'_>,
     (mut client, connect): (
         ReplicationClient,
         impl Future<Output = Result<ReplicationClient, PostgresError>>,
     ),
     slot: Option<&SlotFacts>,
-    beginning: Option<&Beginning>,
+    beginning: Option<&PositionOrMarks>,
     findings: &mut Vec<Finding>,
 ) -> Result<(), PostgresError> {
-    let SlotClaimant { config, control, .. } = claimant;
+    let SlotOwnershipCheck { config, control, .. } = claimant;
     let from = beginning.and_then(|beginning| beginning.from.as_ref());
     let database = control.query_database_name().await?;
     let mut wanted = StartSettings {
@@ -40,7 +40,7 @@ pub(super) async fn add_slot_findings(
         database: &database,
         create: config.create,
         start: config.start,
-        word: OperatorWord::Nothing,
+        word: RecoveryOverride::Nothing,
         refused: None,
         how_to_keep_slots: how_to_keep_slots(control.version()),
     };
@@ -48,13 +48,13 @@ pub(super) async fn add_slot_findings(
     if let Some(pid) = reader {
         let error = claimant.diagnose_busy_slot(pid, from.is_some()).await;
         match error.recovery() {
-            Recovery::Halt => return Err(error),
-            Recovery::WaitForReader => findings.push(Finding::warning("slot", error_chain(&error))),
+            RecoveryAction::Halt => return Err(error),
+            RecoveryAction::WaitForReader => findings.push(Finding::warning("slot", error_chain(&error))),
             _ => {}
         }
     }
-    let selector = Selector::for_postgres(config);
-    let survey = Survey::read(control, config, &selector).await?;
+    let selector = ChangeSelector::for_postgres(config);
+    let survey = PublicationCoverage::read(control, config, &selector).await?;
     if let Some(beginning) = beginning {
         let admission = claimant
             .check_ownership(from, beginning.marks.found.clone(), wanted.word)
@@ -64,7 +64,7 @@ pub(super) async fn add_slot_findings(
         findings.extend(doubt.map(|text| Finding::warning("publication", text)));
         if let (None, Some(slot)) = (from, slot) {
             wanted.start = claimant.choose_start_in_slot(slot, &admission, connect).await?;
-            findings.extend((config.start == Start::Latest && wanted.start != Start::Latest).then(|| {
+            findings.extend((config.start == PostgresStart::Latest && wanted.start != PostgresStart::Latest).then(|| {
                 let text = "`latest`, but the slot exists and there is no checkpoint: the events that the slot holds are \
                             published, unless the start has --accept-gap or the slot is older than the publication";
                 Finding::warning("start", text)
@@ -75,7 +75,7 @@ pub(super) async fn add_slot_findings(
             findings.extend(notice.map(|text| Finding::warning("checkpoint", text)));
         }
     }
-    if config.start == Start::Latest && !survey.can_record_slot_reader() {
+    if config.start == PostgresStart::Latest && !survey.can_record_slot_reader() {
         findings.extend(claimant.identity.checkpoint_loss_finding(from.is_some()));
     }
     // A running pipeline moves its slot past the checkpoint that was read a moment ago.
@@ -84,7 +84,7 @@ pub(super) async fn add_slot_findings(
         unread_from = saved.base;
         findings.extend(check_saved_position(claimant, &mut client, saved, slot, wanted).await?);
     }
-    if beginning.is_some() && from.is_none() && matches!(wanted.start, Start::Lsn(_)) {
+    if beginning.is_some() && from.is_none() && matches!(wanted.start, PostgresStart::Lsn(_)) {
         plan_start(None, claimant.server, slot, wanted)?;
     }
     findings.push(check_slot_state(slot, wanted)?);
@@ -94,7 +94,7 @@ pub(super) async fn add_slot_findings(
         && let Some(error) = check_publication_age(control, std::future::ready(Ok(client)), config, unread_from).await?
     {
         // A later `start` may skip the rows that are older than the publication, so that case is only a warning.
-        findings.push(match from.is_some() || wanted.start == Start::Earliest {
+        findings.push(match from.is_some() || wanted.start == PostgresStart::Earliest {
             true => Finding::bad("publication", error.to_string()),
             false => Finding::warning("publication", error.to_string()),
         });
@@ -104,7 +104,7 @@ pub(super) async fn add_slot_findings(
 
 /// Compares the checkpoint with the slot and the log. Returns a warning if the log could not be read.
 async fn check_saved_position(
-    claimant: SlotClaimant<'_>,
+    claimant: SlotOwnershipCheck<'_>,
     client: &mut ReplicationClient,
     saved: &PostgresPosition,
     slot: Option<&SlotFacts>,
@@ -116,7 +116,7 @@ async fn check_saved_position(
     };
     let confirmed = slot.and_then(|slot| slot.confirmed).unwrap_or_default();
     let recognition = match plan_start(Some(&saved), claimant.server, slot, wanted)? {
-        PostgresStartPlan::Resume { position, .. } => Recognition::new(&position, confirmed),
+        PostgresStartPlan::Resume { position, .. } => SameLogCheck::new(&position, confirmed),
         PostgresStartPlan::CreateSlot { .. } => None,
     };
     let Some(recognition) = recognition else {

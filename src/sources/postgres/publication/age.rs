@@ -10,7 +10,7 @@ use crate::config;
 use crate::model::position::Lsn;
 use crate::model::report::error_text::error_chain;
 use crate::sources::postgres::connection::client::ReplicationClient;
-use crate::sources::postgres::connection::control::Control;
+use crate::sources::postgres::connection::control::ControlConnection;
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::start::trial::decode_from_slot_copy;
 
@@ -21,9 +21,9 @@ const TRIAL_CHANGES: u32 = 10_000;
 /// Returns the error that a stream at `from` would hit if the publication is newer than the slot's rows. Also returns
 /// `None` if this cannot be tested, as when no slot is free.
 pub(crate) async fn check_publication_age(
-    control: &Control,
+    control: &ControlConnection,
     connect: impl Future<Output = Result<ReplicationClient, PostgresError>>,
-    config: &config::Postgres,
+    config: &config::PostgresSourceConfig,
     from: Lsn,
 ) -> Result<Option<PostgresError>, PostgresError> {
     let publication = PublicationFacts::read(control, &config.publication).await?;

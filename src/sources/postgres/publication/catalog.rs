@@ -5,10 +5,10 @@ use std::collections::{HashMap, HashSet};
 use super::journal::AdoptionJournal;
 use crate::config::NamePattern;
 use crate::model::row::NameCase;
-use crate::sources::postgres::connection::control::{Control, column_value, first_cell};
+use crate::sources::postgres::connection::control::{ControlConnection, column_value, first_cell};
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::pgoutput::relation::RelationName;
-use crate::sources::select::Selector;
+use crate::sources::select::ChangeSelector;
 
 /// From this version on a publication can leave out rows and columns, and have the tables of a schema.
 pub(super) const PARTS_OF_TABLES: u32 = 150_000;
@@ -43,7 +43,7 @@ pub(in crate::sources::postgres) struct PublicationFacts {
 
 impl PublicationFacts {
     pub(in crate::sources::postgres) async fn read(
-        control: &Control,
+        control: &ControlConnection,
         name: &str,
     ) -> Result<Option<Self>, PostgresError> {
         const ACTION: &str = "read the publication";
@@ -109,20 +109,20 @@ impl PublicationFacts {
 }
 
 /// The tables whose rows arrive under their own names.
-pub(in crate::sources::postgres) type PublishedTables = HashMap<RelationName, Published>;
+pub(in crate::sources::postgres) type PublishedTables = HashMap<RelationName, PublishedTable>;
 
 /// The row filter and column list of a published table.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::sources::postgres) struct Published {
+pub(in crate::sources::postgres) struct PublishedTable {
     /// The condition that a row must meet to be published.
     pub(in crate::sources::postgres) row_filter: Option<String>,
     /// The columns that arrive; `None` if the server has no column lists.
     pub(super) columns: Option<Vec<String>>,
 }
 
-impl Published {
+impl PublishedTable {
     pub(in crate::sources::postgres) async fn read(
-        control: &Control,
+        control: &ControlConnection,
         publication: &str,
     ) -> Result<PublishedTables, PostgresError> {
         const ACTION: &str = "read the publication's tables";
@@ -182,7 +182,7 @@ pub(in crate::sources::postgres) struct TableFacts {
 impl TableFacts {
     /// The name by which the pipeline selects this table: its own, or that of the nearest ancestor that a pattern
     /// matches.
-    pub(super) fn selected_name(&self, selector: &Selector) -> Option<&RelationName> {
+    pub(super) fn selected_name(&self, selector: &ChangeSelector) -> Option<&RelationName> {
         [&self.name]
             .into_iter()
             .chain(&self.ancestors)
@@ -190,7 +190,7 @@ impl TableFacts {
     }
 }
 
-fn is_selected_by_name(selector: &Selector, table: &RelationName) -> bool {
+fn is_selected_by_name(selector: &ChangeSelector, table: &RelationName) -> bool {
     selector.table_selection(&table.schema, &table.name).is_some()
 }
 
@@ -202,8 +202,8 @@ pub(in crate::sources::postgres) struct MatchedRelations {
 
 impl MatchedRelations {
     pub(in crate::sources::postgres) async fn read(
-        control: &Control,
-        selector: &Selector,
+        control: &ControlConnection,
+        selector: &ChangeSelector,
     ) -> Result<Self, PostgresError> {
         const ACTION: &str = "list the tables of the database";
         if !selector.has_tables() {
@@ -275,7 +275,7 @@ impl MatchedRelations {
     }
 
     /// The tables that the publication must have. A partition is left out if a selected ancestor covers it.
-    pub(super) fn required_tables(&self, selector: &Selector) -> Vec<&TableFacts> {
+    pub(super) fn required_tables(&self, selector: &ChangeSelector) -> Vec<&TableFacts> {
         let is_covered = |table: &TableFacts| {
             table.is_partition && table.ancestors.iter().any(|name| is_selected_by_name(selector, name))
         };
@@ -289,7 +289,7 @@ impl MatchedRelations {
     /// is one.
     pub(super) fn unmatched_patterns<'s>(
         &'s self,
-        selector: &'s Selector,
+        selector: &'s ChangeSelector,
     ) -> Vec<(&'s NamePattern, Option<&'s TableFacts>)> {
         let patterns = selector.table_patterns();
         let unmatched = patterns.filter_map(|pattern| {
@@ -316,7 +316,7 @@ impl MatchedRelations {
         &self,
         table: &TableFacts,
         published: &PublishedTables,
-        selector: &Selector,
+        selector: &ChangeSelector,
     ) -> bool {
         let mut parts = self
             .partitions(table)
@@ -343,7 +343,7 @@ impl MatchedRelations {
 }
 
 /// A cheap summary that changes when a table, an index, a schema or a publication is created, renamed or dropped.
-pub(crate) async fn query_catalog_fingerprint(control: &Control) -> Result<String, PostgresError> {
+pub(crate) async fn query_catalog_fingerprint(control: &ControlConnection) -> Result<String, PostgresError> {
     const ACTION: &str = "check the system catalog for changed tables and publications";
     let sql = "SELECT count(*) || ' ' || sum(xmin::text::bigint) FROM (SELECT xmin FROM pg_class WHERE relpersistence <> 't' \
          UNION ALL SELECT xmin FROM pg_namespace UNION ALL SELECT xmin FROM pg_inherits \

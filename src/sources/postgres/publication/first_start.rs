@@ -1,21 +1,21 @@
 //! The part of an administrator's setup that concerns the publication.
 
 use super::catalog::UNLOGGED;
-use super::{Survey, check_can_create};
+use super::{PublicationCoverage, check_can_create};
 use crate::config;
 use crate::sources::discovery::ServerSetup;
-use crate::sources::postgres::connection::control::Control;
+use crate::sources::postgres::connection::control::ControlConnection;
 use crate::sources::postgres::error::PostgresError;
-use crate::sources::select::Selector;
+use crate::sources::select::ChangeSelector;
 
 /// Adds no statement for a publication that the first start can create.
 pub(in crate::sources::postgres) async fn plan_publication(
-    control: &Control,
-    config: &config::Postgres,
+    control: &ControlConnection,
+    config: &config::PostgresSourceConfig,
     setup: &mut ServerSetup,
 ) -> Result<(), PostgresError> {
-    let selector = Selector::for_postgres(config);
-    let mut survey = Survey::read(control, config, &selector).await?;
+    let selector = ChangeSelector::for_postgres(config);
+    let mut survey = PublicationCoverage::read(control, config, &selector).await?;
     for table in &mut survey.catalog.tables {
         if table.unlogged.take_if(|kind| kind == UNLOGGED).is_some() {
             setup.statements.push(format!(

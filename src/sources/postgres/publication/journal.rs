@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use super::catalog::PublicationFacts;
 use crate::model::position::Lsn;
-use crate::sources::postgres::connection::control::{Control, first_cell, quote_identifier, quote_literal};
+use crate::sources::postgres::connection::control::{ControlConnection, first_cell, quote_identifier, quote_literal};
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::pgoutput::relation::RelationName;
 
@@ -50,7 +50,7 @@ impl AdoptionJournal {
         }
     }
 
-    pub(super) async fn read(control: &Control, publication: &str) -> Result<Self, PostgresError> {
+    pub(super) async fn read(control: &ControlConnection, publication: &str) -> Result<Self, PostgresError> {
         let found = PublicationFacts::read(control, publication).await?;
         Ok(found.map(|found| found.journal).unwrap_or_default())
     }
@@ -74,7 +74,7 @@ impl AdoptionJournal {
 
 /// Whether the adoption journal lists transaction `xid`. Waits until that transaction is visible.
 pub(crate) async fn journal_lists_transaction(
-    control: &Control,
+    control: &ControlConnection,
     publication: &str,
     xid: u32,
 ) -> Result<bool, PostgresError> {

@@ -18,33 +18,33 @@ pub(super) mod temporary;
 use crate::config;
 use crate::model::report::error_text::error_chain;
 use crate::model::report::finding::Finding;
-use crate::sources::backfill::OldRows;
-use crate::sources::select::Selector;
+use crate::sources::backfill::ExistingRowsDecision;
+use crate::sources::select::ChangeSelector;
 
-use self::survey::Gap;
-use super::connection::control::{Control, quote_identifier};
+use self::survey::CaptureGap;
+use super::connection::control::{ControlConnection, quote_identifier};
 use super::error::PostgresError;
 
 pub(super) use self::catalog::query_catalog_fingerprint;
-pub(super) use self::survey::Survey;
+pub(super) use self::survey::PublicationCoverage;
 
 /// Creates the publication if it is missing, and refuses a start that would miss a selected table.
 ///
 /// `again` says that this process was connected before. The publication must be created before the slot: the server
 /// looks it up as of the LSN being decoded, and does not find a newer publication.
 pub(super) async fn ensure_publication<'a>(
-    control: &Control,
-    config: &'a config::Postgres,
-    selector: &'a Selector,
+    control: &ControlConnection,
+    config: &'a config::PostgresSourceConfig,
+    selector: &'a ChangeSelector,
     first_start: bool,
     again: bool,
-) -> Result<Survey<'a>, PostgresError> {
+) -> Result<PublicationCoverage<'a>, PostgresError> {
     let name = &config.publication;
-    let mut survey = Survey::read(control, config, selector).await?;
+    let mut survey = PublicationCoverage::read(control, config, selector).await?;
     // A temporary slot means `tailpost tail`, which only watches and so cannot lose events.
     if first_start && !again && !config.slot_kind.is_temporary() {
         for gap in survey.capture_gaps() {
-            if let Gap::Fault(error) = gap {
+            if let CaptureGap::Fault(error) = gap {
                 return Err(error);
             }
         }
@@ -69,7 +69,7 @@ pub(super) async fn ensure_publication<'a>(
         if control.create_publication(name, &statement).await? {
             tracing::info!(publication = name, statement, "publication created");
         }
-        survey = Survey::read(control, config, selector).await?;
+        survey = PublicationCoverage::read(control, config, selector).await?;
     }
     if let Some(statement) = survey
         .generated_columns_statement()
@@ -80,7 +80,7 @@ pub(super) async fn ensure_publication<'a>(
             statement,
             "publication changed, so that the server accepts the application's updates"
         );
-        survey = Survey::read(control, config, selector).await?;
+        survey = PublicationCoverage::read(control, config, selector).await?;
     }
     match survey.publication_error() {
         // After a reconnect, keep streaming the other tables. The pipeline reports that it is not ready.
@@ -93,9 +93,9 @@ pub(super) async fn ensure_publication<'a>(
 /// Adds the missing tables whose rows a backfill sends, or the pipeline file skips. The others are left to an adoption.
 /// Returns true if it added any.
 pub(super) async fn add_tables_needing_no_copy(
-    control: &Control,
-    survey: &Survey<'_>,
-    old_rows: &OldRows,
+    control: &ControlConnection,
+    survey: &PublicationCoverage<'_>,
+    old_rows: &ExistingRowsDecision,
 ) -> Result<bool, PostgresError> {
     let mut tables = survey.addable_tables();
     tables.retain(|table| {
@@ -118,13 +118,13 @@ pub(super) async fn add_tables_needing_no_copy(
 
 /// The lines of `tailpost check` about the publication and the tables.
 pub(super) async fn check_publication(
-    control: &Control,
-    config: &config::Postgres,
+    control: &ControlConnection,
+    config: &config::PostgresSourceConfig,
     is_first_start: bool,
 ) -> Result<Vec<Finding>, PostgresError> {
     const SUBJECT: &str = "publication";
-    let (name, selector) = (&config.publication, Selector::for_postgres(config));
-    let survey = Survey::read(control, config, &selector).await?;
+    let (name, selector) = (&config.publication, ChangeSelector::for_postgres(config));
+    let survey = PublicationCoverage::read(control, config, &selector).await?;
     let addable = survey.addable_tables();
     let mut findings = vec![match (&survey.publication, survey.publication_error()) {
         (None, _) if !config.create => Finding::bad(
@@ -175,7 +175,7 @@ pub(super) async fn check_publication(
 }
 
 /// Checks that a first start can create the publication.
-async fn check_can_create(control: &Control, survey: &Survey<'_>) -> Result<(), PostgresError> {
+async fn check_can_create(control: &ControlConnection, survey: &PublicationCoverage<'_>) -> Result<(), PostgresError> {
     let create = survey.create_statement()?;
     let mut foreign = survey.required_tables();
     foreign.retain(|table| !table.owned);

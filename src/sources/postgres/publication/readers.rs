@@ -8,9 +8,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::model::position::ReadBy;
-use crate::sources::postgres::connection::control::{Control, column_value, quote_identifier, quote_literal};
+use crate::sources::postgres::connection::control::{ControlConnection, column_value, quote_identifier, quote_literal};
 use crate::sources::postgres::error::PostgresError;
-use crate::stores::marks::{Mark, MarkOrigin};
+use crate::stores::marks::{EarlierRunMark, MarkOrigin};
 
 const LINE_START: &str = "tailpost reader: ";
 /// The most readers that one publication lists. The oldest line goes first.
@@ -36,9 +36,9 @@ impl SlotReader {
         self.read_by.slot.as_ref().map_or("", |slot| &slot.name)
     }
 
-    pub(in crate::sources::postgres) fn to_mark(&self) -> Mark {
+    pub(in crate::sources::postgres) fn to_mark(&self) -> EarlierRunMark {
         let publication = self.read_by.slot.as_ref().map_or("", |slot| &slot.publication);
-        Mark {
+        EarlierRunMark {
             pipeline: self.pipeline.clone(),
             place: MarkOrigin::Server(format!("the comment on publication `{publication}`")),
             read_by: Some(Arc::clone(&self.read_by)),
@@ -49,7 +49,7 @@ impl SlotReader {
 
 /// The last reader of each slot, according to all publications of the database.
 pub(in crate::sources::postgres) async fn query_slot_readers(
-    control: &Control,
+    control: &ControlConnection,
 ) -> Result<Vec<SlotReader>, PostgresError> {
     const ACTION: &str = "read the comments on the publications";
     let sql = "SELECT coalesce(obj_description(oid, 'pg_publication'), '') FROM pg_publication";
@@ -68,7 +68,7 @@ pub(in crate::sources::postgres) async fn query_slot_readers(
 
 /// Names the pipeline as the reader of its slot, unless the comment says so already. Our role must own the publication.
 pub(in crate::sources::postgres) async fn record_slot_reader(
-    control: &Control,
+    control: &ControlConnection,
     pipeline: &str,
     system_identifier: u64,
     read_by: &Arc<ReadBy>,

@@ -5,11 +5,11 @@
 
 use super::catalog::PARTS_OF_TABLES;
 use super::statements::quoted_table_names;
-use super::survey::Survey;
+use super::survey::PublicationCoverage;
 use crate::model::position::PublicationRevision;
 use crate::model::row::NameCase;
 use crate::model::scope::Scope;
-use crate::sources::postgres::connection::control::{Control, column_value};
+use crate::sources::postgres::connection::control::{ControlConnection, column_value};
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::pgoutput::relation::RelationName;
 
@@ -36,7 +36,7 @@ struct PublicationEntry {
 
 impl PublicationRows {
     /// `None` if the publication does not exist.
-    pub(super) async fn read(control: &Control, publication: &str) -> Result<Option<Self>, PostgresError> {
+    pub(super) async fn read(control: &ControlConnection, publication: &str) -> Result<Option<Self>, PostgresError> {
         const ACTION: &str = "read the publication's entries";
         let schemas = match control.version() >= PARTS_OF_TABLES {
             true => {
@@ -72,7 +72,7 @@ impl PublicationRows {
     }
 }
 
-impl Survey<'_> {
+impl PublicationCoverage<'_> {
     /// `None` if the publication is missing, or the pipeline selects no table.
     pub(crate) fn revision(&self) -> Option<PublicationRevision> {
         let rows = self.rows.as_ref()?;

@@ -1,11 +1,11 @@
 //! Builds the SQL that creates or repairs a publication. tailpost runs it, or shows it to the operator.
 
 use super::catalog::{GENERATED_COLUMNS, PublicationFacts, TableFacts};
-use super::survey::Survey;
+use super::survey::PublicationCoverage;
 use crate::sources::postgres::connection::control::quote_identifier;
 use crate::sources::postgres::error::PostgresError;
 
-impl Survey<'_> {
+impl PublicationCoverage<'_> {
     /// # Errors
     /// The publication would make the application's UPDATE or DELETE fail.
     pub(super) fn create_statement(&self) -> Result<String, PostgresError> {

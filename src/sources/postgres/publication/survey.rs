@@ -1,23 +1,23 @@
 //! Compares the tables that the pipeline selects with the publication, at one moment.
 
-use super::catalog::{MatchedRelations, PublicationFacts, Published, PublishedTables, TableFacts, UNLOGGED};
+use super::catalog::{MatchedRelations, PublicationFacts, PublishedTable, PublishedTables, TableFacts, UNLOGGED};
 use super::revision::PublicationRows;
 use super::statements::{full_identity_statements, quoted_table_names};
 use crate::config::{self, NamePattern, OutboxTable, Severity, UnsuitableColumn};
-use crate::model::event::Selection;
+use crate::model::event::SelectedAs;
 use crate::model::position::Lsn;
 use crate::model::row::NameCase;
 use crate::sources::capture::CaptureComparison;
 use crate::sources::postgres::assemble::KnownTables;
-use crate::sources::postgres::connection::control::{Control, quote_identifier};
+use crate::sources::postgres::connection::control::{ControlConnection, quote_identifier};
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::pgoutput::relation::RelationName;
-use crate::sources::select::Selector;
+use crate::sources::select::ChangeSelector;
 
 #[derive(Debug)]
-pub(crate) struct Survey<'a> {
-    pub(super) config: &'a config::Postgres,
-    pub(super) selector: &'a Selector,
+pub(crate) struct PublicationCoverage<'a> {
+    pub(super) config: &'a config::PostgresSourceConfig,
+    pub(super) selector: &'a ChangeSelector,
     /// The server's version, as `server_version_num`.
     pub(super) version: u32,
     pub(super) publication: Option<PublicationFacts>,
@@ -28,18 +28,18 @@ pub(crate) struct Survey<'a> {
 }
 
 /// A table pattern for which no rows can arrive at present.
-pub(super) enum Gap<'a> {
+pub(super) enum CaptureGap<'a> {
     /// The pattern names a table that does not exist, or a relation whose rows are never in the log.
     Fault(PostgresError),
     /// The pattern is a wildcard for future tables, or the publication will include the table as soon as it is created.
     Awaited(&'a NamePattern),
 }
 
-impl<'a> Survey<'a> {
+impl<'a> PublicationCoverage<'a> {
     pub(crate) async fn read(
-        control: &Control,
-        config: &'a config::Postgres,
-        selector: &'a Selector,
+        control: &ControlConnection,
+        config: &'a config::PostgresSourceConfig,
+        selector: &'a ChangeSelector,
     ) -> Result<Self, PostgresError> {
         let mut survey = Self::read_once(control, config, selector).await?;
         // Read again if a table seems missing. The queries share no snapshot, so a table renamed or dropped between
@@ -51,9 +51,9 @@ impl<'a> Survey<'a> {
     }
 
     async fn read_once(
-        control: &Control,
-        config: &'a config::Postgres,
-        selector: &'a Selector,
+        control: &ControlConnection,
+        config: &'a config::PostgresSourceConfig,
+        selector: &'a ChangeSelector,
     ) -> Result<Self, PostgresError> {
         Ok(Self {
             config,
@@ -61,7 +61,7 @@ impl<'a> Survey<'a> {
             version: control.version(),
             catalog: MatchedRelations::read(control, selector).await?,
             published: match selector.has_tables() {
-                true => Published::read(control, &config.publication).await?,
+                true => PublishedTable::read(control, &config.publication).await?,
                 false => PublishedTables::new(),
             },
             publication: PublicationFacts::read(control, &config.publication).await?,
@@ -166,7 +166,7 @@ impl<'a> Survey<'a> {
     }
 
     fn is_outbox(&self, table: &RelationName) -> bool {
-        self.selector.table_selection(&table.schema, &table.name) == Some(Selection::Outbox)
+        self.selector.table_selection(&table.schema, &table.name) == Some(SelectedAs::Outbox)
     }
 
     /// The published ancestor under whose name this partition's rows arrive, if there is one.
@@ -204,7 +204,7 @@ impl<'a> Survey<'a> {
         })
     }
 
-    pub(super) fn capture_gaps(&self) -> Vec<Gap<'_>> {
+    pub(super) fn capture_gaps(&self) -> Vec<CaptureGap<'_>> {
         let selects_nothing = !self.selector.has_prefixes() && self.required_tables().is_empty();
         let unmatched = self.catalog.unmatched_patterns(self.selector).into_iter();
         let gaps = unmatched.map(|(pattern, unlogged)| {
@@ -212,18 +212,20 @@ impl<'a> Survey<'a> {
                 .filter(|_| pattern.is_literal())
                 .and_then(unlogged_relation_error)
             {
-                return Gap::Fault(error);
+                return CaptureGap::Fault(error);
             }
             match self
                 .publication
                 .as_ref()
                 .is_some_and(|found| found.includes_future_tables(pattern))
             {
-                false if pattern.is_literal() || selects_nothing => Gap::Fault(PostgresError::ListedTableMissing {
-                    pattern: pattern.to_string(),
-                    publication: self.config.publication.clone(),
-                }),
-                _ => Gap::Awaited(pattern),
+                false if pattern.is_literal() || selects_nothing => {
+                    CaptureGap::Fault(PostgresError::ListedTableMissing {
+                        pattern: pattern.to_string(),
+                        publication: self.config.publication.clone(),
+                    })
+                }
+                _ => CaptureGap::Awaited(pattern),
             }
         });
         gaps.collect()
@@ -254,8 +256,8 @@ impl<'a> Survey<'a> {
         let mut comparison = CaptureComparison::default();
         for gap in self.capture_gaps() {
             match gap {
-                Gap::Fault(error) => comparison.faults.push(error.to_string()),
-                Gap::Awaited(pattern) => {
+                CaptureGap::Fault(error) => comparison.faults.push(error.to_string()),
+                CaptureGap::Awaited(pattern) => {
                     let text = format!(
                         "no table matches `{pattern}`, which the pipeline lists. Remedy: create the table, or remove \
                          the pattern from the list"

@@ -5,13 +5,13 @@
 use std::sync::Arc;
 
 use super::check_can_create;
-use super::survey::{Gap, Survey};
+use super::survey::{CaptureGap, PublicationCoverage};
 use crate::config;
 use crate::model::report::error_text::error_chain;
-use crate::sources::postgres::connection::control::{Control, first_cell};
+use crate::sources::postgres::connection::control::{ControlConnection, first_cell};
 use crate::sources::postgres::connection::server_choice::ServerChoice;
 use crate::sources::postgres::error::PostgresError;
-use crate::sources::select::Selector;
+use crate::sources::select::ChangeSelector;
 
 const ACTION: &str = "manage the temporary publication";
 
@@ -23,17 +23,17 @@ SELECT ARRAY(SELECT pubname::text FROM pg_publication
     AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE temporary AND starts_with(pubname, slot_name)))";
 
 pub(crate) struct TemporaryPublication {
-    config: Arc<config::Postgres>,
+    config: Arc<config::PostgresSourceConfig>,
     /// Shows to other commands that the publication is in use, also before its slot exists.
-    _session: Control,
+    _session: ControlConnection,
 }
 
 impl TemporaryPublication {
     /// Creates a publication, and names it in `visit`. Returns `None` if a start of `pipeline` would leave its own
     /// publication as it is.
     pub(crate) async fn create_if_needed(
-        pipeline: &config::Postgres,
-        visit: &mut config::Postgres,
+        pipeline: &config::PostgresSourceConfig,
+        visit: &mut config::PostgresSourceConfig,
     ) -> Result<Option<Self>, PostgresError> {
         if !pipeline.create {
             return Ok(None);
@@ -42,13 +42,13 @@ impl TemporaryPublication {
         for name in first_cell::<Vec<String>>(&control.query_rows(ACTION, ABANDONED, &[]).await?, ACTION)? {
             drop_publication(&control, &name).await?;
         }
-        let selector = Selector::for_postgres(pipeline);
-        let survey = Survey::read(&control, pipeline, &selector).await?;
+        let selector = ChangeSelector::for_postgres(pipeline);
+        let survey = PublicationCoverage::read(&control, pipeline, &selector).await?;
         if survey.publication.is_some() && survey.addable_tables().is_empty() {
             return Ok(None);
         }
         for gap in survey.capture_gaps() {
-            if let Gap::Fault(error) = gap {
+            if let CaptureGap::Fault(error) = gap {
                 return Err(error);
             }
         }
@@ -58,7 +58,9 @@ impl TemporaryPublication {
             ACTION,
         )?;
         visit.publication = format!("{}_{pid}", visit.slot);
-        let statement = Survey::read(&control, visit, &selector).await?.create_statement()?;
+        let statement = PublicationCoverage::read(&control, visit, &selector)
+            .await?
+            .create_statement()?;
         control.create_publication(&visit.publication, &statement).await?;
         tracing::info!(
             publication = visit.publication,
@@ -80,12 +82,12 @@ impl TemporaryPublication {
     }
 }
 
-async fn connect(config: &Arc<config::Postgres>) -> Result<Control, PostgresError> {
+async fn connect(config: &Arc<config::PostgresSourceConfig>) -> Result<ControlConnection, PostgresError> {
     let (reached, _) = Box::pin(ServerChoice::new(config)?.connect_to_next()).await?;
     Ok(reached.control)
 }
 
-async fn drop_publication(control: &Control, name: &str) -> Result<(), PostgresError> {
+async fn drop_publication(control: &ControlConnection, name: &str) -> Result<(), PostgresError> {
     let statements = format!("DROP PUBLICATION IF EXISTS {name}; SET LOCAL synchronous_commit = local");
     control.execute(ACTION, &statements).await
 }

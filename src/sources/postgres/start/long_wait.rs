@@ -6,8 +6,8 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use crate::sources::postgres::connection::client::ReplicationClient;
-use crate::sources::postgres::connection::control::{Control, first_cell};
-use crate::status::SourceView;
+use crate::sources::postgres::connection::control::{ControlConnection, first_cell};
+use crate::status::SourceStatus;
 
 /// How long a step may take before the first report.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -30,7 +30,7 @@ pub(super) enum StartStep {
 
 /// The connection that the step does not use.
 pub(super) enum IdleConnection<'c> {
-    Control(&'c Control),
+    Control(&'c ControlConnection),
     Replication(&'c mut ReplicationClient),
     None,
 }
@@ -61,7 +61,7 @@ impl StartStep {
         self,
         work: impl Future<Output = T>,
         mut idle: IdleConnection<'_>,
-        view: &SourceView,
+        view: &SourceStatus,
     ) -> T {
         let (mut work, mut patience, mut obstacle) = (pin!(work), PATIENCE, None);
         loop {

@@ -1,17 +1,17 @@
 //! Says what a start without a checkpoint cannot vouch for. The log and `tailpost check` use the same words.
 
 use super::ownership::SlotAdmission;
-use crate::config::{self, Start};
+use crate::config::{self, PostgresStart};
 use crate::sources::postgres::connection::control::SlotFacts;
-use crate::sources::postgres::publication::Survey;
+use crate::sources::postgres::publication::PublicationCoverage;
 
 /// `start` is where the pipeline begins in `slot`. `None` for a first start that an earlier one would have prevented.
 pub(crate) fn no_checkpoint_notice(
-    config: &config::Postgres,
-    survey: &Survey<'_>,
+    config: &config::PostgresSourceConfig,
+    survey: &PublicationCoverage<'_>,
     admission: &SlotAdmission,
     slot: Option<&SlotFacts>,
-    start: Start,
+    start: PostgresStart,
 ) -> Option<String> {
     let (name, publication) = (&config.slot, &config.publication);
     let Some(confirmed) = slot.and_then(|slot| slot.confirmed) else {
@@ -34,11 +34,11 @@ pub(crate) fn no_checkpoint_notice(
                 unknown.unwrap_or_default()
             )
         }
-        (None, Start::Latest) => format!(
+        (None, PostgresStart::Latest) => format!(
             "slot `{name}` is older than publication `{publication}`, so it cannot be read, and `start: latest` skips \
              its events from {confirmed} up to now"
         ),
-        (None, Start::Earliest | Start::Lsn(_)) => format!(
+        (None, PostgresStart::Earliest | PostgresStart::Lsn(_)) => format!(
             "the pipeline has no checkpoint, and takes over slot `{name}` at {confirmed}. Nothing shows whose slot that \
              is. Remedy: if another pipeline or program still needs it, give this pipeline its own `slot`"
         ),

@@ -7,36 +7,36 @@ use tokio::time::sleep;
 use super::setup::{ClusterFacts, check_same_server};
 use crate::clients::postgres::PostgresClientError;
 use crate::clients::postgres::login::application_name;
-use crate::config::{self, Start};
+use crate::config::{self, PostgresStart};
 use crate::model::position::{
     Landmark, LogPosition, Lsn, Position, PostgresPosition, PublicationRevision, SlotIdentity,
 };
 use crate::model::report::error_text::error_chain;
 use crate::model::scope::Scope;
-use crate::sources::OperatorWord;
+use crate::sources::RecoveryOverride;
 use crate::sources::ownership::{
-    Admission, Badge, EarlierRuns, Evidence, Holder, OwnershipError, PipelineIdentity, SECOND_LOOK,
+    EarlierRuns, IdentityLocks, LockHolder, OwnerEvidence, OwnershipError, PipelineIdentity, ReadAdmission, SECOND_LOOK,
 };
 use crate::sources::postgres::connection::client::ReplicationClient;
-use crate::sources::postgres::connection::control::{Control, SlotFacts, column_value, first_cell};
+use crate::sources::postgres::connection::control::{ControlConnection, SlotFacts, column_value, first_cell};
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::publication::age::check_publication_age;
 use crate::sources::postgres::publication::readers;
-use crate::stores::marks::{Mark, NoteKind};
+use crate::stores::marks::{EarlierRunMark, StateNoteKind};
 
 /// A pipeline that wants to read its slot on one server.
 #[derive(Clone, Copy)]
-pub(crate) struct SlotClaimant<'a> {
+pub(crate) struct SlotOwnershipCheck<'a> {
     pub(crate) identity: &'a PipelineIdentity,
-    pub(crate) config: &'a config::Postgres,
-    pub(crate) control: &'a Control,
+    pub(crate) config: &'a config::PostgresSourceConfig,
+    pub(crate) control: &'a ControlConnection,
     pub(crate) server: &'a ClusterFacts,
 }
 
 /// The terms for a start, with what is known of earlier runs.
 #[derive(Debug)]
 pub(crate) struct SlotAdmission {
-    pub(crate) terms: Admission,
+    pub(crate) terms: ReadAdmission,
     /// The place that shows an earlier run of a pipeline without a checkpoint.
     pub(crate) has_run: Option<String>,
     /// The furthest position that this earlier run is known to have reached.
@@ -57,7 +57,7 @@ struct KnownPosition {
     is_final: bool,
 }
 
-impl SlotClaimant<'_> {
+impl SlotOwnershipCheck<'_> {
     /// Compares the pipeline with its checkpoint, or else with the `marks` of earlier runs and those on the server.
     ///
     /// # Errors
@@ -65,15 +65,15 @@ impl SlotClaimant<'_> {
     pub(crate) async fn check_ownership(
         self,
         from: Option<&Position>,
-        marks: Vec<Mark>,
-        word: OperatorWord,
+        marks: Vec<EarlierRunMark>,
+        word: RecoveryOverride,
     ) -> Result<SlotAdmission, PostgresError> {
         let own = self.query_slot_identity().await?;
         let runs = match from {
-            None if !self.identity.is_visitor() => self.find_earlier_runs(&own, marks).await?,
+            None if !self.identity.is_temporary_reader() => self.find_earlier_runs(&own, marks).await?,
             _ => EarlierRuns::default(),
         };
-        let evidence = from.map(Evidence::Checkpoint).or(runs.evidence());
+        let evidence = from.map(OwnerEvidence::Checkpoint).or(runs.evidence());
         let terms = self.identity.admit_pipeline(Some(&own), from, &runs, word)?;
         let earlier_slot = evidence.and_then(|earlier| earlier.read_by()?.slot.as_ref());
         let mut admission = SlotAdmission {
@@ -82,19 +82,19 @@ impl SlotClaimant<'_> {
             gap: None,
             revision: earlier_slot
                 .and_then(|slot| slot.revision)
-                .filter(|_| !self.identity.is_visitor()),
+                .filter(|_| !self.identity.is_temporary_reader()),
             selected: evidence
-                .and_then(Evidence::read_by)
+                .and_then(OwnerEvidence::read_by)
                 .map(|earlier| earlier.last_run_scope().clone()),
             terms,
         };
-        if admission.terms.word == OperatorWord::FromSlot {
+        if admission.terms.word == RecoveryOverride::FromSlot {
             if let Some(earlier) = earlier_slot.filter(|earlier| earlier.name != own.name) {
                 self.warn_of_abandoned_slot(earlier).await?;
             }
         } else if let Some(LogPosition::Postgres(saved)) = from.map(Position::log_position) {
             check_same_server(saved, self.server)?;
-        } else if let Some(error) = self.find_start_obstacle(&runs).await? {
+        } else if let Some(error) = self.find_reason_to_refuse_start(&runs).await? {
             match (admission.terms.word, &error) {
                 (_, PostgresError::Ownership(other))
                     if matches!(
@@ -104,7 +104,7 @@ impl SlotClaimant<'_> {
                 {
                     return Err(error);
                 }
-                (OperatorWord::AcceptGap, _) => admission.gap = Some(error.to_string()),
+                (RecoveryOverride::AcceptGap, _) => admission.gap = Some(error.to_string()),
                 _ => return Err(error),
             }
         }
@@ -118,7 +118,7 @@ impl SlotClaimant<'_> {
         let is_behind = slot.is_some_and(|slot| slot.confirmed < Some(position.base));
         position
             .landmark
-            .filter(|_| (is_same_stream || is_behind) && !self.identity.is_visitor())
+            .filter(|_| (is_same_stream || is_behind) && !self.identity.is_temporary_reader())
     }
 
     /// Where a pipeline without a checkpoint begins in an existing slot. The slot may hold its events, so `start` does not
@@ -128,26 +128,26 @@ impl SlotClaimant<'_> {
         slot: &SlotFacts,
         admission: &SlotAdmission,
         connect: impl Future<Output = Result<ReplicationClient, PostgresError>>,
-    ) -> Result<Start, PostgresError> {
+    ) -> Result<PostgresStart, PostgresError> {
         let has_run = admission.has_run.is_some();
         let follows_slot = match self.config.start {
-            _ if self.identity.is_visitor() => false,
-            Start::Lsn(start) => has_run && Some(start) < slot.confirmed,
+            _ if self.identity.is_temporary_reader() => false,
+            PostgresStart::Lsn(start) => has_run && Some(start) < slot.confirmed,
             // If the flag answers a halt or confirms a narrower file, it does not also skip the slot's events.
-            Start::Latest if admission.terms.word == OperatorWord::AcceptGap => {
+            PostgresStart::Latest if admission.terms.word == RecoveryOverride::AcceptGap => {
                 has_run && (admission.gap.is_some() || admission.terms.has_narrowed_selection())
             }
             // A slot that is older than the publication cannot be read.
-            Start::Latest => {
+            PostgresStart::Latest => {
                 has_run
                     || check_publication_age(self.control, connect, self.config, Lsn::ZERO)
                         .await?
                         .is_none()
             }
-            Start::Earliest => true,
+            PostgresStart::Earliest => true,
         };
         Ok(if follows_slot {
-            Start::Earliest
+            PostgresStart::Earliest
         } else {
             self.config.start
         })
@@ -167,7 +167,11 @@ impl SlotClaimant<'_> {
     }
 
     /// The marks that concern this slot. The server's mark knows the slot's last reader, so it outranks all others.
-    async fn find_earlier_runs(self, own: &SlotIdentity, mut marks: Vec<Mark>) -> Result<EarlierRuns, PostgresError> {
+    async fn find_earlier_runs(
+        self,
+        own: &SlotIdentity,
+        mut marks: Vec<EarlierRunMark>,
+    ) -> Result<EarlierRuns, PostgresError> {
         let is_in_log = |position: &Position| match position.log_position() {
             LogPosition::Postgres(position) => position.system_identifier == self.server.system_identifier,
             LogPosition::Mysql(_) => false,
@@ -206,11 +210,11 @@ impl SlotClaimant<'_> {
     }
 
     /// Why a pipeline without a checkpoint may not simply begin; `None` if it may.
-    async fn find_start_obstacle(self, runs: &EarlierRuns) -> Result<Option<PostgresError>, PostgresError> {
+    async fn find_reason_to_refuse_start(self, runs: &EarlierRuns) -> Result<Option<PostgresError>, PostgresError> {
         // Read the slot after the marks: another instance creates the slot first, and then its marks.
         let name = &self.config.slot;
         let slot = self.control.query_slot(name).await?;
-        let gone = |mark: &Mark| PostgresError::SlotAndCheckpointLost {
+        let gone = |mark: &EarlierRunMark| PostgresError::SlotAndCheckpointLost {
             slot: name.clone(),
             pipeline: mark.pipeline.clone(),
             place: mark.place.to_string(),
@@ -280,47 +284,48 @@ impl SlotClaimant<'_> {
         }
         let is_older_self = has_checkpoint && application.as_deref() == Some(application_name(&self.config.dsn));
         let last_reader = match holder {
-            Holder::Similar | Holder::OtherName => readers::query_slot_readers(self.control).await?,
+            LockHolder::Similar | LockHolder::OtherName => readers::query_slot_readers(self.control).await?,
             _ => Vec::new(),
         };
         let last_reader = last_reader.into_iter().find(|reader| reader.slot() == slot);
         // The badge cannot compare wildcards, but the server's mark has the patterns themselves.
         let is_apart = |reader: &readers::SlotReader| !reader.read_by.selected.overlaps(self.identity.scope());
-        if holder == Holder::Similar && last_reader.as_ref().is_some_and(is_apart) {
-            holder = Holder::OtherScope;
+        if holder == LockHolder::Similar && last_reader.as_ref().is_some_and(is_apart) {
+            holder = LockHolder::OtherScope;
         }
         let is_vouched_for = match holder {
-            Holder::Similar => self.identity.shares_checkpoint(),
+            LockHolder::Similar => self.identity.shares_checkpoint(),
             _ => is_older_self,
         };
         let other = match (holder, application) {
-            (Holder::Similar | Holder::Unknown, Some(application)) if !is_vouched_for => {
+            (LockHolder::Similar | LockHolder::Unknown, Some(application)) if !is_vouched_for => {
                 return Ok(PostgresError::SlotBusy { slot, pid, application });
             }
-            (Holder::SamePipeline | Holder::Similar | Holder::Unknown, _) => {
+            (LockHolder::SamePipeline | LockHolder::Similar | LockHolder::Unknown, _) => {
                 return Ok(PostgresError::SlotActive { slot, pid });
             }
-            (Holder::OtherScope, _) => "another pipeline with the same name and other events".to_owned(),
-            (Holder::OtherName, _) => match last_reader.filter(|reader| reader.pipeline != self.identity.name()) {
+            (LockHolder::OtherScope, _) => "another pipeline with the same name and other events".to_owned(),
+            (LockHolder::OtherName, _) => match last_reader.filter(|reader| reader.pipeline != self.identity.name()) {
                 Some(reader) => format!("pipeline `{}`", reader.pipeline),
                 None => "a pipeline with another name".to_owned(),
             },
         };
         if !has_checkpoint {
-            self.identity.write_note_for_later_starts(NoteKind::ForeignSlot, &slot);
+            self.identity
+                .write_note_for_later_starts(StateNoteKind::ForeignSlot, &slot);
         }
         let own = self.identity.name().to_owned();
         Ok(Box::new(OwnershipError::SlotReadByOther { slot, own, other, pid }).into())
     }
 
     /// Identifies a process by its badge. Also returns its `application_name`, which is `None` if the process has ended.
-    async fn identify_holder(self, pid: i32) -> Result<(Holder, Option<String>), PostgresError> {
+    async fn identify_holder(self, pid: i32) -> Result<(LockHolder, Option<String>), PostgresError> {
         const ACTION: &str = "find out who reads the replication slot";
         let sql = "SELECT coalesce(application_name, ''), ARRAY(SELECT (classid::int8 << 32) | objid::int8 FROM pg_locks \
                    WHERE locktype = 'advisory' AND objsubid = 1 AND pid = $1) FROM pg_stat_activity WHERE pid = $1";
         let rows = self.control.query_rows(ACTION, sql, &[&pid]).await?;
         let Some(row) = rows.first() else {
-            return Ok((Holder::Unknown, None));
+            return Ok((LockHolder::Unknown, None));
         };
         let held = BTreeSet::from_iter(column_value::<Vec<i64>>(row, 1, ACTION)?);
         Ok((
@@ -331,7 +336,10 @@ impl SlotClaimant<'_> {
 }
 
 /// Takes the badge's locks, which last as long as the connection. They are shared, so nobody waits for them.
-pub(crate) async fn take_badge_locks(client: &mut ReplicationClient, badge: &Badge) -> Result<(), PostgresError> {
+pub(crate) async fn take_identity_locks(
+    client: &mut ReplicationClient,
+    badge: &IdentityLocks,
+) -> Result<(), PostgresError> {
     let locks = badge
         .locks_to_hold()
         .map(|number| format!("pg_try_advisory_lock_shared({number}::int8)"));

@@ -9,7 +9,7 @@ use crate::sources::postgres::error::PostgresError;
 
 /// The comparison of a stream with a position, until the stream has reached that position.
 #[derive(Debug)]
-pub(crate) struct Recognition {
+pub(crate) struct SameLogCheck {
     landmark: Landmark,
     /// Whether the landmark has yet to come.
     is_expected: bool,
@@ -18,12 +18,12 @@ pub(crate) struct Recognition {
 
 /// Whether a comparison goes on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Recognised {
+pub(crate) enum SameLogStatus {
     NotYet,
     Yes,
 }
 
-impl Recognition {
+impl SameLogCheck {
     /// Begins the comparison for a stream that starts at the slot's position `confirmed`. Returns `None` if that stream has
     /// nothing to skip, or if the position has no landmark.
     pub(crate) fn new(position: &PostgresPosition, confirmed: Lsn) -> Option<Self> {
@@ -63,7 +63,7 @@ impl Recognition {
     ///
     /// # Errors
     /// The log is another one.
-    pub(crate) fn observe_landmark(&mut self, found: Landmark) -> Result<Recognised, PostgresError> {
+    pub(crate) fn observe_landmark(&mut self, found: Landmark) -> Result<SameLogStatus, PostgresError> {
         let is_new = found.is_after(self.base);
         if self.is_expected && found.is_same(self.landmark) {
             self.is_expected = false;
@@ -72,7 +72,11 @@ impl Recognition {
         } else if !is_new && !self.was_before_landmark(found) {
             return Err(self.other_log_error(format!("it has {found}, which tailpost has not read")));
         }
-        Ok(if is_new { Recognised::Yes } else { Recognised::NotYet })
+        Ok(if is_new {
+            SameLogStatus::Yes
+        } else {
+            SameLogStatus::NotYet
+        })
     }
 
     /// A slot can go back behind the position at which the pipeline found it. After a restart of the server, the
@@ -92,11 +96,11 @@ impl Recognition {
     ///
     /// # Errors
     /// The log is another one.
-    pub(crate) fn observe_log_sent_up_to(&self, end: Lsn) -> Result<Recognised, PostgresError> {
+    pub(crate) fn observe_log_sent_up_to(&self, end: Lsn) -> Result<SameLogStatus, PostgresError> {
         match (self.is_expected, self.landmark.is_after(end)) {
             (true, false) => Err(self.missing_landmark_error()),
-            (false, _) if end >= self.base => Ok(Recognised::Yes),
-            _ => Ok(Recognised::NotYet),
+            (false, _) if end >= self.base => Ok(SameLogStatus::Yes),
+            _ => Ok(SameLogStatus::NotYet),
         }
     }
 
@@ -141,19 +145,19 @@ mod tests {
             landmark: Some(landmark),
             ..PostgresPosition::at_lsn(1, 1, Lsn(base))
         };
-        let Some(mut recognition) = Recognition::new(&position, Lsn(confirmed)) else {
+        let Some(mut recognition) = SameLogCheck::new(&position, Lsn(confirmed)) else {
             return true;
         };
         let start = recognition.stream_start().max(Lsn(confirmed));
         for unit in log.iter().filter(|unit| unit.is_after(start)) {
             match recognition.observe_landmark(*unit) {
-                Ok(Recognised::NotYet) => {}
+                Ok(SameLogStatus::NotYet) => {}
                 answer => return answer.is_ok(),
             }
         }
         recognition
             .observe_log_sent_up_to(recognition.lsn_needed_to_decide())
-            .is_ok_and(|answer| answer == Recognised::Yes)
+            .is_ok_and(|answer| answer == SameLogStatus::Yes)
     }
 
     #[test]

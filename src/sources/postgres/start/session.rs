@@ -3,40 +3,40 @@
 use std::sync::Arc;
 
 use super::long_wait::{IdleConnection, StartStep};
-use super::ownership::{SlotAdmission, SlotClaimant};
-use super::recognition::Recognition;
+use super::ownership::{SlotAdmission, SlotOwnershipCheck};
+use super::recognition::SameLogCheck;
 use super::setup::{PostgresStartPlan, StartSettings, check_slot_kind, how_to_keep_slots, plan_start, start_landmark};
 use super::slot_creation::{copy_slot, create_new_slot};
 use super::{notice, slot_lock};
 use crate::clients::postgres::PostgresClientError;
 use crate::config::SlotKind;
-use crate::config::{self, Start};
+use crate::config::{self, PostgresStart};
 use crate::model::position::{Landmark, Lsn, Position, PostgresPosition};
 use crate::model::report::error_text::error_chain;
 use crate::model::scope::Scope;
-use crate::sources::backfill::{BackfillPlan, OldRows};
+use crate::sources::backfill::{BackfillPlan, ExistingRowsDecision};
 use crate::sources::postgres::assemble::DatabaseFacts;
 use crate::sources::postgres::connection::client::ReplicationClient;
-use crate::sources::postgres::connection::control::Control;
+use crate::sources::postgres::connection::control::ControlConnection;
 use crate::sources::postgres::connection::server_choice::{ReachedServer, ServerChoice};
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::monitor::replay_slot;
-use crate::sources::postgres::publication::adoption::Adopter;
+use crate::sources::postgres::publication::adoption::TableAdopter;
 use crate::sources::postgres::publication::age::check_publication_age;
-use crate::sources::postgres::publication::{Survey, readers};
-use crate::sources::postgres::stream::socket::StreamLink;
-use crate::sources::postgres::stream::starter::Starter;
+use crate::sources::postgres::publication::{PublicationCoverage, readers};
+use crate::sources::postgres::stream::socket::ReplicationSocket;
+use crate::sources::postgres::stream::starter::ReplicationStarter;
 use crate::sources::postgres::{PostgresSource, publication};
-use crate::sources::select::Selector;
-use crate::sources::{Beginning, LogChannel, OperatorWord, SourceError, to_source_position};
-use crate::status::SourceView;
+use crate::sources::select::ChangeSelector;
+use crate::sources::{LogChannel, PositionOrMarks, RecoveryOverride, SourceError, to_source_position};
+use crate::status::SourceStatus;
 
 /// A started replication stream, with its control connection.
 #[derive(Debug)]
 pub(crate) struct PostgresConnection {
-    pub(crate) control: Control,
-    pub(crate) link: StreamLink,
-    pub(crate) starter: Starter,
+    pub(crate) control: ControlConnection,
+    pub(crate) link: ReplicationSocket,
+    pub(crate) starter: ReplicationStarter,
     pub(crate) database: String,
     /// End of the log when the stream was started.
     pub(crate) log_end: Lsn,
@@ -48,7 +48,7 @@ pub(crate) struct PostgresConnection {
 pub(crate) struct StreamStart {
     pub(crate) position: PostgresPosition,
     /// The operator's flag, if it has taken effect.
-    pub(crate) word: OperatorWord,
+    pub(crate) word: RecoveryOverride,
     /// A description of the gap in the log that the operator accepted, if any.
     pub(crate) gap: Option<String>,
     /// The earlier patterns that the pipeline file lacks.
@@ -61,10 +61,10 @@ pub(crate) struct StreamStart {
 /// Starts a stream on the first usable server of the DSN.
 pub(crate) async fn open(
     source: &PostgresSource,
-    selector: &Selector,
+    selector: &ChangeSelector,
     log: &mut LogChannel,
 ) -> Result<PostgresConnection, SourceError> {
-    let opening = Opening {
+    let opening = StreamOpener {
         source,
         config: &source.config,
         selector,
@@ -82,26 +82,26 @@ pub(crate) async fn open(
 }
 
 /// The settings shared by the attempts to open a stream on each of the DSN's servers.
-struct Opening<'a> {
+struct StreamOpener<'a> {
     source: &'a PostgresSource,
-    config: &'a Arc<config::Postgres>,
-    view: SourceView,
+    config: &'a Arc<config::PostgresSourceConfig>,
+    view: SourceStatus,
     backfill: Option<Arc<BackfillPlan>>,
-    selector: &'a Selector,
+    selector: &'a ChangeSelector,
 }
 
 /// The replication connection, before and after START_REPLICATION.
-enum Replication {
+enum ReplicationPhase {
     Asking {
         client: ReplicationClient,
         /// Whether the pipeline is known to have a checkpoint.
         has_checkpoint: bool,
     },
     /// A stream started at the slot's position, to lock the slot against other readers.
-    Holding(StreamLink),
+    Holding(ReplicationSocket),
 }
 
-impl Opening<'_> {
+impl StreamOpener<'_> {
     /// Starts a stream on one server. If the start position is not known yet, the slot is locked before the checkpoint
     /// is read. A missing or unusable slot cannot be locked: the instance that creates the new slot wins, and the
     /// others start over.
@@ -138,11 +138,11 @@ impl Opening<'_> {
             let beginning = self
                 .await_start_position_with_slot_locked(&mut reached, &mut link, log)
                 .await?;
-            (beginning, Replication::Holding(link))
+            (beginning, ReplicationPhase::Holding(link))
         } else {
             (
                 identity.load_start_position(log).await?,
-                Replication::Asking { client, has_checkpoint },
+                ReplicationPhase::Asking { client, has_checkpoint },
             )
         };
         // Read the log's end again: before we locked the slot, another instance may have saved a position beyond the
@@ -192,9 +192,9 @@ impl Opening<'_> {
     async fn await_start_position_with_slot_locked(
         &self,
         reached: &mut ReachedServer,
-        link: &mut StreamLink,
+        link: &mut ReplicationSocket,
         log: &mut LogChannel,
-    ) -> Result<Beginning, SourceError> {
+    ) -> Result<PositionOrMarks, SourceError> {
         log.view.set_starting();
         let (identity, slot, patience) = (
             &self.source.identity,
@@ -221,9 +221,9 @@ impl Opening<'_> {
     async fn check_ownership_and_start_stream(
         &self,
         reached: &ReachedServer,
-        replication: Replication,
-        Beginning { from, marks }: Beginning,
-    ) -> Result<(StreamLink, StreamStart), SourceError> {
+        replication: ReplicationPhase,
+        PositionOrMarks { from, marks }: PositionOrMarks,
+    ) -> Result<(ReplicationSocket, StreamStart), SourceError> {
         let claimant = self.claimant(reached);
         let admission = claimant
             .check_ownership(from.as_ref(), marks.found, self.source.options.word)
@@ -232,7 +232,7 @@ impl Opening<'_> {
         let old_rows = self
             .backfill
             .as_ref()
-            .map(|plan| OldRows::new(plan, from.as_ref(), word, is_past_backfill));
+            .map(|plan| ExistingRowsDecision::new(plan, from.as_ref(), word, is_past_backfill));
         let reads_rows = matches!(self.config.slot_kind, SlotKind::CopyOf(_))
             && from.as_ref().and_then(Position::backfill).is_some();
         let mut from: Option<PostgresPosition> = to_source_position(from, admission.terms.word)?;
@@ -263,17 +263,17 @@ impl Opening<'_> {
     async fn ensure_slot_and_stream(
         &self,
         reached: &ReachedServer,
-        mut replication: Replication,
+        mut replication: ReplicationPhase,
         from: Option<&PostgresPosition>,
         admission: SlotAdmission,
-        old_rows: Option<OldRows>,
-    ) -> Result<(StreamLink, StreamStart), PostgresError> {
+        old_rows: Option<ExistingRowsDecision>,
+    ) -> Result<(ReplicationSocket, StreamStart), PostgresError> {
         let (config, options, word) = (self.config, self.source.options, admission.terms.word);
         let ReachedServer {
             control, starter, slot, ..
         } = reached;
         let is_first = from.is_none() && admission.has_run.is_none();
-        let may_create = is_first || word != OperatorWord::Nothing;
+        let may_create = is_first || word != RecoveryOverride::Nothing;
         let ensuring = publication::ensure_publication(control, config, self.selector, may_create, options.again);
         let mut survey = self.change_publication(Box::pin(ensuring), &mut replication).await?;
         let doubt = survey.missed_rows_warning(admission.revision, admission.selected.as_ref());
@@ -281,7 +281,7 @@ impl Opening<'_> {
             && let adding = publication::add_tables_needing_no_copy(control, &survey, &old_rows)
             && self.change_publication(adding, &mut replication).await?
         {
-            survey = Survey::read(control, config, self.selector).await?;
+            survey = PublicationCoverage::read(control, config, self.selector).await?;
         }
         let confirmed = slot.as_ref().and_then(|slot| slot.confirmed);
         let rereads = confirmed.is_some_and(|confirmed| survey.has_adoption_after(confirmed));
@@ -298,11 +298,11 @@ impl Opening<'_> {
                 if options.once && survey.needs_adoption() {
                     self.adopt_new_tables(starter).await?;
                 }
-                let recognition = Recognition::new(&position, confirmed.unwrap_or_default());
+                let recognition = SameLogCheck::new(&position, confirmed.unwrap_or_default());
                 let link = match replication {
-                    Replication::Holding(link) => link,
-                    Replication::Asking { client, has_checkpoint } => {
-                        let start = recognition.as_ref().map_or(position.base, Recognition::stream_start);
+                    ReplicationPhase::Holding(link) => link,
+                    ReplicationPhase::Asking { client, has_checkpoint } => {
+                        let start = recognition.as_ref().map_or(position.base, SameLogCheck::stream_start);
                         let start = if rereads { Lsn::ZERO } else { start };
                         self.start_stream(reached, client, start, has_checkpoint).await?
                     }
@@ -314,17 +314,17 @@ impl Opening<'_> {
                 (link, position, gap, None)
             }
         };
-        let is_skipping = from.is_none() && slot.is_some() && wanted.start == Start::Latest;
+        let is_skipping = from.is_none() && slot.is_some() && wanted.start == PostgresStart::Latest;
         let gap = gap.or(admission.gap.clone()).or_else(|| match word {
-            OperatorWord::FromSlot => {
+            RecoveryOverride::FromSlot => {
                 Some("--from-slot: the checkpoint is set aside, and reading starts at the slot's position".to_owned())
             }
-            OperatorWord::AcceptGap => {
+            RecoveryOverride::AcceptGap => {
                 is_skipping.then(|| "`start: latest` skips the events that the slot holds".to_owned())
             }
-            OperatorWord::Nothing => None,
+            RecoveryOverride::Nothing => None,
         });
-        let is_unexplained = from.is_none() && gap.is_none() && !self.source.identity.is_visitor();
+        let is_unexplained = from.is_none() && gap.is_none() && !self.source.identity.is_temporary_reader();
         let notice = is_unexplained
             .then(|| notice::no_checkpoint_notice(config, &survey, &admission, slot.as_ref(), wanted.start));
         for warning in notice.flatten().into_iter().chain(doubt) {
@@ -349,7 +349,7 @@ impl Opening<'_> {
             word,
             gap,
             left_out,
-            is_against_start: config.start == Start::Latest && wanted.start != Start::Latest,
+            is_against_start: config.start == PostgresStart::Latest && wanted.start != PostgresStart::Latest,
             facts: DatabaseFacts {
                 encoding: starter.encoding,
                 publication: config.publication.clone(),
@@ -362,10 +362,10 @@ impl Opening<'_> {
     }
 
     /// Runs statements that lock tables, and reports it if they have to wait.
-    async fn change_publication<T>(&self, change: impl Future<Output = T>, replication: &mut Replication) -> T {
+    async fn change_publication<T>(&self, change: impl Future<Output = T>, replication: &mut ReplicationPhase) -> T {
         let idle = match replication {
-            Replication::Asking { client, .. } => IdleConnection::Replication(client),
-            Replication::Holding(_) => IdleConnection::None,
+            ReplicationPhase::Asking { client, .. } => IdleConnection::Replication(client),
+            ReplicationPhase::Holding(_) => IdleConnection::None,
         };
         StartStep::Publication
             .run_and_report_wait(change, idle, &self.view)
@@ -376,15 +376,15 @@ impl Opening<'_> {
     async fn start_in_new_slot(
         &self,
         reached: &ReachedServer,
-        replication: Replication,
+        replication: ReplicationPhase,
         drop_first: bool,
         from: Lsn,
-    ) -> Result<(StreamLink, PostgresPosition), PostgresError> {
+    ) -> Result<(ReplicationSocket, PostgresPosition), PostgresError> {
         let (config, control, starter) = (self.config, &reached.control, &reached.starter);
         let mut client = match replication {
-            Replication::Asking { client, .. } => client,
+            ReplicationPhase::Asking { client, .. } => client,
             // The slot became unusable while we held it.
-            Replication::Holding(link) => {
+            ReplicationPhase::Holding(link) => {
                 link.close().await;
                 ReplicationClient::connect(&config.dsn, &starter.endpoint, &starter.tls).await?
             }
@@ -410,7 +410,7 @@ impl Opening<'_> {
         client: ReplicationClient,
         from: Lsn,
         has_checkpoint: bool,
-    ) -> Result<StreamLink, PostgresError> {
+    ) -> Result<ReplicationSocket, PostgresError> {
         match reached.starter.start_stream(client, from, None).await {
             Err(error) if error.is_slot_in_use() => {
                 let slot = reached.control.query_slot(&self.config.slot).await?;
@@ -424,7 +424,12 @@ impl Opening<'_> {
     }
 
     /// Names this pipeline as the slot's reader. A failure does not stop the pipeline.
-    async fn register_as_slot_reader(&self, reached: &ReachedServer, survey: &Survey<'_>, position: &PostgresPosition) {
+    async fn register_as_slot_reader(
+        &self,
+        reached: &ReachedServer,
+        survey: &PublicationCoverage<'_>,
+        position: &PostgresPosition,
+    ) {
         let (control, name) = (&reached.control, self.source.identity.name());
         if let Some(read_by) = position.read_by.as_ref().filter(|_| survey.may_alter_publication())
             && let Err(error) = readers::record_slot_reader(control, name, position.system_identifier, read_by).await
@@ -433,8 +438,8 @@ impl Opening<'_> {
         }
     }
 
-    fn claimant<'w>(&'w self, reached: &'w ReachedServer) -> SlotClaimant<'w> {
-        SlotClaimant {
+    fn claimant<'w>(&'w self, reached: &'w ReachedServer) -> SlotOwnershipCheck<'w> {
+        SlotOwnershipCheck {
             identity: &self.source.identity,
             config: self.config,
             control: &reached.control,
@@ -442,7 +447,7 @@ impl Opening<'_> {
         }
     }
 
-    fn start_settings<'w>(&'w self, reached: &'w ReachedServer, word: OperatorWord) -> StartSettings<'w> {
+    fn start_settings<'w>(&'w self, reached: &'w ReachedServer, word: RecoveryOverride) -> StartSettings<'w> {
         StartSettings {
             slot: &self.config.slot,
             database: &reached.database,
@@ -455,8 +460,8 @@ impl Opening<'_> {
     }
 
     /// Adds new tables to the publication before the log's end is read, so that `--once` publishes their rows.
-    async fn adopt_new_tables(&self, starter: &Starter) -> Result<(), PostgresError> {
-        let adopter = Adopter {
+    async fn adopt_new_tables(&self, starter: &ReplicationStarter) -> Result<(), PostgresError> {
+        let adopter = TableAdopter {
             starter,
             selector: self.selector,
             report: &self.source.report,

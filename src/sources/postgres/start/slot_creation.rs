@@ -5,17 +5,17 @@ use crate::clients::postgres::PostgresClientError;
 use crate::config;
 use crate::model::position::Lsn;
 use crate::sources::postgres::connection::client::ReplicationClient;
-use crate::sources::postgres::connection::control::{Control, SlotFacts, quote_identifier};
+use crate::sources::postgres::connection::control::{ControlConnection, SlotFacts, quote_identifier};
 use crate::sources::postgres::error::PostgresError;
-use crate::status::SourceView;
+use crate::status::SourceStatus;
 
 /// Creates the slot. The server first waits for all open transactions, in every database, so a long wait is reported with
 /// its cause.
 pub(crate) async fn create_new_slot(
-    control: &Control,
+    control: &ControlConnection,
     client: &mut ReplicationClient,
-    config: &config::Postgres,
-    view: &SourceView,
+    config: &config::PostgresSourceConfig,
+    view: &SourceStatus,
 ) -> Result<Lsn, PostgresError> {
     let step = match control.is_in_recovery().await? {
         true => StartStep::SlotOnStandby,
@@ -36,7 +36,7 @@ pub(crate) async fn create_new_slot(
 /// parentheses also works on PostgreSQL 14.
 async fn create_temporary_slot(
     client: &mut ReplicationClient,
-    config: &config::Postgres,
+    config: &config::PostgresSourceConfig,
 ) -> Result<Lsn, PostgresError> {
     let slot = quote_identifier(&config.slot);
     let command = format!("CREATE_REPLICATION_SLOT {slot} TEMPORARY LOGICAL pgoutput NOEXPORT_SNAPSHOT");
@@ -53,7 +53,7 @@ async fn create_temporary_slot(
 
 /// Creates a temporary copy of a slot on the replication connection. The result describes the copy as a free slot.
 pub(crate) async fn copy_slot(
-    control: &Control,
+    control: &ControlConnection,
     client: &mut ReplicationClient,
     original: &str,
     name: &str,

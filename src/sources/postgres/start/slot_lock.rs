@@ -11,10 +11,10 @@ use tokio_postgres::error::SqlState;
 
 use crate::clients::postgres::PostgresClientError;
 use crate::model::position::Lsn;
-use crate::sources::postgres::connection::control::{Control, is_slot_lost_or_at_risk};
+use crate::sources::postgres::connection::control::{ControlConnection, is_slot_lost_or_at_risk};
 use crate::sources::postgres::error::PostgresError;
-use crate::sources::postgres::stream::socket::{STATUS_INTERVAL, StreamLink};
-use crate::sources::{Beginning, LogChannel, PipelineIdentity, SourceError};
+use crate::sources::postgres::stream::socket::{ReplicationSocket, STATUS_INTERVAL};
+use crate::sources::{LogChannel, PipelineIdentity, PositionOrMarks, SourceError};
 
 /// How long the stream may stay unread while the slot is about to be lost.
 const ENDANGERED_PATIENCE: Duration = Duration::from_secs(5);
@@ -26,12 +26,12 @@ const ENDANGERED_PATIENCE: Duration = Duration::from_secs(5);
 /// checkpointer when the server must invalidate the slot.
 pub(crate) async fn await_start_position(
     identity: &PipelineIdentity,
-    link: &mut StreamLink,
-    control: &mut Control,
+    link: &mut ReplicationSocket,
+    control: &mut ControlConnection,
     slot: &str,
     stall_timeout: Duration,
     log: &mut LogChannel,
-) -> Result<Beginning, SourceError> {
+) -> Result<PositionOrMarks, SourceError> {
     let since = Instant::now();
     let mut timer = interval(STATUS_INTERVAL);
     timer.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -10,10 +10,10 @@ use crate::sources::postgres::error::PostgresError;
 
 /// The earlier timelines of a server's log.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct TimelineHistory(Vec<Ancestor>);
+pub(crate) struct TimelineHistory(Vec<AncestorTimeline>);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Ancestor {
+struct AncestorTimeline {
     timeline: u32,
     /// The LSN at which the server's log left this timeline.
     switch_point: Lsn,
@@ -26,7 +26,7 @@ impl TimelineHistory {
     /// # Errors
     /// Returns a description of the malformed or misordered line.
     pub(crate) fn parse(text: &str, timeline: u32) -> Result<Self, String> {
-        let mut ancestors: Vec<Ancestor> = Vec::new();
+        let mut ancestors: Vec<AncestorTimeline> = Vec::new();
         for line in text.lines().map(str::trim) {
             if line.is_empty() || line.starts_with('#') {
                 continue;
@@ -35,7 +35,7 @@ impl TimelineHistory {
             let number = fields.next().and_then(|field| field.parse().ok());
             let switch_point = fields.next().and_then(|field| field.parse().ok());
             let ancestor = match number.zip(switch_point) {
-                Some((timeline, switch_point)) => Ancestor { timeline, switch_point },
+                Some((timeline, switch_point)) => AncestorTimeline { timeline, switch_point },
                 None => {
                     return Err(format!(
                         "line `{line}` of the timeline history is invalid, expected a timeline and a switch point"

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::timeout;
 
-use super::recognition::{Recognised, Recognition, message_landmark};
+use super::recognition::{SameLogCheck, SameLogStatus, message_landmark};
 use crate::clients::postgres::PostgresClientError;
 use crate::clients::postgres::backend::PostgresTextRow;
 use crate::config;
@@ -23,7 +23,7 @@ const TRIAL_TIME: Duration = Duration::from_secs(10);
 /// The server drops the copy after an error or a disconnect.
 pub(crate) async fn decode_from_slot_copy(
     client: &mut ReplicationClient,
-    config: &config::Postgres,
+    config: &config::PostgresSourceConfig,
     from: Lsn,
     limits: &str,
     select: impl FnOnce(&str) -> String,
@@ -55,8 +55,8 @@ pub(crate) async fn decode_from_slot_copy(
 /// [`PostgresError::OtherLog`] if the log is another one. Any other error means that the log could not be compared.
 pub(crate) async fn verify_same_log(
     client: &mut ReplicationClient,
-    config: &config::Postgres,
-    mut recognition: Recognition,
+    config: &config::PostgresSourceConfig,
+    mut recognition: SameLogCheck,
 ) -> Result<(), PostgresError> {
     let (start, end) = (recognition.stream_start(), recognition.lsn_needed_to_decide());
     // The start of each transaction that is not empty, and each message outside a transaction. A replication origin is no
@@ -77,7 +77,7 @@ pub(crate) async fn verify_same_log(
                 expected: "the start of a transaction, or a message",
             }));
         };
-        if recognition.observe_landmark(found)? == Recognised::Yes {
+        if recognition.observe_landmark(found)? == SameLogStatus::Yes {
             return Ok(());
         }
     }

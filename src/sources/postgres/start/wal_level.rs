@@ -1,6 +1,6 @@
 //! Checks that the server's `wal_level` allows logical decoding.
 
-use crate::sources::postgres::connection::control::Control;
+use crate::sources::postgres::connection::control::ControlConnection;
 use crate::sources::postgres::connection::managed;
 use crate::sources::postgres::error::PostgresError;
 
@@ -11,7 +11,7 @@ const DECODES_ON_DEMAND: u32 = 190_000;
 ///
 /// # Errors
 /// [`PostgresError::WalLevel`]
-pub(crate) async fn check(control: &Control, in_recovery: bool) -> Result<&'static str, PostgresError> {
+pub(crate) async fn check(control: &ControlConnection, in_recovery: bool) -> Result<&'static str, PostgresError> {
     let found = control.query_setting("wal_level").await?;
     let effective = match control.version() >= DECODES_ON_DEMAND {
         true => Some(control.query_setting("effective_wal_level").await?),

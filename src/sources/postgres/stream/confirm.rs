@@ -8,11 +8,11 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use super::synchronous::Unconfirmed;
+use super::synchronous::UnconfirmedWal;
 use super::{WalStream, WalStreamOptions, fail_if_shutting_down};
 use crate::clients::postgres::PostgresClientError;
 use crate::model::failpoint;
-use crate::model::position::{LogPosition, Lsn, Position, ShownPosition};
+use crate::model::position::{DisplayPosition, LogPosition, Lsn, Position};
 use crate::model::report::error_text::error_chain;
 use crate::sources::LogChannel;
 use crate::sources::postgres::error::PostgresError;
@@ -50,7 +50,7 @@ impl Confirmations {
     pub(super) fn update_restart_due(&mut self, observed: &PostgresObservation) {
         let confirmed = self.confirmed.max(observed.slot_confirmed);
         self.is_restart_due = self.pending_lsn().is_some_and(|offered| {
-            let unconfirmed = Unconfirmed {
+            let unconfirmed = UnconfirmedWal {
                 bytes: offered.0.saturating_sub(confirmed.0),
                 age: self.since.elapsed(),
                 reread_bytes: confirmed.0.saturating_sub(observed.slot_restart.0),
@@ -62,7 +62,7 @@ impl Confirmations {
 
     fn record_confirmed(&mut self, confirmed: Lsn, log: &LogChannel) {
         (self.confirmed, self.since) = (confirmed, Instant::now());
-        log.view.record_confirmed(ShownPosition::Lsn(confirmed));
+        log.view.record_confirmed(DisplayPosition::Lsn(confirmed));
     }
 }
 

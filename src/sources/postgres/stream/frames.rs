@@ -39,9 +39,9 @@ impl WalStream {
             };
             if tag == b'd' && total.saturating_sub(XLOG_DATA_OVERHEAD) > self.message_limit {
                 match self.discard_oversized_frame(total)? {
-                    Oversize::Discarded => continue,
-                    Oversize::HeadMissing => return Ok(false),
-                    Oversize::Kept => {}
+                    OversizedFrameOutcome::Discarded => continue,
+                    OversizedFrameOutcome::HeadMissing => return Ok(false),
+                    OversizedFrameOutcome::Kept => {}
                 }
             }
             if tag != b'd' && total > MAX_REPORT {
@@ -111,9 +111,9 @@ impl WalStream {
     }
 
     /// Begins to discard a frame that is over the limit.
-    fn discard_oversized_frame(&mut self, total: u64) -> Result<Oversize, PostgresError> {
+    fn discard_oversized_frame(&mut self, total: u64) -> Result<OversizedFrameOutcome, PostgresError> {
         if self.link.buffer.len() < HEAD_BYTES && (self.link.buffer.len() as u64) < total {
-            return Ok(Oversize::HeadMissing);
+            return Ok(OversizedFrameOutcome::HeadMissing);
         }
         let head = self
             .link
@@ -123,7 +123,7 @@ impl WalStream {
         let Some((start, clock_us, head)) = oversized::parse(head) else {
             // Frames without event data, such as table descriptions, have their own size limit.
             if total <= MAX_REPORT {
-                return Ok(Oversize::Kept);
+                return Ok(OversizedFrameOutcome::Kept);
             }
             return Err(PostgresError::Client(PostgresClientError::Frame {
                 tag: b'd',
@@ -134,7 +134,7 @@ impl WalStream {
         if total <= MAX_REPORT
             && matches!(&head, OversizedHead::Message { prefix, .. } if prefix == MARKER_PREFIX.as_bytes())
         {
-            return Ok(Oversize::Kept);
+            return Ok(OversizedFrameOutcome::Kept);
         }
         let bytes = total - XLOG_DATA_OVERHEAD;
         self.assembler
@@ -143,12 +143,12 @@ impl WalStream {
         if self.assembler.pending_lookup().is_none() {
             self.discard = total;
         }
-        Ok(Oversize::Discarded)
+        Ok(OversizedFrameOutcome::Discarded)
     }
 }
 
 /// The outcome for a frame that is larger than the size limit for messages and rows.
-enum Oversize {
+enum OversizedFrameOutcome {
     Discarded,
     /// Too few bytes have arrived to tell the frame's kind.
     HeadMissing,

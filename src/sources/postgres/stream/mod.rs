@@ -26,13 +26,13 @@ use crate::sources::{CaptureReport, LogChannel};
 
 use self::confirm::Confirmations;
 use super::assemble::PgoutputAssembler;
-use super::connection::control::{Walsender, is_slot_lost_or_at_risk};
+use super::connection::control::{WalsenderState, is_slot_lost_or_at_risk};
 use super::error::PostgresError;
-use super::monitor::lookup::{CatalogLookups, Lookup};
+use super::monitor::lookup::{CatalogLookup, CatalogLookups};
 use super::monitor::{PostgresObservation, StreamState};
 use progress::WalProgress;
-use socket::{BACKLOG_LAG, STATUS_INTERVAL, StreamLink, frame_header};
-use starter::Starter;
+use socket::{BACKLOG_LAG, ReplicationSocket, STATUS_INTERVAL, frame_header};
+use starter::ReplicationStarter;
 
 /// After this much silence, the server is asked for a reply. After three times as much, the connection counts as dead
 /// unless the monitor sees the walsender. Normally the server sends a keep-alive at half its `wal_sender_timeout`.
@@ -62,7 +62,7 @@ pub(super) enum WalStreamEnd {
 
 #[derive(Debug)]
 pub(super) struct WalStream {
-    link: StreamLink,
+    link: ReplicationSocket,
     assembler: PgoutputAssembler,
     lookups: CatalogLookups,
     /// The number of bytes of an oversized frame that remain to be discarded.
@@ -99,12 +99,12 @@ pub(super) struct WalStreamOptions {
     pub(super) report: CaptureReport,
     /// Starts a replacement stream when the running stream may not confirm; `None` for a temporary slot, which ends
     /// with its connection.
-    pub(super) starter: Option<Starter>,
+    pub(super) starter: Option<ReplicationStarter>,
 }
 
 impl WalStream {
     pub(super) fn new(
-        link: StreamLink,
+        link: ReplicationSocket,
         assembler: PgoutputAssembler,
         lookups: CatalogLookups,
         state: watch::Sender<StreamState>,
@@ -234,7 +234,7 @@ impl WalStream {
     /// Waits for the answer to a catalog lookup, and keeps sending status updates to the server meanwhile.
     async fn await_catalog_lookup(
         &mut self,
-        lookup: Lookup,
+        lookup: CatalogLookup,
         log: &mut LogChannel,
         observed: &mut watch::Receiver<PostgresObservation>,
     ) -> Result<ControlFlow<WalStreamEnd>, PostgresError> {
@@ -364,22 +364,22 @@ impl WalStream {
         match &observed.walsender {
             _ if !observed.is_fresh() => Ok(()),
             // The server is decoding irrelevant log or a large transaction. Reconnecting would restart that work.
-            None | Some(Walsender::AtWork) => Ok(()),
-            Some(Walsender::HeldBack(reason)) => {
+            None | Some(WalsenderState::AtWork) => Ok(()),
+            Some(WalsenderState::HeldBack(reason)) => {
                 self.troubled = true;
-                if log.view.set_trouble(Some(reason.clone())) {
+                if log.view.set_problem(Some(reason.clone())) {
                     tracing::warn!(reason, "the server sends no changes although its log advances");
                 }
                 Ok(())
             }
-            Some(Walsender::Waits | Walsender::Gone) => {
+            Some(WalsenderState::Waits | WalsenderState::Gone) => {
                 let error = PostgresError::NoProgress {
                     stalled,
                     log_end: observed.log_end,
                     received: self.assembler.fully_processed_lsn(),
                     pid: self.link.pid(),
                 };
-                log.view.set_trouble(Some(error.to_string()));
+                log.view.set_problem(Some(error.to_string()));
                 Err(error)
             }
         }
@@ -409,7 +409,7 @@ impl WalStream {
             return;
         }
         self.progress.reset_stall_timer();
-        if mem::take(&mut self.troubled) && log.view.set_trouble(None) {
+        if mem::take(&mut self.troubled) && log.view.set_problem(None) {
             tracing::info!("replication resumed");
         }
     }

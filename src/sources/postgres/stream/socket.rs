@@ -1,6 +1,6 @@
 //! The socket of a replication stream. It buffers incoming data and sends our position to the server.
 //!
-//! All state lives in [`StreamLink`], so a cancelled read loses nothing. Writing a status update must never be
+//! All state lives in [`ReplicationSocket`], so a cancelled read loses nothing. Writing a status update must never be
 //! cancelled.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 
 use crate::clients::postgres::PostgresClientError;
-use crate::clients::postgres::backend::{Backend, read_failed_error};
+use crate::clients::postgres::backend::{BackendConnection, read_failed_error};
 use crate::clients::transport::Transport;
 use crate::model::position::Lsn;
 use crate::sources::postgres::error::PostgresError;
@@ -35,7 +35,7 @@ const LARGE_STEP: usize = 4 << 20;
 
 /// The socket of a replication stream, with its buffers.
 #[derive(Debug)]
-pub(crate) struct StreamLink {
+pub(crate) struct ReplicationSocket {
     transport: Transport,
     /// The process id of the walsender at the other end.
     pid: i32,
@@ -48,9 +48,9 @@ pub(crate) struct StreamLink {
     out: BytesMut,
 }
 
-impl StreamLink {
-    pub(crate) fn new(started: Backend) -> Self {
-        let Backend {
+impl ReplicationSocket {
+    pub(crate) fn new(started: BackendConnection) -> Self {
+        let BackendConnection {
             transport, buffer, pid, ..
         } = started;
         Self {

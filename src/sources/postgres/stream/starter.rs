@@ -7,19 +7,19 @@ use bytes::BytesMut;
 use rustls::ClientConfig;
 use tokio::time::{sleep, timeout};
 
-use super::socket::{StreamLink, write_status};
+use super::socket::{ReplicationSocket, write_status};
 use crate::clients::postgres::PostgresClientError;
 use crate::clients::postgres::endpoint::PostgresEndpoint;
 use crate::config;
 use crate::model::position::Lsn;
-use crate::sources::ownership::Badge;
+use crate::sources::ownership::IdentityLocks;
 use crate::sources::postgres::connection::client::ReplicationClient;
 use crate::sources::postgres::connection::control::{quote_identifier, quote_literal};
 use crate::sources::postgres::connection::server_choice::identify_system;
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::pgoutput::bytea;
 use crate::sources::postgres::pgoutput::encoding::Encoding;
-use crate::sources::postgres::start::ownership::take_badge_locks;
+use crate::sources::postgres::start::ownership::take_identity_locks;
 use crate::sources::postgres::start::setup::ClusterFacts;
 
 /// The time limit for the server's answer to START_REPLICATION. The server answers before it reads any log.
@@ -29,17 +29,17 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 const RELEASE_POLL: Duration = Duration::from_millis(5);
 
 #[derive(Debug, Clone)]
-pub(crate) struct Starter {
-    pub(crate) config: Arc<config::Postgres>,
+pub(crate) struct ReplicationStarter {
+    pub(crate) config: Arc<config::PostgresSourceConfig>,
     pub(crate) endpoint: PostgresEndpoint,
     pub(crate) tls: Arc<ClientConfig>,
     pub(crate) server: ClusterFacts,
     pub(crate) encoding: Encoding,
     /// The locks by which a stand-by knows the pipeline; `None` until a stream is to be started.
-    pub(crate) badge: Option<Arc<Badge>>,
+    pub(crate) badge: Option<Arc<IdentityLocks>>,
 }
 
-impl Starter {
+impl ReplicationStarter {
     /// Opens another replication connection. Returns `None` if the address now leads to another server or timeline.
     pub(crate) async fn connect(&self) -> Result<Option<ReplicationClient>, PostgresError> {
         let mut client = ReplicationClient::connect(&self.config.dsn, &self.endpoint, &self.tls).await?;
@@ -52,7 +52,7 @@ impl Starter {
     /// Closes a stream, and waits until the server has freed its slot. A pooler closes our connection before that.
     pub(crate) async fn release_slot(
         &self,
-        link: StreamLink,
+        link: ReplicationSocket,
         client: &mut ReplicationClient,
     ) -> Result<(), PostgresError> {
         let holds_slot = format!(
@@ -79,7 +79,7 @@ impl Starter {
         mut client: ReplicationClient,
         from: Lsn,
         confirm: Option<Lsn>,
-    ) -> Result<StreamLink, PostgresError> {
+    ) -> Result<ReplicationSocket, PostgresError> {
         let mut status = BytesMut::new();
         if let Some(confirmed) = confirm {
             write_status(&mut status, confirmed, confirmed, false);
@@ -92,7 +92,7 @@ impl Starter {
         );
         let starting = async {
             if let Some(badge) = &self.badge {
-                take_badge_locks(&mut client, badge).await?;
+                take_identity_locks(&mut client, badge).await?;
             }
             let command = match self.encoding {
                 Encoding::Utf8 => command.into_bytes(),
@@ -101,7 +101,7 @@ impl Starter {
             client.start_replication(&command, &status).await
         };
         let started = timeout(START_TIMEOUT, starting).await;
-        Ok(StreamLink::new(
+        Ok(ReplicationSocket::new(
             started.unwrap_or(Err(PostgresError::Silent { silence: START_TIMEOUT }))?,
         ))
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::clients::postgres::login::application_name;
 use crate::config::PostgresDsn;
-use crate::sources::postgres::connection::control::Control;
+use crate::sources::postgres::connection::control::ControlConnection;
 use crate::sources::postgres::error::PostgresError;
 
 /// If the running stream may not confirm, it is replaced after this much unconfirmed log or after `RESTART_WAIT`, but
@@ -19,7 +19,10 @@ const RESTART_WAIT: Duration = Duration::from_secs(60);
 const MIN_WAIT: Duration = Duration::from_secs(5);
 
 /// Returns a warning with the remedy if `synchronous_standby_names` matches our connection.
-pub(crate) async fn check_standby_names(control: &Control, dsn: &PostgresDsn) -> Result<Option<String>, PostgresError> {
+pub(crate) async fn check_standby_names(
+    control: &ControlConnection,
+    dsn: &PostgresDsn,
+) -> Result<Option<String>, PostgresError> {
     let setting = control.query_setting("synchronous_standby_names").await?;
     Ok(standby_names_may_match(&setting, application_name(dsn)).then(|| {
         format!(
@@ -47,7 +50,7 @@ fn standby_names_may_match(setting: &str, application_name: &str) -> bool {
 
 /// Log that is saved in the checkpoint, and that the running stream may not confirm.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Unconfirmed {
+pub(crate) struct UnconfirmedWal {
     pub(crate) bytes: u64,
     pub(crate) age: Duration,
     /// Confirmed log that the server decodes again for a new stream. A long open transaction makes it large.
@@ -56,7 +59,7 @@ pub(crate) struct Unconfirmed {
     pub(crate) slot_limit: Option<u64>,
 }
 
-impl Unconfirmed {
+impl UnconfirmedWal {
     pub(crate) fn justifies_stream_restart(self) -> bool {
         let much = RESTART_BYTES
             .max(self.reread_bytes / 2)
@@ -92,7 +95,7 @@ mod tests {
             (1, 960, 4096, None, true),
             (8, 5, 0, Some(64), true),
         ] {
-            let unconfirmed = Unconfirmed {
+            let unconfirmed = UnconfirmedWal {
                 bytes: mib << 20,
                 age: Duration::from_secs(seconds),
                 reread_bytes: reread_mib << 20,

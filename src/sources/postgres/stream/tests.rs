@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::clients::postgres::PostgresClientError;
-use crate::clients::postgres::backend::Backend;
+use crate::clients::postgres::backend::BackendConnection;
 use crate::clients::transport::Transport;
 use crate::config::PrefixPattern;
 use crate::model::batch::LogBatch;
@@ -19,8 +19,8 @@ use crate::model::position::{Position, PostgresPosition};
 use crate::sources::BatchSender;
 use crate::sources::postgres::monitor::lookup;
 use crate::sources::postgres::pgoutput::oversized::HEAD_BYTES;
-use crate::sources::select::Selector;
-use crate::status::{PipelineStatus, SourceView, State};
+use crate::sources::select::ChangeSelector;
+use crate::status::{PipelineStatus, SourceStatus, State};
 
 const LIMIT: u64 = 100_000;
 
@@ -58,8 +58,8 @@ fn start(room: usize) -> Peer {
         landmark: None,
         read_by: None,
     };
-    let selector = Selector::from_patterns(vec![PrefixPattern::parse("outbox").unwrap()], vec![], vec![]);
-    let started = Backend {
+    let selector = ChangeSelector::from_patterns(vec![PrefixPattern::parse("outbox").unwrap()], vec![], vec![]);
+    let started = BackendConnection {
         transport: Transport::Tcp(client),
         buffer: BytesMut::new(),
         pid: 42,
@@ -73,9 +73,9 @@ fn start(room: usize) -> Peer {
     let mut log = LogChannel {
         batches: BatchSender::new(sender, None),
         confirmed,
-        claim: crate::sources::Claim::Known { shared: false },
+        claim: crate::sources::StartPositionSource::Known { shared: false },
         stop: stop.clone(),
-        view: SourceView::new(std::sync::Arc::clone(&status)),
+        view: SourceStatus::new(std::sync::Arc::clone(&status)),
         diversion: None,
     };
     // Clears each offered position, as the monitor does on a server without synchronous standbys.
@@ -88,7 +88,13 @@ fn start(room: usize) -> Peer {
         }
     });
     let assembler = PgoutputAssembler::new("d", selector, position);
-    let stream = WalStream::new(StreamLink::new(started), assembler, lookup::channel().0, state, LIMIT);
+    let stream = WalStream::new(
+        ReplicationSocket::new(started),
+        assembler,
+        lookup::channel().0,
+        state,
+        LIMIT,
+    );
     let stream = tokio::spawn(async move {
         let options = WalStreamOptions {
             slot: "s".to_owned(),
@@ -349,7 +355,7 @@ async fn a_protocol_violation_halts_with_an_error_that_describes_it() {
         (frame(b'E', b"not fields"), "protocol"),
     ] {
         let error = start(4).error_after(&bytes).await;
-        assert_eq!(error.recovery(), crate::sources::Recovery::Halt, "{error}");
+        assert_eq!(error.recovery(), crate::sources::RecoveryAction::Halt, "{error}");
         let text = crate::model::report::error_text::error_chain(&error);
         assert!(text.contains(expected), "{text}");
     }
@@ -403,12 +409,12 @@ async fn a_stream_ended_by_the_server_gives_a_retryable_shutdown_error() {
     for farewell in [frame(b'c', b""), frame(b'C', b"COPY 0\0")] {
         let error = start(4).error_after(&farewell).await;
         assert!(matches!(error, PostgresError::ShuttingDown), "{error}");
-        assert_eq!(error.recovery(), crate::sources::Recovery::Retry);
+        assert_eq!(error.recovery(), crate::sources::RecoveryAction::Retry);
     }
 }
 
 /// The server as the monitor sees it now.
-fn seen(log_end: u64, walsender: Walsender) -> PostgresObservation {
+fn seen(log_end: u64, walsender: WalsenderState) -> PostgresObservation {
     PostgresObservation {
         at: Some(Instant::now()),
         active_pid: Some(42),
@@ -420,7 +426,12 @@ fn seen(log_end: u64, walsender: Walsender) -> PostgresObservation {
 
 impl Peer {
     /// Lets `seconds` pass while the server's log grows, and answers each status update with `reply`.
-    async fn seconds(&mut self, seconds: u64, walsender: &Walsender, mut reply: impl FnMut(u64) -> Option<Vec<u8>>) {
+    async fn seconds(
+        &mut self,
+        seconds: u64,
+        walsender: &WalsenderState,
+        mut reply: impl FnMut(u64) -> Option<Vec<u8>>,
+    ) {
         for second in 0..seconds {
             self.observed
                 .send_replace(seen(100_000 + second * 1_000, walsender.clone()));
@@ -432,7 +443,7 @@ impl Peer {
     }
 
     /// Lets time pass until the stream has ended.
-    async fn ended(self, walsender: Walsender) -> PostgresError {
+    async fn ended(self, walsender: WalsenderState) -> PostgresError {
         while !self.stream.is_finished() {
             self.observed.send_replace(seen(900_000, walsender.clone()));
             tokio::time::advance(Duration::from_secs(1)).await;
@@ -451,18 +462,18 @@ async fn an_idle_walsender_with_growing_wal_causes_a_retry_and_fails_readiness()
     let peer = start(4).opened().await;
     assert_eq!(peer.ready(), Ok(()));
     let status = std::sync::Arc::clone(&peer.status);
-    let error = peer.ended(Walsender::Waits).await;
+    let error = peer.ended(WalsenderState::Waits).await;
     assert!(matches!(error, PostgresError::NoProgress { .. }), "{error}");
-    assert_eq!(error.recovery(), crate::sources::Recovery::Retry);
+    assert_eq!(error.recovery(), crate::sources::RecoveryAction::Retry);
     assert_eq!(status.snapshot().ready, Err(error.to_string()));
 }
 
 #[tokio::test(start_paused = true)]
 async fn keep_alives_that_repeat_an_lsn_do_not_prevent_the_stall_error() {
     let mut peer = start(4).opened().await;
-    peer.seconds(50, &Walsender::Waits, |_| Some(keep_alive(1, false)))
+    peer.seconds(50, &WalsenderState::Waits, |_| Some(keep_alive(1, false)))
         .await;
-    let error = peer.ended(Walsender::Waits).await;
+    let error = peer.ended(WalsenderState::Waits).await;
     assert!(matches!(error, PostgresError::NoProgress { .. }), "{error}");
 }
 
@@ -470,9 +481,11 @@ async fn keep_alives_that_repeat_an_lsn_do_not_prevent_the_stall_error() {
 async fn the_stream_stays_open_while_the_walsender_advances_or_is_busy() {
     let mut peer = start(64).opened().await;
     // The server reads older log that has no events for us.
-    peer.seconds(300, &Walsender::Waits, |second| Some(keep_alive(second / 10, false)))
-        .await;
-    peer.seconds(300, &Walsender::AtWork, |_| None).await;
+    peer.seconds(300, &WalsenderState::Waits, |second| {
+        Some(keep_alive(second / 10, false))
+    })
+    .await;
+    peer.seconds(300, &WalsenderState::AtWork, |_| None).await;
     assert!(!peer.stream.is_finished());
     assert_eq!(peer.ready(), Ok(()));
 }
@@ -480,7 +493,7 @@ async fn the_stream_stays_open_while_the_walsender_advances_or_is_busy() {
 #[tokio::test(start_paused = true)]
 async fn a_walsender_waiting_for_a_standby_stays_connected_and_fails_readiness_until_data_arrives() {
     let mut peer = start(4).opened().await;
-    let held_back = Walsender::HeldBack("a standby is away".to_owned());
+    let held_back = WalsenderState::HeldBack("a standby is away".to_owned());
     peer.seconds(300, &held_back, |_| Some(keep_alive(1, false))).await;
     assert_eq!(peer.ready(), Err("a standby is away".to_owned()));
     peer.server.write_all(&message(50, "outbox", b"{}")).await.unwrap();
@@ -494,7 +507,7 @@ async fn a_slowly_arriving_large_frame_does_not_time_out() {
     let whole = message(50, "outbox", &[b'x'; 90_000]);
     let mut parts = whole.chunks(500);
     // This takes three times the timeout of a silent connection.
-    peer.seconds(parts.len() as u64, &Walsender::Waits, |_| {
+    peer.seconds(parts.len() as u64, &WalsenderState::Waits, |_| {
         parts.next().map(<[u8]>::to_vec)
     })
     .await;

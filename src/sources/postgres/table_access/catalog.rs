@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use crate::config;
-use crate::model::event::Selection;
+use crate::model::event::SelectedAs;
 use crate::model::row::{Column, ColumnKind, NameCase, Table};
-use crate::sources::postgres::connection::control::{Control, column_value, first_cell, quote_identifier};
+use crate::sources::postgres::connection::control::{ControlConnection, column_value, first_cell, quote_identifier};
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::pgoutput::relation::built_in_kind;
 use crate::sources::postgres::publication::adoption::copy;
-use crate::sources::postgres::publication::catalog::{MatchedRelations, Published, PublishedTables, TableFacts};
-use crate::sources::select::Selector;
-use crate::sources::table_access::{ColumnUse, Dialect, StoredColumn, TableDescription};
+use crate::sources::postgres::publication::catalog::{MatchedRelations, PublishedTable, PublishedTables, TableFacts};
+use crate::sources::select::ChangeSelector;
+use crate::sources::table_access::{CatalogColumn, ColumnUse, SqlDialect, TableDescription};
 
 /// The ids of the types for a time.
 const DATE: u32 = 1082;
@@ -32,13 +32,13 @@ WHERE i.indrelid = $1 AND i.indisprimary AND a.attrelid = i.indrelid AND a.attnu
 
 /// Lists the selected tables. A partitioned table stands for its partitions.
 pub(super) async fn list_selected_tables(
-    control: &Control,
-    config: &config::Postgres,
+    control: &ControlConnection,
+    config: &config::PostgresSourceConfig,
     database: &str,
 ) -> Result<Vec<TableDescription>, PostgresError> {
-    let selector = Selector::for_postgres(config);
+    let selector = ChangeSelector::for_postgres(config);
     let matched = MatchedRelations::read(control, &selector).await?.tables;
-    let published = Published::read(control, &config.publication).await?;
+    let published = PublishedTable::read(control, &config.publication).await?;
     let mut tables = Vec::new();
     for facts in matched.iter().filter(|facts| facts.unlogged.is_none()) {
         let mut ancestors = facts.ancestors.iter();
@@ -50,7 +50,7 @@ pub(super) async fn list_selected_tables(
             continue;
         };
         let children = matched.iter().filter(|child| child.ancestors.contains(&facts.name));
-        let family = Family {
+        let family = TableHierarchy {
             parent: facts,
             children: children.collect(),
         };
@@ -60,12 +60,12 @@ pub(super) async fn list_selected_tables(
 }
 
 /// A table with its partitions or child tables.
-struct Family<'a> {
+struct TableHierarchy<'a> {
     parent: &'a TableFacts,
     children: Vec<&'a TableFacts>,
 }
 
-impl Family<'_> {
+impl TableHierarchy<'_> {
     fn unreadable_reason(&self, published: &PublishedTables) -> Option<&'static str> {
         let is_limited = |child: &&TableFacts| {
             published.get(&child.name).is_some_and(|published| {
@@ -87,10 +87,10 @@ impl Family<'_> {
 }
 
 async fn describe_table(
-    control: &Control,
+    control: &ControlConnection,
     database: &str,
-    family: &Family<'_>,
-    selection: Selection,
+    family: &TableHierarchy<'_>,
+    selection: SelectedAs,
     published: &PublishedTables,
 ) -> Result<TableDescription, PostgresError> {
     const ACTION: &str = "read a table's primary key";
@@ -126,11 +126,11 @@ async fn describe_table(
         }
     }
     // The clean-up needs a key also without a replica identity.
-    if !table.keyed && selection == Selection::Outbox {
+    if !table.keyed && selection == SelectedAs::Outbox {
         key.iter().for_each(|at| table.columns[*at].key = true);
         table.keyed = !key.is_empty();
     }
-    let stored = columns.iter().zip(&table.columns).map(|(found, column)| StoredColumn {
+    let stored = columns.iter().zip(&table.columns).map(|(found, column)| CatalogColumn {
         quoted: quote_identifier(&column.name),
         selected: quote_identifier(&column.name),
         is_widened: false,
@@ -145,7 +145,7 @@ async fn describe_table(
         },
     });
     Ok(TableDescription {
-        dialect: Dialect::Postgres,
+        dialect: SqlDialect::Postgres,
         name: name.to_string().into(),
         quoted: name.quoted(),
         partitions: family.children.iter().map(|child| child.name.to_string()).collect(),

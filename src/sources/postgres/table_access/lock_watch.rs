@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::PostgresTables;
-use crate::sources::postgres::connection::control::{Control, first_cell};
+use super::PostgresTableConnection;
+use crate::sources::postgres::connection::control::{ControlConnection, first_cell};
 use crate::sources::postgres::error::PostgresError;
-use crate::sources::postgres::stream::starter::Starter;
+use crate::sources::postgres::stream::starter::ReplicationStarter;
 use crate::sources::table_access::TableError;
 
 const ACTION: &str = "look for a migration that waits for the snapshot";
@@ -18,20 +18,20 @@ const IS_BLOCKING: &str =
     "EXISTS (SELECT FROM pg_locks WHERE NOT granted AND locktype = 'relation' AND $1 = ANY (pg_blocking_pids(pid)))";
 
 pub(in crate::sources) struct PostgresLockWatch {
-    control: Control,
+    control: ControlConnection,
     watched_pid: i32,
 }
 
-impl PostgresTables {
+impl PostgresTableConnection {
     /// Call this inside the snapshot: a pooler may use another server process for each transaction.
     pub(in crate::sources) async fn connect_lock_watch(&self) -> Result<PostgresLockWatch, PostgresError> {
-        let Starter {
+        let ReplicationStarter {
             config, endpoint, tls, ..
         } = &self.starter;
         let pid = self.control.query_rows(ACTION, "SELECT pg_backend_pid()", &[]).await?;
         Ok(PostgresLockWatch {
             watched_pid: first_cell(&pid, ACTION)?,
-            control: Control::connect(&config.dsn, endpoint, tls).await?,
+            control: ControlConnection::connect(&config.dsn, endpoint, tls).await?,
         })
     }
 }

@@ -13,19 +13,19 @@ use tokio::time::sleep;
 use tokio_postgres::error::SqlState;
 
 use super::connection::client::TEXT_SETTINGS;
-use super::connection::control::{Control, first_cell, parse_lsn};
+use super::connection::control::{ControlConnection, first_cell, parse_lsn};
 use super::connection::server_choice::{ReachedServer, ServerChoice};
 use super::error::PostgresError;
-use super::publication::Survey;
-use super::stream::starter::Starter;
+use super::publication::PublicationCoverage;
+use super::stream::starter::ReplicationStarter;
 use crate::clients::postgres::PostgresClientError;
 use crate::clients::postgres::login::{SettingScope, disable_timeouts_sql};
 use crate::config;
 use crate::sources::SourceError;
-use crate::sources::select::Selector;
-use crate::sources::table_access::{Cells, Deletion, LogEnd, TableDescription, TableError};
+use crate::sources::select::ChangeSelector;
+use crate::sources::table_access::{DeleteOutcome, LogEnd, QueryRow, TableDescription, TableError};
 
-pub(in crate::sources) use partitions::{Attachment, OldPartition};
+pub(in crate::sources) use partitions::{OldPartition, PartitionAttachment};
 
 const READ: &str = "read a table's rows";
 const COMMIT_POLL: Duration = Duration::from_millis(50);
@@ -41,9 +41,9 @@ const FIND_OPERATORS: &str = "
 SELECT set_config('search_path', concat_ws(', ', nullif(current_setting('search_path'), ''), string_agg(DISTINCT opcnamespace::regnamespace::text, ', ')), true)
 FROM pg_opclass WHERE opcdefault AND opcnamespace <> 'pg_catalog'::regnamespace";
 
-pub(in crate::sources) struct PostgresTables {
-    control: Control,
-    starter: Starter,
+pub(in crate::sources) struct PostgresTableConnection {
+    control: ControlConnection,
+    starter: ReplicationStarter,
     database: String,
     is_standby: bool,
     is_in_snapshot: bool,
@@ -53,8 +53,8 @@ pub(in crate::sources) struct PostgresTables {
     shapes: HashMap<Arc<str>, String>,
 }
 
-impl PostgresTables {
-    pub(in crate::sources) async fn connect(config: &config::Postgres) -> Result<Self, PostgresError> {
+impl PostgresTableConnection {
+    pub(in crate::sources) async fn connect(config: &config::PostgresSourceConfig) -> Result<Self, PostgresError> {
         let config = Arc::new(config.clone());
         let (reached, _) = ServerChoice::new(&config)?.connect_to_next().await?;
         let ReachedServer {
@@ -127,10 +127,12 @@ impl PostgresTables {
     }
 
     pub(in crate::sources) async fn list_tables_awaiting_copy(&self) -> Result<Vec<String>, PostgresError> {
-        let selector = Selector::for_postgres(&self.starter.config);
-        Ok(Survey::read(&self.control, &self.starter.config, &selector)
-            .await?
-            .tables_awaiting_copy())
+        let selector = ChangeSelector::for_postgres(&self.starter.config);
+        Ok(
+            PublicationCoverage::read(&self.control, &self.starter.config, &selector)
+                .await?
+                .tables_awaiting_copy(),
+        )
     }
 
     async fn query_storage_fingerprint(&self, table: &TableDescription) -> Result<String, PostgresError> {
@@ -196,10 +198,10 @@ impl PostgresTables {
                 ACTION,
             )?,
             (false, true) => {
-                let Starter {
+                let ReplicationStarter {
                     config, endpoint, tls, ..
                 } = &self.starter;
-                let outside = Control::connect(&config.dsn, endpoint, tls).await?;
+                let outside = ControlConnection::connect(&config.dsn, endpoint, tls).await?;
                 parse_lsn(
                     first_cell(&outside.query_rows(ACTION, end, &[]).await?, ACTION)?,
                     ACTION,
@@ -216,7 +218,7 @@ impl PostgresTables {
     pub(in crate::sources) async fn for_each_row(
         &self,
         statement: &str,
-        take: &mut (dyn FnMut(Cells) + Send),
+        take: &mut (dyn FnMut(QueryRow) + Send),
     ) -> Result<(), PostgresError> {
         if self.is_in_snapshot {
             return self.control.for_each_row(READ, statement, take).await.map(drop);
@@ -227,7 +229,7 @@ impl PostgresTables {
         read.map(drop)
     }
 
-    pub(in crate::sources) async fn delete_rows(&self, statement: &str) -> Result<Deletion, PostgresError> {
+    pub(in crate::sources) async fn delete_rows(&self, statement: &str) -> Result<DeleteOutcome, PostgresError> {
         const ACTION: &str = "delete delivered rows";
         self.begin_transaction("ISOLATION LEVEL READ COMMITTED").await?;
         // The lock timeout is below the default `deadlock_timeout`, so no deadlock ends a statement of the application.
@@ -242,12 +244,12 @@ impl PostgresTables {
             _ => SqlState::SUCCESSFUL_COMPLETION,
         };
         match (deleted, code) {
-            (_, SqlState::LOCK_NOT_AVAILABLE) => Ok(Deletion::GaveWay),
+            (_, SqlState::LOCK_NOT_AVAILABLE) => Ok(DeleteOutcome::GaveWay),
             (
                 Err(error),
                 SqlState::FOREIGN_KEY_VIOLATION | SqlState::RESTRICT_VIOLATION | SqlState::RAISE_EXCEPTION,
-            ) => Ok(Deletion::Refused(Box::new(error.into()))),
-            (deleted, _) => deleted.map(Deletion::Rows),
+            ) => Ok(DeleteOutcome::Refused(Box::new(error.into()))),
+            (deleted, _) => deleted.map(DeleteOutcome::Rows),
         }
     }
 }

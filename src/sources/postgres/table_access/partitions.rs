@@ -2,14 +2,14 @@
 
 use jiff::{SignedDuration, Timestamp};
 
-use super::PostgresTables;
+use super::PostgresTableConnection;
 use crate::model::row::ColumnKind;
 use crate::sources::SourceError;
 use crate::sources::postgres::connection::control::{column_value, first_cell, quote_literal};
 use crate::sources::postgres::connection::pooler;
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::pgoutput::relation::RelationName;
-use crate::sources::select::Selector;
+use crate::sources::select::ChangeSelector;
 use crate::sources::table_access::{TableDescription, TableError, TimeColumn, TimeRange};
 
 const ACTION: &str = "list the partitions of an outbox table";
@@ -42,11 +42,11 @@ const WESTMOST: SignedDuration = SignedDuration::from_hours(12);
 #[derive(Debug)]
 pub(in crate::sources) struct OldPartition {
     name: RelationName,
-    pub(in crate::sources) attachment: Attachment,
+    pub(in crate::sources) attachment: PartitionAttachment,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::sources) enum Attachment {
+pub(in crate::sources) enum PartitionAttachment {
     Attached,
     /// An attempt to detach the partition was interrupted. Queries of its table may no longer see its rows.
     HalfDetached,
@@ -76,7 +76,7 @@ fn detach_comment_prefix(table: &TableDescription) -> String {
     format!("tailpost drops this old partition of {}: ", table.name)
 }
 
-impl PostgresTables {
+impl PostgresTableConnection {
     /// The partitions that end before `until`, and those that were detached and not dropped. `None` if the table is not
     /// partitioned.
     pub(in crate::sources) async fn list_old_partitions(
@@ -129,9 +129,9 @@ impl PostgresTables {
                 partitions.push(OldPartition {
                     name: RelationName { schema, name },
                     attachment: match &*pending {
-                        "false" => Attachment::Attached,
-                        "true" => Attachment::HalfDetached,
-                        _ => Attachment::Detached,
+                        "false" => PartitionAttachment::Attached,
+                        "true" => PartitionAttachment::HalfDetached,
+                        _ => PartitionAttachment::Detached,
                     },
                 });
             }
@@ -160,7 +160,7 @@ impl PostgresTables {
             .query_rows(ACTION, PARTITIONING, &[&table.quoted, name])
             .await?;
         let Some(row) = rows.first() else { return Ok(None) };
-        let selector = Selector::for_postgres(&self.starter.config);
+        let selector = ChangeSelector::for_postgres(&self.starter.config);
         let is_selected = |partition: &&String| {
             let name = partition.split_once('.');
             name.is_some_and(|(schema, name)| selector.table_selection(schema, name).is_some())
@@ -219,9 +219,9 @@ impl PostgresTables {
             quote_literal(&(detach_comment_prefix(table) + &partition.name()))
         );
         control.execute(ACTION, &prepare).await?;
-        let how = match std::mem::replace(&mut partition.attachment, Attachment::HalfDetached) {
-            Attachment::Attached => "CONCURRENTLY",
-            Attachment::HalfDetached | Attachment::Detached => "FINALIZE",
+        let how = match std::mem::replace(&mut partition.attachment, PartitionAttachment::HalfDetached) {
+            PartitionAttachment::Attached => "CONCURRENTLY",
+            PartitionAttachment::HalfDetached | PartitionAttachment::Detached => "FINALIZE",
         };
         let detached = control
             .execute(
@@ -233,13 +233,13 @@ impl PostgresTables {
             "SELECT EXISTS (SELECT FROM pg_inherits WHERE inhrelid = $1::text::regclass AND NOT inhdetachpending)";
         if detached.is_err() && first_cell(&control.query_rows(ACTION, sql, &[&name]).await?, ACTION)? {
             // With the mark, the partition would be dropped after an operator has detached it.
-            partition.attachment = Attachment::Attached;
+            partition.attachment = PartitionAttachment::Attached;
             control
                 .execute(ACTION, &format!("COMMENT ON TABLE {name} IS {own_comment}"))
                 .await?;
         }
         control.execute(ACTION, "RESET lock_timeout").await?;
-        detached.map(|()| partition.attachment = Attachment::Detached)
+        detached.map(|()| partition.attachment = PartitionAttachment::Detached)
     }
 
     /// A text that changes if a row of the partition is inserted, updated or deleted.

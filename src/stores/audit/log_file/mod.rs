@@ -8,7 +8,7 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 
-use super::chain::{CONTINUES, ChainLink, Head};
+use super::chain::{CONTINUES, ChainLink, HashChainHead};
 use super::entry::write_json_string;
 use super::files::{
     is_file_at_path, list_rotated_files, parent_folder, path_with_suffix, read_line, rotated_file_path, sync_folder,
@@ -57,10 +57,10 @@ struct OpenFile {
     file: File,
     /// The file's size in bytes, which is the offset of the next line.
     size: u64,
-    head: Head,
+    head: HashChainHead,
     /// The number of bytes of the file that are known to be synced to disk.
     synced: u64,
-    synced_head: Head,
+    synced_head: HashChainHead,
     /// Whether a sync failed. The lines since the last good sync may then exist only in memory, and a second sync would
     /// not report that.
     is_suspect: bool,
@@ -89,7 +89,7 @@ impl AuditLog {
     ///
     /// # Errors
     /// Fails like [`AuditLog::open`].
-    pub(super) fn read_chain_head(&mut self) -> Result<Head, AuditLogError> {
+    pub(super) fn read_chain_head(&mut self) -> Result<HashChainHead, AuditLogError> {
         self.ensure_open().map(|open| open.head)
     }
 
@@ -196,7 +196,7 @@ impl AuditLog {
         Ok(())
     }
 
-    fn write(&mut self, lines: &[u8], head: Head) -> Result<(), AuditLogError> {
+    fn write(&mut self, lines: &[u8], head: HashChainHead) -> Result<(), AuditLogError> {
         let path = self.settings.path.clone();
         let open = self.ensure_open()?;
         if let Err(source) = open.file.write_all(lines) {
@@ -305,7 +305,7 @@ fn lock(path: &Path) -> Result<File, AuditLogError> {
 
 /// Opens the audit log's current file. A new file that continues an earlier one gets a first line that names the
 /// earlier file. `last` is the end of the hash chain, if the caller knows it.
-fn open(path: &Path, last: Option<Head>) -> Result<OpenFile, AuditLogError> {
+fn open(path: &Path, last: Option<HashChainHead>) -> Result<OpenFile, AuditLogError> {
     let failed = |source| AuditLogError::Open {
         path: path.to_owned(),
         source,
@@ -328,10 +328,10 @@ fn open(path: &Path, last: Option<Head>) -> Result<OpenFile, AuditLogError> {
     let mut open = OpenFile {
         file,
         size,
-        head: Head::NONE,
+        head: HashChainHead::NONE,
         // Assume that nothing is synced: lines from an earlier process may still be only in the page cache.
         synced: 0,
-        synced_head: Head::NONE,
+        synced_head: HashChainHead::NONE,
         is_suspect: false,
     };
     if size > 0 {
@@ -348,7 +348,7 @@ fn open(path: &Path, last: Option<Head>) -> Result<OpenFile, AuditLogError> {
         }
         (None, None) => return Ok(open),
     };
-    if head == Head::NONE {
+    if head == HashChainHead::NONE {
         return Ok(open);
     }
     let name = before.as_ref().and_then(|(_, file)| file.file_name());
@@ -370,7 +370,7 @@ fn open(path: &Path, last: Option<Head>) -> Result<OpenFile, AuditLogError> {
 }
 
 /// Reads the sequence number and hash of a file's last complete line, and verifies that hash.
-fn read_last_line_seq_and_hash(file: &mut File, size: u64, path: &Path) -> Result<Head, AuditLogError> {
+fn read_last_line_seq_and_hash(file: &mut File, size: u64, path: &Path) -> Result<HashChainHead, AuditLogError> {
     let damaged = || AuditLogError::Damaged { path: path.to_owned() };
     let failed = |source| AuditLogError::Open {
         path: path.to_owned(),

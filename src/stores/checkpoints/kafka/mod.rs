@@ -13,7 +13,7 @@ pub(in crate::stores) use read::for_each_record;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::clients::kafka::admin::{Admin, AdminOnDemand};
+use crate::clients::kafka::admin::{KafkaAdmin, LazyKafkaAdmin};
 use crate::clients::kafka::checkpoint_topic::ensure_checkpoint_topic;
 use crate::clients::kafka::remedies::explain_client_error;
 use crate::config::{self, CheckpointTopic};
@@ -21,7 +21,7 @@ use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::position::Position;
 
 use super::document::{Document, VERSION};
-use super::{AcceptedGap, CheckpointError, CheckpointStore, Heading};
+use super::{AcceptedGap, CheckpointError, CheckpointOwner, CheckpointStore};
 
 pub(crate) use record::{PARTITION, PositionRecord};
 
@@ -112,11 +112,11 @@ impl From<DeliveryError> for KafkaStoreError {
 
 /// The checkpoint store of one pipeline in a Kafka topic.
 pub struct KafkaStore {
-    kafka: Arc<config::Kafka>,
+    kafka: Arc<config::KafkaConfig>,
     topic: CheckpointTopic,
-    heading: Heading,
+    heading: CheckpointOwner,
     /// The store's own producer; `None` if the sink saves the checkpoints.
-    own: Option<Own>,
+    own: Option<StoreProducer>,
     /// Whether a position is known to have been saved, by this instance or a former one.
     is_saved: bool,
     gap: AcceptedGap,
@@ -124,7 +124,7 @@ pub struct KafkaStore {
 
 /// The store's own producer, which is created when the checkpoint is loaded. Lock it only on blocking threads.
 #[derive(Clone)]
-struct Own {
+struct StoreProducer {
     transactional_id: Arc<str>,
     writer: Arc<Mutex<Option<writer::PositionWriter>>>,
 }
@@ -140,7 +140,12 @@ impl fmt::Debug for KafkaStore {
 }
 
 impl KafkaStore {
-    pub fn new(kafka: Arc<config::Kafka>, topic: CheckpointTopic, heading: Heading, writer: WrittenBy) -> Self {
+    pub fn new(
+        kafka: Arc<config::KafkaConfig>,
+        topic: CheckpointTopic,
+        heading: CheckpointOwner,
+        writer: WrittenBy,
+    ) -> Self {
         // Use another transactional id than the sink's, because both can be in use at the same time.
         let own = format!("{}.checkpoint", kafka.transactional_id);
         let transactional_id = match writer {
@@ -153,7 +158,7 @@ impl KafkaStore {
             kafka,
             topic,
             heading,
-            own: transactional_id.map(|transactional_id| Own {
+            own: transactional_id.map(|transactional_id| StoreProducer {
                 transactional_id: transactional_id.into(),
                 writer: Arc::default(),
             }),
@@ -180,7 +185,7 @@ impl KafkaStore {
         }
     }
 
-    /// Saves a position that an operator names: see [`Store::save_manual_position`].
+    /// Saves a position that an operator names: see [`AnyCheckpointStore::save_manual_position`].
     ///
     /// # Errors
     /// When the checkpoint cannot be saved.
@@ -259,8 +264,8 @@ impl CheckpointStore for KafkaStore {
     }
 }
 
-impl Own {
-    fn claim_checkpoint(&self, kafka: &config::Kafka, topic: &CheckpointTopic) -> Result<(), KafkaStoreError> {
+impl StoreProducer {
+    fn claim_checkpoint(&self, kafka: &config::KafkaConfig, topic: &CheckpointTopic) -> Result<(), KafkaStoreError> {
         let admin = create_admin_client(kafka)?;
         ensure_checkpoint_topic(&admin, topic).map_err(DeliveryError::from)?;
         // Closing the client takes a tenth of a second, which would delay each take-over.
@@ -289,9 +294,9 @@ impl Own {
 
 /// Reads the last checkpoint that was written, whether or not it is committed.
 pub(super) async fn read_uncommitted_checkpoint(
-    kafka: &config::Kafka,
+    kafka: &config::KafkaConfig,
     topic: &CheckpointTopic,
-    heading: &Heading,
+    heading: &CheckpointOwner,
 ) -> Result<Option<Document>, KafkaStoreError> {
     let (kafka, topic) = (kafka.clone(), topic.name.clone());
     let key = record::checkpoint_key(&heading.pipeline, &heading.source);
@@ -306,11 +311,11 @@ pub(super) async fn read_uncommitted_checkpoint(
 
 /// Reads a committed checkpoint of each pipeline in the topic. A topic that is missing or hidden from the user has none.
 pub(in crate::stores) async fn read_all_documents(
-    kafka: Arc<config::Kafka>,
+    kafka: Arc<config::KafkaConfig>,
     topic: String,
 ) -> Result<Vec<Document>, KafkaStoreError> {
     run_blocking(move || {
-        if !AdminOnDemand::new(&kafka).reuse_or_create()?.has_topic(&topic)? {
+        if !LazyKafkaAdmin::new(&kafka).reuse_or_create()?.has_topic(&topic)? {
             return Ok(Vec::new());
         }
         let values = read::read_latest_values(&kafka, &topic)?;
@@ -319,8 +324,8 @@ pub(in crate::stores) async fn read_all_documents(
     .await
 }
 
-fn create_admin_client(kafka: &config::Kafka) -> Result<Admin, KafkaStoreError> {
-    Admin::new(kafka).map_err(|error| KafkaStoreError::Client {
+fn create_admin_client(kafka: &config::KafkaConfig) -> Result<KafkaAdmin, KafkaStoreError> {
+    KafkaAdmin::new(kafka).map_err(|error| KafkaStoreError::Client {
         reason: explain_client_error(&error, kafka),
     })
 }

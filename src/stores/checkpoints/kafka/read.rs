@@ -21,7 +21,7 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 use rdkafka::types::RDKafkaRespErr;
 
-use crate::clients::kafka::brokers::Brokers;
+use crate::clients::kafka::brokers::BootstrapBrokers;
 use crate::clients::kafka::connection::{client_config, no_answer_message};
 use crate::clients::kafka::login::TokenClient;
 use crate::clients::kafka::metadata::switch_to_advertised_broker;
@@ -31,7 +31,7 @@ use crate::config;
 
 use super::KafkaStoreError;
 use super::record::PARTITION;
-use crate::clients::kafka::native::polling::{self, Polled, PolledRecord};
+use crate::clients::kafka::native::polling::{self, PollOutcome, PolledRecord};
 
 const REQUEST: Duration = Duration::from_secs(10);
 /// How long to wait for open transactions in the checkpoint topic. The next session waits again.
@@ -48,7 +48,7 @@ const MOST_KEYS: usize = 10_000;
 
 /// The value of the last committed record with this key; `None` if there is no such record. This call blocks.
 pub(super) fn read_last_committed(
-    kafka: &config::Kafka,
+    kafka: &config::KafkaConfig,
     topic: &str,
     key: &str,
 ) -> Result<Option<Vec<u8>>, KafkaStoreError> {
@@ -64,7 +64,7 @@ pub(super) fn read_last_committed(
 
 /// The value of the last record with this key, committed or not; `None` also if the topic is missing. This call blocks.
 pub(super) fn read_last_written(
-    kafka: &config::Kafka,
+    kafka: &config::KafkaConfig,
     topic: &str,
     key: &str,
 ) -> Result<Option<Vec<u8>>, KafkaStoreError> {
@@ -81,7 +81,11 @@ pub(super) fn read_last_written(
     value
 }
 
-fn is_topic_missing(kafka: &config::Kafka, reader: &CheckpointConsumer, topic: &str) -> Result<bool, KafkaStoreError> {
+fn is_topic_missing(
+    kafka: &config::KafkaConfig,
+    reader: &CheckpointConsumer,
+    topic: &str,
+) -> Result<bool, KafkaStoreError> {
     let metadata = reader.consumer().fetch_metadata(Some(topic), REQUEST);
     let metadata = metadata.map_err(|error| to_store_error(kafka, topic, &error))?;
     let error = metadata.topics().first().and_then(|topic| topic.error());
@@ -90,7 +94,7 @@ fn is_topic_missing(kafka: &config::Kafka, reader: &CheckpointConsumer, topic: &
 
 /// Passes on the records between these offsets, and returns the topic's end. A missing topic is empty. This call blocks.
 pub(in crate::stores) fn for_each_record(
-    kafka: &config::Kafka,
+    kafka: &config::KafkaConfig,
     topic: &str,
     offsets: Range<i64>,
     take: impl FnMut(PolledRecord),
@@ -102,7 +106,7 @@ pub(in crate::stores) fn for_each_record(
         }
         let (low, end) = query_watermarks(kafka, &plain, topic)?;
         let (from, upto) = (low.max(offsets.start), end.min(offsets.end));
-        Window { from, upto }
+        OffsetRange { from, upto }
             .for_each_record(kafka, &plain, topic, take)
             .map(|()| end)
     };
@@ -112,11 +116,11 @@ pub(in crate::stores) fn for_each_record(
 }
 
 /// The last committed value of each key, up to the first open transaction. This call blocks.
-pub(super) fn read_latest_values(kafka: &config::Kafka, topic: &str) -> Result<Vec<Vec<u8>>, KafkaStoreError> {
+pub(super) fn read_latest_values(kafka: &config::KafkaConfig, topic: &str) -> Result<Vec<Vec<u8>>, KafkaStoreError> {
     let committed = create_consumer(kafka, topic, "read_committed")?;
     let mut values = HashMap::new();
     let read = query_watermarks(kafka, &committed, topic).and_then(|(from, upto)| {
-        Window { from, upto }.for_each_record(kafka, &committed, topic, |PolledRecord { key, value, .. }| {
+        OffsetRange { from, upto }.for_each_record(kafka, &committed, topic, |PolledRecord { key, value, .. }| {
             if values.len() < MOST_KEYS || values.contains_key(&key) {
                 values.insert(key, value);
             }
@@ -134,7 +138,7 @@ fn close(reader: CheckpointConsumer) {
 
 /// The value of the last record with this key that the reader sees between these offsets.
 fn read_last_in_range(
-    kafka: &config::Kafka,
+    kafka: &config::KafkaConfig,
     reader: &CheckpointConsumer,
     topic: &str,
     key: &str,
@@ -144,11 +148,16 @@ fn read_last_in_range(
     while upto > low {
         let from = upto.saturating_sub(size).max(low);
         let mut last = None;
-        Window { from, upto }.for_each_record(kafka, reader, topic, |PolledRecord { key: found, value, .. }| {
-            if found.as_deref() == Some(key.as_bytes()) {
-                last = Some(value);
-            }
-        })?;
+        OffsetRange { from, upto }.for_each_record(
+            kafka,
+            reader,
+            topic,
+            |PolledRecord { key: found, value, .. }| {
+                if found.as_deref() == Some(key.as_bytes()) {
+                    last = Some(value);
+                }
+            },
+        )?;
         if let Some(value) = last {
             return Ok(value);
         }
@@ -171,7 +180,11 @@ impl ConsumerContext for QuietReadContext {}
 
 type CheckpointConsumer = polling::PolledConsumer<QuietReadContext>;
 
-fn create_consumer(kafka: &config::Kafka, topic: &str, isolation: &str) -> Result<CheckpointConsumer, KafkaStoreError> {
+fn create_consumer(
+    kafka: &config::KafkaConfig,
+    topic: &str,
+    isolation: &str,
+) -> Result<CheckpointConsumer, KafkaStoreError> {
     let mut settings: ClientConfig = client_config(kafka);
     settings
         // A consumer needs a group id to be assigned partitions. The group has no members and no offsets.
@@ -199,7 +212,7 @@ fn create_consumer(kafka: &config::Kafka, topic: &str, isolation: &str) -> Resul
 
 /// The start and end offsets of the partition, as seen at the reader's isolation level.
 fn query_watermarks(
-    kafka: &config::Kafka,
+    kafka: &config::KafkaConfig,
     reader: &CheckpointConsumer,
     topic: &str,
 ) -> Result<(i64, i64), KafkaStoreError> {
@@ -209,7 +222,7 @@ fn query_watermarks(
 
 /// Waits until every transaction that began before `end` is committed or aborted.
 fn wait_for_stable_offset(
-    kafka: &config::Kafka,
+    kafka: &config::KafkaConfig,
     committed: &CheckpointConsumer,
     topic: &str,
     end: i64,
@@ -232,16 +245,16 @@ fn wait_for_stable_offset(
 }
 
 /// A range of offsets, from `from` up to but excluding `upto`.
-struct Window {
+struct OffsetRange {
     from: i64,
     upto: i64,
 }
 
-impl Window {
+impl OffsetRange {
     /// Passes on each record in the window.
     fn for_each_record(
         &self,
-        kafka: &config::Kafka,
+        kafka: &config::KafkaConfig,
         reader: &CheckpointConsumer,
         topic: &str,
         mut take: impl FnMut(PolledRecord),
@@ -257,10 +270,10 @@ impl Window {
         let mut deadline = Instant::now() + WINDOW;
         while Instant::now() < deadline {
             match reader.poll(POLL) {
-                Polled::Nothing => {}
+                PollOutcome::Nothing => {}
                 // This case also covers a window whose remaining offsets hold only transaction markers.
-                Polled::End { offset } if offset >= self.upto => return Ok(()),
-                Polled::End { offset } => {
+                PollOutcome::End { offset } if offset >= self.upto => return Ok(()),
+                PollOutcome::End { offset } => {
                     tracing::debug!(
                         topic,
                         offset,
@@ -268,17 +281,17 @@ impl Window {
                         "the checkpoint topic ended before the expected offset"
                     );
                 }
-                Polled::Record(record) if record.offset >= self.upto => return Ok(()),
-                Polled::Record(record) => {
+                PollOutcome::Record(record) if record.offset >= self.upto => return Ok(()),
+                PollOutcome::Record(record) => {
                     take(record);
                     deadline = Instant::now() + WINDOW;
                 }
                 // Ignore this error: the consumer group is not used.
-                Polled::Failed(RDKafkaErrorCode::GroupAuthorizationFailed) => {}
-                Polled::Failed(code) if is_transient(code) => {
+                PollOutcome::Failed(RDKafkaErrorCode::GroupAuthorizationFailed) => {}
+                PollOutcome::Failed(code) if is_transient(code) => {
                     tracing::debug!(error = %code, topic, "temporary error while reading the checkpoint topic; retrying");
                 }
-                Polled::Failed(code) => return Err(store_error_from_code(kafka, topic, code)),
+                PollOutcome::Failed(code) => return Err(store_error_from_code(kafka, topic, code)),
             }
         }
         Err(KafkaStoreError::Unavailable {
@@ -299,7 +312,7 @@ fn is_transient(code: RDKafkaErrorCode) -> bool {
     )
 }
 
-fn to_store_error(kafka: &config::Kafka, topic: &str, error: &KafkaError) -> KafkaStoreError {
+fn to_store_error(kafka: &config::KafkaConfig, topic: &str, error: &KafkaError) -> KafkaStoreError {
     store_error_from_code(
         kafka,
         topic,
@@ -307,11 +320,11 @@ fn to_store_error(kafka: &config::Kafka, topic: &str, error: &KafkaError) -> Kaf
     )
 }
 
-fn store_error_from_code(kafka: &config::Kafka, topic: &str, code: RDKafkaErrorCode) -> KafkaStoreError {
+fn store_error_from_code(kafka: &config::KafkaConfig, topic: &str, code: RDKafkaErrorCode) -> KafkaStoreError {
     use RDKafkaErrorCode as Code;
     match code {
         Code::BrokerTransportFailure | Code::AllBrokersDown | Code::OperationTimedOut => KafkaStoreError::Unavailable {
-            reason: no_answer_message(&Brokers::from_config(kafka)),
+            reason: no_answer_message(&BootstrapBrokers::from_config(kafka)),
         },
         // librdkafka also reports a partition as unknown when the partition has no leader.
         Code::UnknownTopicOrPartition

@@ -11,9 +11,9 @@ use rdkafka::ClientContext;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::producer::{BaseRecord, DeliveryResult, Producer, ProducerContext, ThreadedProducer};
 
-use crate::clients::kafka::admin::Admin;
-use crate::clients::kafka::asking::Asking;
-use crate::clients::kafka::connection::{RENEWED, Trouble, client_config, no_answer_message};
+use crate::clients::kafka::admin::KafkaAdmin;
+use crate::clients::kafka::asking::BootstrapState;
+use crate::clients::kafka::connection::{ConnectionProblem, RENEWED, client_config, no_answer_message};
 use crate::clients::kafka::login::TokenClient;
 use crate::clients::kafka::metadata::switch_to_advertised_broker;
 use crate::clients::kafka::remedies::{explain_client_error, refusal_remedy};
@@ -39,7 +39,7 @@ const SAVE: &str = "save checkpoint";
 /// Writes checkpoints in transactions. All its calls block.
 pub(super) struct PositionWriter {
     producer: TokenClient<ThreadedProducer<CheckpointContext>>,
-    kafka: config::Kafka,
+    kafka: config::KafkaConfig,
     topic: String,
     transactional_id: String,
     /// The commit or abort whose outcome is not known yet.
@@ -54,18 +54,18 @@ enum PendingWrite {
 
 /// Remembers a refused connection, which librdkafka reports by callback and not as the result of a call.
 struct CheckpointContext {
-    asking: Asking,
+    asking: BootstrapState,
     refusal: Mutex<Option<String>>,
 }
 
 impl ClientContext for CheckpointContext {
     fn error(&self, error: KafkaError, reason: &str) {
-        match Trouble::from_error(&error, reason, self.asking.brokers()) {
-            Some(Trouble::Refused(text)) => {
+        match ConnectionProblem::from_error(&error, reason, self.asking.brokers()) {
+            Some(ConnectionProblem::Refused(text)) => {
                 *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) = Some(text);
             }
             // Only log the error: the running call reports it when it times out.
-            Some(Trouble::Unreachable) | None => {
+            Some(ConnectionProblem::Unreachable) | None => {
                 tracing::debug!(error = %error, reason, "librdkafka reported an error for the checkpoint producer");
             }
         }
@@ -85,12 +85,12 @@ impl PositionWriter {
     /// # Errors
     /// When no broker answers in time, or the brokers refuse.
     pub(super) fn connect_and_fence(
-        kafka: &config::Kafka,
+        kafka: &config::KafkaConfig,
         topic: &str,
         transactional_id: &str,
     ) -> Result<Self, KafkaStoreError> {
         let context = CheckpointContext {
-            asking: Asking::new(kafka),
+            asking: BootstrapState::new(kafka),
             refusal: Mutex::default(),
         };
         let mut settings = client_config(kafka);
@@ -252,7 +252,7 @@ impl PositionWriter {
             reason: match answers {
                 // Use our own text: librdkafka's text for this error is advice for programmers.
                 true if error.kind == TransactionErrorKind::Unfinished => {
-                    let admin = Admin::new(&self.kafka).ok();
+                    let admin = KafkaAdmin::new(&self.kafka).ok();
                     let shortage = admin.and_then(|admin| explain_replica_shortage(&admin, &self.topic));
                     shortage.unwrap_or_else(|| {
                         format!(

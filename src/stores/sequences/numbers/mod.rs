@@ -21,7 +21,7 @@ pub(crate) struct OutOfSequence {
 
 /// What happens to an event whose sequence number is wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Consequence {
+pub(crate) enum SequenceFaultAction {
     /// The event is processed as usual.
     Passes,
     /// The event is rejected, and the pipeline continues with the next event.
@@ -35,7 +35,7 @@ pub(super) type RefusedAt = (String, OutOfSequence);
 
 /// The changes of one rule's numbers that must be written to the file.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct Changes {
+pub(super) struct SequenceChanges {
     /// The new highest number of each changed aggregate; `None` if the aggregate was evicted from the cache.
     pub(super) numbers: HashMap<String, Option<i64>>,
     /// The position of the last event that was checked.
@@ -45,7 +45,7 @@ pub(super) struct Changes {
 }
 
 /// The highest sequence number of each aggregate, for one validation rule.
-pub(crate) struct Numbers {
+pub(crate) struct SequenceNumbers {
     highest: LruCache<String, i64>,
     changed: HashMap<String, Option<i64>>,
     through: Option<EventPosition>,
@@ -58,7 +58,7 @@ pub(crate) struct Numbers {
     refused: Vec<(EventPosition, OutOfSequence)>,
 }
 
-impl Numbers {
+impl SequenceNumbers {
     /// Creates an empty cache for at most `max_aggregates` aggregates.
     pub(crate) fn new(max_aggregates: usize) -> Self {
         Self {
@@ -102,7 +102,7 @@ impl Numbers {
         aggregate: &str,
         number: i64,
         at: &EventPosition,
-        consequence: impl Fn(SequenceFault) -> Consequence,
+        consequence: impl Fn(SequenceFault) -> SequenceFaultAction,
     ) -> Result<(), OutOfSequence> {
         let highest = self.highest.get(aggregate).copied();
         if self.was_checked_before_restart(highest, number) {
@@ -118,9 +118,9 @@ impl Numbers {
             .zip(fault)
             .map(|(highest, fault)| OutOfSequence { fault, highest });
         match found.map(|found| (found, consequence(found.fault))) {
-            Some((found, Consequence::Halts)) => return Err(found),
-            Some((found, Consequence::Refused)) => self.refused.push((at.clone(), found)),
-            Some((_, Consequence::Passes)) | None => {}
+            Some((found, SequenceFaultAction::Halts)) => return Err(found),
+            Some((found, SequenceFaultAction::Refused)) => self.refused.push((at.clone(), found)),
+            Some((_, SequenceFaultAction::Passes)) | None => {}
         }
         self.clear_restart_state();
         self.through = Some(at.clone());
@@ -189,11 +189,11 @@ impl Numbers {
 
     /// Takes the changes since the last call. `is_done` says whether an event is before the checkpoint, and so will not
     /// be read again.
-    pub(super) fn take_changes(&mut self, is_done: impl Fn(&EventPosition) -> bool) -> Changes {
+    pub(super) fn take_changes(&mut self, is_done: impl Fn(&EventPosition) -> bool) -> SequenceChanges {
         self.refused.retain(|(at, _)| !is_done(at));
         let before = self.refused_before.iter().map(|(at, found)| (at.clone(), *found));
         let since = self.refused.iter().map(|(at, found)| (at.to_string(), *found));
-        Changes {
+        SequenceChanges {
             refused: before.chain(since).collect(),
             numbers: std::mem::take(&mut self.changed),
             through: self.through.clone(),
@@ -201,7 +201,7 @@ impl Numbers {
     }
 
     /// Puts back changes that could not be written. Newer changes take precedence.
-    pub(super) fn put_back(&mut self, changes: Changes) {
+    pub(super) fn put_back(&mut self, changes: SequenceChanges) {
         for (aggregate, number) in changes.numbers {
             self.changed.entry(aggregate).or_insert(number);
         }
@@ -213,7 +213,7 @@ impl Numbers {
     }
 }
 
-impl std::fmt::Debug for Numbers {
+impl std::fmt::Debug for SequenceNumbers {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Numbers")
             .field("aggregates", &self.highest.len())

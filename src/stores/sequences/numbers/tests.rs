@@ -17,13 +17,13 @@ fn at(place: u64) -> EventPosition {
     })
 }
 
-fn look_at(numbers: &mut Numbers, aggregate: &str, number: i64, place: u64) -> Result<(), OutOfSequence> {
-    numbers.check_and_record(aggregate, number, &at(place), |_| Consequence::Passes)
+fn look_at(numbers: &mut SequenceNumbers, aggregate: &str, number: i64, place: u64) -> Result<(), OutOfSequence> {
+    numbers.check_and_record(aggregate, number, &at(place), |_| SequenceFaultAction::Passes)
 }
 
 /// The fault for each number of one aggregate; `None` if the number is in order.
 fn faults(numbers: &[i64]) -> Vec<Option<SequenceFault>> {
-    let mut all = Numbers::new(10);
+    let mut all = SequenceNumbers::new(10);
     let looked_at = numbers
         .iter()
         .zip(0..)
@@ -32,7 +32,7 @@ fn faults(numbers: &[i64]) -> Vec<Option<SequenceFault>> {
 }
 
 /// Applies the changed numbers to `kept`, the stored state that a restart begins with.
-fn written(numbers: &mut Numbers, kept: &mut HashMap<String, i64>) {
+fn written(numbers: &mut SequenceNumbers, kept: &mut HashMap<String, i64>) {
     for (aggregate, number) in numbers.take_changes(|_| false).numbers {
         match number {
             Some(number) => kept.insert(aggregate, number),
@@ -55,7 +55,7 @@ fn each_sequence_number_is_compared_with_the_highest_seen() {
 
 #[test]
 fn an_evicted_aggregate_accepts_any_sequence_number() {
-    let mut numbers = Numbers::new(2);
+    let mut numbers = SequenceNumbers::new(2);
     let mut kept = HashMap::new();
     for (aggregate, number) in [("a", 1), ("b", 1), ("a", 2), ("c", 1), ("b", 9)] {
         assert_eq!(look_at(&mut numbers, aggregate, number, 0), Ok(()), "{aggregate}");
@@ -66,7 +66,7 @@ fn an_evicted_aggregate_accepts_any_sequence_number() {
 
 #[test]
 fn changes_that_could_not_be_written_are_written_later() {
-    let mut numbers = Numbers::new(2);
+    let mut numbers = SequenceNumbers::new(2);
     let _ = look_at(&mut numbers, "a", 1, 1);
     let changes = numbers.take_changes(|_| false);
     let _ = look_at(&mut numbers, "a", 2, 2);
@@ -80,7 +80,7 @@ fn changes_that_could_not_be_written_are_written_later() {
 fn sequence_checks_resume_even_if_the_last_event_was_lost_from_the_log() {
     // The last event was lost with a server. The next number of an aggregate shows that new events have begun.
     let kept = [("a".to_owned(), 3), ("b".to_owned(), 5)];
-    let mut numbers = Numbers::from_stored(10, kept, Some("gone".to_owned()), []);
+    let mut numbers = SequenceNumbers::from_stored(10, kept, Some("gone".to_owned()), []);
     assert_eq!(look_at(&mut numbers, "b", 5, 1), Ok(()));
     assert_eq!(look_at(&mut numbers, "a", 4, 2), Ok(()));
     assert!(look_at(&mut numbers, "b", 5, 3).is_err());
@@ -88,17 +88,17 @@ fn sequence_checks_resume_even_if_the_last_event_was_lost_from_the_log() {
 
 #[test]
 fn a_gap_that_halted_the_pipeline_halts_again_after_a_restart() {
-    let mut numbers = Numbers::new(10);
-    let halts = |numbers: &mut Numbers, number, place| {
+    let mut numbers = SequenceNumbers::new(10);
+    let halts = |numbers: &mut SequenceNumbers, number, place| {
         numbers
-            .check_and_record("a", number, &at(place), |_| Consequence::Halts)
+            .check_and_record("a", number, &at(place), |_| SequenceFaultAction::Halts)
             .is_err()
     };
     assert!(!halts(&mut numbers, 1, 1));
     assert!(halts(&mut numbers, 3, 2));
     let changes = numbers.take_changes(|_| false);
     assert_eq!(changes.through, Some(at(1)));
-    let mut next = Numbers::from_stored(10, [("a".to_owned(), 1)], None, []);
+    let mut next = SequenceNumbers::from_stored(10, [("a".to_owned(), 1)], None, []);
     assert!(halts(&mut next, 3, 2));
     assert!(!halts(&mut next, 2, 2), "the application has mended it");
 }
@@ -111,11 +111,11 @@ proptest! {
         events in prop::collection::vec((0_u8..4, 0_i64..6), 1..60),
         ends in prop::collection::vec((1_usize..12, 0_usize..12), 0..8),
     ) {
-        let judge = |numbers: &mut Numbers, index: usize| {
+        let judge = |numbers: &mut SequenceNumbers, index: usize| {
             let (aggregate, number) = events[index];
-            numbers.check_and_record(&aggregate.to_string(), number, &at(index as u64), |_| Consequence::Refused)
+            numbers.check_and_record(&aggregate.to_string(), number, &at(index as u64), |_| SequenceFaultAction::Refused)
         };
-        let mut whole = Numbers::new(100);
+        let mut whole = SequenceNumbers::new(100);
         let expected: Vec<_> = (0..events.len()).map(|index| judge(&mut whole, index)).collect();
 
         let (mut kept, mut refused) = (HashMap::new(), Vec::new());
@@ -124,7 +124,7 @@ proptest! {
             let numbers = kept.iter().map(|(name, number): (&String, &i64)| (name.clone(), *number));
             let comes_again = last.filter(|last: &usize| begin <= *last);
             let up_to = comes_again.map(|last| at(last as u64).to_string());
-            let mut numbers = Numbers::from_stored(100, numbers, up_to, refused);
+            let mut numbers = SequenceNumbers::from_stored(100, numbers, up_to, refused);
             let end = begin.saturating_add(length).min(events.len());
             for (index, expected) in expected.iter().enumerate().take(end).skip(begin) {
                 prop_assert_eq!(judge(&mut numbers, index), *expected, "event {}", index);

@@ -20,7 +20,7 @@ use crate::model::position::Position;
 use crate::model::record::Record;
 use crate::relay::window::WindowLimits;
 use crate::sinks::RECORD_OVERHEAD;
-use crate::sinks::{KafkaSinkError, NotTaken, SinkError};
+use crate::sinks::{KafkaSinkError, ReturnReason, SinkError};
 
 /// The last partition stands for the dead-letter topic.
 const PARTITIONS: u64 = 4;
@@ -287,7 +287,7 @@ impl World {
         self.schedule(after, Event::Delivery(delivery));
     }
 
-    pub(super) fn send(&mut self, number: u64, seq: Seq, record: &Record) -> Result<(), NotTaken> {
+    pub(super) fn send(&mut self, number: u64, seq: Seq, record: &Record) -> Result<(), ReturnReason> {
         let process = self.broker.process(number);
         if self.is_dead(process) {
             return Ok(());
@@ -308,15 +308,15 @@ impl World {
         let producer = self.broker.get(number);
         if producer.broken || producer.waiting {
             producer.waiting = true;
-            return Err(NotTaken::NoRoom);
+            return Err(ReturnReason::NoRoom);
         }
         if matches!(kind, Kind::TooLarge | Kind::TooLargeForDeadLetter) {
             let error = failed(DeliveryErrorKind::Record(RecordFault::TooLarge));
-            return Err(NotTaken::Rejected(error));
+            return Err(ReturnReason::Rejected(error));
         }
         let open = self.broker.get(number).open > 0;
         if once && open && self.fault(|odds| odds.not_ready) {
-            return Err(NotTaken::CommitFirst);
+            return Err(ReturnReason::CommitFirst);
         }
         let unknown = kind == Kind::UnknownTopic;
         if unknown || self.fault(|odds| odds.not_ready) {
@@ -329,7 +329,7 @@ impl World {
                     unknown,
                 },
             );
-            return Err(NotTaken::NoRoom);
+            return Err(ReturnReason::NoRoom);
         }
         let bytes = record.byte_len() as u64 + RECORD_OVERHEAD;
         self.check_sent(number, seq, change, bytes);

@@ -20,9 +20,9 @@ use crate::config::{ErrorPolicies, ErrorPolicy};
 use crate::model::delivery::DeliveryErrorKind;
 use crate::model::report::error_text::error_chain;
 use crate::sinks::SinkError;
-use crate::sources::OperatorWord;
+use crate::sources::RecoveryOverride;
 use crate::status::PipelineStatus;
-use crate::stores::audit::Journal;
+use crate::stores::audit::AuditHandle;
 use crate::supervisor::pipeline_sink::PipelineSink;
 use crate::supervisor::{PipelineError, Supervisor};
 
@@ -153,8 +153,8 @@ impl Process {
             sinks: PipelineSink::all_from_pipeline(&pipeline, &status),
             pipeline,
             once: false,
-            word: OperatorWord::Nothing,
-            journal: Journal::default(),
+            word: RecoveryOverride::Nothing,
+            journal: AuditHandle::default(),
             status: Arc::clone(&status),
             stop: stop.clone(),
         };

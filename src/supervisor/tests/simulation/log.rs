@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::rng::Rng;
 use super::world::Millis;
 use crate::model::batch::LogBatch;
-use crate::model::event::{Change as EventChange, ChangeEvent, LogMessage, Selection};
+use crate::model::event::{Change as EventChange, ChangeEvent, LogMessage, SelectedAs};
 use crate::model::position::gtid::Gtid;
 use crate::model::position::{
     BinlogCoordinates, EventPosition, Lsn, MysqlBase, MysqlEventPosition, MysqlPartial, MysqlPosition,
@@ -385,7 +385,7 @@ impl Log {
                 true => i64::try_from(unit.at).unwrap() * 1000,
                 false => i64::MAX,
             },
-            selection: Selection::Outbox,
+            selection: SelectedAs::Outbox,
             change: EventChange::Message(LogMessage {
                 prefix: Arc::from("o"),
                 content: Bytes::from(content),

@@ -13,12 +13,12 @@ use super::scenario::Mode;
 use super::world::{Millis, ProcessId, Shared, World};
 use crate::clients::postgres::PostgresClientError;
 use crate::model::acks::{Acks, Seq};
-use crate::model::outgoing::Outgoing;
+use crate::model::outgoing::OutgoingRecord;
 use crate::model::position::Position;
-use crate::sinks::{ExactlyOnce, Fencing, GivenBack, KafkaSinkError, Sink, SinkError, send_as_record};
+use crate::sinks::{ExactlyOnce, FenceFuture, KafkaSinkError, ReturnedRecord, Sink, SinkError, send_as_record};
 use crate::sources::{LogChannel, PostgresError, SourceError, SourceOptions};
 use crate::stores::checkpoints::{CheckpointError, CheckpointStore, FileStoreError, KafkaStoreError};
-use crate::supervisor::parts::Parts;
+use crate::supervisor::parts::PartsFactory;
 use crate::supervisor::sink_progress::SinkIndex;
 
 /// How long records may wait for a commit.
@@ -66,7 +66,7 @@ pub(super) struct SimulatedParts {
     pub(crate) mode: Mode,
 }
 
-impl Parts for SimulatedParts {
+impl PartsFactory for SimulatedParts {
     type Store = SimulatedStore;
     type Sink = SimulatedSink;
 
@@ -193,7 +193,7 @@ impl SimulatedSink {
 }
 
 impl ExactlyOnce for SimulatedSink {
-    fn fence(&mut self) -> Fencing<'_> {
+    fn fence(&mut self) -> FenceFuture<'_> {
         Box::pin(self.claim())
     }
 
@@ -207,7 +207,7 @@ impl ExactlyOnce for SimulatedSink {
 }
 
 impl Sink for SimulatedSink {
-    fn send(&mut self, seq: Seq, outgoing: Outgoing) -> Result<(), GivenBack> {
+    fn send(&mut self, seq: Seq, outgoing: OutgoingRecord) -> Result<(), ReturnedRecord> {
         send_as_record(outgoing, |record| self.place.world().send(self.producer, seq, record))
     }
 

@@ -7,7 +7,9 @@ use std::time::Duration;
 use super::log::{Flavor, Kind, Log, Size};
 use super::rng::Rng;
 use super::world::{Action, Millis};
-use crate::config::{self, Delivery, ErrorPolicies, ErrorPolicy, OnFenced, OversizedDeadLetter, Pipeline, Restart};
+use crate::config::{
+    self, BackoffConfig, DeliveryConfig, ErrorPolicies, ErrorPolicy, OnFenced, OversizedDeadLetter, Pipeline,
+};
 use crate::status::Totals;
 
 /// Where the checkpoint is stored.
@@ -127,7 +129,7 @@ impl Scenario {
         }
         let mut pipeline = pipeline().clone();
         pipeline.errors = policies(&mut rng);
-        pipeline.delivery = Delivery {
+        pipeline.delivery = DeliveryConfig {
             max_in_flight_events: rng.pick(&[1, 2, 3, 8, 64, 1000]),
             max_in_flight_bytes: rng.pick(&[1, 3000, 1 << 20]),
             drain_timeout: Duration::from_millis(rng.pick(&[0, 300, 5000])),
@@ -252,7 +254,7 @@ fn pipeline() -> &'static Pipeline {
         std::fs::write(&path, TEXT).unwrap();
         let mut pipeline = config::load(&path, &HashMap::new()).unwrap().pipeline;
         // No jitter, because the seed does not control it.
-        pipeline.restart = Restart {
+        pipeline.restart = BackoffConfig {
             base_delay: Duration::from_millis(50),
             max_delay: Duration::from_secs(5),
             multiplier: 2.0,

@@ -22,7 +22,7 @@ pub enum OnNull {
 
 /// How a record's key is encoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum KeyAs {
+pub enum KeyEncoding {
     /// Write the key as plain text.
     #[default]
     Text,
@@ -32,7 +32,7 @@ pub enum KeyAs {
 
 /// How the values of a record's headers are encoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum HeadersAs {
+pub enum HeaderEncoding {
     /// Write header values as plain text.
     #[default]
     Text,
@@ -42,7 +42,7 @@ pub enum HeadersAs {
 
 /// How a JSON field is written into a header, and how a JSON column is written into a member next to the payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum JsonAs {
+pub enum JsonFieldEncoding {
     /// Use the JSON value. A header gets the text of a scalar, but objects and arrays have no such text. A member gets
     /// JSON.
     #[default]
@@ -68,7 +68,7 @@ pub enum OnUpdate {
 
 /// How a raw payload is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum PayloadAs {
+pub enum PayloadEncoding {
     /// Write the payload unchanged.
     #[default]
     Raw,

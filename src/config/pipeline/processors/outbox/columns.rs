@@ -2,14 +2,14 @@
 
 use super::headers::reserve_trace_headers;
 use crate::config::document::NodeValue;
-use crate::config::key::{Takes, ValueType, is_text, keys, keyword_enum, mapping, non_empty_text};
+use crate::config::key::{AcceptedValue, ValueType, is_text, keys, keyword_enum, mapping, non_empty_text};
 use crate::config::pipeline::TimeUnit;
 use crate::model::row::Table;
 
 keys! {
     /// The names of an outbox event's fields, which are JSON members of a message or columns of a row.
     #[derive(Debug, Clone, PartialEq, Eq)]
-    pub struct Columns from ColumnKeys {
+    pub struct OutboxColumns from ColumnKeys {
         /// The field with the payload.
         payload: String = non_empty_text().default("payload"),
         /// The field with the aggregate type.
@@ -20,7 +20,7 @@ keys! {
         event_type: String = non_empty_text().default("event_type"),
         /// The field with the event's own topic.
         topic: Option<String> =
-            non_empty_text().optional().documented_default(format!("`{}`, or none with a `route`", Columns::TOPIC)),
+            non_empty_text().optional().documented_default(format!("`{}`, or none with a `route`", OutboxColumns::TOPIC)),
         /// The field with the [event id](#event-id). With `null`, each id is derived from the event's position in the
         /// log.
         event_id: EventIdField = event_id_field_value().or_else(|_| EventIdField::Default).documented_default("`id`, unless it is a counter that restarts"),
@@ -43,7 +43,7 @@ keys! {
     }
 }
 
-impl Columns {
+impl OutboxColumns {
     /// The record headers that carry the trace context.
     pub const TRACE_HEADERS: [&str; 2] = ["traceparent", "tracestate"];
 
@@ -135,7 +135,7 @@ keys! {
     }
 }
 
-pub(super) fn columns_value() -> ValueType<Columns> {
+pub(super) fn columns_value() -> ValueType<OutboxColumns> {
     let columns = ColumnKeys::section().check(|reader, _, keys| {
         let facts = &mut reader.facts;
         facts.topic_keys.extend(
@@ -155,7 +155,7 @@ pub(super) fn columns_value() -> ValueType<Columns> {
 }
 
 fn event_id_field_value() -> ValueType<EventIdField> {
-    let null = ValueType::new(Takes::Null, |_, _| Ok(EventIdField::None));
+    let null = ValueType::new(AcceptedValue::Null, |_, _| Ok(EventIdField::None));
     let name = non_empty_text().map(EventIdField::Named);
     name.or(null, |value| matches!(value, NodeValue::Null))
 }
@@ -165,7 +165,7 @@ fn timestamp_column_value() -> ValueType<TimestampColumn> {
     name.or(mapping(TimestampKeys::section().build()), |value| !is_text(value))
 }
 
-impl Default for Columns {
+impl Default for OutboxColumns {
     fn default() -> Self {
         ColumnKeys::section().build().into_default_settings()
     }

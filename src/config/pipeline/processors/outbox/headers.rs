@@ -4,11 +4,11 @@ use std::collections::HashSet;
 
 use crate::config::document::NodeValue;
 use crate::config::key::{
-    Section, Takes, ValueType, free_form_mapping_with, is_text, keys, list, mapping, non_empty_text, text,
+    AcceptedValue, Section, ValueType, free_form_mapping_with, is_text, keys, list, mapping, non_empty_text, text,
 };
 use crate::config::pipeline::template::template_value;
-use crate::config::pipeline::{Columns, FileFacts};
-use crate::config::reader::{FileField, FileReader, KeyLocation, Read};
+use crate::config::pipeline::{FileFacts, OutboxColumns};
+use crate::config::reader::{ConfigField, ConfigReader, KeyLocation, ReadResult};
 use crate::config::syntax::template::Template;
 
 keys! {
@@ -41,7 +41,7 @@ impl HeaderNames {
 
 /// The header that lets consumers detect an event that they have already processed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Idempotency {
+pub struct IdempotencyConfig {
     /// The name of the idempotency header. No other header has this name.
     pub header: String,
     pub key: IdempotencyKey,
@@ -94,7 +94,7 @@ const OF_PROCESSOR: &str = "tailpost sets this header itself: expected another n
 pub(super) fn reserve_trace_headers(facts: &mut FileFacts) {
     facts
         .taken_headers
-        .extend(Columns::TRACE_HEADERS.map(|name| (name.to_owned(), OF_TRACE)));
+        .extend(OutboxColumns::TRACE_HEADERS.map(|name| (name.to_owned(), OF_TRACE)));
 }
 
 /// Records the header names that the key at `at` adds to each record.
@@ -134,7 +134,7 @@ fn header_name_value() -> ValueType<Option<String>> {
             None => Ok(Some(name)),
         },
     );
-    let null = ValueType::new(Takes::Null, |_, _| Ok(None));
+    let null = ValueType::new(AcceptedValue::Null, |_, _| Ok(None));
     name.or(null, |value| matches!(value, NodeValue::Null))
 }
 
@@ -159,15 +159,15 @@ pub(super) fn additional_headers_value() -> ValueType<Vec<(String, String)>> {
     })
 }
 
-pub(super) fn idempotency_section() -> Section<Option<Idempotency>> {
+pub(super) fn idempotency_section() -> Section<Option<IdempotencyConfig>> {
     IdempotencyKeys::section().then(build_idempotency)
 }
 
 fn build_idempotency(
-    reader: &mut FileReader<'_>,
-    _: &FileField<'_>,
+    reader: &mut ConfigReader<'_>,
+    _: &ConfigField<'_>,
     keys: IdempotencyKeys,
-) -> Read<Option<Idempotency>> {
+) -> ReadResult<Option<IdempotencyConfig>> {
     let (key, mut header) = (keys.idempotency_key, keys.idempotency_header);
     header.refuse_unless(key.is_set(), reader, "has no effect without `idempotency_key`");
     let at = header.location().or(key.location()).cloned();
@@ -179,7 +179,7 @@ fn build_idempotency(
         return Err(reader.refuse_value(&at, message));
     }
     reserve_header_names(&mut reader.facts, &at, [header.as_str()]);
-    Ok(Some(Idempotency { header, key }))
+    Ok(Some(IdempotencyConfig { header, key }))
 }
 
 /// A field name, or a mapping with the templates to hash.

@@ -15,20 +15,20 @@ use crate::config::key::{
 };
 use crate::config::pipeline::TableLayout;
 use crate::config::pipeline::template::{registered_topic_name_value, template_value};
-use crate::config::reader::{FileField, FileReader};
+use crate::config::reader::{ConfigField, ConfigReader};
 use crate::config::syntax::pattern::OutboxPattern;
 use crate::config::syntax::template::Template;
-use crate::model::time::moment::TimeForm;
+use crate::model::time::moment::TimeFormat;
 
-pub use choices::{HeadersAs, JsonAs, KeyAs, OnMissing, OnNull, OnUpdate, PayloadAs};
-pub use columns::{Columns, EventIdField, RetryColumns, TimestampColumn};
-pub use headers::{HeaderNames, Idempotency, IdempotencyKey};
+pub use choices::{HeaderEncoding, JsonFieldEncoding, KeyEncoding, OnMissing, OnNull, OnUpdate, PayloadEncoding};
+pub use columns::{EventIdField, OutboxColumns, RetryColumns, TimestampColumn};
+pub use headers::{HeaderNames, IdempotencyConfig, IdempotencyKey};
 pub use topic::TopicRule;
 
 keys! {
     /// A processor that turns outbox events into records. By default it handles every outbox.
     #[derive(Debug, Clone)]
-    pub struct Outbox from OutboxKeys {
+    pub struct OutboxConfig from OutboxKeys {
         id: String = processor_id_key("outbox"),
         /// The outboxes whose events this processor takes. Each is a message prefix, a table, or `schema.table`.
         tables: Vec<OutboxPattern> = outbox_patterns_value().or_empty().documented_default("all"),
@@ -55,25 +55,25 @@ keys! {
         key: Option<Template> = template_value().optional().documented_default("the aggregate id"),
         /// How the key is encoded. With `json`, numbers and booleans are unquoted, other text is a JSON string, and a
         /// missing key is `null`.
-        key_as: KeyAs = keyword_enum([("text", KeyAs::Text), ("json", KeyAs::Json)]).default("text"),
+        key_as: KeyEncoding = keyword_enum([("text", KeyEncoding::Text), ("json", KeyEncoding::Json)]).default("text"),
         /// A Kafka Connect schema for the key. The key becomes `{"schema":…,"payload":…}`. Needs `key_as: json`.
         key_schema: Option<String> = connect_schema_value().optional(),
         /// With `true`, an empty aggregate id gives an empty key instead of no key. Cannot be combined with `key`.
         keep_empty_key: bool = boolean().default(false),
         /// The names of the event's fields, which are JSON members of a message or columns of a row.
-        columns: Columns = columns::columns_value().or_empty_mapping(),
+        columns: OutboxColumns = columns::columns_value().or_empty_mapping(),
         /// Renames the four standard headers. `null` leaves a header out.
         header_names: HeaderNames = headers::header_names_value().or_empty_mapping(),
         /// More headers, each with the field that fills it. A header is left out if its field is missing or null.
         additional_headers: Vec<(String, String)> = headers::additional_headers_value().or_empty(),
         // The settings of the idempotency header. `None` if records have no such header.
-        idempotency: Option<Idempotency> = headers::idempotency_section(),
+        idempotency: Option<IdempotencyConfig> = headers::idempotency_section(),
         /// How all header values are encoded, including those from `columns.headers` and `columns.trace`. With `json`,
         /// numbers and booleans are unquoted, other text is a JSON string, and a null that `on_null` keeps is `null`.
-        headers_as: HeadersAs = keyword_enum([("text", HeadersAs::Text), ("json", HeadersAs::Json)]).default("text"),
+        headers_as: HeaderEncoding = keyword_enum([("text", HeaderEncoding::Text), ("json", HeaderEncoding::Json)]).default("text"),
         /// [How JSON values are written](#json-as) in `additional_headers`, `columns.headers` and `envelope_fields`.
-        json_as: JsonAs =
-            keyword_enum([("value", JsonAs::Value), ("text", JsonAs::Text), ("compact", JsonAs::Compact)]).default("value"),
+        json_as: JsonFieldEncoding =
+            keyword_enum([("value", JsonFieldEncoding::Value), ("text", JsonFieldEncoding::Text), ("compact", JsonFieldEncoding::Compact)]).default("value"),
         /// With `reject`, an event is `invalid` if it lacks a field that `additional_headers`, `envelope_fields`,
         /// `columns.timestamp`, `columns.partition`, `columns.headers` or `idempotency_key` names. A null field does
         /// not count as missing.
@@ -89,16 +89,16 @@ keys! {
         /// writes a null payload as `null`. `compact` removes the whitespace from the JSON of a message or a JSON
         /// column (not in MariaDB, where JSON is a `LONGTEXT`). `text` and `compact` leave other payloads unchanged.
         /// `expanded` [rewrites objects](#expanded) as Kafka Connect does.
-        payload_as: PayloadAs = keyword_enum([
-            ("raw", PayloadAs::Raw),
-            ("text", PayloadAs::Text),
-            ("json_string", PayloadAs::JsonString),
-            ("compact", PayloadAs::Compact),
-            ("expanded", PayloadAs::Expanded),
+        payload_as: PayloadEncoding = keyword_enum([
+            ("raw", PayloadEncoding::Raw),
+            ("text", PayloadEncoding::Text),
+            ("json_string", PayloadEncoding::JsonString),
+            ("compact", PayloadEncoding::Compact),
+            ("expanded", PayloadEncoding::Expanded),
         ])
         .default("raw"),
-        // The JSON members to drop from the payload. Used only with [`PayloadAs::Compact`] and [`PayloadAs::Expanded`].
-        left_out: LeftOut = LeftOutKeys::section().build(),
+        // The JSON members to drop from the payload. Used only with [`PayloadEncoding::Compact`] and [`PayloadEncoding::Expanded`].
+        left_out: OmittedMembers = LeftOutKeys::section().build(),
         /// A Kafka Connect schema for the value. The value becomes `{"schema":…,"payload":…}`, even for a null payload.
         /// Needs `payload_as: json_string`.
         payload_schema: Option<String> = connect_schema_value().optional(),
@@ -118,9 +118,9 @@ keys! {
     }
 }
 
-impl Outbox {
-    pub fn timestamp_unit_and_zone(&self) -> TimeForm {
-        TimeForm {
+impl OutboxConfig {
+    pub fn timestamp_unit_and_zone(&self) -> TimeFormat {
+        TimeFormat {
             unit: self.columns.timestamp.as_ref().and_then(|column| column.unit),
             zone: self.time_zone.clone(),
         }
@@ -132,7 +132,7 @@ impl Outbox {
         match (&self.topic, &self.columns.topic) {
             (_, Some(name)) => Some(name),
             (Some(TopicRule::Route(_)), None) => None,
-            (Some(TopicRule::Template(_)) | None, None) => Some(Columns::TOPIC),
+            (Some(TopicRule::Template(_)) | None, None) => Some(OutboxColumns::TOPIC),
         }
     }
 }
@@ -140,7 +140,7 @@ impl Outbox {
 keys! {
     /// Selects the members to drop from the JSON objects in a payload, at every depth.
     #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-    pub struct LeftOut from LeftOutKeys {
+    pub struct OmittedMembers from LeftOutKeys {
         /// With `true`, members that are null are removed from the payload, at every depth. Null items of arrays stay.
         /// Needs `payload_as: compact` or `expanded`.
         null_members: bool = boolean().default(false).named("drop_null_members"),
@@ -150,7 +150,7 @@ keys! {
     }
 }
 
-pub(crate) fn outbox_section() -> Section<Outbox> {
+pub(crate) fn outbox_section() -> Section<OutboxConfig> {
     OutboxKeys::section()
         .check(apply_layout)
         .check(check_key_combinations)
@@ -165,7 +165,7 @@ fn time_zone_value() -> ValueType<TimeZone> {
     })
 }
 
-fn apply_layout(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut OutboxKeys) {
+fn apply_layout(reader: &mut ConfigReader<'_>, _: &ConfigField<'_>, keys: &mut OutboxKeys) {
     let may_be = |layout| keys.layout.value.ok().is_none_or(|named| named == Some(layout));
     keys.keep_envelope.refuse_unless(
         may_be(TableLayout::MassTransit),
@@ -190,10 +190,10 @@ fn apply_layout(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut Outbo
 }
 
 /// Rejects keys that have no effect with the values of the other keys.
-fn check_key_combinations(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut OutboxKeys) {
+fn check_key_combinations(reader: &mut ConfigReader<'_>, _: &ConfigField<'_>, keys: &mut OutboxKeys) {
     const NEEDS_RAW: &str = "has no effect without `raw_payload: true`";
     check_processor_id_unique(reader, &mut keys.id);
-    let is_json = matches!(keys.key_as.value, Ok(KeyAs::Json) | Err(_));
+    let is_json = matches!(keys.key_as.value, Ok(KeyEncoding::Json) | Err(_));
     keys.key_schema
         .refuse_unless(is_json, reader, "has no effect without `key_as: json`");
     let message = "has no effect together with `key`: that template gives no key if one of its fields is empty";
@@ -206,22 +206,22 @@ fn check_key_combinations(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: 
 
     let is_rewritten = matches!(
         keys.payload_as.value,
-        Ok(PayloadAs::Compact | PayloadAs::Expanded) | Err(_)
+        Ok(PayloadEncoding::Compact | PayloadEncoding::Expanded) | Err(_)
     );
     let message = "has no effect without `payload_as: compact` or `payload_as: expanded`";
     keys.left_out.refuse_unless(is_rewritten, reader, message);
-    let is_string = matches!(keys.payload_as.value, Ok(PayloadAs::JsonString) | Err(_));
+    let is_string = matches!(keys.payload_as.value, Ok(PayloadEncoding::JsonString) | Err(_));
     let message = "has no effect without `payload_as: json_string`";
     keys.payload_schema.refuse_unless(is_string, reader, message);
 }
 
-fn record_for_cross_key_checks(reader: &mut FileReader<'_>, _: &FileField<'_>, keys: &mut OutboxKeys) {
+fn record_for_cross_key_checks(reader: &mut ConfigReader<'_>, _: &ConfigField<'_>, keys: &mut OutboxKeys) {
     let facts = &mut reader.facts;
     // The next processor may use the same header names.
     facts.taken_headers.clear();
     facts.topic_keys.extend_from_slice(&keys.topic.locations);
     facts.topic_keys.extend(keys.default_topic.location().cloned());
-    if matches!(keys.payload_as.value, Ok(PayloadAs::Compact)) {
+    if matches!(keys.payload_as.value, Ok(PayloadEncoding::Compact)) {
         facts.json_column_keys.extend(keys.payload_as.location().cloned());
     }
     let strictest = facts.on_update.as_ref().map_or(OnUpdate::Skip, |(_, known)| *known);

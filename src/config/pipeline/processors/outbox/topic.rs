@@ -2,8 +2,8 @@
 
 use crate::config::key::{Section, ValueType, keys, mapping, non_empty_text, text_format, unexpanded_text};
 use crate::config::pipeline::template::{register_constant_topic, topic_template_value};
-use crate::config::reader::{FileField, FileReader, Read};
-use crate::config::syntax::route::{Rewrite, Route};
+use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
+use crate::config::syntax::route::{RegexRewrite, Route};
 use crate::config::syntax::template::Template;
 
 /// The rule that computes a topic from an event's fields.
@@ -53,9 +53,9 @@ pub(super) fn topic_rule_section() -> Section<Option<TopicRule>> {
     })
 }
 
-fn build_route(reader: &mut FileReader<'_>, whole: &FileField<'_>, keys: RouteKeys) -> Read<Route> {
+fn build_route(reader: &mut ConfigReader<'_>, whole: &ConfigField<'_>, keys: RouteKeys) -> ReadResult<Route> {
     let at = keys.regex.location().unwrap_or(whole).clone();
-    match Rewrite::new(&keys.regex.value?, &keys.replacement.value?) {
+    match RegexRewrite::new(&keys.regex.value?, &keys.replacement.value?) {
         Ok(rewrite) => Ok(Route::new(keys.by.value?, rewrite)),
         Err(err) => Err(reader.refuse_value(&at, err.to_string())),
     }

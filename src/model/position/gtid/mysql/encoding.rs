@@ -9,8 +9,8 @@
 
 use bytes::{Buf, BufMut, BytesMut, TryGetError};
 
-use super::set::{GtidSet, Interval};
-use super::{MAX_NUMBER, ParseGtidError, SourceId, Tag, Tsid};
+use super::set::{GtidInterval, GtidSet};
+use super::{GtidTag, MAX_NUMBER, ParseGtidError, SourceId, Tsid};
 
 const UNTAGGED: u8 = 0;
 const TAGGED: u8 = 1;
@@ -67,7 +67,7 @@ impl GtidSet {
             out.put_u64_le(count);
         }
         for intervals in self.intervals_by_tsid() {
-            let [Interval { tsid, .. }, ..] = intervals else {
+            let [GtidInterval { tsid, .. }, ..] = intervals else {
                 continue;
             };
             out.put_slice(&tsid.source.0);
@@ -79,7 +79,7 @@ impl GtidSet {
                 out.put_slice(tag.as_bytes());
             }
             out.put_u64_le(intervals.len() as u64);
-            for Interval { first, last, .. } in intervals {
+            for GtidInterval { first, last, .. } in intervals {
                 out.put_u64_le(*first);
                 out.put_u64_le(last + 1);
             }
@@ -113,10 +113,10 @@ impl GtidSet {
     }
 }
 
-fn decode_source(rest: &mut &[u8], tagged: bool, intervals: &mut Vec<Interval>) -> Result<(), DecodeGtidSetError> {
+fn decode_source(rest: &mut &[u8], tagged: bool, intervals: &mut Vec<GtidInterval>) -> Result<(), DecodeGtidSetError> {
     let mut source = SourceId([0; 16]);
     rest.try_copy_to_slice(&mut source.0)?;
-    let tag = if tagged { decode_tag(rest)? } else { Tag::NONE };
+    let tag = if tagged { decode_tag(rest)? } else { GtidTag::NONE };
     let tsid = Tsid { source, tag };
 
     let count = rest.try_get_u64_le()?;
@@ -131,7 +131,7 @@ fn decode_source(rest: &mut &[u8], tagged: bool, intervals: &mut Vec<Interval>) 
         if start <= previous || end <= start || end - 1 > MAX_NUMBER {
             return Err(DecodeGtidSetError::Interval { start, end, previous });
         }
-        intervals.push(Interval {
+        intervals.push(GtidInterval {
             tsid,
             first: start,
             last: end - 1,
@@ -141,14 +141,14 @@ fn decode_source(rest: &mut &[u8], tagged: bool, intervals: &mut Vec<Interval>) 
     Ok(())
 }
 
-fn decode_tag(rest: &mut &[u8]) -> Result<Tag, DecodeGtidSetError> {
+fn decode_tag(rest: &mut &[u8]) -> Result<GtidTag, DecodeGtidSetError> {
     let found = rest.try_get_u8()?;
     let length = usize::from(found >> 1);
-    if found & 1 != 0 || length > Tag::MAX_LEN {
+    if found & 1 != 0 || length > GtidTag::MAX_LEN {
         return Err(DecodeGtidSetError::TagLength { found });
     }
-    let mut bytes = [0; Tag::MAX_LEN];
+    let mut bytes = [0; GtidTag::MAX_LEN];
     let bytes = &mut bytes[..length];
     rest.try_copy_to_slice(bytes)?;
-    Tag::try_from(&*bytes).map_err(DecodeGtidSetError::Tag)
+    GtidTag::try_from(&*bytes).map_err(DecodeGtidSetError::Tag)
 }

@@ -1,4 +1,4 @@
-//! MySQL's GTIDs: the origin of a transaction ([`SourceId`] and [`Tag`]) and the transaction's number at that origin.
+//! MySQL's GTIDs: the origin of a transaction ([`SourceId`] and [`GtidTag`]) and the transaction's number at that origin.
 //!
 //! [`set`] has sets of GTIDs, and [`encoding`] has the binary form of a set. Every [`Gtid`] is validated when it is
 //! created, and the set relies on this.
@@ -30,7 +30,7 @@ pub enum ParseGtidError {
     #[error(
         "`{text}` is not a GTID tag: expected a letter or _, then letters, digits or _, at most {} characters in \
          total",
-        Tag::MAX_LEN
+        GtidTag::MAX_LEN
     )]
     Tag { text: String },
     #[error("`{text}` is not the transaction number of a GTID: expected 1 to {MAX_NUMBER}, without leading zeros")]
@@ -104,9 +104,9 @@ fn hex_digit(byte: u8) -> Option<u8> {
 ///
 /// The array is padded with zero bytes, so it sorts and compares like the text.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct Tag([u8; Self::MAX_LEN]);
+pub struct GtidTag([u8; Self::MAX_LEN]);
 
-impl Tag {
+impl GtidTag {
     /// The empty tag, for a transaction that has no tag.
     pub const NONE: Self = Self([0; Self::MAX_LEN]);
     /// The maximum length of a tag, in bytes.
@@ -123,10 +123,10 @@ impl Tag {
     }
 }
 
-impl TryFrom<&[u8]> for Tag {
+impl TryFrom<&[u8]> for GtidTag {
     type Error = ParseGtidError;
 
-    /// Converts the tag to lower case, as MySQL does. Empty text gives [`Tag::NONE`].
+    /// Converts the tag to lower case, as MySQL does. Empty text gives [`GtidTag::NONE`].
     fn try_from(text: &[u8]) -> Result<Self, Self::Error> {
         let parsed = || {
             let mut bytes = [0; Self::MAX_LEN];
@@ -141,7 +141,7 @@ impl TryFrom<&[u8]> for Tag {
     }
 }
 
-impl FromStr for Tag {
+impl FromStr for GtidTag {
     type Err = ParseGtidError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
@@ -149,13 +149,13 @@ impl FromStr for Tag {
     }
 }
 
-impl fmt::Display for Tag {
+impl fmt::Display for GtidTag {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.as_str())
     }
 }
 
-impl fmt::Debug for Tag {
+impl fmt::Debug for GtidTag {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(self.as_str(), f)
     }
@@ -166,7 +166,7 @@ impl fmt::Debug for Tag {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Tsid {
     source: SourceId,
-    tag: Tag,
+    tag: GtidTag,
 }
 
 impl fmt::Display for Tsid {
@@ -189,7 +189,7 @@ pub struct Gtid {
 impl Gtid {
     /// # Errors
     /// `number` is not a valid transaction number: it is 0, or greater than 2^63 - 2.
-    pub fn new(source: SourceId, tag: Tag, number: u64) -> Result<Self, ParseGtidError> {
+    pub fn new(source: SourceId, tag: GtidTag, number: u64) -> Result<Self, ParseGtidError> {
         if (1..=MAX_NUMBER).contains(&number) {
             let tsid = Tsid { source, tag };
             Ok(Self { tsid, number })
@@ -203,7 +203,7 @@ impl Gtid {
         self.tsid.source
     }
 
-    pub fn tag(&self) -> Tag {
+    pub fn tag(&self) -> GtidTag {
         self.tsid.tag
     }
 
@@ -224,7 +224,7 @@ impl FromStr for Gtid {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let parts: Vec<_> = text.splitn(4, ':').map(str::trim).collect();
         let (source, tag, number) = match *parts {
-            [source, number] => (source, Tag::NONE, number),
+            [source, number] => (source, GtidTag::NONE, number),
             [source, tag, number] if !tag.is_empty() => (source, tag.parse()?, number),
             _ => return Err(ParseGtidError::Form { text: excerpt(text) }),
         };

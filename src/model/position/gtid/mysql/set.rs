@@ -7,25 +7,25 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::{Gtid, ParseGtidError, Tag, Tsid, parse_number};
+use super::{Gtid, GtidTag, ParseGtidError, Tsid, parse_number};
 use crate::model::position::gtid::excerpt;
 
 /// A set of MySQL transactions. It prints like the server's `gtid_executed`, without line feeds.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct GtidSet {
     /// The intervals, sorted by the derived `Ord`. Adjacent or overlapping intervals are merged.
-    intervals: Vec<Interval>,
+    intervals: Vec<GtidInterval>,
 }
 
 /// An inclusive range of transaction numbers with the same source and tag: 1 <= first <= last <= 2^63 - 2.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Interval {
+pub(super) struct GtidInterval {
     pub(super) tsid: Tsid,
     pub(super) first: u64,
     pub(super) last: u64,
 }
 
-impl Interval {
+impl GtidInterval {
     fn contains(&self, gtid: &Gtid) -> bool {
         self.tsid == gtid.tsid && (self.first..=self.last).contains(&gtid.number)
     }
@@ -53,7 +53,7 @@ impl GtidSet {
     /// Adds a transaction to the set. Usually its number extends an existing interval, and no elements are moved.
     pub fn insert(&mut self, gtid: Gtid) {
         let at = self.count_intervals_up_to(&gtid);
-        let added = Interval {
+        let added = GtidInterval {
             tsid: gtid.tsid,
             first: gtid.number,
             last: gtid.number,
@@ -78,11 +78,11 @@ impl GtidSet {
         let Some(&whole) = self.intervals.get(at).filter(|interval| interval.contains(gtid)) else {
             return;
         };
-        let left = (whole.first < gtid.number).then(|| Interval {
+        let left = (whole.first < gtid.number).then(|| GtidInterval {
             last: gtid.number - 1,
             ..whole
         });
-        let right = (gtid.number < whole.last).then(|| Interval {
+        let right = (gtid.number < whole.last).then(|| GtidInterval {
             first: gtid.number + 1,
             ..whole
         });
@@ -110,7 +110,7 @@ impl GtidSet {
             for cut in other.overlapping_intervals(whole) {
                 if rest.first < cut.first {
                     let last = cut.first - 1;
-                    intervals.push(Interval { last, ..rest });
+                    intervals.push(GtidInterval { last, ..rest });
                 }
                 rest.first = cut.last + 1;
             }
@@ -121,14 +121,14 @@ impl GtidSet {
         Self { intervals }
     }
 
-    pub(super) fn from_intervals(intervals: Vec<Interval>) -> Self {
+    pub(super) fn from_intervals(intervals: Vec<GtidInterval>) -> Self {
         let mut set = Self { intervals };
         set.normalize();
         set
     }
 
     /// Iterates over the intervals in sorted order, with one slice for each source and tag.
-    pub(super) fn intervals_by_tsid(&self) -> impl Iterator<Item = &[Interval]> {
+    pub(super) fn intervals_by_tsid(&self) -> impl Iterator<Item = &[GtidInterval]> {
         self.intervals.chunk_by(|left, right| left.tsid == right.tsid)
     }
 
@@ -139,7 +139,7 @@ impl GtidSet {
             .partition_point(|interval| (interval.tsid, interval.first) <= key)
     }
 
-    fn overlapping_intervals<'a>(&'a self, other: &'a Interval) -> impl Iterator<Item = &'a Interval> {
+    fn overlapping_intervals<'a>(&'a self, other: &'a GtidInterval) -> impl Iterator<Item = &'a GtidInterval> {
         let key = (other.tsid, other.first);
         let start = self
             .intervals
@@ -167,7 +167,7 @@ impl fmt::Display for GtidSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut source = None;
         for intervals in self.intervals_by_tsid() {
-            let [Interval { tsid, .. }, ..] = intervals else {
+            let [GtidInterval { tsid, .. }, ..] = intervals else {
                 continue;
             };
             if source == Some(tsid.source) {
@@ -177,7 +177,7 @@ impl fmt::Display for GtidSet {
                 write!(f, "{comma}{tsid}")?;
                 source = Some(tsid.source);
             }
-            for Interval { first, last, .. } in intervals {
+            for GtidInterval { first, last, .. } in intervals {
                 write!(f, ":{first}")?;
                 if first < last {
                     write!(f, "-{last}")?;
@@ -206,12 +206,12 @@ impl FromStr for GtidSet {
 }
 
 /// Parses the intervals of one UUID, such as `uuid:1-3:5:tag:1`. A tag applies to the intervals after it.
-fn parse_source(text: &str, intervals: &mut Vec<Interval>) -> Result<(), ParseGtidError> {
+fn parse_source(text: &str, intervals: &mut Vec<GtidInterval>) -> Result<(), ParseGtidError> {
     let missing = || ParseGtidError::NumberMissing { text: excerpt(text) };
     let (source, pieces) = text.split_once(':').ok_or_else(missing)?;
     let mut tsid = Tsid {
         source: source.trim_end().parse()?,
-        tag: Tag::NONE,
+        tag: GtidTag::NONE,
     };
     let mut numbered = false;
     for piece in pieces.split(':').map(str::trim) {
@@ -223,7 +223,7 @@ fn parse_source(text: &str, intervals: &mut Vec<Interval>) -> Result<(), ParseGt
             numbered = false;
         } else {
             let (first, last) = parse_interval(piece)?;
-            intervals.push(Interval { tsid, first, last });
+            intervals.push(GtidInterval { tsid, first, last });
             numbered = true;
         }
     }

@@ -54,7 +54,7 @@ fn a_parsed_gtid_is_printed_in_canonical_form() {
     assert_eq!(plain.to_string(), format!("{B}:160"));
     assert_eq!(
         (plain.source(), plain.tag(), plain.number()),
-        (B.parse().unwrap(), Tag::NONE, 160)
+        (B.parse().unwrap(), GtidTag::NONE, 160)
     );
 
     let tagged = gtid(&format!("{A} : TAG_1 : 77"));
@@ -73,10 +73,10 @@ fn a_parsed_gtid_is_printed_in_canonical_form() {
 #[test]
 fn transaction_numbers_outside_the_mysql_range_are_refused() {
     let source = A.parse().unwrap();
-    let last = Gtid::new(source, Tag::NONE, 9_223_372_036_854_775_806).unwrap();
+    let last = Gtid::new(source, GtidTag::NONE, 9_223_372_036_854_775_806).unwrap();
     assert_eq!(gtid(&last.to_string()), last);
     for number in [0, last.number() + 1, u64::MAX] {
-        assert!(Gtid::new(source, Tag::NONE, number).is_err(), "{number}");
+        assert!(Gtid::new(source, GtidTag::NONE, number).is_err(), "{number}");
         assert!(format!("{A}:{number}").parse::<Gtid>().is_err(), "{number}");
         assert!(format!("{A}:1-{number}").parse::<GtidSet>().is_err(), "{number}");
     }
@@ -86,13 +86,13 @@ fn transaction_numbers_outside_the_mysql_range_are_refused() {
 fn a_tag_is_an_identifier_of_at_most_32_characters() {
     let longest = "a".repeat(32);
     for (text, expected) in [("_", "_"), ("A9_z", "a9_z"), ("", ""), (&longest, &longest)] {
-        assert_eq!(text.parse::<Tag>().unwrap().as_str(), expected);
+        assert_eq!(text.parse::<GtidTag>().unwrap().as_str(), expected);
     }
     for text in ["9a", "a-b", "a b", "é", "a\0", &"a".repeat(33)] {
-        let error = text.parse::<Tag>().expect_err(text);
+        let error = text.parse::<GtidTag>().expect_err(text);
         assert!(error.to_string().contains(text), "{error}");
     }
-    assert!(Tag::default().is_none());
+    assert!(GtidTag::default().is_none());
 }
 
 #[test]

@@ -16,7 +16,7 @@ use super::answers::StreamAnswer;
 use super::{JetstreamClient, build_headers};
 use crate::clients::nats::NatsConnection;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
-use crate::sinks::engine::{AnswerVerdict, Failed, Job};
+use crate::sinks::engine::{AnswerVerdict, AttemptFailure, DeliveryJob};
 use method::RunMethod;
 use streams::{RunPlan, RunSupport, SETTINGS_AGE};
 
@@ -35,11 +35,11 @@ fn postponed(alone: bool) -> Option<StreamAnswer> {
 }
 
 impl JetstreamClient {
-    /// A cancelled call leaves `None` for each record that the stream may have. [`postpone_unstored`] must follow.
+    /// A cancelled call leaves `None` for each record that the stream may have. [`postpone_unstored_records`] must follow.
     pub(super) async fn publish_run(
         &self,
         connection: &NatsConnection,
-        job: &Job,
+        job: &DeliveryJob,
         answers: &mut [Option<StreamAnswer>],
     ) {
         answers.fill(postponed(false));
@@ -58,14 +58,19 @@ impl JetstreamClient {
         self.note_run_result(&plan, answers);
     }
 
-    fn build_first_headers(&self, job: &Job, count: usize) -> Vec<HeaderMap> {
+    fn build_first_headers(&self, job: &DeliveryJob, count: usize) -> Vec<HeaderMap> {
         job.records()
             .take(count)
             .map(|record| build_headers(&self.config, record))
             .collect()
     }
 
-    async fn publish_chain(&self, connection: &NatsConnection, job: &Job, answers: &mut [Option<StreamAnswer>]) {
+    async fn publish_chain(
+        &self,
+        connection: &NatsConnection,
+        job: &DeliveryJob,
+        answers: &mut [Option<StreamAnswer>],
+    ) {
         let (mut headers, mut previous_id) = (self.build_first_headers(job, answers.len()), None);
         for headers in &mut headers {
             if let Some(id) = previous_id {
@@ -87,7 +92,12 @@ impl JetstreamClient {
         }
     }
 
-    async fn publish_atomic_batch(&self, connection: &NatsConnection, job: &Job, answers: &mut [Option<StreamAnswer>]) {
+    async fn publish_atomic_batch(
+        &self,
+        connection: &NatsConnection,
+        job: &DeliveryJob,
+        answers: &mut [Option<StreamAnswer>],
+    ) {
         // The server refuses a batch that has an id twice.
         let reused = self.lock_sending_turn().note_ids_and_find_reused(job);
         let count = reused.unwrap_or(usize::MAX).clamp(1, answers.len());
@@ -127,7 +137,7 @@ impl JetstreamClient {
     async fn request_all(
         &self,
         connection: &NatsConnection,
-        job: &Job,
+        job: &DeliveryJob,
         headers: Vec<HeaderMap>,
     ) -> Vec<Option<StreamAnswer>> {
         let mut answers = vec![None; headers.len()];
@@ -202,12 +212,15 @@ fn is_refusal(answer: Option<&StreamAnswer>) -> bool {
 fn is_cut(answer: Option<&StreamAnswer>) -> bool {
     matches!(
         answer,
-        Some(StreamAnswer::Clear(AnswerVerdict::Later { how: Failed::Cut, .. }))
+        Some(StreamAnswer::Clear(AnswerVerdict::Later {
+            how: AttemptFailure::Cut,
+            ..
+        }))
     )
 }
 
 /// Turns each error of a run into a postponement. If the run made no progress, its first record goes alone to tell why.
-pub(super) fn postpone_unstored(answers: &mut [Option<StreamAnswer>]) {
+pub(super) fn postpone_unstored_records(answers: &mut [Option<StreamAnswer>]) {
     for (at, answer) in answers.iter_mut().enumerate() {
         let is_delivered = matches!(answer, Some(StreamAnswer::Clear(verdict)) if verdict.is_delivered());
         if answer.is_some() && !is_delivered && !is_cut(answer.as_ref()) {

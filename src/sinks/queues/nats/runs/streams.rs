@@ -57,7 +57,7 @@ impl KnownStream {
 
 impl KnownStreams {
     /// Learns a subject's stream from the answer to a message.
-    pub(in crate::sinks::queues::nats) fn note_answer(&mut self, subject: &Arc<str>, answer: &[u8]) {
+    pub(in crate::sinks::queues::nats) fn learn_stream_from_answer(&mut self, subject: &Arc<str>, answer: &[u8]) {
         if !self.stream_of_subject.contains_key(subject)
             && let Some(stream) = parse_acknowledging_stream(answer)
         {
@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_star_matches_one_word_and_an_arrow_matches_one_or_more() {
+    fn subject_wildcards_match_one_token_or_all_remaining_tokens() {
         let matches = |pattern| subject_matches(pattern, "a.b");
         assert_eq!(["a.b", "*.b", "a.>", ">"].map(matches), [true; 4]);
         assert_eq!(["a", "*", "a.c", "a.b.>"].map(matches), [false; 4]);

@@ -9,17 +9,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::rows_kind_to_operation;
-use crate::model::event::{Operation, Selection};
+use crate::model::event::{Operation, SelectedAs};
 use crate::model::row::NameCase;
 use crate::model::skip::SkipReason;
 use crate::sources::mysql::binlog::RowsKind;
-use crate::sources::mysql::history::Resolved;
+use crate::sources::mysql::history::ResolvedColumns;
 use crate::sources::mysql::rows::{
     DescribedTable, GuessedTable, MapFlavor, PlanError, RetypedColumn, TableMap, TableMapError, TablePlan, count_rows,
 };
 use crate::sources::mysql::sql::ddl::{Ddl, fold_name_case};
 use crate::sources::mysql::sql::statement::TableName;
-use crate::sources::select::Selector;
+use crate::sources::select::ChangeSelector;
 
 /// Maximum number of cached table ids. The server assigns a new id whenever it reopens a table.
 const KEPT: usize = 512;
@@ -35,8 +35,8 @@ pub(crate) const TABLE_TYPES: &str = "'BASE TABLE', 'SYSTEM VERSIONED'";
 
 /// The tables that the binlog has described, by table id.
 #[derive(Debug)]
-pub(crate) struct Tables {
-    selector: Selector,
+pub(crate) struct BinlogTables {
+    selector: ChangeSelector,
     flavor: MapFlavor,
     by_id: HashMap<u64, LoggedTable>,
     /// The latest definition from information_schema that was used to decode each table's rows, by table name.
@@ -49,7 +49,7 @@ pub(crate) struct Tables {
 
 /// The result of looking a table up in information_schema.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum TableAnswer {
+pub(crate) enum TableLookupResult {
     Table(DescribedTable),
     /// The table no longer exists.
     Gone,
@@ -65,10 +65,10 @@ pub(crate) struct LoggedTable {
     /// The table's name as `schema.table`.
     pub(crate) name: Arc<str>,
     /// How the pipeline uses the table, or `None` if the table is not selected.
-    pub(crate) selection: Option<Selection>,
+    pub(crate) selection: Option<SelectedAs>,
     /// The table's definition from information_schema, if the binlog lacks details. It is valid only for this table id:
     /// ALTER TABLE assigns a new id, even if the new columns look the same in the binlog.
-    from_schema: Option<TableAnswer>,
+    from_schema: Option<TableLookupResult>,
     /// The guessed definition, used if the definition from information_schema does not fit the rows.
     guessed: Option<DescribedTable>,
     /// A plan that does not know yet whether the column `id` restarts.
@@ -79,7 +79,7 @@ pub(crate) struct LoggedTable {
 
 /// The reason why a table has no decoding plan yet.
 #[derive(Debug)]
-pub(crate) enum Missing {
+pub(crate) enum MissingPlanInput {
     /// The binlog does not name the table's columns.
     Names(TableMap),
     /// The binlog lacks details about the table, so information_schema must be queried.
@@ -102,8 +102,8 @@ pub(crate) enum PlanFailure {
     Plan(Box<PlanError>),
 }
 
-impl Tables {
-    pub(crate) fn new(selector: Selector) -> Self {
+impl BinlogTables {
+    pub(crate) fn new(selector: ChangeSelector) -> Self {
         Self {
             selector,
             // This is a placeholder until the stream's format description tells the real server type.
@@ -138,13 +138,13 @@ impl Tables {
     }
 
     /// Returns how the pipeline uses a table that an SQL statement names, or `None` if the table is not selected.
-    pub(crate) fn selection_of_name(&self, table: &TableName) -> Option<Selection> {
+    pub(crate) fn selection_of_name(&self, table: &TableName) -> Option<SelectedAs> {
         self.selection(&table.schema, &table.name)
     }
 
     /// Returns how the pipeline uses a table, or `None` if the table is not selected. System tables are never selected,
     /// even if a pattern matches them.
-    pub(crate) fn selection(&self, schema: &str, table: &str) -> Option<Selection> {
+    pub(crate) fn selection(&self, schema: &str, table: &str) -> Option<SelectedAs> {
         if SYSTEM_SCHEMAS.contains(&schema) {
             return None;
         }
@@ -225,7 +225,7 @@ impl Tables {
     }
 
     /// Returns the plan for decoding the table's rows, or the information that is missing to build it.
-    pub(crate) fn cached_or_new_plan(&mut self, id: u64) -> Result<Arc<TablePlan>, Missing> {
+    pub(crate) fn cached_or_new_plan(&mut self, id: u64) -> Result<Arc<TablePlan>, MissingPlanInput> {
         match self.by_id.get(&id).and_then(|described| described.plan.as_ref()) {
             Some(plan) => Ok(Arc::clone(plan)),
             None => self.build_plan(id),
@@ -233,18 +233,18 @@ impl Tables {
     }
 
     #[cold]
-    fn build_plan(&mut self, id: u64) -> Result<Arc<TablePlan>, Missing> {
+    fn build_plan(&mut self, id: u64) -> Result<Arc<TablePlan>, MissingPlanInput> {
         let draft = self.take_or_build_draft_plan(id)?;
-        let described = self.by_id.get_mut(&id).ok_or(Missing::Description)?;
+        let described = self.by_id.get_mut(&id).ok_or(MissingPlanInput::Description)?;
         let may_count =
-            described.selection == Some(Selection::Outbox) && self.selector.may_have_counter_ids(draft.table());
+            described.selection == Some(SelectedAs::Outbox) && self.selector.may_have_counter_ids(draft.table());
         let id_restarts = match may_count {
             true => self.id_restarts.get(&described.name).copied(),
             false => Some(false),
         };
         let Some(id_restarts) = id_restarts else {
             described.draft = Some(draft);
-            return Err(Missing::Counter);
+            return Err(MissingPlanInput::Counter);
         };
         let plan = Arc::new(draft.with_id_auto_increment_restarts(id_restarts));
         described.plan = Some(Arc::clone(&plan));
@@ -252,24 +252,24 @@ impl Tables {
     }
 
     /// Returns the table's draft of a plan, which is built if there is none.
-    fn take_or_build_draft_plan(&mut self, id: u64) -> Result<TablePlan, Missing> {
-        let described = self.by_id.get_mut(&id).ok_or(Missing::Description)?;
+    fn take_or_build_draft_plan(&mut self, id: u64) -> Result<TablePlan, MissingPlanInput> {
+        let described = self.by_id.get_mut(&id).ok_or(MissingPlanInput::Description)?;
         if let Some(draft) = described.draft.take() {
             return Ok(draft);
         }
         let map = TableMap::parse(&described.body, self.flavor)
-            .map_err(|error| Missing::Failed(PlanFailure::TableMap(error)))?;
+            .map_err(|error| MissingPlanInput::Failed(PlanFailure::TableMap(error)))?;
         if !map.has_column_names() {
-            return Err(Missing::Names(map));
+            return Err(MissingPlanInput::Names(map));
         }
         if described.from_schema.is_none() && map.needs_description() {
-            return Err(Missing::Description);
+            return Err(MissingPlanInput::Description);
         }
         let known = self.known.get(&described.name);
         let now = match &described.from_schema {
-            Some(TableAnswer::Table(table)) => Some(table),
+            Some(TableLookupResult::Table(table)) => Some(table),
             // The table was dropped, so use its last known definition.
-            Some(TableAnswer::Gone) => known,
+            Some(TableLookupResult::Gone) => known,
             _ => None,
         };
         let planned = match (
@@ -280,22 +280,22 @@ impl Tables {
                 let guessed = map.guess_description(now);
                 match TablePlan::new(&map, Some(&guessed.table)) {
                     Ok(_) if guessed.columns.is_empty() => Err(error),
-                    Ok(_) if described.from_schema == Some(TableAnswer::Gone) => {
-                        return Err(Missing::GuessOfGone(guessed));
+                    Ok(_) if described.from_schema == Some(TableLookupResult::Gone) => {
+                        return Err(MissingPlanInput::GuessOfGone(guessed));
                     }
-                    Ok(_) => return Err(Missing::Guess(guessed)),
+                    Ok(_) => return Err(MissingPlanInput::Guess(guessed)),
                     Err(_) => Err(error),
                 }
             }
             (planned, _) => planned,
         };
         let plan = planned
-            .map_err(|error| Missing::Failed(PlanFailure::Plan(Box::new(error))))?
+            .map_err(|error| MissingPlanInput::Failed(PlanFailure::Plan(Box::new(error))))?
             .with_name_case(self.selector.name_case());
         if let (None, Some(now)) = (&described.guessed, now) {
             let retyped = known.map(|known| map.retyped_columns(plan.table(), known, now));
             if let Some(retyped) = retyped.filter(|retyped| !retyped.is_empty()) {
-                return Err(Missing::Retyped(retyped));
+                return Err(MissingPlanInput::Retyped(retyped));
             }
             self.known.insert(Arc::clone(&described.name), now.clone());
         }
@@ -307,7 +307,7 @@ impl Tables {
         &mut self,
         id: u64,
         map: &TableMap,
-        resolved: &Resolved,
+        resolved: &ResolvedColumns,
     ) -> Result<(), PlanFailure> {
         let mut plan = TablePlan::with_columns(map, &resolved.table.columns)
             .map_err(|error| PlanFailure::Plan(Box::new(error)))?;
@@ -327,7 +327,7 @@ impl Tables {
     }
 
     /// Stores the result of looking a table up in information_schema.
-    pub(crate) fn store_schema_description(&mut self, id: u64, answer: TableAnswer) {
+    pub(crate) fn store_schema_description(&mut self, id: u64, answer: TableLookupResult) {
         if let Some(described) = self.by_id.get_mut(&id) {
             described.from_schema = Some(answer);
         }

@@ -5,22 +5,25 @@ use crate::sources::mysql::rows::DescribedColumn;
 /// MariaDB's description of `s.t`, whose key `id` has 16 bytes.
 const BODY: &[u8] = b"\x01s\0\x01t\0\x01\xfe\x02\xfe\x10\0\x02\x01\x3f\x04\x03\x02id\x08\x01\0";
 
-fn tables() -> Tables {
-    let mut tables = Tables::new(Selector::from_patterns(Vec::new(), Vec::new(), Vec::new()));
+fn tables() -> BinlogTables {
+    let mut tables = BinlogTables::new(ChangeSelector::from_patterns(Vec::new(), Vec::new(), Vec::new()));
     tables.begin_file(MapFlavor::MariaDb);
     tables
 }
 
 /// Registers the table map under this id, supplies the database's answer, and returns the plan.
-fn answered(tables: &mut Tables, id: u64, answer: TableAnswer) -> Result<Arc<TablePlan>, Missing> {
+fn answered(tables: &mut BinlogTables, id: u64, answer: TableLookupResult) -> Result<Arc<TablePlan>, MissingPlanInput> {
     tables.store_table_map(id, &Bytes::from_static(BODY)).unwrap();
-    assert!(matches!(tables.cached_or_new_plan(id), Err(Missing::Description)));
+    assert!(matches!(
+        tables.cached_or_new_plan(id),
+        Err(MissingPlanInput::Description)
+    ));
     tables.store_schema_description(id, answer);
     tables.cached_or_new_plan(id)
 }
 
-fn column(name: &str, column_type: &str) -> TableAnswer {
-    TableAnswer::Table(DescribedTable {
+fn column(name: &str, column_type: &str) -> TableLookupResult {
+    TableLookupResult::Table(DescribedTable {
         columns: vec![DescribedColumn {
             name: name.to_owned(),
             column_type: column_type.to_owned(),
@@ -30,7 +33,7 @@ fn column(name: &str, column_type: &str) -> TableAnswer {
     })
 }
 
-fn kind(plan: Result<Arc<TablePlan>, Missing>) -> ColumnKind {
+fn kind(plan: Result<Arc<TablePlan>, MissingPlanInput>) -> ColumnKind {
     plan.unwrap().table().columns[0].kind
 }
 
@@ -46,7 +49,7 @@ fn a_column_type_change_of_the_same_width_is_reported_once() {
         key: true,
     };
     let found = answered(&mut tables, 3, column("id", "binary(16)"));
-    assert!(matches!(found, Err(Missing::Retyped(found)) if found == [retyped]));
+    assert!(matches!(found, Err(MissingPlanInput::Retyped(found)) if found == [retyped]));
     tables.forget_table_definition("s.t");
     assert_eq!(kind(tables.cached_or_new_plan(3)), ColumnKind::Binary);
     assert_eq!(
@@ -60,25 +63,28 @@ fn a_column_type_change_of_the_same_width_is_reported_once() {
 #[test]
 fn a_dropped_table_uses_its_last_known_column_types_or_falls_back_to_binary() {
     let mut tables = tables();
-    let Err(Missing::GuessOfGone(guessed)) = answered(&mut tables, 1, TableAnswer::Gone) else {
+    let Err(MissingPlanInput::GuessOfGone(guessed)) = answered(&mut tables, 1, TableLookupResult::Gone) else {
         panic!()
     };
     tables.store_guessed_definition(1, guessed.table);
     assert_eq!(kind(tables.cached_or_new_plan(1)), ColumnKind::Binary);
     // A guess is not remembered as the table's real description.
     assert_eq!(kind(answered(&mut tables, 2, column("id", "uuid"))), ColumnKind::Uuid);
-    assert_eq!(kind(answered(&mut tables, 3, TableAnswer::Gone)), ColumnKind::Uuid);
+    assert_eq!(
+        kind(answered(&mut tables, 3, TableLookupResult::Gone)),
+        ColumnKind::Uuid
+    );
 }
 
 #[test]
 fn column_types_are_guessed_for_a_hidden_table_or_a_renamed_or_retyped_column() {
     for answer in [
-        TableAnswer::Hidden,
+        TableLookupResult::Hidden,
         column("ident", "uuid"),
         column("id", "varchar(36)"),
     ] {
         let mut tables = tables();
         let found = answered(&mut tables, 1, answer.clone());
-        assert!(matches!(found, Err(Missing::Guess(_))), "{answer:?}");
+        assert!(matches!(found, Err(MissingPlanInput::Guess(_))), "{answer:?}");
     }
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::model::position::gtid::{Gtid, MariadbGtid, SourceId, Tag};
+use crate::model::position::gtid::{Gtid, GtidTag, MariadbGtid, SourceId};
 use crate::model::position::{ByFile, ServerIdentity, TransactionId};
 use crate::sources::mysql::assemble::*;
 use crate::sources::mysql::binlog::EventKind;
@@ -224,7 +224,7 @@ impl Log {
         let (head, id) = match self.naming {
             Naming::Gtids => (
                 gtid_event(EventKind::GTID, number),
-                TransactionId::Gtid(Gtid::new(UUID, Tag::NONE, number).unwrap()),
+                TransactionId::Gtid(Gtid::new(UUID, GtidTag::NONE, number).unwrap()),
             ),
             Naming::File => (
                 gtid_event(EventKind::ANONYMOUS_GTID, 0),

@@ -6,8 +6,8 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::config::{NamePattern, OnUpdate};
-use crate::model::event::{Change, Operation, Selection};
-use crate::model::row::{NameCase, Value};
+use crate::model::event::{Change, Operation, SelectedAs};
+use crate::model::row::{CellValue, NameCase};
 use crate::model::skip::SkipReason;
 use log::{COMMIT_US, Item, Log, NAMINGS, Naming, Plain, Rows as LogRows, Table as LogTable, query};
 
@@ -24,9 +24,9 @@ fn options(held: usize) -> AssemblerOptions {
 
 const ALL: usize = usize::MAX;
 
-fn selector() -> Selector {
+fn selector() -> ChangeSelector {
     let pattern = |text| vec![NamePattern::parse(text).unwrap()];
-    Selector::from_patterns(Vec::new(), pattern("s.outbox"), pattern("s.orders"))
+    ChangeSelector::from_patterns(Vec::new(), pattern("s.outbox"), pattern("s.orders"))
 }
 
 fn assembler(from: &MysqlPosition, options: AssemblerOptions) -> BinlogAssembler {
@@ -46,7 +46,7 @@ fn number(event: &ChangeEvent) -> i32 {
         panic!("a row: {event:?}")
     };
     let row = row.after.as_ref().or(row.before.as_ref()).unwrap();
-    let Value::Text(text) = &row.values[0] else {
+    let CellValue::Text(text) = &row.values[0] else {
         panic!("text: {row:?}")
     };
     std::str::from_utf8(text).unwrap().parse().unwrap()
@@ -255,7 +255,7 @@ fn a_gtid_enters_the_position_only_when_its_transaction_has_ended() {
     assert_eq!(position.to_string(), id);
     let event = batches.iter().flat_map(|batch| &batch.events).nth(2).unwrap();
     assert_eq!(event.position.to_string(), format!("{id}/s.outbox/3"));
-    assert_eq!((event.commit_time_us, event.selection), (COMMIT_US, Selection::Outbox));
+    assert_eq!((event.commit_time_us, event.selection), (COMMIT_US, SelectedAs::Outbox));
 }
 
 #[test]
@@ -294,7 +294,7 @@ fn resuming_with_fewer_selected_tables_neither_skips_nor_repeats_rows() {
         let third = all.iter().flat_map(|batch| &batch.events).nth(2).unwrap();
         let position = saved(&all[0].end.after_event(&third.position));
         let pattern = |text| vec![NamePattern::parse(text).unwrap()];
-        let selector = Selector::from_patterns(Vec::new(), pattern("s.outbox"), Vec::new());
+        let selector = ChangeSelector::from_patterns(Vec::new(), pattern("s.outbox"), Vec::new());
         let mut assembler = BinlogAssembler::new(selector, position.clone(), options(ALL));
         for event in log.send(&position) {
             apply(&mut assembler, event).unwrap();
@@ -322,8 +322,8 @@ fn outbox_updates_are_emitted_without_row_data_from_any_start_position() {
         let log = Log::new(naming, &items);
         let read = |from: &MysqlPosition| {
             let pattern = |text| vec![NamePattern::parse(text).unwrap()];
-            let selector =
-                Selector::from_patterns(Vec::new(), pattern("s.outbox"), Vec::new()).with_on_update(OnUpdate::Warn);
+            let selector = ChangeSelector::from_patterns(Vec::new(), pattern("s.outbox"), Vec::new())
+                .with_on_update(OnUpdate::Warn);
             let mut assembler = BinlogAssembler::new(selector, from.clone(), options(ALL));
             for event in log.send(from) {
                 apply(&mut assembler, event).unwrap();
@@ -388,7 +388,7 @@ fn an_insert_logged_as_a_statement_halts_unless_the_gap_is_accepted() {
             };
             let pattern = |text| vec![NamePattern::parse(text).unwrap()];
             let mut assembler = BinlogAssembler::new(
-                Selector::from_patterns(Vec::new(), pattern("s.outbox"), Vec::new()),
+                ChangeSelector::from_patterns(Vec::new(), pattern("s.outbox"), Vec::new()),
                 from.clone(),
                 options,
             );

@@ -11,11 +11,11 @@ use super::header::EventHeader;
 use super::kind::EventKind;
 use super::large::LargeBody;
 use super::mariadb::{self, MariadbGtidEvent};
-use super::payload::{self, Payload};
-use super::position_events::{Heartbeat, Rotate};
+use super::payload::{self, TransactionPayload};
+use super::position_events::{Heartbeat, RotateEvent};
 use super::reader::EventReader;
-use super::rows::{RowsEvent, RowsHead, TableMapEvent, skip_extra_data};
-use super::statement::Query;
+use super::rows::{RowsEvent, RowsHeader, TableMapEvent, skip_extra_data};
+use super::statement::QueryEvent;
 use crate::sources::mysql::binlog::xid::XaPrepareEvent;
 
 /// Decodes the binlog events of one connection, in order. Each new connection needs a new decoder.
@@ -90,7 +90,7 @@ impl EventDecoder {
         is_inner: bool,
     ) -> Result<Option<LargeBody>, BinlogError> {
         let (format, mut reader) = (self.require_format(header)?, EventReader::new(header.kind, data));
-        let Some(head) = RowsHead::parse(format, &mut reader)? else {
+        let Some(head) = RowsHeader::parse(format, &mut reader)? else {
             return Ok(None);
         };
         skip_extra_data(format, &mut reader)?;
@@ -127,7 +127,7 @@ impl EventDecoder {
     fn decode_body(&self, header: &EventHeader, data: &Bytes) -> Result<BinlogEvent, BinlogError> {
         let reader = &mut EventReader::new(header.kind, data);
         let event = match header.kind {
-            EventKind::ROTATE => BinlogEvent::Rotate(Rotate::parse(reader)?),
+            EventKind::ROTATE => BinlogEvent::Rotate(RotateEvent::parse(reader)?),
             EventKind::HEARTBEAT => BinlogEvent::Heartbeat(Heartbeat::parse(header, self.format.as_ref(), reader)?),
             EventKind::HEARTBEAT_V2 => {
                 let heartbeat = Heartbeat::parse_v2(reader)?;
@@ -148,7 +148,7 @@ impl EventDecoder {
     ) -> Result<BinlogEvent, BinlogError> {
         let event = match header.kind {
             EventKind::QUERY | EventKind::QUERY_COMPRESSED | EventKind::EXECUTE_LOAD_QUERY => {
-                BinlogEvent::Query(Query::parse(format, self.max_event_bytes, reader)?)
+                BinlogEvent::Query(QueryEvent::parse(format, self.max_event_bytes, reader)?)
             }
             EventKind::XID => {
                 reader.skip("post-header", u64::from(format.post_header_len(header.kind)?))?;
@@ -167,7 +167,7 @@ impl EventDecoder {
             EventKind::MARIADB_GTID => BinlogEvent::MariadbGtid(MariadbGtidEvent::parse(header, reader)?),
             EventKind::MARIADB_GTID_LIST => BinlogEvent::MariadbGtidList(mariadb::parse_gtid_list(reader)?),
             EventKind::TABLE_MAP => BinlogEvent::TableMap(TableMapEvent::parse(format, reader)?),
-            EventKind::TRANSACTION_PAYLOAD => BinlogEvent::TransactionPayload(Payload::parse(reader)?),
+            EventKind::TRANSACTION_PAYLOAD => BinlogEvent::TransactionPayload(TransactionPayload::parse(reader)?),
             EventKind::INCIDENT => BinlogEvent::Incident(Incident::parse(reader)?),
             EventKind::START_ENCRYPTION => BinlogEvent::StartEncryption,
             EventKind::STOP

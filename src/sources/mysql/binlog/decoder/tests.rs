@@ -135,7 +135,7 @@ fn artificial_rotate_and_heartbeat_events_decode_with_or_without_a_checksum() {
         for event in [rotate.with_checksum(), rotate.without_checksum()] {
             let (_, event) = decoder.decode(event).unwrap();
             let file = "binlog.000007".to_owned();
-            assert_eq!(event, BinlogEvent::Rotate(Rotate { file, position: 4 }));
+            assert_eq!(event, BinlogEvent::Rotate(RotateEvent { file, position: 4 }));
         }
     }
     for event in [beat.with_checksum(), beat.without_checksum()] {
@@ -313,7 +313,7 @@ fn the_header_of_a_large_rows_event_is_decoded_without_its_rows() {
         .begin_large_rows(&header(EventKind::UPDATE_ROWS), &head, false)
         .unwrap()
         .map(|body| body.head);
-    let expected = RowsHead {
+    let expected = RowsHeader {
         kind: RowsKind::Update,
         table_id: 0x0100_0065_4321,
         statement_end: true,

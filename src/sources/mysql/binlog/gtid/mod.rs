@@ -8,7 +8,7 @@ use super::error::BinlogError;
 use super::kind::EventKind;
 use super::reader::EventReader;
 use super::varlen;
-use crate::model::position::gtid::{Gtid, SourceId, Tag};
+use crate::model::position::gtid::{Gtid, GtidTag, SourceId};
 
 /// GTID event flag: the transaction may contain changes that were logged as statements instead of rows.
 const MAY_HAVE_STATEMENTS: u8 = 1;
@@ -67,7 +67,7 @@ impl GtidEvent {
             }
             EventKind::ANONYMOUS_GTID => None,
             kind => {
-                let gtid = Gtid::new(source, Tag::NONE, number);
+                let gtid = Gtid::new(source, GtidTag::NONE, number);
                 Some(gtid.map_err(|source| BinlogError::Gtid { kind, source })?)
             }
         };
@@ -122,7 +122,7 @@ impl GtidEvent {
             return Err(reader.invalid_field_error("last required field", needed, "12 or less"));
         }
 
-        let (mut flags, mut source, mut number, mut tag) = (0, None, None, Tag::NONE);
+        let (mut flags, mut source, mut number, mut tag) = (0, None, None, GtidTag::NONE);
         let (mut commit_time, mut original_commit_time, mut transaction_length) = (None, None, None);
         let mut next = 0;
         while reader.remaining() > 0 {
@@ -141,7 +141,7 @@ impl GtidEvent {
                 field::TAG => {
                     let length = varlen::read_unsigned(reader, "tag length")?;
                     let text = reader.take_slice("tag", length)?;
-                    tag = Tag::try_from(text).map_err(|source| BinlogError::Gtid { kind, source })?;
+                    tag = GtidTag::try_from(text).map_err(|source| BinlogError::Gtid { kind, source })?;
                 }
                 field::LAST_COMMITTED | field::SEQUENCE_NUMBER => {
                     varlen::read_signed(reader, "logical clock")?;

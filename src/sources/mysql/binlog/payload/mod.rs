@@ -42,14 +42,14 @@ pub(crate) enum Compression {
 
 /// A TRANSACTION_PAYLOAD event: the events of one transaction, still compressed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Payload {
+pub(crate) struct TransactionPayload {
     pub compression: Compression,
     /// The total size of the inner events, as stated by the server. Do not trust it for an allocation.
     pub uncompressed_size: Option<u64>,
     pub bytes: Bytes,
 }
 
-impl Payload {
+impl TransactionPayload {
     /// Parses a TRANSACTION_PAYLOAD event: fields made of length-encoded type, length and value, followed by the
     /// compressed bytes.
     ///
@@ -140,7 +140,7 @@ impl PayloadReader {
     ///
     /// # Errors
     /// zstd cannot allocate memory for its state.
-    pub(crate) fn new(payload: Payload, max_event_bytes: usize) -> Result<Self, BinlogError> {
+    pub(crate) fn new(payload: TransactionPayload, max_event_bytes: usize) -> Result<Self, BinlogError> {
         let input = match payload.compression {
             Compression::None => PayloadInput::Plain(payload.bytes),
             Compression::Zstd => {

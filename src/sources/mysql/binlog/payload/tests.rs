@@ -21,8 +21,8 @@ fn compress(bytes: &[u8]) -> Bytes {
     zstd::encode_all(bytes, LEVEL).unwrap().into()
 }
 
-fn payload(compression: Compression, uncompressed_size: Option<u64>, bytes: impl Into<Bytes>) -> Payload {
-    Payload {
+fn payload(compression: Compression, uncompressed_size: Option<u64>, bytes: impl Into<Bytes>) -> TransactionPayload {
+    TransactionPayload {
         compression,
         uncompressed_size,
         bytes: bytes.into(),
@@ -30,7 +30,7 @@ fn payload(compression: Compression, uncompressed_size: Option<u64>, bytes: impl
 }
 
 /// Reads all events of a payload.
-fn read(payload: Payload, max_event_bytes: usize) -> Result<Vec<PayloadEvent>, BinlogError> {
+fn read(payload: TransactionPayload, max_event_bytes: usize) -> Result<Vec<PayloadEvent>, BinlogError> {
     let mut reader = PayloadReader::new(payload, max_event_bytes)?;
     let mut all = Vec::new();
     while let Some(inner) = reader.next_event()? {

@@ -15,7 +15,7 @@ mod field {
 
 /// A ROTATE event, which names the binlog file that the following events come from.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Rotate {
+pub(crate) struct RotateEvent {
     pub file: String,
     /// The offset of the next event in the file. The artificial ROTATE at the start of a stream has the requested
     /// offset, which need not be 4.
@@ -39,7 +39,7 @@ pub(crate) enum HeartbeatPosition {
     Low32(u32),
 }
 
-impl Rotate {
+impl RotateEvent {
     pub(super) fn parse(reader: &mut EventReader<'_>) -> Result<Self, BinlogError> {
         Ok(Self {
             position: reader.u64("position")?,

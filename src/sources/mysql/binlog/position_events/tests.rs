@@ -76,7 +76,9 @@ fn a_rotate_event_with_an_invalid_binlog_file_name_is_an_error() {
         EventDecoder::new(0).decode(event)
     };
     for name in ["binlog.000001", "a.b.1", "mysql-bin.1000000", "böse datei.000001"] {
-        assert!(matches!(rotate(name.as_bytes()), Ok((_, BinlogEvent::Rotate(Rotate { file, .. }))) if file == name));
+        assert!(
+            matches!(rotate(name.as_bytes()), Ok((_, BinlogEvent::Rotate(RotateEvent { file, .. }))) if file == name)
+        );
     }
     for name in [
         "",

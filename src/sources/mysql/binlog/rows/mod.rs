@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::error::BinlogError;
 use super::format::FormatDescription;
-use super::inflate::Compressed;
+use super::inflate::CompressedBody;
 use super::kind::EventKind;
 use super::reader::EventReader;
 
@@ -37,7 +37,7 @@ pub enum RowsKind {
 
 /// The fields at the start of a rows event, which identify the table and the kind of change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RowsHead {
+pub struct RowsHeader {
     pub kind: RowsKind,
     /// The id that an earlier TABLE_MAP event assigned to the table.
     pub table_id: u64,
@@ -48,7 +48,7 @@ pub struct RowsHead {
 /// A binlog event with changed rows of one table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct RowsEvent {
-    pub head: RowsHead,
+    pub head: RowsHeader,
     /// The undecoded body: the column count, a bitmap of the present columns (two for an update), and the rows.
     pub body: Bytes,
 }
@@ -91,7 +91,7 @@ impl RowsKind {
     }
 }
 
-impl RowsHead {
+impl RowsHeader {
     /// Whether this is a dummy rows event, which only ends a statement that changed no row. Its `m_table_id` is
     /// 0xFFFFFF and names no table.
     pub(crate) fn is_dummy(&self) -> bool {
@@ -128,7 +128,7 @@ impl RowsEvent {
         max_event_bytes: usize,
         reader: &mut EventReader<'_>,
     ) -> Result<Option<Self>, BinlogError> {
-        let Some(head) = RowsHead::parse(format, reader)? else {
+        let Some(head) = RowsHeader::parse(format, reader)? else {
             return Ok(None);
         };
         let kind = reader.kind();
@@ -184,7 +184,11 @@ pub(super) fn is_compressed(kind: EventKind) -> bool {
 
 /// Rebuilds the uncompressed body of a MariaDB rows event. Only the rows are compressed, not the column count and
 /// bitmaps before them.
-fn decompress_body(head: RowsHead, max_event_bytes: usize, reader: &mut EventReader<'_>) -> Result<Bytes, BinlogError> {
+fn decompress_body(
+    head: RowsHeader,
+    max_event_bytes: usize,
+    reader: &mut EventReader<'_>,
+) -> Result<Bytes, BinlogError> {
     let kind = reader.kind();
     let from = reader.peek();
     let column_count = reader.read_length_encoded("column count")?;
@@ -193,7 +197,7 @@ fn decompress_body(head: RowsHead, max_event_bytes: usize, reader: &mut EventRea
     }
     let columns_len = from.len() - reader.remaining();
     let columns = from.get(..columns_len).unwrap_or_default().to_vec();
-    let compressed = Compressed::parse(reader)?;
+    let compressed = CompressedBody::parse(reader)?;
     let size = compressed.len().saturating_add(columns_len as u64);
     if size > max_event_bytes as u64 {
         return Err(BinlogError::Expands {

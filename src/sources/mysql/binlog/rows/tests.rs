@@ -26,7 +26,7 @@ fn the_extra_data_of_a_v2_rows_event_is_skipped() {
             (EventKind::DELETE_ROWS, RowsKind::Delete),
             (EventKind::PARTIAL_UPDATE_ROWS, RowsKind::PartialUpdate),
         ] {
-            let head = RowsHead {
+            let head = RowsHeader {
                 kind: expected,
                 table_id: 0x65_4321,
                 statement_end: true,

@@ -5,27 +5,27 @@ use crate::clients::mysql::MysqlClientError;
 use crate::clients::mysql::client::MysqlClient;
 use crate::config::NamePattern;
 use crate::model::row::NameCase;
-use crate::sources::Hosting;
+use crate::sources::DatabaseHosting;
 use crate::sources::capture::CaptureComparison;
 use crate::sources::mysql::connection::managed;
-use crate::sources::mysql::connection::server::{Flavor, Variables, flavor_from_version};
+use crate::sources::mysql::connection::server::{Flavor, ServerVariables, flavor_from_version};
 use crate::sources::mysql::error::MysqlError;
 use crate::sources::mysql::sql::ddl::fold_name_case;
-use crate::sources::select::Selector;
+use crate::sources::select::ChangeSelector;
 
 #[derive(Debug)]
-pub(super) struct Filters {
+pub(super) struct ReplicationFilters {
     name_case: NameCase,
     /// The server's binlog status, which includes `binlog_do_db` and `binlog_ignore_db`.
-    binlog: Option<Variables>,
+    binlog: Option<ServerVariables>,
     /// The `replicate_*` settings of each replication channel; empty if the server is no replica.
-    channels: Vec<Variables>,
+    channels: Vec<ServerVariables>,
     takes_writes: bool,
-    hosting: Hosting,
+    hosting: DatabaseHosting,
 }
 
-impl Filters {
-    pub(super) async fn query(client: &mut MysqlClient, variables: &Variables) -> Result<Self, MysqlError> {
+impl ReplicationFilters {
+    pub(super) async fn query(client: &mut MysqlClient, variables: &ServerVariables) -> Result<Self, MysqlError> {
         let takes_writes = variables.accepts_writes();
         // A promoted replica may still list its stopped replication channels. So on a writable server, count only
         // running channels.
@@ -43,7 +43,8 @@ impl Filters {
             }
             // Avoid SHOW SLAVE STATUS on MariaDB: it needs a privilege that reading the binlog does not need.
             Flavor::Mariadb => {
-                let status = Variables::from_show_statement(client, "SHOW GLOBAL STATUS LIKE 'Slaves_running'").await?;
+                let status =
+                    ServerVariables::from_show_statement(client, "SHOW GLOBAL STATUS LIKE 'Slaves_running'").await?;
                 let has_replicated = variables.get("gtid_slave_pos").is_some_and(|gtids| !gtids.is_empty());
                 let is_replica =
                     status.get("slaves_running").is_some_and(|count| count != "0") || (has_replicated && !takes_writes);
@@ -92,8 +93,8 @@ impl Filters {
 
     pub(super) fn add_server_findings(
         &self,
-        selector: &Selector,
-        variables: &Variables,
+        selector: &ChangeSelector,
+        variables: &ServerVariables,
         comparison: &mut CaptureComparison,
     ) {
         if (!self.channels.is_empty() || variables.galera_node().is_some()) && !variables.logs_replicated_changes() {
@@ -121,7 +122,7 @@ impl Filters {
 
     /// Returns the name of the setting that excludes a schema. A list of wanted schemas overrides a list of ignored
     /// schemas.
-    fn setting_excluding_schema(&self, settings: &Variables, family: &str, schema: &str) -> Option<String> {
+    fn setting_excluding_schema(&self, settings: &ServerVariables, family: &str, schema: &str) -> Option<String> {
         let (wanted, ignored) = (format!("{family}_do_db"), format!("{family}_ignore_db"));
         match filter_list_entries(settings, &wanted).is_empty() {
             true => self.list_contains(settings, &ignored, schema).then_some(ignored),
@@ -131,7 +132,7 @@ impl Filters {
 
     /// Returns the name of the replication setting that excludes a table. The first list that contains the table
     /// decides.
-    fn setting_excluding_table(&self, settings: &Variables, schema: &str, name: &str) -> Option<String> {
+    fn setting_excluding_table(&self, settings: &ServerVariables, schema: &str, name: &str) -> Option<String> {
         const LISTS: [(&str, bool); 4] = [
             ("replicate_do_table", true),
             ("replicate_ignore_table", false),
@@ -156,14 +157,14 @@ impl Filters {
         excluding.map(|(list, _)| (*list).to_owned())
     }
 
-    fn list_contains(&self, settings: &Variables, list: &str, name: &str) -> bool {
+    fn list_contains(&self, settings: &ServerVariables, list: &str, name: &str) -> bool {
         filter_list_entries(settings, list)
             .iter()
             .any(|entry| fold_name_case(entry, self.name_case) == fold_name_case(name, self.name_case))
     }
 }
 
-fn filter_list_entries<'a>(settings: &'a Variables, list: &str) -> Vec<&'a str> {
+fn filter_list_entries<'a>(settings: &'a ServerVariables, list: &str) -> Vec<&'a str> {
     settings.get(list).unwrap_or_default().split_terminator(',').collect()
 }
 
@@ -171,14 +172,14 @@ fn filter_list_entries<'a>(settings: &'a Variables, list: &str) -> Vec<&'a str> 
 pub(crate) async fn query_first_supported(
     client: &mut MysqlClient,
     statements: &[&str],
-) -> Result<Vec<Variables>, MysqlError> {
+) -> Result<Vec<ServerVariables>, MysqlError> {
     for statement in statements {
         match client
             .query_as_maps("read the server's binlog and replication filters", statement)
             .await
         {
             Err(MysqlClientError::Server { source, .. }) if !source.is_transient() => {}
-            rows => return Ok(rows?.into_iter().map(Variables::from).collect()),
+            rows => return Ok(rows?.into_iter().map(ServerVariables::from).collect()),
         }
     }
     Ok(Vec::new())

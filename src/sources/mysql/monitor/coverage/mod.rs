@@ -11,21 +11,21 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-use self::filters::Filters;
+use self::filters::ReplicationFilters;
 use crate::clients::mysql::client::MysqlClient;
 use crate::config::{self, NamePattern};
-use crate::model::event::Selection;
+use crate::model::event::SelectedAs;
 use crate::model::report::error_text::error_chain;
 use crate::model::row::NameCase;
 use crate::sources::CaptureReport;
 use crate::sources::capture::CaptureComparison;
 use crate::sources::mysql::assemble::tables::{SYSTEM_SCHEMAS, TABLE_TYPES};
 use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
-use crate::sources::mysql::connection::server::{Variables, quote_literal, table_patterns_condition};
+use crate::sources::mysql::connection::server::{ServerVariables, quote_literal, table_patterns_condition};
 use crate::sources::mysql::error::MysqlError;
-use crate::sources::mysql::history::schema::{self, Presence};
-use crate::sources::select::Selector;
-use crate::status::SourceView;
+use crate::sources::mysql::history::schema::{self, TablePresence};
+use crate::sources::select::ChangeSelector;
+use crate::status::SourceStatus;
 
 /// Interval between two checks of the selected tables. DDL in the binlog also triggers a check; the interval catches
 /// changes that the binlog does not show.
@@ -44,7 +44,7 @@ pub(crate) struct ListedTable {
     pub(crate) engine: Option<String>,
     /// How the pipeline uses the table. `None` for a view, or if no configured pattern matches the table on this
     /// server.
-    pub(crate) selection: Option<Selection>,
+    pub(crate) selection: Option<SelectedAs>,
 }
 
 impl ListedTable {
@@ -57,10 +57,10 @@ impl ListedTable {
 /// cannot cause the loss of the pipeline's lock.
 pub(crate) async fn watch_selected_tables(
     endpoint: MysqlEndpoint,
-    config: Arc<config::Mysql>,
+    config: Arc<config::MysqlSourceConfig>,
     ddl_seen: Arc<Notify>,
     report: CaptureReport,
-    view: SourceView,
+    view: SourceStatus,
 ) {
     loop {
         let pace = if report.has_faults() { PACE_WITH_FAULTS } else { PACE };
@@ -69,7 +69,7 @@ pub(crate) async fn watch_selected_tables(
         }
         let compared = async {
             let mut client = endpoint.connect().await?;
-            let variables = Variables::query(&mut client).await?;
+            let variables = ServerVariables::query(&mut client).await?;
             let compared = check_selected_tables(&mut client, &config, &variables).await;
             client.close().await;
             compared
@@ -86,12 +86,12 @@ pub(crate) async fn watch_selected_tables(
 /// Checks the selected tables against the server. Returns the problems found and the selected tables.
 pub(crate) async fn check_selected_tables(
     client: &mut MysqlClient,
-    config: &config::Mysql,
-    variables: &Variables,
+    config: &config::MysqlSourceConfig,
+    variables: &ServerVariables,
 ) -> Result<(CaptureComparison, Vec<ListedTable>), MysqlError> {
-    let selector = Selector::for_mysql(config).with_name_case(variables.name_case());
+    let selector = ChangeSelector::for_mysql(config).with_name_case(variables.name_case());
     let mut tables = list_tables_with_retries(client, &selector).await?;
-    let filters = Filters::query(client, variables).await?;
+    let filters = ReplicationFilters::query(client, variables).await?;
     let mut comparison = CaptureComparison::default();
     for pattern in selector.table_patterns() {
         let matches = |table: &ListedTable| {
@@ -114,7 +114,7 @@ pub(crate) async fn check_selected_tables(
             .faults
             .extend(filters.exclusion_message(&table.schema, &table.name));
         comparison.faults.extend(unreplicated_engine_message(table, variables));
-        if table.selection == Some(Selection::Outbox) {
+        if table.selection == Some(SelectedAs::Outbox) {
             let problems = outbox_columns::compare(client, &config.outbox_fields, selector.name_case(), table).await?;
             comparison.add_column_problems(problems);
         }
@@ -127,7 +127,7 @@ pub(crate) async fn check_selected_tables(
 /// briefly removes a table's file. There are always a few retries, and more if the named table can be opened.
 pub(crate) async fn list_tables_with_retries(
     client: &mut MysqlClient,
-    selector: &Selector,
+    selector: &ChangeSelector,
 ) -> Result<Vec<ListedTable>, MysqlError> {
     const FEWEST_REPEATS: u32 = 2;
     const MOST_REPEATS: u32 = 20;
@@ -155,7 +155,10 @@ pub(crate) async fn list_tables_with_retries(
 }
 
 /// Lists the tables and views that match a configured pattern, ignoring case.
-async fn list_matching_tables(client: &mut MysqlClient, selector: &Selector) -> Result<Vec<ListedTable>, MysqlError> {
+async fn list_matching_tables(
+    client: &mut MysqlClient,
+    selector: &ChangeSelector,
+) -> Result<Vec<ListedTable>, MysqlError> {
     let statement = format!(
         "SELECT TABLE_SCHEMA, TABLE_NAME, IF(TABLE_TYPE IN ({TABLE_TYPES}), COALESCE(ENGINE, ''), NULL) \
          FROM information_schema.TABLES WHERE TABLE_SCHEMA NOT IN ({}) AND ({}) ORDER BY 1, 2",
@@ -196,7 +199,7 @@ async fn explain_unmatched_pattern(
     dsn: &config::MysqlDsn,
     pattern: &NamePattern,
     tables: &[ListedTable],
-    variables: &Variables,
+    variables: &ServerVariables,
     comparison: &mut CaptureComparison,
 ) -> Result<(), MysqlError> {
     let is_near = |table: &&ListedTable| {
@@ -227,7 +230,7 @@ async fn explain_unmatched_pattern(
             pattern.as_str().contains('.')
                 && matches!(
                     schema::probe_table_access(client, pattern.as_str()).await?,
-                    Some(Presence::Gone)
+                    Some(TablePresence::Gone)
                 )
         }
         false => true,
@@ -241,7 +244,7 @@ async fn explain_unmatched_pattern(
 }
 
 /// Reports a table that does not use InnoDB on a cluster, because clusters replicate only InnoDB tables.
-fn unreplicated_engine_message(table: &ListedTable, variables: &Variables) -> Option<String> {
+fn unreplicated_engine_message(table: &ListedTable, variables: &ServerVariables) -> Option<String> {
     let engine = table.engine.as_deref().filter(|engine| *engine != "InnoDB")?;
     let effect = match variables.galera_node() {
         Some(_) => "Galera does not replicate: rows written on other nodes never arrive",

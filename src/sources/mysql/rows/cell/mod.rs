@@ -12,19 +12,19 @@ use super::format::TextFormat;
 use super::jsonb::JsonbError;
 use super::plan::TablePlan;
 use super::temporal::TemporalError;
-use crate::model::row::{ColumnKind, Value};
+use crate::model::row::{CellValue, ColumnKind};
 use crate::sources::mysql::byte_reader::{ByteReader, ReadError, uint_le};
 
 /// How to extract and decode the cells of one column.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct CellPlan {
-    pub(super) width: Width,
-    pub(super) reading: CellReading,
+    pub(super) width: CellWidth,
+    pub(super) reading: CellDecoding,
 }
 
 /// How many bytes a cell takes in a row.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Width {
+pub(super) enum CellWidth {
     Fixed(u8),
     /// A variable size, given by a length prefix of this many bytes.
     Counted(u8),
@@ -32,8 +32,8 @@ pub(super) enum Width {
 
 /// How to convert a cell's bytes to its value.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum CellReading {
-    Content(Content),
+pub(super) enum CellDecoding {
+    Content(StringEncoding),
     /// A BINARY(n) value, which must be padded again because the binlog omits its trailing zero bytes.
     Padded {
         bytes: u16,
@@ -41,7 +41,7 @@ pub(super) enum CellReading {
     /// A compressed MariaDB value, which may have at most `limit` bytes after decompression.
     Compressed {
         limit: u32,
-        content: Content,
+        content: StringEncoding,
     },
     /// An ENUM value, stored as an index into the column's strings. `choices` identifies that list of strings in the
     /// table's plan.
@@ -60,7 +60,7 @@ pub(super) enum CellReading {
 
 /// How a string column is encoded: as raw bytes, as UTF-8, or in another character set.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Content {
+pub(super) enum StringEncoding {
     Bytes,
     Utf8,
     Coded(Charset),
@@ -94,7 +94,7 @@ pub enum CellError {
     TooLong { found: usize, expected: usize },
 }
 
-impl Width {
+impl CellWidth {
     /// The width of a string column with a maximum length of `bytes`. Its length prefix takes one byte up to 255, and
     /// two above that.
     pub(super) fn for_max_length(bytes: u16) -> Self {
@@ -102,7 +102,7 @@ impl Width {
     }
 }
 
-impl Content {
+impl StringEncoding {
     pub(super) fn kind(self) -> ColumnKind {
         match self {
             Self::Bytes => ColumnKind::Binary,
@@ -114,20 +114,20 @@ impl Content {
 impl CellPlan {
     /// Whether the column holds MySQL's binary JSON. MariaDB stores JSON as plain text, which does not count.
     pub(super) fn is_binary_json(self) -> bool {
-        matches!(self.reading, CellReading::Printed(TextFormat::Json))
+        matches!(self.reading, CellDecoding::Printed(TextFormat::Json))
     }
 
     /// Reads the bytes of one cell from a row, without decoding them.
     pub(super) fn read_raw_cell<'b>(self, reader: &mut ByteReader<'b>) -> Result<&'b [u8], ReadError> {
         match self.width {
-            Width::Fixed(bytes) => reader.take_slice("value", usize::from(bytes)),
-            Width::Counted(length_bytes) => reader.read_length_prefixed("value", usize::from(length_bytes)),
+            CellWidth::Fixed(bytes) => reader.take_slice("value", usize::from(bytes)),
+            CellWidth::Counted(length_bytes) => reader.read_length_prefixed("value", usize::from(length_bytes)),
         }
     }
 }
 
 /// Converts the cells of one rows event to values.
-pub(super) struct Printer<'p> {
+pub(super) struct CellDecoder<'p> {
     plan: &'p TablePlan,
     /// The body of the rows event. Values that need no conversion are slices of it.
     body: Bytes,
@@ -148,7 +148,7 @@ const MAX_CHUNK_BYTES: usize = 8 << 10;
 /// The size of the first buffer for formatted cells, enough for a row or two. Each later buffer is twice as large.
 const FIRST_CHUNK_BYTES: usize = 128;
 
-impl<'p> Printer<'p> {
+impl<'p> CellDecoder<'p> {
     pub(super) fn new(plan: &'p TablePlan, body: Bytes) -> Self {
         Self {
             plan,
@@ -162,17 +162,17 @@ impl<'p> Printer<'p> {
     }
 
     /// Decodes one cell. `raw` must be a slice of this event's body.
-    pub(super) fn decode_cell(&mut self, cell: CellPlan, raw: &[u8]) -> Result<Value, CellError> {
+    pub(super) fn decode_cell(&mut self, cell: CellPlan, raw: &[u8]) -> Result<CellValue, CellError> {
         match cell.reading {
-            CellReading::Content(content) => self.decode_content(content, self.body.slice_ref(raw)),
-            CellReading::Padded { bytes } => self.pad_binary(raw, usize::from(bytes)),
-            CellReading::Compressed { limit, content } => self.decode_compressed(raw, limit, content),
-            CellReading::Enum { choices } => self.decode_enum(raw, choices),
-            CellReading::Set { choices } => {
+            CellDecoding::Content(content) => self.decode_content(content, self.body.slice_ref(raw)),
+            CellDecoding::Padded { bytes } => self.pad_binary(raw, usize::from(bytes)),
+            CellDecoding::Compressed { limit, content } => self.decode_compressed(raw, limit, content),
+            CellDecoding::Enum { choices } => self.decode_enum(raw, choices),
+            CellDecoding::Set { choices } => {
                 self.format_as_text(TextFormat::Set, raw, self.plan.enum_or_set_members(choices))
             }
-            CellReading::Unknown => Err(CellError::UnknownType),
-            CellReading::Printed(format) => self.format_as_text(format, raw, &[]),
+            CellDecoding::Unknown => Err(CellError::UnknownType),
+            CellDecoding::Printed(format) => self.format_as_text(format, raw, &[]),
         }
     }
 
@@ -182,44 +182,44 @@ impl<'p> Printer<'p> {
         index: usize,
         raw: &[u8],
         error: CellError,
-    ) -> Result<Value, CellError> {
+    ) -> Result<CellValue, CellError> {
         let Some(bad_cells) = &mut self.bad_cells else {
             return Err(error);
         };
         bad_cells.push((index, error));
-        Ok(Value::Bytes(self.body.slice_ref(raw)))
+        Ok(CellValue::Bytes(self.body.slice_ref(raw)))
     }
 
-    fn format_as_text(&mut self, format: TextFormat, raw: &[u8], strings: &[Bytes]) -> Result<Value, CellError> {
+    fn format_as_text(&mut self, format: TextFormat, raw: &[u8], strings: &[Bytes]) -> Result<CellValue, CellError> {
         self.scratch.clear();
         format.write(raw, strings, &mut self.scratch)?;
-        Ok(Value::Text(self.copy_scratch()))
+        Ok(CellValue::Text(self.copy_scratch()))
     }
 
-    fn decode_content(&mut self, content: Content, bytes: Bytes) -> Result<Value, CellError> {
+    fn decode_content(&mut self, content: StringEncoding, bytes: Bytes) -> Result<CellValue, CellError> {
         match content {
-            Content::Bytes => Ok(Value::Bytes(bytes)),
+            StringEncoding::Bytes => Ok(CellValue::Bytes(bytes)),
             // Test for ASCII first, because that is faster than validating UTF-8.
-            Content::Utf8 if bytes.is_ascii() || str::from_utf8(&bytes).is_ok() => Ok(Value::Text(bytes)),
-            Content::Utf8 => Err(CellError::NotUtf8),
+            StringEncoding::Utf8 if bytes.is_ascii() || str::from_utf8(&bytes).is_ok() => Ok(CellValue::Text(bytes)),
+            StringEncoding::Utf8 => Err(CellError::NotUtf8),
             // Text in another character set often has the same bytes in UTF-8. Decode it to find out, and avoid the
             // copy if so.
-            Content::Coded(charset) => {
+            StringEncoding::Coded(charset) => {
                 let text = charset.decode(&bytes)?;
                 if text.as_bytes() == bytes {
                     drop(text);
-                    return Ok(Value::Text(bytes));
+                    return Ok(CellValue::Text(bytes));
                 }
                 self.scratch.clear();
                 self.scratch.extend_from_slice(text.as_bytes());
-                Ok(Value::Text(self.copy_scratch()))
+                Ok(CellValue::Text(self.copy_scratch()))
             }
         }
     }
 
-    fn pad_binary(&mut self, raw: &[u8], bytes: usize) -> Result<Value, CellError> {
+    fn pad_binary(&mut self, raw: &[u8], bytes: usize) -> Result<CellValue, CellError> {
         if raw.len() == bytes {
-            return Ok(Value::Bytes(self.body.slice_ref(raw)));
+            return Ok(CellValue::Bytes(self.body.slice_ref(raw)));
         }
         if raw.len() > bytes {
             return Err(CellError::TooLong {
@@ -230,25 +230,25 @@ impl<'p> Printer<'p> {
         self.scratch.clear();
         self.scratch.extend_from_slice(raw);
         self.scratch.resize(bytes, 0);
-        Ok(Value::Bytes(self.copy_scratch()))
+        Ok(CellValue::Bytes(self.copy_scratch()))
     }
 
     /// Decodes an ENUM cell. Its index counts from 1, and 0 is the empty string that the server stores for an invalid
     /// value.
-    fn decode_enum(&self, raw: &[u8], choices: u16) -> Result<Value, CellError> {
+    fn decode_enum(&self, raw: &[u8], choices: u16) -> Result<CellValue, CellError> {
         let strings = self.plan.enum_or_set_members(choices);
         match uint_le(raw) {
-            0 => Ok(Value::Text(Bytes::new())),
+            0 => Ok(CellValue::Text(Bytes::new())),
             found => {
                 let string = usize::try_from(found - 1).ok().and_then(|index| strings.get(index));
                 let expected = strings.len();
                 let string = string.ok_or(CellError::Enum { found, expected })?;
-                Ok(Value::Text(string.clone()))
+                Ok(CellValue::Text(string.clone()))
             }
         }
     }
 
-    fn decode_compressed(&mut self, raw: &[u8], limit: u32, content: Content) -> Result<Value, CellError> {
+    fn decode_compressed(&mut self, raw: &[u8], limit: u32, content: StringEncoding) -> Result<CellValue, CellError> {
         self.scratch.clear();
         let bytes = match self.inflater.inflate(raw, limit, &mut self.scratch)? {
             Some(plain) => self.body.slice_ref(plain),

@@ -1,14 +1,14 @@
 use super::*;
 use crate::sources::mysql::RowsKind;
 use crate::sources::mysql::rows::tests::sample::{SampleColumn, plan_of, rows, text};
-use crate::sources::mysql::rows::walk::{RowError, Rows};
+use crate::sources::mysql::rows::walk::{RowError, RowIterator};
 
 /// The values of a column in an event that holds these cells.
-fn values(column: SampleColumn, cells: &[&[u8]]) -> (Bytes, Vec<Result<Value, String>>) {
+fn values(column: SampleColumn, cells: &[&[u8]]) -> (Bytes, Vec<Result<CellValue, String>>) {
     let plan = plan_of(column);
     let cells: Vec<_> = cells.iter().map(|cell| [b"\0", *cell].concat()).collect();
     let body = rows(1, &cells.iter().map(Vec::as_slice).collect::<Vec<_>>());
-    let read = Rows::new(&plan, RowsKind::Write, body.clone()).unwrap();
+    let read = RowIterator::new(&plan, RowsKind::Write, body.clone()).unwrap();
     let values = read.map(|pair| match pair {
         Ok(pair) => Ok(pair.after.unwrap().values.remove(0)),
         Err(RowError::Cell { source, .. }) => Err(source.to_string()),
@@ -18,7 +18,7 @@ fn values(column: SampleColumn, cells: &[&[u8]]) -> (Bytes, Vec<Result<Value, St
     (body, values)
 }
 
-fn texts(column: SampleColumn, cells: &[&[u8]]) -> Vec<Result<Value, String>> {
+fn texts(column: SampleColumn, cells: &[&[u8]]) -> Vec<Result<CellValue, String>> {
     values(column, cells).1
 }
 
@@ -71,7 +71,7 @@ fn enum_indexes_and_set_bits_decode_to_their_member_strings() {
 #[test]
 fn binary_values_are_zero_padded_to_the_column_length() {
     let column = || SampleColumn::new(254, &[254, 4]).in_collation(63);
-    let bytes = |bytes: &[u8]| Ok(Value::Bytes(Bytes::copy_from_slice(bytes)));
+    let bytes = |bytes: &[u8]| Ok(CellValue::Bytes(Bytes::copy_from_slice(bytes)));
     let found = texts(column(), &[b"\0", b"\x01a", b"\x04abcd", b"\x05abcde"]);
     let too_long = Err("a column value has 5 bytes, expected at most 4".to_owned());
     assert_eq!(found, [bytes(b"\0\0\0\0"), bytes(b"a\0\0\0"), bytes(b"abcd"), too_long]);
@@ -144,7 +144,7 @@ fn text_and_binary_values_share_the_event_buffer_without_a_copy() {
             _ => b"\x03abc",
         };
         let (body, mut found) = values(column, &[cell]);
-        let (Ok(Value::Text(bytes)) | Ok(Value::Bytes(bytes))) = found.remove(0) else {
+        let (Ok(CellValue::Text(bytes)) | Ok(CellValue::Bytes(bytes))) = found.remove(0) else {
             panic!()
         };
         assert_eq!(bytes, "abc");
@@ -159,7 +159,7 @@ fn formatted_numbers_share_a_buffer_without_overwriting_each_other() {
     let found = texts(SampleColumn::new(3, b""), &cells);
     let mut together = 0;
     for (index, pair) in found.windows(2).enumerate() {
-        let [Ok(Value::Text(one)), Ok(Value::Text(next))] = pair else {
+        let [Ok(CellValue::Text(one)), Ok(CellValue::Text(next))] = pair else {
             panic!()
         };
         assert_eq!(*one, format!("{index}"));

@@ -14,7 +14,7 @@ mod unicode;
 use std::borrow::Cow;
 use std::fmt;
 
-use self::known::{CharsetDefinition, Decoding, KNOWN};
+use self::known::{CharsetDecoding, CharsetDefinition, KNOWN};
 
 /// A character set of MySQL or MariaDB. Cheap to copy.
 #[derive(Clone, Copy)]
@@ -56,12 +56,12 @@ impl Charset {
     /// Whether the character set needs no conversion to UTF-8: utf8mb4, utf8mb3 and ascii. The bytes still need
     /// validation, because MariaDB allows non-ASCII bytes in ascii columns and surrogates in UTF-8 columns.
     pub(crate) fn is_utf8(self) -> bool {
-        matches!(self.0.decoding, Decoding::Utf8)
+        matches!(self.0.decoding, CharsetDecoding::Utf8)
     }
 
     /// Whether this is the `binary` character set, whose values are bytes rather than text.
     pub(crate) fn is_binary(self) -> bool {
-        matches!(self.0.decoding, Decoding::Binary)
+        matches!(self.0.decoding, CharsetDecoding::Binary)
     }
 
     /// Decodes a string to UTF-8, without copying it if it needs no conversion.
@@ -70,18 +70,18 @@ impl Charset {
     /// The bytes contain an invalid character, or the character set is `binary`.
     pub(crate) fn decode(self, bytes: &[u8]) -> Result<Cow<'_, str>, CharsetError> {
         let decoded = match self.0.decoding {
-            Decoding::Utf8 => str::from_utf8(bytes)
+            CharsetDecoding::Utf8 => str::from_utf8(bytes)
                 .map(Cow::Borrowed)
                 .map_err(|error| error.valid_up_to()),
-            Decoding::Table(table) => single_byte::decode(table, bytes),
-            Decoding::Swe7 => single_byte::decode_swe7(bytes).map(Cow::Owned),
-            Decoding::Standard(encoding) => multi_byte::decode_without_overrides(encoding, bytes),
-            Decoding::Adapted(adapted) => multi_byte::decode_with_overrides(adapted, bytes),
-            Decoding::Ucs2 => unicode::decode_ucs2(bytes).map(Cow::Owned),
-            Decoding::Utf16 => unicode::decode_utf16(bytes, u16::from_be_bytes).map(Cow::Owned),
-            Decoding::Utf16Le => unicode::decode_utf16(bytes, u16::from_le_bytes).map(Cow::Owned),
-            Decoding::Utf32 => unicode::decode_utf32(bytes).map(Cow::Owned),
-            Decoding::Binary => return Err(CharsetError::Binary),
+            CharsetDecoding::Table(table) => single_byte::decode(table, bytes),
+            CharsetDecoding::Swe7 => single_byte::decode_swe7(bytes).map(Cow::Owned),
+            CharsetDecoding::Standard(encoding) => multi_byte::decode_without_overrides(encoding, bytes),
+            CharsetDecoding::Adapted(adapted) => multi_byte::decode_with_overrides(adapted, bytes),
+            CharsetDecoding::Ucs2 => unicode::decode_ucs2(bytes).map(Cow::Owned),
+            CharsetDecoding::Utf16 => unicode::decode_utf16(bytes, u16::from_be_bytes).map(Cow::Owned),
+            CharsetDecoding::Utf16Le => unicode::decode_utf16(bytes, u16::from_le_bytes).map(Cow::Owned),
+            CharsetDecoding::Utf32 => unicode::decode_utf32(bytes).map(Cow::Owned),
+            CharsetDecoding::Binary => return Err(CharsetError::Binary),
         };
         let charset = self.name();
         decoded.map_err(|at| CharsetError::NoCharacter { charset, at })

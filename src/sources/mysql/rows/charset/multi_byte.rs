@@ -9,7 +9,7 @@ use std::borrow::Cow;
 use encoding_rs::{DecoderResult, Encoding};
 
 /// A WHATWG encoding, with overrides for the characters that the database server maps differently.
-pub(super) struct Adapted {
+pub(super) struct EncodingWithOverrides {
     standard: &'static Encoding,
     /// Returns the length in bytes of a text's first character, according to the WHATWG encoding.
     character_len: fn(&[u8]) -> usize,
@@ -17,32 +17,32 @@ pub(super) struct Adapted {
     own: fn(&[u8]) -> Option<char>,
 }
 
-pub(super) static BIG5: Adapted = Adapted {
+pub(super) static BIG5: EncodingWithOverrides = EncodingWithOverrides {
     standard: encoding_rs::BIG5,
     character_len: double_byte_charset_char_len,
     own: big5_override,
 };
-pub(super) static EUCJPMS: Adapted = Adapted {
+pub(super) static EUCJPMS: EncodingWithOverrides = EncodingWithOverrides {
     standard: encoding_rs::EUC_JP,
     character_len: euc_jp_len,
     own: eucjpms_override,
 };
-pub(super) static GB18030: Adapted = Adapted {
+pub(super) static GB18030: EncodingWithOverrides = EncodingWithOverrides {
     standard: encoding_rs::GB18030,
     character_len: gb18030_len,
     own: gb18030_override,
 };
-pub(super) static GB2312: Adapted = Adapted {
+pub(super) static GB2312: EncodingWithOverrides = EncodingWithOverrides {
     standard: encoding_rs::GBK,
     character_len: double_byte_charset_char_len,
     own: gb2312_override,
 };
-pub(super) static SJIS: Adapted = Adapted {
+pub(super) static SJIS: EncodingWithOverrides = EncodingWithOverrides {
     standard: encoding_rs::SHIFT_JIS,
     character_len: shift_jis_len,
     own: sjis_override,
 };
-pub(super) static UJIS: Adapted = Adapted {
+pub(super) static UJIS: EncodingWithOverrides = EncodingWithOverrides {
     standard: encoding_rs::EUC_JP,
     character_len: euc_jp_len,
     own: ujis_override,
@@ -70,7 +70,10 @@ fn first_error_offset(standard: &'static Encoding, bytes: &[u8]) -> usize {
     }
 }
 
-pub(super) fn decode_with_overrides<'b>(adapted: &Adapted, bytes: &'b [u8]) -> Result<Cow<'b, str>, usize> {
+pub(super) fn decode_with_overrides<'b>(
+    adapted: &EncodingWithOverrides,
+    bytes: &'b [u8],
+) -> Result<Cow<'b, str>, usize> {
     // The bytes from `plain_at` to `at` contain no server-specific character, so the standard's decoder handles them.
     let (mut plain_at, mut at) = (0, 0);
     let plain = |from: usize, to: usize| {

@@ -92,7 +92,7 @@ pub enum JsonbError {
 /// The document is damaged. `out` is then unchanged.
 pub(in crate::sources::mysql) fn render(doc: &[u8], out: &mut Vec<u8>) -> Result<(), JsonbError> {
     let start = out.len();
-    let mut renderer = Renderer {
+    let mut renderer = JsonbRenderer {
         unread: doc.len(),
         depth: 0,
         out,
@@ -146,7 +146,7 @@ impl<'d> DocumentSlice<'d> {
 }
 
 /// The small or the large storage format of arrays and objects in binary JSON.
-trait Format {
+trait JsonbFormat {
     /// The size in bytes of a count, size or offset field in this format.
     const WORD_LEN: usize;
 
@@ -157,9 +157,9 @@ trait Format {
     fn is_inlined(tag: u8) -> bool;
 }
 
-struct Small;
+struct SmallFormat;
 
-impl Format for Small {
+impl JsonbFormat for SmallFormat {
     const WORD_LEN: usize = 2;
 
     fn read_offset_or_size(bytes: &[u8]) -> Option<usize> {
@@ -171,9 +171,9 @@ impl Format for Small {
     }
 }
 
-struct LargeValue;
+struct LargeFormat;
 
-impl Format for LargeValue {
+impl JsonbFormat for LargeFormat {
     const WORD_LEN: usize = 4;
 
     fn read_offset_or_size(bytes: &[u8]) -> Option<usize> {
@@ -197,7 +197,7 @@ struct JsonbContainer<'d> {
 }
 
 impl<'d> JsonbContainer<'d> {
-    fn parse<F: Format>(span: DocumentSlice<'d>, key_entry_len: usize) -> Result<Self, JsonbError> {
+    fn parse<F: JsonbFormat>(span: DocumentSlice<'d>, key_entry_len: usize) -> Result<Self, JsonbError> {
         const PART: &str = "array or object";
         let counts_len = 2 * F::WORD_LEN;
         let short = || span.too_short_error(PART, counts_len);
@@ -238,7 +238,7 @@ impl<'d> JsonbContainer<'d> {
     }
 }
 
-struct Renderer<'o> {
+struct JsonbRenderer<'o> {
     /// The number of bytes in the document that have not been read yet.
     unread: usize,
     /// The current nesting depth of arrays and objects.
@@ -246,7 +246,7 @@ struct Renderer<'o> {
     out: &'o mut Vec<u8>,
 }
 
-impl Renderer<'_> {
+impl JsonbRenderer<'_> {
     fn write_document(&mut self, span: DocumentSlice<'_>) -> Result<(), JsonbError> {
         match span.bytes.first() {
             Some(&tag) => self.write_value(tag, span.slice_after(TAG_LEN, "document")?),
@@ -266,10 +266,10 @@ impl Renderer<'_> {
     /// Prints the JSON value at the beginning of the span.
     fn write_value(&mut self, tag: u8, span: DocumentSlice<'_>) -> Result<(), JsonbError> {
         match tag {
-            SMALL_OBJECT => self.write_object::<Small>(span),
-            LARGE_OBJECT => self.write_object::<LargeValue>(span),
-            SMALL_ARRAY => self.write_array::<Small>(span),
-            LARGE_ARRAY => self.write_array::<LargeValue>(span),
+            SMALL_OBJECT => self.write_object::<SmallFormat>(span),
+            LARGE_OBJECT => self.write_object::<LargeFormat>(span),
+            SMALL_ARRAY => self.write_array::<SmallFormat>(span),
+            LARGE_ARRAY => self.write_array::<LargeFormat>(span),
             _ => {
                 let len = self.write_scalar(tag, span)?;
                 self.count_as_read(len, span)
@@ -277,7 +277,7 @@ impl Renderer<'_> {
         }
     }
 
-    fn enter_container<'d, F: Format>(
+    fn enter_container<'d, F: JsonbFormat>(
         &mut self,
         span: DocumentSlice<'d>,
         key_entry_len: usize,
@@ -291,7 +291,7 @@ impl Renderer<'_> {
         Ok(container)
     }
 
-    fn write_array<F: Format>(&mut self, span: DocumentSlice<'_>) -> Result<(), JsonbError> {
+    fn write_array<F: JsonbFormat>(&mut self, span: DocumentSlice<'_>) -> Result<(), JsonbError> {
         let array = self.enter_container::<F>(span, 0)?;
         self.out.push(b'[');
         for (index, entry) in array.value_entries.chunks_exact(TAG_LEN + F::WORD_LEN).enumerate() {
@@ -305,7 +305,7 @@ impl Renderer<'_> {
         Ok(())
     }
 
-    fn write_object<F: Format>(&mut self, span: DocumentSlice<'_>) -> Result<(), JsonbError> {
+    fn write_object<F: JsonbFormat>(&mut self, span: DocumentSlice<'_>) -> Result<(), JsonbError> {
         let key_entry_len = F::WORD_LEN + KEY_LENGTH_LEN;
         let object = self.enter_container::<F>(span, key_entry_len)?;
         let keys = object.key_entries.chunks_exact(key_entry_len);
@@ -324,11 +324,11 @@ impl Renderer<'_> {
         Ok(())
     }
 
-    fn write_key<F: Format>(&mut self, object: &JsonbContainer<'_>, entry: &[u8]) -> Result<(), JsonbError> {
+    fn write_key<F: JsonbFormat>(&mut self, object: &JsonbContainer<'_>, entry: &[u8]) -> Result<(), JsonbError> {
         let place = F::read_offset_or_size(entry).unwrap_or_default();
         let len = entry
             .get(F::WORD_LEN..)
-            .and_then(Small::read_offset_or_size)
+            .and_then(SmallFormat::read_offset_or_size)
             .unwrap_or_default();
         let span = object.slice_at(place, "key")?;
         let key = span.first_bytes(len, "key")?;
@@ -338,7 +338,11 @@ impl Renderer<'_> {
     }
 
     /// Prints an element of an array or object, given its value entry in the header.
-    fn write_element<F: Format>(&mut self, container: &JsonbContainer<'_>, entry: &[u8]) -> Result<(), JsonbError> {
+    fn write_element<F: JsonbFormat>(
+        &mut self,
+        container: &JsonbContainer<'_>,
+        entry: &[u8],
+    ) -> Result<(), JsonbError> {
         let Some((&tag, bytes)) = entry.split_first() else {
             return Ok(());
         };

@@ -109,9 +109,9 @@ fn encode_container<'v>(
     for value in values {
         let (tag, mut bytes) = encode(value, large);
         let is_inlined = if large {
-            LargeValue::is_inlined(tag)
+            LargeFormat::is_inlined(tag)
         } else {
-            Small::is_inlined(tag)
+            SmallFormat::is_inlined(tag)
         };
         entries.push(tag);
         if is_inlined {

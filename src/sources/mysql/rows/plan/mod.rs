@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::cell::{CellPlan, CellReading, Content, Width};
+use super::cell::{CellDecoding, CellPlan, CellWidth, StringEncoding};
 use super::charset::{Charset, CharsetError};
 use super::column_type::ColumnType;
 use super::described::{DescribedColumn, DescribedTable, HiddenType};
@@ -18,8 +18,8 @@ use super::old_temporal;
 use super::table_map::{MapColumn, TableMap};
 use super::temporal;
 use super::walk::RowPair;
-use crate::model::event::Flaw;
-use crate::model::row::{Column, ColumnKind, NameCase, Row, Table, Value};
+use crate::model::event::UnreadableReason;
+use crate::model::row::{CellValue, Column, ColumnKind, NameCase, Row, Table};
 
 /// How to decode the rows of a table, computed from one table map.
 #[derive(Debug, Clone)]
@@ -29,7 +29,7 @@ pub(crate) struct TablePlan {
     /// The allowed strings of each ENUM and SET column, in UTF-8.
     choices: Vec<Vec<Bytes>>,
     /// Set if the names of some columns are not known.
-    pub(crate) flaw: Option<Flaw>,
+    pub(crate) flaw: Option<UnreadableReason>,
     /// The index of the `row_end` column, if the table uses MariaDB's system versioning.
     row_end: Option<usize>,
     /// The indexes of the columns that could belong to such a period.
@@ -119,7 +119,7 @@ impl TablePlan {
             }
             _ => {}
         }
-        let mut planner = Planner {
+        let mut planner = TablePlanner {
             map,
             choices: Vec::new(),
         };
@@ -175,7 +175,7 @@ impl TablePlan {
                 ..DescribedColumn::untyped("row_end".to_owned())
             });
         }
-        let mut planner = Planner {
+        let mut planner = TablePlanner {
             map,
             choices: Vec::new(),
         };
@@ -183,7 +183,7 @@ impl TablePlan {
         for (mapped, column) in map.columns.iter().zip(&described) {
             let (cell, kind) = match mapped.kind {
                 ColumnType::Enum { bytes } | ColumnType::Set { bytes } if column.lacks_type() => {
-                    cell_plan_with_kind(Width::Fixed(bytes), CellReading::Unknown, ColumnKind::Text)
+                    cell_plan_with_kind(CellWidth::Fixed(bytes), CellDecoding::Unknown, ColumnKind::Text)
                 }
                 ColumnType::Integer { bytes } if column.lacks_type() && mapped.unsigned.is_none() => {
                     formatted_cell_plan(bytes, TextFormat::EitherSign, ColumnKind::Integer)
@@ -222,7 +222,7 @@ impl TablePlan {
     /// row.
     pub(crate) fn is_history_row(&self, row: &Row) -> bool {
         let end = self.row_end.and_then(|index| row.values.get(index));
-        matches!(end, Some(Value::Text(end)) if !CURRENT.contains(&&end[..]))
+        matches!(end, Some(CellValue::Text(end)) if !CURRENT.contains(&&end[..]))
     }
 
     /// Whether the table may have system versioning with period columns under names of their own.
@@ -236,7 +236,7 @@ impl TablePlan {
             return false;
         };
         let mut changed = old.values.iter().zip(&row.values).filter(|(old, kept)| old != kept);
-        let (Some((Value::Text(old_end), end)), None) = (changed.next(), changed.next()) else {
+        let (Some((CellValue::Text(old_end), end)), None) = (changed.next(), changed.next()) else {
             return false;
         };
         CURRENT.contains(&&old_end[..]) && self.timestamps.iter().any(|at| new.values.get(*at) == Some(end))
@@ -262,7 +262,7 @@ const CURRENT: [&[u8]; 2] = [b"2038-01-19 03:14:07.999999", b"2106-02-07 06:28:1
 /// The maximum size of any value, which is the upper limit of the servers' `max_allowed_packet`.
 const MAX_VALUE_BYTES: u32 = 1 << 30;
 
-struct Planner<'m> {
+struct TablePlanner<'m> {
     map: &'m TableMap,
     choices: Vec<Vec<Bytes>>,
 }
@@ -274,7 +274,7 @@ struct ColumnFacts<'f> {
     described: Option<&'f DescribedColumn>,
 }
 
-impl Planner<'_> {
+impl TablePlanner<'_> {
     fn finish(self, columns: Vec<Column>, cells: Vec<CellPlan>) -> TablePlan {
         let is_versioned = matches!(&columns[..], [.., start, end] if start.name == "row_start" && end.name == "row_end")
             && self.map.has_period_columns_at(columns.len() - 2);
@@ -372,8 +372,8 @@ impl Planner<'_> {
             } => formatted_cell_plan(bytes, TextFormat::Decimal { precision, scale }, ColumnKind::Numeric),
             ColumnType::Bit { bits } => {
                 // A BIT column takes at most 8 bytes, so the conversion cannot fail.
-                let width = Width::Fixed(u8::try_from(bits.div_ceil(8)).unwrap_or(u8::MAX));
-                cell_plan_with_kind(width, CellReading::Content(Content::Bytes), ColumnKind::Binary)
+                let width = CellWidth::Fixed(u8::try_from(bits.div_ceil(8)).unwrap_or(u8::MAX));
+                cell_plan_with_kind(width, CellDecoding::Content(StringEncoding::Bytes), ColumnKind::Binary)
             }
             ColumnType::Date
             | ColumnType::Time { .. }
@@ -392,19 +392,23 @@ impl Planner<'_> {
             | ColumnType::CompressedBlob { .. } => self.plan_string_cell(facts)?,
             ColumnType::Enum { bytes } => {
                 let choices = self.store_enum_or_set_members(facts)?;
-                cell_plan_with_kind(Width::Fixed(bytes), CellReading::Enum { choices }, ColumnKind::Text)
+                cell_plan_with_kind(
+                    CellWidth::Fixed(bytes),
+                    CellDecoding::Enum { choices },
+                    ColumnKind::Text,
+                )
             }
             ColumnType::Set { bytes } => {
                 let choices = self.store_enum_or_set_members(facts)?;
-                cell_plan_with_kind(Width::Fixed(bytes), CellReading::Set { choices }, ColumnKind::Text)
+                cell_plan_with_kind(CellWidth::Fixed(bytes), CellDecoding::Set { choices }, ColumnKind::Text)
             }
             ColumnType::Json { length_bytes } => {
-                let reading = CellReading::Printed(TextFormat::Json);
-                cell_plan_with_kind(Width::Counted(length_bytes), reading, ColumnKind::Json)
+                let reading = CellDecoding::Printed(TextFormat::Json);
+                cell_plan_with_kind(CellWidth::Counted(length_bytes), reading, ColumnKind::Json)
             }
             ColumnType::Geometry { length_bytes } | ColumnType::Vector { length_bytes } => {
-                let reading = CellReading::Content(Content::Bytes);
-                cell_plan_with_kind(Width::Counted(length_bytes), reading, ColumnKind::Binary)
+                let reading = CellDecoding::Content(StringEncoding::Bytes);
+                cell_plan_with_kind(CellWidth::Counted(length_bytes), reading, ColumnKind::Binary)
             }
         })
     }
@@ -446,8 +450,8 @@ impl Planner<'_> {
                 HiddenType::Inet6 => (TextFormat::Inet6, ColumnKind::Text),
             };
             return Ok(cell_plan_with_kind(
-                Width::for_max_length(bytes),
-                CellReading::Printed(format),
+                CellWidth::for_max_length(bytes),
+                CellDecoding::Printed(format),
                 kind,
             ));
         }
@@ -456,21 +460,27 @@ impl Planner<'_> {
         }
         let content = self.content_encoding(facts)?;
         let (width, reading) = match facts.mapped.kind {
-            ColumnType::Char { bytes } if matches!(content, Content::Bytes) => {
-                (Width::for_max_length(bytes), CellReading::Padded { bytes })
+            ColumnType::Char { bytes } if matches!(content, StringEncoding::Bytes) => {
+                (CellWidth::for_max_length(bytes), CellDecoding::Padded { bytes })
             }
             ColumnType::Char { bytes } | ColumnType::VarChar { bytes } => {
-                (Width::for_max_length(bytes), CellReading::Content(content))
+                (CellWidth::for_max_length(bytes), CellDecoding::Content(content))
             }
             ColumnType::CompressedVarChar { bytes } => {
                 let limit = u32::from(bytes);
-                (Width::for_max_length(bytes), CellReading::Compressed { limit, content })
+                (
+                    CellWidth::for_max_length(bytes),
+                    CellDecoding::Compressed { limit, content },
+                )
             }
             ColumnType::CompressedBlob { length_bytes } => {
                 let limit = MAX_VALUE_BYTES.min(u32::MAX >> (32 - 8 * u32::from(length_bytes.min(4))));
-                (Width::Counted(length_bytes), CellReading::Compressed { limit, content })
+                (
+                    CellWidth::Counted(length_bytes),
+                    CellDecoding::Compressed { limit, content },
+                )
             }
-            ColumnType::Blob { length_bytes } => (Width::Counted(length_bytes), CellReading::Content(content)),
+            ColumnType::Blob { length_bytes } => (CellWidth::Counted(length_bytes), CellDecoding::Content(content)),
             _ => return Err(self.missing_metadata_error(facts, "length")),
         };
         Ok(cell_plan_with_kind(width, reading, content.kind()))
@@ -496,7 +506,7 @@ impl Planner<'_> {
         digits.ok_or_else(|| self.missing_metadata_error(facts, "number of fractional digits"))
     }
 
-    fn content_encoding(&self, facts: &ColumnFacts<'_>) -> Result<Content, PlanError> {
+    fn content_encoding(&self, facts: &ColumnFacts<'_>) -> Result<StringEncoding, PlanError> {
         let charset = match (facts.mapped.collation, facts.described) {
             (Some(collation), _) => {
                 let charset = u16::try_from(collation).ok().and_then(Charset::from_collation);
@@ -511,10 +521,10 @@ impl Planner<'_> {
             }
             // Assume UTF-8 if the character set is unknown. Non-ASCII text in another set is rarely valid UTF-8, so a
             // wrong assumption causes an error rather than wrong text.
-            (None, Some(described)) if described.lacks_charset() => return Ok(Content::Utf8),
+            (None, Some(described)) if described.lacks_charset() => return Ok(StringEncoding::Utf8),
             (None, Some(described)) => {
                 let Some(name) = described.charset.as_deref() else {
-                    return Ok(Content::Bytes);
+                    return Ok(StringEncoding::Bytes);
                 };
                 Charset::from_name(name).ok_or_else(|| {
                     let (table, column) = self.table_and_column_names(facts);
@@ -525,11 +535,11 @@ impl Planner<'_> {
             (None, None) => return Err(self.missing_metadata_error(facts, "charset")),
         };
         Ok(if charset.is_binary() {
-            Content::Bytes
+            StringEncoding::Bytes
         } else if charset.is_utf8() {
-            Content::Utf8
+            StringEncoding::Utf8
         } else {
-            Content::Coded(charset)
+            StringEncoding::Coded(charset)
         })
     }
 
@@ -540,8 +550,10 @@ impl Planner<'_> {
                 let content = self.content_encoding(facts)?;
                 let in_utf8 = strings.iter().map(|string| match content {
                     // An ENUM can also have the `binary` character set. Its strings are then read as UTF-8.
-                    Content::Utf8 | Content::Bytes => str::from_utf8(string).map(Cow::Borrowed).map_err(|_| None),
-                    Content::Coded(charset) => charset.decode(string).map_err(Some),
+                    StringEncoding::Utf8 | StringEncoding::Bytes => {
+                        str::from_utf8(string).map(Cow::Borrowed).map_err(|_| None)
+                    }
+                    StringEncoding::Coded(charset) => charset.decode(string).map_err(Some),
                 });
                 // Copy the strings, because decoded values outlive the table map's bytes.
                 let copied = in_utf8.map(|string| string.map(|string| Bytes::copy_from_slice(string.as_bytes())));
@@ -564,12 +576,12 @@ impl Planner<'_> {
     }
 }
 
-fn cell_plan_with_kind(width: Width, reading: CellReading, kind: ColumnKind) -> (CellPlan, ColumnKind) {
+fn cell_plan_with_kind(width: CellWidth, reading: CellDecoding, kind: ColumnKind) -> (CellPlan, ColumnKind) {
     (CellPlan { width, reading }, kind)
 }
 
 fn formatted_cell_plan(bytes: u8, format: TextFormat, kind: ColumnKind) -> (CellPlan, ColumnKind) {
-    cell_plan_with_kind(Width::Fixed(bytes), CellReading::Printed(format), kind)
+    cell_plan_with_kind(CellWidth::Fixed(bytes), CellDecoding::Printed(format), kind)
 }
 
 #[cfg(test)]

@@ -10,12 +10,12 @@ use bytes::Bytes;
 use serde_json::{Map, Value as Json};
 use sha2::{Digest, Sha256};
 
-use crate::model::row::{ColumnKind, Row, Value};
+use crate::model::row::{CellValue, ColumnKind, Row};
 use crate::sources::mysql::binlog::{BinlogEvent, EventDecoder, PayloadEvent, PayloadReader};
 use crate::sources::mysql::rows::column_type::ColumnType;
 use crate::sources::mysql::rows::walk::RowPair;
 use crate::sources::mysql::rows::*;
-use crate::sources::mysql::{RowsHead, RowsKind};
+use crate::sources::mysql::{RowsHeader, RowsKind};
 
 const MAX_EVENT_BYTES: usize = 1 << 20;
 
@@ -31,7 +31,7 @@ pub(crate) struct Golden {
 
 pub(crate) enum Captured {
     Map { table_id: u64, body: Bytes },
-    Rows { head: RowsHead, body: Bytes },
+    Rows { head: RowsHeader, body: Bytes },
 }
 
 /// A row, with the table map and the plan that decoded it.
@@ -156,7 +156,7 @@ impl Golden {
             if self.name == "partial-json.mysql" {
                 continue;
             }
-            let rows = || Rows::new(&plan, kind, body.clone()).unwrap();
+            let rows = || RowIterator::new(&plan, kind, body.clone()).unwrap();
             let pairs: Vec<_> = rows()
                 .map(|pair| pair.unwrap_or_else(|error| panic!("{}: {error:?}", self.name)))
                 .collect();
@@ -227,13 +227,13 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn plainly(value: &Value) -> String {
+fn plainly(value: &CellValue) -> String {
     match value {
-        Value::Null => "null".to_owned(),
-        Value::Text(text) => String::from_utf8(text.to_vec()).unwrap(),
-        Value::Bytes(bytes) => format!("0x{}", hex(bytes)),
-        Value::Absent => "absent".to_owned(),
-        Value::Unchanged => panic!(),
+        CellValue::Null => "null".to_owned(),
+        CellValue::Text(text) => String::from_utf8(text.to_vec()).unwrap(),
+        CellValue::Bytes(bytes) => format!("0x{}", hex(bytes)),
+        CellValue::Absent => "absent".to_owned(),
+        CellValue::Unchanged => panic!(),
     }
 }
 
@@ -305,10 +305,10 @@ fn described_by_hand(case: &str) -> BTreeMap<String, DescribedTable> {
 }
 
 /// Formats a value like the captured text: bytes in hexadecimal (BIT without leading zeros), and long text as its hash.
-fn as_printed(value: &Value, kind: ColumnType, printed: &Json) -> Json {
+fn as_printed(value: &CellValue, kind: ColumnType, printed: &Json) -> Json {
     let shown = match value {
-        Value::Null => return Json::Null,
-        Value::Bytes(bytes) => {
+        CellValue::Null => return Json::Null,
+        CellValue::Bytes(bytes) => {
             let digits = hex(bytes);
             let found = match (kind, printed) {
                 (ColumnType::Bit { .. }, Json::String(printed)) => {
@@ -319,7 +319,7 @@ fn as_printed(value: &Value, kind: ColumnType, printed: &Json) -> Json {
             };
             format!("0x{found}")
         }
-        Value::Text(_) | Value::Absent | Value::Unchanged => plainly(value),
+        CellValue::Text(_) | CellValue::Absent | CellValue::Unchanged => plainly(value),
     };
     // The server prints only six digits of a FLOAT.
     let rounded = |text: &str| format!("{:.5e}", text.parse::<f64>().unwrap());
@@ -377,13 +377,13 @@ fn every_decoded_value_is_valid_for_its_column_kind() {
             let rows = pair.before.iter().chain(&pair.after);
             for (column, value) in rows.flat_map(|row| plan.table().columns.iter().zip(&row.values)) {
                 let text = match value {
-                    Value::Text(text) => str::from_utf8(text).unwrap(),
-                    Value::Bytes(_) => {
+                    CellValue::Text(text) => str::from_utf8(text).unwrap(),
+                    CellValue::Bytes(_) => {
                         assert_eq!(column.kind, ColumnKind::Binary, "{}", column.name);
                         continue;
                     }
-                    Value::Null | Value::Absent => continue,
-                    Value::Unchanged => panic!(),
+                    CellValue::Null | CellValue::Absent => continue,
+                    CellValue::Unchanged => panic!(),
                 };
                 match column.kind {
                     ColumnKind::Integer if text != "0000" => {
@@ -468,7 +468,7 @@ fn a_partial_json_update_fails_to_decode_but_its_row_can_be_counted() {
     let updates = golden.planned();
     assert_eq!(updates.len(), 2);
     for (_, plan, kind, body) in updates {
-        let rows: Vec<_> = Rows::new(&plan, kind, body.clone()).unwrap().collect();
+        let rows: Vec<_> = RowIterator::new(&plan, kind, body.clone()).unwrap().collect();
         let [Err(error)] = rows.as_slice() else {
             panic!("{rows:?}")
         };
@@ -501,12 +501,12 @@ fn rows_without_a_json_diff_are_decoded_even_if_another_row_of_the_event_has_one
         b"\x02\x01\0\0\0\x01\x01\0\x02\0\0\0\0\0\0\0",
     ]
     .concat();
-    let rows = || Rows::new(plan, *kind, Bytes::from(body.clone())).unwrap();
+    let rows = || RowIterator::new(plan, *kind, Bytes::from(body.clone())).unwrap();
     let found: Vec<_> = rows().collect();
     let text = r#"{"a": 1, "b": "xxxxxxxxxxxxxxxxxxxxxxxx", "c": [1, 2]}"#;
     let row = |id, document: Option<&str>| {
-        let text = |text: &str| Value::Text(Bytes::copy_from_slice(text.as_bytes()));
-        let values = vec![text(id), document.map_or(Value::Null, text)];
+        let text = |text: &str| CellValue::Text(Bytes::copy_from_slice(text.as_bytes()));
+        let values = vec![text(id), document.map_or(CellValue::Null, text)];
         Some(Row { values })
     };
     let (before, whole) = (row("1", Some(text)), row("2", Some(text)));
@@ -533,9 +533,11 @@ fn an_empty_json_diff_without_the_old_document_decodes_as_unchanged() {
     let updates = golden("partial-json.mysql").planned();
     let (_, plan, kind, _) = &updates[0];
     let body = b"\x02\x01\x03\0\x01\0\0\0\x01\x01\0\x01\0\0\0\0\0\0\0".as_slice();
-    let rows: Vec<_> = Rows::new(plan, *kind, Bytes::from_static(body)).unwrap().collect();
+    let rows: Vec<_> = RowIterator::new(plan, *kind, Bytes::from_static(body))
+        .unwrap()
+        .collect();
     let after = rows[0].as_ref().unwrap().after.as_ref().unwrap();
-    assert_eq!(after.values[1], Value::Unchanged);
+    assert_eq!(after.values[1], CellValue::Unchanged);
 }
 
 #[test]

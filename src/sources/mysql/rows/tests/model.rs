@@ -4,7 +4,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::sample::{self, SampleColumn, lenenc, text};
-use crate::model::row::Value;
+use crate::model::row::CellValue;
 use crate::sources::mysql::RowsKind;
 use crate::sources::mysql::rows::plan::TablePlan;
 
@@ -19,12 +19,12 @@ pub(crate) struct Model {
 
 #[derive(Debug, Clone)]
 pub(crate) struct ModelRow {
-    pub(crate) before: Option<Vec<Value>>,
-    pub(crate) after: Option<Vec<Value>>,
+    pub(crate) before: Option<Vec<CellValue>>,
+    pub(crate) after: Option<Vec<CellValue>>,
 }
 
 /// A cell as it is written, with its value; none for NULL.
-type Cell = Option<(Vec<u8>, Value)>;
+type Cell = Option<(Vec<u8>, CellValue)>;
 
 impl Model {
     pub(crate) fn plan(&self) -> TablePlan {
@@ -83,7 +83,7 @@ fn bitmap(bits: &[bool]) -> Vec<u8> {
         .collect()
 }
 
-fn write(cells: &[Cell], present: &[bool], body: &mut Vec<u8>) -> Vec<Value> {
+fn write(cells: &[Cell], present: &[bool], body: &mut Vec<u8>) -> Vec<CellValue> {
     let written = || {
         cells
             .iter()
@@ -94,14 +94,14 @@ fn write(cells: &[Cell], present: &[bool], body: &mut Vec<u8>) -> Vec<Value> {
     body.extend(bitmap(&written().map(Option::is_none).collect::<Vec<_>>()));
     body.extend(written().flatten().flat_map(|(raw, _)| raw.clone()));
     let values = cells.iter().zip(present).map(|(cell, present)| match cell {
-        _ if !present => Value::Absent,
-        None => Value::Null,
+        _ if !present => CellValue::Absent,
+        None => CellValue::Null,
         Some((_, value)) => value.clone(),
     });
     values.collect()
 }
 
-fn column() -> impl Strategy<Value = (SampleColumn, BoxedStrategy<(Vec<u8>, Value)>)> {
+fn column() -> impl Strategy<Value = (SampleColumn, BoxedStrategy<(Vec<u8>, CellValue)>)> {
     prop_oneof![
         integer(),
         decimal(),
@@ -118,7 +118,7 @@ fn column() -> impl Strategy<Value = (SampleColumn, BoxedStrategy<(Vec<u8>, Valu
     ]
 }
 
-type Column = BoxedStrategy<(SampleColumn, BoxedStrategy<(Vec<u8>, Value)>)>;
+type Column = BoxedStrategy<(SampleColumn, BoxedStrategy<(Vec<u8>, CellValue)>)>;
 
 fn integer() -> Column {
     let types = prop::sample::select(vec![(1_u8, 1_usize), (2, 2), (9, 3), (3, 4), (8, 8)]);
@@ -288,7 +288,7 @@ fn blob() -> Column {
         .prop_map(|(length_bytes, code)| {
             let cell = any::<Vec<u8>>().prop_map(move |bytes| {
                 let raw = counted(&bytes, length_bytes);
-                (raw, Value::Bytes(bytes.into()))
+                (raw, CellValue::Bytes(bytes.into()))
             });
             (
                 SampleColumn::new(code, &[length_bytes as u8]).in_collation(63),
@@ -303,7 +303,7 @@ fn fixed_bytes() -> Column {
         .prop_map(|length| {
             let cell = prop::collection::vec(0_u8..3, usize::from(length)).prop_map(|bytes| {
                 let end = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
-                (counted(&bytes[..end], 1), Value::Bytes(bytes.into()))
+                (counted(&bytes[..end], 1), CellValue::Bytes(bytes.into()))
             });
             (SampleColumn::new(254, &[254, length]).in_collation(63), cell.boxed())
         })
@@ -352,8 +352,8 @@ fn bits() -> Column {
     (1_usize..=64)
         .prop_map(|bits| {
             let bytes = bits.div_ceil(8);
-            let cell =
-                prop::collection::vec(any::<u8>(), bytes).prop_map(|raw| (raw.clone(), Value::Bytes(Bytes::from(raw))));
+            let cell = prop::collection::vec(any::<u8>(), bytes)
+                .prop_map(|raw| (raw.clone(), CellValue::Bytes(Bytes::from(raw))));
             (
                 SampleColumn::new(16, &[(bits % 8) as u8, (bits / 8) as u8]),
                 cell.boxed(),

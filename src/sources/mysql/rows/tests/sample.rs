@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::model::row::Value;
+use crate::model::row::CellValue;
 use crate::sources::mysql::rows::plan::TablePlan;
 use crate::sources::mysql::rows::table_map::{MapFlavor, TableMap};
 
@@ -142,6 +142,6 @@ pub(crate) fn rows(column_count: usize, rows: &[&[u8]]) -> Bytes {
     [lenenc(column_count), present, rows.concat()].concat().into()
 }
 
-pub(crate) fn text(text: &str) -> Value {
-    Value::Text(Bytes::copy_from_slice(text.as_bytes()))
+pub(crate) fn text(text: &str) -> CellValue {
+    CellValue::Text(Bytes::copy_from_slice(text.as_bytes()))
 }

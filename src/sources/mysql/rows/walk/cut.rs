@@ -7,18 +7,18 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::{RowError, Walk};
-use crate::model::row::{Row, Value};
+use super::{RowError, RowLayout};
+use crate::model::row::{CellValue, Row};
 use crate::sources::mysql::RowsKind;
 use crate::sources::mysql::byte_reader::{ByteReader, is_bit_set, uint_le};
-use crate::sources::mysql::rows::cell::{Printer, Width};
+use crate::sources::mysql::rows::cell::{CellDecoder, CellWidth};
 use crate::sources::mysql::rows::plan::TablePlan;
 
 /// How many bytes of an oversized row are decoded.
 const HEAD_BYTES: usize = 64 << 10;
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum CutRow {
+pub(crate) enum SplitRow {
     /// A complete row, packaged as the body of a rows event with only this row.
     Whole(Bytes),
     /// A row that exceeded the size limit and was discarded. Holds its size in bytes, and the first cells of an
@@ -27,7 +27,7 @@ pub(crate) enum CutRow {
 }
 
 #[derive(Debug)]
-pub(crate) struct RowCutter {
+pub(crate) struct RowSplitter {
     plan: Arc<TablePlan>,
     kind: RowsKind,
     limit: usize,
@@ -43,10 +43,10 @@ pub(crate) struct RowCutter {
     /// values.
     images: usize,
     /// The widths of the cells that remain to be parsed in the current row image.
-    cells: VecDeque<Width>,
+    cells: VecDeque<CellWidth>,
 }
 
-impl RowCutter {
+impl RowSplitter {
     pub(crate) fn new(plan: Arc<TablePlan>, kind: RowsKind, limit: usize) -> Self {
         Self {
             plan,
@@ -71,16 +71,16 @@ impl RowCutter {
     }
 
     /// Returns the next row, or `None` if more bytes must be pushed first.
-    pub(crate) fn next_row(&mut self) -> Result<Option<CutRow>, RowError> {
+    pub(crate) fn next_row(&mut self) -> Result<Option<SplitRow>, RowError> {
         let plan = Arc::clone(&self.plan);
         if self.preamble.is_empty() {
-            match Walk::new(&plan, self.kind, &Bytes::copy_from_slice(&self.buffer)) {
+            match RowLayout::new(&plan, self.kind, &Bytes::copy_from_slice(&self.buffer)) {
                 Ok((walk, length)) if !walk.has_no_columns() => self.preamble = self.buffer.split_to(length).freeze(),
                 Ok(_) | Err(RowError::Event { .. }) => return Ok(None),
                 Err(error) => return Err(error),
             }
         }
-        let (walk, _) = Walk::new(&plan, self.kind, &self.preamble)?;
+        let (walk, _) = RowLayout::new(&plan, self.kind, &self.preamble)?;
         let is_whole = self.walk_to_row_end(&walk).is_some();
         if self.discarded + self.at > self.limit {
             let known = self.at.min(self.buffer.len());
@@ -98,20 +98,20 @@ impl RowCutter {
         self.images = 0;
         let row = self.buffer.split_to(mem::take(&mut self.at));
         Ok(Some(match mem::take(&mut self.discarded) {
-            0 => CutRow::Whole([&self.preamble[..], &row].concat().into()),
-            bytes => CutRow::Oversized(bytes as u64, self.first_cells.take()),
+            0 => SplitRow::Whole([&self.preamble[..], &row].concat().into()),
+            bytes => SplitRow::Oversized(bytes as u64, self.first_cells.take()),
         }))
     }
 
     /// Advances to the end of the current row. Returns `None` if the buffered bytes run out, and resumes there at the
     /// next call.
-    fn walk_to_row_end(&mut self, walk: &Walk<'_>) -> Option<()> {
+    fn walk_to_row_end(&mut self, walk: &RowLayout<'_>) -> Option<()> {
         loop {
             let rest = self.buffer.get(self.at..)?;
             if let Some(width) = self.cells.front() {
                 self.at += match *width {
-                    Width::Fixed(bytes) => usize::from(bytes),
-                    Width::Counted(bytes) => {
+                    CellWidth::Fixed(bytes) => usize::from(bytes),
+                    CellWidth::Counted(bytes) => {
                         usize::from(bytes) + usize::try_from(uint_le(rest.get(..bytes.into())?)).ok()?
                     }
                 };
@@ -141,15 +141,15 @@ impl RowCutter {
 }
 
 /// Decodes the cells of an inserted row up to the first one that `head` does not have whole.
-fn decode_leading_cells(walk: &Walk<'_>, head: &Bytes) -> Option<Row> {
+fn decode_leading_cells(walk: &RowLayout<'_>, head: &Bytes) -> Option<Row> {
     let (image, mut reader) = (walk.after.as_ref()?, ByteReader::new(head));
-    let mut printer = Printer::new(walk.plan, head.clone());
+    let mut printer = CellDecoder::new(walk.plan, head.clone());
     let nulls = reader.take_slice("bitmap of NULLs", image.null_bytes).ok()?;
     let cells = walk.plan.cell_plans().iter().enumerate();
     let values = cells.map_while(
         |(index, cell)| match (is_bit_set(&image.present, index), is_bit_set(nulls, index)) {
             (false, _) => None,
-            (true, true) => Some(Value::Null),
+            (true, true) => Some(CellValue::Null),
             (true, false) => printer.decode_cell(*cell, cell.read_raw_cell(&mut reader).ok()?).ok(),
         },
     );
@@ -176,7 +176,7 @@ mod tests {
             piece_len in 1..50_usize,
         ) {
             let map = TableMap::parse(&Bytes::from_static(MAP), MapFlavor::MySql).unwrap();
-            let mut cutter = RowCutter::new(Arc::new(TablePlan::new(&map, None).unwrap()), RowsKind::Update, LIMIT);
+            let mut cutter = RowSplitter::new(Arc::new(TablePlan::new(&map, None).unwrap()), RowsKind::Update, LIMIT);
             let image = |length: Option<u8>| length.map_or(vec![1], |length| [vec![0, length, 0], vec![7; length.into()]].concat());
             let rows: Vec<Vec<u8>> = lengths.iter().map(|images| images.map(image).concat()).collect();
             let mut found = Vec::new();
@@ -186,8 +186,8 @@ mod tests {
                 prop_assert!(cutter.buffer.len() <= LIMIT + 2);
             }
             let expected = rows.into_iter().map(|row| match row.len() {
-                ..=LIMIT => CutRow::Whole([vec![1, 1, 1], row].concat().into()),
-                bytes => CutRow::Oversized(bytes as u64, None),
+                ..=LIMIT => SplitRow::Whole([vec![1, 1, 1], row].concat().into()),
+                bytes => SplitRow::Oversized(bytes as u64, None),
             });
             prop_assert_eq!(found, expected.collect::<Vec<_>>());
             prop_assert!(cutter.is_between_rows());

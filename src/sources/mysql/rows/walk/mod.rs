@@ -12,15 +12,15 @@ use std::mem;
 
 use bytes::Bytes;
 
-use super::cell::{CellError, Printer};
+use super::cell::{CellDecoder, CellError};
 use super::plan::TablePlan;
-use crate::model::event::Flaw;
+use crate::model::event::UnreadableReason;
 use crate::model::report::error_text::error_chain;
-use crate::model::row::{Row, Value};
+use crate::model::row::{CellValue, Row};
 use crate::sources::mysql::RowsKind;
 use crate::sources::mysql::byte_reader::{ByteReader, ReadError, is_bit_set};
 
-pub(crate) use cut::{CutRow, RowCutter};
+pub(crate) use cut::{RowSplitter, SplitRow};
 
 /// A changed row, before and after the change. Only an UPDATE has both images.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,27 +63,27 @@ pub enum RowError {
 
 /// An iterator over the rows of one event, in order. It continues after an invalid cell or a JSON diff, and ends after
 /// any other error.
-pub(crate) struct Rows<'p> {
-    walk: Walk<'p>,
+pub(crate) struct RowIterator<'p> {
+    walk: RowLayout<'p>,
     body: Bytes,
     /// The offset of the next row in `body`.
     at: usize,
     /// Whether the event holds a single row with no columns and no bytes, which has not been returned yet.
     bare_row: bool,
-    printer: Printer<'p>,
+    printer: CellDecoder<'p>,
 }
 
 /// The layout of the rows in one event: which images they have, and which columns those contain.
-struct Walk<'p> {
+struct RowLayout<'p> {
     plan: &'p TablePlan,
-    before: Option<Image>,
-    after: Option<Image>,
+    before: Option<ImageColumns>,
+    after: Option<ImageColumns>,
     /// Whether each new row image begins with value options, as in a PARTIAL_UPDATE_ROWS event.
     has_value_options: bool,
 }
 
 /// The columns that are present in the old or the new image of each row.
-struct Image {
+struct ImageColumns {
     /// A bitmap with one bit for each column of the table, set if the row image contains that column.
     present: Bytes,
     null_bytes: usize,
@@ -92,14 +92,14 @@ struct Image {
 /// The JSON columns of an updated row that the binlog holds only as diffs against the old row
 /// (`binlog_row_value_options`).
 #[derive(Clone, Copy)]
-struct Differences<'r> {
+struct JsonDiffColumns<'r> {
     /// A bitmap with one bit for each JSON column of the table, set if the column holds a diff. Empty if there are no
     /// diffs.
     documents: &'r [u8],
     before: Option<&'r Row>,
 }
 
-impl Differences<'_> {
+impl JsonDiffColumns<'_> {
     const NONE: Self = Self {
         documents: &[],
         before: None,
@@ -107,29 +107,29 @@ impl Differences<'_> {
 
     /// The value of a JSON column whose diff is empty, which is the old row's document. Returns `None` if the old value
     /// was NULL.
-    fn unchanged_json_value(self, index: usize) -> Option<Value> {
+    fn unchanged_json_value(self, index: usize) -> Option<CellValue> {
         let Some(before) = self.before else {
             // The old row could not be decoded. Return a placeholder, because that error is reported instead of this
             // row.
-            return Some(Value::Unchanged);
+            return Some(CellValue::Unchanged);
         };
         match before.values.get(index)? {
-            Value::Null => None,
-            Value::Absent => Some(Value::Unchanged),
+            CellValue::Null => None,
+            CellValue::Absent => Some(CellValue::Unchanged),
             document => Some(document.clone()),
         }
     }
 }
 
-impl<'p> Rows<'p> {
+impl<'p> RowIterator<'p> {
     /// Creates an iterator over an event's rows. `body` starts with the column count, after the table id, the flags and
     /// any extra data.
     ///
     /// # Errors
     /// The event does not match the plan's table, or its rows cannot be delimited.
     pub(crate) fn new(plan: &'p TablePlan, kind: RowsKind, body: Bytes) -> Result<Self, RowError> {
-        let (walk, at) = Walk::new(plan, kind, &body)?;
-        let printer = Printer::new(plan, body.clone());
+        let (walk, at) = RowLayout::new(plan, kind, &body)?;
+        let printer = CellDecoder::new(plan, body.clone());
         Ok(Self {
             bare_row: walk.has_no_columns(),
             walk,
@@ -150,11 +150,11 @@ impl<'p> Rows<'p> {
     }
 
     /// Returns the problems of the cells that could not be decoded since the last call.
-    pub(crate) fn take_cell_errors(&mut self) -> Vec<Flaw> {
+    pub(crate) fn take_cell_errors(&mut self) -> Vec<UnreadableReason> {
         let bad_cells = self.printer.bad_cells.as_mut().map(mem::take).unwrap_or_default();
         let flaws = bad_cells.into_iter().map(|(index, error)| {
             let column = self.walk.column_name(index);
-            Flaw {
+            UnreadableReason {
                 reason: format!("column `{column}` cannot be read: {}", error_chain(&error)),
                 columns: Some(vec![column]),
             }
@@ -185,12 +185,12 @@ impl<'p> Rows<'p> {
     }
 }
 
-/// Counts an event's rows without decoding their values. `body` has the same form as for [`Rows::new`].
+/// Counts an event's rows without decoding their values. `body` has the same form as for [`RowIterator::new`].
 ///
 /// # Errors
-/// Fails like [`Rows::new`], and also if a row is truncated.
+/// Fails like [`RowIterator::new`], and also if a row is truncated.
 pub(crate) fn count_rows(plan: &TablePlan, kind: RowsKind, body: &Bytes) -> Result<u64, RowError> {
-    let (walk, at) = Walk::new(plan, kind, body)?;
+    let (walk, at) = RowLayout::new(plan, kind, body)?;
     let mut reader = ByteReader::new(body.get(at..).unwrap_or_default());
     let mut count = u64::from(walk.has_no_columns());
     while !reader.is_empty() {
@@ -200,7 +200,7 @@ pub(crate) fn count_rows(plan: &TablePlan, kind: RowsKind, body: &Bytes) -> Resu
     Ok(count)
 }
 
-impl Iterator for Rows<'_> {
+impl Iterator for RowIterator<'_> {
     type Item = Result<RowPair, RowError>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -217,7 +217,7 @@ impl Iterator for Rows<'_> {
     }
 }
 
-impl<'p> Walk<'p> {
+impl<'p> RowLayout<'p> {
     fn new(plan: &'p TablePlan, kind: RowsKind, body: &Bytes) -> Result<(Self, usize), RowError> {
         let mut reader = ByteReader::new(body);
         let in_event = |source| RowError::Event {
@@ -230,12 +230,12 @@ impl<'p> Walk<'p> {
             let table = full_name(plan);
             return Err(RowError::ColumnCount { table, found, expected });
         }
-        let mut image = || -> Result<Image, RowError> {
+        let mut image = || -> Result<ImageColumns, RowError> {
             let present = reader
                 .take_slice("bitmap of columns", expected.div_ceil(8))
                 .map_err(in_event)?;
             let count = (0..expected).filter(|index| is_bit_set(present, *index)).count();
-            Ok(Image {
+            Ok(ImageColumns {
                 present: body.slice_ref(present),
                 null_bytes: count.div_ceil(8),
             })
@@ -266,17 +266,17 @@ impl<'p> Walk<'p> {
         self.before.iter().chain(&self.after).all(|image| image.null_bytes == 0)
     }
 
-    fn decode_row_pair(&self, reader: &mut ByteReader<'_>, printer: &mut Printer<'_>) -> Result<RowPair, RowError> {
+    fn decode_row_pair(&self, reader: &mut ByteReader<'_>, printer: &mut CellDecoder<'_>) -> Result<RowPair, RowError> {
         // Read both row images before returning a cell error from either, so that the start of the next row is known.
         let before = match &self.before {
             Some(image) => self
-                .decode_row_image(image, Differences::NONE, reader, printer)?
+                .decode_row_image(image, JsonDiffColumns::NONE, reader, printer)?
                 .map(Some),
             None => Ok(None),
         };
         let after = match &self.after {
             Some(image) => {
-                let differences = Differences {
+                let differences = JsonDiffColumns {
                     documents: self.read_value_options(reader)?,
                     before: before.as_ref().ok().and_then(Option::as_ref),
                 };
@@ -294,10 +294,10 @@ impl<'p> Walk<'p> {
     /// concerns only one cell.
     fn decode_row_image(
         &self,
-        image: &Image,
-        differences: Differences<'_>,
+        image: &ImageColumns,
+        differences: JsonDiffColumns<'_>,
         reader: &mut ByteReader<'_>,
-        printer: &mut Printer<'_>,
+        printer: &mut CellDecoder<'_>,
     ) -> Result<Result<Row, RowError>, RowError> {
         let nulls = reader
             .take_slice("bitmap of NULLs", image.null_bytes)
@@ -308,13 +308,13 @@ impl<'p> Walk<'p> {
             let is_difference = cell.is_binary_json() && is_bit_set(differences.documents, document_count);
             document_count += usize::from(cell.is_binary_json());
             if !is_bit_set(&image.present, index) {
-                values.push(Value::Absent);
+                values.push(CellValue::Absent);
                 continue;
             }
             let is_null = is_bit_set(nulls, present_count);
             present_count += 1;
             if is_null {
-                values.push(Value::Null);
+                values.push(CellValue::Null);
                 continue;
             }
             let raw = cell
@@ -383,7 +383,7 @@ impl<'p> Walk<'p> {
         differences.map_err(|source| self.event_error(source))
     }
 
-    fn skip_row_image(&self, image: &Image, reader: &mut ByteReader<'_>) -> Result<(), RowError> {
+    fn skip_row_image(&self, image: &ImageColumns, reader: &mut ByteReader<'_>) -> Result<(), RowError> {
         let nulls = reader
             .take_slice("bitmap of NULLs", image.null_bytes)
             .map_err(|source| self.event_error(source))?;

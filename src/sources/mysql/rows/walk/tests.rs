@@ -13,14 +13,14 @@ fn table() -> TablePlan {
     ])
 }
 
-fn row(values: &[Value]) -> Row {
+fn row(values: &[CellValue]) -> Row {
     Row {
         values: values.to_vec(),
     }
 }
 
 fn read(plan: &TablePlan, kind: RowsKind, body: &[u8]) -> Vec<Result<RowPair, RowError>> {
-    match Rows::new(plan, kind, Bytes::copy_from_slice(body)) {
+    match RowIterator::new(plan, kind, Bytes::copy_from_slice(body)) {
         Ok(rows) => rows.collect(),
         Err(error) => vec![Err(error)],
     }
@@ -31,7 +31,7 @@ fn the_null_bitmap_covers_only_the_columns_present_in_the_row_image() {
     let plan = table();
     // Only the second and third columns are present, and the second is NULL.
     let found = read(&plan, RowsKind::Write, b"\x03\x06\x01\x07");
-    let after = Some(row(&[Value::Absent, Value::Null, text("7")]));
+    let after = Some(row(&[CellValue::Absent, CellValue::Null, text("7")]));
     assert_eq!(found, [Ok(RowPair { before: None, after })]);
 }
 
@@ -39,8 +39,8 @@ fn the_null_bitmap_covers_only_the_columns_present_in_the_row_image() {
 fn the_before_and_after_images_of_an_update_decode_with_their_own_columns() {
     let plan = table();
     let found = read(&plan, RowsKind::Update, b"\x03\x01\x06\0\x05\0\0\0\0\x01x\xFF");
-    let before = Some(row(&[text("5"), Value::Absent, Value::Absent]));
-    let after = Some(row(&[Value::Absent, text("x"), text("-1")]));
+    let before = Some(row(&[text("5"), CellValue::Absent, CellValue::Absent]));
+    let after = Some(row(&[CellValue::Absent, text("x"), text("-1")]));
     assert_eq!(found, [Ok(RowPair { before, after })]);
 }
 
@@ -57,7 +57,7 @@ fn a_rows_event_whose_column_count_differs_from_the_table_map_is_refused() {
 #[test]
 fn an_event_without_columns_gives_one_empty_row_and_refuses_row_data() {
     let plan = table();
-    let nothing = Some(row(&[Value::Absent, Value::Absent, Value::Absent]));
+    let nothing = Some(row(&[CellValue::Absent, CellValue::Absent, CellValue::Absent]));
     for (kind, body, before, after) in [
         (RowsKind::Write, b"\x03\0".as_slice(), None, nothing.clone()),
         (RowsKind::Delete, b"\x03\0", nothing.clone(), None),
@@ -66,7 +66,7 @@ fn an_event_without_columns_gives_one_empty_row_and_refuses_row_data() {
         assert_eq!(read(&plan, kind, body), [Ok(RowPair { before, after })]);
         let body = Bytes::from_static(body);
         assert_eq!(count_rows(&plan, kind, &body), Ok(1));
-        let mut rows = Rows::new(&plan, kind, body).unwrap();
+        let mut rows = RowIterator::new(&plan, kind, body).unwrap();
         assert_eq!(
             (rows.skip_rows(0), rows.skip_rows(2), rows.next()),
             (Ok(0), Ok(1), None)
@@ -120,7 +120,7 @@ fn a_truncated_row_is_an_error_and_ends_the_iteration() {
         "cannot read column `c1` of `s.t`: the field `value` of a binlog event is truncated: found 1 bytes, expected 9"
     );
     assert_eq!(count_rows(&plan, RowsKind::Write, &body).as_ref(), Err(error));
-    let mut rows = Rows::new(&plan, RowsKind::Write, body).unwrap();
+    let mut rows = RowIterator::new(&plan, RowsKind::Write, body).unwrap();
     assert_eq!(rows.skip_rows(1), Ok(1));
     assert!(rows.skip_rows(1).is_err());
     assert_eq!((rows.skip_rows(1), rows.next()), (Ok(0), None));
@@ -153,7 +153,7 @@ proptest! {
     fn any_encoded_rows_decode_to_their_original_values(model in model()) {
         let body = Bytes::from(model.body.clone());
         let plan = model.plan();
-        let read: Vec<_> = Rows::new(&plan, model.kind, body.clone()).unwrap().map(Result::unwrap).collect();
+        let read: Vec<_> = RowIterator::new(&plan, model.kind, body.clone()).unwrap().map(Result::unwrap).collect();
         let sides = |ModelRow { before, after }: &ModelRow| RowPair {
             before: before.clone().map(|values| Row { values }),
             after: after.clone().map(|values| Row { values }),
@@ -161,7 +161,7 @@ proptest! {
         let expected: Vec<_> = model.rows.iter().map(sides).collect();
         prop_assert_eq!(&read, &expected);
         prop_assert_eq!(count_rows(&plan, model.kind, &body), Ok(expected.len() as u64));
-        let mut rows = Rows::new(&plan, model.kind, body).unwrap();
+        let mut rows = RowIterator::new(&plan, model.kind, body).unwrap();
         let half = expected.len() / 2;
         prop_assert_eq!(rows.skip_rows(half as u64), Ok(half as u64));
         prop_assert!(rows.map(Result::unwrap).eq(expected.into_iter().skip(half)));

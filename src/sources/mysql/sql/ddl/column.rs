@@ -1,7 +1,7 @@
 //! Parses a column definition into the form that information_schema would show.
 
-use super::tokens::{Cursor, DdlToken};
-use super::{ColumnPosition, Dialect, ParsedColumn};
+use super::tokens::{DdlToken, TokenCursor};
+use super::{ColumnPosition, DdlDialect, ParsedColumn};
 use crate::model::position::DescribedColumn;
 use crate::sources::mysql::rows::Charset;
 
@@ -42,17 +42,17 @@ struct ColumnAttributes {
     place: Option<ColumnPosition>,
 }
 
-pub(super) fn parse_column_definition(at: &mut Cursor<'_>, dialect: Dialect) -> Option<ParsedColumn> {
+pub(super) fn parse_column_definition(at: &mut TokenCursor<'_>, dialect: DdlDialect) -> Option<ParsedColumn> {
     let name = at.read_name()?;
     let is_national = at.accept("NATIONAL") || { *at }.accept_any(&["NCHAR", "NVARCHAR"]);
     let type_name = match SYNONYMS.iter().find(|(_, phrases)| at.accept_any(phrases)) {
         Some((name, _)) => (*name).to_owned(),
         None => at.read_name()?.to_lowercase(),
     };
-    let arguments: Vec<Cursor<'_>> = at
+    let arguments: Vec<TokenCursor<'_>> = at
         .read_parenthesized()
         .into_iter()
-        .flat_map(Cursor::split_at_commas)
+        .flat_map(TokenCursor::split_at_commas)
         .collect();
     let attributes = parse_attributes(at)?;
     let is_text =
@@ -88,7 +88,7 @@ pub(super) fn parse_column_definition(at: &mut Cursor<'_>, dialect: Dialect) -> 
 
 /// Returns the type as information_schema spells it, or `None` for an unknown type. For most unknown types, the
 /// binlog's table map has enough information.
-fn canonical_column_type(name: &str, arguments: &[Cursor<'_>], dialect: Dialect) -> Option<String> {
+fn canonical_column_type(name: &str, arguments: &[TokenCursor<'_>], dialect: DdlDialect) -> Option<String> {
     let number = |index: usize| arguments.get(index).copied()?.read_name()?.parse::<u32>().ok();
     Some(match name {
         "serial" => "bigint unsigned".to_owned(),
@@ -115,7 +115,7 @@ fn canonical_column_type(name: &str, arguments: &[Cursor<'_>], dialect: Dialect)
     })
 }
 
-fn parse_attributes(at: &mut Cursor<'_>) -> Option<ColumnAttributes> {
+fn parse_attributes(at: &mut TokenCursor<'_>) -> Option<ColumnAttributes> {
     let mut found = ColumnAttributes::default();
     // A partitioning clause follows the last column clause without a comma, so stop there.
     while !at.0.is_empty() && !at.accept_any(&["PARTITION BY", "REMOVE PARTITIONING"]) {
@@ -141,7 +141,7 @@ fn parse_attributes(at: &mut Cursor<'_>) -> Option<ColumnAttributes> {
 }
 
 /// Returns the charset that a table's options set.
-pub(super) fn parse_table_charset(mut at: Cursor<'_>) -> Option<String> {
+pub(super) fn parse_table_charset(mut at: TokenCursor<'_>) -> Option<String> {
     loop {
         match parse_charset_clause(&mut at) {
             Some(Some(charset)) => return Some(charset),
@@ -152,7 +152,7 @@ pub(super) fn parse_table_charset(mut at: Cursor<'_>) -> Option<String> {
 }
 
 /// Parses a charset or collation clause, if one follows. `Some(None)` means a collation that does not imply a charset.
-fn parse_charset_clause(at: &mut Cursor<'_>) -> Option<Option<String>> {
+fn parse_charset_clause(at: &mut TokenCursor<'_>) -> Option<Option<String>> {
     for (word, charset) in [("ASCII", "latin1"), ("UNICODE", "ucs2"), ("BYTE", "binary")] {
         if at.accept(word) {
             return Some(Some(charset.to_owned()));

@@ -8,10 +8,10 @@ mod tokens;
 
 use std::borrow::Cow;
 
-use self::tokens::{Cursor, DdlToken, tokenize};
+use self::tokens::{DdlToken, TokenCursor, tokenize};
 use crate::model::position::DescribedColumn;
 use crate::model::row::NameCase;
-use crate::sources::mysql::binlog::{EventHeader, Query};
+use crate::sources::mysql::binlog::{EventHeader, QueryEvent};
 use crate::sources::mysql::rows::Charset;
 
 /// One effect of a DDL statement. Table names are spelled as in
@@ -21,7 +21,7 @@ pub(crate) enum Ddl {
     /// CREATE TABLE, expressed as clauses that are applied to a table without columns.
     Create {
         table: String,
-        clauses: Vec<Clause>,
+        clauses: Vec<AlterClause>,
     },
     CreateLike {
         table: String,
@@ -29,7 +29,7 @@ pub(crate) enum Ddl {
     },
     Alter {
         table: String,
-        clauses: Vec<Clause>,
+        clauses: Vec<AlterClause>,
     },
     Rename {
         from: String,
@@ -50,7 +50,7 @@ pub(crate) enum Ddl {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Clause {
+pub(crate) enum AlterClause {
     Add {
         definition: ParsedColumn,
         if_missing: bool,
@@ -91,7 +91,7 @@ pub(crate) enum ColumnPosition {
 
 /// The server and session settings that affect how a statement is parsed.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Dialect {
+pub(crate) struct DdlDialect {
     pub(crate) is_mariadb: bool,
     pub(crate) name_case: NameCase,
     pub(crate) sql_mode: u64,
@@ -99,7 +99,7 @@ pub(crate) struct Dialect {
 
 impl Ddl {
     /// Returns the effects of the DDL in a QUERY event, in order.
-    pub(crate) fn parse_query_event(header: &EventHeader, query: &Query, mut dialect: Dialect) -> Vec<Self> {
+    pub(crate) fn parse_query_event(header: &EventHeader, query: &QueryEvent, mut dialect: DdlDialect) -> Vec<Self> {
         let session = query.session();
         if session.is_unfinished_alter {
             return Vec::new();
@@ -107,7 +107,7 @@ impl Ddl {
         dialect.sql_mode = session.sql_mode;
         let charset = session.collation.and_then(Charset::from_collation);
         let text: Option<Cow<'_, str>> = charset.and_then(|charset| charset.decode(&query.text).ok());
-        let parser = Parser {
+        let parser = DdlParser {
             dialect,
             schema: &query.schema,
             alters_temporary: header.is_thread_specific(),
@@ -119,8 +119,8 @@ impl Ddl {
 
     /// Parses a statement as if a session with default settings ran it in the schema `s`.
     #[cfg(test)]
-    pub(crate) fn parse_text(text: &str, dialect: Dialect) -> Vec<Self> {
-        Parser {
+    pub(crate) fn parse_text(text: &str, dialect: DdlDialect) -> Vec<Self> {
+        DdlParser {
             dialect,
             schema: "s",
             alters_temporary: false,
@@ -165,20 +165,20 @@ pub(crate) fn fold_name_case(name: &str, case: NameCase) -> String {
     }
 }
 
-struct Parser<'a> {
-    dialect: Dialect,
+struct DdlParser<'a> {
+    dialect: DdlDialect,
     schema: &'a str,
     alters_temporary: bool,
     surely_creates: bool,
 }
 
-impl Parser<'_> {
+impl DdlParser<'_> {
     fn parse(&self, text: &str) -> Vec<Ddl> {
-        self.parse_statement(&mut Cursor(&tokenize(text, self.dialect)))
+        self.parse_statement(&mut TokenCursor(&tokenize(text, self.dialect)))
             .unwrap_or_default()
     }
 
-    fn parse_statement(&self, at: &mut Cursor<'_>) -> Option<Vec<Ddl>> {
+    fn parse_statement(&self, at: &mut TokenCursor<'_>) -> Option<Vec<Ddl>> {
         while at.accept("SET STATEMENT") {
             at.skip_past("FOR")?;
         }
@@ -200,7 +200,7 @@ impl Parser<'_> {
         }
         if at.accept_any(&["RENAME TABLE", "RENAME TABLES"]) {
             at.accept("IF EXISTS");
-            let rename = |mut pair: Cursor<'_>| {
+            let rename = |mut pair: TokenCursor<'_>| {
                 let from = self.parse_table_name(&mut pair)?;
                 pair.skip_past("TO")?;
                 Some(Ddl::Rename {
@@ -235,7 +235,7 @@ impl Parser<'_> {
         None
     }
 
-    fn parse_table_name(&self, at: &mut Cursor<'_>) -> Option<String> {
+    fn parse_table_name(&self, at: &mut TokenCursor<'_>) -> Option<String> {
         let first = at.read_name()?;
         let name = match at.accept_symbol(b'.') {
             true => format!("{first}.{}", at.read_name()?),
@@ -244,7 +244,7 @@ impl Parser<'_> {
         Some(fold_name_case(&name, self.dialect.name_case))
     }
 
-    fn parse_create_table(&self, at: &mut Cursor<'_>) -> Option<Ddl> {
+    fn parse_create_table(&self, at: &mut TokenCursor<'_>) -> Option<Ddl> {
         let is_conditional = at.accept("IF NOT EXISTS");
         let table = self.parse_table_name(at)?;
         if is_conditional && !self.surely_creates {
@@ -262,7 +262,7 @@ impl Parser<'_> {
                 source: self.parse_table_name(&mut inside)?,
             });
         }
-        let mut clauses = Vec::from_iter(column::parse_table_charset(*at).map(Clause::DefaultCharset));
+        let mut clauses = Vec::from_iter(column::parse_table_charset(*at).map(AlterClause::DefaultCharset));
         // A CREATE TABLE ... SELECT that is logged as a statement adds columns that its text does not list.
         let is_whole = group.is_some()
             && at.skip_past("SELECT").is_none()
@@ -277,7 +277,7 @@ impl Parser<'_> {
         })
     }
 
-    fn parse_alter_table(&self, at: &mut Cursor<'_>) -> Option<Vec<Ddl>> {
+    fn parse_alter_table(&self, at: &mut TokenCursor<'_>) -> Option<Vec<Ddl>> {
         at.accept("IF EXISTS");
         let table = self.parse_table_name(at)?;
         if at.accept("WAIT") {
@@ -305,11 +305,11 @@ impl Parser<'_> {
     /// Parses one clause of ALTER TABLE. Returns `None` if a clause about columns could not be parsed.
     fn parse_alter_clause(
         &self,
-        at: &mut Cursor<'_>,
-        clauses: &mut Vec<Clause>,
+        at: &mut TokenCursor<'_>,
+        clauses: &mut Vec<AlterClause>,
         new_name: &mut Option<String>,
     ) -> Option<()> {
-        let condition = |at: &mut Cursor<'_>| {
+        let condition = |at: &mut TokenCursor<'_>| {
             at.accept("COLUMN");
             at.accept("IF EXISTS")
         };
@@ -322,18 +322,18 @@ impl Parser<'_> {
                 .split_at_commas()
                 .try_for_each(|mut item| self.parse_column_or_constraint(&mut item, if_missing, clauses));
         } else if at.accept("DROP PRIMARY KEY") {
-            clauses.push(Clause::DropPrimaryKey);
+            clauses.push(AlterClause::DropPrimaryKey);
         } else if at.accept("DROP") {
             if !starts_non_column_item(*at) {
                 let if_exists = condition(at);
-                clauses.push(Clause::Drop {
+                clauses.push(AlterClause::Drop {
                     name: at.read_name()?,
                     if_exists,
                 });
             }
         } else if at.accept("CHANGE") {
             let if_exists = condition(at);
-            clauses.push(Clause::Redefine {
+            clauses.push(AlterClause::Redefine {
                 name: at.read_name()?,
                 definition: column::parse_column_definition(at, self.dialect)?,
                 if_exists,
@@ -341,7 +341,7 @@ impl Parser<'_> {
         } else if at.accept("MODIFY") {
             let if_exists = condition(at);
             let definition = column::parse_column_definition(at, self.dialect)?;
-            clauses.push(Clause::Redefine {
+            clauses.push(AlterClause::Redefine {
                 name: definition.column.name.clone(),
                 definition,
                 if_exists,
@@ -349,7 +349,7 @@ impl Parser<'_> {
         } else if at.accept("RENAME COLUMN") {
             let (if_exists, name) = (condition(at), at.read_name()?);
             at.accept("TO");
-            clauses.push(Clause::Rename {
+            clauses.push(AlterClause::Rename {
                 name,
                 to: at.read_name()?,
                 if_exists,
@@ -361,9 +361,9 @@ impl Parser<'_> {
             at.accept_symbol(b'=');
             *new_name = Some(self.parse_table_name(at)?);
         } else if at.accept("CONVERT TO") {
-            clauses.push(Clause::ConvertTo(column::parse_table_charset(*at)?));
+            clauses.push(AlterClause::ConvertTo(column::parse_table_charset(*at)?));
         } else {
-            clauses.extend(column::parse_table_charset(*at).map(Clause::DefaultCharset));
+            clauses.extend(column::parse_table_charset(*at).map(AlterClause::DefaultCharset));
         }
         Some(())
     }
@@ -371,19 +371,19 @@ impl Parser<'_> {
     /// Reads one item of CREATE TABLE or ADD: a column, a key or a constraint.
     fn parse_column_or_constraint(
         &self,
-        at: &mut Cursor<'_>,
+        at: &mut TokenCursor<'_>,
         if_missing: bool,
-        clauses: &mut Vec<Clause>,
+        clauses: &mut Vec<AlterClause>,
     ) -> Option<()> {
         if !starts_non_column_item(*at) {
-            clauses.push(Clause::Add {
+            clauses.push(AlterClause::Add {
                 definition: column::parse_column_definition(at, self.dialect)?,
                 if_missing,
             });
         } else if at.skip_past("PRIMARY KEY").is_some() {
             // Skip the optional key name and index type before the column list.
             while at.read_name().is_some() {}
-            clauses.push(Clause::AddPrimaryKey(
+            clauses.push(AlterClause::AddPrimaryKey(
                 at.read_parenthesized()?
                     .split_at_commas()
                     .filter_map(|mut part| part.read_name())
@@ -395,7 +395,7 @@ impl Parser<'_> {
 }
 
 /// Whether the words after ADD or DROP start something other than a column, such as a key or a constraint.
-fn starts_non_column_item(mut at: Cursor<'_>) -> bool {
+fn starts_non_column_item(mut at: TokenCursor<'_>) -> bool {
     #[rustfmt::skip]
     const WORDS: [&str; 14] = [
         "INDEX", "KEY", "FULLTEXT", "SPATIAL", "UNIQUE", "PRIMARY", "FOREIGN", "CONSTRAINT", "CHECK", "PARTITION",

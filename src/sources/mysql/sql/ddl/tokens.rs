@@ -1,6 +1,6 @@
 //! Splits a DDL statement into a tree of tokens, and provides a cursor over them.
 
-use super::Dialect;
+use super::DdlDialect;
 use crate::sources::mysql::sql::statement::scanner::SqlScanner;
 
 /// The `sql_mode` flags that change how quoted text is parsed.
@@ -21,7 +21,7 @@ pub(super) enum DdlToken {
     Broken,
 }
 
-pub(super) fn tokenize(text: &str, dialect: Dialect) -> Vec<DdlToken> {
+pub(super) fn tokenize(text: &str, dialect: DdlDialect) -> Vec<DdlToken> {
     let mut scanner = SqlScanner::new(text.as_bytes());
     scanner.runs_mariadb_comments = dialect.is_mariadb;
     let mut tokens = Vec::new();
@@ -92,9 +92,9 @@ fn unescape_byte(letter: u8) -> u8 {
 
 /// The tokens that were not read yet. A method that does not match the next token consumes nothing.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Cursor<'a>(pub(super) &'a [DdlToken]);
+pub(super) struct TokenCursor<'a>(pub(super) &'a [DdlToken]);
 
-impl<'a> Cursor<'a> {
+impl<'a> TokenCursor<'a> {
     /// Consumes the space-separated keywords of `phrase` if they come next. Returns whether they did.
     pub(super) fn accept(&mut self, phrase: &str) -> bool {
         let mut rest = self.0;
@@ -143,7 +143,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Splits the remaining tokens at commas.
-    pub(super) fn split_at_commas(self) -> impl Iterator<Item = Cursor<'a>> {
-        self.0.split(|token| *token == DdlToken::Symbol(b',')).map(Cursor)
+    pub(super) fn split_at_commas(self) -> impl Iterator<Item = TokenCursor<'a>> {
+        self.0.split(|token| *token == DdlToken::Symbol(b',')).map(TokenCursor)
     }
 }

@@ -37,7 +37,7 @@ pub(crate) enum Statement {
     /// A statement that may change rows. With `binlog_format` STATEMENT or MIXED, no rows event describes these
     /// changes. Triggers and functions may also change tables other than the target.
     Change {
-        verb: Verb,
+        verb: WriteKeyword,
         /// The changed table, or `None` if there are several or the table cannot be determined.
         target: Option<TableName>,
     },
@@ -54,7 +54,7 @@ pub(crate) enum Statement {
 
 /// The first keyword of a statement that may change rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verb {
+pub(crate) enum WriteKeyword {
     Insert,
     Replace,
     Update,
@@ -120,17 +120,19 @@ impl Statement {
                     skip_analyze_format_clause(&mut scanner);
                     continue;
                 }
-                b"INSERT" => (Verb::Insert, read_insert_target(&mut scanner, schema)),
-                b"REPLACE" => (Verb::Replace, read_insert_target(&mut scanner, schema)),
-                b"UPDATE" => (Verb::Update, read_update_target(&mut scanner, schema)),
-                b"DELETE" => (Verb::Delete, read_delete_target(&mut scanner, schema)),
-                b"LOAD" if scanner.accept_any(&["DATA", "XML"]) => (Verb::Load, read_load_target(&mut scanner, schema)),
-                b"CALL" => (Verb::Call, None),
-                b"DO" => (Verb::Do, None),
-                b"SELECT" | b"VALUES" | b"TABLE" => (Verb::Select, None),
-                b"WITH" => (Verb::With, None),
+                b"INSERT" => (WriteKeyword::Insert, read_insert_target(&mut scanner, schema)),
+                b"REPLACE" => (WriteKeyword::Replace, read_insert_target(&mut scanner, schema)),
+                b"UPDATE" => (WriteKeyword::Update, read_update_target(&mut scanner, schema)),
+                b"DELETE" => (WriteKeyword::Delete, read_delete_target(&mut scanner, schema)),
+                b"LOAD" if scanner.accept_any(&["DATA", "XML"]) => {
+                    (WriteKeyword::Load, read_load_target(&mut scanner, schema))
+                }
+                b"CALL" => (WriteKeyword::Call, None),
+                b"DO" => (WriteKeyword::Do, None),
+                b"SELECT" | b"VALUES" | b"TABLE" => (WriteKeyword::Select, None),
+                b"WITH" => (WriteKeyword::With, None),
                 word if OTHER.contains(&word) => return Ok(Self::Other),
-                _ => (Verb::Unknown, None),
+                _ => (WriteKeyword::Unknown, None),
             };
             return Ok(Self::Change { verb, target });
         }
@@ -138,7 +140,7 @@ impl Statement {
 
     fn unknown_change() -> Self {
         Self::Change {
-            verb: Verb::Unknown,
+            verb: WriteKeyword::Unknown,
             target: None,
         }
     }
@@ -187,7 +189,7 @@ fn classify_without_verb(scanner: &mut SqlScanner<'_>) -> Statement {
     }
     if scanner.accept_symbol(b'(') {
         return Statement::Change {
-            verb: Verb::Select,
+            verb: WriteKeyword::Select,
             target: None,
         };
     }
@@ -304,7 +306,7 @@ fn read_load_target(scanner: &mut SqlScanner<'_>, schema: &str) -> Option<TableN
     read_table_name(scanner, schema)
 }
 
-impl fmt::Display for Verb {
+impl fmt::Display for WriteKeyword {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Insert => "INSERT",

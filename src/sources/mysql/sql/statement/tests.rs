@@ -10,7 +10,7 @@ fn xid() -> Xid {
     Xid::new(1, b"x1", b"").unwrap()
 }
 
-fn change(verb: Verb, target: Option<(&str, &str)>) -> Statement {
+fn change(verb: WriteKeyword, target: Option<(&str, &str)>) -> Statement {
     let target = target.map(|(schema, name)| TableName {
         schema: schema.to_owned(),
         name: name.to_owned(),
@@ -79,7 +79,7 @@ fn transaction_statements_in_client_syntax_are_classified() {
     assert_all(&["XA END 'x1' SUSPEND FOR MIGRATE"], &Statement::XaEnd(xid()));
     assert_all(&["xa prepare 'x1','',1"], &Statement::XaPrepare(xid()));
     assert_all(&["XA RECOVER", "START REPLICA"], &Statement::Other);
-    assert_all(&["XA", "XA FORGET 'x1'"], &change(Verb::Unknown, None));
+    assert_all(&["XA", "XA FORGET 'x1'"], &change(WriteKeyword::Unknown, None));
 }
 
 #[test]
@@ -103,14 +103,14 @@ fn a_single_table_write_is_parsed_with_its_target_table() {
             "INSERT INTO outbox PARTITION (p0) VALUES (1)",
             "INSERT INTO golden.outbox TABLE t",
         ],
-        &change(Verb::Insert, outbox),
+        &change(WriteKeyword::Insert, outbox),
     );
     assert_all(
         &[
             "REPLACE DELAYED outbox VALUES (1)",
             "replace low_priority into `outbox` select 1",
         ],
-        &change(Verb::Replace, outbox),
+        &change(WriteKeyword::Replace, outbox),
     );
     assert_all(
         &[
@@ -119,7 +119,7 @@ fn a_single_table_write_is_parsed_with_its_target_table() {
             "UPDATE outbox PARTITION (p0, `p)`) AS o SET a=1",
             "UPDATE outbox AS `set` SET a=1",
         ],
-        &change(Verb::Update, outbox),
+        &change(WriteKeyword::Update, outbox),
     );
     assert_all(
         &[
@@ -133,7 +133,7 @@ fn a_single_table_write_is_parsed_with_its_target_table() {
             "DELETE FROM outbox RETURNING id",
             "DELETE HISTORY FROM outbox",
         ],
-        &change(Verb::Delete, outbox),
+        &change(WriteKeyword::Delete, outbox),
     );
     assert_all(
         &[
@@ -141,7 +141,7 @@ fn a_single_table_write_is_parsed_with_its_target_table() {
             "load data low_priority local infile 'into table other' replace into table `outbox` (a, @b)",
             "LOAD XML CONCURRENT INFILE \"it''s \\\\ \\n\" IGNORE INTO TABLE outbox ROWS IDENTIFIED BY '<a>'",
         ],
-        &change(Verb::Load, outbox),
+        &change(WriteKeyword::Load, outbox),
     );
     for text in ["TRUNCATE outbox", "truncate table `outbox`;", "truncate outbox wait 5"] {
         let Statement::Truncate { target: Some(target) } = parse(text) else {
@@ -162,7 +162,7 @@ fn a_multi_table_write_has_no_target_table() {
             "UPDATE outbox o",
             "UPDATE outbox PARTITION (p0",
         ],
-        &change(Verb::Update, None),
+        &change(WriteKeyword::Update, None),
     );
     assert_all(
         &[
@@ -172,7 +172,7 @@ fn a_multi_table_write_has_no_target_table() {
             "DELETE FROM outbox USING outbox JOIN other",
             "DELETE FROM outbox.* USING outbox",
         ],
-        &change(Verb::Delete, None),
+        &change(WriteKeyword::Delete, None),
     );
 }
 
@@ -183,10 +183,10 @@ fn indirect_or_malformed_writes_have_no_target_table() {
             "WITH c AS (SELECT 1) UPDATE outbox SET a=1",
             "with recursive c(a) as (select 1) select * from c",
         ],
-        &change(Verb::With, None),
+        &change(WriteKeyword::With, None),
     );
-    assert_all(&["CALL make()", "call golden.make"], &change(Verb::Call, None));
-    assert_all(&["DO f(1)"], &change(Verb::Do, None));
+    assert_all(&["CALL make()", "call golden.make"], &change(WriteKeyword::Call, None));
+    assert_all(&["DO f(1)"], &change(WriteKeyword::Do, None));
     assert_all(
         &[
             "SELECT `golden`.`f`(1)",
@@ -195,7 +195,7 @@ fn indirect_or_malformed_writes_have_no_target_table() {
             "VALUES ROW(f())",
             "TABLE t",
         ],
-        &change(Verb::Select, None),
+        &change(WriteKeyword::Select, None),
     );
     assert_all(
         &[
@@ -203,7 +203,7 @@ fn indirect_or_malformed_writes_have_no_target_table() {
             "LOAD DATA INFILE 'a INTO TABLE outbox",
             "LOAD DATA INFILE 'a' INTO @b",
         ],
-        &change(Verb::Load, None),
+        &change(WriteKeyword::Load, None),
     );
     assert_all(
         &[
@@ -214,7 +214,7 @@ fn indirect_or_malformed_writes_have_no_target_table() {
             "INSERT",
             "INSERT INTO 'a'",
         ],
-        &change(Verb::Insert, None),
+        &change(WriteKeyword::Insert, None),
     );
     assert_all(
         &["TRUNCATE", "TRUNCATE TABLE `a"],
@@ -227,11 +227,11 @@ fn a_statement_with_an_ambiguous_backslash_escape_has_no_target_table() {
     // The quote after the backslash ends the file name only with NO_BACKSLASH_ESCAPES.
     assert_all(
         &["LOAD DATA INFILE 'c:\\' INTO TABLE outbox FIELDS TERMINATED BY ' INTO TABLE other '"],
-        &change(Verb::Load, None),
+        &change(WriteKeyword::Load, None),
     );
     assert_all(
         &["SET STATEMENT a='\\' FOR INSERT INTO outbox VALUES (' FOR INSERT INTO other VALUES (1)"],
-        &change(Verb::Unknown, None),
+        &change(WriteKeyword::Unknown, None),
     );
 }
 
@@ -249,18 +249,22 @@ fn quoted_qualified_and_unicode_table_names_are_parsed() {
         ("insert into `😀` values (1)", "golden", "😀"),
         ("insert into OutBox values (1)", "golden", "OutBox"),
     ] {
-        assert_eq!(parse(text), change(Verb::Insert, Some((schema, name))), "{text}");
+        assert_eq!(
+            parse(text),
+            change(WriteKeyword::Insert, Some((schema, name))),
+            "{text}"
+        );
     }
 }
 
 #[test]
 fn a_table_name_without_a_schema_or_in_invalid_utf8_gives_no_target_table() {
     let latin1 = Statement::parse(b"insert into gr\xF6\xDFe values (1)", "golden").unwrap();
-    assert_eq!(latin1, change(Verb::Insert, None));
+    assert_eq!(latin1, change(WriteKeyword::Insert, None));
     let without_schema = Statement::parse(b"insert into outbox values (1)", "").unwrap();
-    assert_eq!(without_schema, change(Verb::Insert, None));
+    assert_eq!(without_schema, change(WriteKeyword::Insert, None));
     let with_schema = Statement::parse(b"insert into shop.outbox values (1)", "").unwrap();
-    assert_eq!(with_schema, change(Verb::Insert, Some(("shop", "outbox"))));
+    assert_eq!(with_schema, change(WriteKeyword::Insert, Some(("shop", "outbox"))));
 }
 
 #[test]
@@ -277,7 +281,7 @@ fn plain_comments_are_skipped_and_executable_comments_are_parsed() {
             "/*M!100100 INSERT INTO outbox VALUES (1) */",
             "INSERT /*!50003 IGNORE */ INTO `golden` /*!50000 . */ `outbox` VALUES (1)",
         ],
-        &change(Verb::Insert, outbox),
+        &change(WriteKeyword::Insert, outbox),
     );
     assert_all(
         &[
@@ -295,7 +299,7 @@ fn plain_comments_are_skipped_and_executable_comments_are_parsed() {
     );
     assert_all(
         &["--insert into outbox", "*/ insert into outbox"],
-        &change(Verb::Unknown, None),
+        &change(WriteKeyword::Unknown, None),
     );
 }
 
@@ -308,9 +312,9 @@ fn a_write_wrapped_in_set_statement_or_analyze_is_classified_as_a_write() {
             "ANALYZE INSERT INTO outbox VALUES (1)",
             "analyze format=json insert into outbox values (1)",
         ],
-        &change(Verb::Insert, Some(("golden", "outbox"))),
+        &change(WriteKeyword::Insert, Some(("golden", "outbox"))),
     );
-    assert_all(&["SET STATEMENT a=1"], &change(Verb::Unknown, None));
+    assert_all(&["SET STATEMENT a=1"], &change(WriteKeyword::Unknown, None));
 }
 
 #[test]
@@ -350,16 +354,16 @@ fn a_statement_with_an_unknown_first_keyword_is_classified_as_a_write() {
             "'insert'",
             &"A".repeat(1000),
         ],
-        &change(Verb::Unknown, None),
+        &change(WriteKeyword::Unknown, None),
     );
 }
 
 #[test]
 fn a_deeply_nested_statement_does_not_overflow_the_stack() {
     let nested = "SET STATEMENT a=1 FOR ".repeat(100_000) + "DELETE FROM outbox";
-    assert_eq!(parse(&nested), change(Verb::Delete, Some(("golden", "outbox"))));
+    assert_eq!(parse(&nested), change(WriteKeyword::Delete, Some(("golden", "outbox"))));
     let open = "UPDATE outbox PARTITION ".to_owned() + &"(".repeat(100_000);
-    assert_eq!(parse(&open), change(Verb::Update, None));
+    assert_eq!(parse(&open), change(WriteKeyword::Update, None));
 }
 
 fn any_statement() -> impl Strategy<Value = String> {
@@ -424,6 +428,6 @@ proptest! {
     fn any_quoted_table_name_is_parsed_to_the_original_name(schema in "\\PC{1,8}", name in "\\PC{1,8}", quote in "[`\"]") {
         let quoted = |name: &str| [&quote, name.replace(&quote, &quote.repeat(2)).as_str(), &quote].concat();
         let text = format!("INSERT INTO {}.{} VALUES (1)", quoted(&schema), quoted(&name));
-        prop_assert_eq!(parse(&text), change(Verb::Insert, Some((&schema, &name))));
+        prop_assert_eq!(parse(&text), change(WriteKeyword::Insert, Some((&schema, &name))));
     }
 }

@@ -9,8 +9,8 @@ use super::identity::BinlogMismatch;
 use crate::config::{GtidStart, MysqlStart};
 use crate::model::position::gtid::{GtidSet, MariadbGtid, MariadbGtids};
 use crate::model::position::{BinlogCoordinates, ByFile, LogMark, MysqlBase, MysqlPosition};
-use crate::sources::OperatorWord;
-use crate::sources::mysql::connection::server::{LogGtids, MysqlFacts};
+use crate::sources::RecoveryOverride;
+use crate::sources::mysql::connection::server::{LogGtids, MysqlServerInfo};
 use crate::sources::mysql::error::MysqlError;
 
 /// The largest file offset at which a stream can start, because the protocol's field has 32 bits.
@@ -35,10 +35,10 @@ pub(crate) struct MysqlStartPlan {
 /// Fails if the binlog does not match the checkpoint or `start`. The error names the problem and the remedy.
 pub(crate) fn plan_start(
     saved: Option<&MysqlPosition>,
-    server: &MysqlFacts,
+    server: &MysqlServerInfo,
     start: &MysqlStart,
     start_gtids: Option<&MariadbGtids>,
-    word: OperatorWord,
+    word: RecoveryOverride,
     refused: Option<&MysqlError>,
 ) -> Result<MysqlStartPlan, MysqlError> {
     if let Some(refused) = refused {
@@ -47,7 +47,7 @@ pub(crate) fn plan_start(
             gap: Some(refused.to_string()),
         });
     }
-    let aside = word == OperatorWord::FromSlot && saved.is_some();
+    let aside = word == RecoveryOverride::FromSlot && saved.is_some();
     let Some(saved) = saved.filter(|_| !aside) else {
         return Ok(MysqlStartPlan {
             position: first_start_position(server, start, start_gtids)?,
@@ -59,7 +59,7 @@ pub(crate) fn plan_start(
         Err(StartRefusal {
             error,
             otherwise: Some(otherwise),
-        }) if word == OperatorWord::AcceptGap => Ok(MysqlStartPlan {
+        }) if word == RecoveryOverride::AcceptGap => Ok(MysqlStartPlan {
             position: *otherwise,
             gap: Some(error.to_string()),
         }),
@@ -75,10 +75,10 @@ pub(crate) fn plan_start(
 /// Fails unless the operator accepted the gap.
 pub(crate) fn plan_start_after_binlog_mismatch(
     saved: &MysqlPosition,
-    server: &MysqlFacts,
+    server: &MysqlServerInfo,
     mismatch: BinlogMismatch,
     unread_gtids: Option<&MariadbGtids>,
-    word: OperatorWord,
+    word: RecoveryOverride,
 ) -> Result<MysqlStartPlan, MysqlError> {
     let start = match &mismatch.unread_from {
         Some(place) => MysqlStart::File {
@@ -93,7 +93,7 @@ pub(crate) fn plan_start_after_binlog_mismatch(
         _ => mismatch.into_error(saved),
     };
     match word {
-        OperatorWord::AcceptGap => Ok(MysqlStartPlan {
+        RecoveryOverride::AcceptGap => Ok(MysqlStartPlan {
             position: first_start_position(server, &start, unread_gtids)?,
             gap: Some(error.to_string()),
         }),
@@ -108,7 +108,7 @@ struct StartRefusal {
     otherwise: Option<Box<MysqlPosition>>,
 }
 
-fn resume_position(saved: &MysqlPosition, server: &MysqlFacts) -> Result<MysqlPosition, StartRefusal> {
+fn resume_position(saved: &MysqlPosition, server: &MysqlServerInfo) -> Result<MysqlPosition, StartRefusal> {
     let refuse = |error: MysqlError, base: MysqlBase, place: BinlogCoordinates| {
         Err(StartRefusal {
             error: Box::new(error),
@@ -181,7 +181,7 @@ fn resume_position(saved: &MysqlPosition, server: &MysqlFacts) -> Result<MysqlPo
 }
 
 /// Adapts a saved GTID position to the server, which can differ from the server that it was saved on.
-fn adapt_position_to_server(server: &MysqlFacts, saved: &MysqlPosition) -> MysqlPosition {
+fn adapt_position_to_server(server: &MysqlServerInfo, saved: &MysqlPosition) -> MysqlPosition {
     if saved.server.is_same(&server.identity) {
         return MysqlPosition {
             server: server.identity.clone(),
@@ -208,7 +208,10 @@ fn adapt_position_to_server(server: &MysqlFacts, saved: &MysqlPosition) -> Mysql
     }
 }
 
-fn resume_position_by_binlog_file(saved: &MysqlPosition, server: &MysqlFacts) -> Result<MysqlPosition, StartRefusal> {
+fn resume_position_by_binlog_file(
+    saved: &MysqlPosition,
+    server: &MysqlServerInfo,
+) -> Result<MysqlPosition, StartRefusal> {
     let (_, begin) = saved.stream_start();
     let error = if !saved.server.is_same(&server.identity) {
         MysqlError::OtherServer {
@@ -273,7 +276,7 @@ fn last_gtid_of_server(state: &[MariadbGtid], gtid: &MariadbGtid) -> Option<Mari
 }
 
 /// Returns, for each domain, the GTID closest to the saved GTID from which the server can still stream.
-fn closest_reachable_gtids(done: &MariadbGtids, server: &MysqlFacts) -> MariadbGtids {
+fn closest_reachable_gtids(done: &MariadbGtids, server: &MysqlServerInfo) -> MariadbGtids {
     let LogGtids::Mariadb {
         oldest, newest, state, ..
     } = &server.gtids
@@ -301,7 +304,7 @@ fn closest_reachable_gtids(done: &MariadbGtids, server: &MysqlFacts) -> MariadbG
 }
 
 fn first_start_position(
-    server: &MysqlFacts,
+    server: &MysqlServerInfo,
     start: &MysqlStart,
     start_gtids: Option<&MariadbGtids>,
 ) -> Result<MysqlPosition, MysqlError> {
@@ -412,7 +415,7 @@ fn find_needed_purged_gtid(begin: &MariadbGtids, oldest: &MariadbGtids) -> Optio
 
 /// Returns the earliest possible start: the GTIDs that precede the oldest binlog file, or a file position without
 /// GTIDs.
-fn earliest_base(server: &MysqlFacts) -> MysqlBase {
+fn earliest_base(server: &MysqlServerInfo) -> MysqlBase {
     match &server.gtids {
         LogGtids::Mysql { purged, .. } => MysqlBase::Gtids(purged.clone()),
         LogGtids::Mariadb { oldest, .. } => MysqlBase::Mariadb(oldest.clone()),
@@ -420,7 +423,7 @@ fn earliest_base(server: &MysqlFacts) -> MysqlBase {
     }
 }
 
-fn new_position(server: &MysqlFacts, base: MysqlBase, place: BinlogCoordinates) -> MysqlPosition {
+fn new_position(server: &MysqlServerInfo, base: MysqlBase, place: BinlogCoordinates) -> MysqlPosition {
     MysqlPosition {
         server: server.identity.clone(),
         base,
@@ -433,13 +436,13 @@ fn new_position(server: &MysqlFacts, base: MysqlBase, place: BinlogCoordinates) 
     }
 }
 
-fn binlog_contains(server: &MysqlFacts, place: &BinlogCoordinates) -> bool {
+fn binlog_contains(server: &MysqlServerInfo, place: &BinlogCoordinates) -> bool {
     let file = server.files.iter().find(|file| file.file == place.file);
     file.is_some_and(|file| place.pos <= file.pos)
 }
 
 /// Describes the oldest available binlog position for an error message.
-fn oldest_position_text(server: &MysqlFacts) -> String {
+fn oldest_position_text(server: &MysqlServerInfo) -> String {
     let oldest = server.binlog_start();
     match earliest_base(server) {
         MysqlBase::Gtids(purged) if !purged.is_empty() => format!("{oldest}, after {purged}"),

@@ -3,7 +3,7 @@ use std::collections::HashMap;
 use super::*;
 use crate::clients::mysql::MysqlClientError;
 use crate::model::position::ServerIdentity;
-use crate::sources::mysql::connection::server::{Flavor, Variables};
+use crate::sources::mysql::connection::server::{Flavor, ServerVariables};
 
 const A: &str = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
 const B: &str = "4e11fa47-71ca-11e1-9e33-c80aa9429562";
@@ -12,28 +12,28 @@ fn place(file: &str, pos: u64) -> BinlogCoordinates {
     BinlogCoordinates { file: file.into(), pos }
 }
 
-fn server(gtids: LogGtids) -> MysqlFacts {
+fn server(gtids: LogGtids) -> MysqlServerInfo {
     let mariadb = matches!(gtids, LogGtids::Mariadb { .. });
-    MysqlFacts {
+    MysqlServerInfo {
         flavor: if mariadb { Flavor::Mariadb } else { Flavor::Mysql },
         identity: ServerIdentity {
             uuid: (!mariadb).then(|| A.into()),
             id: 1,
         },
-        variables: Variables::from(HashMap::new()),
+        variables: ServerVariables::from(HashMap::new()),
         gtids,
         files: vec![place("binlog.000007", 500), place("binlog.000008", 900)],
     }
 }
 
-fn with_gtids(executed: &str, purged: &str) -> MysqlFacts {
+fn with_gtids(executed: &str, purged: &str) -> MysqlServerInfo {
     server(LogGtids::Mysql {
         executed: set(executed),
         purged: set(purged),
     })
 }
 
-fn mariadb(oldest: &str, newest: &str) -> MysqlFacts {
+fn mariadb(oldest: &str, newest: &str) -> MysqlServerInfo {
     let newest: MariadbGtids = newest.parse().unwrap();
     server(LogGtids::Mariadb {
         oldest: oldest.parse().unwrap(),
@@ -47,28 +47,34 @@ fn set(text: &str) -> GtidSet {
     text.replace('A', A).replace('B', B).parse().unwrap()
 }
 
-fn saved(server: &MysqlFacts, base: MysqlBase, place: BinlogCoordinates) -> MysqlPosition {
+fn saved(server: &MysqlServerInfo, base: MysqlBase, place: BinlogCoordinates) -> MysqlPosition {
     new_position(server, base, place)
 }
 
-fn go(saved: Option<&MysqlPosition>, server: &MysqlFacts, word: OperatorWord) -> Result<MysqlStartPlan, MysqlError> {
+fn go(
+    saved: Option<&MysqlPosition>,
+    server: &MysqlServerInfo,
+    word: RecoveryOverride,
+) -> Result<MysqlStartPlan, MysqlError> {
     plan_start(saved, server, &MysqlStart::Earliest, None, word, None)
 }
 
-fn begin(server: &MysqlFacts, start: &MysqlStart) -> Result<MysqlPosition, String> {
+fn begin(server: &MysqlServerInfo, start: &MysqlStart) -> Result<MysqlPosition, String> {
     let start_gtids = "0-1-5".parse().unwrap();
-    let planned = plan_start(None, server, start, Some(&start_gtids), OperatorWord::Nothing, None);
+    let planned = plan_start(None, server, start, Some(&start_gtids), RecoveryOverride::Nothing, None);
     planned.map(|plan| plan.position).map_err(|error| error.to_string())
 }
 
 /// Checks that the position is refused with these words. Returns the position to resume from if the operator accepts
 /// the gap.
-fn refused(saved: &MysqlPosition, server: &MysqlFacts, words: &[&str]) -> MysqlPosition {
-    let error = go(Some(saved), server, OperatorWord::Nothing).unwrap_err().to_string();
+fn refused(saved: &MysqlPosition, server: &MysqlServerInfo, words: &[&str]) -> MysqlPosition {
+    let error = go(Some(saved), server, RecoveryOverride::Nothing)
+        .unwrap_err()
+        .to_string();
     for word in words {
         assert!(error.contains(word), "{word}: {error}");
     }
-    let accepted = go(Some(saved), server, OperatorWord::AcceptGap).unwrap();
+    let accepted = go(Some(saved), server, RecoveryOverride::AcceptGap).unwrap();
     assert_eq!(accepted.gap, Some(error));
     accepted.position
 }
@@ -178,12 +184,12 @@ fn a_saved_gtid_set_resumes_on_any_server_that_has_it_and_all_later_transactions
         MysqlBase::Gtids(set("A:1-5:blue:1,B:1-4")),
         server.binlog_end(),
     );
-    let plan = go(Some(&position), &server, OperatorWord::Nothing).unwrap();
+    let plan = go(Some(&position), &server, RecoveryOverride::Nothing).unwrap();
     assert_eq!((plan.position, plan.gap), (position.clone(), None));
     // After a fail-over it is another server's log.
     let mut other = server.clone();
     other.identity.uuid = Some(B.into());
-    let plan = go(Some(&position), &other, OperatorWord::Nothing).unwrap();
+    let plan = go(Some(&position), &other, RecoveryOverride::Nothing).unwrap();
     assert_eq!(plan.position.server, other.identity);
     assert_eq!(plan.position.base, position.base);
     assert_eq!(
@@ -194,7 +200,7 @@ fn a_saved_gtid_set_resumes_on_any_server_that_has_it_and_all_later_transactions
     let mut renamed = server.clone();
     renamed.identity.id = 99;
     assert_eq!(
-        go(Some(&position), &renamed, OperatorWord::Nothing)
+        go(Some(&position), &renamed, RecoveryOverride::Nothing)
             .unwrap()
             .position
             .place,
@@ -229,7 +235,10 @@ fn resuming_on_mariadb_halts_if_any_one_gtid_domain_is_purged_or_unknown() {
     let server = mariadb("0-1-3,1-1-2", "0-1-9,1-1-4");
     let position = |text: &str| saved(&server, MysqlBase::Mariadb(text.parse().unwrap()), server.binlog_end());
     let good = position("0-1-5,1-1-2");
-    assert_eq!(go(Some(&good), &server, OperatorWord::Nothing).unwrap().position, good);
+    assert_eq!(
+        go(Some(&good), &server, RecoveryOverride::Nothing).unwrap().position,
+        good
+    );
     let words = ["transactions up to 0-1-3 are missing", "binlog.000007:4"];
     let then = refused(&position("0-1-2,1-1-4"), &server, &words);
     assert_eq!(then.base, MysqlBase::Mariadb("0-1-3,1-1-4".parse().unwrap()));
@@ -266,7 +275,10 @@ fn a_promoted_mariadb_replica_resumes_from_replicated_gtids_not_in_its_binlog() 
     }
     let position = |text: &str| saved(&server, MysqlBase::Mariadb(text.parse().unwrap()), server.binlog_end());
     let good = position("0-1-5,1-1-2");
-    assert_eq!(go(Some(&good), &server, OperatorWord::Nothing).unwrap().position, good);
+    assert_eq!(
+        go(Some(&good), &server, RecoveryOverride::Nothing).unwrap().position,
+        good
+    );
     refused(&position("0-1-4"), &server, &["does not have (0-1-4)"]);
     refused(&position("0-1-6"), &server, &["does not have (0-1-6)"]);
     refused(&position("0-1-5,1-1-1"), &server, &["does not have (1-1-1)"]);
@@ -285,7 +297,9 @@ fn resuming_allows_a_lower_gtid_sequence_from_another_server_in_the_same_domain(
         server.binlog_end(),
     );
     assert_eq!(
-        go(Some(&position), &server, OperatorWord::Nothing).unwrap().position,
+        go(Some(&position), &server, RecoveryOverride::Nothing)
+            .unwrap()
+            .position,
         position
     );
     let mut server = mariadb("0-2-5", "0-2-7");
@@ -293,7 +307,7 @@ fn resuming_allows_a_lower_gtid_sequence_from_another_server_in_the_same_domain(
         state.push("0-1-16".parse().unwrap());
     }
     assert!(
-        go(Some(&position), &server, OperatorWord::Nothing).is_ok(),
+        go(Some(&position), &server, RecoveryOverride::Nothing).is_ok(),
         "the server knows, and refuses"
     );
 }
@@ -313,7 +327,7 @@ fn with_the_accept_gap_flag_a_refused_position_continues_at_the_oldest_binlog() 
         &server,
         &start,
         None,
-        OperatorWord::AcceptGap,
+        RecoveryOverride::AcceptGap,
         Some(&refusal),
     )
     .unwrap();
@@ -329,7 +343,7 @@ fn resuming_halts_if_the_binlog_of_a_prepared_transaction_was_purged() {
         MysqlBase::Mariadb("0-1-8".parse().unwrap()),
         server.binlog_end(),
     );
-    assert!(go(Some(&position), &server, OperatorWord::Nothing).is_ok());
+    assert!(go(Some(&position), &server, RecoveryOverride::Nothing).is_ok());
     position.reread = Some(Box::new(crate::model::position::RereadFrom {
         base: MysqlBase::Mariadb("0-1-5".parse().unwrap()),
         place: place("binlog.000006", 4),
@@ -342,7 +356,10 @@ fn a_saved_file_position_resumes_only_within_the_binlog_of_the_same_server() {
     let server = server(LogGtids::Off);
     let position = |file: &str, pos| saved(&server, MysqlBase::File(ByFile), place(file, pos));
     let good = position("binlog.000007", 500);
-    assert_eq!(go(Some(&good), &server, OperatorWord::Nothing).unwrap().position, good);
+    assert_eq!(
+        go(Some(&good), &server, RecoveryOverride::Nothing).unwrap().position,
+        good
+    );
     let earliest = place("binlog.000007", 4);
     assert_eq!(
         refused(
@@ -382,7 +399,7 @@ fn resuming_from_a_file_offset_beyond_4_gib_is_refused() {
     let then = refused(&position, &server, &["beyond 4 GiB", "gtid_mode"]);
     assert_eq!(then.place, place("binlog.000008", 4));
     server.files.pop();
-    let error = go(Some(&position), &server, OperatorWord::AcceptGap).unwrap_err();
+    let error = go(Some(&position), &server, RecoveryOverride::AcceptGap).unwrap_err();
     assert!(error.to_string().contains("FLUSH BINARY LOGS"), "{error}");
 }
 
@@ -397,7 +414,7 @@ fn resuming_halts_if_the_server_does_not_use_the_gtid_kind_of_the_checkpoint() {
     // A file and offset stay valid when GTIDs are turned on.
     let by_file = saved(&gtids, MysqlBase::File(ByFile), place("binlog.000008", 900));
     assert_eq!(
-        go(Some(&by_file), &gtids, OperatorWord::Nothing).unwrap().position,
+        go(Some(&by_file), &gtids, RecoveryOverride::Nothing).unwrap().position,
         by_file
     );
 }
@@ -406,7 +423,7 @@ fn resuming_halts_if_the_server_does_not_use_the_gtid_kind_of_the_checkpoint() {
 fn the_from_slot_flag_ignores_the_checkpoint_and_starts_at_the_oldest_binlog() {
     let server = with_gtids("A:1-9", "A:1-7");
     let position = saved(&server, MysqlBase::Gtids(set("A:1-5")), server.binlog_end());
-    let plan = go(Some(&position), &server, OperatorWord::FromSlot).unwrap();
+    let plan = go(Some(&position), &server, RecoveryOverride::FromSlot).unwrap();
     assert_eq!(plan.position.base, MysqlBase::Gtids(set("A:1-7")));
     assert!(plan.gap.unwrap().contains("set aside"));
 }

@@ -1,7 +1,7 @@
 //! The statement that copies a table's rows into the log, each as the Insert message that pgoutput would have sent.
 
 use super::{AdoptionStep, CopiedColumn, CopySnapshot, ROW_PREFIX};
-use crate::sources::postgres::connection::control::{Control, column_value, first_cell, quote_identifier};
+use crate::sources::postgres::connection::control::{ControlConnection, column_value, first_cell, quote_identifier};
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::publication::catalog::GENERATED_COLUMNS;
 
@@ -16,7 +16,10 @@ pub(super) struct TableCopy {
 }
 
 /// Begins the transaction that copies a table. Returns `None` if the table was dropped.
-pub(super) async fn begin_table_copy(control: &Control, relation: u32) -> Result<Option<TableCopy>, PostgresError> {
+pub(super) async fn begin_table_copy(
+    control: &ControlConnection,
+    relation: u32,
+) -> Result<Option<TableCopy>, PostgresError> {
     let table = loop {
         let Some(table) = query_table_name(control, relation).await? else {
             return Ok(None);
@@ -62,13 +65,13 @@ pub(super) async fn begin_table_copy(control: &Control, relation: u32) -> Result
 }
 
 /// The table's name for a FROM clause: with its partitions, without its children.
-async fn query_table_name(control: &Control, relation: u32) -> Result<Option<String>, PostgresError> {
+async fn query_table_name(control: &ControlConnection, relation: u32) -> Result<Option<String>, PostgresError> {
     let sql =
         "SELECT (SELECT CASE relkind WHEN 'p' THEN '' ELSE 'ONLY ' END || oid::regclass FROM pg_class WHERE oid = $1)";
     first_cell(&control.query_rows(ACTION, sql, &[&relation]).await?, ACTION)
 }
 
-async fn check_table_size_for_copy(control: &Control, relation: u32) -> Result<(), PostgresError> {
+async fn check_table_size_for_copy(control: &ControlConnection, relation: u32) -> Result<(), PostgresError> {
     let sql =
         "SELECT coalesce(sum(pg_table_size(relid)), pg_table_size($1::oid))::bigint FROM pg_partition_tree($1::oid)";
     let bytes = first_cell::<i64>(&control.query_rows(ACTION, sql, &[&relation]).await?, ACTION)?.unsigned_abs();
@@ -84,7 +87,7 @@ async fn check_table_size_for_copy(control: &Control, relation: u32) -> Result<(
 
 /// The columns that pgoutput sends, and the first of them that a sequence fills.
 pub(in crate::sources::postgres) async fn query_columns(
-    control: &Control,
+    control: &ControlConnection,
     relation: u32,
 ) -> Result<(Vec<CopiedColumn>, Option<String>), PostgresError> {
     let sql = "SELECT a.attname::text, \
@@ -116,7 +119,7 @@ pub(in crate::sources::postgres) async fn query_columns(
     Ok((columns, serial))
 }
 
-async fn query_snapshot(control: &Control) -> Result<CopySnapshot, PostgresError> {
+async fn query_snapshot(control: &ControlConnection) -> Result<CopySnapshot, PostgresError> {
     // Cast transaction ids to `oid`, which the client library reads as `u32`.
     let first_unseen = "SELECT pg_snapshot_xmax(pg_current_snapshot())::xid::text::oid";
     let open = "SELECT ARRAY(SELECT pg_snapshot_xip(pg_current_snapshot())::xid::text::oid)";

@@ -20,20 +20,22 @@ use tokio::time::{Instant, sleep};
 
 use super::catalog::TableFacts;
 use super::journal::{AdoptionJournal, PendingTable};
-use super::survey::Survey;
+use super::survey::PublicationCoverage;
 use crate::clients::backoff::Backoff;
 use crate::model::failpoint;
 use crate::model::position::Lsn;
 use crate::model::report::error_text::error_chain;
 use crate::sources::postgres::connection::client::TEXT_SETTINGS;
-use crate::sources::postgres::connection::control::{Control, column_value, first_cell, parse_lsn, quote_identifier};
+use crate::sources::postgres::connection::control::{
+    ControlConnection, column_value, first_cell, parse_lsn, quote_identifier,
+};
 use crate::sources::postgres::connection::pooler;
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::pgoutput::relation::RelationName;
-use crate::sources::postgres::stream::starter::Starter;
-use crate::sources::select::Selector;
-use crate::sources::{CaptureReport, Recovery};
-use crate::status::SourceView;
+use crate::sources::postgres::stream::starter::ReplicationStarter;
+use crate::sources::select::ChangeSelector;
+use crate::sources::{CaptureReport, RecoveryAction};
+use crate::status::SourceStatus;
 
 /// The prefix of messages that hold a [`Marker`] as JSON.
 pub(crate) const MARKER_PREFIX: &str = "tailpost.adoption";
@@ -97,20 +99,20 @@ impl CopySnapshot {
 
 /// Adds new tables to the publication. It uses its own connection, because copying their rows can take long.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Adopter<'a> {
-    pub starter: &'a Starter,
-    pub selector: &'a Selector,
+pub(crate) struct TableAdopter<'a> {
+    pub starter: &'a ReplicationStarter,
+    pub selector: &'a ChangeSelector,
     pub report: &'a CaptureReport,
-    pub view: &'a SourceView,
+    pub view: &'a SourceStatus,
 }
 
 /// The open transactions that must end before a new table's rows are copied.
-struct Writers {
+struct OpenWriteTransactions {
     xids: Vec<String>,
     since: Instant,
 }
 
-impl Adopter<'_> {
+impl TableAdopter<'_> {
     /// Adds all missing tables to the publication and copies their rows. After each round, `report_obstacles` gets
     /// the problems that block this.
     pub(crate) async fn run(self, report_obstacles: impl Fn(Vec<String>)) -> Result<(), PostgresError> {
@@ -123,7 +125,7 @@ impl Adopter<'_> {
         let mut backoff = Backoff::doubling(FIRST_PAUSE, LONGEST_PAUSE);
         loop {
             let mut obstacles = Vec::new();
-            let survey = Survey::read(&control, &self.starter.config, self.selector).await?;
+            let survey = PublicationCoverage::read(&control, &self.starter.config, self.selector).await?;
             for table in survey.addable_tables() {
                 waits.remove(&table.oid);
                 if let Err(error) = self.add_table(&control, &mut journal, &survey, table).await {
@@ -142,7 +144,7 @@ impl Adopter<'_> {
             }
             for table in journal.pending.clone() {
                 let open = query_writer_xids(&control, table.oid).await?;
-                let wait = waits.entry(table.oid).or_insert_with(|| Writers {
+                let wait = waits.entry(table.oid).or_insert_with(|| OpenWriteTransactions {
                     xids: open.clone(),
                     since: Instant::now(),
                 });
@@ -166,12 +168,12 @@ impl Adopter<'_> {
         }
     }
 
-    async fn connect(self) -> Result<Control, PostgresError> {
+    async fn connect(self) -> Result<ControlConnection, PostgresError> {
         const ACTION: &str = "prepare to add tables to the publication";
-        let Starter {
+        let ReplicationStarter {
             config, endpoint, tls, ..
         } = self.starter;
-        let control = Control::connect(&config.dsn, endpoint, tls).await?;
+        let control = ControlConnection::connect(&config.dsn, endpoint, tls).await?;
         if control.is_pooled() {
             pooler::check_session_not_shared(&control, &config.dsn, endpoint, tls).await?;
             control.configure_exclusive_session().await?;
@@ -202,9 +204,9 @@ impl Adopter<'_> {
     /// Step 1 of an adoption: adds the table to the publication and writes a marker into the log.
     async fn add_table(
         self,
-        control: &Control,
+        control: &ControlConnection,
         journal: &mut AdoptionJournal,
-        survey: &Survey<'_>,
+        survey: &PublicationCoverage<'_>,
         table: &TableFacts,
     ) -> Result<(), PostgresError> {
         const ACTION: &str = "add the table to the publication";
@@ -250,7 +252,7 @@ impl Adopter<'_> {
     /// that new events still flow.
     async fn finish_adoption(
         self,
-        control: &Control,
+        control: &ControlConnection,
         journal: &mut AdoptionJournal,
         table: &PendingTable,
     ) -> Result<(), PostgresError> {
@@ -268,7 +270,7 @@ impl Adopter<'_> {
         };
         let next = match copied.await {
             Ok(Some(next)) => next,
-            Err(error) if error.recovery() == Recovery::Retry => return Err(error),
+            Err(error) if error.recovery() == RecoveryAction::Retry => return Err(error),
             not_copied => {
                 control.execute(ACTION, "ROLLBACK; BEGIN").await?;
                 if let Err(error) = not_copied {
@@ -293,7 +295,7 @@ impl Adopter<'_> {
     /// commits.
     async fn record_step(
         self,
-        control: &Control,
+        control: &ControlConnection,
         journal: &AdoptionJournal,
         table: &PendingTable,
         step: AdoptionStep,
@@ -329,7 +331,7 @@ impl Adopter<'_> {
 
 /// PostgreSQL minor versions from before May 2025 can cache a table as "not published" while they decode a transaction that
 /// was open when it was added. Any change of the publication clears that cache.
-async fn invalidate_publication_cache(control: &Control, publication: &str) -> Result<(), PostgresError> {
+async fn invalidate_publication_cache(control: &ControlConnection, publication: &str) -> Result<(), PostgresError> {
     let touch = format!(
         "ALTER PUBLICATION {} SET (publish_via_partition_root = true)",
         quote_identifier(publication)
@@ -341,7 +343,7 @@ async fn invalidate_publication_cache(control: &Control, publication: &str) -> R
 
 /// Finishes the addition of tables that get no copy. Afterwards the log has every new row of them.
 pub(super) async fn wait_for_writers(
-    control: &Control,
+    control: &ControlConnection,
     publication: &str,
     relations: &[u32],
 ) -> Result<(), PostgresError> {
@@ -364,7 +366,7 @@ pub(super) async fn wait_for_writers(
 }
 
 /// The ids of the open transactions that may have written to the table or its partitions.
-async fn query_writer_xids(control: &Control, relation: u32) -> Result<Vec<String>, PostgresError> {
+async fn query_writer_xids(control: &ControlConnection, relation: u32) -> Result<Vec<String>, PostgresError> {
     const ACTION: &str = "list the transactions that write to a table";
     let sql = "WITH RECURSIVE locks AS MATERIALIZED (SELECT * FROM pg_locks WHERE granted), \
          tree(oid) AS (SELECT $1::oid UNION SELECT inhrelid FROM pg_inherits JOIN tree ON inhparent = tree.oid) \
@@ -376,7 +378,7 @@ async fn query_writer_xids(control: &Control, relation: u32) -> Result<Vec<Strin
 }
 
 /// The lowest confirmed position among the database's slots.
-async fn query_lowest_confirmed_lsn(control: &Control) -> Result<Lsn, PostgresError> {
+async fn query_lowest_confirmed_lsn(control: &ControlConnection) -> Result<Lsn, PostgresError> {
     const ACTION: &str = "read the replication slots";
     let sql = "SELECT coalesce(min(confirmed_flush_lsn), '0/0')::text FROM pg_replication_slots WHERE database = current_database()";
     parse_lsn(

@@ -4,9 +4,9 @@
 //! skips the missing log. So tailpost checks first, and only the operator can accept a gap.
 
 use super::timeline::{TimelineHistory, convert_to_server_timeline};
-use crate::config::Start;
+use crate::config::PostgresStart;
 use crate::model::position::{Landmark, Lsn, PostgresPosition};
-use crate::sources::OperatorWord;
+use crate::sources::RecoveryOverride;
 use crate::sources::postgres::connection::control::{SLOTS_FOLLOW, SlotFacts};
 use crate::sources::postgres::error::PostgresError;
 
@@ -43,8 +43,8 @@ pub(crate) struct StartSettings<'a> {
     pub(crate) slot: &'a str,
     pub(crate) database: &'a str,
     pub(crate) create: bool,
-    pub(crate) start: Start,
-    pub(crate) word: OperatorWord,
+    pub(crate) start: PostgresStart,
+    pub(crate) word: RecoveryOverride,
     /// Why an earlier stream did not recognise the log; `None` if none has refused it.
     pub(crate) refused: Option<&'a str>,
     /// Advice on how to make the slot survive a promotion. It depends on the server's version.
@@ -59,13 +59,13 @@ pub(crate) fn plan_start(
     slot: Option<&SlotFacts>,
     wanted: StartSettings<'_>,
 ) -> Result<PostgresStartPlan, PostgresError> {
-    let saved = saved.filter(|_| wanted.word != OperatorWord::FromSlot);
+    let saved = saved.filter(|_| wanted.word != RecoveryOverride::FromSlot);
     // With `--accept-gap`, the error that would have stopped the start becomes the gap's description.
     let unless_accepted = |error: PostgresError| match wanted.word {
-        OperatorWord::AcceptGap => Ok(Some(error.to_string())),
+        RecoveryOverride::AcceptGap => Ok(Some(error.to_string())),
         _ => Err(error),
     };
-    if let (None, Start::Lsn(start), OperatorWord::Nothing | OperatorWord::AcceptGap) =
+    if let (None, PostgresStart::Lsn(start), RecoveryOverride::Nothing | RecoveryOverride::AcceptGap) =
         (saved, wanted.start, wanted.word)
         && start > server.log_end
     {
@@ -122,7 +122,7 @@ pub(crate) fn plan_start(
         landmark: Some(start_landmark(base, confirmed, slot.seen_us)),
         ..PostgresPosition::at_lsn(server.system_identifier, server.timeline, base)
     };
-    let refused = wanted.refused.filter(|_| wanted.word == OperatorWord::AcceptGap);
+    let refused = wanted.refused.filter(|_| wanted.word == RecoveryOverride::AcceptGap);
     let position = match (carried, refused) {
         // The checkpoint does not fit the server's timeline, and the operator accepted the gap.
         (None, _) if saved.is_some() => at(confirmed.max(done)),
@@ -161,18 +161,18 @@ fn start_without_checkpoint(
     wanted: StartSettings<'_>,
 ) -> Result<Lsn, PostgresError> {
     // `--from-slot` starts at the slot's position, whatever `start` says in the pipeline file.
-    if wanted.word == OperatorWord::FromSlot {
+    if wanted.word == RecoveryOverride::FromSlot {
         return Ok(confirmed);
     }
     match wanted.start {
-        Start::Earliest => Ok(confirmed),
-        Start::Latest => Ok(confirmed.max(server.log_end)),
-        Start::Lsn(start) if start < confirmed => Err(PostgresError::StartTooEarly {
+        PostgresStart::Earliest => Ok(confirmed),
+        PostgresStart::Latest => Ok(confirmed.max(server.log_end)),
+        PostgresStart::Lsn(start) if start < confirmed => Err(PostgresError::StartTooEarly {
             slot: wanted.slot.to_owned(),
             start,
             confirmed,
         }),
-        Start::Lsn(start) => Ok(start),
+        PostgresStart::Lsn(start) => Ok(start),
     }
 }
 
@@ -273,7 +273,7 @@ fn new_slot_start_lsn(
     wanted: StartSettings<'_>,
 ) -> Result<Lsn, PostgresError> {
     match wanted.start {
-        Start::Lsn(start) if saved.is_none() && wanted.word == OperatorWord::Nothing => {
+        PostgresStart::Lsn(start) if saved.is_none() && wanted.word == RecoveryOverride::Nothing => {
             if start < server.log_end {
                 return Err(PostgresError::StartTooEarly {
                     slot: wanted.slot.to_owned(),

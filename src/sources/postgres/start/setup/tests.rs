@@ -50,12 +50,12 @@ fn promoted(switch_point: u64) -> ClusterFacts {
     }
 }
 
-fn wanted(word: OperatorWord) -> StartSettings<'static> {
+fn wanted(word: RecoveryOverride) -> StartSettings<'static> {
     StartSettings {
         slot: "s",
         database: "shop",
         create: true,
-        start: Start::Earliest,
+        start: PostgresStart::Earliest,
         word,
         how_to_keep_slots: "make it with failover",
         refused: None,
@@ -76,7 +76,7 @@ fn reading_starts_at_the_checkpoint_if_the_slot_is_behind_it() {
             Some(&saved(150)),
             &server(),
             Some(&slot()),
-            wanted(OperatorWord::Nothing)
+            wanted(RecoveryOverride::Nothing)
         )),
         (150, false)
     );
@@ -89,7 +89,7 @@ fn without_a_checkpoint_reading_starts_at_the_slot_position() {
             None,
             &server(),
             Some(&slot()),
-            wanted(OperatorWord::Nothing)
+            wanted(RecoveryOverride::Nothing)
         )),
         (100, false)
     );
@@ -101,7 +101,7 @@ fn a_slot_ahead_of_the_checkpoint_halts_until_the_gap_is_accepted() {
         Some(&saved(99)),
         &server(),
         Some(&slot()),
-        wanted(OperatorWord::Nothing),
+        wanted(RecoveryOverride::Nothing),
     )
     .expect_err("a gap");
     let text = error.to_string();
@@ -114,7 +114,7 @@ fn a_slot_ahead_of_the_checkpoint_halts_until_the_gap_is_accepted() {
             Some(&saved(99)),
             &server(),
             Some(&slot()),
-            wanted(OperatorWord::AcceptGap)
+            wanted(RecoveryOverride::AcceptGap)
         )),
         (100, true)
     );
@@ -123,11 +123,11 @@ fn a_slot_ahead_of_the_checkpoint_halts_until_the_gap_is_accepted() {
 #[test]
 fn a_missing_slot_halts_with_a_checkpoint_and_is_created_without_one() {
     assert!(matches!(
-        plan_start(Some(&saved(99)), &server(), None, wanted(OperatorWord::Nothing)),
+        plan_start(Some(&saved(99)), &server(), None, wanted(RecoveryOverride::Nothing)),
         Err(PostgresError::SlotLost { .. })
     ));
     assert_eq!(
-        plan_start(None, &server(), None, wanted(OperatorWord::Nothing)).expect("a plan"),
+        plan_start(None, &server(), None, wanted(RecoveryOverride::Nothing)).expect("a plan"),
         PostgresStartPlan::CreateSlot {
             drop_first: false,
             from: Lsn::ZERO,
@@ -142,7 +142,7 @@ fn a_checkpoint_of_another_server_is_refused_even_with_the_accept_gap_flag() {
         system_identifier: 8,
         ..server()
     };
-    for word in [OperatorWord::Nothing, OperatorWord::AcceptGap] {
+    for word in [RecoveryOverride::Nothing, RecoveryOverride::AcceptGap] {
         let error = plan_start(Some(&saved(150)), &other, Some(&slot()), wanted(word)).expect_err("another server");
         assert!(error.to_string().contains("--from-slot"), "{error}");
     }
@@ -151,7 +151,7 @@ fn a_checkpoint_of_another_server_is_refused_even_with_the_accept_gap_flag() {
             Some(&saved(150)),
             &other,
             Some(&slot()),
-            wanted(OperatorWord::FromSlot)
+            wanted(RecoveryOverride::FromSlot)
         )),
         (100, false)
     );
@@ -162,7 +162,7 @@ fn a_slot_of_another_kind_is_refused_with_its_remedy() {
     let of = |change: fn(&mut SlotFacts)| {
         let mut slot = slot();
         change(&mut slot);
-        plan_start(None, &server(), Some(&slot), wanted(OperatorWord::AcceptGap))
+        plan_start(None, &server(), Some(&slot), wanted(RecoveryOverride::AcceptGap))
             .expect_err("another kind")
             .to_string()
     };
@@ -179,13 +179,19 @@ fn an_invalidated_slot_gives_an_error_with_the_reason() {
         wal_status: Some("lost".to_owned()),
         ..slot()
     };
-    let error = plan_start(Some(&saved(150)), &server(), Some(&lost), wanted(OperatorWord::Nothing)).expect_err("lost");
+    let error = plan_start(
+        Some(&saved(150)),
+        &server(),
+        Some(&lost),
+        wanted(RecoveryOverride::Nothing),
+    )
+    .expect_err("lost");
     assert!(error.to_string().contains("wal_status is lost"), "{error}");
     let reason = SlotFacts {
         invalidation_reason: Some("idle_timeout".to_owned()),
         ..slot()
     };
-    let error = plan_start(None, &server(), Some(&reason), wanted(OperatorWord::Nothing)).expect_err("lost");
+    let error = plan_start(None, &server(), Some(&reason), wanted(RecoveryOverride::Nothing)).expect_err("lost");
     assert!(error.to_string().contains("idle_timeout"), "{error}");
 }
 
@@ -196,7 +202,7 @@ fn a_position_beyond_the_log_halts() {
             Some(&saved(2000)),
             &server(),
             Some(&slot()),
-            wanted(OperatorWord::Nothing)
+            wanted(RecoveryOverride::Nothing)
         ),
         Err(PostgresError::BeyondLog { .. })
     ));
@@ -206,14 +212,19 @@ fn a_position_beyond_the_log_halts() {
 fn the_start_setting_applies_only_without_a_checkpoint() {
     let at = |start| StartSettings {
         start,
-        ..wanted(OperatorWord::Nothing)
+        ..wanted(RecoveryOverride::Nothing)
     };
     assert_eq!(
-        base_of(plan_start(None, &server(), Some(&slot()), at(Start::Latest))),
+        base_of(plan_start(None, &server(), Some(&slot()), at(PostgresStart::Latest))),
         (1000, false)
     );
     assert_eq!(
-        base_of(plan_start(None, &server(), Some(&slot()), at(Start::Lsn(Lsn(500))))),
+        base_of(plan_start(
+            None,
+            &server(),
+            Some(&slot()),
+            at(PostgresStart::Lsn(Lsn(500)))
+        )),
         (500, false)
     );
     assert_eq!(
@@ -221,12 +232,12 @@ fn the_start_setting_applies_only_without_a_checkpoint() {
             Some(&saved(150)),
             &server(),
             Some(&slot()),
-            at(Start::Latest)
+            at(PostgresStart::Latest)
         )),
         (150, false)
     );
     assert!(matches!(
-        plan_start(None, &server(), Some(&slot()), at(Start::Lsn(Lsn(50)))),
+        plan_start(None, &server(), Some(&slot()), at(PostgresStart::Lsn(Lsn(50)))),
         Err(PostgresError::StartTooEarly { .. })
     ));
 }
@@ -247,7 +258,7 @@ fn after_a_promotion_a_synchronised_slot_resumes_on_the_new_timeline() {
         Some(&saved(150)),
         &promoted(200),
         Some(&synced(|_| {})),
-        wanted(OperatorWord::Nothing),
+        wanted(RecoveryOverride::Nothing),
     );
     let on_new_timeline = PostgresPosition {
         timeline: 2,
@@ -277,12 +288,12 @@ fn a_slot_lost_in_a_promotion_halts_and_recommends_a_failover_slot() {
     ] {
         let drop_first = slot.is_some();
         let decide = |word| plan_start(Some(&saved(150)), &promoted(200), slot.as_ref(), wanted(word));
-        let text = decide(OperatorWord::Nothing).expect_err("no slot").to_string();
+        let text = decide(RecoveryOverride::Nothing).expect_err("no slot").to_string();
         for part in [found, "timeline 2", "make it with failover", "--accept-gap"] {
             assert!(text.contains(part), "`{part}`: {text}");
         }
         assert!(matches!(
-            decide(OperatorWord::AcceptGap).expect("a plan"),
+            decide(RecoveryOverride::AcceptGap).expect("a plan"),
             PostgresStartPlan::CreateSlot { drop_first: first, gap: Some(_), .. } if first == drop_first
         ));
     }
@@ -296,11 +307,11 @@ fn events_past_a_timeline_switch_halt_and_an_accepted_gap_resumes_at_the_switch(
     };
     let decide = |word| plan_start(Some(&ahead), &promoted(120), Some(&synced(|_| {})), wanted(word));
     assert!(matches!(
-        decide(OperatorWord::Nothing),
+        decide(RecoveryOverride::Nothing),
         Err(PostgresError::PastSwitchPoint { .. })
     ));
     // Resume after the slot's position, 100: the log that both timelines share was already relayed.
-    assert_eq!(base_of(decide(OperatorWord::AcceptGap)), (120, true));
+    assert_eq!(base_of(decide(RecoveryOverride::AcceptGap)), (120, true));
 }
 
 #[test]
@@ -309,7 +320,7 @@ fn a_replaced_primary_is_refused_even_with_the_accept_gap_flag() {
         timeline: 2,
         ..saved(150)
     };
-    for word in [OperatorWord::Nothing, OperatorWord::AcceptGap] {
+    for word in [RecoveryOverride::Nothing, RecoveryOverride::AcceptGap] {
         let error = plan_start(Some(&ahead), &server(), Some(&slot()), wanted(word)).expect_err("an old primary");
         assert!(matches!(error, PostgresError::OlderTimeline { .. }), "{error}");
         assert!(error.may_succeed_on_another_server());
@@ -319,7 +330,7 @@ fn a_replaced_primary_is_refused_even_with_the_accept_gap_flag() {
             Some(&ahead),
             &server(),
             Some(&slot()),
-            wanted(OperatorWord::FromSlot)
+            wanted(RecoveryOverride::FromSlot)
         )),
         (100, false)
     );
@@ -335,7 +346,7 @@ fn a_slot_recreated_ahead_of_the_checkpoint_after_a_promotion_halts() {
         Some(&saved(150)),
         &promoted(200),
         Some(&by_hand),
-        wanted(OperatorWord::Nothing),
+        wanted(RecoveryOverride::Nothing),
     );
     assert!(matches!(error, Err(PostgresError::SlotAhead { .. })));
 }
