@@ -90,6 +90,10 @@ fn completed(path: &Path, block: &str) -> Option<Value> {
         .into_iter()
         .filter_map(|entry| Some(entry.at.typed.strip_prefix(processor)?.to_owned()))
         .collect();
+    // A file for `tailpost test` is no pipeline.
+    if keys.contains(&"tests") {
+        return None;
+    }
     if keys.contains(&"apiVersion") {
         let version = example["apiVersion"].as_str().unwrap();
         return (version.starts_with("tailpost") || version.starts_with("deltaforge")).then_some(example);
