@@ -42,7 +42,7 @@ use trace::tracer::Tracer;
 pub(crate) use self::access::RequiredAccess;
 pub use self::snapshot::{SinkSnapshot, StatusSnapshot};
 pub use self::stock::{DeadLetterCounts, KeptRows, OutboxSize};
-pub(crate) use self::target_loss::{ReplicaDoubt, TargetLoss, UnreplicatedWrites};
+pub(crate) use self::target_loss::{AcknowledgedWrites, FailoverState, ReplicaDoubt, TargetLoss};
 pub use self::totals::Totals;
 pub use self::waiting::{BusyKey, FailedAttempts, GiveUpRefusal, GiveUpRequest, OldestEvent, WaitingEvent};
 pub use crate::status::source_view::{RetainedLog, SourceStatus};
@@ -99,7 +99,8 @@ pub(crate) struct StatusFields {
     /// Whether that sink has ended for good.
     has_sink_failed: bool,
     target_loss: Option<TargetLoss>,
-    uncopied_writes: Option<UnreplicatedWrites>,
+    uncopied_writes: Option<AcknowledgedWrites>,
+    replicated_writes: Option<AcknowledgedWrites>,
     replica_doubt: Option<ReplicaDoubt>,
     /// When all replicas were last seen to have every write.
     replicas_complete_at: Option<jiff::Timestamp>,
@@ -240,6 +241,7 @@ impl PipelineStatus {
                 has_sink_failed: false,
                 target_loss: None,
                 uncopied_writes: None,
+                replicated_writes: None,
                 replica_doubt: None,
                 replicas_complete_at: None,
                 checkpoint_trouble: None,

@@ -1,18 +1,19 @@
 //! Shows that a target has lost events which it had acknowledged, until an operator reloads the pipeline.
 
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
 
 use super::{PipelineStatus, StatusFields};
 
-/// The writes that were acknowledged since all replicas last had a write.
-#[derive(Debug, Clone)]
-pub(crate) struct UnreplicatedWrites {
+/// Writes that one primary has acknowledged, and that the next primary must have too.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct AcknowledgedWrites {
     pub(crate) server: String,
-    /// A time before the commit of each of their events. `None` if the replica fell behind before this process started.
-    pub(crate) since: Option<Timestamp>,
+    /// A time before the commit of each of their events. `None` if it is unknown.
+    pub(crate) since: Option<SystemTime>,
     /// The server's replication id and offset after the last of these writes.
     pub(crate) history: String,
     pub(crate) offset: i64,
@@ -28,14 +29,22 @@ pub(crate) enum ReplicaDoubt {
 }
 
 /// A fail-over to a replica that lacked acknowledged writes.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct TargetLoss {
     pub(crate) new_primary: String,
-    pub(crate) writes: UnreplicatedWrites,
+    pub(crate) writes: AcknowledgedWrites,
+}
+
+/// What the next process must know of one sink, so that its clean-up does not delete the last copy of an event.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct FailoverState {
+    pub(crate) sink: String,
+    unreplicated: Option<AcknowledgedWrites>,
+    loss: Option<TargetLoss>,
 }
 
 impl StatusFields {
-    /// Whether the sink has a fault that only `tailpost reload` or a restart ends.
+    /// Whether the sink has a fault that lasts until `tailpost reload`.
     pub(super) fn needs_reload(&self) -> bool {
         self.has_sink_failed || self.target_loss.is_some()
     }
@@ -74,15 +83,15 @@ impl PipelineStatus {
 
     /// The text is built when it is shown, because an edit can rename the sink.
     pub(super) fn describe_target_loss(&self, TargetLoss { new_primary, writes }: &TargetLoss) -> String {
-        let (UnreplicatedWrites { server, since, .. }, sink) = (writes, &self.sink);
+        let (AcknowledgedWrites { server, since, .. }, sink) = (writes, &self.sink);
         let cleanup = if self.required {
-            ", and the clean-up waits until a reload or restart"
+            ", and the clean-up waits until a reload"
         } else {
             ""
         };
-        let time = match since {
+        let time = match since.and_then(|since| Timestamp::try_from(since).ok()) {
             Some(since) => format!("at the latest `--since {since:.0}`"),
-            None => "which was before this process started".to_owned(),
+            None => "or as early as possible if that time is unknown or the replica was empty".to_owned(),
         };
         format!(
             "Redis {new_primary} was promoted before it had caught up, so events that {server} has acknowledged may be \
@@ -107,7 +116,31 @@ impl PipelineStatus {
         }
     }
 
-    pub(crate) fn update_unreplicated_writes<T>(&self, update: impl FnOnce(&mut Option<UnreplicatedWrites>) -> T) -> T {
+    /// `None` if no replica lacks this sink's events, and none was lost.
+    pub(crate) fn failover_state(&self) -> Option<FailoverState> {
+        let fields = self.lock_fields();
+        (fields.uncopied_writes.is_some() || fields.target_loss.is_some()).then(|| FailoverState {
+            sink: self.sink.to_string(),
+            unreplicated: fields.uncopied_writes.clone(),
+            loss: fields.target_loss.clone(),
+        })
+    }
+
+    /// What this process has seen itself takes precedence.
+    pub(crate) fn restore_failover_state(&self, saved: FailoverState) {
+        self.update_unreplicated_writes(|writes| *writes = writes.take().or(saved.unreplicated));
+        if let Some(loss) = saved.loss.filter(|_| self.lock_fields().target_loss.is_none()) {
+            self.report_data_lost_by_target(loss);
+        }
+    }
+
+    /// The writes that all replicas had at the last look. A replica can still lose them with its disk.
+    pub(crate) fn update_replicated_writes<T>(&self, update: impl FnOnce(&mut Option<AcknowledgedWrites>) -> T) -> T {
+        update(&mut self.lock_fields().replicated_writes)
+    }
+
+    /// The writes since all replicas last had a write.
+    pub(crate) fn update_unreplicated_writes<T>(&self, update: impl FnOnce(&mut Option<AcknowledgedWrites>) -> T) -> T {
         update(&mut self.lock_fields().uncopied_writes)
     }
 
@@ -116,8 +149,9 @@ impl PipelineStatus {
     }
 
     /// Notes that all replicas have every acknowledged write.
-    pub(crate) fn note_replicas_complete(&self) {
+    pub(crate) fn note_replicas_complete(&self, writes: Option<AcknowledgedWrites>) {
         let mut fields = self.lock_fields();
+        fields.replicated_writes = writes;
         fields.uncopied_writes = None;
         fields.replicas_complete_at = Some(Timestamp::now());
     }

@@ -11,6 +11,7 @@ mod claim;
 mod clean_stop;
 mod connect;
 mod errors;
+mod failover_note;
 mod fan_out;
 mod optional_sink;
 mod parts;

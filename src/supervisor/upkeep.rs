@@ -7,6 +7,7 @@ use tokio::task::JoinSet;
 use tracing::Instrument;
 
 use super::RunOptions;
+use super::failover_note::FailoverNote;
 use crate::config::Pipeline;
 use crate::sinks;
 use crate::sources::cleanup::{Cleaner, CleanupContext, DeleteUnpublishedTrigger};
@@ -40,6 +41,9 @@ impl MaintenanceTasks {
         upkeep
             .warnings
             .spawn(shared::warn_of_data_loss_settings(pipeline.clone()).in_current_span());
+        if let Some(note) = FailoverNote::restore(pipeline, &options.state_dir, status) {
+            upkeep.endless.spawn(note.save_periodically().in_current_span());
+        }
         if let Some((context, keeping)) = CleanupContext::new(pipeline, &options.state_dir, status) {
             upkeep.keeping_notes.spawn(keeping.in_current_span());
             let (give_up, giving_up) = DeleteUnpublishedTrigger::new(context.clone());

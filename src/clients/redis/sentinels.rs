@@ -14,7 +14,9 @@ use super::connection::{RedisConnection, RedisLogin};
 use super::failure::RedisFailure;
 use super::info::ServerInfo;
 use super::nodes::parse_node_address;
-use super::uncopied::{doubt_if_info_is_refused, report_missing_writes, track_uncopied_writes};
+use super::uncopied::{
+    doubt_if_info_is_refused, report_missing_writes, track_replicated_writes, track_uncopied_writes,
+};
 use crate::clients::tls;
 use crate::config::{HostPort, QueueServers, RedisSentinel, RedisWait};
 use crate::model::delivery::DeliveryError;
@@ -76,6 +78,11 @@ impl Sentinels {
             replicas: Mutex::new((0, Instant::now())),
             status,
         })
+    }
+
+    /// Whether the primary has fewer replicas than at the last check of a write.
+    pub(super) fn has_replica_left(&self, info: &ServerInfo) -> bool {
+        info.connected_replicas().unwrap_or(0) < self.replicas.lock().unwrap_or_else(PoisonError::into_inner).0
     }
 
     /// Waits a moment if a replica has left. A sentinel that does not answer us may have promoted it.
@@ -151,7 +158,7 @@ impl Sentinels {
     pub(super) fn track_write(&self, server: &HostPort, info: &ServerInfo, is_on_all_replicas: bool, wait: RedisWait) {
         let Some(status) = &self.status else { return };
         match is_on_all_replicas {
-            true => status.note_replicas_complete(),
+            true => track_replicated_writes(status, server, info),
             false => track_uncopied_writes(status, server, info, info.own_offset()),
         }
         status.set_replica_doubt(doubt_if_info_is_refused(info, wait));

@@ -4,7 +4,7 @@
 //! up. The database may have forgotten those events by then, so only an operator can send them again.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use tokio_util::task::AbortOnDropHandle;
 
@@ -12,7 +12,7 @@ use super::connection::RedisConnection;
 use super::info::ServerInfo;
 use super::nodes::RedisNodes;
 use crate::config::{HostPort, RedisConfig, RedisTopology, RedisWait};
-use crate::status::{PipelineStatus, ReplicaDoubt, TargetLoss, UnreplicatedWrites};
+use crate::status::{AcknowledgedWrites, PipelineStatus, ReplicaDoubt, TargetLoss};
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
@@ -28,7 +28,7 @@ pub(super) fn track_uncopied_writes(
     };
     let since = status.time_before_uncopied_events();
     if status.update_unreplicated_writes(|writes| writes.is_none()) {
-        // A restart forgets this time, so the log must have it for a replay.
+        // The state folder may be lost with this time, so the log must have it for a replay.
         let since = since.map_or("the start of this process".to_owned(), |since| format!("{since:.0}"));
         tracing::warn!(
             name = status.name,
@@ -38,9 +38,10 @@ pub(super) fn track_uncopied_writes(
              `wait_for_replicas` to the number of all replicas"
         );
     }
+    let since = since.map(SystemTime::from);
     status.update_unreplicated_writes(|writes| {
         let same_history = writes.as_ref().filter(|earlier| earlier.history == history);
-        *writes = Some(UnreplicatedWrites {
+        *writes = Some(AcknowledgedWrites {
             server: server.to_string(),
             since: writes.as_ref().map_or(since, |earlier| earlier.since.min(since)),
             history: history.to_owned(),
@@ -49,15 +50,32 @@ pub(super) fn track_uncopied_writes(
     });
 }
 
+/// Notes that all replicas have the server's acknowledged writes.
+pub(super) fn track_replicated_writes(status: &PipelineStatus, server: &HostPort, info: &ServerInfo) {
+    let reached = info.text_field("master_replid").zip(info.slowest_replica_offset());
+    status.note_replicas_complete(reached.map(|(history, offset)| AcknowledgedWrites {
+        server: server.to_string(),
+        since: None,
+        history: history.to_owned(),
+        offset,
+    }));
+}
+
 /// Reports a loss if this primary is new, and lacked some of the tracked writes when it was promoted.
 pub(super) fn report_missing_writes(status: &PipelineStatus, primary: &HostPort, info: &ServerInfo) {
-    let on_old_primary =
-        status.update_unreplicated_writes(|writes| writes.take_if(|writes| writes.server != primary.to_string()));
-    let Some(writes) = on_old_primary else { return };
-    let has_caught_up = info.text_field("master_replid2") == Some(&writes.history)
-        && info.numeric_field("second_repl_offset") > Some(writes.offset);
+    let new_primary = primary.to_string();
+    let take_if_on_old_primary =
+        |writes: &mut Option<AcknowledgedWrites>| writes.take_if(|writes| writes.server != new_primary);
+    let promoted_at = info.numeric_field::<i64>("second_repl_offset");
+    // A server that was not promoted has only restarted at another address.
+    let replicated = status
+        .update_replicated_writes(take_if_on_old_primary)
+        .filter(|_| promoted_at >= Some(0));
+    let Some(writes) = status.update_unreplicated_writes(take_if_on_old_primary).or(replicated) else {
+        return;
+    };
+    let has_caught_up = info.text_field("master_replid2") == Some(&writes.history) && promoted_at > Some(writes.offset);
     if !has_caught_up {
-        let new_primary = primary.to_string();
         status.report_data_lost_by_target(TargetLoss { new_primary, writes });
     }
 }
@@ -91,26 +109,37 @@ async fn look_at_replicas(
     mut kept: Option<RedisConnection>,
 ) -> Option<RedisConnection> {
     let last_write = || {
-        status.update_unreplicated_writes(|writes| writes.as_ref().map(|writes| (writes.server.clone(), writes.offset)))
+        status
+            .update_unreplicated_writes(|writes| writes.as_ref().map(|writes| (writes.history.clone(), writes.offset)))
     };
-    let before = last_write();
+    let last_primary = || status.update_replicated_writes(|writes| writes.as_ref().map(|writes| writes.server.clone()));
+    let before = (last_write(), last_primary());
     // Tracked writes are compared only with the server that the sentinels name now.
-    let mut primary = match kept.take_if(|kept| before.is_none() && kept.is_open()) {
+    let is_current = |kept: &mut RedisConnection| {
+        before.0.is_none() && before.1.as_ref().is_none_or(|last| *last == kept.address.to_string()) && kept.is_open()
+    };
+    let mut primary = match kept.take_if(is_current) {
         Some(kept) => kept,
         None => Box::pin(nodes.connect("")).await.ok()?.0,
     };
     let info = primary.fetch_info("replication").await.ok()?;
     let (sentinels, server) = (primary.sentinels.as_ref()?, &primary.address);
+    if sentinels.has_replica_left(&info) {
+        // The next question then takes seconds, in which the clean-up must already wait.
+        status.set_replica_doubt(Some(ReplicaDoubt::Unconfirmed));
+    }
     let has_all = sentinels.check_write_survives_failover(server, &info).await;
     // A write in the meantime knows better.
-    if last_write() != before {
+    if (last_write(), last_primary()) != before {
         return Some(primary);
     }
     report_missing_writes(status, server, &info);
     let slowest = info.slowest_replica_offset().or(info.own_offset());
+    // A restarted primary counts anew, and its replicas have made a whole copy.
+    let awaited = last_write().filter(|(history, _)| info.text_field("master_replid") == Some(history));
     match has_all.ok()? {
         _ if info.is_forbidden() => {}
-        true if slowest >= last_write().map(|(_, offset)| offset) => status.note_replicas_complete(),
+        true if slowest >= awaited.map(|(_, offset)| offset) => track_replicated_writes(status, server, &info),
         true => {}
         // With too few replicas no write is acknowledged, so none can be lost.
         false if nodes.config.wait.replicas as usize > info.connected_replicas()? => return None,

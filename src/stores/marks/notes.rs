@@ -16,6 +16,8 @@ pub(crate) enum StateNoteKind {
     ForeignSlot,
     /// The position at which a run ended with no event in flight.
     Drained,
+    /// The events that a replica of a target lacks, or that a fail-over has lost.
+    Failover,
 }
 
 impl StateNoteKind {
@@ -26,6 +28,7 @@ impl StateNoteKind {
             Self::StoodBy => "stood-by",
             Self::ForeignSlot => "foreign-slot",
             Self::Drained => "drained",
+            Self::Failover => "fail-over",
         }
     }
 }

@@ -197,9 +197,10 @@ fn a_certificate_that_is_no_longer_trusted_raises_the_denied_alert() {
     relay.wait_published(2);
 }
 
+const LOSS: &str = "was promoted before it had caught up";
+
 /// Publishes an event while the only replica is stopped. Then promotes that replica, and publishes another event.
 fn fail_over_to_a_returned_replica(has_caught_up: bool) {
-    const LOSS: &str = "was promoted before it had caught up";
     let (bed, old) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
     let (new, sentinel) = (Redis::replica_of(&old), Redis::sentinel_of(&old));
     let mut relay = relay(
@@ -265,6 +266,10 @@ fn fail_over_to_a_returned_replica(has_caught_up: bool) {
             format!("{before_sinks}sinks:{}", sinks.replacen("id: ", "id: renamed-", 1)),
         );
         relay.wait_not_ready("`--sink renamed-");
+        relay.sigterm();
+        assert_eq!(relay.wait_exit(DEADLINE), 0);
+        relay.start();
+        relay.wait_not_ready(since);
         assert_eq!(
             crate::support::cli::tailpost(["reload", "--http", &relay.http()]).code,
             0
@@ -282,6 +287,26 @@ fn a_fail_over_to_a_replica_that_has_not_caught_up_is_reported() {
 #[ignore = "make test-all"]
 fn a_fail_over_to_a_replica_that_has_caught_up_reports_no_loss() {
     fail_over_to_a_returned_replica(true);
+}
+
+#[test]
+fn the_promotion_of_a_replica_that_has_just_lost_its_data_is_reported() {
+    let (bed, old) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
+    let (new, sentinel) = (Redis::replica_of(&old), Redis::sentinel_of(&old));
+    let mut relay = started_through(&sentinel, &bed);
+    relay.expect_error(LOSS);
+    bed.app().emit(&event("orders", "7", "1"));
+    relay.wait_published(1);
+    old.run::<()>(&["ACL", "SETUSER", "default", "-psync", "-sync"]);
+    let address = old.address();
+    let (host, port) = address.split_once(':').unwrap();
+    new.run::<()>(&["REPLICAOF", "NO", "ONE"]);
+    new.run::<()>(&["FLUSHALL"]);
+    new.run::<()>(&["REPLICAOF", host, port]);
+    eventually(DEADLINE, "the fail-over begins", || {
+        sentinel.try_run::<()>(&["SENTINEL", "FAILOVER", "main"]).is_ok()
+    });
+    relay.wait_not_ready(LOSS);
 }
 
 #[test]
@@ -317,9 +342,10 @@ fn the_clean_up_keeps_rows_through_a_restart_until_a_stopped_replica_has_their_e
     kept_rows::insert(&mut app, 0..3);
     relay.wait_published(3);
     relay.wait_log("rows are kept for sink `r`");
-    // The next process has made none of these writes.
+    // The next process has made none of these writes, and finds no note of them.
     relay.sigterm();
     assert_eq!(relay.wait_exit(DEADLINE), 0);
+    std::fs::remove_file(relay.state_dir().join(format!("{}.fail-over", bed.name))).unwrap();
     assert!(
         relay
             .command(&["check"], &[])

@@ -1,0 +1,67 @@
+//! Keeps over a restart which events a replica of a target lacks, and which a fail-over has lost.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::PipelineSink;
+use crate::config::{Pipeline, QueueTarget, RedisTopology};
+use crate::status::{FailoverState, PipelineStatus};
+use crate::stores::marks::{StateNote, StateNoteKind};
+
+const SAVE_EVERY: Duration = Duration::from_millis(500);
+
+/// Saves once more when it is dropped.
+pub(super) struct FailoverNote {
+    note: StateNote,
+    /// The sinks that watch their target's replicas.
+    sinks: Vec<Arc<PipelineStatus>>,
+}
+
+impl FailoverNote {
+    /// Gives the sinks what an earlier process has saved. `None` if no sink watches replicas.
+    pub(super) fn restore(pipeline: &Pipeline, state_dir: &Path, status: &Arc<PipelineStatus>) -> Option<Self> {
+        let sinks: Vec<_> = PipelineSink::all_from_pipeline(pipeline, status)
+            .iter()
+            .filter(|sink| has_sentinels(&sink.pipeline))
+            .map(|sink| Arc::clone(&sink.status))
+            .collect();
+        let first = sinks.first()?;
+        let note = StateNote::new(state_dir, &pipeline.name, StateNoteKind::Failover);
+        let saved = note
+            .read()
+            .and_then(|text| serde_json::from_str::<Vec<FailoverState>>(&text).ok());
+        for state in saved.unwrap_or_default() {
+            // An edit may have renamed the sink.
+            let sink = sinks.iter().find(|sink| *sink.sink == *state.sink).unwrap_or(first);
+            sink.restore_failover_state(state);
+        }
+        Some(Self { note, sinks })
+    }
+
+    /// Never returns.
+    pub(super) async fn save_periodically(self) {
+        loop {
+            tokio::time::sleep(SAVE_EVERY).await;
+            self.save();
+        }
+    }
+
+    fn save(&self) {
+        let states: Vec<_> = self.sinks.iter().filter_map(|sink| sink.failover_state()).collect();
+        if let Ok(line) = serde_json::to_string(&states) {
+            self.note.write(&line);
+        }
+    }
+}
+
+impl Drop for FailoverNote {
+    fn drop(&mut self) {
+        self.save();
+    }
+}
+
+fn has_sentinels(pipeline: &Pipeline) -> bool {
+    matches!(pipeline.sink.queue_target(), Some(QueueTarget::Redis(redis))
+        if matches!(redis.topology, RedisTopology::Sentinel(_)) && !redis.exactly_once)
+}
