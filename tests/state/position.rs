@@ -514,7 +514,7 @@ mod without_servers {
         }
         offline.write(
             "orders",
-            "{type: mysql, config: {id: pg1, dsn: 'mysql://u@127.0.0.1:1/x', tables: [a]}}",
+            "{type: mysql, config: {id: pg1, dsn: 'mysql://u@127.0.0.1:1/x', outbox: {tables: [a]}}}",
         );
         for arguments in [&[][..], &["--as-this"]] {
             let imported = offline.run(&document(0x10), "import", "state", arguments);

@@ -73,7 +73,7 @@ fn columns_in_many_naming_styles_are_mapped_without_a_doubt() {
             "payload=payload event_id=uuid headers=metadata",
         ),
         (
-            "o id:serial message_id message_type exchange routing_key message_body:text headers:text",
+            "o id:serial message_id=a|b message_type exchange routing_key message_body:text headers:text",
             "payload=message_body topic=routing_key event_type=message_type event_id=message_id headers=headers",
         ),
         (

@@ -109,7 +109,7 @@ fn an_upper_case_placeholder_in_a_tailpost_template_ignores_the_environment() {
     let text = with("${aggregate_type}", "${REGION}");
     let loaded = load_with(&text, &variables).unwrap();
     assert_eq!(topic(&loaded), "${REGION}.${event_type}");
-    assert_eq!(loaded.notes, []);
+    assert!(loaded.notes[0].message.contains("write `${env:REGION}`"));
 }
 
 fn with_http_sink(url: &str) -> String {

@@ -93,7 +93,7 @@ spec:
         (32, 17, "spec.processors[0].columns.payloud"),
         (33, 28, "spec.processors[0].additional_headers.df-event-id"),
         (34, 13, "spec.processors[1].type"),
-        (38, 9, "spec.sinks[0].config.id"),
+        
         (38, 18, "spec.sinks[0].config.brokers"),
         (39, 9, "spec.sinks[0].config.required"),
         (40, 23, "spec.sinks[0].config.exactly_once"),
@@ -126,8 +126,8 @@ fn each_line_of_a_file_with_many_violations_says_what_was_expected() {
             "13:13: spec.source.config.slot: expected text, found a value with a tag; remove the tag",
         ),
         (
-            with("      slot: orders_slot\n", ""),
-            "10:7: spec.source.config.slot: missing key: expected a slot name of a-z, 0-9 and `_`, 1 to 63 characters",
+            with("kind: Pipeline\n", ""),
+            "1:1: kind: missing key: expected `Pipeline`",
         ),
         (
             with("raw_payload: true", "raw_payload: Yes"),

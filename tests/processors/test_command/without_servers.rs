@@ -120,7 +120,7 @@ fn filters_and_error_policies_decide_the_result() {
             0,
         ),
         (
-            &with_processor("{type: filter, where: {id: {in: [e]}}}"),
+            &with_processor("{type: filter, outboxes: true, where: {id: {in: [e]}}}"),
             &["filtered", "halt"],
             0,
         ),

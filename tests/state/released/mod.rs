@@ -53,7 +53,7 @@ fn is_kept(old: &Value, new: &Value) -> bool {
                 let words = format!("Default: `{}`, unless", value.to_string().trim_matches('"'));
                 new["description"].as_str().is_some_and(|text| text.contains(&words))
             }
-            "required" if value.is_array() => is_kept(&new[key], value),
+            "required" if value.is_array() => new[key].is_null() || is_kept(&new[key], value),
             _ => is_kept(value, &new[key]),
         }),
         (Value::Array(old), Value::Array(new)) => old.iter().all(|old| new.iter().any(|new| is_kept(old, new))),

@@ -318,7 +318,7 @@ proptest! {
         let text = match shape {
             0 => format!("mysql://u:{password}@h/d?ssl-mode=x"),
             1 => format!("mysql://u:{password}@h:x"),
-            2 => format!("mysql://u@h/d?ssl-ca={password}"),
+            2 => format!("mysql://u:{password}@h/d?ssl-ca=missing.pem"),
             3 => format!("mysql://u:{password}"),
             _ => format!("mysql://u@h/d?password={password}&x=y"),
         };

@@ -243,7 +243,7 @@ fn the_json_schema_refuses_invalid_files_at_the_path_of_the_error() {
         ("/spec/source", json!({"config": {}}), "/spec/source"),
         (
             "/spec/source/config",
-            json!({"id": "pg", "dsn": "", "slot": "s"}),
+            json!({"id": "pg", "slot": "s"}),
             "/spec/source/config",
         ),
         (
