@@ -27,7 +27,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
-use tokio_util::sync::CancellationToken;
 
 use super::table_access::TableError;
 use super::{LogChannel, RecoveryOverride, SourceError, SourceOptions};
@@ -47,7 +46,6 @@ pub(crate) struct Backfill {
     plan: Arc<BackfillPlan>,
     stall_timeout: Duration,
     diverted: oneshot::Receiver<StartOutcome>,
-    stop: CancellationToken,
 }
 
 /// How a backfill ended.
@@ -67,7 +65,6 @@ impl Backfill {
             plan: Arc::clone(plan),
             stall_timeout: options.stall_timeout,
             diverted,
-            stop: log.stop.clone(),
         }
     }
 
@@ -75,9 +72,8 @@ impl Backfill {
     pub(crate) async fn run(self) -> BackfillEnd {
         let outcome = self.diverted.await;
         if let Ok(StartOutcome::RowsLeftOut) = outcome {
-            self.stop
-                .run_until_cancelled(unsent::warn_of_unsent_rows(&self.plan.source))
-                .await;
+            // A short run with `--once` must warn too, so a stop does not cancel the count.
+            unsent::warn_of_unsent_rows(&self.plan.source).await;
         }
         let Ok(StartOutcome::Backfill(mut diverted)) = outcome else {
             return BackfillEnd {
