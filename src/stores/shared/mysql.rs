@@ -18,6 +18,7 @@ const COLUMNS: &str = "(pipeline varchar(63) NOT NULL, kind varchar(32) NOT NULL
                        document longtext, PRIMARY KEY (pipeline, kind, id)) \
                        ENGINE = InnoDB CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
 const NO_SUCH_TABLE: u16 = 1146;
+const DATABASE_DENIED: u16 = 1044;
 const ACTION: &str = "run a statement";
 const CHECKPOINT: &str = "checkpoint";
 /// This SQL mode lets a backslash escape, as [`quote_string_literal`] needs it.
@@ -53,6 +54,9 @@ impl MysqlState {
                 }
                 Ok(None) => {}
                 Err(error) if error.is_transient() => last = DeliveryError::unavailable(error_chain(&error)),
+                Err(ref error @ MysqlClientError::Server { ref source, .. }) if source.code == DATABASE_DENIED => {
+                    last = to_delivery_error(error);
+                }
                 Err(error) => last = DeliveryError::refused(error_chain(&error)),
             }
         }
@@ -247,7 +251,7 @@ fn to_delivery_error(error: &MysqlClientError) -> DeliveryError {
     };
     let message = &source.message;
     match source.code {
-        1044 | 1142 | 1143 => DeliveryError::refused(format!(
+        DATABASE_DENIED | 1142 | 1143 => DeliveryError::refused(format!(
             "{message}, expected the rights for the table. Remedy: grant the user CREATE, SELECT, INSERT, UPDATE and \
              DELETE on it"
         )),
