@@ -1,7 +1,7 @@
 //! Shows that a target has lost events which it had acknowledged, until an operator reloads the pipeline.
 
 use std::sync::atomic::Ordering;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -12,8 +12,8 @@ use super::{PipelineStatus, StatusFields};
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct AcknowledgedWrites {
     pub(crate) server: String,
-    /// A time before the commit of each of their events. `None` if it is unknown.
-    pub(crate) since: Option<SystemTime>,
+    /// A time before the commit of each of their events, in seconds since 1970. `None` if it is unknown.
+    pub(crate) since_second: Option<i64>,
     /// The server's replication id and offset after the last of these writes.
     pub(crate) history: String,
     pub(crate) offset: i64,
@@ -83,13 +83,18 @@ impl PipelineStatus {
 
     /// The text is built when it is shown, because an edit can rename the sink.
     pub(super) fn describe_target_loss(&self, TargetLoss { new_primary, writes }: &TargetLoss) -> String {
-        let (AcknowledgedWrites { server, since, .. }, sink) = (writes, &self.sink);
+        let (
+            AcknowledgedWrites {
+                server, since_second, ..
+            },
+            sink,
+        ) = (writes, &self.sink);
         let cleanup = if self.required {
             ", and the clean-up waits until a reload"
         } else {
             ""
         };
-        let time = match since.and_then(|since| Timestamp::try_from(since).ok()) {
+        let time = match since_second.and_then(|second| Timestamp::from_second(second).ok()) {
             Some(since) => format!("at the latest `--since {since:.0}`"),
             None => "or as early as possible if that time is unknown or the replica was empty".to_owned(),
         };

@@ -4,7 +4,7 @@
 //! up. The database may have forgotten those events by then, so only an operator can send them again.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use tokio_util::task::AbortOnDropHandle;
 
@@ -38,12 +38,12 @@ pub(super) fn track_uncopied_writes(
              `wait_for_replicas` to the number of all replicas"
         );
     }
-    let since = since.map(SystemTime::from);
+    let since = since.map(jiff::Timestamp::as_second);
     status.update_unreplicated_writes(|writes| {
         let same_history = writes.as_ref().filter(|earlier| earlier.history == history);
         *writes = Some(AcknowledgedWrites {
             server: server.to_string(),
-            since: writes.as_ref().map_or(since, |earlier| earlier.since.min(since)),
+            since_second: writes.as_ref().map_or(since, |earlier| earlier.since_second.min(since)),
             history: history.to_owned(),
             offset: same_history.map_or(offset, |earlier| earlier.offset.max(offset)),
         });
@@ -55,7 +55,7 @@ pub(super) fn track_replicated_writes(status: &PipelineStatus, server: &HostPort
     let reached = info.text_field("master_replid").zip(info.slowest_replica_offset());
     status.note_replicas_complete(reached.map(|(history, offset)| AcknowledgedWrites {
         server: server.to_string(),
-        since: None,
+        since_second: None,
         history: history.to_owned(),
         offset,
     }));
