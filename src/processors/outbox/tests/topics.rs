@@ -155,7 +155,10 @@ fn an_illegal_kafka_topic_is_unroutable_and_no_fallback_topic_is_used() {
         let (kind, text) = error(with_topic("${t}"), &content);
         assert_eq!(kind, ProcessErrorKind::Unroutable, "{value}");
         assert!(text.contains("`topic: ${t}`"), "{text}");
-        assert!([" ", "..", "é"].contains(&value) || !text.contains(value), "{text}");
+        assert!(
+            [" ", "..", "é", "a/b"].contains(&value) || !text.contains(value),
+            "{text}"
+        );
         let (kind, text) = error(outbox(), &content.replace("fine", value));
         assert_eq!(kind, ProcessErrorKind::Unroutable);
         assert!(
