@@ -11,10 +11,11 @@ mod lines;
 mod queues;
 mod worker;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use crate::config::{self, Pipeline};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
+use crate::model::record::Record;
 use crate::model::report::finding::Finding;
 use crate::stores::dead_letters::DeadLetterStoreError;
 
@@ -108,14 +109,17 @@ pub(crate) fn acks_in_any_order(sink: &config::SinkConfig) -> bool {
 /// Runs the checks of `tailpost check` for each sink of the pipeline.
 ///
 /// `sampled` has the topics that stored rows would get, by the id of their sink.
-pub async fn preflight(pipeline: &Pipeline, sampled: &BTreeMap<String, BTreeSet<String>>) -> Vec<Finding> {
+pub async fn preflight(pipeline: &Pipeline, sampled: &BTreeMap<String, Vec<Record>>) -> Vec<Finding> {
     let mut findings = Vec::new();
     let leader = pipeline.sink.id();
     for pipeline in pipeline.single_sink_pipelines() {
         let mut topics = pipeline.literal_topics();
-        topics.extend(sampled.get(pipeline.sink.id()).into_iter().flatten().cloned());
+        let records = sampled.get(pipeline.sink.id()).cloned().unwrap_or_default();
+        topics.extend(records.iter().map(|record| record.topic.to_string()));
         findings.extend(match &pipeline.sink {
-            config::SinkConfig::Kafka(kafka) => kafka::preflight(kafka, &pipeline, topics, kafka.id == leader).await,
+            config::SinkConfig::Kafka(kafka) => {
+                kafka::preflight(kafka, &pipeline, topics, records, kafka.id == leader).await
+            }
             config::SinkConfig::Http(http) => http::preflight(http).await,
             config::SinkConfig::Queue(queue) => queues::preflight(queue, &pipeline, &topics).await,
             config::SinkConfig::File(file) => vec![lines::preflight(file)],

@@ -151,7 +151,7 @@ async fn collect_findings(
     findings.extend(sources::cleanup::check_cleanup(pipeline).await);
     database::name_account_in_remedies(&pipeline.source, &mut findings).await;
     findings.extend(delivered::preflight(pipeline).await);
-    findings.extend(sinks::preflight(pipeline, &trial.topics).await);
+    findings.extend(sinks::preflight(pipeline, &trial.records).await);
     findings.extend(schema_registry::preflight(pipeline).await);
     findings.extend(checkpoints::preflight(pipeline, state_dir));
     findings.extend(of_checkpoint);

@@ -25,8 +25,8 @@ pub(super) struct RowTrial {
     pub(super) findings: Vec<Finding>,
     /// One record for each outbox table and sink.
     pub(super) examples: Vec<ExampleRecord>,
-    /// The topics of all records, by the id of their sink.
-    pub(super) topics: BTreeMap<String, BTreeSet<String>>,
+    /// All records, by the id of their sink.
+    pub(super) records: BTreeMap<String, Vec<Record>>,
 }
 
 pub(super) struct ExampleRecord {
@@ -41,6 +41,8 @@ pub(super) struct ExampleRecord {
 struct ProcessedRows {
     records: Vec<Record>,
     errors: Vec<ProcessError>,
+    /// Whether two records for one topic have the same id of their own.
+    has_repeated_id: bool,
 }
 
 impl RowTrial {
@@ -115,9 +117,14 @@ impl RowTrial {
                         .push(Finding::warning(subject, format!("not tried: {reason}")));
                 }
             };
-            self.findings.push(processed.judge(&single, rows, subject));
-            let topics = processed.records.iter().map(|record| record.topic.to_string());
-            self.topics.entry(sink.clone()).or_default().extend(topics);
+            self.findings.push(processed.judge(&single, rows, subject.clone()));
+            if sample.selection == SelectedAs::Outbox {
+                self.findings.extend(processed.find_mapping_mistakes(&single, &subject));
+            }
+            self.records
+                .entry(sink.clone())
+                .or_default()
+                .extend_from_slice(&processed.records);
             let newest = processed
                 .records
                 .into_iter()
@@ -136,6 +143,7 @@ impl RowTrial {
 /// Fails with the reason if a schema registry gives no answer.
 async fn process_events(pipeline: &Pipeline, events: &[ChangeEvent]) -> Result<ProcessedRows, String> {
     let (mut processed, status) = (ProcessedRows::default(), new_pipeline_status(pipeline));
+    let mut ids = BTreeSet::new();
     for event in events {
         // A new chain compares no sequence numbers. The rows are not in commit order, and some may have been deleted.
         let (mut chain, mut lookups) = (ProcessorChain::new(pipeline), SchemaLookups::new([]));
@@ -144,7 +152,14 @@ async fn process_events(pipeline: &Pipeline, events: &[ChangeEvent]) -> Result<P
             outcome = fetch_schema_and_resume(&mut chain, &mut lookups, &status, REGISTRY_PATIENCE).await?;
         }
         match outcome {
-            Ok(ProcessOutcome::Publish(record)) => processed.records.push(record),
+            Ok(ProcessOutcome::Publish(record)) => {
+                let id = String::from_utf8_lossy(chain.event_id(&record)).into_owned();
+                // The rows of a table without a primary key share one position here, but not in the log.
+                if !id.is_empty() && !id.contains(&event.position.to_string()) {
+                    processed.has_repeated_id |= !ids.insert((record.topic.to_string(), id));
+                }
+                processed.records.push(record);
+            }
             Ok(ProcessOutcome::Skip(_) | ProcessOutcome::Wait) => {}
             Err(error) => processed.errors.push(error),
         }
@@ -153,6 +168,30 @@ async fn process_events(pipeline: &Pipeline, events: &[ChangeEvent]) -> Result<P
 }
 
 impl ProcessedRows {
+    /// Finds the signs of a wrong column in records that no processor has refused.
+    fn find_mapping_mistakes(&self, pipeline: &Pipeline, subject: &str) -> Vec<Finding> {
+        let outboxes = || pipeline.processors.iter().filter_map(ProcessorConfig::as_outbox);
+        let mut findings = Vec::new();
+        if self.has_repeated_id {
+            let text = "two events have the same id, so a target or a consumer drops one as a repeat. Remedy: name a \
+                        unique column in `columns.event_id`, or `null` for ids from the log";
+            findings.push(Finding::bad(subject, text));
+        }
+        let is_key_named = outboxes().all(|outbox| outbox.key.is_some() || outbox.columns.aggregate_id.contains('.'));
+        if is_key_named && !self.records.is_empty() && self.records.iter().all(|record| record.key.is_none()) {
+            let text = "no record has a key, so events have no order. Remedy: correct `key` or `columns.aggregate_id`";
+            findings.push(Finding::warning(subject, text));
+        }
+        let routed = outboxes().filter(|outbox| outbox.topic.is_some());
+        for topic in routed.filter_map(|outbox| outbox.default_topic.as_deref()) {
+            if self.records.iter().any(|record| *record.topic == *topic) {
+                let text = format!("some events go to the `default_topic`, `{topic}`");
+                findings.push(Finding::warning(subject, text));
+            }
+        }
+        findings
+    }
+
     fn judge(&self, pipeline: &Pipeline, rows: &SampledRows, subject: String) -> Finding {
         let choice = match rows.choice {
             RowChoice::Newest => "the newest",

@@ -11,6 +11,7 @@ use super::client::{client_setting, producer_config, transaction_timeout, wanted
 use super::diagnosis::reachability;
 use super::error::client_error;
 use super::request_limit;
+use super::size::{SizeChecker, single_record_batch_len};
 use super::topics::creation::{create_event_topic, creation_failure};
 use super::topics::risks::topic_risk_findings;
 use crate::clients::kafka::admin::KafkaAdmin;
@@ -18,9 +19,10 @@ use crate::clients::kafka::metadata::{REQUEST, first_broker_id};
 use crate::clients::kafka::native::creation::TopicCreationMode;
 use crate::clients::kafka::remedies::refusal_remedy;
 use crate::clients::kafka::replicas::ReplicaShortage;
-use crate::clients::kafka::settings::{SettingsResource, fetch_settings};
+use crate::clients::kafka::settings::{KafkaSettings, SettingsResource, fetch_settings};
 use crate::clients::kafka::{checkpoint_topic, replicas};
 use crate::config;
+use crate::model::record::Record;
 use crate::model::report::finding::Finding;
 
 /// Limits how many further topics are checked for missing replicas. Each costs a request, and a cluster that lost a
@@ -33,11 +35,12 @@ pub async fn preflight(
     kafka: &config::KafkaConfig,
     pipeline: &config::Pipeline,
     topics: BTreeSet<String>,
+    samples: Vec<Record>,
     leads: bool,
 ) -> Vec<Finding> {
     let subject = format!("Kafka {}", kafka.brokers);
     let (kafka, pipeline) = (kafka.clone(), pipeline.clone());
-    let looked = tokio::task::spawn_blocking(move || check_cluster(&kafka, &pipeline, topics, leads)).await;
+    let looked = tokio::task::spawn_blocking(move || check_cluster(&kafka, &pipeline, topics, &samples, leads)).await;
     looked
         .unwrap_or_else(|panic| Err(panic.to_string()))
         .unwrap_or_else(|text| vec![Finding::bad(subject, text)])
@@ -47,6 +50,7 @@ fn check_cluster(
     kafka: &config::KafkaConfig,
     pipeline: &config::Pipeline,
     mut topics: BTreeSet<String>,
+    samples: &[Record],
     leads: bool,
 ) -> Result<Vec<Finding>, String> {
     let unusable = |error| client_error(&error, kafka).to_string();
@@ -92,8 +96,11 @@ fn check_cluster(
     );
     let named = Vec::from_iter(topics);
     for name in &named {
+        let samples = Vec::from_iter(samples.iter().filter(|record| *record.topic == **name));
         let Some(topic) = metadata.topics().iter().find(|topic| topic.name() == name) else {
-            findings.push(check_missing_topic(&admin, kafka, name, broker));
+            let defaults = fetch_settings(&admin, SettingsResource::Broker, broker).unwrap_or_default();
+            findings.push(check_missing_topic(&admin, kafka, name, &defaults));
+            findings.extend(check_sample_records(kafka, &samples, &defaults));
             continue;
         };
         let settings = fetch_settings(&admin, SettingsResource::Topic(name), broker).unwrap_or_default();
@@ -103,6 +110,7 @@ fn check_cluster(
         let text = format!("{} partitions{}", topic.partitions().len(), limit.unwrap_or_default());
         findings.push(Finding::good(format!("topic {name}"), text));
         findings.extend(topic_risk_findings(name, topic.into(), &settings));
+        findings.extend(check_sample_records(kafka, &samples, &settings));
         findings.extend(check_topic_replicas(&admin, &metadata, name));
     }
     if has_dynamic_topics(kafka, pipeline) {
@@ -111,12 +119,16 @@ fn check_cluster(
     Ok(findings)
 }
 
-fn check_missing_topic(admin: &KafkaAdmin, kafka: &config::KafkaConfig, name: &str, broker: i32) -> Finding {
+fn check_missing_topic(
+    admin: &KafkaAdmin,
+    kafka: &config::KafkaConfig,
+    name: &str,
+    broker_settings: &KafkaSettings,
+) -> Finding {
     let subject = format!("topic {name}");
     let Some(wanted) = kafka.create_topics else {
-        let settings = fetch_settings(admin, SettingsResource::Broker, broker).unwrap_or_default();
         let switches = [
-            settings.text_value("auto.create.topics.enable"),
+            broker_settings.text_value("auto.create.topics.enable"),
             client_setting(kafka, &["allow.auto.create.topics"]),
         ];
         let remedy = admin.service().missing_topic_remedy();
@@ -132,6 +144,28 @@ fn check_missing_topic(admin: &KafkaAdmin, kafka: &config::KafkaConfig, name: &s
         Ok(()) => Finding::good(subject, "does not exist; it is created when the first event comes"),
         Err(error) => Finding::bad(subject, creation_failure(name, &error).text),
     }
+}
+
+/// Finds a record that its topic would refuse. For a missing topic, `settings` are those of a broker.
+fn check_sample_records(kafka: &config::KafkaConfig, samples: &[&Record], settings: &KafkaSettings) -> Option<Finding> {
+    let subject = format!("topic {}", samples.first()?.topic);
+    if settings.has_cleanup_policy("compact") == Some(true) && samples.iter().any(|record| record.key.is_none()) {
+        let text = "is compacted, and refuses the tried rows that have no key. Remedy: give each event a key, or set \
+                    cleanup.policy=delete";
+        return Some(Finding::bad(subject, text));
+    }
+    let limit: u64 = settings
+        .numeric_value("max.message.bytes")
+        .or_else(|| settings.numeric_value("message.max.bytes"))?;
+    let largest = samples.iter().copied().map(single_record_batch_len).max()?;
+    let text = format!(
+        "takes up to {limit} bytes, but a tried row has {largest} before any compression. Remedy: raise \
+         max.message.bytes of the topic, or make the payload smaller"
+    );
+    (largest > limit).then(|| match SizeChecker::new(kafka).is_compressed() {
+        true => Finding::warning(subject, text),
+        false => Finding::bad(subject, text),
+    })
 }
 
 fn check_topic_replicas(admin: &KafkaAdmin, metadata: &Metadata, topic: &str) -> Option<Finding> {

@@ -84,3 +84,32 @@ fn check_and_the_first_start_warn_of_rows_that_will_not_be_sent(db: Db) {
     assert_eq!(relay.count_log(WARNING), 1);
     assert!(!relay.checked(0, &[]).contains(WARNING));
 }
+
+#[test]
+fn rows_reveal_a_repeated_id_a_misspelt_key_and_a_fallback_topic() {
+    let bed = Bed::new(Db::Postgres);
+    bed.app()
+        .run("CREATE TABLE o (id INT, payload JSON); INSERT INTO o VALUES (1, '{}'), (1, '{}')");
+    bed.relay(&pipeline("topic: t"))
+        .checked(1, &["two events have the same id"]);
+    let keys = "topic: '${payload.a}', default_topic: rest, columns: {event_id: null, aggregate_id: payload.b}";
+    bed.relay(&pipeline(keys))
+        .checked(0, &["no record has a key", "go to the `default_topic`, `rest`"]);
+}
+
+#[test]
+fn check_fails_for_a_row_that_its_kafka_topic_would_refuse() {
+    let bed = Bed::new(Db::Postgres);
+    bed.app()
+        .run("CREATE TABLE o (id INT, payload TEXT); INSERT INTO o VALUES (1, repeat('x', 5000))");
+    for (setting, text) in [
+        (("cleanup.policy", "compact"), "refuses the tried rows that have no key"),
+        (("max.message.bytes", "2000"), "takes up to 2000 bytes"),
+    ] {
+        let topic = bed.topic(setting.0);
+        bed.kafka.create_topic(&topic, 1, &[setting]);
+        let sink = "kafka, config: {brokers: '<brokers>', client_conf: {compression.type: none}, ";
+        let file = pipeline(&format!("topic: {topic}")).replace("stdout, config: {", sink);
+        bed.relay(&file).checked(1, &[text]);
+    }
+}
