@@ -159,6 +159,18 @@ impl ProcessorFields {
             return None;
         }
         let name = &field.name;
+        let standard = format!("columns.{name}");
+        let renamed = self
+            .fields
+            .iter()
+            .find(|own| own.setting == standard && table.logs_field(own));
+        if let (Some(renamed), "rules" | "where") = (renamed, field.setting.as_str()) {
+            let text = format!(
+                "has no column `{name}`, and masks and filters do not follow `columns`. Remedy: name `{}` in `{}` of {}",
+                renamed.name, field.setting, field.section
+            );
+            return Some(table.problem(Severity::FailsCheck, &text));
+        }
         let is_unlogged = table.unlogged.iter().any(|column| field.reads_column(column));
         // A standard field is corrected in `columns`, wherever the outbox processor or a sink uses it.
         let in_columns = self
@@ -166,10 +178,16 @@ impl ProcessorFields {
             .iter()
             .find(|own| own.name == *name && own.setting.starts_with("columns."));
         let is_taken = |column: &str| in_columns.is_some() && self.fields.iter().any(|own| own.reads_column(column));
-        let candidates = table.columns.iter().map(String::as_str);
+        let logged = table
+            .columns
+            .iter()
+            .filter(|column| !table.unlogged.contains(column))
+            .map(String::as_str);
         let similar = closest_match(
             name,
-            candidates.filter(|column| !field.reads_column(column) && !is_taken(column)),
+            logged
+                .clone()
+                .filter(|column| !field.reads_column(column) && !is_taken(column)),
         );
         let is_meant = !field.is_default || is_unlogged || similar.is_some();
         let (severity, effect) = match field.purpose {
@@ -200,7 +218,7 @@ impl ProcessorFields {
             (false, Some(layout)) => format!("has no field `{name}` with `layout: {}`", layout.name()),
         };
         let column = similar.map_or_else(
-            || format!("one of {}", table.columns.join(", ")),
+            || format!("one of {}", Vec::from_iter(logged).join(", ")),
             |similar| format!("`{similar}`"),
         );
         let WantedField { setting, section, .. } = in_columns.filter(|_| self.layout.is_none()).unwrap_or(field);

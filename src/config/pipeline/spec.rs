@@ -110,6 +110,7 @@ fn build_spec(reader: &mut ConfigReader<'_>, keys: SpecKeys) -> ReadResult<Pipel
         Err(reported) => Err(*reported),
     };
     let (source_at, dispatches_at) = (keys.source.location().cloned(), keys.dispatches.location().cloned());
+    let processors_at = keys.processors.location().cloned();
     let (mut source, mut processors) = (keys.source.value?, keys.processors.value?);
     processors::eventuate::adapt_field_paths_to_eventuate(&mut processors);
     reconcile_processors_with_source(reader, &mut source)?;
@@ -119,6 +120,14 @@ fn build_spec(reader: &mut ConfigReader<'_>, keys: SpecKeys) -> ReadResult<Pipel
     replay?;
     if let (Some(at), Some(mismatch)) = (source_at, source.outbox_mismatch(&processors)) {
         reader.add_warning(&at, mismatch);
+    }
+    for processor in &processors {
+        if let (Some(at), Some(text)) = (
+            &processors_at,
+            processors::surprises::describe_surprise(processor, &source),
+        ) {
+            reader.add_warning(at, text);
+        }
     }
     let (sink, further_sinks, commit_policy) = apply_defaults_to_sinks(keys.sinks.value?, &errors)?;
     let all_sinks = || further_sinks.iter().map(|further| &further.sink).chain([&sink]);

@@ -91,3 +91,20 @@ fn the_columns_of_an_outbox_that_stores_no_rows_are_compared(db: Db) {
     bed.relay(&ANY_OUTBOX.replace("<topic>", "${kind}"))
         .checked(1, &["no column `kind`", "none to try"]);
 }
+
+#[test]
+fn a_standard_name_of_a_renamed_column_fails_in_a_mask_and_warns_beside_a_default_topic() {
+    let bed = Bed::new(Db::Postgres);
+    bed.app()
+        .run("CREATE TABLE o (id INT PRIMARY KEY, kind TEXT, body JSON)");
+    let file = pipeline("topic: '${event_type}', default_topic: rest, columns: {event_type: kind, payload: body}");
+    let first =
+        "processors: [{type: mask, rules: [{path: payload.card, action: remove}]}, {type: filter, ops: [insert]}, ";
+    let relay = bed.relay(&file.replace("processors: [", first));
+    relay.checked(1, &["name `body` in `rules`"]);
+    let notes = relay.command(&["check"], &[]).stderr;
+    assert!(
+        notes.contains("write `${kind}`") && notes.contains("add `outboxes: true`"),
+        "{notes}"
+    );
+}

@@ -6,6 +6,7 @@ mod library;
 mod mask;
 pub(super) mod order;
 mod outbox;
+pub(super) mod surprises;
 mod validate;
 
 use crate::config::key::{ConfigKey, KeyValue, TypeChoice, TypeKey, ValueType, list, non_empty_text};

@@ -1,0 +1,34 @@
+//! Finds valid settings whose effect is probably not what the file's author expects.
+
+use crate::config::pipeline::{OutboxConfig, ProcessorConfig, SourceConfig, TopicRule};
+
+pub(in crate::config::pipeline) fn describe_surprise(
+    processor: &ProcessorConfig,
+    source: &SourceConfig,
+) -> Option<String> {
+    match processor {
+        ProcessorConfig::Filter(filter) if !filter.outboxes && !source.selects_tables() => Some(format!(
+            "processor `{}` has no effect, because the source selects only outboxes. Remedy: add `outboxes: true`",
+            filter.id
+        )),
+        _ => describe_renamed_template_field(processor.as_outbox()?),
+    }
+}
+
+/// Earlier versions found no such field, and published the event without its key or to the default topic.
+fn describe_renamed_template_field(outbox: &OutboxConfig) -> Option<String> {
+    let topic = outbox
+        .default_topic
+        .as_ref()
+        .and(outbox.topic.as_ref())
+        .and_then(TopicRule::template);
+    [("topic", topic), ("key", outbox.key.as_ref())].into_iter().find_map(|(setting, template)| {
+        let mut names = template?.fields().filter_map(<[String]>::first);
+        let (standard, column) =
+            names.find_map(|name| outbox.columns.renamed_fields().find(|(standard, _)| standard == name))?;
+        Some(format!(
+            "`${{{standard}}}` in `{setting}` reads `{column}`. Older versions of tailpost did not, so an upgrade can \
+             change the records' {setting}. Remedy: if that is right, write `${{{column}}}`"
+        ))
+    })
+}
