@@ -28,8 +28,8 @@ async fn count_and_warn(source: &SourceConfig) -> Result<(), SourceError> {
         {
             tracing::warn!(
                 "`{}` has {rows}; those from before the start position will not be sent, because the file asks for no \
-                 backfill. Remedy: if they still wait for delivery, send them with `tailpost replay --from rows \
-                 --before-start`",
+                 backfill. Remedy: if they still wait for delivery, send them with `tailpost replay FILE --from rows \
+                 --before-start --since TIME`",
                 table.name
             );
         }

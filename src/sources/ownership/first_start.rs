@@ -108,7 +108,11 @@ impl PipelineIdentity {
             other: mark.pipeline.clone(),
             place: mark.place.to_string(),
             to_continue: match slot {
-                Some(slot) => format!("set `slot` to `{}` and start once with --from-slot", slot.name),
+                Some(slot) => format!(
+                    "name the earlier `publication`, whose default is the slot's name, set `slot` to `{}` and start \
+                     once with --from-slot",
+                    slot.name
+                ),
                 None => self.import_instructions(mark),
             },
         })

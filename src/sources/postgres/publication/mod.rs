@@ -183,9 +183,10 @@ async fn check_can_create(control: &ControlConnection, survey: &PublicationCover
     if can_create && foreign.is_empty() {
         return Ok(());
     }
+    let role = quote_identifier(survey.config.dsn.config.get_user().unwrap_or_default());
     let (what, statement) = if foreign.is_empty() {
         let database = quote_identifier(&control.query_database_name().await?);
-        let role = quote_identifier(survey.config.dsn.config.get_user().unwrap_or_default());
+
         (
             "has no CREATE privilege on this database".to_owned(),
             format!("GRANT CREATE ON DATABASE {database} TO {role}"),
@@ -193,7 +194,11 @@ async fn check_can_create(control: &ControlConnection, survey: &PublicationCover
     } else {
         (
             format!("is not the owner of {}", statements::quoted_table_names(&foreign)),
-            create,
+            // Only its owner can leave the mark that reveals a lost slot.
+            format!(
+                "{create}; ALTER PUBLICATION {} OWNER TO {role}",
+                quote_identifier(&survey.config.publication)
+            ),
         )
     };
     Err(PostgresError::MayNotPublish {

@@ -82,7 +82,8 @@ impl StartStep {
                 LOCK_HOLDERS,
             ),
             Self::Slot => (
-                "the creation of the replication slot waits for the transactions that are open now",
+                "events are not captured yet, because the creation of the replication slot waits for the \
+                 transactions that are open now",
                 OPEN_TRANSACTIONS,
             ),
             Self::SlotOnStandby => {
