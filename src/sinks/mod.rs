@@ -108,7 +108,7 @@ pub(crate) fn acks_in_any_order(sink: &config::SinkConfig) -> bool {
 
 /// Runs the checks of `tailpost check` for each sink of the pipeline.
 ///
-/// `sampled` has the topics that stored rows would get, by the id of their sink.
+/// `sampled` has the records of stored rows, by the id of their sink.
 pub async fn preflight(pipeline: &Pipeline, sampled: &BTreeMap<String, Vec<Record>>) -> Vec<Finding> {
     let mut findings = Vec::new();
     let leader = pipeline.sink.id();
