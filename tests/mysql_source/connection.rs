@@ -58,9 +58,9 @@ impl Door {
 
     fn relay(&self, dsn: &str) -> Relay {
         let dsn = self.whole(dsn);
-        let mut relay = self
-            .bed
-            .relay(&ANY_OUTBOX.replace("<source>", &format!("id: m1, dsn: '{dsn}', start: <start>")));
+        let file = ANY_OUTBOX.replace("<source>", &format!("id: m1, dsn: '{dsn}', start: <start>"));
+        // Without this key, a first start opens one more connection to count the rows.
+        let mut relay = self.bed.relay(&format!("{file}  existing_rows: skip\n"));
         relay.keep_secret("-pw");
         relay
     }

@@ -218,7 +218,7 @@ fn a_missing_topic_is_reported_with_a_remedy() {
     let bed = Bed::new(Db::Postgres);
     let strict = "id: end, client_conf: {allow.auto.create.topics: 'false'}";
     let mut relay = bed.relay(&to(&KAFKA.replace("id: end", strict)));
-    let beforehand = checked(&relay.pipeline_file(), "warn  topic");
+    let beforehand = checked(&relay.pipeline_file(), "FAIL  topic");
     relay.start();
     relay.wait_ready();
     bed.app().emit(&Event::of("1").key("1"));

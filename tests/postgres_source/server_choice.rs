@@ -42,6 +42,12 @@ fn position_set_checks_the_lsn_against_the_standby_that_the_pipeline_would_read(
             .unwrap()
             .is_empty()
     });
+    bed.admin()
+        .execute(
+            "SELECT pg_create_logical_replication_slot($1, 'pgoutput')",
+            &[&bed.slot],
+        )
+        .unwrap();
     bed.app().emit("noise", "only the primary has this");
     let place = bed.log_end().to_string();
     let set = || relay.command(&["position", "set"], &["--lsn", &place, "--accept-gap"]);

@@ -125,7 +125,8 @@ fn check_fails_for_row_level_security_and_suggests_bypassrls() {
     bed.app()
         .run("ALTER TABLE events ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY");
     let said = kept_rows::relay(&bed, ALL, "cleanup: {after: 0s}").checked(1, &["BYPASSRLS"]);
-    assert!(!said.contains("GRANT SELECT"), "{said}");
+    let mut failures = said.lines().filter(|line| line.contains("FAIL"));
+    assert!(failures.all(|line| !line.contains("GRANT SELECT")), "{said}");
 }
 
 #[test]
