@@ -1,6 +1,6 @@
 //! A DSN whose own form says which database it is for.
 
-use super::{DsnError, MysqlDsn, PostgresDsn, frameworks};
+use super::{DsnError, MysqlDsn, PostgresDsn, frameworks, rewrites};
 use crate::config::Environment;
 
 #[derive(Debug)]
@@ -24,7 +24,9 @@ impl DatabaseDsn {
         } else {
             let expected =
                 "`postgres://user:password@host:5432/database` or `mysql://user:password@host:3306/database`";
-            Err(vec![DsnError::Shape { expected }])
+            Err(vec![
+                rewrites::dotnet_error(text).unwrap_or(DsnError::Shape { expected }),
+            ])
         }
     }
 

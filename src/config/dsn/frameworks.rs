@@ -28,7 +28,7 @@ pub(super) const POSTGRES: Spellings = Spellings {
     schemes: &["postgres", "postgresql", "postgis", "pgsql"],
     dropped: "pgbouncer timeout minmessages preparethreshold preparedstatementcachequeries preparedstatementcachesize \
         rewritebatchedinserts stringtype defaultrowfetchsize logintimeout loggerlevel autosave binarytransfer \
-        preferquerymode assumeminserverversion poolmaxconns poolminconns",
+        preferquerymode assumeminserverversion poolmaxconns poolminconns uselibpqcompat supa",
     renamed: &[
         ("currentschema", "schema"),
         ("searchpath", "schema"),
@@ -42,9 +42,12 @@ pub(super) const POSTGRES: Spellings = Spellings {
     tls_modes: [
         ("disable", "ssl=false ssl=disable"),
         ("prefer", "ssl=prefer sslaccept=acceptinvalidcerts"),
-        ("require", "ssl=require sslmode=noverify"),
+        ("require", "ssl=require sslmode=noverify ssl=rejectunauthorizedfalse"),
         ("verify-ca", "ssl=verifyca"),
-        ("verify-full", "ssl=verifyfull sslaccept=strict"),
+        (
+            "verify-full",
+            "ssl=verifyfull ssl=rejectunauthorizedtrue sslaccept=strict",
+        ),
     ],
 };
 
@@ -65,9 +68,15 @@ pub(super) const MYSQL: Spellings = Spellings {
     tls_modes: [
         ("disabled", "usessl=false ssldisabled=true"),
         ("preferred", "requiressl=false verifyservercertificate=false"),
-        ("required", "usessl=true requiressl=true sslaccept=acceptinvalidcerts"),
+        (
+            "required",
+            "usessl=true requiressl=true ssl=rejectunauthorizedfalse sslaccept=acceptinvalidcerts",
+        ),
         ("verify-ca", "verifyservercertificate=true sslverifycert=true"),
-        ("verify-identity", "sslaccept=strict sslverifyidentity=true"),
+        (
+            "verify-identity",
+            "sslaccept=strict sslverifyidentity=true ssl=rejectunauthorizedtrue",
+        ),
     ],
 };
 

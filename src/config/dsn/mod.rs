@@ -7,6 +7,7 @@ mod any;
 mod frameworks;
 mod mysql;
 mod postgres;
+mod rewrites;
 mod syntax;
 mod written;
 
@@ -32,6 +33,11 @@ pub enum DsnError {
     Shape { expected: &'static str },
     #[error("the URL has another scheme: expected a URL that begins with {expected}")]
     Scheme { expected: &'static str },
+    #[error(
+        "the DSN has .NET's form `Name=value;`: expected `postgres://user:password@host:5432/database` or \
+         `mysql://user:password@host:3306/database`"
+    )]
+    Dotnet,
     #[error("a quoted value in the DSN has no closing quote")]
     Quote,
     #[error("the {part} contains a % that is not valid percent-encoding: write %25 for a literal %")]

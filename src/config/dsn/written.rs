@@ -27,6 +27,7 @@ pub(crate) fn unexpanded_settings(dsn: &str) -> Option<Vec<(String, String)>> {
         }
         text
     };
+    let marked = super::rewrites::normalize_jdbc_url(&marked);
     let (scheme, settings) = match marked.split_once("://") {
         Some((scheme, rest)) => (Some(scheme), parse_url_settings(rest, "").ok()?),
         None => (None, parse_key_value_settings(&marked, "").ok()?),

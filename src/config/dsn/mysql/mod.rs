@@ -7,7 +7,7 @@ use std::time::Duration;
 use secrecy::SecretString;
 
 use super::syntax::{DsnSetting, ShowableSettings, format_url_host, parse_url_settings, percent_encode};
-use super::{DsnError, frameworks, parse_keyword, require_non_empty, require_readable_file};
+use super::{DsnError, frameworks, parse_keyword, require_non_empty, require_readable_file, rewrites};
 use crate::config::pipeline::{SslMode, TlsSettings};
 use crate::config::suggest::closest_match;
 
@@ -143,19 +143,21 @@ impl MysqlDsn {
     /// # Errors
     /// Returns all mistakes in the DSN, not only the first.
     pub fn parse(text: &str) -> Result<Self, Vec<DsnError>> {
+        let text = &rewrites::normalize_jdbc_url(text);
         let rest = frameworks::MYSQL
             .strip_scheme(text)
             .ok_or_else(|| match text.contains("://") {
                 true => vec![DsnError::Scheme {
                     expected: "`mysql://` or `mariadb://`",
                 }],
-                false => vec![DsnError::Shape { expected: SHAPE }],
+                false => vec![rewrites::dotnet_error(text).unwrap_or(DsnError::Shape { expected: SHAPE })],
             })?;
-        let settings = parse_url_settings(rest, SHAPE).map_err(|err| vec![err])?;
+        let mut settings = parse_url_settings(rest, SHAPE).map_err(|err| vec![err])?;
         let mut builder = MysqlDsnBuilder {
             showable: ShowableSettings::among(&settings),
             ..Default::default()
         };
+        rewrites::rewrite_mysql_url_options(&mut settings);
         for setting in frameworks::MYSQL.translate(settings) {
             if let Err(error) = builder.apply_setting(setting) {
                 builder.errors.push(error);

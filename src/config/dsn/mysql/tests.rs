@@ -257,7 +257,7 @@ fn options_of_other_clients_are_refused_with_a_remedy() {
         ("tls=skip-verify", by_mode),
         ("trustCertificateKeyStoreUrl=file:x", "use `ssl-ca`"),
         ("clientCertificateKeyStoreUrl=file:x", "use `ssl-cert` and `ssl-key`"),
-        ("connectTimeout=5000", "use `connect-timeout`, in seconds"),
+        ("connectTimeout=5s", "use `connect-timeout`, in seconds"),
         ("timeout=5s", "use `connect-timeout`, in seconds"),
         ("port=1", "before the options"),
     ] {

@@ -10,7 +10,7 @@ use tokio_postgres::config::{ChannelBinding, Host, LoadBalanceHosts, TargetSessi
 use super::syntax::{
     DsnSetting, ShowableSettings, format_url_host, parse_key_value_settings, parse_url_settings, percent_encode,
 };
-use super::{DsnError, frameworks, parse_keyword, require_non_empty, require_readable_file};
+use super::{DsnError, frameworks, parse_keyword, require_non_empty, require_readable_file, rewrites};
 use crate::config::Environment;
 use crate::config::pipeline::{SslMode, TlsSettings};
 use crate::config::suggest::closest_match;
@@ -94,12 +94,20 @@ impl PostgresDsn {
     /// # Errors
     /// Returns all mistakes in the DSN, not only the first.
     pub fn parse(text: &str) -> Result<Self, Vec<DsnError>> {
-        let settings = parse_settings(text).map_err(|err| vec![err])?;
+        Self::parse_normalized(&rewrites::normalize_jdbc_url(text))
+            .map_err(|errors| rewrites::dotnet_error(text).map_or(errors, |error| vec![error]))
+    }
+
+    fn parse_normalized(text: &str) -> Result<Self, Vec<DsnError>> {
+        let mut settings = parse_settings(text).map_err(|err| vec![err])?;
         let mut builder = PostgresDsnBuilder {
             showable: ShowableSettings::among(&settings),
             is_jdbc: text.starts_with("jdbc:"),
             ..Default::default()
         };
+        if frameworks::POSTGRES.strip_scheme(text).is_some() {
+            rewrites::rewrite_postgres_url_options(&mut settings);
+        }
         for setting in frameworks::POSTGRES.translate(settings) {
             builder.apply_setting(setting);
         }
