@@ -54,7 +54,8 @@ fn the_steps_of_your_outbox_lead_to_the_record_in_kafka(db: Db) {
         snippets(&with_own_names(YOUR_OUTBOX, &user));
     let mysql_table = table
         .replace("uuid PRIMARY KEY DEFAULT gen_random_uuid()", "serial")
-        .replace("jsonb", "json");
+        .replace("jsonb", "json")
+        .replace("timestamptz", "timestamp");
     let (table, role, init) = if db == Db::Postgres {
         (table, role, init)
     } else {
@@ -64,12 +65,14 @@ fn the_steps_of_your_outbox_lead_to_the_record_in_kafka(db: Db) {
     user.bed.admin().run(&role);
     run_in_shell(&user, &init);
     if db == Db::Postgres {
-        let parse = |text: &str| serde_yaml::from_str::<Value>(text).unwrap();
+        let derived_names = regex::Regex::new(r"tailpost_\w+|outbox-[0-9a-f]{8}").unwrap();
+        let masked = |text: &str| derived_names.replace_all(text, "NAME").into_owned();
+        let parse = |text: &str| serde_yaml::from_str::<Value>(&masked(text)).unwrap();
         assert_eq!(parse(&user.read("pipeline.yaml")), parse(&file));
         let printed = user
             .read("setup.sql")
             .replace(", publish_generated_columns = stored", "");
-        assert_eq!(printed.split_once('\n').unwrap().1.trim(), sql);
+        assert_eq!(masked(printed.split_once('\n').unwrap().1.trim()), masked(&sql));
     }
     user.run_printed_sql();
     let run = format!("{}\n{run}", init.lines().next().unwrap());
@@ -114,6 +117,11 @@ fn only_a_granted_role_may_emit() {
     const BYPASS: &str = "SELECT pg_logical_emit_message(true, 'outbox', '{}')";
     let user = Newcomer::with_tables(Db::Postgres, ORDERS);
     let [_, _, grant, revoke, ..] = snippets::<8>(&with_own_names(APPLICATION, &user));
+    user.bed.admin().run(
+        &user
+            .bed
+            .fill("ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON FUNCTIONS TO <name>"),
+    );
     user.set_up(&[]);
     let mut other = Door::new(Db::Postgres, &user.dsn).open().unwrap();
     user.bed

@@ -48,6 +48,7 @@ fn each_frameworks_table_and_connection_string_give_the_right_record(db: Db) {
     {
         let (mut user, event) = framework_database(db, framework);
         user.use_dsn(dsn);
+        user.keeps_first_file = true;
         let record = user.first_record(&[], &event);
         assert_eq!(summary(&record), expected, "{framework}");
         assert_eq!(

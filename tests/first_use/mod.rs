@@ -4,5 +4,6 @@ mod guide;
 mod known_tables;
 mod newcomer;
 mod options;
+mod second_runs;
 mod servers;
 mod unusual_tables;

@@ -16,6 +16,8 @@ pub struct Newcomer {
     pub bed: Bed,
     pub dsn: String,
     pub folder: TempDir,
+    /// Whether the user keeps the first file, although a second `init` could read the rows.
+    pub keeps_first_file: bool,
 }
 
 impl Newcomer {
@@ -37,6 +39,7 @@ impl Newcomer {
             bed,
             dsn: String::new(),
             folder: tempfile::tempdir().unwrap(),
+            keeps_first_file: false,
         };
         user.use_dsn("<type>://USER:PASSWORD@PLACE");
         user
@@ -80,8 +83,7 @@ impl Newcomer {
     /// Runs `init` and its SQL, twice if it says so. Returns a relay with the printed file.
     pub fn set_up(&self, options: &[&str]) -> Relay {
         let mut ended = self.init(options);
-        if self.bed.db() != Db::Postgres && ended.stderr.contains("this command again") {
-            assert_eq!((ended.code, ended.stdout.as_str()), (1, ""));
+        if ended.stderr.contains("this command again") && !(self.keeps_first_file && ended.code == 0) {
             self.run_printed_sql();
             ended = self.init(options);
         }

@@ -18,35 +18,37 @@ fn each_form_of_a_target_gives_its_sink_with_secrets_as_variables() {
     for (target, expected) in [
         (
             "kafka://127.0.0.1:1/orders",
-            json!({"id": "kafka", "brokers": "127.0.0.1:1"}),
+            json!({"type": "kafka", "brokers": "127.0.0.1:1"}),
         ),
-        ("nats://127.0.0.1:1", json!({"id": "nats", "url": "nats://127.0.0.1:1"})),
+        (
+            "nats://127.0.0.1:1",
+            json!({"type": "nats", "url": "nats://127.0.0.1:1"}),
+        ),
         (
             "amqp://u:SECRET@127.0.0.1:1",
-            json!({"id": "rabbitmq", "url": "${RABBITMQ_URL}", "exchange": "${exchange}"}),
+            json!({"type": "rabbitmq", "url": "${RABBITMQ_URL}", "exchange": "${exchange}"}),
         ),
         (
             "rediss://:SECRET@127.0.0.1:1",
-            json!({"id": "redis", "url": "${REDIS_URL}"}),
+            json!({"type": "redis", "url": "${REDIS_URL}"}),
         ),
         (
             "https://127.0.0.1:1/in?key=SECRET",
-            json!({"id": "http", "url": "${env:HTTP_URL}"}),
+            json!({"type": "http", "url": "${env:HTTP_URL}"}),
         ),
-        ("sqs://orders.fifo", json!({"id": "sqs"})),
+        ("sqs://orders.fifo", json!({"type": "sqs"})),
         (
             "arn:aws:sns:eu-west-1:012345678901:orders",
-            json!({"id": "sns", "region": "eu-west-1", "account": "012345678901"}),
+            json!({"type": "sns", "region": "eu-west-1", "account": "012345678901"}),
         ),
-        ("stdout", json!({"id": "stdout"})),
+        ("stdout", json!({"type": "stdout"})),
     ] {
         let ended = user.init(&["--to", &target.replace("SECRET", PASSWORD)]);
         let file: Value = serde_yaml::from_str(&ended.stdout).unwrap();
-        assert_eq!(
-            file["spec"]["sinks"][0],
-            json!({"type": expected["id"], "config": expected}),
-            "{ended:?}"
-        );
+        let sink = &file["spec"]["sinks"][0];
+        let mut found = sink["config"].clone();
+        found["type"] = sink["type"].clone();
+        assert_eq!(found, expected, "{ended:?}");
     }
 }
 
@@ -121,4 +123,10 @@ fn a_wrong_option_gets_one_line_and_no_file() {
         assert!(ended.stderr.contains(text), "{ended:?}");
     }
     assert_eq!(user.read("setup.sql"), "SELECT 'mine'");
+}
+
+#[test]
+fn a_url_with_fields_and_a_query_gets_a_warning_about_secrets() {
+    let ended = Newcomer::with_tables(Db::Postgres, TABLE).init(&["--to", "http://127.0.0.1:1/${routing_key}?key=k"]);
+    assert!(ended.stdout.contains("Replace any secret"), "{ended:?}");
 }

@@ -17,7 +17,7 @@ fn a_partitioned_table_with_odd_names_in_the_dsns_schema_is_chosen_and_granted()
     user.use_dsn("postgres://USER:PASSWORD@PLACE?schema=My%20App");
     let record = user.first_record(
         &[],
-        r#"INSERT INTO "My App"."Out.box$" VALUES (7, '[1]', 'k', '/topic/orders', '{"a": "b"}', 'c', to_timestamp(1700000000));
+        r#"INSERT INTO "My App"."Out.box$" VALUES (7, '[1]', 'k', 'orders', '{"a": "b"}', 'c', to_timestamp(1700000000));
            UPDATE "My App"."Out.box$" SET correlation_id = 'd'"#,
     );
     let headers = json!({"df-event-id": "7", "correlation-id": "c", "a": "b"});
@@ -84,4 +84,49 @@ fn a_partly_visible_blackhole_table_gets_its_own_grant_and_ids_from_the_log(db: 
     assert_eq!(summary(&record), "t 11111111-2222-3333-4444-555555555555 -");
     assert_eq!(record["value_base64"], "/wA=");
     assert_ne!(record["headers"]["df-event-id"], "1");
+}
+
+#[test]
+fn a_parent_table_with_row_security_is_backfilled_and_its_repeating_id_is_not_used() {
+    let user = Newcomer::with_tables(
+        Db::Postgres,
+        "CREATE TABLE outbox (id text, version int, topic text, payload json, PRIMARY KEY (id, version));
+         CREATE TABLE outbox_new () INHERITS (outbox); ALTER TABLE outbox ENABLE ROW LEVEL SECURITY;
+         INSERT INTO outbox VALUES ('a', 1, 'orders/created', '1')",
+    );
+    let file = user.init(&[]).stdout;
+    assert!(
+        file.contains("event_id: null") && !file.contains("outbox_new"),
+        "{file}"
+    );
+    user.bed.app().run("DROP TABLE outbox_new");
+    assert_eq!(
+        user.first_record(&["--backfill", "true"], "SELECT 1")["topic"],
+        "orders.created"
+    );
+}
+
+#[test]
+fn a_number_can_be_the_payload_and_a_generated_column_is_named() {
+    let user = Newcomer::with_tables(
+        Db::Postgres,
+        "CREATE TABLE outbox (data int, twice int GENERATED ALWAYS AS (2 * data) STORED)",
+    );
+    assert!(user.init(&[]).stderr.contains("`twice`"));
+    assert_eq!(user.first_record(&[], "INSERT INTO outbox VALUES (7)")["value"], 7);
+}
+
+over_each!(a_database_grant_has_no_wildcard_and_hides_no_other_grant: mysql, mariadb);
+fn a_database_grant_has_no_wildcard_and_hides_no_other_grant(db: Db) {
+    let user = Newcomer::with_tables(db, "CREATE TABLE orders (id int)");
+    assert!(
+        user.init(&[])
+            .stderr
+            .contains(&format!("`{}`.*", user.bed.name.replace('_', r"\_")))
+    );
+    user.bed
+        .admin()
+        .run(&user.bed.fill("GRANT INSERT ON `<name>%`.* TO <name>"));
+    let said = user.init(&[]).stderr;
+    assert!(said.contains("add --table") && !said.contains("GRANT SELECT"), "{said}");
 }

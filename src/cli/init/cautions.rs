@@ -2,8 +2,9 @@
 
 use super::dialogue::{Dialogue, quoted_list};
 use super::field::{EventField, contains_any, is_named};
+use super::file::Draft;
 use super::mapping::{ColumnMapping, holds_documents};
-use crate::sources::discovery::{FoundColumn, StoredType};
+use crate::sources::discovery::{FirstStart, FoundColumn, ServerSetup, StoredType};
 
 /// Parts of the names of the columns in which a poller keeps its progress.
 const PROGRESS: &str = "status state publish process sent dispatch deliver attempt retr lock error";
@@ -13,14 +14,34 @@ const DELAYS: &str = "schedul availableat delay notbefore visibleat deliverat de
 /// Parts of the names of the columns that say how a poller must decode the payload.
 const ENCODINGS: &str = "compress encrypt encod base64 gzip";
 
+/// Adds the doubts about the target and the first start.
+pub(super) fn add_pipeline_cautions(draft: &Draft, setup: &ServerSetup, dialogue: &mut Dialogue) {
+    const LATE_BACKFILL: &str = "--backfill sends nothing if this pipeline has run before. Then send the old rows with \
+        `tailpost replay --from rows --before-start`.";
+    if let Some(doubt) = draft.target.doubt {
+        dialogue.doubt(doubt);
+    }
+    if let Some(slot) = &setup.existing_slot {
+        dialogue.doubt(format!(
+            "The slot `{slot}` exists, so this file continues an earlier pipeline and takes its events. A further \
+             pipeline needs another --name."
+        ));
+    }
+    match (&draft.backfill, &draft.source.start) {
+        (Some(_), FirstStart::NewSlot) if setup.existing_slot.is_some() => dialogue.doubt(LATE_BACKFILL),
+        (_, FirstStart::NewSlot) => {}
+        (Some(_), _) => dialogue.note(LATE_BACKFILL),
+        (None, FirstStart::WholeLog) => dialogue.doubt(
+            "The log's end cannot be read yet, so the first start also sends the log's older events. Run the SQL, and \
+             then this command again.",
+        ),
+        (None, _) => {}
+    }
+}
+
 /// `unsent` are the columns that no part of a record comes from.
 pub(super) fn add_cautions(mapping: &ColumnMapping<'_>, unsent: &[&FoundColumn], dialogue: &mut Dialogue) {
-    if mapping.table.columns.iter().all(|column| column.samples.is_empty()) {
-        dialogue.note(
-            "The table is empty or may not be read yet, so only names and types were compared. `tailpost check` \
-             tries the file on real rows.",
-        );
-    }
+    add_unseen_data_cautions(mapping, dialogue);
     add_key_cautions(mapping, dialogue);
     let payload = mapping.column(EventField::Payload);
     if let Some(column) = payload.filter(|column| !holds_documents(column) && column.values().next().is_some()) {
@@ -70,6 +91,27 @@ pub(super) fn add_cautions(mapping: &ColumnMapping<'_>, unsent: &[&FoundColumn],
             "No header comes from {names}. --column headers=COLUMN takes one column of JSON objects."
         ));
     }
+    if let Some(names) = list(&|column| column.stored_as == StoredType::Binary) {
+        dialogue.doubt(format!(
+            "No header or topic comes from {names}, because bytes would arrive as hexadecimal digits. Text needs a \
+             column of a text type."
+        ));
+    }
+    let may_be_event_field = |column: &FoundColumn| {
+        let has_fitting_name = contains_any(&column.name, "type key aggregate topic payload uuid")
+            || EventField::EventType.rank_of(&column.name).is_some();
+        let may_be_id = column.is_unique && !column.is_counter;
+        let is_mentioned = dialogue
+            .doubts
+            .iter()
+            .any(|doubt| doubt.contains(&format!("`{}`", column.name)));
+        (has_fitting_name || may_be_id || holds_documents(column))
+            && !is_mentioned
+            && !contains_any(&column.name, PROGRESS)
+    };
+    if let Some(names) = list(&may_be_event_field) {
+        dialogue.doubt(format!("No part of a record comes from {names}. See --column."));
+    }
     let may_route = |column: &FoundColumn| {
         EventField::Topic.rank_of(&column.name).is_some()
             || is_named(
@@ -84,16 +126,34 @@ pub(super) fn add_cautions(mapping: &ColumnMapping<'_>, unsent: &[&FoundColumn],
     }
 }
 
+fn add_unseen_data_cautions(mapping: &ColumnMapping<'_>, dialogue: &mut Dialogue) {
+    let table = mapping.table;
+    if table.is_read_denied {
+        dialogue.doubt("The role may not read the rows yet, and they can change this file. Run the SQL, and then this command again.");
+    } else if !table.has_samples() {
+        dialogue.note(
+            "The table shows no rows, so only names and types were compared. Run `tailpost check` once it has some.",
+        );
+    }
+    if !table.unlogged_columns.is_empty() {
+        dialogue.doubt(format!(
+            "The log lacks the generated columns {}. --column can take a path into a JSON column instead.",
+            quoted_list(&table.unlogged_columns)
+        ));
+    }
+}
+
 fn add_key_cautions(mapping: &ColumnMapping<'_>, dialogue: &mut Dialogue) {
     if mapping
         .path(EventField::Key)
         .or(mapping.path(EventField::AggregateId))
         .is_none()
     {
-        dialogue.doubt(
+        let payload = mapping.path(EventField::Payload).unwrap_or_default();
+        dialogue.doubt(format!(
             "Records have no key, so they may arrive in any order. --column aggregate_id=COLUMN sets one, also \
-             from JSON, as in `payload.order_id`.",
-        );
+             from JSON, as in `{payload}.order_id`."
+        ));
     }
     let ids = [EventField::Key, EventField::AggregateId, EventField::EventId];
     for column in ids.into_iter().filter_map(|field| mapping.column(field)) {

@@ -31,6 +31,21 @@ impl Dialogue {
         self.doubts.push(printable(text.as_ref()));
     }
 
+    pub(super) fn doubts_as_comments(&self) -> String {
+        self.doubts.iter().map(|doubt| format!("# Unsure: {doubt}\n")).collect()
+    }
+
+    /// Like [`Self::ask`], but takes the first flag with a doubt if nobody answers.
+    pub(super) fn ask_or_take_first(&mut self, problem: &str, first_name: &str, flags: &[String]) -> usize {
+        self.ask(problem, flags).unwrap_or_else(|_| {
+            self.doubt(format!(
+                "The file uses `{first_name}`, but {problem}. Add {}.",
+                flags.join(", or ")
+            ));
+            0
+        })
+    }
+
     /// Lets the user choose one of `flags`, and returns its index. So each answer can also be given on the command line.
     pub(super) fn ask(&mut self, problem: &str, flags: &[String]) -> Result<usize, InitError> {
         if let Some(answers) = &mut self.answers {

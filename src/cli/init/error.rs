@@ -19,7 +19,7 @@ pub(super) enum InitError {
     #[error("{problem}. Remedy: add {flags}")]
     Unanswered { problem: String, flags: String },
     #[error(
-        "the server hides the tables that the DSN's user may not read. Remedy: run the SQL above, and then this command \
+        "the server hides the tables that the DSN's user may not read. Remedy: do the steps above, and run this command \
          again. With --table, the SQL grants only that table"
     )]
     Hidden,

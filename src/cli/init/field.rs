@@ -25,8 +25,8 @@ pub(super) enum EventField {
 
 /// Words around a column's name that do not change its meaning, as in `event_payload_json`.
 const PREFIXES: &str = "event message msg outbox domainevent integrationevent kafka mq nats amqp ce record \
-    target destination serialized raw json";
-const SUFFIXES: &str = "json jsonb text bytes blob base64 utc";
+    target destination serialized raw json broker rabbit rabbitmq pubsub sns sqs evt notification command";
+const SUFFIXES: &str = "json jsonb text bytes blob base64 utc str string bin binary xml";
 
 impl EventField {
     /// The fields in the order in which they choose their columns.
@@ -64,14 +64,15 @@ impl EventField {
             Self::Payload => &[
                 "payload payloaddata",
                 "body data content contents message msg domainevent value json envelope",
-                "event",
+                "event detail details",
             ],
             Self::Topic => &[
                 "topic topicname",
-                "destination destinationname",
+                "destination destinationname destinationaddress",
                 "routingkey",
-                "queue queuename channel channelname subject",
+                "queue queuename channel channelname subject subjectname queueurl topicarn",
                 "exchange exchangename",
+                "stream route binding bindingname",
             ],
             Self::AggregateType => &[
                 "aggregatetype aggregateroottype aggtype",
@@ -79,21 +80,21 @@ impl EventField {
                 "aggregate entity resourcetype objecttype streamtype modelname",
             ],
             Self::AggregateId => &[
-                "aggregateid aggregaterootid aggregateuuid aggregateidentifier aggregatekey aggid",
+                "aggregateid aggregaterootid aggregateuuid aggregateidentifier aggregatekey aggid aggregateref aggregateguid",
                 "entityid entityuuid entitykey",
-                "resourceid objectid objectidentifier subjectid streamid",
+                "resourceid objectid objectidentifier subjectid streamid modelid domainid businessid bizid referenceid",
             ],
             Self::Key => &[
                 "partitionkey partitioningkey messagekey kafkakey",
                 "key orderingkey messagegroupid",
-                "groupkey shardkey businesskey",
+                "groupkey shardkey businesskey shardingkey bizkey groupid keys",
             ],
             Self::EventType => &[
                 "eventtype eventtypename",
                 "eventname messagetype",
                 "type typename detailtype",
-                "event name kind class classname payloadtype",
-                "action operation",
+                "event name kind class classname payloadtype datatype typeurl fqn",
+                "action operation actiontype operationtype",
             ],
             Self::EventId => &[
                 "eventid eventuuid messageid messageuuid",
@@ -103,7 +104,7 @@ impl EventField {
             Self::Headers => &[
                 "headers header headerbag",
                 "metadata meta",
-                "properties attributes extraproperties",
+                "properties attributes extraproperties props extensions",
             ],
             Self::Trace => &["traceparent tracingspancontext"],
             Self::Timestamp => &[
@@ -117,9 +118,20 @@ impl EventField {
     /// How clearly a name means this field, where 0 is clearest; `None` if it does not.
     pub(super) fn rank_of(self, name: &str) -> Option<usize> {
         let listed = self.usual_names().iter().position(|names| is_named(name, names));
-        let is_kind_of_payload =
-            || lowercase_alphanumerics(name).ends_with("payload") && !contains_any(name, "error response");
-        listed.or_else(|| (self == Self::Payload && is_kind_of_payload()).then_some(1))
+        listed.or_else(|| {
+            // These endings are clear after any word, as in `order_event_type`.
+            let (ending, rank) = match self {
+                Self::Payload => ("payload", 1),
+                Self::Topic => ("topic", 2),
+                Self::AggregateType => ("aggregatetype", 2),
+                Self::AggregateId => ("aggregateid", 2),
+                Self::EventType => ("eventtype", 3),
+                Self::Headers => ("headers", 2),
+                Self::Key | Self::EventId | Self::Trace | Self::Timestamp => return None,
+            };
+            let has_other_purpose = contains_any(name, "error response reply dead dlq retry parent source");
+            (lowercase_alphanumerics(name).ends_with(ending) && !has_other_purpose).then_some(rank)
+        })
     }
 
     /// The columns whose names mean this field, each with its rank.
@@ -151,14 +163,19 @@ impl EventField {
     /// What else the chosen column may mean; `None` if its name, its constraints or its rows leave no doubt.
     pub(super) fn other_meaning_of(self, column: &FoundColumn, table: &FoundTable) -> Option<&'static str> {
         match self {
-            Self::Topic if is_named(&column.name, "subject channel") => Some("it may not name a destination"),
+            Self::Topic if is_named(&column.name, "subject channel stream route") => {
+                Some("it may not name a destination")
+            }
             Self::AggregateType if is_named(&column.name, "aggregate entity") => Self::AggregateId
                 .named_columns(table)
                 .next()
                 .is_none()
                 .then_some("it may have the aggregate's id"),
-            Self::EventId if !column.is_unique && column.samples.len() < 2 && self.named_columns(table).count() > 1 => {
-                Some("nothing shows that it differs for each event")
+            Self::AggregateId | Self::Key if self.rank_of(&column.name) == Some(2) => Some("its name is vague"),
+            Self::EventType if column.stored_as == StoredType::Integer => Some("it has numbers instead of names"),
+            Self::EventType if is_named(&column.name, "action operation") => Some("its name is vague"),
+            Self::EventId if !column.is_unique && !column.is_counter => {
+                Some("no index keeps it unique, and a target may drop an event whose id repeats")
             }
             _ => None,
         }
@@ -178,6 +195,12 @@ impl EventField {
             }
             Self::EventId if column.stored_as == StoredType::Integer && !column.is_counter => {
                 Some("nothing keeps its numbers unique")
+            }
+            Self::EventId if !column.is_counter && column.values().count() < 2 => {
+                Some("neither an index nor the rows show that it is unique")
+            }
+            Self::EventType if column.stored_as == StoredType::Integer && !contains_any(&column.name, "type") => {
+                Some("it has numbers instead of names")
             }
             Self::Headers if column.stored_as == StoredType::Map => None,
             Self::Headers if !column.values().map(<[u8]>::trim_ascii).all(is_map) => {

@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use super::InitArguments;
 use super::error::InitError;
 use super::processor::ProcessorPlan;
 use super::target::SinkTarget;
 use super::variable::SecretVariable;
 use crate::config::{self, Pipeline};
 use crate::convert::yaml::{YamlMapping, YamlNode};
-use crate::sources::discovery::{OutboxPlan, SourceKeys};
+use crate::sources::discovery::{FirstStart, OutboxPlan, SourceKeys};
 
-/// Leaves room for a prefix and a suffix within the 63 characters of a slot's name.
+/// Leaves room for a checksum within the 63 characters of a pipeline's name.
 const MAX_NAME_LENGTH: usize = 44;
 
 pub(super) struct Draft {
@@ -31,9 +32,8 @@ impl Draft {
     }
 
     /// Returns the file's text, and the pipeline that `tailpost run` would read from it.
-    pub(super) fn write_and_validate(&self, doubts: &[String]) -> Result<(String, Pipeline), InitError> {
-        let mut text: String = doubts.iter().map(|doubt| format!("# Unsure: {doubt}\n")).collect();
-        text.push_str(&self.document().to_text());
+    pub(super) fn write_and_validate(&self) -> Result<(String, Pipeline), InitError> {
+        let text = self.document().to_text();
         let inherited =
             std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
         let own = self
@@ -81,17 +81,7 @@ impl Draft {
     }
 
     fn source_config(&self) -> YamlMapping {
-        let mut config = single("id", YamlNode::text(self.source_type));
-        config.set("dsn", YamlNode::text(placeholder(&self.dsn.name)), "");
-        if self.source.has_slot {
-            let name = format!("tailpost_{}", plain_name(&self.name, "_"));
-            config.set(
-                "slot",
-                literal(&name),
-                "created at the first start; it keeps the server's log until you drop it",
-            );
-            config.set("publication", literal(&name), "");
-        }
+        let mut config = single("dsn", YamlNode::text(placeholder(&self.dsn.name)));
         if let Some(node) = &self.source.galera_node {
             config.set(
                 "galera_node",
@@ -102,11 +92,11 @@ impl Draft {
         if let Some(condition) = &self.backfill {
             let backfill = single("backfill", YamlNode::Mapping(single("where", literal(condition))));
             config.set("start", YamlNode::Mapping(backfill), "");
-        } else if !self.source.has_slot {
+        } else if let Some(position) = start_position(&self.source.start) {
             config.set(
                 "start",
-                YamlNode::text("latest"),
-                "the first start skips the older events in the log",
+                YamlNode::Mapping(position),
+                "the end of this server's log when the file was written",
             );
         }
         let patterns = YamlNode::Texts(vec![self.source.pattern.replace('$', "$$")]);
@@ -119,6 +109,18 @@ impl Draft {
     }
 }
 
+fn start_position(start: &FirstStart) -> Option<YamlMapping> {
+    match start {
+        FirstStart::NewSlot | FirstStart::WholeLog => None,
+        FirstStart::AfterGtids(gtids) => Some(single("gtid", literal(gtids))),
+        FirstStart::InFile(place) => {
+            let mut position = single("file", literal(&place.file));
+            position.set("pos", YamlNode::number(place.pos), "");
+            Some(position)
+        }
+    }
+}
+
 fn single(key: &str, node: YamlNode) -> YamlMapping {
     let mut mapping = YamlMapping::default();
     mapping.set(key, node, "");
@@ -127,7 +129,11 @@ fn single(key: &str, node: YamlNode) -> YamlMapping {
 
 fn typed(kind: &str, config: YamlMapping) -> YamlMapping {
     let mut mapping = single("type", YamlNode::text(kind));
-    mapping.set("config", YamlNode::Mapping(config), "");
+    let config = match config.is_empty() {
+        true => YamlNode::Plain("{}".to_owned()),
+        false => YamlNode::Mapping(config),
+    };
+    mapping.set("config", config, "");
     mapping
 }
 
@@ -140,22 +146,47 @@ pub(super) fn placeholder(name: &str) -> String {
     format!("${{{name}}}")
 }
 
-/// A name that differs for each outbox of a server, because the names of slots must.
-pub(super) fn default_name(database: &str, outbox: &OutboxPlan) -> String {
+/// A name that differs for each outbox and target, because two pipelines with one name would share a slot.
+pub(super) fn default_pipeline_name(database: &str, outbox: &OutboxPlan, arguments: &InitArguments) -> String {
+    let (schema, table) = match outbox {
+        OutboxPlan::Table(table) => (table.schema.as_str(), table.name.as_str()),
+        OutboxPlan::New(_) => ("", ""),
+    };
+    // The name must not depend on the target's password.
+    let login = arguments
+        .to
+        .split('/')
+        .nth(2)
+        .and_then(|authority| authority.rsplit_once('@'));
+    let target = login.map_or_else(
+        || arguments.to.clone(),
+        |(login, _)| arguments.to.replacen(&format!("{login}@"), "", 1),
+    );
+    let [topic, exchange] = [&arguments.topic, &arguments.exchange].map(|name| name.as_deref().unwrap_or_default());
+    let identity = [database, schema, table, &target, topic, exchange].join("\0");
+    format!(
+        "{}-{:08x}",
+        outbox_name(database, outbox),
+        crc32fast::hash(identity.as_bytes())
+    )
+}
+
+/// `DATABASE-TABLE`, in characters that every target allows in a topic.
+pub(super) fn outbox_name(database: &str, outbox: &OutboxPlan) -> String {
     let table = match outbox {
         OutboxPlan::Table(table) if table.schema == database || table.schema == "public" => table.name.clone(),
         OutboxPlan::Table(table) => table.full_name(),
         OutboxPlan::New(_) => "outbox".to_owned(),
     };
-    plain_name(&format!("{database} {table}"), "-")
+    plain_name(&format!("{database} {table}"))
 }
 
 /// Joins the text's ASCII words in lower case. If that loses letters, a checksum keeps different texts apart.
-fn plain_name(text: &str, separator: &str) -> String {
+fn plain_name(text: &str) -> String {
     let words = text
         .split(|found: char| !found.is_ascii_alphanumeric())
         .filter(|word| !word.is_empty());
-    let mut name = words.collect::<Vec<_>>().join(separator).to_lowercase();
+    let mut name = words.collect::<Vec<_>>().join("-").to_lowercase();
     if name.len() > MAX_NAME_LENGTH || !text.is_ascii() {
         let checksum = format!("{:08x}", crc32fast::hash(text.as_bytes()));
         name.truncate(MAX_NAME_LENGTH - checksum.len());

@@ -1,5 +1,6 @@
 //! Decides which column holds which field of an event, by the columns' names, their types and a few rows.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
@@ -14,6 +15,10 @@ use crate::sources::discovery::{FoundColumn, FoundTable, StoredType};
 /// Parts of the names of ids that do not identify an aggregate.
 const TECHNICAL_IDS: &str =
     "trace span causation request idempoten dedup lock lease worker claim instance batch schema actor creat";
+
+/// Parts of the names of ids that more often give an event's context than its subject.
+const CONTEXT_IDS: &str = "tenant correlation user org company workspace session transaction tx type status topic \
+    routing partition source producer consumer process node app service owner parent event message";
 
 pub(super) struct ColumnMapping<'t> {
     pub(super) table: &'t FoundTable,
@@ -44,7 +49,9 @@ impl<'t> ColumnMapping<'t> {
             mapping.map_by_name(field, dialogue);
         }
         mapping.map_unique_column_as_id();
-        mapping.map_json_member(EventField::EventType);
+        mapping.map_trace_context();
+        mapping.map_only_type_column(dialogue);
+        mapping.map_json_member(EventField::EventType, dialogue);
         mapping.map_missing_key(dialogue);
         let mut used = EventField::ALL.into_iter().filter_map(|field| mapping.column(field));
         if let Some(column) = used.find(|column| column.stored_as == StoredType::LargeObject) {
@@ -97,7 +104,7 @@ impl<'t> ColumnMapping<'t> {
             let shape = (rank > 0).then(|| (!holds_documents(column), column.stored_as == StoredType::ShortText));
             ((shape, rank), column)
         }));
-        let candidates = match (&named[..], &documents[..]) {
+        let mut candidates = match (&named[..], &documents[..]) {
             ([only], _) if FIELD.rank_of(&only.name) == Some(0) || holds_documents(only) => return Ok(only),
             ([only], []) if only.stored_as != StoredType::ShortText || !is_named(&only.name, "event") => {
                 return Ok(only);
@@ -117,13 +124,88 @@ impl<'t> ColumnMapping<'t> {
         };
         let table = self.table.full_name();
         if candidates.is_empty() {
+            candidates.extend(
+                self.unused_columns()
+                    .filter(|column| FIELD.rank_of(&column.name).is_some()),
+            );
+        }
+        candidates.sort_by_key(|column| {
+            Reverse((
+                has_no_other_meaning(column),
+                holds_documents(column),
+                column.values().count(),
+                FIELD.rank_of(&column.name).is_some() || contains_any(&column.name, "after new"),
+                column.stored_as != StoredType::ShortText,
+            ))
+        });
+        let Some(likeliest) = candidates.first() else {
             return Err(InitError::Unanswered {
                 problem: format!("`{table}` has no column of text, JSON or bytes for a payload"),
-                flags: "--table with another table, or --new-outbox".to_owned(),
+                flags: "--column payload=COLUMN, or --table with another table, or --new-outbox".to_owned(),
             });
-        }
+        };
         let problem = format!("it is unclear which column of `{table}` has the payload");
-        Ok(candidates[dialogue.ask(&problem, &column_flags(FIELD, &candidates))?])
+        Ok(candidates[dialogue.ask_or_take_first(&problem, &likeliest.name, &column_flags(FIELD, &candidates))])
+    }
+
+    fn assign_with_doubt(&mut self, field: EventField, path: &str, risk: &str, dialogue: &mut Dialogue) {
+        self.decided.entry(field).or_insert_with(|| {
+            let field = field.name();
+            dialogue.doubt(format!(
+                "`{path}` gives the {field}, but {risk}. Confirm it with --column {field}={path}."
+            ));
+            Some(path.to_owned())
+        });
+    }
+
+    /// OpenTelemetry's propagators write a map of headers, which applications store as JSON or as text.
+    fn map_trace_context(&mut self) {
+        let is_object = |column: &FoundColumn| {
+            column.has_only(|value| value.starts_with(b"{"))
+                || (column.stored_as == StoredType::Json && column.values().next().is_none())
+        };
+        let has_context = |column: &&FoundColumn| {
+            let has_name = contains_any(&column.name, "trace tracing otel telemetry carrier propagat span");
+            let has_form = is_object(column)
+                || contains_any(&column.name, "context")
+                || column.has_only(|value| value.starts_with(b"00-"));
+            let has_parent = column.has_only(|value| String::from_utf8_lossy(value).contains("traceparent"));
+            (has_parent || (has_name && has_form))
+                && column.stored_as != StoredType::Binary
+                && !contains_any(&column.name, "stack error header meta")
+        };
+        let Some(column) = self.unused_columns().find(has_context) else {
+            return;
+        };
+        if !is_object(column) {
+            self.assign(EventField::Trace, column);
+        } else if self.decided.contains_key(&EventField::Headers) {
+            self.decided
+                .entry(EventField::Trace)
+                .or_insert_with(|| Some(format!("{}.traceparent", column.name)));
+        } else {
+            self.assign(EventField::Headers, column);
+        }
+    }
+
+    /// Takes a column such as `change_type`, if no column has a usual name for the event type.
+    fn map_only_type_column(&mut self, dialogue: &mut Dialogue) {
+        let is_type = |column: &&FoundColumn| {
+            matches!(column.stored_as, StoredType::ShortText | StoredType::LongText)
+                && lowercase_alphanumerics(&column.name).ends_with("type")
+                && !contains_any(
+                    &column.name,
+                    "content mime media serial encod compress status error actor user key",
+                )
+                && !contains_any(
+                    &column.name,
+                    "aggregate entity exchange destination target broker transport",
+                )
+        };
+        let types: Vec<_> = self.unused_columns().filter(is_type).collect();
+        if let [only] = types[..] {
+            self.assign_with_doubt(EventField::EventType, &only.name, "its name is vague", dialogue);
+        }
     }
 
     /// Beside `source` and `type`, a `subject` is the thing that the event is about, and not a subject of NATS.
@@ -191,15 +273,10 @@ impl<'t> ColumnMapping<'t> {
         };
         match best[..] {
             [] => {}
-            [only] if !may_lose_key(only) => {
-                self.assign(field, only);
-                if let Some(risk) = field.other_meaning_of(only, self.table) {
-                    let (field, name) = (field.name(), &only.name);
-                    dialogue.doubt(format!(
-                        "`{name}` gives the {field}, but {risk}. Confirm it with --column {field}={name}."
-                    ));
-                }
-            }
+            [only] if !may_lose_key(only) => match field.other_meaning_of(only, self.table) {
+                Some(risk) => self.assign_with_doubt(field, &only.name, risk, dialogue),
+                None => self.assign(field, only),
+            },
             _ => self.ask_or_leave_out(field, &best, dialogue),
         }
     }
@@ -231,7 +308,7 @@ impl<'t> ColumnMapping<'t> {
     }
 
     /// Looks for the field's clearest names in the JSON objects of the headers and the payload.
-    fn map_json_member(&mut self, field: EventField) {
+    fn map_json_member(&mut self, field: EventField, dialogue: &mut Dialogue) {
         let find_in = |holder| {
             let column = self
                 .column(holder)
@@ -250,7 +327,7 @@ impl<'t> ColumnMapping<'t> {
             Some(format!("{}.{name}", column.name))
         };
         if let Some(path) = find_in(EventField::Headers).or_else(|| find_in(EventField::Payload)) {
-            self.decided.entry(field).or_insert(Some(path));
+            self.assign_with_doubt(field, &path, "other rows may lack it", dialogue);
         }
     }
 
@@ -259,7 +336,7 @@ impl<'t> ColumnMapping<'t> {
         if self.decided.contains_key(&EventField::Key) {
             return;
         }
-        self.map_json_member(FIELD);
+        self.map_json_member(FIELD, dialogue);
         if self.decided.contains_key(&FIELD) {
             return;
         }
@@ -281,8 +358,14 @@ impl<'t> ColumnMapping<'t> {
         let is_in_table_name = |column: &&&FoundColumn| {
             subject_of(column).is_some_and(|subject| subject.len() > 2 && contains_any(&self.table.name, &subject))
         };
-        match references.iter().filter(is_in_table_name).collect::<Vec<_>>()[..] {
-            [only] => self.assign(FIELD, only),
+        let in_table_name: Vec<_> = references.iter().filter(is_in_table_name).collect();
+        let subjects: Vec<_> = references
+            .iter()
+            .filter(|column| !contains_any(&column.name, CONTEXT_IDS))
+            .collect();
+        match (&in_table_name[..], &subjects[..]) {
+            ([only], _) => self.assign(FIELD, only),
+            (_, [only]) => self.assign_with_doubt(FIELD, &only.name, "it may identify something else", dialogue),
             _ if references.is_empty() => {}
             _ => self.ask_or_leave_out(FIELD, &references, dialogue),
         }

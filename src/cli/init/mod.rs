@@ -73,7 +73,7 @@ pub(super) struct InitArguments {
     /// Also send the table's present rows that meet this SQL condition, such as 'sent_at IS NULL' or 'true'.
     #[arg(long, value_name = "CONDITION")]
     backfill: Option<String>,
-    /// The pipeline's name, which also gives the names of its slot and publication. The default is `DATABASE-TABLE`.
+    /// The pipeline's name, which also gives the names of its slot and publication. The default differs for each table and target.
     #[arg(long)]
     name: Option<String>,
     /// Also write the administrator's SQL to this file.
@@ -115,10 +115,11 @@ async fn print_file_and_setup(arguments: &InitArguments) -> Result<ExitCode, Ini
         OutboxPlan::Table(table) => database.name().unwrap_or(&table.schema),
         OutboxPlan::New(_) => database.name().ok_or(InitError::NoDatabase)?,
     };
+    let outbox_name = file::outbox_name(database_name, &outbox);
     let name = arguments
         .name
         .clone()
-        .unwrap_or_else(|| file::default_name(database_name, &outbox));
+        .unwrap_or_else(|| file::default_pipeline_name(database_name, &outbox, arguments));
     let draft = Draft {
         source_type: dsn.source_type(),
         dsn: SecretVariable::holding(
@@ -126,17 +127,20 @@ async fn print_file_and_setup(arguments: &InitArguments) -> Result<ExitCode, Ini
             &format!("{}_DSN", dsn.source_type().to_uppercase()),
             "the DSN",
         ),
-        source: database.source_keys(&outbox),
+        source: database.query_source_keys(&outbox).await?,
         backfill: arguments.backfill.clone(),
-        processor: processor::plan_processor(&outbox, arguments, &target, &name, &mut dialogue)?,
+        processor: processor::plan_processor(&outbox, arguments, &target, &outbox_name, &mut dialogue)?,
         name,
         target,
     };
-    let (text, pipeline) = draft.write_and_validate(&dialogue.doubts)?;
-    let setup = database.plan_setup(&pipeline.source, &outbox).await?;
+    let (text, pipeline) = draft.write_and_validate()?;
+    let setup = database
+        .plan_setup(&pipeline.source, &outbox, draft.backfill.is_some())
+        .await?;
+    cautions::add_pipeline_cautions(&draft, &setup, &mut dialogue);
     database.close().await;
     report::save_sql(&setup, arguments.sql.as_deref())?;
-    let code = super::output::print_result(text);
+    let code = super::output::print_result(dialogue.doubts_as_comments() + &text);
     report::print_findings(&dialogue);
     report::print_setup(&setup);
     report::print_next_steps(&draft);
@@ -153,7 +157,12 @@ async fn find_table(
         return Ok(None);
     }
     let wanted = arguments.table.as_deref().map(|name| name.replace(['"', '`'], ""));
-    let tables = database.list_tables().await?;
+    let mut tables = database.list_tables().await?;
+    if wanted.is_none() {
+        for table in table_choice::likeliest_tables(&mut tables) {
+            database.read_samples(table).await?;
+        }
+    }
     let table = match table_choice::choose_table(&tables, wanted.as_deref(), database.preferred_schema(), dialogue)? {
         TableChoice::Table(table) => Some(table),
         TableChoice::NewOutbox => return Ok(None),
@@ -167,7 +176,9 @@ async fn find_table(
     }
     match (table.cloned(), name) {
         (Some(mut table), _) => {
-            database.read_samples(&mut table).await?;
+            if !table.has_samples() {
+                database.read_samples(&mut table).await?;
+            }
             Ok(Some(table))
         }
         (None, Some(name)) => Err(InitError::NoSuchTable { name }),

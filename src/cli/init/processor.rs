@@ -31,18 +31,21 @@ pub(super) struct ProcessorPlan {
     pub(super) keys: YamlMapping,
     /// The template for the exchange of a RabbitMQ sink.
     pub(super) exchange: Option<String>,
+    /// The topics of a `route`, in a form for the user.
+    routed_topics: Option<String>,
 }
 
 pub(super) fn plan_processor(
     outbox: &OutboxPlan,
     arguments: &InitArguments,
     target: &SinkTarget,
-    name: &str,
+    fallback_topic: &str,
     dialogue: &mut Dialogue,
 ) -> Result<ProcessorPlan, InitError> {
     let mut plan = ProcessorPlan {
         keys: YamlMapping::default(),
         exchange: target.exchange.clone(),
+        routed_topics: None,
     };
     plan.keys.set("type", YamlNode::text("outbox"), "");
     if let Some(topic) = &target.topic {
@@ -60,7 +63,7 @@ pub(super) fn plan_processor(
         given.extend_from_slice(&arguments.columns);
         let mapping = ColumnMapping::decide(table, &given, dialogue)?;
         if target.needs_topic() {
-            topic::add_topic_rule(&mut plan.keys, &mapping, target.kind, name, dialogue);
+            plan.routed_topics = topic::add_topic_rule(&mut plan.keys, &mapping, target.kind, fallback_topic, dialogue);
         }
         plan.add_columns(&mapping);
         let unsent = plan.add_context_headers(&mapping, target);
@@ -68,7 +71,7 @@ pub(super) fn plan_processor(
         cautions::add_cautions(&mapping, &unsent, dialogue);
     }
     if arguments.backfill.is_none() {
-        dialogue.note("Rows from before the first start are not sent. --backfill sends them.");
+        dialogue.note("The table's present rows are not sent. --backfill sends them.");
     }
     Ok(plan)
 }
@@ -88,6 +91,14 @@ fn choose_layout(table: &FoundTable, arguments: &InitArguments) -> Result<Option
 }
 
 impl ProcessorPlan {
+    /// `None` if the file names no topic.
+    pub(super) fn describe_topics(&self) -> Option<String> {
+        let templates = ["topic", "default_topic"]
+            .into_iter()
+            .filter_map(|key| self.keys.text_for_key(key));
+        Some(quoted_list(templates.chain(self.routed_topics.as_deref()))).filter(|list| !list.is_empty())
+    }
+
     fn add_new_outbox(&mut self, target: &SinkTarget) {
         if target.needs_topic() {
             self.keys.set(
@@ -179,10 +190,9 @@ impl ProcessorPlan {
         let mut headers = YamlMapping::default();
         let mut unsent: Vec<_> = mapping.unused_columns().collect();
         for header in CONTEXT_HEADERS {
-            if let Some(at) = unsent
-                .iter()
-                .position(|column| is_named(&column.name, &header.replace('-', "")))
-            {
+            if let Some(at) = unsent.iter().position(|column| {
+                column.stored_as != StoredType::Binary && is_named(&column.name, &header.replace('-', ""))
+            }) {
                 headers.set(header, literal(&unsent.remove(at).name), "");
             }
         }

@@ -7,7 +7,7 @@ use std::path::Path;
 use super::dialogue::{Dialogue, printable};
 use super::error::InitError;
 use super::file::Draft;
-use crate::sources::discovery::ServerSetup;
+use crate::sources::discovery::{FirstStart, ServerSetup};
 
 /// The first line of the SQL. Only a file that begins with it is overwritten.
 const HEADING: &str = "-- From `tailpost init`. Run this as an administrator, in the application's database.\n";
@@ -61,11 +61,17 @@ pub(super) fn print_next_steps(draft: &Draft) {
     if let Some(prerequisite) = draft.target.prerequisite() {
         complain!("{prerequisite}");
     }
+    if let Some(topics) = draft.processor.describe_topics() {
+        complain!("Records go to {}.", printable(&topics));
+    }
+    if matches!(draft.source.start, FirstStart::NewSlot) {
+        complain!("The first start creates a slot, which keeps the server's log until you drop it.");
+    }
     complain!("Then, with the pipeline file as FILE:");
     for variable in draft.variables() {
         if let Some(description) = variable.missing {
             complain!("  export {}='...'  # {description}", variable.name);
         }
     }
-    complain!("  tailpost check FILE\n  tailpost run FILE");
+    complain!("  tailpost check FILE\n  tailpost run FILE  # write events once it logs `streaming`");
 }

@@ -1,5 +1,7 @@
 //! Finds the outbox among a database's tables: by a library's layout, by its name, or by its columns.
 
+use std::cmp::Reverse;
+
 use super::dialogue::{Dialogue, quoted_list};
 use super::error::InitError;
 use super::field::{EventField, contains_any};
@@ -10,6 +12,8 @@ use crate::sources::discovery::{FoundTable, StoredType};
 /// Parts of the names of tables that resemble an outbox, and have another purpose.
 const OTHER_PURPOSES: &str = "inbox incoming inbound received consumed consumer processed dead dlq failed \
     poison archive history backup audit snapshot webhook mail sms tailpost";
+/// Parts of the names of the tables in which an outbox's poller keeps its own data.
+const SIDE_TABLES: &str = "lock lease offset cursor checkpoint header error attempt config setting subscri migration";
 const COPY_SUFFIXES: [&str; 5] = ["_old", "_bak", "_tmp", "_copy", "_gho"];
 
 pub(super) enum TableChoice<'t> {
@@ -23,8 +27,24 @@ pub(super) enum TableChoice<'t> {
 enum Evidence {
     /// The user must confirm the table.
     Resemblance,
+    /// The table has a payload, and its name speaks of events or of an outbox for another purpose.
+    VagueName,
     Columns,
+    NameWithoutPayload,
     NameOrLayout,
+}
+
+/// The tables between which their rows may decide.
+pub(super) fn likeliest_tables(tables: &mut [FoundTable]) -> impl Iterator<Item = &mut FoundTable> {
+    const MAX_TABLES: usize = 20;
+    let highest = tables
+        .iter()
+        .filter_map(weigh_table)
+        .fold(Evidence::VagueName, Evidence::max);
+    tables
+        .iter_mut()
+        .filter(move |table| weigh_table(table) == Some(highest))
+        .take(MAX_TABLES)
 }
 
 pub(super) fn choose_table<'t>(
@@ -43,14 +63,26 @@ pub(super) fn choose_table<'t>(
             .filter_map(|table| Some((weigh_table(table)?, table)))
             .collect(),
     };
-    let weight =
-        |(evidence, table): &(Evidence, &FoundTable)| (*evidence, Some(table.schema.as_str()) == preferred_schema);
+    let weight = |(evidence, table): &(Evidence, &FoundTable)| {
+        (
+            *evidence,
+            Some(table.schema.as_str()) == preferred_schema,
+            !table.is_child,
+        )
+    };
     let Some(highest) = candidates.iter().map(weight).max() else {
         return Ok(TableChoice::NothingFound);
     };
-    let (best, others): (Vec<_>, Vec<_>) = candidates
+    let (mut best, mut others): (Vec<_>, Vec<_>) = candidates
         .into_iter()
         .partition(|candidate| weight(candidate) == highest);
+    others.retain(|(_, table)| !table.is_child);
+    best.sort_by_key(|(_, table)| {
+        let fields = EventField::ALL
+            .into_iter()
+            .filter(|field| field.named_columns(table).next().is_some());
+        (Reverse((table.has_samples(), fields.count())), table.name.len())
+    });
     if !others.is_empty() {
         let names = quoted_list(others.iter().map(|(_, table)| table.full_name()));
         dialogue.note(format!(
@@ -58,7 +90,7 @@ pub(super) fn choose_table<'t>(
         ));
     }
     let problem = match best[..] {
-        [(Evidence::NameOrLayout, table)] => return Ok(TableChoice::Table(table)),
+        [(Evidence::NameOrLayout | Evidence::NameWithoutPayload, table)] => return Ok(TableChoice::Table(table)),
         [(Evidence::Columns, table)] => {
             dialogue.doubt(format!(
                 "Only its columns show that `{}` is the outbox. Confirm it with --table.",
@@ -66,7 +98,7 @@ pub(super) fn choose_table<'t>(
             ));
             return Ok(TableChoice::Table(table));
         }
-        [(Evidence::Resemblance, _), ..] => "no table is clearly an outbox",
+        [(Evidence::Resemblance | Evidence::VagueName, _), ..] => "no table is clearly an outbox",
         _ => "several tables look like an outbox",
     };
     let mut flags: Vec<String> = best
@@ -74,7 +106,10 @@ pub(super) fn choose_table<'t>(
         .map(|(_, table)| format!("--table {}", table.full_name()))
         .collect();
     flags.extend((highest.0 != Evidence::NameOrLayout).then(|| "--new-outbox".to_owned()));
-    let chosen = best.get(dialogue.ask(problem, &flags)?);
+    let chosen = best.get(match wanted.is_some() || highest.0 == Evidence::Resemblance {
+        true => dialogue.ask(problem, &flags)?,
+        false => dialogue.ask_or_take_first(problem, &best[0].1.full_name(), &flags),
+    });
     Ok(chosen.map_or(TableChoice::NewOutbox, |(_, table)| TableChoice::Table(table)))
 }
 
@@ -107,11 +142,13 @@ fn weigh_table(table: &FoundTable) -> Option<Evidence> {
         || (has_column("recipient toaddress toemail phone destinationnumber") && rank(EventField::Payload) != Some(0));
     let has_layout = recognize_layout(table).is_some();
     if has_layout || contains_any(&name, "outbox") {
-        let is_clear = (has_layout || has_payload || name.ends_with("outbox")) && !has_other_purpose;
-        return Some(if is_clear {
-            Evidence::NameOrLayout
-        } else {
-            Evidence::Resemblance
+        let is_main_table = !has_other_purpose && !contains_any(purpose, SIDE_TABLES);
+        let has_plain_name = purpose.is_empty() || contains_any(purpose, "event message");
+        return Some(match (is_main_table, has_layout || has_payload) {
+            (true, true) => Evidence::NameOrLayout,
+            (true, false) if has_plain_name => Evidence::NameWithoutPayload,
+            (false, true) => Evidence::VagueName,
+            _ => Evidence::Resemblance,
         });
     }
     if !has_payload || has_other_purpose || contains_any(&name, "job task") {
@@ -125,8 +162,16 @@ fn weigh_table(table: &FoundTable) -> Option<Evidence> {
         );
     let has_events = contains_any(&name, "event") || rank(EventField::Payload) == Some(0);
     let has_type = rank(EventField::EventType).is_some_and(|rank| rank <= 2);
-    if has_events && (has_route || (is_sent && has_type)) {
+    let is_polled = has_column("publish dispatch relayed processed retr attempt");
+    let has_messages = contains_any(&name, "event message msg");
+    if (has_events && (has_route || (is_sent && has_type))) || (has_messages && is_polled && (has_route || has_type)) {
         return Some(Evidence::Columns);
+    }
+    if (has_events && (is_sent || is_polled || has_type))
+        || (has_messages && (is_polled || has_route))
+        || table.schema == "outbox"
+    {
+        return Some(Evidence::VagueName);
     }
     (has_events || has_route || contains_any(&name, "message queue outgoing outbound")).then_some(Evidence::Resemblance)
 }

@@ -37,6 +37,7 @@ pub(super) struct SinkTarget {
     /// The template for the topic, if the user has given one.
     pub(super) topic: Option<String>,
     pub(super) exchange: Option<String>,
+    pub(super) doubt: Option<&'static str>,
 }
 
 impl SinkTarget {
@@ -66,14 +67,14 @@ impl SinkTarget {
     }
 
     fn new(kind: SinkType) -> Self {
-        let target = Self {
+        Self {
             kind,
             config: YamlMapping::default(),
             variable: None,
             topic: None,
             exchange: None,
-        };
-        target.with("id", &kind.name())
+            doubt: None,
+        }
     }
 
     fn with(mut self, key: &str, value: &str) -> Self {
@@ -122,6 +123,10 @@ impl SinkTarget {
             let prefix = if kind == SinkType::Http { "env:" } else { "" };
             written = format!("${{{prefix}{}}}", variable.name);
             target.variable = Some(variable);
+            target.doubt = is_template
+                .then_some("The URL has a login, so it is in a variable, where its fields are not filled in.");
+        } else if url.contains('?') || has_token {
+            target.doubt = Some("The URL has fields, so it is in this file. Replace any secret in it by ${env:NAME}.");
         }
         target.config.set("url", YamlNode::text(written), "");
         target

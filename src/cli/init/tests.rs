@@ -4,6 +4,9 @@ use super::dialogue::Dialogue;
 use super::field::EventField;
 use super::mapping::ColumnMapping;
 use super::table_choice::{TableChoice, choose_table};
+use super::target::SinkType;
+use super::topic::add_topic_rule;
+use crate::convert::yaml::YamlMapping;
 use crate::sources::discovery::{FoundColumn, FoundTable, StoredType};
 
 /// Reads `name column column:type column:type=value|value`. The default type is `varchar`. The first column is unique.
@@ -37,6 +40,7 @@ fn table(description: &str) -> FoundTable {
         schema: "public".to_owned(),
         name,
         columns: columns.collect(),
+        ..FoundTable::default()
     }
 }
 
@@ -69,11 +73,11 @@ fn columns_in_many_naming_styles_are_mapped_without_a_doubt() {
             "payload=data aggregate_type=eventable_type aggregate_id=eventable_id event_type=event event_id=id",
         ),
         (
-            "o offset:serial uuid payload:bytes metadata:json",
+            "o uuid offset:serial payload:bytes metadata:json",
             "payload=payload event_id=uuid headers=metadata",
         ),
         (
-            "o id:serial message_id=a|b message_type exchange routing_key message_body:text headers:text",
+            "o message_id id:serial message_type exchange routing_key message_body:text headers:text",
             "payload=message_body topic=routing_key event_type=message_type event_id=message_id headers=headers",
         ),
         (
@@ -98,8 +102,16 @@ fn columns_in_many_naming_styles_are_mapped_without_a_doubt() {
             "payload=payload aggregate_id=aggregate_id key=partition_key event_id=id",
         ),
         (
-            r#"o id body:text={"aggregateId":1,"eventType":"a"}"#,
-            "payload=body aggregate_id=body.aggregateId event_type=body.eventType event_id=id",
+            "o id payload trace_data:json",
+            "payload=payload event_id=id headers=trace_data",
+        ),
+        (
+            "o id payload headers:json otel:json",
+            "payload=payload event_id=id headers=headers trace=otel.traceparent",
+        ),
+        (
+            "o id payload order_event_type reply_topic",
+            "payload=payload event_type=order_event_type event_id=id",
         ),
     ] {
         let mut dialogue = Dialogue::default();
@@ -117,7 +129,9 @@ fn a_doubtful_column_is_left_out_and_its_flag_is_named() {
         ("metadata:text", "headers=metadata"),
         ("topic=NULL", "topic=topic"),
         ("queue channel", "topic=channel"),
-        ("customer_id", "aggregate_id=customer_id"),
+        ("tenant_id", "aggregate_id=tenant_id"),
+        ("event_id", "event_id=event_id"),
+        ("operation:int", "event_type=operation"),
     ] {
         let mut dialogue = Dialogue::default();
         assert_eq!(
@@ -133,27 +147,35 @@ fn a_doubtful_column_is_left_out_and_its_flag_is_named() {
 
 #[test]
 fn a_column_whose_name_has_two_meanings_is_used_with_a_doubt() {
-    for (column, field) in [
-        ("subject", "topic"),
-        ("aggregate", "aggregate_type"),
-        ("event_id", "event_id"),
+    for (column, choice) in [
+        ("subject", "topic=subject"),
+        ("aggregate", "aggregate_type=aggregate"),
+        ("event_id=a|b", "event_id=event_id"),
+        ("invoice_id tenant_id", "aggregate_id=invoice_id"),
+        ("change_type", "event_type=change_type"),
+        (r#"headers={"eventType":"a"}"#, "event_type=headers.eventType"),
     ] {
-        let (mut dialogue, choice) = (Dialogue::default(), format!("{field}={column}"));
-        assert!(mapped(&format!("o id payload {column}"), &mut dialogue).contains(&choice));
-        assert!(dialogue.doubts.concat().contains(&choice), "{column}");
+        let mut dialogue = Dialogue::default();
+        assert!(mapped(&format!("o id payload {column}"), &mut dialogue).contains(choice));
+        assert!(dialogue.doubts.concat().contains(choice), "{column}");
     }
 }
 
 #[test]
-fn an_unclear_payload_is_an_error_unless_somebody_answers() {
-    for columns in [
-        "body:json data:json",
-        "before:json after:json",
-        "event:text args:json",
-        "payload_json:json payload_text:text",
+fn an_unclear_payload_is_a_doubt_unless_somebody_answers() {
+    for (columns, payload) in [
+        ("body:json=NULL data:json={}", "data"),
+        ("before:json after:json", "after"),
+        ("event:text args:json", "args"),
+        ("payload_json:json payload_text:text", "payload_json"),
+        ("value:int", "value"),
     ] {
-        let error = mapped(&format!("o id:serial {columns}"), &mut Dialogue::default());
-        assert_eq!(error.matches("--column payload=").count(), 2, "{error}");
+        let (mut dialogue, choice) = (Dialogue::default(), format!("payload={payload}"));
+        assert!(
+            mapped(&format!("o id:serial {columns}"), &mut dialogue).starts_with(&choice),
+            "{columns}"
+        );
+        assert!(dialogue.doubts.concat().contains(&choice), "{columns}");
     }
     let mut dialogue = Dialogue {
         answers: Some(Box::new(&b"0\nwhat\n 2\r\n"[..])),
@@ -182,7 +204,7 @@ fn the_outbox_is_told_from_inboxes_jobs_archives_and_chats() {
         ),
         (
             "IntegrationEventLog EventId EventTypeName Content TimesSent:int, orders id data:json",
-            "IntegrationEventLog",
+            "IntegrationEventLog?",
         ),
         (
             "jobs id queue payload, webhook_events id type payload sent_at, users id name",
@@ -192,21 +214,38 @@ fn the_outbox_is_told_from_inboxes_jobs_archives_and_chats() {
             "messages id channel type content sent_at",
             "add --table public.messages, or --new-outbox",
         ),
-        (
-            "email_outbox id recipient subject body",
-            "add --table public.email_outbox, or --new-outbox",
-        ),
-        (
-            "a_outbox id payload, b_outbox id payload",
-            "add --table public.a_outbox, or --table public.b_outbox",
-        ),
+        ("email_outbox id recipient subject body", "email_outbox?"),
+        ("a_outbox id payload, b_outbox id payload=1", "b_outbox?"),
+        ("outbox id, outbox_item id data, outbox_headers id value", "outbox_item"),
     ] {
         let tables: Vec<_> = tables.split(',').map(table).collect();
-        let found = match choose_table(&tables, None, None, &mut Dialogue::default()) {
-            Ok(TableChoice::Table(table)) => table.name.clone(),
+        let mut dialogue = Dialogue::default();
+        let found = match choose_table(&tables, None, None, &mut dialogue) {
+            Ok(TableChoice::Table(table)) => table.name.clone() + &"?".repeat(dialogue.doubts.len()),
             Ok(_) => "nothing".to_owned(),
             Err(error) => error.to_string().split_once("Remedy: ").unwrap().1.to_owned(),
         };
         assert_eq!(found, expected);
+    }
+}
+
+#[test]
+fn a_route_keeps_the_seen_names_apart_and_has_a_doubt_and_no_default_topic() {
+    for (column, rule) in [
+        ("topic=orders/created|users/created||", "${1}.${2}"),
+        ("topic=orders/created|users:created", "topic: all"),
+        ("topic=billing,audit", "topic: all"),
+        ("aggregate_type=Shop::X|Billing::X", "event.${1}.${2}"),
+        ("aggregate_type=Shop::X|Y", "event.${1}"),
+    ] {
+        let table = table(&format!("o id payload {column}"));
+        let (mut keys, mut dialogue) = (YamlMapping::default(), Dialogue::default());
+        let mapping = ColumnMapping::decide(&table, &[], &mut dialogue).unwrap();
+        add_topic_rule(&mut keys, &mapping, SinkType::Kafka, "all", &mut dialogue);
+        assert!(
+            keys.to_text().contains(rule) && !keys.contains_key("default_topic"),
+            "{column}"
+        );
+        assert!(dialogue.doubts.concat().contains("no topic may have"), "{column}");
     }
 }

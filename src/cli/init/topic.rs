@@ -2,8 +2,10 @@
 //!
 //! The event type is never a part of the topic, because the events of one aggregate keep their order only in one topic.
 
+use std::collections::HashSet;
+
 use super::dialogue::Dialogue;
-use super::field::{EventField, contains_any};
+use super::field::EventField;
 use super::file::{literal, placeholder};
 use super::mapping::ColumnMapping;
 use super::target::SinkType;
@@ -15,69 +17,151 @@ use crate::sources::discovery::{FoundColumn, StoredType};
 pub(super) const AGGREGATE_PREFIX: &str = "outbox.event.";
 
 const LEGAL_NAME: &str = "[A-Za-z0-9._-]+";
-/// Finds `Order` in `Shop::Order`, `App\Order`, `/topic/Order` and `Order, Shop, Version=1.0`. A legal name stays whole.
-const LAST_NAME: &str = r"(?:[^,]*[:\\/+$])?([A-Za-z0-9._-]+)(?:,.*)?";
+/// Finds `Order` in `Shop::Order`, `App\Order` and `Order, Shop, Version=1.0`. A legal name stays whole.
+const LAST_NAME: &str = r"(?:[^,]*[:\\/+$])?([A-Za-z0-9._-]+)(?:, .*)?";
+
+/// Makes topics of names that have illegal characters.
+struct Renaming {
+    regex: String,
+    replacement: String,
+    effect: &'static str,
+}
 
 /// Adds `topic` or `route` to the processor. `fallback` is the topic for events that name none.
+///
+/// Returns a description of the route's topics; `None` if there is no route.
 pub(super) fn add_topic_rule(
     keys: &mut YamlMapping,
     mapping: &ColumnMapping<'_>,
     sink: SinkType,
     fallback: &str,
     dialogue: &mut Dialogue,
-) {
+) -> Option<String> {
     let (field, prefix) = match mapping.path(EventField::Topic) {
         Some(_) => (EventField::Topic, ""),
-        None => (EventField::AggregateType, AGGREGATE_PREFIX),
+        None => {
+            doubt_invented_topic(mapping, fallback, dialogue);
+            (EventField::AggregateType, AGGREGATE_PREFIX)
+        }
     };
     let Some(path) = mapping.path(field) else {
-        return keys.set(
-            "topic",
-            literal(fallback),
-            "no column names a topic or an aggregate type",
-        );
+        keys.set("topic", literal(fallback), "");
+        return None;
     };
     let column = mapping.column(field);
+    let names = column.map(distinct_names).unwrap_or_default();
     let takes_any_name =
         field == EventField::Topic && matches!(sink, SinkType::Nats | SinkType::Rabbitmq | SinkType::Redis);
-    match column.filter(|column| !takes_any_name && may_have_illegal_names(column)) {
-        None => keys.set("topic", YamlNode::text(format!("{prefix}{}", placeholder(path))), ""),
-        Some(column) if all_values_match(column, LAST_NAME) => {
-            if field == EventField::Topic && !all_values_match(column, LEGAL_NAME) {
-                dialogue.doubt(format!(
-                    "`{path}` has characters that no topic may have, so only its last part is the topic. See --topic."
-                ));
-            }
-            let mut route = YamlMapping::default();
-            route.set("by", literal(path), "");
-            route.set(
-                "regex",
-                YamlNode::text(LAST_NAME),
-                "shortens Shop::Order or /topic/Order to Order",
+    // Frameworks write a class name there, such as `Shop::Order`. Debezium's `aggregatetype` is made for topics.
+    let may_name_classes = field == EventField::AggregateType
+        && path != "aggregatetype"
+        && names.is_empty()
+        && column.is_some_and(|column| column.stored_as != StoredType::Integer);
+    if takes_any_name || (!may_name_classes && names.iter().all(|name| name.chars().all(is_legal))) {
+        keys.set("topic", YamlNode::text(format!("{prefix}{}", placeholder(path))), "");
+        if column.is_none_or(|column| column.is_nullable || column.values().any(<[u8]>::is_empty)) {
+            keys.set(
+                "default_topic",
+                literal(fallback),
+                format!("if {path} is null or empty"),
             );
-            route.set("replacement", YamlNode::text(format!("{prefix}${{1}}")), "");
-            keys.set("route", YamlNode::Mapping(route), "the topic");
         }
-        Some(_) => {
-            dialogue.doubt(format!(
-                "`{path}` has characters that no topic may have, so all events go to `{fallback}`. See --topic."
-            ));
-            return keys.set("topic", literal(fallback), "");
+        return None;
+    }
+    let renamings = [
+        (field == EventField::AggregateType).then(Renaming::to_last_part),
+        names.iter().next().and_then(|name| Renaming::to_dotted_parts(name)),
+    ];
+    let problem = match may_name_classes {
+        true => format!("`{path}` may have names of classes"),
+        false => format!("`{path}` has characters that no topic may have"),
+    };
+    let Some(renaming) = renamings
+        .into_iter()
+        .flatten()
+        .find(|renaming| renaming.keeps_apart(&names))
+    else {
+        dialogue.doubt(format!("{problem}, so all events go to `{fallback}`. See --topic."));
+        keys.set("topic", literal(fallback), "");
+        return None;
+    };
+    dialogue.doubt(format!(
+        "{problem}, so {}. A name of another form makes a dead letter. See --topic.",
+        renaming.effect
+    ));
+    // A `default_topic` would hide the names that miss the expression.
+    let mut route = YamlMapping::default();
+    route.set("by", literal(path), "");
+    route.set("regex", YamlNode::text(renaming.regex), "");
+    route.set(
+        "replacement",
+        YamlNode::text(format!("{prefix}{}", renaming.replacement)),
+        "",
+    );
+    keys.set("route", YamlNode::Mapping(route), "the topic");
+    Some(format!("{prefix}<the route's name for {path}>"))
+}
+
+fn doubt_invented_topic(mapping: &ColumnMapping<'_>, fallback: &str, dialogue: &mut Dialogue) {
+    let rule = match mapping.path(EventField::AggregateType) {
+        // This is Debezium's column, and it gets Debezium's rule.
+        Some("aggregatetype") => return,
+        Some(path) => format!("each `{path}` gets its own"),
+        None => format!("all events go to `{fallback}`"),
+    };
+    let column = mapping.path(EventField::EventType).unwrap_or("COLUMN");
+    dialogue.doubt(format!("No column names a topic, so {rule}. If your consumers expect other topics, add --topic or --column topic={column}."));
+}
+
+impl Renaming {
+    fn to_last_part() -> Self {
+        Self {
+            regex: LAST_NAME.to_owned(),
+            replacement: placeholder("1"),
+            effect: "only its last part counts: `Shop::Order` and `Billing::Order` would share a topic",
         }
     }
-    if column.is_none_or(|column| column.is_nullable || column.values().any(<[u8]>::is_empty)) {
-        keys.set("default_topic", literal(fallback), format!("if {path} gives no topic"));
+
+    /// Takes the names with the separators of `example`. `None` if it has other illegal characters, as a list has.
+    fn to_dotted_parts(example: &str) -> Option<Self> {
+        let (mut regex, mut groups) = (String::new(), Vec::new());
+        let characters: Vec<char> = example.chars().collect();
+        for run in characters.chunk_by(|left, right| is_legal(*left) == is_legal(*right)) {
+            if run.iter().copied().all(is_legal) {
+                regex.push_str(&format!("({LEGAL_NAME})"));
+                groups.push(placeholder(&(groups.len() + 1).to_string()));
+            } else if run.iter().all(|character| r":/\".contains(*character)) {
+                regex.push_str(&regex::escape(&String::from_iter(run)));
+            } else {
+                return None;
+            }
+        }
+        Some(Self {
+            regex,
+            replacement: groups.join("."),
+            effect: "dots join its parts: `orders/created` goes to `orders.created`",
+        })
+    }
+
+    /// Whether each name gets a topic, and no two get the same.
+    fn keeps_apart(&self, names: &HashSet<String>) -> bool {
+        compile_anchored(&self.regex).is_ok_and(|regex| {
+            let matching = names.iter().filter(|name| regex.is_match(name));
+            let topics: HashSet<_> = matching
+                .map(|name| regex.replace(name, self.replacement.as_str()))
+                .collect();
+            topics.len() == names.len() && !topics.contains("")
+        })
     }
 }
 
-fn may_have_illegal_names(column: &FoundColumn) -> bool {
-    // `aggregatetype` is Debezium's column, whose values are made for topics.
-    let is_made_for_topics = contains_any(&column.name, "topic") || column.name == "aggregatetype";
-    let is_unseen = column.values().next().is_none() && column.stored_as != StoredType::Integer;
-    (is_unseen && !is_made_for_topics) || !all_values_match(column, LEGAL_NAME)
+fn is_legal(character: char) -> bool {
+    character.is_ascii_alphanumeric() || "._-".contains(character)
 }
 
-fn all_values_match(column: &FoundColumn, pattern: &str) -> bool {
-    let mut values = column.values().filter(|value| !value.is_empty());
-    compile_anchored(pattern).is_ok_and(|pattern| values.all(|value| pattern.is_match(&String::from_utf8_lossy(value))))
+fn distinct_names(column: &FoundColumn) -> HashSet<String> {
+    let values = column.values().filter(|value| !value.is_empty());
+    values
+        .map(|value| String::from_utf8_lossy(value).into_owned())
+        .collect()
 }

@@ -9,6 +9,7 @@ use super::mysql::discovery::MysqlDiscovery;
 use super::postgres::discovery::PostgresDiscovery;
 use crate::config::SourceConfig;
 use crate::config::dsn::DatabaseDsn;
+use crate::model::position::BinlogCoordinates;
 
 pub(crate) use table::{FoundColumn, FoundTable, StoredType};
 
@@ -34,12 +35,20 @@ pub(crate) struct NewOutbox {
 
 /// The parts of a pipeline file's source that depend on the database.
 pub(crate) struct SourceKeys {
-    /// Without a slot, the log also has the events from before the first start.
-    pub(crate) has_slot: bool,
+    pub(crate) start: FirstStart,
     /// The key under `outbox` that lists `pattern`.
     pub(crate) outbox_key: &'static str,
     pub(crate) pattern: String,
     pub(crate) galera_node: Option<String>,
+}
+
+/// Where a new pipeline begins. It is never `latest`, which skips events whenever the checkpoint is lost.
+pub(crate) enum FirstStart {
+    NewSlot,
+    AfterGtids(String),
+    InFile(BinlogCoordinates),
+    /// The log's present end is unknown.
+    WholeLog,
 }
 
 /// The work that an administrator must do before a pipeline can run.
@@ -48,6 +57,8 @@ pub(crate) struct ServerSetup {
     /// SQL statements, without their last semicolon.
     pub(crate) statements: Vec<String>,
     pub(crate) other_steps: Vec<String>,
+    /// The pipeline's slot, if it exists already.
+    pub(crate) existing_slot: Option<String>,
 }
 
 impl Discovery {
@@ -101,23 +112,24 @@ impl Discovery {
         }
     }
 
-    pub(crate) fn source_keys(&self, outbox: &OutboxPlan) -> SourceKeys {
+    pub(crate) async fn query_source_keys(&mut self, outbox: &OutboxPlan) -> Result<SourceKeys, SourceError> {
         // A pattern has no escape, so a wildcard stands for each character that has a meaning in it.
         let pattern = |parts: [&str; 2]| parts.map(|name| name.replace(['.', '*', '%', '"', '`'], "?")).join(".");
-        let (outbox_key, pattern) = match (outbox, self) {
+        let (outbox_key, pattern) = match (outbox, &*self) {
             (OutboxPlan::Table(table), _) => ("tables", pattern([&table.schema, &table.name])),
             (OutboxPlan::New(_), Self::Mysql(_)) => ("tables", pattern([self.name().unwrap_or_default(), NEW_OUTBOX])),
             (OutboxPlan::New(_), Self::Postgres(_)) => ("prefixes", NEW_OUTBOX.to_owned()),
         };
-        SourceKeys {
-            has_slot: matches!(self, Self::Postgres(_)),
+        let (start, galera_node) = match self {
+            Self::Postgres(_) => (FirstStart::NewSlot, None),
+            Self::Mysql(server) => (Box::pin(server.query_log_end()).await?, server.galera_node.clone()),
+        };
+        Ok(SourceKeys {
+            start,
             outbox_key,
             pattern,
-            galera_node: match self {
-                Self::Postgres(_) => None,
-                Self::Mysql(server) => server.galera_node.clone(),
-            },
-        }
+            galera_node,
+        })
     }
 
     /// Lists only what is missing. `source` must have the DSN of this connection.
@@ -125,10 +137,11 @@ impl Discovery {
         &mut self,
         source: &SourceConfig,
         outbox: &OutboxPlan,
+        has_backfill: bool,
     ) -> Result<ServerSetup, SourceError> {
         Ok(match (self, source) {
             (Self::Postgres(server), SourceConfig::Postgres(config)) => {
-                Box::pin(server.plan_setup(config, outbox)).await?
+                Box::pin(server.plan_setup(config, outbox, has_backfill)).await?
             }
             (Self::Postgres(_), SourceConfig::Mysql(_)) => unreachable!("the source has the DSN's type"),
             (Self::Mysql(server), _) => Box::pin(server.plan_setup(outbox)).await?,

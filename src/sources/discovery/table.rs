@@ -2,12 +2,18 @@
 
 use bytes::Bytes;
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct FoundTable {
     pub(crate) schema: String,
     pub(crate) name: String,
     /// The columns that the log can have, in the table's order.
     pub(crate) columns: Vec<FoundColumn>,
+    /// The names of the generated columns that the log lacks.
+    pub(crate) unlogged_columns: Vec<String>,
+    /// Whether the table inherits from another table, which then stands for both.
+    pub(crate) is_child: bool,
+    /// Whether the samples are missing for lack of a privilege.
+    pub(crate) is_read_denied: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -47,19 +53,23 @@ impl FoundTable {
         format!("{}.{}", self.schema, self.name)
     }
 
-    /// Adds a row of the catalog to the list. The rows of one table must follow each other.
-    pub(in crate::sources) fn push_column(tables: &mut Vec<Self>, schema: String, name: String, column: FoundColumn) {
-        match tables
-            .last_mut()
-            .filter(|table| table.schema == schema && table.name == name)
+    pub(crate) fn has_samples(&self) -> bool {
+        self.columns.iter().any(|column| !column.samples.is_empty())
+    }
+
+    /// The list's entry for a row of the catalog. The rows of one table must follow each other.
+    pub(in crate::sources) fn entry_in(tables: &mut Vec<Self>, schema: String, name: String) -> &mut Self {
+        if tables
+            .last()
+            .is_none_or(|table| table.schema != schema || table.name != name)
         {
-            Some(table) => table.columns.push(column),
-            None => tables.push(Self {
+            tables.push(Self {
                 schema,
                 name,
-                columns: vec![column],
-            }),
+                ..Self::default()
+            });
         }
+        tables.last_mut().expect("the list has the table")
     }
 
     /// The query for a few rows: the newest, if an index gives them cheaply. `start_of` cuts a quoted column short.

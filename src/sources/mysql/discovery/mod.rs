@@ -3,13 +3,13 @@
 mod setup;
 
 use super::connection::endpoint::MysqlEndpoint;
-use super::connection::server::{flavor_from_version, quote_literal};
+use super::connection::server::{Flavor, flavor_from_version, query_binlog_files, quote_literal};
 use super::error::MysqlError;
 use crate::clients::mysql::MysqlClientError;
 use crate::clients::mysql::account::query_account;
 use crate::clients::mysql::client::MysqlClient;
 use crate::config::MysqlDsn;
-use crate::sources::discovery::{FoundColumn, FoundTable, StoredType};
+use crate::sources::discovery::{FirstStart, FoundColumn, FoundTable, StoredType};
 
 pub(crate) struct MysqlDiscovery {
     pub(in crate::sources) database: Option<String>,
@@ -86,7 +86,7 @@ impl MysqlDiscovery {
                 is_counter: counter == "1",
                 samples: Vec::new(),
             };
-            FoundTable::push_column(&mut tables, schema, table, column);
+            FoundTable::entry_in(&mut tables, schema, table).columns.push(column);
         }
         Ok(tables)
     }
@@ -105,6 +105,23 @@ impl MysqlDiscovery {
         {
             Ok(()) | Err(MysqlClientError::Server { .. }) => Ok(()),
             Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Prefers GTIDs, which need no privilege and stay valid after a fail-over.
+    pub(in crate::sources) async fn query_log_end(&mut self) -> Result<FirstStart, MysqlError> {
+        let statement = match flavor_from_version(self.client.version())? {
+            Flavor::Mysql => "SELECT IF(@@GLOBAL.gtid_mode = 'ON', @@GLOBAL.gtid_executed, '')",
+            Flavor::Mariadb => "SELECT @@GLOBAL.gtid_binlog_pos",
+        };
+        let rows = self.client.query("read the server's GTIDs", statement).await?;
+        if let Some(gtids) = rows.into_iter().flatten().flatten().find(|gtids| !gtids.is_empty()) {
+            return Ok(FirstStart::AfterGtids(gtids.replace('\n', "")));
+        }
+        match query_binlog_files(&mut self.client).await {
+            Ok(mut files) => Ok(files.pop().map_or(FirstStart::WholeLog, FirstStart::InFile)),
+            Err(MysqlError::Client(MysqlClientError::Server { .. })) => Ok(FirstStart::WholeLog),
+            Err(error) => Err(error),
         }
     }
 

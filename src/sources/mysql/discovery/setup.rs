@@ -18,24 +18,49 @@ impl MysqlDiscovery {
         &mut self,
         table: Option<&str>,
     ) -> Result<Option<ServerSetup>, MysqlError> {
-        let (probed, granted) = match (table, self.database.as_deref().map(quote_name)) {
+        let (probed, whole_database) = match (table, self.database.as_deref().map(quote_name)) {
             (Some(table), _) if table.contains('.') => (quoted_table(table), None),
             (Some(table), Some(database)) => (format!("{database}.{}", quote_name(table)), None),
             // The server admits that a table is missing only to a user who may read the whole database.
-            (None, Some(database)) => (
-                format!("{database}.tailpost_no_such_table"),
-                Some(format!("{database}.*")),
-            ),
+            (None, Some(database)) => (format!("{database}.tailpost_no_such_table"), Some(database)),
             (_, None) => return Ok(None),
         };
         if self.may_read(&probed).await? {
             return Ok(None);
         }
         let mut setup = self.plan_binlog_access().await?;
+        match whole_database {
+            Some(database) => self.plan_database_grant(&database, &mut setup).await?,
+            None => setup.statements.push(self.grant_statement("SELECT", &probed)),
+        }
+        Ok(Some(setup))
+    }
+
+    /// The last resort while no table's name is known.
+    async fn plan_database_grant(&mut self, quoted: &str, setup: &mut ServerSetup) -> Result<(), MysqlError> {
+        // The server applies only one of a user's matching database grants, so a new grant can take privileges away.
+        let grants = self.client.query("list the user's privileges", "SHOW GRANTS").await?;
+        let is_on_database =
+            |grant: &String| grant.contains(".* TO ") && !grant.contains(" *.* ") && !grant.ends_with(" PUBLIC");
+        if grants.iter().flatten().flatten().any(is_on_database) {
+            setup.other_steps.push(
+                "add --table or --new-outbox, because a grant on the database could hide the user's other grants"
+                    .to_owned(),
+            );
+            return Ok(());
+        }
+        let variables =
+            ServerVariables::from_show_statement(&mut self.client, "SHOW GLOBAL VARIABLES LIKE 'partial_revokes'")
+                .await?;
+        // Without partial revokes, the database's name in a grant is a LIKE pattern.
+        let exact = match variables.is_on("partial_revokes") {
+            true => quoted.to_owned(),
+            false => quoted.replace('\\', r"\\").replace('_', r"\_").replace('%', r"\%"),
+        };
         setup
             .statements
-            .push(self.grant_statement("SELECT", &granted.unwrap_or(probed)));
-        Ok(Some(setup))
+            .push(self.grant_statement("SELECT", &format!("{exact}.*")));
+        Ok(())
     }
 
     pub(in crate::sources) async fn plan_setup(&mut self, outbox: &OutboxPlan) -> Result<ServerSetup, MysqlError> {

@@ -5,6 +5,7 @@ mod setup;
 use std::sync::Arc;
 
 use rustls::ClientConfig;
+use tokio_postgres::error::SqlState;
 
 use super::OLDEST_VERSION;
 use super::connection::control::{ControlConnection, check_session_attributes, column_value, quote_identifier};
@@ -22,11 +23,12 @@ SELECT n.nspname::text, c.relname::text, a.attname::text, CASE b.typtype WHEN 'e
     EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisunique AND i.indnkeyatts = 1 AND i.indkey[0] = a.attnum AND i.indpred IS NULL),
     a.attidentity <> '' OR EXISTS (
         SELECT FROM pg_attrdef f JOIN pg_depend d ON (d.classid, d.objid) = ('pg_attrdef'::regclass, f.oid) JOIN pg_sequence s ON s.seqrelid = d.refobjid
-        WHERE (f.adrelid, f.adnum) = (c.oid, a.attnum))
+        WHERE (f.adrelid, f.adnum) = (c.oid, a.attnum)),
+    a.attgenerated = '' OR a.attgenerated = 's' AND $1, EXISTS (SELECT FROM pg_inherits WHERE inhrelid = c.oid)
 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace JOIN pg_attribute a ON a.attrelid = c.oid
     JOIN pg_type t ON t.oid = a.atttypid JOIN pg_type b ON b.oid = coalesce(nullif(t.typbasetype, 0), t.oid)
 WHERE c.relkind IN ('r', 'p') AND NOT c.relispartition AND n.nspname !~ '^(pg_|information_schema$)'
-    AND a.attnum > 0 AND NOT a.attisdropped AND (a.attgenerated = '' OR a.attgenerated = 's' AND $1)
+    AND a.attnum > 0 AND NOT a.attisdropped
 ORDER BY 1, 2, a.attnum";
 
 pub(crate) struct PostgresDiscovery {
@@ -84,12 +86,17 @@ impl PostgresDiscovery {
                 is_counter: column_value(&row, 6, ACTION)?,
                 samples: Vec::new(),
             };
-            FoundTable::push_column(
+            let table = FoundTable::entry_in(
                 &mut tables,
                 column_value(&row, 0, ACTION)?,
                 column_value(&row, 1, ACTION)?,
-                column,
             );
+            let is_logged: bool = column_value(&row, 7, ACTION)?;
+            table.is_child = column_value(&row, 8, ACTION)?;
+            match is_logged {
+                true => table.columns.push(column),
+                false => table.unlogged_columns.push(column.name),
+            }
         }
         Ok(tables)
     }
@@ -103,16 +110,18 @@ impl PostgresDiscovery {
         self.control
             .execute(ACTION, "BEGIN READ ONLY; SET LOCAL statement_timeout = '5s'")
             .await?;
-        match self
+        let read = self
             .control
             .for_each_row(ACTION, &query, &mut |row| table.push_sample(row))
-            .await
-        {
-            Ok(_) | Err(PostgresError::Client(PostgresClientError::Server { .. })) => {
-                self.control.execute(ACTION, "ROLLBACK").await
+            .await;
+        match read {
+            Ok(_) => {}
+            Err(PostgresError::Client(PostgresClientError::Server { source, .. })) => {
+                table.is_read_denied = source.code == SqlState::INSUFFICIENT_PRIVILEGE.code();
             }
-            Err(error) => Err(error),
+            Err(error) => return Err(error),
         }
+        self.control.execute(ACTION, "ROLLBACK").await
     }
 }
 

@@ -22,22 +22,22 @@ impl PostgresDiscovery {
         &self,
         config: &config::PostgresSourceConfig,
         outbox: &OutboxPlan,
+        has_backfill: bool,
     ) -> Result<ServerSetup, PostgresError> {
         let mut setup = ServerSetup::default();
         let role = self.query_quoted_name("SELECT session_user::text").await?;
         self.plan_wal_level(&mut setup).await?;
         self.plan_replication_grant(&role, &mut setup).await;
         match outbox {
-            OutboxPlan::Table(table) => self.plan_read_grants(table, &role, &mut setup).await?,
+            OutboxPlan::Table(table) => self.plan_read_grants(table, &role, has_backfill, &mut setup).await?,
             OutboxPlan::New(new) => self.plan_emit_function(new, &mut setup).await?,
         }
-        plan_publication(&self.control, config, &mut setup).await?;
-        if self.control.query_slot(&config.slot).await?.is_some() {
-            setup.other_steps.push(format!(
-                "slot `{}` exists already. If this file is for a further pipeline, give it another --name",
-                config.slot
-            ));
-        }
+        plan_publication(&self.control, config, &role, &mut setup).await?;
+        setup.existing_slot = self
+            .control
+            .query_slot(&config.slot)
+            .await?
+            .map(|_| config.slot.clone());
         Ok(setup)
     }
 
@@ -90,9 +90,10 @@ impl PostgresDiscovery {
         &self,
         table: &FoundTable,
         role: &str,
+        has_backfill: bool,
         setup: &mut ServerSetup,
     ) -> Result<(), PostgresError> {
-        let sql = "SELECT has_schema_privilege(n.oid, 'USAGE'), has_table_privilege(c.oid, 'SELECT') \
+        let sql = "SELECT has_schema_privilege(n.oid, 'USAGE'), has_table_privilege(c.oid, 'SELECT'), row_security_active(c.oid) \
                    FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE nspname = $1 AND relname = $2";
         let (schema, name) = (quote_identifier(&table.schema), quote_identifier(&table.name));
         for row in self
@@ -110,6 +111,12 @@ impl PostgresDiscovery {
                     .statements
                     .push(format!("GRANT SELECT ON {schema}.{name} TO {role}"));
             }
+            if has_backfill && column_value::<bool>(&row, 2, ACTION)? {
+                setup.statements.push(format!(
+                    "-- The backfill needs this. It lifts row security on all tables that the role may use.\n\
+                     ALTER ROLE {role} BYPASSRLS"
+                ));
+            }
         }
         Ok(())
     }
@@ -126,6 +133,7 @@ impl PostgresDiscovery {
                     .trim_end()
                     .replace("MAX_BYTES", &new.max_event_bytes.to_string()),
                 "REVOKE ALL ON FUNCTION outbox.emit FROM PUBLIC".to_owned(),
+                include_str!("revoke_defaults.sql").trim_end().to_owned(),
             ]);
         }
         let application = match &new.app_role {
@@ -138,7 +146,7 @@ impl PostgresDiscovery {
             format!("GRANT EXECUTE ON FUNCTION outbox.emit TO {application}"),
         ]);
         setup.other_steps.push(format!(
-            "once tailpost runs, emit as the role {application}: SELECT outbox.emit('Order', '42', 'Placed', \
+            "once tailpost logs `streaming`, emit as the role {application}: SELECT outbox.emit('Order', '42', 'Placed', \
              '{{\"total\": 99}}')"
         ));
         Ok(())

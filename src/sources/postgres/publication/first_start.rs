@@ -4,7 +4,7 @@ use super::catalog::UNLOGGED;
 use super::{PublicationCoverage, check_can_create};
 use crate::config;
 use crate::sources::discovery::ServerSetup;
-use crate::sources::postgres::connection::control::ControlConnection;
+use crate::sources::postgres::connection::control::{ControlConnection, quote_identifier};
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::select::ChangeSelector;
 
@@ -12,6 +12,7 @@ use crate::sources::select::ChangeSelector;
 pub(in crate::sources::postgres) async fn plan_publication(
     control: &ControlConnection,
     config: &config::PostgresSourceConfig,
+    quoted_role: &str,
     setup: &mut ServerSetup,
 ) -> Result<(), PostgresError> {
     let selector = ChangeSelector::for_postgres(config);
@@ -24,15 +25,37 @@ pub(in crate::sources::postgres) async fn plan_publication(
             ));
         }
     }
-    if survey.publication.is_some() {
-        setup
-            .other_steps
-            .extend(survey.publication_error().map(|error| error.to_string()));
+    // Only the owner can leave the mark by which a lost slot is told from a first start.
+    let hand_over = format!(
+        "ALTER PUBLICATION {} OWNER TO {quoted_role}",
+        quote_identifier(&config.publication)
+    );
+    if let Some(found) = &survey.publication {
+        let has_own_form = found.via_root && !(found.all_tables || found.updates || found.deletes);
+        match survey.publication_error() {
+            Some(PostgresError::PublicationLacksTables { .. }) if has_own_form => plan_missing_tables(&survey, setup),
+            error => setup.other_steps.extend(error.map(|error| error.to_string())),
+        }
+        if has_own_form && !found.is_ours && !control.is_in_recovery().await? {
+            setup.statements.push(hand_over);
+        }
         return Ok(());
     }
     match check_can_create(control, &survey).await {
-        Err(PostgresError::MayNotPublish { .. }) => setup.statements.push(survey.create_statement()?),
+        Err(PostgresError::MayNotPublish { .. }) => setup.statements.extend([survey.create_statement()?, hand_over]),
         checked => checked?,
     }
     Ok(())
+}
+
+fn plan_missing_tables(survey: &PublicationCoverage<'_>, setup: &mut ServerSetup) {
+    for table in survey.required_tables() {
+        if !survey.published.contains_key(&table.name) {
+            setup.statements.push(survey.add_table_statement(table));
+            setup.other_steps.push(format!(
+                "the publication lacks {}, so send its present rows with `tailpost replay --from rows`",
+                table.name.quoted()
+            ));
+        }
+    }
 }
