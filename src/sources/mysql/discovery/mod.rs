@@ -61,11 +61,12 @@ impl MysqlDiscovery {
             Some(database) => format!("TABLE_SCHEMA = {}", quote_literal(database)),
             None => "TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')".to_owned(),
         };
-        // A table that keeps no rows enforces no key, and its counter restarts.
+        // A table that keeps no rows enforces no key, and its counter restarts. The window function has a column of its
+        // own, because MariaDB gives NULL for it inside a condition.
         let statement = format!(
             "SELECT c.TABLE_SCHEMA, c.TABLE_NAME, COLUMN_NAME, COLUMN_TYPE, IS_NULLABLE = 'YES', \
-               keeps_rows AND (COLUMN_KEY = 'UNI' OR COLUMN_KEY = 'PRI' \
-                 AND SUM(COLUMN_KEY = 'PRI') OVER (PARTITION BY c.TABLE_SCHEMA, c.TABLE_NAME) = 1), \
+               IF(keeps_rows, COLUMN_KEY, ''), \
+               SUM(COLUMN_KEY = 'PRI') OVER (PARTITION BY c.TABLE_SCHEMA, c.TABLE_NAME), \
                keeps_rows AND EXTRA LIKE '%auto_increment%' \
              FROM information_schema.COLUMNS c JOIN ( \
                SELECT DISTINCT TABLE_SCHEMA, TABLE_NAME, ENGINE NOT IN ('BLACKHOLE', 'MEMORY') AS keeps_rows \
@@ -76,13 +77,21 @@ impl MysqlDiscovery {
         let mut tables = Vec::new();
         for row in self.client.query("list the database's tables", &statement).await? {
             let mut cells = row.into_iter();
-            let [schema, table, name, column_type, nullable, unique, counter] =
-                std::array::from_fn(|_| cells.next().flatten().unwrap_or_default());
+            let [
+                schema,
+                table,
+                name,
+                column_type,
+                nullable,
+                key,
+                primary_columns,
+                counter,
+            ] = std::array::from_fn(|_| cells.next().flatten().unwrap_or_default());
             let column = FoundColumn {
                 name,
                 stored_as: stored_type(&column_type),
                 is_nullable: nullable == "1",
-                is_unique: unique == "1",
+                is_unique: key == "UNI" || (key == "PRI" && primary_columns == "1"),
                 is_counter: counter == "1",
                 samples: Vec::new(),
             };
