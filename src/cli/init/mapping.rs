@@ -298,7 +298,9 @@ impl<'t> ColumnMapping<'t> {
 
     /// Another unique column, such as `order_id`, may repeat once the application has deleted a row.
     fn map_unique_column_as_id(&mut self) {
-        let is_own_id = |column: &FoundColumn| column.is_counter || contains_any(&column.name, "outbox event message");
+        let is_own_id = |column: &FoundColumn| {
+            column.is_counter || contains_any(&column.name, "outbox event message idempoten dedup")
+        };
         let found = self
             .unused_columns()
             .find(|column| column.is_unique && is_own_id(column));
@@ -353,6 +355,7 @@ impl<'t> ColumnMapping<'t> {
         let references: Vec<_> = self
             .unused_columns()
             .filter(|column| subject_of(column).is_some())
+            .filter(|column| column.samples.is_empty() || column.values().next().is_some())
             .collect();
         // `order_outbox` is about its `order_id`.
         let is_in_table_name = |column: &&&FoundColumn| {

@@ -88,6 +88,10 @@ fn columns_in_many_naming_styles_are_mapped_without_a_doubt() {
             "o pk options:json proto_payload:bytes",
             "payload=proto_payload event_id=pk",
         ),
+        (
+            "o idempotency_key payload job_id=NULL",
+            "payload=payload event_id=idempotency_key",
+        ),
         ("o id event:text body:text", "payload=body event_type=event event_id=id"),
         (
             "o OBX_ID OBX_TOPIC OBX_PAYLOAD_JSON:text",
