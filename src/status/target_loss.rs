@@ -1,5 +1,6 @@
 //! Shows that a target has lost events which it had acknowledged, until an operator reloads the pipeline.
 
+use std::sync::Weak;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -41,6 +42,11 @@ pub(crate) struct FailoverState {
     pub(crate) sink: String,
     unreplicated: Option<AcknowledgedWrites>,
     loss: Option<TargetLoss>,
+}
+
+/// Keeps the [`FailoverState`] of a pipeline's sinks for the next process.
+pub(crate) trait FailoverStore: Send + Sync {
+    fn save(&self);
 }
 
 impl StatusFields {
@@ -95,13 +101,14 @@ impl PipelineStatus {
             ""
         };
         let time = match since_second.and_then(|second| Timestamp::from_second(second).ok()) {
-            Some(since) => format!("at the latest `--since {since:.0}`"),
-            None => "or as early as possible if that time is unknown or the replica was empty".to_owned(),
+            Some(since) => format!(", at the latest `--since {since:.0}`"),
+            None => String::new(),
         };
         format!(
             "Redis {new_primary} was promoted before it had caught up, so events that {server} has acknowledged may be \
              missing; delivery goes on{cleanup}. Remedy: run `tailpost replay` with `--sink {sink}` and a `--since` \
-             from before that replica fell behind and before the transactions of that moment began, {time}; repeat \
+             as early as possible; only if that replica has kept its older data, it is enough to begin before it fell \
+             behind and before the transactions of that moment began{time}; repeat \
              any replay that ran since then; only then run `tailpost reload`. To prevent this, set `wait_for_replicas` \
              to the number of all replicas"
         )
@@ -129,6 +136,17 @@ impl PipelineStatus {
             unreplicated: fields.uncopied_writes.clone(),
             loss: fields.target_loss.clone(),
         })
+    }
+
+    pub(crate) fn set_failover_store(&self, store: Weak<dyn FailoverStore>) {
+        self.lock_fields().failover_store = Some(store);
+    }
+
+    pub(crate) fn save_failover_state(&self) {
+        let store = self.lock_fields().failover_store.as_ref().and_then(Weak::upgrade);
+        if let Some(store) = store {
+            store.save();
+        }
     }
 
     /// What this process has seen itself takes precedence.

@@ -1,26 +1,26 @@
 //! Keeps over a restart which events a replica of a target lacks, and which a fail-over has lost.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use super::PipelineSink;
 use crate::config::{Pipeline, QueueTarget, RedisTopology};
-use crate::status::{FailoverState, PipelineStatus};
+use crate::status::{FailoverState, FailoverStore, PipelineStatus};
 use crate::stores::marks::{StateNote, StateNoteKind};
 
 const SAVE_EVERY: Duration = Duration::from_millis(500);
 
 /// Saves once more when it is dropped.
 pub(super) struct FailoverNote {
-    note: StateNote,
+    note: Mutex<StateNote>,
     /// The sinks that watch their target's replicas.
     sinks: Vec<Arc<PipelineStatus>>,
 }
 
 impl FailoverNote {
     /// Gives the sinks what an earlier process has saved. `None` if no sink watches replicas.
-    pub(super) fn restore(pipeline: &Pipeline, state_dir: &Path, status: &Arc<PipelineStatus>) -> Option<Self> {
+    pub(super) fn restore(pipeline: &Pipeline, state_dir: &Path, status: &Arc<PipelineStatus>) -> Option<Arc<Self>> {
         let sinks: Vec<_> = PipelineSink::all_from_pipeline(pipeline, status)
             .iter()
             .filter(|sink| has_sentinels(&sink.pipeline))
@@ -28,29 +28,43 @@ impl FailoverNote {
             .collect();
         let first = sinks.first()?;
         let note = StateNote::new(state_dir, &pipeline.name, StateNoteKind::Failover);
-        let saved = note
-            .read()
-            .and_then(|text| serde_json::from_str::<Vec<FailoverState>>(&text).ok());
+        let saved = serde_json::from_str::<Vec<FailoverState>>(note.read().as_deref().unwrap_or("[]"));
+        if saved.is_err() {
+            tracing::warn!(
+                file = %note.path.display(),
+                "the note of Redis fail-overs is damaged. Remedy: if the earlier log names a lagging replica, run `tailpost replay`"
+            );
+        }
         for state in saved.unwrap_or_default() {
             // An edit may have renamed the sink.
             let sink = sinks.iter().find(|sink| *sink.sink == *state.sink).unwrap_or(first);
             sink.restore_failover_state(state);
         }
-        Some(Self { note, sinks })
+        let store = Arc::new(Self {
+            note: Mutex::new(note),
+            sinks,
+        });
+        for sink in &store.sinks {
+            sink.set_failover_store(Arc::<Self>::downgrade(&store));
+        }
+        Some(store)
     }
 
     /// Never returns.
-    pub(super) async fn save_periodically(self) {
+    pub(super) async fn save_periodically(self: Arc<Self>) {
         loop {
             tokio::time::sleep(SAVE_EVERY).await;
             self.save();
         }
     }
+}
 
+impl FailoverStore for FailoverNote {
     fn save(&self) {
+        let note = self.note.lock().unwrap_or_else(PoisonError::into_inner);
         let states: Vec<_> = self.sinks.iter().filter_map(|sink| sink.failover_state()).collect();
         if let Ok(line) = serde_json::to_string(&states) {
-            self.note.write(&line);
+            note.write(&line);
         }
     }
 }

@@ -27,7 +27,8 @@ pub(super) fn track_uncopied_writes(
         return;
     };
     let since = status.time_before_uncopied_events();
-    if status.update_unreplicated_writes(|writes| writes.is_none()) {
+    let is_first = status.update_unreplicated_writes(|writes| writes.is_none());
+    if is_first {
         // The state folder may be lost with this time, so the log must have it for a replay.
         let since = since.map_or("the start of this process".to_owned(), |since| format!("{since:.0}"));
         tracing::warn!(
@@ -48,6 +49,10 @@ pub(super) fn track_uncopied_writes(
             offset: same_history.map_or(offset, |earlier| earlier.offset.max(offset)),
         });
     });
+    if is_first {
+        // The checkpoint must not pass these events before the risk is saved.
+        status.save_failover_state();
+    }
 }
 
 /// Notes that all replicas have the server's acknowledged writes.
@@ -64,14 +69,19 @@ pub(super) fn track_replicated_writes(status: &PipelineStatus, server: &HostPort
 /// Reports a loss if this primary is new, and lacked some of the tracked writes when it was promoted.
 pub(super) fn report_missing_writes(status: &PipelineStatus, primary: &HostPort, info: &ServerInfo) {
     let new_primary = primary.to_string();
-    let take_if_on_old_primary =
-        |writes: &mut Option<AcknowledgedWrites>| writes.take_if(|writes| writes.server != new_primary);
     let promoted_at = info.numeric_field::<i64>("second_repl_offset");
+    let was_promoted = promoted_at >= Some(0);
+    let has_moved = |writes: &mut AcknowledgedWrites| writes.server != new_primary;
+    // After a fail-over and back, only the history differs.
+    let was_replaced = |writes: &mut AcknowledgedWrites| {
+        has_moved(writes) || (was_promoted && info.text_field("master_replid") != Some(&writes.history))
+    };
     // A server that was not promoted has only restarted at another address.
     let replicated = status
-        .update_replicated_writes(take_if_on_old_primary)
-        .filter(|_| promoted_at >= Some(0));
-    let Some(writes) = status.update_unreplicated_writes(take_if_on_old_primary).or(replicated) else {
+        .update_replicated_writes(|writes| writes.take_if(has_moved))
+        .filter(|_| was_promoted);
+    let unreplicated = status.update_unreplicated_writes(|writes| writes.take_if(was_replaced));
+    let Some(writes) = unreplicated.or(replicated) else {
         return;
     };
     let has_caught_up = info.text_field("master_replid2") == Some(&writes.history) && promoted_at > Some(writes.offset);

@@ -93,7 +93,6 @@ spec:
         (32, 17, "spec.processors[0].columns.payloud"),
         (33, 28, "spec.processors[0].additional_headers.df-event-id"),
         (34, 13, "spec.processors[1].type"),
-        
         (38, 18, "spec.sinks[0].config.brokers"),
         (39, 9, "spec.sinks[0].config.required"),
         (40, 23, "spec.sinks[0].config.exactly_once"),

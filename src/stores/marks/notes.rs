@@ -54,7 +54,10 @@ impl StateNote {
             return;
         }
         let created = self.path.parent().map_or(Ok(()), fs::create_dir_all);
-        if let Err(error) = created.and_then(|()| fs::write(&self.path, format!("{line}\n"))) {
+        // A kill must not leave half a note.
+        let draft = self.path.with_added_extension("tmp");
+        let written = created.and_then(|()| fs::write(&draft, format!("{line}\n")));
+        if let Err(error) = written.and_then(|()| fs::rename(&draft, &self.path)) {
             tracing::debug!(%error, file = %self.path.display(), "cannot leave a note for the next start");
         }
     }

@@ -310,6 +310,28 @@ fn the_promotion_of_a_replica_that_has_just_lost_its_data_is_reported() {
 }
 
 #[test]
+fn a_primary_that_was_demoted_and_promoted_while_tailpost_was_killed_is_reported() {
+    let (bed, primary) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
+    let (replica, sentinel) = (Redis::replica_of(&primary), Redis::sentinel_of(&primary));
+    let mut relay = started_through(&sentinel, &bed);
+    relay.expect_error(LOSS);
+    replica.crash();
+    bed.app().emit(&event("orders", "7", "1"));
+    relay.wait_published(1);
+    relay.sigkill();
+    let empty = Redis::start("redis", "");
+    let address = empty.address();
+    let (host, port) = address.split_once(':').unwrap();
+    primary.run::<()>(&["REPLICAOF", host, port]);
+    eventually(DEADLINE, "the copy", || {
+        primary.info().contains("master_link_status:up")
+    });
+    primary.run::<()>(&["REPLICAOF", "NO", "ONE"]);
+    relay.start();
+    relay.wait_not_ready(LOSS);
+}
+
+#[test]
 fn a_revoked_right_that_guards_against_a_fail_over_is_waited_for() {
     let (bed, primary) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
     let (_replica, sentinel) = (Redis::replica_of(&primary), Redis::sentinel_of(&primary));
