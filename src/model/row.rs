@@ -1,6 +1,7 @@
 //! Rows, and the table definitions that give their cells names and types. All sources use these types.
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 /// A table's definition at the time when the row was written.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,6 +43,7 @@ impl Table {
 pub struct Column {
     pub name: String,
     pub kind: ColumnKind,
+    pub declared: DeclaredType,
     /// Whether the log uses this column to identify the row.
     pub key: bool,
 }
@@ -63,6 +65,71 @@ pub enum ColumnKind {
     Uuid,
     /// Any other column type. The cell holds the text that the server prints for the value.
     Text,
+}
+
+/// A column's SQL type, in more detail than its [`ColumnKind`]. Dead letters store it, so no name may change.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DeclaredType {
+    /// Only the column's kind is known.
+    #[default]
+    Unspecified,
+    Scalar(SqlScalar),
+    Array(SqlScalar),
+}
+
+/// The SQL type of a single value. `digits` counts the decimals of a second.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SqlScalar {
+    Text,
+    Boolean,
+    Json,
+    Uuid,
+    Binary,
+    Bits {
+        length: u32,
+    },
+    Int16,
+    Int32,
+    Int64,
+    Float32,
+    Float64,
+    Decimal {
+        precision: u16,
+        scale: u16,
+    },
+    /// Each value has its own number of decimals.
+    VariableDecimal,
+    Money,
+    Year,
+    Date,
+    TimeOfDay {
+        digits: u8,
+    },
+    TimeOfDayWithOffset,
+    /// Hours, minutes and seconds, which can be negative or more than a day.
+    ElapsedTime,
+    /// A date and a time without a zone.
+    LocalTimestamp {
+        digits: u8,
+    },
+    /// A date and a time that the server prints in UTC.
+    Instant {
+        digits: u8,
+    },
+    Interval,
+}
+
+impl SqlScalar {
+    /// The smallest type that holds each value of an integer column, or else the largest type.
+    pub(crate) fn for_integer(bytes: u8, is_unsigned: bool) -> Self {
+        match bytes.saturating_add(is_unsigned.into()) {
+            0..=2 => Self::Int16,
+            3..=4 => Self::Int32,
+            _ => Self::Int64,
+        }
+    }
 }
 
 /// A row's cells, in the order of the table's columns.

@@ -20,6 +20,7 @@ pub(crate) mod replay;
 mod select;
 mod table_access;
 pub(crate) mod test_log;
+mod type_name;
 
 use std::future::Future;
 use std::mem;

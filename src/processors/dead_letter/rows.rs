@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::json;
 use crate::model::event::{Operation, RowChange, SelectedAs};
 use crate::model::hex;
-use crate::model::row::{CellValue, Column, ColumnKind, NameCase, Row, Table};
+use crate::model::row::{CellValue, Column, ColumnKind, DeclaredType, NameCase, Row, Table};
 
 /// Everything about a row's change but the cells that its JSON holds.
 #[derive(Debug, Serialize, Deserialize)]
@@ -32,6 +32,9 @@ pub(super) struct RowShape {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     id_restarts: bool,
     columns: Vec<StoredColumn>,
+    /// The type of each column. Earlier versions stored none.
+    #[serde(default)]
+    types: Vec<DeclaredType>,
     /// The cells that the JSON does not give back, by column number; `None` if the change has no such row.
     before: Option<Vec<(usize, StoredCell)>>,
     after: Option<Vec<(usize, StoredCell)>>,
@@ -113,6 +116,7 @@ impl RowShape {
             columns: columns
                 .map(|column| StoredColumn(column.name.clone(), column.kind, column.key))
                 .collect(),
+            types: table.columns.iter().map(|column| column.declared).collect(),
             before: None,
             after: None,
         };
@@ -147,6 +151,7 @@ impl RowShape {
             columns: members
                 .map(|(name, written)| StoredColumn(name, guessed_kind(written), false))
                 .collect(),
+            types: Vec::new(),
             before: None,
             after: Some(Vec::new()),
         })
@@ -162,11 +167,16 @@ impl RowShape {
             }
             Some(Some(Row { values }))
         };
-        let columns = self.columns.iter().map(|StoredColumn(name, kind, key)| Column {
-            name: name.clone(),
-            kind: *kind,
-            key: *key,
-        });
+        let columns = self
+            .columns
+            .iter()
+            .enumerate()
+            .map(|(at, StoredColumn(name, kind, key))| Column {
+                name: name.clone(),
+                kind: *kind,
+                declared: self.types.get(at).copied().unwrap_or_default(),
+                key: *key,
+            });
         let change = RowChange {
             operation: self.op,
             table: Arc::new(Table {

@@ -179,6 +179,7 @@ pub(crate) fn message_to(prefix: &str, content: impl Into<Bytes>) -> ChangeEvent
 pub(crate) fn column(name: &str, kind: ColumnKind) -> Column {
     Column {
         name: name.to_owned(),
+        declared: Default::default(),
         kind,
         key: name == "id",
     }

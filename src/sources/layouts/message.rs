@@ -117,6 +117,7 @@ pub(super) struct LibraryMessage {
 pub(super) fn unpacked_table(table: &Table, more: &[&str]) -> Arc<Table> {
     let column = |name: &str| Column {
         name: name.to_owned(),
+        declared: Default::default(),
         kind: if [TableLayout::HEADERS, TableLayout::ENVELOPE].contains(&name) {
             ColumnKind::Json
         } else {

@@ -11,6 +11,7 @@ type Cells<'a> = [(&'a str, &'a [u8])];
 fn unpacked(layout: TableLayout, cells: &Cells<'_>) -> Result<Vec<LibraryMessage>, LayoutError> {
     let columns = cells.iter().map(|(name, _)| Column {
         name: (*name).to_owned(),
+        declared: Default::default(),
         kind: ColumnKind::Text,
         key: false,
     });

@@ -9,6 +9,7 @@ use crate::config::test_file::TestCell;
 use crate::model::hex;
 use crate::model::position::DatabaseKind::{self, Mariadb, Mysql, Postgres};
 use crate::model::row::{CellValue, ColumnKind};
+use crate::sources::type_name::SqlTypeName;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum SqlType {
@@ -43,15 +44,8 @@ pub(super) enum SqlType {
 impl SqlType {
     /// Reads a type as in CREATE TABLE, such as `timestamp(3) with time zone`.
     pub(super) fn parse(written: &str, database: DatabaseKind) -> Option<Self> {
-        let written = written.to_lowercase();
-        let (head, rest) = written.split_once('(').unwrap_or((&written, ")"));
-        let (arguments, tail) = rest.rsplit_once(')')?;
-        let words = head.split_whitespace().chain(tail.split_whitespace());
-        let name = Vec::from_iter(words.filter(|word| !["unsigned", "signed", "zerofill"].contains(word))).join(" ");
-        let mut numbers = arguments
-            .split(',')
-            .map(|number| number.trim().parse::<u16>().ok().map(usize::from));
-        let (size, scale) = (numbers.next().flatten(), numbers.next().flatten());
+        let SqlTypeName { name, size, scale, .. } = SqlTypeName::parse(written)?;
+        let (size, scale) = (size.map(usize::from), scale.map(usize::from));
         let time = |kind| Self::Time {
             kind,
             digits: size.unwrap_or(if database == Postgres { 6 } else { 0 }).min(6),

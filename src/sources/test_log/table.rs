@@ -7,6 +7,7 @@ use crate::config::test_file::{TestCell, TestFile, TestRow, TestTable};
 use crate::model::event::{Operation, RowChange};
 use crate::model::position::DatabaseKind;
 use crate::model::row::{CellValue, Column, NameCase, Row, Table};
+use crate::sources::type_name::parse_declared_type;
 
 pub(super) struct DeclaredTable {
     table: Arc<Table>,
@@ -41,6 +42,7 @@ impl DeclaredTable {
             columns.push(Column {
                 name: name.clone(),
                 kind: sql_type.column_kind(),
+                declared: parse_declared_type(type_name, database),
                 key: written.primary_key.contains(name) || (is_postgres && written.has_full_identity && !keyed),
             });
             types.push(sql_type);

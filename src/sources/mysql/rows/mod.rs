@@ -24,6 +24,7 @@ mod charset;
 mod column_type;
 mod compressed;
 mod decimal;
+mod declared;
 mod described;
 mod float;
 mod format;

@@ -29,6 +29,7 @@ use crate::sources::select::ChangeSelector;
 use crate::sources::table_access::{
     CatalogColumn, ColumnUse, LogEnd, QueryRow, SqlDialect, TableDescription, TableError,
 };
+use crate::sources::type_name::parse_declared_type;
 use lock_watch::MysqlLockWatch;
 use swap_watch::TableSwapDetector;
 
@@ -419,6 +420,7 @@ fn describe_column(described: &DescribedColumn) -> (Column, CatalogColumn) {
     let column = Column {
         name: described.name.clone(),
         kind,
+        declared: parse_declared_type(&described.column_type, DatabaseKind::Mysql),
         key: described.key,
     };
     let stored = CatalogColumn {

@@ -236,7 +236,7 @@ impl PgoutputAssembler {
             key: column.is_key,
             name: &column.name,
             type_id: column.type_id,
-            type_modifier: -1,
+            type_modifier: column.type_modifier.unwrap_or(-1),
         });
         self.tables.relations.build_table(&RelationMessage {
             id,

@@ -11,6 +11,7 @@ pub(super) mod oversized;
 mod reader;
 pub(super) mod relation;
 pub(super) mod tuple;
+pub(crate) mod types;
 pub(super) mod wire;
 
 use bytes::Bytes;

@@ -10,8 +10,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::types::{built_in_type_id, column_kind, declared_type};
 use super::{RelationColumn, RelationMessage, ReplicaIdentity};
-use crate::model::row::{Column, ColumnKind, NameCase, Table};
+use crate::model::row::{Column, NameCase, Table};
 use crate::sources::postgres::connection::control::quote_identifier;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -45,8 +46,8 @@ impl fmt::Display for RelationName {
 pub(crate) struct Relations {
     database: String,
     tables: BTreeMap<u32, Arc<Table>>,
-    /// The column kind of each domain whose base type is a known built-in type, by type id.
-    domains: BTreeMap<u32, ColumnKind>,
+    /// The id of each domain's base type, if that is a known built-in type.
+    domains: BTreeMap<u32, u32>,
 }
 
 /// The stream has a change for a table that the server has not described.
@@ -69,12 +70,8 @@ impl Relations {
     /// Records a Type message, which precedes the table description that uses the type. For a domain, the message has
     /// the domain's id but the schema and name of the base type.
     pub(crate) fn register_type(&mut self, id: u32, schema: &str, name: &str) {
-        let kind = BUILT_IN_TYPES
-            .iter()
-            .find(|built_in| is_catalog_schema(schema) && built_in.1 == name)
-            .map(|it| it.2);
-        match kind {
-            Some(kind) => self.domains.insert(id, kind),
+        match built_in_type_id(name).filter(|_| is_catalog_schema(schema)) {
+            Some(base) => self.domains.insert(id, base),
             None => self.domains.remove(&id),
         };
     }
@@ -153,24 +150,14 @@ impl Relations {
             ReplicaIdentity::Full => true,
             ReplicaIdentity::Nothing => false,
         };
+        let type_id = *self.domains.get(&described.type_id).unwrap_or(&described.type_id);
         Column {
             name: described.name.to_owned(),
-            kind: self.column_kind(described.type_id),
+            kind: column_kind(type_id),
+            declared: declared_type(type_id, described.type_modifier),
             key,
         }
     }
-
-    fn column_kind(&self, type_id: u32) -> ColumnKind {
-        built_in_kind(type_id)
-            .or_else(|| self.domains.get(&type_id).copied())
-            .unwrap_or(ColumnKind::Text)
-    }
-}
-
-/// `None` for a type that is read as text, and for a domain.
-pub(crate) fn built_in_kind(type_id: u32) -> Option<ColumnKind> {
-    let found = BUILT_IN_TYPES.iter().find(|built_in| built_in.0 == type_id);
-    found.map(|built_in| built_in.2)
 }
 
 /// pgoutput sends the schema `pg_catalog` as an empty name.
@@ -180,28 +167,13 @@ fn is_catalog_schema(schema: &str) -> bool {
 
 const CATALOG: &str = "pg_catalog";
 
-/// The types that are not read as text. Their ids are fixed, in `src/include/catalog/pg_type.dat` of PostgreSQL's source.
-const BUILT_IN_TYPES: [(u32, &str, ColumnKind); 12] = [
-    (16, "bool", ColumnKind::Boolean),
-    (17, "bytea", ColumnKind::Binary),
-    (20, "int8", ColumnKind::Integer),
-    (21, "int2", ColumnKind::Integer),
-    (23, "int4", ColumnKind::Integer),
-    (26, "oid", ColumnKind::Integer),
-    (114, "json", ColumnKind::Json),
-    (700, "float4", ColumnKind::Float),
-    (701, "float8", ColumnKind::Float),
-    (1700, "numeric", ColumnKind::Numeric),
-    (2950, "uuid", ColumnKind::Uuid),
-    (3802, "jsonb", ColumnKind::Json),
-];
-
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
     use proptest::prelude::*;
 
     use super::*;
+    use crate::model::row::ColumnKind;
     use crate::sources::postgres::pgoutput::{LogicalMessage, decode};
 
     fn relations() -> Relations {
@@ -305,7 +277,7 @@ mod tests {
             (16_744, Text),
         ];
         for (id, kind) in kinds {
-            assert_eq!(relations().column_kind(id), kind, "type {id}");
+            assert_eq!(column_kind(id), kind, "type {id}");
         }
     }
 

@@ -202,6 +202,7 @@ mod tests {
     fn table(columns: &[(&str, ColumnKind, bool)]) -> Table {
         let columns = columns.iter().map(|&(name, kind, key)| Column {
             name: name.to_owned(),
+            declared: Default::default(),
             kind,
             key,
         });

@@ -7,7 +7,7 @@ use crate::model::event::SelectedAs;
 use crate::model::row::{Column, ColumnKind, NameCase, Table};
 use crate::sources::postgres::connection::control::{ControlConnection, column_value, first_cell, quote_identifier};
 use crate::sources::postgres::error::PostgresError;
-use crate::sources::postgres::pgoutput::relation::built_in_kind;
+use crate::sources::postgres::pgoutput::types::{column_kind, declared_type};
 use crate::sources::postgres::publication::adoption::copy;
 use crate::sources::postgres::publication::catalog::{MatchedRelations, PublishedTable, PublishedTables, TableFacts};
 use crate::sources::select::ChangeSelector;
@@ -110,7 +110,8 @@ async fn describe_table(
         columns: (columns.iter())
             .map(|column| Column {
                 name: column.name.clone(),
-                kind: built_in_kind(column.type_id).unwrap_or(ColumnKind::Text),
+                kind: column_kind(column.type_id),
+                declared: declared_type(column.type_id, column.type_modifier.unwrap_or(-1)),
                 key: column.is_key,
             })
             .collect(),

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use super::cell::{CellDecoding, CellPlan, CellWidth, StringEncoding};
 use super::charset::{Charset, CharsetError};
 use super::column_type::ColumnType;
+use super::declared::declared_type;
 use super::described::{DescribedColumn, DescribedTable, HiddenType};
 use super::format::TextFormat;
 use super::old_temporal;
@@ -141,6 +142,7 @@ impl TablePlan {
             columns.push(Column {
                 name: facts.name.to_owned(),
                 kind,
+                declared: declared_type(mapped, described),
                 key: match described {
                     Some(described) if !names_in_log => described.key,
                     _ => mapped.key,
@@ -198,6 +200,7 @@ impl TablePlan {
             columns.push(Column {
                 name: column.name.clone(),
                 kind,
+                declared: declared_type(mapped, Some(column)),
                 key: column.key,
             });
         }

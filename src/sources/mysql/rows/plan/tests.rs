@@ -42,6 +42,7 @@ fn a_table_map_without_column_names_needs_a_description_from_the_database() {
     let plan = TablePlan::new(&map, Some(&described)).unwrap();
     let column = |name: &str, kind, key| Column {
         name: name.to_owned(),
+        declared: Default::default(),
         kind,
         key,
     };

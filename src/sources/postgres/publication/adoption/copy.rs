@@ -97,7 +97,7 @@ pub(in crate::sources::postgres) async fn query_columns(
          EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND a.attnum = ANY ((i.indkey::int2[])[0:i.indnkeyatts - 1]) \
            AND CASE c.relreplident WHEN 'i' THEN i.indisreplident WHEN 'n' THEN false ELSE i.indisprimary END), \
          a.attidentity <> '' OR EXISTS (SELECT FROM pg_attrdef d WHERE d.adrelid = c.oid AND d.adnum = a.attnum \
-           AND pg_get_expr(d.adbin, d.adrelid) LIKE 'nextval(%') \
+           AND pg_get_expr(d.adbin, d.adrelid) LIKE 'nextval(%'), a.atttypmod \
          FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid \
          WHERE c.oid = $1 AND a.attnum > 0 AND NOT a.attisdropped AND (a.attgenerated = '' OR a.attgenerated = 's' AND $2) \
          ORDER BY a.attnum";
@@ -113,6 +113,7 @@ pub(in crate::sources::postgres) async fn query_columns(
         columns.push(CopiedColumn {
             name,
             type_id: column_value(&row, 1, ACTION)?,
+            type_modifier: column_value(&row, 4, ACTION)?,
             is_key: column_value(&row, 2, ACTION)?,
         });
     }

@@ -79,6 +79,9 @@ pub(crate) struct CopiedColumn {
     pub name: String,
     /// The column's type id. For a domain, this is the id of its base type.
     pub type_id: u32,
+    /// `None` if an earlier version made the copy.
+    #[serde(default)]
+    pub type_modifier: Option<i32>,
     pub is_key: bool,
 }
 
