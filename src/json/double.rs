@@ -2,7 +2,7 @@
 
 /// Formats a finite number like `Double.toString` in Java 19 and later. The result is the shortest decimal with at
 /// least two digits that parses back to the number. It has an exponent below 10^-3 and from 10^7 upwards.
-pub(super) fn format_java_double(number: f64) -> String {
+pub(crate) fn format_java_double(number: f64) -> String {
     let sign = if number.is_sign_negative() { "-" } else { "" };
     let size = number.abs();
     if size == 0.0 {

@@ -3,6 +3,7 @@
 //! The scanner does not recurse, so a deeply nested document costs one byte of heap per level and no stack.
 
 mod compact;
+mod connect_schema;
 mod double;
 mod edit;
 mod expand;
@@ -13,8 +14,10 @@ use std::borrow::Cow;
 use scan::{JsonScanner, RawJsonString};
 
 pub(crate) use compact::compact;
+pub(crate) use connect_schema::{ConnectSchema, strip_connect_schema, wrap_with_connect_schema};
+pub(crate) use double::format_java_double;
 pub(crate) use edit::{EditAction, JsonLookup, NotJson, edit_at_paths};
-pub(crate) use expand::{expand_like_debezium, write_number};
+pub(crate) use expand::{expand_like_debezium, infer_connect_schema, write_number};
 pub(crate) use scan::unescaped_prefix_len;
 
 /// The error for text that is not exactly one JSON object.

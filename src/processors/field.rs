@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::error::EventProblem;
 use crate::json;
 use crate::json::TextFault;
-use crate::model::row::{CellValue, ColumnKind, Row, Table};
+use crate::model::row::{CellValue, Column, ColumnKind, Row, Table};
 
 /// The value of one field, borrowed from the event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -399,6 +399,14 @@ impl<'a> EventFields<'a> {
             (field, _) => field,
         };
         start.follow_path(&path.rest)
+    }
+
+    /// The field's column and its table; `None` for a member of a message or of a JSON column.
+    pub(super) fn column(&self, slot: FieldSlot) -> Option<(&'a Table, &'a Column)> {
+        let Self::Cells { names, table, .. } = self else {
+            return None;
+        };
+        Some((table, table.columns.get(names.column_index(slot)?)?))
     }
 
     /// Whether the path starts at a column whose value the log does not contain.

@@ -175,6 +175,25 @@ pub(super) fn record_fields(outbox: &OutboxConfig, sinks: &[&SinkConfig]) -> Vec
                 .map(|(entry, name)| named(&format!("{key}.{entry}"), name, additional)),
         );
     }
+    fields.extend(
+        outbox
+            .not_null_columns
+            .iter()
+            .map(|name| named("not_null_columns", name, Optional)),
+    );
+    if let Some(template) = outbox
+        .debezium_cloudevent
+        .as_ref()
+        .and_then(|event| event.event_type.as_ref())
+    {
+        fields.extend(template_fields(
+            outbox,
+            OUTBOX_PROCESSOR,
+            "debezium_cloudevent.type",
+            template,
+            Optional,
+        ));
+    }
     match outbox.idempotency.as_ref().map(|idempotency| &idempotency.key) {
         // `on_missing: reject` asks for the names as they are written.
         Some(IdempotencyKey::Sha256 { parts, .. }) if additional == Optional => {

@@ -45,11 +45,12 @@ pub use login::{AwsIdentity, KafkaLogin, OauthClient, PasswordSource};
 pub use past::{BackfillConfig, CleanupConfig, ExistingRows};
 pub(super) use processors::load_schema_folder;
 pub use processors::{
-    Comparison, EventIdField, FieldTest, FilterCondition, FilterConfig, FilterLiteral, HeaderEncoding, HeaderNames,
-    IdempotencyConfig, IdempotencyKey, JsonFieldEncoding, KeptTables, KeyEncoding, MaskAction, MaskConfig, MaskRule,
+    BinaryMode, Comparison, ConnectSchemaSource, DebeziumCloudEvent, DebeziumFormats, DecimalMode, EventIdField,
+    FieldTest, FilterCondition, FilterConfig, FilterLiteral, HeaderEncoding, HeaderNames, IdempotencyConfig,
+    IdempotencyKey, IntervalMode, JsonFieldEncoding, KeptTables, KeyEncoding, MaskAction, MaskConfig, MaskRule,
     MaskValue, MatchMode, OmittedMembers, OnFault, OnMismatch, OnMissing, OnMissingSchema, OnNull, OnUpdate,
     OutboxColumns, OutboxConfig, PayloadEncoding, PayloadRequirement, ProcessorConfig, RetryColumns, SchemaRegistry,
-    SchemaStorage, SchemasConfig, SequenceConfig, TableLayout, TimestampColumn, TopicRule, UniqueConfig,
+    SchemaStorage, SchemasConfig, SequenceConfig, TableLayout, TimeMode, TimestampColumn, TopicRule, UniqueConfig,
     ValidateConfig, find_column, is_same_column,
 };
 pub use shared::{NatsBucket, SharedStorage, StateTable};

@@ -12,15 +12,40 @@ pub struct Route {
     /// The event field whose text is matched against the regular expression.
     pub by: String,
     rewrite: RegexRewrite,
+    renames: Vec<RegexRewrite>,
 }
 
 impl Route {
     pub fn new(by: String, rewrite: RegexRewrite) -> Self {
-        Self { by, rewrite }
+        Self {
+            by,
+            rewrite,
+            renames: Vec::new(),
+        }
     }
 
-    pub fn rewrite(&self) -> &RegexRewrite {
-        &self.rewrite
+    pub fn with_renames(self, renames: Vec<RegexRewrite>) -> Self {
+        Self { renames, ..self }
+    }
+
+    /// Appends the topic for the field's `text` to `out`. Returns false and appends nothing if the route does not match.
+    pub fn append_topic(&self, text: &str, out: &mut String) -> bool {
+        let start = out.len();
+        if !self.rewrite.append_replacement(text, out) {
+            return false;
+        }
+        self.rename_topic(out, start);
+        true
+    }
+
+    /// The topic is the part of `out` that begins at `start`.
+    fn rename_topic(&self, out: &mut String, start: usize) {
+        for rename in &self.renames {
+            let topic = out.split_off(start);
+            if !rename.append_replacement(&topic, out) {
+                out.push_str(&topic);
+            }
+        }
     }
 }
 

@@ -8,6 +8,8 @@
 //! This module differs from Connect where Connect would lose data. Objects nested in an array's objects also get a
 //! common shape. An integer beyond 64 bits keeps its digits. A top-level array is only made compact.
 
+mod schema;
+
 use std::collections::HashMap;
 use std::rc::Rc;
 
@@ -16,6 +18,8 @@ use super::double::format_java_double;
 use super::reescape_like_kafka_connect;
 use super::scan::JsonScanner;
 use crate::config::pipeline::OmittedMembers;
+
+pub(crate) use schema::infer_connect_schema;
 
 /// JSON that is nested deeper than this is not expanded, because each level uses stack. (Jackson's limit is 1000.)
 const MAX_DEPTH: usize = 200;

@@ -27,7 +27,7 @@ use super::ProcessError;
 use super::envelope::ChangeWriter;
 use crate::config::pipeline::HeaderEncoding;
 use crate::config::{OversizedDeadLetter, Pipeline, pipeline};
-use crate::json::{decode_string, write_hex};
+use crate::json::{decode_string, strip_connect_schema, write_hex};
 use crate::model::dead_letter::{DeadLetter, DeadLetterReason, OmittedValue, RawOrigin};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use crate::model::event::{Change, ChangeEvent, ChangeOrigin, SelectedAs};
@@ -260,8 +260,12 @@ impl DeadLetterBuilder {
             let (_, form) = self.id_headers.iter().find(|(name, _)| **name == *header.name)?;
             header.value.as_ref().map(|value| id_text(value, *form))
         });
-        // The pipeline file may have switched the header off.
-        let event_id = in_header.or_else(|| Some(Bytes::from(record.about.as_ref()?.event_id.clone())));
+        // The header may be switched off, or have another format than the id by which a replay finds the event.
+        let event_id = record
+            .about
+            .as_ref()
+            .map(|about| Bytes::from(about.event_id.clone()))
+            .or(in_header);
         DeadLetter {
             record,
             reason: why.reason,
@@ -296,7 +300,7 @@ fn id_header(processor: &pipeline::ProcessorConfig) -> Option<(String, HeaderEnc
 fn id_text(value: &Bytes, form: HeaderEncoding) -> Bytes {
     let text = match form {
         HeaderEncoding::Text => None,
-        HeaderEncoding::Json => std::str::from_utf8(value)
+        HeaderEncoding::Json => std::str::from_utf8(strip_connect_schema(value))
             .ok()
             .and_then(|json| decode_string(json).ok()),
     };

@@ -6,7 +6,7 @@ use super::*;
 use crate::config::pipeline;
 use crate::model::dead_letter::dead_letter_headers::*;
 use crate::model::event::{Operation, OversizedChange};
-use crate::model::record::Header;
+use crate::model::record::{EventMetadata, Header};
 use crate::model::row::{CellValue, ColumnKind};
 use crate::processors::ProcessorChain;
 use crate::processors::tests::sample::*;
@@ -35,6 +35,17 @@ fn an_event_id_is_decoded_from_a_text_or_json_header() {
     assert_eq!(id(HeaderEncoding::Text, r#""7f""#), r#""7f""#);
     assert_eq!(id(HeaderEncoding::Json, r#""7\u0066""#), "7f");
     assert_eq!(id(HeaderEncoding::Json, "42"), "42");
+    assert_eq!(id(HeaderEncoding::Json, r#"{"schema":null,"payload":"7f"}"#), "7f");
+}
+
+#[test]
+fn a_dead_letter_has_the_id_of_the_metadata_if_the_header_has_another_format() {
+    let mut record = dead_lettered(only(outbox()), message(r#"{"id":"AP8="}"#));
+    record.about = Some(Box::new(EventMetadata {
+        event_id: "00ff".to_owned(),
+        ..EventMetadata::from_position(&message("").position)
+    }));
+    assert_eq!(rejected(record).event_id, "00ff");
 }
 
 fn now() -> SystemTime {

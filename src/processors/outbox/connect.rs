@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::config::pipeline::{HeaderEncoding, JsonFieldEncoding, OmittedMembers};
+use crate::config::pipeline::{ConnectSchemaSource, HeaderEncoding, JsonFieldEncoding, OmittedMembers};
 use crate::json;
 use crate::model::row::ColumnKind;
 use crate::processors::field::{FieldText, FieldValue};
@@ -88,6 +88,10 @@ pub(super) struct SchemaEnvelope {
 }
 
 impl SchemaEnvelope {
+    pub(super) fn if_fixed(source: Option<&ConnectSchemaSource>) -> Option<Self> {
+        source?.fixed_json().map(Self::new)
+    }
+
     /// `schema` must be a JSON object. It may contain white space.
     pub(super) fn new(schema: &str) -> Self {
         let schema = json::compact(schema, OmittedMembers::default()).unwrap_or_else(|| schema.as_bytes().to_vec());

@@ -14,6 +14,7 @@
 
 mod carried;
 mod connect;
+mod debezium;
 mod id_scope;
 mod idempotency;
 mod missing_key;
@@ -36,7 +37,7 @@ use super::routing::topic::{ProcessorTopic, SinkTopic, TopicNames, TopicResolver
 use super::routing::url::UrlTemplate;
 use super::template::CompiledTemplate;
 use super::{ProcessEvent, ProcessOutcome, SinkRecordSettings, SinkTarget, StepOutcome, UnknownColumn, sink_payload};
-use crate::config::pipeline::{self, EventIdField, HeaderEncoding, OnMissing, OnUpdate, SinkPayload, TopicRule};
+use crate::config::pipeline::{self, ConnectSchemaSource, EventIdField, OnMissing, OnUpdate, SinkPayload, TopicRule};
 use crate::config::syntax::pattern::OutboxPattern;
 use crate::config::syntax::template::Template;
 use crate::model::event::{Change, ChangeEvent, LogMessage, Operation, RowChange, SelectedAs};
@@ -44,6 +45,7 @@ use crate::model::record::{EventMetadata, OrderingKey, Record};
 use crate::model::skip::SkipReason;
 use carried::TraceColumn;
 use connect::SchemaEnvelope;
+use debezium::{DebeziumColumns, ValueWrapper, build_fixed_headers};
 pub(super) use id_scope::IdScopes;
 use idempotency::IdempotencyHeader;
 use missing_key::MissingKeys;
@@ -71,6 +73,7 @@ pub struct OutboxProcessor {
     audited: Vec<CompiledTemplate<OutboxField>>,
     /// How to write a payload that is sent unwrapped; `None` if the payload is wrapped in the envelope.
     payload_form: Option<PayloadEncoder>,
+    value_wrapper: Option<ValueWrapper>,
     /// The sink's template for the value, which replaces the payload and the envelope.
     payload_template: Option<CompiledTemplate<OutboxField>>,
     envelope: EnvelopeWriter,
@@ -228,6 +231,8 @@ fn build_header_mapping(config: &pipeline::OutboxConfig, additional: Vec<(Arc<st
         aggregate_id: name(&config.header_names.aggregate_id),
         event_type: name(&config.header_names.event_type),
         additional,
+        fixed: build_fixed_headers(config),
+        has_schemas: config.has_header_schemas,
         on_null: config.on_null,
         form: config.headers_as,
         json_as: config.json_as,
@@ -265,7 +270,7 @@ impl OutboxProcessor {
         let own = match &config.topic {
             Some(TopicRule::Route(route)) => Some(ProcessorTopic::Route {
                 by: names.register_name_or_dotted_path(&route.by),
-                rewrite: route.rewrite().clone(),
+                route: route.clone(),
             }),
             Some(TopicRule::Template(_)) | None => template.map(ProcessorTopic::Template),
         };
@@ -281,7 +286,10 @@ impl OutboxProcessor {
             .idempotency
             .as_ref()
             .map(|idempotency| IdempotencyHeader::new(idempotency, &mut names));
-        let payload_form = config.raw_payload.then(|| PayloadEncoder::new(config, &mut names));
+        let payload_form = config
+            .raw_payload
+            .then(|| PayloadEncoder::new(config, columns.payload, &mut names));
+        let value_wrapper = ValueWrapper::new(config, sink.source_id, columns.payload, &mut names);
         let demanded = match config.on_missing {
             OnMissing::Skip => Vec::new(),
             OnMissing::Reject => register_required_fields(config, &mut names),
@@ -294,7 +302,9 @@ impl OutboxProcessor {
             key,
             sink_key,
             key_as: config.key_as,
-            key_schema: config.key_schema.as_deref().map(SchemaEnvelope::new),
+            key_schema: SchemaEnvelope::if_fixed(config.key_schema.as_ref()),
+            derives_key_schema: config.key_schema == Some(ConnectSchemaSource::Derived),
+            debezium: DebeziumColumns::new(config),
             keep_empty_key: config.keep_empty_key,
             demanded,
             strict: config.strict,
@@ -312,6 +322,7 @@ impl OutboxProcessor {
             id_scopes: sink.id_scopes.clone(),
             audited,
             payload_form,
+            value_wrapper,
             payload_template,
             envelope,
             missing_keys: MissingKeys::default(),
@@ -349,11 +360,7 @@ impl OutboxProcessor {
     pub(super) fn event_id_of_record<'r>(&self, record: &'r Record) -> Option<&'r [u8]> {
         let (names, header) = (&self.layout.headers, record.headers.first()?);
         let is_own = Arc::ptr_eq(names.event_id.as_ref()?, &header.name);
-        let id = header.value.as_deref().filter(|_| is_own)?;
-        match (names.form, id) {
-            (HeaderEncoding::Json, [b'"', text @ .., b'"']) => Some(text),
-            _ => Some(id),
-        }
+        header.value.as_deref().filter(|_| is_own).map(|id| names.unquote(id))
     }
 
     /// The event's message or inserted row; `None` if the event does not belong to this processor's outboxes.
@@ -424,7 +431,15 @@ impl OutboxProcessor {
             }
             (None, Some(form)) => {
                 let field = self.layout.names.name(self.layout.columns.payload);
-                let value = form.build_record_value(payload, field, &fields)?;
+                let value = match (
+                    form.build_record_value(payload, field, &fields)?,
+                    &mut self.value_wrapper,
+                ) {
+                    (Some(value), Some(wrapper)) => {
+                        wrapper.wrap(event, outbox(), &fields, &self.layout.names, &value)?
+                    }
+                    (value, _) => value,
+                };
                 self.envelope
                     .push_raw_payload_headers(event, outbox, value.as_ref(), &mut beside)?;
                 value
@@ -435,8 +450,7 @@ impl OutboxProcessor {
         if !beside.is_empty() {
             headers.append(&mut beside);
         }
-        self.layout.push_idempotency_header(&fields, &mut headers)?;
-        self.layout.push_trace_and_custom_headers(&fields, &mut headers)?;
+        self.layout.push_closing_headers(&fields, &mut headers)?;
         let key = self.layout.build_key(&fields, facts, aggregate_id)?;
         if key.is_none() {
             self.missing_keys.record_keyless_event(change, &self.layout, &fields);
@@ -493,8 +507,7 @@ impl OutboxProcessor {
         });
         let Ok((mut headers, aggregate_id)) = self.layout.build_headers(event, &fields, texts, text);
         // Ignore errors here: one of these headers may be the reason why the record failed.
-        let _ = self.layout.push_idempotency_header(&fields, &mut headers);
-        let _ = self.layout.push_trace_and_custom_headers(&fields, &mut headers);
+        let _ = self.layout.push_closing_headers(&fields, &mut headers);
         PartialRecord {
             topic: self.target.resolve_destination(&fields, facts, &self.layout.names).ok(),
             key: self.layout.build_key(&fields, facts, aggregate_id).ok().flatten(),

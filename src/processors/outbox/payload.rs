@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::connect::{self, SchemaEnvelope};
+use super::debezium::{ConnectValue, DebeziumColumns};
 use crate::config::pipeline::{self, JsonFieldEncoding, OmittedMembers, PayloadEncoding};
 use crate::json;
 use crate::json::TextFault;
@@ -18,6 +19,8 @@ pub(super) struct PayloadEncoder {
     members: Vec<ExtraMember>,
     json_as: JsonFieldEncoding,
     schema: Option<SchemaEnvelope>,
+    payload_slot: FieldSlot,
+    debezium: Option<DebeziumColumns>,
 }
 
 /// An extra member that is written next to the payload in a JSON object.
@@ -30,7 +33,7 @@ struct ExtraMember {
 }
 
 impl PayloadEncoder {
-    pub(super) fn new(config: &pipeline::OutboxConfig, names: &mut FieldRegistry) -> Self {
+    pub(super) fn new(config: &pipeline::OutboxConfig, payload_slot: FieldSlot, names: &mut FieldRegistry) -> Self {
         let members = config.envelope_fields.iter().map(|(member, field)| {
             let mut name = Vec::new();
             json::write_kafka_connect_string(&mut name, member);
@@ -47,7 +50,9 @@ impl PayloadEncoder {
             tombstone_on_empty: config.tombstone_on_empty,
             members: members.collect(),
             json_as: config.json_as,
-            schema: config.payload_schema.as_deref().map(SchemaEnvelope::new),
+            schema: SchemaEnvelope::if_fixed(config.payload_schema.as_ref()),
+            payload_slot,
+            debezium: DebeziumColumns::new(config),
         }
     }
 
@@ -62,13 +67,36 @@ impl PayloadEncoder {
             return Ok(None);
         }
         let value = match self.members.is_empty() {
-            true => self.encode_payload_only(payload, name)?,
+            true => match self.encode_like_debezium(payload, fields) {
+                None => self.encode_payload_only(payload, name)?,
+                encoded => encoded,
+            },
             false => Some(self.encode_with_extra_members(payload, name, fields)?),
         };
         Ok(match (&self.schema, value) {
             (Some(schema), Some(value)) => Some(schema.wrap_value(&value)),
             (_, value) => value,
         })
+    }
+
+    /// The payload's column in Debezium's format; `None` if that format makes no difference.
+    fn encode_like_debezium(&self, payload: FieldValue<'_>, fields: &EventFields<'_>) -> Option<Bytes> {
+        let is_json = matches!(self.form, PayloadEncoding::JsonString | PayloadEncoding::Expanded);
+        let debezium = self
+            .debezium
+            .as_ref()
+            .filter(|_| is_json || matches!(payload, FieldValue::Binary(_)))?;
+        let value = debezium.read_value(fields, self.payload_slot)?;
+        if let (PayloadEncoding::Expanded, ConnectValue::Text(text)) = (self.form, &value)
+            && let Some(expanded) = json::expand_like_debezium(text.as_str(), self.left_out)
+        {
+            return Some(expanded.into());
+        }
+        match value {
+            value if is_json || !self.members.is_empty() => Some(value.into_json()),
+            ConnectValue::Binary(bytes) => Some(bytes),
+            value => value.into_text(),
+        }
     }
 
     /// Whether the payload is null, or is text with only spaces and control characters.
@@ -106,27 +134,21 @@ impl PayloadEncoder {
         fields: &EventFields<'_>,
     ) -> Result<Bytes, EventProblem> {
         let mut out = br#"{"payload":"#.to_vec();
-        let write_payload =
-            |out: &mut Vec<u8>| write_payload(out, payload).map_err(|_| not_text_error(name, TextFault::NotUtf8));
-        match self.form {
-            PayloadEncoding::Raw => write_payload(&mut out)?,
-            PayloadEncoding::Text => match self.encode_as_text(payload, name)? {
-                None => out.extend_from_slice(b"null"),
-                Some(text) => out.extend_from_slice(&quote_as_json_string(&text, name)?),
-            },
-            PayloadEncoding::Compact => match self.compact_json(payload) {
-                Some(json) => out.extend_from_slice(&json),
-                None => write_payload(&mut out)?,
-            },
-            PayloadEncoding::JsonString => out.extend_from_slice(&self.encode_as_json_string(payload, name)?),
-            PayloadEncoding::Expanded => out.extend_from_slice(&self.encode_as_expanded_json(payload, name)?),
+        match self.encode_like_debezium(payload, fields) {
+            Some(json) => out.extend_from_slice(&json),
+            None => self.write_payload_member(&mut out, payload, name)?,
         }
         for member in &self.members {
             let field = fields.field(member.slot);
             if field != FieldValue::Missing {
                 out.push(b',');
                 out.extend_from_slice(&member.name);
-                match connect::encode_raw_json_value(self.json_as, field) {
+                let converted = self
+                    .debezium
+                    .as_ref()
+                    .and_then(|debezium| debezium.read_value(fields, member.slot));
+                let json = converted.map(ConnectValue::into_json);
+                match json.or_else(|| connect::encode_raw_json_value(self.json_as, field)) {
                     Some(json) => out.extend_from_slice(&json),
                     None => write_member(&mut out, field, &member.field)?,
                 }
@@ -134,6 +156,25 @@ impl PayloadEncoder {
         }
         out.push(b'}');
         Ok(Bytes::from(out))
+    }
+
+    fn write_payload_member(&self, out: &mut Vec<u8>, payload: FieldValue<'_>, name: &str) -> Result<(), EventProblem> {
+        let write_payload =
+            |out: &mut Vec<u8>| write_payload(out, payload).map_err(|_| not_text_error(name, TextFault::NotUtf8));
+        match self.form {
+            PayloadEncoding::Raw => write_payload(out)?,
+            PayloadEncoding::Text => match self.encode_as_text(payload, name)? {
+                None => out.extend_from_slice(b"null"),
+                Some(text) => out.extend_from_slice(&quote_as_json_string(&text, name)?),
+            },
+            PayloadEncoding::Compact => match self.compact_json(payload) {
+                Some(json) => out.extend_from_slice(&json),
+                None => write_payload(out)?,
+            },
+            PayloadEncoding::JsonString => out.extend_from_slice(&self.encode_as_json_string(payload, name)?),
+            PayloadEncoding::Expanded => out.extend_from_slice(&self.encode_as_expanded_json(payload, name)?),
+        }
+        Ok(())
     }
 
     /// The payload's bytes; `None` for null. With `PayloadEncoding::Text`, a JSON string loses its quotes and escapes.
@@ -226,6 +267,8 @@ mod tests {
             members: Vec::new(),
             json_as: JsonFieldEncoding::Value,
             schema: None,
+            payload_slot: FieldRegistry::default().register_name("payload"),
+            debezium: None,
         }
     }
 

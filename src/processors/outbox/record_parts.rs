@@ -7,9 +7,11 @@ use bytes::Bytes;
 use super::OutboxChange;
 use super::carried::{self, TraceColumn};
 use super::connect::{self, SchemaEnvelope};
+use super::debezium::{DebeziumColumns, wrap_with_inferred_schema};
 use super::idempotency::IdempotencyHeader;
 use super::own_retry::RetrySlots;
 use crate::config::pipeline::{self, HeaderEncoding, JsonFieldEncoding, KeyEncoding, OnNull};
+use crate::json::strip_connect_schema;
 use crate::model::event::ChangeEvent;
 use crate::model::record::{EventMetadata, Header, OrderingKey, RetryOverrides};
 use crate::model::time::moment::TimeFormat;
@@ -33,6 +35,9 @@ pub(super) struct RecordMapping {
     pub(super) sink_key: Option<CompiledTemplate<OutboxField>>,
     pub(super) key_as: KeyEncoding,
     pub(super) key_schema: Option<SchemaEnvelope>,
+    pub(super) derives_key_schema: bool,
+    /// `None` if columns are written as the server prints them.
+    pub(super) debezium: Option<DebeziumColumns>,
     pub(super) keep_empty_key: bool,
     /// The additional fields that an event must have, each with a description of its use for the error message.
     pub(super) demanded: Vec<(String, FieldSlot)>,
@@ -68,6 +73,28 @@ pub(super) struct HeaderMapping {
     pub(super) on_null: OnNull,
     pub(super) form: HeaderEncoding,
     pub(super) json_as: JsonFieldEncoding,
+    pub(super) has_schemas: bool,
+    pub(super) fixed: Vec<Header>,
+}
+
+impl HeaderMapping {
+    /// A header's value without its schema and its quotes.
+    pub(super) fn unquote<'v>(&self, value: &'v [u8]) -> &'v [u8] {
+        match self.form {
+            HeaderEncoding::Text => value,
+            HeaderEncoding::Json => match strip_connect_schema(value) {
+                [b'"', text @ .., b'"'] => text,
+                literal => literal,
+            },
+        }
+    }
+
+    /// Gives headers that come from no column their schemas, if headers have schemas.
+    fn add_inferred_schemas(&self, headers: &mut [Header]) {
+        for Header { name, value } in headers.iter_mut().filter(|_| self.has_schemas) {
+            *value = value.as_ref().map(|json| wrap_with_inferred_schema(name, json));
+        }
+    }
 }
 
 /// The text of an event's four standard fields, which become headers.
@@ -239,8 +266,12 @@ impl RecordMapping {
         text: impl Fn(FieldSlot) -> Result<Option<FieldText<'a>>, E>,
     ) -> Result<(Vec<Header>, Option<Bytes>), E> {
         let names = &self.headers;
-        let value = |slot, text| connect::encode_header(names.form, fields.field(slot), text);
-        let mut headers = Vec::with_capacity(4 + names.additional.len());
+        let value = |slot, text| {
+            self.encode_field_header(fields, slot, || {
+                connect::encode_header(names.form, fields.field(slot), text)
+            })
+        };
+        let mut headers = Vec::with_capacity(4 + names.additional.len() + names.fixed.len());
         let mut push = |name: &Arc<str>, value: Option<Bytes>| {
             headers.push(Header {
                 name: Arc::clone(name),
@@ -248,7 +279,14 @@ impl RecordMapping {
             })
         };
         if let Some(name) = &names.event_id {
-            let derived = || Some(connect::encode_text_header(names.form, &event.position.to_string()));
+            let derived = || {
+                let id = connect::encode_text_header(names.form, &event.position.to_string());
+                Some(if names.has_schemas {
+                    wrap_with_inferred_schema(name, &id)
+                } else {
+                    id
+                })
+            };
             let id = texts.event_id.map(|(slot, id)| value(slot, Some(id)));
             push(name, id.unwrap_or_else(derived));
         }
@@ -266,7 +304,7 @@ impl RecordMapping {
         for (name, slot) in &names.additional {
             let field = fields.field(*slot);
             if let Some(json) = connect::encode_raw_json_header(names.form, names.json_as, field) {
-                push(name, Some(json));
+                push(name, self.encode_field_header(fields, *slot, || Some(json)));
                 continue;
             }
             match text(*slot)? {
@@ -274,21 +312,53 @@ impl RecordMapping {
                 text => push(name, value(*slot, text)),
             }
         }
+        headers.extend_from_slice(&names.fixed);
         Ok((headers, aggregate_id))
     }
 
-    pub(super) fn push_idempotency_header(
+    /// `as_printed` encodes the field without Debezium's formats.
+    #[inline]
+    fn encode_field_header(
+        &self,
+        fields: &EventFields<'_>,
+        slot: FieldSlot,
+        as_printed: impl FnOnce() -> Option<Bytes>,
+    ) -> Option<Bytes> {
+        let Some(debezium) = &self.debezium else {
+            return as_printed();
+        };
+        let value = match (debezium.read_value(fields, slot), self.headers.form) {
+            (Some(value), HeaderEncoding::Text) => value.into_text()?,
+            (Some(value), HeaderEncoding::Json) => value.into_json(),
+            (None, _) => as_printed()?,
+        };
+        Some(match self.headers.has_schemas {
+            true => debezium.wrap_field(fields, slot, self.names.name(slot), &value),
+            false => value,
+        })
+    }
+
+    /// Adds the idempotency key, the trace context and the event's own headers. If one fails, the others are still added.
+    pub(super) fn push_closing_headers(
         &self,
         fields: &EventFields<'_>,
         headers: &mut Vec<Header>,
     ) -> Result<(), EventProblem> {
+        let first = headers.len();
+        let of_idempotency = self.push_idempotency_header(fields, headers);
+        let of_event = self.push_trace_and_custom_headers(fields, headers);
+        self.headers.add_inferred_schemas(&mut headers[first..]);
+        of_idempotency.and(of_event)
+    }
+
+    fn push_idempotency_header(&self, fields: &EventFields<'_>, headers: &mut Vec<Header>) -> Result<(), EventProblem> {
         self.idempotency.as_ref().map_or(Ok(()), |idempotency| {
             idempotency.push(headers, fields, &self.names, self.headers.form)
         })
     }
 
     /// Adds the headers from the event's trace field and headers field.
-    pub(super) fn push_trace_and_custom_headers(
+    fn push_trace_and_custom_headers(
         &self,
         fields: &EventFields<'_>,
         headers: &mut Vec<Header>,
@@ -389,17 +459,32 @@ impl RecordMapping {
         facts: ChangeProperties<'a>,
         aggregate_id: Option<Bytes>,
     ) -> Result<Option<Bytes>, EventProblem> {
+        let slot = self.columns.aggregate_id;
+        let has_id = aggregate_id
+            .as_ref()
+            .is_some_and(|id| self.keep_empty_key || !id.is_empty());
         let text = self.key_text(fields, facts, aggregate_id)?;
-        match self.key_as {
-            KeyEncoding::Text => Ok(text),
-            KeyEncoding::Json => {
-                let key = self.json_key(fields, text);
-                Ok(Some(match &self.key_schema {
-                    Some(schema) => schema.wrap_value(&key),
-                    None => key,
-                }))
-            }
-        }
+        // A key from a template is text, whatever the types of its fields are.
+        let debezium = self
+            .debezium
+            .as_ref()
+            .filter(|_| self.key.is_none() && (has_id || text.is_none()));
+        let value = debezium
+            .filter(|_| has_id)
+            .and_then(|debezium| debezium.read_value(fields, slot));
+        let json = match (self.key_as, value) {
+            (KeyEncoding::Text, None) => return Ok(text),
+            (KeyEncoding::Text, Some(value)) => return Ok(value.into_text()),
+            (KeyEncoding::Json, None) => self.json_key(fields, text),
+            (KeyEncoding::Json, Some(value)) => value.into_json(),
+        };
+        let name = self.names.name(slot);
+        Ok(Some(match (&self.key_schema, debezium) {
+            (Some(schema), _) => schema.wrap_value(&json),
+            _ if !self.derives_key_schema => json,
+            (None, Some(debezium)) => debezium.wrap_field(fields, slot, name, &json),
+            (None, None) => wrap_with_inferred_schema(name, &json),
+        }))
     }
 
     fn json_key(&self, fields: &EventFields<'_>, text: Option<Bytes>) -> Bytes {

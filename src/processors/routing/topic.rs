@@ -7,7 +7,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::config::syntax::route::RegexRewrite;
+use crate::config::syntax::route::Route;
 use crate::config::syntax::template::Template;
 use crate::processors::TopicNaming;
 use crate::processors::error::{EventProblem, TopicFault, TopicRemedy};
@@ -59,7 +59,7 @@ impl SinkTopic {
 #[derive(Debug)]
 pub(crate) enum ProcessorTopic {
     Template(CompiledTemplate<FieldPath>),
-    Route { by: FieldSlot, rewrite: RegexRewrite },
+    Route { by: FieldSlot, route: Route },
 }
 
 impl ProcessorTopic {
@@ -81,12 +81,12 @@ impl ProcessorTopic {
                     RenderOutcome::Lacks(name) => Some(NoTopicReason::Template(name)),
                 })
             }
-            Self::Route { by, rewrite } => {
+            Self::Route { by, route } => {
                 let name = columns.name(*by);
                 // Empty text is not treated as missing: the regular expression decides whether it matches.
                 Ok(match field_text_or_error(fields.field(*by), name)? {
                     None => Some(NoTopicReason::Route(name)),
-                    Some(text) if rewrite.append_replacement(text.as_str(), draft) => None,
+                    Some(text) if route.append_topic(text.as_str(), draft) => None,
                     Some(_) => Some(NoTopicReason::Match(name)),
                 })
             }

@@ -23,6 +23,7 @@ use crate::clients::kafka::login::TokenClient;
 use crate::clients::kafka::remedies::explain_client_error;
 use crate::config::pipeline::{HeaderEncoding, HeaderNames, ProcessorConfig};
 use crate::config::{self, Pipeline};
+use crate::json::strip_connect_schema;
 use crate::model::dead_letter::dead_letter_headers as names;
 use crate::model::record::{EventMetadata, Header, OrderingKey, Record};
 use crate::model::time::calendar::rfc3339;
@@ -75,7 +76,7 @@ impl EventHeaderNames {
         let field = |name: &Option<String>| {
             let name = name.as_deref()?;
             let header = headers.iter().find(|header| &*header.name == name)?;
-            let value = header.value.as_deref()?;
+            let value = strip_connect_schema(header.value.as_deref()?);
             let unquoted = match self.form {
                 HeaderEncoding::Text => None,
                 HeaderEncoding::Json => serde_json::from_slice::<String>(value).ok(),

@@ -18,9 +18,10 @@ pub use filter::{Comparison, FieldTest, FilterCondition, FilterConfig, FilterLit
 pub use library::{TableLayout, find_column, is_same_column};
 pub use mask::{MaskAction, MaskConfig, MaskRule, MaskValue, OnMismatch};
 pub use outbox::{
-    EventIdField, HeaderEncoding, HeaderNames, IdempotencyConfig, IdempotencyKey, JsonFieldEncoding, KeyEncoding,
-    OmittedMembers, OnMissing, OnNull, OnUpdate, OutboxColumns, OutboxConfig, PayloadEncoding, RetryColumns,
-    TimestampColumn, TopicRule,
+    BinaryMode, ConnectSchemaSource, DebeziumCloudEvent, DebeziumFormats, DecimalMode, EventIdField, HeaderEncoding,
+    HeaderNames, IdempotencyConfig, IdempotencyKey, IntervalMode, JsonFieldEncoding, KeyEncoding, OmittedMembers,
+    OnMissing, OnNull, OnUpdate, OutboxColumns, OutboxConfig, PayloadEncoding, RetryColumns, TimeMode, TimestampColumn,
+    TopicRule,
 };
 pub(in crate::config) use validate::load_schema_folder;
 pub use validate::{

@@ -25,7 +25,7 @@ fn routed(route: &str, text: &str) -> Option<String> {
         panic!("a route")
     };
     let mut topic = String::new();
-    route.rewrite().append_replacement(text, &mut topic).then_some(topic)
+    route.append_topic(text, &mut topic).then_some(topic)
 }
 
 #[test]
@@ -37,7 +37,7 @@ fn a_route_regex_is_read_without_placeholder_expansion() {
         panic!("a route")
     };
     let mut topic = String::new();
-    assert!(route.rewrite().append_replacement("order.v1", &mut topic));
+    assert!(route.append_topic("order.v1", &mut topic));
     assert_eq!((route.by.as_str(), topic.as_str()), ("type", "events.order.eu"));
     assert_eq!(
         routed("{by: a, regex: '(.*)', replacement: 'x.${1}'}", "y").as_deref(),
@@ -116,8 +116,8 @@ fn the_keys_for_debezium_formats_are_read() {
     );
     let with_schemas = loaded(&outbox_with(&keys));
     let with_schemas = outbox(&with_schemas);
-    assert_eq!(with_schemas.key_schema.as_deref(), Some(schema));
-    assert_eq!(with_schemas.payload_schema.as_deref(), Some(schema));
+    assert_eq!(with_schemas.key_schema.as_ref().unwrap().fixed_json(), Some(schema));
+    assert_eq!(with_schemas.payload_schema.as_ref().unwrap().fixed_json(), Some(schema));
     assert_eq!(with_schemas.headers_as, HeaderEncoding::Json);
     for (word, form) in [
         ("compact", PayloadEncoding::Compact),
@@ -248,6 +248,20 @@ fn ineffective_or_invalid_outbox_processor_keys_are_refused() {
         (
             "key_as: json\nkey_schema: '{\"optional\": true}'",
             "key_schema: expected a Connect schema as JSON",
+        ),
+        (
+            "key_as: json\nkey_schema: derived",
+            "key_schema: a derived schema describes Debezium's formats",
+        ),
+        (
+            "column_formats: debezium\nheader_schema: derived",
+            "header_schema: has no effect without `headers_as: json`",
+        ),
+        ("not_null_columns: [a]", "not_null_columns: has no effect unless"),
+        ("debezium_cloudevent: {}", "debezium_cloudevent: has no effect without"),
+        (
+            "fixed_headers: {df-event-id: a}",
+            "fixed_headers.df-event-id: tailpost sets this header itself",
         ),
         ("key_as: json\nkey_schema: {type: string}", "key_schema: expected text"),
         (

@@ -73,7 +73,7 @@ impl ChangeWriter {
         Self::new(ChangeFormat::Native, source_id)
     }
 
-    pub(super) fn debezium(source_id: &str) -> Self {
+    pub(in crate::processors) fn debezium(source_id: &str) -> Self {
         Self::new(ChangeFormat::Debezium, source_id)
     }
 
@@ -161,7 +161,7 @@ impl ChangeWriter {
     }
 
     /// Appends an outbox event as a change whose new row is the payload.
-    pub(super) fn write_outbox(
+    pub(in crate::processors) fn write_outbox(
         &mut self,
         out: &mut Vec<u8>,
         event: &ChangeEvent,

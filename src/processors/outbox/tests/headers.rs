@@ -1,6 +1,7 @@
 //! The headers of a record.
 
 use super::*;
+use crate::config::pipeline::HeaderEncoding;
 
 #[test]
 fn headers_keep_empty_strings_and_omit_missing_or_non_scalar_fields() {

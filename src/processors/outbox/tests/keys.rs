@@ -87,7 +87,9 @@ fn key_schema_wraps_the_key_in_a_schema_envelope() {
     let key = |id: &str| {
         let config = Config {
             key_as: KeyEncoding::Json,
-            key_schema: Some(r#"{"type": "string", "optional": true}"#.to_owned()),
+            key_schema: Some(pipeline::ConnectSchemaSource::Fixed(
+                r#"{"type": "string", "optional": true}"#.to_owned(),
+            )),
             ..outbox()
         };
         let key = process(config, &format!(r#"{{"aggregate_id": {id}, "payload": 1}}"#))

@@ -145,12 +145,20 @@ impl Default for HeaderNames {
 }
 
 pub(super) fn additional_headers_value() -> ValueType<Vec<(String, String)>> {
-    let headers = free_form_mapping_with("`{header: column}`", non_empty_text(), |reader, field, name, values| {
-        let column = values.read(reader, field);
+    header_mapping_value("`{header: column}`", non_empty_text())
+}
+
+pub(super) fn fixed_headers_value() -> ValueType<Vec<(String, String)>> {
+    header_mapping_value("`{header: text}`", text())
+}
+
+fn header_mapping_value(type_name: &'static str, values: ValueType<String>) -> ValueType<Vec<(String, String)>> {
+    let headers = free_form_mapping_with(type_name, values, |reader, field, name, values| {
+        let value = values.read(reader, field);
         let empty = name.is_empty().then_some("expected a header name that is not empty");
         match empty.or(header_conflict_message(&reader.facts, name)) {
             Some(message) => Err(reader.refuse_key(field, message)),
-            None => Ok((name.to_owned(), column?)),
+            None => Ok((name.to_owned(), value?)),
         }
     });
     headers.then(|reader, field, headers| {

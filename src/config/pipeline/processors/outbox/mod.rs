@@ -2,16 +2,15 @@
 
 mod choices;
 mod columns;
+mod debezium;
 mod headers;
 mod topic;
 
 use jiff::tz::TimeZone;
-use serde::Deserialize;
 
 use super::{check_processor_id_unique, processor_id_key};
 use crate::config::key::{
     Section, ValueType, boolean, free_form_mapping_with, keys, keyword_enum, list, non_empty_text, patterns,
-    text_format, validated_text,
 };
 use crate::config::pipeline::TableLayout;
 use crate::config::pipeline::template::{registered_topic_name_value, template_value};
@@ -22,6 +21,9 @@ use crate::model::time::moment::TimeFormat;
 
 pub use choices::{HeaderEncoding, JsonFieldEncoding, KeyEncoding, OnMissing, OnNull, OnUpdate, PayloadEncoding};
 pub use columns::{EventIdField, OutboxColumns, RetryColumns, TimestampColumn};
+pub use debezium::{
+    BinaryMode, ConnectSchemaSource, DebeziumCloudEvent, DebeziumFormats, DecimalMode, IntervalMode, TimeMode,
+};
 pub use headers::{HeaderNames, IdempotencyConfig, IdempotencyKey};
 pub use topic::TopicRule;
 
@@ -57,7 +59,7 @@ keys! {
         /// missing key is `null`.
         key_as: KeyEncoding = keyword_enum([("text", KeyEncoding::Text), ("json", KeyEncoding::Json)]).default("text"),
         /// A Kafka Connect schema for the key. The key becomes `{"schema":…,"payload":…}`. Needs `key_as: json`.
-        key_schema: Option<String> = connect_schema_value().optional(),
+        key_schema: Option<ConnectSchemaSource> = debezium::connect_schema_value().optional(),
         /// With `true`, an empty aggregate id gives an empty key instead of no key. Cannot be combined with `key`.
         keep_empty_key: bool = boolean().default(false),
         /// The names of the event's fields, which are JSON members of a message or columns of a row.
@@ -66,6 +68,8 @@ keys! {
         header_names: HeaderNames = headers::header_names_value().or_empty_mapping(),
         /// More headers, each with the field that fills it. A header is left out if its field is missing or null.
         additional_headers: Vec<(String, String)> = headers::additional_headers_value().or_empty(),
+        /// Headers that have the same text in every record. They follow `additional_headers`.
+        fixed_headers: Vec<(String, String)> = headers::fixed_headers_value().or_empty(),
         // The settings of the idempotency header. `None` if records have no such header.
         idempotency: Option<IdempotencyConfig> = headers::idempotency_section(),
         /// How all header values are encoded, including those from `columns.headers` and `columns.trace`. With `json`,
@@ -100,8 +104,18 @@ keys! {
         // The JSON members to drop from the payload. Used only with [`PayloadEncoding::Compact`] and [`PayloadEncoding::Expanded`].
         left_out: OmittedMembers = LeftOutKeys::section().build(),
         /// A Kafka Connect schema for the value. The value becomes `{"schema":…,"payload":…}`, even for a null payload.
-        /// Needs `payload_as: json_string`.
-        payload_schema: Option<String> = connect_schema_value().optional(),
+        /// Needs `payload_as: json_string`. A [derived](debezium-formats.md#schemas) schema also works with `expanded`.
+        payload_schema: Option<ConnectSchemaSource> = debezium::connect_schema_value().optional(),
+        /// With `derived`, each header becomes `{"schema":…,"payload":…}`. Needs `headers_as: json`.
+        has_header_schemas: bool = keyword_enum([("none", false), ("derived", true)]).default("none").named("header_schema"),
+        /// How times, decimals, bytes and arrays are written in headers, the key and `envelope_fields`: as the server
+        /// prints them, or [as Debezium does](debezium-formats.md). A mapping sets Debezium's options.
+        column_formats: Option<DebeziumFormats> = debezium::column_formats_value().default("server"),
+        /// The columns that are not optional in a derived schema, besides the primary key.
+        not_null_columns: Vec<String> = list("list of names", non_empty_text()).or_empty(),
+        /// Makes the value the data of [Debezium's CloudEvent](debezium-formats.md#cloudevents). Needs
+        /// `payload_as: expanded` or `json_string`.
+        debezium_cloudevent: Option<DebeziumCloudEvent> = debezium::cloudevent_value().optional(),
         /// Makes the value a JSON object with the member `payload` and these members, each filled from a field. A
         /// payload that is not JSON becomes a string. Needs `raw_payload`.
         envelope_fields: Vec<(String, String)> = envelope_fields_value().or_empty(),
@@ -154,6 +168,7 @@ pub(crate) fn outbox_section() -> Section<OutboxConfig> {
     OutboxKeys::section()
         .check(apply_layout)
         .check(check_key_combinations)
+        .check(check_connect_keys)
         .check(record_for_cross_key_checks)
         .build()
 }
@@ -210,9 +225,42 @@ fn check_key_combinations(reader: &mut ConfigReader<'_>, _: &ConfigField<'_>, ke
     );
     let message = "has no effect without `payload_as: compact` or `payload_as: expanded`";
     keys.left_out.refuse_unless(is_rewritten, reader, message);
+}
+
+/// Rejects schemas and CloudEvents whose content would not be Kafka Connect's JSON.
+fn check_connect_keys(reader: &mut ConfigReader<'_>, _: &ConfigField<'_>, keys: &mut OutboxKeys) {
+    const NEEDS_JSON: &str = "has no effect without `payload_as: json_string` or `payload_as: expanded`";
+    const NEEDS_FORMATS: &str = "a derived schema describes Debezium's formats: set `column_formats: debezium`";
+    let derives_key = matches!(keys.key_schema.value, Ok(Some(ConnectSchemaSource::Derived)));
+    let derives_value = matches!(keys.payload_schema.value, Ok(Some(ConnectSchemaSource::Derived)));
+    let derives_headers = matches!(keys.has_header_schemas.value, Ok(true));
+
     let is_string = matches!(keys.payload_as.value, Ok(PayloadEncoding::JsonString) | Err(_));
-    let message = "has no effect without `payload_as: json_string`";
-    keys.payload_schema.refuse_unless(is_string, reader, message);
+    let is_json = is_string || matches!(keys.payload_as.value, Ok(PayloadEncoding::Expanded));
+    match derives_value {
+        true => keys.payload_schema.refuse_unless(is_json, reader, NEEDS_JSON),
+        false => {
+            keys.payload_schema
+                .refuse_unless(is_string, reader, "has no effect without `payload_as: json_string`")
+        }
+    }
+    keys.debezium_cloudevent.refuse_unless(is_json, reader, NEEDS_JSON);
+    let has_json_headers = !matches!(keys.headers_as.value, Ok(HeaderEncoding::Text));
+    keys.has_header_schemas.refuse_unless(
+        has_json_headers || !derives_headers,
+        reader,
+        "has no effect without `headers_as: json`",
+    );
+
+    if matches!(keys.column_formats.value, Ok(None)) {
+        keys.key_schema.refuse_unless(!derives_key, reader, NEEDS_FORMATS);
+        keys.payload_schema.refuse_unless(!derives_value, reader, NEEDS_FORMATS);
+        keys.has_header_schemas
+            .refuse_unless(!derives_headers, reader, NEEDS_FORMATS);
+    }
+    let message = "has no effect unless `key_schema`, `payload_schema` or `header_schema` is `derived`";
+    keys.not_null_columns
+        .refuse_unless(derives_key || derives_value || derives_headers, reader, message);
 }
 
 fn record_for_cross_key_checks(reader: &mut ConfigReader<'_>, _: &ConfigField<'_>, keys: &mut OutboxKeys) {
@@ -240,20 +288,6 @@ fn outbox_patterns_value() -> ValueType<Vec<OutboxPattern>> {
             .outbox_patterns
             .extend(locations.zip(patterns.iter().cloned()));
         Ok(patterns)
-    })
-}
-
-/// A Kafka Connect schema in the format of `JsonConverter`. It is given as a string, so that its members keep their
-/// order. Only its `type` is checked; the rest is left to the consumers.
-fn connect_schema_value() -> ValueType<String> {
-    const SCHEMA: &str = "a Connect schema as JSON, such as '{\"type\": \"string\", \"optional\": true}'";
-    #[derive(Deserialize)]
-    struct ConnectSchemaKeys {
-        #[serde(rename = "type")]
-        _kind: String,
-    }
-    validated_text(text_format("JSON of a Connect schema", r"^\s*\{"), SCHEMA, |text| {
-        serde_json::from_str::<ConnectSchemaKeys>(text).is_ok()
     })
 }
 

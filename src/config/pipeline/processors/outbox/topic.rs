@@ -1,6 +1,6 @@
 //! The keys `topic` and `route` of an `outbox` processor.
 
-use crate::config::key::{Section, ValueType, keys, mapping, non_empty_text, text_format, unexpanded_text};
+use crate::config::key::{Section, ValueType, keys, list, mapping, non_empty_text, text_format, unexpanded_text};
 use crate::config::pipeline::template::{register_constant_topic, topic_template_value};
 use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
 use crate::config::syntax::route::{RegexRewrite, Route};
@@ -36,9 +36,19 @@ keys! {
         /// The field that the expression is matched against.
         by: String = non_empty_text().expecting("the name of the field to match").required(),
         /// The regular expression. It must match the field's whole text. Placeholders in it are not expanded.
-        regex: String =
-            unexpanded_text().documented_as(text_format("regular expression", "")).expecting("a regular expression").required(),
+        regex: String = regex_value().required(),
         /// The topic. It can contain the expression's groups as `${name}` or `${1}`.
+        replacement: Template = replacement_value().required(),
+        /// Rules that rename the route's topic, one after the other. A rule that does not match changes nothing.
+        renames: Vec<RegexRewrite> = list("list of mappings", mapping(RenameKeys::section().then(build_rename))).or_empty(),
+    }
+}
+
+keys! {
+    struct RenameKeys {
+        /// The regular expression. It must match the topic's whole name.
+        regex: String = regex_value().required(),
+        /// The new name, with the expression's groups.
         replacement: Template = replacement_value().required(),
     }
 }
@@ -56,9 +66,21 @@ pub(super) fn topic_rule_section() -> Section<Option<TopicRule>> {
 fn build_route(reader: &mut ConfigReader<'_>, whole: &ConfigField<'_>, keys: RouteKeys) -> ReadResult<Route> {
     let at = keys.regex.location().unwrap_or(whole).clone();
     match RegexRewrite::new(&keys.regex.value?, &keys.replacement.value?) {
-        Ok(rewrite) => Ok(Route::new(keys.by.value?, rewrite)),
+        Ok(rewrite) => Ok(Route::new(keys.by.value?, rewrite).with_renames(keys.renames.value?)),
         Err(err) => Err(reader.refuse_value(&at, err.to_string())),
     }
+}
+
+fn build_rename(reader: &mut ConfigReader<'_>, whole: &ConfigField<'_>, keys: RenameKeys) -> ReadResult<RegexRewrite> {
+    let at = keys.regex.location().unwrap_or(whole).clone();
+    RegexRewrite::new(&keys.regex.value?, &keys.replacement.value?)
+        .map_err(|err| reader.refuse_value(&at, err.to_string()))
+}
+
+fn regex_value() -> ValueType<String> {
+    unexpanded_text()
+        .documented_as(text_format("regular expression", ""))
+        .expecting("a regular expression")
 }
 
 /// A topic template with regex groups. Java's `$1` syntax is rejected, because it would be taken as literal text.

@@ -16,7 +16,21 @@ spec:
       payload_as: json_string
       payload_schema: '{"type":"string","optional":true}'
     - type: outbox
+      id: derived
+      tables: [b]
+      route: {by: kind, regex: '.*', replacement: events, renames: [{regex: events, replacement: shop}]}
+      fixed_headers: {app: shop}
+      column_formats: {times: connect, decimals: string, bytes: hex, intervals: string}
+      not_null_columns: [kind]
+      headers_as: json
+      header_schema: derived
+      raw_payload: true
+      payload_as: expanded
+      payload_schema: derived
+      debezium_cloudevent: {id_from_position: true, type: '${kind}', extensions: false}
+    - type: outbox
       id: expanded
+      column_formats: debezium
       raw_payload: true
       payload_as: expanded
       drop_null_members: true

@@ -1,0 +1,160 @@
+//! The keys of an `outbox` processor that make its records equal to Debezium's.
+
+use serde::Deserialize;
+
+use crate::config::key::{ValueType, boolean, is_mapping, keys, keyword_enum, mapping, parsed_text, text_format};
+use crate::config::pipeline::template::template_value;
+use crate::config::syntax::template::Template;
+
+keys! {
+    /// Debezium's options for the formats of column values.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    pub struct DebeziumFormats from DebeziumFormatKeys {
+        /// Debezium's `time.precision.mode`.
+        times: TimeMode = keyword_enum(TimeMode::NAMED).default("adaptive"),
+        /// Debezium's `decimal.handling.mode`. `numeric` is `precise` with the converter's `decimal.format: NUMERIC`.
+        decimals: DecimalMode = keyword_enum(DecimalMode::NAMED).default("precise"),
+        /// Debezium's `binary.handling.mode`. It also applies to a binary payload.
+        bytes: BinaryMode = keyword_enum(BinaryMode::NAMED).default("bytes"),
+        /// Debezium's `interval.handling.mode`.
+        intervals: IntervalMode = keyword_enum(IntervalMode::NAMED).default("numeric"),
+    }
+}
+
+impl Default for DebeziumFormats {
+    fn default() -> Self {
+        DebeziumFormatKeys::section().build().into_default_settings()
+    }
+}
+
+/// Debezium's formats of dates and times without a zone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TimeMode {
+    Adaptive,
+    AdaptiveTimeMicroseconds,
+    Connect,
+    IsoString,
+    Microseconds,
+    Nanoseconds,
+}
+
+impl TimeMode {
+    pub const NAMED: [(&str, Self); 6] = [
+        ("adaptive", Self::Adaptive),
+        ("adaptive_time_microseconds", Self::AdaptiveTimeMicroseconds),
+        ("connect", Self::Connect),
+        ("isostring", Self::IsoString),
+        ("microseconds", Self::Microseconds),
+        ("nanoseconds", Self::Nanoseconds),
+    ];
+}
+
+/// Debezium's formats of exact numbers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DecimalMode {
+    Precise,
+    Numeric,
+    String,
+    Double,
+}
+
+impl DecimalMode {
+    pub const NAMED: [(&str, Self); 4] = [
+        ("precise", Self::Precise),
+        ("numeric", Self::Numeric),
+        ("string", Self::String),
+        ("double", Self::Double),
+    ];
+}
+
+/// Debezium's formats of binary columns.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum BinaryMode {
+    Bytes,
+    Base64,
+    Base64UrlSafe,
+    Hex,
+}
+
+impl BinaryMode {
+    pub const NAMED: [(&str, Self); 4] = [
+        ("bytes", Self::Bytes),
+        ("base64", Self::Base64),
+        ("base64_url_safe", Self::Base64UrlSafe),
+        ("hex", Self::Hex),
+    ];
+}
+
+/// Debezium's formats of intervals.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum IntervalMode {
+    Numeric,
+    String,
+}
+
+impl IntervalMode {
+    pub const NAMED: [(&str, Self); 2] = [("numeric", Self::Numeric), ("string", Self::String)];
+}
+
+keys! {
+    /// The attributes of the CloudEvent that Debezium's `CloudEventsConverter` writes.
+    #[derive(Debug, Clone)]
+    pub struct DebeziumCloudEvent from DebeziumCloudEventKeys {
+        /// With `true`, the attribute `id` is the event's place in the log instead of the event id.
+        id_from_position: bool = boolean().default(false),
+        /// The attribute `type`. The default also applies if a field has no text.
+        event_type: Option<Template> = template_value()
+            .optional()
+            .named("type")
+            .documented_default("`io.debezium.connector.….DataChangeEvent`"),
+        /// With `false`, the attributes `iodebezium…` are left out.
+        extensions: bool = boolean().default(true),
+    }
+}
+
+/// Where the Kafka Connect schema of a key or a value comes from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ConnectSchemaSource {
+    /// The schema as JSON.
+    Fixed(String),
+    /// The columns' types and the event's JSON give the schema.
+    Derived,
+}
+
+impl ConnectSchemaSource {
+    pub fn fixed_json(&self) -> Option<&str> {
+        match self {
+            Self::Fixed(json) => Some(json),
+            Self::Derived => None,
+        }
+    }
+}
+
+/// `None` stands for the text that the server prints.
+pub(super) fn column_formats_value() -> ValueType<Option<DebeziumFormats>> {
+    let by_name =
+        keyword_enum([("server", false), ("debezium", true)]).map(|is_set| is_set.then(DebeziumFormats::default));
+    by_name.or(mapping(DebeziumFormatKeys::section().build()).map(Some), is_mapping)
+}
+
+pub(super) fn cloudevent_value() -> ValueType<DebeziumCloudEvent> {
+    mapping(DebeziumCloudEventKeys::section().build())
+}
+
+/// A fixed schema is given as a string, so that its members keep their order. Only its `type` is checked; the rest is
+/// left to the consumers.
+pub(super) fn connect_schema_value() -> ValueType<ConnectSchemaSource> {
+    const SCHEMA: &str = "a Connect schema as JSON, such as '{\"type\": \"string\", \"optional\": true}', or `derived`";
+    #[derive(Deserialize)]
+    struct ConnectSchemaKeys {
+        #[serde(rename = "type")]
+        _kind: String,
+    }
+    let format = text_format("`derived`, or JSON of a Connect schema", r"^(derived$|\s*\{)");
+    parsed_text(format, SCHEMA, |text| match text {
+        "derived" => Some(ConnectSchemaSource::Derived),
+        json => serde_json::from_str::<ConnectSchemaKeys>(json)
+            .is_ok()
+            .then(|| ConnectSchemaSource::Fixed(json.to_owned())),
+    })
+}
