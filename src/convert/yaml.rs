@@ -70,6 +70,13 @@ impl YamlMapping {
         }
     }
 
+    pub(crate) fn mapping_for_key(&self, key: &str) -> Option<&Self> {
+        match &self.entries.iter().find(|entry| entry.key == key)?.node {
+            YamlNode::Mapping(mapping) => Some(mapping),
+            _ => None,
+        }
+    }
+
     pub(crate) fn to_text(&self) -> String {
         let mut out = String::new();
         self.write(&mut out, 0);

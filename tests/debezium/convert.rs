@@ -389,9 +389,7 @@ fn old_standalone_worker_properties_convert_with_exit_1_and_run() {
             records: &[Expected {
                 topic: "inventory.item",
                 key: Some(r#"{"schema":{"type":"string","optional":true},"payload":"a"}"#),
-                value: Some(
-                    r#"{"schema":{"type":"string","optional":true,"name":"io.debezium.data.Json","version":1},"payload":"{}"}"#,
-                ),
+                value: Some(r#"{"schema":{"type":"string","optional":true},"payload":"{}"}"#),
                 headers: &[("id", ID)],
             }],
         },

@@ -146,7 +146,7 @@ fn options_that_would_be_lost_or_changed_are_reported() {
             "table.include.list",
         ),
         (
-            serde_json::json!({"binary.handling.mode": "hex"}),
+            serde_json::json!({"binary.handling.mode": "octal"}),
             "binary.handling.mode",
         ),
         (
@@ -363,5 +363,65 @@ fn convert_names_the_kind_of_an_input_that_is_no_connector() {
     ] {
         let ended = tailpost_reading(text, ["convert", "debezium", "-"]);
         assert!(ended.code == 2 && ended.stderr.contains(cause), "{ended:?}");
+    }
+}
+
+#[test]
+fn an_inserted_header_is_converted_only_if_its_predicate_certainly_selects_the_events() {
+    for (chain, pattern, negate, code, is_inserted) in [
+        ("outbox,app", r"outbox\.event\..*", false, 0, true),
+        ("outbox,app", "__debezium-heartbeat.*", true, 0, true),
+        ("outbox,app", "srv.public.outbox", false, 0, false),
+        ("outbox,app", "outbox.event.order", false, 1, false),
+        ("app,outbox", "srv.*", false, 0, true),
+    ] {
+        let ended = with_options(serde_json::json!({
+            "table.include.list": "public.outbox",
+            "transforms": chain,
+            "transforms.app.type": "org.apache.kafka.connect.transforms.InsertHeader",
+            "transforms.app.header": "app",
+            "transforms.app.value.literal": "shop",
+            "transforms.app.predicate": "isOutbox",
+            "transforms.app.negate": negate,
+            "predicates.isOutbox.pattern": pattern,
+        }));
+        assert_eq!(
+            (ended.code, ended.stdout.contains("app: shop")),
+            (code, is_inserted),
+            "{pattern}: {}",
+            ended.stderr
+        );
+    }
+}
+
+#[test]
+fn a_regex_router_needs_work_by_hand_if_it_is_invalid_or_renames_ordinary_tables() {
+    for (regex, code) in [
+        ("outbox.event.(.*)", 0),
+        ("(.*)", 1),
+        ("outbox.(?!x)(.*)", 1),
+        ("outbox.*", 1),
+    ] {
+        let ended = with_options(serde_json::json!({
+            "table.include.list": "public.outbox,public.customer",
+            "transforms": "outbox,rename",
+            "transforms.outbox.predicate": "isOutbox",
+            "transforms.rename.type": "org.apache.kafka.connect.transforms.RegexRouter",
+            "transforms.rename.regex": regex,
+            "transforms.rename.replacement": "shop.$1",
+        }));
+        assert_eq!(ended.code, code, "{regex}: {}", ended.stderr);
+    }
+}
+
+#[test]
+fn cloudevents_convert_unless_their_data_is_avro() {
+    for (serializer, code) in [("json", 0), ("avro", 1)] {
+        let ended = with_options(serde_json::json!({
+            "table.include.list": "public.outbox",
+            "value.converter": "io.debezium.converters.CloudEventsConverter",
+            "value.converter.data.serializer.type": serializer,
+        }));
+        assert_eq!(ended.code, code, "{}", ended.stderr);
     }
 }

@@ -2,6 +2,7 @@
 
 mod convert;
 mod convert_options;
+mod formats;
 mod migration;
 mod records;
 mod source_block;

@@ -342,15 +342,7 @@ fn columns_are_placed_in_headers_and_give_the_partition() {
 
 #[test]
 fn additional_columns_are_placed_in_the_value_beside_the_payload() {
-    // Debezium writes a numeric as the Base64 of its unscaled bytes.
-    same_on_postgres("p15", |case| {
-        for value in case.records.iter_mut().filter_map(|record| record.value.as_mut()) {
-            let text = String::from_utf8(value.bytes())
-                .unwrap()
-                .replace(r#""BOI=""#, r#""12.50""#);
-            *value = Hex::of(&text);
-        }
-    });
+    same_on_postgres("p15", as_it_is);
 }
 
 /// Adds a last column of this type, with this JSON in each row, placed in a header or beside the payload. The golden
@@ -376,9 +368,7 @@ fn with_json(case: &mut Case, (kind, json): (&str, &str), places: &[&str], text:
         record.headers.push(("meta".to_owned(), Some(Hex::of(text))));
         if let (true, Some(value)) = (places.contains(&"envelope"), record.value.as_mut()) {
             let member = serde_json::to_string(text).unwrap();
-            let before = String::from_utf8(value.bytes())
-                .unwrap()
-                .replace(r#""BOI=""#, r#""12.50""#);
+            let before = String::from_utf8(value.bytes()).unwrap();
             *value = Hex::of(&format!("{},\"meta\":{member}}}", before.trim_end_matches('}')));
         }
     }
@@ -426,14 +416,7 @@ fn a_string_payload_of_a_logical_message_is_published_without_quotes() {
 
 #[test]
 fn mysql_blobs_keys_and_timestamps_match_debezium() {
-    // tailpost writes a BINARY(16) as a UUID, and Debezium as Base64.
-    same_on_mysql("y03", |case| {
-        for (name, value) in case.records.iter_mut().flat_map(|record| &mut record.headers) {
-            if name == "id" {
-                *value = Some(Hex::of("01020304-0506-0708-090a-0b0c0d0e0f10"));
-            }
-        }
-    });
+    same_on_mysql("y03", as_it_is);
 }
 
 /// An expected record for a row of which Debezium produced no record, or a corrupt one.

@@ -1,6 +1,7 @@
 //! Works out how the connector encodes keys, values and headers, from Kafka Connect's converters or Debezium Server's
 //! formats.
 
+use super::cloudevents::CloudEventOptions;
 use super::input::Platform;
 use super::settings::GivenOption;
 use super::work::ConversionState;
@@ -11,6 +12,10 @@ pub(super) struct RecordFormats {
     pub(super) payload: PayloadFormat,
     pub(super) payload_option: String,
     pub(super) headers_are_json: bool,
+    pub(super) headers_have_schemas: bool,
+    pub(super) cloudevents: Option<CloudEventOptions>,
+    /// The value converter's option that makes decimals JSON numbers.
+    pub(super) numeric_decimals: Option<GivenOption>,
     pub(super) header_option: String,
     /// The `fields.null.include` option of the transform that decodes log messages.
     pub(super) messages_keep_nulls: bool,
@@ -18,14 +23,14 @@ pub(super) struct RecordFormats {
 
 pub(super) enum KeyFormat {
     Text,
-    Json { schema: Option<String> },
+    Json { has_schemas: bool },
 }
 
 pub(super) enum PayloadFormat {
     /// The value is the payload's own text or bytes, unchanged.
     Text,
     Json {
-        schema: Option<String>,
+        has_schemas: bool,
     },
 }
 
@@ -34,29 +39,20 @@ pub(super) enum PayloadFormat {
 enum Converter {
     Text,
     Json { has_schemas: bool },
+    CloudEvents(CloudEventOptions),
     Other,
 }
 
-const KEY_SCHEMA: &str = r#"{"type":"string","optional":true}"#;
-const JSON_SCHEMA: &str = r#"{"type":"string","optional":true,"name":"io.debezium.data.Json","version":1}"#;
-
 pub(super) fn take_formats(work: &mut ConversionState) -> RecordFormats {
+    let numeric_decimals = take_numeric_decimals(work);
     let (key, key_option) = take_converter(work, "key");
     let (value, payload_option) = take_converter(work, "value");
     let (header, header_option) = take_converter(work, "header");
+    let converters = [(key, &key_option), (value, &payload_option), (header, &header_option)];
     let key = match key {
         Converter::Text => KeyFormat::Text,
-        Converter::Json { has_schemas } => KeyFormat::Json {
-            schema: has_schemas.then(|| {
-                work.report_difference(
-                    &key_option,
-                    "tailpost writes a fixed key schema, for a nullable text column: check that your key column has \
-                     this type",
-                );
-                KEY_SCHEMA.to_owned()
-            }),
-        },
-        Converter::Other => {
+        Converter::Json { has_schemas } => KeyFormat::Json { has_schemas },
+        Converter::CloudEvents(_) | Converter::Other => {
             work.report_not_possible(
                 &key_option,
                 "tailpost does not know this converter, and sends the key as the text of its column",
@@ -66,15 +62,9 @@ pub(super) fn take_formats(work: &mut ConversionState) -> RecordFormats {
     };
     let payload = match value {
         Converter::Text => PayloadFormat::Text,
-        Converter::Json { has_schemas } => PayloadFormat::Json {
-            schema: has_schemas.then(|| {
-                work.report_difference(
-                    &payload_option,
-                    "tailpost writes a fixed value schema, for a nullable jsonb or json column: if the payload is a \
-                     text column, remove `name` and `version` from `payload_schema`",
-                );
-                JSON_SCHEMA.to_owned()
-            }),
+        Converter::Json { has_schemas } => PayloadFormat::Json { has_schemas },
+        Converter::CloudEvents(options) => PayloadFormat::Json {
+            has_schemas: options.has_schemas,
         },
         Converter::Other => {
             work.report_not_possible(
@@ -87,17 +77,8 @@ pub(super) fn take_formats(work: &mut ConversionState) -> RecordFormats {
     };
     let headers_are_json = match header {
         Converter::Text => false,
-        Converter::Json { has_schemas } => {
-            if has_schemas {
-                work.report_not_possible(
-                    &header_option,
-                    "tailpost cannot wrap each header in a schema: it sends headers as plain JSON, as with \
-                     `schemas.enable=false`",
-                );
-            }
-            true
-        }
-        Converter::Other => {
+        Converter::Json { .. } => true,
+        Converter::CloudEvents(_) | Converter::Other => {
             work.report_not_possible(
                 &header_option,
                 "tailpost does not know this converter, and sends headers as text",
@@ -105,15 +86,48 @@ pub(super) fn take_formats(work: &mut ConversionState) -> RecordFormats {
             false
         }
     };
+    for (converter, option) in converters {
+        if converter == (Converter::Json { has_schemas: true }) {
+            work.report_difference(
+                option,
+                "a column's schema has no default, and is optional unless the column is in the primary key: list other \
+                 NOT NULL columns in `not_null_columns`",
+            );
+        }
+    }
     RecordFormats {
         key,
         key_option,
         payload,
         payload_option,
         headers_are_json,
+        headers_have_schemas: header == Converter::Json { has_schemas: true },
+        cloudevents: match value {
+            Converter::CloudEvents(options) => Some(options),
+            _ => None,
+        },
+        numeric_decimals,
         header_option,
         messages_keep_nulls: false,
     }
+}
+
+fn take_numeric_decimals(work: &mut ConversionState) -> Option<GivenOption> {
+    let owner = match (work.settings.get("value.converter"), &mut work.worker) {
+        (None, Some(worker)) => worker,
+        _ => &mut work.settings,
+    };
+    let names = [
+        "value.converter.decimal.format",
+        "format.value.decimal.format",
+        "json.output.decimal.format",
+    ];
+    let name = names.into_iter().find(|name| {
+        owner
+            .get(name)
+            .is_some_and(|given| given.value_eq_ignore_case("numeric"))
+    })?;
+    owner.take(name)
 }
 
 fn take_converter(work: &mut ConversionState, of: &str) -> (Converter, String) {
@@ -152,6 +166,10 @@ fn take_connect_converter(work: &mut ConversionState, of: &str) -> (Converter, S
         }
         return cloud.unwrap_or_else(|| assume_text_converter(work, of, &name));
     };
+    if of == "value" && simple_class_name(&given) == "CloudEventsConverter" {
+        let options = CloudEventOptions::from_settings(work, &given.option, &settings);
+        return (Converter::CloudEvents(options), given.option);
+    }
     // A binary converter passes non-binary values to a delegate converter, which has its own settings.
     let is_of_binary = matches!(simple_class_name(&given), "BinaryDataConverter" | "ByteBufferConverter");
     let delegate = settings.iter().position(|(name, _)| is_of_binary && name == DELEGATE);
@@ -179,6 +197,12 @@ fn take_connect_converter(work: &mut ConversionState, of: &str) -> (Converter, S
         let delegate = delegate.as_ref();
         report_delegate_converter(work, of, &given, delegate, converter);
     }
+    if of == "key" && (is_of_binary || class == "ByteArrayConverter") {
+        work.report_difference(
+            &given.option,
+            "tailpost writes a binary key in Base64, which changes its partition",
+        );
+    }
     if class == "StringConverter" && of == "value" {
         work.report_difference(
             &given.option,
@@ -198,9 +222,9 @@ fn take_connect_converter(work: &mut ConversionState, of: &str) -> (Converter, S
                 &given.option,
                 "this setting belongs to a converter that tailpost does not know: see the entry for that converter",
             ),
-            (Converter::Json { .. }, "decimal.format") if work.has_placed || of == "key" => work.report_difference(
+            (Converter::Json { .. }, "decimal.format") if of != "value" => work.report_difference(
                 &given.option,
-                "tailpost writes decimals as digits, and as a string if they come from an additional field",
+                "decimals in keys and headers have the same format as in values: see `column_formats.decimals`",
             ),
             _ => work.report_not_needed(&given.option, "tailpost sends payloads unchanged"),
         }
@@ -223,7 +247,7 @@ fn report_delegate_converter(
              jsonb or text column; tailpost sends them unchanged. A JsonConverter writes them as quoted strings: for \
              the same result, set `payload_as: json_string`",
         ),
-        (Some(delegate), Converter::Other) => {
+        (Some(delegate), Converter::CloudEvents(_) | Converter::Other) => {
             work.report_not_possible(
                 &delegate.option,
                 "tailpost does not know this delegate converter: see the entry for the converter that uses it",
@@ -295,6 +319,14 @@ fn take_debezium_server_format(work: &mut ConversionState, of: &str) -> (Convert
         None => format!("debezium.format.{of}, by default"),
     };
     let format = given.as_ref().map_or("json", |given| &given.value).to_ascii_lowercase();
+    if of == "value" && format == "cloudevents" {
+        let mut settings = work.settings.take_with_prefix("format.value.");
+        settings.extend(schemas.map(|given| ("schemas.enable".to_owned(), given)));
+        return (
+            Converter::CloudEvents(CloudEventOptions::from_settings(work, &option, &settings)),
+            option,
+        );
+    }
     let converter = match format.as_str() {
         "json" | "jsonbytearray" => Converter::Json {
             has_schemas: !schemas

@@ -256,11 +256,8 @@ const OF_TABLES: &[(&[&str], &str, OptionOutcome, &str)] = &[
 
 const ONLY_INSERTS: &str = "only INSERTs into an outbox table are events";
 
-/// Options that control how Debezium formats column values.
-const OF_VALUES: [&str; 8] = [
-    "decimal.handling.mode",
-    "time.precision.mode",
-    "interval.handling.mode",
+/// Options for the formats of column values that `column_formats` lacks.
+const OF_VALUES: [&str; 5] = [
     "hstore.handling.mode",
     "money.fraction.digits",
     "bigint.unsigned.handling.mode",
@@ -305,25 +302,13 @@ fn classify_option_by_value(
 ) -> Option<(OptionOutcome, &'static str)> {
     let needs_nothing = |why| Some((OptionOutcome::NotNeeded, why));
     match name {
-        "binary.handling.mode" if given.value_eq_ignore_case("bytes") => {
-            needs_nothing("tailpost sends a binary payload as raw bytes")
-        }
-        "binary.handling.mode" => Some((
-            OptionOutcome::NotPossible,
-            "Debezium encodes binary columns as text in this mode, but tailpost sends a binary payload as raw bytes: \
-             if the payload, the key or an additional field is binary, let the consumers read bytes, or let the \
-             application write the encoded text",
-        )),
-        "decimal.handling.mode" if given.value_eq_ignore_case("string") => {
-            needs_nothing("tailpost always writes decimals as a text of digits")
-        }
         name if OF_VALUES.contains(&name) => match work.has_ordinary || work.has_placed {
             true => Some((
                 OptionOutcome::Different,
-                "tailpost ignores this option: in additional fields and non-outbox tables, it writes decimals as \
-                 digits and times as the server prints them. Check that the consumers can read these formats",
+                "tailpost ignores this option: check that the consumers can read such columns in additional fields and \
+                 non-outbox tables",
             )),
-            false => needs_nothing("tailpost sends keys as the text that the server prints, and payloads unchanged"),
+            false => needs_nothing("the records have no additional fields"),
         },
         "database.connectionTimeZone" | "database.serverTimezone" => {
             needs_nothing("the binlog stores a TIMESTAMP in UTC, and tailpost sends it in UTC")
@@ -426,7 +411,7 @@ mod tests {
             ("after.state.only", "true", OptionOutcome::NotPossible),
             ("topic.naming.strategy", "com.example.Own", OptionOutcome::NotPossible),
             ("tombstones.on.delete", "true", OptionOutcome::Different),
-            ("decimal.handling.mode", "double", OptionOutcome::Different),
+            ("hstore.handling.mode", "map", OptionOutcome::Different),
             ("unavailable.value.placeholder", "x", OptionOutcome::Different),
         ];
         for (name, value, expected) in cases {
@@ -434,7 +419,7 @@ mod tests {
             assert_eq!(fate(name, value, false, false), OptionOutcome::NotNeeded, "{name}");
         }
         assert_eq!(
-            fate("time.precision.mode", "connect", false, true),
+            fate("money.fraction.digits", "3", false, true),
             OptionOutcome::Different
         );
     }
@@ -442,8 +427,6 @@ mod tests {
     #[test]
     fn an_option_is_classified_by_its_name_and_value() {
         let cases = [
-            ("binary.handling.mode", "bytes", OptionOutcome::NotNeeded),
-            ("binary.handling.mode", "hex", OptionOutcome::NotPossible),
             ("slot.stream.params", "origin=none", OptionOutcome::NotPossible),
             ("slot.stream.params", "", OptionOutcome::NotNeeded),
             (
@@ -462,7 +445,6 @@ mod tests {
             ("include.schema.changes", "true", OptionOutcome::Different),
             ("tombstones.on.delete", "false", OptionOutcome::NotNeeded),
             ("snapshot.fetch.size", "1", OptionOutcome::NotNeeded),
-            ("decimal.handling.mode", "string", OptionOutcome::NotNeeded),
             ("colour", "blue", OptionOutcome::Unknown),
         ];
         for (name, value, expected) in cases {

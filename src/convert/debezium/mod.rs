@@ -13,6 +13,8 @@
 //! from the observed behavior of version 3.6.
 
 mod captured;
+mod cloudevents;
+mod column_formats;
 mod connection;
 mod converters;
 mod expressions;
@@ -23,6 +25,7 @@ mod names;
 mod others;
 mod placed;
 mod queues;
+mod record_edits;
 mod router;
 mod settings;
 mod sink;
@@ -156,6 +159,7 @@ fn build_pipeline(
         routers,
         decoder,
         tracer,
+        record_edits,
         others,
     } = TransformChain::from_transforms(chain);
     if routers.is_empty() {
@@ -179,6 +183,8 @@ fn build_pipeline(
     let has_outbox_tables = !chosen.outboxes.is_empty();
     let id = (work.convert_value(&prefix.given), prefix.given.option.clone());
     let source = source::build_source(work, database, id, &captured, chosen);
+    let column_formats = column_formats::take_column_formats(work, formats.numeric_decimals.as_ref());
+    let table_prefix = format!("{}{}", prefix.given.value, captured.delimiter);
     let is_only = shares.len() == 1;
     let mut processors: Vec<YamlMapping> = others::convert_skipped_operations(work, has_outbox_tables)
         .into_iter()
@@ -190,12 +196,20 @@ fn build_pipeline(
             chosen: (!is_only).then_some(share.patterns.as_slice()),
             formats: &formats,
             trace: trace.as_ref(),
+            column_formats: &column_formats,
+            record_edits: &record_edits,
+            table_prefix: &table_prefix,
         };
         processors.push(router::build_outbox_processor(work, &mut share.router, &outboxes));
         others::report_leftover_options(work, share.router);
     }
     for other in others {
-        others::report_unconverted_transform(work, other);
+        if formats.cloudevents.is_some() && cloudevents::is_metadata_transform(&other) {
+            let text = "tailpost writes CloudEvents without these headers, and does not send them";
+            others::report_transform(work, other, OptionOutcome::Different, text.to_owned());
+        } else {
+            others::report_unconverted_transform(work, other);
+        }
     }
     let ordinary = work.has_ordinary.then_some((&prefix.given, database));
     let sink = match queues::build_queue_sink(work, &mut processors, ordinary) {
@@ -285,6 +299,8 @@ struct TransformChain {
     decoder: Option<Transform>,
     /// The transform that creates tracing spans from a row's trace context.
     tracer: Option<Transform>,
+    /// The transforms that add a header or rename a topic.
+    record_edits: Vec<Transform>,
     others: Vec<Transform>,
 }
 
@@ -296,6 +312,7 @@ impl TransformChain {
                 router::CLASS => chain.routers.push(transform),
                 DECODER => chain.decoder = Some(transform),
                 others::TRACER => chain.tracer = Some(transform),
+                record_edits::INSERT_HEADER | record_edits::REGEX_ROUTER => chain.record_edits.push(transform),
                 _ => chain.others.push(transform),
             }
         }

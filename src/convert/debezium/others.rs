@@ -11,22 +11,12 @@ pub(super) const TRACER: &str = "io.debezium.transforms.tracing.ActivateTracingS
 pub(super) const TRACE_COLUMN: &str = "tracingspancontext";
 
 /// Known transforms that cannot be converted, by the end of their class name, with advice for the user.
-const KNOWN: [(&str, &str); 8] = [
+const KNOWN: [(&str, &str); 6] = [
     (
         ".ByLogicalTableRouter",
         "write the resulting topic name into `route.replacement`",
     ),
-    (
-        ".RegexRouter",
-        "this transform renames topics: write the new names of outbox topics into `route.replacement`, and those of \
-         non-outbox tables into the sink's `topic`",
-    ),
     (".TimestampRouter", "tailpost cannot put a time into a topic name"),
-    (
-        "InsertHeader",
-        "tailpost cannot add a header with a fixed value: store the value in a column, and list that column in \
-         `additional_headers`",
-    ),
     ("HeaderFrom$Value", "list the column in `additional_headers`"),
     ("HeaderFrom$Key", "list the column in `additional_headers`"),
     ("Filter", "add a processor of type `filter` before the outbox processor"),
@@ -46,7 +36,7 @@ pub(super) fn report_leftover_options(work: &mut ConversionState, mut transform:
     }
 }
 
-pub(super) fn report_unconverted_transform(work: &mut ConversionState, mut transform: Transform) {
+pub(super) fn report_unconverted_transform(work: &mut ConversionState, transform: Transform) {
     let class = transform.class.as_str();
     let remedy = KNOWN.iter().find(|(end, _)| class.ends_with(end));
     let (fate, text) = match remedy {
@@ -68,6 +58,16 @@ pub(super) fn report_unconverted_transform(work: &mut ConversionState, mut trans
             ),
         ),
     };
+    report_transform(work, transform, fate, text);
+}
+
+/// Gives a transform and all its options the same outcome.
+pub(super) fn report_transform(
+    work: &mut ConversionState,
+    mut transform: Transform,
+    fate: OptionOutcome,
+    text: String,
+) {
     work.report.add(fate, &transform.option, text);
     if let Some(predicate) = &transform.predicate {
         let text = format!(

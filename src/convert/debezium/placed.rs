@@ -122,12 +122,13 @@ pub(super) fn set_additional_columns(
 
 /// Sets `json_as` to match Debezium, which writes an extra JSON column as a string, whatever the column holds.
 pub(super) fn set_json_column_format(
-    work: &mut ConversionState,
     processor: &mut YamlMapping,
     placements: &ColumnPlacements,
     database: ConnectorDatabase,
+    is_payload_json: bool,
 ) {
-    if placements.headers.is_empty() && placements.members.is_empty() {
+    let compacts_payload = is_payload_json && database == ConnectorDatabase::Mysql;
+    if placements.headers.is_empty() && placements.members.is_empty() && !compacts_payload {
         return;
     }
     match database {
@@ -142,10 +143,4 @@ pub(super) fn set_json_column_format(
         // MariaDB's JSON columns are already text, so no setting is needed.
         ConnectorDatabase::Mariadb => {}
     }
-    work.report_difference(
-        &placements.option,
-        "tailpost writes dates, times, bytes and arrays, and exact numbers in the envelope, as the server prints \
-         them, and ignores decimal.handling.mode and time.precision.mode: see \"Differences\" in \
-         docs/migrate/debezium.md",
-    );
 }

@@ -129,9 +129,10 @@ impl QueueOptions<'_> {
             .collect();
         let template = |route: &YamlNode| match route {
             YamlNode::Mapping(route)
-                if route
-                    .text_for_key("regex")
-                    .is_none_or(|regex| regex == "(?<routedByValue>.*)") =>
+                if !route.contains_key("renames")
+                    && route
+                        .text_for_key("regex")
+                        .is_none_or(|regex| regex == "(?<routedByValue>.*)") =>
             {
                 let field = format!("${{{}}}", route.text_for_key("by")?);
                 let replacement = route

@@ -5,6 +5,7 @@ use super::converters::{KeyFormat, PayloadFormat, RecordFormats};
 use super::java;
 use super::others::TRACE_COLUMN;
 use super::placed::{ColumnPlacements, set_additional_columns, set_json_column_format, take_column_placements};
+use super::record_edits::RecordEdits;
 use super::settings::GivenOption;
 use super::transforms::Transform;
 use super::work::ConversionState;
@@ -24,6 +25,11 @@ pub(super) struct RoutedOutboxes<'a> {
     pub(super) formats: &'a RecordFormats,
     /// The column with a row's trace context, if the connector has a tracing transform.
     pub(super) trace: Option<&'a GivenOption>,
+    pub(super) column_formats: &'a YamlNode,
+    /// The transforms that add a header or rename a topic.
+    pub(super) record_edits: &'a [Transform],
+    /// The beginning of each topic before the router changes it.
+    pub(super) table_prefix: &'a str,
 }
 
 /// Builds the outbox processor that is equivalent to an event router.
@@ -39,7 +45,11 @@ pub(super) fn build_outbox_processor(
         let comment = router.predicate.as_ref().map_or("", |predicate| &predicate.option);
         processor.set("tables", YamlNode::Texts(chosen.to_vec()), comment);
     }
-    let route = build_route(work, router);
+    let mut route = build_route(work, router);
+    let edits = RecordEdits::convert(work, outboxes.record_edits, router, &route, outboxes.table_prefix);
+    if !edits.renames.is_empty() {
+        route.set("renames", YamlNode::List(edits.renames), "");
+    }
     processor.set("route", YamlNode::Mapping(route), "");
     let mut placements = take_column_placements(work, router);
     let columns = build_columns(work, router, outboxes, &mut placements);
@@ -51,7 +61,11 @@ pub(super) fn build_outbox_processor(
         "the same headers as Debezium's event router",
     );
     set_additional_columns(work, &mut processor, router, &placements);
-    set_json_column_format(work, &mut processor, &placements, outboxes.database);
+    if !edits.fixed_headers.is_empty() {
+        processor.set("fixed_headers", YamlNode::Mapping(edits.fixed_headers), "");
+    }
+    let is_payload_json = matches!(outboxes.formats.payload, PayloadFormat::Json { .. });
+    set_json_column_format(&mut processor, &placements, outboxes.database, is_payload_json);
     set_formats(work, &mut processor, router, outboxes, !placements.members.is_empty());
     set_on_update(work, &mut processor, router, outboxes.are_messages);
     for (name, why) in NOT_NEEDED {
@@ -69,7 +83,7 @@ const NOT_NEEDED: [(&str, &str); 4] = [
     ),
     (
         "table.field.event.schema.version",
-        "tailpost's record values have no Kafka Connect schema",
+        "tailpost writes no version into a value's schema",
     ),
     (
         "tracing.operation.name",
@@ -153,7 +167,7 @@ fn build_route(work: &mut ConversionState, router: &mut Transform) -> YamlMappin
 }
 
 /// Converts a Java replacement string, with `$1`, `${name}` and `\$`, into a tailpost template.
-fn translate_java_replacement(java: &str) -> String {
+pub(super) fn translate_java_replacement(java: &str) -> String {
     let mut out = String::with_capacity(java.len() + 8);
     let mut characters = java.chars().peekable();
     while let Some(character) = characters.next() {
@@ -336,20 +350,28 @@ fn set_formats(
     has_members: bool,
 ) {
     let formats = outboxes.formats;
+    processor.set(
+        "column_formats",
+        outboxes.column_formats.clone(),
+        "times, decimals and bytes as Debezium writes them",
+    );
     processor.set("raw_payload", YamlNode::flag(true), "");
     processor.set(
         "keep_empty_key",
         YamlNode::flag(true),
         "Debezium also partitions by an empty key",
     );
-    if let KeyFormat::Json { schema } = &formats.key {
+    if let KeyFormat::Json { has_schemas } = formats.key {
         processor.set("key_as", YamlNode::text("json"), &formats.key_option);
-        if let Some(schema) = schema {
-            processor.set("key_schema", YamlNode::text(schema.clone()), "");
+        if has_schemas {
+            processor.set("key_schema", YamlNode::text("derived"), "");
         }
     }
     if formats.headers_are_json {
         processor.set("headers_as", YamlNode::text("json"), &formats.header_option);
+    }
+    if formats.headers_have_schemas {
+        processor.set("header_schema", YamlNode::text("derived"), "");
     }
     let expand = router.settings.take_flag("table.expand.json.payload");
     let form = choose_payload_format(work, outboxes, expand.as_ref(), has_members);
@@ -362,15 +384,12 @@ fn set_formats(
     let is_expanded = form.is_some_and(|(word, _)| word == EXPANDED);
     let keeps_nulls = outboxes.are_messages && formats.messages_keep_nulls;
     set_dropped_json_members(work, processor, router, is_expanded, keeps_nulls);
-    if let PayloadFormat::Json { schema: Some(schema) } = &formats.payload {
-        match is_expanded || has_members {
-            true => work.report_not_possible(
-                &formats.payload_option,
-                "tailpost cannot write schemas for expanded payloads or additional fields: it sends values without a \
-                 schema, as with `schemas.enable=false`",
-            ),
-            false => processor.set("payload_schema", YamlNode::text(schema.clone()), ""),
-        }
+    if let PayloadFormat::Json { has_schemas: true } = formats.payload {
+        processor.set("payload_schema", YamlNode::text("derived"), "");
+    }
+    if let Some(options) = formats.cloudevents {
+        let attributes = YamlNode::Mapping(options.build_mapping(processor));
+        processor.set("debezium_cloudevent", attributes, &formats.payload_option);
     }
     if let Some((given, flag)) = router.settings.take_flag("route.tombstone.on.empty.payload") {
         work.set_converted_key(
@@ -425,21 +444,7 @@ fn choose_payload_format(
         PayloadFormat::Json { .. } if expand.is_some() || outboxes.are_messages => {
             Some((EXPANDED, formats.payload_option.clone()))
         }
-        PayloadFormat::Json { .. } => {
-            work.report_difference(
-                &formats.payload_option,
-                "Debezium encodes a binary payload as Base64; in tailpost, a payload that is not text is `invalid` \
-                 and halts the pipeline by default: to send raw bytes, remove `payload_as`",
-            );
-            if outboxes.database == ConnectorDatabase::Mysql {
-                work.report_difference(
-                    &formats.payload_option,
-                    "if the payload is a JSON column, the string that tailpost sends has a space after each `,` and \
-                     `:`, as MySQL prints it",
-                );
-            }
-            Some(("json_string", formats.payload_option.clone()))
-        }
+        PayloadFormat::Json { .. } => Some(("json_string", formats.payload_option.clone())),
     }
 }
 

@@ -9,6 +9,8 @@ use crate::convert::report::OptionOutcome;
 /// One Kafka Connect transform in a connector's chain.
 #[derive(Clone)]
 pub(super) struct Transform {
+    /// The transform's place in the chain.
+    pub(super) index: usize,
     pub(super) alias: String,
     pub(super) class: String,
     /// The full name of the transform's `type` option, as written in the connector's file.
@@ -22,6 +24,49 @@ impl Transform {
     pub(super) fn has_additional_columns(&self) -> bool {
         self.settings.get("table.fields.additional.placement").is_some()
     }
+
+    /// Whether the transform applies to all topics that begin with `prefix`, or to none. `None` if that is not certain.
+    pub(super) fn applies_to_topics_with_prefix(&self, prefix: &str) -> Option<bool> {
+        let Some(predicate) = &self.predicate else {
+            return Some(true);
+        };
+        let is_met = match &predicate.condition {
+            TransformCondition::Topic(expression) => matches_topics_with_prefix(expression, prefix)?,
+            TransformCondition::Tombstone => false,
+            TransformCondition::Other(_) => return None,
+        };
+        Some(is_met != predicate.is_negated)
+    }
+
+    pub(super) fn has_same_predicate_as(&self, other: &Self) -> bool {
+        let [own, other] =
+            [self, other].map(|transform| transform.predicate.as_ref().map(Predicate::describe_for_report));
+        own == other
+    }
+}
+
+/// Whether the expression matches all topics that begin with `prefix`, or none. `None` if that is not certain.
+pub(super) fn matches_topics_with_prefix(expression: &str, prefix: &str) -> Option<bool> {
+    if expression.contains('|') {
+        return None;
+    }
+    let head = expression.trim_end_matches(['$', ')']).strip_suffix(".*");
+    if head.is_some_and(|head| !head.ends_with('\\')) && names::matches_whole_text(expression, prefix)? {
+        return Some(true);
+    }
+    let parsed = regex_syntax::parse(&super::java::translate_regex(expression)?).ok()?;
+    let beginnings = regex_syntax::hir::literal::Extractor::new().extract(&parsed);
+    let differs = |beginning: &[u8]| {
+        beginning
+            .iter()
+            .zip(prefix.as_bytes())
+            .any(|(wanted, found)| wanted != found)
+    };
+    beginnings
+        .literals()?
+        .iter()
+        .all(|beginning| differs(beginning.as_bytes()))
+        .then_some(false)
 }
 
 /// A Kafka Connect predicate, which selects the records that a transform applies to.
@@ -98,6 +143,7 @@ pub(super) fn take_transforms(work: &mut ConversionState) -> Vec<Transform> {
                 continue;
             };
             transforms.push(Transform {
+                index: transforms.len(),
                 alias: alias.to_owned(),
                 class: class.value,
                 option: class.option,

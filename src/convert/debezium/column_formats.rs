@@ -1,0 +1,64 @@
+//! Converts the options that choose Debezium's formats of times, decimals and bytes.
+
+use super::settings::GivenOption;
+use super::work::ConversionState;
+use crate::config::pipeline::{BinaryMode, DecimalMode, IntervalMode, TimeMode};
+use crate::convert::yaml::{YamlMapping, YamlNode};
+
+const PATH: &str = "spec.processors[].column_formats";
+
+/// Builds the value of `column_formats`. `numeric_decimals` is the value converter's `decimal.format: NUMERIC`.
+pub(super) fn take_column_formats(work: &mut ConversionState, numeric_decimals: Option<&GivenOption>) -> YamlNode {
+    let options: [(&str, &str, &[&str]); 4] = [
+        ("time.precision.mode", "times", &TimeMode::NAMED.map(|(name, _)| name)),
+        (
+            "decimal.handling.mode",
+            "decimals",
+            &DecimalMode::NAMED.map(|(name, _)| name),
+        ),
+        (
+            "binary.handling.mode",
+            "bytes",
+            &BinaryMode::NAMED.map(|(name, _)| name),
+        ),
+        (
+            "interval.handling.mode",
+            "intervals",
+            &IntervalMode::NAMED.map(|(name, _)| name),
+        ),
+    ];
+    let mut modes = YamlMapping::default();
+    for (option, key, known) in options {
+        let Some(given) = work.take_option(option) else {
+            continue;
+        };
+        let mode = given.value.to_ascii_lowercase().replace('-', "_");
+        if !known.contains(&mode.as_str()) {
+            let remedy = format!(
+                "tailpost does not know this mode: set {PATH}.{key} to one of {}",
+                known.join(", ")
+            );
+            work.report_not_possible(&given.option, remedy);
+            continue;
+        }
+        if work.has_ordinary && (key, mode.as_str()) != ("decimals", "string") {
+            work.report_difference(
+                &given.option,
+                "this mode applies only to outbox events: non-outbox tables keep the text that the server prints",
+            );
+        }
+        work.set_converted_key(&mut modes, PATH, key, YamlNode::text(mode), &given.option);
+    }
+    match (numeric_decimals, modes.text_for_key("decimals")) {
+        (Some(given), None | Some("precise")) => {
+            modes.remove("decimals");
+            work.set_converted_key(&mut modes, PATH, "decimals", YamlNode::text("numeric"), &given.option);
+        }
+        (Some(given), Some(_)) => work.report_not_needed(&given.option, "decimal.handling.mode overrides this option"),
+        (None, _) => {}
+    }
+    match modes.is_empty() {
+        true => YamlNode::text("debezium"),
+        false => YamlNode::Mapping(modes),
+    }
+}

@@ -1,0 +1,147 @@
+//! Converts the transforms `InsertHeader` and `RegexRouter`, which change the records of an event router.
+
+use super::java;
+use super::others::report_transform;
+use super::router::{PROCESSOR, translate_java_replacement};
+use super::settings::GivenOption;
+use super::transforms::{Transform, matches_topics_with_prefix};
+use super::work::ConversionState;
+use crate::convert::report::OptionOutcome;
+use crate::convert::yaml::{YamlMapping, YamlNode};
+use crate::json::format_java_double;
+
+pub(super) const INSERT_HEADER: &str = "org.apache.kafka.connect.transforms.InsertHeader";
+pub(super) const REGEX_ROUTER: &str = "org.apache.kafka.connect.transforms.RegexRouter";
+
+const UNKNOWN_PREDICATE: &str =
+    "cannot determine which events the predicate selects: if it selects all, remove it and convert again";
+
+/// The changes that these transforms make to the records of one event router.
+#[derive(Default)]
+pub(super) struct RecordEdits {
+    pub(super) fixed_headers: YamlMapping,
+    pub(super) renames: Vec<YamlMapping>,
+}
+
+impl RecordEdits {
+    /// `route` is the router's converted route. The topics of tables begin with `table_prefix`.
+    pub(super) fn convert(
+        work: &mut ConversionState,
+        transforms: &[Transform],
+        router: &Transform,
+        route: &YamlMapping,
+        table_prefix: &str,
+    ) -> Self {
+        let mut edits = Self::default();
+        let replacement = route.text_for_key("replacement").unwrap_or_default();
+        let routed_prefix = replacement.split('$').next().unwrap_or_default();
+        for transform in transforms {
+            let follows_router = transform.index > router.index;
+            let applies = match (follows_router, edits.renames.is_empty()) {
+                (true, true) => transform.applies_to_topics_with_prefix(routed_prefix),
+                (true, false) => transform.applies_to_topics_with_prefix(""),
+                (false, _) if transform.has_same_predicate_as(router) => Some(true),
+                (false, _) => transform.applies_to_topics_with_prefix(table_prefix),
+            };
+            let not_needed = |why: &str| Ok((OptionOutcome::NotNeeded, why.to_owned()));
+            let taken = |key| (OptionOutcome::Taken, format!("{PROCESSOR}.{key}"));
+            let outcome = match applies {
+                Some(false) => not_needed("the predicate does not select the event router's records"),
+                None => Err(UNKNOWN_PREDICATE),
+                _ if transform.class == INSERT_HEADER => edits
+                    .add_header(work, transform, follows_router)
+                    .map(|()| taken("fixed_headers")),
+                _ if follows_router => edits.add_rename(work, transform).map(|()| taken("route.renames")),
+                _ if router.predicate.is_none() => {
+                    not_needed("the event router chooses the topic after this transform")
+                }
+                _ => Err("the event router's predicate sees the renamed topics: correct `outbox.tables` and `tables`"),
+            };
+            let (outcome, text) = outcome.unwrap_or_else(|remedy| (OptionOutcome::NotPossible, remedy.to_owned()));
+            report_transform(work, transform.clone(), outcome, text);
+            report_effect_on_tables(work, transform, table_prefix);
+        }
+        edits
+    }
+
+    fn add_header(
+        &mut self,
+        work: &mut ConversionState,
+        transform: &Transform,
+        follows_router: bool,
+    ) -> Result<(), &'static str> {
+        let settings = &transform.settings;
+        let (name, literal) = settings
+            .get("header")
+            .zip(settings.get("value.literal"))
+            .ok_or("the transform needs `header` and `value.literal`")?;
+        if self.fixed_headers.contains_key(&name.value) {
+            return Err(
+                "another transform adds this header, and tailpost sends each header only once: choose one value",
+            );
+        }
+        if !follows_router {
+            work.report_difference(&name.option, "this header comes after the header `id`, not before it");
+        }
+        let text = convert_literal(work, literal);
+        self.fixed_headers
+            .set(&name.value, YamlNode::text(text), &literal.option);
+        Ok(())
+    }
+
+    fn add_rename(&mut self, work: &mut ConversionState, transform: &Transform) -> Result<(), &'static str> {
+        let settings = &transform.settings;
+        let (regex, replacement) = settings
+            .get("regex")
+            .zip(settings.get("replacement"))
+            .ok_or("the transform needs `regex` and `replacement`")?;
+        let expression = java::translate_regex(&regex.value)
+            .ok_or("the regular expression has a possessive quantifier: write it without one into `route.renames`")?;
+        let template = work.convert_to_template(replacement, translate_java_replacement);
+        let mut rename = YamlMapping::default();
+        rename.set("regex", YamlNode::text(expression), &regex.option);
+        rename.set("replacement", YamlNode::text(template), &replacement.option);
+        self.renames.push(rename);
+        Ok(())
+    }
+}
+
+/// Kafka Connect parses the literal and prints it again, so `007` becomes `7`.
+fn convert_literal(work: &mut ConversionState, literal: &GivenOption) -> String {
+    let text = &literal.value;
+    if text.starts_with(['[', '{', '"']) || text == "null" {
+        work.report_difference(
+            &literal.option,
+            "Kafka Connect parses this value and prints it again; tailpost sends the text as it is written",
+        );
+    }
+    let whole = text
+        .split_once('.')
+        .filter(|(_, fraction)| fraction.bytes().all(|digit| digit == b'0'))
+        .map_or(text.as_str(), |(whole, _)| whole);
+    if let Ok(integer) = whole.parse::<i64>() {
+        return integer.to_string();
+    }
+    let float = text
+        .parse::<f32>()
+        .ok()
+        .filter(|float| float.is_finite() && text.contains('.'));
+    match float.and_then(|float| float.to_string().parse().ok()) {
+        Some(shortest) => format_java_double(shortest),
+        None => work.convert_value(literal),
+    }
+}
+
+fn report_effect_on_tables(work: &mut ConversionState, transform: &Transform, table_prefix: &str) {
+    if !work.has_ordinary || transform.applies_to_topics_with_prefix(table_prefix) == Some(false) {
+        return;
+    }
+    match transform.settings.get("regex") {
+        None => work.report_difference(&transform.option, "changes of non-outbox tables do not get this header"),
+        Some(regex) if matches_topics_with_prefix(&regex.value, table_prefix) == Some(false) => {}
+        Some(_) => work.report_not_possible(
+            &transform.option,
+            "this transform may also rename the topics of non-outbox tables: write their names into the sink's `topic`",
+        ),
+    }
+}
