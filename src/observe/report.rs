@@ -515,12 +515,14 @@ pub(super) mod tests {
             position: "0-7-0".to_owned(),
             target: Some("orders".to_owned()),
         }));
-        status.set_earliest_failed_attempts(Some(FailedAttempts {
+        status.set_earliest_failed_attempts(vec![Arc::new(FailedAttempts {
             key: None,
             seq: Seq(7),
             count: 4,
             last_error: Arc::from("answers 500"),
-        }));
+            event_id: None,
+            answer: String::new(),
+        })]);
         for _ in 0..2 {
             status.record_part_retry(PipelinePart::Source, Duration::from_secs(30));
             view.set_waiting("connect to <PostgreSQL> & fail".to_owned());

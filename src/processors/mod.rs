@@ -415,6 +415,18 @@ impl ProcessorChain {
         id.unwrap_or_default()
     }
 
+    /// The type of the event from which this chain built the record. Empty if the record does not carry the type.
+    pub(crate) fn event_type<'r>(&self, record: &'r Record) -> &'r [u8] {
+        let in_header = || {
+            self.links.iter().find_map(|link| match link {
+                AnyProcessor::Outbox(outbox) => outbox.event_type_of_record(record),
+                AnyProcessor::Filter(_) | AnyProcessor::Mask(_) | AnyProcessor::Validate(_) => None,
+            })
+        };
+        let in_metadata = record.about.as_ref().and_then(|about| about.event_type.as_deref());
+        in_metadata.map(str::as_bytes).or_else(in_header).unwrap_or_default()
+    }
+
     /// The event that is waiting for a schema, if there is one.
     pub(crate) fn event_awaiting_schema(&self) -> Option<&ChangeEvent> {
         self.waiting.as_ref().map(|(_, event)| event)

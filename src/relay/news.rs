@@ -23,6 +23,11 @@ pub(super) enum RelayUpdate<'a> {
     GivenBack(Seq),
     /// An error policy skipped an event that has no record in flight.
     Skipped(SkippedEvent<'a>),
+    /// A filter dropped an event.
+    Filtered {
+        at: Option<&'a EventPosition>,
+        commit_time_us: i64,
+    },
     /// The sink refused a record before sending it.
     Rejected,
     /// The target refused a record in flight, and the error policy replaced or skipped it.
@@ -38,6 +43,9 @@ pub(super) enum RelayUpdate<'a> {
 pub(super) struct SentRecord<'a> {
     pub(super) seq: Seq,
     pub(super) outgoing: &'a OutgoingRecord,
+    /// Empty if the record does not carry it. The same holds for the type.
+    pub(super) event_id: &'a [u8],
+    pub(super) event_type: &'a [u8],
     pub(super) at: Option<&'a EventPosition>,
     pub(super) commit_time_us: i64,
 }

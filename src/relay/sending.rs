@@ -4,6 +4,7 @@
 use crate::model::failpoint;
 use crate::model::outgoing::OutgoingRecord;
 use crate::model::progress::RecordOutcome;
+use crate::model::skip::SkipReason;
 use crate::processors::ProcessOutcome;
 use crate::sinks::{RECORD_OVERHEAD, ReturnReason, ReturnedRecord, Sink};
 
@@ -81,6 +82,11 @@ impl<S: Sink> Relay<S> {
                 }
                 Ok(ProcessOutcome::Skip(reason)) => {
                     self.intake.count_skipped_event(reason);
+                    if reason == SkipReason::Filtered {
+                        let at = self.intake.current_position();
+                        self.listeners
+                            .broadcast_update(&RelayUpdate::Filtered { at, commit_time_us });
+                    }
                     if !self.processing.chain.take_dropped_for_missing_column() {
                         self.gates.note_filtered_event();
                     }
@@ -141,14 +147,16 @@ impl<S: Sink> Relay<S> {
             unsent.outgoing.record(),
             self.intake.current_position(),
         );
+        let event_id = self.processing.chain.event_id(record);
         // A transaction settles as a whole, so only its first event can be the oldest waiting event.
         if let (Some(at), false) = (at, self.transaction.as_ref().is_some_and(SinkTransaction::has_records)) {
-            let id = self.processing.chain.event_id(record);
-            self.sent.push(seq, at.clone(), &record.topic, id);
+            self.sent.push(seq, at.clone(), &record.topic, event_id);
         }
         let news = RelayUpdate::Sent(SentRecord {
             seq,
             outgoing: &unsent.outgoing,
+            event_id,
+            event_type: self.processing.chain.event_type(record),
             at,
             commit_time_us: unsent.commit_time_us,
         });

@@ -87,8 +87,6 @@ impl SentEvents {
 
 /// Describes an event that already has a record. If `id` is empty, the event's position serves as its id.
 pub(super) fn describe_waiting_event(seq: Option<Seq>, at: &EventPosition, target: &str, id: &[u8]) -> WaitingEvent {
-    // Show only the server of a URL: the path and query can contain a secret or event data.
-    let server = Url::parse(target).map(|url| url.origin().ascii_serialization());
     WaitingEvent {
         seq,
         id: Some(match id.is_empty() {
@@ -96,7 +94,17 @@ pub(super) fn describe_waiting_event(seq: Option<Seq>, at: &EventPosition, targe
             false => String::from_utf8_lossy(id).into_owned(),
         }),
         position: at.to_string(),
-        target: (!target.is_empty()).then(|| server.unwrap_or_else(|_| target.to_owned())),
+        target: (!target.is_empty()).then(|| describe_target(target)),
+    }
+}
+
+/// A topic, or only the server of a URL: the path and the query can contain a secret or event data.
+pub(super) fn describe_target(target: &str) -> String {
+    match target.contains("://") {
+        true => Url::parse(target)
+            .map(|url| url.origin().ascii_serialization())
+            .unwrap_or_default(),
+        false => target.to_owned(),
     }
 }
 

@@ -4,6 +4,7 @@
 //! received = published + skipped + dead-lettered + in flight.
 
 mod access;
+pub mod events;
 pub mod group_view;
 mod log_progress;
 pub mod notices;
@@ -59,6 +60,7 @@ pub struct PipelineStatus {
     /// Number of sinks that must acknowledge an event; `None` unless the commit policy is a quorum.
     quorum: Option<usize>,
     further: Vec<Arc<PipelineStatus>>,
+    outline: events::PipelineOutline,
     pub tenant: Option<String>,
     pub labels: BTreeMap<String, String>,
     pub annotations: BTreeMap<String, String>,
@@ -92,7 +94,8 @@ pub(crate) struct StatusFields {
     /// Summary of the deliveries that the sink is retrying, with an error text.
     sink_retry: Option<(SinkRetry, String)>,
     oldest: Option<WaitingEvent>,
-    earliest_retried: Option<FailedAttempts>,
+    retried_events: Vec<Arc<FailedAttempts>>,
+    recent_events: Arc<events::RecentEvents>,
     busy_key: Option<BusyKey>,
     /// Why an optional sink or a quorum member is not running at the moment.
     sink_gone: Option<String>,
@@ -171,6 +174,7 @@ pub struct StatusConfig {
     pub tenant: Option<String>,
     pub labels: BTreeMap<String, String>,
     pub annotations: BTreeMap<String, String>,
+    pub outline: events::PipelineOutline,
     pub leading_sink: String,
     /// The id of each other sink, and whether the file marks it as required.
     pub further_sinks: Vec<(String, bool)>,
@@ -181,24 +185,25 @@ pub struct StatusConfig {
 }
 
 impl PipelineStatus {
-    pub fn new(outline: StatusConfig) -> Arc<Self> {
-        let notices = outline.notices.map(Arc::new);
-        let further = outline.further_sinks.iter().map(|(id, required)| {
+    pub fn new(config: StatusConfig) -> Arc<Self> {
+        let notices = config.notices.map(Arc::new);
+        let further = config.further_sinks.iter().map(|(id, required)| {
             Arc::new(Self {
-                required: *required && outline.quorum.is_none(),
+                required: *required && config.quorum.is_none(),
                 notices: notices.clone(),
-                ..Self::with_defaults(&outline.name, id)
+                ..Self::with_defaults(&config.name, id)
             })
         });
         Arc::new(Self {
-            required: outline.quorum.is_none(),
-            quorum: outline.quorum,
+            required: config.quorum.is_none(),
+            quorum: config.quorum,
             further: further.collect(),
-            tenant: outline.tenant,
-            labels: outline.labels,
-            annotations: outline.annotations,
+            outline: config.outline,
+            tenant: config.tenant,
+            labels: config.labels,
+            annotations: config.annotations,
             notices,
-            ..Self::with_defaults(&outline.name, &outline.leading_sink)
+            ..Self::with_defaults(&config.name, &config.leading_sink)
         })
     }
 
@@ -226,6 +231,7 @@ impl PipelineStatus {
             required: true,
             quorum: None,
             further: Vec::new(),
+            outline: events::PipelineOutline::default(),
             tenant: None,
             labels: BTreeMap::new(),
             annotations: BTreeMap::new(),
@@ -236,7 +242,8 @@ impl PipelineStatus {
                 sink_trouble: None,
                 sink_retry: None,
                 oldest: None,
-                earliest_retried: None,
+                retried_events: Vec::new(),
+                recent_events: Arc::default(),
                 busy_key: None,
                 sink_gone: None,
                 has_sink_failed: false,

@@ -29,6 +29,9 @@ pub struct FailedAttempts {
     /// The key of the retried record. A long key is cut for the status.
     pub key: Option<String>,
     pub last_error: Arc<str>,
+    pub event_id: Option<String>,
+    /// The beginning of the target's last answer, which can contain event data.
+    pub answer: String,
 }
 
 /// The oldest event that a sink has not published, as `/status` shows it.
@@ -100,16 +103,16 @@ impl PipelineStatus {
         self.lock_fields().busy_key = key;
     }
 
-    /// Records the failed attempts of the earliest record that the sink is retrying.
-    pub fn set_earliest_failed_attempts(&self, attempts: Option<FailedAttempts>) {
-        self.lock_fields().earliest_retried = attempts;
+    /// Records the failed attempts of the earliest records that the sink is retrying, in their order.
+    pub fn set_earliest_failed_attempts(&self, attempts: Vec<Arc<FailedAttempts>>) {
+        self.lock_fields().retried_events = attempts;
     }
 
     /// Describes the sink's oldest waiting event. The sink's current problem, `trouble`, is shown if the event has no
     /// error of its own.
     pub(super) fn oldest_event(&self, inner: &StatusFields, trouble: Option<&str>) -> Option<OldestEvent> {
         let event = inner.oldest.as_ref().filter(|_| !inner.state.is_stopped_or_failed())?;
-        let failed = inner.earliest_retried.as_ref();
+        let failed = inner.retried_events.first();
         let failed = failed.filter(|failed| Some(failed.seq) == event.seq);
         Some(OldestEvent {
             id: event.id.clone(),

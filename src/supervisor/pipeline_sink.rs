@@ -9,6 +9,7 @@ use crate::processors::DeadLetterBuilder;
 use crate::relay::window::InFlightWindow;
 use crate::relay::{RelayParts, SearchState};
 use crate::sinks::{SinkError, acks_in_any_order};
+use crate::status::events::PipelineOutline;
 use crate::status::{PipelineStatus, RequiredAccess, StatusConfig};
 use crate::stores::audit::AuditHandle;
 use crate::stores::dead_letters::notifier::create_notices;
@@ -103,6 +104,15 @@ pub fn new_pipeline_status(pipeline: &Pipeline) -> Arc<PipelineStatus> {
         tenant: pipeline.tenant.clone(),
         labels: pipeline.labels.clone(),
         annotations: pipeline.annotations.clone(),
+        outline: PipelineOutline {
+            database: pipeline.source.describe_database(),
+            selection: pipeline.source.selection_patterns(),
+            destinations: pipeline
+                .sinks()
+                .map(|sink| (sink.id().to_owned(), pipeline.describe_destinations(sink)))
+                .collect(),
+            stores_dead_letters: pipeline.dead_letter.is_some(),
+        },
         leading_sink: pipeline.sink.id().to_owned(),
         further_sinks: further
             .map(|further| (further.sink.id().to_owned(), further.required))

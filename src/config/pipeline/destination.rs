@@ -1,10 +1,34 @@
-//! Where a pipeline's events go, as short hashes. A checkpoint keeps them, and a URL can hold a secret.
+//! Where a pipeline's events go: as text for people, and as short hashes for a checkpoint. A URL can hold a secret.
 
 use std::collections::BTreeSet;
 
-use super::{Pipeline, ProcessorConfig, QueueServers, QueueTarget, SinkConfig};
+use super::{Pipeline, ProcessorConfig, QueueServers, QueueTarget, SinkConfig, TopicRule};
 
 impl Pipeline {
+    /// The topics that the file names for a sink, or else the sink's server or file.
+    pub(crate) fn describe_destinations(&self, sink: &SinkConfig) -> Vec<String> {
+        match sink {
+            SinkConfig::Http(http) => {
+                let url = reqwest::Url::parse(&http.url.render_with_all_fields_as("_"));
+                Vec::from_iter(url.ok().map(|url| url.origin().ascii_serialization()))
+            }
+            SinkConfig::File(file) => vec![file.path.display().to_string()],
+            SinkConfig::Stdout(_) => vec!["stdout".to_owned()],
+            SinkConfig::Kafka(_) | SinkConfig::Queue(_) => {
+                let mut topics = BTreeSet::from_iter(sink.topic().map(ToString::to_string));
+                for outbox in self.processors.iter().filter_map(ProcessorConfig::as_outbox) {
+                    topics.extend(outbox.default_topic.clone());
+                    topics.extend(match &outbox.topic {
+                        Some(TopicRule::Template(template)) => Some(template.to_string()),
+                        Some(TopicRule::Route(route)) => Some(route.topic_pattern()),
+                        None => outbox.topic_column().map(|field| format!("${{{field}}}")),
+                    });
+                }
+                Vec::from_iter(topics)
+            }
+        }
+    }
+
     /// A hash for each topic, URL and file. The servers of Kafka and of the queues are no part of it, because their
     /// addresses change.
     pub fn destination_hashes(&self) -> BTreeSet<String> {

@@ -38,6 +38,17 @@ impl Route {
         true
     }
 
+    /// The route's topics for a person, with `*` for each group. A rename of only some topics does not show.
+    pub(crate) fn topic_pattern(&self) -> String {
+        let pieces = self.rewrite.pieces.iter().map(|piece| match piece {
+            RewritePiece::Text(text) => text.as_str(),
+            RewritePiece::Group(_) => "*",
+        });
+        let mut pattern = pieces.collect();
+        self.rename_topic(&mut pattern, 0);
+        pattern
+    }
+
     /// The topic is the part of `out` that begins at `start`.
     fn rename_topic(&self, out: &mut String, start: usize) {
         for rename in &self.renames {

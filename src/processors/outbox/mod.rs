@@ -64,6 +64,7 @@ pub struct OutboxProcessor {
     on_update: OnUpdate,
     source_id: String,
     layout: RecordMapping,
+    type_header: Option<Arc<str>>,
     target: OutboxTarget,
     /// The ordering to put in each record's metadata; `None` if records need no metadata.
     about: Option<CompiledOrdering<OutboxField>>,
@@ -316,6 +317,7 @@ impl OutboxProcessor {
             source_id: sink.source_id.to_owned(),
             tables: config.tables.clone(),
             on_update: config.on_update,
+            type_header: layout.find_type_header(),
             layout,
             target,
             about,
@@ -361,6 +363,13 @@ impl OutboxProcessor {
         let (names, header) = (&self.layout.headers, record.headers.first()?);
         let is_own = Arc::ptr_eq(names.event_id.as_ref()?, &header.name);
         header.value.as_deref().filter(|_| is_own).map(|id| names.unquote(id))
+    }
+
+    /// The event's type, if this processor made the record and put the type into a header.
+    pub(super) fn event_type_of_record<'r>(&self, record: &'r Record) -> Option<&'r [u8]> {
+        let name = self.type_header.as_ref()?;
+        let header = record.headers.iter().find(|header| Arc::ptr_eq(name, &header.name))?;
+        Some(self.layout.headers.unquote(header.value.as_deref()?))
     }
 
     /// The event's message or inserted row; `None` if the event does not belong to this processor's outboxes.

@@ -167,6 +167,17 @@ pub(super) fn register_required_fields(
 }
 
 impl RecordMapping {
+    /// The header with the event's type: the standard one, or else an additional one. Debezium's column is `type`.
+    pub(super) fn find_type_header(&self) -> Option<Arc<str>> {
+        let is_type = |slot| slot == self.columns.event_type || self.names.name(slot) == "type";
+        let additional = self.headers.additional.iter().find(|(_, slot)| is_type(*slot));
+        self.headers
+            .event_type
+            .as_ref()
+            .or(additional.map(|(name, _)| name))
+            .cloned()
+    }
+
     /// Returns the event's fields and its payload. For a row, the table's columns must already have been looked up.
     pub(super) fn fields_and_payload<'a>(
         &'a self,

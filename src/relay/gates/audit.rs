@@ -78,8 +78,11 @@ impl AuditGate {
             RelayUpdate::Failed(failures) => {
                 self.record_failed_attempts(failures.iter().filter_map(as_single_attempt).collect())
             }
-            RelayUpdate::BatchHandled { .. } | RelayUpdate::Rejected | RelayUpdate::Reached(_) | RelayUpdate::Ended => {
-            }
+            RelayUpdate::BatchHandled { .. }
+            | RelayUpdate::Filtered { .. }
+            | RelayUpdate::Rejected
+            | RelayUpdate::Reached(_)
+            | RelayUpdate::Ended => {}
         }
     }
 

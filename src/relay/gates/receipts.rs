@@ -50,6 +50,7 @@ impl ReceiptGate {
             RelayUpdate::Refused(_) => {}
             RelayUpdate::Taken(_)
             | RelayUpdate::BatchHandled { .. }
+            | RelayUpdate::Filtered { .. }
             | RelayUpdate::Rejected
             | RelayUpdate::Failed(_)
             | RelayUpdate::Reached(_)

@@ -3,6 +3,7 @@
 //! A feature that only needs to know what happens to events is a new [`RelayListener`] here. The loop stays as it is.
 
 mod notices;
+mod recent;
 mod spans;
 mod status;
 
@@ -12,6 +13,7 @@ use std::sync::Arc;
 use super::news::RelayUpdate;
 use crate::status::PipelineStatus;
 use notices::PendingNotices;
+use recent::RecentEventsListener;
 use spans::SpanListener;
 use status::StatusUpdater;
 
@@ -41,6 +43,7 @@ impl RelayListeners {
             all.push(Box::new(SpanListener::new(tracer, settings.acks_in_any_order)));
         }
         all.push(Box::new(StatusUpdater::new(status, settings)));
+        all.push(Box::new(RecentEventsListener::new(status)));
         // After the status, so that a dead letter is already counted when the webhook is notified.
         if let Some(notices) = status.dead_letter_notices() {
             all.push(Box::new(PendingNotices::new(notices)));

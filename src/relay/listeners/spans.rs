@@ -54,7 +54,8 @@ impl RelayListener for SpanListener {
             RelayUpdate::Refused(refused) => self.set_outcome(refused.seq, refused.fate),
             RelayUpdate::Reached(reached) => self.end_settled_spans(reached.window),
             RelayUpdate::Ended => self.fail_open_spans(),
-            RelayUpdate::Skipped(_) | RelayUpdate::Rejected | RelayUpdate::Failed(_) => {}
+            RelayUpdate::Skipped(_) | RelayUpdate::Filtered { .. } | RelayUpdate::Rejected | RelayUpdate::Failed(_) => {
+            }
         }
     }
 }
@@ -213,6 +214,8 @@ mod tests {
             for parent in 1..=3 {
                 let (seq, fate) = (fixture.window.next_seq(), RecordOutcome::Published);
                 fixture.spans.start_send_span(&SentRecord {
+                    event_id: b"",
+                    event_type: b"",
                     seq,
                     outgoing: &OutgoingRecord::Record(record(parent)),
                     at: None,

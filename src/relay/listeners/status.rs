@@ -58,6 +58,7 @@ impl RelayListener for StatusUpdater {
             RelayUpdate::Reached(reached) => self.report_progress(reached),
             RelayUpdate::Ended => self.status.set_sending_stopped(true),
             RelayUpdate::BatchHandled { .. }
+            | RelayUpdate::Filtered { .. }
             | RelayUpdate::Sent(_)
             | RelayUpdate::GivenBack(_)
             | RelayUpdate::Skipped(_)

@@ -467,6 +467,8 @@ impl<C: TargetClient> Dispatcher<C> {
             why: Arc::clone(&why),
             first: first.map_or(Seq(0), |item| item.seq),
             key: first.and_then(|item| item.record.key.as_deref()).map(one_line_excerpt),
+            event_id: first.and_then(|item| Some(one_line_excerpt(item.record.about.as_ref()?.event_id.as_bytes()))),
+            answer: said,
         };
         let is_news = !self.troubled.has_job_with_error(&why);
         if let Some(before) = job.trouble.replace(trouble.clone()) {
@@ -528,7 +530,7 @@ impl<C> Drop for Dispatcher<C> {
     fn drop(&mut self) {
         self.status.set_sink_retry(None);
         self.status.set_busy_key(None);
-        self.status.set_earliest_failed_attempts(None);
+        self.status.set_earliest_failed_attempts(Vec::new());
         if std::thread::panicking() {
             let (kind, text) = (
                 DeliveryErrorKind::Unavailable,

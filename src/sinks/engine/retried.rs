@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use crate::model::acks::Seq;
+use crate::status::events::LISTED_EVENTS;
 use crate::status::{FailedAttempts, SinkRetry};
 
 /// The retry state of a failed job. The status shows the job that sorts first: a denied one, or the most tried one.
@@ -25,13 +26,16 @@ pub(super) struct RetriedJob {
     pub(super) first: Seq,
     /// The record key of the job's earliest event. A long key is cut for the status.
     pub(super) key: Option<String>,
+    pub(super) event_id: Option<String>,
+    /// The beginning of the target's answer.
+    pub(super) answer: String,
 }
 
 /// All jobs that are being retried. The sink counts as unhealthy while there are any.
 #[derive(Debug, Default)]
 pub(super) struct RetriedJobs {
     jobs: BTreeSet<RetriedJob>,
-    by_seq: BTreeMap<Seq, FailedAttempts>,
+    by_seq: BTreeMap<Seq, Arc<FailedAttempts>>,
     keys: usize,
     unreached: usize,
     /// Number of jobs for each error text.
@@ -44,11 +48,13 @@ impl RetriedJobs {
         let attempts = FailedAttempts {
             seq: trouble.first,
             key: trouble.key.clone(),
+            event_id: trouble.event_id.clone(),
+            answer: trouble.answer.clone(),
             count: trouble.attempts.0,
             last_error: Arc::clone(&why),
         };
         if self.jobs.insert(trouble) {
-            self.by_seq.insert(attempts.seq, attempts);
+            self.by_seq.insert(attempts.seq, Arc::new(attempts));
             self.keys += keys;
             self.unreached += usize::from(!is_reached);
             *self.causes.entry(why).or_default() += 1;
@@ -74,9 +80,9 @@ impl RetriedJobs {
         }
     }
 
-    /// The failed attempts of the job that contains the earliest event.
-    pub(super) fn earliest_job_attempts(&self) -> Option<FailedAttempts> {
-        self.by_seq.values().next().cloned()
+    /// The failed attempts of the jobs that contain the earliest events.
+    pub(super) fn earliest_job_attempts(&self) -> Vec<Arc<FailedAttempts>> {
+        self.by_seq.values().take(LISTED_EVENTS).cloned().collect()
     }
 
     /// A summary of all retries for the status, with the error of the job that has the most attempts; `None` if there
@@ -103,6 +109,8 @@ mod tests {
     fn trouble(attempts: u32, seconds: u64, keys: usize, is_reached: bool) -> RetriedJob {
         RetriedJob {
             key: None,
+            event_id: None,
+            answer: String::new(),
             is_denied: Reverse(false),
             attempts: Reverse(attempts),
             at: UNIX_EPOCH + Duration::from_secs(seconds),
@@ -133,7 +141,7 @@ mod tests {
             Some((7, away.at, 6, false)),
             "the one that is due first"
         );
-        assert_eq!(troubled.earliest_job_attempts().map(|failed| failed.count), Some(1));
+        assert_eq!(troubled.earliest_job_attempts()[0].count, 1);
         troubled.remove(&away);
         assert_eq!(shown(&troubled), Some((7, old.at, 3, true)));
         troubled.remove(&old);

@@ -77,6 +77,18 @@ impl SourceConfig {
         }
     }
 
+    /// The database's name and its servers, without the login.
+    pub(crate) fn describe_database(&self) -> String {
+        let (name, servers) = match self {
+            Self::Postgres(source) => (self.database_for_schema(""), source.dsn.server_addresses()),
+            Self::Mysql(source) => (
+                source.dsn.database.as_deref(),
+                source.dsn.hosts.iter().map(ToString::to_string).collect(),
+            ),
+        };
+        name.map(|name| format!("{name} at ")).unwrap_or_default() + &servers.join(", ")
+    }
+
     /// The database that has this schema.
     pub(crate) fn database_for_schema<'a>(&'a self, schema: &'a str) -> Option<&'a str> {
         match self {

@@ -1,0 +1,85 @@
+//! Single events for the status page: the last events, the newest dead letters, and the events that block their keys.
+
+use std::sync::Arc;
+
+use super::{FailedAttempts, PipelineStatus};
+use crate::model::progress::RecordOutcome;
+use crate::model::scope::Scope;
+
+/// The number of events in each list of a sink.
+pub(crate) const LISTED_EVENTS: usize = 10;
+
+/// Where a pipeline's events come from and where they go. It holds no secret.
+#[derive(Debug, Clone, Default)]
+pub struct PipelineOutline {
+    pub database: String,
+    pub selection: Scope,
+    /// Each sink's id, with its topics, its server or its file.
+    pub destinations: Vec<(String, Vec<String>)>,
+    pub stores_dead_letters: bool,
+}
+
+/// Long texts are cut, and unknown texts are empty.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ListedEvent {
+    pub(crate) time_ms: i64,
+    /// The event's id, or else its position.
+    pub(crate) id: String,
+    pub(crate) event_type: String,
+    /// The topic, or the server of an HTTP sink.
+    pub(crate) target: String,
+    pub(crate) fate: RecordOutcome,
+    /// False until the target has acknowledged the record or the dead letter.
+    pub(crate) is_settled: bool,
+    /// Confidential.
+    pub(crate) key: String,
+    /// The error of a dead letter. It is confidential, because it can quote the target's answer.
+    pub(crate) error: String,
+}
+
+/// The newest event of each list comes first.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct RecentEvents {
+    pub(crate) last: Vec<ListedEvent>,
+    pub(crate) dead_letters: Vec<ListedEvent>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct SinkEvents {
+    pub(crate) sink: String,
+    pub(crate) recent: Arc<RecentEvents>,
+    /// The earliest events that the sink retries.
+    pub(crate) retried: Vec<Arc<FailedAttempts>>,
+}
+
+/// The part of a pipeline's status that only the page shows.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct PipelineEvents {
+    pub(crate) outline: PipelineOutline,
+    pub(crate) sinks: Vec<SinkEvents>,
+}
+
+impl PipelineStatus {
+    pub(crate) fn recent_events(&self) -> Arc<RecentEvents> {
+        Arc::clone(&self.lock_fields().recent_events)
+    }
+
+    pub(crate) fn set_recent_events(&self, events: RecentEvents) {
+        self.lock_fields().recent_events = Arc::new(events);
+    }
+
+    pub(crate) fn events_of_all_sinks(&self) -> PipelineEvents {
+        let sinks = self.sink_statuses().map(|status| {
+            let fields = status.lock_fields();
+            SinkEvents {
+                sink: status.sink.clone(),
+                recent: Arc::clone(&fields.recent_events),
+                retried: fields.retried_events.clone(),
+            }
+        });
+        PipelineEvents {
+            outline: self.outline.clone(),
+            sinks: sinks.collect(),
+        }
+    }
+}
