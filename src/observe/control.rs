@@ -1,4 +1,4 @@
-//! Access control for the HTTP endpoints that change a running pipeline.
+//! Access control for the HTTP endpoints that change a running pipeline, and for the keys on the status page.
 //!
 //! Anyone who can reach the address may read. If `run` was given a token, a change requires that token and may come
 //! from anywhere. Without a token, a change must come from this machine, and not from a web page in a local browser. A
@@ -8,6 +8,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use axum::http::{HeaderMap, StatusCode, Uri, header};
+use base64::prelude::{BASE64_STANDARD, Engine};
 use secrecy::{ExposeSecret, SecretString};
 use sha2::{Digest, Sha256};
 
@@ -30,7 +31,36 @@ pub(super) struct DeniedResponse {
     pub(super) text: &'static str,
 }
 
+/// Whether a reader of the status page has the token.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ReaderRights {
+    NoTokenConfigured,
+    LacksToken,
+    HasToken,
+}
+
 impl ControlAccess {
+    /// A browser sends the token as a password. It repeats that login for requests of other sites too, so a password
+    /// never allows a change.
+    pub(super) fn reader_rights(&self, headers: &HeaderMap) -> ReaderRights {
+        let Some(token) = &self.token else {
+            return ReaderRights::NoTokenConfigured;
+        };
+        let given = headers
+            .get(header::AUTHORIZATION)
+            .map_or(&[][..], |value| value.as_bytes());
+        let login = given
+            .strip_prefix(b"Basic ")
+            .and_then(|encoded| BASE64_STANDARD.decode(encoded).ok());
+        let password = login
+            .as_ref()
+            .and_then(|login| login.splitn(2, |byte| *byte == b':').nth(1));
+        match password.or(given.strip_prefix(b"Bearer ")) {
+            Some(given) if tokens_match(token.expose_secret().as_bytes(), given) => ReaderRights::HasToken,
+            _ => ReaderRights::LacksToken,
+        }
+    }
+
     /// Checks that the request may change a pipeline.
     ///
     /// # Errors

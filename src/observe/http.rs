@@ -13,6 +13,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::control::ReaderRights;
 use super::give_up::{self, GiveUp};
 use super::history::TrendHistory;
 use super::metrics::{self, MetricPrefix};
@@ -78,6 +79,7 @@ async fn serve_status_page(
     Shared(endpoints): SharedEndpoints,
     Extension(history): Extension<Arc<TrendHistory>>,
     RawQuery(query): RawQuery,
+    request_headers: HeaderMap,
 ) -> impl IntoResponse {
     // Nothing from elsewhere, no scripts, and in no frame of another page.
     const POLICY: &str =
@@ -90,11 +92,17 @@ async fn serve_status_page(
     let query = PageQuery::parse(query.as_deref().unwrap_or_default());
     let roster = endpoints.roster();
     let (report, trends) = (endpoints.report(&roster), history.trends(&roster.pipelines));
+    let events = Vec::from_iter(roster.pipelines.iter().map(|status| status.events_of_all_sinks()));
+    let rights = endpoints.access.reader_rights(&request_headers);
+    let needs_login = query.wants_keys && rights == ReaderRights::LacksToken;
+    let challenge = needs_login.then_some([(header::WWW_AUTHENTICATE, r#"Basic realm="the token is the password""#)]);
     let code = match query.unknown_pipeline(&report) {
+        _ if needs_login => StatusCode::UNAUTHORIZED,
         Some(_) => StatusCode::NOT_FOUND,
         None => StatusCode::OK,
     };
-    (code, headers, Html(page::render(&report, &trends, query)))
+    let page = page::render(&report, &trends, &events, query, rights);
+    (code, headers, challenge, Html(page))
 }
 
 async fn serve_metrics(Shared(endpoints): SharedEndpoints) -> impl IntoResponse {

@@ -1,9 +1,12 @@
 //! The page at `/` in a real browser with scripts off, on a laptop and on a phone, in light and dark.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Write};
+use std::io::{Read, Write};
 use std::net::TcpStream;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
+
+use crate::support::beds::any::ANY_OUTBOX;
 use crate::support::browser::{Browser, Screen};
 use crate::support::cli::tailpost;
 use crate::support::relay::Relay;
@@ -51,15 +54,45 @@ fn address(relay: &Relay) -> String {
     format!("http://{}/?refresh=off", relay.http())
 }
 
+/// The whole response to a request such as `GET /`, for which a browser has this password.
+fn respond(relay: &Relay, request: &str, password: &str) -> String {
+    let mut stream = TcpStream::connect(relay.http()).expect("it listens");
+    let login = BASE64_STANDARD.encode(format!("anybody:{password}"));
+    write!(stream, "{request} HTTP/1.0\r\nAuthorization: Basic {login}\r\n\r\n").expect("asked");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).expect("answered");
+    response
+}
+
 /// A response header of the page.
 fn header(relay: &Relay, name: &str) -> Option<String> {
-    let mut stream = TcpStream::connect(relay.http()).expect("it listens");
-    stream.write_all(b"GET / HTTP/1.0\r\n\r\n").expect("asked");
-    let mut lines = BufReader::new(stream).lines().map_while(Result::ok);
-    lines.find_map(|line| {
+    respond(relay, "GET /", "").lines().find_map(|line| {
         let (found, value) = line.split_once(": ")?;
         (found == name).then(|| value.to_owned())
     })
+}
+
+/// The text of each row of the table with this title, without the first column.
+fn table_rows(page: &str, title: &str) -> Vec<String> {
+    let table = page
+        .split(&format!("aria-label=\"{title}\""))
+        .nth(1)
+        .unwrap_or_default();
+    let rows = table.lines().skip(1).take_while(|line| line.starts_with("<tr>"));
+    let tags = regex::Regex::new("(<[^>]*>)+").unwrap();
+    rows.map(|row| {
+        tags.replace_all(row.split_once("</td>").unwrap().1, " ")
+            .trim()
+            .to_owned()
+    })
+    .collect()
+}
+
+fn order_event(number: u32) -> Event {
+    Event::of(number.to_string())
+        .id(format!("event-{number}"))
+        .key(format!("customer-{number}"))
+        .event_type("OrderPlaced")
 }
 
 /// Whether the selector finds elements, and all are visible without scrolling.
@@ -91,17 +124,20 @@ fn the_page_of_a_pipeline_shows_where_its_events_wait_and_why() {
     let target = Target::new(|request, _| Answer::Status(if request.text() == "3" { 500 } else { 200 }));
     let mut relay = bed.relay(&(pipeline(&bed, "orders", &target) + DEAD_LETTERS));
     relay.start_ready();
-    let events = [Event::of("1"), Event::of("2"), Event::default()];
+    let events = [order_event(1), order_event(2), Event::default()];
     bed.app().emit_all(&events).expect("written");
     relay.wait_settled(3);
-    bed.app().emit(&Event::of("3"));
+    bed.app().emit(&order_event(3));
     relay.wait_not_ready("answers 500");
     let mut browser = Browser::start();
     eventually(DEADLINE, "the history has the events", || {
         let page = relay.get("/").expect("the page").body;
         let latency = page.split("aria-label=\"Latency, last ").nth(1);
         let is_drawn = latency.and_then(|rest| rest.split('"').next());
-        is_drawn.is_some_and(|label| label.contains("at most")) && page.contains("<b>1</b> not finished yet")
+        is_drawn.is_some_and(|label| label.contains("at most"))
+            && page.contains("<b>1</b> not finished yet")
+            && page.contains(">waiting<")
+            && page.contains("give-up")
     });
 
     browser.open(&address(&relay));
@@ -117,6 +153,16 @@ fn the_page_of_a_pipeline_shows_where_its_events_wait_and_why() {
     assert_eq!(browser.texts(".reasons li"), ["poison_message 1"]);
     let rows = browser.texts("tr");
     assert!(rows.contains(&"dead 1 (poison_message 1)".to_owned()), "{rows:?}");
+    assert_eq!(
+        browser.texts(".events[aria-label^=Last] .fate"),
+        ["waiting", "dead letter: poison_message", "published", "published"]
+    );
+    let text = &browser.texts("main")[0];
+    assert_eq!(text.matches("answers 500").count(), 1, "{text}");
+    assert!(
+        text.contains("tailpost give-up orders event-3") && !text.contains("streaming since"),
+        "{text}"
+    );
     let highest = "document.querySelector('figure .line').getBBox().y";
     assert!(
         browser.value(highest).as_f64() < Some(100.0),
@@ -143,6 +189,75 @@ fn the_status_page_forbids_scripts_and_answers_404_for_an_unknown_pipeline() {
     let known = relay.get("/?pipeline=orders").expect("the page");
     assert!(known.code == 200 && known.body.contains(">paused since "), "{known:?}");
     assert_eq!(relay.get("/?pipeline=other").expect("the page").code, 404);
+}
+
+#[test]
+fn the_page_names_the_outbox_and_lists_each_event_with_its_topic_and_fate() {
+    let bed = Bed::new(Db::Postgres);
+    let filter = "- {type: filter, outboxes: true, where: {event_type: {ne: Noise}}}\n    - {type: outbox";
+    let mut relay = bed.relay(&(ANY_OUTBOX.replace("- {type: outbox", filter) + DEAD_LETTERS));
+    relay.start_ready();
+    let poison = Event {
+        payload: None,
+        ..order_event(3)
+    };
+    bed.app()
+        .emit_all(&[
+            order_event(1).event_type("Noise"),
+            order_event(2).event_type("<b>"),
+            poison,
+        ])
+        .expect("written");
+    relay.wait_settled(3);
+    let topic = bed.events();
+    let expected = [
+        format!("event-3 OrderPlaced {topic} dead letter: poison_message"),
+        format!("event-2 &lt;b&gt; {topic} published"),
+    ];
+    let mut page = String::new();
+    eventually(DEADLINE, "the events are listed", || {
+        page = respond(&relay, "GET /?keys=show", "");
+        table_rows(&page, "Last events").starts_with(&expected)
+    });
+    assert!(table_rows(&page, "Last events")[2].ends_with(" skipped: filtered"));
+    assert_eq!(table_rows(&page, "Newest dead letters"), expected[..1]);
+    for part in [
+        "Database</small> <code><name> at ",
+        "prefixes</small> <code>outbox<",
+        "k1</small> <code><topic><",
+    ] {
+        assert!(page.contains(&bed.fill(part)), "{part}");
+    }
+    assert!(!page.contains("customer-"), "a process without a token shows no keys");
+}
+
+#[test]
+fn keys_and_answers_of_the_target_are_shown_only_with_the_token() {
+    let bed = Bed::new(Db::Postgres);
+    let target = Target::new(|request, _| {
+        let code = if request.text() == "1" { 422 } else { 500 };
+        Answer::Full(code, String::new(), format!("<private-{code}>"))
+    });
+    let file = pipeline(&bed, "orders", &target).replace("/in'", "/secret-path'") + DEAD_LETTERS;
+    let mut relay = bed.relay(&file).env("TAILPOST_HTTP_TOKEN", "the:token");
+    relay.start_ready();
+    bed.app().emit_all(&[1, 2, 3].map(order_event)).expect("written");
+    eventually(DEADLINE, "the keys and answers are shown", || {
+        let page = respond(&relay, "GET /?keys=show", "the:token");
+        assert!(!page.contains("secret-path"), "{page}");
+        let parts = ["key customer-2", "customer-3", "&lt;private-422", "&lt;private-500"];
+        table_rows(&page, "Blocked keys").len() == 2 && parts.iter().all(|part| page.contains(part))
+    });
+    for (request, code) in [("GET /", 200), ("GET /?keys=show", 401)] {
+        let page = respond(&relay, request, "wrong");
+        assert!(
+            page.starts_with(&format!("HTTP/1.0 {code}")) && page.contains("event-3"),
+            "{page}"
+        );
+        assert_eq!(page.contains("www-authenticate: Basic"), code == 401);
+        assert!(!page.contains("customer-") && !page.contains("private-"), "{page}");
+    }
+    assert!(respond(&relay, "POST /pipelines/pause", "the:token").starts_with("HTTP/1.0 401"));
 }
 
 #[test]

@@ -1,42 +1,49 @@
-//! The details of one pipeline: its problems, its event flow, its graphs, and each line of `tailpost status`.
+//! The details of one pipeline: its problems, its event flow, its events, its graphs, and the lines of `tailpost status`.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::figures::format_count;
+use super::health::Urgency;
 use super::html::{HtmlEscaped, render_message};
-use super::{PipelineView, flow, graph, remedy};
+use super::{PipelineView, errors, events, flow, graph};
 use crate::model::dead_letter::DeadLetterReason;
-use crate::observe::facts::{describe_state_and_age, format_age, status_detail_lines};
+use crate::observe::facts::{StatusLine, describe_state_and_age, format_age, status_detail_lines};
 use crate::observe::report::PipelineReport;
+use crate::status::State;
+use crate::status::events::PipelineOutline;
 
-/// `now` is in seconds since 1970.
-pub(super) fn render(view: &PipelineView<'_>, now: u64) -> String {
+/// `now` is in seconds since 1970. An overview above the details has shown the causes already.
+pub(super) fn render(view: &PipelineView<'_>, now: u64, is_below_overview: bool) -> String {
     let (pipeline, health) = (view.report, &view.health);
     let (name, class, badge) = (
         HtmlEscaped(&pipeline.name),
         health.level.css_class(),
         health.badge_html(),
     );
-    let headline = describe_state_and_age(pipeline, now);
-    let causes: String = health.causes.iter().map(|cause| remedy::render(cause)).collect();
-    let alarm = match causes.is_empty() {
-        true => causes,
-        false => format!("<div class=\"alarm\">{causes}</div>\n"),
+    let headline = describe_headline(view, now);
+    let alarm = match health.causes.is_empty() || is_below_overview {
+        true => String::new(),
+        false => {
+            let advice = errors::render_give_up_advice(view).unwrap_or_default();
+            format!("<div class=\"alarm\">{}{advice}</div>\n", errors::render_causes(view))
+        }
     };
-    let rows = status_detail_lines(pipeline).into_iter().map(|fact| {
+    let rows = lines_without_errors(view).into_iter().map(|fact| {
         let (about, text) = (HtmlEscaped(fact.about), render_message(&fact.text));
         format!("<tr><th scope=\"row\">{about}</th><td>{text}</td></tr>\n")
     });
     format!(
         "<section class=\"{class}\" aria-label=\"{name}\">\n\
          <header><h2>{name}</h2>{badge}{}<span class=\"dim since\">{}</span></header>\n\
-         {alarm}{}<h3>Event flow</h3>\n{}<h3>History</h3>\n<div class=\"graphs\">\n{}{}{}</div>\n\
-         <h3>Status details</h3>\n<table>\n{}</table>\n</section>\n",
+         {alarm}{}<h3>Event flow</h3>\n{}{}{}<h3>History</h3>\n<div class=\"graphs\">\n{}{}{}</div>\n\
+         <h3>Status details</h3>\n<table class=\"facts\">\n{}</table>\n</section>\n",
         render_labels(pipeline),
         HtmlEscaped(&headline),
-        render_last_error(view, now).unwrap_or_default(),
+        errors::render_further_errors(view, now),
+        render_outline(&view.events.outline),
         flow::render(view),
+        events::render(view),
         graph::render(view),
         render_dead_letters(pipeline),
         render_skips(pipeline).unwrap_or_default(),
@@ -57,17 +64,67 @@ fn render_labels(pipeline: &PipelineReport) -> String {
     tenant.chain(labels).map(label).collect()
 }
 
-/// `None` if there was no error, or if it is shown as a cause already.
-fn render_last_error(view: &PipelineView<'_>, now: u64) -> Option<String> {
-    let error = view.report.last_error.as_ref()?;
-    if view.health.causes.iter().any(|cause| cause.contains(error)) {
-        return None;
+/// The source of a stuck pipeline may still stream, but that word would hide the fault.
+fn describe_headline(view: &PipelineView<'_>, now: u64) -> String {
+    let pipeline = view.report;
+    if view.health.level != Urgency::Trouble || pipeline.source != State::Streaming {
+        return describe_state_and_age(pipeline, now);
     }
-    let ago = format_age(now.saturating_sub(view.report.last_error_at?));
-    let error = remedy::render(error);
-    Some(format!(
-        "<div class=\"alarm inactive\"><h4>Last error, {ago} ago</h4>{error}</div>\n"
-    ))
+    match pipeline.oldest_unpublished_seconds as u64 {
+        0 => "connected to the database".to_owned(),
+        seconds => format!("an event has waited {}", format_age(seconds)),
+    }
+}
+
+/// The lines of `tailpost status`, without the errors that stand above them. Keys need the token.
+fn lines_without_errors(view: &PipelineView<'_>) -> Vec<StatusLine> {
+    let mut pipeline = view.report.clone();
+    pipeline.last_error = None;
+    if let Some(event) = &mut pipeline.oldest_event {
+        event.last_error = None;
+        event.key.take_if(|_| !view.shows_keys);
+    }
+    for sink in &mut pipeline.sinks {
+        sink.trouble = None;
+        if let Some(busy) = &mut sink.busy_key {
+            busy.key.take_if(|_| !view.shows_keys);
+        }
+    }
+    let lines = status_detail_lines(&pipeline)
+        .into_iter()
+        .filter_map(|line| match line.about {
+            "ready" if !pipeline.ready => Some(StatusLine {
+                text: "no".to_owned(),
+                ..line
+            }),
+            "likely cause" => None,
+            "left out" | "kept rows" if errors::is_among(&line.text, &view.health.causes) => None,
+            _ => Some(line),
+        });
+    lines.collect()
+}
+
+fn render_outline(outline: &PipelineOutline) -> String {
+    let selection = &outline.selection;
+    let sources = [
+        ("Database", vec![&outline.database]),
+        ("Outbox", Vec::from_iter(&selection.outboxes)),
+        ("Message prefixes", Vec::from_iter(&selection.prefixes)),
+        ("Tables", Vec::from_iter(&selection.tables)),
+    ];
+    let sinks = outline
+        .destinations
+        .iter()
+        .map(|(sink, places)| (format!("Sink {sink}"), Vec::from_iter(places)));
+    let entries = sources
+        .into_iter()
+        .map(|(title, names)| (title.to_owned(), names))
+        .chain(sinks);
+    let entries = entries.filter(|(_, names)| !names.is_empty()).map(|(title, names)| {
+        let names = Vec::from_iter(names.iter().map(|name| format!("<code>{}</code>", HtmlEscaped(name))));
+        format!("<li><small>{}</small> {}</li>", HtmlEscaped(&title), names.join(", "))
+    });
+    format!("<ul class=\"outline\">{}</ul>\n", String::from_iter(entries))
 }
 
 /// The dead letters by reason, and the remedy for the most frequent reason.

@@ -1,6 +1,8 @@
 //! The page at `/`. The process renders all of it: it has no script and loads nothing from elsewhere.
 
 mod details;
+mod errors;
+mod events;
 mod figures;
 mod flow;
 mod graph;
@@ -14,9 +16,11 @@ use tokio::time::Instant;
 
 use self::health::Health;
 use self::html::{HtmlEscaped, fill_template};
+use super::control::ReaderRights;
 use super::facts::format_utc_time;
 use super::history::Trend;
 use super::report::{PipelineReport, Report};
+use crate::status::events::PipelineEvents;
 
 pub(super) use self::query::PageQuery;
 
@@ -29,17 +33,29 @@ const MAX_DETAILS: usize = 4;
 struct PipelineView<'a> {
     report: &'a PipelineReport,
     trend: &'a Trend,
+    events: &'a PipelineEvents,
+    shows_keys: bool,
     health: Health,
     /// The right edge of its graphs.
     now: Instant,
 }
 
-/// Renders the page. `trends` are in the order of the report's pipelines.
-pub(super) fn render(report: &Report, trends: &[Trend], query: PageQuery<'_>) -> String {
+/// Renders the page. `trends` and `events` are in the order of the report's pipelines.
+pub(super) fn render(
+    report: &Report,
+    trends: &[Trend],
+    events: &[PipelineEvents],
+    query: PageQuery<'_>,
+    rights: ReaderRights,
+) -> String {
     let now = Instant::now();
-    let views = report.pipelines.iter().zip(trends).map(|(report, trend)| PipelineView {
+    let shows_keys = query.wants_keys && rights == ReaderRights::HasToken;
+    let pipelines = report.pipelines.iter().zip(trends).zip(events);
+    let views = pipelines.map(|((report, trend), events)| PipelineView {
         report,
         trend,
+        events,
+        shows_keys,
         health: Health::from_report(report, trend),
         now,
     });
@@ -61,6 +77,7 @@ pub(super) fn render(report: &Report, trends: &[Trend], query: PageQuery<'_>) ->
         ("summary", overview::render_summary(&views)),
         ("main", render_main_content(report, &views, query)),
         ("version", HtmlEscaped(&report.version).to_string()),
+        ("keys", render_keys_switch(query, rights)),
         ("now", format_utc_time(report.now)),
         (
             "switch",
@@ -70,11 +87,21 @@ pub(super) fn render(report: &Report, trends: &[Trend], query: PageQuery<'_>) ->
     fill_template(PAGE, &parts)
 }
 
+fn render_keys_switch(query: PageQuery<'_>, rights: ReaderRights) -> String {
+    let (wants_keys, text) = match rights {
+        ReaderRights::NoTokenConfigured => return "Keys need <code>--http-token</code>".to_owned(),
+        ReaderRights::HasToken if query.wants_keys => (false, "Hide keys"),
+        ReaderRights::HasToken | ReaderRights::LacksToken => (true, "Show keys"),
+    };
+    let link = PageQuery { wants_keys, ..query }.link_to(query.pipeline);
+    format!(r#"<a href="{link}">{text}</a>"#)
+}
+
 /// The details of the pipeline that was asked for; else the overview, and the details of the first few pipelines.
 fn render_main_content(report: &Report, views: &[PipelineView<'_>], query: PageQuery<'_>) -> String {
     if let Some(view) = views.iter().find(|view| query.pipeline == Some(&view.report.name)) {
         let back = format!(r#"<nav><a href="{}">← All pipelines</a></nav>"#, query.link_to(None));
-        return back + &details::render(view, report.now);
+        return back + &details::render(view, report.now, false);
     }
     let mut text = String::new();
     if let Some(name) = query.unknown_pipeline(report) {
@@ -90,7 +117,7 @@ fn render_main_content(report: &Report, views: &[PipelineView<'_>], query: PageQ
     }
     let is_shown = |view: &&PipelineView<'_>| views.len() <= MAX_DETAILS || !view.health.causes.is_empty();
     let shown = views.iter().filter(is_shown).take(MAX_DETAILS);
-    text.extend(shown.map(|view| details::render(view, report.now)));
+    text.extend(shown.map(|view| details::render(view, report.now, views.len() > 1)));
     text
 }
 

@@ -3,7 +3,7 @@
 use super::figures::{format_count_with_noun, format_duration, format_rate};
 use super::health::Urgency;
 use super::html::HtmlEscaped;
-use super::{PageQuery, PipelineView, graph, remedy};
+use super::{PageQuery, PipelineView, errors, graph};
 use crate::status::PipelinePart;
 
 /// With more pipelines than this, tiles are small enough that a hundred fit on one screen.
@@ -59,7 +59,7 @@ fn group_by_cause<'a>(views: &'a [PipelineView<'a>]) -> Vec<Vec<&'a PipelineView
 }
 
 fn render_alarm(group: &[&PipelineView<'_>], query: PageQuery<'_>) -> String {
-    let Some(PipelineView { health, .. }) = group.first() else {
+    let Some(first @ PipelineView { health, .. }) = group.first() else {
         return String::new();
     };
     let names = group.iter().map(|view| {
@@ -75,7 +75,8 @@ fn render_alarm(group: &[&PipelineView<'_>], query: PageQuery<'_>) -> String {
         (age >= 1.0).then(|| format!("the oldest event has waited {}", format_duration(age))),
     ];
     let notes = Vec::from_iter(notes.into_iter().flatten()).join(" · ");
-    let causes: String = health.causes.iter().map(|cause| remedy::render(cause)).collect();
+    let mut causes = errors::render_causes(first);
+    causes.extend(errors::render_give_up_advice(first).filter(|_| group.len() == 1));
     let (class, badge) = (health.level.css_class(), health.badge_html());
     format!(
         "<article class=\"alarm {class}\"><header>{badge}<h2>{names}</h2><span class=\"dim\">{notes}</span></header>\

@@ -8,6 +8,8 @@ pub(in crate::observe) struct PageQuery<'a> {
     /// `None` for the front page. It is not decoded: no character of a pipeline's name needs an escape in a URL.
     pub(super) pipeline: Option<&'a str>,
     pub(super) refreshes: bool,
+    /// Whether the reader asks for keys, which need the token.
+    pub(in crate::observe) wants_keys: bool,
 }
 
 impl<'a> PageQuery<'a> {
@@ -16,6 +18,7 @@ impl<'a> PageQuery<'a> {
         Self {
             pipeline: query.split('&').find_map(|pair| pair.strip_prefix("pipeline=")),
             refreshes: !query.split('&').any(|pair| pair == "refresh=off"),
+            wants_keys: query.split('&').any(|pair| pair == "keys=show"),
         }
     }
 
@@ -29,7 +32,8 @@ impl<'a> PageQuery<'a> {
     pub(super) fn link_to(self, pipeline: Option<&str>) -> String {
         let pipeline = pipeline.map(|name| format!("pipeline={name}"));
         let refresh = (!self.refreshes).then(|| "refresh=off".to_owned());
-        let pairs: Vec<String> = pipeline.into_iter().chain(refresh).collect();
+        let keys = self.wants_keys.then(|| "keys=show".to_owned());
+        let pairs: Vec<String> = pipeline.into_iter().chain(refresh).chain(keys).collect();
         format!("?{}", HtmlEscaped(&pairs.join("&")))
     }
 }

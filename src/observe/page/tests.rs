@@ -4,7 +4,7 @@ use crate::observe::facts::status_detail_lines;
 use crate::observe::history::{STEP, TrendPoint};
 use crate::observe::ready::ReadinessLimits;
 use crate::observe::report::tests::eventful;
-use crate::status::{PipelineStatus, RetainedLog, SourceStatus, State};
+use crate::status::{BusyKey, PipelineStatus, RetainedLog, SourceStatus, State};
 
 /// The report of a pipeline that streams, after this change to its status.
 fn streaming(name: &str, change: impl FnOnce(&PipelineStatus)) -> PipelineReport {
@@ -28,7 +28,14 @@ fn page(pipelines: Vec<PipelineReport>, trend: &Trend, query: &str) -> String {
         pipelines,
         ..Report::default()
     };
-    render(&report, &trends, PageQuery::parse(query))
+    let events = vec![PipelineEvents::default(); trends.len()];
+    render(
+        &report,
+        &trends,
+        &events,
+        PageQuery::parse(query),
+        ReaderRights::LacksToken,
+    )
 }
 
 /// A trend with the maximum number of points, each different from the point before.
@@ -84,7 +91,11 @@ fn the_details_show_status_lines_the_failing_stage_and_dead_letters() {
         .pipelines
         .remove(0);
     let page = page(vec![pipeline.clone()], &full_hour(), "");
-    for fact in status_detail_lines(&pipeline) {
+    let has_error = |about| ["ready", "last error", "oldest event"].contains(&about);
+    for fact in status_detail_lines(&pipeline)
+        .into_iter()
+        .filter(|fact| !has_error(fact.about))
+    {
         let row = format!(
             "<th scope=\"row\">{}</th><td>{}</td>",
             fact.about,
@@ -189,6 +200,7 @@ fn unhealthy_pipelines_are_listed_first_and_a_shared_cause_is_shown_once() {
     assert_eq!(after("<section class=\"trouble\" aria-label=\""), "xyz");
     assert_eq!(page.matches("<section").count(), 3);
     assert_eq!(page.matches("<article").count(), 2);
+    assert_eq!(page.matches("no broker").count(), 1);
 }
 
 #[test]
@@ -215,4 +227,21 @@ fn the_page_stays_small_with_100_stuck_pipelines_and_an_hour_of_history() {
     let page = page(pipelines.collect(), &full_hour(), "");
     assert_eq!(page.matches("<article").count(), 100);
     assert!(page.len() < 220_000, "{} bytes", page.len());
+}
+
+#[test]
+fn a_busy_key_is_counted_but_not_named_without_the_token() {
+    let busy = BusyKey {
+        key: Some("customer-7".to_owned()),
+        waiting_events: 60,
+    };
+    let page = page(
+        vec![streaming("p", |status| status.set_busy_key(Some(busy)))],
+        &Trend::default(),
+        "keys=show",
+    );
+    assert!(
+        page.contains("60 events wait") && !page.contains("customer-7"),
+        "{page}"
+    );
 }
