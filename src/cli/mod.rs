@@ -20,6 +20,7 @@ mod group_options;
 mod init;
 mod manual;
 mod output;
+mod pipeline_choice;
 mod position;
 mod remote;
 mod replay;

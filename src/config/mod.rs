@@ -19,6 +19,7 @@ pub mod environment;
 pub mod error;
 mod inputs;
 mod key;
+pub(crate) mod lookup;
 mod outbox_fields;
 pub mod payload_schemas;
 pub mod pipeline;

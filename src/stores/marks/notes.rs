@@ -18,6 +18,8 @@ pub(crate) enum StateNoteKind {
     Drained,
     /// The events that a replica of a target lacks, or that a fail-over has lost.
     Failover,
+    /// The absolute path of the file that the pipeline last ran from.
+    PipelineFile,
 }
 
 impl StateNoteKind {
@@ -29,6 +31,7 @@ impl StateNoteKind {
             Self::ForeignSlot => "foreign-slot",
             Self::Drained => "drained",
             Self::Failover => "fail-over",
+            Self::PipelineFile => "origin",
         }
     }
 }

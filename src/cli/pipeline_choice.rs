@@ -1,0 +1,172 @@
+//! How every command takes a pipeline: as a file, as a folder of files, or by its name.
+
+use std::collections::BTreeSet;
+use std::env;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use clap::Args;
+
+use crate::config::lookup::{NamedFile, list_named_files};
+use crate::config::{LoadedPipeline, Pipeline, ProcessEnvironment};
+use crate::stores::marks::{StateNote, StateNoteKind};
+
+const SEARCH_VARIABLE: &str = "TAILPOST_PIPELINES";
+const DEFAULT_FOLDERS: [&str; 2] = [".", "pipelines"];
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct StateFolderArgument {
+    /// Directory for checkpoints, and for the state files that a pipeline file names by a relative path.
+    #[arg(long, value_name = "DIR", env = "TAILPOST_STATE_DIR", default_value = "./data")]
+    pub(super) state_dir: PathBuf,
+}
+
+/// The arguments of a command that works on one pipeline.
+#[derive(Debug, Clone, Args)]
+pub(super) struct OnePipeline {
+    /// The pipeline's file or name.
+    #[arg(value_name = "PIPELINE")]
+    file_or_name: PathBuf,
+    #[command(flatten)]
+    state: StateFolderArgument,
+}
+
+impl OnePipeline {
+    pub(super) fn state_dir(&self) -> &Path {
+        &self.state.state_dir
+    }
+
+    /// The error is the exit code; the failure is already reported.
+    pub(super) fn load(&self) -> Result<LoadedPipeline, ExitCode> {
+        let path = find_path(&self.file_or_name, self.state_dir()).map_err(report_choice_error)?;
+        only_pipeline(super::load_pipeline_files(&[path])?, &self.file_or_name)
+    }
+
+    /// Loads the pipeline, and runs a command for it.
+    pub(super) fn run(&self, command: impl AsyncFnOnce(Pipeline) -> ExitCode) -> ExitCode {
+        self.run_with_file(async |file| command(file.pipeline).await)
+    }
+
+    pub(super) fn run_with_file(&self, command: impl AsyncFnOnce(LoadedPipeline) -> ExitCode) -> ExitCode {
+        let (file, runtime) = match self.load().and_then(|file| Ok((file, super::create_runtime()?))) {
+            Ok(loaded) => loaded,
+            Err(code) => return code,
+        };
+        let code = runtime.block_on(Box::pin(command(file)));
+        // Exit without waiting for threads that are still blocked on a broker.
+        runtime.shutdown_background();
+        code
+    }
+
+    /// Another command for this pipeline, such as `tailpost replay orders.yaml --state-dir ./data`.
+    pub(super) fn command_line(&self, command: &str) -> String {
+        let [pipeline, state_dir] =
+            [self.file_or_name.as_path(), self.state_dir()].map(|path| quote_for_shell(&path.to_string_lossy()));
+        format!("tailpost {command} {pipeline} --state-dir {state_dir}")
+    }
+}
+
+pub(super) fn quote_for_shell(word: &str) -> String {
+    let is_plain = |char: char| char.is_ascii_alphanumeric() || "_-./:=,@+".contains(char);
+    match !word.is_empty() && word.chars().all(is_plain) {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum PipelineChoiceError {
+    #[error(
+        "`{name}` is no file, and no pipeline in {searched} has this name{known}. Remedy: give the pipeline's file, or \
+         the --state-dir that it runs with, or set {SEARCH_VARIABLE} to its folder"
+    )]
+    UnknownName {
+        name: String,
+        searched: String,
+        known: String,
+    },
+    #[error("several files have a pipeline named `{name}`: {files}. Remedy: give the file in place of the name")]
+    AmbiguousName { name: String, files: String },
+    #[error("{}: the folder has several pipeline files: expected one pipeline file", .0.display())]
+    SeveralFiles(PathBuf),
+}
+
+pub(super) fn report_choice_error(error: PipelineChoiceError) -> ExitCode {
+    complain!("error: {error}");
+    ExitCode::from(super::BAD_CONFIG)
+}
+
+fn only_pipeline<T>(found: Vec<T>, given: &Path) -> Result<T, ExitCode> {
+    let several = |_| report_choice_error(PipelineChoiceError::SeveralFiles(given.to_owned()));
+    <[T; 1]>::try_from(found).map(|[only]| only).map_err(several)
+}
+
+/// `None` if the argument can only be a path.
+fn as_name(given: &Path) -> Option<&str> {
+    let is_yaml = given
+        .extension()
+        .is_some_and(|ending| ending == "yaml" || ending == "yml");
+    given
+        .to_str()
+        .filter(|text| !is_yaml && !text.contains('/') && !text.starts_with('.'))
+}
+
+/// The file or folder that an argument stands for. An existing path stands for itself.
+fn find_path(given: &Path, state_dir: &Path) -> Result<PathBuf, PipelineChoiceError> {
+    match as_name(given) {
+        Some(name) if !given.exists() => find_file_by_name(name, state_dir),
+        // An application's folder can have the name of its pipeline.
+        Some(name) if given.is_dir() && list_named_files(given, ProcessEnvironment).is_empty() => {
+            Ok(find_file_by_name(name, state_dir).unwrap_or_else(|_| given.to_owned()))
+        }
+        _ => Ok(given.to_owned()),
+    }
+}
+
+/// The file that the pipeline last ran from with this state folder, if that file still has the pipeline.
+pub(super) fn file_of_last_run(name: &str, state_dir: &Path) -> Option<PathBuf> {
+    let path = PathBuf::from(StateNote::new(state_dir, name, StateNoteKind::PipelineFile).read()?);
+    list_named_files(&path, ProcessEnvironment)
+        .iter()
+        .any(|file| file.name == name)
+        .then_some(path)
+}
+
+fn find_file_by_name(name: &str, state_dir: &Path) -> Result<PathBuf, PipelineChoiceError> {
+    let places: Vec<PathBuf> = match env::var_os(SEARCH_VARIABLE).filter(|list| !list.is_empty()) {
+        Some(list) => env::split_paths(&list).collect(),
+        None => match file_of_last_run(name, state_dir) {
+            Some(path) => return Ok(path),
+            None => DEFAULT_FOLDERS.map(PathBuf::from).into(),
+        },
+    };
+    let mut seen = BTreeSet::new();
+    let files = places
+        .iter()
+        .flat_map(|place| list_named_files(place, ProcessEnvironment));
+    let (found, others): (Vec<NamedFile>, Vec<NamedFile>) = files
+        .filter(|file| seen.insert(file.path.canonicalize().ok()))
+        .partition(|file| file.name == name);
+    match found.as_slice() {
+        [only] => Ok(only.path.clone()),
+        [] => Err(PipelineChoiceError::UnknownName {
+            name: name.escape_debug().to_string(),
+            searched: quoted_list(places.iter().map(|place| place.display())),
+            known: match others.is_empty() {
+                true => String::new(),
+                false => format!(
+                    " (found {})",
+                    quoted_list(others.iter().map(|file| file.name.escape_debug()))
+                ),
+            },
+        }),
+        _ => Err(PipelineChoiceError::AmbiguousName {
+            name: name.to_owned(),
+            files: quoted_list(found.iter().map(|file| file.path.display())),
+        }),
+    }
+}
+
+fn quoted_list(items: impl Iterator<Item = impl std::fmt::Display>) -> String {
+    Vec::from_iter(items.map(|item| format!("`{item}`"))).join(", ")
+}
