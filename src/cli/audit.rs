@@ -11,6 +11,10 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::output;
+use super::pipeline_choice::{StateFolderArgument, find_path};
+use crate::config::environment::OptionalSecrets;
+use crate::config::lookup::list_named_files;
+use crate::config::{self, ProcessEnvironment};
 use crate::model::report::error_text::error_chain;
 use crate::stores::audit::{AuditVerifier, LineFault, LineHash, is_in_use, list_rotated_files, rotation_number};
 
@@ -37,9 +41,12 @@ enum AuditCommand {
 
 #[derive(Debug, Args)]
 struct VerifyArguments {
-    /// Audit log files, as set in `spec.audit.path`. Name a rotated file to verify only that file.
+    /// Audit log files, as set in `spec.audit.path`. Name a rotated file to verify only that file. A pipeline's file or
+    /// name stands for its audit log.
     #[arg(value_name = "FILE", required = true)]
     paths: Vec<PathBuf>,
+    #[command(flatten)]
+    state: StateFolderArgument,
     /// Fail unless the audit log has a line with this hash, such as the last hash from an earlier run.
     #[arg(long, value_name = "HASH")]
     expect_last: Option<LineHash>,
@@ -58,7 +65,15 @@ struct AuditReadError {
 
 pub(super) fn run(arguments: &AuditArguments) -> ExitCode {
     let AuditCommand::Verify(arguments) = &arguments.command;
-    match verify_audit_logs(arguments) {
+    let found = arguments
+        .paths
+        .iter()
+        .map(|given| find_audit_logs(given, &arguments.state.state_dir));
+    let paths = match found.collect::<Result<Vec<_>, _>>() {
+        Ok(paths) => paths.concat(),
+        Err(code) => return code,
+    };
+    match verify_audit_logs(arguments, &paths) {
         Ok(code) => code,
         Err(error) => {
             complain!("{}", error_chain(&error));
@@ -67,16 +82,34 @@ pub(super) fn run(arguments: &AuditArguments) -> ExitCode {
     }
 }
 
-fn verify_audit_logs(arguments: &VerifyArguments) -> Result<ExitCode, AuditReadError> {
+/// The audit logs of the pipelines that an argument names. Any other argument is an audit log itself.
+fn find_audit_logs(given: &Path, state_dir: &Path) -> Result<Vec<PathBuf>, ExitCode> {
+    let path = find_path(given, state_dir).ok();
+    let Some(path) = path.filter(|path| !list_named_files(path, ProcessEnvironment).is_empty()) else {
+        return Ok(vec![given.to_owned()]);
+    };
+    let files = config::load_all(&[path], &OptionalSecrets(ProcessEnvironment))
+        .or_else(|errors| super::report_loading(Err(errors)))?;
+    let logs = Vec::from_iter(
+        files
+            .into_iter()
+            .filter_map(|file| Some(state_dir.join(&file.pipeline.audit?.path))),
+    );
+    if logs.is_empty() {
+        complain!(
+            "error: {} writes no audit log. Remedy: set `spec.audit`",
+            given.display()
+        );
+        return Err(ExitCode::from(super::BAD_CONFIG));
+    }
+    Ok(logs)
+}
+
+fn verify_audit_logs(arguments: &VerifyArguments, paths: &[PathBuf]) -> Result<ExitCode, AuditReadError> {
     // A shell glob also matches the rotated files. Skip them here, because they are verified together with their audit
     // log.
-    let is_rotated = |path: &Path| {
-        arguments
-            .paths
-            .iter()
-            .any(|audit_log| is_rotated_file_of(path, audit_log))
-    };
-    let audit_logs: Vec<&PathBuf> = arguments.paths.iter().filter(|path| !is_rotated(path)).collect();
+    let is_rotated = |path: &Path| paths.iter().any(|audit_log| is_rotated_file_of(path, audit_log));
+    let audit_logs: Vec<&PathBuf> = paths.iter().filter(|path| !is_rotated(path)).collect();
     if arguments.expect_last.is_some() && audit_logs.len() > 1 {
         complain!(
             "--expect-last needs exactly one audit log, but {} were given",

@@ -1,12 +1,12 @@
 //! `tailpost cleanup`: counts or deletes the old outbox rows that the pipeline's clean-up keeps.
 
-use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::output::print_or_report_error;
+use super::pipeline_choice::OnePipeline;
 use super::position::{PositionError, peek_checkpoint};
 use crate::config::Pipeline;
 use crate::model::position::Position;
@@ -19,12 +19,8 @@ use crate::supervisor::unpublished;
 
 #[derive(Debug, Args)]
 pub(super) struct CleanupArguments {
-    /// The pipeline file.
-    #[arg(value_name = "PATH")]
-    path: PathBuf,
-    /// The pipeline's directory for checkpoints.
-    #[arg(long, value_name = "DIR", default_value = "./data")]
-    state_dir: PathBuf,
+    #[command(flatten)]
+    pipeline: OnePipeline,
     /// Only this outbox table. Can be given more than once.
     #[arg(long = "table", value_name = "SCHEMA.TABLE")]
     tables: Vec<String>,
@@ -64,7 +60,7 @@ enum CleanupError {
 
 pub(super) fn run(arguments: &CleanupArguments) -> ExitCode {
     logs::start(LogFormat::Text);
-    super::with_pipeline(&arguments.path, async |pipeline| {
+    arguments.pipeline.run(async |pipeline| {
         let ended = Box::pin(arguments.run_cleanup(&pipeline)).await;
         ended.unwrap_or_else(|error| {
             complain!("error: {}", error_chain(&error));
@@ -78,8 +74,9 @@ pub(super) fn run(arguments: &CleanupArguments) -> ExitCode {
 
 impl CleanupArguments {
     async fn run_cleanup(&self, pipeline: &Pipeline) -> Result<ExitCode, CleanupError> {
-        let (context, keeping) = CleanupContext::new(pipeline, &self.state_dir, &new_pipeline_status(pipeline))
-            .ok_or(CleanupError::NoCleanup)?;
+        let (context, keeping) =
+            CleanupContext::new(pipeline, self.pipeline.state_dir(), &new_pipeline_status(pipeline))
+                .ok_or(CleanupError::NoCleanup)?;
         let _keeping = AbortOnDropHandle::new(tokio::spawn(keeping));
         let checkpoint = self.read_checkpoint(pipeline).await?;
         let is_wanted = |name: &str| self.tables.is_empty() || self.tables.iter().any(|table| table == name);
@@ -121,7 +118,7 @@ impl CleanupArguments {
     }
 
     async fn read_checkpoint(&self, pipeline: &Pipeline) -> Result<Position, CleanupError> {
-        match peek_checkpoint(pipeline, &self.state_dir).await? {
+        match peek_checkpoint(pipeline, self.pipeline.state_dir()).await? {
             None => Err(CleanupError::NoCheckpoint),
             Some(saved) if saved.backfill().is_some() => Err(CleanupError::InBackfill),
             Some(saved) => Ok(saved),

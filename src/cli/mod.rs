@@ -30,13 +30,13 @@ mod tail;
 mod test;
 mod validate;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use tokio::runtime::Runtime;
 
-use crate::config::{self, LoadedPipeline, Pipeline, ProcessEnvironment};
+use crate::config::{self, LoadedPipeline, ProcessEnvironment};
 use remote::pause::PauseAction;
 
 const SUCCESS: ExitCode = ExitCode::SUCCESS;
@@ -216,18 +216,6 @@ fn create_runtime() -> Result<Runtime, ExitCode> {
     Runtime::new().map_err(report_runtime_error)
 }
 
-/// Runs a command for the pipeline in this file.
-fn with_pipeline(path: &Path, command: impl AsyncFnOnce(Pipeline) -> ExitCode) -> ExitCode {
-    let (pipeline, runtime) = match load_single_pipeline(path).and_then(|pipeline| Ok((pipeline, create_runtime()?))) {
-        Ok(loaded) => loaded,
-        Err(code) => return code,
-    };
-    let code = runtime.block_on(Box::pin(command(pipeline)));
-    // Exit without waiting for threads that are still blocked on a broker.
-    runtime.shutdown_background();
-    code
-}
-
 /// Reports on standard error that a Tokio runtime cannot be created, and returns the exit code.
 fn report_runtime_error(error: std::io::Error) -> ExitCode {
     complain!("error: cannot start the async runtime: {error}");
@@ -252,21 +240,6 @@ fn report_loading(result: Result<Vec<LoadedPipeline>, config::ConfigErrors>) -> 
         }
         Err(errors) => {
             complain!("{errors}");
-            Err(ExitCode::from(BAD_CONFIG))
-        }
-    }
-}
-
-/// Loads exactly one pipeline, and fails if `path` is a folder with several pipeline files.
-fn load_single_pipeline(path: &Path) -> Result<Pipeline, ExitCode> {
-    let mut loaded = load_pipeline_files(&[path.to_owned()])?;
-    match (loaded.pop(), loaded.is_empty()) {
-        (Some(file), true) => Ok(file.pipeline),
-        _ => {
-            complain!(
-                "{}: the folder has several pipeline files: expected one pipeline file",
-                path.display()
-            );
             Err(ExitCode::from(BAD_CONFIG))
         }
     }

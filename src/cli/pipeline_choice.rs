@@ -12,7 +12,7 @@ use crate::config::{LoadedPipeline, Pipeline, ProcessEnvironment};
 use crate::stores::marks::{StateNote, StateNoteKind};
 
 const SEARCH_VARIABLE: &str = "TAILPOST_PIPELINES";
-const DEFAULT_FOLDERS: [&str; 2] = [".", "pipelines"];
+const DEFAULT_FOLDERS: [&str; 3] = [".", "pipelines", "/etc/tailpost"];
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct StateFolderArgument {
@@ -42,6 +42,14 @@ impl OnePipeline {
         only_pipeline(super::load_pipeline_files(&[path])?, &self.file_or_name)
     }
 
+    /// The name to give to a running process. Needs no secrets, and for a name no file.
+    pub(super) fn name(&self) -> Result<String, ExitCode> {
+        only_pipeline(
+            find_names(std::slice::from_ref(&self.file_or_name))?,
+            &self.file_or_name,
+        )
+    }
+
     /// Loads the pipeline, and runs a command for it.
     pub(super) fn run(&self, command: impl AsyncFnOnce(Pipeline) -> ExitCode) -> ExitCode {
         self.run_with_file(async |file| command(file.pipeline).await)
@@ -64,6 +72,64 @@ impl OnePipeline {
             [self.file_or_name.as_path(), self.state_dir()].map(|path| quote_for_shell(&path.to_string_lossy()));
         format!("tailpost {command} {pipeline} --state-dir {state_dir}")
     }
+}
+
+/// The arguments of a command that works on the files of any number of pipelines.
+#[derive(Debug, Args)]
+pub(super) struct SeveralPipelines {
+    /// Pipeline files, folders with pipeline files, or pipeline names.
+    #[arg(required = true, value_name = "PIPELINE")]
+    files_or_names: Vec<PathBuf>,
+    #[command(flatten)]
+    state: StateFolderArgument,
+}
+
+impl SeveralPipelines {
+    pub(super) fn state_dir(&self) -> &Path {
+        &self.state.state_dir
+    }
+
+    pub(super) fn find_paths(&self) -> Result<Vec<PathBuf>, ExitCode> {
+        let find = |given: &PathBuf| find_path(given, self.state_dir()).map_err(report_choice_error);
+        self.files_or_names.iter().map(find).collect()
+    }
+
+    pub(super) fn load(&self) -> Result<Vec<LoadedPipeline>, ExitCode> {
+        super::load_pipeline_files(&self.find_paths()?)
+    }
+}
+
+/// The arguments that choose among the pipelines of a running process.
+#[derive(Debug, Args)]
+pub(super) struct PipelinesOfProcess {
+    /// Pipeline names, pipeline files, or folders such as pipelines/. The default is all pipelines.
+    #[arg(value_name = "PIPELINE")]
+    files_or_names: Vec<PathBuf>,
+}
+
+impl PipelinesOfProcess {
+    /// An empty list means all pipelines.
+    pub(super) fn names(&self) -> Result<Vec<String>, ExitCode> {
+        find_names(&self.files_or_names)
+    }
+}
+
+/// A plain word is a name even if a folder has that name too: `pause orders` must not pause a whole folder.
+fn find_names(arguments: &[PathBuf]) -> Result<Vec<String>, ExitCode> {
+    let mut names = Vec::new();
+    for given in arguments {
+        let word = given.to_str().filter(|text| !text.contains('/') && !given.exists());
+        if let Some(name) = as_name(given).or(word) {
+            names.push(name.to_owned());
+            continue;
+        }
+        let files = list_named_files(given, ProcessEnvironment);
+        if files.is_empty() {
+            return Err(report_choice_error(PipelineChoiceError::NoPipelineFile(given.clone())));
+        }
+        names.extend(files.into_iter().map(|file| file.name));
+    }
+    Ok(names)
 }
 
 pub(super) fn quote_for_shell(word: &str) -> String {
@@ -89,9 +155,11 @@ pub(super) enum PipelineChoiceError {
     AmbiguousName { name: String, files: String },
     #[error("{}: the folder has several pipeline files: expected one pipeline file", .0.display())]
     SeveralFiles(PathBuf),
+    #[error("{}: no pipeline file can be read there. Remedy: give the pipeline's name, or run `tailpost validate`", .0.display())]
+    NoPipelineFile(PathBuf),
 }
 
-pub(super) fn report_choice_error(error: PipelineChoiceError) -> ExitCode {
+fn report_choice_error(error: PipelineChoiceError) -> ExitCode {
     complain!("error: {error}");
     ExitCode::from(super::BAD_CONFIG)
 }
@@ -112,7 +180,7 @@ fn as_name(given: &Path) -> Option<&str> {
 }
 
 /// The file or folder that an argument stands for. An existing path stands for itself.
-fn find_path(given: &Path, state_dir: &Path) -> Result<PathBuf, PipelineChoiceError> {
+pub(super) fn find_path(given: &Path, state_dir: &Path) -> Result<PathBuf, PipelineChoiceError> {
     match as_name(given) {
         Some(name) if !given.exists() => find_file_by_name(name, state_dir),
         // An application's folder can have the name of its pipeline.
@@ -167,6 +235,6 @@ fn find_file_by_name(name: &str, state_dir: &Path) -> Result<PathBuf, PipelineCh
     }
 }
 
-fn quoted_list(items: impl Iterator<Item = impl std::fmt::Display>) -> String {
+pub(super) fn quoted_list(items: impl Iterator<Item = impl std::fmt::Display>) -> String {
     Vec::from_iter(items.map(|item| format!("`{item}`"))).join(", ")
 }

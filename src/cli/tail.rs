@@ -1,11 +1,12 @@
 //! `tailpost tail`: prints the records that a pipeline would publish, without sending them to its sinks.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Args;
 use tokio_util::sync::CancellationToken;
 
+use super::pipeline_choice::OnePipeline;
 use crate::config::Pipeline;
 use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
@@ -15,9 +16,8 @@ use crate::supervisor::tail;
 
 #[derive(Debug, Args)]
 pub(super) struct TailArguments {
-    /// The pipeline file.
-    #[arg(value_name = "PATH")]
-    path: PathBuf,
+    #[command(flatten)]
+    pipeline: OnePipeline,
     /// Show the records for the sink with this id. The default is the pipeline's leading sink.
     #[arg(long, value_name = "ID")]
     sink: Option<String>,
@@ -25,15 +25,12 @@ pub(super) struct TailArguments {
     /// as a dead letter, with its content and its error. Nothing is stored.
     #[arg(long)]
     pending: bool,
-    /// Directory for checkpoint files, for --pending.
-    #[arg(long, value_name = "DIR", default_value = "./data")]
-    state_dir: PathBuf,
 }
 
 pub(super) fn run(arguments: &TailArguments) -> ExitCode {
     logs::start(LogFormat::Text);
-    let whole = match super::load_single_pipeline(&arguments.path) {
-        Ok(pipeline) => pipeline,
+    let whole = match arguments.pipeline.load() {
+        Ok(file) => file.pipeline,
         Err(code) => return code,
     };
     let pipeline = match pipeline_for_sink(whole.clone(), arguments.sink.as_deref()) {
@@ -50,7 +47,7 @@ pub(super) fn run(arguments: &TailArguments) -> ExitCode {
     let closed = CancellationToken::new();
     let ended = runtime.block_on(async {
         let checkpoint = match arguments.pending {
-            true => Some(read_log_checkpoint(&whole, &arguments.state_dir).await?),
+            true => Some(read_log_checkpoint(&whole, arguments.pipeline.state_dir()).await?),
             false => None,
         };
         let stop = CancellationToken::new();

@@ -1,28 +1,31 @@
 //! `tailpost validate`: reports every error in pipeline files, without connecting to any server.
 
-use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
 
 use super::output::print_or_report_error;
+use super::pipeline_choice::SeveralPipelines;
 use crate::config::environment::OptionalSecrets;
 use crate::config::{self, ProcessEnvironment};
 
 #[derive(Debug, Args)]
 pub(super) struct ValidateArguments {
-    /// Pipeline files, or folders with pipeline files.
-    #[arg(required = true, value_name = "PATH")]
-    paths: Vec<PathBuf>,
+    #[command(flatten)]
+    pipelines: SeveralPipelines,
     /// Accept missing variables, secret files and certificates, as in CI. Each value that is not checked gets a note.
     #[arg(long)]
     no_secrets: bool,
 }
 
 pub(super) fn run(arguments: &ValidateArguments) -> ExitCode {
+    let paths = match arguments.pipelines.find_paths() {
+        Ok(paths) => paths,
+        Err(code) => return code,
+    };
     let result = match arguments.no_secrets {
-        true => config::load_all(&arguments.paths, &OptionalSecrets(ProcessEnvironment)),
-        false => config::load_all(&arguments.paths, &ProcessEnvironment),
+        true => config::load_all(&paths, &OptionalSecrets(ProcessEnvironment)),
+        false => config::load_all(&paths, &ProcessEnvironment),
     };
     let lacks_values = result
         .as_ref()

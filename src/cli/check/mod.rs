@@ -3,7 +3,7 @@
 mod report;
 mod row_trial;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use self::report::CheckReport;
 use self::row_trial::{ExampleRecord, RowTrial};
 use super::group_options::{self, GroupArguments};
+use super::pipeline_choice::SeveralPipelines;
 use crate::clients::kafka;
 use crate::clients::schema_registry;
 use crate::config;
@@ -35,12 +36,8 @@ const CHECKPOINT_PATIENCE: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Args)]
 pub(super) struct CheckArguments {
-    /// Pipeline files, or folders with pipeline files.
-    #[arg(required = true, value_name = "PATH")]
-    paths: Vec<PathBuf>,
-    /// Directory for checkpoints, and for the state files that a pipeline file names by a relative path.
-    #[arg(long, value_name = "DIR", default_value = "./data")]
-    state_dir: PathBuf,
+    #[command(flatten)]
+    pipelines: SeveralPipelines,
     /// Print one JSON document instead of lines.
     #[arg(long)]
     json: bool,
@@ -53,7 +50,7 @@ pub(super) struct CheckArguments {
 
 pub(super) fn run(arguments: &CheckArguments) -> ExitCode {
     logs::start(LogFormat::Text);
-    let loaded = match super::load_pipeline_files(&arguments.paths) {
+    let loaded = match arguments.pipelines.load() {
         Ok(loaded) => loaded,
         Err(code) => return code,
     };
@@ -71,12 +68,15 @@ pub(super) fn run(arguments: &CheckArguments) -> ExitCode {
         report.print_line(&format!("{} ({})", file.pipeline.name, file.path.display()));
         let marks = MarkSearch {
             pipeline: file.pipeline.clone(),
-            state_dir: arguments.state_dir.clone(),
+            state_dir: arguments.pipelines.state_dir().to_owned(),
             neighbours: Arc::clone(&neighbours),
         };
         let identity = PipelineIdentity::for_check(marks, file.path.clone());
-        let (mut findings, examples) =
-            runtime.block_on(collect_findings(&file.pipeline, &identity, &arguments.state_dir));
+        let (mut findings, examples) = runtime.block_on(collect_findings(
+            &file.pipeline,
+            &identity,
+            arguments.pipelines.state_dir(),
+        ));
         findings.extend(group_options::local_state_findings(&file.pipeline).filter(|_| place.is_some()));
         report.add_pipeline(file, &findings, &examples);
     }

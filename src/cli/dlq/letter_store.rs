@@ -41,7 +41,7 @@ impl<'p> OpenedDeadLetters<'p> {
     pub(super) fn open(pipeline: &'p Pipeline, target: &DlqTarget) -> Result<Self, DlqError> {
         let owner = target.pipeline.as_ref().unwrap_or(&pipeline.name).clone();
         Ok(Self {
-            store: OpenedStore::open(pipeline, &owner, &target.state_dir)?,
+            store: OpenedStore::open(pipeline, &owner, target.chosen.state_dir())?,
             owner,
             others: BTreeSet::new(),
         })

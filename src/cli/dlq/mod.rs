@@ -15,11 +15,11 @@ mod shown;
 mod stats;
 
 use std::io::{self, Write};
-use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 
+use super::pipeline_choice::OnePipeline;
 use crate::config::Pipeline;
 use crate::model::report::error_text::error_chain;
 use crate::observe::logs;
@@ -79,14 +79,10 @@ enum DlqCommand {
 /// The arguments that locate a pipeline's dead letters.
 #[derive(Debug, Args)]
 struct DlqTarget {
-    /// The pipeline file.
-    #[arg(value_name = "FILE")]
-    path: PathBuf,
-    /// The pipeline's state directory. A relative path of the dead-letter file starts here.
-    #[arg(long, value_name = "DIR", default_value = "./data")]
-    state_dir: PathBuf,
+    #[command(flatten)]
+    chosen: OnePipeline,
     /// Work on the dead letters that were stored under this name, such as the pipeline's name before a renaming. The
-    /// default is the name in FILE.
+    /// default is the name in the pipeline file.
     #[arg(long, value_name = "NAME")]
     pipeline: Option<String>,
 }
@@ -137,30 +133,21 @@ impl DlqCommand {
 pub(super) fn run(arguments: DlqArguments) -> ExitCode {
     logs::start(LogFormat::Text);
     let target = arguments.command.target();
-    let pipeline = match super::load_single_pipeline(&target.path) {
-        Ok(pipeline) => pipeline,
-        Err(code) => return code,
-    };
-    let runtime = match super::create_runtime() {
-        Ok(runtime) => runtime,
-        Err(code) => return code,
-    };
-    let result = runtime.block_on(run_subcommand(&pipeline, &arguments.command));
-    // Exit without waiting for threads that are still blocked on a broker.
-    runtime.shutdown_background();
-    match result {
-        Ok(code) => code,
-        // A closed pipe is no error: the reader, such as `head`, has read enough.
-        Err(DlqError::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => super::SUCCESS,
-        Err(error) => {
-            complain!("{}", error_chain(&error));
-            ExitCode::from(if error.is_usage_error() {
-                super::BAD_CONFIG
-            } else {
-                super::FAILURE
-            })
-        }
-    }
+    target.chosen.run(
+        async |pipeline| match Box::pin(run_subcommand(&pipeline, &arguments.command)).await {
+            Ok(code) => code,
+            // A closed pipe is no error: the reader, such as `head`, has read enough.
+            Err(DlqError::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => super::SUCCESS,
+            Err(error) => {
+                complain!("{}", error_chain(&error));
+                ExitCode::from(if error.is_usage_error() {
+                    super::BAD_CONFIG
+                } else {
+                    super::FAILURE
+                })
+            }
+        },
+    )
 }
 
 async fn run_subcommand(pipeline: &Pipeline, command: &DlqCommand) -> Result<ExitCode, DlqError> {

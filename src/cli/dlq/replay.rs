@@ -175,7 +175,7 @@ impl<'a, 'p> Replayer<'a, 'p> {
             sinks: sinks.collect(),
             dispatches: match arguments.dry_run {
                 true => None,
-                false => DispatchLog::open(pipeline, &arguments.target.state_dir, arguments.otlp.as_deref())?,
+                false => DispatchLog::open(pipeline, arguments.target.chosen.state_dir(), arguments.otlp.as_deref())?,
             },
             pace: arguments.rate.map(|rate| {
                 let mut pace = interval(Duration::from_secs(1) / rate);

@@ -41,7 +41,7 @@ pub(super) enum CheckpointChange {
 
 impl<'p> PipelineCheckpoint<'p> {
     pub(super) fn new(pipeline: &'p Pipeline, target: &'p CheckpointArguments) -> Result<Self, PositionError> {
-        Self::with_store_override(pipeline, &target.state_dir, target.store)
+        Self::with_store_override(pipeline, target.pipeline.state_dir(), target.store)
     }
 
     /// `store` overrides the pipeline file's checkpoint store.

@@ -11,12 +11,13 @@ mod show;
 
 use std::fmt::Display;
 use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::output;
+use super::pipeline_choice::OnePipeline;
 use crate::config::Pipeline;
 use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
@@ -73,15 +74,11 @@ enum PositionCommand {
 /// The arguments that select a pipeline and its checkpoint store.
 #[derive(Debug, Args)]
 struct CheckpointArguments {
-    /// The pipeline file.
-    #[arg(value_name = "FILE")]
-    path: PathBuf,
+    #[command(flatten)]
+    pipeline: OnePipeline,
     /// Use this checkpoint store instead of the store in the pipeline file.
     #[arg(long, value_enum)]
     store: Option<StoreKind>,
-    /// Directory for checkpoint files.
-    #[arg(long, value_name = "DIR", default_value = "./data")]
-    state_dir: PathBuf,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -128,35 +125,32 @@ pub(super) fn run(arguments: PositionArguments) -> ExitCode {
         PositionCommand::Import(arguments) => &arguments.target,
         PositionCommand::Set(arguments) => &arguments.target,
     };
-    let pipeline = match super::load_single_pipeline(&target.path) {
-        Ok(pipeline) => pipeline,
-        Err(code) => return code,
-    };
-    let runtime = match super::create_runtime() {
-        Ok(runtime) => runtime,
-        Err(code) => return code,
-    };
-    let result = runtime.block_on(async {
-        let stored = PipelineCheckpoint::new(&pipeline, target)?;
-        match &arguments.command {
-            PositionCommand::Show(arguments) => show::run(&stored, arguments.json).await,
-            PositionCommand::Export(_) => export_checkpoint(&stored).await,
-            PositionCommand::Import(arguments) => import_checkpoint(&stored, arguments).await,
-            PositionCommand::Set(arguments) => set::run(&stored, arguments).await,
-        }
-    });
-    // Do not wait for threads that are still blocked on a Kafka broker.
-    runtime.shutdown_background();
-    match result {
-        Ok(()) => super::SUCCESS,
-        Err(error) => {
-            complain!("{}", error_chain(&error));
-            ExitCode::from(if error.is_usage_error() {
-                super::BAD_CONFIG
-            } else {
-                super::FAILURE
-            })
-        }
+    target.pipeline.run(
+        async |pipeline| match run_subcommand(&pipeline, target, &arguments.command).await {
+            Ok(()) => super::SUCCESS,
+            Err(error) => {
+                complain!("{}", error_chain(&error));
+                ExitCode::from(if error.is_usage_error() {
+                    super::BAD_CONFIG
+                } else {
+                    super::FAILURE
+                })
+            }
+        },
+    )
+}
+
+async fn run_subcommand(
+    pipeline: &Pipeline,
+    target: &CheckpointArguments,
+    command: &PositionCommand,
+) -> Result<(), PositionError> {
+    let stored = PipelineCheckpoint::new(pipeline, target)?;
+    match command {
+        PositionCommand::Show(arguments) => show::run(&stored, arguments.json).await,
+        PositionCommand::Export(_) => export_checkpoint(&stored).await,
+        PositionCommand::Import(arguments) => Box::pin(import_checkpoint(&stored, arguments)).await,
+        PositionCommand::Set(arguments) => Box::pin(set::run(&stored, arguments)).await,
     }
 }
 

@@ -11,6 +11,7 @@ use serde_json::json;
 
 use super::client::{self, ClientError, ProcessClient, ServerArguments};
 use crate::cli::output;
+use crate::cli::pipeline_choice::PipelinesOfProcess;
 use crate::config::alert_limits::{AlertLimit, AlertOverrides};
 use crate::config::syntax::quantity::{self, parse_duration, parse_size};
 use crate::config::syntax::url::{PORT_AS_HOST, has_port_as_host, parse_url};
@@ -46,6 +47,8 @@ enum AlertCommand {
 struct AlertCheckArguments {
     #[command(flatten)]
     server: ServerArguments,
+    #[command(flatten)]
+    pipelines: PipelinesOfProcess,
     /// YAML file with limits. Its keys are `webhook` and the names of the limit flags, with `_` in place of `-`.
     #[arg(long, value_name = "FILE", env = "TAILPOST_ALERT_CONFIG")]
     config: Option<PathBuf>,
@@ -117,6 +120,10 @@ impl AlertCheckArguments {
 
 pub(crate) fn run(arguments: AlertArguments) -> ExitCode {
     let AlertCommand::Check(arguments) = arguments.command;
+    let names = match arguments.pipelines.names() {
+        Ok(names) => names,
+        Err(code) => return code,
+    };
     let file = match &arguments.config {
         None => AlertFile::default(),
         Some(path) => match load_alerts(path, &ProcessEnvironment) {
@@ -151,7 +158,7 @@ pub(crate) fn run(arguments: AlertArguments) -> ExitCode {
         }
     };
     let checked = client::block_on(async {
-        let alerts = fetch_alerts(&client, &thresholds).await;
+        let alerts = fetch_alerts(&client, &names, &thresholds).await;
         alerts
             .iter()
             .for_each(|alert| output::print_or_report_error(alert.to_line() + "\n"));
@@ -175,8 +182,8 @@ pub(crate) fn run(arguments: AlertArguments) -> ExitCode {
     }
 }
 
-async fn fetch_alerts(client: &ProcessClient, thresholds: &AlertThresholds) -> Vec<Alert> {
-    match client.fetch_status().await {
+async fn fetch_alerts(client: &ProcessClient, names: &[String], thresholds: &AlertThresholds) -> Vec<Alert> {
+    match client.fetch_status_of(names).await {
         Ok((_, report)) => alerts::find_alerts(&report, thresholds),
         Err(error) => vec![Alert {
             alert: AlertKind::Unreachable,

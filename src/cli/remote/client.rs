@@ -10,6 +10,7 @@ use secrecy::{ExposeSecret, SecretString};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use crate::cli::pipeline_choice::quoted_list;
 use crate::clients::http;
 use crate::config::syntax::url::{PORT_AS_HOST, has_port_as_host};
 use crate::observe::give_up::{GiveUp, GivenUp};
@@ -25,7 +26,12 @@ const PATIENCE: Duration = Duration::from_secs(10);
 pub(crate) struct ServerArguments {
     /// Address of the running process (the value of `tailpost run --http`), or the URL of a proxy in front of the process.
     /// A port alone means this machine.
-    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:9095")]
+    #[arg(
+        long,
+        value_name = "ADDRESS",
+        env = "TAILPOST_HTTP",
+        default_value = "127.0.0.1:9095"
+    )]
     pub(crate) http: ProcessUrl,
 }
 
@@ -83,6 +89,8 @@ pub(crate) enum ClientError {
     Unreachable { url: Url, cause: String },
     #[error("{url} answered {code}: {text}")]
     Refused { url: Url, code: u16, text: String },
+    #[error("the process runs no pipeline `{name}`; its pipelines are: {}", if known.is_empty() { "none" } else { known })]
+    UnknownPipeline { name: String, known: String },
     #[error(
         "the server at {url} is not tailpost, or is another version of tailpost. Remedy: pass the correct address \
          with --http"
@@ -123,6 +131,26 @@ impl ProcessClient {
         let url = self.server.endpoint(&["status"]);
         let json: Value = read_json_response(url.clone(), self.http.get(url.clone()).send().await).await?;
         let report = serde_json::from_value(json.clone()).map_err(|source| ClientError::Report { url, source })?;
+        Ok((json, report))
+    }
+
+    /// Like [`Self::fetch_status`], with only the pipelines of these names. An empty list means all pipelines.
+    pub(crate) async fn fetch_status_of(&self, names: &[String]) -> Result<(Value, Report), ClientError> {
+        let (mut json, mut report) = self.fetch_status().await?;
+        if names.is_empty() {
+            return Ok((json, report));
+        }
+        let known = || report.pipelines.iter().map(|pipeline| &pipeline.name);
+        if let Some(name) = names.iter().find(|name| !known().any(|known| known == *name)) {
+            return Err(ClientError::UnknownPipeline {
+                name: name.clone(),
+                known: quoted_list(known()),
+            });
+        }
+        report.pipelines.retain(|pipeline| names.contains(&pipeline.name));
+        if let Some(pipelines) = json.get_mut("pipelines").and_then(Value::as_array_mut) {
+            pipelines.retain(|pipeline| names.iter().any(|name| pipeline["name"] == *name));
+        }
         Ok((json, report))
     }
 

@@ -6,6 +6,7 @@ use clap::Args;
 
 use super::client::{self, ClientError, ProcessClient, ServerArguments, TokenArgument};
 use crate::cli::output;
+use crate::cli::pipeline_choice::PipelinesOfProcess;
 use crate::model::report::error_text::error_chain;
 
 #[derive(Debug, Args)]
@@ -14,9 +15,8 @@ pub(crate) struct PauseArguments {
     server: ServerArguments,
     #[command(flatten)]
     token: TokenArgument,
-    /// Pipeline names. The default is all pipelines.
-    #[arg(value_name = "PIPELINE")]
-    pipelines: Vec<String>,
+    #[command(flatten)]
+    pipelines: PipelinesOfProcess,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,7 +30,11 @@ pub(crate) fn run(arguments: &PauseArguments, hold: PauseAction) -> ExitCode {
         Ok(client) => client,
         Err(error) => return report_failure(&error),
     };
-    let names: Vec<Option<&str>> = match arguments.pipelines.as_slice() {
+    let names = match arguments.pipelines.names() {
+        Ok(names) => names,
+        Err(code) => return code,
+    };
+    let names: Vec<Option<&str>> = match names.as_slice() {
         [] => vec![None],
         names => names.iter().map(|name| Some(name.as_str())).collect(),
     };

@@ -6,6 +6,7 @@ use clap::Args;
 
 use super::client::{self, ProcessClient, ServerArguments};
 use crate::cli::output;
+use crate::cli::pipeline_choice::PipelinesOfProcess;
 use crate::clients::kafka::group::GroupName;
 use crate::model::report::error_text::error_chain;
 use crate::observe::text;
@@ -14,23 +15,29 @@ use crate::observe::text;
 pub(crate) struct StatusArguments {
     #[command(flatten)]
     server: ServerArguments,
+    #[command(flatten)]
+    pipelines: PipelinesOfProcess,
     /// Print the JSON of the /status endpoint instead of text.
     #[arg(long)]
     json: bool,
     /// Print nothing, and exit with 0 if the process is alive, even if a pipeline is not ready. For health checks.
-    #[arg(long, conflicts_with = "json")]
+    #[arg(long, conflicts_with_all = ["json", "files_or_names"])]
     alive: bool,
     /// Show only which machine of this group has which pipelines. Any machine of the group can be asked.
-    #[arg(long, value_name = "NAME", conflicts_with = "alive")]
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["alive", "files_or_names"])]
     group: Option<GroupName>,
 }
 
 pub(crate) fn run(arguments: StatusArguments) -> ExitCode {
+    let names = match arguments.pipelines.names() {
+        Ok(names) => names,
+        Err(code) => return code,
+    };
     let asked = client::block_on(async {
         let process = ProcessClient::new(arguments.server.http)?;
         match arguments.alive {
             true => process.check_health().await.map(|()| None),
-            false => process.fetch_status().await.map(Some),
+            false => process.fetch_status_of(&names).await.map(Some),
         }
     });
     let (json, report) = match asked {

@@ -2,7 +2,6 @@
 
 mod verdict;
 
-use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -14,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::dlq::{DlqError, parse_time_argument, read_dead_lettered_events};
+use super::pipeline_choice::OnePipeline;
 use super::position::PositionError;
 use crate::config::syntax::quantity::format_duration;
 use crate::config::syntax::url::{PORT_AS_HOST, has_port_as_host};
@@ -38,12 +38,8 @@ const KEEP_THE_LOG: &str = "PostgreSQL keeps no log of published events for this
 
 #[derive(Debug, Args)]
 pub(super) struct ReplayArguments {
-    /// The pipeline file.
-    #[arg(value_name = "PATH")]
-    path: PathBuf,
-    /// The pipeline's directory for checkpoints. The replay reads the checkpoint, and never changes it.
-    #[arg(long, value_name = "DIR", default_value = "./data")]
-    state_dir: PathBuf,
+    #[command(flatten)]
+    pipeline: OnePipeline,
     /// Replay the events from this time on. Give a time such as 2026-11-28T05:17:01Z, or an age such as 2h.
     #[arg(long, value_name = "TIME", value_parser = parse_time_argument, required_unless_present = "kept")]
     since: Option<SystemTime>,
@@ -131,7 +127,7 @@ enum ReplayError {
 
 pub(super) fn run(arguments: &ReplayArguments) -> ExitCode {
     logs::start(LogFormat::Text);
-    super::with_pipeline(&arguments.path, async |pipeline| {
+    arguments.pipeline.run(async |pipeline| {
         let ended = Box::pin(arguments.run_replay(pipeline)).await;
         ended.unwrap_or_else(|error| {
             complain!("error: {}", error_chain(&error));
@@ -167,7 +163,7 @@ impl ReplayArguments {
         let refused = match self.kept {
             // No dead letter is known to restore a kept row, and `tailpost cleanup` is about to delete it.
             true => RefusedEvents::default(),
-            false => read_dead_lettered_events(&whole, pipeline.sink.id(), &self.state_dir)
+            false => read_dead_lettered_events(&whole, pipeline.sink.id(), self.pipeline.state_dir())
                 .await
                 .map_err(Box::new)?,
         };
@@ -223,7 +219,7 @@ impl ReplayArguments {
             Instant::now() + CHECKPOINT_PATIENCE,
         );
         loop {
-            let saved = super::position::peek_checkpoint(pipeline, &self.state_dir).await?;
+            let saved = super::position::peek_checkpoint(pipeline, self.pipeline.state_dir()).await?;
             let saved = saved.ok_or(ReplayError::NoCheckpoint)?;
             if end.is_reached_at(&saved) == Some(true) || Instant::now() >= deadline {
                 return match saved.backfill() {
@@ -291,7 +287,7 @@ impl ReplayArguments {
         let (source, mut kept) = (&pipeline.source, None);
         let context = CleanupContext::new(
             pipeline,
-            &self.state_dir,
+            self.pipeline.state_dir(),
             &crate::supervisor::new_pipeline_status(pipeline),
         );
         if let Some((context, keeping)) = context.filter(|_| self.kept) {

@@ -17,6 +17,7 @@ use secrecy::SecretString;
 use tokio_util::sync::CancellationToken;
 
 use super::group_options::{self, GroupArguments};
+use super::pipeline_choice::SeveralPipelines;
 use super::remote::client::parse_token;
 use crate::clients::kafka::group::{GroupCluster, GroupMembership};
 use crate::clients::otlp::{CollectorEndpoint, DispatchExporters, OtlpError, TraceExporter};
@@ -36,12 +37,8 @@ pub(super) use signals::stop_on_signals;
 
 #[derive(Debug, Args)]
 pub(super) struct RunArguments {
-    /// Pipeline files, or folders with pipeline files.
-    #[arg(required = true, value_name = "PATH")]
-    paths: Vec<PathBuf>,
-    /// Directory for checkpoints, and for the state files that a pipeline file names by a relative path.
-    #[arg(long, value_name = "DIR", default_value = "./data")]
-    state_dir: PathBuf,
+    #[command(flatten)]
+    pipelines: SeveralPipelines,
     /// Address on which to serve the status page, /status, /metrics, /healthz and /readyz, or `off`.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:9095")]
     http: HttpAddress,
@@ -119,7 +116,7 @@ impl RunArguments {
         let given = |flag, number: Option<Option<u32>>| number.map(|number| GivenFlag { flag, number });
         let flag = given(RecoveryFlag::AcceptGap, self.accept_gap).or(given(RecoveryFlag::FromSlot, self.from_slot));
         RunOptions {
-            state_dir: self.state_dir.clone(),
+            state_dir: self.pipelines.state_dir().to_owned(),
             once: self.once,
             read_ahead: ReadAhead::default(),
             flag,
@@ -147,8 +144,12 @@ impl FromStr for HttpAddress {
 
 pub(super) fn run(arguments: RunArguments) -> ExitCode {
     logs::start(arguments.log_format);
+    let paths = match arguments.pipelines.find_paths() {
+        Ok(paths) => paths,
+        Err(code) => return code,
+    };
     // Validate all pipeline files before any pipeline starts.
-    let loaded = match super::load_pipeline_files(&arguments.paths) {
+    let loaded = match super::load_pipeline_files(&paths) {
         Ok(loaded) => loaded,
         Err(code) => return code,
     };
@@ -163,15 +164,20 @@ pub(super) fn run(arguments: RunArguments) -> ExitCode {
             return ExitCode::from(super::FAILURE);
         }
     };
-    let code = runtime.block_on(run_pipelines(arguments, loaded, place));
+    let code = runtime.block_on(run_pipelines(arguments, paths, loaded, place));
     // Do not wait for threads that are still blocked on a Kafka broker.
     runtime.shutdown_background();
     code
 }
 
-async fn run_pipelines(arguments: RunArguments, loaded: Vec<LoadedPipeline>, place: Option<GroupCluster>) -> ExitCode {
+async fn run_pipelines(
+    arguments: RunArguments,
+    paths: Vec<PathBuf>,
+    loaded: Vec<LoadedPipeline>,
+    place: Option<GroupCluster>,
+) -> ExitCode {
     let stop = CancellationToken::new();
-    let files = PipelineFiles::new(arguments.paths.clone(), loaded.clone());
+    let files = PipelineFiles::new(paths, loaded.clone());
     let exporter = match start_span_exporter(arguments.otlp.as_deref()) {
         Ok(exporter) => exporter,
         Err(error) => {

@@ -20,6 +20,7 @@ use crate::observe::ready::MaxDeadLetters;
 use crate::observe::roster::{InvalidFile, PipelineRegistry, ReloadReport};
 use crate::sources::RecoveryOverride;
 use crate::status::{PipelineStatus, State};
+use crate::stores::marks::PipelinePresence;
 use crate::supervisor::{self, PipelineError, RunOptions};
 
 /// The dead-letter limit and the exporters, which each pipeline's status gets from the command line.
@@ -69,6 +70,7 @@ struct RunningPipeline {
     restart: RestartPlan,
     /// The recovery flag that applies to this start: `--accept-gap`, `--from-slot` or none.
     word: RecoveryOverride,
+    _presence: Option<PipelinePresence>,
 }
 
 impl RunningPipeline {
@@ -185,6 +187,7 @@ impl RunningPipelines {
     fn build_pipeline(&self, file: LoadedPipeline) -> RunningPipeline {
         RunningPipeline {
             status: crate::supervisor::new_pipeline_status(&file.pipeline),
+            _presence: PipelinePresence::announce(&self.options.state_dir, &file.pipeline.name, &file.path),
             file,
             stop: self.stop.child_token(),
             is_outdated: false,

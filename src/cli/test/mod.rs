@@ -11,6 +11,7 @@ use std::{fs, io};
 use clap::Args;
 
 use super::output::print_or_report_error;
+use super::pipeline_choice::{StateFolderArgument, find_path};
 use crate::config::ConfigError;
 use crate::config::test_file::{TestCase, TestFile, list_test_files};
 use crate::model::report::error_text::error_chain;
@@ -19,9 +20,11 @@ use results::{EventResult, TestRun};
 
 #[derive(Debug, Args)]
 pub(super) struct TestArguments {
-    /// Test files, or folders with files named NAME.test.yaml.
+    /// Test files, or folders with files named NAME.test.yaml. A pipeline's file or name stands for the test file beside it.
     #[arg(required = true, value_name = "PATH")]
     paths: Vec<PathBuf>,
+    #[command(flatten)]
+    state: StateFolderArgument,
     /// Write the actual results into `expect` of each test that fails or has no expectation.
     #[arg(long)]
     update: bool,
@@ -45,7 +48,8 @@ struct TestCounts {
 
 pub(super) fn run(arguments: &TestArguments) -> ExitCode {
     let mut counts = TestCounts::default();
-    for path in &arguments.paths {
+    for given in &arguments.paths {
+        let path = &find_test_path(given, &arguments.state.state_dir);
         let files = list_test_files(path).unwrap_or_else(|error| {
             report_unusable_file(&error.into(), path, &mut counts);
             Vec::new()
@@ -69,6 +73,18 @@ pub(super) fn run(arguments: &TestArguments) -> ExitCode {
         (0, _) => ExitCode::from(super::FAILURE),
         _ => ExitCode::from(super::BAD_CONFIG),
     }
+}
+
+fn find_test_path(given: &Path, state_dir: &Path) -> PathBuf {
+    let path = find_path(given, state_dir)
+        .ok()
+        .filter(|_| !given.exists())
+        .unwrap_or_else(|| given.to_owned());
+    let beside = ["test.yaml", "test.yml"].map(|ending| path.with_extension(ending));
+    beside
+        .into_iter()
+        .find(|test| path.is_file() && test.is_file())
+        .unwrap_or(path)
 }
 
 fn report_unusable_file(error: &TestFileError, path: &Path, counts: &mut TestCounts) {

@@ -86,7 +86,7 @@ impl FileStore {
             source,
         };
         fs::create_dir_all(folder).map_err(failed)?;
-        let path = folder.join(format!("{pipeline}.lock"));
+        let path = Self::lock_path(folder, pipeline);
         let failed = |source| FileStoreError::Lock {
             path: path.clone(),
             source,
@@ -132,6 +132,10 @@ impl FileStore {
     /// The path of a pipeline's checkpoint file in the state folder.
     pub fn checkpoint_path(folder: &Path, pipeline: &str) -> PathBuf {
         folder.join(format!("{pipeline}.json"))
+    }
+
+    pub(in crate::stores) fn lock_path(folder: &Path, pipeline: &str) -> PathBuf {
+        folder.join(format!("{pipeline}.lock"))
     }
 
     /// Renames the checkpoint file to `<pipeline>.json.moved`, replacing any file of that name. Returns the new path.

@@ -65,7 +65,7 @@ pub(crate) fn preflight(pipeline: &Pipeline, state_dir: &Path) -> Option<Finding
         path: state_dir.to_owned(),
         key: "--state-dir",
         needs: PathRequirement::Folder,
-        opened_with: vec![state_dir.join(format!("{}.lock", pipeline.name))],
+        opened_with: vec![FileStore::lock_path(state_dir, &pipeline.name)],
     };
     let is_needed =
         pipeline.checkpoint == CheckpointConfig::File || pipeline.audit.is_some() || pipeline.dispatches.is_some();

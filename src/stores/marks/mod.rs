@@ -4,6 +4,7 @@ mod copy;
 mod folder;
 mod lasting;
 mod notes;
+mod origin;
 mod servers;
 
 use std::fmt;
@@ -16,6 +17,7 @@ use crate::stores::checkpoints::{self, CheckpointError, Document};
 
 pub(crate) use copy::StoreWithLocalCopy;
 pub(crate) use notes::{StateNote, StateNoteKind};
+pub(crate) use origin::PipelinePresence;
 
 /// A trace that a pipeline has left.
 #[derive(Debug, Clone)]

@@ -1,0 +1,32 @@
+//! The note that names a pipeline's file. Its lock shows that a process on this machine has the pipeline.
+
+use std::fs::{File, TryLockError};
+use std::path::Path;
+
+use super::{StateNote, StateNoteKind};
+use crate::stores::checkpoints::file::FileStore;
+
+/// Lasts while a process has a pipeline, also a paused or failed one that holds no lock on a server.
+#[derive(Debug)]
+pub(crate) struct PipelinePresence {
+    _lock: File,
+}
+
+impl PipelinePresence {
+    /// `None` if the state folder cannot be written.
+    pub(crate) fn announce(state_dir: &Path, pipeline: &str, file: &Path) -> Option<Self> {
+        let note = StateNote::new(state_dir, pipeline, StateNoteKind::PipelineFile);
+        note.write(&std::path::absolute(file).ok()?.to_string_lossy());
+        let lock = File::open(&note.path).ok()?;
+        lock.try_lock_shared().ok().map(|()| Self { _lock: lock })
+    }
+
+    /// Whether a process has the pipeline with this state folder. An earlier version locks only a checkpoint file.
+    pub(crate) fn is_announced(state_dir: &Path, pipeline: &str) -> bool {
+        let note = StateNote::new(state_dir, pipeline, StateNoteKind::PipelineFile);
+        let is_locked = |file: File| matches!(file.try_lock(), Err(TryLockError::WouldBlock));
+        [note.path, FileStore::lock_path(state_dir, pipeline)]
+            .iter()
+            .any(|path| File::open(path).is_ok_and(is_locked))
+    }
+}
