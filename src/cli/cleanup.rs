@@ -3,9 +3,10 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use serde_json::json;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::output::print_or_report_error;
+use super::output::{print_json, print_or_report_error};
 use super::pipeline_choice::OnePipeline;
 use super::position::{PositionError, peek_checkpoint};
 use crate::config::Pipeline;
@@ -30,6 +31,9 @@ pub(super) struct CleanupArguments {
     /// Delete the rows. Their events are lost unless the target has them.
     #[arg(long)]
     yes: bool,
+    /// Print one JSON document instead of text.
+    #[arg(long)]
+    json: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -92,19 +96,20 @@ impl CleanupArguments {
             .map_err(CleanupError::Log)?;
         let counts = sweep.count_rows_without_delivery_note().await?;
         for (table, rows) in &counts {
-            print_or_report_error(format!("{table}: {rows} old rows have no note of their delivery\n"));
+            self.print_text(format!("{table}: {rows} old rows have no note of their delivery\n"));
         }
         let (rows, mut code): (u64, _) = (counts.iter().map(|(_, rows)| rows).sum(), super::SUCCESS);
+        let mut deleted = 0;
         if self.dry_run || !self.yes {
             let advice = if rows > 0 {
                 ": add --yes to do so. Their events are lost unless the target has them"
             } else {
                 ""
             };
-            print_or_report_error(format!("would delete {rows} rows{advice}\n"));
+            self.print_text(format!("would delete {rows} rows{advice}\n"));
         } else {
-            let deleted = sweep.delete_counted_rows().await?;
-            print_or_report_error(format!("deleted {deleted} rows\n"));
+            deleted = sweep.delete_counted_rows().await?;
+            self.print_text(format!("deleted {deleted} rows\n"));
             if deleted < rows {
                 complain!(
                     "error: {} rows were locked, changed or already gone: run the command again",
@@ -114,7 +119,17 @@ impl CleanupArguments {
             }
         }
         sweep.close().await;
+        if self.json {
+            let tables = Vec::from_iter(counts.iter().map(|(table, rows)| json!({"table": table, "rows": rows})));
+            print_json(&json!({"dry_run": !self.yes, "tables": tables, "rows": rows, "deleted": deleted}));
+        }
         Ok(code)
+    }
+
+    fn print_text(&self, text: String) {
+        if !self.json {
+            print_or_report_error(text);
+        }
     }
 
     async fn read_checkpoint(&self, pipeline: &Pipeline) -> Result<Position, CleanupError> {

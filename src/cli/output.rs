@@ -36,6 +36,11 @@ pub(super) fn print_or_report_error(text: impl AsRef<[u8]>) {
     }
 }
 
+/// Writes the document of `--json`, like [`print_or_report_error`].
+pub(super) fn print_json(document: &serde_json::Value) {
+    print_or_report_error(format!("{document:#}\n"));
+}
+
 /// Writes text to standard error, and ignores failures: a closed or full standard error must not change the command's
 /// exit code.
 pub(super) fn print_to_stderr(text: fmt::Arguments<'_>) {

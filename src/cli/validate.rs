@@ -1,13 +1,16 @@
 //! `tailpost validate`: reports every error in pipeline files, without connecting to any server.
 
+use std::fmt::Display;
+use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Args;
+use serde_json::{Value, json};
 
-use super::output::print_or_report_error;
+use super::output::{print_json, print_or_report_error};
 use super::pipeline_choice::SeveralPipelines;
 use crate::config::environment::OptionalSecrets;
-use crate::config::{self, ProcessEnvironment};
+use crate::config::{self, ConfigErrors, LineAndColumn, LoadedPipeline, ProcessEnvironment};
 
 #[derive(Debug, Args)]
 pub(super) struct ValidateArguments {
@@ -16,6 +19,9 @@ pub(super) struct ValidateArguments {
     /// Accept missing variables, secret files and certificates, as in CI. Each value that is not checked gets a note.
     #[arg(long)]
     no_secrets: bool,
+    /// Print one JSON document instead of text.
+    #[arg(long)]
+    json: bool,
 }
 
 pub(super) fn run(arguments: &ValidateArguments) -> ExitCode {
@@ -27,6 +33,10 @@ pub(super) fn run(arguments: &ValidateArguments) -> ExitCode {
         true => config::load_all(&paths, &OptionalSecrets(ProcessEnvironment)),
         false => config::load_all(&paths, &ProcessEnvironment),
     };
+    if arguments.json {
+        print_json(&to_json(&result));
+        return result.map_or(ExitCode::from(super::BAD_CONFIG), |_| super::SUCCESS);
+    }
     let lacks_values = result
         .as_ref()
         .is_err_and(|errors| errors.violations().any(|found| found.problem.is_missing_value()));
@@ -45,4 +55,25 @@ pub(super) fn run(arguments: &ValidateArguments) -> ExitCode {
             code
         }
     }
+}
+
+fn to_json(result: &Result<Vec<LoadedPipeline>, ConfigErrors>) -> Value {
+    let files = || result.iter().flatten();
+    let pipelines = files().map(|file| json!({"name": file.pipeline.name, "file": file.path.to_string_lossy()}));
+    let notes = files()
+        .flat_map(|file| &file.notes)
+        .map(|note| located_message(&note.file, note.place, &note.path, &note.message));
+    let violations = result.as_ref().err().into_iter().flat_map(ConfigErrors::violations);
+    let errors = violations.map(|found| located_message(&found.file, found.place, &found.path, &found.problem));
+    json!({
+        "valid": result.is_ok(),
+        "pipelines": Value::from_iter(pipelines),
+        "errors": Value::from_iter(errors),
+        "notes": Value::from_iter(notes),
+    })
+}
+
+fn located_message(file: &Path, place: Option<LineAndColumn>, key: &str, message: &impl Display) -> Value {
+    let (line, column) = place.map(|place| (place.line, place.column)).unzip();
+    json!({"file": file.to_string_lossy(), "line": line, "column": column, "key": key, "message": message.to_string()})
 }

@@ -1,9 +1,10 @@
 //! `tailpost dlq purge`: deletes dead letters.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead as _, IsTerminal, Read as _, Write};
 
 use clap::Args;
+use serde_json::json;
 
 use super::error::DlqError;
 use super::filter::FilterArguments;
@@ -18,6 +19,9 @@ use crate::stores::dead_letters::{DeadLetterId, ListedDeadLetter, StoredDeadLett
 pub(super) struct PurgeArguments {
     #[command(flatten)]
     pub(super) target: DlqTarget,
+    /// The IDs of dead letters, as `tailpost dlq list` shows them.
+    #[arg(value_name = "ID", conflicts_with_all = ["all", "all_pipelines"])]
+    ids: Vec<DeadLetterId>,
     /// Delete all dead letters of the pipeline.
     #[arg(long)]
     all: bool,
@@ -30,13 +34,20 @@ pub(super) struct PurgeArguments {
     /// Only count the dead letters that would be deleted.
     #[arg(long)]
     dry_run: bool,
+    /// Print one JSON document instead of text.
+    #[arg(long)]
+    json: bool,
     // Keep this field last: its help heading would also apply to any options after it.
     #[command(flatten)]
     filter: FilterArguments,
 }
 
 pub(super) async fn run(stored: &mut OpenedDeadLetters<'_>, arguments: &PurgeArguments) -> Result<(), DlqError> {
-    if arguments.filter.is_empty() && arguments.target.pipeline.is_none() && !arguments.all {
+    if !arguments.ids.is_empty() && !arguments.filter.is_empty() {
+        return Err(DlqError::IdAndFilter);
+    }
+    if arguments.ids.is_empty() && arguments.filter.is_empty() && arguments.target.pipeline.is_none() && !arguments.all
+    {
         return Err(DlqError::NothingChosen);
     }
     if let OpenedStore::Topic { cluster, name, .. } = stored.store {
@@ -45,12 +56,18 @@ pub(super) async fn run(stored: &mut OpenedDeadLetters<'_>, arguments: &PurgeArg
     if arguments.all_pipelines {
         return Err(DlqError::NoTopic);
     }
-    let letters = stored.read_matching(&arguments.filter).await?;
+    let mut letters = match arguments.ids.is_empty() {
+        true => stored.read_matching(&arguments.filter).await?,
+        false => Vec::new(),
+    };
+    for id in BTreeSet::from_iter(&arguments.ids) {
+        letters.push(stored.read_by_id(*id).await?);
+    }
     if !confirm_purge(letters.len(), &stored.store.display_name(), arguments)? {
         return Ok(());
     }
     stored.store.delete_dead_letters(&letters).await?;
-    print(format!("{} purged\n", letters.len()).as_bytes())
+    print_count(letters.len(), arguments)
 }
 
 /// Purges a dead-letter topic. Kafka can only delete everything before an offset.
@@ -60,7 +77,7 @@ async fn purge_topic(
     topic: &str,
     arguments: &PurgeArguments,
 ) -> Result<(), DlqError> {
-    if !arguments.filter.has_no_filter_but_until() {
+    if !arguments.filter.has_no_filter_but_until() || !arguments.ids.is_empty() {
         return Err(DlqError::SingleRecords);
     }
     let held = stored.store.read_dead_letters(|_, _| true).await?;
@@ -81,7 +98,7 @@ async fn purge_topic(
         };
         let admin = KafkaAdmin::new(cluster).map_err(failed)?;
         admin.delete_records_before(topic, &old_and_own).await.map_err(failed)?;
-        print(format!("{count} purged\n").as_bytes())?;
+        print_count(count, arguments)?;
     }
     match count_before(&old) - count {
         0 => Ok(()),
@@ -117,8 +134,7 @@ fn is_before_purge_offset(id: DeadLetterId, cuts: &PurgeOffsets) -> bool {
 /// prints the count.
 fn confirm_purge(count: usize, place: &str, arguments: &PurgeArguments) -> Result<bool, DlqError> {
     if arguments.dry_run || count == 0 {
-        let would = if arguments.dry_run { "would be " } else { "" };
-        print(format!("{count} {would}purged\n").as_bytes())?;
+        print_count(count, arguments)?;
         return Ok(false);
     }
     if arguments.yes {
@@ -139,4 +155,13 @@ fn confirm_purge(count: usize, place: &str, arguments: &PurgeArguments) -> Resul
         "y" | "Y" | "yes" => Ok(true),
         _ => Err(DlqError::Declined),
     }
+}
+
+fn print_count(count: usize, arguments: &PurgeArguments) -> Result<(), DlqError> {
+    let text = match (arguments.json, arguments.dry_run) {
+        (true, dry_run) => format!("{:#}\n", json!({"dry_run": dry_run, "purged": count})),
+        (false, true) => format!("{count} would be purged\n"),
+        (false, false) => format!("{count} purged\n"),
+    };
+    print(text.as_bytes())
 }

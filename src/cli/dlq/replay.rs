@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use clap::Args;
+use serde_json::json;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
 use super::DlqTarget;
@@ -68,6 +69,9 @@ pub(super) struct DlqReplayArguments {
     /// Only show which dead letters would be sent.
     #[arg(long)]
     dry_run: bool,
+    /// Print the counts as one JSON document, and the line for each dead letter on stderr.
+    #[arg(long)]
+    json: bool,
     // Keep this field last: its help heading would also apply to any options after it.
     #[command(flatten)]
     filter: FilterArguments,
@@ -134,6 +138,12 @@ pub(super) async fn run(
         failed,
         left_out,
     } = replayer.counts;
+    if arguments.json {
+        let dry_run = arguments.dry_run;
+        output::print_json(
+            &json!({"dry_run": dry_run, "published": published, "failed": failed, "left_out": left_out}),
+        );
+    }
     replayer.print_progress(match (arguments.dry_run, failed) {
         (true, 0) => format!("{published} would be sent, {left_out} left out\n"),
         (true, _) => format!("{published} would be sent, {failed} would fail, {left_out} left out\n"),
@@ -154,7 +164,7 @@ struct Replayer<'a, 'p> {
     sinks: Vec<(Pipeline, ReplaySender)>,
     dispatches: Option<DispatchLog>,
     pace: Option<Interval>,
-    /// Whether records or dispatch records go to standard output. If so, progress lines must not go there.
+    /// Whether JSON, records or dispatch records go to standard output. If so, progress lines must not go there.
     is_stdout_taken: bool,
     counts: ReplayCounts,
 }
@@ -182,7 +192,8 @@ impl<'a, 'p> Replayer<'a, 'p> {
                 pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
                 pace
             }),
-            is_stdout_taken: pipeline.sinks().any(|sink| matches!(sink, SinkConfig::Stdout(_)))
+            is_stdout_taken: arguments.json
+                || pipeline.sinks().any(|sink| matches!(sink, SinkConfig::Stdout(_)))
                 || matches!(pipeline.dispatches, Some(DispatchConfig::Stdout)),
             counts: ReplayCounts::default(),
         })

@@ -80,6 +80,9 @@ struct AlertCheckArguments {
     /// Exit with code 3 if there is an alert.
     #[arg(long)]
     fail_on_alert: bool,
+    /// Print one JSON document instead of text.
+    #[arg(long)]
+    json: bool,
 }
 
 fn parse_count_limit(text: &str) -> Result<AlertLimit<u64>, &'static str> {
@@ -159,9 +162,13 @@ pub(crate) fn run(arguments: AlertArguments) -> ExitCode {
     };
     let checked = client::block_on(async {
         let alerts = fetch_alerts(&client, &names, &thresholds).await;
-        alerts
-            .iter()
-            .for_each(|alert| output::print_or_report_error(alert.to_line() + "\n"));
+        if arguments.json {
+            output::print_json(&json!({"alerts": alerts}));
+        } else {
+            alerts
+                .iter()
+                .for_each(|alert| output::print_or_report_error(alert.to_line() + "\n"));
+        }
         let told = match webhook {
             Some(url) if !alerts.is_empty() => post_alerts(url, &alerts).await,
             _ => Ok(()),

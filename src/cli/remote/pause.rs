@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use serde_json::json;
 
 use super::client::{self, ClientError, ProcessClient, ServerArguments, TokenArgument};
 use crate::cli::output;
@@ -17,6 +18,9 @@ pub(crate) struct PauseArguments {
     token: TokenArgument,
     #[command(flatten)]
     pipelines: PipelinesOfProcess,
+    /// Print one JSON document instead of text.
+    #[arg(long)]
+    json: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,10 +42,11 @@ pub(crate) fn run(arguments: &PauseArguments, hold: PauseAction) -> ExitCode {
         [] => vec![None],
         names => names.iter().map(|name| Some(name.as_str())).collect(),
     };
-    let mut code = crate::cli::SUCCESS;
+    let (mut code, mut changed) = (crate::cli::SUCCESS, Vec::new());
     for name in names {
         let asked = client.set_paused(name, hold == PauseAction::Pause, arguments.token.http_token.as_ref());
         match client::block_on(asked) {
+            Ok(Ok(done)) if arguments.json => changed.extend(done.pipelines),
             Ok(Ok(done)) => {
                 let state = if done.paused { "paused" } else { "resumed" };
                 let say = |name: &String| output::print_or_report_error(format!("{name}: {state}\n"));
@@ -51,6 +56,9 @@ pub(crate) fn run(arguments: &PauseArguments, hold: PauseAction) -> ExitCode {
             Ok(Err(error)) => code = report_failure(&error),
             Err(code) => return code,
         }
+    }
+    if arguments.json {
+        output::print_json(&json!({"paused": hold == PauseAction::Pause, "pipelines": changed}));
     }
     code
 }

@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use serde_json::json;
 
 use super::client::{self, ProcessClient, ServerArguments, TokenArgument};
 use crate::cli::output;
@@ -14,6 +15,9 @@ pub(crate) struct ReloadArguments {
     server: ServerArguments,
     #[command(flatten)]
     token: TokenArgument,
+    /// Print one JSON document instead of text.
+    #[arg(long)]
+    json: bool,
 }
 
 pub(crate) fn run(arguments: ReloadArguments) -> ExitCode {
@@ -27,9 +31,13 @@ pub(crate) fn run(arguments: ReloadArguments) -> ExitCode {
         Err(code) => return code,
     };
     let (pipelines, invalid) = (report.pipelines.len(), report.invalid_files.len());
-    output::print_or_report_error(format!(
-        "the files were read again; pipelines: {pipelines}, invalid files: {invalid}\n"
-    ));
+    if arguments.json {
+        output::print_json(&json!(report));
+    } else {
+        output::print_or_report_error(format!(
+            "the files were read again; pipelines: {pipelines}, invalid files: {invalid}\n"
+        ));
+    }
     for error in report.invalid_files.iter().flat_map(|file| &file.errors) {
         complain!("{error}");
     }

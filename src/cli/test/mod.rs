@@ -9,8 +9,10 @@ use std::process::ExitCode;
 use std::{fs, io};
 
 use clap::Args;
+use serde::Serialize;
+use serde_json::{Value, json};
 
-use super::output::print_or_report_error;
+use super::output::{print_json, print_or_report_error};
 use super::pipeline_choice::{StateFolderArgument, find_path};
 use crate::config::ConfigError;
 use crate::config::test_file::{TestCase, TestFile, list_test_files};
@@ -28,6 +30,9 @@ pub(super) struct TestArguments {
     /// Write the actual results into `expect` of each test that fails or has no expectation.
     #[arg(long)]
     update: bool,
+    /// Print one JSON document instead of text.
+    #[arg(long)]
+    json: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -38,16 +43,17 @@ enum TestFileError {
     Write(PathBuf, #[source] io::Error),
 }
 
-#[derive(Debug, Default)]
-struct TestCounts {
+#[derive(Debug, Default, Serialize)]
+struct TestSummary {
     passed: usize,
     failed: usize,
     updated: usize,
     unusable_files: usize,
+    tests: Vec<Value>,
 }
 
 pub(super) fn run(arguments: &TestArguments) -> ExitCode {
-    let mut counts = TestCounts::default();
+    let mut counts = TestSummary::default();
     for given in &arguments.paths {
         let path = &find_test_path(given, &arguments.state.state_dir);
         let files = list_test_files(path).unwrap_or_else(|error| {
@@ -55,7 +61,7 @@ pub(super) fn run(arguments: &TestArguments) -> ExitCode {
             Vec::new()
         });
         for file in files {
-            if let Err(error) = run_file(&file, arguments.update, &mut counts) {
+            if let Err(error) = run_file(&file, arguments, &mut counts) {
                 report_unusable_file(&error, &file, &mut counts);
             }
         }
@@ -67,7 +73,10 @@ pub(super) fn run(arguments: &TestArguments) -> ExitCode {
     if counts.unusable_files > 0 {
         summary += &format!("; files with errors: {}", counts.unusable_files);
     }
-    print_or_report_error(summary + "\n");
+    match arguments.json {
+        true => print_json(&json!(counts)),
+        false => print_or_report_error(summary + "\n"),
+    }
     match (counts.unusable_files, counts.failed) {
         (0, 0) => super::SUCCESS,
         (0, _) => ExitCode::from(super::FAILURE),
@@ -87,7 +96,7 @@ fn find_test_path(given: &Path, state_dir: &Path) -> PathBuf {
         .unwrap_or(path)
 }
 
-fn report_unusable_file(error: &TestFileError, path: &Path, counts: &mut TestCounts) {
+fn report_unusable_file(error: &TestFileError, path: &Path, counts: &mut TestSummary) {
     counts.unusable_files += 1;
     let TestFileError::Invalid(error) = error else {
         return complain!("error: {}", error_chain(error));
@@ -101,7 +110,8 @@ fn report_unusable_file(error: &TestFileError, path: &Path, counts: &mut TestCou
     }
 }
 
-fn run_file(path: &Path, update: bool, counts: &mut TestCounts) -> Result<(), TestFileError> {
+fn run_file(path: &Path, arguments: &TestArguments, counts: &mut TestSummary) -> Result<(), TestFileError> {
+    let update = arguments.update;
     let file = TestFile::load(path)?;
     let log = TestLog::new(&file)?;
     let (mut report, mut updates) = (format!("{}\n", path.display()), Vec::new());
@@ -112,6 +122,13 @@ fn run_file(path: &Path, update: bool, counts: &mut TestCounts) -> Result<(), Te
             false if update => "updated",
             false => "FAIL",
         };
+        counts.tests.push(json!({
+            "file": path.to_string_lossy(),
+            "name": test.value.name,
+            "verdict": verdict.to_lowercase(),
+            "differences": differences,
+            "warnings": run.warnings,
+        }));
         report += &format!("  {verdict:7} {}\n", test.value.name);
         for line in differences.iter().chain(&run.warnings).flat_map(|text| text.lines()) {
             report += &format!("          {line}\n");
@@ -128,7 +145,9 @@ fn run_file(path: &Path, update: bool, counts: &mut TestCounts) -> Result<(), Te
         counts.failed += updates.len();
     }
     counts.passed += file.suite.tests.len() - updates.len();
-    print_or_report_error(report);
+    if !arguments.json {
+        print_or_report_error(report);
+    }
     Ok(())
 }
 
