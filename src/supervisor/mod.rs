@@ -124,7 +124,14 @@ pub async fn run(
                 clean_stop.record_if_nothing_in_flight(&status);
             }
             status.enter_state(State::Stopped);
-            tracing::info!("pipeline stopped");
+            let totals = status.snapshot().totals;
+            let dead_lettered: u64 = totals.dead_lettered.values().sum();
+            tracing::info!(
+                published = totals.published,
+                skipped = totals.skipped.total(),
+                dead_lettered,
+                "pipeline stopped"
+            );
         }
         Err(error) => {
             let reason = error.describe_for_operator();
