@@ -4,6 +4,8 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::process::ExitCode;
 use std::{env, fmt};
 
+use crate::model::report::finding::FindingLevel;
+
 /// Writes text to standard output. A closed pipe, such as after `| head`, is not an error: the command still ends with
 /// its own exit code.
 ///
@@ -51,6 +53,17 @@ pub(super) fn print_to_stderr(text: fmt::Arguments<'_>) {
 pub(super) fn stdout_shows_colours() -> bool {
     let is_refused = env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     !is_refused && env::var_os("TERM").is_none_or(|term| term != "dumb") && io::stdout().is_terminal()
+}
+
+/// Makes the text green, yellow or red. Without a level, the text stays plain.
+pub(super) fn paint(text: &str, level: Option<FindingLevel>) -> String {
+    let style = match level {
+        None => return text.to_owned(),
+        Some(FindingLevel::Good) => "32",
+        Some(FindingLevel::Warning) => "33",
+        Some(FindingLevel::Bad) => "1;31",
+    };
+    format!("\x1b[{style}m{text}\x1b[0m")
 }
 
 /// Keeps an application's text from controlling the terminal.

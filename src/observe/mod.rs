@@ -14,3 +14,4 @@ pub mod ready;
 pub mod report;
 pub mod roster;
 pub mod text;
+pub(crate) mod text_table;

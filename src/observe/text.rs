@@ -11,7 +11,7 @@ const WIDTH: usize = 18;
 
 /// Renders each pipeline as a headline followed by aligned lines of details.
 pub fn render(report: &Report) -> String {
-    if report.pipelines.is_empty() && report.invalid_files.is_empty() && report.group.is_none() {
+    if report.pipelines.is_empty() && render_process_sections(report).next().is_none() {
         return "no pipelines\n".to_owned();
     }
     let pipelines = report.pipelines.iter().map(|pipeline| {
@@ -22,12 +22,20 @@ pub fn render(report: &Report) -> String {
         }
         text
     });
+    pipelines
+        .chain(render_process_sections(report))
+        .collect::<Vec<_>>()
+        .join("\n")
+}
+
+/// Renders the parts of the report that belong to no pipeline.
+pub(crate) fn render_process_sections(report: &Report) -> impl Iterator<Item = String> {
     let invalid = report.invalid_files.iter().map(|file| {
         let errors: String = file.errors.iter().map(|line| format!("  {line}\n")).collect();
         format!("{}: invalid, so its change has no effect\n{errors}", file.path)
     });
     let group = report.group.iter().map(render_group);
-    pipelines.chain(invalid).chain(group).collect::<Vec<_>>().join("\n")
+    invalid.chain(group)
 }
 
 /// Renders a headline, a line for each machine with its pipelines, and a line for each pipeline whose files differ.

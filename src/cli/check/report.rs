@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::row_trial::ExampleRecord;
-use crate::cli::output::{escape_control_chars, print_or_report_error, stdout_shows_colours};
+use crate::cli::output::{escape_control_chars, paint, print_or_report_error, stdout_shows_colours};
 use crate::config::LoadedPipeline;
 use crate::model::record::Record;
 use crate::model::report::diagnosis::Diagnosis;
@@ -175,13 +175,7 @@ impl CheckReport {
     }
 
     fn paint(&self, verdict: FindingLevel, text: &str) -> String {
-        let style = match verdict {
-            _ if !self.has_colours => return text.to_owned(),
-            FindingLevel::Good => "32",
-            FindingLevel::Warning => "33",
-            FindingLevel::Bad => "1;31",
-        };
-        format!("\x1b[{style}m{text}\x1b[0m")
+        paint(text, self.has_colours.then_some(verdict))
     }
 }
 

@@ -1,5 +1,6 @@
 //! `tailpost status`: shows the state of the pipelines in a running process.
 
+use std::io::{self, IsTerminal as _};
 use std::process::ExitCode;
 
 use clap::Args;
@@ -9,7 +10,9 @@ use crate::cli::output;
 use crate::cli::pipeline_choice::PipelinesOfProcess;
 use crate::clients::kafka::group::GroupName;
 use crate::model::report::error_text::error_chain;
+use crate::observe::report::{PipelineReport, Report};
 use crate::observe::text;
+use crate::observe::text_table::{HEADINGS, STATE_COLUMN, health_level, pipeline_cells};
 
 #[derive(Debug, Args)]
 pub(crate) struct StatusArguments {
@@ -20,6 +23,12 @@ pub(crate) struct StatusArguments {
     /// Print the JSON of the /status endpoint instead of text.
     #[arg(long)]
     json: bool,
+    /// Print one line for each pipeline. This is the default on a terminal, unless a pipeline is named.
+    #[arg(long, conflicts_with_all = ["json", "long", "alive", "group"])]
+    short: bool,
+    /// Print all details of each pipeline.
+    #[arg(long, conflicts_with_all = ["json", "alive", "group"])]
+    long: bool,
     /// Print nothing, and exit with 0 if the process is alive, even if a pipeline is not ready. For health checks.
     #[arg(long, conflicts_with_all = ["json", "files_or_names"])]
     alive: bool,
@@ -49,9 +58,11 @@ pub(crate) fn run(arguments: StatusArguments) -> ExitCode {
         }
         Err(code) => return code,
     };
+    let is_short = arguments.short || (!arguments.long && names.is_empty() && io::stdout().is_terminal());
     let (text, is_ready) = match (&arguments.group, &report.group) {
         (None, _) if arguments.json => (format!("{json:#}\n"), report.is_ready()),
-        (None, _) => (text::render(&report), report.is_ready()),
+        (None, _) if is_short && !report.pipelines.is_empty() => (render_table(&report), report.is_ready()),
+        (None, _) => (render_details(&report), report.is_ready()),
         (Some(name), Some(group)) if name.as_str() == group.name => match arguments.json {
             true => (format!("{:#}\n", json["group"]), group.not_ready_because.is_none()),
             false => (text::render_group(group), group.not_ready_because.is_none()),
@@ -74,4 +85,48 @@ pub(crate) fn run(arguments: StatusArguments) -> ExitCode {
     } else {
         ExitCode::from(crate::cli::FAILURE)
     }
+}
+
+fn paint_by_health(text: &str, pipeline: Option<&PipelineReport>) -> String {
+    output::paint(
+        text,
+        pipeline.filter(|_| output::stdout_shows_colours()).map(health_level),
+    )
+}
+
+fn render_details(report: &Report) -> String {
+    let paint_headline = |line: &str| {
+        let name = line.split(": ").next();
+        paint_by_health(
+            line,
+            report.pipelines.iter().find(|pipeline| name == Some(&pipeline.name)),
+        ) + "\n"
+    };
+    text::render(report).lines().map(paint_headline).collect()
+}
+
+fn render_table(report: &Report) -> String {
+    let mut rows = vec![(HEADINGS.map(str::to_owned), None)];
+    rows.extend(
+        report
+            .pipelines
+            .iter()
+            .map(|pipeline| (pipeline_cells(pipeline, report.now), Some(pipeline))),
+    );
+    let width_of = |column: usize| rows.iter().map(|(cells, _)| cells[column].len()).max().unwrap_or(0);
+    let widths = Vec::from_iter((0..HEADINGS.len()).map(width_of));
+    let mut table = String::new();
+    for (cells, pipeline) in &rows {
+        let cells = cells.iter().zip(&widths).enumerate().map(|(column, (cell, &width))| {
+            let padded = format!("{:width$}  ", output::escape_control_chars(cell));
+            paint_by_health(&padded, pipeline.filter(|_| column == STATE_COLUMN))
+        });
+        table += cells.collect::<String>().trim_end();
+        table.push('\n');
+    }
+    if let Some(pipeline) = report.pipelines.iter().find(|pipeline| !pipeline.ready) {
+        table += &format!("\n`tailpost status {}` shows the details\n", pipeline.name);
+    }
+    table.extend(text::render_process_sections(report).map(|section| format!("\n{section}")));
+    table
 }

@@ -1,0 +1,35 @@
+//! The cells of a table with one line for each pipeline.
+
+use super::facts::{StatusSeverity, format_age, format_size, status_severity};
+use super::report::PipelineReport;
+use crate::model::report::diagnosis::Diagnosis;
+use crate::model::report::finding::FindingLevel;
+
+pub(crate) const HEADINGS: [&str; 7] = ["PIPELINE", "STATE", "FOR", "PUBLISHED", "DEAD", "LAG", "PROBLEM"];
+pub(crate) const STATE_COLUMN: usize = 1;
+const MOST_PROBLEM_CHARS: usize = 50;
+
+/// `now` is in seconds since 1970.
+pub(crate) fn pipeline_cells(pipeline: &PipelineReport, now: u64) -> [String; HEADINGS.len()] {
+    let mut problem = Diagnosis::from_message(pipeline.not_ready_because.as_deref().unwrap_or_default()).cause;
+    if let Some((cut, _)) = problem.char_indices().nth(MOST_PROBLEM_CHARS) {
+        problem.replace_range(cut.., "...");
+    }
+    [
+        pipeline.name.clone(),
+        pipeline.source.name().replace('_', " "),
+        format_age(now.saturating_sub(pipeline.since)),
+        pipeline.states.published.to_string(),
+        pipeline.states.dead.to_string(),
+        pipeline.lag_bytes.map_or_else(|| "-".to_owned(), format_size),
+        problem,
+    ]
+}
+
+pub(crate) fn health_level(pipeline: &PipelineReport) -> FindingLevel {
+    match status_severity(pipeline) {
+        StatusSeverity::Good => FindingLevel::Good,
+        StatusSeverity::Waits => FindingLevel::Warning,
+        StatusSeverity::Bad => FindingLevel::Bad,
+    }
+}
