@@ -108,7 +108,7 @@ enum Command {
          process does not answer, or refuses; 2 a file is invalid, so its change has no effect."
     )]
     Reload(remote::reload::ReloadArguments),
-    /// Turn one waiting event of a running pipeline into a dead letter, so that the events after it can continue.
+    /// Turn one waiting or halting event into a dead letter, so that the events after it can continue.
     #[command(
         after_help = "Example:\n  tailpost give-up order-events 7f3a9c\n\n`tailpost status` shows the oldest waiting event. \
              `tailpost dlq replay` can send the dead letter later."

@@ -34,6 +34,16 @@ pub enum HaltError {
 }
 
 impl HaltError {
+    /// The event's position; `None` if a dead letter would not end the halt.
+    pub(crate) fn position_to_give_up(&self) -> Option<String> {
+        match self {
+            Self::Of { source, .. } => source.position_to_give_up(),
+            Self::Process { error } => Some(error.position.to_string()),
+            Self::Rejected { at, .. } => Some(at.clone()),
+            _ => None,
+        }
+    }
+
     /// Whether the cause is the schema registry, and not the event.
     pub(crate) fn is_setup_error(&self) -> bool {
         match self {

@@ -142,6 +142,21 @@ impl<S: Sink> Relay<S> {
         None
     }
 
+    /// Makes a dead letter of the current event's record, if the operator has asked for that before the start.
+    pub(super) fn apply_planned_give_up(&mut self) {
+        if self
+            .intake
+            .current_position()
+            .is_some_and(|at| self.operator.status.is_give_up_planned_for(at))
+            && let Some(unsent) = self
+                .unsent
+                .take_if(|unsent| unsent.outgoing.fate() == RecordOutcome::Published)
+        {
+            let error = DeliveryError::given_up();
+            self.apply_rejection_policy(unsent, RecordRefusal { error, attempts: 0 });
+        }
+    }
+
     /// Finds a waiting event by its id or position. An event that is already becoming a dead letter does not count.
     fn find_waiting_event(&self, name: &str) -> Result<(EventPosition, WaitingEvent), GiveUpRefusal> {
         let waits = |seq| self.window.fate(seq) == Some(RecordOutcome::Published) && !self.window.is_settled(seq);

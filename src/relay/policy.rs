@@ -136,7 +136,11 @@ impl RelayErrorPolicies {
 impl<S: Sink> Relay<S> {
     /// Applies the error policy to an event that the processors could not turn into a record.
     pub(super) fn handle_process_error(&mut self, error: ProcessError, commit_time_us: i64) {
-        match (error.policy(&self.policy.errors), &mut self.policy.dead_letters) {
+        let policy = match self.policy.status.is_give_up_planned_for(&error.position) {
+            true => ErrorPolicy::DeadLetter,
+            false => error.policy(&self.policy.errors),
+        };
+        match (policy, &mut self.policy.dead_letters) {
             (ErrorPolicy::DeadLetter, Some(dead_letters)) => {
                 match dead_letters.build_for_event(&error, SystemTime::now()) {
                     Ok(dead_letter) => {
@@ -178,7 +182,7 @@ impl<S: Sink> Relay<S> {
     /// again.
     pub(super) fn apply_known_refusals(&mut self) {
         let Some(refusals) = self.search.take_known_refusals(self.intake.current_position()) else {
-            return;
+            return self.apply_planned_give_up();
         };
         for refusal in refusals {
             if let Some(unsent) = self.unsent.take() {

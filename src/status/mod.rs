@@ -45,7 +45,9 @@ pub use self::snapshot::{SinkSnapshot, StatusSnapshot};
 pub use self::stock::{DeadLetterCounts, KeptRows, OutboxSize};
 pub(crate) use self::target_loss::{AcknowledgedWrites, FailoverState, FailoverStore, ReplicaDoubt, TargetLoss};
 pub use self::totals::Totals;
-pub use self::waiting::{BusyKey, FailedAttempts, GiveUpRefusal, GiveUpRequest, OldestEvent, WaitingEvent};
+pub use self::waiting::{
+    BusyKey, FailedAttempts, GiveUpRefusal, GiveUpRequest, OldestEvent, PlannedGiveUp, WaitingEvent,
+};
 pub use crate::status::source_view::{RetainedLog, SourceStatus};
 pub use crate::status::state::{NotReady, PipelinePart, RestartWait, SinkRetry, State};
 

@@ -1,13 +1,14 @@
 //! The status of individual waiting events: the oldest event, and operators' requests to give events up.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 use super::{PipelineStatus, StatusFields};
 use crate::model::acks::Seq;
+use crate::model::position::{EventPosition, Position};
 
 /// An event that the relay has taken and that is not settled.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,6 +65,40 @@ pub struct GiveUpRequest {
     pub answer: oneshot::Sender<Result<WaitingEvent, GiveUpRefusal>>,
 }
 
+/// The event for which `tailpost give-up --stopped` runs a pipeline.
+#[derive(Debug)]
+pub struct PlannedGiveUp {
+    /// The event's position, as messages print it.
+    pub event: String,
+    /// `None` means all sinks.
+    pub sink: Option<String>,
+    position_after_event: Mutex<Option<Position>>,
+}
+
+impl PlannedGiveUp {
+    pub fn new(event: String, sink: Option<String>) -> Self {
+        Self {
+            event,
+            sink,
+            position_after_event: Mutex::default(),
+        }
+    }
+
+    /// `None` until the source has read the event.
+    pub fn position_after_event(&self) -> MutexGuard<'_, Option<Position>> {
+        self.position_after_event.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn is_for_event(&self, at: &EventPosition) -> bool {
+        at.to_string() == self.event
+    }
+
+    /// Whether this position directly follows the event.
+    pub fn is_done_at(&self, position: Option<&Position>) -> bool {
+        position.is_some() && position == self.position_after_event().as_ref()
+    }
+}
+
 /// Why a relay does not give an event up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum GiveUpRefusal {
@@ -84,6 +119,7 @@ pub(super) struct GiveUpRequests {
     /// Whether any request is queued. Lets the relay's loop check without taking the lock.
     any: AtomicBool,
     requests: Mutex<Vec<GiveUpRequest>>,
+    planned: OnceLock<Arc<PlannedGiveUp>>,
 }
 
 impl GiveUpRequests {
@@ -136,6 +172,23 @@ impl PipelineStatus {
         }
         self.give_ups.any.store(true, Ordering::Release);
         answered
+    }
+
+    /// Call this before the pipeline starts.
+    pub fn plan_give_up(&self, plan: &Arc<PlannedGiveUp>) {
+        for status in self.sink_statuses() {
+            status.give_ups.planned.get_or_init(|| Arc::clone(plan));
+        }
+    }
+
+    pub fn planned_give_up(&self) -> Option<&Arc<PlannedGiveUp>> {
+        self.give_ups.planned.get()
+    }
+
+    /// Whether this sink must make a dead letter of the event.
+    pub fn is_give_up_planned_for(&self, at: &EventPosition) -> bool {
+        self.planned_give_up()
+            .is_some_and(|plan| plan.sink.as_ref().is_none_or(|id| *id == self.sink) && plan.is_for_event(at))
     }
 
     /// Takes the next request whose sender still waits for the answer.

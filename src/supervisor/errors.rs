@@ -34,11 +34,17 @@ pub enum PipelineError {
 
 impl PipelineError {
     /// The line for the log and the status. It has no data of an event, so it says where to see the event of a halt.
-    pub(super) fn describe_for_operator(&self) -> String {
+    pub(super) fn describe_for_operator(&self, pipeline: &str) -> String {
         let is_about_event = matches!(self, Self::Halted(halt) if !halt.is_setup_error());
         let hint = is_about_event.then(|| "`tailpost tail --pending` shows the event".to_owned());
+        let position = match self {
+            Self::Halted(halt) => halt.position_to_give_up(),
+            _ => None,
+        };
+        let way_out = position.map(|at| format!("`tailpost give-up --stopped {pipeline} '{at}'` puts it aside"));
         Diagnosis::from_message(error_chain(self))
             .with_added_remedy(hint)
+            .with_added_remedy(way_out)
             .to_string()
     }
 

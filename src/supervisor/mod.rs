@@ -13,6 +13,7 @@ mod connect;
 mod errors;
 mod failover_note;
 mod fan_out;
+mod give_up;
 mod optional_sink;
 mod parts;
 mod pipeline_sink;
@@ -134,7 +135,7 @@ pub async fn run(
             );
         }
         Err(error) => {
-            let reason = error.describe_for_operator();
+            let reason = error.describe_for_operator(&status.name);
             tracing::error!(error = %reason, "pipeline failed and has stopped");
             status.enter_state(State::Failed { reason });
         }

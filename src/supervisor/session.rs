@@ -84,7 +84,7 @@ impl<P: PartsFactory> Supervisor<P> {
         let is_shared = carry_over.store.is_shared();
         let (question, answer) = is_shared.then(CheckpointRequest::new).unzip();
         let claim = question.map_or(StartPositionSource::Known { shared: false }, StartPositionSource::Ask);
-        let source = self.start_source(carry_over.from.as_ref(), claim, carry_over.word, &signals);
+        let mut source = self.start_source(carry_over.from.as_ref(), claim, carry_over.word, &signals);
         if let Some(answer) = answer {
             let leading = required.first_mut().map(|required| &mut required.sink);
             let (store, unsettled) = (&mut carry_over.store, carry_over.unsettled.as_ref());
@@ -102,6 +102,14 @@ impl<P: PartsFactory> Supervisor<P> {
             }
         }
         self.parts.begin_session(carry_over.from.as_ref());
+        let _ending_stream = self.status.planned_give_up().map(|plan| {
+            super::give_up::end_stream_after_event(
+                plan,
+                &mut source.batches,
+                carry_over.from.as_ref(),
+                signals.stop.clone(),
+            )
+        });
         let (acked, to_save) = watch::channel(None);
         let last_acked = acked.subscribe();
         let saver = self.start_saver(carry_over.store, to_save, source.confirmed, &signals);

@@ -7,6 +7,7 @@ use std::time::SystemTime;
 use super::DlqTarget;
 use super::error::DlqError;
 use super::filter::FilterArguments;
+use super::given_up::{has_given_up_file, with_given_up_file};
 use crate::config::{DeadLetterStorage, KafkaConfig, Pipeline};
 use crate::processors::RefusedEvents;
 use crate::stores::dead_letters::{
@@ -201,8 +202,21 @@ pub(in crate::cli) async fn read_dead_lettered_events(
     state_dir: &Path,
 ) -> Result<RefusedEvents, DlqError> {
     let mut refused = RefusedEvents::default();
+    add_dead_lettered_events(&mut refused, pipeline, sink, state_dir).await?;
+    if has_given_up_file(pipeline, state_dir) {
+        add_dead_lettered_events(&mut refused, &with_given_up_file(pipeline.clone()), sink, state_dir).await?;
+    }
+    Ok(refused)
+}
+
+async fn add_dead_lettered_events(
+    refused: &mut RefusedEvents,
+    pipeline: &Pipeline,
+    sink: &str,
+    state_dir: &Path,
+) -> Result<(), DlqError> {
     match pipeline.dead_letter.as_ref().map(|dead_letter| &dead_letter.place) {
-        None => return Ok(refused),
+        None => return Ok(()),
         Some(DeadLetterStorage::File(file)) if !file.resolve_against_folder(state_dir).path.exists() => {
             return Err(DlqError::FileElsewhere {
                 path: file.resolve_against_folder(state_dir).path.display().to_string(),
@@ -223,5 +237,5 @@ pub(in crate::cli) async fn read_dead_lettered_events(
     for ListedDeadLetter { letter, .. } in letters.into_iter().filter(is_open) {
         refused.add(letter.position, letter.event_id, letter.key);
     }
-    Ok(refused)
+    Ok(())
 }

@@ -6,6 +6,7 @@
 
 mod error;
 mod filter;
+pub(super) mod given_up;
 mod letter_store;
 mod purge;
 pub(super) mod remake;
@@ -85,6 +86,23 @@ struct DlqTarget {
     /// default is the name in the pipeline file.
     #[arg(long, value_name = "NAME")]
     pipeline: Option<String>,
+    /// Work on the events that `give-up --stopped` has put aside while the pipeline file had no `spec.dead_letter`. This is
+    /// the default until the file has that key.
+    #[arg(long)]
+    given_up: bool,
+}
+
+impl DlqTarget {
+    fn choose_store(&self, pipeline: Pipeline) -> Pipeline {
+        let has_file = given_up::has_given_up_file(&pipeline, self.chosen.state_dir());
+        if self.given_up || (has_file && pipeline.dead_letter.is_none()) {
+            return given_up::with_given_up_file(pipeline);
+        }
+        if has_file {
+            complain!("note: the state folder also has a file of given-up events; --given-up works on that file");
+        }
+        pipeline
+    }
 }
 
 #[derive(Debug, Args)]
@@ -133,8 +151,8 @@ impl DlqCommand {
 pub(super) fn run(arguments: DlqArguments) -> ExitCode {
     logs::start(LogFormat::Text);
     let target = arguments.command.target();
-    target.chosen.run(
-        async |pipeline| match Box::pin(run_subcommand(&pipeline, &arguments.command)).await {
+    target.chosen.run(async |pipeline| {
+        match Box::pin(run_subcommand(&target.choose_store(pipeline), &arguments.command)).await {
             Ok(code) => code,
             // A closed pipe is no error: the reader, such as `head`, has read enough.
             Err(DlqError::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => super::SUCCESS,
@@ -146,8 +164,8 @@ pub(super) fn run(arguments: DlqArguments) -> ExitCode {
                     super::FAILURE
                 })
             }
-        },
-    )
+        }
+    })
 }
 
 async fn run_subcommand(pipeline: &Pipeline, command: &DlqCommand) -> Result<ExitCode, DlqError> {

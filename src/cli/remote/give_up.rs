@@ -1,13 +1,19 @@
-//! `tailpost give-up`: turns one waiting event of a running pipeline into a dead letter.
+//! `tailpost give-up`: turns one waiting event of a pipeline into a dead letter.
 
+use std::error::Error;
 use std::process::ExitCode;
 
 use clap::Args;
+use serde_json::json;
 
-use super::client::{self, ProcessClient, ServerArguments, TokenArgument};
+use super::client::{self, ClientError, ProcessClient, ServerArguments, TokenArgument};
+use crate::cli::dlq::given_up::give_up_while_stopped;
 use crate::cli::output;
+use crate::cli::pipeline_choice::OnePipeline;
+use crate::cli::tail::pipeline_for_sink;
 use crate::model::report::error_text::error_chain;
-use crate::observe::give_up::GiveUp;
+use crate::observe::give_up::{GiveUp, GivenUp};
+use crate::observe::logs::{self, LogFormat};
 
 #[derive(Debug, Args)]
 pub(crate) struct GiveUpArguments {
@@ -18,42 +24,83 @@ pub(crate) struct GiveUpArguments {
     /// Give up the event only for the sink with this id. The default is every sink that the event is waiting for.
     #[arg(long, value_name = "ID")]
     sink: Option<String>,
-    /// The pipeline's name.
-    #[arg(value_name = "PIPELINE")]
-    pipeline: String,
+    #[command(flatten)]
+    pipeline: OnePipeline,
     /// The event's id or position, as `tailpost status` shows them.
     #[arg(value_name = "EVENT")]
     event: String,
+    /// Ask no process: run the stopped pipeline up to the event, and store it as a dead letter. EVENT must be a position.
+    /// Without `spec.dead_letter`, the event goes into a file in the state folder.
+    #[arg(long)]
+    stopped: bool,
+    /// Print one JSON document instead of text.
+    #[arg(long)]
+    json: bool,
 }
 
 pub(crate) fn run(arguments: GiveUpArguments) -> ExitCode {
-    let GiveUpArguments {
-        server,
-        token,
-        sink,
-        pipeline,
-        event,
-    } = arguments;
-    let request = GiveUp { event, sink };
-    let asked = client::block_on(async {
-        ProcessClient::new(server.http)?
-            .give_up_event(&pipeline, &request, token.http_token.as_ref())
-            .await
-    });
-    match asked {
-        Ok(Ok(given_up)) => {
-            for event in given_up {
-                output::print_or_report_error(format!(
-                    "{pipeline}: gave up the event at {} for sink {}; the event becomes a dead letter\n",
-                    event.position, event.sink
-                ));
+    let request = GiveUp {
+        event: arguments.event.clone(),
+        sink: arguments.sink.clone(),
+    };
+    match arguments.stopped {
+        true => arguments.run_up_to_event(request),
+        false => arguments.ask_process(&request).unwrap_or_else(|code| code),
+    }
+}
+
+impl GiveUpArguments {
+    fn ask_process(&self, request: &GiveUp) -> Result<ExitCode, ExitCode> {
+        let (name, token) = (self.pipeline.name()?, self.token.http_token.as_ref());
+        let answer = client::block_on(async {
+            ProcessClient::new(self.server.http.clone())?
+                .give_up_event(&name, request, token)
+                .await
+        })?;
+        let code = self.report(&name, &answer);
+        if matches!(
+            answer,
+            Err(ClientError::Unreachable { .. } | ClientError::Refused { code: 409, .. })
+        ) {
+            complain!("note: --stopped gives up an event of a pipeline that has halted or is stopped");
+        }
+        Ok(code)
+    }
+
+    fn run_up_to_event(&self, request: GiveUp) -> ExitCode {
+        logs::start(LogFormat::Text);
+        self.pipeline.run_with_file(async |file| {
+            if let Err(text) = pipeline_for_sink(file.pipeline.clone(), self.sink.as_deref()) {
+                complain!("error: {text}");
+                return ExitCode::from(crate::cli::BAD_CONFIG);
             }
-            crate::cli::SUCCESS
+            let name = file.pipeline.name.clone();
+            let ended = Box::pin(give_up_while_stopped(file, self.pipeline.state_dir(), request)).await;
+            let code = self.report(&name, &ended);
+            if ended.is_ok() {
+                let list = self.pipeline.command_line("dlq list");
+                complain!("note: the pipeline can start again; `{list}` shows the dead letter");
+            }
+            code
+        })
+    }
+
+    fn report(&self, pipeline: &str, result: &Result<Vec<GivenUp>, impl Error + 'static>) -> ExitCode {
+        match result {
+            Err(error) => {
+                complain!("error: {}", error_chain(error));
+                return ExitCode::from(crate::cli::FAILURE);
+            }
+            Ok(given_up) if self.json => output::print_json(&json!({"pipeline": pipeline, "given_up": given_up})),
+            Ok(given_up) => {
+                for event in given_up {
+                    output::print_or_report_error(format!(
+                        "{pipeline}: gave up the event at {} for sink {}; the event becomes a dead letter\n",
+                        event.position, event.sink
+                    ));
+                }
+            }
         }
-        Ok(Err(error)) => {
-            complain!("error: {}", error_chain(&error));
-            ExitCode::from(crate::cli::FAILURE)
-        }
-        Err(code) => code,
+        crate::cli::SUCCESS
     }
 }

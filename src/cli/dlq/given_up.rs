@@ -1,0 +1,119 @@
+//! Gives up an event of a stopped pipeline, and keeps it in the state folder if the pipeline stores no dead letters.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::cli::position::{PositionError, peek_checkpoint};
+use crate::cli::run::stop_on_signals;
+use crate::config::{
+    DeadLetterConfig, DeadLetterFile, DeadLetterStorage, LoadedPipeline, OversizedDeadLetter, Pipeline,
+};
+use crate::observe::give_up::{GiveUp, GivenUp};
+use crate::sources::{ReadAhead, RecoveryOverride};
+use crate::status::{PipelineStatus, PlannedGiveUp, State};
+use crate::supervisor::{self, RunOptions};
+
+const STATE_POLL: Duration = Duration::from_millis(50);
+
+#[derive(Debug, thiserror::Error)]
+pub(in crate::cli) enum StoppedGiveUpError {
+    #[error("the pipeline has no checkpoint, so no event waits there. Remedy: check --state-dir")]
+    NoCheckpoint,
+    #[error("another instance is running the pipeline. Remedy: stop it, or give the event up without --stopped")]
+    Running,
+    #[error("with `exactly_once`, the event cannot go into a file. Remedy: set `spec.dead_letter`")]
+    NoTransactionalStore,
+    #[error("the pipeline did not come to an event at `{0}`. Remedy: give the position from the message of the halt")]
+    NotReached(String),
+    #[error("the checkpoint is still before the event. Remedy: mend the fault above, and run the command again")]
+    NotSaved,
+    #[error("the event was passed without a dead letter, because the pipeline file skips it")]
+    Skipped,
+    #[error("cannot listen for signals")]
+    Signals(#[source] std::io::Error),
+    #[error(transparent)]
+    Checkpoint(#[from] PositionError),
+}
+
+pub(in crate::cli) fn given_up_file_name(pipeline: &Pipeline) -> String {
+    format!("{}.given-up.sqlite", pipeline.name)
+}
+
+/// The pipeline with the file of given-up events as its store for dead letters. The error policies stay.
+pub(in crate::cli) fn with_given_up_file(mut pipeline: Pipeline) -> Pipeline {
+    let path = given_up_file_name(&pipeline).into();
+    pipeline.dead_letter = Some(DeadLetterConfig {
+        place: DeadLetterStorage::File(DeadLetterFile { path, retention: None }),
+        oversized: OversizedDeadLetter::Halt,
+        notify: None,
+    });
+    pipeline
+}
+
+pub(in crate::cli) fn has_given_up_file(pipeline: &Pipeline, state_dir: &Path) -> bool {
+    state_dir.join(given_up_file_name(pipeline)).exists()
+}
+
+/// Runs the pipeline up to the event. So the lock, the audit log and the order of writes are those of any other run.
+pub(in crate::cli) async fn give_up_while_stopped(
+    file: LoadedPipeline,
+    state_dir: &Path,
+    GiveUp { event, sink }: GiveUp,
+) -> Result<Vec<GivenUp>, StoppedGiveUpError> {
+    let pipeline = match file.pipeline.dead_letter {
+        Some(_) => file.pipeline,
+        // The sink could commit the position before a file has the event.
+        None if file.pipeline.sink.is_exactly_once() => return Err(StoppedGiveUpError::NoTransactionalStore),
+        None => with_given_up_file(file.pipeline),
+    };
+    peek_checkpoint(&pipeline, state_dir)
+        .await?
+        .ok_or(StoppedGiveUpError::NoCheckpoint)?;
+    let plan = Arc::new(PlannedGiveUp::new(event, sink));
+    let (status, stop) = (supervisor::new_pipeline_status(&pipeline), CancellationToken::new());
+    status.plan_give_up(&plan);
+    let _signals = AbortOnDropHandle::new(stop_on_signals(stop.clone()).map_err(StoppedGiveUpError::Signals)?);
+    let options = RunOptions {
+        state_dir: state_dir.to_owned(),
+        once: true,
+        flag: None,
+        word: RecoveryOverride::Nothing,
+        neighbours: [].into(),
+        read_ahead: ReadAhead::default(),
+    };
+    tokio::select! {
+        biased; // a finished run has logged its own failure, and a stand-by has written nothing
+        _ = Box::pin(supervisor::run(pipeline, file.path, options, Arc::clone(&status), stop)) => {}
+        () = wait_for_stand_by(&status) => return Err(StoppedGiveUpError::Running),
+    }
+    let ended = status.snapshot();
+    if plan.position_after_event().is_none() {
+        return Err(StoppedGiveUpError::NotReached(plan.event.clone()));
+    }
+    if !plan.is_done_at(ended.saved.as_ref()) {
+        return Err(StoppedGiveUpError::NotSaved);
+    }
+    let sinks = ended
+        .sinks
+        .into_iter()
+        .filter(|sink| sink.dead_lettered > 0 && plan.sink.as_ref().is_none_or(|id| *id == sink.id));
+    let given_up = Vec::from_iter(sinks.map(|sink| GivenUp {
+        sink: sink.id,
+        position: plan.event.clone(),
+    }));
+    if given_up.is_empty() {
+        Err(StoppedGiveUpError::Skipped)
+    } else {
+        Ok(given_up)
+    }
+}
+
+async fn wait_for_stand_by(status: &PipelineStatus) {
+    while !matches!(status.state(), State::StandBy { .. }) {
+        tokio::time::sleep(STATE_POLL).await;
+    }
+}
