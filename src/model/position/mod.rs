@@ -30,7 +30,7 @@ pub use mysql::{
 };
 pub use parts::{InRowPosition, RowPart};
 pub use postgres::{Lsn, ParseLsnError, Partial, PostgresEventPosition, PostgresPosition};
-pub use read_by::{FlagUse, PublicationRevision, ReadBy, RecoveryFlag, SlotIdentity, UnprefixedIdOutbox};
+pub use read_by::{CreatedSlots, FlagUse, PublicationRevision, ReadBy, RecoveryFlag, SlotIdentity, UnprefixedIdOutbox};
 pub use selections::SelectionHistory;
 
 /// The position at which a source resumes reading. Everything before it is processed.

@@ -54,6 +54,22 @@ pub struct ReadBy {
     /// The rows that the clean-up has left; `None` without `cleanup`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub uncleaned: Option<KeptSpan>,
+    #[serde(skip_serializing_if = "CreatedSlots::is_empty")]
+    pub created_slots: CreatedSlots,
+}
+
+/// The slots that the pipeline is known to have created itself. `tailpost remove` drops no others.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CreatedSlots {
+    pub main: bool,
+    pub replay: bool,
+}
+
+impl CreatedSlots {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 impl ReadBy {

@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use super::flag::FlagHistory;
 use super::{EarlierRuns, OwnershipError, PipelineIdentity};
 use crate::model::position::{
-    FirstRun, KeptSpan, Position, PublicationRevision, ReadBy, SlotIdentity, UnprefixedIdOutbox,
+    CreatedSlots, FirstRun, KeptSpan, Position, PublicationRevision, ReadBy, SlotIdentity, UnprefixedIdOutbox,
 };
 use crate::model::report::finding::Finding;
 use crate::model::scope::Scope;
@@ -135,7 +135,17 @@ impl PipelineIdentity {
         let is_first = earlier.is_none() && word == RecoveryOverride::Nothing;
         let cleanup = home.marks.pipeline.cleanup.as_ref();
         let keep = home.marks.pipeline.source.replay_retention();
+        let has_same_slot = continued
+            .slot
+            .as_ref()
+            .zip(slot)
+            .is_some_and(|(earlier, own)| earlier.is_same(own));
         let read_by = ReadBy {
+            created_slots: if has_same_slot {
+                continued.created_slots
+            } else {
+                CreatedSlots::default()
+            },
             first_run: Some(match is_first {
                 true => FirstRun {
                     started_us,

@@ -23,6 +23,9 @@ use crate::sources::postgres::error::PostgresError;
 
 /// The first version that can synchronise slots to standbys, as `server_version_num`.
 pub(crate) const SLOTS_FOLLOW: u32 = 170_000;
+/// The line in the comment of each publication that tailpost has created. Servers store it, so it may never change.
+pub(crate) const CREATION_LINE: &str = "created by tailpost";
+
 /// The time limit for queries of settings and catalogs.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -311,8 +314,9 @@ impl ControlConnection {
 
     /// Runs the statement that creates a publication. Returns `false` if another pipeline or instance created it first.
     pub(crate) async fn create_publication(&self, name: &str, statement: &str) -> Result<bool, PostgresError> {
-        // Otherwise the commit would hang while a synchronous standby is away. Both statements are one transaction.
-        let statements = format!("{statement}; SET LOCAL synchronous_commit = local");
+        // Otherwise the commit would hang while a synchronous standby is away. The statements are one transaction.
+        let comment = format!("COMMENT ON PUBLICATION {} IS '{CREATION_LINE}'", quote_identifier(name));
+        let statements = format!("{statement}; {comment}; SET LOCAL synchronous_commit = local");
         match self.client.batch_execute(&statements).await {
             Ok(()) => Ok(true),
             // The server reports a unique violation if our statement waited for a concurrent CREATE PUBLICATION.

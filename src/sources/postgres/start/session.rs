@@ -293,7 +293,9 @@ impl StreamOpener<'_> {
                 .choose_start_in_slot(slot, &admission, connect)
                 .await?;
         }
-        let (link, mut position, gap, recognition) = match plan_start(from, &starter.server, slot.as_ref(), wanted)? {
+        let plan = plan_start(from, &starter.server, slot.as_ref(), wanted)?;
+        let creates_slot = matches!(plan, PostgresStartPlan::CreateSlot { .. });
+        let (link, mut position, gap, recognition) = match plan {
             PostgresStartPlan::Resume { position, gap } => {
                 if options.once && survey.needs_adoption() {
                     self.adopt_new_tables(starter).await?;
@@ -334,9 +336,18 @@ impl StreamOpener<'_> {
         self.source.identity.apply_delete_unpublished(&terms).await;
         let left_out;
         (position.read_by, left_out) = terms.report_left_out_events_and_finish(gap.is_some(), &self.view);
+        if let Some(read_by) = position.read_by.as_mut().map(Arc::make_mut) {
+            // After a gap, the slot may be another one with the same name.
+            read_by.created_slots.main = creates_slot || (read_by.created_slots.main && gap.is_none());
+        }
         self.register_as_slot_reader(reached, &survey, &position).await;
-        if replay_slot::prepare_replay_slot(control, config).await && !is_first {
-            self.view.record_replay_slot_created();
+        if replay_slot::prepare_replay_slot(control, config).await {
+            if let Some(read_by) = position.read_by.as_mut().map(Arc::make_mut) {
+                read_by.created_slots.replay = true;
+            }
+            if !is_first {
+                self.view.record_replay_slot_created();
+            }
         }
         if from.is_none() {
             self.source.report.note_first_start();
