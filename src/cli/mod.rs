@@ -23,6 +23,7 @@ mod output;
 mod pipeline_choice;
 mod position;
 mod remote;
+mod remove;
 mod replay;
 mod run;
 mod schema;
@@ -136,6 +137,13 @@ enum Command {
              done; 1 the command failed, or some rows were not deleted; 2 the options or the file are invalid."
     )]
     Cleanup(cleanup::CleanupArguments),
+    /// List the slots, publication, checkpoint and files that a stopped pipeline has left, or remove them.
+    #[command(
+        after_help = "Example:\n  tailpost remove orders.yaml\n  tailpost remove orders.yaml --yes\n\nExit codes: 0 listed \
+             or removed; 1 the removal was refused or failed; 2 the options or the file are invalid; 3 removed, except \
+             for a slot that you must drop yourself."
+    )]
+    Remove(remove::RemoveArguments),
     /// Check a running process for alerts, for example from cron or CI.
     Alert(remote::alert::AlertArguments),
     /// Print the JSON Schema of pipeline files, for completion and validation in editors.
@@ -199,6 +207,7 @@ pub fn main() -> ExitCode {
         Command::Tail(arguments) => tail::run(&arguments),
         Command::Cleanup(arguments) => cleanup::run(&arguments),
         Command::Replay(arguments) => replay::run(&arguments),
+        Command::Remove(arguments) => remove::run(&arguments),
         Command::Alert(arguments) => remote::alert::run(arguments),
         Command::Schema => schema::run(),
         Command::Position(arguments) => position::run(arguments),

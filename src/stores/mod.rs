@@ -6,6 +6,7 @@ pub mod checkpoints;
 pub mod dead_letters;
 pub mod delivered;
 pub mod disk;
+pub(crate) mod leftovers;
 pub mod line_end;
 pub(crate) mod marks;
 pub mod sequences;

@@ -202,21 +202,35 @@ pub(in crate::cli) async fn read_dead_lettered_events(
     state_dir: &Path,
 ) -> Result<RefusedEvents, DlqError> {
     let mut refused = RefusedEvents::default();
-    add_dead_lettered_events(&mut refused, pipeline, sink, state_dir).await?;
-    if has_given_up_file(pipeline, state_dir) {
-        add_dead_lettered_events(&mut refused, &with_given_up_file(pipeline.clone()), sink, state_dir).await?;
+    for ListedDeadLetter { letter, .. } in read_open_dead_letters(pipeline, sink, state_dir).await? {
+        // `dlq replay` cannot send a stub's event, so only a replay can, once the file or the target takes it.
+        if !letter.is_payload_omitted() {
+            refused.add(letter.position, letter.event_id, letter.key);
+        }
     }
     Ok(refused)
 }
 
-async fn add_dead_lettered_events(
-    refused: &mut RefusedEvents,
+/// The dead letters of this sink of the pipeline that were not replayed.
+pub(in crate::cli) async fn read_open_dead_letters(
     pipeline: &Pipeline,
     sink: &str,
     state_dir: &Path,
-) -> Result<(), DlqError> {
+) -> Result<Vec<ListedDeadLetter>, DlqError> {
+    let mut letters = read_open_letters_in_store(pipeline, sink, state_dir).await?;
+    if has_given_up_file(pipeline, state_dir) {
+        letters.extend(read_open_letters_in_store(&with_given_up_file(pipeline.clone()), sink, state_dir).await?);
+    }
+    Ok(letters)
+}
+
+async fn read_open_letters_in_store(
+    pipeline: &Pipeline,
+    sink: &str,
+    state_dir: &Path,
+) -> Result<Vec<ListedDeadLetter>, DlqError> {
     match pipeline.dead_letter.as_ref().map(|dead_letter| &dead_letter.place) {
-        None => return Ok(()),
+        None => return Ok(Vec::new()),
         Some(DeadLetterStorage::File(file)) if !file.resolve_against_folder(state_dir).path.exists() => {
             return Err(DlqError::FileElsewhere {
                 path: file.resolve_against_folder(state_dir).path.display().to_string(),
@@ -232,10 +246,15 @@ async fn add_dead_lettered_events(
         Err(DlqError::Topic(DeadLetterTopicError::Missing { .. })) => Vec::new(),
         read => read?.letters,
     };
-    // `dlq replay` cannot send a stub's event, so only a replay can, once the file or the target takes it.
-    let is_open = |listed: &ListedDeadLetter| !listed.is_replayed() && !listed.letter.is_payload_omitted();
-    for ListedDeadLetter { letter, .. } in letters.into_iter().filter(is_open) {
-        refused.add(letter.position, letter.event_id, letter.key);
-    }
-    Ok(())
+    Ok(letters.into_iter().filter(|listed| !listed.is_replayed()).collect())
+}
+
+/// Deletes the pipeline's dead letters, unless they are in a topic.
+pub(in crate::cli) async fn delete_all_dead_letters(pipeline: &Pipeline, state_dir: &Path) -> Result<(), DlqError> {
+    let owner = pipeline.name.clone();
+    let mut store = OpenedStore::open(pipeline, &owner, state_dir)?;
+    let own = store
+        .read_dead_letters(move |_, letter| letter.pipeline == owner)
+        .await?;
+    store.delete_dead_letters(&own.letters).await
 }

@@ -3,4 +3,5 @@
 pub mod diagnosis;
 pub mod error_text;
 pub mod finding;
+pub(crate) mod leftover;
 pub(crate) mod repeats;

@@ -2,6 +2,7 @@
 
 mod given_position;
 mod grantee;
+pub(crate) mod leftovers;
 mod maker;
 mod shown_position;
 mod visit;

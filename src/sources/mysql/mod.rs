@@ -9,6 +9,7 @@ mod connection;
 pub(super) mod discovery;
 mod error;
 mod history;
+pub(super) mod leftovers;
 mod monitor;
 mod preflight;
 mod rows;

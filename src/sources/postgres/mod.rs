@@ -6,6 +6,7 @@ pub mod bench;
 mod connection;
 pub(super) mod discovery;
 mod error;
+pub(super) mod leftovers;
 mod monitor;
 mod pgoutput;
 mod preflight;

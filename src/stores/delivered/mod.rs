@@ -7,7 +7,7 @@ mod book;
 mod checkpoint;
 mod keeper;
 mod note;
-mod storage;
+pub(super) mod storage;
 mod topic;
 
 use std::path::Path;

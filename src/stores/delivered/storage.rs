@@ -10,7 +10,7 @@ use crate::model::delivery::DeliveryError;
 use crate::stores::checkpoints::file;
 use crate::stores::shared::{DocumentCollection, SharedState};
 
-pub(super) enum NoteStorage {
+pub(crate) enum NoteStorage {
     /// A folder with one file for each note.
     Folder(PathBuf),
     Shared(SharedState),
@@ -19,7 +19,7 @@ pub(super) enum NoteStorage {
 
 impl NoteStorage {
     /// The pipeline's places, the best one first.
-    pub(super) fn all_for_pipeline(pipeline: &Pipeline, state_dir: &Path) -> Vec<Self> {
+    pub(crate) fn all_for_pipeline(pipeline: &Pipeline, state_dir: &Path) -> Vec<Self> {
         let on_server = match &pipeline.checkpoint {
             CheckpointConfig::Shared(place) => Some(Self::Shared(SharedState::new(place, &pipeline.name))),
             CheckpointConfig::Kafka(_) | CheckpointConfig::File => NoteTopic::from_pipeline(pipeline).map(Self::Topic),
@@ -28,7 +28,7 @@ impl NoteStorage {
         on_server.into_iter().chain([folder]).collect()
     }
 
-    pub(super) async fn list_ids(&mut self) -> Result<Vec<NoteId>, DeliveryError> {
+    pub(crate) async fn list_ids(&mut self) -> Result<Vec<NoteId>, DeliveryError> {
         let ids = match self {
             Self::Folder(folder) => {
                 let list = |folder: &Path| {
@@ -84,7 +84,7 @@ impl NoteStorage {
         }
     }
 
-    pub(super) async fn remove(&mut self, NoteId(id): NoteId) -> Result<(), DeliveryError> {
+    pub(crate) async fn remove(&mut self, NoteId(id): NoteId) -> Result<(), DeliveryError> {
         match self {
             Self::Folder(folder) => {
                 let remove = move |folder: &Path| none_if_not_found(fs::remove_file(folder.join(id.to_string())));

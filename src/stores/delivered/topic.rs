@@ -23,7 +23,7 @@ const READ_AHEAD: i64 = 32;
 
 type NoteProducer = TokenClient<ThreadedProducer<NoteReports>>;
 
-pub(super) struct NoteTopic {
+pub(crate) struct NoteTopic {
     address: Arc<TopicAddress>,
     producer: Option<NoteProducer>,
     /// The offset of each note's last record.
@@ -104,6 +104,10 @@ impl NoteTopic {
             unread: 0,
             fetched: BTreeMap::new(),
         })
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.address.topic.name
     }
 
     /// Checks that the topic exists or can be created.

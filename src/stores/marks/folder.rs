@@ -8,7 +8,7 @@ use super::{EarlierRunMark, FoundMarks, MarkOrigin, MarkSearch, StateNoteKind};
 use crate::stores::checkpoints::Document;
 
 /// A checkpoint, its copy, and a checkpoint that `position import` has moved to a server.
-const CHECKPOINT_ENDINGS: [&str; 3] = ["json", "json.copy", "json.moved"];
+pub(in crate::stores) const CHECKPOINT_ENDINGS: [&str; 3] = ["json", "json.copy", "json.moved"];
 /// A larger file is something else than a checkpoint.
 const MOST_BYTES: u64 = 16 << 20;
 
@@ -24,7 +24,7 @@ pub(super) fn find_marks(search: &MarkSearch, marks: &mut FoundMarks) {
     };
     for path in entries.flatten().map(|entry| entry.path()) {
         let file_name = path.file_name().and_then(|name| name.to_str());
-        let Some((name, ending)) = file_name.and_then(|name| name.split_once('.')) else {
+        let Some((name, ending)) = file_name.and_then(split_file_name) else {
             continue;
         };
         let is_checkpoint = CHECKPOINT_ENDINGS.contains(&ending) && !search.is_sibling_pipeline(name);
@@ -43,8 +43,19 @@ pub(super) fn find_marks(search: &MarkSearch, marks: &mut FoundMarks) {
     }
 }
 
+/// Splits a file's name into the pipeline's name, which can have dots, and the ending.
+fn split_file_name(file_name: &str) -> Option<(&str, &str)> {
+    let dots_in_ending = usize::from(
+        [".copy", ".moved", ".settled"]
+            .iter()
+            .any(|last| file_name.ends_with(last)),
+    );
+    let (dot, _) = file_name.rmatch_indices('.').nth(dots_in_ending)?;
+    Some((&file_name[..dot], &file_name[dot + 1..]))
+}
+
 /// `None` if the file is missing or holds no checkpoint.
-pub(super) fn try_read_checkpoint(path: &Path) -> Option<Document> {
+pub(in crate::stores) fn try_read_checkpoint(path: &Path) -> Option<Document> {
     let facts = fs::metadata(path).ok()?;
     let text = (facts.is_file() && facts.len() <= MOST_BYTES).then(|| fs::read(path))?;
     Document::parse(&text.ok()?).ok()

@@ -1,7 +1,7 @@
 //! Traces of earlier runs. A pipeline without a checkpoint is at its first start only if there are none.
 
 mod copy;
-mod folder;
+pub(super) mod folder;
 mod lasting;
 mod notes;
 mod origin;

@@ -23,6 +23,16 @@ pub(crate) enum StateNoteKind {
 }
 
 impl StateNoteKind {
+    pub(in crate::stores) const ALL: [Self; 7] = [
+        Self::FlagsRemoved,
+        Self::FlagsRemovedInService,
+        Self::StoodBy,
+        Self::ForeignSlot,
+        Self::Drained,
+        Self::Failover,
+        Self::PipelineFile,
+    ];
+
     pub(super) fn file_suffix(self) -> &'static str {
         match self {
             Self::FlagsRemoved => "flags",

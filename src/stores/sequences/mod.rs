@@ -67,7 +67,7 @@ impl SequenceState {
     }
 }
 
-fn sequences_file_path(state_dir: &Path, pipeline: &str) -> PathBuf {
+pub(super) fn sequences_file_path(state_dir: &Path, pipeline: &str) -> PathBuf {
     state_dir.join(format!("{pipeline}.sequences.sqlite"))
 }
 

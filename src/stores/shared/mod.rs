@@ -94,6 +94,9 @@ trait StateServer {
     async fn read_other_pipelines_checkpoints(&mut self) -> Result<Vec<String>, DeliveryError>;
     /// Saves the checkpoint durably. Returns false, and changes nothing, if `owner` is not its owner.
     async fn save(&mut self, owner: &str, document: &str) -> Result<bool, DeliveryError>;
+    /// Deletes the checkpoint and its owner, so that no instance can save any more.
+    async fn delete_checkpoint(&mut self) -> Result<(), DeliveryError>;
+
     /// Adds or replaces documents durably.
     async fn put(&mut self, shelf: DocumentCollection, documents: &[(i64, String)]) -> Result<(), DeliveryError>;
     async fn read_document(&mut self, shelf: DocumentCollection, id: i64) -> Result<Option<String>, DeliveryError>;
@@ -189,6 +192,7 @@ impl SharedState {
     operation!(read() -> Option<String>);
     operation!(read_other_pipelines_checkpoints() -> Vec<String>);
     operation!(save(owner: &str, document: &str) -> bool);
+    operation!(delete_checkpoint() -> ());
     operation!(put(shelf: DocumentCollection, documents: &[(i64, String)]) -> ());
     operation!(read_document(shelf: DocumentCollection, id: i64) -> Option<String>);
     operation!(list_ids(shelf: DocumentCollection) -> Vec<i64>);

@@ -178,6 +178,14 @@ impl StateServer for MysqlState {
         Ok(!self.select_column("id", owned + " FOR UPDATE").await?.is_empty())
     }
 
+    async fn delete_checkpoint(&mut self) -> Result<(), DeliveryError> {
+        self.require_primary().await?;
+        let condition = self.pipeline_rows_condition(CHECKPOINT);
+        self.query(format!("DELETE FROM {} WHERE {condition}", self.table))
+            .await
+            .map(drop)
+    }
+
     async fn put(&mut self, shelf: DocumentCollection, documents: &[(i64, String)]) -> Result<(), DeliveryError> {
         self.require_primary().await?;
         for (id, document) in documents {

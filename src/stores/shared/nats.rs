@@ -342,6 +342,16 @@ impl StateServer for NatsState {
             .is_some())
     }
 
+    async fn delete_checkpoint(&mut self) -> Result<(), DeliveryError> {
+        self.run_while_connected(async {
+            match self.open_kv_store(false).await? {
+                Some(keys) => keys.purge(&self.key).await.map_err(to_delivery_error),
+                None => Ok(()),
+            }
+        })
+        .await
+    }
+
     async fn put(&mut self, shelf: DocumentCollection, documents: &[(i64, String)]) -> Result<(), DeliveryError> {
         self.run_while_connected(async {
             let objects = self

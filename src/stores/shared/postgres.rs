@@ -176,6 +176,16 @@ impl StateServer for PostgresState {
         Ok(rows.is_some_and(|rows| !rows.is_empty()))
     }
 
+    async fn delete_checkpoint(&mut self) -> Result<(), DeliveryError> {
+        self.query(
+            "DELETE FROM <table> WHERE pipeline = $1 AND kind = $2",
+            "checkpoint",
+            &[],
+        )
+        .await
+        .map(drop)
+    }
+
     async fn put(&mut self, shelf: DocumentCollection, documents: &[(i64, String)]) -> Result<(), DeliveryError> {
         let sql = "INSERT INTO <table> (pipeline, kind, id, document) SELECT $1, $2, * FROM unnest($3, $4) \
                    ON CONFLICT (pipeline, kind, id) DO UPDATE SET document = excluded.document RETURNING <durable>";

@@ -205,6 +205,12 @@ impl StateServer for RedisState {
         Ok(true)
     }
 
+    async fn delete_checkpoint(&mut self) -> Result<(), DeliveryError> {
+        self.run_hash_command("HDEL", "checkpoint", &["document", "owner"])
+            .await
+            .map(drop)
+    }
+
     async fn put(&mut self, shelf: DocumentCollection, documents: &[(i64, String)]) -> Result<(), DeliveryError> {
         let mut fields = Vec::new();
         for (id, document) in documents {

@@ -15,6 +15,7 @@ mod comparison;
 mod description;
 mod exchange;
 mod files;
+pub(crate) mod leftovers;
 mod member;
 mod membership;
 mod monitor;

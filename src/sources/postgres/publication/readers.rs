@@ -28,7 +28,7 @@ pub(in crate::sources::postgres) struct SlotReader {
 }
 
 impl SlotReader {
-    fn parse(line: &str) -> Option<Self> {
+    pub(in crate::sources::postgres) fn parse(line: &str) -> Option<Self> {
         serde_json::from_str(line.strip_prefix(LINE_START)?).ok()
     }
 
@@ -73,7 +73,6 @@ pub(in crate::sources::postgres) async fn record_slot_reader(
     system_identifier: u64,
     read_by: &Arc<ReadBy>,
 ) -> Result<(), PostgresError> {
-    const ACTION: &str = "name the slot's reader in the comment on the publication";
     let Some(slot) = &read_by.slot else { return Ok(()) };
     let is_current = |reader: &SlotReader| {
         (&*reader.pipeline, reader.system_identifier, &reader.read_by) == (pipeline, system_identifier, read_by)
@@ -81,26 +80,52 @@ pub(in crate::sources::postgres) async fn record_slot_reader(
     if query_slot_readers(control).await?.iter().any(is_current) {
         return Ok(());
     }
+    let add_line = |comment: &str, since_us| {
+        let reader = SlotReader {
+            pipeline: pipeline.to_owned(),
+            system_identifier,
+            since_us,
+            read_by: Arc::clone(read_by),
+        };
+        comment_with_reader(comment, &reader)
+    };
+    rewrite_comment(control, &slot.publication, add_line).await
+}
+
+/// Removes the line of this slot. Our role must own the publication.
+pub(in crate::sources::postgres) async fn forget_slot_reader(
+    control: &ControlConnection,
+    publication: &str,
+    slot: &str,
+) -> Result<(), PostgresError> {
+    let stays = |line: &&str| SlotReader::parse(line).is_none_or(|reader| reader.slot() != slot);
+    rewrite_comment(control, publication, |comment, _| {
+        Vec::from_iter(comment.lines().filter(stays)).join("\n")
+    })
+    .await
+}
+
+/// `rewrite` gets the old comment, and the server's time in microseconds since 1970.
+async fn rewrite_comment(
+    control: &ControlConnection,
+    publication: &str,
+    rewrite: impl Fn(&str, i64) -> String,
+) -> Result<(), PostgresError> {
+    const ACTION: &str = "name the slot's reader in the comment on the publication";
     let write = async {
         // The lock is the one under which a table is added, because that also rewrites the comment. The commit must not
         // wait for a synchronous standby.
         let begin = format!(
             "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = local; SET LOCAL lock_timeout = '3s'; \
              SELECT pg_advisory_xact_lock(tableoid::int, oid::int) FROM pg_publication WHERE pubname = {}",
-            quote_literal(&slot.publication)
+            quote_literal(publication)
         );
         control.execute(ACTION, &begin).await?;
         let sql = "SELECT coalesce(obj_description(oid, 'pg_publication'), ''), \
                    (extract(epoch FROM clock_timestamp()) * 1e6)::int8 FROM pg_publication WHERE pubname = $1";
-        for row in control.query_rows(ACTION, sql, &[&slot.publication]).await? {
-            let reader = SlotReader {
-                pipeline: pipeline.to_owned(),
-                system_identifier,
-                since_us: column_value(&row, 1, ACTION)?,
-                read_by: Arc::clone(read_by),
-            };
-            let comment = quote_literal(&comment_with_reader(column_value(&row, 0, ACTION)?, &reader));
-            let publication = quote_identifier(&slot.publication);
+        for row in control.query_rows(ACTION, sql, &[&publication]).await? {
+            let comment = quote_literal(&rewrite(column_value(&row, 0, ACTION)?, column_value(&row, 1, ACTION)?));
+            let publication = quote_identifier(publication);
             let statement = format!("COMMENT ON PUBLICATION {publication} IS {comment}");
             control.execute(ACTION, &statement).await?;
         }

@@ -200,9 +200,22 @@ impl KafkaStore {
                 reason: format!("cannot save checkpoint: {error}"),
             })?;
             let topic = self.topic.name.clone();
-            run_blocking(move || own.save(&topic, &record)).await?;
+            run_blocking(move || own.save(&topic, &record.key, Some(&record.value))).await?;
         }
         self.is_saved = true;
+        Ok(())
+    }
+
+    /// Fences all instances, and writes a tombstone for the checkpoint.
+    pub(in crate::stores) async fn delete_checkpoint(&mut self) -> Result<(), CheckpointError> {
+        self.load().await?;
+        if let Some(own) = self.own.clone() {
+            let (topic, key) = (
+                self.topic.name.clone(),
+                record::checkpoint_key(&self.heading.pipeline, &self.heading.source),
+            );
+            run_blocking(move || own.save(&topic, &key, None)).await?;
+        }
         Ok(())
     }
 
@@ -281,9 +294,9 @@ impl StoreProducer {
         Ok(())
     }
 
-    fn save(&self, topic: &str, record: &PositionRecord) -> Result<(), KafkaStoreError> {
+    fn save(&self, topic: &str, key: &str, value: Option<&[u8]>) -> Result<(), KafkaStoreError> {
         match self.writer.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
-            Some(writer) => writer.save(record),
+            Some(writer) => writer.save(key, value),
             None => Err(KafkaStoreError::Fenced {
                 topic: topic.to_owned(),
                 reason: "the checkpoint was not loaded".to_owned(),

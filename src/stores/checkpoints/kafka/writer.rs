@@ -24,7 +24,7 @@ use crate::clients::kafka::transaction::{
 use crate::config;
 
 use super::KafkaStoreError;
-use super::record::{PARTITION, PositionRecord};
+use super::record::PARTITION;
 
 /// Time limit for one attempt to initialise transactions. The caller reports the wait and retries.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -122,18 +122,16 @@ impl PositionWriter {
         }
     }
 
-    /// Saves a checkpoint durably.
+    /// Saves a checkpoint durably. Without a value, deletes it.
     ///
     /// # Errors
     /// When the checkpoint was not saved or the outcome is unknown. The next save settles the transaction.
-    pub(super) fn save(&mut self, record: &PositionRecord) -> Result<(), KafkaStoreError> {
+    pub(super) fn save(&mut self, key: &str, value: Option<&[u8]>) -> Result<(), KafkaStoreError> {
         self.finish_pending_transaction()?;
         begin(&*self.producer).map_err(|error| self.classify_error(SAVE, error))?;
         self.pending = Some(PendingWrite::Commit);
-        let message = BaseRecord::to(&self.topic)
-            .partition(PARTITION)
-            .key(&record.key)
-            .payload(&record.value);
+        let mut message = BaseRecord::to(&self.topic).partition(PARTITION).key(key);
+        message.payload = value;
         if let Err((error, _)) = self.producer.send(message) {
             let error = TransactionError::from(error);
             self.abort()?;

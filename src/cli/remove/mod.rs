@@ -1,0 +1,65 @@
+//! `tailpost remove`: lists the things that a pipeline has left, and removes those that are proven to be its own.
+
+mod plan;
+mod report;
+
+use std::process::ExitCode;
+
+use clap::Args;
+
+use super::pipeline_choice::OnePipeline;
+use crate::clients::kafka::group::GroupName;
+use crate::model::report::error_text::error_chain;
+use crate::observe::logs::{self, LogFormat};
+use plan::RemovalPlan;
+
+/// The exit code if a slot stays that nobody is known to read.
+const SLOT_STAYS: u8 = 3;
+
+#[derive(Debug, Args)]
+pub(super) struct RemoveArguments {
+    #[command(flatten)]
+    pipeline: OnePipeline,
+    /// Only list the things. This is the default.
+    #[arg(long, conflicts_with = "yes")]
+    dry_run: bool,
+    /// Remove the things. This cannot be undone.
+    #[arg(long)]
+    yes: bool,
+    /// Go on although events or dead letters wait. They are lost. A running pipeline is refused even so.
+    #[arg(long)]
+    force: bool,
+    /// Also delete the pipeline's control topic in this group.
+    #[arg(long, value_name = "NAME")]
+    group: Option<GroupName>,
+    /// Print one JSON document instead of text.
+    #[arg(long)]
+    json: bool,
+}
+
+pub(super) fn run(arguments: &RemoveArguments) -> ExitCode {
+    logs::start(LogFormat::Text);
+    arguments.pipeline.run_with_file(async |file| {
+        let mut plan = match Box::pin(RemovalPlan::survey(&file, arguments)).await {
+            Ok(plan) => plan,
+            Err(error) => {
+                complain!(
+                    "error: cannot tell what belongs to the pipeline, so nothing was removed: {}",
+                    error_chain(&error)
+                );
+                return ExitCode::from(super::FAILURE);
+            }
+        };
+        plan.obstacles
+            .retain(|obstacle| !(arguments.force && obstacle.can_be_forced()));
+        if arguments.yes && !arguments.dry_run && plan.obstacles.is_empty() {
+            Box::pin(plan.carry_out()).await;
+        }
+        report::print(&plan);
+        match arguments.yes {
+            true if !plan.obstacles.is_empty() => ExitCode::from(super::FAILURE),
+            true if plan.leaves_slot_to_operator() => ExitCode::from(SLOT_STAYS),
+            _ => super::SUCCESS,
+        }
+    })
+}

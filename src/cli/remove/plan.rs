@@ -1,0 +1,376 @@
+//! Collects a pipeline's leftovers and the reasons against their removal, and removes them in order.
+//!
+//! The slot goes first, because the server refuses that if a reader has come meanwhile. The checkpoint goes last, because
+//! it proves whose the other things are: a removal that fails half-way can be repeated.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use tokio::task::block_in_place;
+use tokio_util::sync::CancellationToken;
+
+use super::RemoveArguments;
+use crate::cli::dlq::delete_all_dead_letters;
+use crate::cli::dlq::given_up::{given_up_file_name, with_given_up_file};
+use crate::cli::position::{PositionError, peek_checkpoint};
+use crate::clients::kafka::group::leftovers::ControlTopic;
+use crate::config::environment::OptionalSecrets;
+use crate::config::lookup::list_named_files;
+use crate::config::{
+    self, CheckpointConfig, DeadLetterStorage, LoadedPipeline, Pipeline, ProcessEnvironment, SinkConfig,
+};
+use crate::model::delivery::DeliveryError;
+use crate::model::position::Position;
+use crate::model::report::diagnosis::Diagnosis;
+use crate::model::report::error_text::error_chain;
+use crate::model::report::leftover::{Leftover, LeftoverKind, ReasonToKeep};
+use crate::sources::database::leftovers::{
+    DatabaseRemoval, NeighbourPipeline, RemovalEvidence, find_database_leftovers,
+};
+use crate::sources::{PipelineIdentity, SourceError};
+use crate::stores::dead_letters::DeadLetterCounter;
+use crate::stores::leftovers::{self, StoreRemoval};
+use crate::stores::marks::{MarkSearch, PipelinePresence};
+use crate::supervisor::unpublished::read_batches_to_log_end;
+
+/// The search for waiting events ends at this number.
+const MOST_COUNTED_EVENTS: usize = 10_000;
+
+pub(super) enum RemovalStep {
+    Database(DatabaseRemoval),
+    ControlTopic(ControlTopic),
+    /// The dead letters in this pipeline's store.
+    DeadLetters(Box<Pipeline>),
+    Store(StoreRemoval),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RemovalObstacle {
+    #[error(
+        "the pipeline is running: {0}. Remedy: stop all its instances, or move its file out of their folder and reload"
+    )]
+    Running(String),
+    #[error(
+        "events wait in the log: {count}. Remedy: send them with `{run} --once --http off`. With --force they are lost"
+    )]
+    WaitingEvents { count: String, run: String },
+    #[error(
+        "dead letters wait for a replay: {count}. Remedy: send them with `{replay} --all`. With --force they are lost"
+    )]
+    OpenDeadLetters { count: u64, replay: String },
+    #[error(
+        "the backfill is not complete. Remedy: let the pipeline finish it. With --force the other rows are not sent"
+    )]
+    InBackfill,
+    #[error("cannot tell whether {what}: {cause}. Remedy: mend that first, or take the risk with --force")]
+    Unknown { what: &'static str, cause: String },
+    #[error("cannot remove {what}: {cause}")]
+    Failed { what: String, cause: String },
+}
+
+impl RemovalObstacle {
+    pub(super) fn can_be_forced(&self) -> bool {
+        !matches!(self, Self::Running(_) | Self::Failed { .. })
+    }
+
+    fn unknown(what: &'static str, message: String) -> Self {
+        Self::Unknown {
+            what,
+            cause: Diagnosis::from_message(message).cause,
+        }
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RemovalSurveyError {
+    #[error(transparent)]
+    Checkpoint(#[from] PositionError),
+    #[error(transparent)]
+    Source(#[from] SourceError),
+    #[error(transparent)]
+    Notes(#[from] DeliveryError),
+}
+
+pub(super) struct RemovalPlan<'a> {
+    pub(super) file: &'a LoadedPipeline,
+    pub(super) arguments: &'a RemoveArguments,
+    /// In the order of their removal.
+    pub(super) leftovers: Vec<Leftover<RemovalStep>>,
+    pub(super) obstacles: Vec<RemovalObstacle>,
+    /// The number of leftovers that [`Self::carry_out`] has passed.
+    pub(super) finished_count: usize,
+}
+
+impl<'a> RemovalPlan<'a> {
+    /// Changes nothing.
+    pub(super) async fn survey(
+        file: &'a LoadedPipeline,
+        arguments: &'a RemoveArguments,
+    ) -> Result<Self, RemovalSurveyError> {
+        let (pipeline, state_dir) = (&file.pipeline, arguments.pipeline.state_dir());
+        let mut plan = Self {
+            file,
+            arguments,
+            leftovers: Vec::new(),
+            obstacles: Vec::new(),
+            finished_count: 0,
+        };
+        let checkpoint = peek_checkpoint(pipeline, state_dir).await?;
+        let copy = leftovers::read_checkpoint_copies(state_dir).find(|copy| copy.pipeline == pipeline.name);
+        let saved = checkpoint.as_ref().or(copy.as_ref().map(|copy| &copy.position));
+        Box::pin(plan.add_database(saved)).await?;
+        plan.add_control_topics();
+        // Only a position shows that the data under this name comes from this database.
+        plan.add_dead_letters(pipeline.clone(), "", saved.is_some());
+        plan.add_dead_letters(with_given_up_file(pipeline.clone()), " --given-up", saved.is_some());
+        let mut stored = Vec::new();
+        if saved.is_some() {
+            stored = leftovers::find_notes(pipeline, state_dir).await?;
+            stored.extend(leftovers::find_sqlite_files(
+                &state_dir.join(given_up_file_name(pipeline)),
+            ));
+        }
+        stored.extend(leftovers::find_state_files(&pipeline.name, state_dir));
+        stored.extend(checkpoint.and_then(|_| leftovers::checkpoint_on_server(pipeline)));
+        plan.leftovers
+            .extend(stored.into_iter().map(|found| found.map_step(RemovalStep::Store)));
+        if let Some(path) = pipeline
+            .audit
+            .as_ref()
+            .map(|audit| state_dir.join(&audit.path))
+            .filter(|path| path.exists())
+        {
+            let kept = ReasonToKeep::needed("it is your record of the deliveries");
+            plan.leftovers.push(Leftover::new(
+                LeftoverKind::AuditLog,
+                format!("audit log `{}`", path.display()),
+                Err(kept),
+            ));
+        }
+        Ok(plan)
+    }
+
+    async fn add_database(&mut self, saved: Option<&Position>) -> Result<(), SourceError> {
+        let (pipeline, state_dir) = (&self.file.pipeline, self.arguments.pipeline.state_dir());
+        let search = MarkSearch {
+            pipeline: pipeline.clone(),
+            state_dir: state_dir.to_owned(),
+            neighbours: [].into(),
+        };
+        let marks = Box::pin(search.find_marks()).await;
+        let evidence = RemovalEvidence {
+            identity: &PipelineIdentity::for_check(search, self.file.path.clone()),
+            saved,
+            marks: &marks.found,
+            neighbours: &load_neighbours(self.file),
+        };
+        let mut database = find_database_leftovers(&pipeline.source, evidence).await?;
+        if let Some(saved) =
+            saved.filter(|_| database.may_hold_events && database.reader.is_none() && !self.arguments.force)
+        {
+            let waiting = Box::pin(self.find_waiting_events(saved)).await;
+            self.obstacles.extend(waiting);
+            // The pipeline may have started while the log was read.
+            database = find_database_leftovers(&pipeline.source, evidence).await?;
+        }
+        if database
+            .found
+            .iter()
+            .any(|found| found.kind == LeftoverKind::Slot && found.removal.is_ok())
+        {
+            let unread = marks.unread.iter().cloned();
+            self.obstacles
+                .extend(unread.map(|place| RemovalObstacle::unknown("a renamed pipeline has the slot", place)));
+        }
+        let local_process = || {
+            PipelinePresence::is_announced(state_dir, &pipeline.name)
+                .then(|| "a process has it with this state folder".to_owned())
+        };
+        self.obstacles
+            .extend(database.reader.or_else(local_process).map(RemovalObstacle::Running));
+        self.leftovers.extend(
+            database
+                .found
+                .into_iter()
+                .map(|found| found.map_step(RemovalStep::Database)),
+        );
+        Ok(())
+    }
+
+    async fn find_waiting_events(&self, saved: &Position) -> Option<RemovalObstacle> {
+        if saved.backfill().is_some() {
+            return Some(RemovalObstacle::InBackfill);
+        }
+        let (mut count, enough) = (0, CancellationToken::new());
+        let reading = read_batches_to_log_end(&self.file.pipeline, saved.clone(), |batch| {
+            count += batch.events.len();
+            if count >= MOST_COUNTED_EVENTS {
+                enough.cancel();
+            }
+            Ok(())
+        });
+        let ended = enough.run_until_cancelled(Box::pin(reading)).await;
+        let count = match ended {
+            Some(Err(error)) => return Some(RemovalObstacle::unknown("events wait", error_chain(&error))),
+            Some(Ok(())) if count == 0 => return None,
+            Some(Ok(())) => count.to_string(),
+            None => format!("{MOST_COUNTED_EVENTS} or more"),
+        };
+        Some(RemovalObstacle::WaitingEvents {
+            count,
+            run: self.arguments.pipeline.command_line("run"),
+        })
+    }
+
+    fn add_control_topics(&mut self) {
+        let pipeline = &self.file.pipeline;
+        if pipeline.checkpoint == CheckpointConfig::File && self.arguments.group.is_none() {
+            return;
+        }
+        let clusters = BTreeMap::from_iter(
+            pipeline
+                .sinks()
+                .filter_map(SinkConfig::as_kafka)
+                .map(|kafka| (&kafka.brokers, kafka)),
+        );
+        for kafka in clusters.into_values() {
+            match block_in_place(|| ControlTopic::find_all(kafka, &pipeline.name)) {
+                Ok(topics) => topics.into_iter().for_each(|topic| self.add_control_topic(topic)),
+                Err(message) => self
+                    .obstacles
+                    .push(RemovalObstacle::unknown("a group has the pipeline", message)),
+            }
+        }
+    }
+
+    fn add_control_topic(&mut self, topic: ControlTopic) {
+        let (group, description) = (topic.group.as_str(), format!("control topic `{}`", topic.name));
+        let is_named = self.arguments.group.as_ref() == Some(&topic.group);
+        let removal = if !topic.machines.is_empty() {
+            let reason = format!("group `{group}` has the file on {}", topic.machines.join(", "));
+            // With --group, the operator has said that any other group has another pipeline of this name.
+            if is_named || self.arguments.group.is_none() {
+                self.obstacles.push(RemovalObstacle::Running(reason.clone()));
+            }
+            Err(ReasonToKeep::needed(reason))
+        } else if !topic.is_unwritten {
+            Err(ReasonToKeep::needed(
+                "it has records or partitions that tailpost did not make",
+            ))
+        } else if is_named {
+            Ok(RemovalStep::ControlTopic(topic))
+        } else {
+            let command = format!(
+                "{} --group {group} --yes",
+                self.arguments.pipeline.command_line("remove")
+            );
+            Err(ReasonToKeep::left_to_operator(
+                "that group may have another pipeline of this name",
+                command,
+            ))
+        };
+        self.leftovers
+            .push(Leftover::new(LeftoverKind::ControlTopic, description, removal));
+    }
+
+    /// `store_option` makes a `dlq` command choose this pipeline's store.
+    fn add_dead_letters(&mut self, pipeline: Pipeline, store_option: &str, are_proven_own: bool) {
+        let chosen = &self.arguments.pipeline;
+        let (Some(mut counter), Some(config)) = (
+            DeadLetterCounter::new(&pipeline, chosen.state_dir()),
+            &pipeline.dead_letter,
+        ) else {
+            return;
+        };
+        let counts = match block_in_place(|| counter.count()) {
+            Ok(counts) if counts.open + counts.replayed == 0 => return,
+            Ok(counts) => counts,
+            Err(error) => {
+                return self
+                    .obstacles
+                    .push(RemovalObstacle::unknown("dead letters wait", error_chain(&error)));
+            }
+        };
+        if counts.open > 0 {
+            let replay = chosen.command_line("dlq replay") + store_option;
+            self.obstacles.push(RemovalObstacle::OpenDeadLetters {
+                count: counts.open,
+                replay,
+            });
+        }
+        let place = match &config.place {
+            DeadLetterStorage::File(file) => format!("file `{}`", chosen.state_dir().join(&file.path).display()),
+            DeadLetterStorage::Shared(place) => place.to_string(),
+            DeadLetterStorage::Topic(name) => format!("Kafka topic `{name}`"),
+        };
+        let purge = format!("{}{store_option} --all", chosen.command_line("dlq purge"));
+        let removal = match (config.topic().is_some(), are_proven_own) {
+            (true, _) => Err(ReasonToKeep::left_to_operator(
+                "Kafka cannot delete single records",
+                purge,
+            )),
+            (false, false) => Err(ReasonToKeep::left_to_operator(
+                "no checkpoint shows whose they are",
+                purge,
+            )),
+            (false, true) => Ok(RemovalStep::DeadLetters(Box::new(pipeline))),
+        };
+        let description = format!(
+            "the dead letters in {place} ({} open, {} replayed)",
+            counts.open, counts.replayed
+        );
+        self.leftovers
+            .push(Leftover::new(LeftoverKind::DeadLetters, description, removal));
+    }
+
+    /// Stops at the first failure, which becomes an obstacle.
+    pub(super) async fn carry_out(&mut self) {
+        for leftover in &mut self.leftovers {
+            if let Ok(step) = &mut leftover.removal
+                && let Err(cause) = step.run(self.arguments.pipeline.state_dir()).await
+            {
+                let what = leftover.description.clone();
+                return self.obstacles.push(RemovalObstacle::Failed { what, cause });
+            }
+            self.finished_count += 1;
+        }
+    }
+
+    pub(super) fn leaves_slot_to_operator(&self) -> bool {
+        let mut slots = self.leftovers.iter().filter(|found| found.kind == LeftoverKind::Slot);
+        slots.any(|slot| slot.removal.as_ref().is_err_and(|kept| kept.statement.is_some()))
+    }
+}
+
+impl RemovalStep {
+    async fn run(&mut self, state_dir: &Path) -> Result<(), String> {
+        match self {
+            Self::Database(removal) => removal.run().await.map_err(|error| error_chain(&error)),
+            Self::ControlTopic(topic) => topic.delete().await.map_err(|error| error.to_string()),
+            Self::DeadLetters(pipeline) => delete_all_dead_letters(pipeline, state_dir)
+                .await
+                .map_err(|error| error_chain(&error)),
+            Self::Store(removal) => removal.run().await.map_err(|error| error_chain(&error)),
+        }
+    }
+}
+
+fn load_neighbours(file: &LoadedPipeline) -> Vec<NeighbourPipeline> {
+    let files = list_named_files(&file.path.with_file_name("."), ProcessEnvironment).into_iter();
+    let load = |path: &Path| {
+        let complete = config::load(path, &ProcessEnvironment);
+        let has_all_values = complete.is_ok();
+        let pipeline = complete
+            .or_else(|_| config::load(path, &OptionalSecrets(ProcessEnvironment)))
+            .ok()?
+            .pipeline;
+        Some(NeighbourPipeline {
+            pipeline,
+            has_all_values,
+        })
+    };
+    files
+        .filter(|other| other.name != file.pipeline.name)
+        .filter_map(|other| load(&other.path))
+        .collect()
+}

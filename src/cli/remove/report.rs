@@ -1,0 +1,65 @@
+//! Prints the list of `tailpost remove`, as lines or as one JSON document.
+
+use serde::Serialize;
+use serde_json::json;
+
+use super::plan::RemovalPlan;
+use crate::cli::output::{escape_control_chars, print_json, print_or_report_error};
+use crate::model::report::diagnosis::Diagnosis;
+use crate::model::report::leftover::LeftoverKind;
+
+#[derive(Serialize)]
+struct ListedLeftover<'a> {
+    kind: LeftoverKind,
+    description: &'a str,
+    state: &'static str,
+    reason: Option<&'a str>,
+    statement: Option<&'a str>,
+}
+
+pub(super) fn print(plan: &RemovalPlan<'_>) {
+    let items = Vec::from_iter(plan.leftovers.iter().enumerate().map(|(index, leftover)| {
+        let kept = leftover.removal.as_ref().err();
+        ListedLeftover {
+            kind: leftover.kind,
+            description: &leftover.description,
+            state: match kept {
+                Some(_) => "stays",
+                None if index < plan.finished_count => "removed",
+                None => "removable",
+            },
+            reason: kept.map(|kept| kept.reason.as_str()),
+            statement: kept.and_then(|kept| kept.statement.as_deref()),
+        }
+    }));
+    let (name, is_dry_run) = (&plan.file.pipeline.name, !plan.arguments.yes);
+    if plan.arguments.json {
+        let obstacles = Vec::from_iter(plan.obstacles.iter().map(Diagnosis::from_message));
+        return print_json(&json!({"pipeline": name, "dry_run": is_dry_run, "items": items, "obstacles": obstacles}));
+    }
+    let print_line = |line: &str| print_or_report_error(escape_control_chars(line) + "\n");
+    print_line(&format!("{name} ({})", plan.file.path.display()));
+    for item in &items {
+        let reason = item.reason.map(|reason| format!(": {reason}")).unwrap_or_default();
+        print_line(&format!("  {:9}  {}{reason}", item.state, item.description));
+        if let Some(statement) = item.statement {
+            print_line(&format!("  {:9}  if nobody needs it: {statement}", ""));
+        }
+    }
+    for obstacle in &plan.obstacles {
+        complain!("{}: {obstacle}", if is_dry_run { "warning" } else { "error" });
+    }
+    if plan.leaves_slot_to_operator() {
+        complain!(
+            "warning: a slot stays, and makes the server keep its log. Remedy: drop it, and run this command again"
+        );
+    }
+    let has_own = items.iter().any(|item| item.reason.is_none());
+    print_line(match (plan.obstacles.is_empty(), is_dry_run) {
+        (false, _) if plan.finished_count > 0 => "the removal is not complete",
+        (false, _) => "nothing was removed",
+        _ if !has_own => "found nothing to remove, on the servers and in this --state-dir",
+        (true, true) => "nothing was removed: add --yes to do so",
+        (true, false) => "done: delete the pipeline file, or its next run makes a first start",
+    });
+}

@@ -1,0 +1,65 @@
+//! Finds the things that a pipeline has left in its source's database.
+
+use crate::config::{Pipeline, SourceConfig};
+use crate::model::position::Position;
+use crate::model::report::leftover::Leftover;
+use crate::sources::{PipelineIdentity, SourceError, mysql, postgres};
+use crate::stores::marks::EarlierRunMark;
+
+pub(crate) use postgres::leftovers::DatabaseRemoval;
+
+/// The facts from outside the database that show whose a slot or a publication is.
+#[derive(Clone, Copy)]
+pub(crate) struct RemovalEvidence<'a> {
+    pub(crate) identity: &'a PipelineIdentity,
+    /// The checkpoint, or else its copy.
+    pub(crate) saved: Option<&'a Position>,
+    pub(crate) marks: &'a [EarlierRunMark],
+    pub(crate) neighbours: &'a [NeighbourPipeline],
+}
+
+/// Another pipeline whose file is in the same folder.
+pub(crate) struct NeighbourPipeline {
+    pub(crate) pipeline: Pipeline,
+    /// False if a variable is missing, so that the DSN may be made up.
+    pub(crate) has_all_values: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct DatabaseLeftovers {
+    pub(crate) found: Vec<Leftover<DatabaseRemoval>>,
+    /// Describes the connection that reads for this pipeline now.
+    pub(crate) reader: Option<String>,
+    /// False if the pipeline's slot is gone, or has passed to another reader.
+    pub(crate) may_hold_events: bool,
+}
+
+/// Changes nothing.
+///
+/// # Errors
+/// The database cannot be asked, or the checkpoint belongs to another pipeline with the same name.
+pub(crate) async fn find_database_leftovers(
+    source: &SourceConfig,
+    evidence: RemovalEvidence<'_>,
+) -> Result<DatabaseLeftovers, SourceError> {
+    Ok(match source {
+        SourceConfig::Postgres(config) => Box::pin(postgres::leftovers::find(config, evidence)).await?,
+        SourceConfig::Mysql(config) => Box::pin(mysql::leftovers::find(config, evidence)).await?,
+    })
+}
+
+/// Whether the slot of this checkpoint exists, and nobody reads it. `None` if the source's server cannot tell.
+pub(crate) async fn is_slot_idle(source: &SourceConfig, saved: &Position) -> Option<bool> {
+    match source {
+        SourceConfig::Postgres(config) => Box::pin(postgres::leftovers::is_slot_idle(config, saved)).await,
+        SourceConfig::Mysql(_) => None,
+    }
+}
+
+/// `None` for a database without slots.
+pub(crate) fn slot_name(source: &SourceConfig) -> Option<&str> {
+    match source {
+        SourceConfig::Postgres(config) => Some(&config.slot),
+        SourceConfig::Mysql(_) => None,
+    }
+}

@@ -1,0 +1,330 @@
+//! Decides which slots and publications go with a removed pipeline, and drops them.
+//!
+//! A name in the pipeline file proves nothing. An object goes only if a record shows that tailpost created it, and nothing
+//! shows another user.
+
+use std::sync::Arc;
+
+use super::PostgresError;
+use super::connection::control::{CREATION_LINE, SlotFacts, column_value, first_cell, quote_identifier};
+use super::connection::server_choice::{ReachedServer, ServerChoice};
+use super::publication::readers::{SlotReader, forget_slot_reader, query_slot_readers};
+use super::start::ownership::SlotOwnershipCheck;
+use crate::config::{PostgresSourceConfig, SourceConfig};
+use crate::model::position::{LogPosition, Lsn, Position, ReadBy};
+use crate::model::report::leftover::{Leftover, LeftoverKind, ReasonToKeep};
+use crate::sources::RecoveryOverride;
+use crate::sources::database::leftovers::{DatabaseLeftovers, RemovalEvidence};
+
+const NOT_CREATED: &str = "nothing shows that tailpost created it";
+
+/// One change, on the connection that has found it to be safe.
+pub(crate) struct DatabaseRemoval {
+    server: Arc<ReachedServer>,
+    change: DatabaseChange,
+}
+
+enum DatabaseChange {
+    Statement(String),
+    ForgetReader { publication: String },
+}
+
+impl DatabaseRemoval {
+    pub(crate) async fn run(&self) -> Result<(), PostgresError> {
+        let ReachedServer { control, starter, .. } = &*self.server;
+        match &self.change {
+            DatabaseChange::Statement(statement) => {
+                let statements =
+                    format!("SET LOCAL lock_timeout = '10s'; SET LOCAL synchronous_commit = local; {statement}");
+                control.execute("drop it", &statements).await
+            }
+            DatabaseChange::ForgetReader { publication } => {
+                forget_slot_reader(control, publication, &starter.config.slot).await
+            }
+        }
+    }
+}
+
+async fn connect(config: &PostgresSourceConfig) -> Result<ReachedServer, PostgresError> {
+    let config = Arc::new(config.clone());
+    Ok(Box::pin(ServerChoice::new(&config)?.connect_to_next()).await?.0)
+}
+
+/// `None` for a position in another server's log.
+fn lsn_on_server(position: &Position, server: &ReachedServer) -> Option<Lsn> {
+    match position.log_position() {
+        LogPosition::Postgres(saved) if saved.system_identifier == server.starter.server.system_identifier => {
+            Some(saved.base)
+        }
+        _ => None,
+    }
+}
+
+pub(crate) async fn is_slot_idle(config: &PostgresSourceConfig, saved: &Position) -> Option<bool> {
+    let server = connect(config).await.ok()?;
+    lsn_on_server(saved, &server)?;
+    let slot = server
+        .control
+        .query_slot(&saved.read_by()?.slot.as_ref()?.name)
+        .await
+        .ok()?;
+    Some(slot.is_some_and(|slot| slot.active_pid.is_none()))
+}
+
+pub(crate) async fn find(
+    config: &PostgresSourceConfig,
+    evidence: RemovalEvidence<'_>,
+) -> Result<DatabaseLeftovers, PostgresError> {
+    let server = Arc::new(connect(config).await?);
+    let ownership = SlotOwnershipCheck {
+        identity: evidence.identity,
+        config,
+        control: &server.control,
+        server: &server.starter.server,
+    };
+    if evidence.saved.is_some() {
+        ownership
+            .check_ownership(evidence.saved, Vec::new(), RecoveryOverride::Nothing)
+            .await?;
+    }
+    let mut readers = query_slot_readers(&server.control).await?;
+    readers.retain(|reader| reader.system_identifier == server.starter.server.system_identifier);
+    let survey = LeftoverSurvey {
+        config,
+        evidence,
+        server: &server,
+        readers,
+    };
+    let mut leftovers = DatabaseLeftovers::default();
+    let mut other_user = None;
+    if let Some(slot) = &server.slot {
+        other_user = survey.other_user_of_slot(&config.slot, slot);
+        if let Some(pid) = slot.active_pid {
+            match ownership.diagnose_busy_slot(pid, evidence.saved.is_some()).await {
+                PostgresError::Ownership(_) => other_user = Some(format!("another pipeline reads it, as pid {pid}")),
+                PostgresError::SlotBusy { application, .. } if evidence.saved.is_none() => {
+                    other_user = Some(format!("`{application}` reads it, as pid {pid}"))
+                }
+                _ => leftovers.reader = Some(format!("pid {pid} reads slot `{}`", config.slot)),
+            }
+        }
+        leftovers.may_hold_events = other_user.is_none();
+        let doubt = survey.doubt_about_main_slot(slot);
+        leftovers
+            .found
+            .push(survey.slot_leftover(&config.slot, other_user.clone(), doubt));
+    }
+    let slot_stays = leftovers
+        .found
+        .first()
+        .and_then(|slot| slot.removal.as_ref().err())
+        .cloned();
+    let replay_name = config.replay_slot_name();
+    // The server would cut a longer name, and might then find the main slot.
+    if replay_name.len() <= PostgresSourceConfig::LONGEST_SLOT
+        && let Some(slot) = server.control.query_slot(&replay_name).await?
+    {
+        let other_user = survey.other_user_of_slot(&replay_name, &slot).or(other_user);
+        let is_created = evidence.saved.is_some() && survey.own_records().any(|own| own.created_slots.replay);
+        let doubt = (!is_created).then_some(NOT_CREATED);
+        leftovers
+            .found
+            .push(survey.slot_leftover(&replay_name, other_user, doubt));
+    }
+    leftovers
+        .found
+        .extend(survey.publication_leftovers(slot_stays.as_ref()).await?);
+    Ok(leftovers)
+}
+
+struct LeftoverSurvey<'a> {
+    config: &'a PostgresSourceConfig,
+    evidence: RemovalEvidence<'a>,
+    server: &'a Arc<ReachedServer>,
+    /// The last reader of each slot on this server.
+    readers: Vec<SlotReader>,
+}
+
+impl LeftoverSurvey<'_> {
+    fn removal(&self, change: DatabaseChange) -> DatabaseRemoval {
+        DatabaseRemoval {
+            server: Arc::clone(self.server),
+            change,
+        }
+    }
+
+    fn is_this_pipeline(&self, reader: &SlotReader) -> bool {
+        let identity = self.evidence.identity;
+        reader.pipeline == identity.name()
+            && reader.slot() == self.config.slot
+            && reader.read_by.selected.overlaps(identity.scope())
+    }
+
+    /// The facts that this pipeline has recorded about the file's slot, in its checkpoint and on the server.
+    fn own_records(&self) -> impl Iterator<Item = &Arc<ReadBy>> {
+        let on_server = self
+            .readers
+            .iter()
+            .filter(|reader| self.is_this_pipeline(reader))
+            .map(|reader| &reader.read_by);
+        let records = on_server.chain(self.evidence.saved.and_then(Position::read_by));
+        records.filter(|read_by| read_by.slot.as_ref().is_some_and(|slot| slot.name == self.config.slot))
+    }
+
+    fn saved_lsn(&self) -> Option<Lsn> {
+        lsn_on_server(self.evidence.saved?, self.server)
+    }
+
+    /// The name of a pipeline in the same folder that may read this database, and whose source fits the condition.
+    fn neighbour_that(&self, uses: impl Fn(&PostgresSourceConfig) -> bool) -> Option<&String> {
+        self.evidence.neighbours.iter().find_map(|neighbour| {
+            let SourceConfig::Postgres(other) = &neighbour.pipeline.source else {
+                return None;
+            };
+            let is_elsewhere = neighbour.has_all_values
+                && other
+                    .dsn
+                    .config
+                    .get_dbname()
+                    .is_some_and(|name| name != self.server.database);
+            (!is_elsewhere && uses(other)).then_some(&neighbour.pipeline.name)
+        })
+    }
+
+    fn other_user_of_slot(&self, name: &str, slot: &SlotFacts) -> Option<String> {
+        if slot.database.as_ref() != Some(&self.server.database) || slot.plugin.as_deref() != Some("pgoutput") {
+            return Some("it belongs to another database or program".to_owned());
+        }
+        let last_reader = self
+            .readers
+            .iter()
+            .find(|reader| reader.slot() == name && !self.is_this_pipeline(reader));
+        // A renamed pipeline has the checkpoint before it has read the slot.
+        let successor = self.evidence.marks.iter().find(|mark| {
+            let marked_slot = mark.read_by.as_ref().and_then(|read_by| read_by.slot.as_ref());
+            let reached = mark
+                .position()
+                .and_then(|position| lsn_on_server(position, self.server));
+            mark.pipeline != self.evidence.identity.name()
+                && marked_slot.is_some_and(|slot| slot.name == name)
+                && reached.is_some()
+                && reached >= self.saved_lsn()
+        });
+        let user = last_reader
+            .map(|reader| &reader.pipeline)
+            .or(successor.map(|mark| &mark.pipeline));
+        user.or_else(|| self.neighbour_that(|other| other.slot == name))
+            .map(|user| format!("pipeline `{user}` uses it"))
+    }
+
+    fn doubt_about_main_slot(&self, slot: &SlotFacts) -> Option<&'static str> {
+        if !self.own_records().any(|own| own.created_slots.main) {
+            return Some(NOT_CREATED);
+        }
+        let Some(saved) = self.saved_lsn() else {
+            return Some("no checkpoint shows that it is still the pipeline's slot; check --state-dir");
+        };
+        (slot.active_pid.is_none() && slot.confirmed > Some(saved))
+            .then_some("it is ahead of the checkpoint, so somebody else has read it or created it anew")
+    }
+
+    fn slot_leftover(&self, name: &str, other_user: Option<String>, doubt: Option<&str>) -> Leftover<DatabaseRemoval> {
+        let statement = format!("SELECT pg_drop_replication_slot('{name}');");
+        let removal = match (other_user, doubt) {
+            (Some(user), _) => Err(ReasonToKeep::needed(user)),
+            (None, Some(doubt)) => Err(ReasonToKeep::left_to_operator(doubt, statement)),
+            (None, None) => Ok(self.removal(DatabaseChange::Statement(statement))),
+        };
+        Leftover::new(LeftoverKind::Slot, format!("slot `{name}`"), removal)
+    }
+
+    /// The file's publication, and the pipeline's mark on each publication that stays.
+    async fn publication_leftovers(
+        &self,
+        slot_stays: Option<&ReasonToKeep>,
+    ) -> Result<Vec<Leftover<DatabaseRemoval>>, PostgresError> {
+        const ACTION: &str = "read the publications";
+        let sql = "SELECT pubname::text, coalesce(obj_description(oid, 'pg_publication'), ''), \
+                   pg_has_role(pubowner, 'USAGE') AND NOT pg_is_in_recovery() FROM pg_publication ORDER BY 1";
+        let mut found = Vec::new();
+        for row in self.server.control.query_rows(ACTION, sql, &[]).await? {
+            let (name, comment): (&str, &str) = (column_value(&row, 0, ACTION)?, column_value(&row, 1, ACTION)?);
+            let may_change: bool = column_value(&row, 2, ACTION)?;
+            let mut stays = true;
+            if name == self.config.publication {
+                let removal = self.judge_publication(comment, may_change, slot_stays).await?;
+                stays = removal.is_err();
+                found.push(Leftover::new(
+                    LeftoverKind::Publication,
+                    format!("publication `{name}`"),
+                    removal,
+                ));
+            }
+            let has_mark = comment
+                .lines()
+                .filter_map(SlotReader::parse)
+                .any(|reader| self.is_this_pipeline(&reader));
+            // The mark protects a slot for as long as that slot exists.
+            if has_mark && stays && slot_stays.is_none() {
+                let removal = match may_change {
+                    true => Ok(self.removal(DatabaseChange::ForgetReader {
+                        publication: name.to_owned(),
+                    })),
+                    false => Err(ReasonToKeep::needed("only the owner can change it, on the primary")),
+                };
+                found.push(Leftover::new(
+                    LeftoverKind::Mark,
+                    format!("the pipeline's line in the comment on publication `{name}`"),
+                    removal,
+                ));
+            }
+        }
+        Ok(found)
+    }
+
+    async fn judge_publication(
+        &self,
+        comment: &str,
+        may_change: bool,
+        slot_stays: Option<&ReasonToKeep>,
+    ) -> Result<Result<DatabaseRemoval, ReasonToKeep>, PostgresError> {
+        let name = &self.config.publication;
+        let reader = comment
+            .lines()
+            .filter_map(SlotReader::parse)
+            .find(|reader| !self.is_this_pipeline(reader));
+        let user = reader
+            .as_ref()
+            .map(|reader| &reader.pipeline)
+            .or_else(|| self.neighbour_that(|other| other.publication == *name));
+        if let Some(user) = user {
+            return Ok(Err(ReasonToKeep::needed(format!("pipeline `{user}` uses it"))));
+        }
+        let statement = format!("DROP PUBLICATION {};", quote_identifier(name));
+        let doubt = match slot_stays {
+            Some(kept) if kept.statement.is_none() => {
+                return Ok(Err(ReasonToKeep::needed("the slot's reader may use it")));
+            }
+            _ if !comment.lines().any(|line| line == CREATION_LINE) => NOT_CREATED.to_owned(),
+            Some(_) => "the slot stays, and needs it".to_owned(),
+            None if !may_change => "only the owner can drop it, on the primary".to_owned(),
+            None => match self.query_slot_with_unknown_reader().await? {
+                Some(slot) => format!("the unknown reader of slot `{slot}` may use it"),
+                None => return Ok(Ok(self.removal(DatabaseChange::Statement(statement)))),
+            },
+        };
+        Ok(Err(ReasonToKeep::left_to_operator(doubt, statement)))
+    }
+
+    /// The server does not record which publication a slot is read with. Only tailpost's marks tell that.
+    async fn query_slot_with_unknown_reader(&self) -> Result<Option<String>, PostgresError> {
+        const ACTION: &str = "list the replication slots";
+        let sql = "SELECT ARRAY(SELECT slot_name::text FROM pg_replication_slots WHERE database = current_database() \
+                   AND plugin = 'pgoutput' AND NOT (temporary AND starts_with(slot_name, 'tailpost_')) ORDER BY 1)";
+        let slots: Vec<String> = first_cell(&self.server.control.query_rows(ACTION, sql, &[]).await?, ACTION)?;
+        let is_known = |slot: &str| slot == self.config.slot || self.readers.iter().any(|reader| reader.slot() == slot);
+        Ok(slots
+            .into_iter()
+            .find(|slot| !is_known(slot) && !slot.strip_suffix("_replay").is_some_and(is_known)))
+    }
+}
