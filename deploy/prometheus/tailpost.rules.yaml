@@ -62,6 +62,12 @@ groups:
         annotations:
           summary: A changed pipeline file is invalid
           description: "The change has no effect, and the next start of the process would fail. tailpost status names the file and its errors."
+      - alert: TailpostAbandonedSlot
+        expr: tailpost_abandoned_slot == 1
+        labels: {severity: warning}
+        annotations:
+          summary: A deleted pipeline file has left its slot behind
+          description: "The slot makes PostgreSQL keep its log until the disk is full. tailpost status names the slot and the remedy."
       - alert: TailpostDeadLetters
         expr: sum by (pipeline) (increase(tailpost_events_dead_lettered_total[15m])) >= 1
         labels: {severity: warning}

@@ -69,6 +69,7 @@ impl EndpointState {
     fn report(&self, roster: &PipelineRegistry) -> Report {
         Report {
             invalid_files: roster.invalid_files.clone(),
+            abandoned_slots: roster.abandoned_slots.clone(),
             group: roster.group_view(),
             ..Report::from_pipelines(roster.pipelines.iter().map(Arc::as_ref), &self.bounds)
         }

@@ -28,6 +28,9 @@ pub struct Report {
     pub pipelines: Vec<PipelineReport>,
     #[serde(default)]
     pub invalid_files: Vec<super::roster::InvalidFile>,
+    /// The slots that deleted pipeline files have left behind.
+    #[serde(default)]
+    pub abandoned_slots: Vec<super::roster::AbandonedSlot>,
     /// `None` unless the process runs with `--group`. `pipelines` then has only the pipelines of this machine.
     #[serde(default)]
     pub group: Option<GroupView>,
@@ -289,6 +292,7 @@ impl Report {
                 .map(|status| PipelineReport::from_status(status, bounds))
                 .collect(),
             invalid_files: Vec::new(),
+            abandoned_slots: Vec::new(),
             group: None,
         }
     }

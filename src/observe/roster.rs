@@ -12,6 +12,7 @@ pub struct PipelineRegistry {
     pub pipelines: Vec<Arc<PipelineStatus>>,
     /// The pipeline files whose present content was refused.
     pub invalid_files: Vec<InvalidFile>,
+    pub abandoned_slots: Vec<AbandonedSlot>,
     /// `None` unless the process shares its pipelines with other machines.
     pub group: Option<watch::Receiver<GroupView>>,
 }
@@ -28,6 +29,15 @@ pub struct InvalidFile {
     pub path: String,
     /// One line for each violation.
     pub errors: Vec<String>,
+}
+
+/// The slot of a pipeline whose file is gone.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct AbandonedSlot {
+    pub slot: String,
+    pub pipeline: String,
+    /// The warning, with its remedy.
+    pub text: String,
 }
 
 /// The answer to `POST /reload`.

@@ -35,7 +35,8 @@ pub(crate) fn render_process_sections(report: &Report) -> impl Iterator<Item = S
         format!("{}: invalid, so its change has no effect\n{errors}", file.path)
     });
     let group = report.group.iter().map(render_group);
-    invalid.chain(group)
+    let slots = report.abandoned_slots.iter().map(|slot| format!("{}\n", slot.text));
+    invalid.chain(slots).chain(group)
 }
 
 /// Renders a headline, a line for each machine with its pipelines, and a line for each pipeline whose files differ.

@@ -1,5 +1,6 @@
 //! `tailpost run`: runs several independent pipelines in one process.
 
+mod abandoned_slots;
 mod changes;
 mod pipelines;
 mod restarts;

@@ -7,7 +7,9 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{self, JoinError, JoinSet};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
+use super::abandoned_slots::{SourcesByPipeline, watch_for_abandoned_slots};
 use super::changes::ReloadedFiles;
 use super::restarts::RestartPlan;
 use crate::cli::group_options;
@@ -112,6 +114,7 @@ pub(super) struct RunningPipelines {
     options: RunOptions,
     settings: StatusSettings,
     roster: watch::Sender<PipelineRegistry>,
+    sources: watch::Sender<SourcesByPipeline>,
     stop: CancellationToken,
 }
 
@@ -129,6 +132,7 @@ impl RunningPipelines {
             files: Vec::new(),
             tasks: JoinSet::new(),
             stays: false,
+            sources: watch::Sender::default(),
             options,
             settings,
             roster: watch::Sender::new(PipelineRegistry {
@@ -158,6 +162,12 @@ impl RunningPipelines {
     /// stopped, because a changed file or the group can start a pipeline. Returns `true` if a pipeline has failed.
     pub(super) async fn run(mut self, mut reloads: mpsc::Receiver<ReloadedFiles>, watches: bool) -> bool {
         self.stays = watches || self.group.is_some();
+        let watching = watch_for_abandoned_slots(
+            self.options.state_dir.clone(),
+            self.sources.subscribe(),
+            self.roster.clone(),
+        );
+        let _watching = AbortOnDropHandle::new(tokio::spawn(watching));
         for mut pipeline in std::mem::take(&mut self.pipelines) {
             self.spawn_pipeline(&mut pipeline);
             self.pipelines.push(pipeline);
@@ -320,6 +330,10 @@ impl RunningPipelines {
                 .kafka
                 .send_if_modified(|kafka| group_options::update_kafka_login_if_changed(kafka, &files));
         }
+        let sources = files
+            .iter()
+            .map(|file| (file.pipeline.name.clone(), file.pipeline.source.clone()));
+        self.sources.send_replace(sources.collect());
         self.options.neighbours = files.iter().map(|file| file.pipeline.name.clone()).collect();
         self.files = files;
     }

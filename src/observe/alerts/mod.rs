@@ -78,6 +78,8 @@ pub enum AlertKind {
     Group,
     /// A changed pipeline file is invalid, so the next start of the process would fail.
     InvalidFile,
+    /// A deleted pipeline file has left its slot behind.
+    AbandonedSlot,
     DeadLetters,
     /// An error policy has skipped events.
     Skipped,
@@ -89,7 +91,7 @@ pub enum AlertKind {
 }
 
 impl AlertKind {
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::Unreachable,
         Self::Failed,
         Self::Down,
@@ -99,6 +101,7 @@ impl AlertKind {
         Self::KeptRows,
         Self::Group,
         Self::InvalidFile,
+        Self::AbandonedSlot,
         Self::DeadLetters,
         Self::Skipped,
         Self::Restarts,
@@ -119,6 +122,7 @@ impl AlertKind {
             Self::KeptRows => "kept_rows",
             Self::Group => "group",
             Self::InvalidFile => "invalid_file",
+            Self::AbandonedSlot => "abandoned_slot",
             Self::DeadLetters => "dead_letters",
             Self::Skipped => "skipped",
             Self::Restarts => "restarts",
@@ -163,10 +167,16 @@ pub fn find_alerts(report: &Report, thresholds: &AlertThresholds) -> Vec<Alert> 
             file.errors.join("; ")
         ),
     });
+    let slots = report.abandoned_slots.iter().map(|slot| Alert {
+        alert: AlertKind::AbandonedSlot,
+        pipeline: None,
+        text: slot.text.clone(),
+    });
     let pipelines = report.pipelines.iter();
     pipelines
         .flat_map(|pipeline| find_pipeline_alerts(pipeline, report.now, thresholds))
         .chain(invalid)
+        .chain(slots)
         .chain(group)
         .collect()
 }

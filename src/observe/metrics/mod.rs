@@ -139,17 +139,30 @@ impl Collector for PipelineCollector {
         if let Some(group) = self.0.group_view() {
             write_group_metrics(&mut encoder, &group)?;
         }
-        // One file can have several errors, and Prometheus rejects a scrape that has a sample twice.
-        let invalid: BTreeSet<&str> = self.0.invalid_files.iter().map(|file| file.path.as_str()).collect();
-        if invalid.is_empty() {
-            return Ok(());
-        }
+        let files = self.0.invalid_files.iter().map(|file| file.path.as_str());
         let help = "1 for each pipeline file whose change was refused";
-        let mut family = encoder.encode_descriptor("invalid_pipeline_file", help, None, MetricType::Gauge)?;
-        invalid
-            .into_iter()
-            .try_for_each(|path| ConstGauge::new(1_u64).encode(family.encode_family(&[("file", path)])?))
+        write_flags(&mut encoder, "invalid_pipeline_file", help, "file", files.collect())?;
+        let slots = self.0.abandoned_slots.iter().map(|slot| slot.slot.as_str());
+        let help = "1 for each slot that a deleted pipeline file has left behind";
+        write_flags(&mut encoder, "abandoned_slot", help, "slot", slots.collect())
     }
+}
+
+/// Writes a 1 for each value of the label. The values are a set, because Prometheus rejects a scrape with a sample twice.
+fn write_flags(
+    encoder: &mut DescriptorEncoder<'_>,
+    name: &str,
+    help: &str,
+    label: &str,
+    values: BTreeSet<&str>,
+) -> fmt::Result {
+    if values.is_empty() {
+        return Ok(());
+    }
+    let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+    values
+        .into_iter()
+        .try_for_each(|value| ConstGauge::new(1_u64).encode(family.encode_family(&[(label, value)])?))
 }
 
 fn write_group_metrics(encoder: &mut DescriptorEncoder<'_>, group: &GroupView) -> fmt::Result {

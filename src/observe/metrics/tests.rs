@@ -26,6 +26,11 @@ pub(in crate::observe) fn rendered() -> BTreeMap<String, BTreeSet<String>> {
     let roster = PipelineRegistry {
         pipelines: vec![status],
         group: Some(tokio::sync::watch::channel(GroupView::default()).1),
+        abandoned_slots: vec![crate::observe::roster::AbandonedSlot {
+            slot: "old_slot".to_owned(),
+            pipeline: "old".to_owned(),
+            text: String::new(),
+        }],
         invalid_files: vec![crate::observe::roster::InvalidFile {
             path: "a.yaml".to_owned(),
             errors: Vec::new(),
@@ -81,6 +86,7 @@ fn rendered_metric_names_and_labels_match_their_definitions() {
     let of_group = ["ready", "members", "differing_pipelines"];
     let mut named = BTreeSet::from(of_group.map(|name| format!("tailpost_group_{name}")));
     named.insert("tailpost_invalid_pipeline_file".to_owned());
+    named.insert("tailpost_abandoned_slot".to_owned());
     for metric in METRICS {
         let name = metric.full_name(&MetricPrefix::default());
         let suffixes: &[&str] = match metric.kind() {

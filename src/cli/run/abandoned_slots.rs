@@ -1,0 +1,116 @@
+//! Warns of the slots that deleted pipeline files have left behind.
+//!
+//! The state folder names each pipeline's file and slot, so the warning also comes after a restart. It ends when a source of
+//! this process shows that the slot is gone or has a reader.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use crate::cli::pipeline_choice::file_of_last_run;
+use crate::config::SourceConfig;
+use crate::observe::roster::{AbandonedSlot, PipelineRegistry};
+use crate::sources::database::leftovers::{is_slot_idle, slot_name};
+use crate::stores::checkpoints::Document;
+use crate::stores::leftovers::read_checkpoint_copies;
+use crate::stores::marks::{PipelinePresence, StateNote, StateNoteKind};
+
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+const SERVER_PATIENCE: Duration = Duration::from_secs(5);
+
+pub(super) type SourcesByPipeline = BTreeMap<String, SourceConfig>;
+
+/// Runs until `sources` closes. That channel has the pipelines that the process has files for.
+pub(super) async fn watch_for_abandoned_slots(
+    state_dir: PathBuf,
+    mut sources: watch::Receiver<SourcesByPipeline>,
+    roster: watch::Sender<PipelineRegistry>,
+) {
+    let mut search = AbandonedSlotSearch {
+        state_dir,
+        known_sources: SourcesByPipeline::new(),
+    };
+    let mut pause = FIRST_PAUSE;
+    loop {
+        let current = sources.borrow_and_update().clone();
+        let found = search.find(&current).await;
+        roster.send_if_modified(|roster| {
+            for new in found.iter().filter(|slot| !roster.abandoned_slots.contains(slot)) {
+                tracing::warn!("{}", new.text);
+            }
+            std::mem::replace(&mut roster.abandoned_slots, found) != roster.abandoned_slots
+        });
+        // A pipeline still drains for a while after its file has gone.
+        pause = match timeout(pause, sources.changed()).await {
+            Ok(Ok(())) => FIRST_PAUSE,
+            Ok(Err(_)) => return,
+            Err(_) => (pause * 2).min(LONGEST_PAUSE),
+        };
+    }
+}
+
+struct AbandonedSlotSearch {
+    state_dir: PathBuf,
+    /// Also has the sources of deleted files, while their pipelines have a checkpoint here.
+    known_sources: SourcesByPipeline,
+}
+
+impl AbandonedSlotSearch {
+    async fn find(&mut self, current: &SourcesByPipeline) -> Vec<AbandonedSlot> {
+        let copies = Vec::from_iter(read_checkpoint_copies(&self.state_dir));
+        self.known_sources
+            .retain(|name, _| copies.iter().any(|copy| copy.pipeline == *name));
+        self.known_sources.extend(current.clone());
+        let mut found = Vec::new();
+        for copy in copies.iter().filter(|copy| !current.contains_key(&copy.pipeline)) {
+            found.extend(self.judge_slot(copy, current).await);
+        }
+        found
+    }
+
+    async fn judge_slot(&self, copy: &Document, current: &SourcesByPipeline) -> Option<AbandonedSlot> {
+        let (pipeline, slot) = (&copy.pipeline, copy.position.read_by()?.slot.as_ref()?);
+        let note = StateNote::new(&self.state_dir, pipeline, StateNoteKind::PipelineFile);
+        let file = note.read()?;
+        let is_renamed = current.values().any(|source| slot_name(source) == Some(&slot.name));
+        if is_renamed
+            || file_of_last_run(pipeline, &self.state_dir).is_some()
+            || PipelinePresence::is_announced(&self.state_dir, pipeline)
+            || self.ask_if_slot_is_idle(copy).await == Some(false)
+        {
+            return None;
+        }
+        let text = format!(
+            "{slot} was left behind, and makes the server keep its log: pipeline `{pipeline}` is no longer in `{file}`. \
+             Remedy: put the file back, or run `tailpost remove` with a copy of it. Without the file, SELECT \
+             pg_drop_replication_slot('{}') gives up the slot's events. If the slot is gone or the pipeline has moved, \
+             delete `{}`",
+            slot.name,
+            note.path.display()
+        );
+        Some(AbandonedSlot {
+            slot: slot.name.clone(),
+            pipeline: pipeline.clone(),
+            text,
+        })
+    }
+
+    /// `None` if no known source reaches the slot's server.
+    async fn ask_if_slot_is_idle(&self, copy: &Document) -> Option<bool> {
+        for source in self
+            .known_sources
+            .get(&copy.pipeline)
+            .into_iter()
+            .chain(self.known_sources.values())
+        {
+            if let Ok(Some(is_idle)) = timeout(SERVER_PATIENCE, is_slot_idle(source, &copy.position)).await {
+                return Some(is_idle);
+            }
+        }
+        None
+    }
+}
