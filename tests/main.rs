@@ -23,6 +23,7 @@
 )]
 #![allow(unreachable_pub, reason = "one binary: nothing is reached from outside")]
 
+mod day_two;
 mod dead_letters;
 mod debezium;
 mod first_use;

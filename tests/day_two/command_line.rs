@@ -1,0 +1,104 @@
+//! Every command takes a pipeline's file or its name, and reports as JSON on request.
+
+use std::process::Command;
+
+use super::{assert_ended, json_output};
+use crate::support::cli::{program, tailpost_in};
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, Db};
+
+#[test]
+fn commands_take_a_file_or_a_name_and_print_json() {
+    let bed = Bed::new(Db::Postgres);
+    let mut relay = bed.relay(&format!("{ANY_OUTBOX}{DEAD_LETTERS}"));
+    relay.start_ready();
+    let variables = [
+        ("TAILPOST_STATE_DIR".to_owned(), relay.state_dir().display().to_string()),
+        ("TAILPOST_HTTP".to_owned(), relay.http()),
+    ];
+    let run = |command: &str, pipeline: &str| tailpost_in(&variables, command.split(' ').chain([pipeline, "--json"]));
+    for (command, field) in [
+        ("validate", "valid"),
+        ("position show", "position"),
+        ("dlq stats", "letters"),
+        ("status", "pipelines"),
+        ("alert check", "alerts"),
+        ("pause", "paused"),
+        ("resume", "paused"),
+    ] {
+        for pipeline in [&bed.name, relay.pipeline_file().to_str().unwrap()] {
+            assert!(!json_output(&run(command, pipeline), 0)[field].is_null(), "{command}");
+        }
+    }
+    assert_ended(&run("status", "another"), 1, "runs no pipeline `another`");
+    assert_eq!(
+        json_output(&tailpost_in(&variables, ["reload", "--json"]), 0)["pipelines"][0],
+        bed.name
+    );
+}
+
+#[test]
+fn status_is_a_coloured_table_on_a_terminal_and_keeps_its_lines_in_a_pipe() {
+    let bed = Bed::new(Db::Postgres);
+    let mut relay = bed.relay(ANY_OUTBOX);
+    relay.start_ready();
+    let on_terminal = |rest: &str| {
+        let command = format!("'{}' status --http {} {rest}", program().display(), relay.http());
+        let output = Command::new("script")
+            .args(["-qc", &command, "/dev/null"])
+            .env("TERM", "xterm")
+            .env_remove("NO_COLOR")
+            .output();
+        String::from_utf8(output.expect("`script` of util-linux").stdout).unwrap()
+    };
+    let table = on_terminal("");
+    assert!(
+        table.lines().count() == 2 && table.contains("\x1b[32mstreaming"),
+        "{table}"
+    );
+    let headline = format!("{}: streaming since", bed.name);
+    assert!(on_terminal(&bed.name).contains(&format!("\x1b[32m{headline}")));
+    let piped = on_terminal("| cat");
+    assert!(piped.contains(&headline) && !piped.contains('\x1b'), "{piped}");
+}
+
+mod without_servers {
+    use std::fs;
+
+    use super::*;
+
+    const ORDERS: &str = "apiVersion: tailpost/v1
+kind: Pipeline
+metadata: {name: orders}
+spec:
+  source: {type: postgres, config: {id: shop, dsn: '${UNSET_DSN}', outbox: {prefixes: [outbox]}}}
+  processors: [{type: outbox, topic: orders}]
+  sinks: [{type: stdout, config: {id: out}}]
+";
+
+    #[test]
+    fn a_name_must_fit_exactly_one_pipeline_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let write = |name: &str, text: &str| fs::write(folder.path().join(name), text).unwrap();
+        let variables = [("TAILPOST_PIPELINES".to_owned(), folder.path().display().to_string())];
+        let run = |line: &str| tailpost_in(&variables, line.split(' '));
+        write("a.yaml", ORDERS);
+        write(
+            "a.test.yaml",
+            "tests:\n  - name: one\n    events: [{message: {prefix: outbox, content: '1'}}]\n",
+        );
+        write("service.yaml", "kind: Service\nmetadata: {name: orders}\n");
+        assert_ended(&run("validate --no-secrets orders"), 0, "a.yaml");
+        assert_eq!(json_output(&run("validate orders --json"), 2)["errors"][0]["line"], 5);
+        assert_eq!(
+            json_output(&run("test orders --json"), 1)["tests"][0]["verdict"],
+            "fail"
+        );
+        assert_ended(&run("dlq list order"), 2, "(found `orders`)");
+        write("invalid.yaml", &ORDERS.replace("sinks", "sink"));
+        assert_ended(
+            &run("remove orders --yes"),
+            2,
+            "several files have a pipeline named `orders`",
+        );
+    }
+}

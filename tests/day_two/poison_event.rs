@@ -1,0 +1,111 @@
+//! `tailpost give-up --stopped` puts one event aside, and neither loses nor repeats the events around it.
+
+use super::{assert_ended, json_output};
+use crate::support::beds::kept_rows::{IN_A_TOPIC, exactly_once};
+use crate::support::cli::Ended;
+use crate::support::relay::Relay;
+use crate::support::target::{Answer, Target};
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, Db, Event, over_each};
+
+fn give_up(relay: &Relay, options: &[&str]) -> Ended {
+    relay.command(&["give-up", "--stopped"], options)
+}
+
+/// Runs the pipeline until it halts, and returns the position in the halt's remedy.
+fn position_of_halt(relay: &mut Relay) -> String {
+    let halt = relay.fails();
+    let (_, command) = halt.split_once("give-up --stopped").expect(&halt);
+    command.split('\'').nth(1).unwrap().to_owned()
+}
+
+over_each!(a_halting_event_is_put_aside_without_a_store_for_dead_letters: postgres + mysql, mariadb);
+/// One transaction has two events without a topic between two good ones.
+fn a_halting_event_is_put_aside_without_a_store_for_dead_letters(db: Db) {
+    let bed = Bed::new(db);
+    let mut relay = bed.relay(&ANY_OUTBOX.replace("<topic>", "<name>.${event_type}"));
+    relay.run_once();
+    let events = [("1", "events"), ("2", "no:topic"), ("3", "no:topic"), ("4", "events")];
+    bed.app()
+        .emit_all(&events.map(|(payload, topic)| Event::of(payload).key("a").event_type(topic)))
+        .unwrap();
+    assert_ended(&give_up(&relay, &["elsewhere"]), 1, "did not come to an event");
+    for _ in 0..2 {
+        let position = position_of_halt(&mut relay);
+        assert_ended(&give_up(&relay, &[&position]), 0, "gave up the event");
+    }
+    assert_eq!(bed.values(1), ["1"]);
+    relay.run_once();
+    assert_eq!(bed.values(2), ["1", "4"]);
+    assert_ended(
+        &relay.command(&["remove"], &["--yes"]),
+        1,
+        "dead letters wait for a replay: 2.",
+    );
+
+    assert_ended(
+        &relay.command(&["dlq", "purge"], &["1", "9", "--yes"]),
+        1,
+        "no dead letter 9",
+    );
+    assert_eq!(
+        json_output(&relay.command(&["dlq", "purge"], &["1", "--yes", "--json"]), 0)["purged"],
+        1
+    );
+    relay.rewrite(&bed.fill(&format!("{ANY_OUTBOX}{DEAD_LETTERS}")));
+    let replayed = relay.command(&["dlq", "replay"], &["--all", "--given-up", "--json"]);
+    assert_eq!(json_output(&replayed, 0)["published"], 1);
+    assert_eq!(bed.values(3), ["1", "4", "3"]);
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn with_exactly_once_an_event_is_put_aside_only_into_the_transaction() {
+    let bed = Bed::new(Db::Postgres);
+    let mut relay = bed.relay(&exactly_once(ANY_OUTBOX));
+    relay.run_once();
+    bed.app().run("SELECT pg_logical_emit_message(true, 'outbox', '{}')");
+    let position = position_of_halt(&mut relay);
+    assert_ended(&give_up(&relay, &[&position]), 1, "set `spec.dead_letter`");
+    let store = "  dead_letter: {type: kafka, config: {topic: <name>.dead}}\n  errors: {invalid: halt}\n";
+    relay.rewrite(&bed.fill(&(exactly_once(ANY_OUTBOX) + store)));
+    assert_ended(&give_up(&relay, &[&position]), 0, "gave up the event");
+    relay.run_once();
+    bed.committed_reader(&["dead"]).exactly(1);
+}
+
+#[test]
+fn an_event_that_one_of_two_sinks_refuses_is_put_aside_for_that_sink() {
+    let bed = Bed::new(Db::Postgres);
+    let target = Target::new(|_, _| Answer::Status(400));
+    let mut relay = bed.relay(&format!(
+        "{ANY_OUTBOX}    - {{type: http, config: {{id: web, url: '{}'}}}}\n",
+        target.url()
+    ));
+    relay.run_once();
+    bed.app()
+        .emit_all(&["1", "2"].map(|payload| Event::of(payload).key("a")))
+        .unwrap();
+    let position = position_of_halt(&mut relay);
+    let report = json_output(&give_up(&relay, &[&position, "--sink", "web", "--json"]), 0);
+    assert_eq!(
+        report["given_up"],
+        serde_json::json!([{"sink": "web", "position": position}])
+    );
+    target.behave(|_, _| Answer::Status(200));
+    relay.run_once();
+    assert_eq!(
+        Vec::from_iter(target.requests().iter().map(|request| request.text().to_owned())),
+        ["1", "2"]
+    );
+}
+
+#[test]
+fn nothing_is_given_up_before_the_first_start_or_beside_a_running_instance() {
+    let bed = Bed::new(Db::Postgres);
+    let mut relay = bed.relay(&format!("{ANY_OUTBOX}{IN_A_TOPIC}"));
+    assert_ended(&give_up(&relay, &["0/1"]), 1, "has no checkpoint");
+    relay.start_ready();
+    bed.app().emit(&Event::of("1").key("a"));
+    bed.wait_done_to_the_end(&relay);
+    assert_ended(&give_up(&relay, &["0/1"]), 1, "another instance is running");
+}

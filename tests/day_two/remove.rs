@@ -1,0 +1,256 @@
+//! `tailpost remove` takes all that is the pipeline's own, and nothing else.
+
+use std::fs;
+
+use super::{assert_ended, json_output};
+use crate::support::beds::kept_rows::{self, IN_A_TOPIC, exactly_once};
+use crate::support::cli::{Ended, tailpost_reading};
+use crate::support::queues::nats::Nats;
+use crate::support::queues::redis::Redis;
+use crate::support::queues::{self, Queue};
+use crate::support::relay::Relay;
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, Event, eventually, over_each};
+
+fn remove(relay: &Relay, options: &[&str]) -> Ended {
+    relay.command(&["remove", "--yes"], options)
+}
+
+/// The lasting slots and the publications of the bed's database, without the bed's name.
+fn server_objects(bed: &Bed) -> String {
+    let names = "SELECT coalesce(string_agg(name, ' ' ORDER BY name), '') FROM (SELECT pubname::text FROM pg_publication \
+                 UNION ALL SELECT slot_name FROM pg_replication_slots WHERE database = current_database() \
+                 AND NOT temporary) AS objects (name)";
+    bed.admin().text(names).replace(&format!("{}_", bed.name), "")
+}
+
+fn state_files(relay: &Relay) -> Vec<String> {
+    let entries = fs::read_dir(relay.state_dir()).unwrap();
+    entries
+        .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+        .collect()
+}
+
+fn relay_that_has_run(bed: &Bed, pipeline: &str) -> Relay {
+    let mut relay = bed.relay(pipeline);
+    relay.run_once();
+    relay
+}
+
+/// A pipeline with its own name and slot, and the bed's publication.
+pub(super) fn second_pipeline(bed: &Bed) -> String {
+    bed.fill(
+        &ANY_OUTBOX
+            .replace("name: <name>", "name: <name>.eu")
+            .replace("<outbox>", "prefixes: [other]"),
+    )
+    .replace("_slot", "_second")
+}
+
+fn assert_removal_allows_a_first_start(relay: &mut Relay) {
+    assert_ended(&remove(relay, &[]), 0, "done");
+    assert_eq!(state_files(relay), [""; 0]);
+    assert_eq!(json_output(&remove(relay, &["--json"]), 0)["items"].to_string(), "[]");
+    assert!(json_output(&relay.command(&["position", "show"], &["--json"]), 0)["position"].is_null());
+    relay.run_once();
+}
+
+over_each!(remove_refuses_a_running_pipeline_and_waiting_events_and_then_leaves_nothing: postgres + mysql, mariadb);
+fn remove_refuses_a_running_pipeline_and_waiting_events_and_then_leaves_nothing(db: Db) {
+    let bed = Bed::new(db);
+    let mut relay = bed.relay(ANY_OUTBOX);
+    relay.start_ready();
+    let other_machine = bed.relay(ANY_OUTBOX);
+    assert_ended(&remove(&other_machine, &["--force"]), 1, "the pipeline is running");
+    relay.stop();
+    bed.app().emit(&Event::of("1").key("a"));
+    assert_ended(&remove(&relay, &[]), 1, "events wait in the log: 1.");
+    assert_ended(&relay.command(&["remove"], &["--force"]), 0, "add --yes");
+    relay.run_once();
+    assert!(relay.log().contains("published=1"), "{}", relay.log());
+    assert_eq!(bed.values(1), ["1"]);
+    assert_removal_allows_a_first_start(&mut relay);
+}
+
+#[test]
+fn open_dead_letters_need_force_and_a_wrong_state_folder_removes_nothing() {
+    let bed = Bed::new(Db::Postgres);
+    let mut relay = relay_that_has_run(
+        &bed,
+        &format!("{ANY_OUTBOX}{DEAD_LETTERS}  audit: {{path: audit.jsonl}}\n"),
+    );
+    bed.app().run("SELECT pg_logical_emit_message(true, 'outbox', '{}')");
+    relay.run_once();
+    assert_ended(&remove(&bed.relay(ANY_OUTBOX), &[]), 3, "check --state-dir");
+    assert_ended(&remove(&relay, &[]), 1, "dead letters wait for a replay: 1.");
+    assert_eq!(server_objects(&bed), "pub slot");
+    assert_ended(&remove(&relay, &["--force"]), 0, "stays      audit log");
+    assert_eq!(server_objects(&bed), "");
+    assert!(relay.letters("dead.sqlite").is_empty());
+    assert_ended(&relay.command(&["audit", "verify"], &[]), 0, "1 lines in order");
+}
+
+#[test]
+fn a_slot_and_a_publication_that_were_made_by_hand_stay_even_with_force() {
+    let bed = Bed::new(Db::Postgres);
+    let mut admin = bed.admin();
+    admin.run(&bed.fill("CREATE PUBLICATION <publication>; ALTER PUBLICATION <publication> OWNER TO repl"));
+    admin.run(&bed.fill("SELECT pg_create_logical_replication_slot('<slot>', 'pgoutput')"));
+    let mut relay = relay_that_has_run(&bed, ANY_OUTBOX);
+    let report = json_output(&remove(&relay, &["--force", "--json"]), 3);
+    assert_eq!(server_objects(&bed), "pub slot");
+    admin.run(report["items"][0]["statement"].as_str().unwrap());
+    assert_ended(&remove(&relay, &[]), 0, "DROP PUBLICATION");
+    assert_eq!(server_objects(&bed), "pub");
+    relay.run_once();
+}
+
+#[test]
+fn a_slot_that_was_created_anew_under_the_same_name_stays() {
+    let bed = Bed::new(Db::Postgres);
+    let relay = relay_that_has_run(&bed, ANY_OUTBOX);
+    bed.drop_log();
+    bed.admin()
+        .run(&bed.fill("SELECT pg_create_logical_replication_slot('<slot>', 'pgoutput')"));
+    assert_ended(&remove(&relay, &["--force"]), 3, "ahead of the checkpoint");
+    assert_ended(&remove(&relay, &["--force"]), 3, "pg_drop_replication_slot");
+    assert_eq!(server_objects(&bed), "pub slot");
+}
+
+#[test]
+fn a_shared_publication_stays_until_its_last_reader_is_gone() {
+    let bed = Bed::new(Db::Postgres);
+    let mut relay = relay_that_has_run(&bed, &second_pipeline(&bed));
+    let files_of_second = state_files(&relay).len();
+    relay.rewrite(&bed.fill(ANY_OUTBOX));
+    relay.run_once();
+    assert_ended(&remove(&relay, &[]), 0, ".eu` uses it");
+    assert_eq!(
+        (server_objects(&bed).as_str(), state_files(&relay).len()),
+        ("pub second", files_of_second)
+    );
+
+    bed.admin()
+        .run(&bed.fill("SELECT pg_create_logical_replication_slot('<name>_unknown', 'pgoutput')"));
+    relay.rewrite(&second_pipeline(&bed));
+    assert_ended(&remove(&relay, &[]), 0, "the unknown reader of slot");
+    assert_eq!(server_objects(&bed), "pub unknown");
+    bed.drop_log();
+    let neighbour = relay.pipeline_file().with_file_name("neighbour.yaml");
+    fs::write(&neighbour, bed.fill(ANY_OUTBOX)).unwrap();
+    assert_ended(&remove(&relay, &[]), 0, "uses it");
+    fs::remove_file(neighbour).unwrap();
+    assert_ended(&remove(&relay, &[]), 0, "removed    publication");
+    assert_eq!(server_objects(&bed), "");
+}
+
+#[test]
+fn after_a_rename_the_slot_goes_only_with_the_new_name() {
+    let bed = Bed::new(Db::Postgres);
+    let old = relay_that_has_run(&bed, ANY_OUTBOX);
+    let renamed = bed.fill(&ANY_OUTBOX.replace("name: <name>", "name: <name>.new"));
+    let (elsewhere, state_dir) = (bed.relay(&renamed), old.state_dir());
+    let file = elsewhere.pipeline_file();
+    let import = [
+        "position",
+        "import",
+        "--as-this",
+        file.to_str().unwrap(),
+        "--state-dir",
+        state_dir.to_str().unwrap(),
+    ];
+    assert_ended(
+        &tailpost_reading(&old.command(&["position", "export"], &[]).stdout, import),
+        0,
+        "",
+    );
+    for _ in 0..2 {
+        assert_ended(&remove(&old, &["--force"]), 0, ".new` uses it");
+    }
+    let mut new = old.twin();
+    new.rewrite(&renamed);
+    new.run_once();
+    assert_ended(&remove(&new, &[]), 0, "done");
+    assert_eq!(server_objects(&bed), "");
+}
+
+#[test]
+fn the_checkpoint_of_a_namesake_on_another_database_is_not_removed() {
+    let (production, staging) = (Bed::new(Db::Postgres), Bed::new(Db::Postgres));
+    let mut relay = relay_that_has_run(&production, ANY_OUTBOX);
+    relay.rewrite(&staging.fill(&ANY_OUTBOX.replace("<name>", &production.name)));
+    assert_ended(
+        &remove(&relay, &["--force"]),
+        1,
+        "cannot tell what belongs to the pipeline",
+    );
+    assert!(relay.checkpoint().is_some());
+}
+
+fn assert_checkpoint_and_notes_are_removed(bed: &Bed, pipeline: &str) {
+    let mut relay = relay_that_has_run(bed, pipeline);
+    bed.app()
+        .run("INSERT INTO events (id, aggregate_id, payload) VALUES ('e1', '1', '1')");
+    relay.run_once();
+    assert_ended(&relay.command(&["remove"], &[]), 0, "the clean-up's notes");
+    assert_eq!(json_output(&relay.command(&["cleanup"], &["--json"]), 0)["deleted"], 0);
+    assert_removal_allows_a_first_start(&mut relay);
+}
+
+over_each!(a_checkpoint_and_notes_in_a_table_are_removed: postgres, mysql, mariadb);
+fn a_checkpoint_and_notes_in_a_table_are_removed(db: Db) {
+    let bed = kept_rows::bed(db);
+    let more = format!("cleanup: {{after: 1h}}\n  checkpoint: {}", bed.state_table());
+    assert_checkpoint_and_notes_are_removed(&bed, &kept_rows::pipeline(&bed, "", &more));
+}
+
+#[test]
+fn a_checkpoint_and_notes_in_kafka_are_removed() {
+    let bed = kept_rows::bed(Db::Postgres);
+    assert_checkpoint_and_notes_are_removed(
+        &bed,
+        &exactly_once(&kept_rows::pipeline(&bed, "", "cleanup: {after: 1h}")),
+    );
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn notes_in_the_state_folder_are_removed() {
+    let bed = kept_rows::bed(Db::Postgres);
+    let pipeline = kept_rows::pipeline(&bed, "", "cleanup: {after: 1h}");
+    assert_checkpoint_and_notes_are_removed(&bed, &pipeline);
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn a_checkpoint_in_redis_or_nats_is_removed() {
+    let bed = Bed::new(Db::Postgres);
+    let stores: [(&dyn Queue, &str); 2] = [(&Redis::start("redis", ""), "redis"), (&Nats::start(""), "nats")];
+    for (queue, kind) in stores {
+        let mut relay = queues::relay(
+            &bed,
+            queue,
+            &queue.create(&bed.name),
+            "",
+            &format!("  checkpoint: {{type: {kind}}}\n"),
+        );
+        relay.run_once();
+        assert_removal_allows_a_first_start(&mut relay);
+        assert_ended(&remove(&relay, &[]), 0, "done");
+    }
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn a_control_topic_goes_only_if_its_group_is_named_and_has_let_go() {
+    let bed = Bed::new(Db::Postgres);
+    let (mut relay, group) = (bed.relay(&format!("{ANY_OUTBOX}{IN_A_TOPIC}")), ["--group", &bed.name]);
+    relay.start_with(&group);
+    relay.wait_log("streaming");
+    assert_ended(&remove(&relay, &group), 1, "has the file on");
+    relay.stop();
+    assert_ended(&remove(&relay, &[]), 0, "stays      control topic");
+    assert_ended(&remove(&relay, &group), 0, "removed    control topic");
+    eventually(DEADLINE, "the topic is gone", || {
+        !remove(&relay, &[]).stdout.contains("control topic")
+    });
+}
