@@ -96,21 +96,17 @@ over_each!(the_documented_rename_neither_loses_nor_repeats_events);
 fn the_documented_removal_sends_the_last_events_and_leaves_no_slot() {
     let bed = Bed::new(Db::Postgres);
     let [_, finish] = code_blocks(PIPELINES, "sh", &bed);
-    let [drop_objects] = code_blocks(PIPELINES, "sql", &bed);
     let mut relay = bed.relay(&format!("{ANY_OUTBOX}{DEAD_LETTERS}  replay: {{keep: 1h}}\n"));
     relay.run_once();
     bed.app().emit(&Event::of("1").key("a"));
-    run_script(&finish, &relay);
-    assert_eq!(bed.values(1), ["1"]);
 
     let count = "SELECT (count(*) + (SELECT count(*) FROM pg_publication))::text FROM pg_replication_slots \
                  WHERE database = current_database()";
     let mut admin = bed.admin();
     assert_eq!(admin.text(count), "3");
-    admin.run(&drop_objects);
+    run_script(&finish, &relay);
+    assert_eq!(bed.values(1), ["1"]);
     assert_eq!(admin.text(count), "0");
 
-    // The checkpoint is still there, as it is in a store on a server.
-    relay.start_with(&["--from-slot"]);
-    relay.wait_ready();
+    relay.start_ready();
 }
