@@ -5,6 +5,7 @@ pub mod asking;
 pub(crate) mod brokers;
 pub mod checkpoint_topic;
 pub mod connection;
+pub(crate) mod consumer;
 pub(crate) mod group;
 pub(crate) mod login;
 pub mod metadata;

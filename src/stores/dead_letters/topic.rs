@@ -10,17 +10,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use rdkafka::ClientContext;
-use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
+use rdkafka::consumer::Consumer;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
-use rdkafka::message::{Headers, Message};
+use rdkafka::message::Message;
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
 use super::{DeadLetterId, LastReplay, ListedDeadLetter, StoredDeadLetter};
 use crate::clients::kafka::brokers::BootstrapBrokers;
-use crate::clients::kafka::connection::{client_config, no_answer_message};
-use crate::clients::kafka::login::TokenClient;
-use crate::clients::kafka::remedies::explain_client_error;
+use crate::clients::kafka::connection::no_answer_message;
+use crate::clients::kafka::consumer::{create_consumer, is_transient, record_from_message};
 use crate::config::pipeline::{HeaderEncoding, HeaderNames, ProcessorConfig};
 use crate::config::{self, Pipeline};
 use crate::json::strip_connect_schema;
@@ -164,7 +162,7 @@ pub(super) fn scan_records(
     from: &BTreeMap<i32, i64>,
     mut take: impl FnMut(DeadLetterId, TopicRecordKind),
 ) -> Result<BTreeMap<i32, Range<i64>>, DeadLetterTopicError> {
-    let consumer = create_consumer(kafka)?;
+    let consumer = create_consumer(kafka, &[]).map_err(|reason| DeadLetterTopicError::Client { reason })?;
     let failed = |error: &KafkaError| to_topic_error(kafka, topic, error);
     // Fetch the metadata of all topics: asking for one topic by name may create it.
     let metadata = consumer.fetch_metadata(None, REQUEST).map_err(|error| failed(&error))?;
@@ -277,70 +275,6 @@ fn classify_record(mut record: Record, fields: &EventHeaderNames) -> TopicRecord
         },
         _ => TopicRecordKind::Foreign,
     }
-}
-
-fn record_from_message(message: &impl Message) -> Record {
-    let headers = message.headers().map_or_else(Vec::new, |headers| {
-        let header = |header: rdkafka::message::Header<'_, &[u8]>| Header {
-            name: Arc::from(header.key),
-            value: header.value.map(Bytes::copy_from_slice),
-        };
-        headers.iter().map(header).collect()
-    });
-    Record {
-        topic: Arc::from(message.topic()),
-        partition: Some(message.partition()),
-        key: message.key().map(Bytes::copy_from_slice),
-        value: message.payload().map(Bytes::copy_from_slice),
-        headers,
-        timestamp_ms: message.timestamp().to_millis().unwrap_or_default(),
-        about: None,
-    }
-}
-
-/// A Kafka client context that logs client errors only at debug level, because the failing calls report them too.
-struct QuietTopicContext;
-
-impl ClientContext for QuietTopicContext {
-    fn error(&self, error: KafkaError, reason: &str) {
-        tracing::debug!(error = %error, reason, "librdkafka reported an error while reading the dead-letter topic");
-    }
-}
-
-impl ConsumerContext for QuietTopicContext {}
-
-fn create_consumer(
-    kafka: &config::KafkaConfig,
-) -> Result<TokenClient<BaseConsumer<QuietTopicContext>>, DeadLetterTopicError> {
-    let mut settings = client_config(kafka);
-    settings
-        // librdkafka needs a group id to assign partitions. Nothing joins this group or commits offsets to it.
-        .set("group.id", "tailpost")
-        .set("isolation.level", "read_committed")
-        .set("enable.auto.commit", "false")
-        .set("enable.partition.eof", "true")
-        .set("auto.offset.reset", "earliest");
-    let made = settings.create_with_context(QuietTopicContext);
-    let made = made.map(|consumer| TokenClient::new(consumer, kafka));
-    made.map_err(|error| DeadLetterTopicError::Client {
-        reason: explain_client_error(&error, kafka),
-    })
-}
-
-/// Whether the Kafka client recovers from this error by itself.
-fn is_transient(error: &KafkaError) -> bool {
-    use RDKafkaErrorCode as Code;
-    matches!(
-        error.rdkafka_error_code(),
-        Some(
-            Code::BrokerTransportFailure
-                | Code::AllBrokersDown
-                | Code::OperationTimedOut
-                | Code::Resolve
-                // Missing rights on the consumer group do not matter, because the group is not used.
-                | Code::GroupAuthorizationFailed
-        )
-    )
 }
 
 fn to_topic_error(kafka: &config::KafkaConfig, topic: &str, error: &KafkaError) -> DeadLetterTopicError {
