@@ -9,6 +9,7 @@ pub(crate) mod json_line;
 pub mod kafka;
 mod lines;
 mod queues;
+pub(crate) mod read_back;
 mod worker;
 
 use std::collections::BTreeMap;

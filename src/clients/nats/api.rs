@@ -12,6 +12,7 @@ use crate::model::delivery::DeliveryError;
 
 const PATIENCE: Duration = Duration::from_secs(5);
 const STREAM_NOT_FOUND: u32 = 10059;
+const MESSAGE_NOT_FOUND: u32 = 10037;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -47,6 +48,28 @@ pub(crate) struct StreamSettings {
     pub(crate) is_in_cluster: bool,
 }
 
+/// The messages that a stream has now.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct StreamState {
+    pub(crate) messages: u64,
+    pub(crate) first_seq: u64,
+    /// In the form of RFC 3339.
+    pub(crate) first_ts: String,
+    pub(crate) last_seq: u64,
+}
+
+/// A stored message. Its headers and its data are Base64, and its time has the form of RFC 3339.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct StreamMessage {
+    pub(crate) subject: String,
+    pub(crate) seq: u64,
+    pub(crate) hdrs: String,
+    pub(crate) data: String,
+    pub(crate) time: String,
+}
+
 impl NatsConnection {
     /// The streams that take messages for this subject, which may have wildcards.
     pub(crate) async fn find_streams_for_subject(&self, subject: &str) -> Result<Vec<String>, DeliveryError> {
@@ -68,6 +91,27 @@ impl NatsConnection {
         }))
     }
 
+    /// `None` if the stream does not exist.
+    pub(crate) async fn fetch_stream_state(&self, name: &str) -> Result<Option<StreamState>, DeliveryError> {
+        Ok(self
+            .call_jetstream_api(&format!("STREAM.INFO.{name}"), json!({}), "state")
+            .await?
+            .0)
+    }
+
+    /// The first message with this sequence number or a higher one; `None` if the stream has no such message.
+    pub(crate) async fn fetch_message_from(
+        &self,
+        stream: &str,
+        sequence: u64,
+    ) -> Result<Option<StreamMessage>, DeliveryError> {
+        let request = json!({"seq": sequence, "next_by_subj": ">"});
+        Ok(self
+            .call_jetstream_api(&format!("STREAM.MSG.GET.{stream}"), request, "message")
+            .await?
+            .0)
+    }
+
     /// Returns one field of the answer, and the whole answer.
     async fn call_jetstream_api<T: DeserializeOwned>(
         &self,
@@ -85,7 +129,7 @@ impl NatsConnection {
         let answer = answer.map_err(|error| failed(error.to_string()))?;
         let answer: Value = serde_json::from_slice(&answer.payload).map_err(|error| failed(error.to_string()))?;
         let value = match (ApiError::deserialize(&answer["error"]), answer.get(field)) {
-            (Ok(error), _) if error.err_code == STREAM_NOT_FOUND => Ok(None),
+            (Ok(error), _) if matches!(error.err_code, STREAM_NOT_FOUND | MESSAGE_NOT_FOUND) => Ok(None),
             (Ok(error), _) => Err(failed(error.description)),
             (Err(_), Some(value)) => Option::deserialize(value).map_err(|error| failed(error.to_string())),
             (Err(_), None) => Err(failed(format!("the answer has no `{field}`"))),

@@ -24,7 +24,7 @@ use crate::config::{HostPort, NatsConfig, NatsLogin};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::report::error_text::error_chain;
 
-pub(crate) use api::{ApiError, StreamSettings};
+pub(crate) use api::{ApiError, StreamMessage, StreamSettings};
 pub(crate) use publisher::{CorePublisher, header_bytes};
 
 /// How long a server is tried alone, before the next server is tried beside it.

@@ -19,7 +19,8 @@ use crate::model::acks::Acks;
 use crate::model::report::finding::{Finding, FindingLevel};
 use crate::status::PipelineStatus;
 
-pub(super) use redis::{RedisTransactionParts, RedisTransactions, StreamsToTrim};
+pub(super) use nats::build_headers as build_nats_headers;
+pub(super) use redis::{ABSENT as ABSENT_IN_REDIS, RedisTransactionParts, RedisTransactions, StreamsToTrim};
 
 /// The size limit for a batch. A larger record is sent alone, so that its refusal concerns no other record.
 const BATCH_BYTES: u64 = 1 << 20;

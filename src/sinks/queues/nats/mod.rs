@@ -27,7 +27,7 @@ const LONGEST_ID: usize = 1024;
 
 /// Leaves out headers whose name NATS does not allow. An event's own `Nats-` headers are left out too, because they
 /// would be commands to the server, such as one that empties the stream.
-fn build_headers(config: &NatsConfig, record: &Record) -> HeaderMap {
+pub(in crate::sinks) fn build_headers(config: &NatsConfig, record: &Record) -> HeaderMap {
     let mut headers = HeaderMap::new();
     for header in &record.headers {
         let is_command = header

@@ -10,7 +10,7 @@ use crate::model::record::Record;
 /// The default of `proto-max-bulk-len`.
 const LONGEST_TEXT: usize = 512 << 20;
 /// Debezium Server's stand-in for a missing key or value in a compact entry.
-const ABSENT: &[u8] = b"default";
+pub(in crate::sinks) const ABSENT: &[u8] = b"default";
 
 pub(super) fn stream_key(config: &RedisConfig, topic: &str) -> String {
     [&config.prefix, topic].concat()

@@ -7,6 +7,7 @@ mod transactions;
 mod trim;
 mod writer;
 
+pub(in crate::sinks) use entry::ABSENT;
 pub(super) use preflight::preflight;
 pub(super) use streams::RedisStreams;
 pub(in crate::sinks) use transactions::{RedisTransactionParts, RedisTransactions};

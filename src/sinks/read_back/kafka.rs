@@ -1,0 +1,316 @@
+//! Reads the committed records of Kafka topics. All calls block.
+
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use rdkafka::consumer::Consumer;
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
+use rdkafka::message::Message;
+use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
+
+use super::{
+    BlindSpot, BlindSpotCause, BlindSpotsByTopic, PATIENCE, ReadPurpose, RecordPlace, TakeRecord, TopicStarts,
+    or_unreadable,
+};
+use crate::clients::kafka::admin::KafkaAdmin;
+use crate::clients::kafka::consumer::{PartitionConsumer, create_consumer, is_transient, record_from_message};
+use crate::clients::kafka::metadata::{REQUEST, first_broker_id};
+use crate::clients::kafka::native::calls::partition_for_key;
+use crate::clients::kafka::remedies::explain_client_error;
+use crate::clients::kafka::settings::{SettingsResource, fetch_settings};
+use crate::config::{KafkaConfig, Pipeline, ProcessorConfig};
+use crate::model::delivery::DeliveryError;
+use crate::model::record::{REPLAYED_AT, Record};
+
+const POLL: Duration = Duration::from_millis(100);
+const TRANSACTION_PATIENCE: Duration = Duration::from_secs(3);
+const TOPIC_LIST_LIFETIME: Duration = Duration::from_secs(2);
+/// An application's timestamps have no strict order, so the newest of this many dates the start of a partition.
+const APPLICATION_TIMESTAMPS: usize = 100;
+/// librdkafka unpacks a whole answer at once, so answers must be small. A larger batch still arrives, alone.
+const SMALL_FETCHES: [(&str, &str); 7] = [
+    ("message.max.bytes", "262144"),
+    ("fetch.max.bytes", "262144"),
+    ("queued.max.messages.kbytes", "8192"),
+    ("queued.min.messages", "10000"),
+    ("fetch.queue.backoff.ms", "2"),
+    ("fetch.wait.max.ms", "10"),
+    ("allow.auto.create.topics", "false"),
+];
+
+type OffsetByPartition = BTreeMap<i32, i64>;
+
+pub(super) struct KafkaReader {
+    admin: KafkaAdmin,
+    consumer: PartitionConsumer,
+    /// Sees the end of a partition behind an open transaction.
+    uncommitted: PartitionConsumer,
+    purpose: ReadPurpose,
+    has_application_timestamps: bool,
+    cluster: TopicList,
+    next_offsets: HashMap<Arc<str>, OffsetByPartition>,
+}
+
+struct TopicList {
+    partition_counts: HashMap<Arc<str>, usize>,
+    broker: i32,
+    fetched_at: Instant,
+}
+
+impl TopicList {
+    fn fetch(admin: &KafkaAdmin) -> Result<Self, DeliveryError> {
+        // Fetch the metadata of all topics: asking for one may create it.
+        let metadata = admin.fetch_metadata(None)?;
+        let topics = metadata
+            .topics()
+            .iter()
+            .map(|topic| (Arc::from(topic.name()), topic.partitions().len()));
+        Ok(Self {
+            partition_counts: topics.filter(|(_, count)| *count > 0).collect(),
+            broker: first_broker_id(&metadata, admin.brokers())?,
+            fetched_at: Instant::now(),
+        })
+    }
+}
+
+impl KafkaReader {
+    pub(super) fn connect(
+        kafka: &KafkaConfig,
+        pipeline: &Pipeline,
+        purpose: ReadPurpose,
+    ) -> Result<Self, DeliveryError> {
+        let admin =
+            KafkaAdmin::new(kafka).map_err(|error| DeliveryError::refused(explain_client_error(&error, kafka)))?;
+        let mut outboxes = pipeline.processors.iter().filter_map(ProcessorConfig::as_outbox);
+        let uncommitted = [
+            ("isolation.level", "read_uncommitted"),
+            ("allow.auto.create.topics", "false"),
+        ];
+        Ok(Self {
+            cluster: TopicList::fetch(&admin)?,
+            admin,
+            consumer: create_consumer(kafka, &SMALL_FETCHES).map_err(DeliveryError::refused)?,
+            uncommitted: create_consumer(kafka, &uncommitted).map_err(DeliveryError::refused)?,
+            purpose,
+            has_application_timestamps: outboxes.any(|outbox| outbox.columns.timestamp.is_some()),
+            next_offsets: HashMap::new(),
+        })
+    }
+
+    pub(super) fn topics(&self) -> Vec<Arc<str>> {
+        self.cluster.partition_counts.keys().cloned().collect()
+    }
+
+    pub(super) fn predict_partition(&self, record: &Record) -> Option<i32> {
+        let by_key = || partition_for_key(record.key.as_ref()?, *self.cluster.partition_counts.get(&record.topic)?);
+        record.partition.or_else(by_key)
+    }
+
+    pub(super) fn read_to_end(&mut self, topics: &TopicStarts, take: TakeRecord<'_>) -> BlindSpotsByTopic {
+        let mut listed = Ok(());
+        if self.purpose == ReadPurpose::Proof || self.cluster.fetched_at.elapsed() > TOPIC_LIST_LIFETIME {
+            listed = TopicList::fetch(&self.admin).map(|cluster| self.cluster = cluster);
+        }
+        let mut spots = BlindSpotsByTopic::new();
+        // One topic at a time, because the client reports the end of a partition without its topic.
+        for (topic, since_ms) in topics {
+            let read = |()| {
+                self.read_topic(topic, *since_ms, take)
+                    .map_err(|error| explain_read_error(topic, &error))
+            };
+            spots.insert(Arc::clone(topic), or_unreadable(listed.clone().and_then(read)));
+        }
+        spots
+    }
+
+    fn read_topic(&mut self, topic: &Arc<str>, since_ms: i64, take: TakeRecord<'_>) -> KafkaResult<Vec<BlindSpot>> {
+        if !self.cluster.partition_counts.contains_key(topic) {
+            return Ok(vec![BlindSpotCause::NoTopic.until(None)]);
+        }
+        let (ends, mut spots) = self.wait_for_committed_ends(topic)?;
+        let starts = match self.next_offsets.get(topic) {
+            Some(next) => next.clone(),
+            None => self.find_starts(topic, since_ms, &ends)?,
+        };
+        let ranges = offset_ranges(&starts, &ends);
+        let mut counts = BTreeMap::<i32, i64>::new();
+        self.read_ranges(topic, ranges.clone(), |record, partition, offset| {
+            *counts.entry(partition).or_default() += 1;
+            take(
+                record,
+                RecordPlace {
+                    partition: Some(partition),
+                    number: offset.unsigned_abs(),
+                    counter: None,
+                },
+            );
+            true
+        })?;
+        if self.purpose == ReadPurpose::Proof {
+            // Retention goes on during the read, so look for its traces afterwards.
+            spots.extend(self.find_retention(topic, &ends)?);
+            // Compaction leaves offsets without a record. Transactions do that too.
+            let mut with_holes = ranges;
+            with_holes.retain(|partition, range| counts.get(partition) != Some(&(range.end - range.start)));
+            if !with_holes.is_empty() && self.may_be_compacted(topic) {
+                spots.extend(
+                    with_holes
+                        .into_keys()
+                        .map(|partition| in_partition(partition, BlindSpotCause::Compaction, None)),
+                );
+            }
+        }
+        self.next_offsets.insert(Arc::clone(topic), ends);
+        Ok(spots)
+    }
+
+    /// Waits a little for the transactions that are open now. A committed record may lie behind one of them.
+    fn wait_for_committed_ends(&self, topic: &str) -> KafkaResult<(OffsetByPartition, Vec<BlindSpot>)> {
+        let written = match self.purpose {
+            ReadPurpose::Proof => self.list_offsets(&self.uncommitted, topic, Offset::End)?,
+            ReadPurpose::Following => OffsetByPartition::new(),
+        };
+        let deadline = Instant::now() + TRANSACTION_PATIENCE;
+        loop {
+            let committed = self.list_offsets(&self.consumer, topic, Offset::End)?;
+            let hidden = offset_ranges(&committed, &written);
+            if hidden.is_empty() || Instant::now() >= deadline {
+                let spots = hidden
+                    .into_keys()
+                    .map(|partition| in_partition(partition, BlindSpotCause::OpenTransaction, None));
+                return Ok((committed, spots.collect()));
+            }
+            std::thread::sleep(POLL);
+        }
+    }
+
+    /// Starts one offset early, so that a hole just before the first wanted record shows.
+    fn find_starts(&self, topic: &str, since_ms: i64, ends: &OffsetByPartition) -> KafkaResult<OffsetByPartition> {
+        let by_time = self.list_offsets(&self.consumer, topic, Offset::Offset(since_ms.max(0)))?;
+        let mut starts = self.list_offsets(&self.consumer, topic, Offset::Beginning)?;
+        for (partition, start) in &mut starts {
+            let wanted = by_time.get(partition).or(ends.get(partition));
+            *start = wanted.map_or(0, |wanted| wanted - 1).max(*start);
+        }
+        Ok(starts)
+    }
+
+    /// Dates the oldest record of each partition that has lost its start.
+    fn find_retention(&self, topic: &str, ends: &OffsetByPartition) -> KafkaResult<Vec<BlindSpot>> {
+        let mut starts = self.list_offsets(&self.consumer, topic, Offset::Beginning)?;
+        starts.retain(|_, start| *start > 0);
+        let mut ranges = offset_ranges(&starts, ends);
+        ranges.retain(|partition, _| starts.contains_key(partition));
+        let wanted = if self.has_application_timestamps {
+            APPLICATION_TIMESTAMPS
+        } else {
+            1
+        };
+        let mut times = BTreeMap::<i32, Vec<i64>>::new();
+        self.read_ranges(topic, ranges, |record, partition, _| {
+            let times = times.entry(partition).or_default();
+            // A replayed record is older than its neighbours.
+            if !record.headers.iter().any(|header| &*header.name == REPLAYED_AT) {
+                times.push(record.timestamp_ms);
+            }
+            times.len() < wanted
+        })?;
+        let oldest = |partition| times.get(&partition)?.iter().max().copied();
+        Ok(starts
+            .into_keys()
+            .map(|partition| in_partition(partition, BlindSpotCause::Retention, oldest(partition)))
+            .collect())
+    }
+
+    fn may_be_compacted(&self, topic: &str) -> bool {
+        let settings = fetch_settings(&self.admin, SettingsResource::Topic(topic), self.cluster.broker);
+        settings
+            .ok()
+            .and_then(|settings| settings.has_cleanup_policy("compact"))
+            .unwrap_or(true)
+    }
+
+    /// `at` is the beginning, the end or a time. A partition is left out if it has no record from that time on.
+    fn list_offsets(&self, consumer: &PartitionConsumer, topic: &str, at: Offset) -> KafkaResult<OffsetByPartition> {
+        let mut request = TopicPartitionList::new();
+        for partition in (0..).take(self.cluster.partition_counts.get(topic).copied().unwrap_or(0)) {
+            request.add_partition_offset(topic, partition, at)?;
+        }
+        let mut offsets = OffsetByPartition::new();
+        for answer in consumer.offsets_for_times(request, REQUEST)?.elements() {
+            answer.error()?;
+            match (answer.offset(), at) {
+                (Offset::Offset(offset), _) => _ = offsets.insert(answer.partition(), offset),
+                (_, Offset::Offset(_)) => {}
+                _ => return Err(KafkaError::OffsetFetch(RDKafkaErrorCode::LeaderNotAvailable)),
+            }
+        }
+        Ok(offsets)
+    }
+
+    /// `take` gets each record with its partition and offset, and returns whether it wants more of that partition.
+    fn read_ranges(
+        &self,
+        topic: &str,
+        mut open: BTreeMap<i32, Range<i64>>,
+        mut take: impl FnMut(Record, i32, i64) -> bool,
+    ) -> KafkaResult<()> {
+        let mut assignment = TopicPartitionList::new();
+        for (partition, range) in &open {
+            assignment.add_partition_offset(topic, *partition, Offset::Offset(range.start))?;
+        }
+        self.consumer.assign(&assignment)?;
+        let mut silent_since = None;
+        while !open.is_empty() {
+            let finished = match self.consumer.poll(POLL) {
+                Some(Ok(message)) => {
+                    silent_since = None;
+                    let (partition, offset) = (message.partition(), message.offset());
+                    let end = open.get(&partition).map_or(0, |range| range.end);
+                    if offset < end && take(record_from_message(&message), partition, offset) && offset + 1 < end {
+                        continue;
+                    }
+                    partition
+                }
+                Some(Err(KafkaError::PartitionEOF(partition))) => partition,
+                Some(Err(error)) if !is_transient(&error) => return Err(error),
+                _ if silent_since.get_or_insert_with(Instant::now).elapsed() < PATIENCE => continue,
+                _ => return Err(KafkaError::MessageConsumption(RDKafkaErrorCode::OperationTimedOut)),
+            };
+            if open.remove(&finished).is_some() {
+                let mut done = TopicPartitionList::new();
+                done.add_partition(topic, finished);
+                self.consumer.incremental_unassign(&done)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The ranges that are not empty. A partition without a start is new.
+fn offset_ranges(starts: &OffsetByPartition, ends: &OffsetByPartition) -> BTreeMap<i32, Range<i64>> {
+    let ranges = ends
+        .iter()
+        .map(|(partition, end)| (*partition, starts.get(partition).copied().unwrap_or(0)..*end));
+    ranges.filter(|(_, range)| !range.is_empty()).collect()
+}
+
+fn in_partition(partition: i32, cause: BlindSpotCause, until_ms: Option<i64>) -> BlindSpot {
+    BlindSpot {
+        partition: Some(partition),
+        until_ms,
+        cause,
+    }
+}
+
+fn explain_read_error(topic: &str, error: &KafkaError) -> DeliveryError {
+    match error.rdkafka_error_code() {
+        Some(RDKafkaErrorCode::TopicAuthorizationFailed) => DeliveryError::refused(format!(
+            "the Kafka user may not read topic `{topic}`. Remedy: grant the ACL Read on the topic, or use a copy of the \
+             pipeline file with a consumer's login"
+        )),
+        _ => DeliveryError::unavailable(format!("cannot read topic `{topic}`: {error}")),
+    }
+}

@@ -1,0 +1,170 @@
+//! Reads records back from a sink's target. A reader consumes nothing, and creates nothing on the server.
+
+mod jetstream;
+mod kafka;
+mod redis;
+
+use std::collections::{BTreeMap, HashMap};
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::block_in_place;
+
+use self::redis::RedisReader;
+use crate::config::{Pipeline, QueueTarget, SinkConfig};
+use crate::model::delivery::DeliveryError;
+use crate::model::record::Record;
+use jetstream::JetstreamReader;
+use kafka::KafkaReader;
+
+/// How long a target may be silent.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// The topics to read, each with the time of its first wanted record in milliseconds since 1970.
+pub(crate) type TopicStarts = BTreeMap<Arc<str>, i64>;
+pub(crate) type BlindSpotsByTopic = HashMap<Arc<str>, Vec<BlindSpot>>;
+type TakeRecord<'a> = &'a mut dyn FnMut(Record, RecordPlace);
+
+/// Where a topic has a record. Places of one partition have the order of their records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct RecordPlace {
+    /// `None` unless the target is Kafka.
+    pub(crate) partition: Option<i32>,
+    /// Kafka's offset, JetStream's sequence number, or the time in the id of a Redis entry.
+    pub(crate) number: u64,
+    /// The second part of a Redis entry's id.
+    pub(crate) counter: Option<u64>,
+}
+
+impl fmt::Display for RecordPlace {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.partition, self.counter) {
+            (Some(partition), _) => write!(f, "partition {partition}, offset {}", self.number),
+            (None, Some(counter)) => write!(f, "entry {}-{counter}", self.number),
+            (None, None) => write!(f, "sequence {}", self.number),
+        }
+    }
+}
+
+/// A part of a topic in which the absence of a record proves nothing.
+#[derive(Debug, Clone)]
+pub(crate) struct BlindSpot {
+    /// `None` for the whole topic.
+    pub(crate) partition: Option<i32>,
+    /// Records after this time, in milliseconds since 1970, are not affected. `None` if any record may be.
+    pub(crate) until_ms: Option<i64>,
+    pub(crate) cause: BlindSpotCause,
+}
+
+#[derive(Debug, Clone, thiserror::Error)]
+pub(crate) enum BlindSpotCause {
+    #[error("retention has removed the records of that time")]
+    Retention,
+    #[error("compaction may have removed the record")]
+    Compaction,
+    #[error("the stream has deleted single records, for example after a consumer read them")]
+    Deletion,
+    #[error("an open transaction hides the end of the partition")]
+    OpenTransaction,
+    #[error("the target has no such topic or stream, or hides it from the sink's user")]
+    NoTopic,
+    #[error(transparent)]
+    Unreadable(DeliveryError),
+}
+
+impl BlindSpotCause {
+    /// Whether the older records of a key disappear before the newer ones.
+    pub(crate) fn removes_oldest_first(&self) -> bool {
+        matches!(self, Self::Retention | Self::Compaction)
+    }
+
+    fn until(self, until_ms: Option<i64>) -> BlindSpot {
+        BlindSpot {
+            partition: None,
+            until_ms,
+            cause: self,
+        }
+    }
+}
+
+fn or_unreadable(read: Result<Vec<BlindSpot>, DeliveryError>) -> Vec<BlindSpot> {
+    read.unwrap_or_else(|error| vec![BlindSpotCause::Unreadable(error).until(None)])
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ReadPurpose {
+    /// One read, which must find every blind spot.
+    Proof,
+    /// One of many reads of the newest records. It may leave out blind spots that take time to find.
+    Following,
+}
+
+pub(crate) struct TargetReader(AnyReader);
+
+enum AnyReader {
+    Kafka(Box<KafkaReader>),
+    Jetstream(Box<JetstreamReader>),
+    Redis(Box<RedisReader>),
+}
+
+impl TargetReader {
+    /// Connects to the target of the pipeline's leading sink. Fails for a kind of target that cannot be read.
+    pub(crate) async fn connect(pipeline: &Pipeline, purpose: ReadPurpose) -> Result<Self, DeliveryError> {
+        let unreadable = |target: &str| {
+            let text = format!("tailpost cannot read records back from {target}, only from Kafka, JetStream and Redis");
+            Err(DeliveryError::fatal(text))
+        };
+        Ok(Self(match &pipeline.sink {
+            SinkConfig::Kafka(kafka) => AnyReader::Kafka(Box::new(block_in_place(|| {
+                KafkaReader::connect(kafka, pipeline, purpose)
+            })?)),
+            SinkConfig::Queue(queue) => match &queue.target {
+                QueueTarget::Nats(nats) if nats.jetstream => {
+                    AnyReader::Jetstream(Box::new(JetstreamReader::connect(nats).await?))
+                }
+                QueueTarget::Redis(redis) => AnyReader::Redis(Box::new(RedisReader::new(redis))),
+                QueueTarget::Nats(_) => return unreadable("NATS without JetStream"),
+                QueueTarget::Rabbitmq(_) => return unreadable("RabbitMQ"),
+                QueueTarget::Aws(_) => return unreadable("SQS or SNS"),
+            },
+            SinkConfig::Http(_) => return unreadable("an HTTP target"),
+            SinkConfig::File(_) | SinkConfig::Stdout(_) => return unreadable("a file or stdout"),
+        }))
+    }
+
+    /// Gives a record the form in which it would be read back after the sink has sent it.
+    pub(crate) fn apply_stored_form(&self, record: &mut Record) {
+        match &self.0 {
+            AnyReader::Kafka(_) => {}
+            AnyReader::Jetstream(reader) => reader.apply_stored_form(record),
+            AnyReader::Redis(reader) => reader.apply_stored_form(record),
+        }
+    }
+
+    /// The partition that the sink would choose today; `None` if it may choose any, or the topic is unknown.
+    pub(crate) fn predict_partition(&self, record: &Record) -> Option<i32> {
+        match &self.0 {
+            AnyReader::Kafka(reader) => reader.predict_partition(record),
+            AnyReader::Jetstream(_) | AnyReader::Redis(_) => None,
+        }
+    }
+
+    /// The topics of a Kafka cluster, as of the last read. Empty for other targets.
+    pub(crate) fn kafka_topics(&self) -> Vec<Arc<str>> {
+        match &self.0 {
+            AnyReader::Kafka(reader) => reader.topics(),
+            AnyReader::Jetstream(_) | AnyReader::Redis(_) => Vec::new(),
+        }
+    }
+
+    /// Reads the topics to their present end. A further call continues there. `take` may also get the records of other
+    /// topics that are stored together with these.
+    pub(crate) async fn read_to_end(&mut self, topics: &TopicStarts, take: TakeRecord<'_>) -> BlindSpotsByTopic {
+        match &mut self.0 {
+            AnyReader::Kafka(reader) => block_in_place(|| reader.read_to_end(topics, take)),
+            AnyReader::Jetstream(reader) => Box::pin(reader.read_to_end(topics, take)).await,
+            AnyReader::Redis(reader) => Box::pin(reader.read_to_end(topics, take)).await,
+        }
+    }
+}
