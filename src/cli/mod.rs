@@ -22,6 +22,7 @@ mod manual;
 mod output;
 mod pipeline_choice;
 mod position;
+mod progress;
 mod remote;
 mod remove;
 mod replay;

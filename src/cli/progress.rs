@@ -1,0 +1,83 @@
+//! Shows the progress of long work on standard error: a bar on a terminal, and otherwise a log line from time to time.
+
+use std::env;
+use std::io::{self, IsTerminal};
+use std::time::{Duration, Instant};
+
+use super::output::print_to_stderr;
+
+const REDRAW: Duration = Duration::from_millis(200);
+const LOG_LINE: Duration = Duration::from_secs(5);
+const BAR_CELLS: usize = 20;
+const ERASE_LINE: &str = "\x1b[K";
+
+/// The bar disappears when it is dropped.
+pub(super) struct ProgressBar {
+    /// The words after the count, such as "events read".
+    counted: &'static str,
+    is_terminal: bool,
+    shown_at: Instant,
+}
+
+impl ProgressBar {
+    pub(super) fn new(counted: &'static str) -> Self {
+        Self {
+            counted,
+            is_terminal: io::stderr().is_terminal() && env::var_os("TERM").is_none_or(|term| term != "dumb"),
+            shown_at: Instant::now(),
+        }
+    }
+
+    /// `fraction` is the finished part of the work, from 0 to 1; `None` if the whole is not known.
+    pub(super) fn update(&mut self, count: u64, fraction: Option<f64>) {
+        let counted = self.counted;
+        self.draw_or_else(count, fraction, || {
+            tracing::info!(count, percent = fraction.map(percent), "{counted}")
+        });
+    }
+
+    /// Like [`Self::update`], but the caller writes the log line.
+    pub(super) fn draw_or_else(&mut self, count: u64, fraction: Option<f64>, log: impl FnOnce()) {
+        if self.shown_at.elapsed() < if self.is_terminal { REDRAW } else { LOG_LINE } {
+            return;
+        }
+        self.shown_at = Instant::now();
+        match self.is_terminal {
+            // The cursor returns to the start of the line, so that a log line overwrites the bar.
+            true => print_to_stderr(format_args!("{}{ERASE_LINE}\r", self.line(count, fraction))),
+            false => log(),
+        }
+    }
+
+    fn line(&self, count: u64, fraction: Option<f64>) -> String {
+        let bar = fraction
+            .map(percent)
+            .map(|percent| format!("[{:<BAR_CELLS$}] {percent:>3}% ", "#".repeat(percent * BAR_CELLS / 100)));
+        format!("{}{count} {}", bar.unwrap_or_default(), self.counted)
+    }
+}
+
+impl Drop for ProgressBar {
+    fn drop(&mut self) {
+        if self.is_terminal {
+            print_to_stderr(format_args!("{ERASE_LINE}"));
+        }
+    }
+}
+
+fn percent(fraction: f64) -> usize {
+    (fraction.clamp(0.0, 1.0) * 100.0) as usize
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bar_keeps_its_width_and_is_left_out_if_the_whole_is_unknown() {
+        let bar = ProgressBar::new("events read");
+        assert_eq!(bar.line(7, Some(0.25)), "[#####               ]  25% 7 events read");
+        assert_eq!(bar.line(7, Some(3.0)), "[####################] 100% 7 events read");
+        assert_eq!(bar.line(7, None), "7 events read");
+    }
+}
