@@ -32,7 +32,7 @@ pub(crate) use dead_letter::RestoredEvent;
 pub use dead_letter::{DeadLetterBuilder, DeadLetterError};
 pub use error::{EventProblem, MissingValueRemedy, PartialRecord, ProcessError, ProcessErrorKind, TopicRemedy};
 pub use outbox::OutboxProcessor;
-pub(crate) use replay_filter::RefusedEvents;
+pub(crate) use replay_filter::{RefusedEvents, WantedIds};
 pub(crate) use unknown::UnknownColumn;
 
 use crate::clients::schema_registry::{RegistryAnswer, SchemaRequest};
@@ -251,6 +251,13 @@ impl ProcessorChain {
         Self::from_processors(&pipeline.processors, &wishes, pipeline.sink.envelope())
     }
 
+    /// Like [`Self::with_unprefixed_ids`], but each record has metadata, so that its event's id is known.
+    pub(crate) fn with_event_metadata(pipeline: &Pipeline, bare_ids: Arc<OnceLock<UnprefixedIdOutbox>>) -> Self {
+        let mut wishes = SinkRecordSettings::for_pipeline(pipeline, bare_ids);
+        wishes.about.get_or_insert(&pipeline::OrderingConfig::Unordered);
+        Self::from_processors(&pipeline.processors, &wishes, pipeline.sink.envelope())
+    }
+
     fn from_processors(
         processors: &[pipeline::ProcessorConfig],
         wishes: &SinkRecordSettings<'_>,
@@ -399,8 +406,24 @@ impl ProcessorChain {
 
     /// The topic that an event will probably get. It ignores filters and masks, and counts nothing.
     pub(crate) fn predict_topic(&mut self, event: &ChangeEvent) -> Option<Arc<str>> {
+        self.predict_record(event).topic
+    }
+
+    /// The parts of an event's record that can be known without filters and masks.
+    pub(crate) fn predict_record(&mut self, event: &ChangeEvent) -> PartialRecord {
         let of_outbox = self.links.iter_mut().find_map(|link| link.partial_record(event));
-        of_outbox.unwrap_or_else(|| self.default_partial_record(event)).topic
+        of_outbox.unwrap_or_else(|| self.default_partial_record(event))
+    }
+
+    /// The id of the filter that has dropped an event since the last call.
+    pub(crate) fn take_dropping_filter(&mut self) -> Option<Arc<str>> {
+        let filters = self
+            .links
+            .iter_mut()
+            .filter(|link| matches!(link, AnyProcessor::Filter(_)));
+        filters
+            .map(AnyProcessor::take_event_count)
+            .find_map(|(id, count)| (count > 0).then_some(id))
     }
 
     /// The id of the event from which this chain built the record. Empty if the record does not carry the id.

@@ -4,7 +4,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 
@@ -55,10 +55,38 @@ impl RefusedEvents {
     }
 }
 
+/// The events that an operator has listed, each by its id or its position. Remembers which of them were met.
+#[derive(Debug)]
+pub(crate) struct WantedIds(HashMap<Box<[u8]>, AtomicBool>);
+
+impl WantedIds {
+    pub(crate) fn new<'a>(ids: impl Iterator<Item = &'a str>) -> Self {
+        Self(ids.map(|id| (id.as_bytes().into(), AtomicBool::new(false))).collect())
+    }
+
+    fn mark_if_listed(&self, id: &[u8]) -> bool {
+        self.0
+            .get(id)
+            .inspect(|is_met| is_met.store(true, Ordering::Relaxed))
+            .is_some()
+    }
+
+    /// The ids that no event had, sorted.
+    pub(crate) fn unmet(&self) -> Vec<String> {
+        let unmet = self.0.iter().filter(|(_, is_met)| !is_met.load(Ordering::Relaxed));
+        let mut ids = Vec::from_iter(unmet.map(|(id, _)| String::from_utf8_lossy(id).into_owned()));
+        ids.sort_unstable();
+        ids
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct ReplayEventFilter {
     conditions: Vec<WhereCondition>,
-    refused: Arc<RefusedEvents>,
+    /// `None` if any id is wanted.
+    ids: Option<Arc<WantedIds>>,
+    /// `None` if the chain drops nothing, because its caller asks [`ProcessorChain::is_event_wanted`].
+    refused: Option<Arc<RefusedEvents>>,
     /// The text of the current event's position.
     position: String,
     is_from_row: bool,
@@ -123,12 +151,14 @@ impl ReplayEventFilter {
 }
 
 impl ProcessorChain {
-    /// Makes this the chain of a replay. `conditions` has each field with the text that it must have.
+    /// Makes this the chain of a replay. `conditions` has each field with the text that it must have. Without
+    /// `refused`, the chain only tests the events.
     pub(crate) fn with_replay_filter(
         mut self,
         pipeline: &Pipeline,
         conditions: &[(String, String)],
-        refused: Arc<RefusedEvents>,
+        ids: Option<Arc<WantedIds>>,
+        refused: Option<Arc<RefusedEvents>>,
     ) -> Self {
         let wanted = |(name, text): &(String, String)| {
             let outboxes = pipeline
@@ -151,11 +181,24 @@ impl ProcessorChain {
         let conditions = conditions.iter().map(wanted).collect();
         self.sieve = Some(Box::new(ReplayEventFilter {
             conditions,
+            ids,
             refused,
             position: String::new(),
             is_from_row: false,
         }));
         self
+    }
+
+    /// Whether the current event meets the conditions, and is in the list of ids.
+    pub(crate) fn is_event_wanted(&self, id: &[u8], error: Option<&ProcessError>) -> bool {
+        let Some(sieve) = &self.sieve else { return true };
+        let is_met = |wanted: &WhereCondition| {
+            wanted.is_met || wanted.event_id.as_ref().is_some_and(|wanted| wanted.as_bytes() == id)
+        };
+        // An oversized event has no fields, so it may be a wanted one.
+        let is_oversized = error.is_some_and(|error| matches!(*error.problem, EventProblem::Oversized { .. }));
+        let is_listed = |ids: &WantedIds| ids.mark_if_listed(id) | ids.mark_if_listed(sieve.position.as_bytes());
+        (is_oversized || sieve.conditions.iter().all(is_met)) && sieve.ids.as_deref().is_none_or(is_listed)
     }
 
     /// Turns the result for the current event into a skip, unless the replay wants it.
@@ -181,13 +224,9 @@ impl ProcessorChain {
                 (sieve, &outlined)
             }
         };
-        let (id, refused) = (self.event_id(record), &sieve.refused);
-        let is_met = |wanted: &WhereCondition| {
-            wanted.is_met || wanted.event_id.as_ref().is_some_and(|wanted| wanted.as_bytes() == id)
-        };
-        // An oversized event has no fields, so it may be a wanted one.
-        let problem = result.as_ref().err().map(|error| &*error.problem);
-        if !sieve.conditions.iter().all(is_met) && !matches!(problem, Some(EventProblem::Oversized { .. })) {
+        let Some(refused) = &sieve.refused else { return result };
+        let id = self.event_id(record);
+        if !self.is_event_wanted(id, result.as_ref().err()) {
             return Ok(ProcessOutcome::Skip(SkipReason::Filtered));
         }
         if refused.positions.contains(&sieve.position)

@@ -10,6 +10,7 @@ mod census;
 mod claim;
 mod clean_stop;
 mod connect;
+mod direct_source;
 mod errors;
 mod failover_note;
 mod fan_out;

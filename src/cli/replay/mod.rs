@@ -1,74 +1,57 @@
 //! `tailpost replay`: sends events that a pipeline has published once more, while the pipeline goes on.
 
+pub(super) mod gaps;
+pub(super) mod id_list;
+pub(super) mod selection;
 mod verdict;
 
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
-use clap::{Args, ValueEnum};
-use jiff::{RoundMode, Timestamp, TimestampRound, Unit};
+use clap::Args;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::dlq::{DlqError, parse_time_argument, read_dead_lettered_events};
+use super::dlq::{DlqError, read_dead_lettered_events};
 use super::pipeline_choice::OnePipeline;
 use super::position::PositionError;
-use crate::config::syntax::quantity::format_duration;
+use super::progress::ProgressBar;
 use crate::config::syntax::url::{PORT_AS_HOST, has_port_as_host};
 use crate::config::{Pipeline, SinkConfig};
-use crate::model::position::{FirstRun, KeptSpan, Position};
+use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
-use crate::model::scope::Scope;
 use crate::observe::logs::{self, LogFormat};
 use crate::processors::RefusedEvents;
 use crate::sources::cleanup::{CleanupContext, KeptRowSet};
-use crate::sources::database::{self, ReplayableLog};
 use crate::sources::replay::PublishHistory;
-use crate::sources::{LogEnd, SourceError, TimeRange};
-use crate::supervisor::PipelineError;
-use crate::supervisor::replay::{ReplayOrigin, ReplayRequest, replay};
+use crate::sources::{LogEnd, SourceError};
+use crate::supervisor::replay::{ReplayProgress, ReplayRequest, replay};
+use crate::supervisor::{PipelineError, new_pipeline_status};
+use gaps::{CommandWords, RangeGaps};
+use selection::{EventSelection, ReplayFrom};
 use verdict::ReplaySummary;
 
+const WORDS: CommandWords = CommandWords {
+    verb: "replay",
+    done: "replayed",
+    takes: "sends",
+};
 const CHECKPOINT_PATIENCE: Duration = Duration::from_secs(5);
 const CHECKPOINT_POLL: Duration = Duration::from_millis(200);
-const KEEP_THE_LOG: &str = "PostgreSQL keeps no log of published events for this pipeline: add `replay: {keep: 24h}` to \
-                            `spec`, so that later events can be replayed";
 
 #[derive(Debug, Args)]
+#[command(mut_arg("since", |since| since.required_unless_present("kept")))]
 pub(super) struct ReplayArguments {
     #[command(flatten)]
     pipeline: OnePipeline,
-    /// Replay the events from this time on. Give a time such as 2026-11-28T05:17:01Z, or an age such as 2h.
-    #[arg(long, value_name = "TIME", value_parser = parse_time_argument, required_unless_present = "kept")]
-    since: Option<SystemTime>,
-    /// Replay the events before this time. The default is now.
-    #[arg(long, value_name = "TIME", value_parser = parse_time_argument, requires = "since")]
-    until: Option<SystemTime>,
-    /// Replay only the events whose field has this value, such as aggregate_id=42. Can be given more than once.
-    #[arg(long = "where", value_name = "FIELD=VALUE", value_parser = parse_field_condition)]
-    conditions: Vec<(String, String)>,
+    #[command(flatten)]
+    selection: EventSelection,
     /// Send to this topic instead of the original target. For a sink of type http, give a URL. For RabbitMQ, give a
     /// routing key or EXCHANGE/ROUTING_KEY.
     #[arg(long, value_name = "TARGET", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     to: Option<String>,
-    /// Send to the sink with this id. The default is the pipeline's leading sink.
-    #[arg(long, value_name = "ID")]
-    sink: Option<String>,
-    /// Where to find the events. The default is the log, except on PostgreSQL without `replay.keep`.
-    #[arg(long, value_enum, value_name = "PLACE")]
-    from: Option<ReplayFrom>,
-    /// For a replay from rows: the column with a row's time. The default is the outbox processor's `columns.timestamp`,
-    /// or created_at.
-    #[arg(long, value_name = "NAME")]
-    time_column: Option<String>,
-    /// For a replay from rows: the columns that give their order. The default is the order of a backfill.
-    #[arg(long, value_name = "COLUMNS", value_delimiter = ',')]
-    order_by: Vec<String>,
-    /// Also send the events from before the pipeline's first start, or from before it selected their table or prefix.
-    #[arg(long)]
-    before_start: bool,
     /// Send only the rows that the clean-up keeps, because nothing shows their delivery. Implies --from rows and
     /// --before-start. Without --since, all of them are sent.
     #[arg(long)]
@@ -76,27 +59,9 @@ pub(super) struct ReplayArguments {
     /// Only count the events.
     #[arg(long)]
     dry_run: bool,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum ReplayFrom {
-    /// The binlog, or the log that PostgreSQL keeps for `replay.keep`.
-    Log,
-    /// The rows that the outbox tables still have.
-    Rows,
-}
-
-fn parse_field_condition(text: &str) -> Result<(String, String), &'static str> {
-    let pair = text.split_once('=').filter(|(field, _)| !field.is_empty());
-    let (field, value) = pair.ok_or("expected a field and a value, such as aggregate_id=42")?;
-    Ok((field.to_owned(), value.to_owned()))
-}
-
-/// The default of `--until`. MariaDB's binlog and many time columns have whole seconds, so the events before a time in
-/// the middle of a second would still grow in number after that time.
-fn end_of_this_second() -> Result<Timestamp, String> {
-    let upwards = TimestampRound::new().smallest(Unit::Second).mode(RoundMode::Ceil);
-    Timestamp::now().round(upwards).map_err(|error| error.to_string())
+    /// Print the result as JSON.
+    #[arg(long)]
+    json: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -141,9 +106,10 @@ pub(super) fn run(arguments: &ReplayArguments) -> ExitCode {
 
 impl ReplayArguments {
     async fn run_replay(&self, whole: Pipeline) -> Result<ExitCode, ReplayError> {
+        let selection = &self.selection;
         let pipeline =
-            super::tail::pipeline_for_sink(whole.clone(), self.sink.as_deref()).map_err(ReplayError::Usage)?;
-        if self.kept && self.sink.is_none() && !whole.further_sinks.is_empty() {
+            super::tail::pipeline_for_sink(whole.clone(), selection.sink.as_deref()).map_err(ReplayError::Usage)?;
+        if self.kept && selection.sink.is_none() && !whole.further_sinks.is_empty() {
             let sinks = [&whole.sink]
                 .into_iter()
                 .chain(whole.further_sinks.iter().map(|further| &further.sink));
@@ -153,12 +119,12 @@ impl ReplayArguments {
                 options.join(", ")
             )));
         }
-        let times = self.time_range().map_err(ReplayError::Usage)?;
-        let place = self.choose_origin(&pipeline).map_err(ReplayError::Usage)?;
-        if self.until.is_none() {
-            let rest = Duration::try_from(times.until.duration_since(Timestamp::now()));
-            sleep(rest.unwrap_or_default()).await;
-        }
+        let place = selection
+            .choose_origin(&pipeline, self.kept)
+            .map_err(ReplayError::Usage)?;
+        self.check_target(&pipeline).map_err(ReplayError::Usage)?;
+        let ids = selection.read_ids().map_err(ReplayError::Usage)?;
+        let times = selection.wait_for_time_range().await.map_err(ReplayError::Usage)?;
         let published = self.wait_for_checkpoint(&whole).await?;
         let refused = match self.kept {
             // No dead letter is known to restore a kept row, and `tailpost cleanup` is about to delete it.
@@ -167,25 +133,33 @@ impl ReplayArguments {
                 .await
                 .map_err(Box::new)?,
         };
-        let mut verdict = ReplaySummary::new(times, self.dry_run, refused);
-        let past = PublishHistory::from_checkpoint(&published, self.before_start || self.kept);
+        let mut gaps = RangeGaps::new(WORDS, times, ids);
+        let past = PublishHistory::from_checkpoint(&published, selection.before_start || self.kept);
+        let origin = match place {
+            ReplayFrom::Rows => {
+                let kept = self.read_kept_rows(&whole).await?;
+                selection.prepare_rows(&whole, &published, &past, kept, &mut gaps)
+            }
+            ReplayFrom::Log => selection.prepare_log(&whole, &published, &past, &mut gaps).await?,
+        };
         let request = ReplayRequest {
-            origin: match place {
-                ReplayFrom::Rows => self.prepare_row_replay(&whole, &published, &past, &mut verdict).await?,
-                ReplayFrom::Log => self.prepare_log_replay(&whole, &published, &past, &mut verdict).await?,
-            },
-            past,
-            refused: Arc::clone(&verdict.refused),
-            tally: verdict.tally.clone(),
-            times,
-            conditions: self.conditions.clone(),
+            events: selection.past_events(origin, published, past, &gaps),
+            refused: Arc::new(refused),
             to: self.to.clone(),
-            published,
             is_dry_run: self.dry_run,
         };
+        let summary = ReplaySummary {
+            gaps,
+            refused: Arc::clone(&request.refused),
+            is_dry_run: self.dry_run,
+        };
+        let mut bar = ProgressBar::new(if self.dry_run { "events counted" } else { "events sent" });
         let stop = CancellationToken::new();
         let signals = super::run::stop_on_signals(stop.clone()).map_err(ReplayError::Signals)?;
-        let totals = replay(pipeline, request, stop.clone()).await;
+        let totals = replay(pipeline, request, stop.clone(), move |progress| {
+            show_progress(&mut bar, &progress)
+        })
+        .await;
         signals.abort();
         let failed = if self.dry_run {
             ReplayError::DryRun
@@ -195,20 +169,7 @@ impl ReplayArguments {
         match totals.map_err(failed)? {
             _ if stop.is_cancelled() && self.dry_run => Err(ReplayError::DryRunStopped),
             totals if stop.is_cancelled() || totals.in_flight() > 0 => Err(ReplayError::Stopped(totals.published)),
-            totals => Ok(verdict.print_summary(&totals)),
-        }
-    }
-
-    /// Reports the patterns that the pipeline had within the range, and that the file lacks.
-    fn report_events_no_longer_selected(&self, dropped: &Scope, verdict: &mut ReplaySummary) {
-        let text = format!(
-            "the pipeline has also published {dropped} after --since, and this file does not select those events: replay \
-             with a copy of the file that selects them too"
-        );
-        match self.from {
-            _ if dropped.is_empty() => {}
-            Some(_) => complain!("note: {text}"),
-            None => verdict.add_failure(format!("{text}. Give --from log if the other events are enough")),
+            totals => Ok(summary.print(&totals, self.json)),
         }
     }
 
@@ -231,146 +192,40 @@ impl ReplayArguments {
         }
     }
 
-    fn time_range(&self) -> Result<TimeRange, String> {
-        let time = |time: SystemTime| Timestamp::try_from(time).map_err(|error| error.to_string());
-        let (since, until) = (
-            time(self.since.unwrap_or(UNIX_EPOCH))?,
-            self.until.map_or_else(end_of_this_second, time)?,
-        );
-        if since >= until {
-            return Err(format!(
-                "--since is {since:.0}, expected a time before --until, which is {until:.0}"
-            ));
-        }
-        let since = self.since.map(|_| since.max(Timestamp::UNIX_EPOCH));
-        Ok(TimeRange { since, until })
-    }
-
-    /// Chooses where to find the events, and refuses options that do not fit the pipeline.
-    fn choose_origin(&self, pipeline: &Pipeline) -> Result<ReplayFrom, String> {
-        let has_log = database::keeps_log_before_checkpoint(&pipeline.source);
-        let is_url = |to: &String| to.starts_with("http://") || to.starts_with("https://");
-        let place = self.from.unwrap_or(if has_log && !self.kept {
-            ReplayFrom::Log
-        } else {
-            ReplayFrom::Rows
-        });
-        let text = match place {
-            ReplayFrom::Log if !has_log => KEEP_THE_LOG,
-            ReplayFrom::Rows if !pipeline.source.selects_outbox_tables() && !has_log => KEEP_THE_LOG,
-            ReplayFrom::Rows if !pipeline.source.selects_outbox_tables() => {
-                "--from rows needs an outbox table, and the source has none: replay from the log"
-            }
-            ReplayFrom::Log if self.time_column.is_some() || !self.order_by.is_empty() || self.kept => {
-                "--time-column, --order-by and --kept have no effect on the log: give --from rows"
-            }
-            _ if self.kept && pipeline.cleanup.is_none() => {
-                "--kept needs `cleanup` in the pipeline file: give --from rows instead"
-            }
-            _ if matches!(pipeline.sink, SinkConfig::Http(_)) && !self.to.iter().all(is_url) => {
+    fn check_target(&self, pipeline: &Pipeline) -> Result<(), String> {
+        let is_url = |to: &str| to.starts_with("http://") || to.starts_with("https://");
+        let text = match self.to.as_deref() {
+            Some(to) if matches!(pipeline.sink, SinkConfig::Http(_)) && !is_url(to) => {
                 "--to must be a URL, because the sink has the type `http`"
             }
-            _ if self.to.as_deref().is_some_and(has_port_as_host) => PORT_AS_HOST,
-            place => return Ok(place),
+            Some(to) if has_port_as_host(to) => PORT_AS_HOST,
+            _ => return Ok(()),
         };
         Err(text.to_owned())
     }
 
-    /// Prepares a replay from rows, and notes which of the wanted events it cannot reach.
-    async fn prepare_row_replay(
-        &self,
-        pipeline: &Pipeline,
-        published: &Position,
-        past: &PublishHistory,
-        verdict: &mut ReplaySummary,
-    ) -> Result<ReplayOrigin, ReplayError> {
-        let (source, mut kept) = (&pipeline.source, None);
-        let context = CleanupContext::new(
-            pipeline,
-            self.pipeline.state_dir(),
-            &crate::supervisor::new_pipeline_status(pipeline),
-        );
-        if let Some((context, keeping)) = context.filter(|_| self.kept) {
-            let _keeping = AbortOnDropHandle::new(tokio::spawn(keeping));
-            kept = Some(Arc::new(KeptRowSet::read(context).await?));
-            if self.since.is_some() {
-                complain!("note: kept rows from before --since are not sent, but `tailpost cleanup` deletes those too");
-            }
-        } else if let Some(cleanup) = &pipeline.cleanup {
-            let (now_us, earlier) = (
-                Timestamp::now().as_microsecond(),
-                published.read_by().and_then(|read_by| read_by.uncleaned),
-            );
-            let begins_us = KeptSpan::with_retention(earlier, cleanup.after, now_us).kept_since_us(now_us);
-            let cause = format!(
-                "the clean-up deletes older rows (`cleanup.after` is {}). Give --kept for the rows that were never delivered",
-                format_duration(cleanup.after)
-            );
-            verdict.check_range_start(
-                begins_us,
-                past.first_run_as_lower_bound().map(FirstRun::row_time_lower_bound_us),
-                &cause,
-            );
-        } else if past.run.started_us == 0 || past.run.is_at_outbox_limit() {
-            complain!("note: only the rows that the tables still have are replayed");
-        }
-        if database::selects_log_messages(source) || source.selects_tables() {
-            let text = "only the rows of outbox tables are replayed, and no messages or other changes";
-            match self.from.is_some() || self.kept {
-                true => complain!("note: {text}"),
-                false => verdict.add_failure(format!(
-                    "{text}: {KEEP_THE_LOG}. Give --from rows if the rows are enough"
-                )),
-            }
-        }
-        let order_by = match (&pipeline.backfill, self.order_by.is_empty()) {
-            (Some(backfill), true) if backfill.tables.is_empty() => backfill.order_by.clone(),
-            _ => self.order_by.clone(),
+    /// `None` without `--kept`.
+    async fn read_kept_rows(&self, pipeline: &Pipeline) -> Result<Option<Arc<KeptRowSet>>, ReplayError> {
+        let context = CleanupContext::new(pipeline, self.pipeline.state_dir(), &new_pipeline_status(pipeline));
+        let Some((context, keeping)) = context.filter(|_| self.kept) else {
+            return Ok(None);
         };
-        Ok(ReplayOrigin::Rows {
-            time_column: self.time_column.clone(),
-            order_by,
-            kept,
-        })
+        let _keeping = AbortOnDropHandle::new(tokio::spawn(keeping));
+        if self.selection.since.is_some() {
+            complain!("note: kept rows from before --since are not sent, but `tailpost cleanup` deletes those too");
+        }
+        Ok(Some(Arc::new(KeptRowSet::read(context).await?)))
     }
+}
 
-    /// Finds the start in the log, and notes which of the wanted events lie before it.
-    async fn prepare_log_replay(
-        &self,
-        pipeline: &Pipeline,
-        published: &Position,
-        past: &PublishHistory,
-        verdict: &mut ReplaySummary,
-    ) -> Result<ReplayOrigin, ReplayError> {
-        let since = self.since.unwrap_or(UNIX_EPOCH);
-        let ReplayableLog {
-            start,
-            begins_us,
-            cause,
-        } = database::find_replayable_log(&pipeline.source, since, published, &past.run).await?;
-        let remedy = if pipeline.source.selects_outbox_tables() {
-            ". Give --from rows for the rows that the tables still have"
-        } else {
-            ""
-        };
-        verdict.check_range_start(
-            begins_us,
-            past.first_run_as_lower_bound()
-                .map(FirstRun::commit_time_lower_bound_us),
-            &(cause + remedy),
-        );
-        let dropped = past.selections.patterns_dropped_after(verdict.since_us());
-        self.report_events_no_longer_selected(&dropped.difference(&pipeline.source.selection_patterns()), verdict);
-        let run = Some(&past.run).filter(|run| run.started_us > 0 || run.backfilled_us.is_some());
-        let has_backfilled = run
-            .map(|run| verdict.overlaps_requested_range(run.row_time_lower_bound_us(), run.backfilled_us.unwrap_or(0)));
-        if has_backfilled.unwrap_or(pipeline.backfill.is_some()) {
-            let text = "the log does not have the rows of a backfill; --from rows replays those too";
-            match self.from.is_none() && has_backfilled.is_some() {
-                true => verdict.add_failure(format!("{text}. Give --from log if the log is enough")),
-                false => complain!("note: {text}"),
-            }
-        }
-        Ok(ReplayOrigin::Log(start))
-    }
+fn show_progress(bar: &mut ProgressBar, progress: &ReplayProgress) {
+    let ReplayProgress {
+        sent,
+        rows,
+        log_bytes_left,
+        fraction,
+    } = *progress;
+    bar.draw_or_else(sent, fraction, || {
+        tracing::info!(sent, rows, log_bytes_left, "replay continues")
+    });
 }

@@ -12,14 +12,15 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use super::PipelineError;
+use super::direct_source::SourcePlan;
 use super::parts::PartsFactory;
 use super::sink_progress::SinkIndex;
 use super::tail::{NullCheckpointStore, run_without_checkpoint, strip_side_effects, unique_reader_identity};
 use crate::config::pipeline::OnFault;
 use crate::config::{ErrorPolicy, Pipeline, ProcessorConfig};
 use crate::model::acks::Acks;
-use crate::model::position::{BackfillPosition, Position, UnprefixedIdOutbox};
-use crate::processors::{ProcessorChain, RefusedEvents};
+use crate::model::position::{BackfillPosition, Position};
+use crate::processors::{ProcessorChain, RefusedEvents, WantedIds};
 use crate::sinks::{SinkError, SinkParts};
 use crate::sources::backfill::{BackfillPurpose, RowReplay};
 use crate::sources::cleanup::KeptRowSet;
@@ -30,24 +31,41 @@ use crate::status::{PipelineStatus, Totals};
 use crate::stores::checkpoints::CheckpointError;
 use sink::{ReplayRecordChanges, ReplaySink};
 
-/// The time between two log lines about the progress.
-const REPORT: Duration = Duration::from_secs(5);
+/// The time between two reports of the progress.
+const REPORT: Duration = Duration::from_millis(200);
+
+/// A choice among a pipeline's earlier events.
+#[derive(Debug)]
+pub(crate) struct PastEvents {
+    pub(crate) times: TimeRange,
+    /// Each field with the text that it must have.
+    pub(crate) conditions: Vec<(String, String)>,
+    /// `None` if any id is wanted.
+    pub(crate) ids: Option<Arc<WantedIds>>,
+    pub(crate) origin: ReplayOrigin,
+    /// The pipeline's checkpoint. Later events are not published yet.
+    pub(crate) published: Position,
+    pub(crate) past: PublishHistory,
+    pub(crate) tally: SharedReplayFindings,
+}
 
 /// The events to replay, and where they go.
 #[derive(Debug)]
 pub(crate) struct ReplayRequest {
-    pub(crate) times: TimeRange,
-    /// Each field with the text that it must have.
-    pub(crate) conditions: Vec<(String, String)>,
-    pub(crate) origin: ReplayOrigin,
+    pub(crate) events: PastEvents,
     /// The topic or URL that replaces each record's own.
     pub(crate) to: Option<String>,
-    /// The pipeline's checkpoint. Later events are not published yet, so they are left out.
-    pub(crate) published: Position,
-    pub(crate) past: PublishHistory,
     pub(crate) refused: Arc<RefusedEvents>,
-    pub(crate) tally: SharedReplayFindings,
     pub(crate) is_dry_run: bool,
+}
+
+pub(crate) struct ReplayProgress {
+    pub(crate) sent: u64,
+    /// The number of rows in the range; `None` for the log.
+    pub(crate) rows: Option<u64>,
+    pub(crate) log_bytes_left: Option<u64>,
+    /// The part of the range that was read, from 0 to 1.
+    pub(crate) fraction: Option<f64>,
 }
 
 /// Where a replay finds its events.
@@ -72,61 +90,28 @@ pub(crate) async fn replay(
     pipeline: Pipeline,
     request: ReplayRequest,
     stop: CancellationToken,
+    mut report: impl FnMut(ReplayProgress),
 ) -> Result<Totals, PipelineError> {
     let span = tracing::info_span!("replay", name = pipeline.name);
-    let is_cleaned = pipeline.cleanup.is_some();
-    let pipeline = pipeline_for_replay(pipeline, &request);
+    let events = request.events;
+    let mut pipeline = pipeline_for_replay(pipeline, "replay", &events.origin);
+    if request.to.is_some() {
+        pipeline.set_dummy_destinations();
+    }
     let status = crate::supervisor::new_pipeline_status(&pipeline);
-    let ReplayRequest {
-        times,
-        published,
-        past,
-        tally,
-        ..
-    } = request;
-    let bare_ids = published.read_by().map(|read_by| read_by.bare_ids.clone());
-    let (purpose, from, filter) = match request.origin {
-        // A backfill leaves out the rows that the log has after its position, and those are the unpublished ones.
-        ReplayOrigin::Rows {
-            time_column,
-            order_by,
-            kept,
-        } => {
-            let from = Position::Backfill(Box::new(BackfillPosition::before_first_row(
-                published.log_position().into(),
-            )));
-            let rows = RowReplay {
-                times,
-                time_column,
-                order_by,
-                past,
-                is_cleaned,
-                backfill: pipeline.backfill.clone(),
-                tally,
-            };
-            (
-                BackfillPurpose::Replay(Box::new(rows)),
-                Some(from),
-                kept.map(ReplayFilter::Kept),
-            )
-        }
-        ReplayOrigin::Log(_) => {
-            let span = PublishedRange::new(times, published, past, tally);
-            (BackfillPurpose::None, None, Some(ReplayFilter::Log(Box::new(span))))
-        }
-    };
+    let SourcePlan { purpose, from, filter } = events.plan_source(&pipeline);
     let parts = ReplayParts {
         source: SourceFactory::new(unique_reader_identity(&pipeline, "replay"), &pipeline.source, purpose),
         from,
-        bare_ids: Arc::new(bare_ids.map(OnceLock::from).unwrap_or_default()),
         filter,
-        conditions: request.conditions,
+        events,
         refused: request.refused,
         sink: (!request.is_dry_run).then(|| SinkParts::new(&pipeline, Path::new(""))),
         mark: ReplayRecordChanges::new(request.to.as_deref()),
         status: Arc::clone(&status),
     };
     let mut running = Box::pin(run_without_checkpoint(parts, pipeline, &status, true, stop).instrument(span));
+    let mut log_bytes = 1;
     loop {
         let ended = timeout(REPORT, &mut running).await;
         let snapshot = status.snapshot();
@@ -135,22 +120,78 @@ pub(crate) async fn replay(
         }
         let rows = snapshot.saved.as_ref().and_then(|saved| saved.backfill()?.total);
         let log_bytes_left = snapshot.pending_bytes.filter(|_| rows.is_none());
-        tracing::info!(
-            sent = snapshot.totals.published,
+        log_bytes = log_bytes_left.unwrap_or(0).max(log_bytes);
+        let of_log = log_bytes_left.map(|left| 1.0 - left as f64 / log_bytes as f64);
+        report(ReplayProgress {
+            sent: snapshot.totals.published,
             rows,
             log_bytes_left,
-            "replay continues"
-        );
+            fraction: snapshot.saved.as_ref().and_then(fraction_of_rows).or(of_log),
+        });
+    }
+}
+
+/// `None` for a position in the log, and until the rows are counted.
+fn fraction_of_rows(position: &Position) -> Option<f64> {
+    let backfill = position.backfill()?;
+    Some(backfill.rows as f64 / backfill.total?.max(1) as f64)
+}
+
+impl PastEvents {
+    fn plan_source(&self, pipeline: &Pipeline) -> SourcePlan {
+        let (times, past, tally) = (self.times, self.past.clone(), self.tally.clone());
+        match &self.origin {
+            ReplayOrigin::Rows {
+                time_column,
+                order_by,
+                kept,
+            } => {
+                // A backfill leaves out the rows that the log has after its position, and those are the unpublished ones.
+                let from = BackfillPosition::before_first_row(self.published.log_position().into());
+                let rows = RowReplay {
+                    times,
+                    time_column: time_column.clone(),
+                    order_by: order_by.clone(),
+                    past,
+                    is_cleaned: pipeline.cleanup.is_some(),
+                    backfill: pipeline.backfill.clone(),
+                    tally,
+                };
+                SourcePlan {
+                    purpose: BackfillPurpose::Replay(Box::new(rows)),
+                    from: Some(Position::Backfill(Box::new(from))),
+                    filter: kept.clone().map(ReplayFilter::Kept),
+                }
+            }
+            ReplayOrigin::Log(_) => {
+                let range = PublishedRange::new(times, self.published.clone(), past, tally);
+                SourcePlan {
+                    purpose: BackfillPurpose::None,
+                    from: None,
+                    filter: Some(ReplayFilter::Log(Box::new(range))),
+                }
+            }
+        }
+    }
+
+    fn create_processor_chain(&self, pipeline: &Pipeline, refused: Option<Arc<RefusedEvents>>) -> ProcessorChain {
+        // The checkpoint's choice gives an event the id of its first delivery.
+        let bare_ids = self
+            .published
+            .read_by()
+            .map(|read_by| OnceLock::from(read_by.bare_ids.clone()));
+        let chain = ProcessorChain::with_event_metadata(pipeline, Arc::new(bare_ids.unwrap_or_default()));
+        chain.with_replay_filter(pipeline, &self.conditions, self.ids.clone(), refused)
     }
 }
 
 /// Changes the pipeline so that it reads the wanted events, and stores nothing.
-fn pipeline_for_replay(pipeline: Pipeline, request: &ReplayRequest) -> Pipeline {
-    let start = match &request.origin {
+fn pipeline_for_replay(pipeline: Pipeline, command: &str, origin: &ReplayOrigin) -> Pipeline {
+    let start = match origin {
         ReplayOrigin::Log(start) => start,
         ReplayOrigin::Rows { .. } => &TemporaryReaderStart::Checkpoint,
     };
-    let mut pipeline = strip_side_effects(pipeline, "replay", start);
+    let mut pipeline = strip_side_effects(pipeline, command, start);
     // A replay stores nothing. It counts the events that fail.
     pipeline.dead_letter = None;
     let errors = &mut pipeline.errors;
@@ -159,10 +200,7 @@ fn pipeline_for_replay(pipeline: Pipeline, request: &ReplayRequest) -> Pipeline 
             *policy = ErrorPolicy::Skip;
         }
     }
-    if request.to.is_some() {
-        pipeline.set_dummy_destinations();
-    }
-    let has_holes = matches!(request.origin, ReplayOrigin::Rows { kept: Some(_), .. });
+    let has_holes = matches!(origin, ReplayOrigin::Rows { kept: Some(_), .. });
     for processor in &mut pipeline.processors {
         let ProcessorConfig::Validate(validate) = processor else {
             continue;
@@ -187,10 +225,8 @@ struct ReplayParts {
     source: SourceFactory,
     /// The position to start from; `None` for the start of the log that is kept.
     from: Option<Position>,
-    /// The checkpoint's choice, so that a replayed event has the id of its first delivery.
-    bare_ids: Arc<OnceLock<UnprefixedIdOutbox>>,
     filter: Option<ReplayFilter>,
-    conditions: Vec<(String, String)>,
+    events: PastEvents,
     refused: Arc<RefusedEvents>,
     /// `None` for a dry run.
     sink: Option<SinkParts>,
@@ -207,11 +243,8 @@ impl PartsFactory for ReplayParts {
     }
 
     fn create_processor_chain(&self, pipeline: &Pipeline) -> ProcessorChain {
-        ProcessorChain::with_unprefixed_ids(pipeline, Arc::clone(&self.bare_ids)).with_replay_filter(
-            pipeline,
-            &self.conditions,
-            Arc::clone(&self.refused),
-        )
+        self.events
+            .create_processor_chain(pipeline, Some(Arc::clone(&self.refused)))
     }
 
     fn create_sink(&self, _sink_index: SinkIndex, acks: Acks) -> Result<ReplaySink, SinkError> {

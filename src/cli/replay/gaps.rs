@@ -1,0 +1,142 @@
+//! The reasons why `replay` or `verify` cannot reach all events of its range.
+
+use std::sync::Arc;
+
+use jiff::Timestamp;
+
+use crate::processors::WantedIds;
+use crate::sources::TimeRange;
+use crate::sources::replay::SharedReplayFindings;
+
+const MOST_NAMED_IDS: usize = 10;
+
+/// The words for a command's work in messages, such as "replay", "replayed" and "sends".
+#[derive(Clone, Copy)]
+pub(in crate::cli) struct CommandWords {
+    pub(in crate::cli) verb: &'static str,
+    pub(in crate::cli) done: &'static str,
+    pub(in crate::cli) takes: &'static str,
+}
+
+pub(in crate::cli) struct RangeGaps {
+    pub(super) words: CommandWords,
+    pub(super) times: TimeRange,
+    pub(super) ids: Option<Arc<WantedIds>>,
+    pub(super) tally: SharedReplayFindings,
+    failures: Vec<String>,
+}
+
+impl RangeGaps {
+    pub(in crate::cli) fn new(words: CommandWords, times: TimeRange, ids: Option<Arc<WantedIds>>) -> Self {
+        Self {
+            words,
+            times,
+            ids,
+            tally: SharedReplayFindings::default(),
+            failures: Vec::new(),
+        }
+    }
+
+    pub(super) fn since_us(&self) -> i64 {
+        self.times.since.map_or(0, Timestamp::as_microsecond)
+    }
+
+    pub(in crate::cli) fn add_failure(&mut self, text: String) {
+        self.failures.push(text);
+    }
+
+    /// Whether a part of the time between these two is wanted.
+    pub(super) fn overlaps_requested_range(&self, since_us: i64, until_us: i64) -> bool {
+        self.since_us().max(since_us) < until_us.min(self.times.until.as_microsecond())
+    }
+
+    /// Fails if events before `begins_us` are wanted. The pipeline has published none before `first_us`.
+    pub(super) fn check_range_start(&mut self, begins_us: i64, first_us: Option<i64>, cause: &str) {
+        if self.overlaps_requested_range(first_us.unwrap_or(0), begins_us) {
+            let done = self.words.done;
+            let begins = Timestamp::from_microsecond(begins_us).unwrap_or_default();
+            self.add_failure(format!(
+                "the events before {begins} may be gone, and were then not {done}: {cause}"
+            ));
+        }
+    }
+
+    /// Prints the notes, and returns one line for each reason why wanted events were not reached.
+    pub(in crate::cli) fn finish(mut self) -> Vec<String> {
+        self.report_findings_of_source();
+        let unmet = self.ids.as_deref().map(WantedIds::unmet).unwrap_or_default();
+        if let count @ 1.. = unmet.len() {
+            let named = Vec::from_iter(
+                unmet
+                    .iter()
+                    .take(MOST_NAMED_IDS)
+                    .map(|id| format!("`{:.80}`", id.escape_debug().to_string())),
+            );
+            self.add_failure(format!(
+                "{count} of the given ids match no event to {} in the range, such as {}: check the ids, or give an earlier --since",
+                self.words.verb, named.join(", ")
+            ));
+        }
+        self.failures
+    }
+
+    fn report_findings_of_source(&mut self) {
+        const NAME_THE_ZONE: &str = "if the application writes local times, set `time_zone` of the outbox processor";
+        let CommandWords { verb, done, takes } = self.words;
+        let found = self.tally.lock_findings().clone();
+        if let count @ 1.. = found.unpublished {
+            complain!("note: {count} events are left out, because the pipeline has not published them yet");
+        }
+        if let count @ 1.. = found.before_start + found.tables.values().map(|table| table.before_start).sum::<u64>() {
+            complain!(
+                "note: {count} events from before the pipeline's first start with their table are left out; \
+                 --before-start {takes} them too"
+            );
+        }
+        for name in found.lost_tables {
+            self.add_failure(format!(
+                "`{name}` had events within the range, but it is gone, hidden from the DSN's user, or not in this file: \
+                 {verb} from the log. If the table was renamed, select its new name; --before-start then {takes} its rows"
+            ));
+        }
+        for (name, count) in found.before_selection {
+            self.add_failure(format!(
+                "{count} events of `{name}` are from before the pipeline file selected it, and were not {done}, because they \
+                 may never have been published: --before-start {takes} them too"
+            ));
+        }
+        for (name, table) in found.tables {
+            if table.is_purged {
+                self.add_failure(format!(
+                    "published rows were deleted or changed, and `{name}` does not reach back to --since, so events may be \
+                     missing: {verb} from the log, or give a later --since"
+                ));
+            }
+            if table.has_changed_since_backfill {
+                self.add_failure(format!(
+                    "backfilled rows of `{name}` were deleted or changed, so `start.backfill.where` no longer tells which rows \
+                     were published: --before-start {takes} all rows of the range"
+                ));
+            }
+            if let count @ 1.. = table.spent {
+                self.add_failure(format!("{count} rows of `{name}` are marked as sent by their library, and were not {done}: {verb} from the log"));
+            }
+            if let count @ 1.. = table.timeless {
+                self.add_failure(format!(
+                    "{count} rows of `{name}` have no time, and were not {done}: name another --time-column"
+                ));
+            }
+            if let count @ 1.. = table.future {
+                self.add_failure(format!(
+                    "{count} rows of `{name}` have a time in the future, and were not {done}: {NAME_THE_ZONE}"
+                ));
+            } else if table.lacks_zone && table.is_behind_commits {
+                self.add_failure(format!(
+                    "the times of `{name}` are hours behind their commits, so rows may be missing: {NAME_THE_ZONE}"
+                ));
+            } else if table.lacks_zone {
+                complain!("note: the times of `{name}` have no zone, and are read as UTC; {NAME_THE_ZONE}");
+            }
+        }
+    }
+}

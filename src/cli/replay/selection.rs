@@ -1,0 +1,300 @@
+//! The options by which `replay` and `verify` choose past events, and the place where they find them.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use clap::{Args, ValueEnum};
+use jiff::{RoundMode, Timestamp, TimestampRound, Unit};
+use tokio::time::sleep;
+
+use super::gaps::RangeGaps;
+use super::id_list::{listed_ids, read_id_list};
+use crate::cli::dlq::parse_time_argument;
+use crate::cli::pipeline_choice::quote_for_shell;
+use crate::config::Pipeline;
+use crate::config::syntax::quantity::format_duration;
+use crate::model::position::{FirstRun, KeptSpan, Position};
+use crate::model::scope::Scope;
+use crate::processors::WantedIds;
+use crate::sources::cleanup::KeptRowSet;
+use crate::sources::database::{self, ReplayableLog};
+use crate::sources::replay::PublishHistory;
+use crate::sources::{SourceError, TimeRange};
+use crate::supervisor::replay::{PastEvents, ReplayOrigin};
+
+pub(in crate::cli) const KEEP_THE_LOG: &str = "PostgreSQL keeps no log of published events for this pipeline: add `replay: {keep: 24h}` to \
+                            `spec`, so that later events can be read again";
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct EventSelection {
+    /// Take the events from this time on. Give a time such as 2026-11-28T05:17:01Z, or an age such as 2h.
+    #[arg(long, value_name = "TIME", value_parser = parse_time_argument)]
+    pub(in crate::cli) since: Option<SystemTime>,
+    /// Take the events before this time. The default is now.
+    #[arg(long, value_name = "TIME", value_parser = parse_time_argument, requires = "since")]
+    until: Option<SystemTime>,
+    /// Take only the events whose field has this value, such as aggregate_id=42. Can be given more than once.
+    #[arg(long = "where", value_name = "FIELD=VALUE", value_parser = parse_field_condition)]
+    conditions: Vec<(String, String)>,
+    /// Take only the event with this id or position. Can be given more than once.
+    #[arg(long = "id", value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    ids: Vec<String>,
+    /// Like --id, for each line of this file. Give - for stdin.
+    #[arg(long = "ids", value_name = "FILE")]
+    id_file: Option<PathBuf>,
+    /// The id of the sink. The default is the pipeline's leading sink.
+    #[arg(long, value_name = "ID")]
+    pub(in crate::cli) sink: Option<String>,
+    /// Where to find the events. The default is the log, except on PostgreSQL without `replay.keep`.
+    #[arg(long, value_enum, value_name = "PLACE")]
+    pub(in crate::cli) from: Option<ReplayFrom>,
+    /// With rows: the column with a row's time. The default is the outbox processor's `columns.timestamp`, or created_at.
+    #[arg(long, value_name = "NAME")]
+    time_column: Option<String>,
+    /// With rows: the columns that give their order. The default is the order of a backfill.
+    #[arg(long, value_name = "COLUMNS", value_delimiter = ',')]
+    order_by: Vec<String>,
+    /// Also take the events from before the pipeline's first start, or from before it selected their table or prefix.
+    #[arg(long)]
+    pub(in crate::cli) before_start: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(in crate::cli) enum ReplayFrom {
+    /// The binlog, or the log that PostgreSQL keeps for `replay.keep`.
+    Log,
+    /// The rows that the outbox tables still have.
+    Rows,
+}
+
+fn parse_field_condition(text: &str) -> Result<(String, String), &'static str> {
+    let pair = text.split_once('=').filter(|(field, _)| !field.is_empty());
+    let (field, value) = pair.ok_or("expected a field and a value, such as aggregate_id=42")?;
+    Ok((field.to_owned(), value.to_owned()))
+}
+
+/// The default of `--until`. MariaDB's binlog and many time columns have whole seconds, so the events before a time in
+/// the middle of a second would still grow in number after that time.
+fn end_of_this_second() -> Result<Timestamp, String> {
+    let upwards = TimestampRound::new().smallest(Unit::Second).mode(RoundMode::Ceil);
+    Timestamp::now().round(upwards).map_err(|error| error.to_string())
+}
+
+impl EventSelection {
+    /// `None` if any id is wanted. An empty file lists no event.
+    pub(in crate::cli) fn read_ids(&self) -> Result<Option<Arc<WantedIds>>, String> {
+        let list = self.id_file.as_deref().map(read_id_list).transpose()?;
+        let ids = self
+            .ids
+            .iter()
+            .map(String::as_str)
+            .chain(listed_ids(list.as_deref().unwrap_or_default()));
+        Ok((list.is_some() || !self.ids.is_empty()).then(|| Arc::new(WantedIds::new(ids))))
+    }
+
+    /// The options that choose the same events in a later command, without those for ids.
+    pub(in crate::cli) fn range_options(&self, times: TimeRange) -> String {
+        let from = self.from.and_then(|from| from.to_possible_value());
+        let options = [
+            ("since", times.since.map(|since| since.to_string())),
+            ("until", Some(times.until.to_string())),
+            ("sink", self.sink.clone()),
+            ("from", from.map(|from| from.get_name().to_owned())),
+            ("time-column", self.time_column.clone()),
+            ("order-by", (!self.order_by.is_empty()).then(|| self.order_by.join(","))),
+        ];
+        let conditions = self
+            .conditions
+            .iter()
+            .map(|(field, value)| ("where", Some(format!("{field}={value}"))));
+        let options = options
+            .into_iter()
+            .chain(conditions)
+            .filter_map(|(name, value)| Some(shell_option(name, &value?)));
+        String::from_iter(options) + if self.before_start { " --before-start" } else { "" }
+    }
+
+    /// The given options for ids, for a later command.
+    pub(in crate::cli) fn id_options(&self) -> String {
+        let file = self
+            .id_file
+            .iter()
+            .map(|path| shell_option("ids", &path.to_string_lossy()));
+        self.ids.iter().map(|id| shell_option("id", id)).chain(file).collect()
+    }
+
+    pub(in crate::cli) fn past_events(
+        &self,
+        origin: ReplayOrigin,
+        published: Position,
+        past: PublishHistory,
+        gaps: &RangeGaps,
+    ) -> PastEvents {
+        PastEvents {
+            times: gaps.times,
+            conditions: self.conditions.clone(),
+            ids: gaps.ids.clone(),
+            origin,
+            published,
+            past,
+            tally: gaps.tally.clone(),
+        }
+    }
+
+    /// Without `--until`, this waits for the end of the range.
+    pub(in crate::cli) async fn wait_for_time_range(&self) -> Result<TimeRange, String> {
+        let time = |time: SystemTime| Timestamp::try_from(time).map_err(|error| error.to_string());
+        let (since, until) = (
+            time(self.since.unwrap_or(UNIX_EPOCH))?,
+            self.until.map_or_else(end_of_this_second, time)?,
+        );
+        if since >= until {
+            return Err(format!(
+                "--since is {since:.0}, expected a time before --until, which is {until:.0}"
+            ));
+        }
+        if self.until.is_none() {
+            sleep(Duration::try_from(until.duration_since(Timestamp::now())).unwrap_or_default()).await;
+        }
+        let since = self.since.map(|_| since.max(Timestamp::UNIX_EPOCH));
+        Ok(TimeRange { since, until })
+    }
+
+    /// Chooses where to find the events, and refuses options that do not fit the pipeline.
+    pub(in crate::cli) fn choose_origin(
+        &self,
+        pipeline: &Pipeline,
+        wants_kept_rows: bool,
+    ) -> Result<ReplayFrom, String> {
+        let has_log = database::keeps_log_before_checkpoint(&pipeline.source);
+        let place = self.from.unwrap_or(if has_log && !wants_kept_rows {
+            ReplayFrom::Log
+        } else {
+            ReplayFrom::Rows
+        });
+        let text = match place {
+            ReplayFrom::Log if !has_log => KEEP_THE_LOG,
+            ReplayFrom::Rows if !pipeline.source.selects_outbox_tables() && !has_log => KEEP_THE_LOG,
+            ReplayFrom::Rows if !pipeline.source.selects_outbox_tables() => {
+                "--from rows needs an outbox table, and the source has none: give --from log"
+            }
+            ReplayFrom::Log if self.time_column.is_some() || !self.order_by.is_empty() || wants_kept_rows => {
+                "--time-column, --order-by and --kept have no effect on the log: give --from rows"
+            }
+            _ if wants_kept_rows && pipeline.cleanup.is_none() => {
+                "--kept needs `cleanup` in the pipeline file: give --from rows instead"
+            }
+            place => return Ok(place),
+        };
+        Err(text.to_owned())
+    }
+
+    /// Prepares the reading of rows, and notes which of the wanted events it cannot reach.
+    pub(in crate::cli) fn prepare_rows(
+        &self,
+        pipeline: &Pipeline,
+        published: &Position,
+        past: &PublishHistory,
+        kept: Option<Arc<KeptRowSet>>,
+        gaps: &mut RangeGaps,
+    ) -> ReplayOrigin {
+        let (source, done) = (&pipeline.source, gaps.words.done);
+        if let (Some(cleanup), None) = (&pipeline.cleanup, &kept) {
+            let (now_us, earlier) = (
+                Timestamp::now().as_microsecond(),
+                published.read_by().and_then(|read_by| read_by.uncleaned),
+            );
+            let begins_us = KeptSpan::with_retention(earlier, cleanup.after, now_us).kept_since_us(now_us);
+            let cause = format!(
+                "the clean-up deletes older rows (`cleanup.after` is {}). `replay --kept` sends the rows that were never delivered",
+                format_duration(cleanup.after)
+            );
+            gaps.check_range_start(
+                begins_us,
+                past.first_run_as_lower_bound().map(FirstRun::row_time_lower_bound_us),
+                &cause,
+            );
+        } else if kept.is_none() && (past.run.started_us == 0 || past.run.is_at_outbox_limit()) {
+            complain!("note: only the rows that the tables still have are {done}");
+        }
+        if database::selects_log_messages(source) || source.selects_tables() {
+            let text = format!("only the rows of outbox tables are {done}, and no messages or other changes");
+            match self.from.is_some() || kept.is_some() {
+                true => complain!("note: {text}"),
+                false => gaps.add_failure(format!(
+                    "{text}: {KEEP_THE_LOG}. Give --from rows if the rows are enough"
+                )),
+            }
+        }
+        let order_by = match (&pipeline.backfill, self.order_by.is_empty()) {
+            (Some(backfill), true) if backfill.tables.is_empty() => backfill.order_by.clone(),
+            _ => self.order_by.clone(),
+        };
+        ReplayOrigin::Rows {
+            time_column: self.time_column.clone(),
+            order_by,
+            kept,
+        }
+    }
+
+    /// Finds the start in the log, and notes which of the wanted events lie before it.
+    pub(in crate::cli) async fn prepare_log(
+        &self,
+        pipeline: &Pipeline,
+        published: &Position,
+        past: &PublishHistory,
+        gaps: &mut RangeGaps,
+    ) -> Result<ReplayOrigin, SourceError> {
+        let since = self.since.unwrap_or(UNIX_EPOCH);
+        let ReplayableLog {
+            start,
+            begins_us,
+            cause,
+        } = database::find_replayable_log(&pipeline.source, since, published, &past.run).await?;
+        let remedy = if pipeline.source.selects_outbox_tables() {
+            ". Give --from rows for the rows that the tables still have"
+        } else {
+            ""
+        };
+        gaps.check_range_start(
+            begins_us,
+            past.first_run_as_lower_bound()
+                .map(FirstRun::commit_time_lower_bound_us),
+            &(cause + remedy),
+        );
+        let dropped = past.selections.patterns_dropped_after(gaps.since_us());
+        self.report_events_no_longer_selected(&dropped.difference(&pipeline.source.selection_patterns()), gaps);
+        let run = Some(&past.run).filter(|run| run.started_us > 0 || run.backfilled_us.is_some());
+        let has_backfilled =
+            run.map(|run| gaps.overlaps_requested_range(run.row_time_lower_bound_us(), run.backfilled_us.unwrap_or(0)));
+        if has_backfilled.unwrap_or(pipeline.backfill.is_some()) {
+            let text = "the log does not have the rows of a backfill; --from rows reads those too";
+            match self.from.is_none() && has_backfilled.is_some() {
+                true => gaps.add_failure(format!("{text}. Give --from log if the log is enough")),
+                false => complain!("note: {text}"),
+            }
+        }
+        Ok(ReplayOrigin::Log(start))
+    }
+
+    /// Reports the patterns that the pipeline had within the range, and that the file lacks.
+    fn report_events_no_longer_selected(&self, dropped: &Scope, gaps: &mut RangeGaps) {
+        let text = format!(
+            "the pipeline has also published {dropped} after --since, and this file does not select those events: {} \
+             with a copy of the file that selects them too",
+            gaps.words.verb
+        );
+        match self.from {
+            _ if dropped.is_empty() => {}
+            Some(_) => complain!("note: {text}"),
+            None => gaps.add_failure(format!("{text}. Give --from log if the other events are enough")),
+        }
+    }
+}
+
+/// An option with its value and a leading space, quoted for a shell.
+pub(in crate::cli) fn shell_option(name: &str, value: &str) -> String {
+    let separator = if value.starts_with('-') { '=' } else { ' ' };
+    format!(" --{name}{separator}{}", quote_for_shell(value))
+}
