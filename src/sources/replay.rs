@@ -1,12 +1,12 @@
 //! The sources' part of a replay: they leave out the events that were never published, and count them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::cleanup::KeptRowSet;
 use super::table_access::TimeRange;
 use crate::model::event::{Change, ChangeEvent};
-use crate::model::position::{FirstRun, Position, SelectionHistory};
+use crate::model::position::{FirstRun, Position, RowIdentity, SelectionHistory};
 use crate::model::row::Table;
 use crate::model::scope::{Scope, pattern_includes};
 
@@ -15,6 +15,8 @@ use crate::model::scope::{Scope, pattern_includes};
 pub(crate) struct ReplayFindings {
     /// Events that the pipeline has still to publish.
     pub(crate) unpublished: u64,
+    /// The unpublished rows that were handed over on request. The receiver removes each row when it arrives.
+    pub(crate) unpublished_rows: HashSet<RowIdentity>,
     /// Events in the log from before the pipeline's first start.
     pub(crate) before_start: u64,
     /// Events from before the pipeline selected their table or prefix, by that name.
@@ -60,6 +62,8 @@ pub(crate) struct PublishHistory {
     pub(crate) selections: SelectionHistory,
     /// Whether the events from before the first start, or from before their selection, are wanted too.
     pub(crate) wants_earlier: bool,
+    /// Whether the events after the checkpoint are wanted too. Only a reader that sends nothing may want them.
+    pub(crate) wants_unpublished: bool,
 }
 
 impl PublishHistory {
@@ -71,6 +75,7 @@ impl PublishHistory {
                 .unwrap_or_default(),
             selections: read_by.map(|read_by| read_by.selections.clone()).unwrap_or_default(),
             wants_earlier,
+            wants_unpublished: false,
         }
     }
 
@@ -160,6 +165,7 @@ impl PublishedRange {
         match (self.published.covers(&event.position), self.is_before_start) {
             (true, false) => return self.past.wants_earlier || self.was_selected(event),
             (true, true) => self.tally.lock_findings().before_start += 1,
+            (false, _) if self.past.wants_unpublished => return true,
             (false, _) => self.tally.lock_findings().unpublished += 1,
         }
         false

@@ -32,7 +32,7 @@ pub(super) use filter::parse_time_argument;
 pub(super) use error::DlqError;
 use filter::FilterArguments;
 use letter_store::OpenedDeadLetters;
-pub(super) use letter_store::{delete_all_dead_letters, read_dead_lettered_events};
+pub(super) use letter_store::{delete_all_dead_letters, read_dead_lettered_events, read_open_dead_letters};
 use purge::PurgeArguments;
 use replay::DlqReplayArguments;
 

@@ -171,7 +171,13 @@ impl RowSender<'_> {
                 if !self.inserted.contains(key.identity)? {
                     keys.push_back(key);
                 } else if let Some(replay) = self.plan.row_replay() {
-                    replay.tally.lock_findings().unpublished += 1;
+                    let mut findings = replay.tally.lock_findings();
+                    if replay.past.wants_unpublished {
+                        findings.unpublished_rows.insert(key.identity);
+                        keys.push_back(key);
+                    } else {
+                        findings.unpublished += 1;
+                    }
                 }
             }
             while !keys.is_empty() {

@@ -20,7 +20,7 @@ use crate::model::report::finding::Finding;
 use crate::status::{OutboxSize, PipelineStatus};
 
 pub(crate) use super::mysql::FirstStart;
-pub(crate) use super::postgres::ReplaySlot;
+pub(crate) use super::postgres::{ReplaySlot, TemporaryPublication};
 pub(crate) use given_position::{
     GivenPosition, GivenPositionError, carry_over_last_event_end, require_same_database, resolve_given_position,
 };

@@ -1,6 +1,7 @@
 //! Sends published events again, beside the running pipeline. The replay has its own connection, lock and temporary slot,
 //! and saves no checkpoint.
 
+pub(crate) mod scan;
 mod sink;
 
 use std::path::Path;

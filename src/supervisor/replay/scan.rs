@@ -1,0 +1,216 @@
+//! Reads events and builds their records, but sends nothing. The caller gets each event with the processors' result.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use super::{PastEvents, fraction_of_rows, pipeline_for_replay};
+use crate::clients::schema_registry::{RegistryError, SchemaLookups};
+use crate::config::{ErrorPolicies, ErrorPolicy, Pipeline, ProcessorConfig};
+use crate::model::event::ChangeEvent;
+use crate::model::position::{EventPosition, Position, RowIdentity};
+use crate::model::record::Record;
+use crate::model::skip::SkipReason;
+use crate::processors::{EventProblem, ProcessError, ProcessOutcome, ProcessorChain};
+use crate::sources::SourceError;
+use crate::sources::database::{self, TemporaryPublication, TemporaryReaderStart};
+use crate::supervisor::direct_source::{DirectSource, ReadUntil, SourcePlan};
+use crate::supervisor::tail::strip_side_effects;
+
+const COMMAND: &str = "verify";
+const REGISTRY_PATIENCE: Duration = Duration::from_secs(30);
+/// How long a call waits for events.
+const POLL: Duration = Duration::from_millis(100);
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ScanError {
+    #[error(transparent)]
+    Source(#[from] SourceError),
+    #[error(transparent)]
+    Registry(#[from] RegistryError),
+    #[error("the schema registry gave no answer within {REGISTRY_PATIENCE:?}")]
+    SilentRegistry,
+}
+
+pub(crate) struct ScannedEvent {
+    pub(crate) id: String,
+    pub(crate) position: EventPosition,
+    /// The time of the commit, or of the row, in microseconds since 1970.
+    pub(crate) time_us: i64,
+    pub(crate) is_before_checkpoint: bool,
+    pub(crate) outcome: ScanOutcome,
+}
+
+pub(crate) enum ScanOutcome {
+    Record(Record),
+    /// The filter with this id drops the event.
+    Filtered(Arc<str>),
+    Refused(Box<ProcessError>, ErrorPolicy),
+}
+
+pub(crate) struct EventScan {
+    source: DirectSource,
+    chain: ProcessorChain,
+    lookups: SchemaLookups,
+    policies: ErrorPolicies,
+    has_filters: bool,
+    /// `None` if only events after the checkpoint are read.
+    past: Option<PastEvents>,
+    /// A row can hold several events.
+    last_unpublished_row: Option<RowIdentity>,
+    publication: Option<TemporaryPublication>,
+    first_time_us: Option<i64>,
+    /// The number of events that were read, wanted or not.
+    pub(crate) read_count: u64,
+    /// The part of the range that was read, from 0 to 1.
+    pub(crate) fraction: Option<f64>,
+}
+
+impl EventScan {
+    pub(crate) fn of_past(pipeline: &Pipeline, events: PastEvents) -> Self {
+        let reader = pipeline_for_replay(pipeline.clone(), COMMAND, &events.origin);
+        let source = DirectSource::start(&reader, COMMAND, events.plan_source(&reader), ReadUntil::LogEnd);
+        Self {
+            chain: events.create_processor_chain(&reader, None),
+            past: Some(events),
+            ..Self::new(pipeline, source)
+        }
+    }
+
+    /// Reads from the checkpoint to the present end of the log.
+    pub(crate) fn of_unpublished(pipeline: &Pipeline, checkpoint: Position) -> Self {
+        let reader = strip_side_effects(pipeline.clone(), COMMAND, &TemporaryReaderStart::Checkpoint);
+        let plan = SourcePlan::whole_log_from(database::start_position_for_temporary_reader(
+            &pipeline.source,
+            checkpoint,
+        ));
+        Self::new(pipeline, DirectSource::start(&reader, COMMAND, plan, ReadUntil::LogEnd))
+    }
+
+    /// Follows the log from its present end. The caller must call [`Self::close`].
+    pub(crate) async fn of_new_events(pipeline: &Pipeline) -> Result<Self, ScanError> {
+        let mut reader = strip_side_effects(pipeline.clone(), COMMAND, &TemporaryReaderStart::LogEnd);
+        let publication = database::create_publication_for_visit(&pipeline.source, &mut reader.source).await?;
+        let source = DirectSource::start(&reader, COMMAND, SourcePlan::whole_log_from(None), ReadUntil::Dropped);
+        Ok(Self {
+            publication,
+            ..Self::new(pipeline, source)
+        })
+    }
+
+    fn new(pipeline: &Pipeline, source: DirectSource) -> Self {
+        Self {
+            source,
+            chain: ProcessorChain::with_event_metadata(pipeline, Arc::default()),
+            lookups: SchemaLookups::new([]),
+            policies: pipeline.errors,
+            has_filters: pipeline
+                .processors
+                .iter()
+                .any(|processor| matches!(processor, ProcessorConfig::Filter(_))),
+            past: None,
+            last_unpublished_row: None,
+            publication: None,
+            first_time_us: None,
+            read_count: 0,
+            fraction: None,
+        }
+    }
+
+    pub(crate) fn has_started(&self) -> bool {
+        self.source.status.stream_start_count() > 0
+    }
+
+    pub(crate) async fn close(self) {
+        drop(self.source);
+        if let Some(publication) = self.publication {
+            publication.remove().await;
+        }
+    }
+
+    /// The next wanted events, or an empty list after a short wait. `None` at the end.
+    pub(crate) async fn next_events(&mut self) -> Result<Option<Vec<ScannedEvent>>, ScanError> {
+        let Ok(batch) = timeout(POLL, self.source.next_batch()).await else {
+            return Ok(Some(Vec::new()));
+        };
+        let Some(batch) = batch? else { return Ok(None) };
+        if let (Some(past), Some(last)) = (&self.past, batch.events.last()) {
+            let first_us = *self.first_time_us.get_or_insert(last.commit_time_us);
+            let since_first = |time_us: i64| time_us.saturating_sub(first_us).max(1) as f64;
+            let of_time = since_first(last.commit_time_us) / since_first(past.times.until.as_microsecond());
+            self.fraction = fraction_of_rows(&batch.end).or(Some(of_time));
+        }
+        self.read_count += batch.events.len() as u64;
+        let mut scanned = Vec::with_capacity(batch.events.len());
+        for event in batch.events {
+            scanned.extend(self.process(event).await?);
+        }
+        self.source.confirm(batch.end);
+        Ok(Some(scanned))
+    }
+
+    /// `None` if the event is not wanted, or is only the UPDATE or DELETE of an outbox row.
+    async fn process(&mut self, event: ChangeEvent) -> Result<Option<ScannedEvent>, ScanError> {
+        let (position, time_us) = (event.position.clone(), event.commit_time_us);
+        let is_before_checkpoint = self.is_before_checkpoint(&position);
+        let unfiltered = self.has_filters.then(|| event.clone());
+        let mut result = Some(self.chain.process(event));
+        while let Some(Ok(ProcessOutcome::Wait)) = result {
+            let asking =
+                self.lookups
+                    .wait_for_answer(self.chain.pending_schema_request(), time_us, &self.source.status);
+            let answer = timeout(REGISTRY_PATIENCE, Box::pin(asking))
+                .await
+                .map_err(|_| ScanError::SilentRegistry)??;
+            self.chain.accept_registry_answer(answer);
+            result = self.chain.resume_waiting_event();
+        }
+        let (id, outcome) = match result {
+            Some(Ok(ProcessOutcome::Publish(record))) => (
+                record.about.as_ref().map(|about| about.event_id.clone()),
+                ScanOutcome::Record(record),
+            ),
+            Some(Ok(ProcessOutcome::Skip(SkipReason::Filtered))) => {
+                let about = unfiltered.and_then(|event| self.chain.predict_record(&event).about);
+                let filter = self.chain.take_dropping_filter().unwrap_or_default();
+                (about.map(|about| about.event_id), ScanOutcome::Filtered(filter))
+            }
+            Some(Err(mut error)) => {
+                let policy = error.policy(&self.policies);
+                if matches!(*error.problem, EventProblem::Updated { .. }) && policy != ErrorPolicy::Halt {
+                    return Ok(None);
+                }
+                (
+                    error.outline.about.take().map(|about| about.event_id),
+                    ScanOutcome::Refused(Box::new(error), policy),
+                )
+            }
+            Some(Ok(ProcessOutcome::Skip(_) | ProcessOutcome::Wait)) | None => return Ok(None),
+        };
+        let id = id.unwrap_or_else(|| position.to_string());
+        let error = match &outcome {
+            ScanOutcome::Refused(error, _) => Some(&**error),
+            ScanOutcome::Record(_) | ScanOutcome::Filtered(_) => None,
+        };
+        let is_wanted = self.chain.is_event_wanted(id.as_bytes(), error);
+        Ok(is_wanted.then_some(ScannedEvent {
+            id,
+            position,
+            time_us,
+            is_before_checkpoint,
+            outcome,
+        }))
+    }
+
+    fn is_before_checkpoint(&mut self, position: &EventPosition) -> bool {
+        let Some(past) = &self.past else { return false };
+        let EventPosition::Backfill(row) = position.whole_change_position() else {
+            return past.published.covers(position);
+        };
+        if past.tally.lock_findings().unpublished_rows.remove(&row.identity) {
+            self.last_unpublished_row = Some(row.identity);
+        }
+        self.last_unpublished_row != Some(row.identity)
+    }
+}
