@@ -31,6 +31,7 @@ mod schema;
 mod tail;
 mod test;
 mod validate;
+mod verify;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -132,6 +133,9 @@ enum Command {
              stopped; 2 the options or the file are invalid."
     )]
     Replay(replay::ReplayArguments),
+    /// Look for the database's events in the target, or compare them with a running Debezium. Changes nothing.
+    #[command(after_help = verify::EXAMPLE)]
+    Verify(verify::VerifyArguments),
     /// Count or delete the old outbox rows that the clean-up keeps, because nothing shows their delivery.
     #[command(
         after_help = "Example:\n  tailpost cleanup orders.yaml\n  tailpost cleanup orders.yaml --yes\n\nExit codes: 0 \
@@ -209,6 +213,7 @@ pub fn main() -> ExitCode {
         Command::Cleanup(arguments) => cleanup::run(&arguments),
         Command::Replay(arguments) => replay::run(&arguments),
         Command::Remove(arguments) => remove::run(&arguments),
+        Command::Verify(arguments) => verify::run(&arguments),
         Command::Alert(arguments) => remote::alert::run(arguments),
         Command::Schema => schema::run(),
         Command::Position(arguments) => position::run(arguments),

@@ -1,0 +1,96 @@
+//! The checksums by which a built record is recognised among those of the target.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use memchr::{memchr, memmem};
+
+use crate::config::{CloudEventsMode, Envelope, Pipeline, ProcessorConfig};
+use crate::model::record::{Header, REPLAYED_AT, Record};
+
+/// Headers that carry an event's id if the outbox processor's own header is switched off.
+const FURTHER_ID_HEADERS: [&str; 2] = ["ce_id", "Nats-Msg-Id"];
+/// Headers that describe one delivery, and not the event.
+const DELIVERY_HEADERS: [&str; 3] = [REPLAYED_AT, "tailpost-replay-of", "tailpost-timestamp"];
+const DEBEZIUM_CONTEXT: &str = "__debezium.context.";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Fingerprint {
+    /// `None` if no header has the event's id.
+    pub(super) id: Option<u64>,
+    pub(super) topic: u64,
+    pub(super) key: u64,
+    /// `None` if values are not compared.
+    pub(super) value: Option<u64>,
+    pub(super) headers: u64,
+}
+
+pub(super) struct Fingerprinter {
+    id_headers: Vec<String>,
+    has_debezium_envelope: bool,
+    /// A row tells neither its place in the log nor the time of its commit, and envelopes contain both.
+    is_from_rows: bool,
+    pub(super) compares_values: bool,
+}
+
+impl Fingerprinter {
+    pub(super) fn new(pipeline: &Pipeline, is_from_rows: bool) -> Self {
+        let outboxes = || pipeline.processors.iter().filter_map(ProcessorConfig::as_outbox);
+        let own_headers = outboxes().filter_map(|outbox| outbox.header_names.event_id.as_deref());
+        let envelope = pipeline.sink.envelope();
+        let is_beside_value =
+            matches!(envelope, Envelope::CloudEvents(events) if events.mode == CloudEventsMode::Binary);
+        Self {
+            id_headers: own_headers.chain(FURTHER_ID_HEADERS).map(str::to_owned).collect(),
+            has_debezium_envelope: matches!(envelope, Envelope::Debezium { .. }),
+            is_from_rows,
+            compares_values: !is_from_rows || is_beside_value || outboxes().all(|outbox| outbox.raw_payload),
+        }
+    }
+
+    pub(super) fn fingerprint(&self, record: &Record) -> Fingerprint {
+        let named = |name: &String| {
+            record
+                .headers
+                .iter()
+                .find(|header| *header.name == **name)?
+                .value
+                .as_ref()
+        };
+        let headers = event_headers(record).filter(|header| !(self.is_from_rows && &*header.name == "ce_time"));
+        Fingerprint {
+            id: self.id_headers.iter().find_map(named).map(checksum),
+            topic: checksum(&record.topic),
+            key: checksum(&record.key),
+            value: self
+                .compares_values
+                .then(|| checksum(record.value.as_deref().map(|value| self.stable_parts(value)))),
+            // A sum, because NATS keeps no order of headers.
+            headers: headers
+                .map(|header| checksum((&header.name, &header.value)))
+                .fold(0, u64::wrapping_add),
+        }
+    }
+
+    /// Leaves out `source.sequence` of Debezium's envelope, which depends on where the reader of the log began.
+    fn stable_parts<'v>(&self, value: &'v [u8]) -> (&'v [u8], &'v [u8]) {
+        let start = self
+            .has_debezium_envelope
+            .then(|| memmem::rfind(value, br#""sequence":"["#));
+        let (before, rest) = value.split_at(start.flatten().unwrap_or(value.len()));
+        (before, rest.split_at(memchr(b']', rest).unwrap_or(0)).1)
+    }
+}
+
+/// The headers that are the same in each delivery of an event.
+pub(super) fn event_headers(record: &Record) -> impl Iterator<Item = &Header> {
+    record
+        .headers
+        .iter()
+        .filter(|header| !DELIVERY_HEADERS.contains(&&*header.name) && !header.name.starts_with(DEBEZIUM_CONTEXT))
+}
+
+pub(super) fn checksum(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}

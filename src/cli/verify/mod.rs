@@ -1,0 +1,146 @@
+//! `tailpost verify`: builds the records of the database's events, and looks for them in the target.
+//!
+//! [`past`] compares checksums, so that it can take any number of events. [`rehearsal`] compares whole records as they
+//! come, so that it can explain each difference.
+
+mod fingerprint;
+mod past;
+mod rehearsal;
+
+use std::io;
+use std::process::ExitCode;
+
+use clap::Args;
+
+use super::dlq::DlqError;
+use super::output::{escape_control_chars, print};
+use super::pipeline_choice::OnePipeline;
+use super::position::PositionError;
+use super::replay::selection::EventSelection;
+use crate::config::LoadedPipeline;
+use crate::model::delivery::DeliveryError;
+use crate::model::report::error_text::error_chain;
+use crate::observe::logs::{self, LogFormat};
+use crate::sources::SourceError;
+use crate::supervisor::replay::scan::ScanError;
+use rehearsal::RehearsalArguments;
+
+pub(super) const EXAMPLE: &str = "Example:\n  tailpost verify orders.yaml --since 2h --where aggregate_id=42\n  tailpost \
+    verify orders.yaml --follow --for 10m\n\nExit codes: 0 all events have arrived; 1 events are missing or wrong; 2 the \
+    options or the file are invalid; 3 tailpost cannot know; 4 nothing is lost, but events wait or are dead letters.";
+/// The clocks of the database and of the target may differ by this much.
+const CLOCK_SKEW_MS: i64 = 60_000;
+/// A template can make up a topic for each event.
+const MOST_TOPICS: usize = 100_000;
+const MOST_SHOWN_BYTES: usize = 4096;
+
+#[derive(Debug, Args)]
+#[command(mut_arg("since", |since| since.required_unless_present("follow")))]
+pub(super) struct VerifyArguments {
+    #[command(flatten)]
+    pipeline: OnePipeline,
+    #[command(flatten)]
+    selection: EventSelection,
+    /// List all events if there are at most this many. Otherwise list this many for each kind of problem.
+    #[arg(long, value_name = "COUNT", default_value_t = 20, conflicts_with = "follow")]
+    limit: usize,
+    /// Print only the ids of all missing events, for `tailpost replay --ids`.
+    #[arg(long, conflicts_with_all = ["json", "follow", "show_values"])]
+    missing_ids: bool,
+    /// Also print keys, header values and payloads, after the masks.
+    #[arg(long)]
+    show_values: bool,
+    /// Print the result as JSON.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    rehearsal: RehearsalArguments,
+}
+
+/// The answer of the command. Its number is the exit code.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "snake_case")]
+enum VerifyVerdict {
+    Complete = 0,
+    Faulty = 1,
+    CannotKnow = 3,
+    Pending = 4,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum VerifyError {
+    #[error("{0}")]
+    Usage(String),
+    #[error(
+        "the pipeline has no checkpoint, so it has published nothing. Remedy: check --state-dir, or give --follow to \
+         compare with a running Debezium"
+    )]
+    NoCheckpoint,
+    #[error("the pipeline is in its backfill. Remedy: verify when the backfill is complete")]
+    InBackfill,
+    #[error("the events go to more than {MOST_TOPICS} topics. Remedy: verify a shorter time")]
+    TooManyTopics,
+    #[error("cannot use a temporary file: {0}. Remedy: set TMPDIR to a writable folder with free space")]
+    TemporaryFile(io::Error),
+    #[error("cannot listen for signals")]
+    Signals(#[source] io::Error),
+    #[error("cannot write to stdout")]
+    Output(#[source] io::Error),
+    #[error(transparent)]
+    Checkpoint(#[from] PositionError),
+    #[error("cannot read the dead letters, whose events would look missing")]
+    DeadLetters(#[from] Box<DlqError>),
+    #[error(transparent)]
+    Scan(#[from] ScanError),
+    #[error(transparent)]
+    Source(#[from] SourceError),
+    #[error(transparent)]
+    Target(#[from] DeliveryError),
+}
+
+pub(super) fn run(arguments: &VerifyArguments) -> ExitCode {
+    logs::start(LogFormat::Text);
+    arguments
+        .pipeline
+        .run_with_file(async |file| match verify(arguments, &file).await {
+            Ok(verdict) => ExitCode::from(verdict as u8),
+            Err(error) => {
+                complain!("error: {}", error_chain(&error));
+                match error {
+                    VerifyError::Usage(_) => ExitCode::from(super::BAD_CONFIG),
+                    _ => ExitCode::from(VerifyVerdict::CannotKnow as u8),
+                }
+            }
+        })
+}
+
+async fn verify(arguments: &VerifyArguments, file: &LoadedPipeline) -> Result<VerifyVerdict, VerifyError> {
+    let sink = arguments.selection.sink.as_deref();
+    let pipeline = super::tail::pipeline_for_sink(file.pipeline.clone(), sink).map_err(VerifyError::Usage)?;
+    match arguments.rehearsal.follow {
+        true => Box::pin(rehearsal::rehearse(arguments, &pipeline)).await,
+        false => Box::pin(past::verify_range(arguments, file, &pipeline)).await,
+    }
+}
+
+/// Prints lines that may have an application's text.
+fn print_lines(lines: &[String]) -> Result<(), VerifyError> {
+    print(String::from_iter(
+        lines.iter().map(|line| escape_control_chars(line) + "\n"),
+    ))
+    .map_err(VerifyError::Output)
+}
+
+fn print_json(report: &impl serde::Serialize) -> Result<(), VerifyError> {
+    print(format!("{:#}\n", serde_json::json!(report))).map_err(VerifyError::Output)
+}
+
+/// The start of a key, a header's value or a payload, for `--show-values`.
+fn shown_bytes(bytes: Option<&[u8]>) -> String {
+    let Some(bytes) = bytes else { return "(none)".to_owned() };
+    let (start, rest) = bytes.split_at(bytes.len().min(MOST_SHOWN_BYTES));
+    let text = start
+        .utf8_chunks()
+        .map(|chunk| format!("{}{}", chunk.valid(), chunk.invalid().escape_ascii()));
+    String::from_iter(text) + if rest.is_empty() { "" } else { "..." }
+}

@@ -1,0 +1,226 @@
+//! Decides what has become of an event.
+
+use serde::Serialize;
+
+use super::labels::EventLabel;
+use super::matching::FoundCopies;
+use crate::cli::verify::CLOCK_SKEW_MS;
+use crate::config::ErrorPolicy;
+use crate::processors::ProcessError;
+use crate::sinks::read_back::{BlindSpot, RecordPlace};
+
+/// Each event has exactly one fate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum EventFate {
+    Found,
+    Missing,
+    Doubled,
+    OutOfOrder,
+    Different,
+    DeadLetter,
+    Skipped,
+    Waiting,
+    CannotKnow,
+}
+
+impl EventFate {
+    pub(super) const ALL: [Self; 9] = [
+        Self::Found,
+        Self::Missing,
+        Self::Doubled,
+        Self::OutOfOrder,
+        Self::Different,
+        Self::DeadLetter,
+        Self::Skipped,
+        Self::Waiting,
+        Self::CannotKnow,
+    ];
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Found => "found",
+            Self::Missing => "missing",
+            Self::Doubled => "doubled",
+            Self::OutOfOrder => "out of order",
+            Self::Different => "different",
+            Self::DeadLetter => "dead letter",
+            Self::Skipped => "skipped",
+            Self::Waiting => "waiting",
+            Self::CannotKnow => "cannot know",
+        }
+    }
+
+    pub(super) fn because(self, reason: impl Into<String>) -> ExplainedFate {
+        ExplainedFate {
+            fate: self,
+            reason: reason.into(),
+            place: None,
+        }
+    }
+}
+
+pub(super) struct ExplainedFate {
+    pub(super) fate: EventFate,
+    /// Empty if the fate says everything.
+    pub(super) reason: String,
+    pub(super) place: Option<RecordPlace>,
+}
+
+/// The fate of an event that the pipeline has put aside or not yet passed; `None` for any other event.
+pub(super) fn of_undelivered(label: &EventLabel) -> Option<ExplainedFate> {
+    let waiting = || (!label.is_before_checkpoint).then(|| EventFate::Waiting.because(""));
+    label
+        .dead_letter
+        .as_ref()
+        .map(|letter| EventFate::DeadLetter.because(letter))
+        .or_else(waiting)
+}
+
+/// The fate of an event before the checkpoint that has neither a record nor a dead letter.
+pub(super) fn of_refused(error: &ProcessError, policy: ErrorPolicy) -> ExplainedFate {
+    let problem = &error.problem;
+    match policy {
+        ErrorPolicy::Skip => EventFate::Skipped.because(format!("by `{}`: {problem}", error.policy_config_key())),
+        ErrorPolicy::DeadLetter | ErrorPolicy::Halt => EventFate::CannotKnow.because(format!(
+            "it has no open dead letter, and today's pipeline file makes no record of it: {problem}"
+        )),
+    }
+}
+
+/// Judges the events of one ordering key, in the order of their commits.
+#[derive(Default)]
+pub(super) struct KeyHistory {
+    /// The furthest first delivery of the key's earlier events.
+    furthest: Option<RecordPlace>,
+}
+
+impl KeyHistory {
+    pub(super) fn judge_found(&mut self, copies: &FoundCopies, spots: &[BlindSpot]) -> ExplainedFate {
+        let parts = [
+            (copies.has_other_key, "key"),
+            (copies.has_other_headers, "headers"),
+            (copies.has_other_value, "value"),
+        ];
+        let parts = Vec::from_iter(parts.into_iter().filter_map(|(differs, part)| differs.then_some(part)));
+        let overtaken = self.advance(copies, spots);
+        let fate = match (overtaken, copies.originals) {
+            _ if !parts.is_empty() => EventFate::Different.because(format!("differs in its {}", parts.join(" and "))),
+            (Some(place), _) => EventFate::OutOfOrder.because(format!("an earlier event of its key is at {place}")),
+            (None, 0) => EventFate::Found.because("sent by a replay"),
+            (None, 1) => EventFate::Found.because(""),
+            (None, count) => EventFate::Doubled.because(format!("{count} records, the last at {}", copies.last)),
+        };
+        ExplainedFate {
+            place: Some(copies.first),
+            ..fate
+        }
+    }
+
+    /// Returns the place of an earlier event that this event has overtaken.
+    fn advance(&mut self, copies: &FoundCopies, spots: &[BlindSpot]) -> Option<RecordPlace> {
+        if copies.originals == 0 {
+            return None;
+        }
+        let earlier = self
+            .furthest
+            .filter(|earlier| earlier.partition == copies.first.partition);
+        self.furthest = earlier.max(Some(copies.first));
+        // If the earlier event's first record is gone, only its repeat was found. This event was then repeated after it.
+        let own = if spots.is_empty() { copies.first } else { copies.last };
+        earlier.filter(|earlier| *earlier > own)
+    }
+
+    /// Judges an event before the checkpoint whose record was not found.
+    pub(super) fn judge_absent(&self, label: &EventLabel, spots: &[BlindSpot]) -> ExplainedFate {
+        // A key had another partition before its topic grew. Only a partition that has lost records is surely not new.
+        let is_own = |spot: &BlindSpot| spot.partition == label.partition;
+        let is_partition_certain = spots
+            .iter()
+            .any(|spot| is_own(spot) && spot.cause.removes_oldest_first());
+        let has_older_record = self.furthest.is_some_and(|older| older.partition == label.partition);
+        let hiding = spots.iter().find(|spot| {
+            (is_own(spot) || !is_partition_certain)
+                && !(has_older_record && spot.cause.removes_oldest_first())
+                && spot
+                    .until_ms
+                    .is_none_or(|until_ms| label.earliest_ms <= until_ms.saturating_add(CLOCK_SKEW_MS))
+        });
+        match hiding {
+            Some(spot) => EventFate::CannotKnow.because(spot.cause.to_string()),
+            None => EventFate::Missing.because(""),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sinks::read_back::BlindSpotCause;
+
+    const HOUR_MS: i64 = 3_600_000;
+
+    fn retention(partition: i32, hour: i64) -> BlindSpot {
+        BlindSpot {
+            partition: Some(partition),
+            until_ms: Some(hour * HOUR_MS),
+            cause: BlindSpotCause::Retention,
+        }
+    }
+
+    fn copies(first: u64, last: u64) -> FoundCopies {
+        let place = |number| RecordPlace {
+            partition: Some(0),
+            number,
+            counter: None,
+        };
+        FoundCopies {
+            originals: 1 + usize::from(first != last),
+            first: place(first),
+            last: place(last),
+            has_other_key: false,
+            has_other_headers: false,
+            has_other_value: false,
+        }
+    }
+
+    #[test]
+    fn retention_hides_only_the_events_of_its_time_and_partition() {
+        let fate = |partition, hour: i64| {
+            let label = EventLabel {
+                id: String::new(),
+                position: String::new(),
+                time_us: 0,
+                is_before_checkpoint: true,
+                dead_letter: None,
+                topic: None,
+                partition,
+                earliest_ms: hour * HOUR_MS,
+            };
+            KeyHistory::default()
+                .judge_absent(&label, &[retention(0, 1), retention(1, 5)])
+                .fate
+        };
+        assert_eq!(
+            [fate(Some(0), 2), fate(Some(1), 6), fate(None, 6)],
+            [EventFate::Missing; 3]
+        );
+        assert_eq!(
+            [fate(Some(0), 1), fate(Some(2), 2), fate(None, 2)],
+            [EventFate::CannotKnow; 3]
+        );
+    }
+
+    #[test]
+    fn a_repeat_whose_original_may_be_gone_is_not_overtaken() {
+        let fate = |spots: &[BlindSpot]| {
+            let mut history = KeyHistory::default();
+            history.judge_found(&copies(2, 2), spots);
+            history.judge_found(&copies(1, 3), spots).fate
+        };
+        assert_eq!(
+            (fate(&[]), fate(&[retention(0, 1)])),
+            (EventFate::OutOfOrder, EventFate::Doubled)
+        );
+    }
+}

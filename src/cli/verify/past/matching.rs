@@ -1,0 +1,148 @@
+//! Finds the target's records for each event. Both sides come sorted by identity, so one pass joins them.
+
+use std::collections::VecDeque;
+use std::io;
+
+use super::disk_sort::{DiskEntry, DiskSort, SortedEntries, struct_as_disk_entry};
+use crate::cli::verify::fingerprint::{Fingerprint, checksum};
+use crate::sinks::read_back::RecordPlace;
+
+/// Bounds the search for a similar record if an application gives one id to very many events.
+const MOST_CANDIDATES: usize = 64;
+
+/// An event's id, or the record's content if no header has the id.
+pub(super) fn identity(fingerprint: &Fingerprint) -> u64 {
+    fingerprint
+        .id
+        .unwrap_or_else(|| checksum((fingerprint.topic, fingerprint.key, fingerprint.value)))
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct ExpectedRecord {
+    pub(super) identity: u64,
+    pub(super) fingerprint: Fingerprint,
+    /// The offset of the event's label. It grows in the order of the events.
+    pub(super) label: u64,
+    /// A checksum of the topic and the ordering key; `None` if the event has no known order.
+    pub(super) order_key: Option<u64>,
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct TargetRecord {
+    pub(super) identity: u64,
+    pub(super) fingerprint: Fingerprint,
+    pub(super) is_replayed: bool,
+    pub(super) place: RecordPlace,
+}
+
+/// Sorts by key, and then in the order of the events.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct MatchedEvent {
+    pub(super) order_key: Option<u64>,
+    pub(super) label: u64,
+    pub(super) topic: u64,
+    /// Whether a header has the id, and no other event has the same id.
+    pub(super) has_unique_id: bool,
+    pub(super) copies: Option<FoundCopies>,
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct FoundCopies {
+    /// The number of records that no replay has sent. The places are theirs, unless there are none.
+    pub(super) originals: usize,
+    pub(super) first: RecordPlace,
+    pub(super) last: RecordPlace,
+    pub(super) has_other_key: bool,
+    pub(super) has_other_headers: bool,
+    pub(super) has_other_value: bool,
+}
+
+struct_as_disk_entry!(Fingerprint: id, topic, key, value, headers);
+struct_as_disk_entry!(RecordPlace: partition, number, counter);
+struct_as_disk_entry!(ExpectedRecord: identity, fingerprint, label, order_key);
+struct_as_disk_entry!(TargetRecord: identity, fingerprint, is_replayed, place);
+struct_as_disk_entry!(MatchedEvent: order_key, label, topic, has_unique_id, copies);
+struct_as_disk_entry!(FoundCopies: originals, first, last, has_other_key, has_other_headers, has_other_value);
+
+pub(super) fn match_records(
+    mut expected: SortedEntries<ExpectedRecord>,
+    mut stored: SortedEntries<TargetRecord>,
+) -> io::Result<SortedEntries<MatchedEvent>> {
+    let (mut matched, mut events, mut records) = (DiskSort::create()?, Vec::new(), Vec::new());
+    while let Some(identity) = expected.peek().map(|event| event.identity) {
+        while let Some(event) = expected.next_if(|event| event.identity == identity)? {
+            events.push(event);
+        }
+        while let Some(record) = stored.next_if(|record| record.identity <= identity)? {
+            records.extend((record.identity == identity).then_some(record));
+        }
+        match_one_identity(&events, &records, &mut matched)?;
+        events.clear();
+        records.clear();
+    }
+    matched.into_sorted()
+}
+
+/// Usually there is one event. There are more if outboxes share ids, or if records have no id and the same content.
+fn match_one_identity(
+    events: &[ExpectedRecord],
+    records: &[TargetRecord],
+    matched: &mut DiskSort<MatchedEvent>,
+) -> io::Result<()> {
+    let is_expected = |record: &TargetRecord| {
+        events
+            .binary_search_by_key(&record.fingerprint, |event| event.fingerprint)
+            .is_ok()
+    };
+    let groups = records.chunk_by(|one, other| one.fingerprint == other.fingerprint);
+    let mut unclaimed = VecDeque::from_iter(groups.filter(|group| !is_expected(&group[0])));
+    for twins in events.chunk_by(|one, other| one.fingerprint == other.fingerprint) {
+        let wanted = twins[0].fingerprint;
+        let start = records.partition_point(|record| record.fingerprint < wanted);
+        let mut equal = &records[start..records.partition_point(|record| record.fingerprint <= wanted)];
+        // Equal events cannot be told apart, so their order is unknown.
+        let is_distinct = twins.len() == 1 && (wanted.id.is_some() || equal.len() <= 1);
+        for (index, event) in twins.iter().enumerate() {
+            // Without an id, a further equal record may belong to an event outside the range.
+            let takes_rest = index + 1 == twins.len() && wanted.id.is_some();
+            let count = if takes_rest { equal.len() } else { equal.len().min(1) };
+            let own = equal.split_off(..count).filter(|own| !own.is_empty()).or_else(|| {
+                let similar = unclaimed
+                    .iter()
+                    .take(MOST_CANDIDATES)
+                    .position(|group| is_similar(&wanted, &group[0].fingerprint))?;
+                let group = unclaimed.remove(similar)?;
+                let (own, rest) = group.split_at(if takes_rest { group.len() } else { 1 });
+                unclaimed.extend((!rest.is_empty()).then_some(rest));
+                Some(own)
+            });
+            matched.push(MatchedEvent {
+                order_key: event.order_key.filter(|_| is_distinct),
+                label: event.label,
+                topic: wanted.topic,
+                has_unique_id: events.len() == 1 && wanted.id.is_some(),
+                copies: own.map(|own| describe_copies(&wanted, own)),
+            })?;
+        }
+    }
+    Ok(())
+}
+
+/// A record that shares nothing but the id belongs to another outbox.
+fn is_similar(wanted: &Fingerprint, found: &Fingerprint) -> bool {
+    let has_same_value = wanted.value.is_some() && wanted.value == found.value;
+    wanted.topic == found.topic && (wanted.key == found.key || wanted.headers == found.headers || has_same_value)
+}
+
+/// `copies` is not empty, and has the replayed records last.
+fn describe_copies(wanted: &Fingerprint, copies: &[TargetRecord]) -> FoundCopies {
+    let (originals, found) = (copies.partition_point(|copy| !copy.is_replayed), &copies[0].fingerprint);
+    FoundCopies {
+        originals,
+        first: copies[0].place,
+        last: copies[originals.saturating_sub(1)].place,
+        has_other_key: wanted.key != found.key,
+        has_other_headers: wanted.headers != found.headers,
+        has_other_value: wanted.value != found.value,
+    }
+}

@@ -1,0 +1,223 @@
+//! Verifies a range of past events.
+//!
+//! The checkpoint is read first, and the target last. So the target had acknowledged each event before that checkpoint
+//! when its topics were read.
+
+mod comparison;
+mod dead_letters;
+mod disk_sort;
+mod fate;
+mod labels;
+mod matching;
+mod report;
+mod tally;
+
+use jiff::Timestamp;
+
+use super::{MOST_TOPICS, VerifyArguments, VerifyError, VerifyVerdict, print_json, print_lines};
+use crate::cli::dlq::read_open_dead_letters;
+use crate::cli::output::escape_control_chars;
+use crate::cli::position::peek_checkpoint;
+use crate::cli::progress::ProgressBar;
+use crate::cli::replay::gaps::{CommandWords, RangeGaps};
+use crate::cli::replay::selection::{KEEP_THE_LOG, ReplayFrom, shell_option};
+use crate::config::{ErrorPolicy, LoadedPipeline, Pipeline};
+use crate::model::position::Position;
+use crate::sources::TimeRange;
+use crate::sources::database::{self, TemporaryReaderStart};
+use crate::sources::replay::PublishHistory;
+use crate::supervisor::replay::scan::{EventScan, ScanOutcome};
+use crate::supervisor::replay::{PastEvents, ReplayOrigin};
+use comparison::RangeComparison;
+use dead_letters::DeadLetterIndex;
+use fate::EventFate;
+use report::{RangeReport, choose_verdict};
+
+const WORDS: CommandWords = CommandWords {
+    verb: "verify",
+    done: "verified",
+    takes: "takes",
+};
+/// The named replay gets more ids than this through a pipe.
+const MOST_IDS_IN_COMMAND: usize = 50;
+
+/// `pipeline` is the file's pipeline with only the chosen sink in the lead.
+pub(super) async fn verify_range(
+    arguments: &VerifyArguments,
+    file: &LoadedPipeline,
+    pipeline: &Pipeline,
+) -> Result<VerifyVerdict, VerifyError> {
+    let (events, gaps) = choose_events(arguments, &file.pipeline).await?;
+    let (times, checkpoint) = (events.times, events.published.clone());
+    let is_from_rows = matches!(events.origin, ReplayOrigin::Rows { .. });
+    let letters = read_open_dead_letters(&file.pipeline, pipeline.sink.id(), arguments.pipeline.state_dir()).await;
+    let letters = DeadLetterIndex::new(letters.map_err(Box::new)?);
+    let mut comparison = RangeComparison::connect(arguments, pipeline, letters, is_from_rows)
+        .await
+        .map_err(VerifyError::TemporaryFile)?;
+    read_events(EventScan::of_past(pipeline, events), &mut comparison).await?;
+    let mut notes = limits_of_comparison(&comparison, is_from_rows);
+
+    let (mut missing, mut printed) = (Vec::new(), Ok(()));
+    let take_missing = |id| {
+        if arguments.missing_ids && printed.is_ok() {
+            printed = print_lines(&[id]);
+        } else if missing.len() <= MOST_IDS_IN_COMMAND {
+            missing.push(id);
+        }
+    };
+    let (tally, mut labels) = comparison
+        .finish(take_missing)
+        .await
+        .map_err(VerifyError::TemporaryFile)?;
+    printed?;
+    if tally.counts[&EventFate::Missing] + tally.counts[&EventFate::Different] > 0 {
+        notes.extend(causes_in_pipeline_file(file, &checkpoint, times));
+    }
+    let doubts = gaps.finish();
+    let report = RangeReport {
+        verdict: choose_verdict(&tally.counts, !doubts.is_empty(), pipeline.sink.is_exactly_once()),
+        since: format!("{:.3}", times.since.unwrap_or_default()),
+        until: format!("{:.3}", times.until),
+        events: tally.list_events(&mut labels).map_err(VerifyError::TemporaryFile)?,
+        waiting_behind: match tally.counts[&EventFate::Waiting] {
+            0 => None,
+            _ => describe_first_unpublished(pipeline, checkpoint).await,
+        },
+        counts: tally.counts,
+        doubts,
+        notes,
+        replay: (!missing.is_empty()).then(|| replay_command(arguments, times, missing)),
+    };
+    match (arguments.missing_ids, arguments.json) {
+        (true, _) => report
+            .summary()
+            .iter()
+            .for_each(|line| complain!("{}", escape_control_chars(line))),
+        (false, true) => print_json(&report)?,
+        (false, false) => print_lines(&report.lines())?,
+    }
+    Ok(report.verdict)
+}
+
+async fn choose_events(
+    arguments: &VerifyArguments,
+    pipeline: &Pipeline,
+) -> Result<(PastEvents, RangeGaps), VerifyError> {
+    let (selection, source) = (&arguments.selection, &pipeline.source);
+    let needs_log = selection
+        .from
+        .map_or(!source.selects_outbox_tables(), |from| from == ReplayFrom::Log);
+    let has_past = !needs_log || database::keeps_log_before_checkpoint(source);
+    let place = has_past
+        .then(|| selection.choose_origin(pipeline, false))
+        .transpose()
+        .map_err(VerifyError::Usage)?;
+    let ids = selection.read_ids().map_err(VerifyError::Usage)?;
+    let times = selection.wait_for_time_range().await.map_err(VerifyError::Usage)?;
+    let checkpoint = peek_checkpoint(pipeline, arguments.pipeline.state_dir())
+        .await?
+        .ok_or(VerifyError::NoCheckpoint)?;
+    if checkpoint.backfill().is_some() {
+        return Err(VerifyError::InBackfill);
+    }
+    let mut gaps = RangeGaps::new(WORDS, times, ids);
+    let past = PublishHistory {
+        wants_unpublished: true,
+        ..PublishHistory::from_checkpoint(&checkpoint, selection.before_start)
+    };
+    let origin = match place {
+        Some(ReplayFrom::Rows) => selection.prepare_rows(pipeline, &checkpoint, &past, None, &mut gaps),
+        Some(ReplayFrom::Log) => selection.prepare_log(pipeline, &checkpoint, &past, &mut gaps).await?,
+        None => {
+            gaps.add_failure(format!("only the events after the checkpoint were read. {KEEP_THE_LOG}. --follow verifies new events without that key"));
+            ReplayOrigin::Log(TemporaryReaderStart::Checkpoint)
+        }
+    };
+    Ok((selection.past_events(origin, checkpoint, past, &gaps), gaps))
+}
+
+async fn read_events(mut scan: EventScan, comparison: &mut RangeComparison) -> Result<(), VerifyError> {
+    let mut bar = ProgressBar::new("events read from the database");
+    while let Some(events) = scan.next_events().await? {
+        events
+            .into_iter()
+            .try_for_each(|event| comparison.add_event(event))
+            .map_err(VerifyError::TemporaryFile)?;
+        if comparison.topics.len() > MOST_TOPICS {
+            return Err(VerifyError::TooManyTopics);
+        }
+        bar.update(scan.read_count, scan.fraction);
+    }
+    Ok(())
+}
+
+fn limits_of_comparison(comparison: &RangeComparison, is_from_rows: bool) -> Vec<String> {
+    let limits = [
+        (
+            is_from_rows,
+            "the events came from today's rows, so deleted rows and the order of commits were not checked",
+        ),
+        (
+            !comparison.fingerprinter.compares_values,
+            "values were not compared, because an envelope has facts that only the log tells",
+        ),
+        (
+            comparison.count_without_id > 0,
+            "records without an id header were matched by key and value, so doubles among them were not counted",
+        ),
+    ];
+    limits
+        .into_iter()
+        .filter(|(applies, _)| *applies)
+        .map(|(_, text)| text.to_owned())
+        .collect()
+}
+
+/// Causes of missing or different events that leave no trace.
+fn causes_in_pipeline_file(file: &LoadedPipeline, checkpoint: &Position, times: TimeRange) -> Vec<String> {
+    let started_us = PublishHistory::from_checkpoint(checkpoint, false).run.started_us;
+    let changed = file.path.metadata().and_then(|metadata| metadata.modified()).ok();
+    let changed = changed.and_then(|time| Timestamp::try_from(time).ok());
+    let changed = changed.filter(|time| Some(*time) > times.since && time.as_microsecond() > started_us).map(|time| {
+        format!("the pipeline file was written at {time:.0}. If its topics, ids or filters changed, verify older events with the older file")
+    });
+    let skips = (file.pipeline.errors.rejected == ErrorPolicy::Skip)
+        .then(|| "`errors.rejected` is `skip`, so the target may have refused a missing event".to_owned());
+    changed.into_iter().chain(skips).collect()
+}
+
+/// `None` if the pipeline has caught up meanwhile, or its log cannot be read.
+async fn describe_first_unpublished(pipeline: &Pipeline, checkpoint: Position) -> Option<String> {
+    let mut scan = EventScan::of_unpublished(pipeline, checkpoint.clone());
+    loop {
+        for event in scan.next_events().await.ok()?? {
+            let cause = match event.outcome {
+                _ if checkpoint.covers(&event.position) => continue,
+                ScanOutcome::Record(_) => {
+                    "`tailpost status` shows whether the pipeline runs, and what the target answers".to_owned()
+                }
+                ScanOutcome::Refused(error, ErrorPolicy::Halt) => format!("It halts the pipeline: {}", error.problem),
+                ScanOutcome::Refused(..) | ScanOutcome::Filtered(_) => continue,
+            };
+            let time = Timestamp::from_microsecond(event.time_us).unwrap_or_default();
+            return Some(format!(
+                "the first event after the checkpoint is `{}` of {time:.0}. {cause}",
+                event.id
+            ));
+        }
+    }
+}
+
+fn replay_command(arguments: &VerifyArguments, times: TimeRange, mut missing: Vec<String>) -> String {
+    let [verify, replay] = ["verify", "replay"]
+        .map(|command| arguments.pipeline.command_line(command) + &arguments.selection.range_options(times));
+    if missing.len() > MOST_IDS_IN_COMMAND {
+        return format!(
+            "{verify}{} --missing-ids | {replay} --ids -",
+            arguments.selection.id_options()
+        );
+    }
+    missing.sort_unstable();
+    replay + &String::from_iter(missing.iter().map(|id| shell_option("id", id)))
+}

@@ -1,0 +1,109 @@
+//! The result for a range of past events, as text and as JSON.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use super::fate::EventFate;
+use crate::cli::verify::VerifyVerdict;
+
+#[derive(Serialize)]
+pub(super) struct RangeReport {
+    pub(super) verdict: VerifyVerdict,
+    pub(super) since: String,
+    pub(super) until: String,
+    pub(super) counts: BTreeMap<EventFate, u64>,
+    pub(super) events: Vec<ListedEvent>,
+    /// Describes the first event after the checkpoint, if events wait.
+    pub(super) waiting_behind: Option<String>,
+    /// The reasons why the database may have had more events.
+    pub(super) doubts: Vec<String>,
+    pub(super) notes: Vec<String>,
+    /// The shell command that sends the missing events.
+    pub(super) replay: Option<String>,
+}
+
+#[derive(Serialize)]
+pub(super) struct ListedEvent {
+    pub(super) id: String,
+    pub(super) position: String,
+    pub(super) time: String,
+    pub(super) fate: EventFate,
+    pub(super) topic: Option<String>,
+    pub(super) place: Option<String>,
+    pub(super) partition: Option<i32>,
+    pub(super) offset: Option<u64>,
+    pub(super) reason: Option<String>,
+    pub(super) expected: Option<String>,
+    pub(super) found: Option<String>,
+}
+
+/// At-least-once delivery allows a doubled event.
+pub(super) fn choose_verdict(
+    counts: &BTreeMap<EventFate, u64>,
+    has_doubts: bool,
+    is_exactly_once: bool,
+) -> VerifyVerdict {
+    use EventFate::*;
+    let has = |fate| counts[&fate] > 0;
+    if has(Missing) || has(Different) || has(OutOfOrder) || has(Doubled) && is_exactly_once {
+        VerifyVerdict::Faulty
+    } else if has(CannotKnow) || has_doubts {
+        VerifyVerdict::CannotKnow
+    } else if has(Waiting) || has(DeadLetter) {
+        VerifyVerdict::Pending
+    } else {
+        VerifyVerdict::Complete
+    }
+}
+
+impl RangeReport {
+    pub(super) fn lines(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        let id_width = self
+            .events
+            .iter()
+            .map(|event| event.id.chars().count())
+            .max()
+            .unwrap_or(0)
+            .min(64);
+        for event in &self.events {
+            let details = [&event.topic, &event.place, &event.reason]
+                .into_iter()
+                .filter_map(Option::as_deref);
+            let details = Vec::from_iter(details).join(", ");
+            lines.push(format!(
+                "{}  {:id_width$}  {:12}  {details}",
+                event.time,
+                event.id,
+                event.fate.name()
+            ));
+            lines.extend(event.expected.iter().map(|record| format!("  expected: {record}")));
+            lines.extend(event.found.iter().map(|record| format!("  found:    {record}")));
+        }
+        lines.extend((!self.events.is_empty()).then(String::new));
+        lines.extend(self.summary());
+        lines.extend(self.replay.iter().flat_map(|command| {
+            [
+                "This command sends the missing events:".to_owned(),
+                format!("  {command}"),
+            ]
+        }));
+        lines
+    }
+
+    pub(super) fn summary(&self) -> Vec<String> {
+        let total: u64 = self.counts.values().sum();
+        let noun = if total == 1 { "event" } else { "events" };
+        let mut lines = vec![format!("{total} {noun} from {} to {}", self.since, self.until)];
+        let shown = self
+            .counts
+            .iter()
+            .filter(|(fate, count)| **count > 0 || matches!(fate, EventFate::Found | EventFate::Missing));
+        lines.extend(shown.map(|(fate, count)| format!("{count:>9} {}", fate.name())));
+        lines.extend(self.waiting_behind.iter().map(|text| format!("waiting: {text}")));
+        lines.extend(self.doubts.iter().map(|text| format!("cannot know: {text}")));
+        lines.extend(self.notes.iter().map(|text| format!("note: {text}")));
+        lines
+    }
+}

@@ -1,0 +1,107 @@
+//! Counts the fates, and keeps the first events of each fate for the report.
+
+use std::collections::{BTreeMap, HashMap};
+use std::io;
+
+use jiff::Timestamp;
+
+use super::fate::{EventFate, ExplainedFate};
+use super::labels::LabelFile;
+use super::report::ListedEvent;
+use crate::cli::verify::shown_bytes;
+use crate::model::record::Record;
+use crate::sinks::read_back::RecordPlace;
+
+/// The most records with one id whose values are kept.
+const MOST_COPIES: usize = 8;
+
+/// Knows an event by the offset of its label.
+pub(super) struct FateTally {
+    limit: usize,
+    keeps_values: bool,
+    pub(super) counts: BTreeMap<EventFate, u64>,
+    first_events: BTreeMap<EventFate, BTreeMap<u64, ExplainedFate>>,
+    /// The identity and the text of the first events' records.
+    expected_values: HashMap<u64, (u64, String)>,
+    /// The target's records for each of those identities.
+    found_values: HashMap<u64, BTreeMap<RecordPlace, String>>,
+}
+
+impl FateTally {
+    pub(super) fn new(limit: usize, keeps_values: bool) -> Self {
+        Self {
+            limit,
+            keeps_values,
+            counts: EventFate::ALL.map(|fate| (fate, 0)).into(),
+            first_events: BTreeMap::new(),
+            expected_values: HashMap::new(),
+            found_values: HashMap::new(),
+        }
+    }
+
+    pub(super) fn add(&mut self, label: u64, fate: ExplainedFate) {
+        *self.counts.entry(fate.fate).or_default() += 1;
+        let first = self.first_events.entry(fate.fate).or_default();
+        if first.len() < self.limit {
+            first.insert(label, fate);
+        } else if let Some(last) = first.last_entry().filter(|last| *last.key() > label) {
+            last.remove();
+            first.insert(label, fate);
+        }
+    }
+
+    pub(super) fn keep_expected_values(&mut self, label: u64, identity: u64, record: &Record) {
+        if self.keeps_values && self.expected_values.len() < self.limit {
+            self.expected_values.insert(label, (identity, show_record(record)));
+            self.found_values.entry(identity).or_default();
+        }
+    }
+
+    pub(super) fn keep_found_values(&mut self, identity: u64, place: RecordPlace, record: &Record) {
+        if let Some(copies) = self
+            .found_values
+            .get_mut(&identity)
+            .filter(|copies| copies.len() < MOST_COPIES)
+        {
+            copies.insert(place, show_record(record));
+        }
+    }
+
+    /// All events if they are few, and otherwise the first ones of each problem. They are in the order of the source.
+    pub(super) fn list_events(&self, labels: &mut LabelFile) -> io::Result<Vec<ListedEvent>> {
+        let are_few = self.counts.values().sum::<u64>() <= self.limit as u64;
+        let events = self.first_events.values().flatten();
+        let events =
+            events.filter(|(_, event)| are_few || !matches!(event.fate, EventFate::Found | EventFate::Skipped));
+        let list = |(offset, event): (&u64, &ExplainedFate)| {
+            let (label, values) = (labels.read(*offset)?, self.expected_values.get(offset));
+            let found = values.and_then(|(identity, _)| self.found_values.get(identity)?.get(&event.place?));
+            Ok(ListedEvent {
+                id: label.id,
+                position: label.position,
+                time: format!("{:.3}", Timestamp::from_microsecond(label.time_us).unwrap_or_default()),
+                fate: event.fate,
+                topic: label.topic,
+                place: event.place.map(|place| place.to_string()),
+                partition: event.place.and_then(|place| place.partition),
+                offset: event.place.and_then(|place| place.partition.and(Some(place.number))),
+                reason: (!event.reason.is_empty()).then(|| event.reason.clone()),
+                expected: values.map(|(_, text)| text.clone()),
+                found: found.filter(|_| event.fate == EventFate::Different).cloned(),
+            })
+        };
+        BTreeMap::from_iter(events).into_iter().map(list).collect()
+    }
+}
+
+fn show_record(record: &Record) -> String {
+    let headers = record
+        .headers
+        .iter()
+        .map(|header| format!("{}={}", header.name, shown_bytes(header.value.as_deref())));
+    let (key, value) = (shown_bytes(record.key.as_deref()), shown_bytes(record.value.as_deref()));
+    format!(
+        "key {key}; headers {}; value {value}",
+        Vec::from_iter(headers).join(", ")
+    )
+}

@@ -1,0 +1,413 @@
+//! Describes how the target's record differs from the built one, and which key of the pipeline file removes that.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::cli::verify::fingerprint::event_headers;
+use crate::cli::verify::shown_bytes;
+use crate::model::record::Record;
+use crate::processors::ProcessError;
+
+const TOPIC_KEYS: &str = "change `topic` or `route`";
+/// A shown value begins this many bytes before its first difference.
+const CONTEXT_BYTES: usize = 200;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum RecordPart {
+    Record,
+    Topic,
+    Partition,
+    Key,
+    Header,
+    Value,
+}
+
+/// Names topics and headers, but has none of an event's values.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub(super) struct DifferenceKind {
+    pub(super) part: RecordPart,
+    pub(super) text: String,
+    pub(super) remedy: String,
+}
+
+pub(super) struct RecordDifference {
+    pub(super) kind: DifferenceKind,
+    /// The built value and the target's value.
+    pub(super) values: Option<(String, String)>,
+}
+
+impl RecordPart {
+    fn differs(self, text: impl Into<String>, remedy: impl Into<String>) -> RecordDifference {
+        RecordDifference {
+            kind: DifferenceKind {
+                part: self,
+                text: text.into(),
+                remedy: remedy.into(),
+            },
+            values: None,
+        }
+    }
+}
+
+impl RecordDifference {
+    fn with_values(mut self, built: Option<&[u8]>, found: Option<&[u8]>) -> Self {
+        let same = std::iter::zip(built.unwrap_or_default(), found.unwrap_or_default())
+            .take_while(|(one, other)| one == other);
+        let start = same.count().saturating_sub(CONTEXT_BYTES);
+        let dots = if start > 0 { "..." } else { "" };
+        let show = |bytes: Option<&[u8]>| format!("{dots}{}", shown_bytes(bytes.and_then(|bytes| bytes.get(start..))));
+        self.values = Some((show(built), show(found)));
+        self
+    }
+}
+
+pub(super) fn of_absent_record(built: &Record) -> RecordDifference {
+    let remedy = format!("check that the other relay runs, or {TOPIC_KEYS}. --topics finds records that go elsewhere");
+    RecordPart::Record.differs(format!("no record arrived in `{}` within --wait", built.topic), remedy)
+}
+
+pub(super) fn of_extra_record(found: &Record) -> RecordDifference {
+    RecordPart::Record.differs(
+        format!("`{}` got a record that this file does not make", found.topic),
+        "unless it is a repeat or comes from another producer, check `outbox` and `tables` of the source, and the filters",
+    )
+}
+
+pub(super) fn of_refused_event(error: &ProcessError) -> RecordDifference {
+    let remedy = format!("correct the file; otherwise `{}` decides", error.policy_config_key());
+    RecordPart::Record.differs(format!("this file makes no record: {}", error.problem), remedy)
+}
+
+/// `built` has the partition that the sink would choose.
+pub(super) fn between(built: &Record, found: &Record) -> Vec<RecordDifference> {
+    let mut differences = Vec::new();
+    if built.topic != found.topic {
+        let text = format!("the topic is `{}`, and this file gives `{}`", found.topic, built.topic);
+        differences.push(RecordPart::Topic.differs(text, TOPIC_KEYS));
+    } else if built.partition.is_some() && built.partition != found.partition {
+        let remedy = if built.key == found.key {
+            "change `columns.partition`"
+        } else {
+            "remove the difference in the key"
+        };
+        differences.push(RecordPart::Partition.differs("the record is in another partition", remedy));
+    }
+    differences.extend(KEY.compare("the key", built.key.as_deref(), found.key.as_deref()));
+    differences.extend(between_headers(built, found));
+    differences.extend(VALUE.compare("the value", built.value.as_deref(), found.value.as_deref()));
+    differences
+}
+
+fn headers_by_name(record: &Record) -> BTreeMap<&str, Vec<Option<&[u8]>>> {
+    let mut headers = BTreeMap::<_, Vec<_>>::new();
+    event_headers(record).for_each(|header| headers.entry(&*header.name).or_default().push(header.value.as_deref()));
+    headers
+}
+
+fn between_headers(built: &Record, found: &Record) -> Vec<RecordDifference> {
+    const NAMES: &str = "`header_names`, `additional_headers` or `fixed_headers`";
+    let (built, found) = (headers_by_name(built), headers_by_name(found));
+    let mut differences = Vec::new();
+    for name in built
+        .keys()
+        .chain(found.keys().filter(|name| !built.contains_key(*name)))
+    {
+        let [ours, theirs] = [&built, &found].map(|headers| headers.get(name).map(Vec::as_slice).unwrap_or_default());
+        let subject = format!("the header `{name}`");
+        let (text, remedy) = match (ours, theirs) {
+            _ if ours.len() == theirs.len() => {
+                differences.extend(
+                    ours.iter()
+                        .zip(theirs)
+                        .find_map(|(ours, theirs)| HEADER.compare(&subject, *ours, *theirs)),
+                );
+                continue;
+            }
+            ([], [None]) => ("is null, and this file leaves it out", "set `on_null: keep`".to_owned()),
+            ([None], []) => (
+                "is left out, and this file sends null",
+                "set `on_null: skip`".to_owned(),
+            ),
+            ([], _) => ("is not sent by this file", format!("name it in {NAMES}")),
+            (_, []) if *name == "Nats-Msg-Id" => continue,
+            (_, []) => ("is sent only by this file", format!("remove it with {NAMES}")),
+            _ => (
+                "occurs another number of times",
+                format!("check `columns.headers`, {NAMES}"),
+            ),
+        };
+        let [ours, theirs] = [ours, theirs].map(|values| values.last().copied().flatten());
+        differences.push(
+            RecordPart::Header
+                .differs(format!("{subject} {text}"), remedy)
+                .with_values(ours, theirs),
+        );
+    }
+    differences
+}
+
+/// The keys of the outbox processor that shape one part of a record.
+struct ShapingKeys {
+    part: RecordPart,
+    quoted: &'static str,
+    unquoted: &'static str,
+    schema: &'static str,
+    empty: &'static str,
+    spacing: &'static str,
+    content: &'static str,
+}
+
+const KEY: ShapingKeys = ShapingKeys {
+    part: RecordPart::Key,
+    quoted: "`key_as: json`",
+    unquoted: "`key_as: text`",
+    schema: "`key_schema`",
+    empty: "`keep_empty_key` or `key_as`",
+    spacing: "`column_formats`",
+    content: "`columns.aggregate_id` or `key`; for a time, a number or bytes, `column_formats`",
+};
+const HEADER: ShapingKeys = ShapingKeys {
+    part: RecordPart::Header,
+    quoted: "`headers_as: json`",
+    unquoted: "`headers_as: text`",
+    schema: "`header_schema`",
+    empty: "`headers_as`",
+    spacing: "`json_as`; for a number, `column_formats`",
+    content: "`column_formats` for a time, a number or bytes; otherwise its field in `additional_headers` or `columns`",
+};
+const VALUE: ShapingKeys = ShapingKeys {
+    part: RecordPart::Value,
+    quoted: "`payload_as: json_string`",
+    unquoted: "`payload_as` to `expanded`, `raw` or `text`",
+    schema: "`payload_schema`",
+    empty: "`tombstone_on_empty`",
+    spacing: "`payload_as`: Debezium's expanded JSON needs `expanded`",
+    content: "`columns.payload`, `payload_as` or the masks",
+};
+
+impl ShapingKeys {
+    fn compare(&self, subject: &str, built: Option<&[u8]>, found: Option<&[u8]>) -> Option<RecordDifference> {
+        let (text, remedy) = (built != found).then(|| self.explain(&parse(built), &parse(found)))?;
+        Some(
+            self.part
+                .differs(format!("{subject} {text}"), remedy)
+                .with_values(built, found),
+        )
+    }
+
+    fn explain(&self, built: &JsonOrText, found: &JsonOrText) -> (&'static str, String) {
+        let change = |keys: &str| format!("change {keys}");
+        if found.quotes(built) {
+            return (
+                "is a JSON string, and this file gives its content",
+                format!("set {}", self.quoted),
+            );
+        }
+        if built.quotes(found) {
+            return (
+                "has no quotes, and this file gives a JSON string",
+                format!("set {}", self.unquoted),
+            );
+        }
+        if built.is_blank() && found.is_blank() {
+            return ("is empty or null in another way", change(self.empty));
+        }
+        match (built.schema_and_payload(), found.schema_and_payload()) {
+            (None, Some(_)) => return ("has a schema, and this file gives none", format!("set {}", self.schema)),
+            (Some(_), None) => {
+                return (
+                    "has no schema, and this file gives one",
+                    format!("remove {}", self.schema),
+                );
+            }
+            (Some(ours), Some(theirs)) if ours.1 != theirs.1 => {
+                return self.explain(&JsonOrText::Json(ours.1.clone()), &JsonOrText::Json(theirs.1.clone()));
+            }
+            (Some(ours), Some(theirs)) if ours.0 != theirs.0 => {
+                return (
+                    "has another schema",
+                    format!("change {} or `not_null_columns`", self.schema),
+                );
+            }
+            _ => {}
+        }
+        let of_json = match (built, found) {
+            (JsonOrText::Json(ours), JsonOrText::Json(theirs)) if is_same_json(ours, theirs, |_| false) => {
+                Some(("is the same JSON in another spelling", self.spacing))
+            }
+            (JsonOrText::Json(ours), JsonOrText::Json(theirs)) if self.part == RecordPart::Value => {
+                explain_members(ours, theirs)
+            }
+            _ => None,
+        };
+        let (text, keys) = of_json.unwrap_or(("has another content", self.content));
+        (text, change(keys))
+    }
+}
+
+/// The difference between two payloads, and its keys; `None` if it has no known pattern.
+fn explain_members(built: &Value, found: &Value) -> Option<(&'static str, &'static str)> {
+    let is_same_without = |is_ignored| is_same_json(built, found, is_ignored);
+    let is_envelope = |value: &Value| {
+        value
+            .get("specversion")
+            .or(value.get("op").and(value.get("source")))
+            .is_some()
+    };
+    let [ours, theirs] = [built, found].map(|value| value.get("payload").unwrap_or(value));
+    Some(if is_same_without(Value::is_null) {
+        ("differs in members that are null", "`drop_null_members`")
+    } else if is_same_without(is_empty_array) {
+        ("differs in empty arrays", "`drop_empty_arrays`")
+    } else if is_same_without(is_null_or_empty_array) {
+        (
+            "differs in null members and empty arrays",
+            "`drop_null_members` and `drop_empty_arrays`",
+        )
+    } else if is_envelope(ours) || is_envelope(theirs) {
+        (
+            "differs in its envelope",
+            "`raw_payload`, `debezium_cloudevent` or the sink's `envelope`; times and versions in an envelope always differ",
+        )
+    } else if is_same_json(ours, theirs, is_null_or_empty_array) {
+        (
+            "differs in the members beside the payload",
+            "`envelope_fields` or `column_formats`",
+        )
+    } else {
+        return None;
+    })
+}
+
+#[derive(PartialEq)]
+enum JsonOrText {
+    Json(Value),
+    Text(String),
+}
+
+fn parse(bytes: Option<&[u8]>) -> JsonOrText {
+    let bytes = bytes.unwrap_or_default();
+    serde_json::from_slice(bytes).map_or_else(
+        |_| JsonOrText::Text(String::from_utf8_lossy(bytes).into_owned()),
+        JsonOrText::Json,
+    )
+}
+
+impl JsonOrText {
+    /// Whether this is a JSON string that contains the other.
+    fn quotes(&self, other: &Self) -> bool {
+        let Self::Json(Value::String(text)) = self else {
+            return false;
+        };
+        match (&parse(Some(text.as_bytes())), other) {
+            (Self::Json(inner), Self::Json(other)) => is_same_json(inner, other, is_null_or_empty_array),
+            (inner, other) => inner == other && !text.is_empty(),
+        }
+    }
+
+    fn is_blank(&self) -> bool {
+        match self {
+            Self::Text(text) | Self::Json(Value::String(text)) => text.trim().is_empty(),
+            Self::Json(value) => value.is_null(),
+        }
+    }
+
+    fn schema_and_payload(&self) -> Option<(&Value, &Value)> {
+        let Self::Json(value) = self else { return None };
+        value.get("schema").zip(value.get("payload"))
+    }
+}
+
+fn is_empty_array(value: &Value) -> bool {
+    value.as_array().is_some_and(Vec::is_empty)
+}
+
+fn is_null_or_empty_array(value: &Value) -> bool {
+    value.is_null() || is_empty_array(value)
+}
+
+/// Compares numbers by their value. An ignored member may be absent on the other side.
+fn is_same_json(one: &Value, other: &Value, is_ignored: fn(&Value) -> bool) -> bool {
+    match (one, other) {
+        (Value::Object(one), Value::Object(other)) => {
+            let has_partner = |(name, value)| {
+                other
+                    .get::<String>(name)
+                    .map_or(is_ignored(value), |partner| is_same_json(value, partner, is_ignored))
+            };
+            one.iter().all(has_partner)
+                && other
+                    .iter()
+                    .all(|(name, value)| one.contains_key(name) || is_ignored(value))
+        }
+        (Value::Array(one), Value::Array(other)) => {
+            one.len() == other.len()
+                && one
+                    .iter()
+                    .zip(other)
+                    .all(|(one, other)| is_same_json(one, other, is_ignored))
+        }
+        (Value::Number(one), Value::Number(other)) if one.is_f64() || other.is_f64() => one.as_f64() == other.as_f64(),
+        _ => one == other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_pattern_of_difference_names_the_key_that_removes_it() {
+        for (keys, built, found, key) in [
+            (&KEY, "a", r#""a""#, "`key_as: json`"),
+            (&KEY, r#""7""#, "7", "`key_as: text`"),
+            (&KEY, "7", r#"{"schema":{},"payload":7}"#, "set `key_schema`"),
+            (
+                &HEADER,
+                "2026-01-02 03:04:05+00",
+                "2026-01-02T03:04:05Z",
+                "`column_formats`",
+            ),
+            (&VALUE, r#"{"a": 1.00}"#, r#"{"a":1.0}"#, "`expanded`"),
+            (&VALUE, r#"{"a":1}"#, r#""{\"a\": 1}""#, "`payload_as: json_string`"),
+            (
+                &VALUE,
+                r#"{"a":[{"b":null}]}"#,
+                r#"{"a":[{}]}"#,
+                "change `drop_null_members`",
+            ),
+            (
+                &VALUE,
+                r#"{"schema":1,"payload":{"a":[]}}"#,
+                r#"{"schema":2,"payload":{}}"#,
+                "change `drop_empty_arrays`",
+            ),
+            (
+                &VALUE,
+                r#"{"schema":1,"payload":1}"#,
+                r#"{"schema":2,"payload":1}"#,
+                "`not_null_columns`",
+            ),
+            (&VALUE, "1", r#"{"payload":1,"type":"T"}"#, "`envelope_fields`"),
+            (&VALUE, r#"{"after":1,"op":"c","source":{}}"#, "1", "`raw_payload`"),
+            (&VALUE, "9007199254740992", "9007199254740993", "`columns.payload`"),
+        ] {
+            let kind = keys
+                .compare("it", Some(built.as_bytes()), Some(found.as_bytes()))
+                .unwrap()
+                .kind;
+            assert!(kind.remedy.contains(key), "{built} and {found}: {kind:?}");
+        }
+        assert!(
+            VALUE
+                .compare("it", Some(b""), None)
+                .unwrap()
+                .kind
+                .remedy
+                .contains("`tombstone_on_empty`")
+        );
+    }
+}

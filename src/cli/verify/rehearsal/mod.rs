@@ -1,0 +1,170 @@
+//! `tailpost verify --follow`: compares new events with the records that another relay, such as Debezium, sends for them.
+
+mod difference;
+mod pairing;
+mod report;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use globset::{Glob, GlobMatcher};
+use jiff::Timestamp;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::fingerprint::Fingerprinter;
+use super::{CLOCK_SKEW_MS, MOST_TOPICS, VerifyArguments, VerifyError, VerifyVerdict};
+use crate::cli::progress::ProgressBar;
+use crate::cli::run::stop_on_signals;
+use crate::config::Pipeline;
+use crate::config::syntax::quantity::parse_duration;
+use crate::model::report::error_text::error_chain;
+use crate::sinks::read_back::{BlindSpotCause, ReadPurpose, TargetReader, TopicStarts};
+use crate::supervisor::replay::scan::{EventScan, ScanOutcome, ScannedEvent};
+use pairing::RecordPairing;
+use report::RehearsalReport;
+
+/// The time between two reads of the target.
+const ROUND: Duration = Duration::from_millis(250);
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Rehearsal")]
+pub(super) struct RehearsalArguments {
+    /// Compare the events from now on with the records that a running Debezium or tailpost sends for them. Ends on
+    /// SIGINT. Needs no checkpoint.
+    #[arg(long, conflicts_with_all = ["since", "until", "conditions", "ids", "id_file", "from", "time_column", "order_by", "before_start"])]
+    pub(super) follow: bool,
+    /// End after this time, such as 10m.
+    #[arg(long = "for", value_name = "DURATION", value_parser = parse_duration_argument, conflicts_with = "since")]
+    duration: Option<Duration>,
+    /// End after this many events.
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..), conflicts_with = "since")]
+    events: Option<u64>,
+    /// How long an event's record may take to arrive.
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration_argument, default_value = "30s", conflicts_with = "since")]
+    wait: Duration,
+    /// Also look into these topics, to find records that go elsewhere. For Kafka, a name may have wildcards, such as
+    /// 'outbox.event.*'.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = parse_topic_pattern, conflicts_with = "since")]
+    topics: Vec<GlobMatcher>,
+}
+
+fn parse_duration_argument(text: &str) -> Result<Duration, &'static str> {
+    parse_duration(text).ok_or("expected a duration such as 30s or 10m")
+}
+
+fn parse_topic_pattern(text: &str) -> Result<GlobMatcher, globset::Error> {
+    Ok(Glob::new(text)?.compile_matcher())
+}
+
+struct Rehearsal<'a> {
+    options: &'a RehearsalArguments,
+    target: TargetReader,
+    topics: TopicStarts,
+    /// The earliest time that a wanted record can have, in milliseconds since 1970.
+    since_ms: i64,
+    pairing: RecordPairing,
+    bar: ProgressBar,
+}
+
+pub(super) async fn rehearse(arguments: &VerifyArguments, pipeline: &Pipeline) -> Result<VerifyVerdict, VerifyError> {
+    let (options, report) = (&arguments.rehearsal, RehearsalReport::new(arguments.show_values));
+    let mut rehearsal = Rehearsal {
+        options,
+        target: TargetReader::connect(pipeline, ReadPurpose::Following).await?,
+        topics: TopicStarts::new(),
+        since_ms: Timestamp::now().as_millisecond() - CLOCK_SKEW_MS,
+        pairing: RecordPairing::new(Fingerprinter::new(pipeline, false), options.wait, report),
+        bar: ProgressBar::new("events read"),
+    };
+    let stop = CancellationToken::new();
+    let _signals = AbortOnDropHandle::new(stop_on_signals(stop.clone()).map_err(VerifyError::Signals)?);
+    let mut scan = EventScan::of_new_events(pipeline).await?;
+    let mut ended = rehearsal.follow_log(&mut scan, &stop).await;
+    scan.close().await;
+    while ended.is_ok() && rehearsal.pairing.awaits_records() {
+        tokio::time::sleep(ROUND).await;
+        ended = rehearsal.read_target().await;
+    }
+    drop(rehearsal.bar);
+    let report = rehearsal.pairing.into_report();
+    match ended {
+        Err(error) if report.counts.events == 0 => Err(error),
+        ended => report.print(ended.err().map(|error| error_chain(&error)), arguments.json),
+    }
+}
+
+impl Rehearsal<'_> {
+    async fn follow_log(&mut self, scan: &mut EventScan, stop: &CancellationToken) -> Result<(), VerifyError> {
+        let (mut started_at, mut target_read_at) = (None, Instant::now());
+        while let Some(events) = scan.next_events().await? {
+            if started_at.is_none() && scan.has_started() {
+                tracing::info!("comparing the events from now on; SIGINT ends the comparison");
+                started_at = Some(Instant::now());
+            }
+            for event in events {
+                self.add_event(event);
+                if Some(self.pairing.report.counts.events) == self.options.events {
+                    return Ok(());
+                }
+            }
+            let is_over = started_at
+                .zip(self.options.duration)
+                .is_some_and(|(start, duration)| start.elapsed() >= duration);
+            if is_over || stop.is_cancelled() {
+                break;
+            }
+            if target_read_at.elapsed() >= ROUND || self.pairing.is_full_of_events() {
+                self.read_target().await?;
+                target_read_at = Instant::now();
+            }
+        }
+        Ok(())
+    }
+
+    fn add_event(&mut self, event: ScannedEvent) {
+        let report = &mut self.pairing.report;
+        report.counts.events += 1;
+        match event.outcome {
+            ScanOutcome::Record(mut record) => {
+                let own_ms = record.timestamp_ms.saturating_sub(CLOCK_SKEW_MS);
+                let since_ms = self.topics.entry(Arc::clone(&record.topic)).or_insert(self.since_ms);
+                *since_ms = own_ms.min(*since_ms);
+                self.target.apply_stored_form(&mut record);
+                self.pairing.add_expected(event.id, record);
+            }
+            ScanOutcome::Filtered(_) => report.counts.skipped += 1,
+            ScanOutcome::Refused(error, _) => report.add_event(&event.id, vec![difference::of_refused_event(&error)]),
+        }
+    }
+
+    async fn read_target(&mut self) -> Result<(), VerifyError> {
+        for pattern in &self.options.topics {
+            let listed = self
+                .target
+                .kafka_topics()
+                .into_iter()
+                .filter(|topic| pattern.is_match(&**topic));
+            for topic in listed.chain([Arc::from(pattern.glob().glob())]) {
+                self.topics.entry(topic).or_insert(self.since_ms);
+            }
+        }
+        if self.topics.len() > MOST_TOPICS {
+            return Err(VerifyError::TooManyTopics);
+        }
+        let begun = Instant::now();
+        let mut take = |record, place| self.pairing.add_found(record, place);
+        let spots = self.target.read_to_end(&self.topics, &mut take).await;
+        for spot in spots.into_values().flatten() {
+            if let BlindSpotCause::Unreadable(error) = spot.cause {
+                return Err(error.into());
+            }
+        }
+        self.pairing.settle(begun, &self.target);
+        let count = self.pairing.report.counts.events;
+        self.bar
+            .update(count, self.options.events.map(|most| count as f64 / most as f64));
+        Ok(())
+    }
+}

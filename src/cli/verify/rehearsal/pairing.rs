@@ -1,0 +1,282 @@
+//! Pairs the built records with those of the target. Either one can come first, and any part of them can differ.
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::ops::RangeInclusive;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+
+use super::difference;
+use super::report::RehearsalReport;
+use crate::cli::verify::fingerprint::{Fingerprint, Fingerprinter, checksum};
+use crate::model::record::Record;
+use crate::sinks::RECORD_OVERHEAD;
+use crate::sinks::read_back::{RecordPlace, TargetReader};
+
+/// The memory for the unpaired records of each side.
+const MOST_BYTES: u64 = 32 << 20;
+
+/// The parts that two records must share to be taken for one event.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SharedParts {
+    IdTopicKeyValue,
+    IdTopic,
+    IdValue,
+    IdKey,
+    TopicKeyValue,
+    TopicValue,
+    TopicKey,
+}
+
+impl SharedParts {
+    const CERTAIN: [Self; 2] = [Self::IdTopicKeyValue, Self::IdTopic];
+    /// These are tried only when an event can wait no longer for a better partner.
+    const LIKELY: [Self; 5] = [
+        Self::IdValue,
+        Self::IdKey,
+        Self::TopicKeyValue,
+        Self::TopicValue,
+        Self::TopicKey,
+    ];
+
+    /// `None` if these parts do not identify such a record.
+    fn checksum(self, fingerprint: &Fingerprint) -> Option<u64> {
+        let Fingerprint {
+            id, topic, key, value, ..
+        } = *fingerprint;
+        Some(match self {
+            Self::IdTopicKeyValue => checksum((id, topic, key, value)),
+            Self::IdTopic => checksum((id?, topic)),
+            Self::IdValue => checksum((id?, value)),
+            Self::IdKey => checksum((id?, key)),
+            Self::TopicKeyValue => checksum((topic, key, value)),
+            Self::TopicValue => checksum((topic, value)),
+            Self::TopicKey => checksum((topic, key)),
+        })
+    }
+
+    /// Without the same id, a record may as well be that of an event before the start, or of another event of the key.
+    fn allows(self, found: &Unpaired<RecordPlace>, first_event_ms: i64) -> bool {
+        let is_new = found.record.timestamp_ms >= first_event_ms;
+        match self {
+            Self::IdTopicKeyValue | Self::IdTopic | Self::IdValue | Self::IdKey => true,
+            Self::TopicKeyValue => is_new,
+            Self::TopicValue | Self::TopicKey => is_new && found.fingerprint.id.is_none(),
+        }
+    }
+}
+
+struct Unpaired<Origin> {
+    /// The id of the event, or the place in the target.
+    origin: Origin,
+    record: Record,
+    fingerprint: Fingerprint,
+    since: Instant,
+}
+
+struct UnpairedQueue<Origin> {
+    /// By the number of their arrival.
+    records: BTreeMap<u64, Unpaired<Origin>>,
+    arrivals: u64,
+    bytes: u64,
+}
+
+impl<Origin> UnpairedQueue<Origin> {
+    fn new() -> Self {
+        Self {
+            records: BTreeMap::new(),
+            arrivals: 0,
+            bytes: 0,
+        }
+    }
+
+    fn push(&mut self, origin: Origin, fingerprint: Fingerprint, record: Record) {
+        self.bytes += memory_of(&record);
+        self.arrivals += 1;
+        self.records.insert(
+            self.arrivals,
+            Unpaired {
+                origin,
+                record,
+                fingerprint,
+                since: Instant::now(),
+            },
+        );
+    }
+
+    fn remove(&mut self, number: u64) -> Option<Unpaired<Origin>> {
+        self.records
+            .remove(&number)
+            .inspect(|removed| self.bytes -= memory_of(&removed.record))
+    }
+
+    /// The numbers of the oldest records: those that have waited too long, and half of a full queue.
+    fn due(&self, now: Instant, wait: Duration) -> Vec<u64> {
+        let surplus = if self.bytes > MOST_BYTES {
+            self.records.len().div_ceil(2)
+        } else {
+            0
+        };
+        let overdue = self
+            .records
+            .values()
+            .take_while(|unpaired| now.duration_since(unpaired.since) >= wait);
+        self.records
+            .keys()
+            .copied()
+            .take(overdue.count().max(surplus))
+            .collect()
+    }
+}
+
+fn memory_of(record: &Record) -> u64 {
+    record.byte_len() as u64 + RECORD_OVERHEAD
+}
+
+pub(super) struct RecordPairing {
+    fingerprinter: Fingerprinter,
+    wait: Duration,
+    expected: UnpairedQueue<String>,
+    found: UnpairedQueue<RecordPlace>,
+    /// The pairs that are still to be compared.
+    pairs: Vec<(Unpaired<String>, Record)>,
+    /// The first and the last paired record, by the checksum of the topic and by partition.
+    paired_spans: HashMap<(u64, Option<i32>), RangeInclusive<RecordPlace>>,
+    first_event_ms: i64,
+    /// Whether a record was dropped early for lack of memory. The lack of a partner then proves nothing.
+    has_overflowed: bool,
+    pub(super) report: RehearsalReport,
+}
+
+impl RecordPairing {
+    pub(super) fn new(fingerprinter: Fingerprinter, wait: Duration, report: RehearsalReport) -> Self {
+        Self {
+            fingerprinter,
+            wait,
+            expected: UnpairedQueue::new(),
+            found: UnpairedQueue::new(),
+            pairs: Vec::new(),
+            paired_spans: HashMap::new(),
+            first_event_ms: i64::MAX,
+            has_overflowed: false,
+            report,
+        }
+    }
+
+    pub(super) fn awaits_records(&self) -> bool {
+        !self.expected.records.is_empty()
+    }
+
+    pub(super) fn is_full_of_events(&self) -> bool {
+        self.expected.bytes > MOST_BYTES
+    }
+
+    pub(super) fn add_expected(&mut self, id: String, mut record: Record) {
+        // A slice would keep the source's whole read buffer alive.
+        let parts = record
+            .headers
+            .iter_mut()
+            .map(|header| &mut header.value)
+            .chain([&mut record.key, &mut record.value]);
+        parts.flatten().for_each(|bytes| *bytes = Bytes::copy_from_slice(bytes));
+        record.about = None;
+        self.first_event_ms = self.first_event_ms.min(record.timestamp_ms);
+        self.expected.push(id, self.fingerprinter.fingerprint(&record), record);
+    }
+
+    pub(super) fn add_found(&mut self, record: Record, place: RecordPlace) {
+        self.found.push(place, self.fingerprinter.fingerprint(&record), record);
+        if self.found.bytes > MOST_BYTES {
+            self.pair_certain();
+            for number in self.found.due(Instant::now(), Duration::MAX) {
+                let dropped = self.found.remove(number);
+                self.has_overflowed |= dropped.is_some_and(|found| found.record.timestamp_ms >= self.first_event_ms);
+            }
+        }
+    }
+
+    /// Compares the new pairs, and reports the records without a partner. The target was read up to the time `now`.
+    pub(super) fn settle(&mut self, now: Instant, target: &TargetReader) {
+        self.pair_certain();
+        let due = self.expected.due(now, self.wait);
+        SharedParts::LIKELY.into_iter().for_each(|parts| self.pair(&due, parts));
+        for (mut event, found) in self.pairs.drain(..) {
+            event.record.partition = target.predict_partition(&event.record);
+            self.report
+                .add_event(&event.origin, difference::between(&event.record, &found));
+        }
+        for event in due.into_iter().filter_map(|number| self.expected.remove(number)) {
+            self.has_overflowed |= now.duration_since(event.since) < self.wait;
+            if !self.has_overflowed {
+                self.report
+                    .add_event(&event.origin, vec![difference::of_absent_record(&event.record)]);
+            }
+        }
+        // The event of a record may come late, and then waits itself.
+        self.report_extra_records(now, self.wait.saturating_mul(2).saturating_add(super::ROUND * 4));
+    }
+
+    pub(super) fn into_report(mut self) -> RehearsalReport {
+        if !self.awaits_records() {
+            self.report_extra_records(Instant::now(), Duration::ZERO);
+        }
+        self.report
+    }
+
+    /// Only a record between two paired ones counts. Any other may belong to an event before the start or after the end.
+    fn report_extra_records(&mut self, now: Instant, wait: Duration) {
+        for found in self
+            .found
+            .due(now, wait)
+            .into_iter()
+            .filter_map(|number| self.found.remove(number))
+        {
+            let span = self
+                .paired_spans
+                .get(&(found.fingerprint.topic, found.origin.partition));
+            if !self.has_overflowed
+                && found.record.timestamp_ms >= self.first_event_ms
+                && span.is_some_and(|span| span.contains(&found.origin))
+            {
+                self.report
+                    .add_difference(&found.origin.to_string(), difference::of_extra_record(&found.record));
+            }
+        }
+    }
+
+    fn pair_certain(&mut self) {
+        for parts in SharedParts::CERTAIN {
+            self.pair(&Vec::from_iter(self.expected.records.keys().copied()), parts);
+        }
+    }
+
+    /// Gives each of these events the oldest record that shares these parts with it.
+    fn pair(&mut self, events: &[u64], parts: SharedParts) {
+        if events.is_empty() {
+            return;
+        }
+        let mut candidates = HashMap::<u64, VecDeque<u64>>::new();
+        for (number, found) in &self.found.records {
+            if let Some(shared) = parts
+                .checksum(&found.fingerprint)
+                .filter(|_| parts.allows(found, self.first_event_ms))
+            {
+                candidates.entry(shared).or_default().push_back(*number);
+            }
+        }
+        let mut take_pair = |number: &u64| {
+            let shared = parts.checksum(&self.expected.records.get(number)?.fingerprint)?;
+            let found = self.found.remove(candidates.get_mut(&shared)?.pop_front()?)?;
+            Some((self.expected.remove(*number)?, found))
+        };
+        for (event, found) in events.iter().filter_map(&mut take_pair) {
+            let place = found.origin;
+            let span = self
+                .paired_spans
+                .entry((found.fingerprint.topic, place.partition))
+                .or_insert(place..=place);
+            *span = place.min(*span.start())..=place.max(*span.end());
+            self.pairs.push((event, found.record));
+        }
+    }
+}
