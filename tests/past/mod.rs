@@ -1,5 +1,6 @@
-//! The features that read tables or earlier log: backfill, replay and clean-up.
+//! The features that read tables or earlier log: backfill, replay, verify and clean-up.
 
 mod backfill;
 mod cleanup;
 mod replay;
+mod verify;

@@ -17,6 +17,7 @@ pub mod queues;
 pub mod relay;
 pub mod server;
 pub mod target;
+pub mod verify;
 pub mod wait;
 
 pub use beds::any::{ANY_OUTBOX, Bed, DEAD_LETTERS, ordinary_tables};

@@ -137,6 +137,17 @@ impl Kafka {
         }
     }
 
+    /// Removes the oldest records of partition 0, as retention does.
+    pub fn delete_records_before(&self, topic: &str, offset: i64) {
+        let mut offsets = TopicPartitionList::new();
+        offsets
+            .add_partition_offset(topic, 0, Offset::Offset(offset))
+            .expect("an offset");
+        let options = AdminOptions::new().operation_timeout(Some(ANSWER));
+        let deleted = wait(self.admin().delete_records(&offsets, &options)).expect("delete records");
+        deleted.elements()[0].error().expect("delete records");
+    }
+
     /// The value of one setting of a topic.
     pub fn topic_config(&self, name: &str, config: &str) -> String {
         let options = AdminOptions::new().request_timeout(Some(ANSWER));

@@ -1,0 +1,111 @@
+//! `verify` says what has become of each event.
+
+use super::{KEPT_LOG, RANGE, emit, listed, started_pipeline, verify};
+use crate::support::beds::kept_rows;
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, Db, Event, over_each};
+
+over_each!(each_event_of_an_aggregate_is_shown_with_its_fate);
+fn each_event_of_an_aggregate_is_shown_with_its_fate(db: Db) {
+    let bed = kept_rows::bed(db);
+    bed.app().run("ALTER TABLE events ADD kind varchar(20)");
+    let filter = "processors: [{type: filter, id: no-drafts, outboxes: true, where: {id: {ne: draft}}}, ";
+    let pipeline = kept_rows::pipeline(&bed, "", if db == Db::Postgres { KEPT_LOG.trim() } else { "" });
+    let mut relay = bed.relay(
+        &(pipeline
+            .replace("processors: [", filter)
+            .replace("<topic>", "<name>.${kind}")
+            + DEAD_LETTERS),
+    );
+    relay.run_once();
+    let insert = |id: &str, key: &str, kind: &str| {
+        bed.app().run(&format!(
+            "INSERT INTO events (id, aggregate_id, kind, payload) VALUES ('{id}', '{key}', '{kind}', 'secret')"
+        ));
+    };
+    insert("sent", "42", "events");
+    insert("draft", "42", "events");
+    insert("poison", "42", "no topic");
+    relay.run_once();
+    insert("ahead", "7", "events");
+    insert("late", "42", "events");
+    for from in ["log", "rows"] {
+        let counts = [("found", 1), ("skipped", 1), ("dead_letter", 1), ("waiting", 1)];
+        let report = verify(&relay, &["--where", "aggregate_id=42", "--from", from], 4, &counts);
+        assert_eq!(
+            counts.map(|(fate, _)| listed(&report, fate, "id")[0]),
+            ["sent", "draft", "poison", "late"]
+        );
+        assert_eq!(listed(&report, "skipped", "reason"), ["by the filter `no-drafts`"]);
+        assert!(report["waiting_behind"].to_string().contains("`ahead`"), "{report}");
+        assert!(!report.to_string().contains("secret"), "{report}");
+    }
+    let text = relay
+        .command(&["verify"], &["--since", "1h", "--where", "aggregate_id=42"])
+        .stdout;
+    println!("{text}");
+    let partition = bed.reader(&["events"]).exactly(1)[0].partition;
+    assert!(
+        text.contains(&format!("{}, partition {partition}, offset 0", bed.events())),
+        "{text}"
+    );
+}
+
+#[test]
+fn messages_without_a_kept_log_are_shown_behind_the_event_that_halts_the_pipeline() {
+    let (bed, relay) = started_pipeline(&[], |file| file.replace(KEPT_LOG, ""));
+    bed.app().emit(&Event::default().id("poison"));
+    emit(&bed, &["a1"]);
+    let report = verify(&relay, &["--id", "a1"], 3, &[("waiting", 1)]);
+    let behind = report["waiting_behind"].to_string();
+    assert!(
+        behind.contains("`poison`") && behind.contains("halts the pipeline"),
+        "{report}"
+    );
+    assert!(report["doubts"][0].to_string().contains("replay: {keep"), "{report}");
+}
+
+#[test]
+fn a_target_that_cannot_be_read_still_gets_skipped_and_waiting_events() {
+    let (bed, mut relay) = started_pipeline(&[], |file| {
+        file.replace("type: kafka", "type: stdout")
+            .replace(", brokers: '<brokers>'", "")
+            + "  errors: {invalid: skip}\n"
+    });
+    emit(&bed, &["a1"]);
+    bed.app().emit(&Event::default());
+    relay.run_once();
+    emit(&bed, &["a2"]);
+    let report = verify(&relay, &[], 3, &[("cannot_know", 1), ("skipped", 1), ("waiting", 1)]);
+    assert!(listed(&report, "skipped", "reason")[0].contains("errors.invalid"));
+    assert!(listed(&report, "cannot_know", "reason")[0].contains("stdout"));
+}
+
+#[test]
+fn an_envelope_that_is_built_from_a_row_is_not_called_different() {
+    let bed = kept_rows::bed(Db::Postgres);
+    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", "").replace(", raw_payload: true", ""));
+    relay.run_once();
+    kept_rows::insert(&mut bed.app(), 0..3);
+    bed.app().run("INSERT INTO events (payload) VALUES ('has no id')");
+    relay.run_once();
+    verify(&relay, &[], 3, &[("found", 3), ("cannot_know", 1)]);
+}
+
+#[test]
+fn wrong_options_exit_2_and_a_failure_exits_3() {
+    let bed = Bed::new(Db::Postgres);
+    let relay = bed.relay(ANY_OUTBOX);
+    for (options, code, text) in [
+        (&[][..], 2, "--since"),
+        (&["--follow", "--since", "1h"], 2, "cannot be used with"),
+        (&["--since", "1h", "--events", "3"], 2, "cannot be used with"),
+        (&["--since", "1h", "--ids", "no-such-file"], 2, "no-such-file"),
+        (&RANGE, 3, "has no checkpoint"),
+    ] {
+        let ended = relay.command(&["verify"], options);
+        assert!(
+            ended.code == code && ended.stderr.contains(text),
+            "{options:?}: {ended:?}"
+        );
+    }
+}

@@ -1,0 +1,146 @@
+//! Retention, compaction and transactions do not make `verify` call an event missing or doubled. Real faults do.
+
+use rdkafka::message::{Header, OwnedHeaders};
+use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ThreadedProducer};
+
+use super::{KEPT_LOG, accept_gap, emit, listed, started_pipeline, verify};
+use crate::support::beds::kept_rows::exactly_once;
+use crate::support::kafka::acl;
+use crate::support::server::OwnServer;
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, eventually};
+
+/// Writes the records that [`emit`] would cause, and leaves their transaction open. A text after `/` replaces the value.
+fn write_in_transaction(bed: &Bed, ids: &[&str]) -> ThreadedProducer<DefaultProducerContext> {
+    let (producer, topic) = (bed.kafka.transactional_producer(&bed.topic("writer")), bed.events());
+    producer.init_transactions(DEADLINE).unwrap();
+    producer.begin_transaction().unwrap();
+    for id in ids {
+        let usual = format!("\"secret {id}\"");
+        let (id, value) = id.split_once('/').unwrap_or((id, &usual));
+        let header = |key, value| Header {
+            key,
+            value: Some(value),
+        };
+        let headers = OwnedHeaders::new()
+            .insert(header("df-event-id", id))
+            .insert(header("df-aggregate-id", &id[..1]));
+        assert!(
+            producer
+                .send(BaseRecord::to(&topic).key(&id[..1]).payload(value).headers(headers))
+                .is_ok()
+        );
+    }
+    producer.flush(DEADLINE).unwrap();
+    producer
+}
+
+#[test]
+fn doubled_overtaking_and_changed_records_are_told_apart() {
+    let (bed, relay) = started_pipeline(&[], str::to_owned);
+    emit(&bed, &["a1", "a2", "b1", "b2", "c1"]);
+    accept_gap(&bed, &relay);
+    let producer = write_in_transaction(&bed, &["a1", "a2", "a1", "b2", "b1", "c1/changed", "foreign"]);
+    producer.commit_transaction(DEADLINE).unwrap();
+    let counts = [("found", 2), ("doubled", 1), ("out_of_order", 1), ("different", 1)];
+    let report = verify(&relay, &["--show-values"], 1, &counts);
+    assert_eq!(
+        counts.map(|(fate, _)| listed(&report, fate, "id")[0]),
+        ["a2", "a1", "b2", "c1"]
+    );
+    assert!(
+        listed(&report, "different", "found")[0].ends_with("value changed"),
+        "{report}"
+    );
+    verify(
+        &relay,
+        &["--where", "aggregate_id=a"],
+        0,
+        &[("found", 1), ("doubled", 1)],
+    );
+}
+
+#[test]
+fn aborted_records_do_not_count_and_an_open_transaction_gives_cannot_know() {
+    let (bed, mut relay) = started_pipeline(&[], exactly_once);
+    let producer = write_in_transaction(&bed, &["a2", "a1"]);
+    emit(&bed, &["a1", "a2"]);
+    relay.run_once();
+    let report = verify(&relay, &[], 3, &[("cannot_know", 2)]);
+    assert!(
+        listed(&report, "cannot_know", "reason")[0].contains("open transaction"),
+        "{report}"
+    );
+    producer.abort_transaction(DEADLINE).unwrap();
+    verify(&relay, &[], 0, &[("found", 2)]);
+    write_in_transaction(&bed, &["a2"])
+        .commit_transaction(DEADLINE)
+        .unwrap();
+    verify(&relay, &[], 1, &[("found", 1), ("doubled", 1)]);
+}
+
+#[test]
+fn retention_gives_cannot_know_and_does_not_hide_a_later_gap() {
+    let (bed, mut relay) = started_pipeline(&[], str::to_owned);
+    emit(&bed, &["a1", "b1", "a2"]);
+    relay.run_once();
+    bed.kafka.delete_records_before(&bed.events(), 2);
+    let report = verify(&relay, &[], 3, &[("cannot_know", 2), ("found", 1)]);
+    assert!(
+        listed(&report, "cannot_know", "reason")[0].contains("retention"),
+        "{report}"
+    );
+    emit(&bed, &["a3"]);
+    accept_gap(&bed, &relay);
+    verify(&relay, &[], 1, &[("cannot_know", 2), ("found", 1), ("missing", 1)]);
+    bed.kafka.delete_records_before(&bed.events(), 3);
+    verify(&relay, &[], 3, &[("cannot_know", 4)]);
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn compaction_gives_cannot_know_and_does_not_hide_a_later_gap() {
+    let settings = [
+        ("cleanup.policy", "compact"),
+        ("segment.ms", "1"),
+        ("min.cleanable.dirty.ratio", "0"),
+    ];
+    let (bed, mut relay) = started_pipeline(&settings, str::to_owned);
+    for ids in [&["b1", "a1", "a2", "a3"][..], &["c1"]] {
+        emit(&bed, ids);
+        relay.run_once();
+    }
+    eventually(DEADLINE, "the topic is compacted", || {
+        bed.reader(&["events"]).all().len() == 3
+    });
+    let report = verify(&relay, &[], 3, &[("cannot_know", 2), ("found", 3)]);
+    assert!(
+        listed(&report, "cannot_know", "reason")[0].contains("compaction"),
+        "{report}"
+    );
+    emit(&bed, &["a4"]);
+    accept_gap(&bed, &relay);
+    verify(&relay, &[], 1, &[("cannot_know", 2), ("found", 3), ("missing", 1)]);
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn a_topic_that_is_absent_or_may_only_be_written_gives_cannot_know() {
+    let broker = OwnServer::kafka(acl::AUTHORIZER);
+    let bed = Bed::with(Db::Postgres, None, Some(&broker));
+    bed.kafka.create_topic(&bed.topic("a"), 1, &[]);
+    bed.kafka.create_topic(&bed.topic("b"), 1, &[]);
+    let mut relay = bed.relay(&(ANY_OUTBOX.replace("<topic>", "<name>.${aggregate_id}") + KEPT_LOG));
+    acl::allow_write(&bed.kafka.brokers, &bed.topic("a"));
+    relay.run_once();
+    emit(&bed, &["a1", "b1"]);
+    relay.run_once();
+    emit(&bed, &["c1"]);
+    accept_gap(&bed, &relay);
+    let report = verify(&relay, &[], 3, &[("cannot_know", 2), ("found", 1)]);
+    let reasons = listed(&report, "cannot_know", "reason");
+    assert!(
+        reasons[0].contains("ACL Read") && reasons[1].contains("no such topic"),
+        "{report}"
+    );
+    assert!(bed.kafka.ends(&bed.topic("c")).is_empty());
+}

@@ -1,0 +1,63 @@
+//! `verify` reads JetStream and Redis streams.
+
+use serde_json::json;
+
+use super::{KEPT_LOG, accept_gap, emit, listed, verify};
+use crate::support::queues::nats::Nats;
+use crate::support::queues::redis::Redis;
+use crate::support::queues::{Queue, relay};
+use crate::support::verify::RunningVerify;
+use crate::support::{Bed, DEADLINE, Db, Event};
+
+/// `remove` deletes two of the stream's records: the first, and a later one.
+fn tell_gap_from_removed_records(queue: &dyn Queue, sink_keys: &str, remove: impl Fn(&str)) {
+    let bed = Bed::new(Db::Postgres);
+    let topic = queue.create(&bed.name);
+    let mut relay = relay(&bed, queue, &topic, sink_keys, KEPT_LOG);
+    relay.start_ready();
+    let mut rehearsal = RunningVerify::follow(&relay, &["--events", "60"]);
+    let events = (0..59).map(|number| Event::of(number.to_string()).key("k").event_type(" two\nlines ü"));
+    bed.app()
+        .emit_all(&Vec::from_iter(events.chain([Event::of("null")])))
+        .unwrap();
+    assert_eq!(rehearsal.wait_for_report(0, DEADLINE)["counts"]["same"], 60);
+    relay.stop();
+    emit(&bed, &["a1"]);
+    accept_gap(&bed, &relay);
+    let report = verify(&relay, &[], 1, &[("found", 60), ("missing", 1)]);
+    assert_eq!(listed(&report, "missing", "id"), ["a1"]);
+    remove(&topic);
+    verify(&relay, &[], 3, &[("found", 58), ("cannot_know", 3)]);
+}
+
+#[test]
+fn a_gap_in_jetstream_is_missing_and_removed_messages_give_cannot_know() {
+    let nats = Nats::start("");
+    tell_gap_from_removed_records(&nats, "", |stream| {
+        for sequence in [1, 30] {
+            let answer = nats.ask(&format!("STREAM.MSG.DELETE.{stream}"), &json!({"seq": sequence}));
+            assert_eq!(answer["success"], true, "{answer}");
+        }
+    });
+}
+
+fn verify_redis_stream(sink_keys: &str) {
+    let redis = Redis::start("redis", "");
+    tell_gap_from_removed_records(&redis, sink_keys, |stream| {
+        let entries: Vec<Vec<redis::Value>> = redis.run(&["XRANGE", stream, "-", "+"]);
+        let id: String = redis::from_redis_value(entries[30][0].clone()).unwrap();
+        redis.run::<u64>(&["XTRIM", stream, "MAXLEN", "59"]);
+        redis.run::<u64>(&["XDEL", stream, &id]);
+    });
+}
+
+#[test]
+fn a_gap_in_a_redis_stream_is_missing_and_removed_entries_give_cannot_know() {
+    verify_redis_stream("");
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn compact_redis_entries_are_matched_by_key_and_value() {
+    verify_redis_stream(", entry: compact");
+}
