@@ -14,6 +14,7 @@ use crate::support::kafka::Record;
 use crate::support::kafka::connect::Connect;
 use crate::support::mysql::Flavor;
 use crate::support::relay::Relay;
+use crate::support::verify::{RunningVerify, assert_differences};
 use crate::support::{DEADLINE, TestBed, eventually};
 
 const DDL: &str =
@@ -76,6 +77,27 @@ fn config(plot: &Plot, own: Value) -> Value {
     let own = own.as_object().expect("options").clone();
     config.as_object_mut().expect("options").extend(own);
     config
+}
+
+fn postgres_config(bed: &TestBed) -> Value {
+    let url: postgres::Config = bed.postgres.url.parse().unwrap();
+    let postgres::config::Host::Tcp(host) = &url.get_hosts()[0] else {
+        panic!("a host")
+    };
+    let own = json!({
+        "connector.class": "io.debezium.connector.postgresql.PostgresConnector",
+        "plugin.name": "pgoutput",
+        "database.hostname": host,
+        "database.port": url.get_ports()[0].to_string(),
+        "database.user": url.get_user(),
+        "database.password": bed.password(),
+        "database.dbname": bed.name,
+        "slot.name": bed.slot,
+        "publication.name": bed.publication,
+        "publication.autocreate.mode": "filtered",
+        "table.include.list": "public.outbox",
+    });
+    config(bed, own)
 }
 
 fn number(record: &Record) -> u64 {
@@ -149,24 +171,7 @@ fn the_pipeline_takes_over_a_debezium_slot_under_load() {
         .batch_execute(&format!("CREATE TABLE outbox ({DDL})"))
         .unwrap();
     bed.kafka.create_topic(&bed.topic("order"), 3, &[]);
-    let url: postgres::Config = bed.postgres.url.parse().unwrap();
-    let postgres::config::Host::Tcp(host) = &url.get_hosts()[0] else {
-        panic!("a host")
-    };
-    let own = json!({
-        "connector.class": "io.debezium.connector.postgresql.PostgresConnector",
-        "plugin.name": "pgoutput",
-        "database.hostname": host,
-        "database.port": url.get_ports()[0].to_string(),
-        "database.user": url.get_user(),
-        "database.password": bed.password(),
-        "database.dbname": bed.name,
-        "slot.name": bed.slot,
-        "publication.name": bed.publication,
-        "publication.autocreate.mode": "filtered",
-        "table.include.list": "public.outbox",
-    });
-    let mut connect = Connect::start(&bed.kafka.brokers, &bed.name, &config(&bed, own));
+    let mut connect = Connect::start(&bed.kafka.brokers, &bed.name, &postgres_config(&bed));
     let mut app = bed.app();
     eventually(DEADLINE, "the slot read", || bed.active_pid().is_some());
     let load = Load::start(move |statement| app.batch_execute(statement).unwrap());
@@ -241,4 +246,61 @@ fn the_pipeline_continues_at_an_imported_debezium_offset_under_load() {
     );
     assert_eq!(imported.code, 0, "{}", imported.stderr);
     go_on(&bed, relay, load);
+}
+
+/// Rehearses the converted file beside a connector that expands JSON and has these headers. The file must give no
+/// difference, and exactly one in `part` once the text `setting` is replaced by `changed`.
+fn rehearse_beside_debezium(placement: &str, setting: &str, changed: &str, part: &str) {
+    let bed = TestBed::new();
+    let columns = DDL.replace("payload text", "payload jsonb, at timestamptz");
+    bed.app()
+        .batch_execute(&format!("CREATE TABLE outbox ({columns})"))
+        .unwrap();
+    bed.kafka.create_topic(&bed.topic("order"), 3, &[]);
+    let mut config = postgres_config(&bed);
+    config["transforms.outbox.table.fields.additional.placement"] = placement.into();
+    config["transforms.outbox.table.expand.json.payload"] = "true".into();
+    config["value.converter"] = "org.apache.kafka.connect.json.JsonConverter".into();
+    config["value.converter.schemas.enable"] = "false".into();
+    let connect = Connect::start(&bed.kafka.brokers, &bed.name, &config);
+    eventually(DEADLINE, "the slot read", || bed.active_pid().is_some());
+    let insert = r#"INSERT INTO outbox SELECT gen_random_uuid(), 'order', n % 8, 'T',
+        '{"total": 99.00, "none": null, "tags": [], "lines": [{"a": "x"}]}',
+        timestamptz '2026-01-02 03:04:05+02' + n * interval '125 ms' FROM generate_series(1, 50) n"#;
+    bed.app().batch_execute(insert).unwrap();
+    wait_sent(&bed, 50);
+
+    let (pipeline, holder) = (converted(&connect, &bed.password()), bed.active_pid());
+    assert!(pipeline.contains(setting), "{pipeline}");
+    let files = [bed.relay(&pipeline), bed.relay(&pipeline.replace(setting, changed))];
+    let [mut same, mut other] = files
+        .each_ref()
+        .map(|file| RunningVerify::follow(file, &["--events", "50", "--show-values"]));
+    bed.app().batch_execute(insert).unwrap();
+    assert_eq!(same.wait_for_report(0, DEADLINE)["counts"]["same"], 50);
+    let (key, _) = setting.split_once(':').unwrap();
+    assert_differences(&other.wait_for_report(1, DEADLINE), &[(part, key)]);
+    assert_eq!(bed.active_pid(), holder);
+}
+
+#[test]
+#[ignore = "fetches Debezium: make test-debezium"]
+fn a_rehearsal_with_expanded_json_differs_only_after_a_key_is_changed() {
+    rehearse_beside_debezium(
+        "type:header:eventType",
+        "drop_empty_arrays: true",
+        "drop_empty_arrays: false",
+        "value",
+    );
+}
+
+#[test]
+#[ignore = "fetches Debezium: make test-debezium"]
+fn a_rehearsal_with_a_timestamptz_header_differs_only_after_a_key_is_changed() {
+    rehearse_beside_debezium(
+        "at:header:ce_time",
+        "column_formats: debezium",
+        "column_formats: server",
+        "header",
+    );
 }
