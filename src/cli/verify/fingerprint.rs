@@ -43,7 +43,9 @@ impl Fingerprinter {
             id_headers: own_headers.chain(FURTHER_ID_HEADERS).map(str::to_owned).collect(),
             has_debezium_envelope: matches!(envelope, Envelope::Debezium { .. }),
             is_from_rows,
-            compares_values: !is_from_rows || is_beside_value || outboxes().all(|outbox| outbox.raw_payload),
+            compares_values: !is_from_rows
+                || is_beside_value
+                || outboxes().all(|outbox| outbox.raw_payload && outbox.debezium_cloudevent.is_none()),
         }
     }
 
