@@ -53,3 +53,28 @@ fn a_lost_state_folder_skips_no_event(db: Db) {
     let [record] = user.records().try_into().unwrap();
     assert_eq!(record["topic"], "new");
 }
+
+#[test]
+fn another_topic_keeps_the_name_and_another_target_names_the_earlier_pipeline() {
+    let user = Newcomer::with_tables(Db::Postgres, TABLE);
+    let file = |options: &[&str]| serde_yaml::from_str::<serde_json::Value>(&user.init(options).stdout).unwrap();
+    let name = file(&[])["metadata"]["name"].as_str().unwrap().to_owned();
+    assert_eq!(file(&["--topic", "other"])["metadata"]["name"], name);
+    std::fs::write(user.folder.path().join(format!("{name}.json")), "").unwrap();
+    let output = std::process::Command::new(crate::support::cli::program())
+        .args(["init", &user.dsn, "--to", "stdout"])
+        .env("TAILPOST_STATE_DIR", user.folder.path())
+        .output()
+        .unwrap();
+    assert!(String::from_utf8_lossy(&output.stdout).contains(&format!("--name {name}")));
+}
+
+#[test]
+fn two_outboxes_get_different_id_prefixes_for_a_target_that_drops_repeats() {
+    let user = Newcomer::with_tables(Db::Postgres, &format!("{TABLE}; CREATE TABLE second (LIKE outbox)"));
+    let [first, second] = ["outbox", "second"].map(|table| {
+        let file = user.init(&["--table", table, "--to", "nats://127.0.0.1:1"]).stdout;
+        file.lines().find(|line| line.contains("id_prefix")).unwrap().to_owned()
+    });
+    assert_ne!(first, second);
+}

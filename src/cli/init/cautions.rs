@@ -30,12 +30,36 @@ pub(super) fn add_pipeline_cautions(draft: &Draft, setup: &ServerSetup, dialogue
     match (&draft.backfill, &draft.source.start) {
         (Some(_), FirstStart::NewSlot) if setup.existing_slot.is_some() => dialogue.doubt(LATE_BACKFILL),
         (_, FirstStart::NewSlot) => {}
-        (Some(_), _) => dialogue.note(LATE_BACKFILL),
+        (Some(_), _) => {
+            dialogue.note(LATE_BACKFILL);
+            dialogue.doubt(
+                "Keep the state folder. Without it, a start backfills again, and misses the rows deleted by then.",
+            );
+        }
         (None, FirstStart::WholeLog) => dialogue.doubt(
             "The log's end cannot be read yet, so the first start also sends the log's older events. Run the SQL, and \
              then this command again.",
         ),
         (None, _) => {}
+    }
+}
+
+/// Looks in the usual state folder for a pipeline that `init` has written for this outbox and another target.
+pub(super) fn doubt_earlier_pipelines(outbox_name: &str, name: &str, dialogue: &mut Dialogue) {
+    let folder = std::env::var_os("TAILPOST_STATE_DIR").unwrap_or_else(|| "data".into());
+    for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
+        let file_name = entry.file_name();
+        if let Some(earlier) = file_name.to_str().and_then(|file_name| file_name.strip_suffix(".json"))
+            && earlier != name
+            && earlier
+                .rsplit_once('-')
+                .is_some_and(|(outbox, _)| outbox == outbox_name)
+        {
+            dialogue.doubt(format!(
+                "This is a new pipeline, which skips the events that wait for `{earlier}`. To replace that one, add \
+                 --name {earlier}."
+            ));
+        }
     }
 }
 
@@ -51,6 +75,12 @@ pub(super) fn add_cautions(mapping: &ColumnMapping<'_>, unsent: &[&FoundColumn],
         };
         dialogue.doubt(format!(
             "`{}` has {found}. tailpost sends the column as it is.",
+            column.name
+        ));
+    }
+    if let Some(column) = payload.filter(|column| !column.samples.is_empty() && column.values().next().is_none()) {
+        dialogue.doubt(format!(
+            "`{}` is NULL in the rows that were read, so their records have no value. See --column.",
             column.name
         ));
     }

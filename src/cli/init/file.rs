@@ -6,7 +6,7 @@ use std::path::Path;
 use super::InitArguments;
 use super::error::InitError;
 use super::processor::ProcessorPlan;
-use super::target::SinkTarget;
+use super::target::{SinkTarget, SinkType};
 use super::variable::SecretVariable;
 use crate::config::{self, Pipeline};
 use crate::convert::yaml::{YamlMapping, YamlNode};
@@ -17,6 +17,8 @@ const MAX_NAME_LENGTH: usize = 44;
 
 pub(super) struct Draft {
     pub(super) name: String,
+    /// Differs for each pipeline and database server.
+    pub(super) id_prefix: String,
     pub(super) source_type: &'static str,
     pub(super) dsn: SecretVariable,
     pub(super) source: SourceKeys,
@@ -60,6 +62,13 @@ impl Draft {
         let mut sink = self.target.config.clone();
         if let Some(exchange) = &self.processor.exchange {
             sink.set("exchange", YamlNode::text(exchange), "");
+        }
+        if matches!(self.target.kind, SinkType::Nats | SinkType::Sqs | SinkType::Sns) {
+            sink.set(
+                "id_prefix",
+                literal(&self.id_prefix),
+                "keeps these ids apart from those of other outboxes",
+            );
         }
         let store = single("path", literal(&format!("{}.dead.sqlite", self.name)));
         let mut spec = single(
@@ -162,8 +171,8 @@ pub(super) fn default_pipeline_name(database: &str, outbox: &OutboxPlan, argumen
         || arguments.to.clone(),
         |(login, _)| arguments.to.replacen(&format!("{login}@"), "", 1),
     );
-    let [topic, exchange] = [&arguments.topic, &arguments.exchange].map(|name| name.as_deref().unwrap_or_default());
-    let identity = [database, schema, table, &target, topic, exchange].join("\0");
+    // Another --topic must continue the same pipeline, or it would skip the waiting events.
+    let identity = [database, schema, table, &target].join("\0");
     format!(
         "{}-{:08x}",
         outbox_name(database, outbox),

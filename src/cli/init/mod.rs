@@ -120,7 +120,14 @@ async fn print_file_and_setup(arguments: &InitArguments) -> Result<ExitCode, Ini
         .name
         .clone()
         .unwrap_or_else(|| file::default_pipeline_name(database_name, &outbox, arguments));
+    if arguments.name.is_none() {
+        cautions::doubt_earlier_pipelines(&outbox_name, &name, &mut dialogue);
+    }
     let draft = Draft {
+        id_prefix: format!(
+            "{:08x}-",
+            crc32fast::hash(format!("{name} {}", dsn.without_password()).as_bytes())
+        ),
         source_type: dsn.source_type(),
         dsn: SecretVariable::holding(
             &arguments.dsn,

@@ -30,6 +30,14 @@ impl DatabaseDsn {
         }
     }
 
+    /// The user, the servers and the database.
+    pub(crate) fn without_password(&self) -> String {
+        match self {
+            Self::Postgres(dsn) => dsn.to_string(),
+            Self::Mysql(dsn) => dsn.to_string(),
+        }
+    }
+
     /// The value of `spec.source.type`.
     pub(crate) fn source_type(&self) -> &'static str {
         match self {

@@ -125,7 +125,7 @@ async fn check_existing_rows(
             EXISTING,
             format!(
                 "`{name}` has {rows}; those from before the start position will not be sent. Remedy: if they still \
-                 wait for delivery, set `existing_rows: publish` for a backfill; `existing_rows: skip` ends this warning"
+                 wait for delivery, set `existing_rows: publish` in `spec` for a backfill; `existing_rows: skip` ends this warning"
             ),
         ),
         (false, _) => Finding::good(

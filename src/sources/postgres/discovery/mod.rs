@@ -20,7 +20,7 @@ use crate::sources::discovery::{FoundColumn, FoundTable, StoredType};
 /// `$1` says whether the log can have stored generated columns. A domain counts as its base type.
 const COLUMNS: &str = "
 SELECT n.nspname::text, c.relname::text, a.attname::text, CASE b.typtype WHEN 'e' THEN 'enum' ELSE b.typname::text END, NOT a.attnotnull,
-    EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisunique AND i.indnkeyatts = 1 AND i.indkey[0] = a.attnum AND i.indpred IS NULL),
+    EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisunique AND i.indisvalid AND i.indnkeyatts = 1 AND i.indkey[0] = a.attnum AND i.indpred IS NULL),
     a.attidentity <> '' OR EXISTS (
         SELECT FROM pg_attrdef f JOIN pg_depend d ON (d.classid, d.objid) = ('pg_attrdef'::regclass, f.oid) JOIN pg_sequence s ON s.seqrelid = d.refobjid
         WHERE (f.adrelid, f.adnum) = (c.oid, a.attnum)),
