@@ -121,16 +121,17 @@ fn build_spec(reader: &mut ConfigReader<'_>, keys: SpecKeys) -> ReadResult<Pipel
     if let (Some(at), Some(mismatch)) = (source_at, source.outbox_mismatch(&processors)) {
         reader.add_warning(&at, mismatch);
     }
+    let (sink, further_sinks, commit_policy) = apply_defaults_to_sinks(keys.sinks.value?, &errors)?;
+    let all_sinks = || further_sinks.iter().map(|further| &further.sink).chain([&sink]);
+    let has_sink_topic = all_sinks().any(|sink| sink.topic().is_some());
     for processor in &processors {
         if let (Some(at), Some(text)) = (
             &processors_at,
-            processors::surprises::describe_surprise(processor, &source),
+            processors::surprises::describe_surprise(processor, &source, has_sink_topic),
         ) {
             reader.add_warning(at, text);
         }
     }
-    let (sink, further_sinks, commit_policy) = apply_defaults_to_sinks(keys.sinks.value?, &errors)?;
-    let all_sinks = || further_sinks.iter().map(|further| &further.sink).chain([&sink]);
     source.set_outbox_fields(OutboxFields::new(
         &source,
         &processors,

@@ -5,22 +5,23 @@ use crate::config::pipeline::{OutboxConfig, ProcessorConfig, SourceConfig, Topic
 pub(in crate::config::pipeline) fn describe_surprise(
     processor: &ProcessorConfig,
     source: &SourceConfig,
+    has_sink_topic: bool,
 ) -> Option<String> {
     match processor {
         ProcessorConfig::Filter(filter) if !filter.outboxes && !source.selects_tables() => Some(format!(
             "processor `{}` has no effect, because the source selects only outboxes. Remedy: add `outboxes: true`",
             filter.id
         )),
-        _ => describe_renamed_template_field(processor.as_outbox()?),
+        _ => describe_renamed_template_field(processor.as_outbox()?, has_sink_topic),
     }
 }
 
 /// Earlier versions found no such field, and published the event without its key or to the default topic.
-fn describe_renamed_template_field(outbox: &OutboxConfig) -> Option<String> {
+fn describe_renamed_template_field(outbox: &OutboxConfig, has_sink_topic: bool) -> Option<String> {
     let topic = outbox
-        .default_topic
+        .topic
         .as_ref()
-        .and(outbox.topic.as_ref())
+        .filter(|_| has_sink_topic || outbox.default_topic.is_some())
         .and_then(TopicRule::template);
     [("topic", topic), ("key", outbox.key.as_ref())].into_iter().find_map(|(setting, template)| {
         let mut names = template?.fields().filter_map(<[String]>::first);
