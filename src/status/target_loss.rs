@@ -29,11 +29,16 @@ pub(crate) enum ReplicaDoubt {
     Unconfirmed,
 }
 
-/// A fail-over to a replica that lacked acknowledged writes.
+/// Why a target may lack acknowledged writes.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct TargetLoss {
-    pub(crate) new_primary: String,
-    pub(crate) writes: AcknowledgedWrites,
+#[serde(rename_all = "snake_case")]
+pub(crate) enum TargetLoss {
+    EarlyPromotion {
+        new_primary: String,
+        writes: AcknowledgedWrites,
+    },
+    /// The file in which an earlier process may have recorded a loss.
+    UnreadableNote { file: String },
 }
 
 /// What the next process must know of one sink, so that its clean-up does not delete the last copy of an event.
@@ -88,13 +93,17 @@ impl PipelineStatus {
     }
 
     /// The text is built when it is shown, because an edit can rename the sink.
-    pub(super) fn describe_target_loss(&self, TargetLoss { new_primary, writes }: &TargetLoss) -> String {
-        let (
-            AcknowledgedWrites {
-                server, since_second, ..
-            },
-            sink,
-        ) = (writes, &self.sink);
+    pub(super) fn describe_target_loss(&self, loss: &TargetLoss) -> String {
+        let (cause, since_second) = match loss {
+            TargetLoss::EarlyPromotion { new_primary, writes } => (
+                format!("Redis {new_primary} was promoted before it had caught up"),
+                writes.since_second,
+            ),
+            TargetLoss::UnreadableNote { file } => {
+                (format!("the note of Redis fail-overs in {file} cannot be read"), None)
+            }
+        };
+        let sink = &self.sink;
         let cleanup = if self.required {
             ", and the clean-up waits until a reload"
         } else {
@@ -105,9 +114,9 @@ impl PipelineStatus {
             None => String::new(),
         };
         format!(
-            "Redis {new_primary} was promoted before it had caught up, so events that {server} has acknowledged may be \
-             missing; delivery goes on{cleanup}. Remedy: run `tailpost replay` with `--sink {sink}` and a `--since` \
-             as early as possible; only if that replica has kept its older data, it is enough to begin before it fell \
+            "{cause}, so acknowledged events may be \
+             missing; delivery goes on{cleanup}. Remedy: run `tailpost replay` with `--sink {sink}` and \
+             `--since 1970-01-01T00:00:00Z`; only if the new primary has kept its older data, it is enough to begin before it fell \
              behind and before the transactions of that moment began{time}; repeat \
              any replay that ran since then; only then run `tailpost reload`. To prevent this, set `wait_for_replicas` \
              to the number of all replicas"

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::PipelineSink;
 use crate::config::{Pipeline, QueueTarget, RedisTopology};
-use crate::status::{FailoverState, FailoverStore, PipelineStatus};
+use crate::status::{FailoverState, FailoverStore, PipelineStatus, TargetLoss};
 use crate::stores::marks::{StateNote, StateNoteKind};
 
 const SAVE_EVERY: Duration = Duration::from_millis(500);
@@ -28,12 +28,15 @@ impl FailoverNote {
             .collect();
         let first = sinks.first()?;
         let note = StateNote::new(state_dir, &pipeline.name, StateNoteKind::Failover);
-        let saved = serde_json::from_str::<Vec<FailoverState>>(note.read().as_deref().unwrap_or("[]"));
-        if saved.is_err() {
-            tracing::warn!(
-                file = %note.path.display(),
-                "the note of Redis fail-overs is damaged. Remedy: if the earlier log names a lagging replica, run `tailpost replay`"
-            );
+        let saved = note
+            .read()
+            .and_then(|text| serde_json::from_str::<Vec<FailoverState>>(&text).ok());
+        if saved.is_none() && note.path.exists() {
+            for sink in &sinks {
+                sink.report_data_lost_by_target(TargetLoss::UnreadableNote {
+                    file: note.path.display().to_string(),
+                });
+            }
         }
         for state in saved.unwrap_or_default() {
             // An edit may have renamed the sink.

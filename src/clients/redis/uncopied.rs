@@ -86,7 +86,7 @@ pub(super) fn report_missing_writes(status: &PipelineStatus, primary: &HostPort,
     };
     let has_caught_up = info.text_field("master_replid2") == Some(&writes.history) && promoted_at > Some(writes.offset);
     if !has_caught_up {
-        status.report_data_lost_by_target(TargetLoss { new_primary, writes });
+        status.report_data_lost_by_target(TargetLoss::EarlyPromotion { new_primary, writes });
     }
 }
 

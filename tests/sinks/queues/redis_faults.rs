@@ -251,7 +251,7 @@ fn fail_over_to_a_returned_replica(has_caught_up: bool) {
     assert_eq!(relay.count_log(LOSS), usize::from(!has_caught_up));
     if !has_caught_up {
         let alert = relay.wait_alert("failed");
-        let since = alert.split("--since ").nth(1).unwrap().split('`').next().unwrap();
+        let since = alert.split("--since ").last().unwrap().split('`').next().unwrap();
         assert!(since.parse::<jiff::Timestamp>().unwrap() < committed, "{alert}");
         assert!(alert.contains("`--sink "), "{alert}");
         relay.expect_error("its change has no effect");
@@ -329,6 +329,12 @@ fn a_primary_that_was_demoted_and_promoted_while_tailpost_was_killed_is_reported
     primary.run::<()>(&["REPLICAOF", "NO", "ONE"]);
     relay.start();
     relay.wait_not_ready(LOSS);
+    // A damaged note must not end the alert.
+    relay.sigkill();
+    std::fs::write(relay.state_dir().join(format!("{}.fail-over", bed.name)), "").unwrap();
+    relay.expect_error("the note of Redis fail-overs");
+    relay.start();
+    relay.wait_not_ready("the note of Redis fail-overs");
 }
 
 #[test]
