@@ -10,8 +10,10 @@ use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
 use std::mem;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rdkafka::error::KafkaError;
+use tokio::time::Instant;
 
 use super::client::SinkContext;
 use super::diagnosis::pulse::{GROUP_END, SEQ};
@@ -23,6 +25,8 @@ use crate::model::record::Record;
 const FEW_PARTITIONS: usize = 16;
 /// A broker works on one request after the other, so more groups would only be smaller.
 const MOST_GROUPS_IN_FLIGHT: usize = 128;
+/// After this time a group no longer counts for that limit, so that stuck partitions do not hold up the others.
+const OVERDUE_AFTER: Duration = Duration::from_secs(2);
 
 /// One producer's way to one topic.
 pub(super) struct TopicWriter {
@@ -37,8 +41,12 @@ pub(super) struct PartitionQueues {
     queues: Vec<PartitionQueue>,
     /// The queues that have records and no group in flight, by the sequence number of their first record.
     ready: BinaryHeap<Reverse<(usize, usize)>>,
-    /// The queue of each group in flight, by the sequence number of its last record.
-    in_flight: HashMap<usize, usize>,
+    /// The queue of each group in flight and the time when it is overdue, by the sequence number of its last record.
+    in_flight: HashMap<usize, (usize, Instant)>,
+    /// The groups that have left `in_flight` without a report.
+    overdue: HashMap<usize, (usize, Instant)>,
+    /// No group in flight is overdue before this time.
+    next_overdue_at: Option<Instant>,
     /// Whether librdkafka has got a record since the last flush.
     pub(super) needs_flush: bool,
 }
@@ -116,7 +124,7 @@ impl PartitionQueues {
     /// Takes note of the groups that are reported, and sends the next ones.
     pub(super) fn send_due_groups(&mut self, context: &SinkContext) {
         for seq in context.take_reported_group_ends() {
-            let Some(index) = self.in_flight.remove(&seq) else {
+            let Some((index, _)) = self.in_flight.remove(&seq).or_else(|| self.overdue.remove(&seq)) else {
                 continue;
             };
             let queue = &mut self.queues[index];
@@ -125,11 +133,21 @@ impl PartitionQueues {
                 self.ready.push(Reverse((opaque & SEQ, index)));
             }
         }
+        if self.next_room_at().is_some_and(|at| at <= Instant::now()) {
+            let now = Instant::now();
+            self.overdue.extend(self.in_flight.extract_if(|_, (_, at)| *at <= now));
+            self.next_overdue_at = self.in_flight.values().map(|(_, at)| *at).min();
+        }
         while self.in_flight.len() < MOST_GROUPS_IN_FLIGHT
             && let Some(Reverse((_, index))) = self.ready.pop()
         {
             self.send_group(index, context);
         }
+    }
+
+    /// When a waiting group may get room even without a report; `None` if no group waits for room.
+    pub(super) fn next_room_at(&self) -> Option<Instant> {
+        self.next_overdue_at.filter(|_| !self.ready.is_empty())
     }
 
     /// A commit must come after all records of its transaction.
@@ -148,7 +166,9 @@ impl PartitionQueues {
             let flag = if ends_group { GROUP_END } else { 0 };
             self.needs_flush = true;
             if context.send_held_record(&queue.handle, &record, opaque | flag) && ends_group {
-                self.in_flight.insert(opaque & SEQ, index);
+                let overdue_at = Instant::now() + OVERDUE_AFTER;
+                self.next_overdue_at.get_or_insert(overdue_at);
+                self.in_flight.insert(opaque & SEQ, (index, overdue_at));
                 queue.groups_in_flight += 1;
                 queue.is_new = false;
                 return queue.records.extend(records);

@@ -57,8 +57,16 @@ impl DeliveryReportQueue {
         self.queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until librdkafka signals new reports. Cancel safe.
+    /// Waits until librdkafka signals new reports, or a group is overdue. Cancel safe.
     pub(super) async fn wait_for_signal(&self) {
+        let room_at = self.lock_partition_queues().next_room_at();
+        match room_at {
+            Some(at) => drop(tokio::time::timeout_at(at, self.read_signal()).await),
+            None => self.read_signal().await,
+        }
+    }
+
+    async fn read_signal(&self) {
         // The signal may be for reports that were handled already. Such a wake-up is harmless: the next report is
         // signalled again.
         if self.arrived.readable().await.is_ok() {

@@ -70,3 +70,29 @@ fn too_few_in_sync_replicas_are_reported_and_delivery_waits_for_them() {
         relay.wait_ready();
     }
 }
+
+#[test]
+#[ignore = "make test-all"]
+fn many_partitions_that_lack_replicas_do_not_hold_up_a_healthy_topic() {
+    let _heavy = heavy();
+    let [first, mut second] = BrokerNode::pair();
+    let bed = TestBed::on(Postgres::shared(), &first.brokers());
+    let sink = "id: k1, create_topics: {partitions: 140, replication_factor: 2}";
+    let mut relay = bed.relay(&ANY_OUTBOX.replace("id: k1", sink).replace("<topic>", "<name>.${to}"));
+    relay.expect_error("librdkafka");
+    relay.start_ready();
+    let emit = |topic: &str, count: u32| {
+        let event = format!("json_build_object('to', '{topic}', 'aggregate_id', n, 'payload', n)::text");
+        let sql = format!("SELECT pg_logical_emit_message(true, 'outbox', {event}) FROM generate_series(1, {count}) n");
+        bed.app().batch_execute(&sql).unwrap();
+    };
+    emit("stuck", 1500);
+    relay.wait_published(1500);
+    bed.kafka
+        .alter_topic(&bed.topic("stuck"), &[("min.insync.replicas", "2")]);
+    second.stop();
+    bed.kafka.create_topic(&bed.events(), 1, &[]);
+    emit("stuck", 1500);
+    emit("events", 1);
+    assert_eq!(bed.values(1), ["1"]);
+}
