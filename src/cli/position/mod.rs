@@ -115,6 +115,9 @@ struct ImportArguments {
     /// Discard a different saved position: in the store, or in the checkpoint file that an import into Kafka renames.
     #[arg(long)]
     replace: bool,
+    /// Print one JSON object instead of text.
+    #[arg(long)]
+    json: bool,
 }
 
 pub(super) fn run(arguments: PositionArguments) -> ExitCode {
@@ -200,14 +203,18 @@ async fn import_checkpoint(stored: &PipelineCheckpoint<'_>, arguments: &ImportAr
         free(saved, stored.describe_store()).map(|()| saved.carry_over_given_up_rows_flag(position.clone()))
     };
     let (saved, position) = stored.replace_position(chosen, CheckpointChange::Import).await?;
-    print_change(stored, &saved, &position)?;
+    print_change(stored, &saved, &position, arguments.json)?;
     if let Some(path) = leftover
         .map(FileStore::rename_file_as_moved)
         .transpose()
         .map_err(CheckpointError::from)?
     {
-        let said = format!("the old checkpoint file was renamed to {}\n", path.display());
-        output::print(said).map_err(PositionError::Output)?;
+        let said = format!("the old checkpoint file was renamed to {}", path.display());
+        if arguments.json {
+            complain!("note: {said}");
+        } else {
+            output::print(said + "\n").map_err(PositionError::Output)?;
+        }
     }
     Ok(())
 }
@@ -247,8 +254,14 @@ fn print_change(
     stored: &PipelineCheckpoint<'_>,
     before: &impl Display,
     now: &impl Display,
+    as_json: bool,
 ) -> Result<(), PositionError> {
     let (name, place) = (&stored.pipeline.name, stored.describe_store());
+    if as_json {
+        let (before, now) = (before.to_string(), now.to_string());
+        output::print_json(&serde_json::json!({"pipeline": name, "store": place, "before": before, "now": now}));
+        return Ok(());
+    }
     let said = format!("pipeline `{name}` in {place}\nbefore: {before}\nnow: {now}\n");
     output::print(said).map_err(PositionError::Output)
 }

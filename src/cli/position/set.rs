@@ -20,6 +20,9 @@ pub(super) struct SetArguments {
     /// Confirm that the events between the old and the new position may be skipped or sent again. Required.
     #[arg(long)]
     accept_gap: bool,
+    /// Print one JSON object instead of text.
+    #[arg(long)]
+    json: bool,
 }
 
 #[derive(Debug, Args)]
@@ -49,7 +52,7 @@ pub(super) async fn run(stored: &PipelineCheckpoint<'_>, arguments: &SetArgument
         return Err(PositionError::GapNotAccepted);
     }
     if arguments.place.selection {
-        return set_checkpoint_scope_from_config(stored).await;
+        return set_checkpoint_scope_from_config(stored, arguments.json).await;
     }
     // Ask the database first. Opening the store shuts out a running pipeline, which must not happen for a position that
     // the database refuses.
@@ -57,11 +60,11 @@ pub(super) async fn run(stored: &PipelineCheckpoint<'_>, arguments: &SetArgument
         database::resolve_given_position(&stored.pipeline.source, arguments.place.to_given_position()).await?;
     let chosen = |saved: &SavedCheckpoint| Ok(carry_over_saved_state(position.clone(), saved));
     let (saved, position) = stored.replace_position(chosen, CheckpointChange::Position).await?;
-    print_change(stored, &saved, &position)
+    print_change(stored, &saved, &position, arguments.json)
 }
 
 /// Replaces the checkpoint's selection by that of the pipeline file.
-async fn set_checkpoint_scope_from_config(stored: &PipelineCheckpoint<'_>) -> Result<(), PositionError> {
+async fn set_checkpoint_scope_from_config(stored: &PipelineCheckpoint<'_>, as_json: bool) -> Result<(), PositionError> {
     let scope = stored.pipeline.source.selection_patterns();
     let chosen = |saved: &SavedCheckpoint| {
         let SavedCheckpoint::Position(saved) = saved else {
@@ -78,7 +81,7 @@ async fn set_checkpoint_scope_from_config(stored: &PipelineCheckpoint<'_>) -> Re
         SavedCheckpoint::Position(saved) => saved.read_by().map(|read_by| read_by.selected.to_string()),
         SavedCheckpoint::Nothing | SavedCheckpoint::Unreadable(_) => None,
     };
-    print_change(stored, &before.as_deref().unwrap_or("not recorded"), &scope)
+    print_change(stored, &before.as_deref().unwrap_or("not recorded"), &scope, as_json)
 }
 
 impl NamedPosition {
