@@ -21,6 +21,7 @@ fn the_slot_of_a_deleted_file_raises_an_alert_also_after_a_restart_until_it_is_d
     let statement = bed.fill("SELECT pg_drop_replication_slot('<name>_second')");
     assert!(relay.wait_alert("abandoned_slot").contains(&statement));
     assert_eq!(relay.metric("tailpost_abandoned_slot", &[]), 1.0);
+    assert!(relay.get("/").unwrap().body.contains("Abandoned slot"));
     bed.admin().run(&statement);
     eventually(DEADLINE, "the warning ends", || {
         relay.status()["abandoned_slots"][0].is_null()

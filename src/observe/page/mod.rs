@@ -112,6 +112,10 @@ fn render_main_content(report: &Report, views: &[PipelineView<'_>], query: PageQ
         let lines: Vec<String> = lines.lines().map(|line| HtmlEscaped(line).to_string()).collect();
         text += &format!(r#"<nav aria-label="Group">{}</nav>"#, lines.join("<br>"));
     }
+    for slot in &report.abandoned_slots {
+        let warning = remedy::render(&slot.text);
+        text += &format!(r#"<div class="alarm warning"><h2>Abandoned slot</h2>{warning}</div>"#);
+    }
     if views.len() > 1 {
         text += &overview::render(views, query);
     }
