@@ -148,8 +148,11 @@ impl<'a> PublicationCoverage<'a> {
     }
 
     fn can_add(&self, table: &TableFacts) -> bool {
-        self.may_alter_publication()
-            && table.owned
+        self.may_alter_publication() && self.is_fit_for_adoption(table)
+    }
+
+    fn is_fit_for_adoption(&self, table: &TableFacts) -> bool {
+        table.owned
             && self.published_ancestor(table).is_none()
             && !self.has_published_partitions(table)
             && self.check_replica_identity(&[table]).is_ok()
@@ -244,10 +247,17 @@ impl<'a> PublicationCoverage<'a> {
         }
         let mut missing = self.missing_tables();
         missing.retain(|table| !self.can_add(table));
+        // A visit alters nothing. The pipeline adds such a table with its rows, which a statement by hand would prevent.
+        let is_left_to_pipeline = self.config.slot_kind.is_temporary()
+            && found.is_ours
+            && missing.iter().any(|table| self.is_fit_for_adoption(table));
         (!missing.is_empty()).then(|| PostgresError::PublicationLacksTables {
             publication,
             tables: quoted_table_names(&missing),
-            remedy: self.missing_tables_remedy(found, &missing),
+            remedy: match is_left_to_pipeline {
+                true => "run the pipeline, which adds new tables with their rows, or says why it cannot".to_owned(),
+                false => self.missing_tables_remedy(found, &missing),
+            },
         })
     }
 
