@@ -21,8 +21,8 @@ pub(super) struct TailArguments {
     /// Show the records for the sink with this id. The default is the pipeline's leading sink.
     #[arg(long, value_name = "ID")]
     sink: Option<String>,
-    /// Print the events from the checkpoint to the end of the log, and exit. An event that halts the pipeline is printed
-    /// as a dead letter, with its content and its error. Nothing is stored.
+    /// Print the events from the checkpoint to the end of the log, and exit. An event that a processor refuses is printed
+    /// as a dead letter, with its content and its error. The target is not asked. Nothing is stored.
     #[arg(long)]
     pending: bool,
 }
@@ -59,6 +59,7 @@ pub(super) fn run(arguments: &TailArguments) -> ExitCode {
         };
         if arguments.pending && tailed.is_ok() {
             complain!("note: the events were only printed: no record was sent, and no dead letter was stored");
+            complain!("note: an event that only the target refuses, such as for its size, looks like any other");
         }
         signals.abort();
         tailed.map_err(|error| error_chain(&error))

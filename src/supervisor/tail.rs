@@ -125,7 +125,7 @@ pub(super) fn strip_side_effects(mut pipeline: Pipeline, command: &str, start: &
 /// As [`tail`].
 pub(crate) async fn print_pending_events(
     pipeline: Pipeline,
-    checkpoint: Position,
+    mut checkpoint: Position,
     stop: CancellationToken,
     closed: CancellationToken,
 ) -> Result<(), PipelineError> {
@@ -147,8 +147,12 @@ pub(crate) async fn print_pending_events(
         super::new_pipeline_status(&pipeline),
         unique_reader_identity(&pipeline, "tail"),
     );
+    if pipeline.source.server_keeps_position() {
+        // The visit reads a copy of the checkpoint's slot, under another name.
+        *checkpoint.read_by_mut() = None;
+    }
     let parts = TailParts {
-        from: database::start_position_for_temporary_reader(&pipeline.source, checkpoint),
+        from: Some(checkpoint),
         source: SourceFactory::new(identity, &pipeline.source, BackfillPurpose::None),
         sink: SinkParts::for_tail(closed),
         status: Arc::clone(&status),

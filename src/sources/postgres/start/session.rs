@@ -252,6 +252,15 @@ impl StreamOpener<'_> {
             if let (true, Some(slot)) = (reads_rows, &reached.slot) {
                 from.base = from.base.max(slot.confirmed.unwrap_or_default());
             }
+            // Likewise, a running pipeline may have passed the checkpoint that `tail --pending` has read.
+            let copies_main_slot =
+                matches!(&self.config.slot_kind, SlotKind::CopyOf(original) if !original.ends_with("_replay"));
+            if let Some(confirmed) = reached.slot.as_ref().and_then(|slot| slot.confirmed)
+                && copies_main_slot
+                && confirmed > from.base
+            {
+                (from.base, from.partial) = (confirmed, None);
+            }
         }
         Ok(self
             .ensure_slot_and_stream(reached, replication, from.as_ref(), admission, old_rows)
