@@ -9,6 +9,7 @@ use clap::Args;
 
 use crate::config::lookup::{NamedFile, list_named_files};
 use crate::config::{LoadedPipeline, Pipeline, ProcessEnvironment};
+pub(super) use crate::model::report::shell::quote_for_shell;
 use crate::stores::marks::{StateNote, StateNoteKind};
 
 const SEARCH_VARIABLE: &str = "TAILPOST_PIPELINES";
@@ -130,14 +131,6 @@ fn find_names(arguments: &[PathBuf]) -> Result<Vec<String>, ExitCode> {
         names.extend(files.into_iter().map(|file| file.name));
     }
     Ok(names)
-}
-
-pub(super) fn quote_for_shell(word: &str) -> String {
-    let is_plain = |char: char| char.is_ascii_alphanumeric() || "_-./:=,@+".contains(char);
-    match !word.is_empty() && word.chars().all(is_plain) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    }
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -1,9 +1,12 @@
 //! The errors that end a session or a whole pipeline.
 
+use std::path::Path;
+
 use tokio::task::JoinError;
 
 use crate::model::report::diagnosis::Diagnosis;
 use crate::model::report::error_text::error_chain;
+use crate::model::report::shell::quote_for_shell;
 use crate::relay::HaltError;
 use crate::sinks::SinkError;
 use crate::sources::SourceError;
@@ -34,14 +37,30 @@ pub enum PipelineError {
 
 impl PipelineError {
     /// The line for the log and the status. It has no data of an event, so it says where to see the event of a halt.
-    pub(super) fn describe_for_operator(&self, pipeline: &str) -> String {
-        let is_about_event = matches!(self, Self::Halted(halt) if !halt.is_setup_error());
-        let hint = is_about_event.then(|| "`tailpost tail --pending` shows the event".to_owned());
-        let position = match self {
-            Self::Halted(halt) => halt.position_to_give_up(),
-            _ => None,
+    pub(super) fn describe_for_operator(&self, pipeline: &str, state_dir: &Path) -> String {
+        let halt = match self {
+            Self::Halted(halt) if !halt.is_setup_error() => halt,
+            _ => return Diagnosis::from_message(error_chain(self)).to_string(),
         };
-        let way_out = position.map(|at| format!("`tailpost give-up --stopped {pipeline} '{at}'` puts it aside"));
+        let folder = std::path::absolute(state_dir).unwrap_or_else(|_| state_dir.to_owned());
+        let folder = format!("--state-dir {}", quote_for_shell(&folder.to_string_lossy()));
+        let (sink, cause) = match halt {
+            HaltError::Of { id, source } => (format!(" --sink {}", quote_for_shell(id)), &**source),
+            _ => (String::new(), halt),
+        };
+        let position = halt.position_to_give_up();
+        let is_in_log = !position.as_ref().is_some_and(|at| at.starts_with("backfill-"));
+        let hint = is_in_log.then(|| format!("`tailpost tail --pending {pipeline} {folder}{sink}` shows the event"));
+        let way_out = position.map(|at| {
+            let command = format!("tailpost give-up --stopped {pipeline} '{at}' {folder}");
+            match cause {
+                _ if sink.is_empty() => format!("`{command}` puts it aside"),
+                HaltError::Rejected { .. } => {
+                    format!("`{command}{sink}` puts it aside (without --sink if other sinks refuse it too)")
+                }
+                _ => format!("`{command}` puts it aside (with{sink} if the other sinks take it)"),
+            }
+        });
         Diagnosis::from_message(error_chain(self))
             .with_added_remedy(hint)
             .with_added_remedy(way_out)

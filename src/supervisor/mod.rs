@@ -136,7 +136,7 @@ pub async fn run(
             );
         }
         Err(error) => {
-            let reason = error.describe_for_operator(&status.name);
+            let reason = error.describe_for_operator(&status.name, &options.state_dir);
             tracing::error!(error = %reason, "pipeline failed and has stopped");
             status.enter_state(State::Failed { reason });
         }

@@ -5,3 +5,4 @@ pub mod error_text;
 pub mod finding;
 pub(crate) mod leftover;
 pub(crate) mod repeats;
+pub(crate) mod shell;
