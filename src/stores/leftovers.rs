@@ -177,3 +177,13 @@ pub(crate) fn read_checkpoint_copies(state_dir: &Path) -> impl Iterator<Item = D
         try_read_checkpoint(&state_dir.join(&name)).filter(|document| document.pipeline == pipeline)
     })
 }
+
+/// Whether the pipeline has run with this state folder. A checkpoint on a server is found from any folder.
+pub(crate) fn is_own_state_folder(pipeline: &str, state_dir: &Path) -> bool {
+    StateNote::new(state_dir, pipeline, StateNoteKind::PipelineFile)
+        .path
+        .is_file()
+        || CHECKPOINT_ENDINGS
+            .iter()
+            .any(|ending| state_dir.join(format!("{pipeline}.{ending}")).is_file())
+}

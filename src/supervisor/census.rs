@@ -26,13 +26,28 @@ const REMOTE_PACE: Duration = Duration::from_secs(30);
 /// Starts the counting tasks. They run until the set is shut down.
 pub(super) fn start_metric_tasks(pipeline: &Pipeline, state_dir: &Path, status: &Arc<PipelineStatus>) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
-    if let Some(census) = DeadLetterCounter::new(pipeline, state_dir) {
+    let given_up = || DeadLetterCounter::for_given_up_file(&pipeline.name, state_dir);
+    if let Some(census) = given_up() {
+        tasks.spawn(warn_of_given_up_events(census).in_current_span());
+    }
+    if let Some(census) = DeadLetterCounter::new(pipeline, state_dir).or_else(given_up) {
         tasks.spawn(count_dead_letters(census, MetricTaskState::new(status)).in_current_span());
     }
     if pipeline.source.selects_outbox_tables() {
         tasks.spawn(measure_outbox_tables(pipeline.source.clone(), MetricTaskState::new(status)).in_current_span());
     }
     tasks
+}
+
+async fn warn_of_given_up_events(mut census: DeadLetterCounter) {
+    if let Ok(Ok(counts)) = spawn_blocking(move || census.count()).await
+        && counts.open > 0
+    {
+        tracing::warn!(
+            count = counts.open,
+            "given-up events wait in the state folder. Remedy: send them with `tailpost dlq replay --given-up`"
+        );
+    }
 }
 
 async fn count_dead_letters(mut census: DeadLetterCounter, mut counter: MetricTaskState) {

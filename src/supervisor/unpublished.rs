@@ -8,17 +8,18 @@ use crate::model::position::Position;
 use crate::sources::SourceError;
 use crate::sources::database::{self, TemporaryReaderStart};
 
-/// Passes on each batch from `checkpoint` to the present end of the log.
+/// Passes on each batch from `checkpoint` to the present end of the log. Returns a message for each selected table whose
+/// events the batches may lack.
 pub(crate) async fn read_batches_to_log_end(
     pipeline: &Pipeline,
     checkpoint: Position,
     mut take: impl FnMut(LogBatch) -> Result<(), SourceError>,
-) -> Result<(), SourceError> {
+) -> Result<Vec<String>, SourceError> {
     let reader = strip_side_effects(pipeline.clone(), "cleanup", &TemporaryReaderStart::Checkpoint);
     let from = database::start_position_for_temporary_reader(&pipeline.source, checkpoint);
     let mut source = DirectSource::start(&reader, "cleanup", SourcePlan::whole_log_from(from), ReadUntil::LogEnd);
     while let Some(batch) = source.next_batch().await? {
         take(batch)?;
     }
-    Ok(())
+    Ok(source.status.snapshot().not_captured)
 }

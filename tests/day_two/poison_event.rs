@@ -15,6 +15,7 @@ fn give_up(relay: &Relay, options: &[&str]) -> Ended {
 fn position_of_halt(relay: &mut Relay) -> String {
     let halt = relay.fails();
     let (_, command) = halt.split_once("give-up --stopped").expect(&halt);
+    assert!(command.contains(relay.state_dir().to_str().unwrap()), "{halt}");
     command.split('\'').nth(1).unwrap().to_owned()
 }
 
@@ -29,13 +30,21 @@ fn a_halting_event_is_put_aside_without_a_store_for_dead_letters(db: Db) {
         .emit_all(&events.map(|(payload, topic)| Event::of(payload).key("a").event_type(topic)))
         .unwrap();
     assert_ended(&give_up(&relay, &["elsewhere"]), 1, "did not come to an event");
-    for _ in 0..2 {
+    for waiting in [3, 2] {
         let position = position_of_halt(&mut relay);
+        let pending = relay.command(&["tail"], &["--pending"]);
+        assert_eq!(pending.stdout.lines().count(), waiting, "{pending:?}");
         assert_ended(&give_up(&relay, &[&position]), 0, "gave up the event");
     }
     assert_eq!(bed.values(1), ["1"]);
     relay.run_once();
     assert_eq!(bed.values(2), ["1", "4"]);
+    assert!(relay.log().contains("given-up events wait"));
+    assert_ended(
+        &relay.command(&["dlq", "replay"], &["--aggregate-id", "b"]),
+        0,
+        "select no dead letter",
+    );
     assert_ended(
         &relay.command(&["remove"], &["--yes"]),
         1,
@@ -55,6 +64,12 @@ fn a_halting_event_is_put_aside_without_a_store_for_dead_letters(db: Db) {
     let replayed = relay.command(&["dlq", "replay"], &["--all", "--given-up", "--json"]);
     assert_eq!(json_output(&replayed, 0)["published"], 1);
     assert_eq!(bed.values(3), ["1", "4", "3"]);
+    relay.rewrite(&bed.fill(&ANY_OUTBOX.replace("name: <name>", "name: <name>.new")));
+    assert_ended(
+        &relay.command(&["dlq", "list"], &["--pipeline", &bed.name]),
+        0,
+        "poison_message",
+    );
 }
 
 #[test]
@@ -86,6 +101,7 @@ fn an_event_that_one_of_two_sinks_refuses_is_put_aside_for_that_sink() {
         .emit_all(&["1", "2"].map(|payload| Event::of(payload).key("a")))
         .unwrap();
     let position = position_of_halt(&mut relay);
+    assert!(relay.log().contains("--sink web` puts it aside"));
     let report = json_output(&give_up(&relay, &[&position, "--sink", "web", "--json"]), 0);
     assert_eq!(
         report["given_up"],
@@ -100,7 +116,7 @@ fn an_event_that_one_of_two_sinks_refuses_is_put_aside_for_that_sink() {
 }
 
 #[test]
-fn nothing_is_given_up_before_the_first_start_or_beside_a_running_instance() {
+fn nothing_is_given_up_before_the_first_start_beside_a_running_instance_or_in_another_folder() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(&format!("{ANY_OUTBOX}{IN_A_TOPIC}"));
     assert_ended(&give_up(&relay, &["0/1"]), 1, "has no checkpoint");
@@ -108,4 +124,8 @@ fn nothing_is_given_up_before_the_first_start_or_beside_a_running_instance() {
     bed.app().emit(&Event::of("1").key("a"));
     bed.wait_done_to_the_end(&relay);
     assert_ended(&give_up(&relay, &["0/1"]), 1, "another instance is running");
+    let laptop = bed.relay(&format!("{ANY_OUTBOX}{IN_A_TOPIC}"));
+    for ended in [give_up(&laptop, &["0/1"]), laptop.command(&["remove"], &["--yes"])] {
+        assert_ended(&ended, 1, "has not run with this state folder");
+    }
 }

@@ -15,6 +15,17 @@ fn remove(relay: &Relay, options: &[&str]) -> Ended {
     relay.command(&["remove", "--yes"], options)
 }
 
+#[track_caller]
+fn assert_refused_without_a_statement(relay: &Relay, reason: &str) {
+    let ended = remove(relay, &[]);
+    assert_ended(&ended, 1, reason);
+    assert_ended(&ended, 1, "nothing was removed");
+    assert!(
+        !ended.stdout.contains("if nobody needs it") && !ended.stderr.contains("drop it"),
+        "{ended:?}"
+    );
+}
+
 /// The lasting slots and the publications of the bed's database, without the bed's name.
 fn server_objects(bed: &Bed) -> String {
     let names = "SELECT coalesce(string_agg(name, ' ' ORDER BY name), '') FROM (SELECT pubname::text FROM pg_publication \
@@ -80,7 +91,7 @@ fn open_dead_letters_need_force_and_a_wrong_state_folder_removes_nothing() {
     );
     bed.app().run("SELECT pg_logical_emit_message(true, 'outbox', '{}')");
     relay.run_once();
-    assert_ended(&remove(&bed.relay(ANY_OUTBOX), &[]), 3, "check --state-dir");
+    assert_refused_without_a_statement(&bed.relay(ANY_OUTBOX), "check --state-dir");
     assert_ended(&remove(&relay, &[]), 1, "dead letters wait for a replay: 1.");
     assert_eq!(server_objects(&bed), "pub slot");
     assert_ended(&remove(&relay, &["--force"]), 0, "stays      audit log");
@@ -99,7 +110,7 @@ fn a_slot_and_a_publication_that_were_made_by_hand_stay_even_with_force() {
     let report = json_output(&remove(&relay, &["--force", "--json"]), 3);
     assert_eq!(server_objects(&bed), "pub slot");
     admin.run(report["items"][0]["statement"].as_str().unwrap());
-    assert_ended(&remove(&relay, &[]), 0, "DROP PUBLICATION");
+    assert_ended(&remove(&relay, &["--force"]), 0, "DROP PUBLICATION");
     assert_eq!(server_objects(&bed), "pub");
     relay.run_once();
 }
@@ -137,9 +148,9 @@ fn a_shared_publication_stays_until_its_last_reader_is_gone() {
     bed.drop_log();
     let neighbour = relay.pipeline_file().with_file_name("neighbour.yaml");
     fs::write(&neighbour, bed.fill(ANY_OUTBOX)).unwrap();
-    assert_ended(&remove(&relay, &[]), 0, "uses it");
+    assert_ended(&remove(&relay, &["--force"]), 0, "uses it");
     fs::remove_file(neighbour).unwrap();
-    assert_ended(&remove(&relay, &[]), 0, "removed    publication");
+    assert_ended(&remove(&relay, &["--force"]), 0, "removed    publication");
     assert_eq!(server_objects(&bed), "");
 }
 
@@ -154,6 +165,7 @@ fn after_a_rename_the_slot_goes_only_with_the_new_name() {
         "position",
         "import",
         "--as-this",
+        "--json",
         file.to_str().unwrap(),
         "--state-dir",
         state_dir.to_str().unwrap(),
@@ -161,14 +173,19 @@ fn after_a_rename_the_slot_goes_only_with_the_new_name() {
     assert_ended(
         &tailpost_reading(&old.command(&["position", "export"], &[]).stdout, import),
         0,
-        "",
+        r#""before":"#,
     );
     for _ in 0..2 {
-        assert_ended(&remove(&old, &["--force"]), 0, ".new` uses it");
+        assert_ended(&remove(&old, &[]), 0, ".new` uses it");
     }
     let mut new = old.twin();
     new.rewrite(&renamed);
+    assert_refused_without_a_statement(&new, "has its newest checkpoint");
     new.run_once();
+    let old_file = new.pipeline_file().with_file_name("old.yaml");
+    fs::write(&old_file, bed.fill(ANY_OUTBOX)).unwrap();
+    assert_refused_without_a_statement(&new, "has its newest checkpoint");
+    fs::remove_file(old_file).unwrap();
     assert_ended(&remove(&new, &[]), 0, "done");
     assert_eq!(server_objects(&bed), "");
 }
@@ -184,6 +201,33 @@ fn the_checkpoint_of_a_namesake_on_another_database_is_not_removed() {
         "cannot tell what belongs to the pipeline",
     );
     assert!(relay.checkpoint().is_some());
+}
+
+#[test]
+fn remove_refuses_a_copied_file_a_table_that_is_not_captured_and_a_lost_slot() {
+    let bed = kept_rows::bed(Db::Postgres);
+    let relay = relay_that_has_run(&bed, &kept_rows::pipeline(&bed, "", ""));
+    let (copy, state_dir) = (relay.pipeline_file().with_file_name("copy.yaml"), relay.state_dir());
+    fs::copy(relay.pipeline_file(), &copy).unwrap();
+    let command = [
+        "remove",
+        "--yes",
+        copy.to_str().unwrap(),
+        "--state-dir",
+        state_dir.to_str().unwrap(),
+    ];
+    assert_ended(&tailpost_reading("", command), 1, "the state belongs to");
+    bed.app().run("ALTER TABLE events RENAME TO earlier");
+    assert_refused_without_a_statement(&relay, "no table matches");
+    bed.app().run("CREATE TABLE events (LIKE earlier INCLUDING ALL)");
+    assert_refused_without_a_statement(&relay, "next run reads the rows");
+    assert_ended(
+        &relay.command(&["tail"], &["--pending"]),
+        1,
+        "run the pipeline, which adds",
+    );
+    bed.drop_log();
+    assert_refused_without_a_statement(&relay, "is gone");
 }
 
 fn assert_checkpoint_and_notes_are_removed(bed: &Bed, pipeline: &str) {

@@ -15,6 +15,8 @@ use crate::config::{
 use crate::observe::give_up::{GiveUp, GivenUp};
 use crate::sources::{ReadAhead, RecoveryOverride};
 use crate::status::{PipelineStatus, PlannedGiveUp, State};
+use crate::stores::dead_letters::given_up_file_name;
+use crate::stores::leftovers::is_own_state_folder;
 use crate::supervisor::{self, RunOptions};
 
 const STATE_POLL: Duration = Duration::from_millis(50);
@@ -23,6 +25,11 @@ const STATE_POLL: Duration = Duration::from_millis(50);
 pub(in crate::cli) enum StoppedGiveUpError {
     #[error("the pipeline has no checkpoint, so no event waits there. Remedy: check --state-dir")]
     NoCheckpoint,
+    #[error(
+        "the pipeline has not run with this state folder, so it would not find the dead letter there. Remedy: check \
+         --state-dir, or set `spec.dead_letter` to a store on a server"
+    )]
+    OtherStateFolder,
     #[error("another instance is running the pipeline. Remedy: stop it, or give the event up without --stopped")]
     Running,
     #[error("with `exactly_once`, the event cannot go into a file. Remedy: set `spec.dead_letter`")]
@@ -39,13 +46,15 @@ pub(in crate::cli) enum StoppedGiveUpError {
     Checkpoint(#[from] PositionError),
 }
 
-pub(in crate::cli) fn given_up_file_name(pipeline: &Pipeline) -> String {
-    format!("{}.given-up.sqlite", pipeline.name)
+/// The pipeline with the file of given-up events as its store for dead letters. The error policies stay.
+pub(in crate::cli) fn with_given_up_file(pipeline: Pipeline) -> Pipeline {
+    let owner = pipeline.name.clone();
+    with_given_up_file_of(&owner, pipeline)
 }
 
-/// The pipeline with the file of given-up events as its store for dead letters. The error policies stay.
-pub(in crate::cli) fn with_given_up_file(mut pipeline: Pipeline) -> Pipeline {
-    let path = given_up_file_name(&pipeline).into();
+/// `owner` is the pipeline's name, now or before a renaming.
+pub(super) fn with_given_up_file_of(owner: &str, mut pipeline: Pipeline) -> Pipeline {
+    let path = given_up_file_name(owner).into();
     pipeline.dead_letter = Some(DeadLetterConfig {
         place: DeadLetterStorage::File(DeadLetterFile { path, retention: None }),
         oversized: OversizedDeadLetter::Halt,
@@ -55,7 +64,7 @@ pub(in crate::cli) fn with_given_up_file(mut pipeline: Pipeline) -> Pipeline {
 }
 
 pub(in crate::cli) fn has_given_up_file(pipeline: &Pipeline, state_dir: &Path) -> bool {
-    state_dir.join(given_up_file_name(pipeline)).exists()
+    state_dir.join(given_up_file_name(&pipeline.name)).exists()
 }
 
 /// Runs the pipeline up to the event. So the lock, the audit log and the order of writes are those of any other run.
@@ -73,6 +82,13 @@ pub(in crate::cli) async fn give_up_while_stopped(
     peek_checkpoint(&pipeline, state_dir)
         .await?
         .ok_or(StoppedGiveUpError::NoCheckpoint)?;
+    let is_local = pipeline
+        .dead_letter
+        .as_ref()
+        .is_some_and(|config| matches!(config.place, DeadLetterStorage::File(_)));
+    if is_local && !is_own_state_folder(&pipeline.name, state_dir) {
+        return Err(StoppedGiveUpError::OtherStateFolder);
+    }
     let plan = Arc::new(PlannedGiveUp::new(event, sink));
     let (status, stop) = (supervisor::new_pipeline_status(&pipeline), CancellationToken::new());
     status.plan_give_up(&plan);

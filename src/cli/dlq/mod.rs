@@ -25,7 +25,7 @@ use crate::config::Pipeline;
 use crate::model::report::error_text::error_chain;
 use crate::observe::logs;
 use crate::observe::logs::LogFormat;
-use crate::stores::dead_letters::DeadLetterId;
+use crate::stores::dead_letters::{DeadLetterId, given_up_file_name};
 
 pub(super) use filter::parse_time_argument;
 
@@ -94,9 +94,10 @@ struct DlqTarget {
 
 impl DlqTarget {
     fn choose_store(&self, pipeline: Pipeline) -> Pipeline {
-        let has_file = given_up::has_given_up_file(&pipeline, self.chosen.state_dir());
+        let owner = self.pipeline.as_ref().unwrap_or(&pipeline.name).clone();
+        let has_file = self.chosen.state_dir().join(given_up_file_name(&owner)).exists();
         if self.given_up || (has_file && pipeline.dead_letter.is_none()) {
-            return given_up::with_given_up_file(pipeline);
+            return given_up::with_given_up_file_of(&owner, pipeline);
         }
         if has_file {
             complain!("note: the state folder also has a file of given-up events; --given-up works on that file");

@@ -343,6 +343,12 @@ async fn select_dead_letters(
     if !arguments.again {
         letters.retain(|listed| !listed.is_replayed());
     }
+    if letters.is_empty() && !arguments.filter.is_empty() {
+        complain!(
+            "warning: the filters select no dead letter to send; a masked field is stored with its mask. Remedy: take \
+             the ID from `tailpost dlq list`"
+        );
+    }
     Ok(letters)
 }
 

@@ -26,7 +26,8 @@ pub(super) struct RemoveArguments {
     /// Remove the things. This cannot be undone.
     #[arg(long)]
     yes: bool,
-    /// Go on although events or dead letters wait. They are lost. A running pipeline is refused even so.
+    /// Go on although events or dead letters wait or may wait, or the state may be another file's. Waiting events are
+    /// lost. A running pipeline is refused even so.
     #[arg(long)]
     force: bool,
     /// Also delete the pipeline's control topic in this group.
@@ -50,8 +51,6 @@ pub(super) fn run(arguments: &RemoveArguments) -> ExitCode {
                 return ExitCode::from(super::FAILURE);
             }
         };
-        plan.obstacles
-            .retain(|obstacle| !(arguments.force && obstacle.can_be_forced()));
         if arguments.yes && !arguments.dry_run && plan.obstacles.is_empty() {
             Box::pin(plan.carry_out()).await;
         }

@@ -11,7 +11,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::RemoveArguments;
 use crate::cli::dlq::delete_all_dead_letters;
-use crate::cli::dlq::given_up::{given_up_file_name, with_given_up_file};
+use crate::cli::dlq::given_up::with_given_up_file;
+use crate::cli::pipeline_choice::file_of_last_run;
 use crate::cli::position::{PositionError, peek_checkpoint};
 use crate::clients::kafka::group::leftovers::ControlTopic;
 use crate::config::environment::OptionalSecrets;
@@ -28,7 +29,7 @@ use crate::sources::database::leftovers::{
     DatabaseRemoval, NeighbourPipeline, RemovalEvidence, find_database_leftovers,
 };
 use crate::sources::{PipelineIdentity, SourceError};
-use crate::stores::dead_letters::DeadLetterCounter;
+use crate::stores::dead_letters::{DeadLetterCounter, given_up_file_name};
 use crate::stores::leftovers::{self, StoreRemoval};
 use crate::stores::marks::{MarkSearch, PipelinePresence};
 use crate::supervisor::unpublished::read_batches_to_log_end;
@@ -62,6 +63,21 @@ pub(super) enum RemovalObstacle {
         "the backfill is not complete. Remedy: let the pipeline finish it. With --force the other rows are not sent"
     )]
     InBackfill,
+    #[error(
+        "no checkpoint shows that the pipeline has sent all its events. Remedy: check --state-dir. If the state is lost, run \
+         the pipeline once. After an earlier `remove`, add --force"
+    )]
+    NoCheckpoint,
+    #[error(
+        "the pipeline has not run with this state folder, so dead letters may wait in another. Remedy: check --state-dir. \
+         If it has no lasting folder, run it once with this one"
+    )]
+    OtherStateFolder,
+    #[error(
+        "the state belongs to `{0}`, which has a pipeline of the same name. Remedy: give that file to remove its pipeline. \
+         If this file is an unused copy, just delete it"
+    )]
+    OtherFile(String),
     #[error("cannot tell whether {what}: {cause}. Remedy: mend that first, or take the risk with --force")]
     Unknown { what: &'static str, cause: String },
     #[error("cannot remove {what}: {cause}")]
@@ -69,7 +85,7 @@ pub(super) enum RemovalObstacle {
 }
 
 impl RemovalObstacle {
-    pub(super) fn can_be_forced(&self) -> bool {
+    fn can_be_forced(&self) -> bool {
         !matches!(self, Self::Running(_) | Self::Failed { .. })
     }
 
@@ -127,11 +143,15 @@ impl<'a> RemovalPlan<'a> {
         if saved.is_some() {
             stored = leftovers::find_notes(pipeline, state_dir).await?;
             stored.extend(leftovers::find_sqlite_files(
-                &state_dir.join(given_up_file_name(pipeline)),
+                &state_dir.join(given_up_file_name(&pipeline.name)),
             ));
         }
         stored.extend(leftovers::find_state_files(&pipeline.name, state_dir));
-        stored.extend(checkpoint.and_then(|_| leftovers::checkpoint_on_server(pipeline)));
+        stored.extend(
+            checkpoint
+                .as_ref()
+                .and_then(|_| leftovers::checkpoint_on_server(pipeline)),
+        );
         plan.leftovers
             .extend(stored.into_iter().map(|found| found.map_step(RemovalStep::Store)));
         if let Some(path) = pipeline
@@ -147,7 +167,41 @@ impl<'a> RemovalPlan<'a> {
                 Err(kept),
             ));
         }
+        plan.obstacles.extend(plan.doubt_about_state(saved.is_some()));
+        plan.obstacles
+            .retain(|obstacle| !(arguments.force && obstacle.can_be_forced()));
+        if !plan.obstacles.is_empty() {
+            // A statement that the operator runs by hand loses the same events.
+            for kept in plan
+                .leftovers
+                .iter_mut()
+                .filter_map(|found| found.removal.as_mut().err())
+            {
+                kept.statement = None;
+            }
+        }
         Ok(plan)
+    }
+
+    /// `None` if the state is this file's, or if nothing is at stake.
+    fn doubt_about_state(&self, has_position: bool) -> Option<RemovalObstacle> {
+        let (name, state_dir) = (&self.file.pipeline.name, self.arguments.pipeline.state_dir());
+        if let Some(last) = file_of_last_run(name, state_dir)
+            && last.canonicalize().ok() != self.file.path.canonicalize().ok()
+        {
+            return Some(RemovalObstacle::OtherFile(last.display().to_string()));
+        }
+        if has_position {
+            return (!leftovers::is_own_state_folder(name, state_dir)).then_some(RemovalObstacle::OtherStateFolder);
+        }
+        let is_at_stake = |found: &Leftover<RemovalStep>| {
+            found.kind != LeftoverKind::ControlTopic
+                && found.removal.as_ref().err().is_none_or(|kept| kept.statement.is_some())
+        };
+        self.leftovers
+            .iter()
+            .any(is_at_stake)
+            .then_some(RemovalObstacle::NoCheckpoint)
     }
 
     async fn add_database(&mut self, saved: Option<&Position>) -> Result<(), SourceError> {
@@ -165,7 +219,9 @@ impl<'a> RemovalPlan<'a> {
             neighbours: &load_neighbours(self.file),
         };
         let mut database = find_database_leftovers(&pipeline.source, evidence).await?;
-        if let Some(saved) =
+        if let Some(doubt) = database.doubt.take() {
+            self.obstacles.push(RemovalObstacle::unknown("events wait", doubt));
+        } else if let Some(saved) =
             saved.filter(|_| database.may_hold_events && database.reader.is_none() && !self.arguments.force)
         {
             let waiting = Box::pin(self.find_waiting_events(saved)).await;
@@ -212,8 +268,12 @@ impl<'a> RemovalPlan<'a> {
         let ended = enough.run_until_cancelled(Box::pin(reading)).await;
         let count = match ended {
             Some(Err(error)) => return Some(RemovalObstacle::unknown("events wait", error_chain(&error))),
-            Some(Ok(())) if count == 0 => return None,
-            Some(Ok(())) => count.to_string(),
+            Some(Ok(mut not_captured)) if count == 0 => {
+                return not_captured
+                    .pop()
+                    .map(|fault| RemovalObstacle::unknown("events wait", fault));
+            }
+            Some(Ok(_)) => count.to_string(),
             None => format!("{MOST_COUNTED_EVENTS} or more"),
         };
         Some(RemovalObstacle::WaitingEvents {

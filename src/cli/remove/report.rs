@@ -51,7 +51,7 @@ pub(super) fn print(plan: &RemovalPlan<'_>) {
     }
     if plan.leaves_slot_to_operator() {
         complain!(
-            "warning: a slot stays, and makes the server keep its log. Remedy: drop it, and run this command again"
+            "warning: a slot stays, and makes the server keep its log. Remedy: drop it, and run this command again with --force"
         );
     }
     let has_own = items.iter().any(|item| item.reason.is_none());
@@ -60,6 +60,7 @@ pub(super) fn print(plan: &RemovalPlan<'_>) {
         (false, _) => "nothing was removed",
         _ if !has_own => "found nothing to remove, on the servers and in this --state-dir",
         (true, true) => "nothing was removed: add --yes to do so",
+        (true, false) if items.iter().any(|item| item.reason.is_some()) => "done: delete the pipeline file",
         (true, false) => "done: delete the pipeline file, or its next run makes a first start",
     });
 }

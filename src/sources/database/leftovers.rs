@@ -32,6 +32,8 @@ pub(crate) struct DatabaseLeftovers {
     pub(crate) reader: Option<String>,
     /// False if the pipeline's slot is gone, or has passed to another reader.
     pub(crate) may_hold_events: bool,
+    /// The reason why an empty log after the checkpoint would not prove that all events were sent.
+    pub(crate) doubt: Option<String>,
 }
 
 /// Changes nothing.

@@ -29,5 +29,6 @@ pub(crate) async fn find(
         found: Vec::new(),
         reader: holder.map(|(connection, _)| format!("connection {connection} holds its lock")),
         may_hold_events: true,
+        doubt: None,
     })
 }

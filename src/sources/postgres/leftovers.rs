@@ -8,6 +8,7 @@ use std::sync::Arc;
 use super::PostgresError;
 use super::connection::control::{CREATION_LINE, SlotFacts, column_value, first_cell, quote_identifier};
 use super::connection::server_choice::{ReachedServer, ServerChoice};
+use super::publication::PublicationCoverage;
 use super::publication::readers::{SlotReader, forget_slot_reader, query_slot_readers};
 use super::start::ownership::SlotOwnershipCheck;
 use crate::config::{PostgresSourceConfig, SourceConfig};
@@ -15,6 +16,7 @@ use crate::model::position::{LogPosition, Lsn, Position, ReadBy};
 use crate::model::report::leftover::{Leftover, LeftoverKind, ReasonToKeep};
 use crate::sources::RecoveryOverride;
 use crate::sources::database::leftovers::{DatabaseLeftovers, RemovalEvidence};
+use crate::sources::select::ChangeSelector;
 
 const NOT_CREATED: &str = "nothing shows that tailpost created it";
 
@@ -114,6 +116,9 @@ pub(crate) async fn find(
             .found
             .push(survey.slot_leftover(&config.slot, other_user.clone(), doubt));
     }
+    if leftovers.reader.is_none() {
+        leftovers.doubt = Box::pin(survey.doubt_about_events(other_user.as_deref())).await?;
+    }
     let slot_stays = leftovers
         .found
         .first()
@@ -199,7 +204,15 @@ impl LeftoverSurvey<'_> {
             .readers
             .iter()
             .find(|reader| reader.slot() == name && !self.is_this_pipeline(reader));
-        // A renamed pipeline has the checkpoint before it has read the slot.
+        let user = last_reader
+            .map(|reader| &reader.pipeline)
+            .or_else(|| self.successor_on_slot(name));
+        user.or_else(|| self.neighbour_that(|other| other.slot == name))
+            .map(|user| format!("pipeline `{user}` uses it"))
+    }
+
+    /// A renamed pipeline has the checkpoint before it has read the slot.
+    fn successor_on_slot(&self, name: &str) -> Option<&String> {
         let successor = self.evidence.marks.iter().find(|mark| {
             let marked_slot = mark.read_by.as_ref().and_then(|read_by| read_by.slot.as_ref());
             let reached = mark
@@ -210,11 +223,40 @@ impl LeftoverSurvey<'_> {
                 && reached.is_some()
                 && reached >= self.saved_lsn()
         });
-        let user = last_reader
-            .map(|reader| &reader.pipeline)
-            .or(successor.map(|mark| &mark.pipeline));
-        user.or_else(|| self.neighbour_that(|other| other.slot == name))
-            .map(|user| format!("pipeline `{user}` uses it"))
+        successor.map(|mark| &mark.pipeline)
+    }
+
+    async fn doubt_about_events(&self, other_user: Option<&str>) -> Result<Option<String>, PostgresError> {
+        let (name, Some(saved)) = (&self.config.slot, self.saved_lsn()) else {
+            return Ok(None);
+        };
+        let Some(slot) = &self.server.slot else {
+            return Ok(Some(format!(
+                "slot `{name}` is gone; `tailpost check` says how to recover its events"
+            )));
+        };
+        let is_ahead = slot.confirmed > Some(saved);
+        if let Some(user) = other_user {
+            let was_read_by_other = self
+                .readers
+                .iter()
+                .any(|reader| reader.slot() == name && !self.is_this_pipeline(reader));
+            let is_taken_over =
+                slot.active_pid.is_some() || (is_ahead && was_read_by_other) || self.successor_on_slot(name).is_some();
+            return Ok((!is_taken_over).then(|| format!(
+                "slot `{name}` stays because {user}, but this pipeline has its newest checkpoint; after a renaming, run the \
+                 new file once, remove the old name, and delete the old file"
+            )));
+        }
+        if is_ahead {
+            return Ok(Some(format!(
+                "slot `{name}` is ahead of the checkpoint; check --state-dir"
+            )));
+        }
+        let selector = ChangeSelector::for_postgres(self.config);
+        let coverage = PublicationCoverage::read(&self.server.control, self.config, &selector).await?;
+        let tables = coverage.tables_awaiting_copy().join(", ");
+        Ok((!tables.is_empty()).then(|| format!("only the pipeline's next run reads the rows of {tables}")))
     }
 
     fn doubt_about_main_slot(&self, slot: &SlotFacts) -> Option<&'static str> {

@@ -51,7 +51,21 @@ struct CountedTopic {
     letters: BTreeMap<DeadLetterId, bool>,
 }
 
+/// The file in the state folder that takes the given-up events of a pipeline without `spec.dead_letter`.
+pub(crate) fn given_up_file_name(pipeline: &str) -> String {
+    format!("{pipeline}.given-up.sqlite")
+}
+
 impl DeadLetterCounter {
+    /// Returns `None` if the pipeline has no file of given-up events.
+    pub(crate) fn for_given_up_file(pipeline: &str, state_dir: &Path) -> Option<Self> {
+        let path = state_dir.join(given_up_file_name(pipeline));
+        path.exists().then(|| Self {
+            pipeline: pipeline.to_owned(),
+            place: CountedStore::File(path),
+        })
+    }
+
     /// Returns `None` if the pipeline has no store for dead letters.
     pub(crate) fn new(pipeline: &Pipeline, state_dir: &Path) -> Option<Self> {
         let place = match &pipeline.dead_letter.as_ref()?.place {

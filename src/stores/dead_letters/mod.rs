@@ -20,7 +20,7 @@ use crate::model::report::finding::Finding;
 use crate::model::time::calendar::rfc3339;
 use crate::stores::disk::WrittenPath;
 
-pub(crate) use census::DeadLetterCounter;
+pub(crate) use census::{DeadLetterCounter, given_up_file_name};
 pub(crate) use shared::SharedDeadLetters;
 pub use store::{DeadLetterRow, DeadLetterStore, DeadLetterStoreError};
 pub(crate) use topic::{
