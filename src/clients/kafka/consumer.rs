@@ -6,13 +6,14 @@ use bytes::Bytes;
 use rdkafka::ClientContext;
 use rdkafka::consumer::{BaseConsumer, ConsumerContext};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
-use rdkafka::message::{Headers, Message};
+use rdkafka::message::{BorrowedMessage, Message};
 
 use super::connection::client_config;
 use super::login::TokenClient;
+use super::native::headers::copy_headers;
 use super::remedies::explain_client_error;
 use crate::config::KafkaConfig;
-use crate::model::record::{Header, Record};
+use crate::model::record::Record;
 
 pub(crate) type PartitionConsumer = TokenClient<BaseConsumer<QuietTopicContext>>;
 
@@ -61,20 +62,13 @@ pub(crate) fn is_transient(error: &KafkaError) -> bool {
     )
 }
 
-pub(crate) fn record_from_message(message: &impl Message) -> Record {
-    let headers = message.headers().map_or_else(Vec::new, |headers| {
-        let header = |header: rdkafka::message::Header<'_, &[u8]>| Header {
-            name: Arc::from(header.key),
-            value: header.value.map(Bytes::copy_from_slice),
-        };
-        headers.iter().map(header).collect()
-    });
+pub(crate) fn record_from_message(message: &BorrowedMessage<'_>) -> Record {
     Record {
         topic: Arc::from(message.topic()),
         partition: Some(message.partition()),
         key: message.key().map(Bytes::copy_from_slice),
         value: message.payload().map(Bytes::copy_from_slice),
-        headers,
+        headers: copy_headers(message),
         timestamp_ms: message.timestamp().to_millis().unwrap_or_default(),
         about: None,
     }

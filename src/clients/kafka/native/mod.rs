@@ -7,6 +7,7 @@
 pub(crate) mod calls;
 pub(crate) mod creation;
 pub(crate) mod describe;
+pub(crate) mod headers;
 mod owned;
 pub(crate) mod polling;
 pub(crate) mod queue;
