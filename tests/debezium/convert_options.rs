@@ -415,6 +415,33 @@ fn a_regex_router_needs_work_by_hand_if_it_is_invalid_or_renames_ordinary_tables
 }
 
 #[test]
+fn renames_and_literals_that_kafka_connect_reads_differently_are_reported() {
+    for (class, option, value, heading, reported) in [
+        (
+            "RegexRouter",
+            "regex",
+            "outbox.event.(order|orders)",
+            "different",
+            "regex",
+        ),
+        ("RegexRouter", "regex", "outbox.event.(.*?)", "different", "regex"),
+        ("RegexRouter", "regex", &"(.)".repeat(10), "not possible", "type"),
+        ("InsertHeader", "value.literal", "1e3", "different", "value.literal"),
+        ("InsertHeader", "value.literal", "1,2", "different", "value.literal"),
+    ] {
+        let ended = with_options(serde_json::json!({
+            "table.include.list": "public.outbox",
+            "transforms": "outbox,edit",
+            "transforms.edit.type": format!("org.apache.kafka.connect.transforms.{class}"),
+            "transforms.edit.header": "h",
+            "transforms.edit.replacement": "$10",
+            format!("transforms.edit.{option}"): value,
+        }));
+        assert_told(&ended, heading, &format!("transforms.edit.{reported}"));
+    }
+}
+
+#[test]
 fn cloudevents_convert_unless_their_data_is_avro() {
     for (serializer, code) in [("json", 0), ("avro", 1)] {
         let ended = with_options(serde_json::json!({

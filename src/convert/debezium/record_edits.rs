@@ -97,6 +97,18 @@ impl RecordEdits {
             .ok_or("the transform needs `regex` and `replacement`")?;
         let expression = java::translate_regex(&regex.value)
             .ok_or("the regular expression has a possessive quantifier: write it without one into `route.renames`")?;
+        if has_two_digit_group(&expression, &replacement.value) {
+            return Err(
+                "the replacement may name a group above 9: write the rename into `route.renames`, with braces around the number",
+            );
+        }
+        if may_match_prefix_first(&expression) {
+            work.report_difference(
+                &regex.option,
+                "if an alternative or a lazy quantifier matches only the start of a topic, Kafka Connect appends the rest \
+                 to the new name, and tailpost does not: compare the topics with `tailpost verify --follow`",
+            );
+        }
         let template = work.convert_to_template(replacement, translate_java_replacement);
         let mut rename = YamlMapping::default();
         rename.set("regex", YamlNode::text(expression), &regex.option);
@@ -106,14 +118,37 @@ impl RecordEdits {
     }
 }
 
+/// Java reads `$10` as group 10 if the expression has that many groups.
+fn has_two_digit_group(expression: &str, replacement: &str) -> bool {
+    let is_reference = |text: &[u8]| matches!(text, [b'$', b'0'..=b'9', b'0'..=b'9']);
+    replacement.as_bytes().windows(3).any(is_reference)
+        && regex::Regex::new(expression).is_ok_and(|regex| regex.captures_len() > 10)
+}
+
+/// `RegexRouter` tests the whole topic, but then replaces the first match, which can be shorter.
+fn may_match_prefix_first(expression: &str) -> bool {
+    let reaches_end = ["$", "(.*)", "(.+)"].iter().any(|end| expression.ends_with(end));
+    !reaches_end
+        && ["|", "*?", "+?", "??", "}?"]
+            .iter()
+            .any(|choice| expression.contains(choice))
+}
+
 /// Kafka Connect parses the literal and prints it again, so `007` becomes `7`.
 fn convert_literal(work: &mut ConversionState, literal: &GivenOption) -> String {
     let text = &literal.value;
-    if text.starts_with(['[', '{', '"']) || text == "null" {
+    let first_token = text
+        .split([',', ':', '[', ']', '{', '}', '"'])
+        .next()
+        .unwrap_or_default();
+    let is_unusual_number =
+        first_token.parse::<f64>().is_ok() && (first_token != text || text.contains(['e', 'E']) && !text.contains('.'));
+    if text.starts_with(['[', '{', '"']) || text == "null" || is_unusual_number {
         work.report_difference(
             &literal.option,
             "Kafka Connect parses this value and prints it again; tailpost sends the text as it is written",
         );
+        return work.convert_value(literal);
     }
     let whole = text
         .split_once('.')
