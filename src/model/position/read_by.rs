@@ -56,6 +56,9 @@ pub struct ReadBy {
     pub uncleaned: Option<KeptSpan>,
     #[serde(skip_serializing_if = "CreatedSlots::is_empty")]
     pub created_slots: CreatedSlots,
+    /// When the pipeline last noticed that somebody else had changed its publication, in microseconds since 1970.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub publication_changed_us: Option<i64>,
 }
 
 /// The slots that the pipeline is known to have created itself. `tailpost remove` drops no others.
@@ -108,7 +111,11 @@ impl ReadBy {
 
     pub fn set_publication_revision(&mut self, revision: Option<PublicationRevision>) {
         if let Some(slot) = &mut self.slot {
-            slot.revision = revision;
+            let both = std::mem::replace(&mut slot.revision, revision).zip(revision);
+            // `set_by` is `None` while tailpost adds a table with its rows.
+            if both.is_some_and(|(old, new)| old.id != new.id || old != new && old.set_by.and(new.set_by).is_some()) {
+                self.publication_changed_us = Some(jiff::Timestamp::now().as_microsecond());
+            }
         }
     }
 

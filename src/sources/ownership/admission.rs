@@ -141,6 +141,11 @@ impl PipelineIdentity {
             .zip(slot)
             .is_some_and(|(earlier, own)| earlier.is_same(own));
         let read_by = ReadBy {
+            slot: own.slot.clone().map(|slot| SlotIdentity {
+                revision: continued.slot.as_ref().and_then(|earlier| earlier.revision),
+                ..slot
+            }),
+            publication_changed_us: continued.publication_changed_us,
             created_slots: if has_same_slot {
                 continued.created_slots
             } else {
