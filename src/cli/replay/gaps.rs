@@ -24,6 +24,8 @@ pub(in crate::cli) struct RangeGaps {
     pub(super) ids: Option<Arc<WantedIds>>,
     pub(super) tally: SharedReplayFindings,
     failures: Vec<String>,
+    /// Says that the oldest events of the range may be gone.
+    late_start: Option<String>,
 }
 
 impl RangeGaps {
@@ -34,6 +36,7 @@ impl RangeGaps {
             ids,
             tally: SharedReplayFindings::default(),
             failures: Vec::new(),
+            late_start: None,
         }
     }
 
@@ -55,16 +58,25 @@ impl RangeGaps {
         if self.overlaps_requested_range(first_us.unwrap_or(0), begins_us) {
             let done = self.words.done;
             let begins = Timestamp::from_microsecond(begins_us).unwrap_or_default();
-            self.add_failure(format!(
+            self.late_start = Some(format!(
                 "the events before {begins} may be gone, and were then not {done}: {cause}"
             ));
         }
     }
 
+    /// The given ids that no event has had so far.
+    pub(in crate::cli) fn unmet_ids(&self) -> Vec<String> {
+        self.ids.as_deref().map(WantedIds::unmet).unwrap_or_default()
+    }
+
     /// Prints the notes, and returns one line for each reason why wanted events were not reached.
     pub(in crate::cli) fn finish(mut self) -> Vec<String> {
         self.report_findings_of_source();
-        let unmet = self.ids.as_deref().map(WantedIds::unmet).unwrap_or_default();
+        let unmet = self.unmet_ids();
+        let has_met_all_ids = self.ids.is_some() && unmet.is_empty();
+        if let Some(text) = self.late_start.take().filter(|_| !has_met_all_ids) {
+            self.failures.insert(0, text);
+        }
         if let count @ 1.. = unmet.len() {
             let named = Vec::from_iter(
                 unmet

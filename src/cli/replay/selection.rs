@@ -36,7 +36,7 @@ pub(in crate::cli) struct EventSelection {
     until: Option<SystemTime>,
     /// Take only the events whose field has this value, such as aggregate_id=42. Can be given more than once.
     #[arg(long = "where", value_name = "FIELD=VALUE", value_parser = parse_field_condition)]
-    conditions: Vec<(String, String)>,
+    pub(in crate::cli) conditions: Vec<(String, String)>,
     /// Take only the event with this id or position. Can be given more than once.
     #[arg(long = "id", value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     ids: Vec<String>,

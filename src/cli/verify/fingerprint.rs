@@ -27,6 +27,7 @@ pub(super) struct Fingerprint {
 pub(super) struct Fingerprinter {
     id_headers: Vec<String>,
     has_debezium_envelope: bool,
+    has_debezium_cloudevent: bool,
     /// A row tells neither its place in the log nor the time of its commit, and envelopes contain both.
     is_from_rows: bool,
     pub(super) compares_values: bool,
@@ -42,6 +43,7 @@ impl Fingerprinter {
         Self {
             id_headers: own_headers.chain(FURTHER_ID_HEADERS).map(str::to_owned).collect(),
             has_debezium_envelope: matches!(envelope, Envelope::Debezium { .. }),
+            has_debezium_cloudevent: outboxes().any(|outbox| outbox.debezium_cloudevent.is_some()),
             is_from_rows,
             compares_values: !is_from_rows
                 || is_beside_value
@@ -73,12 +75,15 @@ impl Fingerprinter {
         }
     }
 
-    /// Leaves out `source.sequence` of Debezium's envelope, which depends on where the reader of the log began.
+    /// Leaves out `source.sequence` of Debezium's envelopes, which depends on where the reader of the log began.
     fn stable_parts<'v>(&self, value: &'v [u8]) -> (&'v [u8], &'v [u8]) {
         let start = self
             .has_debezium_envelope
             .then(|| memmem::rfind(value, br#""sequence":"["#));
-        let (before, rest) = value.split_at(start.flatten().unwrap_or(value.len()));
+        let in_cloudevent = self
+            .has_debezium_cloudevent
+            .then(|| memmem::find(value, br#""iodebeziumsequence":"["#));
+        let (before, rest) = value.split_at(in_cloudevent.flatten().or(start.flatten()).unwrap_or(value.len()));
         (before, rest.split_at(memchr(b']', rest).unwrap_or(0)).1)
     }
 }

@@ -17,7 +17,7 @@ use super::output::{escape_control_chars, print};
 use super::pipeline_choice::OnePipeline;
 use super::position::PositionError;
 use super::replay::selection::EventSelection;
-use crate::config::LoadedPipeline;
+use crate::config::{LoadedPipeline, Pipeline};
 use crate::model::delivery::DeliveryError;
 use crate::model::report::error_text::error_chain;
 use crate::observe::logs::{self, LogFormat};
@@ -44,7 +44,7 @@ pub(super) struct VerifyArguments {
     /// List all events if there are at most this many. Otherwise list this many for each kind of problem.
     #[arg(long, value_name = "COUNT", default_value_t = 20, conflicts_with = "follow")]
     limit: usize,
-    /// Print only the ids of all missing events, for `tailpost replay --ids`.
+    /// Print only the ids of the missing events that `tailpost replay --ids` can safely send.
     #[arg(long, conflicts_with_all = ["json", "follow", "show_values"])]
     missing_ids: bool,
     /// Also print keys, header values and payloads, after the masks.
@@ -121,6 +121,18 @@ async fn verify(arguments: &VerifyArguments, file: &LoadedPipeline) -> Result<Ve
         true => Box::pin(rehearsal::rehearse(arguments, &pipeline)).await,
         false => Box::pin(past::verify_range(arguments, file, &pipeline)).await,
     }
+}
+
+/// `None` if the file has one sink, or `--sink` has chosen one.
+fn describe_unread_sinks(pipeline: &Pipeline) -> Option<String> {
+    let options = Vec::from_iter(pipeline.sinks().map(|sink| format!("--sink {}", sink.id())));
+    (options.len() > 1).then(|| {
+        format!(
+            "only sink `{}` was read: run this command once for each of {}",
+            pipeline.sink.id(),
+            options.join(", ")
+        )
+    })
 }
 
 /// Prints lines that may have an application's text.

@@ -19,12 +19,14 @@ use crate::model::record::{Header, Record};
 use crate::sinks::queues::build_nats_headers;
 
 const PARALLEL_REQUESTS: usize = 24;
+/// The answers to parallel requests share one connection and one timeout.
+const PARALLEL_BYTES: usize = 1 << 20;
 
 pub(super) struct JetstreamReader {
     config: NatsConfig,
     connection: NatsConnection,
     stream_by_subject: HashMap<Arc<str>, String>,
-    next_sequences: HashMap<String, u64>,
+    pub(super) next_sequences: HashMap<String, u64>,
 }
 
 impl JetstreamReader {
@@ -70,6 +72,15 @@ impl JetstreamReader {
         spots
     }
 
+    /// Whether the stream may drop a subject's older messages for a new one.
+    pub(super) async fn may_limit_subject(&mut self, subject: &str) -> bool {
+        let Ok(stream) = self.find_stream(&subject.into()).await else {
+            return true;
+        };
+        let settings = self.connection.fetch_stream_settings(&stream).await.ok().flatten();
+        settings.is_none_or(|settings| settings.max_msgs_per_subject > 0 && !settings.discard_new_per_subject)
+    }
+
     async fn find_stream(&mut self, subject: &Arc<str>) -> Result<String, BlindSpotCause> {
         if let Some(stream) = self.config.stream.as_ref().or(self.stream_by_subject.get(subject)) {
             return Ok(stream.clone());
@@ -100,12 +111,28 @@ impl JetstreamReader {
             Some(next) => *next,
             None => self.find_sequence_at(stream, since_ms, end).await?,
         };
+        let mut count = 1;
         while next < end {
             let requests = (next..end)
-                .take(PARALLEL_REQUESTS)
+                .take(count)
                 .map(|sequence| self.connection.fetch_message_from(stream, sequence));
             let before = next;
-            for message in try_join_all(requests).await?.into_iter().flatten() {
+            let messages = match try_join_all(requests).await {
+                // The messages may be much larger than the previous ones.
+                Err(_) if count > 1 => {
+                    count = 1;
+                    continue;
+                }
+                answers => answers?,
+            };
+            let sizes = messages
+                .iter()
+                .flatten()
+                .map(|message| message.data.len() + message.hdrs.len());
+            count = (PARALLEL_BYTES / sizes.fold(1, usize::max))
+                .clamp(1, PARALLEL_REQUESTS)
+                .min(count * 2);
+            for message in messages.into_iter().flatten() {
                 // Each request for a deleted message returns the message after it.
                 if message.seq >= next {
                     next = message.seq.saturating_add(1);

@@ -1,6 +1,6 @@
 //! Reads the committed records of Kafka topics. All calls block.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,6 +10,7 @@ use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::message::Message;
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
+use super::key_set::{KeySet, key_checksum};
 use super::{
     BlindSpot, BlindSpotCause, BlindSpotsByTopic, PATIENCE, ReadPurpose, RecordPlace, TakeRecord, TopicStarts,
     or_unreadable,
@@ -27,8 +28,9 @@ use crate::model::record::{REPLAYED_AT, Record};
 const POLL: Duration = Duration::from_millis(100);
 const TRANSACTION_PATIENCE: Duration = Duration::from_secs(3);
 const TOPIC_LIST_LIFETIME: Duration = Duration::from_secs(2);
-/// An application's timestamps have no strict order, so the newest of this many dates the start of a partition.
-const APPLICATION_TIMESTAMPS: usize = 100;
+/// Only the pipeline's own commit times have an order. Of other timestamps, the newest of this many dates a partition's start.
+const UNORDERED_TIMESTAMPS: usize = 100;
+const NEW_PARTITION_RETRIES: usize = 20;
 /// librdkafka unpacks a whole answer at once, so answers must be small. A larger batch still arrives, alone.
 const SMALL_FETCHES: [(&str, &str); 7] = [
     ("message.max.bytes", "262144"),
@@ -48,7 +50,13 @@ pub(super) struct KafkaReader {
     /// Sees the end of a partition behind an open transaction.
     uncommitted: PartitionConsumer,
     purpose: ReadPurpose,
-    has_application_timestamps: bool,
+    /// The id headers that mark a record as the pipeline's own. Empty if the application chooses the timestamps.
+    commit_time_headers: Vec<String>,
+    /// The number of offsets that the sink itself leaves empty between two records.
+    commit_marker_offsets: i64,
+    /// Compaction leaves a hole, and a later record of the same key.
+    pub(super) keys_after_holes: KeySet,
+    has_skipped_records: bool,
     cluster: TopicList,
     next_offsets: HashMap<Arc<str>, OffsetByPartition>,
 }
@@ -83,7 +91,9 @@ impl KafkaReader {
     ) -> Result<Self, DeliveryError> {
         let admin =
             KafkaAdmin::new(kafka).map_err(|error| DeliveryError::refused(explain_client_error(&error, kafka)))?;
-        let mut outboxes = pipeline.processors.iter().filter_map(ProcessorConfig::as_outbox);
+        let outboxes = || pipeline.processors.iter().filter_map(ProcessorConfig::as_outbox);
+        let has_commit_times = outboxes().all(|outbox| outbox.columns.timestamp.is_none());
+        let id_headers = outboxes().filter_map(|outbox| outbox.header_names.event_id.as_deref());
         let uncommitted = [
             ("isolation.level", "read_uncommitted"),
             ("allow.auto.create.topics", "false"),
@@ -94,7 +104,10 @@ impl KafkaReader {
             consumer: create_consumer(kafka, &SMALL_FETCHES).map_err(DeliveryError::refused)?,
             uncommitted: create_consumer(kafka, &uncommitted).map_err(DeliveryError::refused)?,
             purpose,
-            has_application_timestamps: outboxes.any(|outbox| outbox.columns.timestamp.is_some()),
+            commit_time_headers: id_headers.filter(|_| has_commit_times).map(str::to_owned).collect(),
+            commit_marker_offsets: pipeline.sink.is_exactly_once().into(),
+            keys_after_holes: KeySet::default(),
+            has_skipped_records: false,
             next_offsets: HashMap::new(),
         })
     }
@@ -106,6 +119,11 @@ impl KafkaReader {
     pub(super) fn predict_partition(&self, record: &Record) -> Option<i32> {
         let by_key = || partition_for_key(record.key.as_ref()?, *self.cluster.partition_counts.get(&record.topic)?);
         record.partition.or_else(by_key)
+    }
+
+    pub(super) fn rewind(&mut self) -> bool {
+        self.next_offsets.clear();
+        self.has_skipped_records
     }
 
     pub(super) fn read_to_end(&mut self, topics: &TopicStarts, take: TakeRecord<'_>) -> BlindSpotsByTopic {
@@ -136,7 +154,16 @@ impl KafkaReader {
         };
         let ranges = offset_ranges(&starts, &ends);
         let mut counts = BTreeMap::<i32, i64>::new();
-        self.read_ranges(topic, ranges.clone(), |record, partition, offset| {
+        let (mut next, mut past_hole, mut keys) = (starts, HashSet::new(), std::mem::take(&mut self.keys_after_holes));
+        let read = self.read_ranges(topic, ranges.clone(), |record, partition, offset| {
+            if offset - next.insert(partition, offset + 1).unwrap_or(0) > self.commit_marker_offsets {
+                past_hole.insert(partition);
+            }
+            if past_hole.contains(&partition)
+                && let Some(key) = key_checksum(&record)
+            {
+                keys.insert(key);
+            }
             *counts.entry(partition).or_default() += 1;
             take(
                 record,
@@ -147,7 +174,9 @@ impl KafkaReader {
                 },
             );
             true
-        })?;
+        });
+        self.keys_after_holes = keys;
+        read?;
         if self.purpose == ReadPurpose::Proof {
             // Retention goes on during the read, so look for its traces afterwards.
             spots.extend(self.find_retention(topic, &ends)?);
@@ -187,12 +216,14 @@ impl KafkaReader {
     }
 
     /// Starts one offset early, so that a hole just before the first wanted record shows.
-    fn find_starts(&self, topic: &str, since_ms: i64, ends: &OffsetByPartition) -> KafkaResult<OffsetByPartition> {
+    fn find_starts(&mut self, topic: &str, since_ms: i64, ends: &OffsetByPartition) -> KafkaResult<OffsetByPartition> {
         let by_time = self.list_offsets(&self.consumer, topic, Offset::Offset(since_ms.max(0)))?;
         let mut starts = self.list_offsets(&self.consumer, topic, Offset::Beginning)?;
         for (partition, start) in &mut starts {
             let wanted = by_time.get(partition).or(ends.get(partition));
-            *start = wanted.map_or(0, |wanted| wanted - 1).max(*start);
+            let early = wanted.map_or(0, |wanted| wanted - 1);
+            self.has_skipped_records |= early > *start;
+            *start = early.max(*start);
         }
         Ok(starts)
     }
@@ -203,28 +234,28 @@ impl KafkaReader {
         starts.retain(|_, start| *start > 0);
         let mut ranges = offset_ranges(&starts, ends);
         ranges.retain(|partition, _| starts.contains_key(partition));
-        let wanted = if self.has_application_timestamps {
-            APPLICATION_TIMESTAMPS
-        } else {
-            1
-        };
-        let mut times = BTreeMap::<i32, Vec<i64>>::new();
+        let (mut times, mut dates) = (BTreeMap::<i32, Vec<i64>>::new(), BTreeMap::new());
         self.read_ranges(topic, ranges, |record, partition, _| {
-            let times = times.entry(partition).or_default();
+            let has_header = |name: &str| record.headers.iter().any(|header| &*header.name == name);
             // A replayed record is older than its neighbours.
-            if !record.headers.iter().any(|header| &*header.name == REPLAYED_AT) {
-                times.push(record.timestamp_ms);
+            if has_header(REPLAYED_AT) {
+                return true;
             }
-            times.len() < wanted
+            let times = times.entry(partition).or_default();
+            times.push(record.timestamp_ms);
+            if times.len() == UNORDERED_TIMESTAMPS || self.commit_time_headers.iter().any(|name| has_header(name)) {
+                dates.extend(times.iter().max().map(|newest| (partition, *newest)));
+            }
+            !dates.contains_key(&partition)
         })?;
-        let oldest = |partition| times.get(&partition)?.iter().max().copied();
+        let oldest = |partition| dates.get(&partition).copied();
         Ok(starts
             .into_keys()
             .map(|partition| in_partition(partition, BlindSpotCause::Retention, oldest(partition)))
             .collect())
     }
 
-    fn may_be_compacted(&self, topic: &str) -> bool {
+    pub(super) fn may_be_compacted(&self, topic: &str) -> bool {
         let settings = fetch_settings(&self.admin, SettingsResource::Topic(topic), self.cluster.broker);
         settings
             .ok()
@@ -234,6 +265,24 @@ impl KafkaReader {
 
     /// `at` is the beginning, the end or a time. A partition is left out if it has no record from that time on.
     fn list_offsets(&self, consumer: &PartitionConsumer, topic: &str, at: Offset) -> KafkaResult<OffsetByPartition> {
+        use RDKafkaErrorCode::{LeaderNotAvailable, NotLeaderForPartition, UnknownPartition, UnknownTopicOrPartition};
+        for _ in 0..NEW_PARTITION_RETRIES {
+            let answer = self.request_offsets(consumer, topic, at);
+            let code = answer.as_ref().err().and_then(KafkaError::rdkafka_error_code);
+            if !matches!(
+                code,
+                Some(UnknownPartition | UnknownTopicOrPartition | NotLeaderForPartition | LeaderNotAvailable)
+            ) {
+                return answer;
+            }
+            // The topic may have grown since this client fetched its metadata.
+            std::thread::sleep(POLL);
+            consumer.fetch_metadata(Some(topic), REQUEST)?;
+        }
+        self.request_offsets(consumer, topic, at)
+    }
+
+    fn request_offsets(&self, consumer: &PartitionConsumer, topic: &str, at: Offset) -> KafkaResult<OffsetByPartition> {
         let mut request = TopicPartitionList::new();
         for partition in (0..).take(self.cluster.partition_counts.get(topic).copied().unwrap_or(0)) {
             request.add_partition_offset(topic, partition, at)?;

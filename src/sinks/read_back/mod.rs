@@ -2,6 +2,7 @@
 
 mod jetstream;
 mod kafka;
+mod key_set;
 mod redis;
 
 use std::collections::{BTreeMap, HashMap};
@@ -17,6 +18,7 @@ use crate::model::delivery::DeliveryError;
 use crate::model::record::Record;
 use jetstream::JetstreamReader;
 use kafka::KafkaReader;
+pub(crate) use key_set::key_checksum;
 
 /// How long a target may be silent.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -59,12 +61,14 @@ pub(crate) struct BlindSpot {
 
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum BlindSpotCause {
-    #[error("retention has removed the records of that time")]
+    #[error("retention may have removed the records of that time")]
     Retention,
     #[error("compaction may have removed the record")]
     Compaction,
     #[error("the stream has deleted single records, for example after a consumer read them")]
     Deletion,
+    #[error("the stream has no clearly older entry, so it may have expired and been created again")]
+    YoungStream,
     #[error("an open transaction hides the end of the partition")]
     OpenTransaction,
     #[error("the target has no such topic or stream, or hides it from the sink's user")]
@@ -156,6 +160,40 @@ impl TargetReader {
             AnyReader::Kafka(reader) => reader.topics(),
             AnyReader::Jetstream(_) | AnyReader::Redis(_) => Vec::new(),
         }
+    }
+
+    /// Whether the server may store a record under another topic than the sink has named.
+    pub(crate) fn may_rename_topics(&self) -> bool {
+        matches!(self.0, AnyReader::Jetstream(_))
+    }
+
+    /// Whether a topic can expire, and come back with the next record.
+    pub(crate) fn may_expire_topics(&self) -> bool {
+        matches!(self.0, AnyReader::Redis(_))
+    }
+
+    /// Whether a record may erase the earlier records of its key or subject. True if the server does not tell.
+    pub(crate) async fn may_keep_only_newest(&mut self, topic: &str) -> bool {
+        match &mut self.0 {
+            AnyReader::Kafka(reader) => block_in_place(|| reader.may_be_compacted(topic)),
+            AnyReader::Jetstream(reader) => Box::pin(reader.may_limit_subject(topic)).await,
+            AnyReader::Redis(_) => false,
+        }
+    }
+
+    /// Whether the key with this [`key_checksum`] may have lost records while its topic was still compacted.
+    pub(crate) fn may_have_compacted(&self, key: u64) -> bool {
+        matches!(&self.0, AnyReader::Kafka(reader) if reader.keys_after_holes.may_contain(key))
+    }
+
+    /// Makes the next read start at its given times. Returns false if there are surely no earlier records.
+    pub(crate) fn rewind(&mut self) -> bool {
+        match &mut self.0 {
+            AnyReader::Kafka(reader) => return reader.rewind(),
+            AnyReader::Jetstream(reader) => reader.next_sequences.clear(),
+            AnyReader::Redis(reader) => reader.next_ids.clear(),
+        }
+        true
     }
 
     /// Reads the topics to their present end. A further call continues there. `take` may also get the records of other

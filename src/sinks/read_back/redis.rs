@@ -25,7 +25,7 @@ type StreamInfo = HashMap<String, Value>;
 
 pub(super) struct RedisReader {
     nodes: RedisNodes,
-    next_ids: HashMap<Arc<str>, EntryId>,
+    pub(super) next_ids: HashMap<Arc<str>, EntryId>,
 }
 
 impl RedisReader {
@@ -178,14 +178,14 @@ fn decode_entry(topic: &Arc<str>, form: RedisEntry, entry: &Value) -> Option<(Re
 
 fn find_blind_spots(info: &StreamInfo) -> Vec<BlindSpot> {
     let time_ms = |id: &Value| i64::try_from(parse_entry_id(id)?.0).ok();
-    let mut spots = Vec::new();
+    let first = info
+        .get("first-entry")
+        .and_then(|entry| time_ms(entry.as_sequence()?.first()?));
     // A server before Redis 7 does not count the added entries, so its streams may always have been trimmed.
-    if info.get("entries-added") != info.get("length") {
-        let first = info
-            .get("first-entry")
-            .and_then(|entry| time_ms(entry.as_sequence()?.first()?));
-        spots.push(BlindSpotCause::Retention.until(first));
-    }
+    let mut spots = match info.get("entries-added") == info.get("length") {
+        true => vec![BlindSpotCause::YoungStream.until(first)],
+        false => vec![BlindSpotCause::Retention.until(first)],
+    };
     if let deleted @ Some(1..) = info.get("max-deleted-entry-id").and_then(time_ms) {
         spots.push(BlindSpotCause::Deletion.until(deleted));
     }

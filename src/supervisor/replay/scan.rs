@@ -39,6 +39,8 @@ pub(crate) struct ScannedEvent {
     /// The time of the commit, or of the row, in microseconds since 1970.
     pub(crate) time_us: i64,
     pub(crate) is_before_checkpoint: bool,
+    /// Whether the event meets `--where` and `--id`.
+    pub(crate) is_wanted: bool,
     pub(crate) outcome: ScanOutcome,
 }
 
@@ -122,6 +124,11 @@ impl EventScan {
         self.source.status.stream_start_count() > 0
     }
 
+    /// The reasons why events of the selected tables may not have reached this reader.
+    pub(crate) fn capture_faults(&self) -> Vec<String> {
+        self.source.status.snapshot().not_captured
+    }
+
     pub(crate) async fn close(self) {
         drop(self.source);
         if let Some(publication) = self.publication {
@@ -129,7 +136,7 @@ impl EventScan {
         }
     }
 
-    /// The next wanted events, or an empty list after a short wait. `None` at the end.
+    /// The next events, or an empty list after a short wait. `None` at the end.
     pub(crate) async fn next_events(&mut self) -> Result<Option<Vec<ScannedEvent>>, ScanError> {
         let Ok(batch) = timeout(POLL, self.source.next_batch()).await else {
             return Ok(Some(Vec::new()));
@@ -150,7 +157,7 @@ impl EventScan {
         Ok(Some(scanned))
     }
 
-    /// `None` if the event is not wanted, or is only the UPDATE or DELETE of an outbox row.
+    /// `None` if the event is only the UPDATE or DELETE of an outbox row.
     async fn process(&mut self, event: ChangeEvent) -> Result<Option<ScannedEvent>, ScanError> {
         let (position, time_us) = (event.position.clone(), event.commit_time_us);
         let is_before_checkpoint = self.is_before_checkpoint(&position);
@@ -194,11 +201,12 @@ impl EventScan {
             ScanOutcome::Record(_) | ScanOutcome::Filtered(_) => None,
         };
         let is_wanted = self.chain.is_event_wanted(id.as_bytes(), error);
-        Ok(is_wanted.then_some(ScannedEvent {
+        Ok(Some(ScannedEvent {
             id,
             position,
             time_us,
             is_before_checkpoint,
+            is_wanted,
             outcome,
         }))
     }

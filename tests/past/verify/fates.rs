@@ -109,3 +109,33 @@ fn wrong_options_exit_2_and_a_failure_exits_3() {
         );
     }
 }
+
+#[test]
+fn an_unread_sink_an_unmatched_condition_and_uncaptured_rows_exit_3() {
+    let bed = kept_rows::bed(Db::Postgres);
+    let sinks = "'<brokers>'}}, {type: stdout, config: {id: second}}";
+    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", KEPT_LOG.trim()).replace("'<brokers>'}}", sinks));
+    relay.run_once();
+    verify(&relay, &["--sink", "k1"], 0, &[]);
+    verify(&relay, &[], 3, &[]);
+    verify(&relay, &["--sink", "k1", "--where", "aggregateid=1"], 3, &[]);
+    let name = bed.app().text("SELECT pubname::text FROM pg_publication p JOIN pg_publication_rel ON prpubid = p.oid WHERE prrelid = 'events'::regclass");
+    let table = bed.app().text("SELECT current_schema() || '.events'");
+    bed.admin().run(&format!("ALTER PUBLICATION {name} DROP TABLE {table}"));
+    verify(&relay, &["--sink", "k1"], 3, &[]);
+    bed.admin().run(&format!("ALTER PUBLICATION {name} ADD TABLE {table}"));
+    relay.run_once();
+    verify(&relay, &["--sink", "k1"], 3, &[]);
+}
+
+#[test]
+fn rows_whose_time_lies_after_their_commit_are_found() {
+    let bed = kept_rows::bed(Db::Postgres);
+    let mut relay = kept_rows::relay(&bed, "", "");
+    relay.run_once();
+    bed.app()
+        .run("ALTER TABLE events ALTER created_at SET DEFAULT now() + interval '2 hours'");
+    kept_rows::insert(&mut bed.app(), 0..9);
+    relay.run_once();
+    verify(&relay, &[], 0, &[("found", 9)]);
+}

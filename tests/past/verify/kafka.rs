@@ -3,7 +3,7 @@
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ThreadedProducer};
 
-use super::{KEPT_LOG, accept_gap, emit, listed, started_pipeline, verify};
+use super::{KEPT_LOG, RANGE, accept_gap, emit, listed, started_pipeline, verify};
 use crate::support::beds::kept_rows::exactly_once;
 use crate::support::kafka::acl;
 use crate::support::server::OwnServer;
@@ -117,6 +117,8 @@ fn compaction_gives_cannot_know_and_does_not_hide_a_later_gap() {
         listed(&report, "cannot_know", "reason")[0].contains("compaction"),
         "{report}"
     );
+    bed.kafka.alter_topic(&bed.events(), &[("cleanup.policy", "delete")]);
+    verify(&relay, &[], 3, &[("cannot_know", 2), ("found", 3)]);
     emit(&bed, &["a4"]);
     accept_gap(&bed, &relay);
     verify(&relay, &[], 1, &[("cannot_know", 2), ("found", 3), ("missing", 1)]);
@@ -143,4 +145,31 @@ fn a_topic_that_is_absent_or_may_only_be_written_gives_cannot_know() {
         "{report}"
     );
     assert!(bed.kafka.ends(&bed.topic("c")).is_empty());
+}
+
+#[test]
+fn no_replay_is_named_for_a_compacted_topic() {
+    let (bed, relay) = started_pipeline(&[("cleanup.policy", "compact")], str::to_owned);
+    emit(&bed, &["a1"]);
+    accept_gap(&bed, &relay);
+    assert!(verify(&relay, &[], 1, &[("missing", 1)])["replay"].is_null());
+    let ended = relay.command(&["verify", "--missing-ids"], &RANGE);
+    assert_eq!((ended.code, ended.stdout.as_str()), (1, ""));
+}
+
+#[test]
+fn an_old_record_of_another_producer_does_not_date_the_retention() {
+    let (bed, mut relay) = started_pipeline(&[], str::to_owned);
+    emit(&bed, &["a1"]);
+    relay.run_once();
+    let (producer, topic) = (write_in_transaction(&bed, &[]), bed.events());
+    let old_ms = jiff::Timestamp::now().as_millisecond() - 600_000;
+    assert!(
+        producer
+            .send(BaseRecord::to(&topic).key("x").payload("x").timestamp(old_ms))
+            .is_ok()
+    );
+    producer.commit_transaction(DEADLINE).unwrap();
+    bed.kafka.delete_records_before(&topic, 1);
+    verify(&relay, &[], 3, &[("cannot_know", 1)]);
 }

@@ -61,3 +61,44 @@ fn a_gap_in_a_redis_stream_is_missing_and_removed_entries_give_cannot_know() {
 fn compact_redis_entries_are_matched_by_key_and_value() {
     verify_redis_stream(", entry: compact");
 }
+
+#[test]
+fn a_transformed_subject_is_found_and_a_limited_subject_gets_no_replay() {
+    let (nats, bed) = (Nats::start(""), Bed::new(Db::Postgres));
+    let transform = json!({"src": ">", "dest": "eu.>"});
+    nats.create_with(
+        "s",
+        json!({"subjects": ["orders"], "subject_transform": transform, "max_msgs_per_subject": 1}),
+    );
+    let mut relay = relay(&bed, &nats, "orders", "", KEPT_LOG);
+    relay.run_once();
+    emit(&bed, &["a1"]);
+    accept_gap(&bed, &relay);
+    emit(&bed, &["a2"]);
+    relay.run_once();
+    assert!(verify(&relay, &[], 1, &[("found", 1), ("missing", 1)])["replay"].is_null());
+}
+
+#[test]
+fn an_equal_entry_of_another_event_and_an_expired_stream_prove_nothing() {
+    let (redis, bed) = (Redis::start("redis", ""), Bed::new(Db::Postgres));
+    let stream = redis.create(&bed.name);
+    let mut relay = relay(&bed, &redis, &stream, ", entry: compact", KEPT_LOG);
+    relay.run_once();
+    emit(&bed, &["a1"]);
+    bed.app().emit(&Event::of("1").key("k").id("sent"));
+    relay.run_once();
+    bed.app().emit(&Event::of("1").key("k").id("twin"));
+    emit(&bed, &["b1"]);
+    accept_gap(&bed, &relay);
+    verify(
+        &relay,
+        &["--id", "twin", "--id", "b1"],
+        1,
+        &[("cannot_know", 1), ("missing", 1)],
+    );
+    redis.run::<u64>(&["DEL", &stream]);
+    emit(&bed, &["c1"]);
+    relay.run_once();
+    verify(&relay, &[], 3, &[("cannot_know", 4), ("found", 1)]);
+}

@@ -1,34 +1,44 @@
 //! Takes the events of a range, then the target's records, and gives each event its fate.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io;
 
 use super::dead_letters::DeadLetterIndex;
 use super::disk_sort::DiskSort;
-use super::fate::{self, EventFate, KeyHistory};
+use super::fate::{self, AbsenceClues, EventFate, KeyHistory};
 use super::labels::{EventLabel, LabelFile};
-use super::matching::{ExpectedRecord, TargetRecord, identity, match_records};
+use super::matching::{ExpectedRecord, RangeMatches, TargetRecord, identity, match_records};
 use super::tally::FateTally;
 use crate::cli::progress::ProgressBar;
 use crate::cli::replay::id_list::can_be_listed;
 use crate::cli::verify::fingerprint::{Fingerprinter, checksum};
-use crate::cli::verify::{CLOCK_SKEW_MS, VerifyArguments};
+use crate::cli::verify::{CLOCK_SKEW_MS, MOST_TOPICS, VerifyArguments};
 use crate::config::Pipeline;
 use crate::model::delivery::DeliveryError;
 use crate::model::record::{OrderingKey, REPLAYED_AT, Record};
-use crate::sinks::read_back::{BlindSpot, ReadPurpose, TargetReader, TopicStarts};
+use crate::sinks::read_back::{BlindSpot, ReadPurpose, TargetReader, TopicStarts, key_checksum};
 use crate::supervisor::replay::scan::{ScanOutcome, ScannedEvent};
 
 const UNRECOGNISABLE_ROW: &str = "its record has no id that the row tells: verify from the log";
+const AMBIGUOUS: &str = "other events have an equal record, and not all are there: verify without --id and --where";
+/// A row's time may lie this far after its commit, as a local time in the easternmost zone does.
+const ROW_CLOCK_LEAD_MS: i64 = 15 * 3_600_000;
+
+/// By the checksum of their topic.
+type BlindSpotsByChecksum = HashMap<u64, Vec<BlindSpot>>;
 
 pub(super) struct RangeComparison {
     /// The error says why the target cannot be read.
     target: Result<TargetReader, DeliveryError>,
     pub(super) fingerprinter: Fingerprinter,
-    dead_letters: DeadLetterIndex,
+    pub(super) dead_letters: DeadLetterIndex,
     is_from_rows: bool,
     has_ordering_setting: bool,
     pub(super) topics: TopicStarts,
+    /// The topics of the events outside the selection. They are read only if a wanted event has them too.
+    unwanted_topics: TopicStarts,
+    /// The answers of [`TargetReader::may_keep_only_newest`] by topic.
+    keeps_only_newest: HashMap<String, bool>,
     expected: DiskSort<ExpectedRecord>,
     expected_count: u64,
     /// The number of records that have no header with their id.
@@ -51,6 +61,8 @@ impl RangeComparison {
             is_from_rows,
             has_ordering_setting: pipeline.sink.ordering().is_some(),
             topics: TopicStarts::new(),
+            unwanted_topics: TopicStarts::new(),
+            keeps_only_newest: HashMap::new(),
             expected: DiskSort::create()?,
             expected_count: 0,
             count_without_id: 0,
@@ -60,22 +72,16 @@ impl RangeComparison {
     }
 
     pub(super) fn add_event(&mut self, event: ScannedEvent) -> io::Result<()> {
-        let position = event.position.to_string();
-        let mut label = EventLabel {
-            dead_letter: self.dead_letters.describe(&event, &position),
-            id: event.id,
-            position,
-            time_us: event.time_us,
-            is_before_checkpoint: event.is_before_checkpoint,
-            topic: None,
-            partition: None,
-            earliest_ms: event.time_us.div_euclid(1000),
-        };
+        if !event.is_wanted {
+            return self.add_unwanted_event(event);
+        }
+        let mut label = self.label_event(&event);
         let fate = match (event.outcome, &self.target) {
             (ScanOutcome::Record(mut record), Ok(target)) => {
                 let order_key = self.order_key(&record);
                 label.topic = Some(String::from(&*record.topic));
                 label.partition = target.predict_partition(&record);
+                label.key_checksum = key_checksum(&record);
                 label.earliest_ms = label.earliest_ms.min(record.timestamp_ms);
                 target.apply_stored_form(&mut record);
                 return self.expect_record(&label, record, order_key);
@@ -92,6 +98,45 @@ impl RangeComparison {
         Ok(())
     }
 
+    fn label_event(&self, event: &ScannedEvent) -> EventLabel {
+        let position = event.position.to_string();
+        EventLabel {
+            dead_letter: self.dead_letters.describe(event, &position),
+            id: event.id.clone(),
+            position,
+            time_us: event.time_us,
+            is_before_checkpoint: event.is_before_checkpoint,
+            topic: None,
+            partition: None,
+            key_checksum: None,
+            earliest_ms: event.time_us.div_euclid(1000),
+        }
+    }
+
+    /// An event outside the selection matters if its record can be taken for a wanted one, or shows the age of a stream.
+    fn add_unwanted_event(&mut self, event: ScannedEvent) -> io::Result<()> {
+        let label = self.label_event(&event);
+        let (ScanOutcome::Record(mut record), Ok(target)) = (event.outcome, &self.target) else {
+            return Ok(());
+        };
+        target.apply_stored_form(&mut record);
+        let fingerprint = self.fingerprinter.fingerprint(&record);
+        if fingerprint.id.is_some() && !target.may_expire_topics() {
+            return Ok(());
+        }
+        if self.unwanted_topics.len() < MOST_TOPICS {
+            include_time(&mut self.unwanted_topics, &record, &label);
+        }
+        self.expected.push(ExpectedRecord {
+            identity: identity(&fingerprint),
+            fingerprint,
+            label: self.labels.append(&label)?,
+            order_key: None,
+            is_wanted: false,
+            is_due: fate::of_undelivered(&label).is_none(),
+        })
+    }
+
     fn expect_record(&mut self, label: &EventLabel, record: Record, order_key: Option<u64>) -> io::Result<()> {
         let (offset, fingerprint) = (self.labels.append(label)?, self.fingerprinter.fingerprint(&record));
         if fingerprint.id.is_none() && fingerprint.value.is_none() {
@@ -101,8 +146,7 @@ impl RangeComparison {
         }
         let identity = identity(&fingerprint);
         self.tally.keep_expected_values(offset, identity, &record);
-        let since_ms = self.topics.entry(record.topic).or_insert(i64::MAX);
-        *since_ms = label.earliest_ms.saturating_sub(CLOCK_SKEW_MS).min(*since_ms);
+        include_time(&mut self.topics, &record, label);
         self.expected_count += 1;
         self.count_without_id += u64::from(fingerprint.id.is_none());
         self.expected.push(ExpectedRecord {
@@ -110,6 +154,8 @@ impl RangeComparison {
             fingerprint,
             label: offset,
             order_key,
+            is_wanted: true,
+            is_due: fate::of_undelivered(label).is_none(),
         })
     }
 
@@ -130,15 +176,17 @@ impl RangeComparison {
         Some(checksum((&record.topic, key)))
     }
 
-    /// Returns the blind spots by the checksum of their topic.
-    async fn read_target(&mut self, stored: &mut DiskSort<TargetRecord>) -> io::Result<HashMap<u64, Vec<BlindSpot>>> {
-        let Ok(target) = &mut self.target else {
-            return Ok(HashMap::new());
-        };
+    /// Reads the target, and finds each event's records.
+    async fn match_target(&mut self) -> io::Result<(RangeMatches, BlindSpotsByChecksum)> {
+        let mut stored = DiskSort::create()?;
+        // A topic counts as renamed until a record shows that the server keeps its name.
+        let may_rename = self.target.as_ref().is_ok_and(TargetReader::may_rename_topics);
+        let mut renamed: HashSet<u64> = self.topics.keys().filter(|_| may_rename).map(checksum).collect();
         let (mut bar, mut count, mut written) = (ProgressBar::new("records read from the target"), 0_u64, Ok(()));
         let mut take = |record: Record, place| {
             let fingerprint = self.fingerprinter.fingerprint(&record);
             let identity = identity(&fingerprint);
+            renamed.remove(&fingerprint.topic);
             let is_replayed = record.headers.iter().any(|header| &*header.name == REPLAYED_AT);
             self.tally.keep_found_values(identity, place, &record);
             if written.is_ok() {
@@ -156,40 +204,81 @@ impl RangeComparison {
                 (count <= self.expected_count).then(|| count as f64 / self.expected_count as f64),
             );
         };
-        let spots = target.read_to_end(&self.topics, &mut take).await;
-        written.map(|()| {
+        let spots = match &mut self.target {
+            Ok(target) => target.read_to_end(&self.topics, &mut take).await,
+            Err(_) => HashMap::new(),
+        };
+        written?;
+        let matches = match_records(self.expected.read_sorted()?, stored.read_sorted()?, &renamed)?;
+        Ok((
+            matches,
             spots
                 .into_iter()
                 .map(|(topic, spots)| (checksum(topic), spots))
-                .collect()
-        })
+                .collect(),
+        ))
     }
 
-    /// `take_missing` gets the text by which `replay --id` finds exactly that event.
+    /// Searches further back if a row has no record, because the row's time may come from any clock.
+    async fn search_target(&mut self) -> io::Result<(RangeMatches, BlindSpotsByChecksum)> {
+        for (topic, since_ms) in &mut self.topics {
+            *since_ms = self.unwanted_topics.remove(topic).unwrap_or(i64::MAX).min(*since_ms);
+        }
+        let (matches, spots) = self.match_target().await?;
+        if !(self.is_from_rows && matches.lacks_due_record && self.target.as_mut().is_ok_and(TargetReader::rewind)) {
+            return Ok((matches, spots));
+        }
+        drop(matches);
+        self.topics
+            .values_mut()
+            .for_each(|since_ms| *since_ms = since_ms.saturating_sub(ROW_CLOCK_LEAD_MS));
+        self.match_target().await
+    }
+
+    /// A newer event of the key can arrive at any time before the replay, so only the topic's settings decide.
+    async fn may_replay_erase_records(&mut self, label: &EventLabel) -> bool {
+        let (Ok(target), Some(topic)) = (&mut self.target, &label.topic) else {
+            return true;
+        };
+        if !self.keeps_only_newest.contains_key(topic) {
+            self.keeps_only_newest
+                .insert(topic.clone(), target.may_keep_only_newest(topic).await);
+        }
+        self.keeps_only_newest[topic]
+    }
+
+    /// `take_missing` gets the text by which `replay --id` finds exactly that event, if its replay is safe.
     pub(super) async fn finish(mut self, mut take_missing: impl FnMut(String)) -> io::Result<(FateTally, LabelFile)> {
-        let mut stored = DiskSort::create()?;
-        let spots = self.read_target(&mut stored).await?;
-        // Closing a Kafka client blocks.
-        let target = self.target;
-        tokio::task::spawn_blocking(move || drop(target));
-        let mut matched = match_records(self.expected.into_sorted()?, stored.into_sorted()?)?;
+        let (mut matches, spots) = self.search_target().await?;
+        let mut matched = matches.events.read_sorted()?;
         let (mut key, mut history) = (None, KeyHistory::default());
         while let Some(event) = matched.next_if(|_| true)? {
             if event.order_key.is_none() || event.order_key != key {
                 (key, history) = (event.order_key, KeyHistory::default());
             }
             let spots = spots.get(&event.topic).map(Vec::as_slice).unwrap_or_default();
-            if let Some(copies) = &event.copies {
+            if let Some(copies) = event.copies.as_ref().filter(|_| !event.is_ambiguous) {
                 self.tally.add(event.label, history.judge_found(copies, spots));
                 continue;
             }
             let label = self.labels.read(event.label)?;
-            let fate =
+            let clues = AbsenceClues {
+                topic_has_earlier_event: matches
+                    .first_found
+                    .get(&event.topic)
+                    .is_some_and(|first| *first < event.label),
+                key_may_be_compacted: matches!((&self.target, label.key_checksum), (Ok(target), Some(key)) if target.may_have_compacted(key)),
+            };
+            let mut fate =
                 fate::of_undelivered(&label).unwrap_or_else(|| match self.is_from_rows && label.id == label.position {
                     true => EventFate::CannotKnow.because(UNRECOGNISABLE_ROW),
-                    false => history.judge_absent(&label, spots),
+                    false if event.is_ambiguous => EventFate::CannotKnow.because(AMBIGUOUS),
+                    false => history.judge_absent(&label, spots, clues),
                 });
-            if fate.fate == EventFate::Missing {
+            if fate.fate == EventFate::Missing && self.may_replay_erase_records(&label).await {
+                fate = EventFate::Missing.because("a replay could erase a newer record");
+                self.tally.unsafe_to_replay += 1;
+            } else if fate.fate == EventFate::Missing {
                 take_missing(if event.has_unique_id && can_be_listed(&label.id) {
                     label.id
                 } else {
@@ -198,6 +287,19 @@ impl RangeComparison {
             }
             self.tally.add(event.label, fate);
         }
+        // Closing a Kafka client blocks.
+        let target = self.target;
+        tokio::task::spawn_blocking(move || drop(target));
         Ok((self.tally, self.labels))
     }
+}
+
+/// Makes the read of the record's topic start early enough for this event.
+fn include_time(topics: &mut TopicStarts, record: &Record, label: &EventLabel) {
+    let since_ms = topics.entry(record.topic.clone()).or_insert(i64::MAX);
+    *since_ms = label
+        .earliest_ms
+        .min(record.timestamp_ms)
+        .saturating_sub(CLOCK_SKEW_MS)
+        .min(*since_ms);
 }

@@ -29,6 +29,15 @@ impl DeadLetterIndex {
         index
     }
 
+    /// One line for each dead letter that has one of these sorted ids or positions.
+    pub(super) fn describe_ids<'a>(&'a self, ids: &'a [String]) -> impl Iterator<Item = String> + 'a {
+        let by_id = self.by_id_and_key.iter().map(|((id, _), text)| (id, text));
+        let listed = by_id
+            .chain(&self.by_position)
+            .filter(|(id, _)| ids.binary_search(id).is_ok());
+        listed.map(|(id, text)| format!("`{id}` has an open dead letter, {text}"))
+    }
+
     /// `position` is the text of the event's position.
     pub(super) fn describe(&self, event: &ScannedEvent, position: &str) -> Option<String> {
         let of_row = || {

@@ -131,12 +131,15 @@ impl<T: DiskEntry + Ord> DiskSort<T> {
             .try_for_each(|entry| entry.write_to(&mut self.file))
     }
 
-    pub(super) fn into_sorted(mut self) -> io::Result<SortedEntries<T>> {
+    /// Can be called more than once.
+    pub(super) fn read_sorted(&mut self) -> io::Result<SortedEntries<T>> {
         self.write_run()?;
-        let file = Arc::new(self.file.into_inner()?);
+        self.unsorted = Vec::new();
+        self.file.flush()?;
+        let file = Arc::new(self.file.get_ref().try_clone()?);
         let mut heads = BinaryHeap::new();
         let mut runs = Vec::new();
-        for offset in self.run_starts {
+        for &offset in &self.run_starts {
             let mut run = BufReader::new(FileCursor {
                 file: Arc::clone(&file),
                 offset,
@@ -197,7 +200,7 @@ mod tests {
             let mut entries = Vec::from_iter((0..count).map(|number| (number * 7919 % 1000).checked_sub(1)));
             let mut sort = DiskSort::create().unwrap();
             entries.iter().for_each(|entry| sort.push(*entry).unwrap());
-            let mut sorted = sort.into_sorted().unwrap();
+            let mut sorted = sort.read_sorted().unwrap();
             entries.sort_unstable();
             assert!(std::iter::from_fn(|| sorted.next_if(|_| true).unwrap()).eq(entries));
         }

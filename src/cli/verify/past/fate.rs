@@ -7,7 +7,7 @@ use super::matching::FoundCopies;
 use crate::cli::verify::CLOCK_SKEW_MS;
 use crate::config::ErrorPolicy;
 use crate::processors::ProcessError;
-use crate::sinks::read_back::{BlindSpot, RecordPlace};
+use crate::sinks::read_back::{BlindSpot, BlindSpotCause, RecordPlace};
 
 /// Each event has exactly one fate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -88,6 +88,13 @@ pub(super) fn of_refused(error: &ProcessError, policy: ErrorPolicy) -> Explained
     }
 }
 
+/// The facts that the target's other records give about an absent one.
+#[derive(Default, Clone, Copy)]
+pub(super) struct AbsenceClues {
+    pub(super) topic_has_earlier_event: bool,
+    pub(super) key_may_be_compacted: bool,
+}
+
 /// Judges the events of one ordering key, in the order of their commits.
 #[derive(Default)]
 pub(super) struct KeyHistory {
@@ -108,6 +115,7 @@ impl KeyHistory {
             _ if !parts.is_empty() => EventFate::Different.because(format!("differs in its {}", parts.join(" and "))),
             (Some(place), _) => EventFate::OutOfOrder.because(format!("an earlier event of its key is at {place}")),
             (None, 0) => EventFate::Found.because("sent by a replay"),
+            (None, 1) if copies.has_other_topic => EventFate::Found.because("stored under another subject"),
             (None, 1) => EventFate::Found.because(""),
             (None, count) => EventFate::Doubled.because(format!("{count} records, the last at {}", copies.last)),
         };
@@ -127,12 +135,15 @@ impl KeyHistory {
             .filter(|earlier| earlier.partition == copies.first.partition);
         self.furthest = earlier.max(Some(copies.first));
         // If the earlier event's first record is gone, only its repeat was found. This event was then repeated after it.
-        let own = if spots.is_empty() { copies.first } else { copies.last };
+        let is_intact = spots
+            .iter()
+            .all(|spot| matches!(spot.cause, BlindSpotCause::YoungStream));
+        let own = if is_intact { copies.first } else { copies.last };
         earlier.filter(|earlier| *earlier > own)
     }
 
     /// Judges an event before the checkpoint whose record was not found.
-    pub(super) fn judge_absent(&self, label: &EventLabel, spots: &[BlindSpot]) -> ExplainedFate {
+    pub(super) fn judge_absent(&self, label: &EventLabel, spots: &[BlindSpot], clues: AbsenceClues) -> ExplainedFate {
         // A key had another partition before its topic grew. Only a partition that has lost records is surely not new.
         let is_own = |spot: &BlindSpot| spot.partition == label.partition;
         let is_partition_certain = spots
@@ -140,14 +151,29 @@ impl KeyHistory {
             .any(|spot| is_own(spot) && spot.cause.removes_oldest_first());
         let has_older_record = self.furthest.is_some_and(|older| older.partition == label.partition);
         let hiding = spots.iter().find(|spot| {
+            let is_disproved = match spot.cause {
+                BlindSpotCause::YoungStream => clues.topic_has_earlier_event,
+                _ => has_older_record && spot.cause.removes_oldest_first(),
+            };
             (is_own(spot) || !is_partition_certain)
-                && !(has_older_record && spot.cause.removes_oldest_first())
+                && !is_disproved
                 && spot
                     .until_ms
                     .is_none_or(|until_ms| label.earliest_ms <= until_ms.saturating_add(CLOCK_SKEW_MS))
         });
         match hiding {
+            Some(
+                spot @ BlindSpot {
+                    partition: Some(other), ..
+                },
+            ) if !is_own(spot) => EventFate::CannotKnow.because(format!(
+                "it may have gone to partition {other}, for example before the topic grew, and there {}",
+                spot.cause
+            )),
             Some(spot) => EventFate::CannotKnow.because(spot.cause.to_string()),
+            None if clues.key_may_be_compacted && !has_older_record => EventFate::CannotKnow.because(
+                "its key has a record after empty offsets, so an earlier compaction may have removed the record",
+            ),
             None => EventFate::Missing.because(""),
         }
     }
@@ -156,7 +182,6 @@ impl KeyHistory {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sinks::read_back::BlindSpotCause;
 
     const HOUR_MS: i64 = 3_600_000;
 
@@ -178,6 +203,7 @@ mod tests {
             originals: 1 + usize::from(first != last),
             first: place(first),
             last: place(last),
+            has_other_topic: false,
             has_other_key: false,
             has_other_headers: false,
             has_other_value: false,
@@ -195,10 +221,11 @@ mod tests {
                 dead_letter: None,
                 topic: None,
                 partition,
+                key_checksum: None,
                 earliest_ms: hour * HOUR_MS,
             };
             KeyHistory::default()
-                .judge_absent(&label, &[retention(0, 1), retention(1, 5)])
+                .judge_absent(&label, &[retention(0, 1), retention(1, 5)], AbsenceClues::default())
                 .fate
         };
         assert_eq!(

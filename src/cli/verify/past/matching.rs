@@ -1,6 +1,6 @@
 //! Finds the target's records for each event. Both sides come sorted by identity, so one pass joins them.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::io;
 
 use super::disk_sort::{DiskEntry, DiskSort, SortedEntries, struct_as_disk_entry};
@@ -25,6 +25,10 @@ pub(super) struct ExpectedRecord {
     pub(super) label: u64,
     /// A checksum of the topic and the ordering key; `None` if the event has no known order.
     pub(super) order_key: Option<u64>,
+    /// False for an event outside the selection, which only claims its record.
+    pub(super) is_wanted: bool,
+    /// Whether the checkpoint has passed the event without a dead letter.
+    pub(super) is_due: bool,
 }
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,6 +47,8 @@ pub(super) struct MatchedEvent {
     pub(super) topic: u64,
     /// Whether a header has the id, and no other event has the same id.
     pub(super) has_unique_id: bool,
+    /// Whether equal events have too few records, and some of those events are outside the selection.
+    pub(super) is_ambiguous: bool,
     pub(super) copies: Option<FoundCopies>,
 }
 
@@ -52,6 +58,7 @@ pub(super) struct FoundCopies {
     pub(super) originals: usize,
     pub(super) first: RecordPlace,
     pub(super) last: RecordPlace,
+    pub(super) has_other_topic: bool,
     pub(super) has_other_key: bool,
     pub(super) has_other_headers: bool,
     pub(super) has_other_value: bool,
@@ -59,16 +66,30 @@ pub(super) struct FoundCopies {
 
 struct_as_disk_entry!(Fingerprint: id, topic, key, value, headers);
 struct_as_disk_entry!(RecordPlace: partition, number, counter);
-struct_as_disk_entry!(ExpectedRecord: identity, fingerprint, label, order_key);
+struct_as_disk_entry!(ExpectedRecord: identity, fingerprint, label, order_key, is_wanted, is_due);
 struct_as_disk_entry!(TargetRecord: identity, fingerprint, is_replayed, place);
-struct_as_disk_entry!(MatchedEvent: order_key, label, topic, has_unique_id, copies);
-struct_as_disk_entry!(FoundCopies: originals, first, last, has_other_key, has_other_headers, has_other_value);
+struct_as_disk_entry!(MatchedEvent: order_key, label, topic, has_unique_id, is_ambiguous, copies);
+struct_as_disk_entry!(FoundCopies: originals, first, last, has_other_topic, has_other_key, has_other_headers, has_other_value);
 
+pub(super) struct RangeMatches {
+    pub(super) events: DiskSort<MatchedEvent>,
+    /// For each topic, the label of the first event whose original record was found.
+    pub(super) first_found: HashMap<u64, u64>,
+    pub(super) lacks_due_record: bool,
+}
+
+/// The server may have stored the records for `renamed_topics` under any topic.
 pub(super) fn match_records(
     mut expected: SortedEntries<ExpectedRecord>,
     mut stored: SortedEntries<TargetRecord>,
-) -> io::Result<SortedEntries<MatchedEvent>> {
-    let (mut matched, mut events, mut records) = (DiskSort::create()?, Vec::new(), Vec::new());
+    renamed_topics: &HashSet<u64>,
+) -> io::Result<RangeMatches> {
+    let mut matched = RangeMatches {
+        events: DiskSort::create()?,
+        first_found: HashMap::new(),
+        lacks_due_record: false,
+    };
+    let (mut events, mut records) = (Vec::new(), Vec::new());
     while let Some(identity) = expected.peek().map(|event| event.identity) {
         while let Some(event) = expected.next_if(|event| event.identity == identity)? {
             events.push(event);
@@ -76,18 +97,19 @@ pub(super) fn match_records(
         while let Some(record) = stored.next_if(|record| record.identity <= identity)? {
             records.extend((record.identity == identity).then_some(record));
         }
-        match_one_identity(&events, &records, &mut matched)?;
+        match_one_identity(&events, &records, renamed_topics, &mut matched)?;
         events.clear();
         records.clear();
     }
-    matched.into_sorted()
+    Ok(matched)
 }
 
 /// Usually there is one event. There are more if outboxes share ids, or if records have no id and the same content.
 fn match_one_identity(
     events: &[ExpectedRecord],
     records: &[TargetRecord],
-    matched: &mut DiskSort<MatchedEvent>,
+    renamed_topics: &HashSet<u64>,
+    matched: &mut RangeMatches,
 ) -> io::Result<()> {
     let is_expected = |record: &TargetRecord| {
         events
@@ -102,6 +124,7 @@ fn match_one_identity(
         let mut equal = &records[start..records.partition_point(|record| record.fingerprint <= wanted)];
         // Equal events cannot be told apart, so their order is unknown.
         let is_distinct = twins.len() == 1 && (wanted.id.is_some() || equal.len() <= 1);
+        let is_ambiguous = (1..twins.len()).contains(&equal.len()) && twins.iter().any(|twin| !twin.is_wanted);
         for (index, event) in twins.iter().enumerate() {
             // Without an id, a further equal record may belong to an event outside the range.
             let takes_rest = index + 1 == twins.len() && wanted.id.is_some();
@@ -110,18 +133,28 @@ fn match_one_identity(
                 let similar = unclaimed
                     .iter()
                     .take(MOST_CANDIDATES)
-                    .position(|group| is_similar(&wanted, &group[0].fingerprint))?;
+                    .position(|group| is_similar(&wanted, &group[0].fingerprint, renamed_topics))?;
                 let group = unclaimed.remove(similar)?;
                 let (own, rest) = group.split_at(if takes_rest { group.len() } else { 1 });
                 unclaimed.extend((!rest.is_empty()).then_some(rest));
                 Some(own)
             });
-            matched.push(MatchedEvent {
+            let copies = own.map(|own| describe_copies(&wanted, own));
+            if twins.len() == 1 && copies.as_ref().is_some_and(|copies| copies.originals > 0) {
+                let first = matched.first_found.entry(wanted.topic).or_insert(event.label);
+                *first = event.label.min(*first);
+            }
+            if !event.is_wanted {
+                continue;
+            }
+            matched.lacks_due_record |= event.is_due && copies.is_none();
+            matched.events.push(MatchedEvent {
                 order_key: event.order_key.filter(|_| is_distinct),
                 label: event.label,
                 topic: wanted.topic,
                 has_unique_id: events.len() == 1 && wanted.id.is_some(),
-                copies: own.map(|own| describe_copies(&wanted, own)),
+                is_ambiguous,
+                copies,
             })?;
         }
     }
@@ -129,9 +162,13 @@ fn match_one_identity(
 }
 
 /// A record that shares nothing but the id belongs to another outbox.
-fn is_similar(wanted: &Fingerprint, found: &Fingerprint) -> bool {
+fn is_similar(wanted: &Fingerprint, found: &Fingerprint, renamed_topics: &HashSet<u64>) -> bool {
+    if wanted.topic != found.topic {
+        return renamed_topics.contains(&wanted.topic)
+            && (wanted.headers, wanted.value) == (found.headers, found.value);
+    }
     let has_same_value = wanted.value.is_some() && wanted.value == found.value;
-    wanted.topic == found.topic && (wanted.key == found.key || wanted.headers == found.headers || has_same_value)
+    wanted.key == found.key || wanted.headers == found.headers || has_same_value
 }
 
 /// `copies` is not empty, and has the replayed records last.
@@ -141,6 +178,7 @@ fn describe_copies(wanted: &Fingerprint, copies: &[TargetRecord]) -> FoundCopies
         originals,
         first: copies[0].place,
         last: copies[originals.saturating_sub(1)].place,
+        has_other_topic: wanted.topic != found.topic,
         has_other_key: wanted.key != found.key,
         has_other_headers: wanted.headers != found.headers,
         has_other_value: wanted.value != found.value,

@@ -55,8 +55,14 @@ pub(super) async fn verify_range(
     let mut comparison = RangeComparison::connect(arguments, pipeline, letters, is_from_rows)
         .await
         .map_err(VerifyError::TemporaryFile)?;
-    read_events(EventScan::of_past(pipeline, events), &mut comparison).await?;
+    let capture_faults = read_events(EventScan::of_past(pipeline, events), &mut comparison).await?;
     let mut notes = limits_of_comparison(&comparison, is_from_rows);
+    notes.extend(
+        comparison
+            .dead_letters
+            .describe_ids(&gaps.unmet_ids())
+            .take(arguments.limit),
+    );
 
     let (mut missing, mut printed) = (Vec::new(), Ok(()));
     let take_missing = |id| {
@@ -74,7 +80,19 @@ pub(super) async fn verify_range(
     if tally.counts[&EventFate::Missing] + tally.counts[&EventFate::Different] > 0 {
         notes.extend(causes_in_pipeline_file(file, &checkpoint, times));
     }
-    let doubts = gaps.finish();
+    if let count @ 1.. = tally.unsafe_to_replay {
+        notes.push(format!(
+            "no replay is named for {count} missing events: their topic keeps only a key's last records, or hides its \
+             settings. Let the application write the present state again, or replay them with --to another topic"
+        ));
+    }
+    let mut doubts = [gaps.finish(), capture_faults].concat();
+    doubts.extend(super::describe_unread_sinks(pipeline));
+    if !arguments.selection.conditions.is_empty() && tally.counts.values().all(|count| *count == 0) {
+        doubts.push(
+            "--where matches no event in the range: check its field and value, or give an earlier --since".to_owned(),
+        );
+    }
     let report = RangeReport {
         verdict: choose_verdict(&tally.counts, !doubts.is_empty(), pipeline.sink.is_exactly_once()),
         since: format!("{:.3}", times.since.unwrap_or_default()),
@@ -134,10 +152,22 @@ async fn choose_events(
             ReplayOrigin::Log(TemporaryReaderStart::Checkpoint)
         }
     };
+    let changed = checkpoint
+        .read_by()
+        .and_then(|read_by| Timestamp::from_microsecond(read_by.publication_changed_us?).ok());
+    if let Some(time) = changed.filter(|time| Some(*time) > times.since)
+        && (place, selection.from) == (Some(ReplayFrom::Log), None)
+    {
+        gaps.add_failure(format!(
+            "the publication was changed before {time:.0}, so the log may lack rows: verify with --from rows. Give --from log \
+             if the log is enough"
+        ));
+    }
     Ok((selection.past_events(origin, checkpoint, past, &gaps), gaps))
 }
 
-async fn read_events(mut scan: EventScan, comparison: &mut RangeComparison) -> Result<(), VerifyError> {
+/// Returns the reasons why the source may have left out events.
+async fn read_events(mut scan: EventScan, comparison: &mut RangeComparison) -> Result<Vec<String>, VerifyError> {
     let mut bar = ProgressBar::new("events read from the database");
     while let Some(events) = scan.next_events().await? {
         events
@@ -149,18 +179,22 @@ async fn read_events(mut scan: EventScan, comparison: &mut RangeComparison) -> R
         }
         bar.update(scan.read_count, scan.fraction);
     }
-    Ok(())
+    Ok(scan.capture_faults())
 }
 
 fn limits_of_comparison(comparison: &RangeComparison, is_from_rows: bool) -> Vec<String> {
     let limits = [
+        (
+            !is_from_rows,
+            "the events came from the log; only --from rows sees rows that the log leaves out",
+        ),
         (
             is_from_rows,
             "the events came from today's rows, so deleted rows and the order of commits were not checked",
         ),
         (
             !comparison.fingerprinter.compares_values,
-            "values were not compared, because an envelope has facts that only the log tells",
+            "values were not compared, because an envelope has facts that only the log tells. So a row with a reused id counts as found",
         ),
         (
             comparison.count_without_id > 0,

@@ -20,6 +20,8 @@ pub(super) struct FateTally {
     limit: usize,
     keeps_values: bool,
     pub(super) counts: BTreeMap<EventFate, u64>,
+    /// The number of missing events whose replay could erase a newer record.
+    pub(super) unsafe_to_replay: u64,
     first_events: BTreeMap<EventFate, BTreeMap<u64, ExplainedFate>>,
     /// The identity and the text of the first events' records.
     expected_values: HashMap<u64, (u64, String)>,
@@ -33,6 +35,7 @@ impl FateTally {
             limit,
             keeps_values,
             counts: EventFate::ALL.map(|fate| (fate, 0)).into(),
+            unsafe_to_replay: 0,
             first_events: BTreeMap::new(),
             expected_values: HashMap::new(),
             found_values: HashMap::new(),

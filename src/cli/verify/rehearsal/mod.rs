@@ -27,6 +27,10 @@ use report::RehearsalReport;
 
 /// The time between two reads of the target.
 const ROUND: Duration = Duration::from_millis(250);
+/// A shorter `--for` still waits this long for the start of the stream.
+const START_PATIENCE: Duration = Duration::from_secs(10);
+const NEVER_STARTED: &str = "the database has not begun to send events. PostgreSQL first waits for all open transactions, and \
+    keeps the temporary slot until they end: try again after that";
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Rehearsal")]
@@ -82,6 +86,12 @@ pub(super) async fn rehearse(arguments: &VerifyArguments, pipeline: &Pipeline) -
     let _signals = AbortOnDropHandle::new(stop_on_signals(stop.clone()).map_err(VerifyError::Signals)?);
     let mut scan = EventScan::of_new_events(pipeline).await?;
     let mut ended = rehearsal.follow_log(&mut scan, &stop).await;
+    let never_started = (!scan.has_started()).then(|| NEVER_STARTED.to_owned());
+    let doubts = scan
+        .capture_faults()
+        .into_iter()
+        .chain(super::describe_unread_sinks(pipeline));
+    rehearsal.pairing.report.doubts.extend(doubts);
     scan.close().await;
     while ended.is_ok() && rehearsal.pairing.awaits_records() {
         tokio::time::sleep(ROUND).await;
@@ -91,13 +101,17 @@ pub(super) async fn rehearse(arguments: &VerifyArguments, pipeline: &Pipeline) -
     let report = rehearsal.pairing.into_report();
     match ended {
         Err(error) if report.counts.events == 0 => Err(error),
-        ended => report.print(ended.err().map(|error| error_chain(&error)), arguments.json),
+        ended => report.print(
+            ended.err().map(|error| error_chain(&error)).or(never_started),
+            arguments.json,
+        ),
     }
 }
 
 impl Rehearsal<'_> {
     async fn follow_log(&mut self, scan: &mut EventScan, stop: &CancellationToken) -> Result<(), VerifyError> {
-        let (mut started_at, mut target_read_at) = (None, Instant::now());
+        let (mut started_at, mut target_read_at) = (None::<Instant>, Instant::now());
+        let called_at = Instant::now();
         while let Some(events) = scan.next_events().await? {
             if started_at.is_none() && scan.has_started() {
                 tracing::info!("comparing the events from now on; SIGINT ends the comparison");
@@ -109,9 +123,10 @@ impl Rehearsal<'_> {
                     return Ok(());
                 }
             }
-            let is_over = started_at
-                .zip(self.options.duration)
-                .is_some_and(|(start, duration)| start.elapsed() >= duration);
+            let is_over = self.options.duration.is_some_and(|duration| match started_at {
+                Some(start) => start.elapsed() >= duration,
+                None => called_at.elapsed() >= duration.max(START_PATIENCE),
+            });
             if is_over || stop.is_cancelled() {
                 break;
             }

@@ -202,6 +202,10 @@ impl RecordPairing {
         SharedParts::LIKELY.into_iter().for_each(|parts| self.pair(&due, parts));
         for (mut event, found) in self.pairs.drain(..) {
             event.record.partition = target.predict_partition(&event.record);
+            // The checksum leaves out the parts of a value that depend on the reader.
+            if event.fingerprint.value == self.fingerprinter.fingerprint(&found).value {
+                event.record.value.clone_from(&found.value);
+            }
             self.report
                 .add_event(&event.origin, difference::between(&event.record, &found));
         }

@@ -41,6 +41,8 @@ struct ListedDifference<'a> {
 pub(super) struct RehearsalReport {
     keeps_values: bool,
     pub(super) counts: RehearsalCounts,
+    /// The reasons why the comparison may be incomplete.
+    pub(super) doubts: Vec<String>,
     differences: BTreeMap<DifferenceKind, Occurrences>,
 }
 
@@ -49,6 +51,7 @@ impl RehearsalReport {
         Self {
             keeps_values,
             counts: RehearsalCounts::default(),
+            doubts: Vec::new(),
             differences: BTreeMap::new(),
         }
     }
@@ -99,7 +102,8 @@ impl RehearsalReport {
                 "more records waited for their partner than fit into memory: repeat this under less load".to_owned(),
             ),
         });
-        let verdict = match (self.differences.is_empty(), &doubt) {
+        self.doubts.extend(doubt);
+        let verdict = match (self.differences.is_empty(), self.doubts.first()) {
             (false, _) => VerifyVerdict::Faulty,
             (true, Some(_)) => VerifyVerdict::CannotKnow,
             (true, None) => VerifyVerdict::Complete,
@@ -111,7 +115,7 @@ impl RehearsalReport {
                     .map(|(kind, occurrences)| ListedDifference { kind, occurrences }),
             );
             print_json(
-                &json!({"verdict": verdict, "counts": self.counts, "differences": differences, "doubts": doubt.as_slice()}),
+                &json!({"verdict": verdict, "counts": self.counts, "differences": differences, "doubts": self.doubts}),
             )?;
             return Ok(verdict);
         }
@@ -134,7 +138,7 @@ impl RehearsalReport {
         lines.push(format!(
             "{events} events: {same} the same, {different} different, {skipped} skipped, {not_compared} not compared"
         ));
-        lines.extend(doubt.map(|text| format!("cannot know: {text}")));
+        lines.extend(self.doubts.iter().map(|text| format!("cannot know: {text}")));
         print_lines(&lines).map(|()| verdict)
     }
 }
