@@ -53,6 +53,11 @@ fn is_kept(old: &Value, new: &Value) -> bool {
                 let words = format!("Default: `{}`, unless", value.to_string().trim_matches('"'));
                 new["description"].as_str().is_some_and(|text| text.contains(&words))
             }
+            // A further alternative only accepts more.
+            "pattern" if value.is_string() => {
+                let [old, new] = [value, &new[key]].map(|pattern| pattern.as_str().unwrap_or_default());
+                new == old || new.starts_with(&format!("{old}|"))
+            }
             "required" if value.is_array() => new[key].is_null() || is_kept(&new[key], value),
             _ => is_kept(value, &new[key]),
         }),

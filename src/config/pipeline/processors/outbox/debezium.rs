@@ -150,7 +150,7 @@ pub(super) fn connect_schema_value() -> ValueType<ConnectSchemaSource> {
         #[serde(rename = "type")]
         _kind: String,
     }
-    let format = text_format("`derived`, or JSON of a Connect schema", r"^(derived$|\s*\{)");
+    let format = text_format("`derived`, or JSON of a Connect schema", r"^\s*\{|^derived$");
     parsed_text(format, SCHEMA, |text| match text {
         "derived" => Some(ConnectSchemaSource::Derived),
         json => serde_json::from_str::<ConnectSchemaKeys>(json)
