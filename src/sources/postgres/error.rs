@@ -19,7 +19,7 @@ use crate::sources::{DatabaseHosting, OwnershipError, REUSED_IDS, RecoveryAction
 pub enum PostgresError {
     #[error(transparent)]
     Client(#[from] PostgresClientError),
-    #[error("slot `{slot}` does not exist, so there is nothing to replay: the pipeline creates the slot when it runs")]
+    #[error("slot `{slot}` does not exist, so its log cannot be read. Remedy: run `tailpost check`")]
     NothingKept { slot: String },
     #[error(
         "the pooler at {address} shares sessions between clients, so tailpost cannot add a new table to the \
