@@ -298,3 +298,20 @@ fn a_control_topic_goes_only_if_its_group_is_named_and_has_let_go() {
         !remove(&relay, &[]).stdout.contains("control topic")
     });
 }
+
+#[test]
+fn remove_refuses_after_a_table_has_left_the_file_or_the_publication() {
+    let bed = Bed::new(Db::Postgres);
+    bed.app()
+        .run("CREATE TABLE a (payload json); CREATE TABLE b (payload json)");
+    let file = |tables: &str| bed.fill(&ANY_OUTBOX.replace("<outbox>", &format!("tables: [{tables}]")));
+    let relay = relay_that_has_run(&bed, &file("public.a, public.b"));
+    fs::write(relay.pipeline_file(), file("public.a")).unwrap();
+    assert_refused_without_a_statement(&relay, "no longer selects");
+    fs::write(relay.pipeline_file(), file("public.a, public.b")).unwrap();
+    for change in ["DROP", "ADD"] {
+        bed.admin()
+            .run(&bed.fill(&format!("ALTER PUBLICATION <publication> {change} TABLE b")));
+    }
+    assert_refused_without_a_statement(&relay, "cannot tell whether events wait");
+}

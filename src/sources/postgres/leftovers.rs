@@ -256,7 +256,19 @@ impl LeftoverSurvey<'_> {
         let selector = ChangeSelector::for_postgres(self.config);
         let coverage = PublicationCoverage::read(&self.server.control, self.config, &selector).await?;
         let tables = coverage.tables_awaiting_copy().join(", ");
-        Ok((!tables.is_empty()).then(|| format!("only the pipeline's next run reads the rows of {tables}")))
+        if !tables.is_empty() {
+            return Ok(Some(format!("only the pipeline's next run reads the rows of {tables}")));
+        }
+        let Some(read_by) = self.evidence.saved.and_then(Position::read_by) else {
+            return Ok(None);
+        };
+        if !read_by.selected.difference(self.evidence.identity.scope()).is_empty() {
+            return Ok(Some(
+                "the file no longer selects all that the checkpoint names".to_owned(),
+            ));
+        }
+        let revision = read_by.slot.as_ref().and_then(|slot| slot.revision);
+        Ok(coverage.missed_rows_warning(revision, Some(&read_by.selected)))
     }
 
     fn doubt_about_main_slot(&self, slot: &SlotFacts) -> Option<&'static str> {
