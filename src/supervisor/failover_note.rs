@@ -1,6 +1,7 @@
 //! Keeps over a restart which events a replica of a target lacks, and which a fail-over has lost.
 
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ const SAVE_EVERY: Duration = Duration::from_millis(500);
 /// Saves once more when it is dropped.
 pub(super) struct FailoverNote {
     note: Mutex<StateNote>,
+    is_failing: AtomicBool,
     /// The sinks that watch their target's replicas.
     sinks: Vec<Arc<PipelineStatus>>,
 }
@@ -45,6 +47,7 @@ impl FailoverNote {
         }
         let store = Arc::new(Self {
             note: Mutex::new(note),
+            is_failing: AtomicBool::new(false),
             sinks,
         });
         for sink in &store.sinks {
@@ -66,8 +69,16 @@ impl FailoverStore for FailoverNote {
     fn save(&self) {
         let note = self.note.lock().unwrap_or_else(PoisonError::into_inner);
         let states: Vec<_> = self.sinks.iter().filter_map(|sink| sink.failover_state()).collect();
-        if let Ok(line) = serde_json::to_string(&states) {
-            note.write(&line);
+        let Ok(line) = serde_json::to_string(&states) else {
+            return;
+        };
+        let failure = note.try_write(&line).err().filter(|_| !states.is_empty());
+        if let (false, Some(error)) = (self.is_failing.swap(failure.is_some(), Ordering::Relaxed), failure) {
+            tracing::warn!(
+                %error,
+                file = %note.path.display(),
+                "cannot save that a Redis replica lacks events, so a restart forgets it. Remedy: make the file writable"
+            );
         }
     }
 }

@@ -63,15 +63,19 @@ impl StateNote {
     }
 
     pub(crate) fn write(&self, line: &str) {
+        if let Err(error) = self.try_write(line) {
+            tracing::debug!(%error, file = %self.path.display(), "cannot leave a note for the next start");
+        }
+    }
+
+    pub(crate) fn try_write(&self, line: &str) -> std::io::Result<()> {
         if self.read().as_deref() == Some(line) {
-            return;
+            return Ok(());
         }
         let created = self.path.parent().map_or(Ok(()), fs::create_dir_all);
         // A kill must not leave half a note.
         let draft = self.path.with_added_extension("tmp");
         let written = created.and_then(|()| fs::write(&draft, format!("{line}\n")));
-        if let Err(error) = written.and_then(|()| fs::rename(&draft, &self.path)) {
-            tracing::debug!(%error, file = %self.path.display(), "cannot leave a note for the next start");
-        }
+        written.and_then(|()| fs::rename(&draft, &self.path))
     }
 }

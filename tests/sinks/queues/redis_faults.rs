@@ -370,10 +370,11 @@ fn the_clean_up_keeps_rows_through_a_restart_until_a_stopped_replica_has_their_e
     kept_rows::insert(&mut app, 0..3);
     relay.wait_published(3);
     relay.wait_log("rows are kept for sink `r`");
-    // The next process has made none of these writes, and finds no note of them.
+    // The next process has made none of these writes, finds no note of them, and cannot write one.
     relay.sigterm();
     assert_eq!(relay.wait_exit(DEADLINE), 0);
     std::fs::remove_file(relay.state_dir().join(format!("{}.fail-over", bed.name))).unwrap();
+    std::fs::create_dir(relay.state_dir().join(format!("{}.fail-over.tmp", bed.name))).unwrap();
     assert!(
         relay
             .command(&["check"], &[])
@@ -382,6 +383,7 @@ fn the_clean_up_keeps_rows_through_a_restart_until_a_stopped_replica_has_their_e
     );
     relay.start_ready();
     relay.wait_log("lacks the events since the start of this process");
+    relay.wait_log("cannot save that a Redis replica lacks events");
     eventually(DEADLINE, "two rounds that keep the rows", || {
         relay.metric("tailpost_cleanup_failures_total", &[]) >= 2.0
     });
