@@ -67,7 +67,7 @@ impl Draft {
             sink.set(
                 "id_prefix",
                 literal(&self.id_prefix),
-                "keeps these ids apart from those of other outboxes",
+                "the target drops repeated ids: change this for each further database, and after a TRUNCATE",
             );
         }
         let store = single("path", literal(&format!("{}.dead.sqlite", self.name)));
