@@ -48,6 +48,11 @@ fn each_form_of_a_target_gives_its_sink_with_secrets_as_variables() {
         let sink = &file["spec"]["sinks"][0];
         let mut found = sink["config"].clone();
         found["type"] = sink["type"].clone();
+        let drops_repeats = ["nats", "sqs", "sns"].iter().any(|kind| sink["type"] == *kind);
+        assert_eq!(
+            found.as_object_mut().unwrap().remove("id_prefix").is_some(),
+            drops_repeats
+        );
         assert_eq!(found, expected, "{ended:?}");
     }
 }
