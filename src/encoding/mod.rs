@@ -6,6 +6,7 @@
 mod avro;
 mod input;
 mod json_schema;
+mod output;
 mod protobuf;
 
 use std::fmt;

@@ -1,17 +1,14 @@
 //! The primitives of Avro's binary encoding.
 
+use crate::encoding::output::write_varint;
+
 /// Ends an array or a map.
 pub(super) const EMPTY_BLOCK: u8 = 0;
 
 /// Writes an `int` or a `long` as a zigzag varint.
 #[inline]
 pub(super) fn write_long(out: &mut Vec<u8>, value: i64) {
-    let mut rest = ((value << 1) ^ (value >> 63)).cast_unsigned();
-    while rest >= 0x80 {
-        out.push(rest as u8 | 0x80);
-        rest >>= 7;
-    }
-    out.push(rest as u8);
+    write_varint(out, ((value << 1) ^ (value >> 63)).cast_unsigned());
 }
 
 /// Writes a length, a number of items or an index.

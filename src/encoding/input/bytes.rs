@@ -6,12 +6,13 @@ use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE, URL_SAFE_NO_PAD};
 
 use super::Found;
+use crate::model::hex;
 
 /// Appends the bytes of Base64, of PostgreSQL's `\x00ff`, or of MySQL's `base64:type15:AP8=`.
 pub(crate) fn decode_base64_or_hex(text: &str, out: &mut Vec<u8>) -> Result<(), Found> {
     if let Some(digits) = text.strip_prefix("\\x") {
         for pair in digits.as_bytes().chunks(2) {
-            out.push(parse_hex_pair(pair).ok_or("a string with invalid hexadecimal digits")?);
+            out.push(hex::decode_pair(pair).ok_or("a string with invalid hexadecimal digits")?);
         }
         return Ok(());
     }
@@ -47,12 +48,7 @@ pub(crate) fn parse_uuid(text: &str) -> Result<[u8; 16], Found> {
         if matches!(index, 4 | 6 | 8 | 10) {
             rest = rest.strip_prefix(b"-").ok_or(NO_UUID)?;
         }
-        *byte = rest.split_off(..2).and_then(parse_hex_pair).ok_or(NO_UUID)?;
+        *byte = rest.split_off(..2).and_then(hex::decode_pair).ok_or(NO_UUID)?;
     }
     rest.is_empty().then_some(uuid).ok_or(NO_UUID)
-}
-
-fn parse_hex_pair(pair: &[u8]) -> Option<u8> {
-    let &[high, low] = pair else { return None };
-    u8::try_from(char::from(high).to_digit(16)? * 16 + char::from(low).to_digit(16)?).ok()
 }

@@ -9,8 +9,9 @@ use smallvec::{SmallVec, smallvec};
 
 use super::layout::{FieldCardinality, FieldLayout, MessageLayout, MessageLayouts, ProtobufScalar, ProtobufType};
 use super::well_known::WellKnownType;
-use super::wire::{LengthPlaceholder, reorder_byte_ranges, write_tag};
+use super::wire::{LengthPlaceholder, write_tag};
 use crate::encoding::input::ValueMismatch;
+use crate::encoding::output::reorder_byte_ranges;
 use crate::json::{JsonReader, JsonToken};
 
 /// The decoders for Java, C++ and Python refuse deeper messages. The limit also bounds our stack.

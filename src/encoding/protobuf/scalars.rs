@@ -5,10 +5,11 @@ use std::borrow::Cow;
 use prost::encoding::WireType;
 
 use super::layout::{IntegerRange, IntegerWireForm, ProtobufScalar};
-use super::wire::{LengthPlaceholder, write_length_prefixed, write_varint};
+use super::wire::{LengthPlaceholder, write_length_prefixed};
 use crate::encoding::input::{
     Found, ValueMismatch, decode_base64_or_hex, is_canonical_integer, parse_f32, parse_f64, parse_integer,
 };
+use crate::encoding::output::write_varint;
 use crate::json::JsonToken;
 
 impl ProtobufScalar {

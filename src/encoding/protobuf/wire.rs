@@ -1,17 +1,8 @@
 //! The parts of Protobuf's wire format that need no schema.
 
-use std::ops::Range;
-
 use prost::encoding::{WireType, encoded_len_varint};
 
-/// `prost` has this function too, but it writes each byte through the slower `BufMut`.
-pub(super) fn write_varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value.to_le_bytes()[0] | 0x80);
-        value >>= 7;
-    }
-    out.push(value.to_le_bytes()[0]);
-}
+use crate::encoding::output::write_varint;
 
 pub(super) fn write_tag(out: &mut Vec<u8>, field_number: u32, wire_type: WireType) {
     write_varint(out, u64::from(field_number) << 3 | wire_type as u64);
@@ -57,20 +48,6 @@ impl LengthPlaceholder {
         out.resize(new_start + content.len(), 0);
         out.copy_within(content, new_start);
         prost::encoding::encode_varint(length, &mut &mut out[self.0..new_start]);
-    }
-}
-
-/// Puts the parts of `out` into the given order. Together they must cover all bytes from `start` on.
-pub(super) fn reorder_byte_ranges<'a>(
-    out: &mut Vec<u8>,
-    start: usize,
-    parts: impl Iterator<Item = &'a Range<usize>> + Clone,
-) {
-    let parts = parts.filter(|part| part.start < part.end);
-    if !parts.clone().is_sorted_by_key(|part| part.start) {
-        let end = out.len();
-        parts.for_each(|part| out.extend_from_within(part.clone()));
-        out.drain(start..end);
     }
 }
 

@@ -1,6 +1,7 @@
 //! Fits an envelope to the Avro schema that DeltaForge has inferred from its own envelopes.
 //!
-//! That schema lacks tailpost's log positions and finer times, or has other types for them. The payload is not touched.
+//! tailpost's envelope has members that DeltaForge's schema would refuse, such as the log position. This module removes
+//! those members. It does not change the application's data.
 
 use bytes::Bytes;
 

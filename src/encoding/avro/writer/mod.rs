@@ -14,6 +14,7 @@ use super::plan::{
 };
 use super::wire::{frame_as_array_or_map, write_length_prefixed};
 use crate::encoding::input::ValueMismatch;
+use crate::encoding::output::reorder_byte_ranges;
 use crate::json::{JsonReader, JsonToken};
 use unions::BranchSearches;
 
@@ -227,25 +228,4 @@ impl DatumWriter<'_, '_> {
         }
         Ok(())
     }
-}
-
-/// Puts the bytes from `start` on into the order of `parts`, which must cover each of them once.
-fn reorder_byte_ranges<'a>(out: &mut Vec<u8>, start: usize, parts: impl Iterator<Item = &'a Range<usize>>) {
-    let (mut ordered_end, end) = (start, out.len());
-    for part in parts {
-        if part.start == ordered_end && out.len() == end {
-            ordered_end = part.end;
-        } else if let Some(&block) = out[part.start..].first_chunk::<32>()
-            && part.len() <= block.len()
-        {
-            // A copy of a fixed size needs no call, and most fields are short.
-            let length = out.len() + part.len();
-            out.extend_from_slice(&block);
-            out.truncate(length);
-        } else {
-            out.extend_from_within(part.clone());
-        }
-    }
-    out.copy_within(end.., ordered_end);
-    out.truncate(end);
 }

@@ -103,7 +103,7 @@ fn random_value(rng: &mut SmallRng, kind: &Kind, depth: usize) -> Value {
     }
 }
 
-/// One of the many JSON texts of a value.
+/// Writes the value as JSON in a randomly chosen form, such as `12`, `"12"` or `12.00`.
 fn random_spelling(rng: &mut SmallRng, value: &Value) -> String {
     let mut integer = |number: i128| match rng.random_range(0..4) {
         0 => format!("\"{number}\""),
