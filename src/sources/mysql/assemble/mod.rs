@@ -101,6 +101,8 @@ pub(super) struct BinlogAssembler {
     kept_bytes: usize,
     read_bytes: usize,
     bytes_read: u64,
+    /// Whether this connection has read a whole transaction that no earlier connection had read.
+    has_passed_new_transaction: bool,
     /// Whether the position moved since the last batch.
     moved: bool,
     warned: LoggedWarnings,
@@ -171,6 +173,7 @@ impl BinlogAssembler {
             kept_bytes: 0,
             read_bytes: 0,
             bytes_read: 0,
+            has_passed_new_transaction: false,
             moved: false,
             warned: LoggedWarnings::default(),
         }
@@ -199,6 +202,11 @@ impl BinlogAssembler {
     /// Whether the server has accepted the start position and sent its format description.
     pub(super) fn has_stream_begun(&self) -> bool {
         self.decoder.has_format_description()
+    }
+
+    /// Whether at least a part of a transaction after the start position has arrived.
+    pub(super) fn has_received_new_transaction(&self) -> bool {
+        self.has_passed_new_transaction || self.group.as_ref().is_some_and(|group| !group.done)
     }
 
     /// Number of binlog bytes read so far, counted after decompression.

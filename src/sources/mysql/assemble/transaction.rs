@@ -174,6 +174,7 @@ impl BinlogAssembler {
     /// Advances the position past a transaction that is finished, or is prepared and waits for its XA outcome.
     fn advance_past_transaction(&mut self, group: &OpenTransaction) {
         if !group.done {
+            self.has_passed_new_transaction = true;
             self.position.mark.last_transaction = Some(LastTransaction {
                 id: group.id.clone(),
                 commit_time_us: group.commit_time_us,

@@ -364,6 +364,7 @@ impl BinlogStream {
         let reached = ReadProgress {
             place: self.assembler.current_coordinates().log_coordinates(),
             part: self.buffer.len() + self.large.as_ref().map_or(0, |large| large.rest),
+            is_past_start: self.assembler.has_received_new_transaction(),
         };
         if let Some(waited) = self.progress.detect_stall(Instant::now(), reached, watched.log_end()) {
             let error = MysqlError::NoProgress {

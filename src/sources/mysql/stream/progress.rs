@@ -17,6 +17,9 @@ pub(crate) struct ReadProgress {
     pub(crate) place: LogCoordinates,
     /// A byte count that changes while an incomplete event arrives.
     pub(crate) part: usize,
+    /// Whether a transaction after the start position has begun to arrive. `place` also moves before that, while the
+    /// server skips from the beginning of its file to the start position.
+    pub(crate) is_past_start: bool,
 }
 
 /// The end of the binlog as the server reported it.
@@ -76,7 +79,7 @@ impl BinlogProgress {
         self.looked = now;
         if self.reached != Some(reached) {
             self.restart_timeout(now);
-            self.made |= self.reached.is_some();
+            self.made |= self.reached.is_some() && reached.is_past_start;
             self.reached = Some(reached);
             return None;
         }
@@ -102,6 +105,9 @@ impl BinlogProgress {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The offset of the start position.
+    const START: u64 = 100;
 
     /// Checks the progress once a second. The test gives the read position and the log's end for each second.
     struct Watch {
@@ -146,6 +152,7 @@ mod tests {
         ReadProgress {
             place: place(offset),
             part,
+            is_past_start: offset > START,
         }
     }
 
@@ -198,6 +205,10 @@ mod tests {
             watch.progress.has_progressed()
         };
         assert!(!made(|_| 100), "where it began is no progress");
+        assert!(
+            !made(|second| if second == 1 { 4 } else { START }),
+            "nor is the way to the start position"
+        );
         assert!(made(|_| 300));
         assert!(made(|second| 100 + second / 30));
     }
