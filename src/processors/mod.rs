@@ -6,7 +6,6 @@
 
 #[cfg(feature = "bench")]
 pub mod bench;
-mod broken_json;
 mod dead_letter;
 mod encoding;
 mod envelope;

@@ -1,207 +1,11 @@
-//! Errors for events that cannot become records. The messages contain names and positions, but never the event's data.
+//! The reasons why an event cannot become a record, with their messages and remedies.
 
-use std::sync::Arc;
-
-use bytes::Bytes;
-
-use super::broken_json::describe_broken_json;
-use crate::config::pipeline::{ErrorPolicies, ErrorPolicy, OnFault, OnUpdate};
-use crate::config::syntax::path::EventPath;
+use super::ProcessErrorKind;
+use crate::config::pipeline::{OnFault, OnUpdate};
 use crate::json::TextFault;
 use crate::model::dead_letter::DeadLetterReason;
 use crate::model::encoded::RecordPart;
-use crate::model::event::{Change, ChangeEvent, SelectedAs};
-use crate::model::position::EventPosition;
-use crate::model::record::{EventMetadata, Header, Record};
 use crate::model::sequence_fault::SequenceFault;
-use crate::model::skip::SkipReason;
-
-/// An event that could not be processed. The pipeline's error policy decides what happens to it.
-#[derive(Debug, thiserror::Error)]
-#[error("{event} at {position}: {}{}{problem}", describe_broken_json(change, problem), progress.describe_suspected_mask())]
-pub struct ProcessError {
-    /// A description of the event: its kind, and its table or message prefix.
-    pub event: String,
-    pub position: EventPosition,
-    pub problem: Box<EventProblem>,
-    /// The failed event. A dead letter is built from this event and from `outline`.
-    pub change: Box<ChangeEvent>,
-    pub outline: Box<PartialRecord>,
-    pub(super) progress: Box<ChainProgress>,
-}
-
-/// How far an event came, so that a replay masks nothing twice.
-#[derive(Debug, Default)]
-pub(super) struct ChainProgress {
-    /// The number of the processor that refused it; `None` if it passed all of them.
-    pub(super) processor: Option<usize>,
-    pub(super) mask: MaskFailure,
-    /// The finished record, if only its encoding has failed.
-    pub(super) unencoded: Option<Record>,
-    /// The id of a mask that changed the event before a schema refused it.
-    pub(super) suspected_mask: Option<Arc<str>>,
-}
-
-impl ChainProgress {
-    fn describe_suspected_mask(&self) -> String {
-        self.suspected_mask
-            .as_ref()
-            .map_or_else(String::new, |id| format!("after masking by the processor `{id}`, "))
-    }
-}
-
-/// Records which rules of a mask failed on an event, and whether the mask had already changed the event.
-#[derive(Debug, Default)]
-pub(super) struct MaskFailure {
-    pub(super) failed_paths: Vec<EventPath>,
-    pub(super) has_changed: bool,
-    /// A value that could not be masked was replaced by null.
-    pub(super) has_removed_value: bool,
-}
-
-/// The parts of a record that could be determined, although the whole record could not be built.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct PartialRecord {
-    pub topic: Option<Arc<str>>,
-    pub key: Option<Bytes>,
-    pub headers: Vec<Header>,
-    pub about: Option<Box<EventMetadata>>,
-}
-
-impl ProcessError {
-    pub(super) fn new(event: ChangeEvent, problem: EventProblem, outline: PartialRecord) -> Self {
-        let outbox = match event.selection {
-            SelectedAs::Outbox => "outbox ",
-            SelectedAs::Table => "",
-        };
-        let name = match event.change.underlying_change() {
-            Change::Message(message) => format!("{outbox}message with prefix `{}`", message.prefix),
-            Change::Row(row) => format!("{outbox}row of `{}.{}`", row.table.schema, row.table.name),
-            Change::Oversized(_) | Change::Unreadable(_) => format!("{outbox}event"),
-        };
-        Self {
-            event: name,
-            position: event.position.clone(),
-            problem: Box::new(problem),
-            change: Box::new(event),
-            outline: Box::new(outline),
-            progress: Box::default(),
-        }
-    }
-
-    pub fn kind(&self) -> ProcessErrorKind {
-        self.problem.kind()
-    }
-
-    /// The finished record, if only its encoding has failed.
-    pub fn unencoded_record(&self) -> Option<&Record> {
-        self.progress.unencoded.as_ref()
-    }
-
-    /// Whether the event may be right, and its schema or mask wrong. The row of such an event must outlast a skip.
-    pub(crate) fn may_be_setup_fault(&self) -> bool {
-        self.progress.suspected_mask.is_some() || self.problem.lacks_usable_schema()
-    }
-
-    /// How to deliver the event after it became a dead letter; `None` if the dead letter's usual remedy applies.
-    pub(crate) fn dead_letter_remedy(&self) -> Option<&'static str> {
-        if self.progress.suspected_mask.is_some() {
-            return Some(
-                "correct the schema and run `tailpost dlq replay`. If the mask is wrong, the dead letter lacks the value: \
-                 correct the mask and run `tailpost replay --kept` (without `cleanup`, and only if `tailpost verify` still \
-                 lists the event: purge the dead letter, and run `tailpost replay --since TIME`)",
-            );
-        }
-        (self.progress.unencoded.is_some() || self.problem.lacks_usable_schema()).then_some(
-            "run `tailpost dlq replay` once the event has a schema that fits; `tailpost dlq show` shows the event",
-        )
-    }
-
-    /// The error policy that applies to the failed event.
-    pub fn policy(&self, policies: &ErrorPolicies) -> ErrorPolicy {
-        match &*self.problem {
-            EventProblem::Updated {
-                on_update: OnUpdate::Halt,
-            } => ErrorPolicy::Halt,
-            EventProblem::Updated { .. } => ErrorPolicy::Skip,
-            EventProblem::OutOfSequence { action, .. } | EventProblem::KeyConflict { action, .. } => match action {
-                OnFault::DeadLetter => ErrorPolicy::DeadLetter,
-                OnFault::Halt | OnFault::Warn | OnFault::Ignore => ErrorPolicy::Halt,
-            },
-            problem => problem.kind().policy(policies),
-        }
-    }
-
-    /// The key in the pipeline file that sets the policy for this error.
-    pub fn policy_config_key(&self) -> &'static str {
-        match (&*self.problem, self.kind()) {
-            (EventProblem::Updated { .. }, _) => "on_update",
-            (EventProblem::OutOfSequence { fault, .. }, _) => sequence_policy_config_key(*fault),
-            (EventProblem::KeyConflict { .. }, _) => "on_conflict",
-            (_, ProcessErrorKind::Invalid) => "errors.invalid",
-            (_, ProcessErrorKind::Unroutable) => "errors.unroutable",
-            (_, ProcessErrorKind::Rejected) => "errors.rejected",
-        }
-    }
-
-    /// The reason under which the event is counted if it is skipped.
-    pub fn skip_reason(&self) -> SkipReason {
-        match &*self.problem {
-            EventProblem::Updated { .. } => SkipReason::OutboxUpdate,
-            problem => problem.kind().skip_reason(),
-        }
-    }
-
-    /// Whether this error is likely to recur for every event. An application that updates its outbox rows does so for
-    /// each event.
-    pub fn is_likely_to_recur(&self) -> bool {
-        matches!(*self.problem, EventProblem::Updated { .. })
-    }
-
-    /// The reason to record if the event becomes a dead letter.
-    pub fn dead_letter_reason(&self) -> DeadLetterReason {
-        self.problem.dead_letter_reason().0
-    }
-}
-
-/// The category of an error, which selects one of the pipeline's error policies.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum ProcessErrorKind {
-    /// Data that the processor needs is missing from the event or is malformed.
-    Invalid,
-    /// The event has no topic or URL, or the name is not allowed.
-    Unroutable,
-    /// The event exceeds a size limit.
-    Rejected,
-}
-
-impl ProcessErrorKind {
-    /// The name of this error kind, both as a key under `errors` in the pipeline file and as a metric label.
-    pub fn label(self) -> &'static str {
-        match self {
-            Self::Invalid => "invalid",
-            Self::Unroutable => "unroutable",
-            Self::Rejected => "rejected",
-        }
-    }
-
-    /// The reason under which an event is counted if the policy skips it.
-    pub fn skip_reason(self) -> SkipReason {
-        match self {
-            Self::Invalid => SkipReason::Invalid,
-            Self::Unroutable => SkipReason::Unroutable,
-            Self::Rejected => SkipReason::Rejected,
-        }
-    }
-
-    pub fn policy(self, policies: &ErrorPolicies) -> ErrorPolicy {
-        match self {
-            Self::Invalid => policies.invalid,
-            Self::Unroutable => policies.unroutable,
-            Self::Rejected => policies.rejected,
-        }
-    }
-}
 
 /// The reason why an event cannot become a record.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -444,7 +248,7 @@ impl TopicRemedy {
 impl EventProblem {
     /// Whether the event lacks a field. Its row may have that value: the log can leave a column out, and an operator can
     /// fill it later.
-    pub(super) fn is_missing_field(&self) -> bool {
+    pub(in crate::processors) fn is_missing_field(&self) -> bool {
         matches!(
             self,
             Self::NoPayload { .. }
@@ -487,7 +291,7 @@ impl EventProblem {
     }
 
     /// Whether the event was never compared with a schema, because none was found or none can be used.
-    fn lacks_usable_schema(&self) -> bool {
+    pub(super) fn lacks_usable_schema(&self) -> bool {
         match self {
             Self::NoSchema { .. }
             | Self::NoEncodingSchema { .. }
@@ -503,7 +307,7 @@ impl EventProblem {
     }
 
     /// Whether a masked value can cause this problem, by choosing the schema or by violating it.
-    pub(super) fn may_be_caused_by_mask(&self) -> bool {
+    pub(in crate::processors) fn may_be_caused_by_mask(&self) -> bool {
         self.lacks_usable_schema()
             || matches!(
                 self,
@@ -512,7 +316,7 @@ impl EventProblem {
     }
 
     /// Whether the event might be valid under a different schema.
-    pub(super) fn is_schema_problem(&self) -> bool {
+    pub(in crate::processors) fn is_schema_problem(&self) -> bool {
         matches!(
             self,
             Self::NoSchema { .. } | Self::SchemaUnusable { .. } | Self::SchemaViolated { .. }
@@ -606,7 +410,7 @@ fn next_sequence_number(highest: i64) -> i64 {
     highest.saturating_add(1)
 }
 
-fn sequence_policy_config_key(fault: SequenceFault) -> &'static str {
+pub(super) fn sequence_policy_config_key(fault: SequenceFault) -> &'static str {
     match fault {
         SequenceFault::Repeat => "on_repeat",
         SequenceFault::Gap => "on_gap",
