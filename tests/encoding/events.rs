@@ -277,8 +277,8 @@ fn the_clean_up_keeps_a_row_whose_masked_value_does_not_fit() {
 }
 
 #[test]
-fn the_clean_up_keeps_a_row_that_was_skipped_for_a_missing_subject() {
-    assert_right_row_is_kept_and_replayed(SKIP_INVALID, ("type: avro", "type: avro, subject: '${topic}-${id}'"), 1);
+fn the_clean_up_keeps_skipped_rows_whose_schema_is_missing_or_does_not_fit() {
+    assert_right_row_is_kept_and_replayed(SKIP_INVALID, ("type: avro", "type: avro, subject: '${topic}-${id}'"), 2);
 }
 
 #[test]
@@ -291,6 +291,7 @@ fn the_clean_up_keeps_rows_that_were_skipped_for_a_wrong_encoding() {
     ] {
         assert_right_row_is_kept_and_replayed(SKIP_INVALID, ("type: avro", wrong), 2);
     }
+    assert_right_row_is_kept_and_replayed(SKIP_INVALID, (", raw_payload: true", ""), 2);
 }
 
 #[test]

@@ -101,9 +101,11 @@ impl ProcessError {
         self.progress.unencoded.as_ref()
     }
 
-    /// Whether the event may be right, and its schema or mask wrong. The row of such an event must outlast a skip.
+    /// Whether the event may be right, and its schema, encoding or mask wrong. The row of such an event must outlast a skip.
     pub(crate) fn may_be_setup_fault(&self) -> bool {
-        self.progress.suspected_mask.is_some() || self.problem.lacks_usable_schema()
+        self.progress.suspected_mask.is_some()
+            || self.problem.lacks_usable_schema()
+            || matches!(*self.problem, EventProblem::NotEncodable { .. })
     }
 
     /// How to deliver the event after it became a dead letter; `None` if the dead letter's usual remedy applies.

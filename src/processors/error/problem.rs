@@ -300,8 +300,6 @@ impl EventProblem {
             Self::NoSinkPayload { key, .. } => [RecordPart::Key, RecordPart::Value]
                 .map(RecordPart::config_key)
                 .contains(key),
-            // The encoders name this setting if it selects no type of the schema.
-            Self::NotEncodable { mismatch, .. } => mismatch.contains("`message`"),
             _ => false,
         }
     }
