@@ -261,6 +261,10 @@ fn assert_right_row_is_kept_and_replayed(policy: &str, mistake: (&str, &str), ke
     relay.stop();
     bed.app().run("DELETE FROM events WHERE id = 'value'");
     relay.rewrite(&bed.fill(&file));
+    if policy == DEAD_LETTERS {
+        let refusals = relay.command(&["dlq", "replay"], &["--all"]).stdout;
+        assert_eq!(refusals.matches("tailpost replay --kept").count(), 1, "{refusals}");
+    }
     stdout_of(&relay, &["replay"], &["--kept"]);
     assert_eq!(
         bed.reader(&["events"]).exactly(1)[0].value,

@@ -24,6 +24,7 @@ use crate::config::syntax::quantity::{DURATION, parse_duration};
 use crate::config::{DispatchConfig, Pipeline, SinkConfig};
 use crate::model::record::{Header, OrderingKey, REPLAYED_AT, Record};
 use crate::model::time::calendar::format_rfc3339_millis;
+use crate::processors::with_remedy_for_masked_event;
 use crate::status::trace::span::ParentSpan;
 use crate::stores::audit::{AuditEntry, AuditOutcome, DispatchLog};
 use crate::stores::dead_letters::{DeadLetterId, ListedDeadLetter, PUBLISHED, StoredDeadLetter, replay_marker_record};
@@ -238,11 +239,12 @@ impl<'a, 'p> Replayer<'a, 'p> {
         match remade.map_err(|why| DlqError::Schema { id, why })? {
             RebuildOutcome::LeftOut(why) if arguments.id.is_some() => Err(DlqError::NotToBeSent { id, why }),
             RebuildOutcome::LeftOut(why) => self.count_and_print_skip(id, &why),
-            RebuildOutcome::Invalid(why) if arguments.dry_run => {
-                self.counts.failed += 1;
-                self.print_progress(format!("{id}\twould fail: {why}\n"))
-            }
             RebuildOutcome::Invalid(why) => {
+                let why = with_remedy_for_masked_event(why, &letter.error);
+                if arguments.dry_run {
+                    self.counts.failed += 1;
+                    return self.print_progress(format!("{id}\twould fail: {why}\n"));
+                }
                 store_replay_outcome(
                     self.stored,
                     &mut self.sinks[sink].sender,

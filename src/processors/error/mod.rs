@@ -19,6 +19,22 @@ use problem::sequence_policy_config_key;
 
 pub use problem::{EventProblem, MismatchRemedy, MissingValueRemedy, TopicFault, TopicRemedy};
 
+/// Stored dead letters have these words in their error, so they must not change.
+const AFTER_MASKING: &str = "after masking by the processor";
+const MASK_REMEDY: &str = "correct the schema and run `tailpost dlq replay`. If the mask is wrong, the dead letter lacks the value: \
+     correct the mask and run `tailpost replay --kept` (without `cleanup`, and only if `tailpost verify` still \
+     lists the event: purge the dead letter, and run `tailpost replay --since TIME`)";
+
+/// Replaces the remedy of a failed replay if the dead letter's stored error names a mask. A replay does not mask again, so
+/// its own error cannot name the mask.
+pub(crate) fn with_remedy_for_masked_event(replay_error: String, stored_error: &str) -> String {
+    if !stored_error.contains(AFTER_MASKING) {
+        return replay_error;
+    }
+    let cause = replay_error.split(". Remedy: ").next().unwrap_or_default();
+    format!("{cause}; a mask changed the event before it was stored. Remedy: {MASK_REMEDY}")
+}
+
 /// An event that could not be processed. The pipeline's error policy decides what happens to it.
 #[derive(Debug, thiserror::Error)]
 #[error("{event} at {position}: {}{}{problem}", describe_broken_json(change, problem), progress.describe_suspected_mask())]
@@ -49,7 +65,7 @@ impl ChainProgress {
     fn describe_suspected_mask(&self) -> String {
         self.suspected_mask
             .as_ref()
-            .map_or_else(String::new, |id| format!("after masking by the processor `{id}`, "))
+            .map_or_else(String::new, |id| format!("{AFTER_MASKING} `{id}`, "))
     }
 }
 
@@ -111,11 +127,7 @@ impl ProcessError {
     /// How to deliver the event after it became a dead letter; `None` if the dead letter's usual remedy applies.
     pub(crate) fn dead_letter_remedy(&self) -> Option<&'static str> {
         if self.progress.suspected_mask.is_some() {
-            return Some(
-                "correct the schema and run `tailpost dlq replay`. If the mask is wrong, the dead letter lacks the value: \
-                 correct the mask and run `tailpost replay --kept` (without `cleanup`, and only if `tailpost verify` still \
-                 lists the event: purge the dead letter, and run `tailpost replay --since TIME`)",
-            );
+            return Some(MASK_REMEDY);
         }
         (self.progress.unencoded.is_some() || self.problem.lacks_usable_schema()).then_some(
             "run `tailpost dlq replay` once the event has a schema that fits; `tailpost dlq show` shows the event",
