@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use super::registry::{accepting_target, pipeline_to};
 use crate::support::beds::any::DEAD_LETTERS;
+use crate::support::beds::kept_rows;
 use crate::support::registry::{SchemaType, TestRegistry};
 use crate::support::target::{Answer, Target};
 use crate::support::{Bed, DEADLINE, Db, Event, eventually};
@@ -75,6 +76,31 @@ fn a_fixed_version_that_is_registered_anew_gets_its_new_id_and_alerts_until_a_re
     relay.wait_not_ready(ID_CHANGED);
     relay.signal(Signal::HUP);
     relay.wait_ready();
+}
+
+#[test]
+fn the_clean_up_keeps_a_row_that_got_a_deleted_schema_id_before_the_next_refresh() {
+    let (bed, registry) = (kept_rows::bed(Db::Postgres), TestRegistry::shared());
+    registry.register(&bed.name, SchemaType::Avro, r#""int""#);
+    let spec = format!(
+        "cleanup: {{after: 0s}}\n  schema_registry: {{{}}}",
+        registry_keys(&registry.url(), "1h")
+    );
+    let file = kept_rows::pipeline(&bed, "", &spec)
+        .replace("id: k1", "id: k1, encoding: {type: avro, subject: <name>, version: 1}");
+    let mut relay = bed.relay(&file);
+    relay.expect_error(ID_CHANGED);
+    relay.start_ready();
+    bed.app().run("INSERT INTO events (id, payload) VALUES ('e1', '1')");
+    kept_rows::wait_rows(&bed, "events", 0);
+    for path in ["/subjects/<name>", "/subjects/<name>?permanent=true"] {
+        assert_eq!(registry.request("DELETE", &bed.fill(path), "").code, 200);
+    }
+    registry.register(&bed.name, SchemaType::Avro, r#""long""#);
+    bed.app().run("INSERT INTO events (id, payload) VALUES ('e2', '2')");
+    relay.wait_not_ready(ID_CHANGED);
+    relay.stop();
+    kept_rows::wait_rows(&bed, "events", 1);
 }
 
 #[test]

@@ -21,6 +21,8 @@ pub(super) struct KnownAnswer {
     pub(super) answer: RegistryAnswer,
     /// The start of the request. The answer includes every schema that was registered before.
     pub(super) asked_at: Instant,
+    /// Whether an event has used an answer to this query since the clean-up last had it confirmed.
+    is_use_unconfirmed: bool,
 }
 
 impl Default for RegistryAnswerCache {
@@ -35,16 +37,39 @@ impl RegistryAnswerCache {
     }
 
     pub(super) fn find(&self, query: &SchemaQuery) -> Option<KnownAnswer> {
-        self.lock().get(query).cloned()
+        let mut answers = self.lock();
+        let known = answers.get_mut(query)?;
+        known.is_use_unconfirmed = true;
+        Some(known.clone())
+    }
+
+    /// The encodings' queries whose answers events have used since the last call.
+    pub(super) fn take_used_encoding_queries(&self, format: SchemaFormat) -> Vec<SchemaQuery> {
+        let mut answers = self.lock();
+        let of_encodings = answers
+            .iter_mut()
+            .filter(|(query, _)| query.purpose == SchemaPurpose::Encoding && query.format == format);
+        of_encodings
+            .filter_map(|(query, known)| std::mem::take(&mut known.is_use_unconfirmed).then(|| query.clone()))
+            .collect()
     }
 
     /// A slow request does not overwrite the answer of a later request. A refresh does not count as a use.
     pub(crate) fn remember(&self, query: &SchemaQuery, answer: RegistryAnswer, asked_at: Instant) {
-        let (mut answers, new) = (self.lock(), KnownAnswer { answer, asked_at });
+        let mut answers = self.lock();
         match answers.peek_mut(query) {
             Some(known) if known.asked_at > asked_at => {}
-            Some(known) => *known = new,
-            None => _ = answers.insert(query.clone(), new),
+            Some(known) => (known.answer, known.asked_at) = (answer, asked_at),
+            None => {
+                _ = answers.insert(
+                    query.clone(),
+                    KnownAnswer {
+                        answer,
+                        asked_at,
+                        is_use_unconfirmed: true,
+                    },
+                )
+            }
         }
     }
 

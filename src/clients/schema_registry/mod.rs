@@ -9,6 +9,7 @@
 
 mod cache;
 mod client;
+mod confirmation;
 mod fetch;
 mod folder;
 mod id_changes;
@@ -31,6 +32,7 @@ use resolve::{SchemasByVersion, StoredSchema};
 
 pub(crate) use cache::{RegistryAnswerCache, SchemaCache};
 pub(crate) use client::RegistryClient;
+pub(crate) use confirmation::SchemaIdConfirmer;
 pub(crate) use folder::{RegistryFolder, RegistryFolderError};
 pub(crate) use lookups::SchemaLookups;
 

@@ -23,6 +23,7 @@ use tokio::time::{Instant, sleep};
 
 use super::SourceError;
 use super::table_access::{TableConnection, TableError};
+use crate::clients::schema_registry::SchemaIdConfirmer;
 use crate::config::{CleanupConfig, Pipeline, SourceConfig};
 use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
@@ -96,6 +97,7 @@ impl CleanupContext {
 /// The clean-up of a running pipeline.
 pub(crate) struct OutboxCleaner {
     context: CleanupContext,
+    schema_ids: SchemaIdConfirmer,
     /// The pipeline's file and state folder, for the commands in a remedy.
     arguments: String,
     /// The time between two rounds.
@@ -133,8 +135,9 @@ fn table_index(tables: &[TableToClean], name: &str) -> Option<usize> {
 }
 
 impl OutboxCleaner {
-    pub(crate) fn new(context: CleanupContext, arguments: String) -> Self {
+    pub(crate) fn new(pipeline: &Pipeline, context: CleanupContext, arguments: String) -> Self {
         Self {
+            schema_ids: SchemaIdConfirmer::new(pipeline, &context.status),
             pause: (context.cleanup.after / 10).clamp(SHORTEST_PAUSE, LONGEST_PAUSE),
             context,
             arguments,
@@ -274,6 +277,18 @@ impl OutboxCleaner {
                 }
             }
         }
+    }
+
+    /// Waits until the events of all present rows are delivered, with schema ids that the registry still has. Returns false
+    /// if the rows must stay for now.
+    async fn wait_until_rows_are_deletable(&mut self, connection: &mut TableConnection) -> Result<bool, SourceError> {
+        if !self.wait_for_checkpoint_at_log_end(connection).await? {
+            return Ok(false);
+        }
+        let begun = Instant::now();
+        let confirmed = Box::pin(self.schema_ids.confirm_used_ids(&self.context.status)).await;
+        self.waited += begun.elapsed();
+        Ok(confirmed.inspect_err(|error| self.remember_failure(error)).is_ok() && self.delivered_position().is_some())
     }
 
     /// Remembers a failure. The round goes on with the other tables.

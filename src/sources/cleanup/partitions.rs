@@ -132,7 +132,7 @@ impl OutboxCleaner {
         alone.table.quoted = partition.quoted();
         let mut rows = RowsNotMarkedDelivered::new(vec![alone])?;
         rows.scan_table(connection, 0, "TRUE", drop).await?;
-        if !self.wait_for_checkpoint_at_log_end(connection).await? {
+        if !self.wait_until_rows_are_deletable(connection).await? {
             return Ok(None);
         }
         rows.exclude_delivered_rows(&self.context.notes).await?;

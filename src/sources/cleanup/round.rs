@@ -86,7 +86,7 @@ impl OutboxCleaner {
             visits.push(visit);
         }
         // The application may have inserted the same row again, and that event may still be on its way.
-        if visits.iter().any(|visit| !visit.old.is_empty()) && !self.wait_for_checkpoint_at_log_end(connection).await? {
+        if visits.iter().any(|visit| !visit.old.is_empty()) && !self.wait_until_rows_are_deletable(connection).await? {
             return Ok(false);
         }
         for mut visit in visits {
