@@ -43,7 +43,7 @@ use trace::tracer::Tracer;
 pub(crate) use self::access::RequiredAccess;
 pub use self::snapshot::{SinkSnapshot, StatusSnapshot};
 pub use self::stock::{DeadLetterCounts, KeptRows, OutboxSize};
-pub(crate) use self::target_loss::{AcknowledgedWrites, FailoverState, FailoverStore, ReplicaDoubt, TargetLoss};
+pub(crate) use self::target_loss::{AcknowledgedWrites, ReplicaDoubt, TargetLoss, TargetLossState, TargetLossStore};
 pub use self::totals::Totals;
 pub use self::waiting::{
     BusyKey, FailedAttempts, GiveUpRefusal, GiveUpRequest, OldestEvent, PlannedGiveUp, WaitingEvent,
@@ -106,7 +106,7 @@ pub(crate) struct StatusFields {
     target_loss: Option<TargetLoss>,
     uncopied_writes: Option<AcknowledgedWrites>,
     replicated_writes: Option<AcknowledgedWrites>,
-    failover_store: Option<std::sync::Weak<dyn FailoverStore>>,
+    loss_store: Option<std::sync::Weak<dyn TargetLossStore>>,
     replica_doubt: Option<ReplicaDoubt>,
     /// When all replicas were last seen to have every write.
     replicas_complete_at: Option<jiff::Timestamp>,
@@ -253,7 +253,7 @@ impl PipelineStatus {
                 target_loss: None,
                 uncopied_writes: None,
                 replicated_writes: None,
-                failover_store: None,
+                loss_store: None,
                 replica_doubt: None,
                 replicas_complete_at: None,
                 checkpoint_trouble: None,

@@ -50,14 +50,14 @@ pub(crate) enum TargetLoss {
 
 /// What the next process must know of one sink, so that its clean-up does not delete the last copy of an event.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct FailoverState {
+pub(crate) struct TargetLossState {
     pub(crate) sink: String,
     unreplicated: Option<AcknowledgedWrites>,
     loss: Option<TargetLoss>,
 }
 
-/// Keeps the [`FailoverState`] of a pipeline's sinks for the next process.
-pub(crate) trait FailoverStore: Send + Sync {
+/// Keeps the [`TargetLossState`] of a pipeline's sinks for the next process.
+pub(crate) trait TargetLossStore: Send + Sync {
     fn save(&self);
 }
 
@@ -160,28 +160,28 @@ impl PipelineStatus {
     }
 
     /// `None` if no replica lacks this sink's events, and none was lost.
-    pub(crate) fn failover_state(&self) -> Option<FailoverState> {
+    pub(crate) fn loss_state(&self) -> Option<TargetLossState> {
         let fields = self.lock_fields();
-        (fields.uncopied_writes.is_some() || fields.target_loss.is_some()).then(|| FailoverState {
+        (fields.uncopied_writes.is_some() || fields.target_loss.is_some()).then(|| TargetLossState {
             sink: self.sink.to_string(),
             unreplicated: fields.uncopied_writes.clone(),
             loss: fields.target_loss.clone(),
         })
     }
 
-    pub(crate) fn set_failover_store(&self, store: Weak<dyn FailoverStore>) {
-        self.lock_fields().failover_store = Some(store);
+    pub(crate) fn set_loss_store(&self, store: Weak<dyn TargetLossStore>) {
+        self.lock_fields().loss_store = Some(store);
     }
 
-    pub(crate) fn save_failover_state(&self) {
-        let store = self.lock_fields().failover_store.as_ref().and_then(Weak::upgrade);
+    pub(crate) fn save_loss_state(&self) {
+        let store = self.lock_fields().loss_store.as_ref().and_then(Weak::upgrade);
         if let Some(store) = store {
             store.save();
         }
     }
 
     /// What this process has seen itself takes precedence.
-    pub(crate) fn restore_failover_state(&self, saved: FailoverState) {
+    pub(crate) fn restore_loss_state(&self, saved: TargetLossState) {
         self.update_unreplicated_writes(|writes| *writes = writes.take().or(saved.unreplicated));
         if let Some(loss) = saved.loss.filter(|_| self.lock_fields().target_loss.is_none()) {
             self.report_data_lost_by_target(loss);

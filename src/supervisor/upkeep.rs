@@ -7,7 +7,7 @@ use tokio::task::JoinSet;
 use tracing::Instrument;
 
 use super::RunOptions;
-use super::failover_note::FailoverNote;
+use super::loss_note::TargetLossNote;
 use crate::config::Pipeline;
 use crate::sinks;
 use crate::sources::cleanup::{CleanupContext, DeleteUnpublishedTrigger, OutboxCleaner};
@@ -41,7 +41,7 @@ impl MaintenanceTasks {
         upkeep
             .warnings
             .spawn(shared::warn_of_data_loss_settings(pipeline.clone()).in_current_span());
-        if let Some(note) = FailoverNote::restore(pipeline, &options.state_dir, status) {
+        if let Some(note) = TargetLossNote::restore(pipeline, &options.state_dir, status) {
             upkeep.endless.spawn(note.save_periodically().in_current_span());
         }
         if let Some((context, keeping)) = CleanupContext::new(pipeline, &options.state_dir, status) {

@@ -51,7 +51,7 @@ pub(super) fn track_unreplicated_writes(
     });
     if is_first {
         // The checkpoint must not pass these events before the risk is saved.
-        status.save_failover_state();
+        status.save_loss_state();
     }
 }
 

@@ -7,20 +7,20 @@ use std::time::Duration;
 
 use super::PipelineSink;
 use crate::config::{Pipeline, QueueTarget, RedisTopology};
-use crate::status::{FailoverState, FailoverStore, PipelineStatus, TargetLoss};
+use crate::status::{PipelineStatus, TargetLoss, TargetLossState, TargetLossStore};
 use crate::stores::marks::{StateNote, StateNoteKind};
 
 const SAVE_EVERY: Duration = Duration::from_millis(500);
 
 /// Saves once more when it is dropped.
-pub(super) struct FailoverNote {
+pub(super) struct TargetLossNote {
     note: Mutex<StateNote>,
     is_failing: AtomicBool,
     /// The sinks that watch their target's replicas, or their schemas' ids.
     sinks: Vec<Arc<PipelineStatus>>,
 }
 
-impl FailoverNote {
+impl TargetLossNote {
     /// Gives the sinks what an earlier process has saved. `None` if no sink can notice a loss.
     pub(super) fn restore(pipeline: &Pipeline, state_dir: &Path, status: &Arc<PipelineStatus>) -> Option<Arc<Self>> {
         let sinks: Vec<_> = PipelineSink::all_from_pipeline(pipeline, status)
@@ -32,7 +32,7 @@ impl FailoverNote {
         let note = StateNote::new(state_dir, &pipeline.name, StateNoteKind::Failover);
         let saved = note
             .read()
-            .and_then(|text| serde_json::from_str::<Vec<FailoverState>>(&text).ok());
+            .and_then(|text| serde_json::from_str::<Vec<TargetLossState>>(&text).ok());
         if saved.is_none() && note.path.exists() {
             for sink in &sinks {
                 sink.report_data_lost_by_target(TargetLoss::UnreadableNote {
@@ -43,7 +43,7 @@ impl FailoverNote {
         for state in saved.unwrap_or_default() {
             // An edit may have renamed the sink.
             let sink = sinks.iter().find(|sink| *sink.sink == *state.sink).unwrap_or(first);
-            sink.restore_failover_state(state);
+            sink.restore_loss_state(state);
         }
         let store = Arc::new(Self {
             note: Mutex::new(note),
@@ -51,7 +51,7 @@ impl FailoverNote {
             sinks,
         });
         for sink in &store.sinks {
-            sink.set_failover_store(Arc::<Self>::downgrade(&store));
+            sink.set_loss_store(Arc::<Self>::downgrade(&store));
         }
         Some(store)
     }
@@ -65,10 +65,10 @@ impl FailoverNote {
     }
 }
 
-impl FailoverStore for FailoverNote {
+impl TargetLossStore for TargetLossNote {
     fn save(&self) {
         let note = self.note.lock().unwrap_or_else(PoisonError::into_inner);
-        let states: Vec<_> = self.sinks.iter().filter_map(|sink| sink.failover_state()).collect();
+        let states: Vec<_> = self.sinks.iter().filter_map(|sink| sink.loss_state()).collect();
         let Ok(line) = serde_json::to_string(&states) else {
             return;
         };
@@ -83,7 +83,7 @@ impl FailoverStore for FailoverNote {
     }
 }
 
-impl Drop for FailoverNote {
+impl Drop for TargetLossNote {
     fn drop(&mut self) {
         self.save();
     }
