@@ -101,6 +101,24 @@ fn a_row_in_an_outbox_that_was_renamed_before_the_checkpoint_is_reported(db: Db)
     assert_ended(&relay.command(&["remove"], &["--yes"]), 1, "no longer selects");
 }
 
+over_each!(a_renamed_outbox_stays_watched_after_another_table_is_removed_from_the_file: postgres, mysql, mariadb);
+fn a_renamed_outbox_stays_watched_after_another_table_is_removed_from_the_file(db: Db) {
+    let bed = kept_rows::bed(db);
+    bed.create_like("events2", "events");
+    bed.create_like("other", "events");
+    let mut relay = bed.relay(&pipeline(&bed, ", <schema>.other"));
+    relay.run_once();
+    bed.app().run("ALTER TABLE events2 RENAME TO moved");
+    relay.run_once();
+    relay.rewrite(&bed.fill(&pipeline(&bed, "")));
+    let once = ["run", "--once", "--http", "off"];
+    assert_ended(&relay.command(&once, &["--accept-gap"]), 0, "");
+    bed.app().run("INSERT INTO other (id) VALUES ('e0')");
+    relay.run_once();
+    bed.app().run(SHORT_LIVED_ROW);
+    assert_ended(&relay.command(&once, &[]), i32::from(db == Db::Postgres), ".moved`");
+}
+
 #[test]
 fn verify_and_remove_name_the_tables_that_they_cannot_check() {
     let bed = kept_rows::bed(Db::Postgres);
@@ -114,6 +132,11 @@ fn verify_and_remove_name_the_tables_that_they_cannot_check() {
     relay.stop();
     bed.admin().run(&bed.fill("ALTER PUBLICATION <publication> SET TABLE events; ALTER PUBLICATION <publication> SET (publish = 'insert, update, delete')"));
     relay.run_once();
+    assert!(
+        relay.log().contains("former outboxes have left the publication"),
+        "{}",
+        relay.log()
+    );
     assert_ended(
         &relay.command(&["verify"], &["--since", "5m"]),
         3,

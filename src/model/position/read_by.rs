@@ -94,9 +94,12 @@ impl ReaderIdentity {
         self.replaced.as_ref().unwrap_or(&self.selected)
     }
 
-    /// Whether a reader of `scope` must still watch the outboxes of this position. Otherwise an operator has decided on them.
-    pub fn must_still_watch_outboxes(&self, scope: &Scope) -> bool {
-        !self.is_set_by_hand && self.last_run_patterns().difference(scope).outboxes.is_empty()
+    /// The outbox patterns of the last run that `now` lacks.
+    pub fn removed_outbox_patterns(&self, now: &Scope) -> Scope {
+        Scope {
+            outboxes: self.last_run_patterns().difference(now).outboxes,
+            ..Scope::default()
+        }
     }
 
     /// Records a skipped row of a renamed outbox, for `verify` and `remove`.

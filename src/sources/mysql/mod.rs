@@ -27,6 +27,7 @@ use tracing::Instrument;
 
 use crate::config;
 use crate::model::position::{BinlogCoordinates, Position};
+use crate::model::row::NameCase;
 use crate::model::scope::Scope;
 use crate::sources::select::ChangeSelector;
 use crate::sources::{
@@ -260,9 +261,15 @@ impl MysqlSource {
         let renamed_outboxes = from
             .as_ref()
             .and_then(Position::read_by)
-            .filter(|earlier| earlier.must_still_watch_outboxes(identity.selected_patterns()))
+            .filter(|earlier| !earlier.is_set_by_hand)
             .map(|earlier| {
                 let mut renamed = earlier.renamed_outboxes.clone();
+                let removed = earlier.removed_outbox_patterns(identity.selected_patterns());
+                renamed.retain(|name, _| {
+                    !name
+                        .split_once('.')
+                        .is_some_and(|(schema, table)| removed.has_table(NameCase::Insensitive, schema, table))
+                });
                 if word == RecoveryOverride::AcceptGap {
                     // The operator can give up only the tables that were reported.
                     renamed.retain(|name, _| !earlier.skipped_until_us.contains_key(name));

@@ -11,6 +11,7 @@ use super::connection::server_choice::{ReachedServer, ServerChoice};
 use super::open_writers::{find_lasting_writers, query_uncommitted_tables};
 use super::publication::PublicationCoverage;
 use super::publication::readers::{SlotReader, forget_slot_reader, query_slot_readers};
+use super::publication::remembered::RememberedOutbox;
 use super::start::ownership::SlotOwnershipCheck;
 use crate::config::{PostgresSourceConfig, SourceConfig};
 use crate::model::position::{LogPosition, Lsn, Position, ReaderIdentity};
@@ -299,16 +300,15 @@ impl LeftoverSurvey<'_> {
 
     /// The log has no rows of a former outbox that has left the publication.
     async fn describe_unpublished_outboxes(&self) -> Result<Option<String>, PostgresError> {
-        const ACTION: &str = "list the former outboxes";
-        let sql = "SELECT ARRAY(SELECT nspname || '.' || relname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace \
-             WHERE c.oid = ANY($1::oid[]) AND coalesce(pg_partition_root(c.oid)::oid, c.oid) NOT IN \
-             (SELECT coalesce(pg_partition_root(relid)::oid, relid) FROM pg_publication, \
-             pg_get_publication_tables(pubname::text) WHERE pubname = $2) ORDER BY 1)";
-        let (control, ids) = (&self.server.control, self.remembered_outbox_ids());
-        let rows = control
-            .query_rows(ACTION, sql, &[&ids, &self.config.publication])
-            .await?;
-        let names = first_cell::<Vec<String>>(&rows, ACTION)?.join("`, `");
+        let ids = self.remembered_outbox_ids();
+        let tables = RememberedOutbox::query_by_ids(&self.server.control, &ids, &self.config.publication).await?;
+        let names = Vec::from_iter(
+            tables
+                .into_iter()
+                .filter(|table| !table.is_published)
+                .map(|table| table.name),
+        )
+        .join("`, `");
         Ok((!names.is_empty())
             .then(|| format!("whether these outboxes got events after they left the publication: `{names}`")))
     }

@@ -117,6 +117,12 @@ impl PgoutputAssembler {
                     Operation::Insert => self.earlier_outboxes.check_unselected_insert(relation, table, lsn)?,
                     _ => None,
                 };
+                // The accepted gap covers the table's later rows too.
+                if let (Some(_), Some(read_by)) = (&former_outbox, &mut self.position.read_by)
+                    && read_by.outbox_ids.contains(&relation)
+                {
+                    Arc::make_mut(read_by).outbox_ids.remove(&relation);
+                }
                 let reason = self
                     .selector
                     .skip_reason_for_unselected_table(|| (&table.schema, &table.name), operation);

@@ -10,6 +10,7 @@ pub(super) mod catalog;
 pub(super) mod first_start;
 pub(super) mod journal;
 pub(super) mod readers;
+pub(super) mod remembered;
 mod revision;
 mod statements;
 mod survey;

@@ -22,6 +22,7 @@ use crate::sources::postgres::connection::control::{ControlConnection, SlotFacts
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::publication::age::check_publication_predates_slot;
 use crate::sources::postgres::publication::readers;
+use crate::sources::postgres::publication::remembered::WatchedOutboxes;
 use crate::stores::marks::{EarlierRunMark, StateNoteKind};
 
 /// A pipeline that wants to read its slot on one server.
@@ -48,7 +49,7 @@ pub(crate) struct SlotAdmission {
     /// The patterns of that time.
     pub(crate) selected: Option<Scope>,
     /// The tables that the pipeline has read as outboxes.
-    pub(crate) outbox_ids: BTreeSet<u32>,
+    pub(crate) outboxes: WatchedOutboxes,
 }
 
 /// The position of a mark.
@@ -78,6 +79,19 @@ impl SlotOwnershipCheck<'_> {
         let evidence = from.map(OwnerEvidence::Checkpoint).or(runs.ownership_evidence());
         let terms = self.identity.check_pipeline_may_start(Some(&own), from, &runs, word)?;
         let earlier_slot = evidence.and_then(|earlier| earlier.reader_info()?.slot.as_ref());
+        let is_same_database = earlier_slot.is_some_and(|slot| slot.database_id == own.database_id);
+        let outboxes = match evidence.and_then(OwnerEvidence::reader_info) {
+            Some(earlier) if is_same_database && !earlier.is_set_by_hand => {
+                WatchedOutboxes::query(
+                    self.control,
+                    &own.publication,
+                    earlier,
+                    self.identity.selected_patterns(),
+                )
+                .await?
+            }
+            _ => WatchedOutboxes::default(),
+        };
         let mut admission = SlotAdmission {
             has_run: runs.own.first().map(|mark| mark.place.to_string()),
             reached: self.last_known_position(&runs).map(|last| last.position),
@@ -88,12 +102,7 @@ impl SlotOwnershipCheck<'_> {
             selected: evidence
                 .and_then(OwnerEvidence::reader_info)
                 .map(|earlier| earlier.last_run_patterns().clone()),
-            outbox_ids: evidence
-                .and_then(OwnerEvidence::reader_info)
-                .filter(|earlier| earlier.must_still_watch_outboxes(self.identity.selected_patterns()))
-                .filter(|_| earlier_slot.is_some_and(|slot| slot.database_id == own.database_id))
-                .map(|earlier| earlier.outbox_ids.clone())
-                .unwrap_or_default(),
+            outboxes,
             terms,
         };
         if admission.terms.word == RecoveryOverride::FromSlot {

@@ -351,20 +351,19 @@ impl StreamOpener<'_> {
         let terms = admission.terms.with_publication_revision(survey.revision());
         self.source.identity.apply_delete_unpublished_setting(&terms).await;
         let (outbox_ids, is_gap_accepted) = (survey.outbox_table_oids(), word == RecoveryOverride::AcceptGap);
-        let earlier_outboxes = EarlierOutboxes::new(
-            &admission.outbox_ids,
-            &outbox_ids,
-            starter.server.log_end,
-            is_gap_accepted,
-        );
+        let watched = &admission.outboxes;
+        if !self.source.identity.is_temporary_reader() {
+            watched.warn_of_unpublished_tables();
+        }
+        let earlier_outboxes = EarlierOutboxes::new(&watched.ids, &outbox_ids, starter.server.log_end, is_gap_accepted);
         let left_out;
         (position.read_by, left_out) = terms.report_excluded_events_and_finish(gap.is_some(), &self.view);
         if let Some(read_by) = position.read_by.as_mut().map(Arc::make_mut) {
             // After a gap, the slot may be another one with the same name.
             read_by.created_slots.main = creates_slot || (read_by.created_slots.main && gap.is_none());
             read_by.outbox_ids = match is_gap_accepted {
-                true => outbox_ids,
-                false => outbox_ids_to_remember(&admission.outbox_ids, &outbox_ids),
+                true => outbox_ids_to_remember(&(&watched.ids - &watched.reported_ids), &outbox_ids),
+                false => outbox_ids_to_remember(&watched.ids, &outbox_ids),
             };
         }
         self.register_as_slot_reader(reached, &survey, &position).await;
