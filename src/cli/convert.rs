@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use serde_json::json;
 
 use super::output;
 use crate::convert::{self, Conversion, debezium};
@@ -49,6 +50,9 @@ struct DebeziumArguments {
     /// Write nothing, and list the differences between this pipeline file and the converted configuration.
     #[arg(long, value_name = "FILE")]
     check: Option<PathBuf>,
+    /// Print the pipeline file and the report as one JSON document.
+    #[arg(long)]
+    json: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -114,36 +118,47 @@ fn convert_debezium_config(arguments: &DebeziumArguments) -> Result<bool, Conver
         file: path_text(&arguments.file),
         error,
     })?;
-    output::print_to_stderr(format_args!("{}", conversion.report));
-    match (&arguments.check, &arguments.output) {
-        (Some(path), _) => print_differences_from_file(&conversion, path),
-        (None, Some(path)) => {
-            write_new_file(path, &conversion.pipeline)?;
-            Ok(conversion.report.is_complete())
-        }
-        (None, None) => {
-            output::print(&conversion.pipeline).map_err(ConvertCommandError::Output)?;
-            Ok(conversion.report.is_complete())
-        }
+    let Conversion { pipeline, report, .. } = &conversion;
+    if !arguments.json {
+        output::print_to_stderr(format_args!("{report}"));
     }
+    let differences = arguments
+        .check
+        .as_deref()
+        .map(|path| differences_from_file(pipeline, path))
+        .transpose()?;
+    if let Some(path) = &arguments.output {
+        write_new_file(path, pipeline)?;
+    }
+    if arguments.json {
+        output::print_json(&json!({
+            "complete": report.is_complete(),
+            "file": pipeline,
+            "options": report.entries(),
+            "differences": differences,
+        }));
+    } else if let (Some(path), Some(differences)) = (&arguments.check, &differences) {
+        print_differences(&path_text(path), differences);
+    } else if arguments.output.is_none() {
+        output::print(pipeline).map_err(ConvertCommandError::Output)?;
+    }
+    Ok(differences.map_or(report.is_complete(), |differences| differences.is_empty()))
 }
 
-fn print_differences_from_file(conversion: &Conversion, path: &Path) -> Result<bool, ConvertCommandError> {
-    let file = path_text(path);
-    let differences =
-        convert::describe_differences(&conversion.pipeline, &read_file_or_stdin(path)?).map_err(|error| {
-            ConvertCommandError::Compare {
-                file: file.clone(),
-                error,
-            }
-        })?;
-    match differences.is_empty() {
-        true => output::print_or_report_error(format!("{file}: matches the connector's configuration\n")),
-        false => differences
-            .iter()
-            .for_each(|line| output::print_or_report_error(format!("{file}: {line}\n"))),
+fn differences_from_file(pipeline: &str, path: &Path) -> Result<Vec<String>, ConvertCommandError> {
+    convert::describe_differences(pipeline, &read_file_or_stdin(path)?).map_err(|error| ConvertCommandError::Compare {
+        file: path_text(path),
+        error,
+    })
+}
+
+fn print_differences(file: &str, differences: &[String]) {
+    if differences.is_empty() {
+        output::print_or_report_error(format!("{file}: matches the connector's configuration\n"));
     }
-    Ok(differences.is_empty())
+    for line in differences {
+        output::print_or_report_error(format!("{file}: {line}\n"));
+    }
 }
 
 fn read_file_or_stdin(path: &Path) -> Result<String, ConvertCommandError> {

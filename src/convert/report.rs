@@ -2,8 +2,11 @@
 
 use std::fmt;
 
+use serde::Serialize;
+
 /// How the conversion handled a connector option.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
 pub enum OptionOutcome {
     /// The option was carried over into the pipeline file.
     Taken,
@@ -43,9 +46,10 @@ impl OptionOutcome {
 
 /// The report entry for one option. Its text says where the option went, why it is not needed, how tailpost differs, or
 /// what to do.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ReportEntry {
     pub option: String,
+    #[serde(rename = "outcome")]
     pub fate: OptionOutcome,
     pub text: String,
 }

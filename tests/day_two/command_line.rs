@@ -37,6 +37,18 @@ fn commands_accept_a_pipeline_file_or_a_pipeline_name_and_can_print_json() {
 }
 
 #[test]
+fn init_with_json_prints_the_same_file_and_sql_and_names_the_variables() {
+    let bed = Bed::new(Db::Postgres);
+    let variables = [("SHOP_DSN".to_owned(), bed.fill("<dsn>"))];
+    let arguments = ["init", &variables[0].1, "--new-outbox", "--to", "stdout"];
+    let text = tailpost_in(&variables, arguments);
+    let report = json_output(&tailpost_in(&variables, arguments.into_iter().chain(["--json"])), 0);
+    assert_eq!(report["file"], text.stdout);
+    assert_eq!(report["variables"][0], "SHOP_DSN");
+    assert!(text.stderr.contains(report["sql"][0].as_str().unwrap()), "{report}");
+}
+
+#[test]
 fn status_prints_a_coloured_table_on_a_terminal_and_plain_text_in_a_pipe() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(ANY_OUTBOX);

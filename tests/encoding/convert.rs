@@ -173,3 +173,16 @@ fn debezium_servers_formats_share_their_registry_settings() {
         "google.protobuf.StringValue"
     );
 }
+
+#[test]
+fn convert_with_json_prints_the_same_file_and_report_with_the_same_exit_code() {
+    let connector = format!("{CONNECTOR}made.up=1\n");
+    let text = tailpost_reading(&connector, ["convert", "debezium", "-"]);
+    let ended = tailpost_reading(&connector, ["convert", "debezium", "-", "--json"]);
+    let report: Value = serde_json::from_str(&ended.stdout).unwrap();
+    assert_eq!((text.code, ended.code), (1, 1));
+    assert_eq!(report["file"], text.stdout);
+    assert_eq!(report["complete"], false);
+    let is_unknown = |entry: &Value| entry["option"] == "made.up" && entry["outcome"] == "unknown";
+    assert!(report["options"].as_array().unwrap().iter().any(is_unknown), "{report}");
+}

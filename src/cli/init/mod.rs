@@ -79,6 +79,9 @@ pub(super) struct InitArguments {
     /// Also write the administrator's SQL to this file.
     #[arg(long, value_name = "FILE")]
     sql: Option<PathBuf>,
+    /// Print the pipeline file, the SQL and the notes as one JSON document.
+    #[arg(long)]
+    json: bool,
 }
 
 fn layout_name_parser() -> PossibleValuesParser {
@@ -147,7 +150,11 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
     cautions::add_pipeline_warnings(&draft, &setup, &mut dialogue);
     database.close().await;
     report::save_setup_sql(&setup, arguments.sql.as_deref())?;
-    let code = super::output::print_and_return_exit_code(dialogue.warnings_as_yaml_comments() + &text);
+    let text = dialogue.warnings_as_yaml_comments() + &text;
+    let code = super::output::print_and_return_exit_code(match arguments.json {
+        true => format!("{:#}\n", report::json_report(&text, &draft, &setup, &dialogue)),
+        false => text,
+    });
     report::print_notes_and_warnings(&dialogue);
     report::print_database_setup_steps(&setup);
     report::print_next_steps(&draft);

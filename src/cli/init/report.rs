@@ -1,8 +1,10 @@
-//! Prints the notes, the administrator's SQL and the next steps on stderr.
+//! Prints the notes, the administrator's SQL and the next steps on stderr, and builds the document of `--json`.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::Path;
+
+use serde_json::{Value, json};
 
 use super::dialogue::{UserDialogue, blank_out_control_chars};
 use super::error::InitError;
@@ -74,4 +76,23 @@ pub(super) fn print_next_steps(draft: &PipelineFileDraft) {
         }
     }
     complain!("  tailpost check FILE\n  tailpost run FILE  # write events once it logs `streaming`");
+}
+
+pub(super) fn json_report(
+    file_text: &str,
+    draft: &PipelineFileDraft,
+    setup: &ServerSetup,
+    dialogue: &UserDialogue,
+) -> Value {
+    let mut steps = setup.other_steps.clone();
+    steps.extend(draft.target.describe_required_setup().map(String::from));
+    json!({
+        "pipeline": draft.name,
+        "file": file_text,
+        "sql": setup.statements,
+        "to_do": steps,
+        "variables": Vec::from_iter(draft.secret_variables().map(|variable| &variable.name)),
+        "notes": dialogue.notes,
+        "unsure": dialogue.doubts,
+    })
 }
