@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::output;
 use super::pipeline_choice::{StateFolderArgument, resolve_pipeline_path};
+use super::progress::ProgressBar;
 use crate::config::environment::OptionalSecrets;
 use crate::config::lookup::list_files_with_pipeline_names;
 use crate::config::{self, ProcessEnvironment};
@@ -174,15 +175,26 @@ impl AuditVerification {
             verifier: AuditVerifier::default(),
             expected: expected.map(|hash| ExpectedLastHash { hash, seq: None }),
         };
+        let total_bytes: u64 = files
+            .iter()
+            .flat_map(|(_, file)| file.metadata())
+            .map(|file| file.len())
+            .sum();
+        let (mut bar, mut lines, mut bytes) = (ProgressBar::new("lines read"), 0, 0);
+        let mut count_line = |line: &[u8]| {
+            lines += 1;
+            bytes += line.len();
+            bar.draw_on_terminal(lines, bytes as f64 / total_bytes as f64);
+        };
         for (path, file) in files {
             verification
-                .verify_file(&path, file)
+                .verify_file(&path, file, &mut count_line)
                 .map_err(|source| AuditReadError { path, source })?;
         }
         Ok(verification)
     }
 
-    fn verify_file(&mut self, path: &Path, file: File) -> io::Result<()> {
+    fn verify_file(&mut self, path: &Path, file: File, mut count_line: impl FnMut(&[u8])) -> io::Result<()> {
         let mut reader = BufReader::new(file);
         let (mut line, mut number) = (Vec::new(), 0);
         loop {
@@ -191,6 +203,7 @@ impl AuditVerification {
                 return Ok(());
             }
             number += 1;
+            count_line(&line);
             if line.len() as u64 == MAX_LINE_BYTES {
                 let megabytes = MAX_LINE_BYTES >> 20;
                 return Err(io::Error::other(format!(

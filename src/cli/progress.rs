@@ -36,6 +36,11 @@ impl ProgressBar {
         });
     }
 
+    /// Like [`Self::update`], for a command that writes no log.
+    pub(super) fn draw_on_terminal(&mut self, count: u64, fraction: f64) {
+        self.draw_or_log(count, Some(fraction), || {});
+    }
+
     /// Like [`Self::update`], but the caller writes the log line.
     pub(super) fn draw_or_log(&mut self, count: u64, fraction: Option<f64>, log: impl FnOnce()) {
         if self.shown_at.elapsed() < if self.is_terminal { REDRAW } else { LOG_LINE } {

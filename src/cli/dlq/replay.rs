@@ -3,6 +3,7 @@
 //! Dead letters are sent one at a time, and each is marked before the next is sent. So an interrupted replay leaves at
 //! most one dead letter sent but not marked.
 
+use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -19,6 +20,7 @@ use super::filter::{FilterArguments, YesNo};
 use super::letter_store::{OpenedDeadLetters, OpenedStore};
 use super::remake::{RebuildOptions, RebuildOutcome, rebuild_record};
 use super::sender::{ReplayDelivery, ReplaySender};
+use crate::cli::progress::ProgressBar;
 use crate::cli::{self, output};
 use crate::config::syntax::quantity::{DURATION, parse_duration};
 use crate::config::{DispatchConfig, Pipeline, SinkConfig};
@@ -125,13 +127,19 @@ pub(super) async fn run(
     let letters = select_dead_letters(stored, arguments).await?;
     let mut replayer = Replayer::new(pipeline, stored, arguments)?;
     let mut result = Ok(());
-    for ListedDeadLetter { id, letter, .. } in &letters {
+    // The lines for the single dead letters show the progress, unless they go to a file or a pipe.
+    let mut bar = (!replayer.is_stdout_taken && !io::stdout().is_terminal()).then(|| ProgressBar::new("dead letters"));
+    for (done, ListedDeadLetter { id, letter, .. }) in (0..).zip(&letters) {
+        if let Some(bar) = &mut bar {
+            bar.draw_on_terminal(done, done as f64 / letters.len() as f64);
+        }
         result = replayer.replay_dead_letter(*id, letter).await;
         if let Err(error) = &result {
             replayer.counts.failed += usize::from(!matches!(error, DlqError::Unmarked { .. }));
             break;
         }
     }
+    drop(bar);
     replayer.close().await;
     if let Err(error @ (DlqError::NotToBeSent { .. } | DlqError::Output(_))) = result {
         return Err(error);
