@@ -6,6 +6,8 @@
 //! - [`mapping`] turns a section into a value type again, so that sections can be nested.
 //!
 //! Rules across keys are ordinary functions, which [`Section::check`] or [`Section::then`] attaches to a section.
+//!
+//! `#[inline(never)]` marks the functions that every key calls. Inlining them makes the build slower and the binary larger.
 
 pub(super) mod description;
 mod section;
@@ -30,7 +32,7 @@ use description::{AllowedFormats, KeyDescription, WhenAbsent};
 
 /// One key of a mapping: its description, and how to get its value.
 pub(super) struct ConfigKey<T> {
-    description: KeyDescription,
+    description: Box<KeyDescription>,
     value: ValueType<T>,
     fallback: KeyDefault<T>,
 }
@@ -59,7 +61,7 @@ impl<T: 'static> ValueType<T> {
         let value = value.into();
         let stand_in = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         // Two names that come from different variables must stay different.
-        let typed = if matches!(self.takes, AcceptedValue::Text(_)) {
+        let typed = if matches!(self.description.takes, AcceptedValue::Text(_)) {
             self
         } else {
             self.with_dummy_value(stand_in)
@@ -85,16 +87,17 @@ impl<T: 'static> ValueType<T> {
         self.into_key(WhenAbsent::Nothing, KeyDefault::Computed(Box::new(compute)))
     }
 
+    #[inline(never)]
     fn into_key(self, absent: WhenAbsent, fallback: KeyDefault<T>) -> ConfigKey<T> {
         let description = KeyDescription {
             name: "",
-            takes: self.takes.clone(),
+            takes: self.accepted_values(),
             meaning: "",
             absent,
             files: AllowedFormats::All,
         };
         ConfigKey {
-            description,
+            description: Box::new(description),
             value: self,
             fallback,
         }
@@ -135,7 +138,7 @@ impl<T> ConfigKey<T> {
     fn default_or_report_missing(&self, reader: &mut ConfigReader<'_>, mapping: &ConfigField<'_>) -> ReadResult<T> {
         let name = self.description.name;
         match &self.fallback {
-            KeyDefault::Missing => Err(reader.report_missing_key(mapping, name, &self.value.expected)),
+            KeyDefault::Missing => Err(reader.report_missing_key(mapping, name, &self.value.description.expected)),
             KeyDefault::Computed(compute) => Ok(compute(reader)),
             KeyDefault::Written(value) => {
                 let node = default_to_node(value, mapping.value);
@@ -147,6 +150,7 @@ impl<T> ConfigKey<T> {
 }
 
 impl<T> SectionPart<T> for ConfigKey<T> {
+    #[inline(never)]
     fn with_name_and_doc(mut self, name: &'static str, meaning: &'static str) -> Self {
         if self.description.name.is_empty() {
             self.description.name = name;
@@ -157,10 +161,12 @@ impl<T> SectionPart<T> for ConfigKey<T> {
         self
     }
 
+    #[inline(never)]
     fn descriptions(&self) -> Vec<KeyDescription> {
-        vec![self.description.clone()]
+        vec![(*self.description).clone()]
     }
 
+    #[inline(never)]
     fn read(&self, reader: &mut ConfigReader<'_>, mapping: &mut Mapping<'_>) -> KeyValue<T> {
         let is_known = match self.description.files {
             AllowedFormats::All => true,

@@ -3,7 +3,8 @@
 //! A made-up text takes the placeholder's place, so that the rules across keys still run. A placeholder can stand for the
 //! whole value or for any part, so several texts are tried.
 
-use super::{AcceptedValue, ValueType};
+use super::AcceptedValue;
+use super::value::TypeDescription;
 use crate::config::document::{DocumentNode, NodeValue};
 use crate::config::inputs::truncated_sha256;
 use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
@@ -29,6 +30,34 @@ impl DummyValuePattern {
         self.0.replace('#', &number.to_string())
     }
 
+    /// Returns false if the made-up text does not fit, and then leaves no violation and no note behind.
+    fn try_read_with_dummy(
+        &self,
+        reader: &mut ConfigReader<'_>,
+        field: &ConfigField<'_>,
+        read: &mut ReadAttempt<'_>,
+    ) -> bool {
+        let (violations, notes) = (reader.violations.len(), reader.notes.len());
+        let fits = self.read_with_dummy_placeholders(reader, field, read).is_ok();
+        if !fits {
+            reader.violations.truncate(violations);
+            reader.notes.truncate(notes);
+        }
+        fits
+    }
+
+    fn read_with_dummy_placeholders(
+        &self,
+        reader: &mut ConfigReader<'_>,
+        field: &ConfigField<'_>,
+        read: &mut ReadAttempt<'_>,
+    ) -> ReadResult<()> {
+        reader.stand_in = Some(self.clone());
+        let result = read(reader, field);
+        reader.stand_in = None;
+        result
+    }
+
     fn for_type(takes: &AcceptedValue) -> Option<Self> {
         Some(Self(match takes {
             AcceptedValue::Boolean => "false".to_owned(),
@@ -43,19 +72,17 @@ impl DummyValuePattern {
     }
 }
 
-impl<T> ValueType<T> {
-    /// Sets a valid whole value, for a type that does not accept a plain word. See [`DummyValuePattern`].
-    pub(in crate::config) fn with_dummy_value(mut self, pattern: impl Into<String>) -> Self {
-        self.stand_in = Some(DummyValuePattern(pattern.into()));
-        self
-    }
+/// Reads a field, and keeps the value for the caller.
+type ReadAttempt<'a> = dyn FnMut(&mut ConfigReader<'_>, &ConfigField<'_>) -> ReadResult<()> + 'a;
 
+impl TypeDescription {
     /// Returns `None` if the value needs no stand-in, may have none, or accepts none.
     pub(super) fn read_with_dummy_if_unresolved(
         &self,
         reader: &mut ConfigReader<'_>,
         field: &ConfigField<'_>,
-    ) -> Option<ReadResult<T>> {
+        read: &mut ReadAttempt<'_>,
+    ) -> Option<ReadResult<()>> {
         let NodeValue::Text(source) = &field.node.value else {
             return None;
         };
@@ -70,19 +97,24 @@ impl<T> ValueType<T> {
         let parts =
             [DummyValuePattern::WORD, DummyValuePattern::NUMBER].map(|pattern| DummyValuePattern(pattern.to_owned()));
         let mut candidates = whole.iter().filter(|_| source.starts_with(&missing)).chain(&parts);
-        if let Some(value) = candidates.find_map(|stand_in| self.try_read_with_dummy(reader, field, stand_in)) {
-            return Some(Ok(value));
+        if candidates.any(|stand_in| stand_in.try_read_with_dummy(reader, field, read)) {
+            return Some(Ok(()));
         }
         if self.takes == AcceptedValue::Template {
             // The mistake is in the rest of the template.
-            return Some(self.read_with_dummy_placeholders(reader, field, whole.as_ref().unwrap_or(&parts[0])));
+            return Some(
+                whole
+                    .as_ref()
+                    .unwrap_or(&parts[0])
+                    .read_with_dummy_placeholders(reader, field, read),
+            );
         }
         let alone = DocumentNode {
             number: field.value,
             value: NodeValue::Text(missing),
         };
         let field = ConfigField::new(field.path.clone(), field.key, &alone);
-        self.try_read_with_dummy(reader, &field, &whole?).map(Ok)
+        whole?.try_read_with_dummy(reader, &field, read).then_some(Ok(()))
     }
 
     /// Returns the placeholder with its `${` and `}`.
@@ -99,34 +131,6 @@ impl<T> ValueType<T> {
                 }
                 _ => None,
             })
-    }
-
-    /// Leaves no violation and no note behind if the stand-in does not fit.
-    fn try_read_with_dummy(
-        &self,
-        reader: &mut ConfigReader<'_>,
-        field: &ConfigField<'_>,
-        stand_in: &DummyValuePattern,
-    ) -> Option<T> {
-        let (violations, notes) = (reader.violations.len(), reader.notes.len());
-        let value = self.read_with_dummy_placeholders(reader, field, stand_in).ok();
-        if value.is_none() {
-            reader.violations.truncate(violations);
-            reader.notes.truncate(notes);
-        }
-        value
-    }
-
-    fn read_with_dummy_placeholders(
-        &self,
-        reader: &mut ConfigReader<'_>,
-        field: &ConfigField<'_>,
-        stand_in: &DummyValuePattern,
-    ) -> ReadResult<T> {
-        reader.stand_in = Some(stand_in.clone());
-        let value = self.read(reader, field);
-        reader.stand_in = None;
-        value
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
+use std::rc::Rc;
 use std::time::Duration;
 
 use super::DummyValuePattern;
@@ -19,18 +20,52 @@ type ReadValue<T> = dyn Fn(&mut ConfigReader<'_>, &ConfigField<'_>) -> ReadResul
 
 /// The type of a value in a pipeline file: its description, and the function that reads it as a `T`.
 pub(in crate::config) struct ValueType<T> {
-    pub(in crate::config) takes: AcceptedValue,
+    pub(super) description: Rc<TypeDescription>,
+    read: Box<ReadValue<T>>,
+}
+
+/// The part of a [`ValueType`] that does not depend on `T`. Its code is compiled once, and not for each of some hundred types.
+#[derive(Clone)]
+pub(super) struct TypeDescription {
+    pub(super) takes: AcceptedValue,
     /// Completes the message "missing key: expected ...".
     pub(super) expected: String,
     /// `None` if a plain word is a valid value, or if `takes` gives one.
     pub(super) stand_in: Option<DummyValuePattern>,
-    read: Box<ReadValue<T>>,
+}
+
+impl TypeDescription {
+    #[inline(never)]
+    fn new(takes: AcceptedValue) -> Rc<Self> {
+        Rc::new(Self {
+            expected: takes.describe_in_markdown(),
+            takes,
+            stand_in: None,
+        })
+    }
 }
 
 impl<T> ValueType<T> {
+    #[inline(never)]
     pub(in crate::config) fn read(&self, reader: &mut ConfigReader<'_>, field: &ConfigField<'_>) -> ReadResult<T> {
-        self.read_with_dummy_if_unresolved(reader, field)
-            .unwrap_or_else(|| (self.read)(reader, field))
+        let mut with_dummy = None;
+        let mut attempt = |reader: &mut ConfigReader<'_>, field: &ConfigField<'_>| {
+            (self.read)(reader, field).map(|value| with_dummy = Some(value))
+        };
+        self.description
+            .read_with_dummy_if_unresolved(reader, field, &mut attempt)
+            .transpose()?;
+        with_dummy.map_or_else(|| (self.read)(reader, field), Ok)
+    }
+
+    pub(in crate::config) fn accepted_values(&self) -> AcceptedValue {
+        self.description.takes.clone()
+    }
+
+    /// Sets a valid whole value, for a type that does not accept a plain word. See [`DummyValuePattern`].
+    pub(in crate::config) fn with_dummy_value(mut self, pattern: impl Into<String>) -> Self {
+        Rc::make_mut(&mut self.description).stand_in = Some(DummyValuePattern(pattern.into()));
+        self
     }
 }
 
@@ -41,22 +76,21 @@ impl<T: 'static> ValueType<T> {
         read: impl Fn(&mut ConfigReader<'_>, &ConfigField<'_>) -> ReadResult<T> + 'static,
     ) -> Self {
         Self {
-            expected: takes.describe_in_markdown(),
-            takes,
-            stand_in: None,
+            description: TypeDescription::new(takes),
             read: Box::new(read),
         }
     }
 
     /// Says what the value is, for the message about a required key that is missing.
-    pub(in crate::config) fn with_missing_key_hint(self, expected: impl Into<String>) -> Self {
-        let expected = expected.into();
-        Self { expected, ..self }
+    pub(in crate::config) fn with_missing_key_hint(mut self, expected: impl Into<String>) -> Self {
+        Rc::make_mut(&mut self.description).expected = expected.into();
+        self
     }
 
     /// Changes only how the JSON Schema and the reference show the type.
-    pub(in crate::config) fn documented_as(self, takes: AcceptedValue) -> Self {
-        Self { takes, ..self }
+    pub(in crate::config) fn documented_as(mut self, takes: AcceptedValue) -> Self {
+        Rc::make_mut(&mut self.description).takes = takes;
+        self
     }
 
     /// Reads the value with another function, which gets this type to call.
@@ -65,9 +99,7 @@ impl<T: 'static> ValueType<T> {
         read: impl Fn(&mut ConfigReader<'_>, &ConfigField<'_>, &Self) -> ReadResult<U> + 'static,
     ) -> ValueType<U> {
         ValueType {
-            takes: self.takes.clone(),
-            expected: self.expected.clone(),
-            stand_in: self.stand_in.clone(),
+            description: Rc::clone(&self.description),
             read: Box::new(move |reader, field| read(reader, field, &self)),
         }
     }
@@ -89,7 +121,7 @@ impl<T: 'static> ValueType<T> {
 
     /// Accepts a second type as well. `is_other` tells from the YAML value whether the second type applies.
     pub(in crate::config) fn or(self, other: Self, is_other: fn(&NodeValue) -> bool) -> Self {
-        let takes = AcceptedValue::Either(vec![self.takes.clone(), other.takes.clone()]);
+        let takes = AcceptedValue::Either(vec![self.accepted_values(), other.accepted_values()]);
         Self::new(takes, move |reader, field| match is_other(&field.node.value) {
             true => other.read(reader, field),
             false => self.read(reader, field),
@@ -109,7 +141,7 @@ impl<T: 'static> ValueType<Vec<T>> {
 
     /// Documents the allowed number of items, for a list whose length the caller checks.
     pub(in crate::config) fn with_documented_length(mut self, count: RangeInclusive<usize>) -> Self {
-        if let AcceptedValue::List(list) = &mut self.takes {
+        if let AcceptedValue::List(list) = &mut Rc::make_mut(&mut self.description).takes {
             list.count = count;
         }
         self
@@ -248,7 +280,7 @@ pub(in crate::config) fn name_pattern_list<P: 'static>(
 pub(in crate::config) fn list<T: 'static>(name: &'static str, item: ValueType<T>) -> ValueType<Vec<T>> {
     let takes = AcceptedValue::List(ListDescription {
         name,
-        of: Box::new(item.takes.clone()),
+        of: Box::new(item.accepted_values()),
         count: 0..=usize::MAX,
     });
     let list = ValueType::new(takes, move |reader, field| {
@@ -266,7 +298,7 @@ pub(in crate::config) fn free_form_mapping_with_reader<V: 'static, T: 'static>(
     read: impl Fn(&mut ConfigReader<'_>, &ConfigField<'_>, &str, &ValueType<V>) -> ReadResult<T> + 'static,
 ) -> ValueType<Vec<T>> {
     ValueType::new(
-        describe_free_form_mapping(name, values.takes.clone(), Vec::new()),
+        describe_free_form_mapping(name, values.accepted_values(), Vec::new()),
         move |reader, field| {
             let mut mapping = reader.read_mapping(field)?;
             collect_without_short_circuit(

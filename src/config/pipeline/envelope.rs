@@ -65,9 +65,9 @@ keys! {
                 .default("structured"),
         /// The prefix of the `type` attribute, such as `com.example`.
         type_prefix: Option<String> =
-            validated_text(text().takes, TYPE_PREFIX, is_valid_event_type_prefix).optional().with_documented_default(BY_EVENT),
+            validated_text(text().accepted_values(), TYPE_PREFIX, is_valid_event_type_prefix).optional().with_documented_default(BY_EVENT),
         /// The `source` attribute of all events, a URI reference.
-        source: Option<String> = validated_text(text().takes, SOURCE, is_uri_reference).optional().with_documented_default(BY_EVENT),
+        source: Option<String> = validated_text(text().accepted_values(), SOURCE, is_uri_reference).optional().with_documented_default(BY_EVENT),
         change_types: ChangeTypes = change_types_section(),
     }
 }

@@ -156,7 +156,7 @@ keys! {
         op: FilterPredicate = keyword_enum(PREDICATES).with_missing_key_hint("`eq` or another test").required().only_in_deltaforge_files(),
         // Its type depends on `op`, so `build_deltaforge_condition` reads it.
         /// The value that the field is compared with.
-        value: () = ValueType::new(AcceptedValue::Either(vec![literal_parser().takes, literal_list_parser().takes]), |_, _| Ok(()))
+        value: () = ValueType::new(AcceptedValue::Either(vec![literal_parser().accepted_values(), literal_list_parser().accepted_values()]), |_, _| Ok(()))
             .or_empty()
             .only_in_deltaforge_files(),
     }

@@ -195,7 +195,7 @@ pub(crate) fn event_path_parser() -> ValueType<EventPath> {
 
 fn mask_replacement_parser() -> ValueType<MaskValue> {
     let takes = vec![
-        text().takes,
+        text().accepted_values(),
         AcceptedValue::Number(f64::MIN..=f64::MAX),
         AcceptedValue::Boolean,
         AcceptedValue::Null,
