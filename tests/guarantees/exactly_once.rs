@@ -323,6 +323,10 @@ fn over_a_failing_broker(db: Db, fail: impl Fn(&OwnServer)) {
     relay.wait_ready();
     relay.sigterm();
     assert_eq!(relay.wait_exit(DEADLINE), 0);
+    // Kafka confirms a commit before it marks the partitions, and a reader sees the records only after that.
+    eventually(DEADLINE, "no open transaction", || {
+        bed.kafka.committed_ends(&bed.events()) == bed.kafka.ends(&bed.events())
+    });
     load.account(bed.committed_reader(&["events"]).all()).assert_exact();
 }
 
