@@ -302,13 +302,10 @@ impl LeftoverSurvey<'_> {
     async fn describe_unpublished_outboxes(&self) -> Result<Option<String>, PostgresError> {
         let ids = self.remembered_outbox_ids();
         let tables = RememberedOutbox::query_by_ids(&self.server.control, &ids, &self.config.publication).await?;
-        let names = Vec::from_iter(
-            tables
-                .into_iter()
-                .filter(|table| !table.is_published)
-                .map(|table| table.name),
-        )
-        .join("`, `");
+        let unpublished = tables.into_iter().filter(|table| !table.is_published);
+        let mut names = Vec::from_iter(unpublished.map(|table| table.name));
+        names.sort();
+        let names = names.join("`, `");
         Ok((!names.is_empty())
             .then(|| format!("whether these outboxes got events after they left the publication: `{names}`")))
     }
