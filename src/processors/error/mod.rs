@@ -13,6 +13,7 @@ use crate::model::dead_letter::DeadLetterReason;
 use crate::model::event::{Change, ChangeEvent, SelectedAs};
 use crate::model::position::EventPosition;
 use crate::model::record::{EventMetadata, Header, Record};
+use crate::model::report::diagnosis::Diagnosis;
 use crate::model::skip::SkipReason;
 use broken_json::describe_broken_json;
 use problem::sequence_policy_config_key;
@@ -31,7 +32,7 @@ pub(crate) fn with_remedy_for_masked_event(replay_error: String, stored_error: &
     if !stored_error.contains(AFTER_MASKING) {
         return replay_error;
     }
-    let cause = replay_error.split(". Remedy: ").next().unwrap_or_default();
+    let cause = Diagnosis::from_message(replay_error).cause;
     format!("{cause}; a mask changed the event before it was stored. Remedy: {MASK_REMEDY}")
 }
 

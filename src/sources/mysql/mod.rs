@@ -266,9 +266,8 @@ impl MysqlSource {
                 let mut renamed = earlier.renamed_outboxes.clone();
                 let removed = earlier.removed_outbox_patterns(identity.selected_patterns());
                 renamed.retain(|name, _| {
-                    !name
-                        .split_once('.')
-                        .is_some_and(|(schema, table)| removed.has_table(NameCase::Insensitive, schema, table))
+                    let (schema, table) = sql::ddl::split_schema_and_table(name);
+                    !removed.has_table(NameCase::Insensitive, schema, table)
                 });
                 if word == RecoveryOverride::AcceptGap {
                     // The operator can give up only the tables that were reported.
